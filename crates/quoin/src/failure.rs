@@ -113,7 +113,8 @@ impl Failure {
                 failure.hint("`quoin volume list` and `quoin node list` show what exists")
             }
             (Code::Unimplemented, None) => {
-                failure.hint("the manager's version differs from that of this command")
+                Self::failed("a cluster manager runs an older version, which does not know this command")
+                    .hint("upgrade all managers first")
             }
             _ => failure,
         }

@@ -22,6 +22,10 @@ impl Proposal {
     /// Decodes a log entry.
     pub fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
         let message = v1::Proposal::decode(bytes)?;
+        // The decoder skips fields that it does not know.
+        if message.encoded_len() != bytes.len() {
+            return Err(CodecError::Unknown("field of a command"));
+        }
         let request = RequestId(random_16(&message.request_id, "request_id")?);
         let command = from_message(message.command.ok_or(CodecError::Unknown("command"))?)?;
         Ok(Self { request, unix_ms: message.unix_ms, command })

@@ -5,7 +5,9 @@ use prost::Message as _;
 use quoin_api::v1;
 use quoin_cluster::apply::check_next_start;
 use quoin_cluster::command::RegisterNode;
-use quoin_cluster::{Command, Outcome, Refusal, ReplicaState, State, VolumeStage, apply};
+use quoin_cluster::{
+    Command, Outcome, Proposal, Refusal, ReplicaState, RequestId, State, VolumeStage, apply,
+};
 use quoin_types::{DiskId, Durability, Epoch, GatewayId, InstanceId, NodeId, ReplicaId, StartMark};
 
 fn create(state: &mut State, name: &str, replicas: u32) {
@@ -337,4 +339,14 @@ fn watchers_learn_of_changes_by_the_revision() {
         state.gateway_revision(&gateway) == state.revision()
             && state.node_revision(holder) == state.revision()
     );
+}
+
+#[test]
+fn a_command_with_an_unknown_field_is_refused() {
+    let command = Command::SetOvercommit { percent: None };
+    let mut bytes = Proposal { request: RequestId([1; 16]), unix_ms: 1, command }.encode();
+    assert!(Proposal::decode(&bytes).is_ok());
+    // Field 100, with the value 1.
+    bytes.extend([0xA0, 0x06, 1]);
+    assert!(Proposal::decode(&bytes).unwrap_err().to_string().contains("later version"));
 }
