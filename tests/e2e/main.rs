@@ -36,6 +36,7 @@ mod slow;
 mod takeover;
 mod thin;
 mod tls;
+mod upgrade;
 
 use std::time::Duration;
 

@@ -162,7 +162,21 @@ pub fn program(name: &str, arguments: &[&str]) -> Command {
 
 /// A command for the `quoin` binary, without any `QUOIN_…` variables from the tests' environment.
 pub fn quoin(arguments: &[&str]) -> Command {
-    let mut command = Command::new(binary());
+    without_settings(binary(), arguments)
+}
+
+/// The same as [`quoin`], for the last release.
+///
+/// # Panics
+/// If it has not been built.
+pub fn released_quoin(arguments: &[&str]) -> Command {
+    let path = target().join("released/quoin");
+    assert!(path.exists(), "{} does not exist: run `cargo xtask released`", path.display());
+    without_settings(path, arguments)
+}
+
+fn without_settings(binary: PathBuf, arguments: &[&str]) -> Command {
+    let mut command = Command::new(binary);
     for (variable, _) in std::env::vars_os() {
         if variable.as_encoded_bytes().starts_with(b"QUOIN_") {
             command.env_remove(variable);

@@ -1,7 +1,7 @@
 //! Runs the roles as on separate machines, each with its own configuration file, and without `quoin dev`.
 
 use crate::clock::{now, pause};
-use crate::command::{Background, Ran, binary, program, quoin, run};
+use crate::command::{Background, Ran, binary, program, quoin, released_quoin, run};
 use crate::dev::{PATIENCE, healths, show_logs};
 use crate::network::Network;
 use crate::processes::{self, Signal};
@@ -31,6 +31,15 @@ pub fn free_address() -> SocketAddr {
     }
 }
 
+/// A version of the program.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Version {
+    /// The last release.
+    Released,
+    /// The one under test.
+    Current,
+}
+
 /// A process of one role.
 struct Process {
     background: Background,
@@ -49,6 +58,8 @@ pub struct Roles {
     manager_proxies: String,
     /// The storage node whose disk can be made slow.
     traced: Option<&'static str>,
+    /// The version of processes that are started from now on.
+    pub version: Version,
     _turn: Turn,
 }
 
@@ -56,24 +67,30 @@ impl Roles {
     /// Starts three cluster managers and three storage nodes.
     #[track_caller]
     pub fn start() -> Self {
-        Self::start_with(None, None)
+        Self::start_with(None, None, Version::Current)
+    }
+
+    /// The same as [`Roles::start`], with the last release.
+    #[track_caller]
+    pub fn start_released() -> Self {
+        Self::start_with(None, None, Version::Released)
     }
 
     /// The same as [`Roles::start`], but with a network whose links can fail: those from gateways and storage nodes to
     /// managers and storage nodes. Links are named by their processes.
     #[track_caller]
     pub fn start_on_network() -> Self {
-        Self::start_with(Some(Network::start()), None)
+        Self::start_with(Some(Network::start()), None, Version::Current)
     }
 
     /// The same as [`Roles::start`], but [`Roles::slow_disk`] can make this storage node's disk slow.
     #[track_caller]
     pub fn start_with_disk(node: &'static str) -> Self {
-        Self::start_with(None, Some(node))
+        Self::start_with(None, Some(node), Version::Current)
     }
 
     #[track_caller]
-    fn start_with(network: Option<Network>, traced: Option<&'static str>) -> Self {
+    fn start_with(network: Option<Network>, traced: Option<&'static str>, version: Version) -> Self {
         let turn = Turn::take();
         let dir = tempfile::Builder::new().prefix("quoin-e2e-").tempdir().expect("a temporary directory");
         let listen: Vec<SocketAddr> = (0..3).map(|_| free_address()).collect();
@@ -87,7 +104,8 @@ impl Roles {
             None => managers.clone(),
         };
         let processes = BTreeMap::new();
-        let mut roles = Self { dir, managers, processes, network, manager_proxies, traced, _turn: turn };
+        let mut roles =
+            Self { dir, managers, processes, network, manager_proxies, traced, version, _turn: turn };
         let peers: Vec<String> =
             (1..).zip(&listen).map(|(id, address)| format!("\"{id}={address}\"")).collect();
         let peers = peers.join(", ");
@@ -100,7 +118,7 @@ impl Roles {
             let journal = "journal_file_size = \"16MiB\"\njournal_files = 4\n";
             let advertise = roles.network.as_ref().map_or(listen, |network| network.proxy(&name, listen));
             let config = format!(
-                "name = \"{name}\"\nlisten = \"{listen}\"\nadvertise = \"{advertise}\"\nmanagers = \"{managers}\"\nzone = \"zone-{n}\"\nmachine = \"{name}\"\n{journal}"
+                "name = \"{name}\"\nlisten = \"{listen}\"\nadvertise = \"{advertise}\"\nmanagers = \"{managers}\"\nzone = \"zone-{n}\"\n{journal}"
             );
             roles.spawn("storage-node", &name, &config);
         }
@@ -204,6 +222,10 @@ impl Roles {
         let log = fs::File::options().create(true).append(true).open(log).expect("a log");
         let mut command = self.command(role, name);
         command.arg("--config").arg(self.dir.path().join(format!("{name}.toml")));
+        if role == "storage-node" && name.starts_with("node-") && self.version == Version::Current {
+            // Not in the file, because the release does not know the setting.
+            command.env("QUOIN_MACHINE", name);
+        }
         let background = Background::start_with_stderr(&mut command, log);
         if let Some(network) = &self.network {
             network.call(name, background.pid());
@@ -214,6 +236,9 @@ impl Roles {
     /// The command that starts a role. If the node's disk can be made slow, strace traces its syncs and nothing else.
     /// With `-D`, strace is not the node's parent, so the pid and signals are the node's own.
     fn command(&self, role: &str, name: &str) -> Command {
+        if self.version == Version::Released {
+            return released_quoin(&[role]);
+        }
         if self.traced != Some(name) {
             return quoin(&[role]);
         }

@@ -2,10 +2,13 @@
 
 use crate::libtest::{self, Times};
 use crate::outcome::Outcome;
-use crate::{clock, lint, package, sim, tools, workspace};
+use crate::{clock, lint, package, released, sim, tools, workspace};
 use std::panic::resume_unwind;
 use std::thread;
 use std::time::Duration;
+
+/// The end-to-end tests that need the last release.
+const UPGRADES: &str = "upgrade::";
 
 /// Runs all steps, even if one fails, unless the others need it. The last lines show what failed, and how many tests
 /// and checks passed and failed. Returns `true` if none failed.
@@ -27,6 +30,9 @@ pub(crate) fn run() -> bool {
     println!("\n{} in total", minutes(begun.elapsed()));
     if total.ignored > 0 {
         println!("{} tests were not run, because they are measurements", total.ignored);
+    }
+    for check in &total.not_run {
+        println!("NOT RUN: {check}");
     }
     for failure in &total.failures {
         println!("FAILED: {failure}");
@@ -50,30 +56,44 @@ fn unit_tests() -> Outcome {
     libtest::run(&mut tests, Times::Hidden)
 }
 
-/// The end-to-end tests mostly wait, so the simulator runs meanwhile. It gets a processor only when nothing else wants
-/// it, and does not disturb what they measure.
+/// The end-to-end tests mostly wait, so the simulator runs meanwhile, and the last release is built. These get a
+/// processor only when nothing else wants it, and do not disturb what the tests measure.
 fn end_to_end_and_simulator() -> Outcome {
     let packaged = step("packages", || check(package::run(package::Build::Debug)));
     let is_packaged = packaged.has_passed();
     thread::scope(|scope| {
         let simulator = scope.spawn(sim::check);
-        let tested = step("end-to-end tests", || match is_packaged {
-            true => end_to_end(),
+        let release = released::is_in_history().then(|| scope.spawn(released::build));
+        let run = |filter: &[&str]| match is_packaged {
+            true => end_to_end(filter),
             false => Outcome::failed("not run, as the build failed".to_owned()),
+        };
+        let tested = step("end-to-end tests", || run(&["--skip", UPGRADES]));
+        let upgraded = release.map_or_else(without_history, |release| {
+            step("upgrade from the last release", || {
+                let built = check(release.join().unwrap_or_else(|panic| resume_unwind(panic)));
+                if built.has_passed() { run(&[UPGRADES]) } else { built }
+            })
         });
         let simulated = step("simulator: known and fresh seeds", || {
             let (output, result) = simulator.join().unwrap_or_else(|panic| resume_unwind(panic));
             print!("{output}");
             check(result)
         });
-        packaged.and(tested).and(simulated)
+        packaged.and(tested).and(upgraded).and(simulated)
     })
 }
 
+fn without_history() -> Outcome {
+    let why =
+        format!("the upgrade from {}, which this checkout lacks (`git fetch --unshallow`)", released::COMMIT);
+    Outcome { not_run: vec![why], ..Outcome::default() }
+}
+
 /// One test at a time, because they measure.
-fn end_to_end() -> Outcome {
+fn end_to_end(filter: &[&str]) -> Outcome {
     let arguments = ["--test", "e2e", "--", "--test-threads=1", "--show-output"];
-    libtest::run(&mut workspace::cargo_test(&arguments), Times::Shown)
+    libtest::run(workspace::cargo_test(&arguments).args(filter), Times::Shown)
 }
 
 /// Runs a single step.
@@ -119,7 +139,7 @@ mod tests {
     #[test]
     fn failures_name_their_step() {
         let total = step("one", || check(Ok(()))).and(step("two", || Outcome::failed("bad".to_owned())));
-        assert_eq!(total, Outcome { passed: 1, ignored: 0, failures: vec!["two: bad".to_owned()] });
+        assert_eq!(total, Outcome { passed: 1, ..Outcome::failed("two: bad".to_owned()) });
         assert!(!total.has_passed() && Outcome::default().has_passed());
         assert_eq!(minutes(Duration::from_secs(61)), "1 min 1 s");
     }

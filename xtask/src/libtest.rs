@@ -100,7 +100,12 @@ fn summary(line: &str) -> Option<Outcome> {
         let (before, _) = rest.split_once(what)?;
         before.trim_end().rsplit(' ').next()?.parse().ok()
     };
-    Some(Outcome { passed: number(" passed")?, ignored: number(" ignored")?, failures: Vec::new() })
+    Some(Outcome {
+        passed: number(" passed")?,
+        ignored: number(" ignored")?,
+        failures: Vec::new(),
+        not_run: Vec::new(),
+    })
 }
 
 #[cfg(test)]
@@ -141,7 +146,7 @@ test result: FAILED. 1 passed; 2 failed; 4 ignored; 0 measured; 0 filtered out; 
         let (mut reading, mut shown) = (Reading::new(Times::Hidden), Vec::new());
         RUN.lines().for_each(|line| reading.line(line, &mut shown));
         let failures = ["bad::two", "bad::three - should panic"].map(str::to_owned).to_vec();
-        assert_eq!(reading.outcome, Outcome { passed: 1, ignored: 4, failures });
+        assert_eq!(reading.outcome, Outcome { passed: 1, ignored: 4, failures, not_run: Vec::new() });
         let shown = String::from_utf8(shown).unwrap();
         assert!(shown.contains("\n12 k/s\n") && shown.contains("\nthe answer is 42\n"), "{shown}");
         assert!(!shown.contains("    "), "{shown}");

@@ -11,6 +11,7 @@ mod lint;
 mod mutants;
 mod outcome;
 mod package;
+mod released;
 mod sim;
 mod soak;
 mod tools;
@@ -28,6 +29,8 @@ usage: cargo xtask <command>
   tools   installs the programs that the end-to-end tests need, or says what is missing
   package builds a Debian package, and a tarball for other systems, in target/package; with --debug, it does so like the
           tests: sooner, and with assertions
+  released
+          builds the last release in target/released, for the tests of upgrades
   bench   runs benchmarks: `cargo xtask bench [disk|kill|micro|nbd [--seconds N] [--rounds N] [--only WORD,WORD]]`
           and `cargo xtask bench steady [--seconds N] [--only WORD,WORD] [--picture FILE]`, which takes an hour and a half
   history checks what clients saw: `cargo xtask history check FILE`, with one JSON object per operation
@@ -49,6 +52,7 @@ fn main() -> ExitCode {
         ["tools"] => checks::report("tools", tools::run),
         ["package"] => checks::report("packages", || package::run(Build::Release)),
         ["package", "--debug"] => checks::report("packages", || package::run(Build::Debug)),
+        ["released"] => checks::report("the last release", released::build),
         ["bench"] => bench::run_all(&["micro", "disk", "kill", "nbd"], &[]),
         ["bench", which @ ("disk" | "kill" | "micro")] => bench::run_all(&[which], &[]),
         ["bench", which @ ("nbd" | "steady"), ref options @ ..] => bench::run_all(&[which], options),

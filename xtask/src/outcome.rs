@@ -6,6 +6,8 @@ pub(crate) struct Outcome {
     pub(crate) passed: u64,
     /// Tests marked `#[ignore]`: measurements, not checks.
     pub(crate) ignored: u64,
+    /// Checks that cannot be made here, and why.
+    pub(crate) not_run: Vec<String>,
     /// The names of failed tests, or other reasons.
     pub(crate) failures: Vec<String>,
 }
@@ -22,6 +24,7 @@ impl Outcome {
     pub(crate) fn and(mut self, other: Outcome) -> Outcome {
         self.passed += other.passed;
         self.ignored += other.ignored;
+        self.not_run.extend(other.not_run);
         self.failures.extend(other.failures);
         self
     }

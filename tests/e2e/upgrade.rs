@@ -1,0 +1,129 @@
+//! The last release and this version in one cluster, while clients work.
+
+use crate::PATIENCE;
+use quoin_e2e::command::released_quoin;
+use quoin_e2e::load::Plan;
+use quoin_e2e::processes::Signal;
+use quoin_e2e::roles::Version;
+use quoin_e2e::{Load, Nbd, Roles, run, until};
+use serde_json::Value;
+
+const PLAN: Plan = Plan { clients: 2, blocks: 1024, reads_of_ten: 5, flush_every: 50 };
+const NOT_UPGRADED: &str = "not all cluster managers are upgraded";
+
+fn restart(roles: &mut Roles, role: &str, name: &str, version: Version) {
+    roles.end(name, Signal::TERM);
+    roles.version = version;
+    roles.start_again(role, name);
+    roles.until_ready();
+}
+
+fn manager(roles: &mut Roles, number: u64, version: Version) {
+    restart(roles, "cluster-manager", &format!("manager-{number}"), version);
+}
+
+/// Restarts leaders until one of this version leads. The release cannot be told to hand over.
+fn let_lead(roles: &mut Roles, versions: [Version; 3], wanted: Version) {
+    until("the right version to lead", PATIENCE, || {
+        let status = roles.status();
+        let mut managers = status["managers"].as_array().expect("managers").iter();
+        let leader = managers.position(|manager| manager["leader"] == true).ok_or("nobody leads")?;
+        if versions[leader] == wanted {
+            return Ok(());
+        }
+        manager(roles, leader as u64 + 1, versions[leader]);
+        Err(status["managers"].to_string())
+    });
+}
+
+/// Runs a command of the release.
+fn released(roles: &Roles, arguments: &[&str]) -> Value {
+    run(released_quoin(arguments).args(["--output", "json", "--manager", &roles.managers]), PATIENCE)
+        .ok()
+        .json()
+}
+
+/// Where the copies of a volume are. Each manager works that out by itself, so all versions must agree.
+fn places(roles: &Roles, volume: &str) -> Vec<String> {
+    let shown = released(roles, &["volume", "show", volume]);
+    let segments = shown["segments"].as_array().expect("segments").iter();
+    let copies = segments.flat_map(|segment| segment["replicas"].as_array().expect("copies"));
+    copies.map(|copy| format!("{} on {}", copy["id"], copy["node"])).collect()
+}
+
+/// Upgrades the storage nodes one by one. Each misses writes, and gets them from the others.
+fn upgrade_nodes(roles: &mut Roles, load: &Load) {
+    for node in ["node-1", "node-2", "node-3"] {
+        roles.end(node, Signal::TERM);
+        roles.until_missed(node);
+        load.until_more(200, PATIENCE);
+        roles.version = Version::Current;
+        roles.start_again("storage-node", node);
+        roles.until_ready();
+        load.until_more(200, PATIENCE);
+    }
+}
+
+#[test]
+fn a_cluster_is_upgraded_under_load_with_the_managers_first() {
+    use Version::{Current, Released};
+    let mut roles = Roles::start_released();
+    let nbd = roles.start_gateway("gateway-1");
+    released(&roles, &["volume", "create", "db", "--size", "64MiB"]);
+    let load = Load::start(nbd, "db", PLAN);
+
+    (1..=2).for_each(|number| manager(&mut roles, number, Current));
+    let_lead(&mut roles, [Current, Current, Released], Current);
+    assert!(roles.status()["problems"].to_string().contains(NOT_UPGRADED));
+    for command in [&["node", "cordon", "node-1"][..], &["quota", "set", "a", "1GiB"]] {
+        let refused = roles.quoin(command).code(1);
+        assert!(refused.stderr.contains("manager 3 runs an older version"), "{refused:?}");
+    }
+    roles.quoin(&["volume", "create", "mixed", "--size", "100GiB", "--replicas", "2"]).ok();
+    roles.quoin(&["snapshot", "create", "db", "mixed"]).ok();
+    let placed = places(&roles, "mixed");
+
+    // Until the last manager is upgraded, the others can go back.
+    manager(&mut roles, 2, Released);
+    let_lead(&mut roles, [Current, Released, Released], Released);
+    assert_eq!(places(&roles, "mixed"), placed);
+    roles.quoin(&["volume", "delete", "mixed", "--yes"]).ok();
+
+    (2..=3).for_each(|number| manager(&mut roles, number, Current));
+    until("new commands to be allowed", PATIENCE, || {
+        let problems = roles.status()["problems"].to_string();
+        if problems.contains(NOT_UPGRADED) { Err(problems) } else { Ok(()) }
+    });
+    roles.quoin(&["quota", "set", "a", "1GiB"]).ok();
+    roles.quoin(&["snapshot", "create", "db", "upgraded"]).ok();
+    upgrade_nodes(&mut roles, &load);
+    roles.until_healthy();
+    let work = load.stop();
+    assert_eq!(work.errors, Vec::<String>::new());
+    restart(&mut roles, "gateway", "gateway-1", Current);
+    work.verify(&mut Nbd::open(nbd, "db").unwrap()).unwrap();
+    assert_eq!(released(&roles, &["status"])["volumes"][0]["snapshots"].as_array().map(Vec::len), Some(2));
+}
+
+#[test]
+fn gateways_and_storage_nodes_work_with_managers_of_the_last_release() {
+    let mut roles = Roles::start_released();
+    roles.version = Version::Current;
+    let nbd = roles.start_gateway("gateway-1");
+    roles.quoin(&["volume", "create", "db", "--size", "64MiB"]).ok();
+    let load = Load::start(nbd, "db", PLAN);
+    roles.quoin(&["snapshot", "create", "db", "first"]).ok();
+    upgrade_nodes(&mut roles, &load);
+    roles.until_healthy();
+    // A storage node can go back, too.
+    restart(&mut roles, "storage-node", "node-1", Version::Released);
+    for copies in ["2", "3"] {
+        roles.quoin(&["volume", "set-replicas", "db", copies]).ok();
+        roles.until_healthy();
+    }
+    let refused = roles.quoin(&["node", "cordon", "node-1"]).code(1);
+    assert!(refused.stderr.contains("older version"), "{refused:?}");
+    let work = load.stop();
+    assert_eq!(work.errors, Vec::<String>::new());
+    work.verify(&mut Nbd::open(nbd, "db").unwrap()).unwrap();
+}
