@@ -7,6 +7,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let root = Path::new(&std::env::var("CARGO_MANIFEST_DIR")?).join("../../proto");
     println!("cargo::rerun-if-changed={}", root.display());
     let files = ["cluster", "agent", "raft", "state"].map(|name| format!("quoin/v1/{name}.proto"));
-    prost_build::Config::new().compile_fds(protox::compile(files, [root])?)?;
+    // Ordered maps, so that the same message always gives the same bytes.
+    prost_build::Config::new().btree_map(["."]).compile_fds(protox::compile(files, [root])?)?;
     Ok(())
 }

@@ -9,6 +9,7 @@ use quoin_e2e::{Load, Nbd, Roles, run, until};
 use serde_json::Value;
 
 const PLAN: Plan = Plan { clients: 2, blocks: 1024, reads_of_ten: 5, flush_every: 50 };
+const CREATE_LOCAL: [&str; 6] = ["volume", "create", "near", "--size", "1GiB", "--local"];
 const NOT_UPGRADED: &str = "not all cluster managers are upgraded";
 
 fn restart(roles: &mut Roles, role: &str, name: &str, version: Version) {
@@ -75,7 +76,7 @@ fn a_cluster_is_upgraded_under_load_with_the_managers_first() {
     (1..=2).for_each(|number| manager(&mut roles, number, Current));
     let_lead(&mut roles, [Current, Current, Released], Current);
     assert!(roles.status()["problems"].to_string().contains(NOT_UPGRADED));
-    for command in [&["node", "cordon", "node-1"][..], &["quota", "set", "a", "1GiB"]] {
+    for command in [&["node", "cordon", "node-1"][..], &["quota", "set", "a", "1GiB"], &CREATE_LOCAL] {
         let refused = roles.quoin(command).code(1);
         assert!(refused.stderr.contains("manager 3 runs an older version"), "{refused:?}");
     }
@@ -121,8 +122,10 @@ fn gateways_and_storage_nodes_work_with_managers_of_the_last_release() {
         roles.quoin(&["volume", "set-replicas", "db", copies]).ok();
         roles.until_healthy();
     }
-    let refused = roles.quoin(&["node", "cordon", "node-1"]).code(1);
-    assert!(refused.stderr.contains("older version"), "{refused:?}");
+    for command in [&["node", "cordon", "node-1"][..], &CREATE_LOCAL] {
+        let refused = roles.quoin(command).code(1);
+        assert!(refused.stderr.contains("older version"), "{refused:?}");
+    }
     let work = load.stop();
     assert_eq!(work.errors, Vec::<String>::new());
     work.verify(&mut Nbd::open(nbd, "db").unwrap()).unwrap();

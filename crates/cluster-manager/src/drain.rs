@@ -1,10 +1,10 @@
 //! How far storage nodes are drained, and why some copies cannot leave them, in words.
 
-use crate::live::{NodeReport, Presence};
+use crate::excluded;
 use crate::view::View;
 use quoin_api::v1;
 use quoin_cluster::planner::repair::Obstacle;
-use quoin_cluster::{Mode, Node};
+use quoin_cluster::{Node, Placement};
 use quoin_types::VolumeId;
 
 /// How many copies are left on a node that is drained, and what holds them.
@@ -25,13 +25,15 @@ pub(crate) fn progress(view: &View<'_>, node: &Node) -> v1::NodeDrain {
 }
 
 fn reason(view: &View<'_>, node: &Node, obstacle: Obstacle, count: usize, volume: VolumeId) -> String {
-    let volume = view.state.volumes().get(&volume).map_or("", |volume| volume.name.as_str());
+    let volume = view.state.volumes().get(&volume);
+    let placement = volume.map(|volume| volume.placement.clone()).unwrap_or_default();
+    let volume = volume.map_or("", |volume| volume.name.as_str());
     let (copies, them) = match count {
         1 => (format!("1 copy (of volume {volume})"), "it"),
         more => (format!("{more} copies (of volume {volume}, for example)"), "them"),
     };
     let why = match obstacle {
-        Obstacle::NoRoom => format!("no other machine can take {them}{}", closed(view, node)),
+        Obstacle::NoRoom => format!("no other machine can take {them}{}", closed(view, node, &placement)),
         Obstacle::NoGateway => format!("no gateway is there to copy {them}"),
         Obstacle::OthersMissing => "other copies of the same data are missing, and come first".to_owned(),
     };
@@ -39,22 +41,8 @@ fn reason(view: &View<'_>, node: &Node, obstacle: Obstacle, count: usize, volume
 }
 
 /// The other nodes that could take copies if something were different.
-fn closed(view: &View<'_>, drained: &Node) -> String {
-    let why = |node: &Node| match (node.mode, view.live.node_presence(node, view.now)) {
-        (Mode::Cordoned, _) => Some("cordoned"),
-        (Mode::Draining, _) => Some("drained"),
-        (Mode::Open, Presence::Unreachable) => Some("unreachable"),
-        (Mode::Open, _) => {
-            view.live.node_report(node).filter(|report| is_nearly_full(report)).map(|_| "full")
-        }
-    };
-    let others = view.state.nodes().values().filter(|node| node.id != drained.id);
-    let closed: Vec<String> =
-        others.filter_map(|node| Some(format!("{} is {}", node.name, why(node)?))).take(8).collect();
-    if closed.is_empty() { String::new() } else { format!(" ({})", closed.join(", ")) }
-}
-
-/// Whether too little space is left for copies that are only moved.
-fn is_nearly_full(report: &NodeReport) -> bool {
-    report.is_full() || report.room_bytes() < report.capacity_bytes / 10
+fn closed(view: &View<'_>, drained: &Node, placement: &Placement) -> String {
+    excluded::listed(view, placement, |node| {
+        excluded::why_not_moved(view, node, placement).filter(|_| node.id != drained.id)
+    })
 }

@@ -7,6 +7,7 @@
 
 mod circle;
 mod drain;
+mod excluded;
 mod identity;
 mod live;
 pub mod member;

@@ -4,8 +4,8 @@ use crate::drain;
 use crate::live::{AttachmentReport, Live, Presence};
 use quoin_api::v1;
 use quoin_cluster::codec::node::mode_to_message;
-use quoin_cluster::codec::snapshot;
 use quoin_cluster::codec::state::{event_to_message, replica_state};
+use quoin_cluster::codec::{placement, snapshot};
 use quoin_cluster::{
     Attachment, Cause, Change, ChangeStage, Node, Replica, ReplicaState, Segment, State, Volume, VolumeStage,
 };
@@ -81,6 +81,9 @@ impl View<'_> {
         report: Option<&AttachmentReport>,
     ) {
         let gateway = &stored.gateway;
+        if let Some(heard) = self.live.gateways().get(gateway) {
+            message.machine.clone_from(&heard.machine);
+        }
         match (self.live.gateway_presence(gateway, self.now), report) {
             (Presence::Unreachable, _) => {
                 message.detail = format!("gateway {gateway} no longer reports");
@@ -132,6 +135,7 @@ impl View<'_> {
             machine: node.machine().to_owned(),
             filesystem_full: report.is_some_and(|report| report.filesystem_full),
             disk_is_slow: report.is_some_and(|report| report.disk_is_slow),
+            labels: node.labels.clone(),
             mode: mode_to_message(node.mode).into(),
             maintenance_ms: self
                 .maintenance(node)
@@ -216,6 +220,7 @@ fn stored_volume(volume: &Volume, segments: &[Segment]) -> v1::Volume {
         revision: volume.revision,
         snapshots: volume.snapshots.iter().map(snapshot::to_message).collect(),
         min_replicas: volume.min_replicas.unwrap_or(0),
+        placement: placement::to_message(&volume.placement),
     }
 }
 
@@ -226,6 +231,7 @@ fn stored_segment(index: u32, segment: &Segment) -> v1::Segment {
         disk: replica.disk.0.to_vec(),
         state: replica_state(replica.state).into(),
         role: segment.role(replica).map_or(v1::ReplicaRole::Unspecified, role).into(),
+        reason: placement::reason_to_message(replica.reason).into(),
         ..v1::Replica::default()
     };
     v1::Segment {

@@ -1,7 +1,9 @@
 //! The commands of the state machine, and their outcomes.
 
 use crate::health::{ClusterTime, HealthChange};
+use crate::labels::{Labels, Placement};
 use crate::node::Mode;
+use crate::segment::Reason;
 use quoin_types::{
     ClusterId, DirectoryId, DiskId, Durability, Epoch, GatewayId, Generation, HistoryId, InstanceId, NodeId,
     ReplicaId, SnapshotId, VolumeId,
@@ -51,6 +53,8 @@ pub struct SegmentChange {
     pub add: Vec<NodeId>,
     /// Voters that leave.
     pub remove: Vec<ReplicaId>,
+    /// Why the new replicas are made.
+    pub reason: Reason,
 }
 
 /// A change of the state.
@@ -97,6 +101,15 @@ pub enum Command {
         /// What its operator wants of it.
         mode: Mode,
     },
+    /// Changes the labels of a storage node. Only allowed if [`may_use`](crate::machine::may_use) says so.
+    LabelNode {
+        /// The node.
+        node: NodeId,
+        /// The labels to set.
+        set: Labels,
+        /// The keys of the labels to remove.
+        remove: Vec<String>,
+    },
     /// Announces that storage nodes will be away for a while. Only allowed if [`may_use`](crate::machine::may_use) says
     /// so.
     ExcuseNodes {
@@ -132,6 +145,8 @@ pub enum Command {
         min_replicas: Option<u32>,
         /// When a write is acknowledged.
         durability: Durability,
+        /// Where its owner wants its copies. Set only if [`may_use`](crate::machine::may_use) allows it.
+        placement: Placement,
         /// Nodes that may get replicas.
         candidates: Vec<Candidate>,
     },

@@ -30,6 +30,8 @@ pub(crate) struct Index {
     pub(crate) by_gateway: BTreeMap<GatewayId, AtGateway>,
     /// Volumes that a leader has to look after, now or when a node is lost.
     pub(crate) tended: BTreeSet<VolumeId>,
+    /// Volumes that keep a copy near their clients.
+    pub(crate) local: BTreeSet<VolumeId>,
     /// The state's revision when the index was built. It stands for nodes and gateways without an entry: they may have
     /// had one just before, and whoever watches them through a member that caught up by a snapshot must learn that
     /// nothing is left.
@@ -55,6 +57,9 @@ impl Index {
             on_node.segments.insert(segment);
             on_node.revision = revision;
         }
+        if volume.placement.local {
+            self.local.insert(volume.id);
+        }
         if volume.is_tended() {
             self.tended.insert(volume.id);
         }
@@ -75,6 +80,7 @@ impl Index {
             on_node.revision = revision;
         }
         self.tended.remove(&volume.id);
+        self.local.remove(&volume.id);
         if let Some(attachment) = &volume.attachment {
             let at = self.by_gateway.entry(attachment.gateway.clone()).or_default();
             at.volumes.remove(&volume.id);

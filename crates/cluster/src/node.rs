@@ -1,6 +1,7 @@
 //! Storage nodes as the managers know them.
 
 use crate::health::{Absence, Cause, ClusterTime, Health};
+use crate::labels::Labels;
 use quoin_types::{DiskId, InstanceId, NodeId};
 use std::time::Duration;
 
@@ -59,6 +60,8 @@ pub struct Node {
     pub machine: String,
     /// What its operator wants of it.
     pub mode: Mode,
+    /// Its labels, which volumes may ask for.
+    pub labels: Labels,
     /// Until then, its absence is expected and does not count.
     pub excused_until: ClusterTime,
     /// Its last absences that are over. Only what leaders plan depends on them.

@@ -207,6 +207,14 @@ pub enum Refusal {
     /// The node gets no new replicas.
     #[error("storage node `{0}` is cordoned or drained")]
     NodeClosed(String),
+    /// The volume asks for a label that the node does not have.
+    #[error("storage node `{node}` lacks the label {label}, which the volume asks for")]
+    LabelMissing {
+        /// The node.
+        node: String,
+        /// `key=value`.
+        label: String,
+    },
     /// No other machine can take the copies.
     #[error("copies of volume `{0}` share a machine, and no storage node on another machine has room")]
     NoOtherMachine(String),
@@ -339,6 +347,7 @@ impl Refusal {
             }
             Refusal::NodeHoldsReplicas { .. } => "`quoin node drain` moves them to other nodes",
             Refusal::NodeNotOnline(_) => "`quoin node list` shows which nodes are online",
+            Refusal::LabelMissing { .. } => "choose another node, or label this one with `quoin node label`",
             Refusal::NodeClosed(_) => "choose another node, or open it again with `quoin node uncordon`",
             Refusal::MayNotShrink { .. } => {
                 "only volumes created with `--min-replicas 1` can go on with one of two copies; bring the other one back"

@@ -1,5 +1,6 @@
 //! Which names, sizes and counts are allowed.
 
+use crate::labels::Labels;
 use crate::refusal::Refusal;
 use crate::volume::segment_count;
 use quoin_types::limits::{
@@ -14,7 +15,12 @@ pub const SEGMENTS_MAX: u64 = VOLUME_BYTES_MAX / SEGMENT_BYTES_DEFAULT;
 pub const MEMBER_NAME_BYTES_MAX: usize = 63;
 /// The longest address, zone or version, in bytes.
 pub const TEXT_BYTES_MAX: usize = 256;
+/// The most labels of a storage node, and the most that a volume may ask for.
+pub const LABELS_MAX: usize = 64;
+/// The longest key or value of a label, in bytes: the longest key in Kubernetes.
+const LABEL_BYTES_MAX: usize = 317;
 
+const LABEL_HINT: &str = "a label's key and value have 1 to 317 ASCII letters, digits and . _ - / each (the first a letter, a digit or _)";
 const VOLUME_NAME_HINT: &str =
     "a volume's name has 1 to 128 ASCII letters, digits and . _ - : / (the first a letter, a digit or _)";
 const SNAPSHOT_NAME_HINT: &str =
@@ -35,6 +41,18 @@ pub fn check_snapshot_name(name: &str) -> Result<(), Refusal> {
 /// Checks the name of a storage node or gateway: like a volume's, but at most 63 bytes and without `:` and `/`.
 pub fn check_member_name(name: &str, what: &str) -> Result<(), Refusal> {
     check_name(name, MEMBER_NAME_BYTES_MAX, b"._-", what, MEMBER_NAME_HINT)
+}
+
+/// Checks the labels of a storage node, or those that a volume asks for.
+pub fn check_labels(labels: &Labels) -> Result<(), Refusal> {
+    if labels.len() > LABELS_MAX {
+        return Err(Refusal::Invalid(
+            format!("{} labels are too many", labels.len()),
+            "at most 64 are allowed",
+        ));
+    }
+    let mut words = labels.iter().flat_map(|(key, value)| [key, value]);
+    words.try_for_each(|word| check_name(word, LABEL_BYTES_MAX, b"._-/", "a label", LABEL_HINT))
 }
 
 fn check_name(name: &str, max: usize, others: &[u8], what: &str, hint: &'static str) -> Result<(), Refusal> {

@@ -13,6 +13,25 @@ pub enum ReplicaState {
     Dropping,
 }
 
+/// Why a replica was made.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Reason {
+    /// Managers before format 5 do not record it.
+    Unknown,
+    /// Its volume was created or grew.
+    Created,
+    /// An operator moved or added copies.
+    Requested,
+    /// A copy was lost or had failed.
+    Repair,
+    /// Another node was drained.
+    Drain,
+    /// Another node was much fuller.
+    Balance,
+    /// The volume was used on its machine.
+    Local,
+}
+
 /// One copy of one segment.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Replica {
@@ -24,6 +43,8 @@ pub struct Replica {
     pub disk: DiskId,
     /// Whether it exists yet, and whether it is to be dropped.
     pub state: ReplicaState,
+    /// Why it was made.
+    pub reason: Reason,
 }
 
 /// How far a change has come.
@@ -87,6 +108,11 @@ impl Segment {
     pub fn next_voters(&self) -> impl Iterator<Item = &Replica> {
         let leaves = |id: ReplicaId| self.change.as_ref().is_some_and(|change| change.remove.contains(&id));
         self.members().map(|(replica, _)| replica).filter(move |replica| !leaves(replica.id))
+    }
+
+    /// The replicas that are being filled.
+    pub fn learners(&self) -> impl Iterator<Item = &Replica> {
+        self.members().filter(|(_, role)| !role.votes()).map(|(replica, _)| replica)
     }
 
     /// Whether every voter exists on its disk.

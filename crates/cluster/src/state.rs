@@ -9,7 +9,7 @@ use crate::managers::{Format, Manager};
 use crate::node::Node;
 use crate::recovery::Recovery;
 use crate::requests::AnsweredRequests;
-use crate::segment::{Replica, Segment};
+use crate::segment::{Reason, Replica, ReplicaState, Segment};
 use crate::volume::{Volume, VolumeStage};
 use prost::Message as _;
 use quoin_types::{
@@ -232,9 +232,11 @@ impl State {
         VolumeId(self.counters.volume)
     }
 
-    pub(crate) fn next_replica(&mut self) -> ReplicaId {
+    /// A replica that its node has yet to create.
+    pub(crate) fn new_replica(&mut self, node: NodeId, disk: DiskId, reason: Reason) -> Replica {
         self.counters.replica += 1;
-        ReplicaId(self.counters.replica)
+        let reason = if self.format < Format::V5 { Reason::Unknown } else { reason };
+        Replica { id: ReplicaId(self.counters.replica), node, disk, state: ReplicaState::Creating, reason }
     }
 
     pub(crate) fn next_snapshot(&mut self) -> SnapshotId {

@@ -1,6 +1,7 @@
 //! A volume: what clients see, who may write, and its snapshots.
 
 use crate::command::SegmentAt;
+use crate::labels::Placement;
 use crate::segment::{Replica, Segment};
 use quoin_types::{
     Durability, Epoch, GatewayId, Generation, InstanceId, Purpose, SegmentId, SnapshotId, VolumeId, quorum,
@@ -83,6 +84,8 @@ pub struct Volume {
     pub min_replicas: Option<u32>,
     /// When a write is acknowledged.
     pub durability: Durability,
+    /// Where its owner wants its copies.
+    pub placement: Placement,
     /// Whether this is a tombstone.
     pub deleting: bool,
     /// The size that the volume gets when the replicas of its new segments exist.

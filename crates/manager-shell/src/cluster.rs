@@ -94,6 +94,10 @@ impl Cluster for ClusterService {
         route!(self, request, set_node_mode)
     }
 
+    async fn label_node(&self, request: Request<v1::LabelNodeRequest>) -> Result<Response<v1::Node>, Status> {
+        route!(self, request, label_node)
+    }
+
     async fn announce_maintenance(
         &self,
         request: Request<v1::AnnounceMaintenanceRequest>,
@@ -267,6 +271,10 @@ impl Api {
         asked: v1::RemoveNodeRequest,
     ) -> Result<v1::RemoveNodeReply, Failure> {
         self.ask(call, Asked::RemoveNode(asked)).await
+    }
+
+    async fn label_node(&self, call: Call, asked: v1::LabelNodeRequest) -> Result<v1::Node, Failure> {
+        self.ask(call, Asked::LabelNode(asked)).await
     }
 
     async fn set_node_mode(&self, call: Call, asked: v1::SetNodeModeRequest) -> Result<v1::Node, Failure> {

@@ -24,7 +24,7 @@ pub(crate) enum Command {
     Volume(VolumeArgs),
     /// Create, list and delete snapshots of volumes
     Snapshot(SnapshotArgs),
-    /// List, show, cordon, drain and remove storage nodes
+    /// List, show, label, cordon, drain and remove storage nodes
     Node(NodeArgs),
     /// Limit the size of volumes
     Quota(QuotaArgs),
@@ -142,6 +142,8 @@ pub(crate) enum NodeCommand {
     List,
     /// Show one storage node and what it holds
     Show(command::node_show::ShowArgs),
+    /// Set or remove labels of a storage node, which volumes can ask for
+    Label(command::node_label::LabelArgs),
     /// Give a storage node no new copies
     Cordon(command::node_mode::ModeArgs),
     /// Give a storage node new copies again, and move no more off it

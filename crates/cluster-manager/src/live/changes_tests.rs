@@ -47,6 +47,7 @@ impl Leader {
             min_replicas,
             durability: Durability::Flush,
             candidates: (1..=u64::from(replicas)).map(node).collect(),
+            placement: Default::default(),
         });
         leader.settle();
         let time = leader.state.time();
@@ -100,6 +101,7 @@ impl Leader {
             at: SegmentAt { index, generation: segment.generation },
             add: vec![NodeId(4)],
             remove: vec![segment.replicas.iter().find(|replica| replica.node == NodeId(1)).unwrap().id],
+            reason: quoin_cluster::Reason::Requested,
         };
         let segments = (0..).zip(&volume.segments).map(change).collect();
         let (volume, epoch) = (volume.id, volume.epoch);
@@ -217,6 +219,7 @@ fn copies_are_not_removed_while_the_remaining_ones_are_behind() {
         at: SegmentAt { index, generation: segment.generation },
         add: Vec::new(),
         remove: segment.replicas.iter().filter(|replica| replica.node.0 != 3).map(|r| r.id).collect(),
+        reason: quoin_cluster::Reason::Requested,
     };
     let segments = (0..).zip(segments).map(change).collect();
     let (volume, epoch) = (leader.volume().id, leader.volume().epoch);
@@ -413,6 +416,7 @@ fn a_gateway_is_the_steward_of_a_few_volumes_at_once() {
             min_replicas: None,
             durability: Durability::Flush,
             candidates: (1..=3).map(node).collect(),
+            placement: Default::default(),
         });
         leader.settle();
         leader.apply(&Command::BeginSnapshot { volume: name, name: "s".to_owned() });

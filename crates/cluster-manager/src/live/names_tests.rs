@@ -97,6 +97,7 @@ fn attach(state: &mut State, name: &str, instance: InstanceId) {
         min_replicas: None,
         durability: Durability::Flush,
         candidates: vec![Candidate { node: NodeId(1), free_bytes: 1 << 40 }],
+        placement: Default::default(),
     };
     apply(state, &create).unwrap();
     let created = state.volume_named(name).unwrap().replicas().map(|(.., replica)| replica.id).collect();

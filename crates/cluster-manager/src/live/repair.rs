@@ -3,8 +3,8 @@
 use super::stewards::is_hopeless;
 use super::{Live, Presence};
 use quoin_cluster::planner::repair::{self, Held, Outage, Outlook, Plan, Seen};
-use quoin_cluster::{ChangeStage, Command, Replica, Segment, SegmentAt, State, Volume};
-use quoin_types::{Moment, NodeId, ReplicaId, SegmentId, VolumeId};
+use quoin_cluster::{Change, Command, Reason, Replica, Segment, SegmentAt, State, Volume};
+use quoin_types::{Moment, NodeId, SegmentId, VolumeId};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -17,8 +17,8 @@ const AGAIN_AFTER: u32 = 20;
 pub(super) struct Repairs {
     /// When to plan next. Often enough, and cheap even in large clusters.
     next_at: Moment,
-    /// The copies whose replacement it has begun, and when that was last under way.
-    begun: BTreeMap<SegmentId, Begun>,
+    /// The segments whose copies the managers replace by themselves, and when that was last under way.
+    begun: BTreeMap<SegmentId, Moment>,
     /// Since when some nodes have been much fuller than others.
     uneven_since: Option<Moment>,
     /// What the last plan said.
@@ -26,16 +26,6 @@ pub(super) struct Repairs {
     held: BTreeMap<NodeId, Held>,
     lost: usize,
     outage: Option<Outage>,
-}
-
-/// A change that this leader has begun.
-#[derive(Debug)]
-struct Begun {
-    leaving: Vec<ReplicaId>,
-    /// When it was last under way.
-    under_way: Moment,
-    /// Whether it is given up if the copies that leave are good where they are.
-    may_stay: bool,
 }
 
 /// Copies move to emptier nodes if these have been so for this many times `replace_after`.
@@ -69,6 +59,12 @@ impl Live {
             let report = attachment.and_then(|attachment| self.word_of(volume, attachment, now));
             report.is_some_and(|report| !report.is_current(at) || report.in_sync(replica))
         };
+        let used_on = |volume: &Volume| {
+            let attachment = volume.attachment.as_ref()?;
+            self.word_of(volume, attachment, now).filter(|report| report.clients > 0)?;
+            Some(self.gateways.get(&attachment.gateway)?.machine.as_str())
+                .filter(|machine| !machine.is_empty())
+        };
         let rests = |segment: SegmentId| self.repairs.begun.contains_key(&segment);
         let seen = Seen {
             now: self.time(now),
@@ -77,21 +73,22 @@ impl Live {
             failed: &failed,
             is_tended: &is_tended,
             is_used: &is_used,
+            used_on: &used_on,
             balances,
             rests: &rests,
         };
-        let Plan { begin, give_up, outlook, held, lost, outage, only_balances } = repair::plan(state, &seen);
+        let Plan { begin, give_up, outlook, held, lost, outage } = repair::plan(state, &seen);
         for (volume, changes) in &begin {
             for change in changes {
                 let segment = SegmentId { volume: *volume, index: change.at.index };
-                let (leaving, may_stay) =
-                    (change.remove.clone(), !only_balances && !change.remove.is_empty());
-                self.repairs.begun.insert(segment, Begun { leaving, under_way: now, may_stay });
+                self.repairs.begun.insert(segment, now);
             }
         }
         for (volume, segments) in &give_up {
             let segment = |at: &SegmentAt| SegmentId { volume: *volume, index: at.index };
-            segments.iter().for_each(|at| drop(self.repairs.begun.remove(&segment(at))));
+            for at in segments {
+                self.repairs.begun.remove(&segment(at));
+            }
         }
         let Repairs { next_at, begun, .. } = std::mem::take(&mut self.repairs);
         self.repairs = Repairs { next_at, begun, uneven_since, outlook, held, lost, outage };
@@ -106,35 +103,33 @@ impl Live {
     /// Gives up replacements that are no longer needed: the storage node is back, and its copy is in sync before the new
     /// one; or the node is no longer drained.
     fn keep_wanted(&mut self, state: &State, now: Moment, replace_after: Duration) -> Vec<Command> {
-        let mut begun = std::mem::take(&mut self.repairs.begun);
         let mut kept: BTreeMap<VolumeId, Vec<SegmentAt>> = BTreeMap::new();
         let (again_after, time) = (self.interval * AGAIN_AFTER, self.time(now));
-        begun.retain(|id, Begun { leaving, under_way, may_stay }| {
-            let Some(volume) = state.volumes().get(&id.volume) else { return false };
-            let Some(segment) = volume.segments.get(id.index as usize) else { return false };
-            if !is_filling(segment, leaving) {
-                return now.since(*under_way) < again_after;
+        self.repairs.begun.retain(|_, under_way| now.since(*under_way) < again_after);
+        for volume in state.tended_volumes() {
+            for (at, segment) in volume.segments_at() {
+                let id = SegmentId { volume: volume.id, index: at.index };
+                let Some((change, reason)) = own_change(segment) else { continue };
+                self.repairs.begun.insert(id, now);
+                let attachment = volume.attachment.as_ref();
+                let report = attachment.and_then(|attachment| self.word_of(volume, attachment, now));
+                let report = report.filter(|report| report.is_current(at));
+                let is_wanted = |replica: &Replica| {
+                    let node = state.nodes().get(&replica.node);
+                    let may_stay = node.is_some_and(|node| {
+                        let is_leaving = node.is_drained() || node.is_flapping(replace_after, time);
+                        !is_leaving && self.node_presence(node, now) == Presence::Online
+                    });
+                    may_stay && report.is_some_and(|report| report.in_sync(replica))
+                };
+                let replaces = matches!(reason, Reason::Repair | Reason::Drain) && !change.remove.is_empty();
+                if replaces
+                    && segment.voters().filter(|replica| change.remove.contains(&replica.id)).all(is_wanted)
+                {
+                    kept.entry(volume.id).or_default().push(at);
+                }
             }
-            *under_way = now;
-            let at = SegmentAt { index: id.index, generation: segment.generation };
-            let attachment = volume.attachment.as_ref();
-            let report = attachment.and_then(|attachment| self.word_of(volume, attachment, now));
-            let report = report.filter(|report| report.is_current(at));
-            let is_wanted = |replica: &Replica| {
-                let node = state.nodes().get(&replica.node);
-                let may_stay = node.is_some_and(|node| {
-                    let is_leaving = node.is_drained() || node.is_flapping(replace_after, time);
-                    !is_leaving && self.node_presence(node, now) == Presence::Online
-                });
-                may_stay && report.is_some_and(|report| report.in_sync(replica))
-            };
-            let mut replaced = segment.replicas.iter().filter(|replica| leaving.contains(&replica.id));
-            if *may_stay && replaced.all(is_wanted) {
-                kept.entry(id.volume).or_default().push(at);
-            }
-            true
-        });
-        self.repairs.begun = begun;
+        }
         aborted(state, kept).collect()
     }
 
@@ -167,8 +162,9 @@ fn aborted(state: &State, changes: BTreeMap<VolumeId, Vec<SegmentAt>>) -> impl I
     })
 }
 
-/// Whether these copies are still being replaced.
-fn is_filling(segment: &Segment, leaving: &[ReplicaId]) -> bool {
-    let change = segment.change.as_ref().filter(|change| change.stage == ChangeStage::Filling);
-    change.is_some_and(|change| change.remove == leaving)
+/// The change that fills new copies of a segment, and why, if the managers began it by themselves.
+fn own_change(segment: &Segment) -> Option<(&Change, Reason)> {
+    let (change, reason) = (segment.change.as_ref()?, segment.learners().next()?.reason);
+    matches!(reason, Reason::Repair | Reason::Drain | Reason::Balance | Reason::Local)
+        .then_some((change, reason))
 }

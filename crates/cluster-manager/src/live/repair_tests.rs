@@ -93,7 +93,15 @@ fn a_failed_copy_is_replaced_on_its_node_once_the_others_are_in_sync() {
     let begun = leader.repair_after(103, &[], report);
     let [Command::BeginChange { segments, replicas: None, .. }] = &begun[..] else { panic!("{begun:?}") };
     let at = SegmentAt { index: 1, generation: Generation(1) };
-    assert_eq!(*segments, [SegmentChange { at, add: vec![NodeId(2)], remove: vec![failed] }]);
+    assert_eq!(
+        *segments,
+        [SegmentChange {
+            at,
+            add: vec![NodeId(2)],
+            remove: vec![failed],
+            reason: quoin_cluster::Reason::Requested
+        }]
+    );
     let (_, report) = with_failed(&leader, &[]);
     assert_eq!(leader.repair_after(105, &[], report), [], "once");
 }

@@ -216,6 +216,7 @@ fn attach(leader: &mut Leader, gateway: &GatewayId, second: u32) {
         min_replicas: None,
         durability: Durability::Flush,
         candidates: vec![Candidate { node: NodeId(1), free_bytes: 1 << 40 }],
+        placement: Default::default(),
     };
     apply(&mut leader.state, &create).unwrap();
     let volume = leader.state.volume_named("v").unwrap();

@@ -3,7 +3,7 @@
 
 use super::request::Refused;
 use super::step::{Context, Point, Step, Until};
-use super::volumes::{candidates, show, volume_of};
+use super::volumes::{candidates, explained, show, volume_of};
 use quoin_api::v1;
 use quoin_cluster::planner::changes::{Move, plan_count, plan_move, plan_spread};
 use quoin_cluster::{ChangeStage, Command, Node, Refusal, RefusalKind, Replica, SegmentAt, State, Volume};
@@ -34,7 +34,8 @@ pub(super) fn move_replica(
         let volume = named(cx.state, &asked.volume)?;
         let to = if asked.to.is_empty() { None } else { Some(node(&asked.to)?) };
         let wish = Move { segment: asked.segment, from: node(&asked.from)?, to };
-        let segments = plan_move(cx.state, volume, &candidates, wish)?;
+        let segments = plan_move(cx.state, volume, &candidates, wish)
+            .map_err(|refusal| explained(refusal, &volume.placement, cx))?;
         let (volume, epoch) = (volume.id, volume.epoch);
         Ok(Plan::Do(Command::BeginChange { volume, epoch, replicas: None, segments }))
     })
@@ -50,7 +51,8 @@ pub(super) fn spread_replicas(
         let volume = named(cx.state, &asked.volume)?;
         let worth = worth(cx, volume);
         let worth_of = |replica: &Replica| worth.get(&replica.id).copied().unwrap_or(0);
-        let segments = plan_spread(cx.state, volume, &candidates, worth_of)?;
+        let segments = plan_spread(cx.state, volume, &candidates, worth_of)
+            .map_err(|refusal| explained(refusal, &volume.placement, cx))?;
         let (volume, epoch) = (volume.id, volume.epoch);
         if segments.is_empty() {
             return Ok(Plan::Nothing(volume));
@@ -70,7 +72,8 @@ pub(super) fn set_replicas(
         let volume = named(cx.state, &asked.volume)?;
         let worth = worth(cx, volume);
         let worth_of = |replica: &Replica| worth.get(&replica.id).copied().unwrap_or(0);
-        let segments = plan_count(cx.state, volume, &candidates, asked.replicas, worth_of)?;
+        let segments = plan_count(cx.state, volume, &candidates, asked.replicas, worth_of)
+            .map_err(|refusal| explained(refusal, &volume.placement, cx))?;
         if segments.is_empty() && volume.replicas == asked.replicas {
             return Ok(Plan::Nothing(volume.id));
         }

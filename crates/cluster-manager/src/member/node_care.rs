@@ -4,18 +4,17 @@ use super::changes::node_called;
 use super::managers::check_upgraded;
 use super::request::{Refused, Reply};
 use super::step::{Context, Point, Step, other_request};
+use crate::excluded::first_few;
 use crate::stopping::would_wait;
 use quoin_api::v1;
 use quoin_cluster::codec::node::mode_from_message;
-use quoin_cluster::{Command, Node, Outcome};
+use quoin_cluster::{Command, Node, Outcome, rules};
 use quoin_types::NodeId;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// The longest maintenance that can be announced.
 const MAINTENANCE_MAX: Duration = Duration::from_secs(7 * 86_400);
-/// How many volumes a refusal names.
-const NAMED_MAX: usize = 5;
 
 /// Forgets a node that is gone for good.
 pub(super) fn remove(asked: &v1::RemoveNodeRequest, point: Point, cx: &Context<'_>) -> Result<Step, Refused> {
@@ -43,6 +42,26 @@ pub(super) fn set_mode(
     point: Point,
     cx: &Context<'_>,
 ) -> Result<Step, Refused> {
+    let mode = mode_from_message(asked.mode).map_err(|_| Refused::invalid("an unknown mode of a node"))?;
+    change(&asked.name, point, cx, |node| Command::SetNodeMode { node, mode })
+}
+
+/// Sets and removes labels of a node.
+pub(super) fn label(asked: &v1::LabelNodeRequest, point: Point, cx: &Context<'_>) -> Result<Step, Refused> {
+    rules::check_labels(&asked.set)?;
+    change(&asked.name, point, cx, |node| {
+        let remove = cx.state.nodes()[&node].labels.keys().filter(|key| asked.remove.contains(key));
+        Command::LabelNode { node, set: asked.set.clone(), remove: remove.cloned().collect() }
+    })
+}
+
+/// Proposes a command about a node, and answers with the node.
+fn change(
+    name: &str,
+    point: Point,
+    cx: &Context<'_>,
+    command: impl FnOnce(NodeId) -> Command,
+) -> Result<Step, Refused> {
     match point {
         Point::Begun => Ok(Step::Read),
         Point::Applied(result) => match result? {
@@ -54,10 +73,7 @@ pub(super) fn set_mode(
                 return show(id, cx);
             }
             check_upgraded(cx)?;
-            let mode =
-                mode_from_message(asked.mode).map_err(|_| Refused::invalid("an unknown mode of a node"))?;
-            let node = node_called(cx.state, &asked.name)?;
-            Ok(Step::Propose(Command::SetNodeMode { node: node.id, mode }))
+            Ok(Step::Propose(command(node_called(cx.state, name)?.id)))
         }
     }
 }
@@ -110,10 +126,7 @@ fn check_nobody_waits(nodes: &BTreeSet<NodeId>, cx: &Context<'_>) -> Result<(), 
     if waiting.is_empty() {
         return Ok(());
     }
-    let mut names = waiting.iter().take(NAMED_MAX).map(String::as_str).collect::<Vec<_>>().join(", ");
-    if waiting.len() > NAMED_MAX {
-        names = format!("{names} and {} more", waiting.len() - NAMED_MAX);
-    }
+    let names = first_few(&waiting);
     let message = format!("too few good copies would be left, and clients would wait, of volumes: {names}");
     Err(Refused::precondition(message, "wait until `quoin status` is healthy, or use --force"))
 }

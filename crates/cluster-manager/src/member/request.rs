@@ -29,6 +29,7 @@ pub enum Request {
     RemoveNode(v1::RemoveNodeRequest),
     SetNodeMode(v1::SetNodeModeRequest),
     AnnounceMaintenance(v1::AnnounceMaintenanceRequest),
+    LabelNode(v1::LabelNodeRequest),
     SetQuota(v1::SetQuotaRequest),
     SetOvercommit(v1::SetOvercommitRequest),
     TransferLeader(v1::TransferLeaderRequest),

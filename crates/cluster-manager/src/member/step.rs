@@ -106,6 +106,7 @@ pub(super) fn step(request: &Request, point: Point, cx: &mut Context<'_>) -> Res
         Request::NodeHeartbeat(asked) => nodes::heartbeat(asked, &point, cx),
         Request::RemoveNode(asked) => node_care::remove(asked, point, cx),
         Request::SetNodeMode(asked) => node_care::set_mode(asked, point, cx),
+        Request::LabelNode(asked) => node_care::label(asked, point, cx),
         Request::AnnounceMaintenance(asked) => node_care::announce_maintenance(asked, point, cx),
         Request::ReportReplicas(asked) => nodes::report_replicas(asked, point, cx),
         Request::Attach(asked) => gateways::attach(asked, point, cx),

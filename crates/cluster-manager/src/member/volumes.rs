@@ -5,11 +5,14 @@
 //! zones that the copies should be spread over. That takes one heartbeat, or three if a node is gone. If the request
 //! has too little time left, the leader uses the nodes that are online, if there are enough.
 
+use super::managers::check_upgraded;
 use super::request::Refused;
 use super::step::{Context, Point, Step, Until, other_request};
+use crate::excluded;
 use crate::live::{Candidates, InUse};
 use quoin_api::v1;
-use quoin_cluster::{Candidate, Command, Outcome, RefusalKind, VolumeStage};
+use quoin_cluster::codec::placement;
+use quoin_cluster::{Candidate, Command, Outcome, Placement, Refusal, RefusalKind, VolumeStage, rules};
 use quoin_types::VolumeId;
 use quoin_types::limits::SEGMENT_BYTES_DEFAULT;
 use std::time::Duration;
@@ -26,13 +29,19 @@ pub(super) fn create(
     point: Point,
     cx: &mut Context<'_>,
 ) -> Result<Step, Refused> {
+    let placement = placement::from_message(asked.placement.clone());
     match point {
-        Point::Applied(result) => until_made(volume_of(result?)?, cx),
+        Point::Applied(Err(refusal)) => Err(explained(refusal, &placement, cx)),
+        Point::Applied(Ok(outcome)) => until_made(volume_of(outcome)?, cx),
         Point::Look(Until::Made(id)) => until_made(id, cx),
         Point::Begun | Point::Current | Point::Look(_) => {
             let durability = v1::Durability::try_from(asked.durability)
                 .map_err(|_| Refused::invalid("an unknown durability"))?
                 .or_default();
+            if placement != Placement::default() {
+                check_upgraded(cx)?;
+                rules::check_labels(&placement.on)?;
+            }
             let or_default = |value, default| if value == 0 { default } else { value };
             let replicas = if asked.replicas == 0 { REPLICAS_DEFAULT } else { asked.replicas };
             let Some(candidates) = candidates(replicas, cx)? else {
@@ -45,6 +54,7 @@ pub(super) fn create(
                 replicas,
                 min_replicas: Some(asked.min_replicas).filter(|min| *min > 0),
                 durability,
+                placement,
                 candidates,
             }))
         }
@@ -57,7 +67,11 @@ pub(super) fn resize(
     cx: &mut Context<'_>,
 ) -> Result<Step, Refused> {
     match point {
-        Point::Applied(result) => until_grown(volume_of(result?)?, cx),
+        Point::Applied(Err(refusal)) => Err(match cx.state.volume_named(&asked.name) {
+            Some(volume) => explained(refusal, &volume.placement, cx),
+            None => refusal.into(),
+        }),
+        Point::Applied(Ok(outcome)) => until_grown(volume_of(outcome)?, cx),
         Point::Look(Until::Grown(id)) => until_grown(id, cx),
         Point::Begun | Point::Current | Point::Look(_) => {
             let (name, size_bytes) = (asked.name.clone(), asked.size_bytes);
@@ -119,6 +133,23 @@ pub(super) fn candidates(replicas: u32, cx: &Context<'_>) -> Result<Option<Vec<C
         online.len()
     );
     Err(Refused::precondition(message, "try again in a few seconds"))
+}
+
+/// If there are too few nodes, adds which ones were left out, and why.
+pub(super) fn explained(refusal: Refusal, placement: &Placement, cx: &Context<'_>) -> Refused {
+    let lacks_nodes = matches!(
+        refusal,
+        Refusal::TooFewNodes { .. } | Refusal::TooFewOtherNodes { .. } | Refusal::NoOtherMachine(_)
+    );
+    let mut refused = Refused::from(refusal);
+    if lacks_nodes {
+        let view = cx.view();
+        refused.message += &excluded::listed(&view, placement, |node| excluded::why(&view, node, placement));
+        if !placement.on.is_empty() {
+            refused.hint += "; `quoin node label` sets labels";
+        }
+    }
+    refused
 }
 
 fn until_made(id: VolumeId, cx: &Context<'_>) -> Result<Step, Refused> {

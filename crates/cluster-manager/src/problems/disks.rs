@@ -1,12 +1,15 @@
 //! What is wrong with the disks of storage nodes.
 
 use super::{Problem, Rank};
+use crate::excluded::first_few;
 use crate::live::NodeReport;
 use crate::view::View;
 use quoin_api::v1;
 
 /// From here on, disks that fill up are mentioned, in percent.
 const FILLING: u64 = 80;
+/// From here on, the managers move copies to a disk only to repair them.
+const NEARLY_FULL: u64 = 90;
 
 /// Damage that is not repaired yet. It is rarely seen here, because a repair takes moments if a good copy is in reach.
 pub(super) fn damage(node: &v1::Node) -> Option<String> {
@@ -34,30 +37,33 @@ pub(super) fn full_filesystem(node: &v1::Node) -> Option<String> {
 
 /// One line about all disks that cannot keep up with what is written to them.
 pub(super) fn slow(view: &View<'_>) -> Option<Problem> {
-    let nodes = view.state.nodes().values().map(|node| view.node(node));
-    let slow = nodes.filter(|node| node.disk_is_slow && node.health() == v1::NodeHealth::Online);
-    let slow: Vec<String> = slow.map(|node| node.name).collect();
+    let online = view.state.nodes().values().filter(|node| node.health.is_online());
+    let slow = online.filter(|node| view.live.node_report(node).is_some_and(|report| report.disk_is_slow));
+    let slow: Vec<String> = slow.map(|node| node.name.clone()).collect();
     if slow.is_empty() {
         return None;
     }
     let text = format!(
         "storage node {}: the disk cannot keep up with what is written, so writes are slowed down",
-        slow.join(", ")
+        first_few(&slow)
     );
     Some((Rank::Notable, text))
 }
 
-/// One line about all disks that fill up, before anybody has to wait for space.
-pub(super) fn filling(view: &View<'_>) -> Option<Problem> {
-    let told = |node| {
-        Some((view.node_name(node), used_percent(view.live.node_report(&view.state.nodes()[&node])?)?))
-    };
-    let filling = view.state.nodes().keys().filter_map(|node| told(*node));
-    let filling: Vec<String> = filling.map(|(name, percent)| format!("{name} ({percent} %)")).collect();
-    (!filling.is_empty()).then(|| {
-        let text =
-            format!("disks fill up: {}; add storage nodes, or delete what is not needed", filling.join(", "));
-        (Rank::Notable, text)
+/// One line about all disks that are nearly full and one about those that fill up, before anybody has to wait for space.
+pub(super) fn filling(view: &View<'_>) -> impl Iterator<Item = Problem> {
+    let levels = [
+        (NEARLY_FULL..u64::MAX, "disks are nearly full, and only repairs move copies there"),
+        (FILLING..NEARLY_FULL, "disks fill up"),
+    ];
+    levels.into_iter().filter_map(|(percents, what)| {
+        let named = view.state.nodes().values().filter_map(|node| {
+            let percent = used_percent(view.live.node_report(node)?)?;
+            percents.contains(&percent).then(|| format!("{} ({percent} %)", node.name))
+        });
+        let named: Vec<String> = named.collect();
+        let text = format!("{what}: {}; add storage nodes, or delete what is not needed", first_few(&named));
+        (!named.is_empty()).then_some((Rank::Notable, text))
     })
 }
 

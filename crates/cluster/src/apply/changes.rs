@@ -37,7 +37,7 @@ pub(super) fn begin(
     check_wanted(volume, replicas, asked)?;
     let removed = asked.iter().flat_map(|change| &change.remove).copied().collect();
     let (lost, _) = nodes_of(state, volume, &removed);
-    let added: Vec<Vec<Replica>> = asked.iter().map(|change| new_replicas(state, &change.add)).collect();
+    let added: Vec<Vec<Replica>> = asked.iter().map(|change| new_replicas(state, change)).collect();
     state.change_volume(id, |volume| {
         if let Some(replicas) = replicas {
             volume.replicas = replicas;
@@ -113,13 +113,8 @@ fn check_wanted(volume: &Volume, replicas: Option<u32>, asked: &[SegmentChange])
     Ok(())
 }
 
-fn new_replicas(state: &mut State, nodes: &[NodeId]) -> Vec<Replica> {
-    let mut replicas = Vec::with_capacity(nodes.len());
-    for node in nodes {
-        let disk = state.nodes[node].disk;
-        replicas.push(Replica { id: state.next_replica(), node: *node, disk, state: ReplicaState::Creating });
-    }
-    replicas
+fn new_replicas(state: &mut State, change: &SegmentChange) -> Vec<Replica> {
+    change.add.iter().map(|node| state.new_replica(*node, state.nodes[node].disk, change.reason)).collect()
 }
 
 pub(super) fn enter_joint(

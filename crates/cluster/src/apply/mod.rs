@@ -55,6 +55,7 @@ fn dispatch(state: &mut State, command: &Command) -> Result<Outcome, Refusal> {
             remove_node::remove(state, *node, *disk, *start_count)
         }
         Command::SetNodeMode { node, mode } => node_modes::set(state, *node, *mode),
+        Command::LabelNode { node, set, remove } => node_modes::label(state, *node, set, remove),
         Command::ExcuseNodes { nodes, at, until } => node_modes::excuse(state, nodes, *at, *until),
         Command::ReportReplicas { node, disk, created, dropped } => {
             replicas::report(state, *node, *disk, created, dropped)
@@ -66,6 +67,7 @@ fn dispatch(state: &mut State, command: &Command) -> Result<Outcome, Refusal> {
             replicas,
             min_replicas,
             durability,
+            placement,
             candidates,
         } => {
             let wanted = volumes::Wanted {
@@ -75,6 +77,7 @@ fn dispatch(state: &mut State, command: &Command) -> Result<Outcome, Refusal> {
                 replicas: *replicas,
                 min_replicas: *min_replicas,
                 durability: *durability,
+                placement,
             };
             volumes::create(state, &wanted, candidates)
         }

@@ -2,8 +2,10 @@
 
 use crate::command::Outcome;
 use crate::health::ClusterTime;
+use crate::labels::Labels;
 use crate::node::Mode;
 use crate::refusal::Refusal;
+use crate::rules;
 use crate::state::State;
 use quoin_types::NodeId;
 
@@ -17,6 +19,25 @@ pub(super) fn set(state: &mut State, id: NodeId, mode: Mode) -> Result<Outcome, 
             Mode::Draining => ("node_draining", "is being drained"),
         };
         state.record(kind, &name, format!("storage node {name} {what}"));
+    }
+    Ok(Outcome::Node(id))
+}
+
+pub(super) fn label(
+    state: &mut State,
+    id: NodeId,
+    set: &Labels,
+    remove: &[String],
+) -> Result<Outcome, Refusal> {
+    let node = state.nodes.get_mut(&id).ok_or(Refusal::NodeUnknown(id))?;
+    let mut labels = node.labels.clone();
+    labels.retain(|key, _| !remove.contains(key));
+    labels.extend(set.clone());
+    rules::check_labels(&labels)?;
+    if labels != node.labels {
+        node.labels = labels;
+        let name = node.name.clone();
+        state.record("node_labelled", &name, format!("the labels of storage node {name} were changed"));
     }
     Ok(Outcome::Node(id))
 }

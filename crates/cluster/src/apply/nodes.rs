@@ -158,6 +158,7 @@ fn node_of(id: NodeId, asked: &RegisterNode, known: Option<&Node>, now: ClusterT
         health: known.map_or(Health::Online, |known| known.health),
         machine: asked.machine.clone(),
         mode: known.map_or(Mode::Open, |known| mode_after(known, asked)),
+        labels: known.map(|known| known.labels.clone()).unwrap_or_default(),
         excused_until: known.map_or(ClusterTime::ZERO, |known| known.excused_until),
         absences: known.map_or(Absences::default(), |known| known.absences),
     };

@@ -2,8 +2,9 @@
 
 use super::retire;
 use crate::command::{Candidate, Outcome};
+use crate::labels::Placement;
 use crate::node::Node;
-use crate::planner::placement::{self, Beside};
+use crate::planner::placement::{self, Beside, NodeLoad};
 use crate::refusal::Refusal;
 use crate::state::State;
 use quoin_types::{DiskId, NodeId, SegmentId, VolumeId};
@@ -39,12 +40,13 @@ fn places_elsewhere(state: &State, node: &Node) -> Result<BTreeMap<SegmentId, (N
     // The state does not know how much space is free, so the size of each disk stands in.
     let candidate = |node: &Node| Candidate { node: node.id, free_bytes: node.capacity_bytes };
     let candidates: Vec<Candidate> = state.nodes.values().map(candidate).collect();
-    let mut loads = placement::loads(state, &candidates);
+    let mut loads = placement::loads(state, &candidates, &Placement::default());
     let mut places = BTreeMap::new();
     for (id, lost) in unwritten {
         let volume = &state.volumes[&id.volume];
         let beside = Beside::of(state, &volume.segments[id.index as usize], &[lost]);
-        let placed = placement::place_beside(&mut loads, &beside, 1, volume.segment_bytes);
+        let allows = |load: &NodeLoad| volume.placement.allows(&state.nodes[&load.node]);
+        let placed = placement::place_beside(&mut loads, &beside, 1, volume.segment_bytes, allows);
         let too_few = Refusal::TooFewOtherNodes { replicas: 1, candidates: 0 };
         let other = placed.and_then(|nodes| nodes.first().copied()).ok_or(too_few)?;
         places.insert(id, (other, state.nodes[&other].disk));

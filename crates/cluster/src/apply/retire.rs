@@ -1,7 +1,7 @@
 //! Disks that are gone for good, and what happens to their replicas (rule C2).
 
 use crate::node::Node;
-use crate::segment::{Replica, ReplicaState, Segment};
+use crate::segment::{Reason, Replica, Segment};
 use crate::state::State;
 use quoin_types::{DiskId, NodeId, ReplicaId, ReplicaRole, SegmentId, VolumeId};
 use std::collections::BTreeSet;
@@ -53,8 +53,7 @@ fn recreate_unwritten(
     let mut created = Vec::new();
     for (segment, lost) in unwritten_on(state, volume, disk) {
         if let Some((node, disk)) = place(segment) {
-            let id = state.next_replica();
-            created.push((segment, lost, Replica { id, node, disk, state: ReplicaState::Creating }));
+            created.push((segment, lost, state.new_replica(node, disk, Reason::Created)));
         }
     }
     state.change_volume(volume, |volume| {

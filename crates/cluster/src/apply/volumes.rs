@@ -2,11 +2,12 @@
 
 use super::quotas;
 use crate::command::{Candidate, Outcome};
+use crate::labels::Placement;
 use crate::machine;
 use crate::planner::placement;
 use crate::refusal::Refusal;
 use crate::rules;
-use crate::segment::{Replica, ReplicaState, Segment};
+use crate::segment::{Reason, ReplicaState, Segment};
 use crate::state::State;
 use crate::volume::{Volume, VolumeStage, segment_count};
 use quoin_types::{Durability, Epoch, Generation, NodeId};
@@ -19,6 +20,7 @@ pub(super) struct Wanted<'a> {
     pub(super) replicas: u32,
     pub(super) min_replicas: Option<u32>,
     pub(super) durability: Durability,
+    pub(super) placement: &'a Placement,
 }
 
 pub(super) fn create(
@@ -29,13 +31,14 @@ pub(super) fn create(
     rules::check_volume_name(wanted.name)?;
     rules::check_size(wanted.size_bytes, wanted.segment_bytes)?;
     rules::check_replicas(wanted.replicas)?;
+    rules::check_labels(&wanted.placement.on)?;
     rules::check_min_replicas(wanted.min_replicas, wanted.replicas)?;
     if state.volume_named(wanted.name).is_some() {
         return Err(Refusal::VolumeExists(wanted.name.to_owned()));
     }
     quotas::check(state, wanted.name, 0, wanted.size_bytes, wanted.replicas)?;
     let sizes = segment_sizes(wanted.size_bytes, wanted.segment_bytes, 0);
-    let placed = plan(state, candidates, wanted.replicas, &sizes)?;
+    let placed = plan(state, candidates, wanted.placement, wanted.replicas, &sizes)?;
     let segments = new_segments(state, &placed);
     let id = state.next_volume();
     state.insert_volume(Volume {
@@ -46,6 +49,7 @@ pub(super) fn create(
         replicas: wanted.replicas,
         min_replicas: wanted.min_replicas,
         durability: wanted.durability,
+        placement: wanted.placement.clone(),
         deleting: false,
         growing_to_bytes: None,
         epoch: Epoch::ZERO,
@@ -96,7 +100,7 @@ pub(super) fn resize(
     let before = volume.size_bytes.max(volume.growing_to_bytes.unwrap_or(0));
     quotas::check(state, name, before, size_bytes, replicas)?;
     let sizes = segment_sizes(size_bytes, volume.segment_bytes, volume.segments.len());
-    let placed = plan(state, candidates, replicas, &sizes)?;
+    let placed = plan(state, candidates, &volume.placement, replicas, &sizes)?;
     let added = new_segments(state, &placed);
     state.change_volume(id, |volume| {
         volume.segments.extend(added);
@@ -137,17 +141,17 @@ fn segment_sizes(size_bytes: u64, segment_bytes: u64, first: usize) -> Vec<u64> 
 fn plan(
     state: &State,
     candidates: &[Candidate],
+    wanted: &Placement,
     replicas: u32,
     sizes: &[u64],
 ) -> Result<Vec<Vec<NodeId>>, Refusal> {
-    let loads = placement::loads(state, candidates);
-    let loads = if machine::may_use(state) { loads } else { placement::without_machines(loads) };
+    let loads = placement::loads(state, candidates, wanted);
     if sizes.is_empty() {
         return Ok(Vec::new());
     }
     let available = loads.len();
-    let wanted = usize::try_from(replicas).unwrap_or(usize::MAX);
-    placement::place(loads, wanted, sizes).ok_or(Refusal::TooFewNodes { replicas, candidates: available })
+    let place = if machine::may_use(state) { placement::place } else { placement::place_in_format_4 };
+    place(loads, replicas as usize, sizes).ok_or(Refusal::TooFewNodes { replicas, candidates: available })
 }
 
 /// Gives ids to planned replicas. The plan names only nodes that exist.
@@ -156,9 +160,7 @@ fn new_segments(state: &mut State, placed: &[Vec<NodeId>]) -> Vec<Segment> {
     for nodes in placed {
         let mut replicas = Vec::with_capacity(nodes.len());
         for node in nodes {
-            let disk = state.nodes[node].disk;
-            let id = state.next_replica();
-            replicas.push(Replica { id, node: *node, disk, state: ReplicaState::Creating });
+            replicas.push(state.new_replica(*node, state.nodes[node].disk, Reason::Created));
         }
         segments.push(Segment { generation: Generation(1), replicas, change: None });
     }

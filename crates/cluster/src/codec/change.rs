@@ -1,6 +1,6 @@
 //! Changes of configurations, as encoded in commands.
 
-use super::CodecError;
+use super::{CodecError, placement};
 use crate::command::{SegmentAt, SegmentChange};
 use quoin_api::v1;
 use quoin_types::{Epoch, Generation, NodeId, ReplicaId, VolumeId};
@@ -18,6 +18,7 @@ pub(super) fn to_message(change: &SegmentChange) -> v1::SegmentChange {
         at: Some(at_to_message(change.at)),
         add: change.add.iter().map(|node| node.0).collect(),
         remove: change.remove.iter().map(|replica| replica.0).collect(),
+        reason: placement::reason_to_message(change.reason).into(),
     }
 }
 
@@ -26,6 +27,7 @@ pub(super) fn from_message(m: v1::SegmentChange) -> Result<SegmentChange, CodecE
         at: at_from_message(&m.at.ok_or(CodecError::Field("segment"))?),
         add: m.add.into_iter().map(NodeId).collect(),
         remove: m.remove.into_iter().map(ReplicaId).collect(),
+        reason: placement::reason_from_message(m.reason)?,
     })
 }
 

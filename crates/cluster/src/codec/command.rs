@@ -2,7 +2,7 @@
 
 use super::{
     CodecError, change, cluster, directory, disk, durability, health, history, instance, instance_bytes,
-    node, optional_instance, random_16,
+    node, optional_instance, placement, random_16,
 };
 use crate::command::{Candidate, Command, Proposal, RegisterNode, RequestId};
 use crate::health::{ClusterTime, HealthChange};
@@ -66,6 +66,11 @@ fn to_message(command: &Command) -> Message {
             node: node.0,
             mode: node::mode_to_message(*mode).into(),
         }),
+        Command::LabelNode { node, set, remove } => Message::LabelNode(v1::LabelNodeCommand {
+            node: node.0,
+            set: set.clone(),
+            remove: remove.clone(),
+        }),
         Command::ExcuseNodes { nodes, at, until } => Message::ExcuseNodes(v1::ExcuseNodesCommand {
             nodes: nodes.iter().map(|node| node.0).collect(),
             cluster_time_ms: at.as_millis(),
@@ -86,6 +91,7 @@ fn to_message(command: &Command) -> Message {
             replicas,
             min_replicas,
             durability,
+            placement,
             candidates,
         } => Message::CreateVolume(v1::CreateVolumeCommand {
             name: name.clone(),
@@ -94,6 +100,7 @@ fn to_message(command: &Command) -> Message {
             replicas: *replicas,
             min_replicas: min_replicas.unwrap_or(0),
             durability: v1::Durability::from(*durability).into(),
+            placement: placement::to_message(placement),
             candidates: candidates_to_message(candidates),
         }),
         Command::DeleteVolume { name, expected_epoch } => Message::DeleteVolume(v1::DeleteVolumeCommand {
@@ -200,6 +207,7 @@ fn from_message(message: Message) -> Result<Command, CodecError> {
         Message::SetNodeMode(m) => {
             Command::SetNodeMode { node: NodeId(m.node), mode: node::mode_from_message(m.mode)? }
         }
+        Message::LabelNode(m) => Command::LabelNode { node: NodeId(m.node), set: m.set, remove: m.remove },
         Message::ExcuseNodes(m) => Command::ExcuseNodes {
             nodes: m.nodes.into_iter().map(NodeId).collect(),
             at: ClusterTime::from_millis(m.cluster_time_ms),
@@ -218,6 +226,7 @@ fn from_message(message: Message) -> Result<Command, CodecError> {
             replicas: m.replicas,
             min_replicas: Some(m.min_replicas).filter(|min| *min > 0),
             durability: durability(m.durability)?,
+            placement: placement::from_message(m.placement),
             candidates: candidates_from_message(&m.candidates),
         },
         Message::DeleteVolume(m) => {

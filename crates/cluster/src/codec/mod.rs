@@ -8,6 +8,7 @@ pub mod command;
 mod health;
 mod manager;
 pub mod node;
+pub mod placement;
 mod segment;
 pub mod snapshot;
 pub mod state;

@@ -1,10 +1,12 @@
 //! Segments, as encoded in snapshots of the state.
 
-use super::{CodecError, disk};
-use crate::segment::{Change, ChangeStage, Replica, ReplicaState, Segment};
+use super::{CodecError, disk, placement};
+use crate::segment::{Change, ChangeStage, Reason, Replica, ReplicaState, Segment};
 use quoin_api::v1;
 use quoin_types::{Generation, NodeId, ReplicaId};
+use std::collections::BTreeMap;
 
+/// Encodes a segment in format 4.
 pub(super) fn to_message(segment: &Segment) -> v1::StateSegment {
     let replica = |replica: &Replica| v1::StateReplica {
         id: replica.id.0,
@@ -25,13 +27,8 @@ pub(super) fn from_message(m: &v1::StateSegment) -> Result<Segment, CodecError> 
             id: ReplicaId(m.id),
             node: NodeId(m.node),
             disk: disk(&m.disk)?,
-            state: match v1::ReplicaState::try_from(m.state) {
-                Ok(v1::ReplicaState::Creating) => ReplicaState::Creating,
-                Ok(v1::ReplicaState::Ready) => ReplicaState::Ready,
-                Ok(v1::ReplicaState::Dropping) => ReplicaState::Dropping,
-                Ok(v1::ReplicaState::Unspecified) => return Err(CodecError::Field("state of a replica")),
-                Err(_) => return Err(CodecError::Unknown("state of a replica")),
-            },
+            state: state_from_message(m.state)?,
+            reason: Reason::Unknown,
         })
     };
     Ok(Segment {
@@ -39,6 +36,66 @@ pub(super) fn from_message(m: &v1::StateSegment) -> Result<Segment, CodecError> 
         replicas: m.replicas.iter().map(replica).collect::<Result<_, CodecError>>()?,
         change: m.change.as_ref().map(change_from_message).transpose()?,
     })
+}
+
+/// Encodes all segments of a volume, from format 5 on.
+pub(super) fn pack(segments: &[Segment]) -> v1::PackedSegments {
+    let (mut packed, mut places) = (v1::PackedSegments::default(), BTreeMap::new());
+    for (index, segment) in (0..).zip(segments) {
+        packed.generations.push(segment.generation.0);
+        packed.replica_counts.push(segment.replicas.len() as u32);
+        packed.changes.extend(segment.change.as_ref().map(|change| (index, change_to_message(change))));
+        for replica in &segment.replicas {
+            let place = places.entry((replica.node, replica.disk)).or_insert_with(|| {
+                packed.nodes.push(replica.node.0);
+                packed.disks.push(replica.disk.0.to_vec());
+                packed.nodes.len() as u32 - 1
+            });
+            packed.ids.push(replica.id.0);
+            packed.places.push(*place);
+            packed.push_states(replica_state(replica.state));
+            packed.push_reasons(placement::reason_to_message(replica.reason));
+        }
+    }
+    packed
+}
+
+pub(super) fn unpack(m: &v1::PackedSegments) -> Result<Vec<Segment>, CodecError> {
+    let total: usize = m.replica_counts.iter().map(|count| *count as usize).sum();
+    let fits = [m.ids.len(), m.places.len(), m.states.len(), m.reasons.len()] == [total; 4]
+        && m.generations.len() == m.replica_counts.len()
+        && m.nodes.len() == m.disks.len()
+        && m.places.iter().all(|place| (*place as usize) < m.nodes.len());
+    if !fits {
+        return Err(CodecError::Field("packed"));
+    }
+    let (mut segments, mut next) = (Vec::with_capacity(m.generations.len()), 0..total);
+    for (index, (generation, count)) in (0..).zip(m.generations.iter().zip(&m.replica_counts)) {
+        let mut replicas = Vec::with_capacity(*count as usize);
+        for at in next.by_ref().take(*count as usize) {
+            let place = m.places[at] as usize;
+            replicas.push(Replica {
+                id: ReplicaId(m.ids[at]),
+                node: NodeId(m.nodes[place]),
+                disk: disk(&m.disks[place])?,
+                state: state_from_message(m.states[at])?,
+                reason: placement::reason_from_message(m.reasons[at])?,
+            });
+        }
+        let change = m.changes.get(&index).map(change_from_message).transpose()?;
+        segments.push(Segment { generation: Generation(*generation), replicas, change });
+    }
+    Ok(segments)
+}
+
+fn state_from_message(value: i32) -> Result<ReplicaState, CodecError> {
+    match v1::ReplicaState::try_from(value) {
+        Ok(v1::ReplicaState::Creating) => Ok(ReplicaState::Creating),
+        Ok(v1::ReplicaState::Ready) => Ok(ReplicaState::Ready),
+        Ok(v1::ReplicaState::Dropping) => Ok(ReplicaState::Dropping),
+        Ok(v1::ReplicaState::Unspecified) => Err(CodecError::Field("state of a replica")),
+        Err(_) => Err(CodecError::Unknown("state of a replica")),
+    }
 }
 
 fn change_to_message(change: &Change) -> v1::StateChange {

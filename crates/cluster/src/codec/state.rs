@@ -2,7 +2,7 @@
 
 use super::{
     CodecError, cluster, disk, durability, health, history, instance_bytes, manager, node, optional_instance,
-    random_16, segment, snapshot,
+    placement, random_16, segment, snapshot,
 };
 use crate::command::{Outcome, Previous, RequestId};
 use crate::events::{Event, Events};
@@ -39,7 +39,7 @@ pub(crate) fn to_message(state: &State) -> v1::StateSnapshot {
         next_snapshot: state.counters.snapshot,
         managers: managers.map(|(id, known)| manager::to_message(*id, known)).collect(),
         nodes: state.nodes.values().map(node_to_message).collect(),
-        volumes: state.volumes.values().map(volume_to_message).collect(),
+        volumes: state.volumes.values().map(|volume| volume_to_message(volume, state.format)).collect(),
         retired_disks: state
             .retired_disks
             .iter()
@@ -154,6 +154,7 @@ fn node_to_message(node: &Node) -> v1::StateNode {
         health: health::to_message(node.health.cause()).into(),
         unreachable_since_ms: node.health.absence().map_or(0, |absence| absence.since.as_millis()),
         machine: node.machine.clone(),
+        labels: node.labels.clone(),
         mode: node::mode_to_message(node.mode).into(),
         excused_until_ms: node.excused_until.as_millis(),
         absences: node.absences.count,
@@ -178,6 +179,7 @@ fn node_from_message(m: v1::StateNode) -> Result<Node, CodecError> {
         version: m.version,
         health: absence.map_or(Health::Online, Health::Unreachable),
         machine: m.machine,
+        labels: m.labels,
         mode: node::mode_from_message(m.mode)?,
         excused_until: ClusterTime::from_millis(m.excused_until_ms),
         absences: Absences {
@@ -188,7 +190,11 @@ fn node_from_message(m: v1::StateNode) -> Result<Node, CodecError> {
     })
 }
 
-fn volume_to_message(volume: &Volume) -> v1::StateVolume {
+fn volume_to_message(volume: &Volume, format: Format) -> v1::StateVolume {
+    let (segments, packed) = match format {
+        Format::V4 => (volume.segments.iter().map(segment::to_message).collect(), None),
+        Format::V5 => (Vec::new(), Some(segment::pack(&volume.segments))),
+    };
     v1::StateVolume {
         id: volume.id.0,
         name: volume.name.clone(),
@@ -200,7 +206,9 @@ fn volume_to_message(volume: &Volume) -> v1::StateVolume {
         growing_to_bytes: volume.growing_to_bytes.unwrap_or(0),
         epoch: volume.epoch.0,
         attachment: volume.attachment.as_ref().map(snapshot::attachment_to_message),
-        segments: volume.segments.iter().map(segment::to_message).collect(),
+        segments,
+        packed,
+        placement: placement::to_message(&volume.placement),
         revision: volume.revision,
         snapshots: volume.snapshots.iter().map(snapshot::to_message).collect(),
         dirty: volume.dirty,
@@ -229,7 +237,11 @@ fn volume_from_message(m: v1::StateVolume) -> Result<Volume, CodecError> {
         attachment,
         run,
         dirty: m.dirty,
-        segments: m.segments.iter().map(segment::from_message).collect::<Result<_, _>>()?,
+        placement: placement::from_message(m.placement),
+        segments: match &m.packed {
+            Some(packed) => segment::unpack(packed)?,
+            None => m.segments.iter().map(segment::from_message).collect::<Result<_, _>>()?,
+        },
         snapshots: m.snapshots.into_iter().map(snapshot::from_message).collect::<Result<_, _>>()?,
         revision: m.revision,
     })

@@ -5,7 +5,7 @@ use super::placement::{self, Beside, NodeLoad};
 use crate::command::{Candidate, SegmentAt, SegmentChange};
 use crate::node::Mode;
 use crate::refusal::Refusal;
-use crate::segment::{Replica, Segment};
+use crate::segment::{Reason, Replica, Segment};
 use crate::state::State;
 use crate::volume::Volume;
 use quoin_types::{NodeId, ReplicaId, SegmentId};
@@ -30,8 +30,11 @@ pub fn plan_move(
     candidates: &[Candidate],
     wish: Move,
 ) -> Result<Vec<SegmentChange>, Refusal> {
-    let mut nodes = placement::loads(state, candidates);
+    let mut nodes = placement::loads(state, candidates, &volume.placement);
     if let Some(to) = wish.to {
+        if let Some(label) = state.nodes().get(&to).and_then(|node| volume.placement.lacking(node)) {
+            return Err(Refusal::LabelMissing { node: name_of(state, to), label });
+        }
         nodes.retain(|load| load.node == to);
         if nodes.is_empty() {
             let is_closed = state.nodes().get(&to).is_some_and(|node| node.mode != Mode::Open);
@@ -51,7 +54,7 @@ pub fn plan_move(
                 return Err(Refusal::NodeHasReplica { segment, node: name_of(state, to) });
             }
             let add = place(&mut nodes, &beside, 1, volume)?;
-            planned.push(SegmentChange { at, add, remove: vec![leaving.id] });
+            planned.push(SegmentChange { at, add, remove: vec![leaving.id], reason: Reason::Requested });
         }
     }
     if planned.is_empty() {
@@ -69,7 +72,7 @@ pub fn plan_count(
     replicas: u32,
     worth: impl Fn(&Replica) -> u32,
 ) -> Result<Vec<SegmentChange>, Refusal> {
-    let mut nodes = placement::loads(state, candidates);
+    let mut nodes = placement::loads(state, candidates, &volume.placement);
     let wanted = usize::try_from(replicas).unwrap_or(usize::MAX);
     let mut planned = Vec::new();
     for (at, segment) in volume.segments_at() {
@@ -83,7 +86,7 @@ pub fn plan_count(
             0 => Vec::new(),
             missing => place(&mut nodes, &Beside::of(state, segment, &[]), missing, volume)?,
         };
-        planned.push(SegmentChange { at, add, remove });
+        planned.push(SegmentChange { at, add, remove, reason: Reason::Requested });
     }
     Ok(planned)
 }
@@ -97,10 +100,10 @@ pub fn plan_spread(
     candidates: &[Candidate],
     worth: impl Fn(&Replica) -> u32,
 ) -> Result<Vec<SegmentChange>, Refusal> {
-    let mut nodes = placement::loads(state, candidates);
+    let mut nodes = placement::loads(state, candidates, &volume.placement);
     let (mut planned, mut is_crowded) = (Vec::new(), false);
     for (at, segment) in volume.segments_at().filter(|(_, segment)| segment.change.is_none()) {
-        let mut change = SegmentChange { at, add: Vec::new(), remove: Vec::new() };
+        let mut change = SegmentChange { at, add: Vec::new(), remove: Vec::new(), reason: Reason::Requested };
         for leaving in crowded(state, segment, &worth) {
             is_crowded = true;
             let leaving_all: Vec<ReplicaId> = change.remove.iter().copied().chain([leaving]).collect();
@@ -153,7 +156,9 @@ fn place(
 ) -> Result<Vec<NodeId>, Refusal> {
     let candidates = nodes.iter().filter(|load| !beside.nodes.contains(&load.node)).count();
     let placed =
-        placement::place_beside(nodes, beside, replicas, volume.segment_bytes.min(volume.size_bytes));
+        placement::place_beside(nodes, beside, replicas, volume.segment_bytes.min(volume.size_bytes), |_| {
+            true
+        });
     placed.ok_or(Refusal::TooFewOtherNodes {
         replicas: u32::try_from(replicas).unwrap_or(u32::MAX),
         candidates,

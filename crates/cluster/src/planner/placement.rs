@@ -5,12 +5,20 @@
 //! the fewest replicas in all; the lowest id. Nodes whose free space differs by less than a sixteenth of the greatest
 //! count as equal; otherwise the emptiest node would get every new volume until something is written to it. Planned
 //! replicas count as used space for the segments planned after them.
+//!
+//! Larger clusters have two more rules. Ties are shuffled, so that a node shares its segments with many others, which
+//! all help to rebuild it. And neighbouring segments are placed together, so that a volume does not depend on every node.
+//!
+//! Each manager places new segments by itself when it applies the log, so other rules need another format of the state.
 
 use crate::command::Candidate;
+use crate::labels::Placement;
 use crate::node::{Mode, Node};
 use crate::segment::Segment;
 use crate::state::State;
+use quoin_types::random::Random;
 use quoin_types::{NodeId, ReplicaId};
+use std::collections::BTreeSet;
 
 /// A node that may be given replicas.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -27,48 +35,83 @@ pub struct NodeLoad {
     pub is_full: bool,
     /// How many replicas it has.
     pub replicas: u64,
+    /// Of equal nodes, the one with the lowest number here is chosen, and then the one with the lowest id.
+    pub lot: u64,
 }
+
+impl NodeLoad {
+    /// The lot of a node in a cluster of so many. It is drawn anew with each replica that the node gets.
+    fn draw(node: NodeId, replicas: u64, nodes: usize) -> u64 {
+        if nodes < SHUFFLED_FROM { 0 } else { Random::new(node.0 ^ replicas << 32).next() }
+    }
+}
+
+/// With fewer nodes, most of them share segments anyway.
+const SHUFFLED_FROM: usize = 8;
+/// One more neighbouring segment is placed together for each so many nodes, up to [`STRETCH_MAX`].
+const NODES_PER_STRETCH: usize = 16;
+const STRETCH_MAX: usize = 16;
 
 /// Free space is compared in steps of the greatest free space divided by this.
 const FREE_STEPS: u128 = 16;
 
 /// Places `replicas` copies of each segment, which is given as the bytes that it will use at most. Returns the nodes of
 /// each segment in the order they were chosen, or `None` if there are fewer nodes than replicas.
-pub fn place(mut nodes: Vec<NodeLoad>, replicas: usize, segments: &[u64]) -> Option<Vec<Vec<NodeId>>> {
-    if nodes.len() < replicas {
-        return None;
-    }
-    nodes.sort_by_key(|load| load.node);
-    let nobody = Beside::default();
-    segments.iter().map(|bytes| place_beside(&mut nodes, &nobody, replicas, *bytes)).collect()
+pub fn place(nodes: Vec<NodeLoad>, replicas: usize, segments: &[u64]) -> Option<Vec<Vec<NodeId>>> {
+    // A stretch must be small compared with the disks, or they would fill unevenly.
+    let free_max = nodes.iter().map(|load| load.free_bytes).max().unwrap_or(0);
+    let fitting = free_max / FREE_STEPS as u64 / segments.first().map_or(1, |bytes| (*bytes).max(1));
+    let stretch = (nodes.len() / NODES_PER_STRETCH).min(fitting as usize).clamp(1, STRETCH_MAX);
+    place_stretches(nodes, replicas, segments, stretch)
 }
 
-/// The loads as older managers see them, which know nothing of machines and do not check whether there is room. All
-/// managers must place copies alike.
-pub(crate) fn without_machines(mut loads: Vec<NodeLoad>) -> Vec<NodeLoad> {
-    for load in &mut loads {
+/// Like [`place`], but exactly as older managers do it. They know nothing of machines, lots and stretches, and do not
+/// check whether there is room.
+pub(crate) fn place_in_format_4(
+    mut nodes: Vec<NodeLoad>,
+    replicas: usize,
+    segments: &[u64],
+) -> Option<Vec<Vec<NodeId>>> {
+    for load in &mut nodes {
         load.machine.clear();
-        load.is_full = false;
+        (load.is_full, load.lot) = (false, 0);
     }
-    loads
+    place_stretches(nodes, replicas, segments, 1)
 }
 
-/// The candidates that are online and open according to the state, without duplicates. The leader lists only such nodes,
-/// but one may be lost or closed before the command is carried out.
-pub fn loads(state: &State, candidates: &[Candidate]) -> Vec<NodeLoad> {
+fn place_stretches(
+    mut nodes: Vec<NodeLoad>,
+    replicas: usize,
+    segments: &[u64],
+    stretch: usize,
+) -> Option<Vec<Vec<NodeId>>> {
+    let mut placed = Vec::with_capacity(segments.len());
+    for sizes in segments.chunks(stretch) {
+        let chosen = place_beside(&mut nodes, &Beside::default(), replicas, sizes.iter().sum(), |_| true)?;
+        placed.extend(std::iter::repeat_n(chosen, sizes.len()));
+    }
+    Some(placed)
+}
+
+/// The candidates that are online, open and have the labels that are wanted, without duplicates. The leader lists only
+/// nodes that are online and open, but one may be lost or closed before the command is carried out.
+pub fn loads(state: &State, candidates: &[Candidate], wanted: &Placement) -> Vec<NodeLoad> {
     let mut loads: Vec<NodeLoad> = Vec::with_capacity(candidates.len());
-    for candidate in candidates {
+    let mut listed = BTreeSet::new();
+    for candidate in candidates.iter().filter(|candidate| listed.insert(candidate.node)) {
         let known = state.nodes().get(&candidate.node);
-        let repeated = loads.iter().any(|load| load.node == candidate.node);
-        let is_usable = |node: &&Node| node.health.is_online() && node.mode == Mode::Open && !repeated;
+        let is_usable =
+            |node: &&Node| node.health.is_online() && node.mode == Mode::Open && wanted.allows(node);
         if let Some(node) = known.filter(is_usable) {
+            let replicas = state.replica_count_on(node.id) as u64;
             loads.push(NodeLoad {
                 node: candidate.node,
                 zone: node.zone.clone(),
                 machine: node.machine().to_owned(),
                 free_bytes: candidate.free_bytes,
                 is_full: candidate.free_bytes == 0,
-                replicas: state.replica_count_on(candidate.node) as u64,
+                replicas,
+                lot: NodeLoad::draw(node.id, replicas, candidates.len()),
             });
         }
     }
@@ -103,6 +146,11 @@ impl<'a> Beside<'a> {
         !machine.is_empty() && self.machines.contains(&machine)
     }
 
+    /// How many of the replicas that stay are in this zone.
+    pub(super) fn in_zone(&self, zone: &str) -> usize {
+        self.zones.iter().filter(|other| **other == zone).count()
+    }
+
     /// Counts a further replica on this node.
     pub(super) fn add(&mut self, state: &'a State, node: NodeId) {
         if let Some(node) = state.nodes().get(&node) {
@@ -113,20 +161,21 @@ impl<'a> Beside<'a> {
     }
 }
 
-/// Places further replicas of one segment and counts their space as used. Returns their nodes in the order they were
-/// chosen, or `None` if there are too few.
+/// Places further replicas of one segment on nodes that it `allows`, and counts their space as used. Returns their
+/// nodes in the order they were chosen, or `None` if there are too few.
 pub fn place_beside(
     nodes: &mut [NodeLoad],
     beside: &Beside<'_>,
     replicas: usize,
     bytes: u64,
+    allows: impl Fn(&NodeLoad) -> bool,
 ) -> Option<Vec<NodeId>> {
     let mut chosen: Vec<usize> = Vec::with_capacity(replicas);
     for _ in 0..replicas {
         let free_max = nodes.iter().map(|load| load.free_bytes).max().unwrap_or(0);
         let in_zone = |zone: &str| {
             let new = chosen.iter().filter(|index| nodes[**index].zone == zone).count();
-            new + beside.zones.iter().filter(|other| **other == zone).count()
+            new + beside.in_zone(zone)
         };
         let on_machine = |machine: &str| {
             let new = chosen.iter().filter(|index| nodes[**index].machine == machine).count();
@@ -136,14 +185,19 @@ pub fn place_beside(
         let rank = |index: usize| {
             let load = &nodes[index];
             let apart = (load.is_full, on_machine(&load.machine), in_zone(&load.zone));
-            (apart, steps_below(load.free_bytes, free_max), load.replicas, load.node)
+            (apart, steps_below(load.free_bytes, free_max), load.replicas, load.lot, load.node)
         };
-        let is_free = |index: &usize| !chosen.contains(index) && !beside.nodes.contains(&nodes[*index].node);
+        let is_free = |index: &usize| {
+            !chosen.contains(index) && !beside.nodes.contains(&nodes[*index].node) && allows(&nodes[*index])
+        };
         chosen.push((0..nodes.len()).filter(is_free).min_by_key(|index| rank(*index))?);
     }
     for index in &chosen {
         nodes[*index].free_bytes = nodes[*index].free_bytes.saturating_sub(bytes);
         nodes[*index].replicas += 1;
+        if nodes[*index].lot != 0 {
+            nodes[*index].lot = Random::new(nodes[*index].lot).next();
+        }
     }
     Some(chosen.into_iter().map(|index| nodes[index].node).collect())
 }

@@ -21,6 +21,7 @@ fn attached(replicas: u32, min_replicas: Option<u32>) -> State {
         min_replicas,
         durability: Durability::Flush,
         candidates: candidates(1..=u64::from(replicas)),
+        placement: Default::default(),
     };
     apply(&mut state, &create).unwrap();
     settle(&mut state);
@@ -62,6 +63,7 @@ fn begin(state: &mut State, add: &[u64], remove: &[u64]) -> Result<Outcome, Refu
         at: now(state),
         add: add.iter().copied().map(NodeId).collect(),
         remove: remove.iter().map(|node| replica_on(state, *node)).collect(),
+        reason: quoin_cluster::Reason::Requested,
     };
     let epoch = volume(state).epoch;
     let command = Command::BeginChange { volume: VolumeId(1), epoch, replicas: None, segments: vec![change] };

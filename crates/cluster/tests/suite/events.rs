@@ -34,6 +34,7 @@ fn a_lost_node_is_told_of_once_and_not_for_each_copy() {
         min_replicas: None,
         durability: Durability::Flush,
         candidates: candidates(1..=3),
+        placement: Default::default(),
     };
     let proposal = Proposal { request: RequestId([1; 16]), unix_ms: 5000, command: create };
     apply_proposal(&mut state, &proposal).unwrap();
@@ -53,7 +54,12 @@ fn a_lost_node_is_told_of_once_and_not_for_each_copy() {
     for index in 0..2 {
         let lost = state.volumes()[&volume].segments[index as usize].replicas.iter();
         let remove = lost.filter(|replica| replica.node == NodeId(3)).map(|replica| replica.id).collect();
-        let segments = vec![SegmentChange { at: at(&state, index), add: vec![NodeId(4)], remove }];
+        let segments = vec![SegmentChange {
+            at: at(&state, index),
+            add: vec![NodeId(4)],
+            remove,
+            reason: quoin_cluster::Reason::Requested,
+        }];
         apply(&mut state, &Command::BeginChange { volume, epoch, replicas: None, segments }).unwrap();
     }
     settle(&mut state);

@@ -82,6 +82,7 @@ fn nothing_is_placed_on_a_node_that_went_after_the_proposal() {
         min_replicas: None,
         durability: Durability::Flush,
         candidates: candidates(1..=3),
+        placement: Default::default(),
     };
     let gone = vec![seen(&state, 2, Some(Cause::Silent))];
     conclude(&mut state, 100, gone);

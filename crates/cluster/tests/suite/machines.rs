@@ -34,6 +34,7 @@ fn create(state: &mut State, replicas: u32, nodes: std::ops::RangeInclusive<u64>
         min_replicas: None,
         durability: Durability::Flush,
         candidates: candidates(nodes),
+        placement: Default::default(),
     };
     apply(state, &command).map(drop)
 }

@@ -51,6 +51,7 @@ fn node(id: &str, words: &[&str]) -> NodeLoad {
         free_bytes: number(words, "free") << 30,
         is_full: number(words, "free") == 0,
         replicas: number(words, "replicas"),
+        lot: 0,
     }
 }
 

@@ -15,6 +15,7 @@ fn create(state: &mut State, name: &str, size_bytes: u64) -> Result<(), Refusal>
         min_replicas: None,
         durability: Durability::Flush,
         candidates: candidates(1..=3),
+        placement: Default::default(),
     };
     apply(state, &create).map(|_| settle(state))
 }

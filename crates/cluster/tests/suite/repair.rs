@@ -42,6 +42,7 @@ fn create_with(state: &mut State, name: &str, segments: u64, holders: &[u64], mi
         min_replicas,
         durability: Durability::Flush,
         candidates: candidates(holders.iter().copied()),
+        placement: Default::default(),
     };
     apply(state, &create).unwrap();
     settle(state);
@@ -78,6 +79,7 @@ fn seen<'a>(
         failed,
         is_tended: &|_| true,
         is_used: &|_, _, _| false,
+        used_on: &|_| None,
         balances: false,
         rests: &|_| false,
     }
@@ -235,7 +237,7 @@ fn a_drained_node_keeps_each_copy_until_another_one_counts() {
     let all = candidates(1..=6);
     // Moves leave half of what may be under way to repairs: node 6, in the same zone, makes one copy at a time.
     let due = plan_after(&state, 0, &all);
-    assert_eq!(begun(&due), [(1, 0, vec![6]), (1, 1, vec![4])]);
+    assert_eq!(begun(&due), [(1, 0, vec![6])], "the second copy waits for its zone");
     assert_eq!((due.lost, due.outlook.len(), due.held.len()), (0, 0, 0));
     carry_out(&mut state, &due);
     assert_eq!(state.needed_on(NodeId(3)).count(), 2);
@@ -249,6 +251,7 @@ fn a_drained_node_keeps_each_copy_until_another_one_counts() {
         min_replicas: None,
         durability: Durability::Flush,
         candidates: candidates([3, 5]),
+        placement: Default::default(),
     };
     assert!(matches!(apply(&mut state, &to_it), Err(Refusal::TooFewNodes { candidates: 1, .. })));
     set_mode(&mut state, 1, Mode::Cordoned);

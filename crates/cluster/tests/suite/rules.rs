@@ -19,6 +19,7 @@ fn create(state: &mut State, name: &str, replicas: u32) {
         min_replicas: None,
         durability: Durability::Flush,
         candidates: candidates(1..=3),
+        placement: Default::default(),
     };
     apply(state, &command).unwrap();
 }

@@ -14,6 +14,7 @@ fn created() -> State {
         min_replicas: None,
         durability: Durability::Flush,
         candidates: candidates(1..=3),
+        placement: Default::default(),
     };
     apply(&mut state, &create).unwrap();
     settle(&mut state);

@@ -17,6 +17,7 @@ pub(crate) mod manager_list;
 pub(crate) mod manager_recover;
 pub(crate) mod mount;
 pub(crate) mod node_drain;
+pub(crate) mod node_label;
 pub(crate) mod node_list;
 pub(crate) mod node_maintenance;
 pub(crate) mod node_mode;
@@ -78,6 +79,7 @@ pub(crate) fn run(cli: Cli, matches: &ArgMatches) -> Result<(), Failure> {
         Command::Node(args) => answer(&args.client, async |client| match args.command {
             NodeCommand::List => node_list::run(client).await,
             NodeCommand::Show(args) => node_show::run(client, args).await,
+            NodeCommand::Label(args) => node_label::run(client, args).await,
             NodeCommand::Cordon(args) => node_mode::cordon(client, args).await,
             NodeCommand::Uncordon(args) => node_mode::uncordon(client, args).await,
             NodeCommand::Drain(args) => node_drain::run(client, args).await,

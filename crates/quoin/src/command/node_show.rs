@@ -5,7 +5,7 @@ use crate::command::{node_list, volume_list};
 use crate::failure::Failure;
 use crate::units::duration::human;
 use crate::units::size::Size;
-use crate::view::{Report, json, table, words};
+use crate::view::{Report, json, placement, table, words};
 use clap::Args;
 use quoin_api::v1::{GetNodeRequest, Node, Volume};
 use quoin_types::hex;
@@ -62,6 +62,7 @@ fn render(client: &Client, node: &Node, volumes: &[Volume]) -> String {
         ("last heard from", format!("{} ago", human(Duration::from_millis(node.last_heartbeat_age_ms)))),
         ("zone", node.zone.clone()),
         ("machine", node.machine.clone()),
+        ("labels", placement::labels(&node.labels)),
         ("data address", node.data_address.clone()),
         ("admin address", node.admin_address.clone()),
         ("disk", hex::encode(&node.disk)),

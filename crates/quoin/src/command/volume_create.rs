@@ -1,7 +1,7 @@
 //! `quoin volume create`.
 
 use crate::client::Client;
-use crate::command::volume_show;
+use crate::command::{node_label, volume_show};
 use crate::failure::Failure;
 use crate::units::duration::Period;
 use crate::units::size::Size;
@@ -37,6 +37,12 @@ pub(crate) struct CreateArgs {
     /// When a plain write is acknowledged: `flush`, or `write-through`
     #[arg(long, default_value_t)]
     durability: Durability,
+    /// Place copies only on storage nodes with these labels, for example ssd=true
+    #[arg(long, value_name = "KEY=VALUE", value_delimiter = ',')]
+    on: Vec<String>,
+    /// Keep one copy on the machine where the volume is used, if that has a storage node
+    #[arg(long)]
+    local: bool,
     /// How long to wait until all copies have been created
     #[arg(long, value_name = "DURATION", default_value = "30s")]
     wait: Period,
@@ -60,6 +66,7 @@ async fn create(client: &Client, args: &CreateArgs) -> Result<Volume, Failure> {
         durability: v1::Durability::from(args.durability).into(),
         segment_bytes: 0,
         min_replicas: args.min_replicas.unwrap_or(0),
+        placement: placement(client, args).await?,
     };
     let mut volume = request_once(client, &request).await?;
     while volume.state() != VolumeState::Ready {
@@ -70,6 +77,17 @@ async fn create(client: &Client, args: &CreateArgs) -> Result<Volume, Failure> {
         volume = volume_show::get(client, &args.name).await?;
     }
     Ok(volume)
+}
+
+/// Where the copies are wanted, unless anywhere will do.
+async fn placement(client: &Client, args: &CreateArgs) -> Result<Option<v1::Placement>, Failure> {
+    if args.on.is_empty() && !args.local {
+        return Ok(None);
+    }
+    let on = node_label::parse(&args.on)?;
+    // An older manager would ignore the field. It refuses this call, which came with the same version.
+    client.ask(async |mut cluster| cluster.get_quotas(v1::GetQuotasRequest {}).await).await?;
+    Ok(Some(v1::Placement { on, local: args.local }))
 }
 
 /// Creates the volume. If the first manager did not answer in time, and the next one says that the volume exists, the
@@ -89,6 +107,7 @@ async fn request_once(client: &Client, request: &CreateVolumeRequest) -> Result<
             let is_alike = found.size_bytes == request.size_bytes
                 && found.replicas == request.replicas
                 && found.min_replicas == request.min_replicas
+                && found.placement == request.placement
                 && found.durability == request.durability;
             if tries > 1 && is_alike {
                 return Ok(found);

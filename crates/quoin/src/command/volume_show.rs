@@ -4,7 +4,7 @@ use crate::client::Client;
 use crate::command::{node_list, volume_list};
 use crate::failure::Failure;
 use crate::units::size::Size;
-use crate::view::{Report, json, status, table};
+use crate::view::{Report, json, placement, status, table};
 use clap::Args;
 use quoin_api::v1::{GetVolumeRequest, Volume};
 use std::collections::BTreeMap;
@@ -20,7 +20,7 @@ pub(crate) struct ShowArgs {
 pub(crate) async fn run(client: &Client, args: ShowArgs) -> Result<Report, Failure> {
     let volume = get(client, &args.name).await?;
     let nodes = node_list::all(client).await?;
-    let names: BTreeMap<u64, String> = nodes.into_iter().map(|node| (node.id, node.name)).collect();
+    let names: BTreeMap<u64, String> = nodes.iter().map(|node| (node.id, node.name.clone())).collect();
     let paint = client.paint;
     let mut fields = vec![
         ("name", volume.name.clone()),
@@ -33,12 +33,15 @@ pub(crate) async fn run(client: &Client, args: ShowArgs) -> Result<Report, Failu
         ("epoch", volume.epoch.to_string()),
         ("attached to", table::attachment(&volume, paint)),
     ];
+    fields.extend(placement::wishes(&volume, &nodes));
     fields.extend(status::change(&volume).map(|words| ("changing", words)));
     let mut text = table::fields(&fields);
     text.push_str("copies\n");
     for line in status::copies(&volume, &names, paint) {
         writeln!(text, "  {line}").expect("writing to a String cannot fail");
     }
+    text.push_str("placement\n");
+    text.push_str(&placement::explain(&volume, &nodes));
     if !volume.snapshots.is_empty() {
         text.push_str("snapshots\n");
         text.push_str(&table::snapshots(std::slice::from_ref(&volume), paint, 2));

@@ -4,6 +4,7 @@ use super::words;
 use quoin_api::v1;
 use quoin_types::hex;
 use serde::Serialize;
+use std::collections::BTreeMap;
 
 /// A volume, as in `volume show`.
 #[derive(Serialize)]
@@ -15,6 +16,8 @@ pub(crate) struct Volume {
     replicas: u32,
     min_replicas: Option<u32>,
     durability: &'static str,
+    on: BTreeMap<String, String>,
+    local: bool,
     state: &'static str,
     epoch: u64,
     revision: u64,
@@ -82,6 +85,7 @@ struct Replica {
     disk: String,
     state: &'static str,
     role: &'static str,
+    reason: &'static str,
     health: &'static str,
     resync_done_bytes: u64,
     resync_total_bytes: u64,
@@ -91,6 +95,7 @@ struct Replica {
 
 impl From<&v1::Volume> for Volume {
     fn from(volume: &v1::Volume) -> Self {
+        let v1::Placement { on, local } = volume.placement.clone().unwrap_or_default();
         Self {
             id: volume.id,
             name: volume.name.clone(),
@@ -99,6 +104,8 @@ impl From<&v1::Volume> for Volume {
             replicas: volume.replicas,
             min_replicas: Some(volume.min_replicas).filter(|min| *min > 0),
             durability: volume.durability().or_default().name(),
+            on,
+            local,
             state: words::volume_state(volume.state()),
             epoch: volume.epoch,
             revision: volume.revision,
@@ -144,6 +151,7 @@ impl From<&v1::Replica> for Replica {
             disk: hex::encode(&replica.disk),
             state: words::replica_state(replica.state()),
             role: words::replica_role(replica.role()),
+            reason: words::replica_reason(replica.reason()),
             health: words::replica_health(replica.health()),
             resync_done_bytes: replica.resync_done_bytes,
             resync_total_bytes: replica.resync_total_bytes,
@@ -173,6 +181,7 @@ pub(crate) struct Node {
     damaged_extents: u64,
     machine: String,
     mode: &'static str,
+    labels: BTreeMap<String, String>,
     maintenance_ms: u64,
     drain: Option<Drain>,
 }
@@ -211,6 +220,7 @@ impl From<&v1::Node> for Node {
             damaged_extents: node.damaged_extents,
             machine: node.machine.clone(),
             mode: words::node_mode(node.mode()),
+            labels: node.labels.clone(),
             maintenance_ms: node.maintenance_ms,
             drain: node.drain.as_ref().map(Drain::from),
         }
@@ -362,8 +372,10 @@ mod tests {
                 "durability",
                 "epoch",
                 "id",
+                "local",
                 "min_replicas",
                 "name",
+                "on",
                 "replicas",
                 "revision",
                 "segment_bytes",
@@ -388,6 +400,7 @@ mod tests {
                 "health",
                 "id",
                 "node",
+                "reason",
                 "resync_bytes_per_second",
                 "resync_done_bytes",
                 "resync_total_bytes",

@@ -5,6 +5,7 @@ pub(crate) mod disk;
 mod fold;
 pub(crate) mod json;
 pub(crate) mod paint;
+pub(crate) mod placement;
 pub(crate) mod status;
 pub(crate) mod table;
 pub(crate) mod words;

@@ -1,7 +1,8 @@
 //! The names of states: in snake_case for JSON, and with spaces instead of underscores for people.
 
 use quoin_api::v1::{
-    ManagerRole, NodeHealth, NodeMode, ReplicaHealth, ReplicaRole, ReplicaState, SnapshotState, VolumeState,
+    ManagerRole, NodeHealth, NodeMode, ReplicaHealth, ReplicaReason, ReplicaRole, ReplicaState,
+    SnapshotState, VolumeState,
 };
 
 pub(crate) const fn volume_state(state: VolumeState) -> &'static str {
@@ -81,6 +82,19 @@ pub(crate) fn count(number: usize, one: &str, many: &str) -> String {
     format!("{number} {}", if number == 1 { one } else { many })
 }
 
+/// Why a replica was made.
+pub(crate) const fn replica_reason(reason: ReplicaReason) -> &'static str {
+    match reason {
+        ReplicaReason::Unspecified => "unknown",
+        ReplicaReason::Created => "created",
+        ReplicaReason::Requested => "requested",
+        ReplicaReason::Repair => "repair",
+        ReplicaReason::Drain => "drain",
+        ReplicaReason::Balance => "balance",
+        ReplicaReason::Local => "local",
+    }
+}
+
 #[cfg(test)]
 pub(crate) mod tests {
     use quoin_api::v1;
@@ -98,6 +112,7 @@ pub(crate) mod tests {
             resync_bytes_per_second: 19 << 20,
             detail: detail.to_owned(),
             role: v1::ReplicaRole::Voter.into(),
+            reason: 0,
         };
         let replicas = vec![
             replica(1, v1::ReplicaHealth::InSync, 0, ""),

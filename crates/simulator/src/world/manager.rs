@@ -496,6 +496,7 @@ impl World {
             durability: v1::Durability::from(self.setup.durability).into(),
             segment_bytes: self.setup.segment_bytes,
             min_replicas: self.setup.min_replicas,
+            placement: None,
         }));
         false
     }

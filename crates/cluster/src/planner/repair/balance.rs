@@ -4,14 +4,13 @@
 //! that has changed. Copies go only from nodes above the mean to nodes below it, and never lift one above the mean, so
 //! none has to move again.
 
-use super::{Places, Seen};
+use super::{Places, Plan, Seen, local};
 use crate::command::{Candidate, SegmentAt, SegmentChange};
-use crate::segment::{Replica, Segment};
+use crate::segment::{Reason, Replica, Segment};
 use crate::state::State;
-use crate::volume::Volume;
 use quoin_types::random::Random;
-use quoin_types::{NodeId, SegmentId, VolumeId};
-use std::collections::BTreeMap;
+use quoin_types::{NodeId, SegmentId};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// If the fullest and the emptiest node differ by more than this, in thousandths of their disks, copies are moved…
 const APART: u64 = 100;
@@ -68,13 +67,9 @@ pub fn is_uneven(state: &State, candidates: &[Candidate], goes_on: bool) -> bool
     groups(state, candidates).iter().any(|group| apart(group) > if goes_on { LEVEL } else { APART })
 }
 
-/// The next moves: at most one from each node, and one to each.
-pub(super) fn moves(
-    state: &State,
-    seen: &Seen<'_>,
-    places: &mut Places<'_>,
-) -> Vec<(VolumeId, SegmentChange)> {
-    let mut moves = BTreeMap::new();
+/// Adds the next moves to a plan: at most one from each node, and one to each.
+pub(super) fn plan(state: &State, seen: &Seen<'_>, places: &mut Places<'_>, plan: &mut Plan) {
+    let mut giving = giving(state);
     for group in groups(state, seen.candidates) {
         let (used, capacity) = group.iter().fold((0, 0), |(used, capacity), load| {
             (used + u128::from(load.used), capacity + u128::from(load.capacity))
@@ -83,46 +78,62 @@ pub(super) fn moves(
         for source in group.iter().rev().take_while(|load| load.share(0) > mean) {
             let size = source.used / (state.replica_count_on(source.node) as u64).max(1);
             let is_lower = |load: &&Load| load.share(size) <= mean && source.share(0) > load.share(0) + LEVEL;
-            let targets: Vec<NodeId> = group.iter().filter(is_lower).map(|load| load.node).collect();
-            if targets.is_empty() || moves.contains_key(&source.node) {
+            if giving.contains(&source.node) {
                 continue;
             }
-            let mut copies = considered(state, seen, source.node).into_iter();
-            let found = copies.find_map(|(volume, at, segment, leaving)| {
-                let target = places.swap(segment, leaving, &targets)?;
-                Some((volume.id, SegmentChange { at, add: vec![target], remove: vec![leaving.id] }))
-            });
-            moves.extend(found.map(|found| (source.node, found)));
+            let lower = group.iter().filter(is_lower).map(|load| load.node);
+            let targets: Vec<NodeId> = lower.filter(|node| places.ready(*node).is_some()).collect();
+            if !targets.is_empty() && move_one(state, seen, source.node, &targets, places, plan) {
+                giving.insert(source.node);
+            }
         }
     }
-    moves.into_values().collect()
 }
 
-/// Some copies that may leave a node, other ones each second. None while one is on its way.
+/// The nodes that a copy is leaving.
+fn giving(state: &State) -> BTreeSet<NodeId> {
+    let segments = state.tended_volumes().flat_map(|volume| &volume.segments);
+    let changes = segments.filter_map(|segment| Some((segment, segment.change.as_ref()?)));
+    let leaving = changes
+        .flat_map(|(segment, change)| segment.voters().filter(|voter| change.remove.contains(&voter.id)));
+    leaving.map(|replica| replica.node).collect()
+}
+
+/// Plans to move a copy to one of these nodes, and returns whether one can go there.
+fn move_one(
+    state: &State,
+    seen: &Seen<'_>,
+    source: NodeId,
+    targets: &[NodeId],
+    places: &mut Places<'_>,
+    plan: &mut Plan,
+) -> bool {
+    for (id, segment, leaving) in considered(state, seen, source) {
+        let (volume, at) =
+            (&state.volumes()[&id.volume], SegmentAt { index: id.index, generation: segment.generation });
+        let may_move = plan.may_move(state, seen, volume, at)
+            && !local::is_local(state, seen, volume, leaving)
+            && (seen.is_tended)(volume);
+        if may_move && let Some(target) = places.swap(volume, segment, leaving, targets) {
+            let change =
+                SegmentChange { at, add: vec![target], remove: vec![leaving.id], reason: Reason::Balance };
+            plan.begin.entry(volume.id).or_default().push(change);
+            return true;
+        }
+    }
+    false
+}
+
+/// Some copies of a node, other ones each second.
 fn considered<'a>(
     state: &'a State,
     seen: &Seen<'_>,
     node: NodeId,
-) -> Vec<(&'a Volume, SegmentAt, &'a Segment, &'a Replica)> {
-    let mut copies = Vec::new();
-    for (id, segment, replica) in state.needed_on(node) {
-        if segment.change.as_ref().is_some_and(|change| change.remove.contains(&replica.id)) {
-            return Vec::new();
-        }
-        copies.push((order(id, seen.now.as_millis() / 1000), id, segment, replica));
-    }
-    copies.sort_unstable_by_key(|(order, id, ..)| (*order, *id));
+) -> Vec<(SegmentId, &'a Segment, &'a Replica)> {
+    let mut copies: Vec<_> = state.needed_on(node).collect();
+    copies.sort_by_cached_key(|(id, ..)| order(*id, seen.second()));
     copies.truncate(CONSIDERED);
-    let may_move = |id: SegmentId, segment: &Segment| {
-        segment.change.is_none() && segment.voters().all(|voter| state.is_there(voter)) && !(seen.rests)(id)
-    };
-    let movable = copies.into_iter().filter(|(_, id, segment, _)| may_move(*id, segment));
-    let of_volume = movable.filter_map(|(_, id, segment, replica)| {
-        let volume = state.volumes().get(&id.volume).filter(|volume| (seen.is_tended)(volume))?;
-        let at = SegmentAt { index: id.index, generation: segment.generation };
-        Some((volume, at, segment, replica))
-    });
-    of_volume.collect()
+    copies
 }
 
 /// Mixes the segments, so that a new node does not get whole volumes.

@@ -6,6 +6,7 @@
 //! leader continues within the same limits.
 
 mod balance;
+mod local;
 mod outage;
 mod places;
 
@@ -16,7 +17,7 @@ use super::placement::Beside;
 use crate::command::{Candidate, SegmentAt, SegmentChange};
 use crate::health::ClusterTime;
 use crate::node::Node;
-use crate::segment::{Change, ChangeStage, Replica, Segment};
+use crate::segment::{Change, ChangeStage, Reason, Replica, Segment};
 use crate::state::State;
 use crate::volume::Volume;
 use places::Places;
@@ -44,6 +45,8 @@ pub struct Seen<'a> {
     /// Whether a gateway still uses a copy on an absent node: then the managers are cut off from that node, but clients
     /// are not.
     pub is_used: &'a dyn Fn(&Volume, SegmentAt, &Replica) -> bool,
+    /// The machine on which clients use a volume now.
+    pub used_on: &'a dyn Fn(&Volume) -> Option<&'a str>,
     /// Whether some nodes have been much fuller than others for long enough to move copies.
     pub balances: bool,
     /// Whether a segment is left alone for now, because somebody has just given up such a change.
@@ -51,6 +54,11 @@ pub struct Seen<'a> {
 }
 
 impl Seen<'_> {
+    /// What is too much for one plan is spread over several by this number.
+    fn second(&self) -> u64 {
+        self.now.as_millis() / 1000
+    }
+
     fn has_failed(&self, id: SegmentId, replica: &Replica) -> bool {
         self.failed.get(&id).is_some_and(|ids| ids.contains(&replica.id))
     }
@@ -98,8 +106,6 @@ pub struct Plan {
     pub lost: usize,
     /// Why nothing is rebuilt.
     pub outage: Option<Outage>,
-    /// Whether copies only move to emptier nodes. Nobody gives that up because they are good where they are.
-    pub only_balances: bool,
 }
 
 /// Why a segment needs new copies.
@@ -135,7 +141,8 @@ pub fn plan(state: &State, seen: &Seen<'_>) -> Plan {
     let mut plan = Plan::default();
     let is_quiet = |node: &Node| node.health.is_online() && !node.is_drained();
     let shrunk = state.tended_volumes().any(|volume| volume.shrunk_segments().next().is_some());
-    if !shrunk && !seen.balances && seen.failed.is_empty() && state.nodes().values().all(is_quiet) {
+    let may_move = seen.balances || !state.index.local.is_empty();
+    if !shrunk && !may_move && seen.failed.is_empty() && state.nodes().values().all(is_quiet) {
         return plan;
     }
     let mut places = Places::new(state, seen);
@@ -155,8 +162,11 @@ pub fn plan(state: &State, seen: &Seen<'_>) -> Plan {
     places.keep_half_for_repairs();
     plan.begin_all(state, seen, moves, &mut places);
     // What cannot be repaired or moved now does not keep others from being moved.
-    if seen.balances && !is_busy && plan.begin.is_empty() {
-        plan.balance(state, seen, &mut places);
+    if !is_busy && plan.begin.is_empty() {
+        local::plan(state, seen, &mut places, &mut plan);
+        if seen.balances {
+            balance::plan(state, seen, &mut places, &mut plan);
+        }
     }
     plan
 }
@@ -202,8 +212,9 @@ fn needs<'a>(state: &'a State, seen: &Seen<'_>, places: &Places<'_>, plan: &mut 
         let outlook = match needed.peek() {
             None if left.is_zero() => Outlook::Empty,
             None => continue,
-            Some((_, segment, replica)) if !left.is_zero() => {
-                let has_place = places.exist(&Beside::of(state, segment, &[replica.id]));
+            Some((id, segment, replica)) if !left.is_zero() => {
+                let has_place =
+                    places.exist(&state.volumes()[&id.volume], &Beside::of(state, segment, &[replica.id]));
                 if has_place { Outlook::Waits(left) } else { Outlook::NoRoom }
             }
             Some(_) => {
@@ -259,12 +270,14 @@ fn tasks<'a>(state: &'a State, seen: &Seen<'_>, needs: Needs<'a>, plan: &mut Pla
 }
 
 impl Plan {
-    /// Moves copies to emptier nodes, when there is nothing else to do.
-    fn balance(&mut self, state: &State, seen: &Seen<'_>, places: &mut Places<'_>) {
-        for (volume, change) in balance::moves(state, seen, places) {
-            self.begin.entry(volume).or_default().push(change);
-        }
-        self.only_balances = true;
+    /// Whether a copy of a segment may move although nothing is wrong with it.
+    fn may_move(&self, state: &State, seen: &Seen<'_>, volume: &Volume, at: SegmentAt) -> bool {
+        let segment = &volume.segments[at.index as usize];
+        let mut planned = self.begin.get(&volume.id).into_iter().flatten();
+        segment.change.is_none()
+            && segment.voters().all(|voter| state.is_there(voter))
+            && !(seen.rests)(SegmentId { volume: volume.id, index: at.index })
+            && !planned.any(|change| change.at == at)
     }
 
     /// Begins as many changes as may be under way at once.
@@ -296,7 +309,8 @@ impl Plan {
             if !add.is_empty() {
                 // If there are places for some copies only, the others follow.
                 let remove = ids.into_iter().take(add.len()).collect();
-                self.begin.entry(volume.id).or_default().push(SegmentChange { at, add, remove });
+                let reason = if why == Why::Drained { Reason::Drain } else { Reason::Repair };
+                self.begin.entry(volume.id).or_default().push(SegmentChange { at, add, remove, reason });
             }
         }
     }

@@ -1,8 +1,9 @@
 //! Where new copies may go, and how many are made at once.
 
 use super::Seen;
+use crate::labels::Placement;
 use crate::planner::placement::{self, Beside, NodeLoad};
-use crate::segment::{ChangeStage, Replica, Segment};
+use crate::segment::{Replica, Segment};
 use crate::state::State;
 use crate::volume::Volume;
 use quoin_types::{NodeId, ReplicaId};
@@ -19,7 +20,7 @@ const FREE_PARTS: u64 = 20;
 /// Where copies may go, and what is under way.
 pub(super) struct Places<'a> {
     state: &'a State,
-    /// All nodes with room.
+    /// All nodes with room, by id.
     nodes: Vec<NodeLoad>,
     /// How many copies are made on each node.
     into: BTreeMap<NodeId, usize>,
@@ -31,7 +32,8 @@ pub(super) struct Places<'a> {
 
 impl<'a> Places<'a> {
     pub(super) fn new(state: &'a State, seen: &Seen<'_>) -> Self {
-        let nodes = placement::loads(state, seen.candidates);
+        let mut nodes = placement::loads(state, seen.candidates, &Placement::default());
+        nodes.sort_by_key(|load| load.node);
         let (into, from) = (BTreeMap::new(), BTreeMap::new());
         let mut places = Self { state, nodes, into, from, into_max: INTO_MAX, from_max: FROM_MAX };
         places.demand_room(FREE_PARTS);
@@ -42,10 +44,8 @@ impl<'a> Places<'a> {
         // Copies that wait for somebody to make them, or for their node, take nobody's time.
         let tended = state.tended_volumes().filter(|volume| (seen.is_tended)(volume));
         for segment in tended.flat_map(|volume| &volume.segments) {
-            let filling = segment.change.iter().filter(|change| change.stage == ChangeStage::Filling);
-            let added = filling.flat_map(|change| &change.add);
-            let added = added.filter_map(|id| segment.replicas.iter().find(|replica| replica.id == *id));
-            added
+            segment
+                .learners()
                 .filter(|replica| state.is_there(replica))
                 .for_each(|replica| places.book(segment, replica.node));
         }
@@ -64,11 +64,17 @@ impl<'a> Places<'a> {
         self.nodes.retain(|load| !load.is_full && load.free_bytes >= capacity(load.node) / parts);
     }
 
-    /// Whether a node has room for a copy, on a machine without one, and can make it now.
-    fn takes(&self, beside: &Beside<'_>, node: NodeId) -> bool {
-        let load = self.nodes.iter().find(|load| load.node == node);
-        let is_apart = |load: &NodeLoad| !beside.nodes.contains(&node) && !beside.is_on(&load.machine);
-        load.is_some_and(is_apart) && !self.takes_no_more(node)
+    /// Whether a node has the volume's labels, and is on a machine without a copy.
+    fn suits(state: &State, volume: &Volume, beside: &Beside<'_>, load: &NodeLoad) -> bool {
+        let has_labels =
+            || volume.placement.on.is_empty() || volume.placement.allows(&state.nodes()[&load.node]);
+        !beside.nodes.contains(&load.node) && !beside.is_on(&load.machine) && has_labels()
+    }
+
+    /// The node, if it has room for a copy and can make it now.
+    pub(super) fn ready(&self, node: NodeId) -> Option<&NodeLoad> {
+        let index = self.nodes.binary_search_by_key(&node, |load| load.node).ok()?;
+        (!self.takes_no_more(node)).then(|| &self.nodes[index])
     }
 
     /// Counts a copy that is made on this node.
@@ -88,8 +94,15 @@ impl<'a> Places<'a> {
     }
 
     /// Whether some machine without a copy has room, now or later.
-    pub(super) fn exist(&self, beside: &Beside<'_>) -> bool {
-        self.nodes.iter().any(|load| !beside.nodes.contains(&load.node) && !beside.is_on(&load.machine))
+    pub(super) fn exist(&self, volume: &Volume, beside: &Beside<'_>) -> bool {
+        self.nodes.iter().any(|load| Self::suits(self.state, volume, beside, load))
+    }
+
+    /// The fewest copies that a new one has to share its zone with, if it waits for the best node.
+    fn least_in_zone(&self, volume: &Volume, beside: &Beside<'_>) -> Option<usize> {
+        let suitable = || self.nodes.iter().filter(|load| Self::suits(self.state, volume, beside, load));
+        let shared = || suitable().map(|load| beside.in_zone(&load.zone));
+        shared().find(|copies| *copies == 0).or_else(|| shared().min())
     }
 
     /// Chooses nodes for so many new copies, on machines without a copy that stays. There may be fewer, or none, because
@@ -102,7 +115,7 @@ impl<'a> Places<'a> {
         copies: usize,
     ) -> Option<Vec<NodeId>> {
         let mut beside = Beside::of(self.state, segment, leaving);
-        if !self.exist(&beside) {
+        if !self.exist(volume, &beside) {
             return None;
         }
         let mut chosen = Vec::new();
@@ -110,11 +123,16 @@ impl<'a> Places<'a> {
             return Some(chosen);
         }
         for _ in 0..copies {
-            let closed = |load: &&NodeLoad| beside.is_on(&load.machine) || self.takes_no_more(load.node);
-            let closed: Vec<NodeId> = self.nodes.iter().filter(closed).map(|load| load.node).collect();
-            beside.nodes.extend(closed);
+            // A copy stays where it is put, so it waits for a busy zone instead of going to a worse one.
+            let least = self.least_in_zone(volume, &beside);
+            let Self { state, nodes, into, into_max, .. } = self;
+            let allows = |load: &NodeLoad| {
+                Some(beside.in_zone(&load.zone)) == least
+                    && into.get(&load.node).is_none_or(|copies| copies < into_max)
+                    && Self::suits(state, volume, &beside, load)
+            };
             let bytes = volume.segment_bytes.min(volume.size_bytes);
-            let placed = placement::place_beside(&mut self.nodes, &beside, 1, bytes);
+            let placed = placement::place_beside(nodes, &beside, 1, bytes, allows);
             let Some(&[node]) = placed.as_deref() else { break };
             beside.add(self.state, node);
             self.book(segment, node);
@@ -146,20 +164,20 @@ impl<'a> Places<'a> {
     /// before.
     pub(super) fn swap(
         &mut self,
+        volume: &Volume,
         segment: &Segment,
         leaving: &Replica,
         targets: &[NodeId],
     ) -> Option<NodeId> {
-        let state = self.state;
-        let beside = Beside::of(state, segment, &[leaving.id]);
-        let zone_of = |node: NodeId| state.nodes().get(&node).map_or("", |node| node.zone.as_str());
-        let former = zone_of(leaving.node);
-        let spreads_as_well = |node: &NodeId| {
-            let zone = zone_of(*node);
-            zone == former || !beside.zones.contains(&zone) || beside.zones.contains(&former)
+        if self.gives_no_more(segment, &[leaving.id]) {
+            return None;
+        }
+        let beside = Beside::of(self.state, segment, &[leaving.id]);
+        let shared = beside.in_zone(&self.state.nodes().get(&leaving.node)?.zone);
+        let fits = |load: &&NodeLoad| {
+            beside.in_zone(&load.zone) <= shared && Self::suits(self.state, volume, &beside, load)
         };
-        let mut fitting = targets.iter().filter(|node| spreads_as_well(node) && self.takes(&beside, **node));
-        let target = *fitting.next()?;
+        let target = targets.iter().filter_map(|node| self.ready(*node)).find(fits)?.node;
         self.book(segment, target);
         Some(target)
     }

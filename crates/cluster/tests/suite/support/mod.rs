@@ -100,6 +100,7 @@ fn volumes() -> impl Strategy<Value = Command> {
         min_replicas: Some(1).filter(|_| size_bytes % 3 == 0),
         durability: Durability::WriteThrough,
         candidates: candidates(1..=4),
+        placement: Default::default(),
     });
     let delete = (name(), prop::option::of((0..4_u64).prop_map(Epoch)))
         .prop_map(|(name, expected_epoch)| Command::DeleteVolume { name, expected_epoch });
@@ -272,6 +273,7 @@ impl Fitting {
             at,
             add: added.filter(|node| self.stale == 3 || !holds(node)).map(NodeId).collect(),
             remove: removed.map(|(_, replica)| replica.id).collect(),
+            reason: quoin_cluster::Reason::Requested,
         }
     }
 }

@@ -1,0 +1,53 @@
+//! Which storage nodes cannot take a copy of a volume, and why, in words.
+
+use crate::live::{NodeReport, Presence};
+use crate::view::View;
+use quoin_cluster::{Mode, Node, Placement};
+
+/// How many nodes are named.
+const NAMED_MAX: usize = 8;
+
+/// The rule that keeps new copies off a node, in words that follow its name.
+pub(crate) fn why(view: &View<'_>, node: &Node, placement: &Placement) -> Option<String> {
+    if let Some(label) = placement.lacking(node) {
+        return Some(format!("lacks the label {label}"));
+    }
+    let state = match (node.mode, view.live.node_presence(node, view.now)) {
+        (Mode::Cordoned, _) => "cordoned",
+        (Mode::Draining, _) => "drained",
+        _ if view.live.refusal_of(node).is_some() => "refused",
+        (_, Presence::Unreachable) => "unreachable",
+        (_, Presence::Unknown | Presence::Online) => return None,
+    };
+    Some(format!("is {state}"))
+}
+
+/// Like [`why`], for a copy that is only moved, which needs more room.
+pub(crate) fn why_not_moved(view: &View<'_>, node: &Node, placement: &Placement) -> Option<String> {
+    let is_nearly_full =
+        |report: &&NodeReport| report.is_full() || report.room_bytes() < report.capacity_bytes / 10;
+    why(view, node, placement)
+        .or_else(|| view.live.node_report(node).filter(is_nearly_full).map(|_| "is full".to_owned()))
+}
+
+/// ` (node-2 is cordoned, node-3 lacks the label ssd=true)`, or nothing if no node has a reason. Nodes with the right
+/// labels come first, because they are the likelier way out.
+pub(crate) fn listed(
+    view: &View<'_>,
+    placement: &Placement,
+    why: impl Fn(&Node) -> Option<String>,
+) -> String {
+    let mut nodes: Vec<&Node> = view.state.nodes().values().collect();
+    nodes.sort_by_key(|node| !placement.allows(node));
+    let reasons: Vec<String> =
+        nodes.into_iter().filter_map(|node| Some(format!("{} {}", node.name, why(node)?))).collect();
+    if reasons.is_empty() { String::new() } else { format!(" ({})", first_few(&reasons)) }
+}
+
+/// The first items of a list, and how many more there are.
+pub(crate) fn first_few(items: &[String]) -> String {
+    match items.split_at(items.len().min(NAMED_MAX)) {
+        (named, []) => named.join(", "),
+        (named, more) => format!("{} and {} more", named.join(", "), more.len()),
+    }
+}
