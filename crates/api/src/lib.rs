@@ -3,6 +3,8 @@
 //! The roles convert messages to the types of `quoin_types` where they arrive. This crate decides nothing.
 
 pub mod convert;
+mod difference;
+mod packed;
 
 /// Package `quoin.v1`.
 #[allow(missing_docs, clippy::all, unused_qualifications, unreachable_pub)]

@@ -9,7 +9,7 @@ use quoin_types::VolumeId;
 
 /// How many copies are left on a node that is drained, and what holds them.
 pub(crate) fn progress(view: &View<'_>, node: &Node) -> v1::NodeDrain {
-    let copies = view.state.needed_on(node.id).count();
+    let copies = view.state.needed_count_on(node.id);
     let held = view.live.held(node.id).into_iter().flatten();
     let (mut held_copies, mut reasons) = (0, Vec::new());
     for (obstacle, (count, volume)) in held {

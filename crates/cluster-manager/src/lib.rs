@@ -2,20 +2,23 @@
 //!
 //! [`member`] decides what is answered and what a leader does by itself. `identity` says whose data a directory holds,
 //! `circle` who the other managers are; `raft` owns raft-rs, the log on disk and the state machine; `live` and [`view`]
-//! combine the state with what was heard recently, and [`problems`] puts that in words. Others read what a member
-//! publishes in [`shared`]. `quoin_manager_shell` runs it.
+//! combine the state with what was heard recently, and `problems` puts that in words. Others read what a member
+//! publishes in [`shared`], people through [`lists`], and storage nodes and gateways through [`watch`].
+//! `quoin_manager_shell` runs it.
 
 mod circle;
 mod drain;
 mod excluded;
 mod identity;
+pub mod lists;
 mod live;
 pub mod member;
 pub mod metrics;
-pub mod problems;
+mod problems;
 mod raft;
 pub mod shared;
 mod stopping;
 pub mod view;
+pub mod watch;
 
 pub use raft::{MemberError, StoreError, Survivor};

@@ -1,7 +1,11 @@
 //! What is wrong with the cluster, in words, worst first.
 
 mod disks;
+mod triage;
 
+pub(crate) use triage::Triage;
+
+use crate::excluded::first_few;
 use crate::live::{NodeReport, Presence};
 use crate::view::{View, awaited};
 use quoin_api::v1;
@@ -25,39 +29,97 @@ enum Rank {
 type Problem = (Rank, String);
 
 /// What is wrong with the cluster.
-pub struct Problems {
+pub(crate) struct Problems {
     /// The problems in words, worst first.
-    pub texts: Vec<String>,
+    pub(crate) texts: Vec<String>,
     /// Whether any one machine may stop now without clients noticing, as far as the volumes' numbers of copies allow
     /// it: nothing is missing, behind, full or unknown.
-    pub healthy: bool,
+    pub(crate) healthy: bool,
+    /// The volumes that the texts are about.
+    pub(crate) volumes: Vec<v1::Volume>,
 }
 
-/// Finds all problems.
-pub fn problems(view: &View<'_>, managers: &[v1::Manager]) -> Problems {
-    let mut found: Vec<Problem> = Vec::new();
-    for volume in view.state.volumes().values().filter(|volume| !volume.deleting) {
-        let message = view.volume(volume);
-        found.extend(missing_replicas(view, &message));
-        found.extend(behind(view, volume, &message));
-        found.extend(on_one_machine(view, &message));
-        found.extend(too_few(volume));
-        found.extend(unavailable(&message));
-        found.extend(lossy(volume));
-        found.extend(creating(view, volume));
-    }
+/// Which problems are put in words.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Scope {
+    All,
+    /// The worst few of volumes, of storage nodes and of gateways. The others are counted.
+    Worst,
+}
+
+/// How many are the worst few.
+const NAMED_MAX: usize = 5;
+
+/// Finds the problems.
+pub(crate) fn find(view: &View<'_>, managers: &[v1::Manager], scope: Scope) -> Problems {
+    let (mut found, volumes) = volumes(view, scope);
     found.extend(outage(view));
     found.extend(old_managers(view));
-    found.extend(nodes(view));
+    found.extend(worst(nodes(view), "storage nodes", scope));
     found.extend(disks::slow(view));
     found.extend(disks::filling(view));
     found.extend(managers.iter().filter_map(manager));
-    found.extend(gateways(view));
+    found.extend(worst(gateways(view), "gateways", scope));
     let strangers = view.live.refused_strangers(view.state, view.now).into_iter();
     found.extend(strangers.map(|(who, why)| (Rank::Notable, format!("{who} is refused: {why}"))));
     found.sort_by_key(|(rank, _)| *rank);
     let healthy = found.iter().all(|(rank, _)| *rank == Rank::Notable);
-    Problems { texts: found.into_iter().map(|(_, text)| text).collect(), healthy }
+    Problems { texts: found.into_iter().map(|(_, text)| text).collect(), healthy, volumes }
+}
+
+fn worst(mut found: Vec<Problem>, whose: &str, scope: Scope) -> Vec<Problem> {
+    if scope == Scope::Worst && found.len() > NAMED_MAX + 1 {
+        found.sort_by_key(|(rank, _)| *rank);
+        let others = found.split_off(NAMED_MAX);
+        found.push((others[0].0, format!("{} more problems of {whose} are not shown", others.len())));
+    }
+    found
+}
+
+/// The problems of volumes, and the volumes that have them.
+fn volumes(view: &View<'_>, scope: Scope) -> (Vec<Problem>, Vec<v1::Volume>) {
+    let living = view.state.volumes().values().filter(|volume| !volume.deleting);
+    let (suspects, named_max) = match scope {
+        Scope::All => (living.map(|volume| (Rank::Stalled, volume)).collect(), usize::MAX),
+        Scope::Worst => (Triage::new(view).suspects(), NAMED_MAX),
+    };
+    let (mut found, mut named, mut is_healthy) = (Vec::new(), Vec::new(), true);
+    let (mut others, mut rank_of_others) = (0, Rank::Notable);
+    for (suspected, volume) in suspects {
+        // Beyond the worst few, a volume is only examined if it may decide whether the cluster is healthy.
+        let has_enough = named.len() >= named_max;
+        if has_enough && (!is_healthy || suspected == Rank::Notable) {
+            (others, rank_of_others) = (others + 1, rank_of_others.min(suspected));
+            continue;
+        }
+        let message = view.volume(volume);
+        let problems = of_volume(view, volume, &message);
+        is_healthy &= problems.iter().all(|(rank, _)| *rank == Rank::Notable);
+        if has_enough && is_healthy {
+            others += usize::from(!problems.is_empty());
+        } else if !problems.is_empty() {
+            found.extend(problems);
+            named.push(message);
+        }
+    }
+    if others > 0 {
+        let text = format!("up to {others} more of the {} volumes have problems", view.state.volumes().len());
+        found.push((rank_of_others.max(Rank::Endangered), text));
+    }
+    (found, named)
+}
+
+fn of_volume(view: &View<'_>, volume: &Volume, message: &v1::Volume) -> Vec<Problem> {
+    let found = [
+        missing_replicas(view, message),
+        behind(view, volume, message),
+        on_one_machine(view, message),
+        too_few(volume),
+        unavailable(message),
+        lossy(volume),
+        creating(view, volume),
+    ];
+    found.into_iter().flatten().collect()
 }
 
 /// What is wrong with a cluster manager. One that is not a member is no problem.
@@ -177,7 +239,7 @@ fn on_one_machine(view: &View<'_>, message: &v1::Volume) -> Option<Problem> {
 
 fn names(view: &View<'_>, nodes: &BTreeSet<NodeId>) -> String {
     let names: Vec<String> = nodes.iter().map(|node| view.node_name(*node)).collect();
-    names.join(", ")
+    first_few(&names)
 }
 
 /// One line per volume that has fewer copies than it should, and is not getting more.

@@ -2,6 +2,7 @@
 
 use crate::live::Live;
 use crate::metrics::Metrics;
+use crate::view::View;
 use quoin_cluster::State;
 use quoin_types::{DirectoryId, Moment};
 use std::collections::{BTreeMap, BTreeSet};
@@ -139,6 +140,13 @@ impl Shared {
     /// The progress of the other members.
     pub fn progress(&self) -> MutexGuard<'_, Progress> {
         self.progress.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Passes the state and what was heard recently to `look`.
+    pub fn view<T>(&self, now: Moment, look: impl FnOnce(View<'_>) -> T) -> T {
+        let live = self.live(now);
+        let state = self.state();
+        look(View { state: &state, live: &live, now })
     }
 
     /// What nodes and gateways reported recently. Empty when a new term of leadership begins. Whoever also needs the

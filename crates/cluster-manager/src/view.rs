@@ -9,7 +9,7 @@ use quoin_cluster::codec::{placement, snapshot};
 use quoin_cluster::{
     Attachment, Cause, Change, ChangeStage, Node, Replica, ReplicaState, Segment, State, Volume, VolumeStage,
 };
-use quoin_types::{DiskId, GatewayId, Moment, NodeId, ReplicaId, ReplicaRole};
+use quoin_types::{GatewayId, Moment, NodeId, ReplicaId, ReplicaRole};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -34,7 +34,12 @@ impl View<'_> {
 
     /// A volume with the health of its replicas and of its attachment.
     pub fn volume(&self, volume: &Volume) -> v1::Volume {
-        let mut message = stored_volume(volume, &volume.segments);
+        self.volume_with(volume, &volume.segments)
+    }
+
+    /// The same, with only the first segments, or none.
+    pub(crate) fn volume_with(&self, volume: &Volume, segments: &[Segment]) -> v1::Volume {
+        let mut message = stored_volume(volume, segments);
         let report = self.live.attachment_report(volume);
         for segment in &mut message.segments {
             for replica in &mut segment.replicas {
@@ -49,7 +54,7 @@ impl View<'_> {
 
     fn fill_health(&self, replica: &mut v1::Replica, volume: &Volume, report: Option<&AttachmentReport>) {
         let node = NodeId(replica.node);
-        let reported = report.and_then(|report| report.replicas.get(&ReplicaId(replica.id)));
+        let reported = report.and_then(|report| report.replica(ReplicaId(replica.id)));
         if replica.state() == v1::ReplicaState::Dropping {
             replica.set_health(v1::ReplicaHealth::Unknown);
             replica.detail = format!("it is no longer a copy: {} has to drop it", self.node_name(node));
@@ -156,17 +161,12 @@ impl View<'_> {
             instance: report.instance.0.to_vec(),
             online: self.live.gateway_presence(id, self.now) != Presence::Unreachable,
             nbd_address: report.nbd_address.clone(),
-            attached_volumes: u32::try_from(self.state.volumes_attached_to(id).count()).unwrap_or(u32::MAX),
+            attached_volumes: u32::try_from(self.state.attached_count(id)).unwrap_or(u32::MAX),
             clients: report.attachments.values().map(|attachment| attachment.clients).sum(),
             version: report.version.clone(),
             machine: report.machine.clone(),
         };
         self.live.gateways().iter().filter(|(_, report)| !report.left).map(gateway).collect()
-    }
-
-    /// All volumes, including tombstones.
-    pub fn volumes(&self) -> Vec<v1::Volume> {
-        self.state.volumes().values().map(|volume| self.volume(volume)).collect()
     }
 
     /// All storage nodes.
@@ -191,7 +191,7 @@ impl View<'_> {
 }
 
 /// A volume as it is stored, with the given segments and without live values.
-fn stored_volume(volume: &Volume, segments: &[Segment]) -> v1::Volume {
+pub(crate) fn stored_volume(volume: &Volume, segments: &[Segment]) -> v1::Volume {
     let state = match volume.stage() {
         VolumeStage::Creating => v1::VolumeState::Creating,
         VolumeStage::Ready => v1::VolumeState::Ready,
@@ -274,8 +274,12 @@ pub(crate) fn node_addresses<'a>(
     state: &State,
     volumes: impl Iterator<Item = &'a Volume>,
 ) -> Vec<v1::NodeAddress> {
-    let members = volumes.flat_map(|volume| volume.segments.iter().flat_map(Segment::members));
-    let used: BTreeSet<NodeId> = members.map(|(replica, _)| replica.node).collect();
+    let used = volumes.map(|volume| state.outline(volume));
+    let used: BTreeSet<NodeId> = used
+        .flat_map(|outline| {
+            outline.nodes.iter().copied().chain(outline.learners.iter().map(|(_, node)| *node))
+        })
+        .collect();
     let known = used.iter().filter_map(|id| state.nodes().get(id));
     known
         .map(|node| v1::NodeAddress {
@@ -284,33 +288,6 @@ pub(crate) fn node_addresses<'a>(
             data_address: node.data_address.clone(),
         })
         .collect()
-}
-
-/// What a gateway watches: the volumes attached to it.
-pub fn gateway_view(state: &State, gateway: &GatewayId) -> v1::GatewayView {
-    v1::GatewayView {
-        revision: state.revision(),
-        volumes: state.volumes_attached_to(gateway).map(gateway_volume).collect(),
-        nodes: node_addresses(state, state.volumes_attached_to(gateway)),
-        cluster_id: state.cluster_id().map(|id| id.0.to_vec()).unwrap_or_default(),
-    }
-}
-
-/// What a storage node watches: the replicas that belong on this disk. Each names the snapshots that its volume keeps.
-/// Any other snapshot id that was given out by now was deleted, or ended before it was ready.
-pub fn replica_assignments(state: &State, node: NodeId, disk: DiskId) -> v1::ReplicaAssignments {
-    let here = state.replicas_on(node).filter(|(.., replica)| replica.disk == disk);
-    let replicas = here.map(|(volume, segment, generation, replica)| v1::ReplicaAssignment {
-        replica: replica.id.0,
-        volume: volume.id.0,
-        segment: segment.index,
-        generation: generation.0,
-        segment_bytes: volume.segment_bytes,
-        state: replica_state(replica.state).into(),
-        snapshots: volume.snapshots.iter().map(|snapshot| snapshot.id.0).collect(),
-        snapshots_to: state.counters().snapshot,
-    });
-    v1::ReplicaAssignments { revision: state.revision(), replicas: replicas.collect() }
 }
 
 /// How many replicas of a volume do not exist yet, and the nodes that have to create them.

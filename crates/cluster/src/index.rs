@@ -1,23 +1,60 @@
 //! Indexes derived from the state, so that common queries cost only as much as their answer is long. Never stored: they
 //! are rebuilt from a snapshot and kept up to date by [`State::change_volume`], which makes every change to a volume.
 
+use crate::node::Node;
+use crate::outline::Outline;
+use crate::segment::ReplicaState;
 use crate::state::State;
 use crate::volume::{Volume, VolumeStage};
-use quoin_types::{GatewayId, NodeId, SegmentId, VolumeId};
+use quoin_types::{GatewayId, InstanceId, NodeId, VolumeId};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The segments that have replicas on one node.
+/// What a node has of one volume.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub(crate) struct Part {
+    /// The first and the last segment with a replica here.
+    pub(crate) first: u32,
+    pub(crate) last: u32,
+    /// How many segments have one.
+    segments: u32,
+    /// How many replicas are [needed](State::needed_on) here.
+    pub(crate) needed: u32,
+    /// Whether the node has to create or drop one.
+    pub(crate) is_pending: bool,
+    /// The state's revision when something last changed that the node has to know.
+    pub(crate) revision: u64,
+}
+
+/// What one node has.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub(crate) struct OnNode {
-    pub(crate) segments: BTreeSet<SegmentId>,
-    /// The state's revision when they last changed.
+    pub(crate) parts: BTreeMap<VolumeId, Part>,
+    /// The sums over all parts.
+    pub(crate) segments: usize,
+    pub(crate) needed: usize,
+    /// The state's revision when a part last changed.
     pub(crate) revision: u64,
+}
+
+impl OnNode {
+    fn set(&mut self, volume: VolumeId, part: Option<Part>, revision: u64) {
+        let former = match part {
+            Some(part) => self.parts.insert(volume, Part { revision, ..part }),
+            None => self.parts.remove(&volume),
+        };
+        let (former, part) = (former.unwrap_or_default(), part.unwrap_or_default());
+        self.segments = self.segments + part.segments as usize - former.segments as usize;
+        self.needed = self.needed + part.needed as usize - former.needed as usize;
+        self.revision = revision;
+    }
 }
 
 /// The volumes attached to one gateway.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub(crate) struct AtGateway {
     pub(crate) volumes: BTreeSet<VolumeId>,
+    /// How many of them each of its processes has.
+    pub(crate) processes: BTreeMap<InstanceId, usize>,
     /// The state's revision when they, or the addresses of their nodes, last changed.
     pub(crate) revision: u64,
 }
@@ -26,10 +63,13 @@ pub(crate) struct AtGateway {
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub(crate) struct Index {
     pub(crate) names: BTreeMap<String, VolumeId>,
+    pub(crate) outlines: BTreeMap<VolumeId, Outline>,
     pub(crate) by_node: BTreeMap<NodeId, OnNode>,
     pub(crate) by_gateway: BTreeMap<GatewayId, AtGateway>,
-    /// Volumes that a leader has to look after, now or when a node is lost.
+    /// Volumes that a leader has to look after.
     pub(crate) tended: BTreeSet<VolumeId>,
+    /// Volumes that may go on with one of two copies.
+    pub(crate) shrinkable: BTreeSet<VolumeId>,
     /// Volumes that keep a copy near their clients.
     pub(crate) local: BTreeSet<VolumeId>,
     /// The state's revision when the index was built. It stands for nodes and gateways without an entry: they may have
@@ -40,77 +80,121 @@ pub(crate) struct Index {
 
 impl Index {
     /// Builds the index of a state that came as a snapshot. Everything counts as changed at the state's revision.
-    pub(crate) fn build(volumes: &BTreeMap<VolumeId, Volume>, revision: u64) -> Self {
-        let mut index = Self { built: revision, ..Self::default() };
-        for volume in volumes.values() {
-            index.add(volume, revision);
+    pub(crate) fn build(state: &State) -> Self {
+        let mut index = Self { built: state.revision, ..Self::default() };
+        for volume in state.volumes.values() {
+            index.add(volume, &state.nodes, state.revision);
+            index.place(volume, None, state.revision);
         }
         index
     }
 
-    fn add(&mut self, volume: &Volume, revision: u64) {
-        if volume.stage() != VolumeStage::Deleting {
+    fn add(&mut self, volume: &Volume, nodes: &BTreeMap<NodeId, Node>, revision: u64) {
+        self.outlines.insert(volume.id, Outline::of(volume, nodes));
+        if !volume.deleting {
             self.names.insert(volume.name.clone(), volume.id);
-        }
-        for (segment, _, replica) in volume.replicas() {
-            let on_node = self.by_node.entry(replica.node).or_default();
-            on_node.segments.insert(segment);
-            on_node.revision = revision;
-        }
-        if volume.placement.local {
-            self.local.insert(volume.id);
-        }
-        if volume.is_tended() {
-            self.tended.insert(volume.id);
+            self.tended.extend(volume.is_tended().then_some(volume.id));
+            self.shrinkable.extend(volume.may_shrink().then_some(volume.id));
+            self.local.extend(volume.placement.local.then_some(volume.id));
         }
         if let Some(attachment) = &volume.attachment {
             let at = self.by_gateway.entry(attachment.gateway.clone()).or_default();
             at.volumes.insert(volume.id);
+            *at.processes.entry(attachment.instance).or_default() += 1;
             at.revision = revision;
         }
     }
 
     fn remove(&mut self, volume: &Volume, revision: u64) {
-        if volume.stage() != VolumeStage::Deleting {
+        self.outlines.remove(&volume.id);
+        if !volume.deleting {
             self.names.remove(&volume.name);
         }
-        for (segment, _, replica) in volume.replicas() {
-            let on_node = self.by_node.entry(replica.node).or_default();
-            on_node.segments.remove(&segment);
-            on_node.revision = revision;
+        for set in [&mut self.tended, &mut self.shrinkable, &mut self.local] {
+            set.remove(&volume.id);
         }
-        self.tended.remove(&volume.id);
-        self.local.remove(&volume.id);
         if let Some(attachment) = &volume.attachment {
             let at = self.by_gateway.entry(attachment.gateway.clone()).or_default();
             at.volumes.remove(&volume.id);
+            at.processes.entry(attachment.instance).and_modify(|volumes| *volumes -= 1);
+            at.processes.retain(|_, volumes| *volumes > 0);
             at.revision = revision;
+        }
+    }
+
+    /// Updates the parts of the nodes that a change concerns.
+    fn place(&mut self, volume: &Volume, before: Option<&Volume>, revision: u64) {
+        let parts = parts(volume);
+        for node in before.map_or_else(|| parts.keys().copied().collect(), |before| concerned(before, volume))
+        {
+            self.by_node.entry(node).or_default().set(volume.id, parts.get(&node).copied(), revision);
         }
     }
 }
 
+fn parts(volume: &Volume) -> BTreeMap<NodeId, Part> {
+    let written = if volume.stage() == VolumeStage::Ready { volume.served_segments().len() } else { 0 };
+    let mut parts = BTreeMap::new();
+    for (index, segment) in (0..).zip(&volume.segments) {
+        for replica in &segment.replicas {
+            let part = parts.entry(replica.node).or_insert(Part { first: index, ..Part::default() });
+            let votes = segment.role(replica).is_some_and(|role| role.votes());
+            part.segments += u32::from(part.segments == 0 || part.last != index);
+            part.last = index;
+            part.needed += u32::from(votes && (index as usize) < written);
+            part.is_pending |= replica.state != ReplicaState::Ready;
+        }
+    }
+    parts
+}
+
+/// The nodes that a change of a volume concerns. A new attachment, for example, concerns none.
+fn concerned(before: &Volume, after: &Volume) -> BTreeSet<NodeId> {
+    let shape = |volume: &Volume| (volume.stage(), volume.size_bytes, volume.replicas, volume.min_replicas);
+    let concerns_all = shape(before) != shape(after) || before.snapshots != after.snapshots;
+    let pairs = (0..before.segments.len().max(after.segments.len()))
+        .map(|index| [before.segments.get(index), after.segments.get(index)]);
+    let segments = pairs.filter(|[before, after]| concerns_all || before != after).flatten().flatten();
+    segments.flat_map(|segment| &segment.replicas).map(|replica| replica.node).collect()
+}
+
 impl State {
-    /// Adds a volume, as changed at the current revision.
-    pub(crate) fn insert_volume(&mut self, mut volume: Volume) {
-        volume.revision = self.revision;
-        self.index.add(&volume, self.revision);
-        self.volumes.insert(volume.id, volume);
+    /// Adds a new volume.
+    pub(crate) fn insert_volume(&mut self, volume: Volume) {
+        self.put_volume(volume, None);
     }
 
     /// Changes a volume and its index entries. A tombstone without replicas is removed.
     pub(crate) fn change_volume(&mut self, id: VolumeId, change: impl FnOnce(&mut Volume)) {
         let Some(mut volume) = self.volumes.remove(&id) else { return };
-        self.index.remove(&volume, self.revision);
+        let before = volume.clone();
         change(&mut volume);
-        let gone = volume.deleting && volume.replicas().next().is_none();
-        if !gone {
-            self.insert_volume(volume);
+        self.index.remove(&before, self.revision);
+        self.put_volume(volume, Some(&before));
+    }
+
+    fn put_volume(&mut self, mut volume: Volume, before: Option<&Volume>) {
+        volume.revision = self.revision;
+        self.index.place(&volume, before, self.revision);
+        if !volume.deleting || volume.replicas().next().is_some() {
+            self.index.add(&volume, &self.nodes, self.revision);
+            self.volumes.insert(volume.id, volume);
+        }
+    }
+
+    /// A node is on another machine, and those that stop with it may be, too. Their copies may have new neighbours.
+    pub(crate) fn regroup(&mut self, node: NodeId) {
+        let nodes = self.nodes.keys().filter(|other| self.stop_together(node, **other));
+        let volumes: BTreeSet<VolumeId> =
+            nodes.flat_map(|node| self.volumes_on(*node)).map(|(id, _)| id).collect();
+        for id in volumes {
+            self.index.outlines.insert(id, Outline::of(&self.volumes[&id], &self.nodes));
         }
     }
 
     /// A node's addresses have changed, which its gateways must learn.
     pub(crate) fn node_moved(&mut self, node: NodeId) {
-        let volumes: BTreeSet<VolumeId> = self.replicas_on(node).map(|(volume, ..)| volume.id).collect();
+        let volumes: BTreeSet<VolumeId> = self.volumes_on(node).map(|(id, _)| id).collect();
         for id in volumes {
             let attachment = self.volumes.get(&id).and_then(|volume| volume.attachment.as_ref());
             if let Some(at) = attachment.and_then(|at| self.index.by_gateway.get_mut(&at.gateway)) {

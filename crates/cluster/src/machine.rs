@@ -7,6 +7,7 @@
 use crate::node::Node;
 use crate::state::State;
 use quoin_types::NodeId;
+use std::collections::BTreeMap;
 
 /// Whether every manager stores the machines that nodes report, knows modes and maintenance, and can forget a node.
 pub fn may_use(state: &State) -> bool {
@@ -25,11 +26,15 @@ fn host_of(address: &str) -> &str {
     address.rsplit_once(':').map_or(address, |(host, _)| host)
 }
 
+pub(crate) fn is_shared(nodes: &BTreeMap<NodeId, Node>, one: NodeId, other: NodeId) -> bool {
+    let machine = |node| nodes.get(&node).map_or("", Node::machine);
+    one == other || (machine(one) == machine(other) && !machine(one).is_empty())
+}
+
 impl State {
     /// Whether two nodes share a machine, as far as is known.
     pub fn stop_together(&self, one: NodeId, other: NodeId) -> bool {
-        let machine = |node| self.nodes.get(&node).map_or("", Node::machine);
-        one == other || (machine(one) == machine(other) && !machine(one).is_empty())
+        is_shared(&self.nodes, one, other)
     }
 
     /// A node has come back with another machine id. A machine gets a new id when it restarts, and its nodes register

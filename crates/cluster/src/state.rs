@@ -4,17 +4,21 @@ use crate::codec;
 use crate::command::{Outcome, RequestId};
 use crate::events::Events;
 use crate::health::ClusterTime;
-use crate::index::Index;
+use crate::index::{Index, Part};
 use crate::managers::{Format, Manager};
 use crate::node::Node;
+use crate::outline::Outline;
 use crate::recovery::Recovery;
 use crate::requests::AnsweredRequests;
 use crate::segment::{Reason, Replica, ReplicaState, Segment};
 use crate::volume::{Volume, VolumeStage};
 use prost::Message as _;
+use quoin_types::random::Random;
 use quoin_types::{
-    ClusterId, DiskId, GatewayId, Generation, HistoryId, NodeId, ReplicaId, SegmentId, SnapshotId, VolumeId,
+    ClusterId, DiskId, GatewayId, Generation, HistoryId, InstanceId, NodeId, ReplicaId, SegmentId,
+    SnapshotId, VolumeId,
 };
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The last id given out of each kind. The next one is higher by one, and none is reused.
@@ -138,27 +142,80 @@ impl State {
         &self,
         node: NodeId,
     ) -> impl Iterator<Item = (&Volume, SegmentId, Generation, &Replica)> {
-        let segments = self.index.by_node.get(&node).map(|on_node| &on_node.segments);
-        segments.into_iter().flatten().flat_map(move |id| {
-            let volume = self.volumes.get(&id.volume);
-            let segment = volume.and_then(|volume| volume.segments.get(id.index as usize));
-            volume.zip(segment).into_iter().flat_map(move |(volume, segment)| {
+        self.replicas_in(node, self.parts_on(node))
+    }
+
+    /// The replicas of one volume that belong on a node.
+    pub fn replicas_of(
+        &self,
+        volume: VolumeId,
+        node: NodeId,
+    ) -> impl Iterator<Item = (&Volume, SegmentId, Generation, &Replica)> {
+        self.replicas_in(
+            node,
+            self.index.by_node.get(&node).and_then(|on_node| on_node.parts.get_key_value(&volume)),
+        )
+    }
+
+    /// The volumes with replicas on a node, in order, each with the revision of the last change that concerned the node.
+    pub fn volumes_on(&self, node: NodeId) -> impl Iterator<Item = (VolumeId, u64)> {
+        self.parts_on(node).map(|(id, part)| (*id, part.revision))
+    }
+
+    pub(crate) fn parts_on(&self, node: NodeId) -> impl Iterator<Item = (&VolumeId, &Part)> {
+        self.index.by_node.get(&node).into_iter().flat_map(|on_node| &on_node.parts)
+    }
+
+    pub(crate) fn replicas_in<'a>(
+        &'a self,
+        node: NodeId,
+        parts: impl IntoIterator<Item = (&'a VolumeId, &'a Part)>,
+    ) -> impl Iterator<Item = (&'a Volume, SegmentId, Generation, &'a Replica)> {
+        parts.into_iter().flat_map(move |(id, part)| {
+            let volume = &self.volumes[id];
+            (part.first..=part.last).flat_map(move |index| {
+                let (id, segment) = (SegmentId { volume: *id, index }, &volume.segments[index as usize]);
                 let here = segment.replicas.iter().filter(move |replica| replica.node == node);
-                here.map(move |replica| (volume, *id, segment.generation, replica))
+                here.map(move |replica| (volume, id, segment.generation, replica))
             })
         })
     }
 
     /// How many segments have replicas on a node.
     pub fn replica_count_on(&self, node: NodeId) -> usize {
-        self.index.by_node.get(&node).map_or(0, |on_node| on_node.segments.len())
+        self.index.by_node.get(&node).map_or(0, |on_node| on_node.segments)
+    }
+
+    /// How many replicas are [needed](State::needed_on) on a node.
+    pub fn needed_count_on(&self, node: NodeId) -> usize {
+        self.index.by_node.get(&node).map_or(0, |on_node| on_node.needed)
     }
 
     /// The replicas on a node that are needed there: they vote, and clients may have written to them.
     pub fn needed_on(&self, node: NodeId) -> impl Iterator<Item = (SegmentId, &Segment, &Replica)> {
+        self.needed_in(node, self.parts_on(node))
+    }
+
+    /// Like [`State::needed_on`], but each `turn` begins with another volume. For those who take only the first ones.
+    pub(crate) fn needed_in_turn(
+        &self,
+        node: NodeId,
+        turn: u64,
+    ) -> impl Iterator<Item = (SegmentId, &Segment, &Replica)> {
+        let mut parts: Vec<_> = self.parts_on(node).filter(|(_, part)| part.needed > 0).collect();
+        let first = Random::new(turn ^ node.0 << 32).index(parts.len().max(1));
+        parts.rotate_left(first);
+        self.needed_in(node, parts)
+    }
+
+    fn needed_in<'a>(
+        &'a self,
+        node: NodeId,
+        parts: impl IntoIterator<Item = (&'a VolumeId, &'a Part)>,
+    ) -> impl Iterator<Item = (SegmentId, &'a Segment, &'a Replica)> {
         // They come volume by volume, and a look at the stage is a look at all segments.
         let mut last = None;
-        let here = self.replicas_on(node).filter(move |(volume, ..)| match last {
+        let here = self.replicas_in(node, parts).filter(move |(volume, ..)| match last {
             Some((id, is_ready)) if id == volume.id => is_ready,
             _ => {
                 let is_ready = volume.stage() == VolumeStage::Ready;
@@ -183,10 +240,18 @@ impl State {
     /// disk. Ids that were not given out yet, or may come from managers whose state was lost, are left out: those
     /// replicas may be needed.
     pub fn unwanted_on(&self, node: NodeId, disk: DiskId, ids: &[ReplicaId]) -> Vec<ReplicaId> {
-        let on_disk = self.replicas_on(node).filter(|(.., replica)| replica.disk == disk);
-        let wanted: BTreeSet<ReplicaId> = on_disk.map(|(.., replica)| replica.id).collect();
         let was_given = |id: &ReplicaId| id.0 <= self.counters.replica && !self.may_be_lost(*id);
-        ids.iter().copied().filter(|id| was_given(id) && !wanted.contains(id)).collect()
+        let mut unwanted: BTreeSet<ReplicaId> = ids.iter().copied().filter(was_given).collect();
+        // Nodes report what they have just created, so the search usually ends with the parts that changed last.
+        let mut parts: Vec<_> = self.parts_on(node).collect();
+        parts.sort_unstable_by_key(|(_, part)| Reverse(part.revision));
+        let mut wanted = self.replicas_in(node, parts).filter(|(.., replica)| replica.disk == disk);
+        while !unwanted.is_empty()
+            && let Some((.., replica)) = wanted.next()
+        {
+            unwanted.remove(&replica.id);
+        }
+        unwanted.into_iter().collect()
     }
 
     /// The volumes attached to a gateway.
@@ -195,8 +260,42 @@ impl State {
         volumes.into_iter().flatten().filter_map(|id| self.volumes.get(id))
     }
 
-    /// The volumes that a leader has to look after: they have a change, a snapshot or a steward, need one, or may
-    /// shrink.
+    /// The processes that have attachments, each with its gateway.
+    pub fn attached_processes(&self) -> impl Iterator<Item = (&GatewayId, InstanceId)> {
+        let gateways = self.index.by_gateway.iter();
+        gateways.flat_map(|(gateway, at)| at.processes.keys().map(move |process| (gateway, *process)))
+    }
+
+    /// How many volumes are attached to a gateway.
+    pub fn attached_count(&self, gateway: &GatewayId) -> usize {
+        self.index.by_gateway.get(gateway).map_or(0, |at| at.volumes.len())
+    }
+
+    /// All volumes with their outlines, including tombstones.
+    pub fn outlines(&self) -> impl Iterator<Item = (&Volume, &Outline)> {
+        self.volumes.values().zip(self.index.outlines.values())
+    }
+
+    /// The outline of one of this state's volumes.
+    pub fn outline(&self, volume: &Volume) -> &Outline {
+        &self.index.outlines[&volume.id]
+    }
+
+    /// The volumes whose voters are being changed.
+    pub fn changing_volumes(&self) -> impl Iterator<Item = &Volume> {
+        self.tended_volumes().filter(|volume| self.outline(volume).is_changing)
+    }
+
+    /// The volumes that may go on with one of two copies, and have one on an absent node.
+    pub fn volumes_to_shrink(&self) -> impl Iterator<Item = &Volume> {
+        let shrinkable = &self.index.shrinkable;
+        let absent = self.nodes.values().filter(|node| !node.health.is_online() && !shrinkable.is_empty());
+        let parts = absent.flat_map(|node| self.parts_on(node.id));
+        parts.filter(|(id, part)| part.needed > 0 && shrinkable.contains(id)).map(|(id, _)| &self.volumes[id])
+    }
+
+    /// The volumes that a leader has to look after: they have a change, a snapshot or a steward, need one, or lack a
+    /// copy.
     pub fn tended_volumes(&self) -> impl Iterator<Item = &Volume> {
         self.index.tended.iter().filter_map(|id| self.volumes.get(id))
     }
@@ -219,7 +318,20 @@ impl State {
 
     /// Encodes the state as a snapshot. The same state always gives the same bytes.
     pub fn encode(&self) -> Vec<u8> {
+        let mut bytes = self.encode_head();
+        self.recorded().for_each(|volume| bytes.extend(volume.encode()));
+        bytes
+    }
+
+    /// The beginning of a snapshot. The [records](Volume::encode) of the volumes follow, so that each can be stored by
+    /// itself.
+    pub fn encode_head(&self) -> Vec<u8> {
         codec::state::to_message(self).encode_to_vec()
+    }
+
+    /// The volumes that have records. In format 4, all are in the head instead.
+    pub fn recorded(&self) -> impl Iterator<Item = &Volume> {
+        self.volumes.values().filter(|_| self.format >= Format::V5)
     }
 
     /// Decodes a snapshot.

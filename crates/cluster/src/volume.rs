@@ -176,10 +176,11 @@ impl Volume {
     }
 
     /// Whether a leader has to look after the volume: to finish a change or a snapshot, to appoint or relieve a
-    /// steward, or to let it run with one copy if a node is lost.
+    /// steward, or to give it a copy that it lacks.
     pub(crate) fn is_tended(&self) -> bool {
         let steward = self.attachment.as_ref().is_some_and(|attachment| attachment.purpose.is_steward());
-        let has_work = steward || self.dirty || self.may_shrink() || self.is_taking() || self.is_changing();
+        let is_shrunk = self.shrunk_segments().next().is_some();
+        let has_work = steward || self.dirty || is_shrunk || self.is_taking() || self.is_changing();
         !self.deleting && has_work
     }
 

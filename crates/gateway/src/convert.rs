@@ -3,14 +3,15 @@
 use crate::core::{ReplicaStatus, SegmentStatus, View, ViewedVolume, VolumeReport, VolumeSpec};
 use quoin_api::v1;
 use quoin_replication::writer::{VoterConfig, VoterHealth};
+use quoin_types::collections::HashMap;
 use quoin_types::limits::MEMBERS_MAX;
 use quoin_types::{Epoch, Generation, InstanceId, NodeId, ReplicaId, ReplicaRole, SnapshotId, VolumeId};
 
 /// The description of a volume. `None` if the message is invalid.
 pub fn spec(volume: &v1::Volume, nodes: &[v1::NodeAddress]) -> Option<VolumeSpec> {
-    let node = |id: u64| nodes.iter().find(|node| node.node == id);
+    let nodes: HashMap<u64, &v1::NodeAddress> = nodes.iter().map(|node| (node.node, node)).collect();
     let member = |replica: &v1::Replica| {
-        let node = node(replica.node)?;
+        let node = nodes.get(&replica.node)?;
         Some(VoterConfig {
             node: NodeId(replica.node),
             name: node.name.clone(),
@@ -97,6 +98,7 @@ pub fn attachment_report(report: &VolumeReport, clients: u32) -> v1::AttachmentR
         replicas: report.replicas.iter().map(replica_report).collect(),
         segments: (0..).zip(&report.segments).map(segment_report).collect(),
         snapshots: report.snapshots.iter().map(|id| id.0).collect(),
+        ..v1::AttachmentReport::default()
     }
 }
 

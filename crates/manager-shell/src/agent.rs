@@ -4,10 +4,9 @@ use crate::failure::to_status;
 use crate::route::Api;
 use crate::watch::{WatchStream, watch};
 use quoin_api::v1;
-use quoin_cluster::State;
 use quoin_cluster::rules::check_member_name;
 use quoin_cluster_manager::member::Request as Asked;
-use quoin_cluster_manager::view;
+use quoin_cluster_manager::watch::{GatewayWatch, NodeWatch};
 use quoin_rpc::{Agent, agent_client};
 use quoin_types::{DiskId, GatewayId, NodeId};
 use std::sync::Arc;
@@ -99,22 +98,19 @@ impl Agent for AgentService {
         request: Request<v1::WatchReplicasRequest>,
     ) -> Result<Response<Self::WatchReplicasStream>, Status> {
         let asked = request.into_inner();
-        let (node, disk) = (NodeId(asked.node), disk_id(&asked.disk)?);
-        let revision = move |state: &State| state.node_revision(node);
-        let project = move |state: &State| view::replica_assignments(state, node, disk);
-        Ok(Response::new(watch(&self.0, revision, project)))
+        let mut stream = NodeWatch::new(NodeId(asked.node), disk_id(&asked.disk)?, asked.differences);
+        Ok(Response::new(watch(&self.0, move |state| stream.next(state))))
     }
 
     async fn watch_gateway(
         &self,
         request: Request<v1::WatchGatewayRequest>,
     ) -> Result<Response<Self::WatchGatewayStream>, Status> {
-        let gateway = GatewayId(request.into_inner().gateway);
+        let asked = request.into_inner();
+        let gateway = GatewayId(asked.gateway);
         check_member_name(&gateway.0, "a gateway").map_err(|refusal| to_status(&refusal.into()))?;
-        let of = gateway.clone();
-        let revision = move |state: &State| state.gateway_revision(&of);
-        let project = move |state: &State| view::gateway_view(state, &gateway);
-        Ok(Response::new(watch(&self.0, revision, project)))
+        let mut stream = GatewayWatch::new(gateway, asked.differences);
+        Ok(Response::new(watch(&self.0, move |state| stream.next(state))))
     }
 }
 

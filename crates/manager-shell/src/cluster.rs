@@ -4,8 +4,8 @@ use crate::failure::Failure;
 use crate::route::{Api, Call};
 use quoin_api::v1;
 use quoin_cluster::Refusal;
+use quoin_cluster_manager::lists;
 use quoin_cluster_manager::member::{Request as Asked, node_called};
-use quoin_cluster_manager::problems::problems;
 use quoin_cluster_manager::view::{View, events, quotas};
 use quoin_os::clock;
 use quoin_rpc::{Cluster, cluster_client};
@@ -235,10 +235,10 @@ impl Api {
     async fn list_volumes(
         &self,
         call: Call,
-        _: v1::ListVolumesRequest,
+        asked: v1::ListVolumesRequest,
     ) -> Result<v1::ListVolumesReply, Failure> {
         self.read_barrier(call).await?;
-        Ok(v1::ListVolumesReply { volumes: self.view(|view| view.volumes()) })
+        Ok(self.view(|view| lists::volumes(&view, &asked))?)
     }
 
     async fn delete_volume(
@@ -349,30 +349,19 @@ impl Api {
         Ok(self.view(|view| node_called(view.state, &asked.name).map(|node| view.node(node)))?)
     }
 
-    async fn get_status(&self, call: Call, _: v1::GetStatusRequest) -> Result<v1::ClusterStatus, Failure> {
+    async fn get_status(
+        &self,
+        call: Call,
+        asked: v1::GetStatusRequest,
+    ) -> Result<v1::ClusterStatus, Failure> {
         self.read_barrier(call).await?;
         let managers = self.managers();
         let raft_term = self.shared.leadership.borrow().term;
-        Ok(self.view(|view| {
-            let problems = problems(&view, &managers);
-            v1::ClusterStatus {
-                cluster_id: view.state.cluster_id().map(|id| id.0.to_vec()).unwrap_or_default(),
-                nodes: view.nodes(),
-                gateways: view.gateways(),
-                volumes: view.volumes(),
-                healthy: problems.healthy,
-                problems: problems.texts,
-                raft_term,
-                managers,
-            }
-        }))
+        Ok(v1::ClusterStatus { raft_term, ..self.view(|view| lists::status(&view, managers, asked)) })
     }
 
     /// Passes the state and what was heard recently to `look`.
     pub(crate) fn view<T>(&self, look: impl FnOnce(View<'_>) -> T) -> T {
-        let now = clock::now();
-        let live = self.shared.live(now);
-        let state = self.shared.state();
-        look(View { state: &state, live: &live, now })
+        self.shared.view(clock::now(), look)
     }
 }

@@ -38,7 +38,7 @@ impl Collector for Figures {
                 ("ready", VolumeStage::Ready),
                 ("deleting", VolumeStage::Deleting),
             ] {
-                let of_stage = state.volumes().values().filter(|volume| volume.stage() == stage);
+                let of_stage = state.outlines().filter(|(_, outline)| outline.stage == stage);
                 volumes.get_or_create(&StateLabel { state: label }).set(count(of_stage.count()));
             }
             let online = state.nodes().values().filter(|node| node.health.is_online());

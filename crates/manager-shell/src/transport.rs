@@ -22,8 +22,12 @@ use tonic::{Code, Request, Response, Status, Streaming};
 const QUEUE_MAX: usize = 1024;
 /// How many messages may be between the queue and the socket.
 const STREAM_MAX: usize = 16;
-/// The largest message that is accepted. A snapshot is one message.
+/// The largest message that is accepted. Older managers send a snapshot as one message.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 64 << 20;
+/// A snapshot is sent in pieces of this size.
+const PIECE_BYTES: usize = 1 << 20;
+/// The largest snapshot that is accepted: ten times that of 100,000 volumes of 1 TiB.
+const SNAPSHOT_BYTES_MAX: u64 = 2 << 30;
 /// How long a snapshot may take.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a manager may take to answer a greeting.
@@ -135,8 +139,7 @@ impl Carrier {
         let member = envelope.to;
         let mut arrived = false;
         if let Some(channel) = self.channels.to(&address) {
-            let mut client = RaftClient::new(channel).max_encoding_message_size(MESSAGE_BYTES_MAX);
-            let call = client.install(envelope);
+            let call = send_snapshot(channel, envelope);
             arrived = matches!(tokio::time::timeout(SNAPSHOT_TIMEOUT, call).await, Ok(Ok(_)));
         }
         tracing::info!(member, address, arrived, "sent a snapshot to a member that is far behind");
@@ -155,6 +158,27 @@ impl Carrier {
             backoff = if carried > 0 { BACKOFF_MIN } else { (backoff * 2).min(BACKOFF_MAX) };
             tokio::time::sleep(backoff).await;
         }
+    }
+}
+
+/// Sends a snapshot in pieces, or as a whole to a manager that knows no other way.
+async fn send_snapshot(
+    channel: Channel,
+    mut envelope: v1::RaftEnvelope,
+) -> Result<Response<v1::RaftAck>, Status> {
+    let mut client = RaftClient::new(channel).max_encoding_message_size(MESSAGE_BYTES_MAX);
+    let message = Arc::new(std::mem::take(&mut envelope.message));
+    let (whole, head) =
+        (message.clone(), v1::RaftEnvelope { message_bytes: message.len() as u64, ..envelope.clone() });
+    let pieces = (0..whole.len()).step_by(PIECE_BYTES).map(move |at| v1::RaftEnvelope {
+        message: whole[at..whole.len().min(at + PIECE_BYTES)].to_vec(),
+        ..head.clone()
+    });
+    match client.install_pieces(tokio_stream::iter(pieces)).await {
+        Err(status) if status.code() == Code::Unimplemented => {
+            client.install(v1::RaftEnvelope { message: Arc::unwrap_or_clone(message), ..envelope }).await
+        }
+        sent => sent,
     }
 }
 
@@ -227,6 +251,22 @@ impl Raft for RaftService {
     async fn install(&self, request: Request<v1::RaftEnvelope>) -> Result<Response<v1::RaftAck>, Status> {
         self.take(request.into_inner())?;
         Ok(Response::new(v1::RaftAck {}))
+    }
+
+    async fn install_pieces(
+        &self,
+        request: Request<Streaming<v1::RaftEnvelope>>,
+    ) -> Result<Response<v1::RaftAck>, Status> {
+        let mut pieces = request.into_inner();
+        let cut_short = || Status::invalid_argument("the snapshot ends too early");
+        let mut whole = pieces.message().await?.ok_or_else(cut_short)?;
+        if whole.message_bytes > SNAPSHOT_BYTES_MAX {
+            return Err(Status::invalid_argument("a snapshot may have 2 GiB at most"));
+        }
+        while (whole.message.len() as u64) < whole.message_bytes {
+            whole.message.extend(pieces.message().await?.ok_or_else(cut_short)?.message);
+        }
+        self.install(Request::new(whole)).await
     }
 
     async fn greet(&self, request: Request<v1::Greeting>) -> Result<Response<v1::Greeting>, Status> {

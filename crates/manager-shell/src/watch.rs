@@ -1,5 +1,5 @@
-//! Watch streams: each sends the whole projection at once, and again whenever it has changed. Every member serves them
-//! from the state that it has applied, so the leader does not have to serve all watchers.
+//! Runs watch streams. Every member serves them from the state that it has applied, so the leader does not have to
+//! serve all watchers.
 
 use crate::route::Api;
 use quoin_cluster::State;
@@ -17,20 +17,18 @@ const WITHOUT_LEADER_MAX: Duration = Duration::from_secs(5);
 /// How many projections may wait for the socket. A slow watcher gets the newest one, not all.
 const BUFFER: usize = 1;
 
-/// Starts a stream. `revision` is cheap, and tells when `project` is worth computing.
-pub(crate) fn watch<T, R, P>(api: &Arc<Api>, revision: R, project: P) -> WatchStream<T>
-where
-    T: Send + 'static,
-    R: Fn(&State) -> u64 + Send + 'static,
-    P: Fn(&State) -> T + Send + 'static,
-{
+/// Starts a stream. `next` returns a message if there is news.
+pub(crate) fn watch<T: Send + 'static>(
+    api: &Arc<Api>,
+    next: impl FnMut(&State) -> Option<T> + Send + 'static,
+) -> WatchStream<T> {
     let (sender, receiver) = mpsc::channel(BUFFER);
     let api = api.clone();
     tokio::spawn(async move {
         let ended = tokio::select! {
             () = api.ended.cancelled() => "this member is stopping",
             () = without_leader(&api) => "this member has lost its leader",
-            () = follow(&api, &sender, revision, project) => return,
+            () = follow(&api, &sender, next) => return,
         };
         // If the watcher is slow, the stream just ends, which means the same to it.
         let _ = sender.try_send(Err(Status::unavailable(ended)));
@@ -42,22 +40,15 @@ where
 async fn follow<T>(
     api: &Api,
     sender: &mpsc::Sender<Result<T, Status>>,
-    revision: impl Fn(&State) -> u64,
-    project: impl Fn(&State) -> T,
+    mut next: impl FnMut(&State) -> Option<T>,
 ) {
     let mut applied = api.shared.applied.subscribe();
-    let mut seen = None;
     loop {
         // Wait for room before looking, so that what is sent is current.
         let Ok(room) = sender.reserve().await else { return };
         applied.borrow_and_update();
-        let changed = {
-            let state = api.shared.state();
-            let now = revision(&state);
-            (seen != Some(now)).then(|| (now, project(&state)))
-        };
-        if let Some((now, projection)) = changed {
-            seen = Some(now);
+        let news = next(&api.shared.state());
+        if let Some(projection) = news {
             room.send(Ok(projection));
         } else {
             drop(room);

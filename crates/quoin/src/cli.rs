@@ -93,7 +93,7 @@ pub(crate) enum VolumeCommand {
     /// Create a volume; it takes space only as it is written
     Create(command::volume_create::CreateArgs),
     /// List all volumes
-    List,
+    List(command::volume_list::ListArgs),
     /// Show one volume and its copies
     Show(command::volume_show::ShowArgs),
     /// Delete a volume and all its data

@@ -6,6 +6,7 @@ use crate::failure::Failure;
 use crate::options::setting::{HostPort, List, Value};
 use crate::view::Report;
 use crate::view::paint::Paint;
+use quoin_api::v1::{ListVolumesRequest, Volume};
 use quoin_rpc::{ClusterClient, Managers};
 use quoin_types::hex;
 use std::path::Path;
@@ -44,6 +45,18 @@ impl Client {
         F: AsyncFnMut(ClusterClient<Channel>) -> Result<T, Status>,
     {
         self.managers.cluster(call).await
+    }
+
+    /// The volumes that are asked for and that `keep` wants, by id.
+    pub(crate) async fn volumes(
+        &self,
+        asked: ListVolumesRequest,
+        keep: impl Fn(&Volume) -> bool,
+    ) -> Result<Vec<Volume>, Failure> {
+        let mut volumes = Vec::new();
+        let listed =
+            self.managers.each_volume(asked, |volume| volumes.extend(Some(volume).filter(&keep))).await;
+        listed.map(|()| volumes).map_err(|status| self.failure(&status))
     }
 
     /// Converts a refusal to an error for the user.

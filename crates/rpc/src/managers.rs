@@ -4,7 +4,7 @@
 //! remembers the last one that worked, and moves on to the next when a call fails for want of a connection.
 
 use crate::{AgentClient, ClusterClient};
-use quoin_api::v1::HeartbeatReply;
+use quoin_api::v1::{HeartbeatReply, ListVolumesRequest, Volume};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -100,6 +100,25 @@ impl Managers {
     {
         let current = &self.inner.current;
         self.each(current, async |index| call(cluster_client(self.inner.calls[index].clone())).await).await
+    }
+
+    /// Passes each volume that is asked for to `take`, page by page. Older managers send all volumes, with their
+    /// segments, whatever was asked.
+    pub async fn each_volume(
+        &self,
+        asked: ListVolumesRequest,
+        mut take: impl FnMut(Volume),
+    ) -> Result<(), Status> {
+        let mut request = ListVolumesRequest { page_size: u32::MAX, ..asked };
+        loop {
+            let page =
+                self.cluster(async |mut client| client.list_volumes(request).await).await?.into_inner();
+            page.volumes.into_iter().filter(|volume| volume.id > request.after).for_each(&mut take);
+            if page.next <= request.after {
+                return Ok(());
+            }
+            request.after = page.next;
+        }
     }
 
     /// Like [`Managers::cluster`], for the service that storage nodes and gateways use.

@@ -9,27 +9,34 @@ use quoin_cluster::{
     Attachment, ChangeStage, Command, Replica, Segment, SegmentAt, SnapshotState, State, Volume,
 };
 use quoin_types::{Moment, VolumeId, quorum};
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
-/// The most steps of one kind that are returned at once. The next call continues.
-const STEPS_MAX: usize = 32;
+/// The most steps that are returned at once, and the most volumes that are looked at for them. The next call continues.
+const STEPS_MAX: usize = 256;
+const VOLUMES_MAX: usize = 2048;
 
 impl Live {
     /// The next steps for all volumes: a limited number, each of which may be proposed by itself.
     pub(crate) fn next_steps(&mut self, state: &State, now: Moment) -> Vec<Command> {
-        let stepping = |volume: &Volume| Some((volume.id, self.next_step(state, volume, now)?));
-        let stepping: Vec<(VolumeId, Command)> =
-            state.tended_volumes().filter_map(stepping).take(STEPS_MAX).collect();
-        let busy: BTreeSet<VolumeId> = stepping.iter().map(|(volume, _)| *volume).collect();
-        let mut steps: Vec<Command> = stepping.into_iter().map(|(_, step)| step).collect();
-        steps.extend(self.replaced_attachments(state, now).take(STEPS_MAX));
+        self.forget_old(now);
         self.forget_given_up(state);
+        let mut steps: Vec<Command> = self.replaced_attachments(state, now).take(STEPS_MAX / 2).collect();
+        let tended = state.tended_volumes().chain(state.volumes_to_shrink());
+        let tended: BTreeMap<VolumeId, &Volume> = tended.map(|volume| (volume.id, volume)).collect();
+        if tended.is_empty() {
+            return steps;
+        }
         let mut slots = Slots::new(self, state, now);
-        for volume in state.tended_volumes().filter(|volume| !busy.contains(&volume.id)) {
-            if steps.len() >= 2 * STEPS_MAX {
+        let first = std::mem::take(&mut self.next_tended);
+        for (looked, (id, volume)) in tended.range(first..).chain(tended.range(..first)).enumerate() {
+            if looked == VOLUMES_MAX || steps.len() == STEPS_MAX {
+                self.next_tended = *id;
                 break;
             }
-            steps.extend(self.appoint_steward(state, volume, &mut slots, now));
+            steps.extend(
+                self.next_step(state, volume, now)
+                    .or_else(|| self.appoint_steward(state, volume, &mut slots, now)),
+            );
         }
         steps
     }

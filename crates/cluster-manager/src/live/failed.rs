@@ -18,7 +18,7 @@ pub(super) struct Failures(BTreeSet<VolumeId>);
 impl Failures {
     /// A gateway has reported on a volume.
     pub(super) fn heard(&mut self, volume: VolumeId, report: &AttachmentReport) {
-        if report.replicas.values().any(|replica| replica.health == Health::Failed) {
+        if report.others.values().any(|replica| replica.health == Health::Failed) {
             self.0.insert(volume);
         } else {
             self.0.remove(&volume);

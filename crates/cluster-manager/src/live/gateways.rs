@@ -1,7 +1,7 @@
 //! What gateways reported recently, and who uses which volume.
 
 use super::{AttachmentReport, Live, Presence};
-use quoin_cluster::{Attachment, State, Volume};
+use quoin_cluster::{State, Volume};
 use quoin_types::{GatewayId, InstanceId, Moment, VolumeId};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -39,9 +39,14 @@ impl Live {
     /// Must be called before an attachment is proposed. A gateway attaches a volume because a client is there, and
     /// reports that a little later. Until then, the volume must not count as unused.
     pub(crate) fn attaching(&mut self, volume: VolumeId, gateway: GatewayId, at: Moment) {
-        let patience = self.patience();
-        self.attaching.retain(|_, known| at.since(*known) <= patience);
         self.attaching.insert((volume, gateway), at);
+    }
+
+    /// Forgets gateways that have been silent for long, and attachments that are no longer new.
+    pub(super) fn forget_old(&mut self, now: Moment) {
+        let patience = self.patience();
+        self.attaching.retain(|_, known| now.since(*known) <= patience);
+        self.gateways.retain(|_, known| now.since(known.at) < GATEWAY_SHOWN);
     }
 
     pub(super) fn is_new(&self, volume: &Volume, gateway: &GatewayId, now: Moment) -> bool {
@@ -51,7 +56,6 @@ impl Live {
 
     pub(crate) fn gateway_heard(&mut self, gateway: GatewayId, mut report: GatewayReport) {
         let now = report.at;
-        self.gateways.retain(|_, known| now.since(known.at) < GATEWAY_SHOWN);
         let before = self.gateways.get(&gateway).filter(|known| known.instance == report.instance);
         if before.is_some_and(|known| known.left) {
             // It was sent before the gateway said that it is stopping.
@@ -100,9 +104,9 @@ impl Live {
 
     /// Whether the process that has an attachment is gone: it said that it is stopping, or only another process has
     /// reported under its gateway's name for three heartbeats. While both report in turn, both are alive.
-    pub(super) fn is_replaced(&self, attachment: &Attachment, now: Moment) -> bool {
-        self.gateways.get(&attachment.gateway).is_some_and(|report| {
-            if report.instance == attachment.instance {
+    pub(super) fn is_replaced(&self, gateway: &GatewayId, process: InstanceId, now: Moment) -> bool {
+        self.gateways.get(gateway).is_some_and(|report| {
+            if report.instance == process {
                 return report.left;
             }
             !report.left

@@ -73,6 +73,8 @@ pub struct Live {
     newcomers: Newcomers,
     /// Volumes whose steward could do nothing more, and their state at that time.
     given_up: BTreeMap<VolumeId, GivenUp>,
+    /// The volume with which the next search for steps begins.
+    next_tended: VolumeId,
     failures: Failures,
     repairs: Repairs,
 }
@@ -92,6 +94,7 @@ impl Live {
             refused_gateways: Refusals::default(),
             newcomers: Newcomers::new(),
             given_up: BTreeMap::new(),
+            next_tended: VolumeId(0),
             failures: Failures::default(),
             repairs: Repairs::default(),
         }

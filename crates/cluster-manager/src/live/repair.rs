@@ -106,7 +106,7 @@ impl Live {
         let mut kept: BTreeMap<VolumeId, Vec<SegmentAt>> = BTreeMap::new();
         let (again_after, time) = (self.interval * AGAIN_AFTER, self.time(now));
         self.repairs.begun.retain(|_, under_way| now.since(*under_way) < again_after);
-        for volume in state.tended_volumes() {
+        for volume in state.changing_volumes() {
             for (at, segment) in volume.segments_at() {
                 let id = SegmentId { volume: volume.id, index: at.index };
                 let Some((change, reason)) = own_change(segment) else { continue };

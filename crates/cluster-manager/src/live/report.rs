@@ -1,7 +1,7 @@
 //! What a gateway reports on a volume that it has.
 
-use quoin_api::v1;
-use quoin_cluster::{Replica, ReplicaState, SegmentAt};
+use quoin_api::v1::{self, IdRange};
+use quoin_cluster::{Outline, Replica, ReplicaState, SegmentAt};
 use quoin_types::{Epoch, Generation, ReplicaId, SnapshotId};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,8 +14,16 @@ pub(crate) struct AttachmentReport {
     pub(crate) available: bool,
     /// Why it is not available, for people.
     pub(crate) detail: String,
-    pub(crate) replicas: BTreeMap<ReplicaId, ReplicaReport>,
-    /// By index.
+    /// The replicas that are in sync, and those of them that are whole.
+    in_sync: Vec<IdRange>,
+    whole: Vec<IdRange>,
+    /// All other replicas.
+    pub(super) others: BTreeMap<ReplicaId, ReplicaReport>,
+    /// The generation of each segment that is settled; 0 for the others.
+    settled: Vec<u64>,
+    /// How many replicas there are, and the sum of all generations.
+    totals: (u64, u64),
+    /// The other segments, by index.
     segments: BTreeMap<u32, SegmentReport>,
     /// Those taken in this attachment, and durable on a majority of every segment.
     snapshots: BTreeSet<SnapshotId>,
@@ -51,8 +59,31 @@ struct SegmentReport {
     settled: bool,
 }
 
+static IN_SYNC: ReplicaReport = ReplicaReport {
+    health: Health::InSync,
+    whole: false,
+    resync_done_bytes: 0,
+    resync_total_bytes: 0,
+    resync_bytes_per_second: 0,
+    detail: String::new(),
+};
+
 impl AttachmentReport {
+    /// What the gateway says about a replica.
+    pub(crate) fn replica(&self, id: ReplicaId) -> Option<&ReplicaReport> {
+        self.others.get(&id).or_else(|| IdRange::contain(&self.in_sync, id.0).then_some(&IN_SYNC))
+    }
+
+    /// Whether the gateway uses the present configurations, and all voters are in sync.
+    pub(crate) fn has_all_in_sync(&self, outline: &Outline) -> bool {
+        let is_learner = |id: &ReplicaId| outline.learners.iter().any(|(learner, _)| learner == id);
+        self.totals == (outline.members, outline.generations) && self.others.keys().all(is_learner)
+    }
+
     fn segment(&self, at: SegmentAt) -> Option<SegmentReport> {
+        if self.settled.get(at.index as usize) == Some(&at.generation.0) {
+            return Some(SegmentReport { generation: at.generation, settled: true });
+        }
         self.segments.get(&at.index).copied().filter(|report| report.generation == at.generation)
     }
 
@@ -72,7 +103,7 @@ impl AttachmentReport {
     }
 
     fn health(&self, replica: &Replica) -> Option<Health> {
-        self.replicas.get(&replica.id).map(|report| report.health)
+        self.replica(replica.id).map(|report| report.health)
     }
 
     /// Whether a replica is in sync.
@@ -87,12 +118,22 @@ impl AttachmentReport {
 
     /// Whether a replica is whole (rule C3).
     pub(super) fn is_whole(&self, replica: &Replica) -> bool {
-        self.replicas.get(&replica.id).is_some_and(|report| report.whole)
+        IdRange::contain(&self.whole, replica.id.0)
+            || self.others.get(&replica.id).is_some_and(|report| report.whole)
     }
 }
 
 impl From<&v1::AttachmentReport> for AttachmentReport {
     fn from(message: &v1::AttachmentReport) -> Self {
+        let message = message.clone().packed();
+        let in_sync =
+            message.in_sync.iter().map(|range| range.last.saturating_sub(range.first).saturating_add(1));
+        let generations =
+            message.settled.iter().copied().chain(message.segments.iter().map(|report| report.generation));
+        let totals = (
+            in_sync.fold(message.replicas.len() as u64, u64::saturating_add),
+            generations.fold(0, u64::wrapping_add),
+        );
         let replica = |report: &v1::ReplicaReport| (ReplicaId(report.replica), ReplicaReport::from(report));
         let segment = |report: &v1::SegmentReport| {
             let generation = Generation(report.generation);
@@ -103,8 +144,12 @@ impl From<&v1::AttachmentReport> for AttachmentReport {
             clients: message.clients,
             lossy: message.lossy,
             available: message.available,
-            detail: message.detail.clone(),
-            replicas: message.replicas.iter().map(replica).collect(),
+            detail: message.detail,
+            in_sync: message.in_sync,
+            whole: message.whole,
+            settled: message.settled,
+            totals,
+            others: message.replicas.iter().map(replica).collect(),
             segments: message.segments.iter().map(segment).collect(),
             snapshots: message.snapshots.iter().copied().map(SnapshotId).collect(),
         }

@@ -42,12 +42,16 @@ impl Slots {
     pub(super) fn new(live: &Live, state: &State, now: Moment) -> Self {
         let online = live.gateways.iter();
         let online = online.filter(|(id, _)| live.gateway_presence(id, now) == Presence::Online);
-        let free = online.map(|(id, report)| {
-            let mine = |volume: &&Volume| steward_of(volume).is_some_and(|at| at.instance == report.instance);
-            let stewarded = state.volumes_attached_to(id).filter(mine).count();
-            (id.clone(), (report.instance, STEWARDED_MAX.saturating_sub(stewarded)))
-        });
-        Self { free: free.collect() }
+        let mut free: BTreeMap<_, _> =
+            online.map(|(id, report)| (id.clone(), (report.instance, STEWARDED_MAX))).collect();
+        for steward in state.tended_volumes().filter_map(steward_of) {
+            if let Some((_, slots)) =
+                free.get_mut(&steward.gateway).filter(|(process, _)| *process == steward.instance)
+            {
+                *slots = slots.saturating_sub(1);
+            }
+        }
+        Self { free }
     }
 
     /// Takes a slot of the gateway that has most of them free, and another one than `avoid` if there is one.
@@ -69,14 +73,14 @@ impl Live {
         state: &'a State,
         now: Moment,
     ) -> impl Iterator<Item = Command> + 'a {
-        let attached = self.gateways.keys().flat_map(|gateway| state.volumes_attached_to(gateway));
-        attached.filter_map(move |volume| {
-            let attachment =
-                volume.attachment.as_ref().filter(|attachment| !attachment.purpose.is_steward())?;
-            // A process that has just attached may not have reported yet.
-            let gone = self.is_replaced(attachment, now) && !self.is_new(volume, &attachment.gateway, now);
-            gone.then(|| detach(volume, attachment, false))
-        })
+        let gone = state
+            .attached_processes()
+            .filter(move |(gateway, process)| self.is_replaced(gateway, *process, now));
+        let attached = gone.flat_map(|(gateway, process)| served_by(state, gateway, process));
+        // A process that has just attached may not have reported yet.
+        let ended =
+            attached.filter(move |(volume, attachment)| !self.is_new(volume, &attachment.gateway, now));
+        ended.map(|(volume, attachment)| detach(volume, attachment, false))
     }
 
     /// Appoints a volume's steward, replaces it, or relieves it.
@@ -142,6 +146,17 @@ impl Live {
     }
 }
 
+/// The volumes that a process has for clients.
+pub(super) fn served_by<'a>(
+    state: &'a State,
+    gateway: &'a GatewayId,
+    process: InstanceId,
+) -> impl Iterator<Item = (&'a Volume, &'a Attachment)> {
+    let attached =
+        state.volumes_attached_to(gateway).filter_map(|volume| Some((volume, volume.attachment.as_ref()?)));
+    attached.filter(move |(_, attachment)| attachment.instance == process && !attachment.purpose.is_steward())
+}
+
 fn steward_of(volume: &Volume) -> Option<&Attachment> {
     volume.attachment.as_ref().filter(|attachment| attachment.purpose.is_steward())
 }
@@ -171,14 +186,19 @@ fn relieved(state: &State, volume: &Volume, report: &AttachmentReport) -> Option
 /// only help if the volume may go on with one of two copies.
 pub(super) fn is_hopeless(state: &State, volume: &Volume) -> bool {
     let may_shrink = volume.fewest_replicas() == 1;
-    volume.served_segments().iter().any(|segment| {
-        let members: Vec<_> = segment.members().collect();
-        let there = |member: &(&Replica, _)| state.is_there(member.0);
-        let one_of_two = segment.voters().count() == 2 && members.iter().any(there);
-        let goes_on = joint::is_majority(&members, |m| m.1, there);
-        let shrinks = may_shrink && one_of_two;
-        !goes_on && !shrinks
-    })
+    let nodes = state.outline(volume).nodes.iter();
+    let absent: Vec<_> =
+        nodes.filter(|node| state.nodes().get(node).is_none_or(|node| !node.health.is_online())).collect();
+    let lacks = |segment: &&Segment| segment.replicas.iter().any(|replica| absent.contains(&&replica.node));
+    !absent.is_empty()
+        && volume.served_segments().iter().filter(lacks).any(|segment| {
+            let members: Vec<_> = segment.members().collect();
+            let there = |member: &(&Replica, _)| state.is_there(member.0);
+            let one_of_two = segment.voters().count() == 2 && members.iter().any(there);
+            let goes_on = joint::is_majority(&members, |m| m.1, there);
+            let shrinks = may_shrink && one_of_two;
+            !goes_on && !shrinks
+        })
 }
 
 /// Whether every member of a segment is in sync or out of reach, and nothing more will happen by itself.

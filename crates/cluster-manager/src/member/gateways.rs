@@ -8,7 +8,7 @@ use crate::live::{Claim, GatewayAsker, GatewayReport, InUse};
 use crate::view;
 use quoin_api::v1;
 use quoin_cluster::rules::check_member_name;
-use quoin_cluster::{Command, Outcome, Previous, Refusal, RefusalKind, State};
+use quoin_cluster::{Command, Outcome, Previous, Refusal, RefusalKind, State, machine};
 use quoin_types::{Epoch, GatewayId, InstanceId, VolumeId};
 use std::time::Duration;
 
@@ -147,7 +147,14 @@ pub(super) fn heartbeat(
     let mut lossy = lossy.map(|report| (VolumeId(report.volume), Epoch(report.epoch)));
     match lossy.find(|(volume, epoch)| is_news(cx.state, *volume, *epoch)) {
         Some((volume, epoch)) => Ok(Step::ProposeAlso(Command::MarkLossy { volume, epoch })),
-        None => Ok(Step::Answer(v1::HeartbeatReply { known: true, ..v1::HeartbeatReply::default() }.into())),
+        None => Ok(Step::Answer(
+            v1::HeartbeatReply {
+                known: true,
+                takes_packed: machine::may_use(cx.state),
+                ..v1::HeartbeatReply::default()
+            }
+            .into(),
+        )),
     }
 }
 

@@ -40,7 +40,8 @@ use crate::identity::Identity;
 use crate::metrics::Metrics;
 use crate::raft::{Asker, Consensus, Log};
 use crate::shared::Shared;
-use crate::view::{self, View};
+use crate::view::View;
+use crate::watch::{GatewayWatch, NodeWatch};
 use jobs::{Caller, Job};
 use quoin_api::v1;
 use quoin_cluster::State;
@@ -278,19 +279,21 @@ impl Member {
     /// What a storage node watches: the replicas that belong on this disk. Look again when [`State::node_revision`]
     /// rises.
     pub fn node_view(&self, node: NodeId, disk: DiskId) -> v1::ReplicaAssignments {
-        view::replica_assignments(&self.shared.state(), node, disk)
+        NodeWatch::new(node, disk, false).next(&self.shared.state()).unwrap_or_default()
     }
 
     /// What a gateway watches: the volumes attached to it. Look again when [`State::gateway_revision`] rises.
     pub fn gateway_view(&self, gateway: &GatewayId) -> v1::GatewayView {
-        view::gateway_view(&self.shared.state(), gateway)
+        GatewayWatch::new(gateway.clone(), false).next(&self.shared.state()).unwrap_or_default()
     }
 
     /// The volume with this name, with its health. Only the leader knows live values.
     pub fn volume_view(&self, name: &str, now: Moment) -> Option<v1::Volume> {
-        let live = self.shared.live(now);
-        let state = self.shared.state();
-        let view = View { state: &state, live: &live, now };
-        state.volume_named(name).map(|volume| view.volume(volume))
+        self.view(now, |view| view.state.volume_named(name).map(|volume| view.volume(volume)))
+    }
+
+    /// Passes the state and what was heard recently to `look`.
+    pub fn view<T>(&self, now: Moment, look: impl FnOnce(View<'_>) -> T) -> T {
+        self.shared.view(now, look)
     }
 }

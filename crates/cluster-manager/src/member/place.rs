@@ -181,6 +181,7 @@ impl Member {
                 process: circle.process().0.to_vec(),
                 for_process: route.process.map(|process| process.0.to_vec()).unwrap_or_default(),
                 lacks_room,
+                message_bytes: 0,
             };
             let address = route.address;
             send(if message.snapshot {
@@ -231,7 +232,7 @@ impl Member {
         let state = State::found(cluster_id, history, members);
         self.identity.member = Some(self.identity.number);
         self.identity.history = Some(history);
-        self.consensus.take_place(&self.identity, Some((state, voters)))?;
+        self.consensus.take_place(&self.identity, Some((&state, voters)))?;
         tracing::info!(%cluster_id, "this manager founds a cluster");
         self.has_founded = true;
         self.announce_place(now);

@@ -17,7 +17,7 @@ use prost::Message as _;
 use quoin_cluster::codec::CodecError;
 use quoin_cluster::{Proposal, State, apply_proposal};
 use quoin_types::Moment;
-use raft::eraftpb::{ConfState, Entry, EntryType, Message, MessageType, Snapshot, SnapshotMetadata};
+use raft::eraftpb::{ConfState, Entry, EntryType, Message, MessageType, SnapshotMetadata};
 use raft::{INVALID_ID, RawNode, Ready, SnapshotStatus, StateRole};
 use std::sync::Arc;
 
@@ -95,14 +95,13 @@ impl Consensus {
     pub(crate) fn take_place(
         &mut self,
         identity: &Identity,
-        first: Option<(State, Vec<u64>)>,
+        first: Option<(&State, Vec<u64>)>,
     ) -> Result<(), MemberError> {
-        let snapshot = first.map(|(state, voters)| {
+        let first = first.map(|(state, voters)| {
             let conf_state = Some(ConfState { voters, ..ConfState::default() });
-            let metadata = Some(SnapshotMetadata { conf_state, index: 1, term: 1 });
-            Snapshot { data: state.encode(), metadata }
+            (SnapshotMetadata { conf_state, index: 1, term: 1 }, state)
         });
-        self.node.mut_store().take_place(identity, snapshot.unwrap_or_default())?;
+        self.node.mut_store().take_place(identity, first)?;
         self.shared.change_state(|state| *state = State::default());
         self.begin_again(identity.member)
     }
@@ -334,7 +333,7 @@ impl Consensus {
             self.pending.give_up();
         }
         if !ready.snapshot().is_empty() {
-            self.install(ready.snapshot().clone(), &ready)?;
+            self.install(&ready)?;
         }
         self.apply(ready.take_committed_entries(), now)?;
         self.persist(&mut ready)?;
@@ -355,10 +354,11 @@ impl Consensus {
         self.compact()
     }
 
-    fn install(&mut self, snapshot: Snapshot, ready: &Ready) -> Result<(), MemberError> {
+    fn install(&mut self, ready: &Ready) -> Result<(), MemberError> {
+        let snapshot = ready.snapshot();
         let index = snapshot.get_metadata().index;
         let state = State::decode(&snapshot.data)?;
-        self.node.mut_store().install(snapshot, ready.hs())?;
+        self.node.mut_store().install(snapshot.get_metadata().clone(), &state, ready.hs())?;
         self.shared.change_state(|current| *current = state);
         self.applied = index;
         self.shared.metrics.snapshots_received.inc();
@@ -408,9 +408,7 @@ impl Consensus {
         let since = self.applied.saturating_sub(known);
         let others = self.node.store().snapshot_has_other_members();
         if since >= SNAPSHOT_EVERY || (since > 0 && (known == 0 || others)) {
-            let data = self.shared.state().encode();
-            let applied = self.applied;
-            self.node.mut_store().compact(applied, data)?;
+            self.node.mut_store().compact(self.applied, &self.shared.state())?;
             self.shared.metrics.snapshots.inc();
         }
         Ok(())
@@ -446,10 +444,9 @@ impl Consensus {
 
 /// Starts raft-rs with a log, and brings the state machine to its snapshot. Also returns the last entry that this
 /// covers.
-fn start(id: Option<u64>, log: Log, shared: &Shared) -> Result<(RawNode<Log>, u64), MemberError> {
+fn start(id: Option<u64>, mut log: Log, shared: &Shared) -> Result<(RawNode<Log>, u64), MemberError> {
     let applied = log.snapshot_index();
-    if let Some(data) = log.snapshot_data() {
-        let state = State::decode(data)?;
+    if let Some(state) = log.read_state()? {
         shared.change_state(|current| *current = state);
     }
     let members = log.conf_state();

@@ -3,8 +3,12 @@
 //! All of the log is in memory. It is short, because it is compacted about every thousand entries.
 
 use super::backend::Room;
+use super::records::Records;
 use super::store::{Batch, Compacted, Loaded, Store, StoreError};
 use crate::identity::Identity;
+use prost::Message as _;
+use quoin_cluster::State;
+use quoin_cluster::codec::CodecError;
 use quoin_disk::Dir;
 use raft::eraftpb::{ConfState, Entry, HardState, Snapshot, SnapshotMetadata};
 use raft::{GetEntriesContext, RaftState, Storage, StorageError};
@@ -13,13 +17,18 @@ use std::sync::Arc;
 
 /// How many entries before a snapshot are kept, for followers that are only a little late.
 const TAIL: u64 = 256;
+/// A large state keeps one entry for each so many volumes. Its snapshot takes seconds to install, and the follower would
+/// need the next one if the entries of that time were gone.
+const VOLUMES_PER_ENTRY: u64 = 8;
 
 /// The log, the snapshot that it continues, and what a member must not forget.
 pub(crate) struct Log {
     store: Arc<Store>,
     hard_state: HardState,
     conf_state: ConfState,
+    /// Its data is only the head of the state.
     snapshot: Snapshot,
+    records: Records,
     compacted: Compacted,
     entries: VecDeque<Entry>,
 }
@@ -45,6 +54,7 @@ impl Log {
             hard_state: loaded.hard_state,
             conf_state: loaded.conf_state,
             snapshot: loaded.snapshot,
+            records: loaded.records,
             compacted: loaded.compacted,
             entries: loaded.entries.into(),
         };
@@ -90,22 +100,45 @@ impl Log {
 
     /// Removes everything and takes a place in a cluster, in one transaction: what was promised before was promised by
     /// another member. The founder begins with a snapshot; every other manager is sent one.
-    pub(crate) fn take_place(&mut self, identity: &Identity, snapshot: Snapshot) -> Result<(), StoreError> {
-        let metadata = snapshot.get_metadata().clone();
-        self.hard_state = HardState { term: metadata.term, vote: 0, commit: metadata.index };
+    pub(crate) fn take_place(
+        &mut self,
+        identity: &Identity,
+        first: Option<(SnapshotMetadata, &State)>,
+    ) -> Result<(), StoreError> {
+        self.hard_state = HardState::default();
+        self.replace(first, Some(identity))
+    }
+
+    /// Durably replaces the whole log with a snapshot, or with nothing.
+    fn replace(
+        &mut self,
+        with: Option<(SnapshotMetadata, &State)>,
+        identity: Option<&Identity>,
+    ) -> Result<(), StoreError> {
+        (self.snapshot, self.records) = Default::default();
+        let changed = with.map(|(metadata, state)| self.take_snapshot(metadata, state)).unwrap_or_default();
+        let metadata = self.snapshot.get_metadata();
+        self.hard_state.commit = self.hard_state.commit.max(metadata.index);
+        self.hard_state.term = self.hard_state.term.max(metadata.term);
         self.conf_state = metadata.get_conf_state().clone();
         self.compacted = Compacted { index: metadata.index, term: metadata.term };
-        self.snapshot = snapshot;
         self.entries.clear();
         self.store.write(&Batch {
             hard_state: Some(&self.hard_state),
             conf_state: Some(&self.conf_state),
             snapshot: Some(&self.snapshot),
+            records: Some((&self.records, &changed)),
             compacted: Some(self.compacted),
             clear: true,
-            identity: Some(identity),
+            identity,
             ..Batch::default()
         })
+    }
+
+    /// Takes a snapshot in memory, and returns which records have to be written.
+    fn take_snapshot(&mut self, metadata: SnapshotMetadata, state: &State) -> Vec<u64> {
+        self.snapshot = Snapshot { data: state.encode_head(), metadata: Some(metadata) };
+        self.records.update(state)
     }
 
     /// The last entry that the snapshot covers; 0 if there is none.
@@ -114,8 +147,13 @@ impl Log {
     }
 
     /// The state in the snapshot; `None` if there is none.
-    pub(crate) fn snapshot_data(&self) -> Option<&[u8]> {
-        (!self.snapshot.is_empty()).then_some(self.snapshot.data.as_slice())
+    pub(crate) fn read_state(&mut self) -> Result<Option<State>, CodecError> {
+        if self.snapshot.is_empty() {
+            return Ok(None);
+        }
+        let state = State::decode(&self.records.after(&self.snapshot.data))?;
+        self.records.revision = state.revision();
+        Ok(Some(state))
     }
 
     /// The members as of the last entry applied.
@@ -167,19 +205,21 @@ impl Log {
 
     /// Durably takes a snapshot of the state after entry `applied`, and removes the entries before it except for a
     /// tail.
-    pub(crate) fn compact(&mut self, applied: u64, data: Vec<u8>) -> Result<(), StoreError> {
+    pub(crate) fn compact(&mut self, applied: u64, state: &State) -> Result<(), StoreError> {
         let term = self.term_of(applied).ok_or(StoreError::Damaged("an applied entry is not in the log"))?;
         let metadata = SnapshotMetadata { conf_state: Some(self.conf_state.clone()), index: applied, term };
-        self.snapshot = Snapshot { data, metadata: Some(metadata) };
+        let changed = self.take_snapshot(metadata, state);
+        let tail = TAIL.max(state.volumes().len() as u64 / VOLUMES_PER_ENTRY);
         self.hard_state.commit = self.hard_state.commit.max(applied);
         // The first entry is never kept: the first members are in no entry, only in snapshots, so a new member must
         // begin with one.
-        let index = applied.saturating_sub(TAIL).max(self.compacted.index).max(1);
+        let index = applied.saturating_sub(tail).max(self.compacted.index).max(1);
         let term = self.term_of(index).ok_or(StoreError::Damaged("a kept entry is not in the log"))?;
         let compacted = Compacted { index, term };
         self.store.write(&Batch {
             hard_state: Some(&self.hard_state),
             snapshot: Some(&self.snapshot),
+            records: Some((&self.records, &changed)),
             compacted: Some(compacted),
             ..Batch::default()
         })?;
@@ -192,27 +232,14 @@ impl Log {
     /// Durably replaces the whole log with a snapshot from the leader.
     pub(crate) fn install(
         &mut self,
-        snapshot: Snapshot,
+        metadata: SnapshotMetadata,
+        state: &State,
         hard_state: Option<&HardState>,
     ) -> Result<(), StoreError> {
-        let metadata = snapshot.get_metadata().clone();
         if let Some(hard_state) = hard_state {
             self.hard_state = hard_state.clone();
         }
-        self.hard_state.commit = self.hard_state.commit.max(metadata.index);
-        self.hard_state.term = self.hard_state.term.max(metadata.term);
-        self.conf_state = metadata.get_conf_state().clone();
-        self.compacted = Compacted { index: metadata.index, term: metadata.term };
-        self.snapshot = snapshot;
-        self.entries.clear();
-        self.store.write(&Batch {
-            hard_state: Some(&self.hard_state),
-            conf_state: Some(&self.conf_state),
-            snapshot: Some(&self.snapshot),
-            compacted: Some(self.compacted),
-            clear: true,
-            ..Batch::default()
-        })
+        self.replace(Some((metadata, state)), None)
     }
 
     fn last(&self) -> u64 {
@@ -247,9 +274,13 @@ impl Storage for Log {
             return Err(StorageError::Unavailable.into());
         }
         let offset = |index: u64| usize::try_from(index - self.compacted.index - 1).unwrap_or(usize::MAX);
-        let mut entries: Vec<Entry> = self.entries.range(offset(low)..offset(high)).cloned().collect();
-        raft::util::limit_size(&mut entries, max_size.into());
-        Ok(entries)
+        let (max, mut bytes) = (max_size.into().unwrap_or(u64::MAX), 0);
+        // The first entry is always returned.
+        let fits = |entry: &&Entry| {
+            bytes += entry.encoded_len() as u64;
+            entry.index == low || bytes <= max
+        };
+        Ok(self.entries.range(offset(low)..offset(high)).take_while(fits).cloned().collect())
     }
 
     fn term(&self, index: u64) -> raft::Result<u64> {
@@ -272,7 +303,10 @@ impl Storage for Log {
         if self.snapshot.is_empty() || self.snapshot_index() < request_index {
             return Err(StorageError::SnapshotTemporarilyUnavailable.into());
         }
-        Ok(self.snapshot.clone())
+        Ok(Snapshot {
+            data: self.records.after(&self.snapshot.data),
+            metadata: self.snapshot.metadata.clone(),
+        })
     }
 }
 
@@ -293,7 +327,7 @@ mod tests {
         log.set_conf_state(voters);
         log.append(entries(1..=300, 1), None).unwrap();
         log.append(entries(290..=400, 2), None).unwrap();
-        log.compact(399, b"state".to_vec()).unwrap();
+        log.compact(399, &State::default()).unwrap();
         let check = |log: &Log| {
             assert_eq!(log.first_index().unwrap(), 399 - TAIL + 1);
             assert_eq!(log.last_index().unwrap(), 400);
@@ -301,7 +335,7 @@ mod tests {
             assert_eq!((log.term(289).unwrap(), log.term(290).unwrap()), (1, 2));
             assert_eq!(log.term(100), Err(StorageError::Compacted.into()));
             assert_eq!(log.entries(395, 401, None, GetEntriesContext::empty(false)).unwrap().len(), 6);
-            assert_eq!(log.snapshot(399, 2).unwrap().data, b"state");
+            assert_eq!(log.snapshot(399, 2).unwrap().data, State::default().encode());
             assert_eq!(log.hard_state.commit, 399);
         };
         check(&log);

@@ -13,6 +13,7 @@ mod logger;
 mod members;
 mod pending;
 mod random;
+mod records;
 mod recover;
 mod store;
 

@@ -10,7 +10,7 @@ use crate::identity::Identity;
 use quoin_cluster::{Manager, Proposal, State, apply_proposal};
 use quoin_disk::Dir;
 use quoin_types::{DirectoryId, HistoryId};
-use raft::eraftpb::{ConfState, EntryType, Snapshot, SnapshotMetadata};
+use raft::eraftpb::{ConfState, EntryType, SnapshotMetadata};
 
 /// The contents of a manager's directory.
 pub struct Survivor {
@@ -34,8 +34,8 @@ impl Survivor {
     /// # Errors
     /// The directory is in use, damaged, empty, or from a later version.
     pub fn read(directory: &dyn Dir) -> Result<Self, MemberError> {
-        let (log, identity) = Log::open(directory)?;
-        let mut state = log.snapshot_data().map_or_else(|| Ok(State::default()), State::decode)?;
+        let (mut log, identity) = Log::open(directory)?;
+        let mut state = log.read_state()?.unwrap_or_default();
         // The lost managers may have committed entries that do not count as committed here. Better too many than too
         // few.
         for entry in log.after_snapshot() {
@@ -74,8 +74,8 @@ impl Survivor {
         (identity.member, identity.history) = (Some(member), Some(history));
         let (term, index) = self.last;
         let conf_state = Some(ConfState { voters: vec![member], ..ConfState::default() });
-        let metadata = Some(SnapshotMetadata { conf_state, index: index + 1, term: term + 1 });
-        self.log.take_place(&identity, Snapshot { data: self.state.encode(), metadata })?;
+        let metadata = SnapshotMetadata { conf_state, index: index + 1, term: term + 1 };
+        self.log.take_place(&identity, Some((metadata, &self.state)))?;
         Ok(())
     }
 }

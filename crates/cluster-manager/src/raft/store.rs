@@ -1,11 +1,12 @@
 //! The raft log on disk: a redb database, with one transaction, and so one sync, per batch of changes.
 
 use super::backend::{Backend, Room};
+use super::records::Records;
 use crate::identity::Identity;
 use prost::Message as _;
 use quoin_disk::Dir;
 use raft::eraftpb::{ConfState, Entry, HardState, Snapshot};
-use redb::{Database, ReadableDatabase, ReadableTable, Table, TableDefinition};
+use redb::{Database, ReadableDatabase, ReadableTable, ReadableTableMetadata, Table, TableDefinition};
 use std::sync::Arc;
 
 /// The name of the database in the data directory.
@@ -15,6 +16,7 @@ const CACHE_BYTES: usize = 16 << 20;
 
 const LOG: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("log");
 const META: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("meta");
+const VOLUMES: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("volumes");
 
 const FORMAT: &str = "format";
 /// The format of versions without identities, which run raft even from an empty directory. They ignore an identity, so
@@ -22,6 +24,8 @@ const FORMAT: &str = "format";
 const FORMAT_UNPLACED: &[u8] = b"1";
 /// The identity says which place the directory has.
 const FORMAT_PLACED: &[u8] = b"2";
+/// The snapshot lacks its volumes, which have a table of their own.
+const FORMAT_RECORDS: &[u8] = b"3";
 const HARD_STATE: &str = "hard_state";
 const CONF_STATE: &str = "conf_state";
 const SNAPSHOT: &str = "snapshot";
@@ -78,6 +82,7 @@ pub(crate) struct Loaded {
     pub(crate) hard_state: HardState,
     pub(crate) conf_state: ConfState,
     pub(crate) snapshot: Snapshot,
+    pub(crate) records: Records,
     pub(crate) compacted: Compacted,
     pub(crate) entries: Vec<Entry>,
     pub(crate) identity: Option<Identity>,
@@ -99,9 +104,11 @@ pub(crate) struct Batch<'a> {
     pub(crate) hard_state: Option<&'a HardState>,
     pub(crate) conf_state: Option<&'a ConfState>,
     pub(crate) snapshot: Option<&'a Snapshot>,
+    /// The snapshot's records, and which of them were added, changed or removed.
+    pub(crate) records: Option<(&'a Records, &'a [u64])>,
     /// Entries up to and including this one are removed.
     pub(crate) compacted: Option<Compacted>,
-    /// All entries are removed first, because a snapshot from the leader replaces them.
+    /// All entries and records are removed first, because a snapshot from the leader replaces them.
     pub(crate) clear: bool,
     pub(crate) identity: Option<&'a Identity>,
 }
@@ -134,10 +141,11 @@ impl Store {
         {
             let mut meta = transaction.open_table(META)?;
             transaction.open_table(LOG)?;
+            transaction.open_table(VOLUMES)?;
             let known = meta.get(FORMAT)?.map(|value| value.value().to_vec());
             match known.as_deref() {
                 None => drop(meta.insert(FORMAT, FORMAT_UNPLACED)?),
-                Some(FORMAT_UNPLACED | FORMAT_PLACED) => {}
+                Some(FORMAT_UNPLACED | FORMAT_PLACED | FORMAT_RECORDS) => {}
                 Some(_) => return Err(StoreError::Format),
             }
         }
@@ -171,6 +179,10 @@ impl Store {
             }
             loaded.entries.push(entry);
         }
+        for item in transaction.open_table(VOLUMES)?.iter()? {
+            let (id, record) = item?;
+            loaded.records.all.insert(id.value(), record.value().to_vec());
+        }
         Ok(loaded)
     }
 
@@ -198,6 +210,16 @@ impl Store {
                 let format = if identity.history.is_some() { FORMAT_PLACED } else { FORMAT_UNPLACED };
                 meta.insert(FORMAT, format)?;
             }
+            if batch.identity.is_some() || batch.records.is_some() {
+                if batch.clear {
+                    transaction.delete_table(VOLUMES)?;
+                }
+                let mut volumes = transaction.open_table(VOLUMES)?;
+                write_records(&mut volumes, batch)?;
+                if !volumes.is_empty()? {
+                    meta.insert(FORMAT, FORMAT_RECORDS)?;
+                }
+            }
         }
         transaction.commit()?;
         Ok(())
@@ -216,6 +238,17 @@ fn write_entries(log: &mut Table<'_, u64, &'static [u8]>, batch: &Batch<'_>) -> 
     }
     for entry in batch.entries {
         log.insert(entry.index, entry.encode_to_vec().as_slice())?;
+    }
+    Ok(())
+}
+
+fn write_records(volumes: &mut Table<'_, u64, &'static [u8]>, batch: &Batch<'_>) -> Result<(), StoreError> {
+    let Some((records, changed)) = batch.records else { return Ok(()) };
+    for id in changed {
+        match records.all.get(id) {
+            Some(record) => volumes.insert(id, record.as_slice())?,
+            None => volumes.remove(id)?,
+        };
     }
     Ok(())
 }

@@ -160,13 +160,13 @@ pub(super) fn finish(
         }
     });
     for (node, name) in lost {
-        if state.needed_on(node).next().is_none() {
+        if state.needed_count_on(node) == 0 {
             let text = format!("all copies of storage node {name} are elsewhere now, and nobody needs it");
             state.record("rebuild_done", &name, text);
         }
     }
     for (node, name) in drained {
-        if state.needed_on(node).next().is_none() {
+        if state.needed_count_on(node) == 0 {
             state.record("node_drained", &name, format!("storage node {name} is drained"));
         }
     }

@@ -57,6 +57,9 @@ pub(super) fn register(state: &mut State, asked: &RegisterNode) -> Result<Outcom
     state.nodes.insert(id, node_of(id, asked, known.as_ref(), state.time));
     if let Some(known) = &known {
         state.machine_changed(&known.machine, &asked.machine);
+        if known.machine() != state.nodes[&id].machine() {
+            state.regroup(id);
+        }
     }
     note_start(state, asked, known.as_ref());
     let moved =

@@ -31,7 +31,7 @@ pub(super) fn report(
         on_disk(replica) && replica.state == ReplicaState::Dropping && dropped.contains(&replica.id)
     };
     let touched: BTreeSet<VolumeId> = state
-        .replicas_on(node)
+        .replicas_in(node, state.parts_on(node).filter(|(_, part)| part.is_pending))
         .filter(|(.., replica)| is_new(replica) || is_gone(replica))
         .map(|(volume, ..)| volume.id)
         .collect();

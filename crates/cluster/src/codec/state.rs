@@ -29,6 +29,7 @@ const FORMAT_MIN: u32 = 1;
 
 pub(crate) fn to_message(state: &State) -> v1::StateSnapshot {
     let managers = state.managers.iter();
+    let in_head = state.volumes.values().filter(|_| state.format < Format::V5);
     v1::StateSnapshot {
         format: state.format(),
         revision: state.revision,
@@ -39,7 +40,8 @@ pub(crate) fn to_message(state: &State) -> v1::StateSnapshot {
         next_snapshot: state.counters.snapshot,
         managers: managers.map(|(id, known)| manager::to_message(*id, known)).collect(),
         nodes: state.nodes.values().map(node_to_message).collect(),
-        volumes: state.volumes.values().map(|volume| volume_to_message(volume, state.format)).collect(),
+        records: Vec::new(),
+        volumes: in_head.map(|volume| volume_to_message(volume, state.format)).collect(),
         retired_disks: state
             .retired_disks
             .iter()
@@ -54,6 +56,14 @@ pub(crate) fn to_message(state: &State) -> v1::StateSnapshot {
         last_event: state.events.last,
         quotas: state.quotas.iter().map(quota_to_message).collect(),
         overcommit_percent: state.overcommit_percent,
+    }
+}
+
+impl Volume {
+    /// The volume's record. Protobuf merges messages that follow each other, so it is a snapshot with nothing else.
+    pub fn encode(&self) -> Vec<u8> {
+        let records = vec![volume_to_message(self, Format::V5).encode_to_vec()];
+        v1::StateSnapshot { records, ..v1::StateSnapshot::default() }.encode_to_vec()
     }
 }
 
@@ -90,7 +100,9 @@ pub(crate) fn from_bytes(bytes: &[u8]) -> Result<State, CodecError> {
     for node in message.nodes {
         state.nodes.insert(NodeId(node.id), node_from_message(node)?);
     }
-    for volume in message.volumes {
+    let records = message.records.into_iter().map(|record| v1::StateVolume::decode(record.as_slice()));
+    for volume in message.volumes.into_iter().map(Ok).chain(records) {
+        let volume = volume?;
         state.volumes.insert(VolumeId(volume.id), volume_from_message(volume)?);
     }
     for retired in message.retired_disks {
@@ -102,7 +114,7 @@ pub(crate) fn from_bytes(bytes: &[u8]) -> Result<State, CodecError> {
         answered.insert(id, outcome);
     }
     state.answered = answered;
-    state.index = Index::build(&state.volumes, state.revision);
+    state.index = Index::build(&state);
     Ok(state)
 }
 

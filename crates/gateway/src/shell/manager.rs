@@ -62,7 +62,7 @@ pub(super) async fn detach_all(shell: &Rc<Shell>, attached: &[Attached], clean: 
 async fn heartbeats(shell: &Rc<Shell>) {
     let every = shell.config.heartbeat_interval;
     let (mut told, mut told_at) = (Vec::new(), None::<Moment>);
-    let mut name = Name::Asked;
+    let (mut name, mut packs) = (Name::Asked, false);
     let (mut alarm, mut next) = (Alarm::new(), clock::now());
     let mut pause_until = next;
     loop {
@@ -89,6 +89,9 @@ async fn heartbeats(shell: &Rc<Shell>) {
         shell.routes.memory.reclaim();
         shell.metrics.update(&reports, shell.clients.len(), shell.accounts.held());
         let mut request = heartbeat(shell, &reports);
+        if packs {
+            request.attachments = request.attachments.into_iter().map(v1::AttachmentReport::packed).collect();
+        }
         if name != Name::Given {
             request.gone = shell.instance_lock.gone();
         }
@@ -98,7 +101,7 @@ async fn heartbeats(shell: &Rc<Shell>) {
         let sent = shell.managers.heartbeat(every, beat).await;
         match sent {
             Ok(reply) if reply.known => {
-                name = Name::Given;
+                (name, packs) = (Name::Given, reply.takes_packed);
                 shell.metrics.set_ready();
             }
             Ok(reply) => name = name.refused(reply.refused),
@@ -202,12 +205,15 @@ async fn watch_once(shell: &Rc<Shell>) -> Result<(), Status> {
     let request = v1::WatchGatewayRequest {
         gateway: shell.config.id.clone(),
         instance: shell.core.borrow().instance().as_bytes().to_vec(),
+        differences: true,
     };
     let mut stream = shell
         .managers
         .agent_stream(async |mut client| Ok(client.watch_gateway(request.clone()).await?.into_inner()))
         .await?;
-    while let Some(view) = stream.message().await? {
+    let mut view = v1::GatewayView::default();
+    while let Some(next) = stream.message().await? {
+        view.update(next);
         shell.cluster.set(ClusterId::from_slice(&view.cluster_id).or(shell.cluster.get()));
         let view = convert::view(&view);
         shell.event(|core, now| core.on_view(&view, now));

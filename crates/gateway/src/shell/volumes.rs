@@ -187,13 +187,13 @@ async fn elsewhere(shell: &Rc<Shell>, name: &str) -> Option<AttachmentInfo> {
 
 /// The names of all volumes that clients can use.
 pub(super) async fn names(shell: &Rc<Shell>) -> Result<Vec<String>, Refusal> {
-    let volumes = shell
-        .managers
-        .cluster(async |mut client| Ok(client.list_volumes(v1::ListVolumesRequest {}).await?.into_inner()))
-        .await
-        .map_err(|status| Refusal::new(RefusalKind::Unavailable, status.message()))?;
-    let ready = volumes.volumes.into_iter().filter(|volume| volume.state() == v1::VolumeState::Ready);
-    Ok(ready.map(|volume| volume.name).collect())
+    let (mut names, asked) =
+        (Vec::new(), v1::ListVolumesRequest { without_segments: true, ..Default::default() });
+    let take =
+        |volume: v1::Volume| names.extend((volume.state() == v1::VolumeState::Ready).then_some(volume.name));
+    let listed = shell.managers.each_volume(asked, take).await;
+    listed.map_err(|status| Refusal::new(RefusalKind::Unavailable, status.message()))?;
+    Ok(names)
 }
 
 /// A volume's size in bytes. Does not attach the volume, because a client that only asks does not use it.

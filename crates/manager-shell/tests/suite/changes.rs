@@ -279,7 +279,7 @@ async fn storage_nodes_learn_which_snapshots_are_kept() {
     }
     let delete = v1::DeleteSnapshotRequest { volume: "vol1".to_owned(), name: "one".to_owned() };
     managers.cluster(async |mut client| client.delete_snapshot(delete.clone()).await).await.unwrap();
-    let request = v1::WatchReplicasRequest { node: nodes[0].id, disk: vec![1; 16] };
+    let request = v1::WatchReplicasRequest { node: nodes[0].id, disk: vec![1; 16], differences: false };
     let mut stream = managers
         .agent_stream(async |mut client| Ok(client.watch_replicas(request.clone()).await?.into_inner()))
         .await

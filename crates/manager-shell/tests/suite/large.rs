@@ -83,7 +83,7 @@ fn very_many_copies() -> v1::ReplicaAssignments {
     let snapshots: Vec<u64> = (1..=1024).collect();
     let replica =
         |replica| v1::ReplicaAssignment { replica, snapshots: snapshots.clone(), ..Default::default() };
-    v1::ReplicaAssignments { revision: 1, replicas: (0..9400).map(replica).collect() }
+    v1::ReplicaAssignments { revision: 1, replicas: (0..9400).map(replica).collect(), ..Default::default() }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -96,7 +96,7 @@ async fn a_request_repeated_under_its_id_is_carried_out_once() {
 async fn a_forwarded_call_is_not_forwarded_again() {
     let cluster = TestCluster::start(3);
     let follower = cluster.follower().await;
-    let mut request = tonic::Request::new(v1::GetStatusRequest {});
+    let mut request = tonic::Request::new(v1::GetStatusRequest { brief: false });
     request.metadata_mut().insert("quoin-forwarded-budget-ms", "1000".parse().unwrap());
     let refused = cluster.client(follower).await.get_status(request).await.unwrap_err();
     assert_eq!(refused.code(), Code::Unavailable);
@@ -150,7 +150,11 @@ async fn a_gateway_watches_its_volumes_come_and_go() {
     let managers = cluster.managers();
     let _nodes = FakeNode::start_all(&managers, 3).await;
     create(&managers, "vol1", 3).await.unwrap();
-    let request = v1::WatchGatewayRequest { gateway: "gw-a".to_owned(), instance: instance("gw-a") };
+    let request = v1::WatchGatewayRequest {
+        gateway: "gw-a".to_owned(),
+        instance: instance("gw-a"),
+        differences: false,
+    };
     let follower = cluster.member(cluster.follower().await);
     let mut stream = follower
         .agent_stream(async |mut client| Ok(client.watch_gateway(request.clone()).await?.into_inner()))
@@ -170,7 +174,7 @@ async fn streams_end_when_their_member_stops() {
     let mut cluster = TestCluster::start(1);
     let managers = cluster.managers();
     let nodes = FakeNode::start_all(&managers, 1).await;
-    let request = v1::WatchReplicasRequest { node: nodes[0].id, disk: vec![1; 16] };
+    let request = v1::WatchReplicasRequest { node: nodes[0].id, disk: vec![1; 16], differences: false };
     let mut stream = managers
         .agent_stream(async |mut client| Ok(client.watch_replicas(request.clone()).await?.into_inner()))
         .await

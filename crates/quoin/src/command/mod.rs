@@ -62,7 +62,7 @@ pub(crate) fn run(cli: Cli, matches: &ArgMatches) -> Result<(), Failure> {
         Command::Dev(args) => block_on(dev::run(args)),
         Command::Volume(args) => answer(&args.client, async |client| match args.command {
             VolumeCommand::Create(args) => volume_create::run(client, args).await,
-            VolumeCommand::List => volume_list::run(client).await,
+            VolumeCommand::List(args) => volume_list::run(client, args).await,
             VolumeCommand::Show(args) => volume_show::run(client, args).await,
             VolumeCommand::Delete(args) => volume_delete::run(client, args).await,
             VolumeCommand::Resize(args) => volume_resize::run(client, args).await,

@@ -54,7 +54,7 @@ pub(crate) async fn run(client: &Client, args: RemoveArgs) -> Result<Report, Fai
 
 /// The volumes that have voting copies on the node.
 async fn holders(client: &Client, node: &Node) -> Result<Vec<Volume>, Failure> {
-    let mut volumes = volume_list::all(client).await?;
+    let mut volumes = volume_list::on_node(client, node.id).await?;
     volumes.retain(|volume| {
         served(volume).any(|segment| voters(segment).any(|replica| replica.node == node.id))
     });

@@ -20,7 +20,7 @@ pub(crate) struct ShowArgs {
 
 pub(crate) async fn run(client: &Client, args: ShowArgs) -> Result<Report, Failure> {
     let node = get(client, &args.node).await?;
-    let volumes = volume_list::all(client).await?;
+    let volumes = volume_list::on_node(client, node.id).await?;
     let text = render(client, &node, &volumes);
     let placements = json::placements(&volumes, node.id);
     Ok(Report::new(text, json::NodeDetail { node: json::Node::from(&node), placements }))

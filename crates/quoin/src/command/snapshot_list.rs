@@ -15,7 +15,7 @@ pub(crate) struct ListArgs {
 pub(crate) async fn run(client: &Client, args: ListArgs) -> Result<Report, Failure> {
     let mut volumes = match &args.volume {
         Some(name) => vec![volume_show::get(client, name).await?],
-        None => volume_list::all(client).await?,
+        None => volume_list::without_segments(client).await?,
     };
     volumes.sort_by(|a, b| a.name.cmp(&b.name));
     let of = |volume: &quoin_api::v1::Volume| -> Vec<json::Snapshot> {

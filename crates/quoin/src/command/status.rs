@@ -22,7 +22,8 @@ pub(crate) async fn once(client: &Client) -> Result<Report, Failure> {
 }
 
 async fn ask(client: &Client) -> Result<ClusterStatus, Failure> {
-    client.ask(async |mut cluster| Ok(cluster.get_status(GetStatusRequest {}).await?.into_inner())).await
+    let request = GetStatusRequest { brief: !client.is_json() };
+    client.ask(async |mut cluster| Ok(cluster.get_status(request).await?.into_inner())).await
 }
 
 fn report(client: &Client, status: &ClusterStatus) -> Report {

@@ -1,12 +1,12 @@
 //! `quoin volume show`.
 
 use crate::client::Client;
-use crate::command::{node_list, volume_list};
+use crate::command::node_list;
 use crate::failure::Failure;
 use crate::units::size::Size;
 use crate::view::{Report, json, placement, status, table};
 use clap::Args;
-use quoin_api::v1::{GetVolumeRequest, Volume};
+use quoin_api::v1::{GetVolumeRequest, ListVolumesRequest, Volume};
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use tonic::{Code, Status};
@@ -71,8 +71,10 @@ pub(crate) async fn refused(client: &Client, name: &str, status: &Status) -> Fai
 /// Says that there is no such volume, and lists existing ones, because the name is usually misspelt.
 pub(crate) async fn not_found(client: &Client, name: &str) -> Failure {
     let failure = Failure::not_found(format!("volume {name} does not exist"));
-    let names: Vec<String> = match volume_list::all(client).await {
-        Ok(volumes) => volumes.into_iter().map(|volume| volume.name).take(8).collect(),
+    let first = ListVolumesRequest { page_size: 8, without_segments: true, ..Default::default() };
+    let names: Vec<String> = match client.ask_raw(async |mut cluster| cluster.list_volumes(first).await).await
+    {
+        Ok(page) => page.into_inner().volumes.into_iter().map(|volume| volume.name).take(8).collect(),
         Err(_) => Vec::new(),
     };
     match names.is_empty() {

@@ -1,7 +1,7 @@
 //! `quoin volume spread`.
 
 use crate::client::{Client, Once};
-use crate::command::{change, node_list, volume_list, volume_show};
+use crate::command::{change, node_list, volume_show};
 use crate::failure::Failure;
 use crate::view::{Report, json};
 use clap::Args;
@@ -58,8 +58,7 @@ async fn spread(client: &Client, name: &str) -> Result<Volume, Failure> {
 async fn crowded(client: &Client) -> Result<Vec<String>, Failure> {
     let nodes = node_list::all(client).await?;
     let machines: BTreeMap<u64, String> = nodes.into_iter().map(|node| (node.id, node.machine)).collect();
-    let volumes = volume_list::all(client).await?;
-    let is_crowded = |volume: &&Volume| {
+    let is_crowded = |volume: &Volume| {
         volume.segments.iter().any(|segment| {
             let there = segment.replicas.iter().filter(|replica| replica.state() != ReplicaState::Dropping);
             let on: Vec<&String> = there.filter_map(|replica| machines.get(&replica.node)).collect();
@@ -67,5 +66,5 @@ async fn crowded(client: &Client) -> Result<Vec<String>, Failure> {
             named.iter().collect::<BTreeSet<_>>().len() < named.len()
         })
     };
-    Ok(volumes.iter().filter(is_crowded).map(|volume| volume.name.clone()).collect())
+    Ok(client.volumes(Default::default(), is_crowded).await?.into_iter().map(|volume| volume.name).collect())
 }

@@ -83,7 +83,7 @@ impl BringUp {
 
     async fn status(&self) -> Result<ClusterStatus, String> {
         let ask = async |mut cluster: ClusterClient<_>| {
-            Ok(cluster.get_status(GetStatusRequest {}).await?.into_inner())
+            Ok(cluster.get_status(GetStatusRequest { brief: false }).await?.into_inner())
         };
         self.managers.cluster(ask).await.map_err(|status| reason(&status))
     }

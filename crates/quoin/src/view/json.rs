@@ -269,6 +269,7 @@ pub(crate) struct Status {
     nodes: Vec<Node>,
     gateways: Vec<Gateway>,
     volumes: Vec<Volume>,
+    volumes_left_out: u64,
 }
 
 #[derive(Serialize)]
@@ -347,6 +348,7 @@ impl From<&v1::ClusterStatus> for Status {
             nodes: status.nodes.iter().map(Node::from).collect(),
             gateways: status.gateways.iter().map(Gateway::from).collect(),
             volumes: status.volumes.iter().map(Volume::from).collect(),
+            volumes_left_out: status.volumes_left_out,
         }
     }
 }
@@ -441,7 +443,17 @@ mod tests {
         let json = serde_json::to_value(Status::from(&a_status())).unwrap();
         assert_eq!(
             keys(&json),
-            ["cluster_id", "gateways", "healthy", "managers", "nodes", "problems", "raft_term", "volumes"]
+            [
+                "cluster_id",
+                "gateways",
+                "healthy",
+                "managers",
+                "nodes",
+                "problems",
+                "raft_term",
+                "volumes",
+                "volumes_left_out"
+            ]
         );
         assert_eq!(json["cluster_id"], "01".repeat(16));
         assert_eq!(json["managers"][0]["leader"], true);

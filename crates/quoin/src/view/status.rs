@@ -4,11 +4,15 @@ use super::paint::{Mood, Paint};
 use super::{table, words};
 use crate::units::duration::human;
 use crate::units::size::Size;
-use quoin_api::v1::{ClusterStatus, ReplicaHealth, ReplicaRole, Volume};
+use quoin_api::v1::{ClusterStatus, Gateway, Node, NodeHealth, ReplicaHealth, ReplicaRole, Volume};
 use quoin_types::hex;
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::time::Duration;
+
+/// A longer list of storage nodes or gateways shows only the first few that need attention.
+const LISTED_MAX: usize = 32;
+const TROUBLED_MAX: usize = 10;
 
 /// The whole status.
 pub(crate) fn render(status: &ClusterStatus, paint: Paint) -> String {
@@ -17,9 +21,31 @@ pub(crate) fn render(status: &ClusterStatus, paint: Paint) -> String {
     push_section(&mut text, paint, "managers", &managers_summary(status), &managers(status, paint));
     let online = status.nodes.iter().filter(|node| words::node_health(node.health()) == "online").count();
     let summary = format!("{online} of {} online", status.nodes.len());
-    push_section(&mut text, paint, "storage nodes", &summary, &table::nodes(&status.nodes, paint, 2));
-    push_section(&mut text, paint, "gateways", "", &gateways(status, paint));
-    push_section(&mut text, paint, "volumes", "", &table::volumes(&status.volumes, paint, 2));
+    let is_troubled = |node: &Node| node.health() != NodeHealth::Online || node.drain.is_some();
+    let nodes =
+        shortened(&status.nodes, is_troubled, "quoin node list", |nodes| table::nodes(nodes, paint, 2));
+    push_section(&mut text, paint, "storage nodes", &summary, &nodes);
+    let online = status.gateways.iter().filter(|gateway| gateway.online).count();
+    let listed = shortened(
+        &status.gateways,
+        |gateway| !gateway.online,
+        "quoin status --output json",
+        |some| gateways(some, paint),
+    );
+    push_section(
+        &mut text,
+        paint,
+        "gateways",
+        &format!("{online} of {} online", status.gateways.len()),
+        &listed,
+    );
+    let volumes = partial(&status.volumes, status.volumes_left_out as usize, "quoin volume list", |some| {
+        table::volumes(some, paint, 2)
+    });
+    push_section(&mut text, paint, "volumes", "", &volumes);
+    if status.volumes_left_out > 0 {
+        return text;
+    }
     for volume in &status.volumes {
         let change = change(volume).map(|words| format!("  {}", paint.mood(Mood::Watch, &words)));
         let heading = paint.heading(&format!("copies of {}", volume.name));
@@ -29,6 +55,28 @@ pub(crate) fn render(status: &ClusterStatus, paint: Paint) -> String {
         }
     }
     text
+}
+
+fn shortened<T: Clone>(
+    all: &[T],
+    is_troubled: impl Fn(&T) -> bool,
+    command: &str,
+    table: impl Fn(&[T]) -> String,
+) -> String {
+    if all.len() <= LISTED_MAX {
+        return table(all);
+    }
+    let shown: Vec<T> = all.iter().filter(|one| is_troubled(one)).take(TROUBLED_MAX).cloned().collect();
+    partial(&shown, all.len() - shown.len(), command, table)
+}
+
+/// A table, and a line about what is left out of it.
+fn partial<T>(shown: &[T], left_out: usize, command: &str, table: impl Fn(&[T]) -> String) -> String {
+    match (shown.len(), left_out) {
+        (_, 0) => table(shown),
+        (0, all) => format!("  `{command}` shows all {all}\n"),
+        (_, more) => format!("{}  and {more} more: `{command}` shows all\n", table(shown)),
+    }
 }
 
 /// The names of the storage nodes by id.
@@ -87,9 +135,8 @@ fn managers(status: &ClusterStatus, paint: Paint) -> String {
     table::table(&["ID", "STATE", "APPLIED", "ADDRESS"], rows, 2, "no manager is known")
 }
 
-fn gateways(status: &ClusterStatus, paint: Paint) -> String {
-    let rows = status
-        .gateways
+fn gateways(gateways: &[Gateway], paint: Paint) -> String {
+    let rows = gateways
         .iter()
         .map(|gateway| {
             let state = match gateway.online {
@@ -271,6 +318,18 @@ mod tests {
         assert!(text.contains("copies of vol1"), "{text}");
         let healthy = ClusterStatus { healthy: true, problems: Vec::new(), ..a_status() };
         assert!(render(&healthy, Paint::none()).lines().next().unwrap().ends_with("  healthy"));
+    }
+
+    #[test]
+    fn a_large_cluster_fits_a_screen() {
+        let mut status = ClusterStatus { volumes_left_out: 99_999, ..a_status() };
+        status.nodes = status.nodes.iter().cycle().take(999).cloned().collect();
+        status.gateways = vec![status.gateways[0].clone(); 1000];
+        let text = render(&status, Paint::none());
+        for words in ["666 of 999 online", "and 989 more", "shows all 1000", "and 99999 more"] {
+            assert!(text.contains(words), "{text}");
+        }
+        assert!(text.lines().count() < 40 && !text.contains("node-1"), "{text}");
     }
 
     #[test]

@@ -209,6 +209,7 @@ pub(crate) mod tests {
             healthy: false,
             problems: vec!["node-3 is unreachable".to_owned()],
             raft_term: 4,
+            volumes_left_out: 0,
         }
     }
 }

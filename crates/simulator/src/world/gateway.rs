@@ -539,6 +539,7 @@ impl World {
         let reports = running.core.reports();
         let reports = reports.iter().map(|report| {
             convert::attachment_report(report, if export == Some(report.volume) { clients } else { 0 })
+                .packed()
         });
         let request = v1::GatewayHeartbeatRequest {
             gateway: process.name.0.clone(),

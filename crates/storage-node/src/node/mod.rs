@@ -166,6 +166,8 @@ pub struct Node {
     /// What the last resync of a replica had no room for. That much space is not granted to gateways, or the next
     /// resync would not find it either.
     without_room: HashMap<ReplicaId, Rest>,
+    /// Replicas that could not be created for lack of space.
+    uncreated: Vec<Assignment>,
     sync_policy: SyncPolicy,
     pace: Pace,
     checkpointing: bool,
@@ -212,6 +214,7 @@ impl Node {
             scrubber: Scrubber::new(limits.scrub_bytes_per_second, limits.scrub_interval, now),
             kept: HashMap::default(),
             without_room: HashMap::default(),
+            uncreated: Vec::new(),
             sync_policy: SyncPolicy::new(),
             pace: Pace::default(),
             checkpointing: false,
@@ -467,6 +470,7 @@ impl Node {
         self.tick_pulls(now)?;
         self.tick_damage(now)?;
         self.tick_scrub(now);
+        self.create_again()?;
         self.tick_credit();
         self.fold()?;
         if self.sync_policy.tick(now) {

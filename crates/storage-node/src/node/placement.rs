@@ -42,6 +42,7 @@ impl Node {
     /// # Errors
     /// The disk failed.
     pub fn on_assignments(&mut self, assignments: &[Assignment], now: Moment) -> Result<(), Fatal> {
+        self.uncreated.clear();
         for assignment in assignments {
             let id = assignment.replica;
             if assignment.wanted != Wanted::Dropped {
@@ -59,6 +60,12 @@ impl Node {
                         "this disk has lost a replica that it once had, and will not answer for it");
                 }
             }
+        }
+        if !self.uncreated.is_empty() {
+            tracing::warn!(
+                replicas = self.uncreated.len(),
+                "no space to create replicas, trying again later"
+            );
         }
         let listed: HashSet<ReplicaId> = assignments.iter().map(|assignment| assignment.replica).collect();
         let mut unlisted: Vec<ReplicaId> = self.replicas.keys().copied().collect();
@@ -83,6 +90,17 @@ impl Node {
         self.end_batch(now)
     }
 
+    /// Tries again to create replicas that had no space, until one still has none. The next list may be long in coming.
+    pub(super) fn create_again(&mut self) -> Result<(), Fatal> {
+        while let Some(assignment) = self.uncreated.pop() {
+            self.create(&assignment)?;
+            if !self.replicas.contains_key(&assignment.replica) {
+                break;
+            }
+        }
+        Ok(())
+    }
+
     fn create(&mut self, assignment: &Assignment) -> Result<(), Fatal> {
         let meta = ReplicaMeta::new(assignment.segment, assignment.generation);
         let id = assignment.replica;
@@ -93,7 +111,7 @@ impl Node {
                 Ok(())
             }
             Err(quoin_store::Error::NoSpace) => {
-                tracing::warn!(replica = %id, "no space to create a replica, trying again later");
+                self.uncreated.push(assignment.clone());
                 Ok(())
             }
             Err(quoin_store::Error::ReplicaExists(_)) => {

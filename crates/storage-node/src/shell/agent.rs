@@ -4,7 +4,10 @@ use super::{Shell, peer, start};
 use crate::config::Config;
 use crate::convert;
 use crate::node::Node;
-use quoin_api::v1::{NodeHeartbeatRequest, RegisterNodeRequest, ReportReplicasRequest, WatchReplicasRequest};
+use quoin_api::v1::{
+    NodeHeartbeatRequest, RegisterNodeRequest, ReplicaAssignments, ReportReplicasRequest,
+    WatchReplicasRequest,
+};
 use quoin_os::clock;
 use quoin_rpc::{AgentClient, Managers};
 use quoin_service::alarm::Alarm;
@@ -166,13 +169,15 @@ impl Agent {
     async fn watch_once(&self) -> Result<(), Status> {
         let node = self.shell.node.borrow().as_ref().map(|node| node.identity().node.0);
         let Some(node) = node else { return Ok(()) };
-        let request = WatchReplicasRequest { node, disk: self.registration.disk.clone() };
+        let request = WatchReplicasRequest { node, disk: self.registration.disk.clone(), differences: true };
         let mut stream = self
             .managers
             .agent_stream(async |mut client| Ok(client.watch_replicas(request.clone()).await?.into_inner()))
             .await?;
-        while let Some(assignments) = stream.message().await? {
-            let assignments = convert::assignments(&assignments);
+        let mut whole = ReplicaAssignments::default();
+        while let Some(next) = stream.message().await? {
+            whole.update(next);
+            let assignments = convert::assignments(&whole);
             self.shell.event(|node, now| node.on_assignments(&assignments, now));
         }
         Ok(())

@@ -19,6 +19,9 @@ const LEVEL: u64 = 80;
 /// How many copies of a node are considered at once. The next look considers others.
 const CONSIDERED: usize = 256;
 
+/// How many nodes may turn out to have nothing for the others before a plan ends.
+const IN_VAIN_MAX: usize = 8;
+
 /// How full a node is.
 struct Load {
     node: NodeId,
@@ -75,16 +78,26 @@ pub(super) fn plan(state: &State, seen: &Seen<'_>, places: &mut Places<'_>, plan
             (used + u128::from(load.used), capacity + u128::from(load.capacity))
         });
         let mean = thousandths(used, 0, capacity);
-        for source in group.iter().rev().take_while(|load| load.share(0) > mean) {
+        let mut sources: Vec<&Load> = group.iter().rev().take_while(|load| load.share(0) > mean).collect();
+        // Usually the fullest come first, but they must not hold the others up for ever.
+        if sources.len() > IN_VAIN_MAX && seen.second().is_multiple_of(4) {
+            let first = Random::new(seen.second()).index(sources.len());
+            sources.rotate_left(first);
+        }
+        let mut in_vain = 0;
+        for source in sources {
             let size = source.used / (state.replica_count_on(source.node) as u64).max(1);
             let is_lower = |load: &&Load| load.share(size) <= mean && source.share(0) > load.share(0) + LEVEL;
-            if giving.contains(&source.node) {
+            if in_vain == IN_VAIN_MAX || giving.contains(&source.node) {
                 continue;
             }
-            let lower = group.iter().filter(is_lower).map(|load| load.node);
+            let lower =
+                group.iter().take_while(|load| load.share(0) <= mean).filter(is_lower).map(|load| load.node);
             let targets: Vec<NodeId> = lower.filter(|node| places.ready(*node).is_some()).collect();
             if !targets.is_empty() && move_one(state, seen, source.node, &targets, places, plan) {
                 giving.insert(source.node);
+            } else {
+                in_vain += 1;
             }
         }
     }
@@ -92,7 +105,7 @@ pub(super) fn plan(state: &State, seen: &Seen<'_>, places: &mut Places<'_>, plan
 
 /// The nodes that a copy is leaving.
 fn giving(state: &State) -> BTreeSet<NodeId> {
-    let segments = state.tended_volumes().flat_map(|volume| &volume.segments);
+    let segments = state.changing_volumes().flat_map(|volume| &volume.segments);
     let changes = segments.filter_map(|segment| Some((segment, segment.change.as_ref()?)));
     let leaving = changes
         .flat_map(|(segment, change)| segment.voters().filter(|voter| change.remove.contains(&voter.id)));
@@ -108,12 +121,13 @@ fn move_one(
     places: &mut Places<'_>,
     plan: &mut Plan,
 ) -> bool {
+    let mut tended = BTreeMap::new();
     for (id, segment, leaving) in considered(state, seen, source) {
         let (volume, at) =
             (&state.volumes()[&id.volume], SegmentAt { index: id.index, generation: segment.generation });
         let may_move = plan.may_move(state, seen, volume, at)
             && !local::is_local(state, seen, volume, leaving)
-            && (seen.is_tended)(volume);
+            && *tended.entry(volume.id).or_insert_with(|| (seen.is_tended)(volume));
         if may_move && let Some(target) = places.swap(volume, segment, leaving, targets) {
             let change =
                 SegmentChange { at, add: vec![target], remove: vec![leaving.id], reason: Reason::Balance };
@@ -130,9 +144,8 @@ fn considered<'a>(
     seen: &Seen<'_>,
     node: NodeId,
 ) -> Vec<(SegmentId, &'a Segment, &'a Replica)> {
-    let mut copies: Vec<_> = state.needed_on(node).collect();
+    let mut copies: Vec<_> = state.needed_in_turn(node, seen.second()).take(CONSIDERED).collect();
     copies.sort_by_cached_key(|(id, ..)| order(*id, seen.second()));
-    copies.truncate(CONSIDERED);
     copies
 }
 

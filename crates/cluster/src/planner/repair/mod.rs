@@ -28,6 +28,9 @@ use std::time::Duration;
 /// If the node of a new copy is gone as well, another one is chosen after `replace_after` divided by this: nothing is
 /// lost by that but what was copied.
 const CHOOSE_AGAIN_PARTS: u32 = 10;
+/// How many copies of lost nodes one plan considers, and how many of drained ones. That is far more than can be made at
+/// once, and bounds the time for which the leader does nothing else. The next plan considers others.
+const CONSIDERED: usize = 20_000;
 
 /// What the leader knows besides the state.
 #[derive(Clone, Copy)]
@@ -140,21 +143,14 @@ struct Task<'a> {
 pub fn plan(state: &State, seen: &Seen<'_>) -> Plan {
     let mut plan = Plan::default();
     let is_quiet = |node: &Node| node.health.is_online() && !node.is_drained();
-    let shrunk = state.tended_volumes().any(|volume| volume.shrunk_segments().next().is_some());
+    let shrunk = shrunk_segments(state).next().is_some();
     let may_move = seen.balances || !state.index.local.is_empty();
     if !shrunk && !may_move && seen.failed.is_empty() && state.nodes().values().all(is_quiet) {
         return plan;
     }
     let mut places = Places::new(state, seen);
-    let mut needs = needs(state, seen, &places, &mut plan);
-    if let Some(outage) = Outage::find(state, seen.now) {
-        // Copies that operators have given up are still replaced.
-        needs.retain(|_, (why, leaving)| {
-            leaving.retain(|replica| state.nodes().get(&replica.node).is_some_and(is_given_up));
-            *why == Why::Lost && !leaving.is_empty()
-        });
-        plan = Plan { outage: Some(outage), lost: plan.lost, ..Plan::default() };
-    }
+    plan.outage = Outage::find(state, seen.now);
+    let needs = needs(state, seen, &mut places, &mut plan);
     let is_busy = plan.outage.is_some() || needs.keys().any(|id| is_changing(state, *id));
     let (repairs, moves): (Vec<Task<'_>>, _) =
         tasks(state, seen, needs, &mut plan).into_iter().partition(|task| task.why != Why::Drained);
@@ -188,14 +184,25 @@ fn need<'a>(needs: &mut Needs<'a>, id: SegmentId, why: Why, replica: Option<&'a 
     }
 }
 
+fn shrunk_segments(state: &State) -> impl Iterator<Item = SegmentId> {
+    let weak = state.tended_volumes().filter(|volume| state.outline(volume).is_weak);
+    weak.flat_map(|volume| {
+        volume.shrunk_segments().map(|(at, _)| SegmentId { volume: volume.id, index: at.index })
+    })
+}
+
 /// Lists the segments that need new copies. Also notes what happens to absent nodes whose turn has not come.
-fn needs<'a>(state: &'a State, seen: &Seen<'_>, places: &Places<'_>, plan: &mut Plan) -> Needs<'a> {
+fn needs<'a>(state: &'a State, seen: &Seen<'_>, places: &mut Places<'_>, plan: &mut Plan) -> Needs<'a> {
     let mut needs = Needs::new();
-    for volume in state.tended_volumes() {
-        for (at, _) in volume.shrunk_segments() {
-            need(&mut needs, SegmentId { volume: volume.id, index: at.index }, Why::Shrunk, None);
-        }
+    let mut lost = lost_nodes(state, seen, places, plan);
+    if plan.outage.is_some() {
+        // Copies that operators have given up are still replaced.
+        lost.retain(|node| is_given_up(node));
+        plan.outlook.clear();
+        need_all(state, seen, &mut needs, &lost, Why::Lost);
+        return needs;
     }
+    shrunk_segments(state).take(CONSIDERED).for_each(|id| need(&mut needs, id, Why::Shrunk, None));
     for (id, failed) in seen.failed {
         let segment =
             state.volumes().get(&id.volume).and_then(|volume| volume.segments.get(id.index as usize));
@@ -205,34 +212,49 @@ fn needs<'a>(state: &'a State, seen: &Seen<'_>, places: &Places<'_>, plan: &mut 
             need(&mut needs, *id, if leaves { Why::Lost } else { Why::Failed }, Some(replica));
         }
     }
-    for node in state.nodes().values() {
-        let Some(left) = node.lost_in(seen.replace_after, seen.now) else { continue };
-        let left = if is_given_up(node) { Duration::ZERO } else { left };
-        let mut needed = state.needed_on(node.id).peekable();
-        let outlook = match needed.peek() {
-            None if left.is_zero() => Outlook::Empty,
-            None => continue,
-            Some((id, segment, replica)) if !left.is_zero() => {
-                let has_place =
-                    places.exist(&state.volumes()[&id.volume], &Beside::of(state, segment, &[replica.id]));
-                if has_place { Outlook::Waits(left) } else { Outlook::NoRoom }
-            }
-            Some(_) => {
-                for (id, _, replica) in needed {
-                    plan.lost += 1;
-                    need(&mut needs, id, Why::Lost, Some(replica));
-                }
-                continue;
-            }
-        };
-        plan.outlook.insert(node.id, outlook);
-    }
-    for node in state.nodes().values().filter(|node| node.is_drained() && node.health.is_online()) {
-        for (id, _, replica) in state.needed_on(node.id) {
-            need(&mut needs, id, Why::Drained, Some(replica));
+    need_all(state, seen, &mut needs, &lost, Why::Lost);
+    let is_drained =
+        |node: &&Node| node.is_drained() && node.health.is_online() && state.needed_count_on(node.id) > 0;
+    let drained: Vec<&Node> = state.nodes().values().filter(is_drained).collect();
+    need_all(state, seen, &mut needs, &drained, Why::Drained);
+    needs
+}
+
+/// Lists the copies on these nodes, or an equal share of each if they are too many.
+fn need_all<'a>(state: &'a State, seen: &Seen<'_>, needs: &mut Needs<'a>, nodes: &[&Node], why: Why) {
+    for node in nodes {
+        for (id, _, replica) in
+            state.needed_in_turn(node.id, seen.second()).take(CONSIDERED.div_ceil(nodes.len()))
+        {
+            need(needs, id, why, Some(replica));
         }
     }
-    needs
+}
+
+/// The lost nodes that are still needed. Notes the outlook of the other absent ones.
+fn lost_nodes<'a>(
+    state: &'a State,
+    seen: &Seen<'_>,
+    places: &mut Places<'_>,
+    plan: &mut Plan,
+) -> Vec<&'a Node> {
+    let mut lost = Vec::new();
+    for node in state.nodes().values() {
+        let Some(left) = node.lost_in(seen.replace_after, seen.now) else { continue };
+        let needed = state.needed_count_on(node.id);
+        if !left.is_zero() && !is_given_up(node) {
+            let Some((id, segment, replica)) = state.needed_on(node.id).next() else { continue };
+            let has_place =
+                places.exist(&state.volumes()[&id.volume], &Beside::of(state, segment, &[replica.id]));
+            plan.outlook.insert(node.id, if has_place { Outlook::Waits(left) } else { Outlook::NoRoom });
+        } else if needed == 0 {
+            plan.outlook.insert(node.id, Outlook::Empty);
+        } else {
+            plan.lost += needed;
+            lost.push(node);
+        }
+    }
+    lost
 }
 
 /// The segments that can get new copies, the most urgent first. Also gives up changes that are in vain.

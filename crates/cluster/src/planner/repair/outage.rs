@@ -27,18 +27,18 @@ impl Outage {
         for node in state.nodes().values() {
             let is_online = node.health.is_online();
             let is_missed = !is_given_up(node) && node.excused_until <= now;
-            if is_online || (is_missed && state.needed_on(node.id).next().is_some()) {
+            if is_online || (is_missed && state.needed_count_on(node.id) > 0) {
                 let machine = if node.machine().is_empty() { node.name.as_str() } else { node.machine() };
                 *machines.entry((node.zone.as_str(), machine)).or_default() |= is_online;
             }
         }
-        let is_dark = |zone: &str| {
-            let here = machines.iter().filter(|((other, _), _)| *other == zone);
-            let online: Vec<bool> = here.map(|(_, is_online)| *is_online).collect();
-            online.len() > 1 && !online.contains(&true)
-        };
+        let mut zones: BTreeMap<&str, Vec<bool>> = BTreeMap::new();
+        machines.iter().for_each(|((zone, _), is_online)| zones.entry(zone).or_default().push(*is_online));
         let silent = machines.values().filter(|is_online| !**is_online).count();
-        let zone = machines.keys().map(|(zone, _)| *zone).find(|zone| is_dark(zone));
+        let zone = zones
+            .iter()
+            .find(|(_, online)| online.len() > 1 && !online.contains(&true))
+            .map(|(zone, _)| *zone);
         let is_outage = zone.is_some() || (silent >= OUTAGE_MIN && 3 * silent >= machines.len());
         is_outage.then(|| Self { silent, of: machines.len(), zone: zone.map(str::to_owned) })
     }

@@ -1,7 +1,7 @@
 //! Where new copies may go, and how many are made at once.
 
 use super::Seen;
-use crate::labels::Placement;
+use crate::labels::{Labels, Placement};
 use crate::planner::placement::{self, Beside, NodeLoad};
 use crate::segment::{Replica, Segment};
 use crate::state::State;
@@ -16,6 +16,8 @@ const INTO_MAX: usize = 2;
 const FROM_MAX: usize = 4;
 /// A disk gets no copies if less than one part in this many is free.
 const FREE_PARTS: u64 = 20;
+/// After so many searches that found only busy nodes, the other copies wait for the next plan without a search.
+const IN_VAIN_MAX: usize = 256;
 
 /// Where copies may go, and what is under way.
 pub(super) struct Places<'a> {
@@ -28,6 +30,9 @@ pub(super) struct Places<'a> {
     from: BTreeMap<NodeId, usize>,
     into_max: usize,
     from_max: usize,
+    /// The indices of the nodes with each set of labels that was asked for.
+    labelled: BTreeMap<Labels, Vec<usize>>,
+    in_vain: usize,
 }
 
 impl<'a> Places<'a> {
@@ -35,14 +40,23 @@ impl<'a> Places<'a> {
         let mut nodes = placement::loads(state, seen.candidates, &Placement::default());
         nodes.sort_by_key(|load| load.node);
         let (into, from) = (BTreeMap::new(), BTreeMap::new());
-        let mut places = Self { state, nodes, into, from, into_max: INTO_MAX, from_max: FROM_MAX };
+        let mut places = Self {
+            state,
+            nodes,
+            into,
+            from,
+            into_max: INTO_MAX,
+            from_max: FROM_MAX,
+            labelled: BTreeMap::new(),
+            in_vain: 0,
+        };
         places.demand_room(FREE_PARTS);
         let is_flapping = |load: &NodeLoad| {
             state.nodes().get(&load.node).is_some_and(|node| node.is_flapping(seen.replace_after, seen.now))
         };
         places.nodes.retain(|load| !is_flapping(load));
         // Copies that wait for somebody to make them, or for their node, take nobody's time.
-        let tended = state.tended_volumes().filter(|volume| (seen.is_tended)(volume));
+        let tended = state.changing_volumes().filter(|volume| (seen.is_tended)(volume));
         for segment in tended.flat_map(|volume| &volume.segments) {
             segment
                 .learners()
@@ -60,6 +74,7 @@ impl<'a> Places<'a> {
     }
 
     fn demand_room(&mut self, parts: u64) {
+        self.labelled.clear();
         let capacity = |node| self.state.nodes().get(&node).map_or(0, |node| node.capacity_bytes);
         self.nodes.retain(|load| !load.is_full && load.free_bytes >= capacity(load.node) / parts);
     }
@@ -94,8 +109,13 @@ impl<'a> Places<'a> {
     }
 
     /// Whether some machine without a copy has room, now or later.
-    pub(super) fn exist(&self, volume: &Volume, beside: &Beside<'_>) -> bool {
-        self.nodes.iter().any(|load| Self::suits(self.state, volume, beside, load))
+    pub(super) fn exist(&mut self, volume: &Volume, beside: &Beside<'_>) -> bool {
+        let suits = |index: &usize, beside| Self::suits(self.state, volume, beside, &self.nodes[*index]);
+        let nobody = Beside::default();
+        let labelled = self.labelled.entry(volume.placement.on.clone());
+        let labelled =
+            labelled.or_insert_with(|| (0..self.nodes.len()).filter(|index| suits(index, &nobody)).collect());
+        labelled.iter().any(|index| suits(index, beside))
     }
 
     /// The fewest copies that a new one has to share its zone with, if it waits for the best node.
@@ -119,7 +139,7 @@ impl<'a> Places<'a> {
             return None;
         }
         let mut chosen = Vec::new();
-        if self.gives_no_more(segment, leaving) {
+        if self.in_vain >= IN_VAIN_MAX || self.gives_no_more(segment, leaving) {
             return Some(chosen);
         }
         for _ in 0..copies {
@@ -133,7 +153,10 @@ impl<'a> Places<'a> {
             };
             let bytes = volume.segment_bytes.min(volume.size_bytes);
             let placed = placement::place_beside(nodes, &beside, 1, bytes, allows);
-            let Some(&[node]) = placed.as_deref() else { break };
+            let Some(&[node]) = placed.as_deref() else {
+                self.in_vain += 1;
+                break;
+            };
             beside.add(self.state, node);
             self.book(segment, node);
             chosen.push(node);

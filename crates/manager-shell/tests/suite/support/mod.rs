@@ -167,7 +167,9 @@ async fn run_when_free(config: Config, shutdown: CancellationToken) -> Result<()
 
 pub(crate) async fn status(managers: &Managers) -> Result<v1::ClusterStatus, Status> {
     managers
-        .cluster(async |mut client| Ok(client.get_status(v1::GetStatusRequest {}).await?.into_inner()))
+        .cluster(async |mut client| {
+            Ok(client.get_status(v1::GetStatusRequest { brief: false }).await?.into_inner())
+        })
         .await
 }
 
@@ -354,7 +356,7 @@ async fn keep_beating(managers: Managers, node: u64, number: u8, start_count: u6
 async fn keep_replicas(managers: Managers, node: u64, number: u8) {
     let disk = vec![number; 16];
     loop {
-        let request = v1::WatchReplicasRequest { node, disk: disk.clone() };
+        let request = v1::WatchReplicasRequest { node, disk: disk.clone(), differences: false };
         let opened = managers
             .agent_stream(async |mut client| Ok(client.watch_replicas(request.clone()).await?.into_inner()))
             .await;
@@ -416,7 +418,8 @@ impl FakeGateway {
 }
 
 async fn keep_reporting(managers: Managers, name: String) {
-    let request = v1::WatchGatewayRequest { gateway: name.clone(), instance: instance(&name) };
+    let request =
+        v1::WatchGatewayRequest { gateway: name.clone(), instance: instance(&name), differences: false };
     let mut stream = managers
         .agent_stream(async |mut client| Ok(client.watch_gateway(request.clone()).await?.into_inner()))
         .await

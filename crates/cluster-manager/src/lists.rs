@@ -1,0 +1,78 @@
+//! Answers about all volumes. The leader does nothing else while it makes one, so each is bounded.
+
+use crate::member::Refused;
+use crate::problems::{self, Scope};
+use crate::view::View;
+use quoin_api::v1;
+use quoin_cluster::{State, Volume};
+use quoin_types::{NodeId, VolumeId};
+
+/// The most copies that one answer describes.
+const ANSWER_COPIES_MAX: usize = 250_000;
+/// A page ends after so many volumes, or with the one that brings it to so many copies and snapshots.
+const PAGE_VOLUMES_MAX: u32 = 2000;
+const PAGE_ITEMS_MAX: usize = 20_000;
+/// Up to so many volumes, a brief status lists all.
+const FEW_VOLUMES: usize = 20;
+
+fn is_too_large(state: &State) -> bool {
+    state.nodes().keys().map(|node| state.replica_count_on(*node)).sum::<usize>() > ANSWER_COPIES_MAX
+}
+
+/// A page of volumes, including tombstones.
+///
+/// # Errors
+/// All volumes were asked for at once, and they are too many.
+pub fn volumes(view: &View<'_>, asked: &v1::ListVolumesRequest) -> Result<v1::ListVolumesReply, Refused> {
+    let state = view.state;
+    if asked.page_size == 0 && is_too_large(state) {
+        let message =
+            format!("the volumes have more than {ANSWER_COPIES_MAX} copies, too many for one answer");
+        return Err(Refused::precondition(message, "ask for pages with `page_size`, or upgrade `quoin`"));
+    }
+    let first = VolumeId(asked.after.saturating_add(1));
+    let wanted: Box<dyn Iterator<Item = &Volume>> = match asked.node {
+        0 => Box::new(state.volumes().range(first..).map(|(_, volume)| volume)),
+        node => Box::new(
+            state
+                .volumes_on(NodeId(node))
+                .filter(|(id, _)| *id >= first)
+                .map(|(id, _)| &state.volumes()[&id]),
+        ),
+    };
+    let (mut page, mut items) = (v1::ListVolumesReply::default(), 0);
+    for volume in wanted {
+        let is_full =
+            page.volumes.len() >= asked.page_size.min(PAGE_VOLUMES_MAX) as usize || items >= PAGE_ITEMS_MAX;
+        if asked.page_size > 0 && is_full {
+            page.next = volume.id.0 - 1;
+            break;
+        }
+        let segments = if asked.without_segments { &[] } else { volume.segments.as_slice() };
+        items += segments.len() * volume.replicas as usize + volume.snapshots.len();
+        page.volumes.push(view.volume_with(volume, segments));
+    }
+    Ok(page)
+}
+
+/// The status of the cluster, except for raft's term.
+pub fn status(view: &View<'_>, managers: Vec<v1::Manager>, asked: v1::GetStatusRequest) -> v1::ClusterStatus {
+    let (all, is_too_large) = (view.state.volumes(), is_too_large(view.state));
+    let scope = if asked.brief || is_too_large { Scope::Worst } else { Scope::All };
+    let problems = problems::find(view, &managers, scope);
+    let volumes = match scope == Scope::All || (all.len() <= FEW_VOLUMES && !is_too_large) {
+        true => all.values().map(|volume| view.volume(volume)).collect(),
+        false => problems.volumes,
+    };
+    v1::ClusterStatus {
+        cluster_id: view.state.cluster_id().map(|id| id.0.to_vec()).unwrap_or_default(),
+        nodes: view.nodes(),
+        gateways: view.gateways(),
+        volumes_left_out: (all.len() - volumes.len()) as u64,
+        volumes,
+        healthy: problems.healthy,
+        problems: problems.texts,
+        raft_term: 0,
+        managers,
+    }
+}

@@ -1,0 +1,62 @@
+//! Tells from outlines and reports which volumes may have a problem, without a look at their segments. It may suspect a
+//! volume that is well, but never misses one that is not.
+
+use super::Rank;
+use crate::live::{GatewayReport, Presence};
+use crate::view::View;
+use quoin_cluster::{Outline, Volume, VolumeStage};
+use quoin_types::collections::HashSet;
+use quoin_types::{GatewayId, NodeId};
+use std::collections::HashMap;
+
+/// What is the same for all volumes.
+pub(crate) struct Triage<'a> {
+    absent: HashSet<NodeId>,
+    online: HashMap<&'a GatewayId, &'a GatewayReport>,
+    view: View<'a>,
+}
+
+impl<'a> Triage<'a> {
+    pub(crate) fn new(view: &View<'a>) -> Self {
+        let absent = view.state.nodes().values().filter(|node| !node.health.is_online());
+        let gateways = view.live.gateways().iter();
+        let online = gateways.filter(|(id, _)| view.live.gateway_presence(id, view.now) == Presence::Online);
+        Self { absent: absent.map(|node| node.id).collect(), online: online.collect(), view: *view }
+    }
+
+    /// Whether all of a volume's copies are good and on different machines.
+    pub(crate) fn is_well(&self, volume: &Volume) -> bool {
+        self.suspect(volume, self.view.state.outline(volume)).is_none()
+    }
+
+    /// The volumes that may have a problem, with the rank that it probably has, worst first.
+    pub(super) fn suspects(&self) -> Vec<(Rank, &'a Volume)> {
+        let living = self.view.state.outlines().filter(|(volume, _)| !volume.deleting);
+        let mut suspects: Vec<_> =
+            living.filter_map(|(volume, outline)| Some((self.suspect(volume, outline)?, volume))).collect();
+        suspects.sort_by_key(|(rank, _)| *rank);
+        suspects
+    }
+
+    fn suspect(&self, volume: &Volume, outline: &Outline) -> Option<Rank> {
+        let may_be_behind = match &volume.attachment {
+            None => volume.dirty,
+            Some(attachment) => {
+                let Some(gateway) = self.online.get(&attachment.gateway) else { return Some(Rank::Stalled) };
+                match gateway.attachments.get(&volume.id).filter(|report| report.epoch == attachment.epoch) {
+                    Some(report) if !report.available && !attachment.purpose.is_steward() => {
+                        return Some(Rank::Stalled);
+                    }
+                    report => !report.is_some_and(|report| report.has_all_in_sync(outline)),
+                }
+            }
+        };
+        let lacks_nodes =
+            || !self.absent.is_empty() && outline.nodes.iter().any(|node| self.absent.contains(node));
+        if may_be_behind || outline.is_weak || outline.stage != VolumeStage::Ready || lacks_nodes() {
+            return Some(Rank::Endangered);
+        }
+        let is_lossy = volume.attachment.as_ref().is_some_and(|attachment| attachment.lossy);
+        (is_lossy || outline.is_creating).then_some(Rank::Notable)
+    }
+}

@@ -1,0 +1,113 @@
+//! What storage nodes and gateways watch. A stream begins with everything. After that it has only the volumes that have
+//! changed, if the watcher can put them together.
+
+use crate::view::{gateway_volume, node_addresses};
+use quoin_api::v1;
+use quoin_cluster::State;
+use quoin_cluster::codec::state::replica_state;
+use quoin_types::{DiskId, GatewayId, NodeId, VolumeId};
+
+/// What a stream has sent.
+#[derive(Clone, Debug)]
+struct Sent {
+    takes_differences: bool,
+    /// The watcher's revision at the last message.
+    revision: Option<u64>,
+    /// The volumes with their revisions, in order.
+    volumes: Vec<(VolumeId, u64)>,
+}
+
+impl Sent {
+    fn new(takes_differences: bool) -> Self {
+        Self { takes_differences, revision: None, volumes: Vec::new() }
+    }
+
+    /// Which of the present volumes to send, and the difference unless that is all of them. `None` without news.
+    fn next(
+        &mut self,
+        revision: u64,
+        present: impl Iterator<Item = (VolumeId, u64)>,
+    ) -> Option<(Vec<VolumeId>, Option<v1::Difference>)> {
+        let last = self.revision.replace(revision);
+        if last == Some(revision) {
+            return None;
+        }
+        let former = std::mem::replace(&mut self.volumes, present.collect());
+        // A manager that has lost its place begins again with a lower revision.
+        if !self.takes_differences || last.is_none_or(|last| last > revision) {
+            return Some((self.volumes.iter().map(|(id, _)| *id).collect(), None));
+        }
+        let (mut former, mut changed, mut removed) = (former.into_iter().peekable(), Vec::new(), Vec::new());
+        for present in &self.volumes {
+            removed.extend(std::iter::from_fn(|| former.next_if(|(id, _)| *id < present.0)));
+            if former.next_if(|(id, _)| *id == present.0) != Some(*present) {
+                changed.push(present.0);
+            }
+        }
+        let removed = removed.into_iter().chain(former).map(|(id, _)| id.0);
+        let volumes = changed.iter().map(|id| id.0).chain(removed).collect();
+        Some((changed, Some(v1::Difference { volumes })))
+    }
+}
+
+/// The stream of the volumes that are attached to a gateway.
+#[derive(Clone, Debug)]
+pub struct GatewayWatch {
+    gateway: GatewayId,
+    sent: Sent,
+}
+
+impl GatewayWatch {
+    /// A stream that has sent nothing yet.
+    pub fn new(gateway: GatewayId, takes_differences: bool) -> Self {
+        Self { gateway, sent: Sent::new(takes_differences) }
+    }
+
+    /// The next message, if there is news. Finding that there is none is cheap.
+    pub fn next(&mut self, state: &State) -> Option<v1::GatewayView> {
+        let present = state.volumes_attached_to(&self.gateway).map(|volume| (volume.id, volume.revision));
+        let (volumes, difference) = self.sent.next(state.gateway_revision(&self.gateway), present)?;
+        Some(v1::GatewayView {
+            revision: state.revision(),
+            volumes: volumes.iter().map(|id| gateway_volume(&state.volumes()[id])).collect(),
+            nodes: node_addresses(state, state.volumes_attached_to(&self.gateway)),
+            cluster_id: state.cluster_id().map(|id| id.0.to_vec()).unwrap_or_default(),
+            difference,
+        })
+    }
+}
+
+/// The stream of the replicas that belong on a disk. Each names the snapshots that its volume keeps. Any other snapshot
+/// id that was given out by then was deleted, or ended before it was ready.
+#[derive(Clone, Debug)]
+pub struct NodeWatch {
+    node: NodeId,
+    disk: DiskId,
+    sent: Sent,
+}
+
+impl NodeWatch {
+    /// A stream that has sent nothing yet.
+    pub fn new(node: NodeId, disk: DiskId, takes_differences: bool) -> Self {
+        Self { node, disk, sent: Sent::new(takes_differences) }
+    }
+
+    /// The next message, if there is news. Finding that there is none is cheap.
+    pub fn next(&mut self, state: &State) -> Option<v1::ReplicaAssignments> {
+        let (volumes, difference) =
+            self.sent.next(state.node_revision(self.node), state.volumes_on(self.node))?;
+        let here = volumes.iter().flat_map(|id| state.replicas_of(*id, self.node));
+        let here = here.filter(|(.., replica)| replica.disk == self.disk);
+        let replicas = here.map(|(volume, segment, generation, replica)| v1::ReplicaAssignment {
+            replica: replica.id.0,
+            volume: volume.id.0,
+            segment: segment.index,
+            generation: generation.0,
+            segment_bytes: volume.segment_bytes,
+            state: replica_state(replica.state).into(),
+            snapshots: volume.snapshots.iter().map(|snapshot| snapshot.id.0).collect(),
+            snapshots_to: state.counters().snapshot,
+        });
+        Some(v1::ReplicaAssignments { revision: state.revision(), replicas: replicas.collect(), difference })
+    }
+}

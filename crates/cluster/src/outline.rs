@@ -1,0 +1,65 @@
+//! A summary of each volume, so that a look at all volumes need not visit their segments.
+
+use crate::machine;
+use crate::node::Node;
+use crate::segment::{ReplicaState, Segment};
+use crate::volume::{Volume, VolumeStage};
+use quoin_types::{NodeId, ReplicaId};
+use std::collections::BTreeMap;
+
+/// What follows from a volume's segments.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Outline {
+    /// How far the volume has come.
+    pub stage: VolumeStage,
+    /// The nodes that have voters, in order.
+    pub nodes: Box<[NodeId]>,
+    /// The replicas that are being filled, and their nodes.
+    pub learners: Box<[(ReplicaId, NodeId)]>,
+    /// How many members the served segments have together.
+    pub members: u64,
+    /// The sum of their generations. These only rise, so whoever has the same sum has the same configurations.
+    pub generations: u64,
+    /// Whether the voters of a segment are being changed.
+    pub is_changing: bool,
+    /// Whether some replicas do not exist yet.
+    pub is_creating: bool,
+    /// Whether a segment has too few copies, or several on one machine.
+    pub is_weak: bool,
+}
+
+impl Outline {
+    pub(crate) fn of(volume: &Volume, nodes: &BTreeMap<NodeId, Node>) -> Self {
+        let (served, mut voting) = (volume.served_segments(), Vec::new());
+        let mut is_weak =
+            served.iter().any(|segment| segment.next_voters().count() < volume.replicas as usize);
+        // Neighbours are usually on the same nodes.
+        for stretch in volume.segments.chunk_by(|one, next| nodes_of(one).eq(nodes_of(next))) {
+            let first = voting.len();
+            for node in nodes_of(&stretch[0]) {
+                is_weak |= voting[first..].iter().any(|other| machine::is_shared(nodes, node, *other));
+                voting.push(node);
+            }
+        }
+        voting.sort_unstable();
+        voting.dedup();
+        Self {
+            stage: volume.stage(),
+            nodes: voting.into(),
+            learners: served
+                .iter()
+                .flat_map(Segment::learners)
+                .map(|replica| (replica.id, replica.node))
+                .collect(),
+            members: served.iter().flat_map(Segment::members).count() as u64,
+            generations: served.iter().map(|segment| segment.generation.0).sum(),
+            is_changing: volume.is_changing(),
+            is_creating: volume.replicas().any(|(.., replica)| replica.state == ReplicaState::Creating),
+            is_weak,
+        }
+    }
+}
+
+fn nodes_of(segment: &Segment) -> impl Iterator<Item = NodeId> {
+    segment.voters().map(|replica| replica.node)
+}
