@@ -2,7 +2,8 @@
 
 use crate::PATIENCE;
 use quoin_e2e::load::Plan;
-use quoin_e2e::{Dev, Load, until};
+use quoin_e2e::processes::Signal;
+use quoin_e2e::{Dev, Load, Nbd, Roles, until};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::fs::OpenOptions;
@@ -66,6 +67,31 @@ fn the_copies_of_a_node_that_never_returns_are_rebuilt_in_its_zone() {
         let replicas = dev.json(&["node", "show", &lost])["replicas"].clone();
         if replicas == 0 { Ok(()) } else { Err(replicas.to_string()) }
     });
+}
+
+#[test]
+fn a_volume_is_repaired_although_its_gateway_died_with_the_node() {
+    let mut roles = Roles::start();
+    for name in ["manager-1", "manager-2", "manager-3"] {
+        let file = OpenOptions::new().append(true).open(roles.beside(&format!("{name}.toml")));
+        writeln!(file.unwrap(), "replace_after = \"2s\"").unwrap();
+        roles.end(name, Signal::TERM);
+        roles.start_again("cluster-manager", name);
+        roles.until_ready();
+    }
+    let [dying, other] = ["gateway-1", "gateway-2"].map(|name| roles.start_gateway(name));
+    roles.quoin(&["volume", "create", "db", "--size", "64MiB"]).ok();
+    roles.start_node(4);
+    let mut nbd = Nbd::open(dying, "db").unwrap();
+    nbd.write_fua(0, &[7; 65536]).unwrap();
+    roles.kill("gateway-1");
+    roles.kill("node-1");
+    until("the copy to be rebuilt", PATIENCE, || {
+        let problems = roles.status()["problems"].to_string();
+        if problems.contains("no volume needs it") { Ok(()) } else { Err(problems) }
+    });
+    roles.kill("node-2");
+    assert!(Nbd::open(other, "db").unwrap().read(0, 65536).unwrap() == [7; 65536]);
 }
 
 /// How many bytes each node has, by name.

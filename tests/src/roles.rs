@@ -113,17 +113,20 @@ impl Roles {
             let config = format!("id = {id}\npeers = [{peers}]\nlisten = \"{listen}\"\n");
             roles.spawn("cluster-manager", &format!("manager-{id}"), &config);
         }
-        for n in 1..=3 {
-            let (name, listen, managers) = (format!("node-{n}"), free_address(), &roles.manager_proxies);
-            let journal = "journal_file_size = \"16MiB\"\njournal_files = 4\n";
-            let advertise = roles.network.as_ref().map_or(listen, |network| network.proxy(&name, listen));
-            let config = format!(
-                "name = \"{name}\"\nlisten = \"{listen}\"\nadvertise = \"{advertise}\"\nmanagers = \"{managers}\"\nzone = \"zone-{n}\"\n{journal}"
-            );
-            roles.spawn("storage-node", &name, &config);
-        }
+        (1..=3).for_each(|n| roles.start_node(n));
         roles.until_ready();
         roles
+    }
+
+    /// Starts the storage node `node-N`, on a machine and in a zone of its own. Does not wait until it is ready.
+    pub fn start_node(&mut self, n: u32) {
+        let (name, listen, managers) = (format!("node-{n}"), free_address(), &self.manager_proxies);
+        let journal = "journal_file_size = \"16MiB\"\njournal_files = 4\n";
+        let advertise = self.network.as_ref().map_or(listen, |network| network.proxy(&name, listen));
+        let config = format!(
+            "name = \"{name}\"\nlisten = \"{listen}\"\nadvertise = \"{advertise}\"\nmanagers = \"{managers}\"\nzone = \"zone-{n}\"\n{journal}"
+        );
+        self.spawn("storage-node", &name, &config);
     }
 
     /// Kills a process with SIGKILL. [`Roles::start_again`] restarts it.

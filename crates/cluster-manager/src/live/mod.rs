@@ -3,6 +3,7 @@
 //! snapshots and stewards ([`Live::next_steps`]), and new copies in place of others ([`Live::repair`]). Time is a
 //! parameter.
 
+mod abandoned;
 mod changes;
 #[cfg(test)]
 mod changes_tests;
@@ -25,6 +26,7 @@ pub(crate) use names::{Claim, GatewayAsker, NodeAsker};
 pub(crate) use nodes::{Candidates, NodeReport};
 pub(crate) use report::AttachmentReport;
 
+use abandoned::Silent;
 use failed::Failures;
 use names::Newcomers;
 use nodes::{Heard, Refusals};
@@ -77,6 +79,7 @@ pub struct Live {
     next_tended: VolumeId,
     failures: Failures,
     repairs: Repairs,
+    silent: Silent,
 }
 
 impl Live {
@@ -97,6 +100,7 @@ impl Live {
             next_tended: VolumeId(0),
             failures: Failures::default(),
             repairs: Repairs::default(),
+            silent: Silent::default(),
         }
     }
 

@@ -5,7 +5,7 @@
 
 use super::{Live, Presence};
 use quoin_cluster::{Candidate, Cause, Command, HealthChange, Mode, Node, State};
-use quoin_types::{DiskId, Moment};
+use quoin_types::{DiskId, InstanceId, Moment};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -34,6 +34,8 @@ pub(crate) struct NodeReport {
     pub(crate) disk_is_slow: bool,
     /// This is the last heartbeat: the node is stopping.
     pub(crate) leaving: bool,
+    /// Silent gateway processes that hold no lease on this node.
+    pub(crate) without_lease: Vec<InstanceId>,
 }
 
 impl NodeReport {

@@ -92,6 +92,7 @@ impl Live {
         }
         let Repairs { next_at, begun, .. } = std::mem::take(&mut self.repairs);
         self.repairs = Repairs { next_at, begun, uneven_since, outlook, held, lost, outage };
+        commands.extend(self.end_abandoned(state, now, replace_after));
         commands.extend(aborted(state, give_up));
         commands.extend(begin.into_iter().filter_map(|(volume, segments)| {
             let epoch = state.volumes().get(&volume)?.epoch;

@@ -161,7 +161,7 @@ fn steward_of(volume: &Volume) -> Option<&Attachment> {
     volume.attachment.as_ref().filter(|attachment| attachment.purpose.is_steward())
 }
 
-fn detach(volume: &Volume, attachment: &Attachment, clean: bool) -> Command {
+pub(super) fn detach(volume: &Volume, attachment: &Attachment, clean: bool) -> Command {
     Command::Detach {
         volume: volume.name.clone(),
         gateway: attachment.gateway.clone(),

@@ -93,15 +93,7 @@ fn name_conflict(asked: &v1::RegisterNodeRequest, cx: &mut Context<'_>) -> Resul
 fn registered(asked: &v1::RegisterNodeRequest, id: NodeId, cx: &mut Context<'_>) -> Result<Step, Refused> {
     let Some(this) = cx.state.cluster_id() else { return Ok(Step::TryAgain) };
     cx.live.node_accepted(&asked.name);
-    let report = NodeReport {
-        used_bytes: 0,
-        capacity_bytes: asked.capacity_bytes,
-        reserve_bytes: 0,
-        damaged_extents: 0,
-        filesystem_full: false,
-        disk_is_slow: false,
-        leaving: false,
-    };
+    let report = NodeReport { capacity_bytes: asked.capacity_bytes, ..NodeReport::default() };
     hear(id, disk_id(&asked.disk)?, asked.start_count, report, cx);
     Ok(Step::Answer(reply(this, id)))
 }
@@ -163,6 +155,7 @@ pub(super) fn heartbeat(
             filesystem_full: asked.filesystem_full,
             disk_is_slow: asked.disk_is_slow,
             leaving: asked.leaving,
+            without_lease: asked.without_lease.iter().filter_map(|id| InstanceId::from_slice(id)).collect(),
         };
         known = hear(node, disk_id(&asked.disk)?, start_count, report, cx);
         cx.hurry = known && asked.leaving;
@@ -176,7 +169,8 @@ pub(super) fn heartbeat(
     if known && asked.leaving && cx.state.nodes().get(&node).is_some_and(is_there) {
         return Ok(Step::Wait(Until::Gone(node, start_count)));
     }
-    Ok(Step::Answer(v1::HeartbeatReply { known, ..v1::HeartbeatReply::default() }.into()))
+    let silent = cx.live.silent_gateways().map(|instance| instance.0.to_vec()).collect();
+    Ok(Step::Answer(v1::HeartbeatReply { known, silent, ..v1::HeartbeatReply::default() }.into()))
 }
 
 /// Records a report if it comes from the start that is registered, and returns whether it does. Any other process must

@@ -33,6 +33,14 @@ impl Leases {
         self.running.retain(|(other, _)| *other != Some(holder));
     }
 
+    /// The processes whose leases still run; `None` for an unknown one.
+    pub fn holders(&self, now: Moment) -> impl Iterator<Item = Option<InstanceId>> {
+        self.running
+            .iter()
+            .filter(move |(_, end)| *end > now)
+            .map(|(holder, _)| holder.map(|holder| holder.instance))
+    }
+
     /// How long leases of processes other than `instance` may still run. That process knows about its own.
     pub fn remainder(&self, now: Moment, instance: InstanceId) -> Duration {
         self.running

@@ -311,6 +311,11 @@ impl Replica {
         }
     }
 
+    /// The leases that it has granted.
+    pub fn leases(&self) -> &Leases {
+        &self.leases
+    }
+
     /// R2: grants the lease that a heartbeat asks for, if allowed. Returns whether it did.
     pub fn grant_lease(
         &mut self,

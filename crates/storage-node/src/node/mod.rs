@@ -41,7 +41,9 @@ use quoin_store::{
     SyncDone, SyncJob,
 };
 use quoin_types::collections::{HashMap, HashSet};
-use quoin_types::{BootId, ClusterId, DiskId, EXTENT_BYTES, Moment, NodeId, ReplicaId, SessionId};
+use quoin_types::{
+    BootId, ClusterId, DiskId, EXTENT_BYTES, InstanceId, Moment, NodeId, ReplicaId, SessionId,
+};
 use quoin_wire::{HelloReply, Message, Refusal, Source, Speaker};
 use scrub::Scrubber;
 use std::time::Duration;
@@ -273,6 +275,18 @@ impl Node {
     /// The number of replicas on the disk, and how many of them are catching up.
     pub fn replica_counts(&self) -> (usize, usize) {
         (self.replicas.len(), self.replicas.values().filter(|replica| replica.is_resyncing()).count())
+    }
+
+    /// Which of these gateway processes surely hold no lease here. One that serves clients keeps renewing its leases.
+    pub fn without_lease(&self, asked: &[Vec<u8>], now: Moment) -> Vec<Vec<u8>> {
+        if asked.is_empty() {
+            return Vec::new();
+        }
+        let holders: HashSet<_> =
+            self.replicas.values().flat_map(|replica| replica.leases().holders(now)).collect();
+        let has_none =
+            |id: &&Vec<u8>| !holders.contains(&None) && !holders.contains(&InstanceId::from_slice(id));
+        asked.iter().filter(has_none).cloned().collect()
     }
 
     /// The number of damaged extents that are not repaired yet.

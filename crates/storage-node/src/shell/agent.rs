@@ -98,10 +98,11 @@ pub(super) struct Agent {
 impl Agent {
     async fn heartbeats(&self) {
         let (mut alarm, mut next) = (Alarm::new(), clock::now());
+        let mut silent = Vec::new();
         loop {
             alarm.until(next).await;
             next = clock::now().next_multiple(self.every);
-            let Some(request) = self.heartbeat() else { return };
+            let Some(request) = self.heartbeat(&silent) else { return };
             let beat = async |mut client: AgentClient<_>| {
                 Ok(client.node_heartbeat(request.clone()).await?.into_inner())
             };
@@ -114,7 +115,7 @@ impl Agent {
                         return;
                     }
                 }
-                Ok(_) => {}
+                Ok(reply) => silent = reply.silent,
                 Err(status) => tracing::debug!(error = status.message(), "a heartbeat did not arrive"),
             }
         }
@@ -122,7 +123,7 @@ impl Agent {
 
     /// Tells the managers that the node stops, so that nothing new is placed on it. It stops even if nobody answers.
     pub(super) async fn say_goodbye(&self) {
-        let Some(last) = self.heartbeat() else { return };
+        let Some(last) = self.heartbeat(&[]) else { return };
         let last = NodeHeartbeatRequest { leaving: true, ..last };
         let said = self.managers.agent(async |mut client| client.node_heartbeat(last.clone()).await);
         if !matches!(tokio::time::timeout(GOODBYE_MAX, said).await, Ok(Ok(_))) {
@@ -130,7 +131,7 @@ impl Agent {
         }
     }
 
-    fn heartbeat(&self) -> Option<NodeHeartbeatRequest> {
+    fn heartbeat(&self, silent: &[Vec<u8>]) -> Option<NodeHeartbeatRequest> {
         let node = self.shell.node.borrow();
         let node = node.as_ref()?;
         let space = node.engine().space();
@@ -147,6 +148,7 @@ impl Agent {
             reserve_bytes: space.reserve_bytes,
             filesystem_full: space.filesystem_full,
             disk_is_slow: self.disk_is_slow(node),
+            without_lease: node.without_lease(silent, clock::now()),
         })
     }
 
