@@ -6,7 +6,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     // Read at run time, so that a build directory copied with its source tree does not read the old tree's files.
     let root = Path::new(&std::env::var("CARGO_MANIFEST_DIR")?).join("../../proto");
     println!("cargo::rerun-if-changed={}", root.display());
-    let files = ["cluster", "agent", "raft", "state"].map(|name| format!("quoin/v1/{name}.proto"));
+    let files =
+        ["cluster", "agent", "raft", "state", "inventory"].map(|name| format!("quoin/v1/{name}.proto"));
     // Ordered maps, so that the same message always gives the same bytes.
     prost_build::Config::new().btree_map(["."]).compile_fds(protox::compile(files, [root])?)?;
     Ok(())

@@ -7,7 +7,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread;
 
 /// How many fresh seeds of each scenario `cargo xtask test` runs.
-const FRESH_SEEDS: [(&str, &str); 17] = [
+const FRESH_SEEDS: [(&str, &str); 18] = [
     ("default", "700"),
     ("moments", "300"),
     ("power", "200"),
@@ -17,6 +17,7 @@ const FRESH_SEEDS: [(&str, &str); 17] = [
     ("backups", "100"),
     ("stewards", "100"),
     ("repairs", "100"),
+    ("rebuilds", "100"),
     ("shrink", "100"),
     ("tails", "100"),
     ("rollbacks", "100"),

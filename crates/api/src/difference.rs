@@ -9,6 +9,8 @@ impl ReplicaAssignments {
         if let Some(difference) = next.difference.take() {
             let changed = difference.volumes.into_iter().collect();
             keep_others(&mut self.replicas, &mut next.replicas, &changed, |replica| replica.volume);
+            keep_others(&mut self.volumes, &mut next.volumes, &changed, |volume| volume.id);
+            next.roster = next.roster.or(self.roster.take());
         }
         *self = next;
     }

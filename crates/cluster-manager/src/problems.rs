@@ -249,7 +249,7 @@ fn too_few(volume: &Volume) -> Option<Problem> {
     if fewest >= wanted as usize {
         return None;
     }
-    let outlook = if volume.may_shrink() {
+    let outlook = if volume.may_shrink() || volume.shrunk_segments().next().is_some() {
         "another one is made as soon as a machine can take it".to_owned()
     } else {
         format!("`quoin volume set-replicas {name} {wanted}` adds the missing ones")

@@ -1,10 +1,11 @@
 //! What storage nodes and gateways watch. A stream begins with everything. After that it has only the volumes that have
 //! changed, if the watcher can put them together.
 
-use crate::view::{gateway_volume, node_addresses};
+use crate::view::{gateway_volume, node_addresses, stored_volume};
 use quoin_api::v1;
-use quoin_cluster::State;
+use quoin_cluster::codec::node::mode_to_message;
 use quoin_cluster::codec::state::replica_state;
+use quoin_cluster::{Node, State, Volume};
 use quoin_types::{DiskId, GatewayId, NodeId, VolumeId};
 
 /// What a stream has sent.
@@ -94,8 +95,9 @@ impl NodeWatch {
 
     /// The next message, if there is news. Finding that there is none is cheap.
     pub fn next(&mut self, state: &State) -> Option<v1::ReplicaAssignments> {
-        let (volumes, difference) =
-            self.sent.next(state.node_revision(self.node), state.volumes_on(self.node))?;
+        let knows_roster = self.sent.revision >= Some(state.roster_revision());
+        let revision = state.node_revision(self.node).max(state.roster_revision());
+        let (volumes, difference) = self.sent.next(revision, state.volumes_on(self.node))?;
         let here = volumes.iter().flat_map(|id| state.replicas_of(*id, self.node));
         let here = here.filter(|(.., replica)| replica.disk == self.disk);
         let replicas = here.map(|(volume, segment, generation, replica)| v1::ReplicaAssignment {
@@ -108,6 +110,33 @@ impl NodeWatch {
             snapshots: volume.snapshots.iter().map(|snapshot| snapshot.id.0).collect(),
             snapshots_to: state.counters().snapshot,
         });
-        Some(v1::ReplicaAssignments { revision: state.revision(), replicas: replicas.collect(), difference })
+        Some(v1::ReplicaAssignments {
+            revision: state.revision(),
+            replicas: replicas.collect(),
+            volumes: volumes.iter().map(|id| description(&state.volumes()[id])).collect(),
+            roster: (difference.is_none() || !knows_roster).then(|| roster(state)),
+            deleted: state.deleted_volumes().map(|id| id.0).collect(),
+            difference,
+        })
+    }
+}
+
+/// A volume without what changes often, because storage nodes write this to their disks.
+fn description(volume: &Volume) -> v1::Volume {
+    v1::Volume { attachment: None, epoch: 0, revision: 0, state: 0, ..stored_volume(volume, &[]) }
+}
+
+fn roster(state: &State) -> v1::Roster {
+    let node = |node: &Node| v1::RosterNode {
+        id: node.id.0,
+        name: node.name.clone(),
+        disk: node.disk.0.to_vec(),
+        mode: mode_to_message(node.mode).into(),
+        labels: node.labels.clone(),
+    };
+    v1::Roster {
+        nodes: state.nodes().values().map(node).collect(),
+        quotas: state.quotas().clone(),
+        overcommit_percent: state.overcommit_percent(),
     }
 }

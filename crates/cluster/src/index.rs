@@ -70,6 +70,10 @@ pub(crate) struct Index {
     pub(crate) tended: BTreeSet<VolumeId>,
     /// Volumes that may go on with one of two copies.
     pub(crate) shrinkable: BTreeSet<VolumeId>,
+    /// Tombstones.
+    pub(crate) deleted: BTreeSet<VolumeId>,
+    /// See [`State::roster_revision`].
+    pub(crate) roster: u64,
     /// Volumes that keep a copy near their clients.
     pub(crate) local: BTreeSet<VolumeId>,
     /// The state's revision when the index was built. It stands for nodes and gateways without an entry: they may have
@@ -81,7 +85,7 @@ pub(crate) struct Index {
 impl Index {
     /// Builds the index of a state that came as a snapshot. Everything counts as changed at the state's revision.
     pub(crate) fn build(state: &State) -> Self {
-        let mut index = Self { built: state.revision, ..Self::default() };
+        let mut index = Self { built: state.revision, roster: state.revision, ..Self::default() };
         for volume in state.volumes.values() {
             index.add(volume, &state.nodes, state.revision);
             index.place(volume, None, state.revision);
@@ -91,7 +95,9 @@ impl Index {
 
     fn add(&mut self, volume: &Volume, nodes: &BTreeMap<NodeId, Node>, revision: u64) {
         self.outlines.insert(volume.id, Outline::of(volume, nodes));
-        if !volume.deleting {
+        if volume.deleting {
+            self.deleted.insert(volume.id);
+        } else {
             self.names.insert(volume.name.clone(), volume.id);
             self.tended.extend(volume.is_tended().then_some(volume.id));
             self.shrinkable.extend(volume.may_shrink().then_some(volume.id));
@@ -110,7 +116,7 @@ impl Index {
         if !volume.deleting {
             self.names.remove(&volume.name);
         }
-        for set in [&mut self.tended, &mut self.shrinkable, &mut self.local] {
+        for set in [&mut self.tended, &mut self.shrinkable, &mut self.local, &mut self.deleted] {
             set.remove(&volume.id);
         }
         if let Some(attachment) = &volume.attachment {

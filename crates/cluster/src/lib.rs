@@ -17,6 +17,7 @@ pub mod managers;
 pub mod node;
 mod outline;
 pub mod planner;
+pub mod rebuild;
 mod recovery;
 pub mod refusal;
 pub mod requests;

@@ -32,7 +32,7 @@ pub struct Absences {
 }
 
 /// A storage node: one process on one disk.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Node {
     /// Never reused.
     pub id: NodeId,

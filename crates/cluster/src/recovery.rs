@@ -8,7 +8,7 @@ use crate::state::State;
 use quoin_types::{Epoch, HistoryId, ReplicaId};
 
 /// More ids and epochs than the survivor can have missed.
-const JUMP: u64 = 1 << 20;
+pub(crate) const JUMP: u64 = 1 << 20;
 
 /// What is unknown since a recovery.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

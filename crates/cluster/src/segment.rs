@@ -30,6 +30,8 @@ pub enum Reason {
     Balance,
     /// The volume was used on its machine.
     Local,
+    /// It was on its disk when the managers' state was rebuilt.
+    Found,
 }
 
 /// One copy of one segment.

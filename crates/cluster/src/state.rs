@@ -311,6 +311,16 @@ impl State {
         self.index.by_node.get(&node).map_or(self.index.built, |on_node| on_node.revision)
     }
 
+    /// The revision at which a node or disk last came or went, or labels, modes or quotas changed.
+    pub fn roster_revision(&self) -> u64 {
+        self.index.roster
+    }
+
+    /// The deleted volumes that still have replicas.
+    pub fn deleted_volumes(&self) -> impl Iterator<Item = VolumeId> {
+        self.index.deleted.iter().copied()
+    }
+
     /// The revision at which something last changed for a gateway: its volumes, or the addresses of their nodes.
     pub fn gateway_revision(&self, gateway: &GatewayId) -> u64 {
         self.index.by_gateway.get(gateway).map_or(self.index.built, |at| at.revision)

@@ -2,7 +2,7 @@
 
 use crate::command::SegmentAt;
 use crate::labels::Placement;
-use crate::segment::{Replica, Segment};
+use crate::segment::{Reason, Replica, Segment};
 use quoin_types::{
     Durability, Epoch, GatewayId, Generation, InstanceId, Purpose, SegmentId, SnapshotId, VolumeId, quorum,
 };
@@ -158,11 +158,18 @@ impl Volume {
         self.replicas > 1 && self.fewest_replicas() == 1
     }
 
-    /// The segments that went on with one of two copies, and get no second one yet.
+    /// The segments that lack a copy and get none yet: they went on with one of two, or disks were missing when the
+    /// managers' state was rebuilt.
     pub fn shrunk_segments(&self) -> impl Iterator<Item = (SegmentAt, &Segment)> {
-        let may = self.may_shrink() && self.stage() == VolumeStage::Ready;
-        let segments = self.segments_at().filter(move |_| may);
-        segments.filter(|(_, segment)| segment.change.is_none() && segment.voters().count() == 1)
+        let is_ready = self.stage() == VolumeStage::Ready;
+        self.segments_at().filter(move |(_, segment)| {
+            let voters = segment.voters().count();
+            let was_found = || segment.voters().any(|voter| voter.reason == Reason::Found);
+            is_ready
+                && segment.change.is_none()
+                && voters < self.replicas as usize
+                && ((voters == 1 && self.may_shrink()) || was_found())
+        })
     }
 
     /// Whether a segment's voters are being changed.

@@ -186,6 +186,8 @@ pub(crate) enum ManagerCommand {
     TransferLeader(command::manager_change::TransferArgs),
     /// Start again from the data of one manager, when a majority of them is lost for good
     Recover(command::manager_recover::RecoverArgs),
+    /// Start again from the storage nodes' disks, when all managers are lost for good
+    Rebuild(command::manager_rebuild::RebuildArgs),
 }
 
 #[derive(Debug, Args)]
@@ -204,6 +206,8 @@ pub(crate) enum DiskCommand {
     Check(command::disk_check::CheckArgs),
     /// Print the contents of a disk as text: its records and the entries of its maps
     Dump(command::disk_dump::DumpArgs),
+    /// Write down which copies a disk has, for `quoin manager rebuild`
+    Inventory(command::disk_inventory::InventoryArgs),
 }
 
 #[derive(Debug, Args)]

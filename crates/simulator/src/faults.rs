@@ -77,6 +77,8 @@ pub(crate) enum Kind {
     FillFilesystem,
     /// One storage node, always the same, is slow, hangs, is cut off or goes away.
     TroubleOne,
+    /// All managers lose their directories, and are rebuilt from the disks.
+    LoseAllManagers,
 }
 
 impl Kind {
@@ -97,6 +99,7 @@ pub(crate) enum Fault {
     Disk,
     Race,
     FullFilesystem,
+    Managers,
     Drain,
 }
 
@@ -128,6 +131,7 @@ impl World {
                 | Kind::PowerEverything
                 | Kind::SplitTakeOver
                 | Kind::IsolateNode
+                | Kind::LoseAllManagers
         );
         // Sometimes the cluster gets time to recover: constant faults only show that nothing works.
         let pause = if is_grave { 700 } else { 60 };
@@ -216,6 +220,7 @@ impl World {
             Kind::PauseManager => self.pause(Process::Manager(manager), time),
             Kind::CutManager => self.cut_manager(manager, 4 * time),
             Kind::LoseManager => self.lose_manager(manager, time),
+            Kind::LoseAllManagers => self.lose_all_managers(time),
             Kind::SetBackManager => self.set_back_manager(manager, time),
             Kind::Reconfigure => self.reconfigure(),
             Kind::Snapshot => self.snapshot(),
@@ -349,6 +354,7 @@ impl World {
                 self.nodes[a].disk.set_syncs_fail(false);
             }
             Fault::FullFilesystem => self.nodes[a].disk.set_full(false),
+            Fault::Managers => self.add_managers(),
             Fault::Drain => self.open_node(a),
             Fault::Race => {
                 if !self.healed {

@@ -59,7 +59,7 @@ const POWER: [(Kind, u64); 7] = [
 ];
 
 /// Scenarios with one family of faults each.
-const FAMILIES: [(&str, &[Kind]); 24] = [
+const FAMILIES: [(&str, &[Kind]); 25] = [
     ("calm", &[]),
     (SLOW, &[]),
     (
@@ -204,6 +204,20 @@ const FAMILIES: [(&str, &[Kind]); 24] = [
             Kind::KillGateway,
             Kind::Reconfigure,
             Kind::Snapshot,
+        ],
+    ),
+    (
+        "rebuilds",
+        &[
+            Kind::LoseAllManagers,
+            Kind::Reconfigure,
+            Kind::Reconfigure,
+            Kind::Snapshot,
+            Kind::KillNode,
+            Kind::IsolateNode,
+            Kind::PauseNode,
+            Kind::TakeOver,
+            Kind::BreakConnections,
         ],
     ),
     ("trouble", &[Kind::TroubleOne]),

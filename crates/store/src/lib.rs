@@ -12,6 +12,7 @@
 mod apply;
 mod blocks;
 mod checkpoint;
+mod contents;
 mod dump;
 mod engine;
 mod error;
@@ -53,6 +54,7 @@ mod zero;
 
 pub use apply::{ApplyDone, ApplyJob};
 pub use checkpoint::{CheckpointDone, CheckpointJob};
+pub use contents::{Contents, StoredReplica, contents};
 pub use dump::dump;
 pub use engine::{Engine, ReplicaView};
 pub use error::Error;

@@ -9,6 +9,7 @@ use crate::offline::Offline;
 use crate::slots::Slot;
 use crate::validate::{LAYER_MAX, is_segment};
 use crate::{Error, map, pool};
+use bytes::Bytes;
 use quoin_disk::File;
 use quoin_types::limits::SNAPSHOTS_MAX;
 use quoin_types::{EXTENT_BYTES, ExtentIndex, ReplicaId, SnapshotId, Version};
@@ -163,7 +164,8 @@ impl Replayed {
                 self.changes.retain(|(of, _), _| of != layer);
                 self.state.layers.retain(|state| state.layer != *layer);
             }
-            Body::Create { .. } | Body::Meta(_) | Body::Extents { .. } => {}
+            Body::Create { meta, .. } | Body::Meta(meta) => self.state.meta = Bytes::copy_from_slice(meta),
+            Body::Extents { .. } => {}
         }
         Some(())
     }

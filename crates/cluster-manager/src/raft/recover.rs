@@ -59,6 +59,19 @@ impl Survivor {
         })
     }
 
+    /// An empty directory, and a rebuilt state for it. The manager records its address when it starts.
+    ///
+    /// # Errors
+    /// The directory is in use or not empty.
+    pub fn with_state(directory: &dyn Dir, state: State) -> Result<Self, MemberError> {
+        let (log, identity) = Log::open(directory)?;
+        if !log.is_blank() {
+            return Err(StoreError::NotEmpty.into());
+        }
+        let volumes = state.volumes().len() - state.deleted_volumes().count();
+        Ok(Self { number: None, last: (0, 0), managers: Vec::new(), volumes, log, identity, state })
+    }
+
     /// Makes this manager, under `number`, the only one of the cluster. The others must begin with empty directories.
     ///
     /// # Errors

@@ -47,6 +47,9 @@ pub enum StoreError {
     /// Written by a later version.
     #[error("the raft log was written by a later version: upgrade this manager")]
     Format,
+    /// A state cannot be put where there is one.
+    #[error("the data directory already belongs to a cluster")]
+    NotEmpty,
     /// The directory belongs to another manager.
     #[error(
         "this data directory belongs to manager {owner}, but the configuration says `id = {configured}`: use the directory's \

@@ -40,11 +40,26 @@ pub fn apply_proposal(state: &mut State, proposal: &Proposal) -> Result<Outcome,
 pub fn apply(state: &mut State, command: &Command) -> Result<Outcome, Refusal> {
     // Changes are marked with the new revision; a refused command gives it back.
     state.revision += 1;
+    let changes_roster = changes_roster(state, command);
     let result = dispatch(state, command);
     if result.is_err() {
         state.revision -= 1;
+    } else if changes_roster {
+        state.index.roster = state.revision;
     }
     result
+}
+
+fn changes_roster(state: &State, command: &Command) -> bool {
+    match command {
+        Command::RegisterNode(node) => state.node_of_disk(node.disk).is_none(),
+        Command::RemoveNode { .. }
+        | Command::SetNodeMode { .. }
+        | Command::LabelNode { .. }
+        | Command::SetQuota { .. }
+        | Command::SetOvercommit { .. } => true,
+        _ => false,
+    }
 }
 
 fn dispatch(state: &mut State, command: &Command) -> Result<Outcome, Refusal> {

@@ -26,6 +26,7 @@ pub fn reason_to_message(reason: Reason) -> ReplicaReason {
         Reason::Drain => ReplicaReason::Drain,
         Reason::Balance => ReplicaReason::Balance,
         Reason::Local => ReplicaReason::Local,
+        Reason::Found => ReplicaReason::Found,
     }
 }
 
@@ -38,5 +39,6 @@ pub(super) fn reason_from_message(value: i32) -> Result<Reason, CodecError> {
         ReplicaReason::Drain => Reason::Drain,
         ReplicaReason::Balance => Reason::Balance,
         ReplicaReason::Local => Reason::Local,
+        ReplicaReason::Found => Reason::Found,
     })
 }

@@ -88,12 +88,13 @@ fn read(path: &Path) -> Result<Survivor, Failure> {
     Survivor::read(&directory).map_err(|error| refusal(path, &error))
 }
 
-fn refusal(path: &Path, error: &MemberError) -> Failure {
+pub(super) fn refusal(path: &Path, error: &MemberError) -> Failure {
     let failure = Failure::failed(format!("{}: {error}", path.display()));
     match error {
         MemberError::Store(StoreError::Io(error)) if error.kind() == ErrorKind::WouldBlock => {
             Failure::failed(format!("{} is in use", path.display())).hint("stop that manager first")
         }
+MemberError::Store(StoreError::NotEmpty) => failure.hint("if a manager of this cluster is left, use `quoin manager recover`; otherwise give an empty directory"),
         _ => failure,
     }
 }
@@ -102,7 +103,7 @@ async fn answers(address: &str) -> bool {
     matches!(tokio::time::timeout(ANSWERS_WITHIN, TcpStream::connect(address)).await, Ok(Ok(_)))
 }
 
-fn random() -> Result<[u8; 16], Failure> {
+pub(super) fn random() -> Result<[u8; 16], Failure> {
     let mut bytes = [0; 16];
     getrandom::fill(&mut bytes).map_err(|error| Failure::failed(format!("no random bytes: {error}")))?;
     Ok(bytes)

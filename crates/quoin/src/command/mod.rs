@@ -9,11 +9,13 @@ pub(crate) mod devices;
 pub(crate) mod disk;
 pub(crate) mod disk_check;
 pub(crate) mod disk_dump;
+pub(crate) mod disk_inventory;
 pub(crate) mod disk_replace;
 pub(crate) mod events;
 pub(crate) mod man_pages;
 pub(crate) mod manager_change;
 pub(crate) mod manager_list;
+pub(crate) mod manager_rebuild;
 pub(crate) mod manager_recover;
 pub(crate) mod mount;
 pub(crate) mod node_drain;
@@ -90,17 +92,23 @@ pub(crate) fn run(cli: Cli, matches: &ArgMatches) -> Result<(), Failure> {
         Command::Events(args) => block_on(async { events::run(&Client::new(&args.client)?, &args).await }),
         Command::Manager(args) => match args.command {
             ManagerCommand::Recover(recover) => print(args.client.output, manager_recover::run(recover)),
+            ManagerCommand::Rebuild(rebuild) => {
+                manager_rebuild::run(&rebuild)?.print(args.client.output == Output::Json)
+            }
             command => answer(&args.client, async |client| match command {
                 ManagerCommand::List => manager_list::run(client).await,
                 ManagerCommand::Add(args) => manager_change::add(client, args).await,
                 ManagerCommand::Replace(args) => manager_change::replace(client, args).await,
                 ManagerCommand::Remove(args) => manager_change::remove(client, args).await,
                 ManagerCommand::TransferLeader(args) => manager_change::transfer_leader(client, &args).await,
-                ManagerCommand::Recover(_) => unreachable!("it asks no manager"),
+                ManagerCommand::Recover(_) | ManagerCommand::Rebuild(_) => unreachable!("it asks no manager"),
             }),
         },
         Command::Disk(args) => match args.command {
             DiskCommand::Check(check) => disk_check::run(&check, args.client.output),
+            DiskCommand::Inventory(inventory) => {
+                disk_inventory::run(&inventory)?.print(args.client.output == Output::Json)
+            }
             DiskCommand::Dump(args) => disk_dump::run(&args),
             DiskCommand::Replace(replace) => {
                 answer(&args.client, async |client| disk_replace::run(client, replace).await)

@@ -79,6 +79,7 @@ fn why(volume: &Volume, copy: &Replica, node: &Node, others: &[&Node]) -> String
         ReplicaReason::Drain => "moved here from a drained node",
         ReplicaReason::Balance => "moved here from a fuller node",
         ReplicaReason::Local => "moved here to be near the clients",
+        ReplicaReason::Found => "found here when the managers were rebuilt",
     };
     let mut parts = vec![origin.to_owned(), apart(node, others)];
     for (key, value) in volume.placement.iter().flat_map(|placement| &placement.on) {

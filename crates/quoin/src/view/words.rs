@@ -92,6 +92,7 @@ pub(crate) const fn replica_reason(reason: ReplicaReason) -> &'static str {
         ReplicaReason::Drain => "drain",
         ReplicaReason::Balance => "balance",
         ReplicaReason::Local => "local",
+        ReplicaReason::Found => "found",
     }
 }
 

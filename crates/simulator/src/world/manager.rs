@@ -114,6 +114,11 @@ impl Managers {
         self.volume.as_ref()
     }
 
+    /// All managers have lost their directories. No member has the id 0, so they are complete once all have places.
+    pub(super) fn begin_anew(&mut self) {
+        (self.lost, self.volume_revision) = (Some(0), 0);
+    }
+
     /// The manager that a call goes to.
     pub(super) fn asked(&self, call: u64) -> Option<usize> {
         self.calls.get(&call).map(|call| call.member)
@@ -442,10 +447,7 @@ impl World {
         if watcher.incarnation != process.incarnation {
             watcher = Watcher { incarnation: process.incarnation, seen: None, ..watcher };
         }
-        let Some((revision, told)) = self.shown_to(who, member) else { return };
-        if watcher.seen == Some(revision) {
-            return;
-        }
+        let Some((revision, told)) = self.news_for(who, member, watcher.seen) else { return };
         let delay = self.network.call_delay();
         watcher.seen = Some(revision);
         watcher.arrival = watcher.arrival.max(self.now + delay);
@@ -453,17 +455,19 @@ impl World {
         self.queue.push(watcher.arrival, Event::Told { caller: who, incarnation, told });
     }
 
-    fn shown_to(&self, who: Process, member: &Member) -> Option<(u64, Told)> {
+    fn news_for(&self, who: Process, member: &Member, seen: Option<u64>) -> Option<(u64, Told)> {
         match who {
             Process::Node(index) => {
                 let identity = *self.nodes[index].node.as_ref()?.identity();
                 let revision = member.state().node_revision(identity.node);
-                Some((revision, Told::NodeView(member.node_view(identity.node, identity.disk))))
+                (seen != Some(revision))
+                    .then(|| (revision, Told::NodeView(member.node_view(identity.node, identity.disk))))
             }
             Process::Gateway(index) => {
                 let name = &self.gateways[index].name;
                 let revision = member.state().gateway_revision(name);
-                Some((revision, Told::GatewayView(Box::new(member.gateway_view(name)))))
+                (seen != Some(revision))
+                    .then(|| (revision, Told::GatewayView(Box::new(member.gateway_view(name)))))
             }
             _ => None,
         }

@@ -2,6 +2,7 @@
 
 use super::manager::Managers;
 use super::{Process, World};
+use crate::faults::Kind;
 use crate::queue::Nanos;
 use quoin_cluster_manager::member::Member;
 use quoin_disk::MemDir;
@@ -77,7 +78,10 @@ impl World {
         self.managers.lost = None;
         self.trace.line(self.now, || "all managers have their places".to_owned());
         // The critical moment: the leader may take with it what only it knows.
-        if !self.healed && self.fault_random.permille(300) {
+        if !self.healed
+            && !self.setup.faults.contains(&Kind::LoseAllManagers)
+            && self.fault_random.permille(300)
+        {
             let leader = self.managers.leader();
             let away = self.fault_random.wait(self.setup.fault_time);
             self.lose_manager(leader, away);

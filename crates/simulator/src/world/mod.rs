@@ -15,6 +15,7 @@ mod network;
 mod node;
 mod plot;
 mod power;
+mod rebuilt;
 mod rolled_back;
 mod rot;
 mod rot_tail;

@@ -106,6 +106,8 @@ pub(crate) struct NodeProcess {
     /// The disk's identity, once it is formatted.
     pub(super) disk_id: Option<DiskId>,
     pub(super) past: Past,
+    /// Kept beside the disk, so that writing it does not disturb faults that are aimed at the engine.
+    pub(super) catalog: v1::Catalog,
     capacity_bytes: u64,
     clock: Clock,
     pub(crate) node: Option<Node>,
@@ -142,6 +144,7 @@ impl NodeProcess {
             ),
             disk_id: None,
             past: Past::default(),
+            catalog: v1::Catalog::default(),
             capacity_bytes: setup.capacity_bytes,
             clock: Clock::random(random),
             node: None,
@@ -505,6 +508,7 @@ impl World {
     }
 
     pub(super) fn node_sees(&mut self, index: usize, view: &v1::ReplicaAssignments) {
+        quoin_storage_node::catalog::update(&mut self.nodes[index].catalog, view);
         let assignments = quoin_storage_node::convert::assignments(view);
         self.node_event(index, |node, now| node.on_assignments(&assignments, now));
     }

@@ -1,5 +1,6 @@
 //! Talks to the cluster managers. This is never on the I/O path.
 
+use super::cataloguer::Cataloguer;
 use super::{Shell, peer, start};
 use crate::config::Config;
 use crate::convert;
@@ -59,12 +60,14 @@ pub(super) fn spawn(
     config: &Config,
     managers: Managers,
     registration: RegisterNodeRequest,
+    cataloguer: Cataloguer,
     reports: ReportsIn,
 ) -> Rc<Agent> {
     let agent = Rc::new(Agent {
         shell: shell.clone(),
         managers,
         registration,
+        cataloguer,
         every: config.heartbeat_interval,
         batches: Cell::default(),
     });
@@ -90,6 +93,7 @@ pub(super) struct Agent {
     shell: Rc<Shell>,
     managers: Managers,
     registration: RegisterNodeRequest,
+    cataloguer: Cataloguer,
     every: Duration,
     /// How many batches of writes there were at the last heartbeat, and how many of them were held back.
     batches: Cell<(u64, u64)>,
@@ -179,6 +183,7 @@ impl Agent {
         let mut whole = ReplicaAssignments::default();
         while let Some(next) = stream.message().await? {
             whole.update(next);
+            self.cataloguer.take(&whole);
             let assignments = convert::assignments(&whole);
             self.shell.event(|node, now| node.on_assignments(&assignments, now));
         }

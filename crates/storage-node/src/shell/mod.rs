@@ -2,6 +2,7 @@
 
 mod agent;
 mod brief_syncs;
+mod cataloguer;
 mod connection;
 mod io_threads;
 mod jobs;
@@ -153,7 +154,8 @@ async fn run_local(config: Config, shutdown: CancellationToken) -> Result<(), Ru
         shutdown,
         stopping: stopping.clone(),
     });
-    let agent = agent::spawn(&shell, &config, started.managers, started.registration, reports_in);
+    let agent =
+        agent::spawn(&shell, &config, started.managers, started.registration, started.cataloguer, reports_in);
     tokio::task::spawn_local(connection::accept(shell.clone(), Listeners { tcp: listener, local }));
     tokio::task::spawn_local(tick(shell.clone(), metrics));
     let polling = shell.clone();

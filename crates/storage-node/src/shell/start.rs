@@ -1,6 +1,7 @@
 //! Opens the disk and joins the cluster.
 
 use super::RunError;
+use super::cataloguer::Cataloguer;
 use crate::config::Config;
 use crate::node::{Node, NodeIdentity};
 use quoin_api::v1::{RegisterNodeReply, RegisterNodeRequest};
@@ -21,6 +22,7 @@ pub(super) struct Started {
     pub(super) node: Node,
     pub(super) managers: Managers,
     pub(super) registration: RegisterNodeRequest,
+    pub(super) cataloguer: Cataloguer,
 }
 
 /// Opens the disk, or formats an empty one, and registers with the cluster managers. Rule C2: nothing is served before
@@ -39,7 +41,7 @@ pub(super) async fn start(config: &Config, address: &str) -> Result<Started, Run
     let unopened = match Engine::look_at(dir.clone(), None) {
         Err(quoin_store::Error::NotFormatted) => {
             format(config, &managers, &registration, dir.as_ref()).await?;
-            Engine::look_at(dir, None)
+            Engine::look_at(dir.clone(), None)
         }
         looked_at => looked_at,
     };
@@ -74,7 +76,7 @@ pub(super) async fn start(config: &Config, address: &str) -> Result<Started, Run
         NodeIdentity { cluster: identity.cluster, node: NodeId(reply.node), disk: identity.disk, boot };
     tracing::info!(node = %identity.node, cluster = %identity.cluster, "registered");
     let node = Node::new(identity, engine, &opened, config.limits, Timing::default(), clock::now())?;
-    Ok(Started { node, managers, registration })
+    Ok(Started { node, managers, registration, cataloguer: Cataloguer::start(dir) })
 }
 
 /// Formats an empty directory for the managers' cluster.

@@ -114,7 +114,7 @@ pub struct Plan {
 /// Why a segment needs new copies.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Why {
-    /// It went on with one of two copies.
+    /// It has too few copies.
     Shrunk,
     /// Copies have failed on nodes that are there.
     Failed,

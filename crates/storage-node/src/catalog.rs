@@ -1,0 +1,83 @@
+//! The file `catalog`: the names and settings of the volumes on this disk, and the list of all storage nodes.
+//!
+//! It is only needed if all cluster managers are lost. It may be behind, so it does not say which replicas count.
+
+use crate::sealed;
+use quoin_api::v1::{Catalog, ReplicaAssignments};
+use quoin_disk::{Dir, OpenMode};
+use std::io;
+
+const NAME: &str = "catalog";
+const NEW_NAME: &str = "catalog.new";
+const MAGIC: &[u8; 8] = b"QUOINCAT";
+/// A catalog comes in one answer of the managers, so a longer file is none.
+const BYTES_MAX: u64 = quoin_rpc::ANSWER_BYTES_MAX as u64;
+
+/// Brings a catalog up to date with the managers' whole list, and returns whether it has changed. Older managers send
+/// nothing for it, and one that lags must not set it back.
+pub fn update(catalog: &mut Catalog, list: &ReplicaAssignments) -> bool {
+    let ReplicaAssignments { revision, roster, volumes, deleted, .. } = list;
+    let is_news = roster.is_some()
+        && *revision > catalog.revision
+        && (roster, volumes, deleted) != (&catalog.roster, &catalog.volumes, &catalog.deleted);
+    if is_news {
+        *catalog = Catalog {
+            revision: *revision,
+            roster: roster.clone(),
+            volumes: volumes.clone(),
+            deleted: deleted.clone(),
+        };
+    }
+    is_news
+}
+
+/// Reads a disk's catalog; `None` if it has none, or it cannot be read.
+pub fn load(dir: &dyn Dir) -> Option<Catalog> {
+    let file = dir.open(NAME, OpenMode::Existing).ok()?;
+    let mut bytes = vec![0; file.len().ok().filter(|length| *length <= BYTES_MAX)? as usize];
+    file.read_at(&mut bytes, 0).ok()?;
+    sealed::decode(MAGIC, &bytes).ok()
+}
+
+/// Replaces a disk's catalog durably.
+///
+/// # Errors
+/// The disk is full or has failed. It then has the former catalog or this one.
+pub fn save(dir: &dyn Dir, catalog: &Catalog) -> io::Result<()> {
+    let file = dir.open(NEW_NAME, OpenMode::OpenOrCreate)?;
+    file.set_len(0)?;
+    file.write_at(&sealed::encode(MAGIC, catalog), 0)?;
+    file.sync()?;
+    dir.rename(NEW_NAME, NAME)?;
+    dir.sync()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use quoin_api::v1::Roster;
+    use quoin_disk::MemDir;
+
+    #[test]
+    fn only_news_is_saved_and_it_survives_a_loss_of_power() {
+        let list = |revision, deleted| ReplicaAssignments {
+            revision,
+            roster: Some(Roster::default()),
+            deleted: vec![deleted],
+            ..ReplicaAssignments::default()
+        };
+        let mut catalog = Catalog::default();
+        let lists = [
+            list(5, 1),
+            list(6, 1),
+            list(4, 2),
+            ReplicaAssignments { roster: None, ..list(7, 3) },
+            list(8, 4),
+        ];
+        assert_eq!(lists.map(|list| update(&mut catalog, &list)), [true, false, false, false, true]);
+        let dir = MemDir::new();
+        assert_eq!(load(&dir), None);
+        save(&dir, &catalog).unwrap();
+        (0..16).for_each(|seed| assert_eq!(load(&dir.crash(seed)).as_ref(), Some(&catalog)));
+    }
+}
