@@ -4,7 +4,7 @@
 
 pub mod convert;
 mod difference;
-mod packed;
+pub mod packed;
 
 /// Package `quoin.v1`.
 #[allow(missing_docs, clippy::all, unused_qualifications, unreachable_pub)]

@@ -70,6 +70,9 @@ impl View<'_> {
             replica.resync_total_bytes = reported.resync_total_bytes;
             replica.resync_bytes_per_second = reported.resync_bytes_per_second;
             replica.detail.clone_from(&reported.detail);
+            if replica.health() == v1::ReplicaHealth::Missing && replica.detail.is_empty() {
+                replica.detail = format!("{} cannot be reached by the gateway", self.node_name(node));
+            }
         } else {
             replica.set_health(v1::ReplicaHealth::Unknown);
             replica.detail = match &volume.attachment {

@@ -1,6 +1,7 @@
 //! What a gateway reports on a volume that it has.
 
-use quoin_api::v1::{self, IdRange};
+use quoin_api::packed;
+use quoin_api::v1::{self, PackedState};
 use quoin_cluster::{Outline, Replica, ReplicaState, SegmentAt};
 use quoin_types::{Epoch, Generation, ReplicaId, SnapshotId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,14 +15,13 @@ pub(crate) struct AttachmentReport {
     pub(crate) available: bool,
     /// Why it is not available, for people.
     pub(crate) detail: String,
-    /// The replicas that are in sync, and those of them that are whole.
-    in_sync: Vec<IdRange>,
-    whole: Vec<IdRange>,
+    /// The replicas that are in sync, or simply missing.
+    usual: packed::Replicas,
     /// All other replicas.
     pub(super) others: BTreeMap<ReplicaId, ReplicaReport>,
     /// The generation of each segment that is settled; 0 for the others.
     settled: Vec<u64>,
-    /// How many replicas there are, and the sum of all generations.
+    /// How many replicas are in sync or among the `others`, and the sum of all generations.
     totals: (u64, u64),
     /// The other segments, by index.
     segments: BTreeMap<u32, SegmentReport>,
@@ -59,19 +59,30 @@ struct SegmentReport {
     settled: bool,
 }
 
-static IN_SYNC: ReplicaReport = ReplicaReport {
-    health: Health::InSync,
-    whole: false,
-    resync_done_bytes: 0,
-    resync_total_bytes: 0,
-    resync_bytes_per_second: 0,
-    detail: String::new(),
-};
+static WHOLE: ReplicaReport = without_details(Health::InSync, true);
+static IN_SYNC: ReplicaReport = without_details(Health::InSync, false);
+static MISSING: ReplicaReport = without_details(Health::Missing, false);
+
+const fn without_details(health: Health, whole: bool) -> ReplicaReport {
+    ReplicaReport {
+        health,
+        whole,
+        resync_done_bytes: 0,
+        resync_total_bytes: 0,
+        resync_bytes_per_second: 0,
+        detail: String::new(),
+    }
+}
 
 impl AttachmentReport {
     /// What the gateway says about a replica.
     pub(crate) fn replica(&self, id: ReplicaId) -> Option<&ReplicaReport> {
-        self.others.get(&id).or_else(|| IdRange::contain(&self.in_sync, id.0).then_some(&IN_SYNC))
+        match self.usual.get(id.0) {
+            Some(PackedState::Whole) => Some(&WHOLE),
+            Some(PackedState::InSync) => Some(&IN_SYNC),
+            Some(PackedState::Missing) => Some(&MISSING),
+            None => self.others.get(&id),
+        }
     }
 
     /// Whether the gateway uses the present configurations, and all voters are in sync.
@@ -118,20 +129,18 @@ impl AttachmentReport {
 
     /// Whether a replica is whole (rule C3).
     pub(super) fn is_whole(&self, replica: &Replica) -> bool {
-        IdRange::contain(&self.whole, replica.id.0)
-            || self.others.get(&replica.id).is_some_and(|report| report.whole)
+        self.replica(replica.id).is_some_and(|report| report.whole)
     }
 }
 
 impl From<&v1::AttachmentReport> for AttachmentReport {
     fn from(message: &v1::AttachmentReport) -> Self {
         let message = message.clone().packed();
-        let in_sync =
-            message.in_sync.iter().map(|range| range.last.saturating_sub(range.first).saturating_add(1));
+        let usual = packed::Replicas::new(&message.runs, message.states);
         let generations =
             message.settled.iter().copied().chain(message.segments.iter().map(|report| report.generation));
         let totals = (
-            in_sync.fold(message.replicas.len() as u64, u64::saturating_add),
+            usual.in_sync().saturating_add(message.replicas.len() as u64),
             generations.fold(0, u64::wrapping_add),
         );
         let replica = |report: &v1::ReplicaReport| (ReplicaId(report.replica), ReplicaReport::from(report));
@@ -145,8 +154,7 @@ impl From<&v1::AttachmentReport> for AttachmentReport {
             lossy: message.lossy,
             available: message.available,
             detail: message.detail,
-            in_sync: message.in_sync,
-            whole: message.whole,
+            usual,
             settled: message.settled,
             totals,
             others: message.replicas.iter().map(replica).collect(),
