@@ -3,7 +3,7 @@
 use super::stewards::is_hopeless;
 use super::{Live, Presence};
 use quoin_cluster::planner::repair::{self, Held, Outage, Outlook, Plan, Seen};
-use quoin_cluster::{Change, Command, Reason, Replica, Segment, SegmentAt, State, Volume};
+use quoin_cluster::{Change, ClusterTime, Command, Reason, Replica, Segment, SegmentAt, State, Volume};
 use quoin_types::{Moment, NodeId, SegmentId, VolumeId};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -26,6 +26,8 @@ pub(super) struct Repairs {
     held: BTreeMap<NodeId, Held>,
     lost: usize,
     outage: Option<Outage>,
+    /// When a plan last found an outage.
+    outage_at: Option<ClusterTime>,
 }
 
 /// Copies move to emptier nodes if these have been so for this many times `replace_after`.
@@ -69,6 +71,7 @@ impl Live {
         let seen = Seen {
             now: self.time(now),
             replace_after,
+            outage_at: self.repairs.outage_at,
             candidates: &candidates.online,
             failed: &failed,
             is_tended: &is_tended,
@@ -90,8 +93,9 @@ impl Live {
                 self.repairs.begun.remove(&segment(at));
             }
         }
+        let outage_at = outage.as_ref().map(|_| self.time(now)).or(self.repairs.outage_at);
         let Repairs { next_at, begun, .. } = std::mem::take(&mut self.repairs);
-        self.repairs = Repairs { next_at, begun, uneven_since, outlook, held, lost, outage };
+        self.repairs = Repairs { next_at, begun, uneven_since, outlook, held, lost, outage, outage_at };
         commands.extend(self.end_abandoned(state, now, replace_after));
         commands.extend(aborted(state, give_up));
         commands.extend(begin.into_iter().filter_map(|(volume, segments)| {

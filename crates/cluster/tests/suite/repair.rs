@@ -14,7 +14,7 @@ use std::time::Duration;
 const MINUTE: Duration = Duration::from_secs(60);
 
 /// A machine with one node in each of these zones, and a volume of so many segments with three copies on `holders`.
-fn cluster(zones: &str, segments: u64, holders: &[u64]) -> State {
+pub(crate) fn cluster(zones: &str, segments: u64, holders: &[u64]) -> State {
     let mut state = State::default();
     let managers = [(1, "m1:1".to_owned())].into();
     apply(&mut state, &Command::InitCluster { cluster_id: CLUSTER, managers }).unwrap();
@@ -29,7 +29,7 @@ fn cluster(zones: &str, segments: u64, holders: &[u64]) -> State {
     state
 }
 
-fn create(state: &mut State, name: &str, segments: u64, holders: &[u64]) {
+pub(crate) fn create(state: &mut State, name: &str, segments: u64, holders: &[u64]) {
     create_with(state, name, segments, holders, None);
 }
 
@@ -48,14 +48,14 @@ fn create_with(state: &mut State, name: &str, segments: u64, holders: &[u64], mi
     settle(state);
 }
 
-fn lose(state: &mut State, nodes: &[u64]) {
+pub(crate) fn lose(state: &mut State, nodes: &[u64]) {
     for node in nodes {
         let gone = gone_or_back(state, *node);
         apply(state, &gone).unwrap();
     }
 }
 
-fn set_mode(state: &mut State, node: u64, mode: Mode) {
+pub(crate) fn set_mode(state: &mut State, node: u64, mode: Mode) {
     apply(state, &Command::SetNodeMode { node: NodeId(node), mode }).unwrap();
 }
 
@@ -66,7 +66,7 @@ fn pass(state: &mut State, minutes: u32) {
 }
 
 /// What a leader sees so many minutes after the last loss, if copies are replaced after ten.
-fn seen<'a>(
+pub(crate) fn seen<'a>(
     state: &State,
     minutes: u32,
     candidates: &'a [Candidate],
@@ -79,6 +79,7 @@ fn seen<'a>(
         failed,
         is_tended: &|_| true,
         is_used: &|_, _, _| false,
+        outage_at: None,
         used_on: &|_| None,
         balances: false,
         rests: &|_| false,
@@ -98,7 +99,7 @@ fn begun(plan: &Plan) -> Vec<(u64, u32, Vec<u64>)> {
         .collect()
 }
 
-fn carry_out(state: &mut State, plan: &Plan) {
+pub(crate) fn carry_out(state: &mut State, plan: &Plan) {
     for (volume, segments) in &plan.begin {
         let (volume, segments) = (*volume, segments.clone());
         apply(state, &Command::BeginChange { volume, epoch: Epoch(0), replicas: None, segments }).unwrap();
