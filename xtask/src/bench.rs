@@ -23,3 +23,9 @@ pub(crate) fn run_all(which: &[&str], options: &[&str]) -> bool {
         })
     })
 }
+
+/// Simulates the managers of clusters with so many storage nodes.
+pub(crate) fn scale(sizes: &[&str]) -> bool {
+    let command = || cargo(&["run", "--quiet", "--release", "--package", "quoin-fleet", "--"]);
+    report("scale", || sizes.iter().try_for_each(|nodes| run(command().arg(nodes))))
+}

@@ -32,7 +32,8 @@ usage: cargo xtask <command>
   released
           builds the last release in target/released, for the tests of upgrades
   bench   runs benchmarks: `cargo xtask bench [disk|kill|micro|nbd [--seconds N] [--rounds N] [--only WORD,WORD]]`
-          and `cargo xtask bench steady [--seconds N] [--only WORD,WORD] [--picture FILE]`, which takes an hour and a half
+          and `cargo xtask bench steady [--seconds N] [--only WORD,WORD] [--picture FILE]`, which takes an hour and a half;
+          `cargo xtask bench scale [NODES]` simulates the managers of a large cluster
   history checks what clients saw: `cargo xtask history check FILE`, with one JSON object per operation
   mutants checks that the simulator finds deliberate bugs: `cargo xtask mutants [--only NAME] [--seeds N]`
   soak    repeats the randomized tests with fresh seeds: `cargo xtask soak [--minutes 60]`
@@ -56,6 +57,8 @@ fn main() -> ExitCode {
         ["bench"] => bench::run_all(&["micro", "disk", "kill", "nbd"], &[]),
         ["bench", which @ ("disk" | "kill" | "micro")] => bench::run_all(&[which], &[]),
         ["bench", which @ ("nbd" | "steady"), ref options @ ..] => bench::run_all(&[which], options),
+        ["bench", "scale"] => bench::scale(&["250", "1000"]),
+        ["bench", "scale", nodes] => bench::scale(&[nodes]),
         ["history", "check", path] => checks::report("history", || history::check(path)),
         ["mutants", ref options @ ..] => match mutant_options(options) {
             Some((only, seeds)) => checks::report("mutants", || mutants::run(only, seeds)),

@@ -1,0 +1,138 @@
+//! Simulates the control plane of a whole fleet, in one thread and in virtual time.
+//!
+//! The three cluster managers are the shipped code, with their logs. Storage nodes and gateways are models that only talk
+//! to the managers and hold no data, so hours and thousands of machines are affordable. `quoin_simulator` tests what
+//! happens to the data.
+//!
+//! Everything here panics if the managers do something that no caller expects.
+
+mod gateway;
+mod layout;
+mod managers;
+mod node;
+
+pub use gateway::{Gateway, Life};
+pub use layout::Layout;
+pub use managers::{Managers, Meter};
+pub use node::Node;
+
+use quoin_api::v1;
+use quoin_cluster::State;
+use quoin_cluster_manager::lists;
+use quoin_cluster_manager::member::{Answer, Refused, Reply, Request};
+use quoin_disk::Dir;
+use std::collections::BTreeSet;
+use std::ops::Deref;
+use std::time::Duration;
+
+/// One step of the simulation, and one tick of the managers.
+const STEP: Duration = Duration::from_millis(100);
+/// The steps from one heartbeat to the next. Each step has the heartbeats of other processes.
+const STEPS_PER_HEARTBEAT: u32 = 10;
+
+/// Managers, storage nodes and gateways.
+pub struct Fleet {
+    /// What it was made from.
+    pub layout: Layout,
+    /// The cluster managers.
+    pub managers: Managers,
+    /// The storage nodes. The first one is `node-1`, with the id 1.
+    pub nodes: Vec<Node>,
+    /// The gateways. The first one is `gateway-1`, on the machine of `node-1`.
+    pub gateways: Vec<Gateway>,
+    steps: usize,
+}
+
+impl Fleet {
+    /// Starts the first manager in a directory that [`Layout::write`] has filled.
+    pub fn open(layout: Layout, directory: Box<dyn Dir>) -> Self {
+        let mut managers = Managers::new(layout.replace_after);
+        managers.add(directory);
+        let nodes = (1..=layout.nodes).map(|number| Node::new(&layout, number)).collect();
+        let gateways = (1..=layout.gateways).map(|number| Gateway::new(&layout, number)).collect();
+        Self { layout, managers, nodes, gateways, steps: 0 }
+    }
+
+    /// Starts another manager in an empty directory, and has it taken in.
+    pub fn add_manager(&mut self, directory: Box<dyn Dir>) {
+        let number = self.managers.add(directory);
+        self.ask(&Request::AddManager { number, address: number.to_string() })
+            .expect("the manager is taken in");
+    }
+
+    /// Starts another storage node.
+    pub fn add_node(&mut self) {
+        let mut node = Node::new(&self.layout, self.nodes.len() as u64 + 1);
+        node.start();
+        self.nodes.push(node);
+        self.run(STEP * STEPS_PER_HEARTBEAT);
+    }
+
+    /// The leader's state.
+    pub fn state(&self) -> impl Deref<Target = State> + '_ {
+        self.managers.leader().state()
+    }
+
+    /// What the leader answers to `quoin status`.
+    pub fn status(&self, brief: bool) -> v1::ClusterStatus {
+        self.managers.leader().view(self.managers.now(), |view| {
+            lists::status(&view, Vec::new(), v1::GetStatusRequest { brief })
+        })
+    }
+
+    /// Asks as an operator would, and lets time pass until the answer is there.
+    ///
+    /// # Errors
+    /// The managers refuse the request.
+    pub fn ask(&mut self, request: &Request) -> Result<Reply, Refused> {
+        for _ in 0..100 {
+            let ticket = self.managers.request(request.clone());
+            let answer = loop {
+                self.step();
+                if let Some(answer) = self.managers.answer(ticket) {
+                    break answer;
+                }
+            };
+            match answer {
+                Answer::Reply(reply) => return Ok(reply),
+                Answer::Refused(refused) => return Err(refused),
+                Answer::TryAgain { .. } => {}
+            }
+        }
+        panic!("nobody answers {request:?}");
+    }
+
+    /// Lets time pass.
+    pub fn run(&mut self, time: Duration) {
+        (0..time.as_millis() / STEP.as_millis()).for_each(|_| self.step());
+    }
+
+    /// Lets time pass until a condition holds, which is checked each second. Returns how long that took.
+    #[track_caller]
+    pub fn until(&mut self, at_most: Duration, mut is_so: impl FnMut(&Self) -> bool) -> Duration {
+        let begun = self.managers.now();
+        while !is_so(self) {
+            assert!(
+                self.managers.now().since(begun) < at_most,
+                "not within {at_most:?}: {:#?}",
+                self.status(true).problems
+            );
+            self.run(Duration::from_secs(1));
+        }
+        self.managers.now().since(begun)
+    }
+
+    fn step(&mut self) {
+        self.steps += 1;
+        let is_due = |index: usize| (index + self.steps).is_multiple_of(STEPS_PER_HEARTBEAT as usize);
+        let down: BTreeSet<u64> =
+            (1..).zip(&self.nodes).filter(|(_, node)| !node.is_up()).map(|(id, _)| id).collect();
+        for (index, node) in self.nodes.iter_mut().enumerate() {
+            node.step(&mut self.managers, &self.gateways, is_due(index));
+        }
+        for (index, gateway) in self.gateways.iter_mut().enumerate() {
+            gateway.step(&mut self.managers, &down, is_due(index));
+        }
+        self.managers.tick();
+    }
+}

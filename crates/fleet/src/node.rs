@@ -1,0 +1,159 @@
+//! A storage node that creates and drops whatever it is told to, at once.
+
+use crate::{Gateway, Layout, Managers};
+use quoin_api::v1;
+use quoin_cluster::command::RegisterNode;
+use quoin_cluster_manager::member::{Answer, Reply, Request, Ticket};
+use quoin_cluster_manager::watch::NodeWatch;
+use quoin_types::NodeId;
+
+/// The model of a storage node.
+pub struct Node {
+    /// Why the managers refused its last start.
+    pub refused: Option<String>,
+    layout: Layout,
+    who: RegisterNode,
+    stage: Stage,
+    /// The requests of the last step.
+    asked: Vec<Ticket>,
+    /// The gateways that the managers ask about.
+    silent: Vec<Vec<u8>>,
+    whole: v1::ReplicaAssignments,
+}
+
+enum Stage {
+    Down,
+    Starting,
+    Up(NodeId, NodeWatch),
+}
+
+impl Node {
+    pub(crate) fn new(layout: &Layout, number: u64) -> Self {
+        let who = layout.node(number);
+        let stage = Stage::Up(NodeId(number), NodeWatch::new(NodeId(number), who.disk, true));
+        Self {
+            refused: None,
+            layout: *layout,
+            who,
+            stage,
+            asked: Vec::new(),
+            silent: Vec::new(),
+            whole: Default::default(),
+        }
+    }
+
+    /// Its id, while it runs.
+    pub fn id(&self) -> Option<NodeId> {
+        if let Stage::Up(id, _) = self.stage { Some(id) } else { None }
+    }
+
+    pub(crate) fn is_up(&self) -> bool {
+        self.id().is_some()
+    }
+
+    /// Ends it without a word.
+    pub fn kill(&mut self) {
+        self.stage = Stage::Down;
+        self.asked.clear();
+    }
+
+    /// Starts it again.
+    pub fn start(&mut self) {
+        (self.stage, self.refused) = (Stage::Starting, None);
+    }
+
+    /// Gives it another disk for its next start.
+    pub fn swap_disk(&mut self) {
+        self.who.disk.0[0] += 1;
+    }
+
+    pub(crate) fn step(&mut self, managers: &mut Managers, gateways: &[Gateway], is_due: bool) {
+        for ticket in std::mem::take(&mut self.asked) {
+            self.hear(managers.answer(ticket));
+        }
+        let (id, news) = match &mut self.stage {
+            Stage::Down => return,
+            Stage::Starting => return self.register(managers),
+            Stage::Up(id, watch) => (*id, managers.watch(|state| watch.next(state))),
+        };
+        if let Some(news) = news {
+            self.carry_out(managers, id, news);
+        }
+        if is_due {
+            let has_none =
+                |process: &&Vec<u8>| !gateways.iter().any(|gateway| gateway.holds_leases_as(process));
+            let heartbeat = v1::NodeHeartbeatRequest {
+                node: id.0,
+                disk: self.who.disk.0.to_vec(),
+                start_count: self.who.start_count,
+                used_bytes: self.layout.used_bytes(&managers.leader().state(), id),
+                capacity_bytes: self.who.capacity_bytes,
+                machine: self.who.machine.clone(),
+                without_lease: self.silent.iter().filter(has_none).cloned().collect(),
+                ..Default::default()
+            };
+            self.asked.push(managers.heartbeat(&heartbeat, Request::NodeHeartbeat));
+        }
+    }
+
+    fn hear(&mut self, answer: Option<Answer>) {
+        match answer {
+            Some(Answer::Reply(Reply::RegisterNode(reply))) => self.watch_as(NodeId(reply.node)),
+            Some(Answer::Reply(Reply::Heartbeat(reply))) => self.silent = reply.silent,
+            Some(Answer::Reply(_)) => {}
+            Some(Answer::Refused(refused)) => {
+                (self.stage, self.refused) = (Stage::Down, Some(refused.message));
+            }
+            // A new stream shows again what a lost report was about.
+            Some(Answer::TryAgain { .. }) | None => self.id().into_iter().for_each(|id| self.watch_as(id)),
+        }
+    }
+
+    fn watch_as(&mut self, id: NodeId) {
+        self.stage = Stage::Up(id, NodeWatch::new(id, self.who.disk, true));
+    }
+
+    fn register(&mut self, managers: &mut Managers) {
+        self.who.start_count += 1;
+        let RegisterNode {
+            cluster_id,
+            name,
+            disk,
+            start_count,
+            data_address,
+            zone,
+            capacity_bytes,
+            machine,
+            ..
+        } = self.who.clone();
+        let (cluster_id, disk) = (cluster_id.0.to_vec(), disk.0.to_vec());
+        let request = v1::RegisterNodeRequest {
+            cluster_id,
+            name,
+            disk,
+            start_count,
+            data_address,
+            zone,
+            capacity_bytes,
+            machine,
+            ..Default::default()
+        };
+        self.asked.push(managers.request(Request::RegisterNode(request)));
+    }
+
+    fn carry_out(&mut self, managers: &mut Managers, id: NodeId, news: v1::ReplicaAssignments) {
+        let ids = |state| {
+            news.replicas.iter().filter(|one| one.state() == state).map(|one| one.replica).collect::<Vec<_>>()
+        };
+        let (created, dropped) = (ids(v1::ReplicaState::Creating), ids(v1::ReplicaState::Dropping));
+        if self.layout.checks_watches {
+            self.whole.update(news);
+            assert_eq!(self.whole, managers.leader().node_view(id, self.who.disk));
+        }
+        if !created.is_empty() || !dropped.is_empty() {
+            let report =
+                v1::ReportReplicasRequest { node: id.0, disk: self.who.disk.0.to_vec(), created, dropped };
+            self.asked.push(managers.request(Request::ReportReplicas(report)));
+        }
+    }
+}

@@ -1,0 +1,72 @@
+//! Answers, messages and snapshots stay small however many volumes there are.
+
+use crate::*;
+use quoin_cluster::Command;
+use quoin_cluster::events::EVENTS_MAX;
+use quoin_cluster_manager::lists;
+use quoin_fleet::Meter;
+
+#[test]
+fn too_many_copies_for_one_answer_come_in_pages_and_the_status_stays_short() {
+    let mut fleet = start(Layout {
+        volumes: 1400,
+        attached: 300,
+        segments: 64,
+        copy_bytes: 1 << 20,
+        checks_watches: false,
+        ..USUAL
+    });
+    let list =
+        |asked| fleet.managers.leader().view(fleet.managers.now(), |view| lists::volumes(&view, &asked));
+    assert!(list(v1::ListVolumesRequest::default()).unwrap_err().hint.contains("page_size"));
+    let (mut listed, mut after) = (Vec::new(), Some(0));
+    while let Some(from) = after {
+        let page =
+            list(v1::ListVolumesRequest { page_size: u32::MAX, after: from, ..Default::default() }).unwrap();
+        assert!(page.volumes.len() < 120);
+        listed.extend(page.volumes.iter().map(|volume| volume.id));
+        after = Some(page.next).filter(|next| *next > 0);
+    }
+    assert!(listed.into_iter().eq(1..=1400));
+
+    fleet.managers.meter = Meter::default();
+    fleet.ask(&fleet.gateways[1].attach("volume-1")).unwrap();
+    fleet.run(SECOND);
+    let meter = fleet.managers.meter;
+    assert!(meter.watch_bytes < 10_000 && meter.heartbeat_bytes < 300 * 200, "{meter:?}");
+
+    fleet.nodes[0].kill();
+    fleet.run(5 * SECOND);
+    let status = fleet.status(false);
+    assert_eq!(
+        (status.healthy, status.problems.len(), status.volumes.len(), status.volumes_left_out),
+        (false, 7, 5, 1395)
+    );
+    assert_says(&fleet, "storage node node-1");
+}
+
+#[test]
+fn managers_restart_from_snapshots_that_were_written_volume_by_volume() {
+    let mut fleet = start(Layout { checks_watches: false, ..USUAL });
+    for round in 1..=3 {
+        create(&mut fleet, &format!("new-{round}"), 3, None).unwrap();
+        fleet
+            .ask(&Request::DeleteVolume(v1::DeleteVolumeRequest {
+                name: format!("volume-{round}"),
+                force: true,
+            }))
+            .unwrap();
+        fleet.ask(&fleet.gateways[0].attach(&format!("volume-1{round}"))).unwrap();
+        // Enough entries for the next snapshot.
+        for entry in 0..1000 {
+            let set = [("entry".to_owned(), entry.to_string())].into();
+            fleet
+                .ask(&Request::Propose(Command::LabelNode { node: NodeId(1), set, remove: Vec::new() }))
+                .unwrap();
+        }
+        fleet.managers.restart(1);
+        fleet.run(5 * SECOND);
+        assert!(*fleet.managers.members()[1].state() == *fleet.state());
+    }
+    assert_eq!(fleet.state().events().after(0).count(), EVENTS_MAX);
+}
