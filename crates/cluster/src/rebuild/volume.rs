@@ -14,7 +14,8 @@ use quoin_types::{Durability, Epoch, SnapshotId, VolumeId};
 pub(super) struct Remains<'a> {
     /// Without segments and snapshots so far.
     volume: Volume,
-    snapshots: &'a [v1::Snapshot],
+    /// `None` without a description.
+    snapshots: Option<&'a [v1::Snapshot]>,
     /// The replicas of each segment.
     segments: Vec<Vec<Found<'a>>>,
 }
@@ -61,7 +62,7 @@ impl<'a> Remains<'a> {
             snapshots: Vec::new(),
             revision: 0,
         };
-        Self { volume, snapshots: described.map_or(&[], |known| &known.snapshots), segments }
+        Self { volume, snapshots: described.map(|known| known.snapshots.as_slice()), segments }
     }
 
     /// The volume as deleted, so that its replicas are dropped.
@@ -87,6 +88,7 @@ impl<'a> Remains<'a> {
         let copies = members.iter().map(Vec::len).min().unwrap_or(0);
         let condition = match copies {
             0 => Condition::Incomplete,
+            _ if described.is_none() && unseen > 0 => Condition::Doubtful,
             _ if members.iter().any(|members| segment::is_doubtful(&volume, members, unseen)) => {
                 Condition::Doubtful
             }
@@ -99,7 +101,7 @@ impl<'a> Remains<'a> {
                 .zip(&members)
                 .map(|(copies, members)| segment::configure(&volume, copies, members))
                 .collect();
-            volume.snapshots = snapshots(&volume, described, &members);
+            volume.snapshots = snapshots(&volume, described.unwrap_or_default(), &members);
             state.insert_volume(volume);
         }
         finding

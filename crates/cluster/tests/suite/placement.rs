@@ -10,7 +10,16 @@ const SEPARATOR: &str = "----";
 
 #[test]
 fn the_planner_answers_as_before() {
-    let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/suite/testdata/placement.txt");
+    compare("placement.txt", answer);
+}
+
+/// Compares the answer to each question of a file with the one that follows it there.
+pub(crate) fn compare(file: &str, answer: fn(&str) -> String) {
+    let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/suite/testdata").join(file);
+    let answer = |conversation: &str| {
+        let question = conversation.split(SEPARATOR).next().unwrap().trim();
+        format!("{question}\n{SEPARATOR}\n{}", answer(question).trim_end())
+    };
     let golden = std::fs::read_to_string(&path).unwrap();
     let answered: String = golden.split("\n\n").map(answer).collect::<Vec<_>>().join("\n\n") + "\n";
     if std::env::var_os("UPDATE_GOLDEN").is_some() {
@@ -19,9 +28,8 @@ fn the_planner_answers_as_before() {
     assert_eq!(answered, golden, "run with UPDATE_GOLDEN=1 and check the difference");
 }
 
-/// A case with the plan that the planner makes now.
-fn answer(conversation: &str) -> String {
-    let question = conversation.split(SEPARATOR).next().unwrap().trim();
+/// The plan that the planner makes now.
+fn answer(question: &str) -> String {
     let mut nodes = Vec::new();
     let mut plan = String::new();
     for line in question.lines() {
@@ -32,7 +40,7 @@ fn answer(conversation: &str) -> String {
             _ => assert!(line.starts_with('#'), "{line}"),
         }
     }
-    format!("{question}\n{SEPARATOR}\n{}", plan.trim_end())
+    plan
 }
 
 fn value<'a>(words: &[&'a str], key: &str) -> Option<&'a str> {

@@ -98,6 +98,16 @@ async fn a_member_far_behind_catches_up_by_a_snapshot() {
     let managers = cluster.managers();
     let _nodes = FakeNode::start_all(&managers, 1).await;
     create(&managers, "vol1", 1).await.unwrap();
+    // Together, these make the snapshot longer than one piece.
+    for number in 0..48 {
+        let request = v1::CreateVolumeRequest {
+            name: format!("large-{number}"),
+            size_bytes: 64 << 40,
+            replicas: 1,
+            ..Default::default()
+        };
+        managers.cluster(async |mut client| client.create_volume(request.clone()).await).await.unwrap();
+    }
     let behind = cluster.follower().await;
     cluster.kill(behind).await;
     // More entries than are kept, in a few rounds, so that the entries that the member needs are gone.

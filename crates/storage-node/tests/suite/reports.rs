@@ -1,9 +1,14 @@
 //! A storage node reports a replica to the cluster managers only when that is durable, however often they ask (rule
 //! C2).
 
-use crate::support::{assignment, node};
+use crate::support::rig::{GATEWAY, ID, Rig};
+use crate::support::{OFF, assignment, node};
+use quoin_disk::{Effect, Fault, FaultyDir, MemDir, Operation};
 use quoin_storage_node::node::{Assignment, Node, Output, Wanted};
-use quoin_types::{Moment, ReplicaId};
+use quoin_types::{Epoch, InstanceId, Moment, ReplicaId};
+use quoin_wire::{Heartbeat, Message};
+use std::sync::Arc;
+use std::time::Duration;
 
 const NOW: Moment = Moment::ZERO;
 
@@ -42,4 +47,34 @@ fn a_replica_is_reported_as_created_or_dropped_when_that_is_durable() {
     let mut node = node(100);
     reported_when_durable(&mut node, Wanted::Created);
     reported_when_durable(&mut node, Wanted::Dropped);
+}
+
+#[test]
+fn a_replica_that_found_no_space_is_created_without_another_list() {
+    let dir = Arc::new(FaultyDir::new(Arc::new(MemDir::new())));
+    let mut rig = Rig::new(dir.clone(), OFF);
+    dir.inject(Fault {
+        operation: Operation::Allocate,
+        name_prefix: "map".to_owned(),
+        after: 0,
+        times: 1,
+        effect: Effect::NoSpace,
+    });
+    rig.node.on_assignments(&[assignment(ID, 1024), assignment(ReplicaId(7), 1)], rig.now).unwrap();
+    assert_eq!(rig.node.replica_counts().0, 1);
+    rig.node.tick(rig.now).unwrap();
+    assert_eq!(rig.node.replica_counts().0, 2);
+}
+
+#[test]
+fn a_gateway_is_reported_as_without_a_lease_only_when_its_last_one_has_ended() {
+    let mut rig = Rig::new(Arc::new(MemDir::new()), OFF);
+    rig.say(Message::Heartbeat(Heartbeat {
+        stamp: 0,
+        instance: InstanceId([GATEWAY; 16]),
+        replicas: vec![(ID, Epoch(1))],
+    }));
+    let asked = [vec![GATEWAY; 16], vec![0xEE; 16]];
+    assert_eq!(rig.node.without_lease(&asked, rig.now + Duration::from_secs(1)), asked[1..]);
+    assert_eq!(rig.node.without_lease(&asked, rig.now + Duration::from_secs(3)), asked);
 }

@@ -13,7 +13,7 @@ use std::sync::Arc;
 pub(crate) const ID: ReplicaId = ReplicaId(1);
 pub(crate) const PEER: ReplicaId = ReplicaId(2);
 
-const GATEWAY: u8 = 5;
+pub(crate) const GATEWAY: u8 = 5;
 const OPTIONS: Options = Options { journal_file_bytes: 256 << 10, journal_files: 8, reserve_bytes: 0 };
 
 pub(crate) struct Rig {
