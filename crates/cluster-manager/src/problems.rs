@@ -242,14 +242,16 @@ fn names(view: &View<'_>, nodes: &BTreeSet<NodeId>) -> String {
     first_few(&names)
 }
 
-/// One line per volume that has fewer copies than it should, and is not getting more.
+/// One line per volume that has fewer copies than it should.
 fn too_few(volume: &Volume) -> Option<Problem> {
-    let fewest = volume.served_segments().iter().map(|segment| segment.next_voters().count()).min()?;
+    let fewest = volume.served_segments().iter().map(quoin_cluster::Segment::copies).min()?;
     let (wanted, name) = (volume.replicas, &volume.name);
     if fewest >= wanted as usize {
         return None;
     }
-    let outlook = if volume.may_shrink() || volume.shrunk_segments().next().is_some() {
+    let outlook = if volume.segments.iter().any(|segment| segment.automatic_change().is_some()) {
+        "another one is being filled".to_owned()
+    } else if volume.may_shrink() || volume.shrunk_segments().next().is_some() {
         "another one is made as soon as a machine can take it".to_owned()
     } else {
         format!("`quoin volume set-replicas {name} {wanted}` adds the missing ones")

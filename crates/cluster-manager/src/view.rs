@@ -224,6 +224,7 @@ pub(crate) fn stored_volume(volume: &Volume, segments: &[Segment]) -> v1::Volume
         snapshots: volume.snapshots.iter().map(snapshot::to_message).collect(),
         min_replicas: volume.min_replicas.unwrap_or(0),
         placement: placement::to_message(&volume.placement),
+        fewest_voters: 0,
     }
 }
 

@@ -123,7 +123,16 @@ impl NodeWatch {
 
 /// A volume without what changes often, because storage nodes write this to their disks.
 fn description(volume: &Volume) -> v1::Volume {
-    v1::Volume { attachment: None, epoch: 0, revision: 0, state: 0, ..stored_volume(volume, &[]) }
+    let fewest_voters =
+        volume.segments.iter().map(|segment| segment.fewest_voters() as u32).min().unwrap_or(0);
+    v1::Volume {
+        attachment: None,
+        fewest_voters,
+        epoch: 0,
+        revision: 0,
+        state: 0,
+        ..stored_volume(volume, &[])
+    }
 }
 
 fn roster(state: &State) -> v1::Roster {

@@ -31,8 +31,7 @@ pub struct Outline {
 impl Outline {
     pub(crate) fn of(volume: &Volume, nodes: &BTreeMap<NodeId, Node>) -> Self {
         let (served, mut voting) = (volume.served_segments(), Vec::new());
-        let mut is_weak =
-            served.iter().any(|segment| segment.next_voters().count() < volume.replicas as usize);
+        let mut is_weak = served.iter().any(|segment| segment.copies() < volume.replicas as usize);
         // Neighbours are usually on the same nodes.
         for stretch in volume.segments.chunk_by(|one, next| nodes_of(one).eq(nodes_of(next))) {
             let first = voting.len();

@@ -34,6 +34,13 @@ pub enum Reason {
     Found,
 }
 
+impl Reason {
+    /// Whether the managers make such a copy without being asked for it.
+    pub fn is_automatic(self) -> bool {
+        !matches!(self, Self::Unknown | Self::Created | Self::Requested)
+    }
+}
+
 /// One copy of one segment.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Replica {
@@ -115,6 +122,23 @@ impl Segment {
     /// The replicas that are being filled.
     pub fn learners(&self) -> impl Iterator<Item = &Replica> {
         self.members().filter(|(_, role)| !role.votes()).map(|(replica, _)| replica)
+    }
+
+    /// The number of voters before the change in progress or after it, whichever is lower.
+    pub fn fewest_voters(&self) -> usize {
+        let changed = self.change.as_ref().map_or(0, |change| change.add.len().max(change.remove.len()));
+        self.members().count().saturating_sub(changed)
+    }
+
+    /// Why learners are being filled, if the managers began that by themselves.
+    pub fn automatic_change(&self) -> Option<Reason> {
+        self.change.as_ref()?;
+        self.learners().next().map(|learner| learner.reason).filter(|reason| reason.is_automatic())
+    }
+
+    /// How many of the wanted copies it has. One that makes up for a lost copy only counts once it is filled.
+    pub fn copies(&self) -> usize {
+        if self.automatic_change().is_some() { self.fewest_voters() } else { self.next_voters().count() }
     }
 
     /// Whether every voter exists on its disk.

@@ -16,7 +16,7 @@ const MAGIC: &[u8; 8] = b"QUOININV";
 ///
 /// # Errors
 /// The disk is in use, damaged, or no disk.
-pub fn take(dir: &Arc<dyn Dir>) -> Result<Inventory, Error> {
+pub fn take(dir: &Arc<dyn Dir>, unix_ms: u64) -> Result<Inventory, Error> {
     let Contents { identity, start_count, replicas } = quoin_store::contents(dir)?;
     let (catalog, disk) = (catalog::load(&**dir), identity.disk.0.to_vec());
     let mut nodes = catalog.iter().flat_map(|catalog| &catalog.roster).flat_map(|roster| &roster.nodes);
@@ -27,6 +27,7 @@ pub fn take(dir: &Arc<dyn Dir>) -> Result<Inventory, Error> {
         start_count,
         capacity_bytes: identity.capacity_bytes,
         catalog,
+        unix_ms,
         replicas: replicas.iter().map(found).collect::<Result<_, _>>()?,
     })
 }

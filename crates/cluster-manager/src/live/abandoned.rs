@@ -13,6 +13,8 @@ use std::time::Duration;
 
 /// The most processes that storage nodes are asked about at once, and the most attachments that are ended.
 const AT_ONCE: usize = 64;
+/// How many heartbeats a gateway has to come back, even if an operator is waiting for the repair.
+const HURRIED_AFTER: u32 = 30;
 
 /// The processes that have attachments and do not report.
 #[derive(Debug, Default)]
@@ -45,9 +47,10 @@ impl Live {
             if silent.asked.len() == AT_ONCE || commands.len() >= AT_ONCE {
                 continue;
             }
-            let is_overdue = now.since(since) >= replace_after && self.outage().is_none();
+            let is_overdue = now.since(since) >= replace_after && !self.had_outage(now, replace_after);
+            let may_hurry = now.since(since) >= replace_after.min(self.interval * HURRIED_AFTER);
             let must_leave = |node: &Node| match node.lost_in(replace_after, self.time(now)) {
-                Some(left) => node.is_drained() || (left.is_zero() && is_overdue),
+                Some(left) => (node.is_drained() && may_hurry) || (left.is_zero() && is_overdue),
                 None => node.is_drained() && is_overdue,
             };
             for (volume, attachment) in served_by(state, gateway, process) {

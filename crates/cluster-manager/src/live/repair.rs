@@ -114,7 +114,9 @@ impl Live {
         for volume in state.changing_volumes() {
             for (at, segment) in volume.segments_at() {
                 let id = SegmentId { volume: volume.id, index: at.index };
-                let Some((change, reason)) = own_change(segment) else { continue };
+                let Some((change, reason)) = own_change(segment, self.repairs.begun.contains_key(&id)) else {
+                    continue;
+                };
                 self.repairs.begun.insert(id, now);
                 let attachment = volume.attachment.as_ref();
                 let report = attachment.and_then(|attachment| self.word_of(volume, attachment, now));
@@ -153,6 +155,11 @@ impl Live {
         self.repairs.outage.as_ref()
     }
 
+    /// Whether there is an outage, or was one `within` this time.
+    pub(super) fn had_outage(&self, now: Moment, within: Duration) -> bool {
+        self.repairs.outage_at.is_some_and(|at| self.time(now).since(at) <= within)
+    }
+
     /// How many copies are on lost storage nodes and not replaced yet.
     pub fn lost_copies(&self) -> usize {
         self.repairs.lost
@@ -168,8 +175,9 @@ fn aborted(state: &State, changes: BTreeMap<VolumeId, Vec<SegmentAt>>) -> impl I
 }
 
 /// The change that fills new copies of a segment, and why, if the managers began it by themselves.
-fn own_change(segment: &Segment) -> Option<(&Change, Reason)> {
+/// Before format 5 the state has no reasons, and only the leader that began it knows.
+fn own_change(segment: &Segment, was_begun_here: bool) -> Option<(&Change, Reason)> {
     let (change, reason) = (segment.change.as_ref()?, segment.learners().next()?.reason);
-    matches!(reason, Reason::Repair | Reason::Drain | Reason::Balance | Reason::Local)
-        .then_some((change, reason))
+    let reason = if reason == Reason::Unknown && was_begun_here { Reason::Repair } else { reason };
+    reason.is_automatic().then_some((change, reason))
 }

@@ -99,7 +99,7 @@ fn a_failed_copy_is_replaced_on_its_node_once_the_others_are_in_sync() {
             at,
             add: vec![NodeId(2)],
             remove: vec![failed],
-            reason: quoin_cluster::Reason::Requested
+            reason: quoin_cluster::Reason::Repair
         }]
     );
     let (_, report) = with_failed(&leader, &[]);

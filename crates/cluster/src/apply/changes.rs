@@ -188,7 +188,8 @@ fn nodes_of(state: &State, volume: &Volume, replicas: &BTreeSet<ReplicaId>) -> (
 
 type Named = Vec<(NodeId, String)>;
 
-/// When no change is left and all segments have equally many copies, that becomes the number wanted.
+/// When an operator's change is given up, none is left and all segments have equally many copies, that becomes the
+/// number wanted.
 pub(super) fn abort(
     state: &mut State,
     id: VolumeId,
@@ -204,10 +205,13 @@ pub(super) fn abort(
     }
     check_steps(volume, segments, |_, change| change.stage == ChangeStage::Filling)?;
     state.change_volume(id, |volume| {
+        let is_automatic = |at: &SegmentAt| volume.segments[at.index as usize].automatic_change().is_some();
+        let keeps_number = !segments.is_empty() && segments.iter().all(is_automatic);
         segments.iter().for_each(|at| volume.segments[at.index as usize].abort());
         let counts: BTreeSet<usize> =
             volume.segments.iter().map(|segment| segment.voters().count()).collect();
-        if let (false, Some(count), 1) = (volume.is_changing(), counts.first(), counts.len()) {
+        if let (false, Some(count), 1) = (keeps_number || volume.is_changing(), counts.first(), counts.len())
+        {
             volume.replicas = u32::try_from(*count).unwrap_or(volume.replicas);
         }
     });

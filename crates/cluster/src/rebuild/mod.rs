@@ -18,6 +18,9 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Catalogs are only written when they change, so the lost managers' revision may be far above theirs.
 const REVISION_JUMP: u64 = 1 << 40;
 
+/// An older inventory may be left over from a drill, and would make a replica look further behind than it is.
+const INVENTORY_HOURS_MAX: u64 = 6;
+
 /// Why no state can be built from some inventories.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Unfit {
@@ -30,6 +33,9 @@ pub enum Unfit {
     /// The other disks know that this one no longer counts (rule C2).
     #[error("the disk of `{0}` was replaced or removed from the cluster")]
     Retired(String),
+    /// Its storage node may have run since.
+    #[error("the inventory of `{0}` is more than {INVENTORY_HOURS_MAX} hours old")]
+    Outdated(String),
     /// An inventory has a value that no version writes.
     #[error("the inventory of `{0}` makes no sense")]
     Invalid(String),
@@ -81,6 +87,10 @@ pub fn rebuild(inventories: &[Inventory], unix_ms: u64) -> Result<Rebuilt, Unfit
 
     let mut state = first_state(inventories, &catalogs);
     let (places, missing) = nodes::add_all(&mut state, inventories, roster)?;
+    let oldest_ms = unix_ms.saturating_sub(INVENTORY_HOURS_MAX * 3_600_000);
+    if let Some(old) = inventories.iter().find(|inventory| inventory.unix_ms < oldest_ms) {
+        return Err(Unfit::Outdated(old.name.clone()));
+    }
     let mut copies: BTreeMap<u64, Vec<Found<'_>>> = BTreeMap::new();
     for (inventory, (node, disk)) in inventories.iter().zip(places) {
         for replica in &inventory.replicas {

@@ -54,7 +54,14 @@ pub(super) fn add_all(
 /// The cluster and the stopped node of an inventory, if all of it is within the limits.
 fn read(inventory: &Inventory) -> Option<(ClusterId, Node)> {
     let is_possible = |replica: &FoundReplica| {
-        let numbers = [replica.id, replica.volume, replica.generation, replica.promised_epoch];
+        let numbers = [
+            replica.id,
+            replica.volume,
+            replica.generation,
+            replica.promised_epoch,
+            replica.epoch,
+            replica.seq,
+        ];
         let end = replica.segment_bytes.saturating_mul(u64::from(replica.segment) + 1);
         numbers.iter().chain(&replica.snapshots).all(|number| *number < NUMBER_MAX)
             && rules::check_size(end, replica.segment_bytes).is_ok()

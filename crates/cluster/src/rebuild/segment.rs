@@ -58,12 +58,10 @@ pub(super) fn configure(volume: &Volume, copies: &[Found<'_>], members: &[Found<
     }
 }
 
-/// Whether a write may have been acknowledged by replicas that are all on the `unseen` disks. Members that are mixed or
-/// have missed an epoch prove nothing, because they may have been no voters.
-pub(super) fn is_doubtful(volume: &Volume, members: &[Found<'_>], unseen: usize) -> bool {
-    let wanted = volume.replicas as usize;
-    let enough = if volume.fewest_replicas() == 1 { 1 } else { quorum::majority(wanted) };
-    let is_witness =
-        |copy: &&Found<'_>| !copy.replica.mixed && copy.replica.epoch == members[0].replica.epoch;
-    unseen.min(wanted - members.iter().filter(is_witness).count()) >= enough
+/// Whether a write may have been acknowledged by replicas that are all on the `unseen` disks. The members that were
+/// found cannot disprove that, because they may have been learners or former voters.
+pub(super) fn is_doubtful(volume: &Volume, voters: usize, members: &[Found<'_>], unseen: usize) -> bool {
+    // If copies are unaccounted for, the description is outdated, and so is its number of voters.
+    let may_be_alone = volume.fewest_replicas() == 1 || members.len().saturating_add(unseen) < voters;
+    unseen >= if may_be_alone || members[0].replica.mixed { 1 } else { quorum::majority(voters) }
 }

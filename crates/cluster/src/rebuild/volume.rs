@@ -14,8 +14,7 @@ use quoin_types::{Durability, Epoch, SnapshotId, VolumeId};
 pub(super) struct Remains<'a> {
     /// Without segments and snapshots so far.
     volume: Volume,
-    /// `None` without a description.
-    snapshots: Option<&'a [v1::Snapshot]>,
+    described: Option<&'a v1::Volume>,
     /// The replicas of each segment.
     segments: Vec<Vec<Found<'a>>>,
 }
@@ -62,7 +61,7 @@ impl<'a> Remains<'a> {
             snapshots: Vec::new(),
             revision: 0,
         };
-        Self { volume, snapshots: described.map(|known| known.snapshots.as_slice()), segments }
+        Self { volume, described, segments }
     }
 
     /// The volume as deleted, so that its replicas are dropped.
@@ -74,7 +73,8 @@ impl<'a> Remains<'a> {
 
     /// Adds the volume to the state, unless it is incomplete. So many disks are `unseen`.
     pub(super) fn restore(self, state: &mut State, unseen: usize) -> Finding {
-        let Self { mut volume, snapshots: described, segments } = self;
+        let Self { mut volume, described, segments } = self;
+        let voters = described.map_or(1, |known| known.fewest_voters.max(1) as usize);
         let is_free =
             |name: &String| rules::check_volume_name(name).is_ok() && state.volume_named(name).is_none();
         if !is_free(&volume.name) {
@@ -88,8 +88,8 @@ impl<'a> Remains<'a> {
         let copies = members.iter().map(Vec::len).min().unwrap_or(0);
         let condition = match copies {
             0 => Condition::Incomplete,
-            _ if described.is_none() && unseen > 0 => Condition::Doubtful,
-            _ if members.iter().any(|members| segment::is_doubtful(&volume, members, unseen)) => {
+
+            _ if members.iter().any(|members| segment::is_doubtful(&volume, voters, members, unseen)) => {
                 Condition::Doubtful
             }
             _ => Condition::Whole,
@@ -101,28 +101,25 @@ impl<'a> Remains<'a> {
                 .zip(&members)
                 .map(|(copies, members)| segment::configure(&volume, copies, members))
                 .collect();
-            volume.snapshots = snapshots(&volume, described.unwrap_or_default(), &members);
+            volume.snapshots = snapshots(&volume, described, &members);
             state.insert_volume(volume);
         }
         finding
     }
 }
 
-/// The snapshots to keep. One that is described as ready must be on the best replica of each of its segments. Any other
-/// may have become ready since, and is kept if all members have it.
-fn snapshots(volume: &Volume, described: &[v1::Snapshot], members: &[Vec<Found<'_>>]) -> Vec<Snapshot> {
+/// The snapshots that the best replica of each of their segments has. They may have become ready, whatever the
+/// description says.
+fn snapshots(volume: &Volume, described: Option<&v1::Volume>, members: &[Vec<Found<'_>>]) -> Vec<Snapshot> {
     let kept = members[0][0].replica.snapshots.iter().filter_map(|id| {
-        let known = described.iter().find(|known| known.id == *id);
-        let size_bytes = known.map_or(volume.size_bytes, |known| known.size_bytes);
-        let needed = if known.is_some_and(|known| known.state() == v1::SnapshotState::Ready) {
-            1
-        } else {
-            REPLICAS_MAX
-        };
-        let segments = members.iter().take(segment_count(size_bytes, volume.segment_bytes) as usize);
-        let is_there = segments
-            .flat_map(|members| members.iter().take(needed))
-            .all(|copy| copy.replica.snapshots.contains(id));
+        let known = described.and_then(|volume| volume.snapshots.iter().find(|known| known.id == *id));
+        let segments = members.iter().take_while(|members| members[0].replica.snapshots.contains(id));
+        let found_bytes = segments.count() as u64 * volume.segment_bytes;
+        // One that is newer than the description is at least as large as the volume was then.
+        let least_bytes = described.map_or(0, |volume| volume.size_bytes);
+        let size_bytes =
+            known.map_or(found_bytes.min(volume.size_bytes).max(least_bytes), |known| known.size_bytes);
+        let is_there = size_bytes <= found_bytes;
         is_there.then(|| Snapshot {
             id: SnapshotId(*id),
             name: known.map_or_else(|| format!("recovered-{id}"), |known| known.name.clone()),

@@ -1,10 +1,14 @@
 //! The state as it is rebuilt from disks (rule C6).
 
+use crate::repair::seen;
 use proptest::prelude::*;
 use quoin_api::v1::{self, Catalog, FoundReplica, Inventory, Roster, RosterNode};
-use quoin_cluster::State;
+use quoin_cluster::command::RegisterNode;
+use quoin_cluster::planner::repair::plan;
 use quoin_cluster::rebuild::{Condition, Unfit, rebuild};
-use quoin_types::{DiskId, NodeId, ReplicaId, quorum};
+use quoin_cluster::{Command, Node, State, apply};
+use quoin_types::{ClusterId, DiskId, NodeId, ReplicaId, quorum};
+use std::collections::BTreeMap;
 
 const SEGMENT: u64 = 1 << 16;
 
@@ -16,8 +20,14 @@ fn disks(count: u8, replicas: u32) -> Vec<Inventory> {
         disk: vec![n; 16],
         ..Default::default()
     };
-    let volume =
-        v1::Volume { id: 1, name: "db".to_owned(), size_bytes: SEGMENT, replicas, ..Default::default() };
+    let volume = v1::Volume {
+        id: 1,
+        name: "db".to_owned(),
+        size_bytes: SEGMENT,
+        replicas,
+        fewest_voters: replicas,
+        ..Default::default()
+    };
     let roster = Some(Roster { nodes: (1..=count).map(node).collect(), ..Default::default() });
     let catalog = Catalog { revision: 10, roster, volumes: vec![volume], deleted: Vec::new() };
     let disk = |RosterNode { id, name, disk, .. }| {
@@ -144,6 +154,7 @@ fn disks_that_do_not_belong_together_are_refused() {
         rebuild(&disks, 0).unwrap_err()
     };
     let name = |n| format!("node-{n}");
+    assert_eq!(rebuild(&disks(3, 3), 7 * 3_600_000).unwrap_err(), Unfit::Outdated(name(1)));
     assert_eq!(refused(|disks| disks[1].cluster_id[0] = 0), Unfit::TwoClusters(name(1), name(2)));
     assert_eq!(refused(|disks| disks.push(disks[1].clone())), Unfit::Twice(name(2)));
     assert_eq!(
@@ -151,4 +162,61 @@ fn disks_that_do_not_belong_together_are_refused() {
         Unfit::Retired(name(3))
     );
     assert_eq!(refused(|disks| disks[0].replicas[0].segment = u32::MAX), Unfit::Invalid(name(1)));
+}
+
+#[test]
+fn learners_and_former_voters_do_not_make_a_volume_whole() {
+    assert_eq!(found(&disks(4, 3)[..2]), ["db 1 Doubtful"], "one of the two may have been replaced");
+    let mut growing = disks(3, 3);
+    newest(&mut growing[0]).volumes[0].fewest_voters = 1;
+    assert_eq!(found(&growing[..2]), ["db 1 Doubtful"], "the missing copy may be the only voter");
+    assert_eq!(found(&disks(2, 3)[..1]), ["db 1 Doubtful"], "it may have gone down to one copy");
+}
+
+#[test]
+fn a_snapshot_without_a_catalog_is_kept_though_a_copy_is_behind_and_the_volume_has_grown() {
+    let mut disks = disks(3, 3);
+    for disk in &mut disks {
+        disk.catalog = None;
+        disk.replicas.push(FoundReplica {
+            id: disk.replicas[0].id + 3,
+            segment: 1,
+            ..disk.replicas[0].clone()
+        });
+    }
+    for disk in &mut disks[..2] {
+        (disk.replicas[0].seq, disk.replicas[0].snapshots) = (6, vec![4]);
+    }
+    let state = rebuild(&disks, 0).unwrap().state;
+    assert_eq!(state.volume_named("recovered-1").unwrap().snapshots[0].size_bytes, SEGMENT);
+}
+
+#[test]
+fn a_learner_whose_node_never_starts_is_given_up_and_its_copy_is_still_wanted() {
+    let mut disks = disks(3, 3);
+    disks[0].replicas[0].seq += 1;
+    let mut state = rebuild(&disks, 0).unwrap().state;
+    let nodes: Vec<_> = state.volume_named("db").unwrap().segments[0]
+        .voters()
+        .map(|voter| state.nodes()[&voter.node].clone())
+        .collect();
+    for Node { name, disk, .. } in nodes {
+        let start = RegisterNode {
+            cluster_id: ClusterId([9; 16]),
+            machine: name.clone(),
+            name,
+            disk,
+            start_count: 1,
+            ..Default::default()
+        };
+        apply(&mut state, &Command::RegisterNode(start)).unwrap();
+    }
+    let volume = state.volume_named("db").unwrap().clone();
+    assert!(state.outline(&volume).is_weak);
+    let given_up =
+        |minutes| plan(&state, &seen(&state, minutes, &[], &BTreeMap::new())).give_up.remove(&volume.id);
+    assert_eq!(given_up(9), None);
+    let segments = given_up(11).unwrap();
+    apply(&mut state, &Command::AbortChange { volume: volume.id, epoch: volume.epoch, segments }).unwrap();
+    assert_eq!(state.volume_named("db").unwrap().shrunk_segments().count(), 1);
 }

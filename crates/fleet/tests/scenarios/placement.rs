@@ -71,7 +71,11 @@ fn one_copy_follows_the_clients_and_balance_leaves_it_there() {
 #[test]
 fn in_a_large_cluster_a_volume_uses_few_nodes_and_a_node_has_many_partners() {
     let fleet = start(Layout { nodes: 64, volumes: 100, segments: 16, capacity_bytes: 16 << 40, ..USUAL });
-    assert_eq!(nodes_of(&fleet, "volume-50").len(), 12);
+    assert_eq!(
+        (1..=100).map(|n| nodes_of(&fleet, &format!("volume-{n}")).len()).max(),
+        Some(12),
+        "four stretches with three copies"
+    );
     assert_in_three_zones(&fleet);
     let state = fleet.state();
     let partners: BTreeSet<NodeId> = state
@@ -80,4 +84,15 @@ fn in_a_large_cluster_a_volume_uses_few_nodes_and_a_node_has_many_partners() {
         .map(|replica| replica.node)
         .collect();
     assert!(partners.len() > 16, "{partners:?}");
+}
+
+#[test]
+fn a_copy_that_was_moving_to_a_machine_that_died_follows_the_clients_to_the_next() {
+    let mut fleet = start(Layout { gateways: 12, volumes: 0, attached: 0, ..USUAL });
+    create(&mut fleet, "db", 3, Some(v1::Placement { local: true, ..Default::default() })).unwrap();
+    fleet.ask(&fleet.gateways[0].attach("db")).unwrap();
+    fleet.until(MINUTE, |fleet| !made_for(fleet, Reason::Local).is_empty());
+    fleet.nodes[0].kill();
+    fleet.ask(&fleet.gateways[3].attach("db")).unwrap();
+    fleet.until(15 * MINUTE, |fleet| copies_on(fleet, 4) == 4 && is_at_rest(fleet));
 }

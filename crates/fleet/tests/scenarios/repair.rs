@@ -89,6 +89,7 @@ fn nothing_is_rebuilt_while_a_third_of_the_machines_is_silent() {
     let mut fleet = start(USUAL);
     let begun = copies_begun(&fleet);
     fleet.nodes[..4].iter_mut().for_each(|node| node.kill());
+    fleet.gateways[2].life = Life::Dead;
     fleet.run(15 * MINUTE);
     assert_says(&fleet, "4 of 12 machines with storage nodes are silent");
     // Machines do not all boot equally fast.
@@ -96,6 +97,11 @@ fn nothing_is_rebuilt_while_a_third_of_the_machines_is_silent() {
         fleet.nodes[index].start();
         fleet.run(MINUTE);
     }
+    let has_attachment = |volume: &&quoin_cluster::Volume| {
+        volume.attachment.as_ref().is_some_and(|it| !it.purpose.is_steward())
+    };
+    assert_eq!(fleet.state().volumes().values().filter(has_attachment).count(), 8);
+    fleet.gateways[2].life = Life::Running;
     fleet.until(MINUTE, is_at_rest);
     assert_eq!(copies_begun(&fleet), begun);
 }

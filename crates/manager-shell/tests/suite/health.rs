@@ -185,7 +185,7 @@ async fn a_cluster_with_a_full_node_or_a_dead_gateway_is_not_healthy() {
         !status.healthy && status.problems.iter().any(|problem| problem.contains(what))
     };
     room(1 << 39, &|status| status.healthy && status.problems.is_empty()).await;
-    let fills_up = "disks fill up: node-4 (99 %)";
+    let fills_up = "disks are nearly full, and only repairs move copies there: node-4 (99 %)";
     room(1 << 30, &|status| {
         status.healthy && status.problems.iter().any(|problem| problem.starts_with(fills_up))
     })

@@ -25,7 +25,8 @@ pub(crate) struct InventoryArgs {
 
 pub(crate) fn run(args: &InventoryArgs) -> Result<Report, Failure> {
     let (path, to) = (&args.directory, args.to.display());
-    let mut found = inventory::take(&disk::open(path)?).map_err(|error| disk::refusal(path, &error))?;
+    let mut found = inventory::take(&disk::open(path)?, quoin_os::clock::unix_ms())
+        .map_err(|error| disk::refusal(path, &error))?;
     // A node that was killed has left writes in the page cache. They are counted, so they must stay.
     let synced = File::open(path).and_then(|directory| Ok(rustix::fs::syncfs(directory)?));
     synced.map_err(|error| Failure::io(format!("sync {}", path.display()), &error))?;

@@ -7,7 +7,7 @@ use crate::view::{Report, table, words};
 use clap::Args;
 use quoin_api::v1::Inventory;
 use quoin_cluster::State;
-use quoin_cluster::rebuild::{Condition, Finding, Rebuilt, rebuild};
+use quoin_cluster::rebuild::{Condition, Finding, Rebuilt, Unfit, rebuild};
 use quoin_cluster_manager::Survivor;
 use quoin_disk::OsDir;
 use quoin_storage_node::inventory;
@@ -45,8 +45,10 @@ pub(crate) fn run(args: &RebuildArgs) -> Result<Report, Failure> {
     let inventories: Vec<Inventory> = args.files.iter().map(|path| read(path)).collect::<Result<_, _>>()?;
     let Rebuilt { state, missing, volumes } =
         rebuild(&inventories, quoin_os::clock::unix_ms()).map_err(|unfit| {
-            Failure::failed(unfit.to_string())
-                .hint("give one file for each disk that was in the cluster at the end")
+            Failure::failed(unfit.to_string()).hint(match unfit {
+                Unfit::Outdated(_) => "take it again; if it is new, compare the clocks of the two machines",
+                _ => "give one file for each disk that was in the cluster at the end",
+            })
         })?;
     let mut text = findings(inventories.len(), &missing, &volumes);
     if args.yes {

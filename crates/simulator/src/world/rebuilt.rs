@@ -40,7 +40,7 @@ impl World {
         let take = |process: &NodeProcess| {
             let disk: Arc<dyn Dir> = Arc::new(process.disk.clone());
             let catalog = Some(process.catalog.clone()).filter(|catalog| catalog.roster.is_some());
-            inventory::take(&disk).map(|found| Inventory { name: process.name.clone(), catalog, ..found })
+            inventory::take(&disk, 0).map(|found| Inventory { name: process.name.clone(), catalog, ..found })
         };
         let inventories: Vec<Inventory> = self.nodes.iter().map(take).collect::<Result<_, _>>()?;
         let rebuilt = rebuild(&inventories, 0)?;

@@ -57,11 +57,12 @@ fn a_replica_that_found_no_space_is_created_without_another_list() {
         operation: Operation::Allocate,
         name_prefix: "map".to_owned(),
         after: 0,
-        times: 1,
+        times: 1000,
         effect: Effect::NoSpace,
     });
     rig.node.on_assignments(&[assignment(ID, 1024), assignment(ReplicaId(7), 1)], rig.now).unwrap();
     assert_eq!(rig.node.replica_counts().0, 1);
+    dir.heal();
     rig.node.tick(rig.now).unwrap();
     assert_eq!(rig.node.replica_counts().0, 2);
 }

@@ -9,6 +9,7 @@ mod balance;
 mod local;
 mod outage;
 mod places;
+mod stuck;
 
 pub use balance::is_uneven;
 pub use outage::Outage;
@@ -17,7 +18,7 @@ use super::placement::Beside;
 use crate::command::{Candidate, SegmentAt, SegmentChange};
 use crate::health::ClusterTime;
 use crate::node::Node;
-use crate::segment::{Change, ChangeStage, Reason, Replica, Segment};
+use crate::segment::{Reason, Replica, Segment};
 use crate::state::State;
 use crate::volume::Volume;
 use places::Places;
@@ -25,9 +26,6 @@ use quoin_types::{NodeId, ReplicaId, SegmentId, VolumeId, quorum};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// If the node of a new copy is gone as well, another one is chosen after `replace_after` divided by this: nothing is
-/// lost by that but what was copied.
-const CHOOSE_AGAIN_PARTS: u32 = 10;
 /// How many copies of lost nodes one plan considers, and how many of drained ones. That is far more than can be made at
 /// once, and bounds the time for which the leader does nothing else. The next plan considers others.
 const CONSIDERED: usize = 20_000;
@@ -145,7 +143,7 @@ struct Task<'a> {
 pub fn plan(state: &State, seen: &Seen<'_>) -> Plan {
     let mut plan = Plan::default();
     let is_quiet = |node: &Node| node.health.is_online() && !node.is_drained();
-    let shrunk = shrunk_segments(state).next().is_some();
+    let shrunk = shrunk_segments(state, seen).next().is_some();
     let may_move = seen.balances || !state.index.local.is_empty();
     if !shrunk && !may_move && seen.failed.is_empty() && state.nodes().values().all(is_quiet) {
         return plan;
@@ -153,7 +151,8 @@ pub fn plan(state: &State, seen: &Seen<'_>) -> Plan {
     let mut places = Places::new(state, seen);
     plan.outage = Outage::find(state, seen.now);
     let needs = needs(state, seen, &mut places, &mut plan);
-    let is_busy = plan.outage.is_some() || needs.keys().any(|id| is_changing(state, *id));
+    stuck::give_up(state, seen, &needs, &mut plan);
+    let is_busy = plan.outage.is_some() || needs.keys().any(|id| stuck::makes_progress(state, seen, *id));
     let (repairs, moves): (Vec<Task<'_>>, _) =
         tasks(state, seen, needs, &mut plan).into_iter().partition(|task| task.why != Why::Drained);
     plan.begin_all(state, seen, repairs, &mut places);
@@ -169,11 +168,6 @@ pub fn plan(state: &State, seen: &Seen<'_>) -> Plan {
     plan
 }
 
-fn is_changing(state: &State, id: SegmentId) -> bool {
-    let segment = state.volumes().get(&id.volume).and_then(|volume| volume.segments.get(id.index as usize));
-    segment.is_some_and(|segment| segment.change.is_some())
-}
-
 /// Whether an operator has said that an absent node will not be used again.
 fn is_given_up(node: &Node) -> bool {
     node.is_drained() && !node.health.is_online()
@@ -186,9 +180,13 @@ fn need<'a>(needs: &mut Needs<'a>, id: SegmentId, why: Why, replica: Option<&'a 
     }
 }
 
-fn shrunk_segments(state: &State) -> impl Iterator<Item = SegmentId> {
-    let weak = state.tended_volumes().filter(|volume| state.outline(volume).is_weak);
-    weak.flat_map(|volume| {
+/// Each plan begins with another volume, so that those without a place do not hide the rest.
+fn shrunk_segments<'a>(state: &'a State, seen: &Seen<'_>) -> impl Iterator<Item = SegmentId> + use<'a> {
+    let mut weak: Vec<&Volume> =
+        state.tended_volumes().filter(|volume| state.outline(volume).is_weak).collect();
+    let first = seen.second() as usize % weak.len().max(1);
+    weak.rotate_left(first);
+    weak.into_iter().flat_map(|volume| {
         volume.shrunk_segments().map(|(at, _)| SegmentId { volume: volume.id, index: at.index })
     })
 }
@@ -204,7 +202,6 @@ fn needs<'a>(state: &'a State, seen: &Seen<'_>, places: &mut Places<'_>, plan: &
         need_all(state, seen, &mut needs, &lost, Why::Lost);
         return needs;
     }
-    shrunk_segments(state).take(CONSIDERED).for_each(|id| need(&mut needs, id, Why::Shrunk, None));
     for (id, failed) in seen.failed {
         let segment =
             state.volumes().get(&id.volume).and_then(|volume| volume.segments.get(id.index as usize));
@@ -214,6 +211,7 @@ fn needs<'a>(state: &'a State, seen: &Seen<'_>, places: &mut Places<'_>, plan: &
             need(&mut needs, *id, if leaves { Why::Lost } else { Why::Failed }, Some(replica));
         }
     }
+    shrunk_segments(state, seen).take(CONSIDERED).for_each(|id| need(&mut needs, id, Why::Shrunk, None));
     need_all(state, seen, &mut needs, &lost, Why::Lost);
     let is_drained =
         |node: &&Node| node.is_drained() && node.health.is_online() && state.needed_count_on(node.id) > 0;
@@ -261,7 +259,7 @@ fn lost_nodes<'a>(
     lost
 }
 
-/// The segments that can get new copies, the most urgent first. Also gives up changes that are in vain.
+/// The segments that can get new copies, the most urgent first.
 fn tasks<'a>(state: &'a State, seen: &Seen<'_>, needs: Needs<'a>, plan: &mut Plan) -> Vec<Task<'a>> {
     let volumes: BTreeSet<VolumeId> = needs.keys().map(|id| id.volume).collect();
     let volumes = volumes.iter().filter_map(|id| state.volumes().get(id));
@@ -272,10 +270,7 @@ fn tasks<'a>(state: &'a State, seen: &Seen<'_>, needs: Needs<'a>, plan: &mut Pla
         let Some(volume) = state.volumes().get(&id.volume) else { continue };
         let segment = &volume.segments[id.index as usize];
         let at = SegmentAt { index: id.index, generation: segment.generation };
-        if let Some(change) = &segment.change {
-            if is_in_vain(state, seen, id, segment, change) {
-                plan.give_up.entry(volume.id).or_default().push(at);
-            }
+        if segment.change.is_some() {
             plan.note(state, &leaving, Outlook::Rebuilding);
             continue;
         }
@@ -360,18 +355,4 @@ impl Plan {
             held.entry(why).or_insert((0, volume.id)).0 += 1;
         }
     }
-}
-
-/// Whether a change replaces copies by new ones that have failed or whose nodes are gone, too. Others are left alone:
-/// they change the number of copies, which an operator has asked for.
-fn is_in_vain(state: &State, seen: &Seen<'_>, id: SegmentId, segment: &Segment, change: &Change) -> bool {
-    let is_gone = |replica: &Replica| {
-        let node = state.nodes().get(&replica.node);
-        let patience = seen.replace_after / CHOOSE_AGAIN_PARTS;
-        node.is_some_and(|node| node.lost_in(patience, seen.now).is_some_and(|left| left.is_zero()))
-    };
-    let mut added = segment.replicas.iter().filter(|replica| change.add.contains(&replica.id));
-    change.stage == ChangeStage::Filling
-        && change.add.len() == change.remove.len()
-        && added.any(|replica| is_gone(replica) || seen.has_failed(id, replica))
 }
