@@ -14,8 +14,7 @@ fn new_nodes_are_filled_one_copy_at_a_time_and_no_copy_moves_twice() {
             segments(fleet).iter().flat_map(Segment::learners).map(|copy| copy.node.0).collect();
         assert!(
             BTreeSet::from_iter(&filled).len() == filled.len() && filled.iter().all(|node| *node > 12),
-            "{filled:?} {:?}",
-            (1..=15).map(|n| copies_on(fleet, n)).collect::<Vec<_>>()
+            "{filled:?}"
         );
         let used: BTreeSet<u64> = fleet.status(true).nodes.iter().map(|node| node.used_bytes).collect();
         used.last().unwrap() - used.first().unwrap() <= USUAL.capacity_bytes / 10

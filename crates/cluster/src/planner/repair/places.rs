@@ -55,8 +55,13 @@ impl<'a> Places<'a> {
             state.nodes().get(&load.node).is_some_and(|node| node.is_flapping(seen.replace_after, seen.now))
         };
         places.nodes.retain(|load| !is_flapping(load));
-        // Copies that wait for somebody to make them, or for their node, take nobody's time.
-        let tended = state.changing_volumes().filter(|volume| (seen.is_tended)(volume));
+        // Copies that wait for somebody to make them, or for their node, take nobody's time. A steward that has not
+        // reported yet is about to begin.
+        let has_steward = |volume: &Volume| {
+            volume.attachment.as_ref().is_some_and(|attachment| attachment.purpose.is_steward())
+        };
+        let tended =
+            state.changing_volumes().filter(|volume| has_steward(volume) || (seen.is_tended)(volume));
         for segment in tended.flat_map(|volume| &volume.segments) {
             segment
                 .learners()
