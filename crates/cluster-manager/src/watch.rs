@@ -123,8 +123,7 @@ impl NodeWatch {
 
 /// A volume without what changes often, because storage nodes write this to their disks.
 fn description(volume: &Volume) -> v1::Volume {
-    let fewest_voters =
-        volume.segments.iter().map(|segment| segment.fewest_voters() as u32).min().unwrap_or(0);
+    let fewest_voters = volume.fewest_voters() as u32;
     v1::Volume {
         attachment: None,
         fewest_voters,

@@ -156,7 +156,9 @@ fn parts(volume: &Volume) -> BTreeMap<NodeId, Part> {
 
 /// The nodes that a change of a volume concerns. A new attachment, for example, concerns none.
 fn concerned(before: &Volume, after: &Volume) -> BTreeSet<NodeId> {
-    let shape = |volume: &Volume| (volume.stage(), volume.size_bytes, volume.replicas, volume.min_replicas);
+    let shape = |volume: &Volume| {
+        (volume.stage(), volume.size_bytes, volume.replicas, volume.min_replicas, volume.fewest_voters())
+    };
     let concerns_all = shape(before) != shape(after) || before.snapshots != after.snapshots;
     let pairs = (0..before.segments.len().max(after.segments.len()))
         .map(|index| [before.segments.get(index), after.segments.get(index)]);

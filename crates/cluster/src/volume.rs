@@ -172,6 +172,11 @@ impl Volume {
         })
     }
 
+    /// The [fewest voters](Segment::fewest_voters) of any segment.
+    pub fn fewest_voters(&self) -> usize {
+        self.segments.iter().map(Segment::fewest_voters).min().unwrap_or(0)
+    }
+
     /// Whether a segment's voters are being changed.
     pub fn is_changing(&self) -> bool {
         self.segments.iter().any(|segment| segment.change.is_some())

@@ -70,3 +70,20 @@ fn managers_restart_from_snapshots_that_were_written_volume_by_volume() {
     }
     assert_eq!(fleet.state().events().after(0).count(), EVENTS_MAX);
 }
+
+/// The models compare what they have put together from differences with the whole list.
+#[test]
+fn all_nodes_of_a_volume_learn_when_its_last_segment_has_more_voters() {
+    let mut fleet = start(USUAL);
+    fleet
+        .ask(&Request::SetReplicas(v1::SetReplicasRequest { volume: "volume-1".to_owned(), replicas: 4 }))
+        .unwrap();
+    let late = fleet.state().volume_named("volume-1").unwrap().segments[0].learners().next().unwrap().node.0
+        as usize;
+    fleet.nodes[late - 1].kill();
+    fleet.run(MINUTE);
+    fleet.nodes[late - 1].start();
+    fleet.until(MINUTE, is_at_rest);
+    create(&mut fleet, "everywhere", 7, None).unwrap();
+    assert_eq!(fleet.state().volume_named("volume-1").unwrap().fewest_voters(), 4);
+}
