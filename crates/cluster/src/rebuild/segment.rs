@@ -18,7 +18,7 @@ pub(super) struct Found<'a> {
 
 impl Found<'_> {
     /// The order in which an attach chooses its authority.
-    fn rank(&self) -> (u64, u64, bool) {
+    pub(super) fn rank(&self) -> (u64, u64, bool) {
         (self.replica.epoch, self.replica.seq, !self.replica.mixed)
     }
 }

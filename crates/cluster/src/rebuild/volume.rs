@@ -108,12 +108,16 @@ impl<'a> Remains<'a> {
     }
 }
 
-/// The snapshots that the best replica of each of their segments has. They may have become ready, whatever the
-/// description says.
+/// The snapshots to keep. A replica with the latest state that lacks one has deleted it. One that is behind may only have
+/// missed it, but if the description lacks it as well, it counts as deleted.
 fn snapshots(volume: &Volume, described: Option<&v1::Volume>, members: &[Vec<Found<'_>>]) -> Vec<Snapshot> {
     let kept = members[0][0].replica.snapshots.iter().filter_map(|id| {
         let known = described.and_then(|volume| volume.snapshots.iter().find(|known| known.id == *id));
-        let segments = members.iter().take_while(|members| members[0].replica.snapshots.contains(id));
+        let may_be_deleted = described.is_some() && known.is_none();
+        let segments = members.iter().take_while(|members| {
+            let mut asked = members.iter().filter(|copy| may_be_deleted || copy.rank() == members[0].rank());
+            asked.all(|copy| copy.replica.snapshots.contains(id))
+        });
         let found_bytes = segments.count() as u64 * volume.segment_bytes;
         // One that is newer than the description is at least as large as the volume was then.
         let least_bytes = described.map_or(0, |volume| volume.size_bytes);

@@ -220,3 +220,16 @@ fn a_learner_whose_node_never_starts_is_given_up_and_its_copy_is_still_wanted() 
     apply(&mut state, &Command::AbortChange { volume: volume.id, epoch: volume.epoch, segments }).unwrap();
     assert_eq!(state.volume_named("db").unwrap().shrunk_segments().count(), 1);
 }
+
+#[test]
+fn a_snapshot_that_some_copies_have_deleted_does_not_come_back() {
+    let kept = |is_listed: bool, ahead: u64| {
+        let mut disks = disks(3, 3);
+        disks[2].replicas[0].snapshots = vec![4];
+        disks[2].replicas[0].seq += ahead;
+        let listed = is_listed.then(|| v1::Snapshot { id: 4, size_bytes: SEGMENT, ..Default::default() });
+        newest(&mut disks[0]).volumes[0].snapshots.extend(listed);
+        rebuild(&disks, 0).unwrap().state.volume_named("db").unwrap().snapshots.len()
+    };
+    assert_eq!([kept(false, 0), kept(false, 1), kept(true, 0), kept(true, 1)], [0, 0, 0, 1]);
+}
