@@ -47,7 +47,7 @@ impl Live {
             if silent.asked.len() == AT_ONCE || commands.len() >= AT_ONCE {
                 continue;
             }
-            let is_overdue = now.since(since) >= replace_after && !self.had_outage(now, replace_after);
+            let is_overdue = now.since(since) >= replace_after && self.grace(now, replace_after).is_zero();
             let may_hurry = now.since(since) >= replace_after.min(self.interval * HURRIED_AFTER);
             let must_leave = |node: &Node| match node.lost_in(replace_after, self.time(now)) {
                 Some(left) => (node.is_drained() && may_hurry) || (left.is_zero() && is_overdue),

@@ -4,7 +4,7 @@ use super::stewards::is_hopeless;
 use super::{Live, Presence};
 use quoin_cluster::planner::repair::{self, Held, Outage, Outlook, Plan, Seen};
 use quoin_cluster::{Change, ClusterTime, Command, Reason, Replica, Segment, SegmentAt, State, Volume};
-use quoin_types::{Moment, NodeId, SegmentId, VolumeId};
+use quoin_types::{Generation, Moment, NodeId, SegmentId, VolumeId};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -17,8 +17,8 @@ const AGAIN_AFTER: u32 = 20;
 pub(super) struct Repairs {
     /// When to plan next. Often enough, and cheap even in large clusters.
     next_at: Moment,
-    /// The segments whose copies the managers replace by themselves, and when that was last under way.
-    begun: BTreeMap<SegmentId, Moment>,
+    /// The segments whose copies the managers replace by themselves, or did lately.
+    begun: BTreeMap<SegmentId, Begun>,
     /// Since when some nodes have been much fuller than others.
     uneven_since: Option<Moment>,
     /// What the last plan said.
@@ -28,6 +28,16 @@ pub(super) struct Repairs {
     outage: Option<Outage>,
     /// When a plan last found an outage.
     outage_at: Option<ClusterTime>,
+}
+
+/// A change that the managers began by themselves.
+#[derive(Debug)]
+struct Begun {
+    /// The segment's generation while the new copies are filled. Any later change has another.
+    generation: Generation,
+    reason: Reason,
+    /// When it was last under way.
+    seen: Moment,
 }
 
 /// Copies move to emptier nodes if these have been so for this many times `replace_after`.
@@ -71,7 +81,7 @@ impl Live {
         let seen = Seen {
             now: self.time(now),
             replace_after,
-            outage_at: self.repairs.outage_at,
+            grace: self.grace(now, replace_after),
             candidates: &candidates.online,
             failed: &failed,
             is_tended: &is_tended,
@@ -84,7 +94,10 @@ impl Live {
         for (volume, changes) in &begin {
             for change in changes {
                 let segment = SegmentId { volume: *volume, index: change.at.index };
-                self.repairs.begun.insert(segment, now);
+                self.repairs.begun.insert(
+                    segment,
+                    Begun { generation: change.at.generation.next(), reason: change.reason, seen: now },
+                );
             }
         }
         for (volume, segments) in &give_up {
@@ -110,14 +123,14 @@ impl Live {
     fn keep_wanted(&mut self, state: &State, now: Moment, replace_after: Duration) -> Vec<Command> {
         let mut kept: BTreeMap<VolumeId, Vec<SegmentAt>> = BTreeMap::new();
         let (again_after, time) = (self.interval * AGAIN_AFTER, self.time(now));
-        self.repairs.begun.retain(|_, under_way| now.since(*under_way) < again_after);
+        self.repairs.begun.retain(|_, begun| now.since(begun.seen) < again_after);
         for volume in state.changing_volumes() {
             for (at, segment) in volume.segments_at() {
                 let id = SegmentId { volume: volume.id, index: at.index };
-                let Some((change, reason)) = own_change(segment, self.repairs.begun.contains_key(&id)) else {
+                let Some((change, reason)) = own_change(segment, self.repairs.begun.get(&id)) else {
                     continue;
                 };
-                self.repairs.begun.insert(id, now);
+                self.repairs.begun.insert(id, Begun { generation: at.generation, reason, seen: now });
                 let attachment = volume.attachment.as_ref();
                 let report = attachment.and_then(|attachment| self.word_of(volume, attachment, now));
                 let report = report.filter(|report| report.is_current(at));
@@ -155,9 +168,9 @@ impl Live {
         self.repairs.outage.as_ref()
     }
 
-    /// Whether there is an outage, or was one `within` this time.
-    pub(super) fn had_outage(&self, now: Moment, within: Duration) -> bool {
-        self.repairs.outage_at.is_some_and(|at| self.time(now).since(at) <= within)
+    /// How much longer machines have to come back after the last outage.
+    pub(super) fn grace(&self, now: Moment, replace_after: Duration) -> Duration {
+        self.repairs.outage_at.map_or(Duration::ZERO, |at| at.after(replace_after).since(self.time(now)))
     }
 
     /// How many copies are on lost storage nodes and not replaced yet.
@@ -176,8 +189,9 @@ fn aborted(state: &State, changes: BTreeMap<VolumeId, Vec<SegmentAt>>) -> impl I
 
 /// The change that fills new copies of a segment, and why, if the managers began it by themselves.
 /// Before format 5 the state has no reasons, and only the leader that began it knows.
-fn own_change(segment: &Segment, was_begun_here: bool) -> Option<(&Change, Reason)> {
+fn own_change<'a>(segment: &'a Segment, begun: Option<&Begun>) -> Option<(&'a Change, Reason)> {
     let (change, reason) = (segment.change.as_ref()?, segment.learners().next()?.reason);
-    let reason = if reason == Reason::Unknown && was_begun_here { Reason::Repair } else { reason };
+    let begun = begun.filter(|begun| reason == Reason::Unknown && begun.generation == segment.generation);
+    let reason = begun.map_or(reason, |begun| begun.reason);
     reason.is_automatic().then_some((change, reason))
 }

@@ -79,7 +79,7 @@ pub(crate) fn seen<'a>(
         failed,
         is_tended: &|_| true,
         is_used: &|_, _, _| false,
-        outage_at: None,
+        grace: Duration::ZERO,
         used_on: &|_| None,
         balances: false,
         rests: &|_| false,

@@ -37,8 +37,8 @@ pub struct Seen<'a> {
     pub now: ClusterTime,
     /// How long a node must be absent before its copies are replaced.
     pub replace_after: Duration,
-    /// When there last was an outage. Absences count from then, because machines do not all come back equally fast.
-    pub outage_at: Option<ClusterTime>,
+    /// How much longer machines have to come back after the last outage.
+    pub grace: Duration,
     /// The nodes that may get copies.
     pub candidates: &'a [Candidate],
     /// Failed replicas whose nodes are there, of segments with a majority in sync.
@@ -242,8 +242,7 @@ fn lost_nodes<'a>(
     for node in state.nodes().values() {
         let Some(left) = node.lost_in(seen.replace_after, seen.now) else { continue };
         let needed = state.needed_count_on(node.id);
-        let after_outage = seen.outage_at.filter(|_| plan.outage.is_none() && needed > 0);
-        let left = after_outage.map_or(left, |at| left.max(at.after(seen.replace_after).since(seen.now)));
+        let left = if plan.outage.is_none() && needed > 0 { left.max(seen.grace) } else { left };
         if !left.is_zero() && !is_given_up(node) {
             let Some((id, segment, replica)) = state.needed_on(node.id).next() else { continue };
             let has_place =

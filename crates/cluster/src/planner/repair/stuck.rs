@@ -12,8 +12,7 @@ const CHOOSE_AGAIN_PARTS: u32 = 10;
 /// Gives up changes whose new copies have failed or are on nodes that are gone. An operator's change is left alone,
 /// unless it only moves copies and stands in the way of a repair.
 pub(super) fn give_up(state: &State, seen: &Seen<'_>, needs: &Needs<'_>, plan: &mut Plan) {
-    let is_calm =
-        plan.outage.is_none() && seen.outage_at.is_none_or(|at| seen.now.since(at) >= seen.replace_after);
+    let is_calm = plan.outage.is_none() && seen.grace.is_zero();
     for volume in state.changing_volumes() {
         for (at, segment) in volume.segments_at() {
             let Some(change) = &segment.change else { continue };
