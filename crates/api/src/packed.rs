@@ -4,10 +4,15 @@ use crate::v1::{AttachmentReport, PackedState, ReplicaHealth, ReplicaReport};
 use std::ops::Range;
 
 impl AttachmentReport {
+    /// Whether it is in its packed form.
+    pub fn is_packed(&self) -> bool {
+        !self.runs.is_empty() || !self.settled.is_empty()
+    }
+
     /// The same report in its packed form.
     #[must_use]
     pub fn packed(mut self) -> Self {
-        if !self.runs.is_empty() || !self.settled.is_empty() {
+        if self.is_packed() {
             return self;
         }
         self.replicas.sort_unstable_by_key(|report| report.replica);

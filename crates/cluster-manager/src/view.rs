@@ -273,18 +273,9 @@ pub(crate) fn gateway_volume(volume: &Volume) -> v1::Volume {
     message
 }
 
-/// The addresses of the nodes that hold these volumes.
-pub(crate) fn node_addresses<'a>(
-    state: &State,
-    volumes: impl Iterator<Item = &'a Volume>,
-) -> Vec<v1::NodeAddress> {
-    let used = volumes.map(|volume| state.outline(volume));
-    let used: BTreeSet<NodeId> = used
-        .flat_map(|outline| {
-            outline.nodes.iter().copied().chain(outline.learners.iter().map(|(_, node)| *node))
-        })
-        .collect();
-    let known = used.iter().filter_map(|id| state.nodes().get(id));
+/// Where gateways find these nodes.
+pub(crate) fn node_addresses(state: &State, nodes: &[NodeId]) -> Vec<v1::NodeAddress> {
+    let known = nodes.iter().filter_map(|id| state.nodes().get(id));
     known
         .map(|node| v1::NodeAddress {
             node: node.id.0,
@@ -292,6 +283,17 @@ pub(crate) fn node_addresses<'a>(
             data_address: node.data_address.clone(),
         })
         .collect()
+}
+
+/// The nodes that have members of these volumes, in order.
+pub(crate) fn nodes_of<'a>(state: &State, volumes: impl IntoIterator<Item = &'a Volume>) -> Vec<NodeId> {
+    let mut nodes = Vec::new();
+    for outline in volumes.into_iter().map(|volume| state.outline(volume)) {
+        nodes.extend(outline.nodes.iter().chain(outline.learners.iter().map(|(_, node)| node)));
+    }
+    nodes.sort_unstable();
+    nodes.dedup();
+    nodes
 }
 
 /// How many replicas of a volume do not exist yet, and the nodes that have to create them.

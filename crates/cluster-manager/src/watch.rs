@@ -1,7 +1,7 @@
-//! What storage nodes and gateways watch. A stream begins with everything. After that it has only the volumes that have
-//! changed, if the watcher can put them together.
+//! What storage nodes and gateways watch. A stream begins with everything. After that it has only the volumes and nodes
+//! that have changed, if the watcher can put them together.
 
-use crate::view::{gateway_volume, node_addresses, stored_volume};
+use crate::view::{gateway_volume, node_addresses, nodes_of, stored_volume};
 use quoin_api::v1;
 use quoin_cluster::codec::node::mode_to_message;
 use quoin_cluster::codec::state::replica_state;
@@ -26,6 +26,7 @@ impl Sent {
     /// Which of the present volumes to send, and the difference unless that is all of them. `None` without news.
     fn next(
         &mut self,
+        state: &State,
         revision: u64,
         present: impl Iterator<Item = (VolumeId, u64)>,
     ) -> Option<(Vec<VolumeId>, Option<v1::Difference>)> {
@@ -34,21 +35,28 @@ impl Sent {
             return None;
         }
         let former = std::mem::replace(&mut self.volumes, present.collect());
-        // A manager that has lost its place begins again with a lower revision.
-        if !self.takes_differences || last.is_none_or(|last| last > revision) {
+        // A manager that has lost its place begins again with a lower revision, or from a snapshot.
+        if !self.takes_differences
+            || last.is_none_or(|last| !(state.first_revision()..=revision).contains(&last))
+        {
             return Some((self.volumes.iter().map(|(id, _)| *id).collect(), None));
         }
-        let (mut former, mut changed, mut removed) = (former.into_iter().peekable(), Vec::new(), Vec::new());
-        for present in &self.volumes {
-            removed.extend(std::iter::from_fn(|| former.next_if(|(id, _)| *id < present.0)));
-            if former.next_if(|(id, _)| *id == present.0) != Some(*present) {
-                changed.push(present.0);
-            }
-        }
-        let removed = removed.into_iter().chain(former).map(|(id, _)| id.0);
-        let volumes = changed.iter().map(|id| id.0).chain(removed).collect();
-        Some((changed, Some(v1::Difference { volumes })))
+        let (changed, removed) = compare(former, &self.volumes);
+        let volumes = changed.iter().chain(&removed).map(|id| id.0).collect();
+        Some((changed, Some(v1::Difference { volumes, nodes: Vec::new() })))
     }
+}
+
+/// The ids that are new or have another revision, and those that are gone. Both lists are in order.
+fn compare<Id: Copy + Ord>(former: Vec<(Id, u64)>, present: &[(Id, u64)]) -> (Vec<Id>, Vec<Id>) {
+    let (mut former, mut changed, mut removed) = (former.into_iter().peekable(), Vec::new(), Vec::new());
+    for present in present {
+        removed.extend(std::iter::from_fn(|| former.next_if(|(id, _)| *id < present.0)));
+        if former.next_if(|(id, _)| *id == present.0) != Some(*present) {
+            changed.push(present.0);
+        }
+    }
+    (changed, removed.into_iter().chain(former).map(|(id, _)| id).collect())
 }
 
 /// The stream of the volumes that are attached to a gateway.
@@ -56,22 +64,33 @@ impl Sent {
 pub struct GatewayWatch {
     gateway: GatewayId,
     sent: Sent,
+    /// The nodes whose addresses the gateway has, with their revisions.
+    nodes: Vec<(NodeId, u64)>,
 }
 
 impl GatewayWatch {
     /// A stream that has sent nothing yet.
     pub fn new(gateway: GatewayId, takes_differences: bool) -> Self {
-        Self { gateway, sent: Sent::new(takes_differences) }
+        Self { gateway, sent: Sent::new(takes_differences), nodes: Vec::new() }
     }
 
     /// The next message, if there is news. Finding that there is none is cheap.
     pub fn next(&mut self, state: &State) -> Option<v1::GatewayView> {
         let present = state.volumes_attached_to(&self.gateway).map(|volume| (volume.id, volume.revision));
-        let (volumes, difference) = self.sent.next(state.gateway_revision(&self.gateway), present)?;
+        let (volumes, mut difference) =
+            self.sent.next(state, state.gateway_revision(&self.gateway), present)?;
+        let mut nodes = nodes_of(state, state.volumes_attached_to(&self.gateway));
+        let present = nodes.iter().map(|node| (*node, state.entry_revision(*node))).collect();
+        let former = std::mem::replace(&mut self.nodes, present);
+        if let Some(difference) = &mut difference {
+            let (changed, removed) = compare(former, &self.nodes);
+            difference.nodes = changed.iter().chain(&removed).map(|id| id.0).collect();
+            nodes = changed;
+        }
         Some(v1::GatewayView {
             revision: state.revision(),
             volumes: volumes.iter().map(|id| gateway_volume(&state.volumes()[id])).collect(),
-            nodes: node_addresses(state, state.volumes_attached_to(&self.gateway)),
+            nodes: node_addresses(state, &nodes),
             cluster_id: state.cluster_id().map(|id| id.0.to_vec()).unwrap_or_default(),
             difference,
         })
@@ -95,9 +114,17 @@ impl NodeWatch {
 
     /// The next message, if there is news. Finding that there is none is cheap.
     pub fn next(&mut self, state: &State) -> Option<v1::ReplicaAssignments> {
-        let knows_roster = self.sent.revision >= Some(state.roster_revision());
+        let last = self.sent.revision.unwrap_or_default();
         let revision = state.node_revision(self.node).max(state.roster_revision());
-        let (volumes, difference) = self.sent.next(revision, state.volumes_on(self.node))?;
+        let (volumes, mut difference) = self.sent.next(state, revision, state.volumes_on(self.node))?;
+        let roster = match &mut difference {
+            None => Some(roster(state, state.nodes().values())),
+            Some(_) if last >= state.roster_revision() => None,
+            Some(difference) => {
+                difference.nodes = state.nodes_changed_after(last).map(|id| id.0).collect();
+                Some(roster(state, difference.nodes.iter().filter_map(|id| state.nodes().get(&NodeId(*id)))))
+            }
+        };
         let here = volumes.iter().flat_map(|id| state.replicas_of(*id, self.node));
         let here = here.filter(|(.., replica)| replica.disk == self.disk);
         let replicas = here.map(|(volume, segment, generation, replica)| v1::ReplicaAssignment {
@@ -114,7 +141,7 @@ impl NodeWatch {
             revision: state.revision(),
             replicas: replicas.collect(),
             volumes: volumes.iter().map(|id| description(&state.volumes()[id])).collect(),
-            roster: (difference.is_none() || !knows_roster).then(|| roster(state)),
+            roster,
             deleted: state.deleted_volumes().map(|id| id.0).collect(),
             difference,
         })
@@ -134,7 +161,7 @@ fn description(volume: &Volume) -> v1::Volume {
     }
 }
 
-fn roster(state: &State) -> v1::Roster {
+fn roster<'a>(state: &State, nodes: impl Iterator<Item = &'a Node>) -> v1::Roster {
     let node = |node: &Node| v1::RosterNode {
         id: node.id.0,
         name: node.name.clone(),
@@ -143,7 +170,7 @@ fn roster(state: &State) -> v1::Roster {
         labels: node.labels.clone(),
     };
     v1::Roster {
-        nodes: state.nodes().values().map(node).collect(),
+        nodes: nodes.map(node).collect(),
         quotas: state.quotas().clone(),
         overcommit_percent: state.overcommit_percent(),
     }

@@ -74,6 +74,8 @@ pub(crate) struct Index {
     pub(crate) deleted: BTreeSet<VolumeId>,
     /// See [`State::roster_revision`].
     pub(crate) roster: u64,
+    /// When each node's address or entry in the roster last changed, or the node was removed.
+    pub(crate) entries: BTreeMap<NodeId, u64>,
     /// Volumes that keep a copy near their clients.
     pub(crate) local: BTreeSet<VolumeId>,
     /// The state's revision when the index was built. It stands for nodes and gateways without an entry: they may have
@@ -202,6 +204,7 @@ impl State {
 
     /// A node's addresses have changed, which its gateways must learn.
     pub(crate) fn node_moved(&mut self, node: NodeId) {
+        self.index.entries.insert(node, self.revision);
         let volumes: BTreeSet<VolumeId> = self.volumes_on(node).map(|(id, _)| id).collect();
         for id in volumes {
             let attachment = self.volumes.get(&id).and_then(|volume| volume.attachment.as_ref());

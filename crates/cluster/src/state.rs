@@ -316,6 +316,21 @@ impl State {
         self.index.roster
     }
 
+    /// The nodes whose addresses or entries in the roster have changed after a revision, including removed ones.
+    pub fn nodes_changed_after(&self, revision: u64) -> impl Iterator<Item = NodeId> {
+        self.index.entries.iter().filter(move |(_, at)| **at > revision).map(|(node, _)| *node)
+    }
+
+    /// The revision at which a node's address or entry in the roster last changed.
+    pub fn entry_revision(&self, node: NodeId) -> u64 {
+        self.index.entries.get(&node).copied().unwrap_or(self.index.built)
+    }
+
+    /// The revision of the snapshot that this state began with. It is not known what changed before that.
+    pub fn first_revision(&self) -> u64 {
+        self.index.built
+    }
+
     /// The deleted volumes that still have replicas.
     pub fn deleted_volumes(&self) -> impl Iterator<Item = VolumeId> {
         self.index.deleted.iter().copied()

@@ -135,8 +135,8 @@ impl AttachmentReport {
 
 impl From<&v1::AttachmentReport> for AttachmentReport {
     fn from(message: &v1::AttachmentReport) -> Self {
-        let message = message.clone().packed();
-        let usual = packed::Replicas::new(&message.runs, message.states);
+        let message = if message.is_packed() { message } else { &message.clone().packed() };
+        let usual = packed::Replicas::new(&message.runs, message.states.clone());
         let generations =
             message.settled.iter().copied().chain(message.segments.iter().map(|report| report.generation));
         let totals = (
@@ -153,9 +153,9 @@ impl From<&v1::AttachmentReport> for AttachmentReport {
             clients: message.clients,
             lossy: message.lossy,
             available: message.available,
-            detail: message.detail,
+            detail: message.detail.clone(),
             usual,
-            settled: message.settled,
+            settled: message.settled.clone(),
             totals,
             others: message.replicas.iter().map(replica).collect(),
             segments: message.segments.iter().map(segment).collect(),

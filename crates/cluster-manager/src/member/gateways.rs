@@ -87,7 +87,7 @@ fn attached(id: VolumeId, epoch: Epoch, previous: Option<Previous>, state: &Stat
     })?;
     let reply = v1::AttachReply {
         volume: Some(view::gateway_volume(volume)),
-        nodes: view::node_addresses(state, std::iter::once(volume)),
+        nodes: view::node_addresses(state, &view::nodes_of(state, [volume])),
         cluster_id: state.cluster_id().map(|id| id.0.to_vec()).unwrap_or_default(),
         previous_epoch: previous.map_or(0, |previous| previous.epoch.0),
         previous_instance: previous.map(|previous| previous.instance.0.to_vec()).unwrap_or_default(),

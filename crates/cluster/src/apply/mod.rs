@@ -46,6 +46,16 @@ pub fn apply(state: &mut State, command: &Command) -> Result<Outcome, Refusal> {
         state.revision -= 1;
     } else if changes_roster {
         state.index.roster = state.revision;
+        if let (
+            Command::RemoveNode { node, .. }
+            | Command::SetNodeMode { node, .. }
+            | Command::LabelNode { node, .. },
+            _,
+        )
+        | (_, Ok(Outcome::Node(node))) = (command, &result)
+        {
+            state.index.entries.insert(*node, state.revision);
+        }
     }
     result
 }
