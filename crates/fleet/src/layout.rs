@@ -1,7 +1,7 @@
 //! What a fleet consists of when it starts.
 
 use quoin_cluster::command::RegisterNode;
-use quoin_cluster::{Candidate, Command, Placement, State, apply};
+use quoin_cluster::{Candidate, Command, Placement, State, apply, machine};
 use quoin_cluster_manager::Survivor;
 use quoin_disk::Dir;
 use quoin_types::limits::SEGMENT_BYTES_DEFAULT;
@@ -59,11 +59,30 @@ impl Layout {
         }
     }
 
-    /// Fills the empty directory of the first manager. The commands are applied without raft, which is faster.
+    /// Fills the empty directory of the first manager.
     pub fn write(&self, directory: &dyn Dir) {
-        let mut state = State::found(CLUSTER, HistoryId(id(1)), BTreeMap::new());
+        let state = self.fill(State::found(CLUSTER, HistoryId(id(1)), BTreeMap::new()));
+        Survivor::with_state(directory, state)
+            .and_then(|first| first.recover(1, [id(1), id(2)]))
+            .expect("an empty directory");
+    }
+
+    /// The state of three managers that are not upgraded to format 5 yet.
+    pub fn older_state(&self) -> State {
+        let (mut state, managers) =
+            (State::default(), (1..=3).map(|number| (number, number.to_string())).collect());
+        apply(&mut state, &Command::InitCluster { cluster_id: CLUSTER, managers }).expect("a new cluster");
+        self.fill(state)
+    }
+
+    /// The commands are applied without raft, which is faster.
+    fn fill(&self, mut state: State) -> State {
         for number in 1..=self.nodes {
-            apply(&mut state, &Command::RegisterNode(self.node(number))).expect("a new node");
+            let mut node = self.node(number);
+            if !machine::may_use(&state) {
+                node.machine.clear();
+            }
+            apply(&mut state, &Command::RegisterNode(node)).expect("a new node");
         }
         for number in 1..=self.volumes {
             let create = self.create(&state, number);
@@ -90,9 +109,7 @@ impl Layout {
             )
             .expect("a ready volume");
         }
-        Survivor::with_state(directory, state)
-            .and_then(|first| first.recover(1, [id(1), id(2)]))
-            .expect("an empty directory");
+        state
     }
 
     pub(crate) fn used_bytes(&self, state: &State, node: NodeId) -> u64 {

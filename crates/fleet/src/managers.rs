@@ -3,14 +3,16 @@
 use crate::layout::id;
 use crate::{STEP, STEPS_PER_HEARTBEAT};
 use prost::Message;
+use quoin_api::v1;
 use quoin_cluster::{RequestId, State};
+use quoin_cluster_manager::Survivor;
 use quoin_cluster_manager::member::{
     Answer, Asked, Greeted, Member, MemberConfig, OutboundMessage, Request, Ticket,
 };
 use quoin_disk::Dir;
 use quoin_os::clock;
 use quoin_types::Moment;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// How long a manager may take for a request.
@@ -37,6 +39,8 @@ pub struct Meter {
 pub struct Managers {
     /// What they have done since this was last reset.
     pub meter: Meter,
+    /// The numbers of those that look like the released version to the others: they do not greet.
+    pub older: BTreeSet<u64>,
     members: Vec<Member>,
     directories: Vec<Box<dyn Dir>>,
     replace_after: Duration,
@@ -52,6 +56,7 @@ impl Managers {
     pub(crate) fn new(replace_after: Duration) -> Self {
         Self {
             meter: Meter::default(),
+            older: BTreeSet::new(),
             members: Vec::new(),
             directories: Vec::new(),
             replace_after,
@@ -82,7 +87,7 @@ impl Managers {
     }
 
     /// Starts the next manager, and returns its number.
-    pub(crate) fn add(&mut self, directory: Box<dyn Dir>) -> u64 {
+    pub fn add(&mut self, directory: Box<dyn Dir>) -> u64 {
         self.directories.push(directory);
         self.open(self.members.len());
         self.members.len() as u64
@@ -92,6 +97,17 @@ impl Managers {
     pub fn restart(&mut self, index: usize) {
         self.members.remove(index);
         self.open(index);
+    }
+
+    /// Loses all managers but the first, and does to its directory what `quoin manager recover` does.
+    pub fn recover_from_first(&mut self) {
+        self.members.clear();
+        self.directories.truncate(1);
+        self.count += 2;
+        Survivor::read(&*self.directories[0])
+            .and_then(|first| first.recover(1, [id(self.count - 1), id(self.count)]))
+            .expect("a good directory");
+        self.open(0);
     }
 
     fn open(&mut self, index: usize) {
@@ -185,7 +201,17 @@ impl Managers {
             .ok()
             .map(|number| number - 1)
             .filter(|index| *index < self.members.len());
+        let is_older = |index: usize| self.older.contains(&(index as u64 + 1));
+        let has_older = is_older(from) || to.is_some_and(is_older);
         match (message, to) {
+            (OutboundMessage::Greeting { address, .. }, _) if has_older => {
+                self.members[from].greeted(address, &Greeted::Older, self.now);
+            }
+            (OutboundMessage::Raft { envelope, .. }, Some(to)) if has_older => {
+                let envelope =
+                    v1::RaftEnvelope { process: Vec::new(), for_process: Vec::new(), ..envelope.clone() };
+                self.members[to].on_message(&envelope, self.now);
+            }
             (OutboundMessage::Greeting { address, greeting }, to) => {
                 let greeted = to.map_or(Greeted::Silent, |to| {
                     Greeted::Answer(Box::new(self.members[to].greet(greeting, self.now)))

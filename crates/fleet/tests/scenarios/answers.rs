@@ -87,3 +87,15 @@ fn all_nodes_of_a_volume_learn_when_its_last_segment_has_more_voters() {
     create(&mut fleet, "everywhere", 7, None).unwrap();
     assert_eq!(fleet.state().volume_named("volume-1").unwrap().fewest_voters(), 4);
 }
+
+#[test]
+fn news_of_one_node_costs_each_watcher_the_same_in_a_larger_cluster() {
+    let [small, large] = [12, 48].map(|nodes| {
+        let mut fleet = start(Layout { nodes, ..USUAL });
+        fleet.managers.meter = Meter::default();
+        set_mode(&mut fleet, 1, v1::NodeMode::Cordoned);
+        fleet.run(SECOND);
+        fleet.managers.meter.watch_bytes / nodes as usize
+    });
+    assert!(small > 0 && large <= small + 2, "{small} and {large} bytes");
+}

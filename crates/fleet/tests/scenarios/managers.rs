@@ -1,0 +1,90 @@
+//! Managers that are upgraded one by one, or lost but for one.
+
+use crate::*;
+use prost::Message as _;
+use quoin_disk::OsDir;
+use raft::eraftpb::{ConfState, HardState, Snapshot, SnapshotMetadata};
+use std::path::Path;
+
+/// A directory in store format 1, with a snapshot at index 1 of term 1.
+fn older_directory(path: &Path, layout: Layout) -> Box<OsDir> {
+    let conf_state = Some(ConfState { voters: vec![1, 2, 3], ..Default::default() });
+    let metadata = Some(SnapshotMetadata { conf_state, index: 1, term: 1 });
+    std::fs::create_dir(path).unwrap();
+    let database = redb::Database::create(path.join("raft.redb")).unwrap();
+    let transaction = database.begin_write().unwrap();
+    for (key, value) in [
+        ("format", b"1".to_vec()),
+        ("hard_state", HardState { term: 1, vote: 0, commit: 1 }.encode_to_vec()),
+        ("snapshot", Snapshot { data: layout.older_state().encode(), metadata }.encode_to_vec()),
+        ("compacted", 1_u64.to_le_bytes().repeat(2)),
+    ] {
+        let mut meta = transaction.open_table(redb::TableDefinition::<&str, &[u8]>::new("meta")).unwrap();
+        meta.insert(key, value.as_slice()).unwrap();
+    }
+    transaction.commit().unwrap();
+    Box::new(OsDir::open(path).unwrap())
+}
+
+/// A fleet in which an upgraded manager leads, and only the third is not upgraded.
+fn half_upgraded(root: &Path, layout: Layout) -> Fleet {
+    let directory = |name| older_directory(&root.join(name), layout);
+    let mut fleet = Fleet::open(layout, directory("1"));
+    fleet.managers.add(directory("2"));
+    let third = fleet.managers.add(directory("3"));
+    fleet.managers.older.insert(third);
+    loop {
+        fleet.until(MINUTE, |fleet| fleet.managers.leader().leads() && is_healthy(fleet));
+        if !fleet.managers.members()[2].leads() {
+            return fleet;
+        }
+        fleet.managers.restart(2);
+    }
+}
+
+#[test]
+fn new_commands_wait_for_the_last_manager_but_repairs_do_not() {
+    let root = tempfile::tempdir().unwrap();
+    let mut fleet = half_upgraded(root.path(), USUAL);
+    assert_says(&fleet, "not all cluster managers are upgraded");
+    let quota = Request::SetQuota(v1::SetQuotaRequest { prefix: "a".to_owned(), bytes: Some(1 << 40) });
+    let refused = fleet.ask(&quota).unwrap_err();
+    assert!(refused.message.contains("manager 3"), "{refused:?}");
+    create(&mut fleet, "new", 3, None).unwrap();
+    fleet.nodes[0].kill();
+    fleet.until(15 * MINUTE, |fleet| copies_on(fleet, 1) == 0 && is_at_rest(fleet));
+    assert_eq!((fleet.state().format(), fleet.state().events().after(0).count()), (4, 0));
+
+    fleet.managers.older.clear();
+    fleet.managers.restart(2);
+    fleet.until(MINUTE, |fleet| fleet.state().format() == 5);
+    fleet.ask(&quota).unwrap();
+    fleet.run(5 * SECOND);
+    assert!(fleet.managers.members().iter().all(|member| *member.state() == *fleet.state()));
+    assert_in_three_zones(&fleet);
+}
+
+/// The state of format 4 does not say why a copy is made.
+#[test]
+fn moves_to_new_nodes_are_completed_during_an_upgrade() {
+    let root = tempfile::tempdir().unwrap();
+    let mut fleet = half_upgraded(root.path(), Layout { replace_after: MINUTE, ..USUAL });
+    fleet.add_node();
+    fleet.until(10 * MINUTE, |fleet| copies_on(fleet, 13) >= 3);
+}
+
+#[test]
+fn the_only_survivor_finishes_a_repair_and_takes_in_new_managers() {
+    let mut fleet = start(USUAL);
+    fleet.nodes[0].kill();
+    fleet.until(11 * MINUTE, |fleet| fleet.state().changing_volumes().next().is_some());
+    let epoch = |fleet: &Fleet| fleet.state().volume_named("volume-1").unwrap().epoch.0;
+    let before = epoch(&fleet);
+    fleet.managers.recover_from_first();
+    (0..2).for_each(|_| fleet.add_manager(Box::new(MemDir::new())));
+    fleet.until(5 * MINUTE, |fleet| copies_on(fleet, 1) == 0 && is_at_rest(fleet));
+    assert_in_three_zones(&fleet);
+    fleet.ask(&fleet.gateways[1].attach("volume-1")).unwrap();
+    assert!(epoch(&fleet) > before + 1000, "the lost managers may have given out the next epochs");
+    assert_eq!(fleet.state().managers().len(), 3);
+}
