@@ -1,0 +1,133 @@
+# Alerts for Prometheus. Restarts and memory need the metrics of kube-state-metrics and of kubelet.
+groups:
+  - name: quoin-machine
+    rules:
+      - alert: QuoinDiskFilling
+        expr: quoin_storage_node_used_bytes / quoin_storage_node_capacity_bytes > 0.85
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            The disk of {{ $labels.pod }} is {{ $value | humanizePercentage }} full. Add storage, or trim volumes.
+      - alert: QuoinFilesystemFull
+        expr: quoin_storage_node_filesystem_full > 0 or quoin_manager_filesystem_full > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: Other programs have filled the filesystem of {{ $labels.pod }} on {{ $labels.node }}.
+      - alert: QuoinDiskDamagesData
+        expr: increase(quoin_storage_node_damage_found_total[1d]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: The disk of {{ $labels.pod }} returned damaged data. Replace it if that happens again.
+      - alert: QuoinStorageNodeAway
+        expr: (quoin_manager_nodes - quoin_manager_nodes_online > 0) and quoin_manager_raft_is_leader == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: A storage node is unreachable. Start it, or remove it if it is gone for good.
+  - name: quoin-process
+    rules:
+      - alert: QuoinProcessDown
+        expr: up{job="quoin-metrics"} == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The container {{ $labels.container }} of {{ $labels.pod }} does not answer.
+      - alert: QuoinProcessRestarting
+        expr: increase(kube_pod_container_status_restarts_total{namespace="quoin-system", pod=~"quoin-.*"}[30m]) > 2
+        labels: {severity: warning}
+        annotations:
+          summary: The container {{ $labels.container }} of {{ $labels.pod }} keeps restarting.
+      - alert: QuoinMemoryHigh
+        expr: |-
+          max by (pod, container) (container_memory_rss{namespace="quoin-system", pod=~"quoin-.*", container!=""})
+          > (
+            0.9 * max by (pod, container) (
+              kube_pod_container_resource_limits{namespace="quoin-system", resource="memory"}
+            )
+            or 4 * 2^30 * group by (pod, container) (container_memory_rss{namespace="quoin-system"})
+          )
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: A container of {{ $labels.pod }} uses over 90 % of its memory limit, or 4 GiB if it has none.
+  - name: quoin-volume
+    rules:
+      - alert: QuoinWritesWaiting
+        expr: quoin_gateway_volumes_unavailable > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: Volumes on {{ $labels.node }} lack a majority of their copies. `quoin status` says what to start.
+      - alert: QuoinDisksNotServed
+        expr: quoin_csi_devices{state!="serving"} > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: Disks on {{ $labels.node }} are in the state {{ $labels.state }}. Look at Quoin's pods there.
+      - alert: QuoinCopiesMissing
+        expr: quoin_gateway_replicas_missing > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Volumes on {{ $labels.node }} lack copies. The next loss may make their writes wait.
+      - alert: QuoinCopiesNotRebuilt
+        expr: max(quoin_manager_lost_copies) > 0
+        for: 2h
+        labels: {severity: warning}
+        annotations:
+          summary: Lost copies have not been rebuilt. `quoin status` says why.
+      - alert: QuoinDamageNotRepaired
+        expr: quoin_storage_node_damaged_extents > 0
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: Data of {{ $labels.pod }} is damaged, and no good copy is in reach.
+  - name: quoin-service
+    rules:
+      - alert: QuoinNoLeader
+        expr: absent(quoin_manager_raft_has_leader == 1)
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: The managers have no leader. Volumes cannot be created, attached or failed over.
+      - alert: QuoinAttachesFailing
+        expr: |-
+          sum by (method, node) (
+            rate(quoin_csi_calls_total{method=~"(?i).*(publish|stage)Volume", code!="Ok"}[5m])
+          ) > 0
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: The call {{ $labels.method }} keeps failing on {{ $labels.node }}. The pods' events say why.
+      - alert: QuoinProvisioningFailing
+        expr: |-
+          sum by (method, node) (
+            rate(quoin_csi_calls_total{method=~"(Create|Delete|.*Expand)Volume", code!="Ok"}[5m])
+          ) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: The call {{ $labels.method }} keeps failing. The claims' events say why.
+      - alert: QuoinSnapshotsFailing
+        expr: |-
+          sum by (method, node) (
+            rate(quoin_csi_calls_total{method=~"CreateSnapshot", code!="Ok"}[5m])
+          ) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: Snapshots keep failing, so whatever is scheduled to take them is late.
+      - alert: QuoinFailoverHeld
+        expr: max(quoin_failover_nodes{state="held"}) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: Machines are silent, but their pods are not moved, because the network may be at fault.
+      - alert: QuoinOperatorFailing
+        expr: sum by (task) (rate(quoin_operator_errors_total[5m])) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: The operator's task {{ $labels.task }} keeps failing. Its log says why.

@@ -1,0 +1,43 @@
+{{- $class := .Values.storageClass }}
+{{- $copies := (include "quoin.layout" . | fromJson).copies }}
+{{- if $class.create }}
+{{- range $name, $policy := dict "quoin" "Delete" "quoin-retain" "Retain" }}
+---
+apiVersion: storage.k8s.io/v1
+kind: StorageClass
+metadata:
+  {{- include "quoin.clusterMetadata" (list $ $name) | nindent 2 }}
+  {{- if and $class.default (eq $name "quoin") }}
+  annotations:
+    storageclass.kubernetes.io/is-default-class: "true"
+  {{- end }}
+provisioner: csi.quoin.io
+reclaimPolicy: {{ $policy }}
+allowVolumeExpansion: true
+volumeBindingMode: WaitForFirstConsumer
+parameters:
+  replicas: {{ quote $copies }}
+  durability: {{ $class.durability }}
+  csi.storage.k8s.io/fstype: {{ $class.fsType }}
+{{- end }}
+{{- if include "quoin.snapshots" . }}
+---
+apiVersion: snapshot.storage.k8s.io/v1
+kind: VolumeSnapshotClass
+metadata:
+  {{- include "quoin.clusterMetadata" (list . "quoin") | nindent 2 }}
+driver: csi.quoin.io
+deletionPolicy: Delete
+{{- end }}
+{{- end }}
+{{- range $role, $_ := include "quoin.localDirs" . | fromJson }}
+---
+# Only for Quoin's own pods. The operator gives each claim a local volume, which keeps the pod where its data is.
+apiVersion: storage.k8s.io/v1
+kind: StorageClass
+metadata:
+  {{- include "quoin.clusterMetadata" (list $ (print "quoin-local-" $role)) | nindent 2 }}
+provisioner: csi.quoin.io/local
+reclaimPolicy: Retain
+volumeBindingMode: WaitForFirstConsumer
+{{- end }}

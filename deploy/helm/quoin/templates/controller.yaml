@@ -1,0 +1,115 @@
+{{- $any := include "quoin.anyAddress" . -}}
+{{- $localClasses := list -}}
+{{- range $role, $dir := include "quoin.localDirs" . | fromJson -}}
+  {{- $localClasses = append $localClasses (printf "quoin-local-%s=%s" $role $dir) -}}
+{{- end -}}
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  {{- include "quoin.metadata" (list . "controller") | nindent 2 }}
+spec:
+  replicas: {{ .Values.controller.replicas }}
+  strategy:
+    rollingUpdate: {maxSurge: 1, maxUnavailable: 0}
+  selector:
+    matchLabels: {{ include "quoin.selector" "controller" }}
+  template:
+    metadata:
+      labels: {{ include "quoin.selector" "controller" }}
+      annotations:
+        kubectl.kubernetes.io/default-container: controller
+    spec:
+      serviceAccountName: quoin-controller
+      {{- include "quoin.pod" (list . .Values.controller) | nindent 6 }}
+      {{- include "quoin.tolerations" (list . .Values.controller) | nindent 6 }}
+      {{- include "quoin.restricted" . | nindent 6 }}
+      # A failover needs a controller that survives. Unlike anti-affinity, this also fits a single machine.
+      topologySpreadConstraints:
+        - topologyKey: kubernetes.io/hostname
+          maxSkew: 1
+          whenUnsatisfiable: DoNotSchedule
+          nodeTaintsPolicy: Honor
+          matchLabelKeys: [pod-template-hash]
+          labelSelector:
+            matchLabels: {{ include "quoin.selector" "controller" }}
+      containers:
+        - name: controller
+          {{- include "quoin.container" (list . .Values.controller) | nindent 10 }}
+          args:
+            - csi
+            - controller
+            - --endpoint=unix:///csi/csi.sock
+            - --managers={{ include "quoin.managers" . }}
+            {{- with .Values.node.volumesMax }}
+            - --volumes-per-node={{ . }}
+            {{- end }}
+            - --admin-listen={{ $any }}:7431
+          ports: [{name: admin, containerPort: 7431}]
+          {{- include "quoin.probes" "admin" | nindent 10 }}
+          {{- include "quoin.confined" . | nindent 10 }}
+          volumeMounts: [{name: csi, mountPath: /csi}]
+        - name: operator
+          {{- include "quoin.container" (list . .Values.controller) | nindent 10 }}
+          args:
+            - csi
+            - operator
+            - --managers={{ include "quoin.managers" . }}
+            - --namespace={{ .Release.Namespace }}
+            - --node=$(NODE_NAME)
+            - --failover={{ .Values.failover.enabled }}
+            - --failover-after={{ .Values.failover.after }}
+            {{- with $localClasses }}
+            - {{ include "quoin.text" (print "--local-classes=" (join "," .)) }}
+            {{- end }}
+            - --admin-listen={{ $any }}:7451
+          ports: [{name: operator-admin, containerPort: 7451}]
+          {{- include "quoin.probes" "operator-admin" | nindent 10 }}
+          {{- include "quoin.confined" . | nindent 10 }}
+        {{- include "quoin.sidecar" (list . "csi-attacher") | nindent 8 }}
+            - --timeout=30s
+            - --default-fstype=ext4
+            # With the defaults, an election, a few retries or 30 volumes each take longer than a whole failover may.
+            - --leader-election
+            - --leader-election-lease-duration=5s
+            - --leader-election-renew-deadline=3s
+            - --leader-election-retry-period=1s
+            - --retry-interval-start=100ms
+            - --retry-interval-max=1s
+            - --kube-api-qps=200
+            - --kube-api-burst=400
+            - --worker-threads=50
+          volumeMounts: [{name: csi, mountPath: /csi}]
+        {{- include "quoin.sidecar" (list . "csi-provisioner") | nindent 8 }}
+            - --timeout=60s
+            - --leader-election
+            - --default-fstype=ext4
+            - --extra-create-metadata
+            - --enable-capacity
+            - --capacity-ownerref-level=2
+            # After an install, the first pods wait until the capacity is known.
+            - --capacity-poll-interval=15s
+            - --retry-interval-max=30s
+            - --kube-api-qps=200
+            - --kube-api-burst=400
+          env:
+            - {name: NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
+            - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
+          volumeMounts: [{name: csi, mountPath: /csi}]
+        {{- include "quoin.sidecar" (list . "csi-resizer") | nindent 8 }}
+            - --timeout=60s
+            - --leader-election
+            # Volumes grow while they are in use, so the resizer need not watch all pods.
+            - --handle-volume-inuse-error=false
+            - --retry-interval-max=30s
+            - --kube-api-qps=200
+            - --kube-api-burst=400
+          volumeMounts: [{name: csi, mountPath: /csi}]
+        {{- if include "quoin.snapshots" . }}
+        {{- include "quoin.sidecar" (list . "csi-snapshotter") | nindent 8 }}
+            - --timeout=60s
+            - --leader-election
+            - --feature-gates=CSIVolumeGroupSnapshot=false
+          volumeMounts: [{name: csi, mountPath: /csi}]
+        {{- end }}
+      volumes:
+        - {name: csi, emptyDir: {}}

@@ -1,0 +1,20 @@
+{{- if .Values.networkPolicy.enabled -}}
+# The roles do not authenticate each other, so this is what keeps other pods away from the data.
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  {{- include "quoin.metadata" (list . "network") | nindent 2 }}
+spec:
+  podSelector:
+    matchLabels: {app.kubernetes.io/name: quoin}
+  policyTypes: [Ingress]
+  ingress:
+    - from:
+        - podSelector:
+            matchLabels: {app.kubernetes.io/name: quoin}
+    # The admin ports only serve health and metrics.
+    - ports: [{port: 7401}, {port: 7411}, {port: 7421}, {port: 7431}, {port: 7441}, {port: 7451}]
+      {{- with .Values.networkPolicy.metricsFrom }}
+      from: {{ toJson . }}
+      {{- end }}
+{{- end }}

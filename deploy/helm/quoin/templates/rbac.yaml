@@ -1,0 +1,92 @@
+{{- $namespace := quote .Release.Namespace }}
+{{- range list "manager" "storage" "controller" "node" "attach" }}
+---
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  {{- include "quoin.metadata" (list $ .) | nindent 2 }}
+{{- end }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  {{- include "quoin.clusterMetadata" (list . "quoin-controller") | nindent 2 }}
+rules:
+  # The sidecars. The operator needs some of these, too.
+  - {apiGroups: [""], resources: [persistentvolumes], verbs: [get, list, watch, create, patch, delete]}
+  - {apiGroups: [""], resources: [persistentvolumeclaims], verbs: [get, list, watch, update]}
+  - {apiGroups: [""], resources: [persistentvolumeclaims/status], verbs: [patch]}
+  - {apiGroups: [""], resources: [nodes], verbs: [get, list, watch]}
+  - {apiGroups: [""], resources: [events], verbs: [list, watch, create, update, patch]}
+  - apiGroups: [storage.k8s.io]
+    resources: [storageclasses, csinodes, volumeattributesclasses]
+    verbs: [get, list, watch]
+  - {apiGroups: [storage.k8s.io], resources: [volumeattachments], verbs: [get, list, watch, patch]}
+  - {apiGroups: [storage.k8s.io], resources: [volumeattachments/status], verbs: [patch]}
+  # The provisioner watches snapshots whenever the cluster has them.
+  - {apiGroups: [snapshot.storage.k8s.io], resources: [volumesnapshots], verbs: [get, list, watch, update]}
+  - {apiGroups: [snapshot.storage.k8s.io], resources: [volumesnapshotcontents], verbs: [get, list]}
+  {{- if include "quoin.snapshots" . }}
+  - {apiGroups: [snapshot.storage.k8s.io], resources: [volumesnapshotclasses], verbs: [get, list, watch]}
+  - {apiGroups: [snapshot.storage.k8s.io], resources: [volumesnapshotcontents], verbs: [watch, update, patch]}
+  - {apiGroups: [snapshot.storage.k8s.io], resources: [volumesnapshotcontents/status], verbs: [update, patch]}
+  {{- end }}
+  # Failover.
+  - {apiGroups: [""], resources: [nodes, nodes/status], verbs: [patch]}
+  - {apiGroups: [""], resources: [pods], verbs: [list, delete]}
+  - {apiGroups: [coordination.k8s.io], resources: [leases], verbs: [get]}
+---
+# A storage node reads its zone from its node.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  {{- include "quoin.clusterMetadata" (list . "quoin-storage") | nindent 2 }}
+rules:
+  - {apiGroups: [""], resources: [nodes], verbs: [get]}
+{{- range list "quoin-controller" "quoin-storage" }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  {{- include "quoin.clusterMetadata" (list $ .) | nindent 2 }}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: {{ . }}}
+subjects: [{kind: ServiceAccount, name: {{ . }}, namespace: {{ $namespace }}}]
+{{- end }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  {{- include "quoin.metadata" (list . "controller") | nindent 2 }}
+rules:
+  - {apiGroups: [coordination.k8s.io], resources: [leases], verbs: [get, list, watch, create, update, delete]}
+  # The provisioner publishes capacities, and makes its Deployment their owner.
+  - apiGroups: [storage.k8s.io]
+    resources: [csistoragecapacities]
+    verbs: [get, list, watch, create, update, patch, delete]
+  - {apiGroups: [""], resources: [pods], verbs: [get]}
+  - {apiGroups: [apps], resources: [replicasets], verbs: [get]}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  {{- include "quoin.metadata" (list . "controller") | nindent 2 }}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: quoin-controller}
+subjects: [{kind: ServiceAccount, name: quoin-controller, namespace: {{ $namespace }}}]
+{{- if .Values.openshift.enabled }}
+{{- $constraints := dict "privileged" (list "node" "attach") }}
+{{- if .Values.hostNetwork }}
+  {{- $_ := set $constraints "hostnetwork-v2" (list "manager" "storage") }}
+{{- end }}
+{{- range $constraint, $components := $constraints }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  {{- include "quoin.metadata" (list $ $constraint) | nindent 2 }}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: "system:openshift:scc:{{ $constraint }}"}
+subjects:
+  {{- range $components }}
+  - {kind: ServiceAccount, name: quoin-{{ . }}, namespace: {{ $namespace }}}
+  {{- end }}
+{{- end }}
+{{- end }}

@@ -1,0 +1,76 @@
+{{- $any := include "quoin.anyAddress" . -}}
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  {{- include "quoin.metadata" (list . "storage") | nindent 2 }}
+spec:
+  replicas: {{ (include "quoin.layout" . | fromJson).storageNodes }}
+  {{- include "quoin.statefulSet" (list . "storage") | nindent 2 }}
+  template:
+    metadata:
+      labels: {{ include "quoin.selector" "storage" }}
+    spec:
+      serviceAccountName: quoin-storage
+      {{- include "quoin.pod" (list . .Values.storage) | nindent 6 }}
+      {{- include "quoin.tolerations" (list . .Values.storage) | nindent 6 }}
+      {{- include "quoin.network" . | nindent 6 }}
+      {{- include "quoin.restricted" . | nindent 6 }}
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector:
+                  matchLabels: {{ include "quoin.selector" "storage" }}
+            - weight: 1
+              podAffinityTerm:
+                topologyKey: {{ quote .Values.storage.zoneLabel }}
+                labelSelector:
+                  matchLabels: {{ include "quoin.selector" "storage" }}
+      initContainers:
+        - name: zone
+          {{- include "quoin.container" (list . .Values.storage) | nindent 10 }}
+          args:
+            - csi
+            - zone
+            - --node=$(NODE_NAME)
+            - {{ include "quoin.text" (print "--label=" .Values.storage.zoneLabel) }}
+            - --output=/config/zone.toml
+          {{- include "quoin.confined" . | nindent 10 }}
+          volumeMounts: [{name: config, mountPath: /config}]
+      containers:
+        - name: storage
+          {{- include "quoin.container" (list . .Values.storage) | nindent 10 }}
+            - {name: POD_IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
+            - {name: QUOIN_MANAGER, value: {{ include "quoin.managers" . | quote }}}
+          args:
+            - storage-node
+            - --config=/config/zone.toml
+            - --name=$(POD_NAME)
+            - --machine=$(NODE_NAME)
+            - --managers={{ include "quoin.managers" . }}
+            # Two pods on one machine get the same directory.
+            - --data-dir=/data/$(POD_NAME)
+            - --listen={{ $any }}:7410
+            # The managers pass a new address on at once, while DNS may serve the old one for 30 s.
+            - --advertise={{ ternary "[$(POD_IP)]" "$(POD_IP)" .Values.ipv6 }}:7410
+            - --admin-listen={{ $any }}:7411
+            {{- include "quoin.settings" .Values.storage.settings | indent 12 }}
+          ports:
+            - {name: storage, containerPort: 7410}
+            - {name: admin, containerPort: 7411}
+          # The pod is not ready until its copies are in sync, however long that takes. Updates and drains wait for it.
+          startupProbe:
+            exec:
+              command: [sh, -c, 'exec quoin node show $POD_NAME --in-sync']
+            periodSeconds: 3
+            timeoutSeconds: 20
+            failureThreshold: 100000000
+          {{- include "quoin.probes" "admin" | nindent 10 }}
+          {{- include "quoin.confined" . | nindent 10 }}
+          volumeMounts:
+            - {name: data, mountPath: /data}
+            - {name: config, mountPath: /config, readOnly: true}
+      volumes:
+        - {name: config, emptyDir: {}}

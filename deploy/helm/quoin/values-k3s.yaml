@@ -1,0 +1,7 @@
+# k3s works with the defaults. These two are where guides for other drivers often say otherwise.
+
+# Only very old installations have it below /var/lib/rancher/k3s/agent.
+kubeletDir: /var/lib/kubelet
+storageClass:
+  # k3s has a default class of its own, local-path.
+  default: false

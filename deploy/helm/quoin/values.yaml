@@ -1,0 +1,149 @@
+# docs/operations/kubernetes.md explains how to install and run Quoin.
+#
+# `auto` is decided at the first install, from the nodes that exist then, and kept in the ConfigMap quoin-layout.
+# Tools that render the chart without asking the cluster (`helm template`, Argo CD) get the layout for three workers.
+
+image:
+  # The name under which `cargo xtask image` builds it. Load it on every node, or push it and name your registry here.
+  repository: localhost/quoin
+  # Empty: the chart's appVersion.
+  tag: ""
+  pullPolicy: IfNotPresent
+  # Names of Secrets in the release's namespace.
+  pullSecrets: []
+
+# Where data is kept on each machine. Volumes that exist stay where they are when this changes.
+dataDir: /var/lib/quoin
+# k0s has /var/lib/k0s/kubelet, MicroK8s /var/snap/microk8s/common/var/lib/kubelet.
+kubeletDir: /var/lib/kubelet
+# Whether managers, storage nodes and the controller may run on control plane nodes. auto: with fewer than 3 workers.
+useControlPlane: auto
+# Managers, storage nodes and gateways use the machines' own network. That avoids the cost of an overlay, but no
+# NetworkPolicy protects them there: whoever reaches ports 7400 and 7410 can read and write every volume.
+hostNetwork: false
+# Set this if the pods' primary addresses are IPv6.
+ipv6: false
+
+log:
+  # For example info,quoin_gateway=debug.
+  filter: info
+  format: text
+
+manager:
+  # auto: 3, or 1 with fewer than 3 machines. A later change also needs `quoin manager add` or `remove`.
+  replicas: auto
+  # Cannot be changed later.
+  volume:
+    # Empty: a directory below dataDir, which the size does not limit.
+    storageClass: ""
+    size: 2Gi
+  # From docs/operations/settings.md, for example `replace_after: 30m`.
+  settings: {}
+  priorityClassName: system-cluster-critical
+  nodeSelector: {}
+  tolerations: []
+  resources:
+    requests: {cpu: 50m, memory: 128Mi}
+
+storage:
+  # auto: one for each machine. Drain and remove the storage nodes with the highest numbers before you lower it.
+  replicas: auto
+  # Cannot be changed later.
+  volume:
+    # Empty: a directory below dataDir, which the size does not limit. The setting `capacity` does.
+    storageClass: ""
+    size: 100Gi
+  # The label of a node that names its zone.
+  zoneLabel: topology.kubernetes.io/zone
+  # For example `capacity: 200GiB`.
+  settings: {}
+  priorityClassName: system-node-critical
+  nodeSelector: {}
+  tolerations: []
+  resources:
+    requests: {cpu: 100m, memory: 512Mi}
+
+# Do not limit the memory of the gateway or of attach: the kernel needs both to write back data when memory is short.
+gateway:
+  # For example `busy_poll: 0s`.
+  settings: {}
+  resources:
+    requests: {cpu: 100m, memory: 256Mi}
+
+attach:
+  # How long requests wait while a machine has no attach pod, before they fail. It has to cover pulling an image.
+  deadTimeout: 1h
+  resources:
+    requests: {cpu: 50m, memory: 64Mi}
+
+# The CSI node plugin. The gateway and attach run on the same machines, whatever their taints.
+node:
+  # Loads the kernel module nbd from the machine's /lib/modules.
+  loadModule: true
+  # The most volumes on one machine. 0: what its memory allows.
+  volumesMax: 0
+  maxUnavailable: 10%
+  priorityClassName: system-node-critical
+  # Must include the machines of managers and storage nodes, because these pods create the directories below dataDir.
+  nodeSelector: {}
+  resources:
+    requests: {cpu: 10m, memory: 32Mi}
+
+# The CSI controller plugin and the operator. The resources apply to each of the two.
+controller:
+  replicas: 2
+  priorityClassName: system-cluster-critical
+  nodeSelector: {}
+  tolerations: []
+  resources:
+    requests: {cpu: 10m, memory: 32Mi}
+
+# Moves the pods of a dead machine: see docs/operations/failover.md.
+failover:
+  enabled: true
+  after: 6s
+
+# The classes quoin and quoin-retain. Kubernetes does not let parameters change: delete the classes first.
+storageClass:
+  create: true
+  default: false
+  # Copies of each volume. auto: 3, or as many as there are storage nodes.
+  replicas: auto
+  durability: flush
+  fsType: ext4
+
+snapshots:
+  # auto: if the cluster has the VolumeSnapshot API now.
+  enabled: auto
+
+sidecars:
+  registry: registry.k8s.io/sig-storage
+  tags:
+    csi-attacher: v4.12.0
+    csi-node-driver-registrar: v2.17.0
+    csi-provisioner: v6.3.0
+    csi-resizer: v2.2.1
+    csi-snapshotter: v8.6.0
+  resources:
+    requests: {cpu: 10m, memory: 32Mi}
+
+networkPolicy:
+  enabled: true
+  # NetworkPolicy peers that may read health and metrics. Empty: everybody.
+  metricsFrom: []
+
+# The first two need the Prometheus operator. The labels are those by which Prometheus and Grafana select objects.
+monitoring:
+  serviceMonitor:
+    enabled: false
+    interval: 30s
+    labels: {}
+  rules:
+    enabled: false
+    labels: {}
+  dashboard:
+    enabled: false
+    labels: {grafana_dashboard: "1"}
+
+openshift:
+  enabled: false
