@@ -1,4 +1,11 @@
 {{- $any := include "quoin.anyAddress" . -}}
+# Not part of the pods' template, so that a change restarts nothing while a storage node is lost.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  {{- include "quoin.metadata" (list . "storage-names") | nindent 2 }}
+data: {{ .Values.storage.names | default dict | toJson }}
+---
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -9,6 +16,8 @@ spec:
   template:
     metadata:
       labels: {{ include "quoin.selector" "storage" }}
+      annotations:
+        kubectl.kubernetes.io/default-container: storage
     spec:
       serviceAccountName: quoin-storage
       {{- include "quoin.pod" (list . .Values.storage) | nindent 6 }}
@@ -39,6 +48,18 @@ spec:
             - --output=/config/zone.toml
           {{- include "quoin.confined" . | nindent 10 }}
           volumeMounts: [{name: config, mountPath: /config}]
+        - name: name
+          {{- include "quoin.container" (list . .Values.storage) | nindent 10 }}
+          command:
+            - sh
+            - -ec
+            - |
+              name=$POD_NAME
+              if [ -e /names/$POD_NAME ]; then name=$(cat /names/$POD_NAME); fi
+              echo $name >/config/name
+              echo "name = '$name'" | cat - /config/zone.toml >/config/storage-node.toml
+          {{- include "quoin.confined" . | nindent 10 }}
+          volumeMounts: [{name: config, mountPath: /config}, {name: names, mountPath: /names}]
       containers:
         - name: storage
           {{- include "quoin.container" (list . .Values.storage) | nindent 10 }}
@@ -46,8 +67,7 @@ spec:
             - {name: QUOIN_MANAGER, value: {{ include "quoin.managers" . | quote }}}
           args:
             - storage-node
-            - --config=/config/zone.toml
-            - --name=$(POD_NAME)
+            - --config=/config/storage-node.toml
             - --machine=$(NODE_NAME)
             - --managers={{ include "quoin.managers" . }}
             # Two pods on one machine get the same directory.
@@ -63,7 +83,7 @@ spec:
           # The pod is not ready until its copies are in sync, however long that takes. Updates and drains wait for it.
           startupProbe:
             exec:
-              command: [sh, -c, 'exec quoin node show $POD_NAME --in-sync']
+              command: [sh, -c, 'read name </config/name && exec quoin node show $name --in-sync']
             periodSeconds: 3
             timeoutSeconds: 20
             failureThreshold: 100000000
@@ -74,3 +94,4 @@ spec:
             - {name: config, mountPath: /config, readOnly: true}
       volumes:
         - {name: config, emptyDir: {}}
+        - {name: names, configMap: {name: quoin-storage-names}}
