@@ -2,7 +2,7 @@
 
 use crate::libtest::{self, Times};
 use crate::outcome::Outcome;
-use crate::{clock, lint, package, released, sim, tools, workspace};
+use crate::{chart, clock, image, lint, package, released, sim, tools, workspace};
 use std::panic::resume_unwind;
 use std::thread;
 use std::time::Duration;
@@ -24,7 +24,10 @@ pub(crate) fn run() -> bool {
         let is_built = built.has_passed();
         total = total.and(built);
         if is_built {
-            total = total.and(step("unit and property tests", unit_tests)).and(end_to_end_and_simulator());
+            total = total
+                .and(step("unit and property tests", unit_tests))
+                .and(step("chart and image", chart_and_image))
+                .and(end_to_end_and_simulator());
         }
     }
     println!("\n{} in total", minutes(begun.elapsed()));
@@ -54,6 +57,15 @@ fn unit_tests() -> Outcome {
         tests.env("PROPTEST_RNG_SEED", seed.to_string());
     }
     libtest::run(&mut tests, Times::Hidden)
+}
+
+/// Each of the two keeps only one processor busy.
+fn chart_and_image() -> Outcome {
+    let program = workspace::debug_program();
+    thread::scope(|scope| {
+        let image = scope.spawn(|| image::write(&program, package::Build::Debug));
+        check(chart::check(&program)).and(check(image.join().unwrap_or_else(|panic| resume_unwind(panic))))
+    })
 }
 
 /// The end-to-end tests mostly wait, so the simulator runs meanwhile, and the last release is built. These get a

@@ -37,7 +37,8 @@ pub(crate) fn run() -> Result<(), String> {
     if breaches.is_empty() { Ok(()) } else { Err(breaches.join("\n")) }
 }
 
-fn list(dir: &Path, files: &mut Vec<PathBuf>) -> std::io::Result<()> {
+/// Collects the project's files below a directory.
+pub(crate) fn list(dir: &Path, files: &mut Vec<PathBuf>) -> std::io::Result<()> {
     for entry in fs::read_dir(dir)? {
         let entry = entry?;
         let name = entry.file_name();

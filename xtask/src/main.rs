@@ -2,10 +2,12 @@
 
 mod apt;
 mod bench;
+mod chart;
 mod checks;
 mod clock;
 mod guest;
 mod history;
+mod image;
 mod libtest;
 mod lint;
 mod mutants;
@@ -24,11 +26,13 @@ use std::process::ExitCode;
 const USAGE: &str = "\
 usage: cargo xtask <command>
 
-  test    runs all checks: tools, lint, format, clippy, unit tests, simulator, packages, end-to-end tests
+  test    runs all checks: tools, lint, format, clippy, unit tests, chart, image, simulator, packages, end-to-end tests
   lint    checks the project's rules that no other tool checks
   tools   installs the programs that the end-to-end tests need, or says what is missing
   package builds a Debian package, and a tarball for other systems, in target/package; with --debug, it does so like the
           tests: sooner, and with assertions
+  image   builds the container image as an OCI archive in target/image; --debug is as for package
+  chart   checks the Helm chart, its alerts and its dashboard
   released
           builds the last release in target/released, for the tests of upgrades
   bench   runs benchmarks: `cargo xtask bench [disk|kill|micro|nbd [--seconds N] [--rounds N] [--only WORD,WORD]]`
@@ -53,6 +57,9 @@ fn main() -> ExitCode {
         ["tools"] => checks::report("tools", tools::run),
         ["package"] => checks::report("packages", || package::run(Build::Release)),
         ["package", "--debug"] => checks::report("packages", || package::run(Build::Debug)),
+        ["image"] => checks::report("image", || image::run(Build::Release)),
+        ["image", "--debug"] => checks::report("image", || image::run(Build::Debug)),
+        ["chart"] => checks::report("chart", chart::run),
         ["released"] => checks::report("the last release", released::build),
         ["bench"] => bench::run_all(&["micro", "disk", "kill", "nbd"], &[]),
         ["bench", which @ ("disk" | "kill" | "micro")] => bench::run_all(&[which], &[]),

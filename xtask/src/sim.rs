@@ -7,7 +7,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread;
 
 /// How many fresh seeds of each scenario `cargo xtask test` runs.
-const FRESH_SEEDS: [(&str, &str); 18] = [
+const FRESH_SEEDS: [(&str, &str); 19] = [
     ("default", "700"),
     ("moments", "300"),
     ("power", "200"),
@@ -18,6 +18,7 @@ const FRESH_SEEDS: [(&str, &str); 18] = [
     ("stewards", "100"),
     ("repairs", "100"),
     ("rebuilds", "100"),
+    ("fences", "100"),
     ("shrink", "100"),
     ("tails", "100"),
     ("rollbacks", "100"),

@@ -1,6 +1,6 @@
 //! The programs that the end-to-end tests need. A missing one is installed, unpacked, or reported.
 
-use crate::{guest, unpacked, workspace};
+use crate::{chart, guest, unpacked, workspace};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
@@ -21,7 +21,7 @@ const fn fixed(program: &'static str, package: &'static str) -> Tool {
     Tool { program, package, is_movable: false }
 }
 
-const TOOLS: [Tool; 16] = [
+const TOOLS: [Tool; 18] = [
     movable("qemu-img", "qemu-utils"),
     movable("qemu-storage-daemon", "qemu-utils"),
     movable("nbdcopy", "libnbd-bin"),
@@ -29,6 +29,8 @@ const TOOLS: [Tool; 16] = [
     movable("fio", "fio"),
     fixed("mkfs.ext4", "e2fsprogs"),
     fixed("e2fsck", "e2fsprogs"),
+    fixed("mkfs.xfs", "xfsprogs"),
+    fixed("socat", "socat"),
     movable("strace", "strace"),
     movable("qemu-system-x86_64", "qemu-system-x86"),
     fixed("blkid", "util-linux"),
@@ -40,6 +42,10 @@ const TOOLS: [Tool; 16] = [
     fixed("pip3", "python3-pip"),
 ];
 
+/// The programs that fetch what the checks of the chart need.
+const CHART_TOOLS: [Tool; 3] =
+    [movable("curl", "curl"), movable("zstd", "zstd"), fixed("pip3", "python3-pip")];
+
 /// The programs that the benchmarks need.
 const BENCH_TOOLS: [Tool; 3] =
     [movable("fio", "fio"), fixed("nbdkit", "nbdkit"), movable("qemu-nbd", "qemu-utils")];
@@ -48,7 +54,14 @@ const BENCH_TOOLS: [Tool; 3] =
 pub(crate) fn run() -> Result<(), String> {
     components()?;
     provide(&TOOLS, "the end-to-end tests need")?;
+    run_for_chart()?;
     guest::fetch()
+}
+
+/// The same as [`run`] for `cargo xtask chart`.
+pub(crate) fn run_for_chart() -> Result<(), String> {
+    provide(&CHART_TOOLS, "the checks of the chart need")?;
+    chart::tools::provide()
 }
 
 /// The same as [`run`] for `cargo xtask bench`.
@@ -104,7 +117,7 @@ fn refusal(who: &str, missing: &[&Tool], reason: &str) -> String {
     format!(
         "{who} programs that are missing: {}\n  {reason}\n  on Debian or Ubuntu: sudo apt-get install {packages}\n  \
          elsewhere: install the packages that have these programs (qemu, libnbd, nbdkit, fio with its nbd \
-         engine, e2fsprogs, strace, util-linux, xz, GnuTLS's tools)",
+         engine, e2fsprogs, xfsprogs, socat, strace, util-linux, xz, GnuTLS's tools)",
         names(missing)
     )
 }
@@ -114,7 +127,7 @@ fn missing(tools: &'static [Tool]) -> Vec<&'static Tool> {
 }
 
 /// Whether a program is unpacked, in `PATH`, or in a directory that is only in root's, as filesystem tools often are.
-fn is_there(program: &str) -> bool {
+pub(crate) fn is_there(program: &str) -> bool {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let root_dirs = ["/usr/local/sbin", "/usr/sbin", "/sbin"].map(PathBuf::from);
     let mut paths = std::env::split_paths(&path).chain(root_dirs).map(|dir| dir.join(program));

@@ -1,5 +1,7 @@
-//! Finds the workspace, and runs cargo and other programs in it.
+//! Finds the workspace, reads and writes files, and runs cargo and other programs in it.
 
+use std::fmt::Display;
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -14,6 +16,38 @@ pub(crate) fn target() -> PathBuf {
     let own = std::env::current_exe().unwrap_or_default();
     let found = own.ancestors().find(|dir| dir.join("CACHEDIR.TAG").exists());
     found.map_or_else(|| root().join("target"), Path::to_path_buf)
+}
+
+/// Quoin as the tests build it.
+pub(crate) fn debug_program() -> PathBuf {
+    target().join("debug/quoin")
+}
+
+/// Puts a path before an error.
+pub(crate) fn at<E: Display>(path: &Path) -> impl Fn(E) -> String {
+    move |error| format!("{}: {error}", path.display())
+}
+
+pub(crate) fn read(file: &Path) -> Result<String, String> {
+    fs::read_to_string(file).map_err(at(file))
+}
+
+pub(crate) fn write(file: &Path, content: impl AsRef<[u8]>) -> Result<(), String> {
+    fs::write(file, content).map_err(at(file))
+}
+
+/// Creates a directory, or deletes what is in it.
+pub(crate) fn empty_dir(dir: &Path) -> Result<(), String> {
+    if dir.exists() {
+        fs::remove_dir_all(dir).map_err(at(dir))?;
+    }
+    fs::create_dir_all(dir).map_err(at(dir))
+}
+
+/// The checksum of a file, in hexadecimal digits.
+pub(crate) fn sha256(file: &Path) -> Result<String, String> {
+    let line = output(Command::new("sha256sum").stdin(fs::File::open(file).map_err(at(file))?))?;
+    Ok(line.chars().take_while(char::is_ascii_hexdigit).collect())
 }
 
 /// The cargo that runs xtask, in the workspace's directory.

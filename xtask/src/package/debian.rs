@@ -12,11 +12,7 @@ const SCRIPTS: [&str; 3] = ["postinst", "prerm", "postrm"];
 
 /// Writes the package into `dir`.
 pub(crate) fn write(dir: &Path, program: &Path, version: &str) -> Result<PathBuf, String> {
-    let architecture = match std::env::consts::ARCH {
-        "x86_64" => "amd64",
-        "aarch64" => "arm64",
-        other => return Err(format!("Debian's name for {other} is not known")),
-    };
+    let architecture = super::architecture()?;
     let root = dir.join("debian");
     tree::write(&root.join("usr"), program, "vendor-completions")?;
     // Empty: dpkg never touches what administrators put there.

@@ -5,7 +5,7 @@
 //! program has assertions.
 
 mod debian;
-mod portable;
+pub(crate) mod portable;
 mod tree;
 
 use crate::workspace;
@@ -26,9 +26,7 @@ pub(crate) enum Build {
 pub(crate) fn run(build: Build) -> Result<(), String> {
     let built = portable::build(build)?;
     let dir = workspace::target().join("package");
-    if dir.exists() {
-        fs::remove_dir_all(&dir).map_err(|error| format!("{}: {error}", dir.display()))?;
-    }
+    workspace::empty_dir(&dir)?;
     let program = stripped(&built, &dir)?;
     let version = match build {
         Build::Release => env!("CARGO_PKG_VERSION"),
@@ -41,8 +39,17 @@ pub(crate) fn run(build: Build) -> Result<(), String> {
     Ok(())
 }
 
+/// What Debian and container images call this machine's architecture.
+pub(crate) fn architecture() -> Result<&'static str, String> {
+    match std::env::consts::ARCH {
+        "x86_64" => Ok("amd64"),
+        "aarch64" => Ok("arm64"),
+        other => Err(format!("Debian's name for {other} is not known")),
+    }
+}
+
 /// A copy of the program without the tables for debuggers, which are most of it. Backtraces keep the functions' names.
-fn stripped(built: &Path, dir: &Path) -> Result<PathBuf, String> {
+pub(crate) fn stripped(built: &Path, dir: &Path) -> Result<PathBuf, String> {
     let program = dir.join("quoin");
     tree::make_dir(dir)?;
     workspace::run(Command::new("objcopy").arg("--strip-debug").args([built, &program]))?;

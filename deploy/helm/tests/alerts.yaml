@@ -1,0 +1,40 @@
+# For `promtool test rules`. Each series that must raise an alert has a neighbour that must not.
+rule_files: [../quoin/files/rules.yaml]
+tests:
+  - interval: 1m
+    input_series:
+      - {series: 'quoin_storage_node_used_bytes{pod="bad"}', values: 86+0x20}
+      - {series: 'quoin_storage_node_used_bytes{pod="good"}', values: 85+0x15 99+0x4}
+      - {series: 'quoin_storage_node_capacity_bytes{pod="bad"}', values: 100+0x20}
+      - {series: 'quoin_storage_node_capacity_bytes{pod="good"}', values: 100+0x20}
+      # A follower counts no node as online.
+      - {series: 'quoin_manager_nodes{pod="bad"}', values: 3+0x20}
+      - {series: 'quoin_manager_nodes{pod="good"}', values: 3+0x20}
+      - {series: 'quoin_manager_nodes_online{pod="bad"}', values: 2+0x20}
+      - {series: 'quoin_manager_nodes_online{pod="good"}', values: 0+0x20}
+      - {series: 'quoin_manager_raft_is_leader{pod="bad"}', values: 1+0x20}
+      - {series: 'quoin_manager_raft_is_leader{pod="good"}', values: 0+0x20}
+      - {series: quoin_manager_raft_has_leader, values: 1+0x20}
+      - {series: 'container_memory_rss{namespace="quoin-system",pod="quoin-bad",container="a"}', values: 5e9+0x20}
+      - {series: 'container_memory_rss{namespace="quoin-system",pod="quoin-good",container="a"}', values: 5e9+0x20}
+      - series: >-
+          kube_pod_container_resource_limits{namespace="quoin-system",pod="quoin-good",container="a",resource="memory"}
+        values: 8e9+0x20
+      - {series: 'quoin_gateway_volumes_unavailable{pod="bad"}', values: 0+0x18 1 1}
+      - {series: 'quoin_gateway_volumes_unavailable{pod="good"}', values: 0+0x19 1}
+      - {series: 'quoin_csi_calls_total{node="bad",method="NodeStageVolume",code="Internal"}', values: 0+1x20}
+      - {series: 'quoin_csi_calls_total{node="good",method="NodeStageVolume",code="Internal"}', values: 0+0x15 1+0x4}
+      - {series: 'quoin_csi_calls_total{node="good",method="NodeStageVolume",code="Ok"}', values: 0+1x20}
+    promql_expr_test:
+      - expr: count by (alertname, pod, node) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="QuoinDiskFilling",pod="bad"}', value: 1}
+          - {labels: '{alertname="QuoinStorageNodeAway",pod="bad"}', value: 1}
+          - {labels: '{alertname="QuoinMemoryHigh",pod="quoin-bad"}', value: 1}
+          - {labels: '{alertname="QuoinWritesWaiting",pod="bad"}', value: 1}
+          - {labels: '{alertname="QuoinAttachesFailing",node="bad"}', value: 1}
+      # All series have ended, as if no manager ran.
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{alertname="QuoinNoLeader"}', value: 1}]

@@ -1,0 +1,49 @@
+# Turns on everything that is off by default, with text that YAML or kubelet could mistake for something else.
+image: {repository: "registry.example.net:5000/team/quoin", tag: "1.10", pullPolicy: Always, pullSecrets: ["123"]}
+dataDir: "/mnt/it's #1 $(DISK)/"
+kubeletDir: '/var/lib/"k0s" {$(X)}/kubelet/'
+useControlPlane: true
+hostNetwork: true
+ipv6: true
+log: {filter: "info,quoin_gateway=debug", format: json}
+manager:
+  replicas: 5
+  settings: {replace_after: 30m, tick: 200ms}
+storage:
+  replicas: 12
+  names: {quoin-storage-3: quoin-storage-3b}
+  zoneLabel: example.net/rack
+  nodeSelector: {example.net/storage: "true"}
+  tolerations: [{key: dedicated, value: storage, effect: NoSchedule}]
+  resources:
+    limits: {cpu: 2, memory: 4Gi}
+  settings:
+    capacity: 1099511627776
+    journal_file_size: 128MiB
+    journal_files: 16
+    resync_rate: 1GiB
+    scrub_rate: 0
+    scrub_interval: 168h
+    busy_poll: 100us
+    tcp_congestion_control: reno
+gateway:
+  settings:
+    connections_max: 4096
+    client_memory_max: 32MiB
+    clients_memory_max: 2GiB
+    client_requests_max: 512
+    in_flight_max: 32MiB
+    retained_max: 32MiB
+    busy_poll: 0s
+    tcp_congestion_control: reno
+node: {volumesMax: 64, maxUnavailable: 2}
+failover: {after: 1m}
+storageClass: {default: true, replicas: 5, durability: write-through, fsType: xfs}
+snapshots: {enabled: true}
+networkPolicy:
+  metricsFrom: [{namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: monitoring}}}]
+monitoring:
+  serviceMonitor: {enabled: true, labels: {release: prometheus}}
+  rules: {enabled: true, labels: {app.kubernetes.io/name: other}}
+  dashboard: {enabled: true}
+openshift: {enabled: true}

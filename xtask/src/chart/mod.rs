@@ -1,0 +1,109 @@
+//! `cargo xtask chart`: checks the Helm chart without a cluster. The cases are in `deploy/helm/tests`.
+
+mod commands;
+mod monitoring;
+mod pods;
+pub(crate) mod tools;
+mod values;
+
+use crate::workspace::{self, at};
+use serde_json::Value;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+/// The versions of Kubernetes that the chart supports.
+const VERSIONS: [&str; 4] = ["1.34.0", "1.35.0", "1.36.0", "1.37.0"];
+/// The chart renders some objects only if the cluster has these.
+const OPTIONAL_APIS: &str = "--api-versions=snapshot.storage.k8s.io/v1,monitoring.coreos.com/v1";
+
+/// Builds the program, unless `QUOIN_BINARY` names one, and checks the chart.
+pub(crate) fn run() -> Result<(), String> {
+    crate::tools::run_for_chart()?;
+    if let Some(program) = std::env::var_os("QUOIN_BINARY") {
+        return check(Path::new(&program));
+    }
+    workspace::run(&mut workspace::linted(&["build"]))?;
+    check(&workspace::debug_program())
+}
+
+/// Checks the chart, and its command lines with this program. `Err` lists what is wrong.
+pub(crate) fn check(program: &Path) -> Result<(), String> {
+    let scratch = workspace::target().join("chart");
+    workspace::empty_dir(&scratch)?;
+    let mut results = vec![values::check(&scratch), monitoring::check(&scratch)];
+    for file in values_files()? {
+        results.push(check_values_file(&file, program, &scratch).map_err(at(&file)));
+    }
+    let failures: Vec<_> = results.into_iter().filter_map(Result::err).collect();
+    ensure(failures.is_empty(), &failures.join("\n"))
+}
+
+fn values_files() -> Result<Vec<PathBuf>, String> {
+    let mut files = Vec::new();
+    for dir in [chart(), cases()] {
+        for entry in fs::read_dir(&dir).map_err(at(&dir))?.flatten() {
+            let name = entry.file_name().to_string_lossy().into_owned();
+            if name.starts_with("values") && name.ends_with(".yaml") {
+                files.push(entry.path());
+            }
+        }
+    }
+    files.sort();
+    Ok(files)
+}
+
+fn check_values_file(file: &Path, program: &Path, scratch: &Path) -> Result<(), String> {
+    let mut lint = helm("lint", VERSIONS[0]);
+    workspace::run(lint.args(["--strict", "--quiet", "--values"]).arg(file))?;
+    let example = workspace::read(&chart().with_file_name("example.yaml"))?;
+    let mut validate = tools::validator();
+    for version in VERSIONS {
+        let mut template = helm("template", version);
+        // The oldest version stands for a cluster without additions.
+        template.args((version != VERSIONS[0]).then_some(OPTIONAL_APIS)).arg("--values").arg(file);
+        let rendered = scratch.join(format!("{version}.yaml"));
+        workspace::write(&rendered, format!("{}---\n{example}", workspace::output(&mut template)?))?;
+        validate.arg(rendered);
+    }
+    let objects: Vec<Value> =
+        serde_json::from_str(&workspace::output(&mut validate)?).map_err(at(scratch))?;
+    let mut accepted = 0;
+    for workload in objects.iter().filter(|object| object["spec"]["template"].is_object()) {
+        let named = |reason| format!("{}: {reason}", workload["metadata"]["name"]);
+        pods::check(workload).map_err(named)?;
+        accepted += commands::check(workload, program).map_err(named)?;
+    }
+    let name = file.file_name().unwrap_or_default().display();
+    println!("{name}: {} objects fit {}; {accepted} command lines", objects.len(), VERSIONS.join(", "));
+    ensure(accepted > 0, "no container runs Quoin")
+}
+
+/// A command of Helm for the chart and a version of Kubernetes.
+fn helm(command: &str, version: &str) -> Command {
+    let mut helm = tools::program("helm");
+    helm.arg(command).arg(chart()).args(["--namespace=quoin-system", "--kube-version", version]);
+    helm
+}
+
+fn chart() -> PathBuf {
+    workspace::root().join("deploy/helm/quoin")
+}
+
+fn cases() -> PathBuf {
+    chart().with_file_name("tests")
+}
+
+fn ensure(holds: bool, otherwise: &str) -> Result<(), String> {
+    if holds { Ok(()) } else { Err(otherwise.to_owned()) }
+}
+
+/// The items of a list that may be left out.
+fn items(list: &Value) -> impl Iterator<Item = &Value> {
+    list.as_array().into_iter().flatten()
+}
+
+/// A string that may be left out.
+fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
+}

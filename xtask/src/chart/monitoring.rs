@@ -1,0 +1,74 @@
+//! The alerts and the dashboard: Prometheus understands them, and Quoin has the metrics that they name.
+
+use super::{cases, chart, ensure, items, tools};
+use crate::workspace::{self, at};
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::Path;
+
+/// What the library appends to the registered names of counters and histograms.
+const SUFFIXES: [&str; 4] = ["_total", "_bucket", "_count", "_sum"];
+
+pub(super) fn check(scratch: &Path) -> Result<(), String> {
+    let (rules, dashboard) = (chart().join("files/rules.yaml"), scratch.join("dashboard.yaml"));
+    workspace::write(&dashboard, dashboard_as_rules()?.to_string())?;
+    workspace::output(tools::program("promtool").args(["check", "rules"]).args([&rules, &dashboard]))?;
+    workspace::run(tools::program("promtool").args(["test", "rules"]).arg(cases().join("alerts.yaml")))?;
+
+    let queries = workspace::read(&rules)? + &workspace::read(&dashboard)?;
+    let manual = workspace::read(&workspace::root().join("docs/operations/metrics.md"))?;
+    let (used, documented, crates) = (metrics(&queries), metrics(&manual), crate_sources()?);
+    for name in &used {
+        let is_there = crates.iter().any(|source| registers(source, name));
+        ensure(is_there, &format!("no crate registers the metric {name}"))?;
+        let is_documented = documented.contains(name) || documented.contains(registered_name(name));
+        ensure(is_documented, &format!("docs/operations/metrics.md lacks {name}"))?;
+    }
+    println!("alerts and dashboard use {} of Quoin's metrics", used.len());
+    Ok(())
+}
+
+/// The dashboard's queries in a form that promtool checks.
+fn dashboard_as_rules() -> Result<Value, String> {
+    let file = chart().join("files/dashboard.json");
+    let dashboard: Value = serde_json::from_str(&workspace::read(&file)?).map_err(at(&file))?;
+    let targets = items(&dashboard["panels"]).flat_map(|panel| items(&panel["targets"])).enumerate();
+    let rules: Vec<_> = targets
+        .map(|(number, target)| json!({"record": format!("query{number}"), "expr": target["expr"]}))
+        .collect();
+    ensure(!rules.is_empty(), "the dashboard has no queries")?;
+    Ok(json!({"groups": [{"name": "dashboard", "rules": rules}]}))
+}
+
+fn metrics(text: &str) -> BTreeSet<&str> {
+    text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_')
+        .filter(|word| word.starts_with("quoin_"))
+        .collect()
+}
+
+fn registered_name(name: &str) -> &str {
+    SUFFIXES.iter().find_map(|suffix| name.strip_suffix(suffix)).unwrap_or(name)
+}
+
+/// Whether the source has the name as a string, or as a registry's prefix and the rest. Running processes cannot be
+/// asked instead, because they leave out metrics with labels until something has happened.
+fn registers(source: &str, name: &str) -> bool {
+    let name = registered_name(name);
+    let has = |part: &str| source.contains(&format!("\"{part}\""));
+    has(name) || name.match_indices('_').any(|(index, _)| has(&name[..index]) && has(&name[index + 1..]))
+}
+
+/// The source of each crate that has metrics.
+fn crate_sources() -> Result<Vec<String>, String> {
+    let dir = workspace::root().join("crates");
+    let mut sources = Vec::new();
+    for member in fs::read_dir(&dir).map_err(at(&dir))?.flatten().map(|entry| entry.path()) {
+        if workspace::read(&member.join("Cargo.toml")).is_ok_and(|text| text.contains("prometheus-client")) {
+            let mut files = Vec::new();
+            crate::lint::list(&member.join("src"), &mut files).map_err(at(&member))?;
+            sources.push(files.iter().map(|file| workspace::read(file)).collect::<Result<_, _>>()?);
+        }
+    }
+    Ok(sources)
+}

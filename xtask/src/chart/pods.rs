@@ -1,0 +1,53 @@
+//! What schemas cannot say about a workload: its names refer to something, and it can be upgraded safely.
+
+use super::{ensure, items, text};
+use serde_json::{Value, json};
+
+pub(super) const PROBES: [&str; 3] = ["startupProbe", "livenessProbe", "readinessProbe"];
+
+pub(super) fn containers(workload: &Value) -> impl Iterator<Item = &Value> {
+    let pod = &workload["spec"]["template"]["spec"];
+    items(&pod["initContainers"]).chain(items(&pod["containers"]))
+}
+
+pub(super) fn check(workload: &Value) -> Result<(), String> {
+    let spec = &workload["spec"];
+    let pod = &spec["template"]["spec"];
+    containers(workload).try_for_each(|container| check_references(spec, container))?;
+    let selects = spec["selector"]["matchLabels"] == spec["template"]["metadata"]["labels"];
+    ensure(selects, "the selector differs from the pods' labels")?;
+    let immutable = format!("{}{}", spec["selector"], spec["volumeClaimTemplates"]);
+    ensure(!immutable.contains(env!("CARGO_PKG_VERSION")), "an immutable field contains the version")?;
+    if workload["metadata"]["name"] == "quoin-attach" {
+        ensure(spec["updateStrategy"]["type"] == "OnDelete", "upgrades replace its pods")?;
+    }
+    if workload["kind"] == "DaemonSet" {
+        return ensure(pod["tolerations"] == json!([{"operator": "Exists"}]), "a taint can evict its pods");
+    }
+    let is_restricted = pod["securityContext"]["runAsNonRoot"] == true
+        && pod["securityContext"]["seccompProfile"]["type"] == "RuntimeDefault"
+        && items(&pod["volumes"]).all(|volume| volume["hostPath"].is_null())
+        && containers(workload).map(|container| &container["securityContext"]).all(|security| {
+            security["allowPrivilegeEscalation"] == false
+                && security["capabilities"] == json!({"drop": ["ALL"]})
+        });
+    ensure(is_restricted, "only DaemonSets may need more than the security level `restricted`")
+}
+
+fn check_references(spec: &Value, container: &Value) -> Result<(), String> {
+    let claims = items(&spec["volumeClaimTemplates"]).map(|claim| &claim["metadata"]);
+    let volumes: Vec<_> = items(&spec["template"]["spec"]["volumes"]).chain(claims).collect();
+    for name in items(&container["volumeMounts"]).map(|mount| &mount["name"]) {
+        ensure(volumes.iter().any(|volume| volume["name"] == *name), &format!("there is no volume {name}"))?;
+    }
+    for name in PROBES.iter().filter_map(|probe| container[probe]["httpGet"].get("port")) {
+        let is_declared = items(&container["ports"]).any(|port| port["name"] == *name);
+        ensure(is_declared, &format!("there is no port {name}"))?;
+    }
+    for port in items(&container["ports"]).map(|port| format!(":{}", port["containerPort"])) {
+        let mut arguments = items(&container["args"]).map(text);
+        let listens = arguments.any(|argument| argument.contains("listen=") && argument.ends_with(&port));
+        ensure(listens, &format!("nothing listens on {port}"))?;
+    }
+    Ok(())
+}

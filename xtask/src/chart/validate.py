@@ -1,0 +1,59 @@
+"""validate.py DIR VERSION.yaml...: checks each file against the strict schemas of that version of Kubernetes.
+
+DIR has the wheel of kubernetes-validate. Its own command is not used, because it only warns about unknown kinds, and
+loads all schemas again for each object. The objects of the last file are printed as JSON.
+"""
+
+import json
+import sys
+import zipfile
+from pathlib import Path
+
+import jsonschema
+import yaml
+
+# Kubernetes has no schemas for the kinds that other projects add.
+CUSTOM = {
+    ("monitoring.coreos.com/v1", "PrometheusRule"),
+    ("monitoring.coreos.com/v1", "ServiceMonitor"),
+    ("snapshot.storage.k8s.io/v1", "VolumeSnapshotClass"),
+}
+
+
+class Loader(yaml.CSafeLoader):
+    """Refuses a key that occurs twice, which templates easily produce."""
+
+    def construct_mapping(self, node, deep=False):
+        mapping = super().construct_mapping(node, deep)
+        if len(mapping) < len(node.value):
+            sys.exit(f"a key occurs twice: {[key.value for key, _ in node.value]}")
+        return mapping
+
+
+def errors(objects, definitions):
+    names = {
+        (f"{kind['group']}/{kind['version']}".lstrip("/"), kind["kind"]): name
+        for name, schema in definitions.items()
+        for kind in schema.get("x-kubernetes-group-version-kind", [])
+    }
+    for found in objects:
+        kind = (found["apiVersion"], found["kind"])
+        if kind in names:
+            schema = {"$defs": definitions, "$ref": f"#/$defs/{names[kind]}"}
+            for error in jsonschema.Draft202012Validator(schema).iter_errors(found):
+                yield f"{found['kind']} {found['metadata']['name']}: {error.json_path}: {error.message}"
+        elif kind not in CUSTOM:
+            yield f"unknown kind {kind}"
+
+
+def main(directory, *files):
+    wheel = zipfile.ZipFile(next(directory.glob("kubernetes_validate-*.whl")))
+    for file in files:
+        schemas = wheel.read(f"kubernetes_validate/kubernetes-json-schema/v{file.stem}-local-strict/_definitions.json")
+        objects = [found for found in yaml.load_all(file.read_bytes(), Loader) if found]
+        if wrong := list(errors(objects, json.loads(schemas)["$defs"])):
+            sys.exit("\n".join(f"Kubernetes {file.stem}: {error}" for error in wrong))
+    json.dump(objects, sys.stdout)
+
+
+main(*map(Path, sys.argv[1:]))

@@ -1,0 +1,45 @@
+//! What the chart makes of its values: it refuses mistakes, and chooses a layout that fits the cluster.
+
+use super::{VERSIONS, cases, chart, ensure, helm, tools};
+use crate::workspace;
+use std::path::Path;
+
+const MISTAKES: [&str; 14] = [
+    "kubeletdir=/var/lib/k0s/kubelet",
+    "dataDir=var/lib/quoin",
+    "dataDir=/",
+    "hostNetwork=yes",
+    "manager.replicas=2",
+    "storage.replica=5",
+    "storage.replicas=0",
+    "storage.settings.capacty=1TiB",
+    "storage.volume.size=100GiB",
+    "storage.volume.storageClass=quoin",
+    "gateway.resources.request.cpu=1",
+    "failover.after=6",
+    "storageClass.durability=writethrough",
+    "monitoring.rules.enable=true",
+];
+
+pub(super) fn check(scratch: &Path) -> Result<(), String> {
+    for mistake in MISTAKES {
+        let output = helm("template", VERSIONS[0]).args(["--set", mistake]).output();
+        let said = output.map_err(|error| format!("helm cannot be started: {error}"))?.stderr;
+        let is_refused = String::from_utf8_lossy(&said).contains("specifications of the schema");
+        ensure(is_refused, &format!("values.schema.json accepts {mistake}"))?;
+    }
+    println!("{} mistakes in values are refused", MISTAKES.len());
+    check_layouts(&scratch.join("layouts"))
+}
+
+/// `helm template` sees no nodes. So a chart is made whose only template calls the decision with invented ones.
+fn check_layouts(dir: &Path) -> Result<(), String> {
+    workspace::empty_dir(&dir.join("templates"))?;
+    let copy = |from: &Path, to: &str| workspace::write(&dir.join(to), workspace::read(from)?);
+    for name in ["Chart.yaml", "values.yaml", "templates/_layout.tpl"] {
+        copy(&chart().join(name), name)?;
+    }
+    copy(&cases().join("layouts.tpl"), "templates/layouts.yaml")?;
+    workspace::output(tools::program("helm").args(["template", "--kube-version", VERSIONS[0]]).arg(dir))
+        .map(drop)
+}

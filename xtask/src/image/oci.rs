@@ -1,0 +1,77 @@
+//! Packs a directory as an image with one layer (OCI Image Format Specification, "Image Layout").
+//!
+//! The archive contains no times and no owners, so the same files give the same digest.
+
+use super::{ENTRYPOINT, REPOSITORY, USER};
+use crate::workspace::{self, at};
+use serde_json::{Value, json};
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
+
+/// Writes the `archive` with the files below `root`. Its content is put together in `layout`.
+pub(super) fn write(root: &Path, tag: &str, layout: &Path, archive: &Path) -> Result<(), String> {
+    workspace::empty_dir(&layout.join("blobs/sha256"))?;
+    let plain = layout.join("layer");
+    tar(root, &["."], &plain)?;
+    let config = config(tag, &workspace::sha256(&plain)?)?;
+    workspace::run(Command::new("gzip").arg("--no-name").arg(&plain))?;
+    let layer = add_blob(layout, "layer.gz", "application/vnd.oci.image.layer.v1.tar+gzip")?;
+    let config = add_json(layout, &config, "application/vnd.oci.image.config.v1+json")?;
+    let manifest = json!({"schemaVersion": 2, "mediaType": MANIFEST, "config": config, "layers": [layer]});
+    let mut manifest = add_json(layout, &manifest, MANIFEST)?;
+    let name = format!("{REPOSITORY}:{tag}");
+    manifest["annotations"] =
+        json!({"io.containerd.image.name": name, "org.opencontainers.image.ref.name": name});
+    let files = [
+        ("oci-layout", json!({"imageLayoutVersion": "1.0.0"})),
+        ("index.json", json!({"schemaVersion": 2, "manifests": [manifest]})),
+        // `docker load` reads this instead of the index.
+        ("manifest.json", json!([{"Config": path(&config), "RepoTags": [name], "Layers": [path(&layer)]}])),
+    ];
+    files.iter().try_for_each(|(name, content)| workspace::write(&layout.join(name), content.to_string()))?;
+    tar(layout, &[&files.map(|(name, _)| name)[..], &["blobs"]].concat(), archive)
+}
+
+fn config(tag: &str, layer_sha256: &str) -> Result<Value, String> {
+    Ok(json!({
+        "architecture": crate::package::architecture()?,
+        "os": "linux",
+        "config": {
+            "User": USER,
+            "Env": ["PATH=/usr/bin"],
+            "Entrypoint": [ENTRYPOINT],
+            "Labels": {"org.opencontainers.image.title": "Quoin", "org.opencontainers.image.version": tag},
+        },
+        "rootfs": {"type": "layers", "diff_ids": [format!("sha256:{layer_sha256}")]},
+        "history": [{"created_by": "cargo xtask image"}],
+    }))
+}
+
+fn add_json(layout: &Path, content: &Value, media_type: &str) -> Result<Value, String> {
+    workspace::write(&layout.join("new"), content.to_string())?;
+    add_blob(layout, "new", media_type)
+}
+
+/// Moves a file of the layout to the blobs, and returns its descriptor.
+fn add_blob(layout: &Path, name: &str, media_type: &str) -> Result<Value, String> {
+    let file = layout.join(name);
+    let digest = format!("sha256:{}", workspace::sha256(&file)?);
+    let size = fs::metadata(&file).map_err(at(&file))?.len();
+    let descriptor = json!({"mediaType": media_type, "digest": digest, "size": size});
+    fs::rename(&file, layout.join(path(&descriptor))).map_err(at(&file))?;
+    Ok(descriptor)
+}
+
+/// Where a descriptor's blob is in the layout.
+fn path(descriptor: &Value) -> String {
+    format!("blobs/{}", descriptor["digest"].as_str().unwrap_or_default().replace(':', "/"))
+}
+
+fn tar(dir: &Path, names: &[&str], archive: &Path) -> Result<(), String> {
+    let mut tar = Command::new("tar");
+    tar.args(["--create", "--sort=name", "--mtime=@0", "--owner=0", "--group=0", "--numeric-owner"]);
+    workspace::run(tar.arg("--file").arg(archive).arg("--directory").arg(dir).args(names))
+}
