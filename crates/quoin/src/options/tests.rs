@@ -1,5 +1,6 @@
 use super::gateway::GatewayOptions;
 use super::manager::ManagerOptions;
+use super::operator::OperatorOptions;
 use super::storage_node::StorageNodeOptions;
 use super::{Options, RoleArgs, Settings};
 use crate::failure::{Failure, Kind};
@@ -187,5 +188,16 @@ fn tls_has_one_kind_of_credentials_and_a_ca_means_that_it_is_used() {
     ] {
         let failure = read(&bad).unwrap_err();
         assert!(failure.message.contains(why), "{}", failure.message);
+    }
+}
+
+#[test]
+fn the_operator_refuses_directories_that_cannot_hold_local_volumes() {
+    let resolve = |flags: &[&str]| load::<OperatorOptions>("managers = 'a:1'", flags).unwrap().resolve();
+    let duties = resolve(&["--local-classes", "a=/x,b=/y", "--failover", "false"]).unwrap().0.duties;
+    assert_eq!((duties.local_classes["b"].as_str(), duties.failover_after), ("/y", None));
+    for classes in ["a", "=/x", "a=x", "a=/", "a=/.", "a=/x/..", "a=/dev/sdb", "a=/x,a=/y"] {
+        let failure = resolve(&["--local-classes", classes]).unwrap_err();
+        assert!(failure.message.contains("--local-classes"), "{}", failure.message);
     }
 }

@@ -1,0 +1,173 @@
+//! Requests to the API server: time limits, retries, preconditions and events.
+//!
+//! Nothing is watched or cached. Objects are read when something has happened, so memory does not grow with the number
+//! of pods, and no decision rests on a watch that has silently died with its server.
+
+use crate::{Error, Result};
+use k8s_openapi::api::core::v1::{Event, EventSource, Node, ObjectReference, Pod};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use k8s_openapi::{ClusterResourceScope, NamespaceResourceScope};
+use kube::api::{DeleteParams, ObjectMeta, Patch, PatchParams, PostParams, Preconditions};
+use kube::{Api, Client, Resource, ResourceExt};
+use serde_json::Value;
+use std::time::Duration;
+use tokio::sync::Semaphore;
+
+/// The dead machine may have run an API server, to which the Service goes on sending connections for a while. So
+/// attempts are short, and there are several.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+const READ_TIMEOUT: Duration = Duration::from_secs(3);
+const ATTEMPTS: usize = 4;
+const REQUESTS_AT_ONCE: usize = 16;
+
+/// A client of the API server.
+pub struct Kubernetes {
+    client: Client,
+    turns: Semaphore,
+}
+
+/// The type and the reason of an event.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Reason {
+    Normal(&'static str),
+    Warning(&'static str),
+}
+
+impl Kubernetes {
+    /// Uses the kubeconfig if there is one, and otherwise the pod's service account.
+    ///
+    /// # Errors
+    /// Neither is usable.
+    pub async fn from_environment() -> Result<Self> {
+        Self::new(kube::Config::infer().await.map_err(|error| Error::Unconfigured(error.to_string()))?)
+    }
+
+    /// Connects on first use. Must be called within a tokio runtime.
+    ///
+    /// # Errors
+    /// The certificates or credentials are unusable.
+    pub fn new(mut config: kube::Config) -> Result<Self> {
+        config.connect_timeout = Some(CONNECT_TIMEOUT);
+        config.read_timeout = Some(READ_TIMEOUT);
+        config.reset_reader_on_write = true;
+        // The library's retries go on for minutes, and would carry out a decision that no longer holds.
+        config.default_retry = false;
+        Ok(Self { client: Client::try_from(config)?, turns: Semaphore::new(REQUESTS_AT_ONCE) })
+    }
+
+    /// The value of a node's label, unless it is missing or empty.
+    ///
+    /// # Errors
+    /// The node cannot be read.
+    pub async fn node_label(&self, node: &str, label: &str) -> Result<Option<String>> {
+        Ok(self.node(node).await?.labels_mut().remove(label).filter(|value| !value.is_empty()))
+    }
+
+    pub(crate) fn global<K: Resource<DynamicType = (), Scope = ClusterResourceScope>>(&self) -> Api<K> {
+        Api::all(self.client.clone())
+    }
+
+    pub(crate) fn within<K: Resource<DynamicType = (), Scope = NamespaceResourceScope>>(
+        &self,
+        namespace: &str,
+    ) -> Api<K> {
+        Api::namespaced(self.client.clone(), namespace)
+    }
+
+    pub(crate) fn all_pods(&self) -> Api<Pod> {
+        Api::all(self.client.clone())
+    }
+
+    /// Makes a request that is safe to repeat.
+    pub(crate) async fn ask<T>(&self, request: impl AsyncFn() -> kube::Result<T>) -> Result<T> {
+        let _turn = self.turns.acquire().await;
+        let mut attempts = 1;
+        loop {
+            match Box::pin(request()).await.map_err(Error::from) {
+                Err(Error::Unanswered(_)) if attempts < ATTEMPTS => attempts += 1,
+                answer => return answer,
+            }
+        }
+    }
+
+    /// Makes a change. `false` if somebody else has made, changed or deleted the object first.
+    pub(crate) async fn change<T>(&self, request: impl AsyncFn() -> kube::Result<T>) -> Result<bool> {
+        match self.ask(request).await {
+            Err(Error::Refused(status)) if matches!(status.code, 404 | 409) => Ok(false),
+            answer => answer.map(|_| true),
+        }
+    }
+
+    pub(crate) async fn node(&self, name: &str) -> Result<Node> {
+        self.ask(async || self.global().get(name).await).await
+    }
+
+    /// Applies the merge patch that `edit` makes for the node as it is, if any, and says whether there was one. A patch
+    /// changes either the status or the rest.
+    pub(crate) async fn edit_node(&self, name: &str, edit: &dyn Fn(&Node) -> Option<Value>) -> Result<bool> {
+        let (nodes, params) = (self.global::<Node>(), PatchParams::default());
+        let mut attempts = 1;
+        loop {
+            let node = self.node(name).await?;
+            let Some(mut patch) = edit(&node) else { return Ok(false) };
+            // A merge patch replaces whole lists, which would drop what others have just added.
+            patch["metadata"]["resourceVersion"] = node.resource_version().into();
+            let patched = self.ask(async || match patch.get("status") {
+                Some(_) => nodes.patch_status(name, &params, &Patch::Merge(&patch)).await,
+                None => nodes.patch(name, &params, &Patch::Merge(&patch)).await,
+            });
+            match patched.await {
+                Err(Error::Refused(status)) if status.is_conflict() && attempts < ATTEMPTS => attempts += 1,
+                answer => return answer.map(|_| true),
+            }
+        }
+    }
+
+    /// Deletes this pod, and never its successor of the same name. `false` if it is gone already.
+    pub(crate) async fn delete_pod(&self, pod: &Pod, grace_period_seconds: Option<u32>) -> Result<bool> {
+        let preconditions = Some(Preconditions { uid: pod.uid(), resource_version: None });
+        let params = DeleteParams { grace_period_seconds, preconditions, ..Default::default() };
+        let pods = self.within::<Pod>(&pod.namespace().unwrap_or_default());
+        self.change(async || pods.delete(&pod.name_any(), &params).await).await
+    }
+
+    /// Logs something, and records it for `kubectl describe`. A lost event is no reason to fail.
+    pub(crate) async fn event(&self, object: ObjectReference, reason: Reason, message: &str) {
+        let (kind, reason) = match reason {
+            Reason::Normal(reason) => ("Normal", reason),
+            Reason::Warning(reason) => ("Warning", reason),
+        };
+        tracing::info!(kind = object.kind, object = object.name, reason, "{message}");
+        let now =
+            jiff::Timestamp::from_millisecond(quoin_os::clock::unix_ms().cast_signed()).unwrap_or_default();
+        // Operators that see the same thing in the same minute choose the same name, so it is recorded once.
+        let name = format!(
+            "{}.{}.{:x}",
+            object.uid.as_deref().unwrap_or_default(),
+            reason.to_lowercase(),
+            now.as_second() / 60
+        );
+        let events = self.within::<Event>(object.namespace.as_deref().unwrap_or("default"));
+        let event = Event {
+            metadata: ObjectMeta { name: Some(name), ..Default::default() },
+            involved_object: object,
+            type_: Some(kind.to_owned()),
+            reason: Some(reason.to_owned()),
+            message: Some(format!("{message:.1000}")),
+            source: Some(EventSource { component: Some("quoin-operator".to_owned()), host: None }),
+            first_timestamp: Some(Time(now)),
+            last_timestamp: Some(Time(now)),
+            count: Some(1),
+            ..Default::default()
+        };
+        if let Err(error) = self.change(async || events.create(&PostParams::default(), &event).await).await {
+            tracing::warn!(%error, "cannot record an event");
+        }
+    }
+}
+
+/// Like kubelet, this gives the name as the UID, which is where `kubectl describe node` looks for events.
+pub(crate) fn node_ref(name: &str) -> ObjectReference {
+    let [kind, api_version, uid, name] = ["Node", "v1", name, name].map(|text| Some(text.to_owned()));
+    ObjectReference { kind, api_version, uid, name, ..Default::default() }
+}

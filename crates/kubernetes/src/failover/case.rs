@@ -1,0 +1,195 @@
+//! Follows one node from the silence of its gateway until it is back in service, or deleted.
+
+use super::probe::Prober;
+use super::roll::{Roll, Standing};
+use super::verdict::{Judge, Timing, Verdict};
+use crate::api::{Reason, node_ref};
+use crate::metrics::FAILOVER;
+use crate::{Operator, Result};
+use prometheus_client::metrics::gauge::Gauge;
+use quoin_os::clock;
+use quoin_types::Moment;
+use std::collections::BTreeSet;
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::time::timeout;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum State {
+    Suspect,
+    /// It may be dead, but the evidence cannot be trusted.
+    Held,
+    Dead,
+    Returning,
+}
+
+impl State {
+    pub(super) const ALL: [Self; 4] = [Self::Suspect, Self::Held, Self::Dead, Self::Returning];
+
+    pub(super) fn gauge(self, operator: &Operator<'_>) -> Gauge {
+        let label = match self {
+            Self::Suspect => "suspect",
+            Self::Held => "held",
+            Self::Dead => "dead",
+            Self::Returning => "returning",
+        };
+        operator.metrics.nodes.get_or_create(&[("state", label)]).clone()
+    }
+}
+
+/// What is known about the present silence.
+#[derive(Default)]
+struct Inquiry {
+    prober: Prober,
+    judge: Judge,
+    /// A verdict holds for a while, so that the rounds of one failover do not each wait for probes.
+    dead_until: Option<Moment>,
+}
+
+pub(super) struct Case<'a> {
+    pub(super) operator: &'a Operator<'a>,
+    pub(super) timing: Timing,
+    pub(super) name: String,
+    /// The UIDs of the pods that have an event about why they stay.
+    pub(super) explained: BTreeSet<String>,
+    /// Since when every look has found the returned node clean.
+    pub(super) clean_since: Option<Moment>,
+    roll: watch::Receiver<Roll>,
+    inquiry: Inquiry,
+    state: State,
+    rounds_in_state: u32,
+    last_event: Option<Reason>,
+}
+
+impl<'a> Case<'a> {
+    pub(super) fn new(
+        operator: &'a Operator<'a>,
+        timing: Timing,
+        roll: watch::Receiver<Roll>,
+        name: String,
+    ) -> Self {
+        let (explained, inquiry) = Default::default();
+        Self {
+            operator,
+            timing,
+            name,
+            explained,
+            clean_since: None,
+            roll,
+            inquiry,
+            state: State::Suspect,
+            rounds_in_state: 0,
+            last_event: None,
+        }
+    }
+
+    /// Returns the node's name when the case is closed.
+    pub(super) async fn run(mut self) -> String {
+        self.state.gauge(self.operator).inc();
+        loop {
+            let reported = self.roll.borrow().is_reporting(&self.name);
+            let pause = match self.round().await {
+                Ok(Some(pause)) => pause,
+                Ok(None) => break,
+                Err(error) => {
+                    self.operator.metrics.failed(FAILOVER, &format!("attend to node {}", self.name), &error);
+                    self.back_off(self.timing.probe())
+                }
+            };
+            let _ =
+                timeout(pause, self.roll.wait_for(|roll| roll.is_reporting(&self.name) != reported)).await;
+        }
+        self.state.gauge(self.operator).dec();
+        self.name
+    }
+
+    /// Returns the pause before the next round, if there is one.
+    async fn round(&mut self) -> Result<Option<Duration>> {
+        let standing = self.standing();
+        self.clean_since.take_if(|_| standing != Standing::Reporting);
+        Ok(match standing {
+            Standing::Gone => None,
+            Standing::Unknown => Some(self.timing.tick()),
+            Standing::Reporting => {
+                self.inquiry = Inquiry::default();
+                self.enter(State::Returning);
+                (!self.readmit().await?).then(|| self.back_off(self.timing.probe()))
+            }
+            Standing::AmongMany { silent, all } => {
+                self.inquiry = Inquiry::default();
+                self.hold(&format!("{silent} of {all} nodes are silent at once")).await;
+                Some(self.back_off(self.timing.probe()))
+            }
+            Standing::Silent(_) => Some(self.attend().await?),
+        })
+    }
+
+    async fn attend(&mut self) -> Result<Duration> {
+        match self.verdict().await? {
+            Some(Verdict::Dead) => {
+                self.enter(State::Dead);
+                // Rounds go on after a failover, because pods can still be assigned to the node.
+                if self.evacuate().await? {
+                    return Ok(self.back_off(self.timing.pause_max()));
+                }
+            }
+            Some(Verdict::Alive) => {
+                self.enter(State::Suspect);
+                let message =
+                    "Quoin's gateway is silent, but the machine is alive. I/O waits for the gateway";
+                self.tell(Reason::Warning("GatewaySilent"), message).await;
+            }
+            Some(Verdict::Undecidable) => {
+                self.hold("the operator cannot reach kubelet on healthy nodes either").await;
+            }
+            None => {}
+        }
+        Ok(self.back_off(self.timing.probe()))
+    }
+
+    /// `None` if the managers' view has changed during the probes.
+    async fn verdict(&mut self) -> Result<Option<Verdict>> {
+        if self.inquiry.dead_until.is_some_and(|until| clock::now() < until) {
+            return Ok(Some(Verdict::Dead));
+        }
+        let witnesses = self.roll.borrow().witnesses(self.operator.duties.node.as_deref());
+        let findings = tokio::select! {
+            findings = self.inquiry.prober.look(self.operator, self.timing, &self.name, &witnesses) => findings?,
+            _ = self.roll.wait_for(|roll| roll.is_reporting(&self.name)) => return Ok(None),
+        };
+        let Standing::Silent(silence) = self.standing() else { return Ok(None) };
+        let verdict = self.inquiry.judge.judge(self.timing, silence, findings, clock::now());
+        self.inquiry.dead_until = (verdict == Verdict::Dead).then(|| clock::now() + self.timing.after * 2);
+        Ok(Some(verdict))
+    }
+
+    async fn hold(&mut self, why: &str) {
+        self.enter(State::Held);
+        let message = format!("Quoin's gateway is silent, but no pods are moved: {why}. Check the network");
+        self.tell(Reason::Warning("FailoverHeld"), &message).await;
+    }
+
+    pub(super) fn standing(&self) -> Standing {
+        self.roll.borrow().standing(&self.name, clock::now())
+    }
+
+    /// Records an event on the node, unless the last one had the same reason.
+    pub(super) async fn tell(&mut self, reason: Reason, message: &str) {
+        if self.last_event.replace(reason) != Some(reason) {
+            self.operator.kubernetes.event(node_ref(&self.name), reason, message).await;
+        }
+    }
+
+    fn enter(&mut self, state: State) {
+        if state != self.state {
+            self.state.gauge(self.operator).dec();
+            state.gauge(self.operator).inc();
+            (self.state, self.rounds_in_state) = (state, 0);
+        }
+    }
+
+    fn back_off(&mut self, most: Duration) -> Duration {
+        self.rounds_in_state = self.rounds_in_state.saturating_add(1);
+        most.min(self.timing.tick() * self.rounds_in_state)
+    }
+}

@@ -1,0 +1,118 @@
+//! Carries out the plan for a dead node: mark, fence, taint, delete the pods, release the volumes. Each round starts
+//! from what Kubernetes shows, so any operator can continue after any step.
+
+use super::case::Case;
+use super::plan::Plan;
+use super::roll::Standing;
+use super::{marks, survey};
+use crate::Result;
+use crate::api::Reason;
+use futures_util::future::join_all;
+use k8s_openapi::api::core::v1::Pod;
+use kube::{Resource, ResourceExt};
+use quoin_api::v1::FenceRequest;
+use quoin_csi::VolumeHandle;
+use quoin_os::clock;
+use std::collections::BTreeSet;
+
+impl Case<'_> {
+    /// Returns whether nothing is left to wait for.
+    pub(super) async fn evacuate(&mut self) -> Result<bool> {
+        let kubernetes = self.operator.kubernetes;
+        let (node, tenants) =
+            tokio::try_join!(kubernetes.node(&self.name), survey::tenants(kubernetes, &self.name))?;
+        let plan = Plan::new(&node, &tenants);
+        for (tenant, why) in &plan.staying {
+            if self.explained.insert(tenant.pod.uid().unwrap_or_default()) {
+                let message = format!("Node {} is dead, but Quoin does not move this pod: {why}", self.name);
+                kubernetes
+                    .event(tenant.pod.object_ref(&()), Reason::Warning("FailoverSkipped"), &message)
+                    .await;
+            }
+        }
+        if plan.fence.is_empty() {
+            return Ok(true);
+        }
+        let pods = plan.leaving.iter().filter_map(|tenant| tenant.pod.uid()).collect();
+        if kubernetes.edit_node(&self.name, &|node| marks::mark(node, &pods)).await?
+            && !marks::is_marked(&node.metadata)
+        {
+            self.operator.metrics.failovers.inc();
+        }
+        let (mut fenced, mut obstacle) = (BTreeSet::new(), None);
+        for (volume, outcome) in
+            plan.fence.iter().zip(join_all(plan.fence.iter().map(|volume| self.fence(volume))).await)
+        {
+            match outcome {
+                Ok(()) => fenced.extend([*volume]),
+                Err(why) => {
+                    obstacle = Some(format!("Volume {volume} is not fenced yet, so its pods stay: {why}"));
+                }
+            }
+        }
+        // Pods on a machine that is back must not be deleted by force. `readmit` takes care of them.
+        if !matches!(self.standing(), Standing::Silent(_)) {
+            return Ok(false);
+        }
+        if !fenced.is_empty() {
+            self.move_on(&plan, &fenced).await?;
+        }
+        let done =
+            "The machine is dead. Quoin has fenced its volumes, so that their pods can start elsewhere";
+        match &obstacle {
+            Some(message) => self.tell(Reason::Warning("FenceWaiting"), message).await,
+            None => self.tell(Reason::Warning("FailedOver"), done).await,
+        }
+        Ok(obstacle.is_none())
+    }
+
+    /// Gives up after a while, with the reason, so that a volume without a majority does not hold up the others.
+    async fn fence(&self, volume: &str) -> Result<(), String> {
+        // Quoin cannot have attached a volume whose handle it has not given out.
+        let Some(handle) = VolumeHandle::parse(volume) else { return Ok(()) };
+        let request =
+            FenceRequest { volume: Some(handle.into()), gateway: self.name.clone(), if_silent: true };
+        let deadline = clock::now() + self.timing.tick() * 8;
+        loop {
+            let reply = self
+                .operator
+                .storage
+                .fence(request.clone())
+                .await
+                .map_err(|status| status.message().to_owned())?;
+            if reply.done {
+                return Ok(());
+            }
+            if clock::now() >= deadline {
+                return Err(reply.detail);
+            }
+            tokio::time::sleep(self.timing.tick() / 2).await;
+        }
+    }
+
+    async fn move_on(&self, plan: &Plan<'_>, fenced: &BTreeSet<&str>) -> Result<()> {
+        let (kubernetes, taint) = (self.operator.kubernetes, plan.taint(fenced));
+        // The taint comes first, or the scheduler could put the new pods on the same node.
+        kubernetes.edit_node(&self.name, &|node| marks::taint(node, taint)).await?;
+        let deletions =
+            join_all(plan.deletable(fenced).into_iter().map(|pod| self.delete(pod, Some(0)))).await;
+        if taint != marks::OUT_OF_SERVICE {
+            kubernetes.edit_node(&self.name, &|node| marks::release(node, fenced)).await?;
+        }
+        // A pod that a webhook protects must not hold up the others, so its error comes last.
+        deletions.into_iter().collect()
+    }
+
+    pub(super) async fn delete(&self, pod: &Pod, grace_period_seconds: Option<u32>) -> Result<()> {
+        if self.operator.kubernetes.delete_pod(pod, grace_period_seconds).await? {
+            self.operator.metrics.pods_deleted.inc();
+            let message =
+                format!("Deleted, because node {} stopped answering and lost its Quoin volumes", self.name);
+            self.operator
+                .kubernetes
+                .event(pod.object_ref(&()), Reason::Warning("FailedOver"), &message)
+                .await;
+        }
+        Ok(())
+    }
+}

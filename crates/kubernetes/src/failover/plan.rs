@@ -1,0 +1,126 @@
+//! Which pods leave a dead node, which volumes are fenced for that, and whether it may be declared out of service.
+
+use super::marks;
+use k8s_openapi::api::core::v1::{Node, PersistentVolumeSpec, Pod, Volume};
+use kube::ResourceExt;
+use quoin_csi::DRIVER;
+use std::collections::BTreeSet;
+
+/// What one of a pod's volumes means for failover.
+#[derive(PartialEq, Eq)]
+pub(super) enum Disk {
+    /// A Quoin volume, with its handle.
+    Ours(String),
+    /// It is made for one writer, and we cannot fence it.
+    Foreign,
+    /// It exists only on this machine.
+    Local,
+    /// It is read-only, made for many writers, or ends with its pod.
+    Harmless,
+}
+
+impl Disk {
+    pub(super) fn persistent(volume: &PersistentVolumeSpec) -> Self {
+        let has = |mode: &str| volume.access_modes.iter().flatten().any(|offered| offered == mode);
+        match &volume.csi {
+            Some(csi) if csi.driver == DRIVER => Self::Ours(csi.volume_handle.clone()),
+            _ if volume.local.is_some() || volume.host_path.is_some() => Self::Local,
+            _ if has("ReadWriteMany") || !(has("ReadWriteOnce") || has("ReadWriteOncePod")) => Self::Harmless,
+            _ => Self::Foreign,
+        }
+    }
+
+    /// A volume without a claim. Kinds that are not known to be harmless count as foreign.
+    pub(super) fn inline(volume: &Volume) -> Self {
+        let harmless = volume.config_map.is_some()
+            || volume.secret.is_some()
+            || volume.projected.is_some()
+            || volume.downward_api.is_some()
+            || volume.empty_dir.is_some()
+            || volume.host_path.is_some()
+            || volume.image.is_some()
+            || volume.nfs.is_some()
+            || volume.csi.is_some();
+        if harmless { Self::Harmless } else { Self::Foreign }
+    }
+}
+
+/// A pod on the node that has not finished.
+pub(super) struct Tenant {
+    pub(super) pod: Pod,
+    pub(super) disks: Vec<Disk>,
+}
+
+impl Tenant {
+    /// The handles of its Quoin volumes.
+    pub(super) fn volumes(&self) -> impl Iterator<Item = &str> {
+        self.disks
+            .iter()
+            .filter_map(|disk| if let Disk::Ours(handle) = disk { Some(handle.as_str()) } else { None })
+    }
+
+    fn reason_to_stay(&self, node: &Node) -> Option<&'static str> {
+        let owner = self.pod.owner_references().iter().find(|owner| owner.controller == Some(true));
+        if marks::is_exempt(&self.pod) || marks::is_exempt(node) {
+            Some("the annotation csi.quoin.io/failover forbids it")
+        } else if self.disks.contains(&Disk::Foreign) {
+            Some("it also has a disk of another driver, which Quoin cannot fence")
+        } else if self.pod.metadata.deletion_timestamp.is_some() {
+            None
+        } else if self.disks.contains(&Disk::Local) || owner.is_some_and(|owner| owner.kind == "DaemonSet") {
+            Some("it can only run on this node")
+        } else {
+            owner.is_none().then_some("it has no controller that would create it again")
+        }
+    }
+}
+
+pub(super) struct Plan<'a> {
+    pub(super) leaving: Vec<&'a Tenant>,
+    /// Pods with Quoin volumes that stay, and why. Their volumes are not fenced, so they go on if the machine does.
+    pub(super) staying: Vec<(&'a Tenant, &'static str)>,
+    pub(super) fence: BTreeSet<&'a str>,
+    has_foreign_disks: bool,
+}
+
+impl<'a> Plan<'a> {
+    pub(super) fn new(node: &'a Node, tenants: &'a [Tenant]) -> Self {
+        let (mut leaving, mut staying, mut kept) = (Vec::from_iter(tenants), Vec::new(), BTreeSet::new());
+        leaving.retain(|tenant| tenant.volumes().next().is_some());
+        // A pod that stays keeps its volumes, and so the pods that share them, and so their volumes.
+        while let Some((index, reason)) = leaving.iter().enumerate().find_map(|(index, tenant)| {
+            let shares = tenant.volumes().any(|volume| kept.contains(volume));
+            Some((
+                index,
+                tenant
+                    .reason_to_stay(node)
+                    .or(shares.then_some("it shares a volume with a pod that stays"))?,
+            ))
+        }) {
+            kept.extend(leaving[index].volumes());
+            staying.push((leaving.remove(index), reason));
+        }
+        // The node's own list also has the volumes whose pods are gone already.
+        let all = tenants.iter().flat_map(Tenant::volumes).chain(marks::volumes(node).flatten());
+        let fence = all.filter(|volume| !kept.contains(volume) && !marks::is_exempt(node)).collect();
+        let has_foreign_disks = marks::volumes(node).any(|volume| volume.is_none())
+            || tenants.iter().any(|tenant| tenant.disks.contains(&Disk::Foreign));
+        Self { leaving, staying, fence, has_foreign_disks }
+    }
+
+    /// The node's taint once these volumes are fenced. Out of service, Kubernetes would in time also remove the pods
+    /// that stay, and tear off disks that the machine may still write to.
+    pub(super) fn taint(&self, fenced: &BTreeSet<&str>) -> &'static str {
+        let is_shut_out = self.staying.is_empty() && !self.has_foreign_disks && self.fence.is_subset(fenced);
+        if is_shut_out { marks::OUT_OF_SERVICE } else { marks::FAILED }
+    }
+
+    /// The pods to delete once these volumes are fenced, without those that only wait for a finalizer.
+    pub(super) fn deletable(&self, fenced: &BTreeSet<&str>) -> Vec<&'a Pod> {
+        let free =
+            self.leaving.iter().filter(|tenant| tenant.volumes().all(|volume| fenced.contains(volume)));
+        free.map(|tenant| &tenant.pod)
+            .filter(|pod| pod.metadata.deletion_grace_period_seconds != Some(0))
+            .collect()
+    }
+}

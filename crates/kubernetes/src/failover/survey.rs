@@ -1,0 +1,46 @@
+//! Finds the pods of one node and their volumes. The API server indexes pods by node, so the cluster's size does not
+//! matter.
+
+use super::plan::{Disk, Tenant};
+use crate::{Kubernetes, Result};
+use futures_util::future::try_join_all;
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod, Volume};
+use kube::api::ListParams;
+use kube::{Api, ResourceExt};
+
+/// Those of `pods` that are on the node and have not finished.
+pub(super) async fn pods_on(kubernetes: &Kubernetes, pods: Api<Pod>, node: &str) -> Result<Vec<Pod>> {
+    let there = ListParams::default().fields(&format!("spec.nodeName={node}"));
+    let mut pods = kubernetes.ask(async || pods.list(&there).await).await?.items;
+    pods.retain(|pod| {
+        !matches!(
+            pod.status.as_ref().and_then(|status| status.phase.as_deref()),
+            Some("Succeeded" | "Failed")
+        )
+    });
+    Ok(pods)
+}
+
+pub(super) async fn tenants(kubernetes: &Kubernetes, node: &str) -> Result<Vec<Tenant>> {
+    let pods = pods_on(kubernetes, kubernetes.all_pods(), node).await?;
+    try_join_all(pods.into_iter().map(async |pod| {
+        let volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
+        let disks = try_join_all(volumes.map(|volume| disk(kubernetes, &pod, volume))).await?;
+        Ok(Tenant { pod, disks })
+    }))
+    .await
+}
+
+async fn disk(kubernetes: &Kubernetes, pod: &Pod, volume: &Volume) -> Result<Disk> {
+    let name = match &volume.persistent_volume_claim {
+        Some(source) => source.claim_name.clone(),
+        None if volume.ephemeral.is_some() => format!("{}-{}", pod.name_any(), volume.name),
+        None => return Ok(Disk::inline(volume)),
+    };
+    let claims = kubernetes.within::<PersistentVolumeClaim>(&pod.namespace().unwrap_or_default());
+    let claim = kubernetes.ask(async || claims.get_opt(&name).await).await?;
+    // A claim or volume that was removed by force may have been anything.
+    let Some(name) = claim.and_then(|claim| claim.spec?.volume_name) else { return Ok(Disk::Foreign) };
+    let bound = kubernetes.ask(async || kubernetes.global::<PersistentVolume>().get_opt(&name).await).await?;
+    Ok(bound.and_then(|bound| bound.spec).as_ref().map_or(Disk::Foreign, Disk::persistent))
+}

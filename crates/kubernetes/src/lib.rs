@@ -1,0 +1,130 @@
+//! The operator: everything in Quoin that talks to the Kubernetes API server. It moves pods off dead machines, and
+//! makes the local volumes on which the managers and storage nodes themselves run.
+//!
+//! Any number of operators may run at once. An election would cost seconds just when the elected one has died, so
+//! every step can be repeated instead, and every change has a precondition.
+
+mod api;
+mod failover;
+mod local_volumes;
+mod metrics;
+mod missing_nbd;
+mod storage;
+
+pub use api::Kubernetes;
+pub use local_volumes::is_local_path;
+pub use storage::Storage;
+
+use futures_util::future::{LocalBoxFuture, OptionFuture};
+use metrics::Metrics;
+use prometheus_client::registry::Registry;
+use quoin_rpc::Managers;
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio_util::sync::CancellationToken;
+
+/// What the operator's process is started with.
+#[derive(Clone, Debug)]
+pub struct Config {
+    /// The cluster managers, as `host:port`.
+    pub managers: Vec<String>,
+    /// Where `/healthz`, `/readyz` and `/metrics` are served.
+    pub admin_listen: SocketAddr,
+    /// What it does.
+    pub duties: Duties,
+}
+
+/// What an operator does.
+#[derive(Clone, Debug)]
+pub struct Duties {
+    /// The namespace of Quoin's own pods.
+    pub namespace: String,
+    /// The node that the operator runs on.
+    pub node: Option<String>,
+    /// How long a machine must be silent before its pods are moved. `None`: they never are.
+    pub failover_after: Option<Duration>,
+    /// The directory of each StorageClass for which it makes local volumes.
+    pub local_classes: BTreeMap<String, String>,
+}
+
+/// Why the operator cannot start, or a step has failed.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// There is neither a service account nor a kubeconfig.
+    #[error(
+        "cannot find the Kubernetes API server; run this in a pod with a service account, or set KUBECONFIG: {0}"
+    )]
+    Unconfigured(String),
+    /// The API server refuses a request.
+    #[error("the Kubernetes API server says: {}", .0.message)]
+    Refused(Box<kube::core::Status>),
+    /// A request has no answer, so it may or may not have been carried out.
+    #[error("cannot talk to the Kubernetes API server: {0}")]
+    Unanswered(Box<kube::Error>),
+    /// The managers refuse a request, or do not answer.
+    #[error("{}", .0.message())]
+    Managers(#[from] tonic::Status),
+    /// A manager's address is malformed.
+    #[error(transparent)]
+    Address(#[from] quoin_rpc::AddressError),
+    /// The admin port cannot be served.
+    #[error(transparent)]
+    Admin(#[from] std::io::Error),
+}
+
+impl From<kube::Error> for Error {
+    fn from(error: kube::Error) -> Self {
+        match error {
+            kube::Error::Api(status) => Self::Refused(status),
+            error => Self::Unanswered(Box::new(error)),
+        }
+    }
+}
+
+type Result<T, E = Error> = std::result::Result<T, E>;
+
+/// Runs the operator until `stop`. It is ready without the managers, which wait for their local volumes.
+///
+/// # Errors
+/// It cannot start. Later failures are logged, counted and retried.
+pub async fn run(config: Config, stop: CancellationToken) -> Result<()> {
+    let (kubernetes, managers) = (Kubernetes::from_environment().await?, Managers::new(&config.managers)?);
+    let mut registry = Registry::default();
+    let work = operate(config.duties, &kubernetes, &managers, &mut registry);
+    let admin =
+        quoin_service::admin::serve(config.admin_listen, Arc::new(registry), Arc::new(|| Ok(())), stop);
+    tracing::info!(admin = %config.admin_listen, "started");
+    tokio::select! {
+        () = work => Ok(()),
+        served = admin => Ok(served?),
+    }
+}
+
+/// Registers the operator's metrics and returns its work, which never ends and may be dropped at any point.
+pub fn operate<'a>(
+    duties: Duties,
+    kubernetes: &'a Kubernetes,
+    storage: &'a dyn Storage,
+    registry: &mut Registry,
+) -> LocalBoxFuture<'a, ()> {
+    let metrics = Metrics::new(registry);
+    Box::pin(async move {
+        let operator = Operator { duties, kubernetes, storage, metrics };
+        let failover = operator.duties.failover_after.map(|after| failover::run(&operator, after));
+        tokio::join!(
+            OptionFuture::from(failover),
+            local_volumes::run(&operator),
+            missing_nbd::run(kubernetes)
+        );
+    })
+}
+
+/// What all of an operator's tasks share.
+struct Operator<'a> {
+    duties: Duties,
+    kubernetes: &'a Kubernetes,
+    storage: &'a dyn Storage,
+    metrics: Metrics,
+}

@@ -1,0 +1,55 @@
+//! The operator's metrics.
+
+use crate::Error;
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::registry::Registry;
+
+type Label = [(&'static str, &'static str); 1];
+
+/// The values of the label `task`.
+pub(crate) const FAILOVER: &str = "failover";
+pub(crate) const LOCAL_VOLUMES: &str = "local_volumes";
+
+#[derive(Default)]
+pub(crate) struct Metrics {
+    pub(crate) nodes: Family<Label, Gauge>,
+    pub(crate) failovers: Counter,
+    pub(crate) pods_deleted: Counter,
+    pub(crate) local_volumes: Counter,
+    errors: Family<Label, Counter>,
+}
+
+impl Metrics {
+    pub(crate) fn new(registry: &mut Registry) -> Self {
+        let metrics = Self::default();
+        registry.register("quoin_failover_nodes", "Nodes that failover attends to", metrics.nodes.clone());
+        registry.register("quoin_failovers", "Failovers that this operator began", metrics.failovers.clone());
+        registry.register(
+            "quoin_failover_pods_deleted",
+            "Pods deleted by failover",
+            metrics.pods_deleted.clone(),
+        );
+        registry.register(
+            "quoin_local_volumes",
+            "Local volumes that were made",
+            metrics.local_volumes.clone(),
+        );
+        registry.register(
+            "quoin_operator_errors",
+            "Steps that failed and are retried",
+            metrics.errors.clone(),
+        );
+        for task in [FAILOVER, LOCAL_VOLUMES] {
+            metrics.errors.get_or_create(&[("task", task)]).inc_by(0);
+        }
+        metrics
+    }
+
+    /// Counts and logs a step that has failed.
+    pub(crate) fn failed(&self, task: &'static str, step: &str, error: &Error) {
+        self.errors.get_or_create(&[("task", task)]).inc();
+        tracing::warn!(task, %error, "cannot {step}; trying again");
+    }
+}

@@ -1,0 +1,41 @@
+//! What failover asks of the cluster managers.
+
+use quoin_api::v1::{FenceReply, FenceRequest, ListGatewaysReply, ListGatewaysRequest, Publication};
+use quoin_csi::VolumeHandle;
+use quoin_rpc::Managers;
+use tonic::{Code, Result};
+
+/// The cluster managers, as far as failover needs them.
+#[tonic::async_trait(?Send)]
+pub trait Storage {
+    /// How long each gateway has been silent.
+    async fn gateways(&self) -> Result<ListGatewaysReply>;
+
+    /// Begins or continues to take a volume from a gateway.
+    async fn fence(&self, request: FenceRequest) -> Result<FenceReply>;
+
+    /// The gateway that may open a volume. `None` also if there is no such volume.
+    async fn publication(&self, volume: VolumeHandle) -> Result<Option<Publication>>;
+}
+
+#[tonic::async_trait(?Send)]
+impl Storage for Managers {
+    async fn gateways(&self) -> Result<ListGatewaysReply> {
+        self.call(
+            ListGatewaysRequest {},
+            |mut client, asked| async move { client.list_gateways(asked).await },
+        )
+        .await
+    }
+
+    async fn fence(&self, request: FenceRequest) -> Result<FenceReply> {
+        self.call(request, |mut client, asked| async move { client.fence(asked).await }).await
+    }
+
+    async fn publication(&self, volume: VolumeHandle) -> Result<Option<Publication>> {
+        match volume.get(self).await {
+            Err(status) if status.code() == Code::NotFound => Ok(None),
+            found => Ok(found?.publication),
+        }
+    }
+}

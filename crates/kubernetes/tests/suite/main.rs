@@ -1,0 +1,8 @@
+//! The operator against a pretended API server, pretended managers, and real sockets for kubelets and node plugins.
+
+mod failover;
+mod local_volumes;
+mod node_labels;
+mod restraint;
+mod returning;
+mod support;
