@@ -3,10 +3,13 @@
 //! The kernel is the only source for this. It keeps the name of the volume and its gateway as each device's backend
 //! identifier, so there is no other state that could be wrong after a crash.
 
-use crate::lock;
+use crate::mounts::Table;
 use crate::origin::Origin;
+use crate::upstream::UNIX;
+use crate::{Error, lock};
 use rustix::fs::OFlags;
 use rustix::io::Errno;
+use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::fs::{self, File, OpenOptions};
 use std::io;
@@ -20,7 +23,7 @@ const SCHEME: &str = "quoin:";
 const SECTOR_BYTES: u64 = 512;
 
 /// `/dev/nbdN`.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub struct Device(pub u32);
 
 impl Device {
@@ -43,6 +46,18 @@ impl Device {
             Err(error) if Errno::from_io_error(&error) == Some(Errno::BUSY) => Ok(false),
             Err(error) => Err(error),
         }
+    }
+
+    /// Forbids or allows writing. The kernel keeps this for the device's next volume, too. A read-only export stays
+    /// read-only.
+    ///
+    /// # Errors
+    ///
+    /// The device cannot be opened.
+    pub fn set_read_only(self, read_only: bool) -> Result<(), Error> {
+        let set =
+            File::open(self.path()).and_then(|file| quoin_os::read_only::protect_device(file, read_only));
+        set.map_err(Error::io(format!("change whether {self} is read-only")))
     }
 
     /// Makes everything durable that was written to the device.
@@ -79,10 +94,10 @@ impl FromStr for Device {
 }
 
 /// Identifies a device's volume in one line, which the kernel keeps with the device: `quoin:GATEWAY#ORIGIN/VOLUME`. It
-/// cannot be changed.
+/// cannot be changed. In the address of a Unix socket, `%`, `/` and `#` are percent-encoded.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Backend {
-    /// The gateway, `host:port`.
+    /// The gateway, `host:port` or `unix:///path`.
     pub gateway: String,
     /// The volume's name.
     pub volume: String,
@@ -93,7 +108,13 @@ pub struct Backend {
 
 impl fmt::Display for Backend {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{SCHEME}{}", self.gateway)?;
+        match self.gateway.strip_prefix(UNIX) {
+            Some(path) => {
+                let path = path.replace('%', "%25").replace('/', "%2F").replace('#', "%23");
+                write!(f, "{SCHEME}unix:{path}")?;
+            }
+            None => write!(f, "{SCHEME}{}", self.gateway)?,
+        }
         if let Some(origin) = &self.origin {
             write!(f, "#{origin}")?;
         }
@@ -111,7 +132,13 @@ impl FromStr for Backend {
             Some((gateway, origin)) => (gateway, Some(origin.parse().map_err(|_| NotOurs)?)),
             None => (gateway, None),
         };
-        Ok(Self { gateway: gateway.to_owned(), volume: volume.to_owned(), origin })
+        let gateway = match gateway.strip_prefix("unix:%2F") {
+            Some(path) => {
+                format!("{UNIX}/{}", path.replace("%23", "#").replace("%2F", "/").replace("%25", "%"))
+            }
+            None => gateway.to_owned(),
+        };
+        Ok(Self { gateway, volume: volume.to_owned(), origin })
     }
 }
 
@@ -166,7 +193,7 @@ impl Places {
     ///
     /// `/sys` or `/proc` cannot be read.
     pub fn attached(&self) -> io::Result<Vec<Attached>> {
-        let mounts = fs::read_to_string(&self.mounts)?;
+        let mounts = Table::read(&self.mounts)?;
         let mut found = Vec::new();
         for entry in fs::read_dir(&self.sys_block)? {
             let name = entry?.file_name();
@@ -198,56 +225,34 @@ impl Places {
         text.trim().parse().ok().map(Duration::from_millis)
     }
 
+    /// The device's `major:minor`.
+    pub fn number(&self, device: Device) -> Option<String> {
+        Some(fs::read_to_string(self.directory(device).join("dev")).ok()?.trim().to_owned())
+    }
+
     fn directory(&self, device: Device) -> PathBuf {
         self.sys_block.join(format!("nbd{}", device.0))
     }
 
     /// `None` if the device is not a volume, or has just gone away.
-    fn look(&self, device: Device, mounts: &str) -> Option<Attached> {
+    fn look(&self, device: Device, mounts: &Table) -> Option<Attached> {
         let backend: Backend = self.backend(device)?.parse().ok()?;
         let directory = self.directory(device);
         let read = |file: &str| fs::read_to_string(directory.join(file)).ok();
         let number = |file: &str| read(file)?.trim().parse::<u64>().ok();
         let queues = fs::read_dir(directory.join("mq")).map_or(0, Iterator::count);
+        let major_minor = self.number(device)?;
+        let mounts = mounts.iter().filter(|mount| mount.is_on(&major_minor));
         Some(Attached {
             device,
             size_bytes: number("size")? * SECTOR_BYTES,
             read_only: number("ro")? != 0,
             connections: u32::try_from(queues).unwrap_or(u32::MAX),
-            mounted_at: mount_points(mounts, read("dev")?.trim()),
+            mounted_at: mounts.map(|mount| mount.point.clone()).collect(),
             pid: lock::holder(&self.run, &backend.volume),
             backend,
         })
     }
-}
-
-/// The mount points of a device (`major:minor`) according to `mountinfo` (proc(5)).
-fn mount_points(mounts: &str, device: &str) -> Vec<PathBuf> {
-    let fields = mounts.lines().map(|line| line.split(' '));
-    let of_device = fields.filter_map(|mut fields| {
-        (fields.nth(2)? == device).then_some(())?;
-        fields.nth(1)
-    });
-    of_device.map(|point| PathBuf::from(unescaped(point))).collect()
-}
-
-/// Decodes `\040` and the like, which stand for characters that would end a field.
-fn unescaped(field: &str) -> String {
-    let mut parts = field.split('\\');
-    let mut text = parts.next().unwrap_or_default().to_owned();
-    for part in parts {
-        match part.split_at_checked(3).map(|(digits, rest)| (u8::from_str_radix(digits, 8), rest)) {
-            Some((Ok(byte), rest)) => {
-                text.push(char::from(byte));
-                text.push_str(rest);
-            }
-            _ => {
-                text.push('\\');
-                text.push_str(part);
-            }
-        }
-    }
-    text
 }
 
 /// The volume that a user named by its name, device or mount point.
@@ -335,6 +340,14 @@ mod tests {
         for bad in ["nbd://x/y", "quoin:x:1#12/y"] {
             assert_eq!(bad.parse::<Backend>(), Err(NotOurs), "{bad}");
         }
-        assert_eq!(unescaped("a\\134b\\0409\\x"), "a\\b 9\\x");
+        for (gateway, text) in [
+            ("unix:///run/a#%2F.sock", "quoin:unix:%2Frun%2Fa%23%252F.sock/a/b"),
+            ("unix:10809", "quoin:unix:10809/a/b"),
+            ("[fe80::1%25]:1", "quoin:[fe80::1%25]:1/a/b"),
+        ] {
+            let backend = Backend { gateway: gateway.into(), volume: "a/b".into(), origin: None };
+            assert_eq!(backend.to_string(), text);
+            assert_eq!(text.parse(), Ok(backend));
+        }
     }
 }

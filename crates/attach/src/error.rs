@@ -3,8 +3,10 @@
 use crate::device::Device;
 use quoin_nbd::client::OpenError;
 use std::io;
+use std::path::PathBuf;
+use std::process::ExitStatus;
 
-/// A volume could not be attached or detached.
+/// A volume could not be attached, mounted or detached.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The kernel has no NBD client, or its module is not loaded.
@@ -90,6 +92,29 @@ pub enum Error {
     /// The device did not go away.
     #[error("{0} still exists {1} s after the kernel was told to detach it")]
     Stuck(Device, u64),
+    /// A program uses the mount.
+    #[error("cannot unmount {}: it is busy", .0.display())]
+    MountInUse(PathBuf),
+    /// A program of the system is missing.
+    #[error("cannot {action}: the program {program} is not installed")]
+    NoProgram {
+        /// What it is needed for.
+        action: String,
+        /// Its name.
+        program: String,
+    },
+    /// A program of the system failed.
+    #[error("cannot {action}: {program}: {words} ({status})")]
+    Program {
+        /// What it was run for.
+        action: String,
+        /// Its name.
+        program: String,
+        /// Its output, on one line.
+        words: String,
+        /// How it ended.
+        status: ExitStatus,
+    },
     /// The kernel refused a request.
     #[error("the kernel refused to {action}: {error}")]
     Kernel {
@@ -119,6 +144,16 @@ impl Error {
                 OpenError::Unknown(_) | OpenError::Protocol(_) => false,
             },
             _ => false,
+        }
+    }
+
+    /// A program could not be started.
+    pub(crate) fn program(program: &str, action: &str) -> impl FnOnce(io::Error) -> Self {
+        move |error| match error.kind() {
+            io::ErrorKind::NotFound => {
+                Self::NoProgram { action: action.to_owned(), program: program.to_owned() }
+            }
+            _ => Self::io(action)(error),
         }
     }
 

@@ -1,8 +1,9 @@
 //! Finds out what is on a device, and decides whether to mount or format it. Nothing that contains data is ever
 //! formatted.
 //!
-//! The system's own tools do the work: `blkid` inspects, `mkfs` formats and `mount` mounts.
+//! `blkid` inspects the device, and [`Tools`](crate::Tools) carries out the decision.
 
+use crate::Error;
 use std::fmt;
 use std::fs::File;
 use std::io;
@@ -25,15 +26,15 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// The command that creates it on a device that is known to be empty, so that nothing need be discarded.
-    pub fn format(self, device: &Path) -> Command {
-        let (program, arguments): (_, &[&str]) = match self {
-            Kind::Ext4 => ("mkfs.ext4", &["-q", "-E", "nodiscard"]),
+    /// The command that creates it on a device without data, so that nothing need be discarded.
+    pub(crate) fn format(self, device: &Path, force: bool) -> Command {
+        let (program, forced, arguments): (_, _, &[&str]) = match self {
+            Kind::Ext4 => ("mkfs.ext4", "-F", &["-q", "-E", "nodiscard"]),
             // With sectors as large as a block, the log is written in whole blocks.
-            Kind::Xfs => ("mkfs.xfs", &["-q", "-K", "-s", "size=4096"]),
+            Kind::Xfs => ("mkfs.xfs", "-f", &["-q", "-K", "-s", "size=4096"]),
         };
         let mut command = system(program);
-        command.args(arguments).arg(device);
+        command.args(arguments).args(force.then_some(forced)).arg(device);
         command
     }
 }
@@ -131,18 +132,19 @@ pub fn plan(content: &Content, wanted: Option<Kind>, read_only: bool) -> Result<
 /// # Errors
 ///
 /// The device cannot be read, `blkid` cannot be run, or its answer is unclear.
-pub fn look(device: &Path) -> io::Result<Content> {
-    let output = system("blkid").args(["-p", "-o", "export"]).arg(device).output()?;
+pub fn look(device: &Path) -> Result<Content, Error> {
+    let action = format!("see what is on {}", device.display());
+    let output = system("blkid").args(["-p", "-o", "export"]).arg(device).output();
+    let output = output.map_err(Error::program("blkid", &action))?;
     match output.status.code() {
         Some(0) => Ok(named(&String::from_utf8_lossy(&output.stdout))),
         // `blkid` recognized nothing.
-        Some(2) if is_zero_at_both_ends(device)? => Ok(Content::Empty),
+        Some(2) if is_zero_at_both_ends(device).map_err(Error::io(&action))? => Ok(Content::Empty),
         Some(2) => Ok(Content::Unknown),
-        _ => Err(io::Error::other(format!(
-            "blkid: {} {}",
-            output.status,
-            String::from_utf8_lossy(&output.stderr)
-        ))),
+        _ => {
+            let words = String::from_utf8_lossy(&output.stderr).trim().to_owned();
+            Err(Error::Program { action, program: "blkid".to_owned(), words, status: output.status })
+        }
     }
 }
 
@@ -175,7 +177,7 @@ fn is_zero_at_both_ends(device: &Path) -> io::Result<bool> {
 }
 
 /// A program of the system. It is also found if only root has its directory in PATH.
-pub fn system(program: &str) -> Command {
+pub(crate) fn system(program: &str) -> Command {
     let path = std::env::var("PATH").unwrap_or_default();
     let mut command = Command::new(program);
     command.env("PATH", format!("{path}:/usr/sbin:/sbin:/usr/bin:/bin"));
@@ -225,7 +227,7 @@ mod tests {
         file.as_file().write_all_at(b"x", (64 << 20) - 1).unwrap();
         assert_eq!(look(file.path()).unwrap(), Content::Unknown);
         file.as_file().write_all_at(b"\0", (64 << 20) - 1).unwrap();
-        let made = Kind::Ext4.format(file.path()).output().unwrap();
+        let made = Kind::Ext4.format(file.path(), false).output().unwrap();
         assert!(made.status.success(), "{made:?}");
         assert_eq!(look(file.path()).unwrap(), Content::Filesystem("ext4".into()));
         assert!(look(Path::new("/nonexistent")).is_err());

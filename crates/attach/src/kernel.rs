@@ -13,7 +13,7 @@ use crate::Error;
 use crate::device::{Attached, Backend, Device, Places};
 use crate::link::Sockets;
 use crate::netlink::Control;
-use crate::netlink::message::Connect;
+use crate::netlink::message::{Change, Connect};
 use crate::origin::Origin;
 use crate::session::Options;
 use bytes::{Buf, Bytes};
@@ -36,8 +36,11 @@ const LOOK_OFTEN: Duration = Duration::from_millis(1);
 pub(crate) const LOOK_AGAIN: Duration = Duration::from_millis(10);
 /// How long a device may take to go away after the kernel was told to detach it.
 const DETACH_MAX: Duration = Duration::from_secs(10);
-/// The kernel's default time-out for a request, if it does not state one.
-const TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
+/// The kernel's default time-out for a request.
+pub const TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
+/// Replaces the default while a device changes hands. What the kernel sends after the old process has stopped reading is
+/// lost, and is only repeated after the time-out.
+pub(crate) const TIMEOUT_HAND_OVER: Duration = Duration::from_secs(1);
 
 /// A device of the kernel, and our ends of its connections.
 pub(crate) struct Connected {
@@ -94,14 +97,13 @@ pub(crate) async fn take_over(
     control: &mut Control,
     places: &Places,
     former: &Attached,
-    options: &Options,
     count: usize,
 ) -> Result<Connected, Error> {
     let device = former.device;
-    if let Some(asked) = options.device.filter(|asked| *asked != device) {
-        return Err(Error::OtherDevice { volume: options.volume.clone(), device, asked });
-    }
     let backend = former.backend.to_string();
+    if places.timeout(device) == Some(TIMEOUT_HAND_OVER) {
+        control.change(device, &backend, Change::TimeoutS(TIMEOUT_DEFAULT.as_secs()))?;
+    }
     let mut connections = Vec::new();
     for _ in 0..count {
         let (kernel, ours) = pair().map_err(Error::io("create a socket pair"))?;
@@ -172,7 +174,7 @@ impl Outgoing {
 pub(crate) struct Renewal {
     pub(crate) control: Arc<Mutex<Control>>,
     device: Device,
-    backend: String,
+    pub(crate) backend: String,
     /// Held until the kernel reads the new connection.
     one_at_a_time: tokio::sync::Mutex<()>,
 }
@@ -181,6 +183,15 @@ impl Renewal {
     pub(crate) fn new(control: Control, device: Device, backend: String) -> Self {
         let (control, one_at_a_time) = (Arc::new(Mutex::new(control)), tokio::sync::Mutex::default());
         Self { control, device, backend, one_at_a_time }
+    }
+
+    /// Changes the device, while this thread goes on serving it.
+    pub(crate) async fn change(&self, change: Change) -> Result<(), Error> {
+        let (control, device, backend) = (self.control.clone(), self.device, self.backend.clone());
+        let told = spawn_blocking(move || {
+            control.lock().unwrap_or_else(PoisonError::into_inner).change(device, &backend, change)
+        });
+        told.await.unwrap_or_else(|panic| std::panic::resume_unwind(panic.into_panic()))
     }
 }
 

@@ -1,5 +1,5 @@
 //! Attaches volumes as disks of this machine. It configures Linux's NBD client over netlink, and runs the process that
-//! serves the disk.
+//! serves one disk, or the [`daemon`] that serves all. [`Tools`] and [`mounts`] put filesystems on the disks.
 //!
 //! The kernel gets one end of a socket pair for each connection. A [`Session`] relays requests between the other end
 //! and the gateway, and remembers the unanswered ones. When the gateway goes away, the session reconnects and sends
@@ -9,17 +9,24 @@
 //! `quoin_nbd::client`, [`netlink`]'s messages and the decisions of [`filesystem`] are pure; the rest adds sockets and
 //! files. The command line and its hints are in the binary.
 
+pub mod daemon;
 pub mod device;
 mod error;
 pub mod filesystem;
 mod kernel;
 mod link;
 mod lock;
+pub mod mounts;
 pub mod netlink;
 mod origin;
 mod session;
+mod state;
+mod tools;
 mod upstream;
 
 pub use error::Error;
+pub use kernel::TIMEOUT_DEFAULT;
 pub use origin::{Origin, OriginError};
 pub use session::{Ended, Options, Session, detach};
+pub use state::State;
+pub use tools::Tools;

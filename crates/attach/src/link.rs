@@ -14,27 +14,33 @@
 //! When the kernel repeats the request, the first one is then always answered, or its gateway gone. A gateway may also
 //! have unread requests on a connection that is believed broken here. It is told which connection a new one replaces
 //! ([`ConnectionName`]), and takes nothing more from that.
+//!
+//! **Growth.** NBD tells the size only when an export is opened, so the gateway ends named connections when their volume
+//! grows. A connection that was opened with a smaller size than another one is opened again before it passes on anything
+//! more, because the gateway would refuse requests for the new part.
 
 use crate::Error;
+use crate::device::Backend;
 use crate::kernel::Outgoing;
 use crate::origin::Origin;
-use crate::upstream::Upstream;
+use crate::state::Monitor;
+use crate::upstream::{self, READ_BYTES, Upstream};
 use bytes::BytesMut;
 use quoin_nbd::ConnectionName;
-use quoin_nbd::client::{CarriedOut, OpenError, OpenedExport, Relay, RelayError};
+use quoin_nbd::client::{CarriedOut, OpenError, Relay, RelayError};
 use quoin_os::clock;
-use quoin_transport::Queue;
-use std::cell::RefCell;
+use quoin_transport::{Queue, Stream};
+use std::cell::{Cell, RefCell};
 use std::io;
 use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::io::Interest;
-use tokio::net::{TcpStream, UnixStream};
-use tokio::sync::Notify;
+use tokio::net::UnixStream;
+use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 
-/// How much to read at once when it is unknown how much will arrive.
-const READ_BYTES: usize = 128 * 1024;
 /// The pauses between attempts to reach the gateway grow between these.
 pub(crate) const RETRY_MIN: Duration = Duration::from_millis(5);
 pub(crate) const RETRY_MAX: Duration = Duration::from_millis(250);
@@ -47,13 +53,16 @@ const REPLY_BYTES: usize = 16;
 pub(crate) struct Shared {
     pub(crate) gateway: String,
     pub(crate) volume: String,
-    pub(crate) export: OpenedExport,
+    /// The device's size when this process began to serve it.
+    pub(crate) first_bytes: u64,
+    /// The largest size that the gateway has stated.
+    pub(crate) size_bytes: watch::Sender<u64>,
     /// The name of the first connection. The others have their own numbers in it.
     pub(crate) name: ConnectionName,
     /// The attachment that the device began with, if the gateway sent it.
     pub(crate) origin: Option<Origin>,
     /// The kernel's time-out for a request.
-    pub(crate) timeout: Duration,
+    pub(crate) timeout: Cell<Duration>,
     /// The unanswered requests of each connection.
     pub(crate) relays: Vec<RefCell<Relay>>,
     /// Requests that were carried out after the kernel had stopped waiting.
@@ -62,8 +71,7 @@ pub(crate) struct Shared {
     pub(crate) known: Notify,
     /// Notified when a request was answered or given up.
     pub(crate) answered: Notify,
-    /// Another gateway has or had the volume meanwhile: all requests fail.
-    pub(crate) fenced: CancellationToken,
+    pub(crate) monitor: Arc<Monitor>,
     /// This process is about to exit: nothing more is read from the kernel.
     pub(crate) leaving: CancellationToken,
 }
@@ -123,7 +131,7 @@ impl Link {
         let shared = self.shared.clone();
         loop {
             let broken = match &mut upstream {
-                _ if shared.fenced.is_cancelled() => self.refuse().await,
+                _ if shared.monitor.fenced.is_cancelled() => self.refuse().await,
                 Some(upstream) => self.pump(upstream).await,
                 None => match self.reconnect().await {
                     Ok(open) => {
@@ -156,7 +164,7 @@ impl Link {
                         volume = shared.volume,
                         "all requests fail until the volume is detached here: `quoin detach --force`, then attach it again"
                     );
-                    shared.fenced.cancel();
+                    shared.monitor.fenced.cancel();
                     upstream = None;
                 }
                 Broken::Kernel => {
@@ -180,12 +188,26 @@ impl Link {
     /// Serves both directions until one breaks. Partly sent messages stay in queues, and go on from there.
     async fn pump(&mut self, upstream: &mut Upstream) -> Broken {
         let Self { shared, number, kernel, from_kernel, to_kernel, .. } = self;
-        let Upstream { stream, input, unsent, .. } = upstream;
-        tokio::select! {
-            broken = shared.requests(*number, kernel, from_kernel, stream, unsent) => broken,
-            broken = shared.replies(*number, stream, input, kernel, to_kernel) => broken,
-            () = shared.fenced.cancelled() => Broken::Fenced,
-        }
+        let Upstream { stream, input, unsent, export } = upstream;
+        shared.size_bytes.send_modify(|bytes| *bytes = export.size_bytes.max(*bytes));
+        let mut size_bytes = shared.size_bytes.subscribe();
+        let both = async {
+            tokio::select! {
+                broken = shared.requests(*number, kernel, from_kernel, stream, unsent) => broken,
+                broken = shared.replies(*number, stream, input, kernel, to_kernel) => broken,
+            }
+        };
+        shared.monitor.connected.fetch_add(1, Ordering::Relaxed);
+        let broken = tokio::select! {
+            biased;
+            () = shared.monitor.fenced.cancelled() => Broken::Fenced,
+            _ = size_bytes.wait_for(|bytes| *bytes > export.size_bytes) => {
+                Broken::Gateway(io::Error::other("the volume has grown"))
+            }
+            broken = both => broken,
+        };
+        shared.monitor.connected.fetch_sub(1, Ordering::Relaxed);
+        broken
     }
 
     /// Tries to reach the gateway until it is back, and queues the unanswered requests again. Meanwhile it watches the
@@ -200,7 +222,7 @@ impl Link {
         let mut upstream = tokio::select! {
             upstream = open => upstream?,
             () = watch => return Err(Broken::Kernel),
-            () = shared.fenced.cancelled() => return Err(Broken::Fenced),
+            () = shared.monitor.fenced.cancelled() => return Err(Broken::Fenced),
         };
         self.opened_at = since_boot();
         let again = shared.relays[self.number].borrow_mut().resend();
@@ -241,12 +263,36 @@ impl Link {
 }
 
 impl Shared {
+    pub(crate) fn new(
+        backend: Backend,
+        name: ConnectionName,
+        size_bytes: u64,
+        timeout: Duration,
+        connections: usize,
+    ) -> Self {
+        Self {
+            gateway: backend.gateway,
+            volume: backend.volume,
+            first_bytes: size_bytes,
+            size_bytes: watch::Sender::new(size_bytes),
+            name,
+            origin: backend.origin,
+            timeout: Cell::new(timeout),
+            relays: (0..connections).map(|_| RefCell::default()).collect(),
+            carried_out: RefCell::default(),
+            known: Notify::new(),
+            answered: Notify::new(),
+            monitor: Arc::default(),
+            leaving: CancellationToken::new(),
+        }
+    }
+
     async fn requests(
         &self,
         number: usize,
         kernel: &UnixStream,
         input: &mut Arrived,
-        gateway: &TcpStream,
+        gateway: &Stream,
         unsent: &mut Queue,
     ) -> Broken {
         loop {
@@ -288,7 +334,7 @@ impl Shared {
     async fn replies(
         &self,
         number: usize,
-        gateway: &TcpStream,
+        gateway: &Stream,
         input: &mut BytesMut,
         kernel: &UnixStream,
         to_kernel: &mut Outgoing,
@@ -320,7 +366,7 @@ impl Shared {
                 continue;
             }
             tokio::select! {
-                filled = fill_from_gateway(gateway, input, taken.missing) => if let Err(error) = filled {
+                filled = upstream::fill(gateway, input, taken.missing) => if let Err(error) = filled {
                     return Broken::Gateway(error);
                 },
                 () = known => {}
@@ -330,8 +376,12 @@ impl Shared {
 
     /// Whether a change has been unanswered for so long that the kernel may soon repeat it.
     fn holds_changes(&self) -> bool {
+        self.has_change_older_than(self.timeout.get() / 2)
+    }
+
+    pub(crate) fn has_change_older_than(&self, age: Duration) -> bool {
         let oldest = self.relays.iter().filter_map(|relay| relay.borrow().oldest_change()).min();
-        oldest.is_some_and(|taken_at| since_boot().saturating_sub(taken_at) >= self.timeout / 2)
+        oldest.is_some_and(|taken_at| since_boot().saturating_sub(taken_at) >= age)
     }
 
     async fn open(&self, number: usize) -> Result<Upstream, Broken> {
@@ -340,7 +390,7 @@ impl Shared {
         let mut logged_at = since_boot();
         loop {
             let error = match Upstream::open_again(&self.gateway, &self.volume, name, self.origin).await {
-                Ok(upstream) if upstream.export.size_bytes >= self.export.size_bytes => return Ok(upstream),
+                Ok(upstream) if upstream.export.size_bytes >= self.first_bytes => return Ok(upstream),
                 Ok(_) => {
                     tracing::error!(volume = self.volume, "it has become smaller, so it is another volume");
                     return Err(Broken::Fenced);
@@ -405,19 +455,6 @@ fn is_good_bye(input: &[u8]) -> bool {
 fn kernel_broke(error: &RelayError) -> Broken {
     tracing::error!(%error, "the kernel sent an invalid request");
     Broken::Kernel
-}
-
-async fn fill_from_gateway(gateway: &TcpStream, input: &mut BytesMut, missing: usize) -> io::Result<()> {
-    loop {
-        gateway.readable().await?;
-        input.reserve(missing.max(READ_BYTES));
-        match gateway.try_read_buf(input) {
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-            Err(error) => return Err(error),
-            Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
-            Ok(_) => return Ok(()),
-        }
-    }
 }
 
 /// The time since the machine's boot, including suspend. Counting that only makes changes wait earlier.

@@ -7,7 +7,7 @@ use quoin_nbd::{
 };
 use std::future::Future;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Mutex;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::task::LocalSet;
@@ -114,7 +114,7 @@ fn pair() -> (UnixStream, UnixStream) {
 /// Plays the kernel when it gets new sockets. The test receives the other ends.
 struct Renewals {
     kernels: UnboundedSender<UnixStream>,
-    is_detached: std::cell::Cell<bool>,
+    is_detached: Cell<bool>,
 }
 
 impl Sockets for Renewals {
@@ -140,28 +140,11 @@ impl Bench {
     async fn with_origin(connections: usize, timeout: Duration, origin: Option<Origin>) -> Self {
         let gateway = Gateway(TcpListener::bind("127.0.0.1:0").await.unwrap());
         let (sender, kernels) = unbounded_channel();
-        let export = OpenedExport {
-            size_bytes: 64 << 20,
-            flags: 0x16d,
-            block_bytes_min: 1,
-            payload_bytes_max: 32 << 20,
-            attachment: Some(FIRST),
-        };
-        let shared = Rc::new(Shared {
-            gateway: gateway.0.local_addr().unwrap().to_string(),
-            volume: "vol1".into(),
-            name: ConnectionName { client: [7; 16], process: 1, number: 0 },
-            export,
-            origin,
-            timeout,
-            relays: (0..connections).map(|_| RefCell::new(Relay::default())).collect(),
-            carried_out: RefCell::default(),
-            known: Notify::new(),
-            answered: Notify::new(),
-            fenced: CancellationToken::new(),
-            leaving: CancellationToken::new(),
-        });
-        let sockets = Rc::new(Renewals { kernels: sender, is_detached: std::cell::Cell::new(false) });
+        let backend =
+            Backend { gateway: gateway.0.local_addr().unwrap().to_string(), volume: "vol1".into(), origin };
+        let name = ConnectionName { client: [7; 16], process: 1, number: 0 };
+        let shared = Rc::new(Shared::new(backend, name, 64 << 20, timeout, connections));
+        let sockets = Rc::new(Renewals { kernels: sender, is_detached: Cell::new(false) });
         Self { gateway, shared, sockets, kernels: Mutex::new(kernels) }
     }
 
@@ -452,6 +435,22 @@ fn a_smaller_volume_is_another_one() {
         kernel.write_all(&request(3, 1, 0, b"")).await.unwrap();
         bench.gateway.accept_with(32 << 20, Some(FIRST)).await;
         expect(&mut kernel, &reply(108, 1, b"")).await;
+    });
+}
+
+#[test]
+fn all_connections_are_opened_again_when_one_finds_the_volume_grown() {
+    play(async {
+        let bench = Bench::new(2, Duration::from_secs(30)).await;
+        let (_first, gateway_of_first, _one) = bench.connected(0).await;
+        let (mut second, gateway_of_second, _two) = bench.connected(1).await;
+        drop(gateway_of_first);
+        let _gateway_of_first = bench.gateway.accept_with(128 << 20, Some(FIRST)).await;
+        bench.shared.size_bytes.subscribe().wait_for(|bytes| *bytes == 128 << 20).await.unwrap();
+        let write = request(1, 1, 1, b"x");
+        second.write_all(&write).await.unwrap();
+        expect_silence(gateway_of_second).await;
+        expect(&mut bench.gateway.accept_with(128 << 20, Some(FIRST)).await, &write).await;
     });
 }
 

@@ -20,10 +20,15 @@ pub(crate) fn take(directory: &Path, volume: &str) -> Result<Option<Lock>, Error
     let path = path(directory, volume);
     let open = || -> io::Result<Option<File>> {
         let mut file = OpenOptions::new().create(true).truncate(false).read(true).write(true).open(&path)?;
-        match file.try_lock() {
-            Ok(()) => {}
-            Err(TryLockError::WouldBlock) => return Ok(None),
-            Err(TryLockError::Error(error)) => return Err(error),
+        loop {
+            match file.try_lock() {
+                Ok(()) => break,
+                // Nobody holds it: `holder` was only looking.
+                Err(TryLockError::WouldBlock) if file.try_lock_shared().is_ok() => file.unlock()?,
+                Err(TryLockError::WouldBlock) => return Ok(None),
+                Err(TryLockError::Error(error)) => return Err(error),
+            }
+            std::thread::yield_now();
         }
         file.set_len(0)?;
         writeln!(file, "{}", std::process::id())?;
@@ -45,7 +50,7 @@ pub(crate) fn holder(directory: &Path, volume: &str) -> Option<u32> {
 }
 
 /// Encodes characters that volume names may contain but file names may not.
-fn path(directory: &Path, volume: &str) -> PathBuf {
+pub(crate) fn path(directory: &Path, volume: &str) -> PathBuf {
     let mut name = String::new();
     for byte in volume.bytes() {
         if byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_') {

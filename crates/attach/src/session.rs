@@ -1,22 +1,23 @@
 //! An attached volume, and the process that serves it.
 
 use crate::Error;
-use crate::device::{Attached, Device, Places};
-use crate::kernel::{self, Connected, LOOK_AGAIN, Renewal};
+use crate::device::{Attached, Backend, Device, Places};
+use crate::kernel::{self, Connected, LOOK_AGAIN, Renewal, TIMEOUT_DEFAULT, TIMEOUT_HAND_OVER};
 use crate::link::{LOG_AGAIN, Link, RETRY_MAX, RETRY_MIN, Shared, since_boot};
 use crate::lock::{self, Lock};
 use crate::netlink::Control;
+use crate::netlink::message::Change;
 use crate::origin::Origin;
+use crate::state::Monitor;
 use crate::upstream::Upstream;
 use quoin_nbd::ConnectionName;
-use quoin_nbd::client::{OpenedExport, Relay};
+use quoin_nbd::client::OpenedExport;
 use quoin_os::clock;
-use std::cell::RefCell;
+use serde::{Deserialize, Serialize};
 use std::fs;
 use std::rc::Rc;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
-use tokio::sync::Notify;
 use tokio::task::{JoinSet, LocalSet, spawn_blocking};
 use tokio_util::sync::CancellationToken;
 
@@ -24,13 +25,17 @@ use tokio_util::sync::CancellationToken;
 const CONNECTIONS_DEFAULT: u32 = 4;
 /// How long to wait for answers before leaving a device to the next session.
 const DRAIN_MAX: Duration = Duration::from_secs(5);
+/// How long to go on reading after the time-out was shortened, for requests that began with the longer one.
+const STRAGGLERS: Duration = Duration::from_millis(100);
+/// A device counts as stalled while a change is unanswered for this long.
+const STALLED: Duration = Duration::from_secs(2);
 
 /// What to attach, and how.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Options {
     /// The volume's name.
     pub volume: String,
-    /// The gateway, `host:port`.
+    /// The gateway, `host:port` or `unix:///path`.
     pub gateway: String,
     /// The device to use; `None` for any free one.
     pub device: Option<Device>,
@@ -61,7 +66,7 @@ pub struct Session {
     is_new: bool,
     shared: Rc<Shared>,
     sockets: Rc<Renewal>,
-    links: Vec<(Link, Upstream)>,
+    links: Vec<(Link, Option<Upstream>)>,
     _lock: Lock,
 }
 
@@ -96,13 +101,13 @@ impl Session {
     pub async fn attach(options: &Options) -> Result<Self, Error> {
         let places = Places::default();
         let mut control = Control::open()?;
-        let here = || places.find(&options.volume).map_err(Error::io("read /sys/block"));
-        let Some(lock) = lock::take(&places.run, &options.volume)? else {
-            let pid = lock::holder(&places.run, &options.volume);
-            let device = here()?.map(|attached| attached.device);
-            return Err(Error::AttachedHere { volume: options.volume.clone(), device, pid });
-        };
-        let former = here()?;
+        let lock = lock_volume(&places, &options.volume)?;
+        let former = places.find(&options.volume).map_err(Error::io("read /sys/block"))?;
+        if let (Some(&Attached { device, .. }), Some(asked)) = (former.as_ref(), options.device)
+            && asked != device
+        {
+            return Err(Error::OtherDevice { volume: options.volume.clone(), device, asked });
+        }
         // If the device exists, the kernel has kept its origin.
         let kept = former.as_ref().and_then(|former| former.backend.origin);
         let name = connection_name()?;
@@ -120,30 +125,45 @@ impl Session {
         }
         let export = upstreams[0].export;
         let count = upstreams.len();
-        let Connected { device, backend, timeout, connections } = match &former {
-            Some(former) => kernel::take_over(&mut control, &places, former, options, count).await?,
+        let connected = match &former {
+            Some(former) => kernel::take_over(&mut control, &places, former, count).await?,
             None => kernel::make(&mut control, &places, options, (export, origin), count).await?,
         };
-        let shared = Rc::new(Shared {
-            gateway: options.gateway.clone(),
-            volume: options.volume.clone(),
-            name,
-            export,
-            origin,
-            timeout,
-            relays: upstreams.iter().map(|_| RefCell::new(Relay::default())).collect(),
-            carried_out: RefCell::default(),
-            known: Notify::new(),
-            answered: Notify::new(),
-            fenced: CancellationToken::new(),
-            leaving: CancellationToken::new(),
-        });
-        let numbered = connections.into_iter().zip(upstreams).enumerate();
-        let links = numbered
-            .map(|(number, (kernel, upstream))| (Link::new(shared.clone(), number, kernel), upstream))
-            .collect();
+        let backend = Backend { gateway: options.gateway.clone(), volume: options.volume.clone(), origin };
+        let size_bytes = former.as_ref().map_or(export.size_bytes, |former| former.size_bytes);
+        let shared = Shared::new(backend, name, size_bytes, connected.timeout, count);
+        Ok(Self { is_new: former.is_none(), ..Self::new(control, lock, connected, shared, upstreams) })
+    }
+
+    /// Takes over a device without waiting for its gateway. If the device turns out to have lost its volume, its requests
+    /// fail.
+    pub(crate) async fn resume(former: &Attached) -> Result<Self, Error> {
+        let (places, mut control) = (Places::default(), Control::open()?);
+        let lock = lock_volume(&places, &former.backend.volume)?;
+        let (name, count) = (connection_name()?, former.connections.max(1) as usize);
+        let connected = kernel::take_over(&mut control, &places, former, count).await?;
+        let shared = Shared::new(former.backend.clone(), name, former.size_bytes, connected.timeout, count);
+        Ok(Self::new(control, lock, connected, shared, Vec::new()))
+    }
+
+    fn new(
+        control: Control,
+        lock: Lock,
+        connected: Connected,
+        shared: Shared,
+        upstreams: Vec<Upstream>,
+    ) -> Self {
+        let Connected { device, backend, connections, .. } = connected;
+        let (shared, mut upstreams) = (Rc::new(shared), upstreams.into_iter());
+        let link = |(number, kernel)| (Link::new(shared.clone(), number, kernel), upstreams.next());
+        let links = connections.into_iter().enumerate().map(link).collect();
         let sockets = Rc::new(Renewal::new(control, device, backend));
-        Ok(Self { device, is_new: former.is_none(), shared, sockets, links, _lock: lock })
+        Self { device, is_new: false, shared, sockets, links, _lock: lock }
+    }
+
+    /// The device's backend identifier, and its state for as long as the session lasts.
+    pub(crate) fn monitor(&self) -> (String, Weak<Monitor>) {
+        (self.sockets.backend.clone(), Arc::downgrade(&self.shared.monitor))
     }
 
     /// The device.
@@ -158,7 +178,7 @@ impl Session {
 
     /// The size.
     pub fn size_bytes(&self) -> u64 {
-        self.shared.export.size_bytes
+        self.shared.first_bytes
     }
 
     /// The number of connections.
@@ -169,35 +189,74 @@ impl Session {
     /// Serves requests until somebody detaches the device. When `stop` is cancelled, it detaches the device if nobody
     /// uses it, and otherwise leaves it to the next session.
     pub async fn run(self, stop: CancellationToken) -> Ended {
-        let Self { device, shared, sockets, links, _lock, .. } = self;
+        let device = self.device;
+        self.run_until(async |_, sockets| {
+            stop.cancelled().await;
+            match give_up(device, sockets.control.clone()).await {
+                Ok(()) => std::future::pending().await,
+                Err(error) => tracing::warn!(%error, "the device is left to the next session"),
+            }
+        })
+        .await
+    }
+
+    /// Like [`Session::run`], but always leaves the device to the next session.
+    pub(crate) async fn run_and_hand_over(self, stop: CancellationToken) -> Ended {
+        self.run_until(async |shared, sockets| {
+            stop.cancelled().await;
+            // The next session could not know any other time-out to restore.
+            if shared.timeout.get() == TIMEOUT_DEFAULT {
+                shared.timeout.set(TIMEOUT_HAND_OVER);
+                match sockets.change(Change::TimeoutS(TIMEOUT_HAND_OVER.as_secs())).await {
+                    Ok(()) => tokio::time::sleep(STRAGGLERS).await,
+                    Err(error) => tracing::warn!(%error, "some requests may wait for the whole time-out"),
+                }
+            }
+        })
+        .await
+    }
+
+    /// Serves requests until the device is detached, or `leave` returns.
+    async fn run_until(self, leave: impl AsyncFnOnce(&Shared, &Renewal)) -> Ended {
+        let Self { shared, sockets, links, _lock, .. } = self;
         protect();
-        let local = LocalSet::new();
-        local
-            .run_until(async move {
-                let mut tasks = JoinSet::new();
-                for (link, upstream) in links {
-                    tasks.spawn_local(link.run(Some(upstream), sockets.clone()));
-                }
-                let all_ended = async { while tasks.join_next().await.is_some() {} };
-                tokio::pin!(all_ended);
-                tokio::select! {
-                    () = &mut all_ended => return Ended::Detached,
-                    () = stop.cancelled() => {}
-                }
-                let detaching = async {
-                    if let Err(error) = give_up(device, sockets.control.clone()).await {
-                        tracing::warn!(%error, "the device is left to the next session");
-                        drain(&shared).await;
-                        return Ended::LeftInUse;
-                    }
-                    std::future::pending().await
-                };
-                tokio::select! {
-                    () = &mut all_ended => Ended::Detached,
-                    ended = detaching => ended,
-                }
-            })
-            .await
+        let (local, mut tasks) = (LocalSet::new(), JoinSet::new());
+        for (link, upstream) in links {
+            tasks.spawn_local_on(link.run(upstream, sockets.clone()), &local);
+        }
+        local.spawn_local(follow_size(shared.clone(), sockets.clone()));
+        let left = async {
+            leave(&shared, &sockets).await;
+            drain(&shared).await;
+        };
+        tokio::select! {
+            _ = local.run_until(tasks.join_all()) => Ended::Detached,
+            () = left => Ended::LeftInUse,
+        }
+    }
+}
+
+fn lock_volume(places: &Places, volume: &str) -> Result<Lock, Error> {
+    lock::take(&places.run, volume)?.ok_or_else(|| Error::AttachedHere {
+        volume: volume.to_owned(),
+        device: places.find(volume).ok().flatten().map(|attached| attached.device),
+        pid: lock::holder(&places.run, volume),
+    })
+}
+
+/// Tells the kernel whenever the volume has grown.
+async fn follow_size(shared: Rc<Shared>, sockets: Rc<Renewal>) {
+    let (mut sizes, mut told_bytes) = (shared.size_bytes.subscribe(), shared.first_bytes);
+    while let Ok(size_bytes) = sizes.wait_for(|bytes| *bytes > told_bytes).await.map(|bytes| *bytes) {
+        // Newer kernels wait for the requests under way, and take no other netlink request for any device meanwhile.
+        while shared.has_change_older_than(STALLED) {
+            tokio::time::sleep(RETRY_MAX).await;
+        }
+        match sockets.change(Change::SizeBytes(size_bytes)).await {
+            Ok(()) => tracing::info!(size_bytes, "the volume has grown"),
+            Err(error) => tracing::error!(size_bytes, %error, "the volume has grown, but not its device"),
+        }
+        told_bytes = size_bytes;
     }
 }
 

@@ -5,12 +5,15 @@ use crate::origin::Origin;
 use bytes::BytesMut;
 use quoin_nbd::ConnectionName;
 use quoin_nbd::client::{ClientHandshake, ClientStep, OpenError, OpenedExport};
-use quoin_transport::Queue;
+use quoin_transport::{Queue, Stream};
 use std::io;
 use std::time::Duration;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
+use tokio::net::{TcpStream, UnixStream};
 
+/// How the address of a Unix socket begins.
+pub(crate) const UNIX: &str = "unix://";
+/// How much to read at once when it is unknown how much will arrive.
+pub(crate) const READ_BYTES: usize = 128 * 1024;
 /// How long connecting may take.
 const CONNECT_MAX: Duration = Duration::from_secs(5);
 /// How long the gateway may take to attach the volume: longer than it allows the cluster managers.
@@ -19,7 +22,7 @@ const OPEN_MAX: Duration = Duration::from_secs(30);
 /// An open connection.
 #[derive(Debug)]
 pub(crate) struct Upstream {
-    pub(crate) stream: TcpStream,
+    pub(crate) stream: Stream,
     /// Bytes received after the handshake.
     pub(crate) input: BytesMut,
     /// Bytes still to be sent, perhaps beginning in the middle of a request.
@@ -31,9 +34,8 @@ impl Upstream {
     /// Connects and opens the volume.
     pub(crate) async fn open(address: &str, volume: &str, name: ConnectionName) -> Result<Self, Error> {
         let no_gateway = |error| Error::NoGateway { address: address.to_owned(), error };
-        let connected = tokio::time::timeout(CONNECT_MAX, TcpStream::connect(address)).await;
+        let connected = tokio::time::timeout(CONNECT_MAX, connect(address)).await;
         let stream = connected.map_err(|late| no_gateway(late.into()))?.map_err(no_gateway)?;
-        stream.set_nodelay(true).map_err(no_gateway)?;
         let opened = tokio::time::timeout(OPEN_MAX, Self::handshake(stream, volume, name)).await;
         opened.map_err(|late| no_gateway(late.into()))?.map_err(|failure| match failure {
             Failure::Io(error) => no_gateway(error),
@@ -78,22 +80,43 @@ impl Upstream {
         }
     }
 
-    async fn handshake(mut stream: TcpStream, volume: &str, name: ConnectionName) -> Result<Self, Failure> {
+    async fn handshake(stream: Stream, volume: &str, name: ConnectionName) -> Result<Self, Failure> {
         let mut handshake = ClientHandshake::new(volume).named(name);
-        let mut input = BytesMut::new();
+        let (mut input, mut unsent) = (BytesMut::new(), Queue::default());
         loop {
             match handshake.advance(&mut input)? {
-                ClientStep::NeedMore { missing } => {
-                    input.reserve(missing);
-                    if stream.read_buf(&mut input).await? == 0 {
-                        return Err(Failure::Io(io::ErrorKind::UnexpectedEof.into()));
-                    }
+                ClientStep::NeedMore { missing } => fill(&stream, &mut input, missing).await?,
+                ClientStep::Send(bytes) => {
+                    unsent.push_payload(bytes);
+                    unsent.send_all(&stream).await?;
                 }
-                ClientStep::Send(bytes) => stream.write_all(&bytes).await?,
                 ClientStep::Opened(export) => {
-                    return Ok(Self { stream, input, unsent: Queue::default(), export });
+                    return Ok(Self { stream, input, unsent, export });
                 }
             }
+        }
+    }
+}
+
+async fn connect(address: &str) -> io::Result<Stream> {
+    if let Some(path) = address.strip_prefix(UNIX) {
+        return Ok(UnixStream::connect(path).await?.into());
+    }
+    let stream = TcpStream::connect(address).await?;
+    stream.set_nodelay(true)?;
+    Ok(stream.into())
+}
+
+/// Receives more bytes from the gateway.
+pub(crate) async fn fill(gateway: &Stream, input: &mut BytesMut, missing: usize) -> io::Result<()> {
+    loop {
+        gateway.readable().await?;
+        input.reserve(missing.max(READ_BYTES));
+        match gateway.try_read(input) {
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+            Err(error) => return Err(error),
+            Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
+            Ok(_) => return Ok(()),
         }
     }
 }

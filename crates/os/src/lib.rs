@@ -1,5 +1,5 @@
 //! What only the operating system can give: the machine's clock, memory that devices and other processes can read,
-//! sockets that outlive a process, and what their other ends have read. Files are in `quoin_disk`.
+//! sockets that outlive a process, what their other ends have read, and read-only mounts. Files are in `quoin_disk`.
 
 #![allow(
     unsafe_code,
@@ -9,5 +9,6 @@
 pub mod clock;
 pub mod inherited;
 pub mod landing;
+pub mod read_only;
 pub mod shared;
 pub mod unread;

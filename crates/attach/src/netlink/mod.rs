@@ -7,7 +7,7 @@ pub mod message;
 
 use crate::Error;
 use crate::device::Device;
-use message::{Connect, Message};
+use message::{Change, Connect, Message};
 use netlink_packet_core::{
     Emitable, NLM_F_ACK, NLM_F_REQUEST, NetlinkBuffer, NetlinkMessage, NetlinkPayload, ParseableParametrized,
 };
@@ -94,6 +94,17 @@ impl Control {
         let sockets: Vec<u32> = sockets.iter().map(descriptor).collect();
         let message = Message::reconfigure(device.0, backend, &sockets);
         self.ask_nbd(message).map(drop).map_err(refused("reconnect the device"))
+    }
+
+    /// Changes a device. For a new size, the kernel may wait until the requests under way are answered.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`Control::reconnect`].
+    pub fn change(&mut self, device: Device, backend: &str, change: Change) -> Result<(), Error> {
+        self.ask_nbd(Message::change(device.0, backend, change))
+            .map(drop)
+            .map_err(refused("change the device"))
     }
 
     /// Detaches a device, even if it is in use.

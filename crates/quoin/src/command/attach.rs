@@ -11,6 +11,7 @@ use crate::view::{Report, attached};
 use clap::Args;
 use quoin_attach::device::{Device, Places};
 use quoin_attach::{Ended, Error, Options, Session};
+use quoin_gateway::ListenAddress;
 use quoin_nbd::client::OpenError;
 use quoin_service::logging::{self, LogFormat};
 use std::path::Path;
@@ -41,7 +42,7 @@ pub(crate) struct AttachArgs {
 /// How a volume is attached; the same for `attach` and `mount`.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct HowArgs {
-    /// Where the gateway serves NBD [default: as in the dev cluster in ./quoin-dev, or 127.0.0.1:10809]
+    /// Where the gateway serves NBD, also as unix:///PATH [default: as in the dev cluster in ./quoin-dev, or 127.0.0.1:10809]
     #[arg(long, env = "QUOIN_GATEWAY", value_name = "HOST:PORT")]
     gateway: Option<String>,
     /// The disk to use, for example /dev/nbd0 [default: any that is free]
@@ -79,7 +80,7 @@ fn whole_seconds(text: &str) -> Result<Period, String> {
 }
 
 impl HowArgs {
-    fn options(&self, volume: &str) -> Result<Options, Failure> {
+    pub(crate) fn options(&self, volume: &str) -> Result<Options, Failure> {
         if volume.is_empty() || volume.len() > NAME_BYTES_MAX || volume.contains('\n') {
             return Err(Failure::bad_usage(format!("`{volume}` is not a valid volume name")));
         }
@@ -114,12 +115,27 @@ impl HowArgs {
     }
 }
 
+/// Where a gateway serves NBD.
+#[derive(Debug)]
+pub(crate) struct GatewayAddress(pub(crate) String);
+
+impl Value for GatewayAddress {
+    const HINT: &'static str = "write HOST:PORT or unix:///PATH";
+
+    fn read(text: &str) -> Result<Self, String> {
+        match text.starts_with("unix://") {
+            true => ListenAddress::read(text).map(|address| Self(address.to_string())),
+            false => HostPort::read(text).map(|address| Self(address.0)),
+        }
+    }
+}
+
 /// The gateway's address: as given, that of the dev cluster in `dev_dir`, or the default.
 fn gateway(given: Option<&str>, dev_dir: &Path) -> Result<String, Failure> {
     if let Some(text) = given {
-        let read = HostPort::read(text).map_err(|reason| {
+        let read = GatewayAddress::read(text).map_err(|reason| {
             Failure::bad_usage(format!("`--gateway` (or QUOIN_GATEWAY) = \"{text}\": {reason}"))
-                .hint(format!("write host and port, for example {GATEWAY_DEFAULT}"))
+                .hint(format!("write host and port, for example {GATEWAY_DEFAULT}, or unix:///PATH"))
         })?;
         return Ok(read.0);
     }
@@ -231,7 +247,9 @@ pub(crate) fn failure(error: &Error) -> Failure {
         ),
         Error::Stuck(..) => failed.hint("it is detached as soon as no program has it open"),
         Error::Kernel { .. } => failed.hint("`dmesg` shows the kernel's messages"),
-        Error::Io { .. } => failed,
+        Error::MountInUse(_) => failed.hint("a program still uses it: `fuser -m` or `lsof` shows which"),
+        Error::NoProgram { .. } => failed.hint("it is in the package util-linux, e2fsprogs (ext4) or xfsprogs (XFS)"),
+        Error::Program { .. } | Error::Io { .. } => failed,
     }
 }
 

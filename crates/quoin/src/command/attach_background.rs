@@ -2,11 +2,11 @@
 //! be.
 //!
 //! It is the same binary with `--background`. It reports the result in one line of JSON on its standard output, and
-//! logs to a file.
+//! logs to a file. Where `quoin attach-daemon` runs, that serves the disk instead.
 
 use crate::command::attach::{self, HowArgs};
 use crate::failure::{Failure, Kind};
-use quoin_attach::Session;
+use quoin_attach::{Session, daemon};
 use serde::{Deserialize, Serialize};
 use std::fs;
 use std::path::Path;
@@ -27,6 +27,10 @@ enum Outcome {
 
 /// Starts the process and waits until the disk is attached. Returns the disk.
 pub(crate) async fn start(how: &HowArgs, volume: &str) -> Result<String, Failure> {
+    // If the daemon refuses, a process of our own finds the same reason, and explains it or waits.
+    if let Ok(device) = daemon::attach(&how.options(volume)?).await {
+        return Ok(device.to_string());
+    }
     let log = open_log()?;
     let binary = std::env::current_exe().map_err(|error| Failure::io("find this program", &error))?;
     let mut child = Command::new(binary)

@@ -6,11 +6,10 @@ use crate::command::{attach_background, devices};
 use crate::failure::Failure;
 use crate::view::Report;
 use clap::Args;
-use quoin_attach::device::Attached;
+use quoin_attach::Tools;
+use quoin_attach::device::{Attached, Places};
 use quoin_attach::filesystem::{self, Kind, Plan, Refusal};
-use std::io;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 #[derive(Debug, Args)]
 pub(crate) struct MountArgs {
@@ -67,21 +66,19 @@ fn mount(
     read_only: bool,
 ) -> Result<(String, bool), Failure> {
     let device = attached.device.path();
-    let content = filesystem::look(&device)
-        .map_err(|error| tool("blkid", &format!("see what is on {}", device.display()), &error))?;
+    let failure = |error| attach::failure(&error);
+    let tools = Tools::lock(&Places::default().run, &attached.backend.volume).map_err(failure)?;
+    let content = filesystem::look(&device).map_err(failure)?;
     let plan =
         filesystem::plan(&content, wanted, read_only).map_err(|refusal| refused(attached, &refusal))?;
     let (kind, formatted) = match plan {
         Plan::Mount(kind) => (kind, false),
         Plan::Format(kind) => {
-            call(kind.format(&device), &format!("make a filesystem on {}", device.display()))?;
+            tools.format(&device, kind, false).map_err(failure)?;
             (kind.to_string(), true)
         }
     };
-    let options = if read_only { "ro" } else { "rw,discard" };
-    let mut mount = filesystem::system("mount");
-    mount.args(["-t", &kind, "-o", options]).arg(&device).arg(directory);
-    call(mount, &format!("mount {} on {}", device.display(), directory.display()))?;
+    tools.mount(&device, &kind, directory, read_only, &[]).map_err(failure)?;
     Ok((kind, formatted))
 }
 
@@ -111,26 +108,5 @@ fn refused(attached: &Attached, refusal: &Refusal) -> Failure {
              mkfs, or `blkdiscard`"
         )),
         Refusal::EmptyReadOnly => failure.hint("mount it without --read-only once, so that a filesystem can be made"),
-    }
-}
-
-/// Runs a system program to its end.
-pub(crate) fn call(mut command: Command, action: &str) -> Result<(), Failure> {
-    let program = command.get_program().display().to_string();
-    let output = command.output().map_err(|error| tool(&program, action, &error))?;
-    if output.status.success() {
-        return Ok(());
-    }
-    let words = String::from_utf8_lossy(&output.stderr).trim().replace('\n', "; ");
-    Err(Failure::failed(format!("cannot {action}: {program}: {words} ({})", output.status)))
-}
-
-fn tool(program: &str, action: &str, error: &io::Error) -> Failure {
-    match error.kind() {
-        io::ErrorKind::NotFound => {
-            Failure::failed(format!("cannot {action}: the program {program} is not installed"))
-                .hint("it is in the package util-linux, e2fsprogs (ext4) or xfsprogs (XFS)")
-        }
-        _ => Failure::io(action, error),
     }
 }

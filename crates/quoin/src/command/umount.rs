@@ -3,11 +3,10 @@
 use crate::cli::Output;
 use crate::command::attach::{failure, named};
 use crate::command::devices;
-use crate::command::mount::call;
 use crate::failure::Failure;
 use crate::view::Report;
 use clap::Args;
-use quoin_attach::filesystem;
+use quoin_attach::mounts;
 use std::path::Path;
 use tokio::task::spawn_blocking;
 
@@ -37,11 +36,7 @@ pub(crate) async fn run(args: UmountArgs) -> Result<Report, Failure> {
     let points = attached.mounted_at.clone();
     let unmounted = spawn_blocking(move || {
         for point in &points {
-            let mut umount = filesystem::system("umount");
-            umount.arg(point);
-            call(umount, &format!("unmount {}", point.display())).map_err(|failure| {
-                failure.hint("a program still uses it: `fuser -m` or `lsof` shows which")
-            })?;
+            mounts::unmount(point, false).map_err(|error| failure(&error))?;
         }
         Ok::<Vec<String>, Failure>(points.iter().map(|point| point.display().to_string()).collect())
     });
