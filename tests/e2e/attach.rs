@@ -205,6 +205,10 @@ json TAKEN-OVER quoin attach v
 hear enough; touch /tmp/enough
 wait $writing
 echo "TIMED-OUT $(dmesg | grep -c 'timed out' || true)"
+hear grown
+until [ $(cat /sys/block/nbd0/size) = 262144 ]; do usleep 20000; done
+dd if=/tmp/block of=/dev/nbd0 bs=4k seek=32767 oflag=direct conv=notrunc status=none
+echo "GROWN"
 json DETACH quoin detach v
 
 says() { looks=0; until grep -q "^$1" /tmp/says; do usleep 50000; looks=$((looks + 1)); [ $looks -lt 400 ]; done; }
@@ -265,6 +269,11 @@ fn a_disk_survives_the_loss_of_the_process_that_serves_it() {
         guest.line("TIMED-OUT", PATIENCE).parse::<u32>().is_ok_and(|times| times > 0),
         "the kernel never timed out"
     );
+    roles.quoin(&["volume", "resize", "v", "--size", "128MiB"]).ok();
+    let begun = clock::now();
+    guest.say("grown");
+    guest.line("GROWN", PATIENCE);
+    println!("the disk had grown after {:?}", begun.elapsed());
     assert_eq!(guest.json("DETACH", PATIENCE)["code"], 0);
 
     // The process is stopped as by a service manager. A disk in use stays, and the next process serves it.

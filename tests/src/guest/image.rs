@@ -9,11 +9,26 @@ use std::io::BufWriter;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// The kernel modules that tests need: for the network card, the random source and NBD. Their dependencies are added.
-const MODULES: [&str; 4] = ["virtio_pci", "virtio_net", "virtio-rng", "nbd"];
+/// The kernel modules that tests need: for the network card, the random source, XFS and NBD. Their dependencies are
+/// added.
+const MODULES: [&str; 5] = ["virtio_pci", "virtio_net", "virtio-rng", "xfs", "nbd"];
 /// Programs of this machine that are copied into the guest. Busybox has the others.
-const PROGRAMS: [&str; 9] =
-    ["mkfs.ext4", "e2fsck", "blkid", "blkdiscard", "mount", "umount", "fstrim", "dd", "setpriv"];
+const PROGRAMS: [&str; 14] = [
+    "mkfs.ext4",
+    "e2fsck",
+    "blkid",
+    "blkdiscard",
+    "mount",
+    "umount",
+    "fstrim",
+    "dd",
+    "setpriv",
+    "resize2fs",
+    "mkfs.xfs",
+    "xfs_growfs",
+    "socat",
+    "unshare",
+];
 /// The longest time that any program called here may take.
 const PATIENCE: Duration = Duration::from_secs(60);
 

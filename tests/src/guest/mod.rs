@@ -9,8 +9,10 @@ mod image;
 
 use crate::clock::{now, pause};
 use crate::command::program;
+use crate::roles::free_address;
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Write};
+use std::net::SocketAddr;
 use std::path::Path;
 use std::process::{Child, ChildStdin, Command, Stdio};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
@@ -21,6 +23,16 @@ use tempfile::TempDir;
 pub const HOST: &str = "10.0.2.2";
 /// `cargo xtask tools` provides the kernel of the system's release, and one of at least this version.
 pub const RECENT: (u32, u32) = (6, 12);
+/// The guest's port that this machine reaches at [`Guest::forwarded`].
+pub const FORWARDED_PORT: u16 = 7000;
+/// Runs the commands of [`Guest::run`].
+const SHELL: &str = r#"
+set +e
+while read -r command; do
+    eval "$command" </dev/null >/tmp/output 2>&1
+    echo "RAN $? $(tr '\n' ' ' </tmp/output)"
+done
+"#;
 /// How long a boot may take.
 const BOOT: Duration = Duration::from_secs(60);
 
@@ -30,6 +42,7 @@ pub struct Guest {
     stdin: ChildStdin,
     lines: Receiver<String>,
     transcript: Vec<String>,
+    forwarded: SocketAddr,
     dir: TempDir,
 }
 
@@ -47,10 +60,17 @@ impl Guest {
     /// always available.
     #[track_caller]
     pub fn boot_with(at_least: (u32, u32), script: &str) -> Self {
+        Self::start(at_least, 4, script)
+    }
+
+    #[track_caller]
+    fn start(at_least: (u32, u32), processors: u32, script: &str) -> Self {
         let dir = tempfile::Builder::new().prefix("quoin-guest-").tempdir().expect("a temporary directory");
         let initramfs = dir.path().join("initramfs");
         let kernel = image::build(&image::packages(at_least), script, &initramfs);
-        let mut command = qemu(&kernel, &initramfs, &dir.path().join("console.log"));
+        let forwarded = free_address();
+        let mut command = qemu(&kernel, &initramfs, &dir.path().join("console.log"), forwarded);
+        command.args(["-smp", &processors.to_string()]);
         let errors = File::create(dir.path().join("qemu.log")).expect("a log");
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(errors);
         let mut child = command
@@ -65,9 +85,34 @@ impl Guest {
             // An error means that the test is over.
             texts.try_for_each(|line| sender.send(line))
         });
-        let mut guest = Self { child, stdin, lines, transcript: Vec::new(), dir };
+        let mut guest = Self { child, stdin, lines, transcript: Vec::new(), forwarded, dir };
         guest.line("GUEST begins", BOOT);
         guest
+    }
+
+    /// The same as [`Guest::boot_with`], but after the script its shell waits for [`Guest::run`].
+    #[track_caller]
+    pub fn boot_shell(at_least: (u32, u32), script: &str) -> Self {
+        // Emulated processors wait for each other a lot if this machine has fewer.
+        Self::start(at_least, 2, &format!("{script}{SHELL}"))
+    }
+
+    /// Runs one line in the guest's shell, and returns its output with spaces for line breaks.
+    ///
+    /// # Errors
+    /// The same output, if the command fails.
+    #[track_caller]
+    pub fn run(&mut self, command: &str, within: Duration) -> Result<String, String> {
+        self.transcript.push(format!("$ {command}"));
+        self.say(command);
+        let line = self.line("RAN", within);
+        let (code, output) = line.split_once(' ').unwrap_or((&line, ""));
+        if code == "0" { Ok(output.to_owned()) } else { Err(output.to_owned()) }
+    }
+
+    /// The address on this machine that leads to the guest's [`FORWARDED_PORT`].
+    pub fn forwarded(&self) -> SocketAddr {
+        self.forwarded
     }
 
     /// Waits for the next line that begins like this, and returns the rest of it.
@@ -146,18 +191,19 @@ impl Drop for Guest {
     }
 }
 
-fn qemu(kernel: &Path, initramfs: &Path, console: &Path) -> Command {
+fn qemu(kernel: &Path, initramfs: &Path, console: &Path, forwarded: SocketAddr) -> Command {
     let mut command = program("qemu-system-x86_64", &[]);
     // Turns off features that are not needed here and whose emulation is unreliable in some QEMU versions: la57, cx16,
     // and MSI-X (`vectors`), which may abort.
     command.args(["-accel", "tcg,thread=multi", "-cpu", "max,la57=off,cx16=off"]);
-    command.args(["-M", "q35", "-smp", "4", "-m", "1024"]);
+    command.args(["-M", "q35", "-m", "1024"]);
     command.args(["-nodefaults", "-no-user-config", "-display", "none", "-no-reboot"]);
     command.arg("-kernel").arg(kernel).arg("-initrd").arg(initramfs);
     command.args(["-append", "console=ttyS0 loglevel=6 panic=-1 nokaslr mitigations=off net.ifnames=0 audit=0 nowatchdog no_timer_check"]);
     command.arg("-serial").arg(format!("file:{}", console.display()));
     command.args(["-serial", "stdio"]);
-    command.args(["-netdev", "user,id=n0", "-device", "virtio-net-pci,netdev=n0,romfile=,vectors=0"]);
+    command.arg("-netdev").arg(format!("user,id=n0,hostfwd=tcp:{forwarded}-:{FORWARDED_PORT}"));
+    command.args(["-device", "virtio-net-pci,netdev=n0,romfile=,vectors=0"]);
     command.args(["-device", "virtio-rng-pci,vectors=0"]);
     command
 }

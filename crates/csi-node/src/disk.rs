@@ -1,0 +1,123 @@
+//! What the kernel knows about a volume: its device, and where that is mounted.
+//!
+//! A staged filesystem is mounted on the staging directory. A staged block device is bound on a file in it, so that for
+//! both kinds a mount proves that staging was completed. Every other mount of the volume counts as a target.
+
+use crate::node::{Node, cannot};
+use quoin_attach::device::Attached;
+use quoin_attach::mounts::{Mount, Table};
+use quoin_csi::{VolumeHandle, required};
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+use tonic::{Result, Status};
+
+/// The file in the staging directory of a block volume.
+pub(crate) const DEVICE_FILE: &str = "device";
+
+/// An attached volume at one moment.
+pub(crate) struct Disk {
+    pub(crate) attached: Attached,
+    number: String,
+    table: Table,
+}
+
+impl Disk {
+    pub(crate) fn find(node: &Node, handle: VolumeHandle) -> Result<Option<Self>> {
+        let all = node.places.attached().map_err(cannot("read", &node.places.sys_block))?;
+        let Some(attached) = all.into_iter().find(|one| handle_of(one) == Some(handle)) else {
+            return Ok(None);
+        };
+        let table = table(node)?;
+        Ok(node.places.number(attached.device).map(|number| Self { attached, number, table }))
+    }
+
+    /// The disk and its mount, for a `volume_path`: a target or the staging directory.
+    pub(crate) fn at_volume_path(node: &Node, handle: VolumeHandle, path: &str) -> Result<(Self, Mount)> {
+        let found = Self::find(node, handle)?.and_then(|disk| {
+            let mount = disk.staged(&resolve(path))?.clone();
+            Some((disk, mount))
+        });
+        found.ok_or_else(|| Status::not_found(format!("volume {handle} is not mounted on {path}")))
+    }
+
+    fn owns(&self, mount: &Mount) -> bool {
+        mount.is_on(&self.number) || mount.bound_device() == Some(self.attached.device)
+    }
+
+    /// All its mounts, oldest first.
+    pub(crate) fn mounts(&self) -> impl Iterator<Item = &Mount> {
+        self.table.iter().filter(|mount| self.owns(mount))
+    }
+
+    /// Its mount on a path, unless something else covers that.
+    pub(crate) fn at(&self, path: &Path) -> Option<&Mount> {
+        self.table.at(path).filter(|mount| self.owns(mount))
+    }
+
+    pub(crate) fn staged(&self, staging: &Path) -> Option<&Mount> {
+        self.at(staging).or_else(|| self.at(&staging.join(DEVICE_FILE)))
+    }
+
+    /// One of its mounts other than the staged one.
+    pub(crate) fn target(&self, staged: Option<&Mount>) -> Option<&Mount> {
+        self.mounts().find(|mount| !staged.is_some_and(|staged| self.table.is_same_place(staged, mount)))
+    }
+}
+
+pub(crate) fn table(node: &Node) -> Result<Table> {
+    Table::read(&node.places.mounts).map_err(cannot("read", &node.places.mounts))
+}
+
+pub(crate) fn handle_of(attached: &Attached) -> Option<VolumeHandle> {
+    attached.backend.origin.map(|origin| VolumeHandle { cluster: origin.cluster, volume: origin.volume })
+}
+
+/// A request's path to mount something on.
+pub(crate) fn mount_point(text: &str, field: &str) -> Result<PathBuf> {
+    if !required(text, field)?.starts_with('/') || text.contains('\0') {
+        return Err(Status::invalid_argument(format!("`{field}` is not an absolute path: {text:?}")));
+    }
+    Ok(resolve(text))
+}
+
+/// A path as the kernel lists it, even if its end does not exist. This only reads links, which a mount need not answer.
+pub(crate) fn resolve(text: &str) -> PathBuf {
+    let path = Path::new(text);
+    let resolved = path.ancestors().find_map(|known| {
+        let mut resolved = known.canonicalize().ok()?;
+        resolved.extend(path.strip_prefix(known).ok()?);
+        Some(resolved)
+    });
+    resolved.unwrap_or_else(|| path.to_owned())
+}
+
+/// Fails if anything is mounted on a path.
+pub(crate) fn require_vacant(node: &Node, path: &Path) -> Result<()> {
+    match table(node)?.at(path) {
+        Some(_) => Err(Status::already_exists(format!("something else is mounted on {}", path.display()))),
+        None => Ok(()),
+    }
+}
+
+/// Creates a file or a directory to mount something on.
+pub(crate) fn make_point(path: &Path, is_file: bool) -> Result<()> {
+    let made = match path.parent().filter(|_| is_file) {
+        Some(parent) => fs::create_dir_all(parent)
+            .and_then(|()| fs::File::options().create(true).append(true).open(path).map(drop)),
+        None => fs::create_dir_all(path),
+    };
+    made.map_err(cannot("create", path))
+}
+
+/// Removes a former mount point if it is empty. Whatever has content is somebody's data, and stays.
+pub(crate) fn remove_point(path: &Path) -> Result<()> {
+    use io::ErrorKind::{DirectoryNotEmpty, NotADirectory, NotFound};
+    let removed = fs::symlink_metadata(path).and_then(|found| match found.is_file() && found.len() == 0 {
+        true => fs::remove_file(path),
+        false => fs::remove_dir(path),
+    });
+    match removed {
+        Err(error) if matches!(error.kind(), NotFound | NotADirectory | DirectoryNotEmpty) => Ok(()),
+        removed => removed.map_err(cannot("remove", path)),
+    }
+}

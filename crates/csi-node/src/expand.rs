@@ -1,0 +1,52 @@
+//! Growing a volume's filesystem. The device grows by itself, as soon as the gateway knows the new size.
+
+use crate::disk::Disk;
+use crate::node::{self, Node, failed, glance, patiently, wait};
+use quoin_attach::State;
+use quoin_csi::v1::*;
+use quoin_csi::{Access, VolumeHandle, required};
+use tonic::{Result, Status};
+
+pub(crate) fn expand(node: &Node, asked: &NodeExpandVolumeRequest) -> Result<NodeExpandVolumeResponse> {
+    let path = required(&asked.volume_path, "volume_path")?;
+    let handle = VolumeHandle::of_request(&asked.volume_id)?;
+    if asked.volume_capability.is_some() {
+        Access::of(asked.volume_capability.as_ref())?;
+    }
+    let tools = node.lock(handle)?;
+    let (_, mount) = Disk::at_volume_path(node, handle, path)?;
+    let size_bytes = expected_bytes(node, handle, asked.capacity_range.unwrap_or_default())?;
+    let disk = patiently(|| {
+        let (disk, _) = Disk::at_volume_path(node, handle, path)?;
+        let (device, now_bytes) = (disk.attached.device, disk.attached.size_bytes);
+        match node::state(&disk.attached)? {
+            State::Failed => Err(Status::internal(format!("{device} has failed"))),
+            _ if now_bytes >= size_bytes => Ok(disk),
+            _ => Err(Status::unavailable(format!("{device} still has {now_bytes} of {size_bytes} bytes"))),
+        }
+    })?;
+    if mount.bound_device().is_none() {
+        let writable = disk.mounts().find(|mount| mount.has("rw")).ok_or_else(|| {
+            Status::failed_precondition(
+                "the filesystem is read-only; it grows when it is next staged for writing",
+            )
+        })?;
+        tools.grow(&disk.attached.device.path(), &mount.filesystem, &writable.point).map_err(failed)?;
+    }
+    Ok(NodeExpandVolumeResponse { capacity_bytes: disk.attached.size_bytes.cast_signed() })
+}
+
+/// The size that the device has to reach.
+fn expected_bytes(node: &Node, handle: VolumeHandle, range: CapacityRange) -> Result<u64> {
+    let (Ok(least), Ok(most)) = (u64::try_from(range.required_bytes), u64::try_from(range.limit_bytes))
+    else {
+        return Err(Status::invalid_argument("`capacity_range` is negative"));
+    };
+    match wait(glance(handle.get(&node.managers))).map(|volume| volume.size_bytes) {
+        Ok(bytes) if bytes < least || (most > 0 && bytes > most) => Err(Status::out_of_range(format!(
+            "the volume has {bytes} bytes, which is not in the range; only ControllerExpandVolume changes that"
+        ))),
+        Err(_) if least > 0 => Ok(least),
+        answer => answer,
+    }
+}

@@ -1,0 +1,87 @@
+//! Publishing and unpublishing: makes a staged volume appear at a workload's path.
+
+use crate::disk::{self, Disk};
+use crate::node::{self, Node, failed, patiently};
+use crate::rules;
+use crate::stage::{self, Staging};
+use quoin_attach::mounts::{self, Mount};
+use quoin_attach::{Error, State};
+use quoin_csi::v1::volume_capability::access_mode::Mode;
+use quoin_csi::v1::*;
+use quoin_csi::{Access, VolumeHandle, required};
+use tonic::{Result, Status};
+
+pub(crate) fn publish(node: &Node, asked: &NodePublishVolumeRequest) -> Result<NodePublishVolumeResponse> {
+    required(&asked.volume_id, "volume_id")?;
+    let target = &disk::mount_point(&asked.target_path, "target_path")?;
+    let access = &rules::access(asked.volume_capability.as_ref())?;
+    if asked.staging_target_path.is_empty() {
+        return Err(Status::failed_precondition("`staging_target_path` is missing"));
+    }
+    let path = &disk::mount_point(&asked.staging_target_path, "staging_target_path")?;
+    if path.starts_with(target) {
+        return Err(Status::invalid_argument("`target_path` would cover `staging_target_path`"));
+    }
+    let handle = VolumeHandle::of_request(&asked.volume_id)?;
+    let tools = &node.lock(handle)?;
+    // Kubelet sometimes leaves out staging. Binding the bare directory would let the pod write to the node's own disk.
+    let (disk, staged) = Staging { node, tools, handle, path, access }.ensure()?;
+    let read_only =
+        asked.readonly || rules::is_read_only(access) || (disk.attached.read_only && staged.has("ro"));
+    if let Some(mount) = disk.at(target) {
+        return match rules::difference(mount, access, read_only) {
+            Some(how) => Err(Status::already_exists(format!("the volume is already published there {how}"))),
+            None => Ok(NodePublishVolumeResponse {}),
+        };
+    }
+    if let Some(why) = obstacle(&disk, &staged, access, read_only) {
+        return Err(Status::failed_precondition(why));
+    }
+    stage::clear_point(node, target)?;
+    disk::require_vacant(node, target)?;
+    if let Some(device) = staged.bound_device() {
+        // A read-only mount does not keep anybody from writing to a device file in it.
+        device.set_read_only(read_only).map_err(failed)?;
+    }
+    disk::make_point(target, access.mount.is_none())?;
+    mounts::bind(&staged.point, target, read_only).map_err(failed)?;
+    Ok(NodePublishVolumeResponse {})
+}
+
+/// Why a volume cannot get one more target.
+fn obstacle(disk: &Disk, staged: &Mount, access: &Access, read_only: bool) -> Option<String> {
+    if let Some(how) = rules::difference(staged, access, read_only && staged.has("ro")) {
+        return Some(format!("the volume is staged {how}"));
+    }
+    let other = disk.target(Some(staged))?;
+    let why = match access.mode {
+        Mode::SingleNodeMultiWriter if access.mount.is_some() || other.has("ro") == read_only => return None,
+        Mode::SingleNodeMultiWriter => "a block device cannot be read-only and writable at once",
+        _ => "its access mode allows only one target",
+    };
+    Some(format!("the volume is already published on {}, and {why}", other.point.display()))
+}
+
+/// Does not ask the managers.
+pub(crate) fn unpublish(
+    node: &Node,
+    asked: &NodeUnpublishVolumeRequest,
+) -> Result<NodeUnpublishVolumeResponse> {
+    let target = disk::resolve(required(&asked.target_path, "target_path")?);
+    let Some(handle) = VolumeHandle::parse(required(&asked.volume_id, "volume_id")?) else {
+        return Ok(NodeUnpublishVolumeResponse {});
+    };
+    let _tools = node.lock(handle)?;
+    while let Some(disk) = Disk::find(node, handle)?
+        && disk.mounts().any(|mount| mount.point == target)
+    {
+        match mounts::unmount(&target, false) {
+            Err(Error::MountInUse(_)) if patiently(|| node::state(&disk.attached))? == State::Failed => {
+                mounts::unmount(&target, true).map_err(failed)?;
+            }
+            unmounted => unmounted.map_err(failed)?,
+        }
+    }
+    stage::clear_point(node, &target)?;
+    Ok(NodeUnpublishVolumeResponse {})
+}

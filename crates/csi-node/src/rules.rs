@@ -1,0 +1,174 @@
+//! The plugin's decisions, without any I/O.
+
+use quoin_api::v1::{Content, Volume};
+use quoin_attach::Origin;
+use quoin_attach::filesystem::{self, Content as Found, Kind, Plan};
+use quoin_attach::mounts::Mount;
+use quoin_csi::Access;
+use quoin_csi::v1::VolumeCapability;
+use quoin_csi::v1::volume_capability::access_mode::Mode;
+use tonic::{Result, Status};
+
+/// Options that each mount has for itself, with their opposites. The others cannot be compared with `mountinfo`, where
+/// filesystems rename them and leave out their defaults.
+const COMPARED: [(&str, &str); 4] =
+    [("noexec", "exec"), ("nosuid", "suid"), ("nodev", "dev"), ("noatime", "atime")];
+/// Flags with which `mount` would do something other than mount the device.
+const FORBIDDEN: [&str; 7] = ["bind", "rbind", "move", "remount", "loop", "offset", "sizelimit"];
+/// What a busy volume may take in the gateway and the daemon together.
+const VOLUME_MEMORY_BYTES: u64 = 128 << 20;
+
+/// Checks a request's capability.
+pub(crate) fn access(capability: Option<&VolumeCapability>) -> Result<Access> {
+    let mode = capability.and_then(|capability| capability.access_mode).unwrap_or_default().mode();
+    let access = Access::of(capability).map_err(|status| match mode {
+        // "Exceeds capabilities" has another code on the node than on the controller.
+        Mode::MultiNodeReaderOnly | Mode::MultiNodeSingleWriter | Mode::MultiNodeMultiWriter => {
+            Status::failed_precondition(status.message())
+        }
+        _ => status,
+    })?;
+    match FORBIDDEN.iter().find(|name| flags(&access).any(|flag| flag.split('=').next() == Some(name))) {
+        Some(name) => Err(Status::invalid_argument(format!("the mount option `{name}` is not supported"))),
+        None => Ok(access),
+    }
+}
+
+fn flags(access: &Access) -> impl DoubleEndedIterator<Item = &str> {
+    access.mount.iter().flat_map(|mount| &mount.flags).flat_map(|flag| flag.split(','))
+}
+
+/// Whether the last word on an option turns it on.
+fn asks_for(access: &Access, (on, off): (&str, &str)) -> Option<bool> {
+    flags(access).rfind(|flag| [on, off].contains(flag)).map(|flag| flag == on)
+}
+
+pub(crate) fn is_read_only(access: &Access) -> bool {
+    access.is_read_only() || asks_for(access, ("ro", "rw")) == Some(true)
+}
+
+/// How a mount differs from what is asked for, as the end of "it is mounted …".
+pub(crate) fn difference(mount: &Mount, access: &Access, read_only: bool) -> Option<String> {
+    match (&access.mount, mount.bound_device()) {
+        (Some(_), Some(_)) => Some("as a block device".to_owned()),
+        (None, None) => Some("as a filesystem".to_owned()),
+        (Some(asked), None) if !["", &mount.filesystem].contains(&asked.filesystem.as_str()) => {
+            Some(format!("as {}", mount.filesystem))
+        }
+        _ if mount.has("ro") != read_only => {
+            Some(if read_only { "for writing" } else { "read-only" }.to_owned())
+        }
+        _ => COMPARED.into_iter().find_map(|(on, off)| {
+            let is_on = mount.has(on);
+            (asks_for(access, (on, off))? != is_on)
+                .then(|| format!("with `{}`", if is_on { on } else { off }))
+        }),
+    }
+}
+
+/// Whether to format a volume (rule P3). `look` is not asked about an unfinished filesystem, which may look like
+/// anything.
+pub(crate) fn plan(
+    volume: &Volume,
+    wanted: Option<Kind>,
+    read_only: bool,
+    look: impl FnOnce() -> Result<Found>,
+) -> Result<Plan> {
+    let refuse =
+        |why: &str| Status::failed_precondition(format!("volume {} cannot be mounted: {why}", volume.name));
+    // A value from a newer manager must not be read as the default, which allows formatting.
+    let content = Content::try_from(volume.content).unwrap_or(Content::HandedOut);
+    let found = if content == Content::Formatting { Found::Empty } else { look()? };
+    if content == Content::HandedOut && found == Found::Empty {
+        return Err(refuse("it has no filesystem, but it was in use before, so it is never formatted"));
+    }
+    filesystem::plan(&found, wanted, read_only).map_err(|refusal| refuse(&refusal.to_string()))
+}
+
+pub(crate) fn is_published_to(volume: &Volume, gateway: &str) -> bool {
+    volume
+        .publication
+        .as_ref()
+        .is_some_and(|publication| publication.gateway == gateway && !publication.withdrawn)
+}
+
+/// Whether the managers' word proves that a device can never use its volume again.
+pub(crate) fn is_stale(origin: Origin, volume: &Volume, gateway: &str) -> bool {
+    let is_interrupted = volume.attachment.as_ref().is_some_and(|now| now.unbroken_since > origin.epoch.0);
+    // An answer from before the device was made says nothing about it.
+    volume.guarded && volume.epoch >= origin.epoch.0 && (is_interrupted || !is_published_to(volume, gateway))
+}
+
+/// How many volumes suit a machine. At four connections each, the most stay below the gateway's default limit.
+pub(crate) fn volumes_max(memory_bytes: u64) -> u32 {
+    (memory_bytes / VOLUME_MEMORY_BYTES).clamp(16, 250) as u32
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use quoin_api::v1::{Attachment, Publication};
+    use quoin_attach::mounts::Table;
+
+    #[test]
+    fn only_new_and_unfinished_volumes_are_formatted() {
+        let (format, mount) = (|| Some(Plan::Format(Kind::Ext4)), || Some(Plan::Mount("xfs".into())));
+        for (content, read_only, expected) in [
+            (Content::Unspecified as i32, false, [format(), mount(), None]),
+            (Content::Unspecified as i32, true, [None, mount(), None]),
+            (Content::Formatting as i32, false, [format(), format(), format()]),
+            (Content::Formatting as i32, true, [None, None, None]),
+            (Content::HandedOut as i32, false, [None, mount(), None]),
+            (99, false, [None, mount(), None]),
+        ] {
+            let volume = Volume { content, ..Default::default() };
+            let found = [Found::Empty, Found::Filesystem("xfs".into()), Found::Unknown];
+            assert_eq!(
+                found.map(|found| plan(&volume, None, read_only, || Ok(found)).ok()),
+                expected,
+                "{content}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_device_is_stale_only_if_the_managers_prove_it() {
+        let origin = format!("{}.1.5", "0".repeat(32)).parse().unwrap();
+        let volume = |gateway: &str, withdrawn, unbroken_since, epoch| Volume {
+            guarded: true,
+            epoch,
+            publication: Some(Publication { gateway: gateway.into(), withdrawn, ..Default::default() }),
+            attachment: Some(Attachment { unbroken_since, ..Default::default() }),
+            ..Default::default()
+        };
+        for (volume, expected) in [
+            (volume("here", false, 5, 7), false),
+            (volume("here", false, 0, 7), false),
+            (volume("here", false, 7, 7), true),
+            (volume("here", true, 5, 5), true),
+            (volume("there", false, 0, 6), true),
+            (volume("there", false, 4, 4), false),
+            (Volume { epoch: 5, ..Default::default() }, false),
+        ] {
+            assert_eq!(is_stale(origin, &volume, "here"), expected, "{volume:?}");
+        }
+    }
+
+    #[test]
+    fn mounts_are_compared_with_what_is_asked_for() {
+        let table = Table::parse("3 2 43:0 / /a rw,noexec - ext4 /dev/nbd0 rw");
+        for (filesystem, flags, expected) in [
+            ("", "exec,noexec,commit=5", None),
+            ("ext4", "ro,rw", None),
+            ("xfs", "", Some("as ext4")),
+            ("", "ro", Some("for writing")),
+            ("", "exec", Some("with `noexec`")),
+            ("", "nosuid", Some("with `suid`")),
+        ] {
+            let mount = Some(quoin_csi::Mount { filesystem: filesystem.into(), flags: vec![flags.into()] });
+            let access = Access { mount, mode: Mode::SingleNodeWriter };
+            let found = difference(table.iter().next().unwrap(), &access, is_read_only(&access));
+            assert_eq!(found.as_deref(), expected);
+        }
+    }
+}

@@ -1,0 +1,258 @@
+//! Staging and unstaging: from a publication to a mount, and back.
+
+use crate::disk::{self, DEVICE_FILE, Disk};
+use crate::node::{self, Node, cannot, failed, glance, patiently, refused, wait};
+use crate::{rules, usage};
+use quoin_api::v1::{Content, SetContentRequest, Volume};
+use quoin_attach::device::Attached;
+use quoin_attach::filesystem::{self, Plan};
+use quoin_attach::mounts::{self, Mount};
+use quoin_attach::{Options, State, TIMEOUT_DEFAULT, Tools, daemon};
+use quoin_csi::v1::*;
+use quoin_csi::{Access, VolumeHandle, required};
+use std::path::Path;
+use tonic::{Code, Result, Status};
+
+pub(crate) fn stage(node: &Node, asked: &NodeStageVolumeRequest) -> Result<NodeStageVolumeResponse> {
+    let path = &disk::mount_point(&asked.staging_target_path, "staging_target_path")?;
+    let access = &rules::access(asked.volume_capability.as_ref())?;
+    let handle = VolumeHandle::of_request(&asked.volume_id)?;
+    let (disk, mount) = Staging { node, tools: &node.lock(handle)?, handle, path, access }.ensure()?;
+    let read_only = rules::is_read_only(access) || (disk.attached.read_only && mount.has("ro"));
+    match rules::difference(&mount, access, read_only) {
+        Some(how) => Err(Status::already_exists(format!("the volume is already staged {how}"))),
+        None => Ok(NodeStageVolumeResponse {}),
+    }
+}
+
+/// Does not ask the managers. The staging directory stays, because the caller has made it.
+pub(crate) fn unstage(node: &Node, asked: &NodeUnstageVolumeRequest) -> Result<NodeUnstageVolumeResponse> {
+    let path = disk::resolve(required(&asked.staging_target_path, "staging_target_path")?);
+    let Some(handle) = VolumeHandle::parse(required(&asked.volume_id, "volume_id")?) else {
+        return Ok(NodeUnstageVolumeResponse {});
+    };
+    let _tools = node.lock(handle)?;
+    node.failures.lock().remove(&asked.volume_id);
+    if let Some(disk) = Disk::find(node, handle)? {
+        let staged = disk.staged(&path);
+        match (staged, disk.target(staged)) {
+            (_, None) => remove(&disk.attached, staged, false)?,
+            // It is staged elsewhere.
+            (None, Some(other)) if other.point != path => {}
+            (_, Some(target)) => {
+                let message = format!("the volume is still mounted on {}", target.point.display());
+                return Err(Status::failed_precondition(message));
+            }
+        }
+    }
+    if disk::table(node)?.at(&path).is_none() {
+        clear_point(node, &path.join(DEVICE_FILE))?;
+    }
+    Ok(NodeUnstageVolumeResponse {})
+}
+
+/// Removes a mount point that no volume uses. A device that was detached by hand leaves its file bound there.
+pub(crate) fn clear_point(node: &Node, path: &Path) -> Result<()> {
+    while let Some(mount) = disk::table(node)?.at(path) {
+        if mount.bound_device().is_none_or(|device| node.places.backend(device).is_some()) {
+            return Ok(());
+        }
+        mounts::unmount(path, true).map_err(failed)?;
+    }
+    disk::remove_point(path)
+}
+
+/// Unmounts and detaches a device that has no targets. Only one that cannot write any more is forced.
+pub(crate) fn remove(attached: &Attached, staged: Option<&Mount>, is_stale: bool) -> Result<()> {
+    if is_stale {
+        patiently(|| wait(daemon::fail(&attached.backend)).map_err(refused))?;
+    }
+    attached.device.set_read_only(false).map_err(failed)?;
+    let is_dead = || Ok(is_stale || node::state(attached)? == State::Failed);
+    if let Some(mount) = staged {
+        mounts::unmount(&mount.point, patiently(is_dead)?).map_err(failed)?;
+        if mount.bound_device().is_some() {
+            disk::remove_point(&mount.point)?;
+        }
+    }
+    let detach = |force| wait(daemon::detach(&attached.backend, force)).map_err(refused);
+    patiently(|| match detach(is_dead()?) {
+        // It has failed while its cache was being written.
+        Err(_) if is_dead()? => detach(true),
+        detached => detached,
+    })
+}
+
+/// A volume that has to be staged.
+pub(crate) struct Staging<'a> {
+    pub(crate) node: &'a Node,
+    pub(crate) tools: &'a Tools,
+    pub(crate) handle: VolumeHandle,
+    pub(crate) path: &'a Path,
+    pub(crate) access: &'a Access,
+}
+
+impl Staging<'_> {
+    /// Stages the volume unless it is staged and works. The mount may have other options than those asked for.
+    pub(crate) fn ensure(&self) -> Result<(Disk, Mount)> {
+        let staged = self.existing().and_then(|found| found.map_or_else(|| self.anew(), Ok));
+        let mut failures = self.node.failures.lock();
+        match &staged {
+            Err(status) if status.code() != Code::NotFound => {
+                failures.insert(self.handle.to_string(), status.message().to_owned())
+            }
+            _ => failures.remove(&self.handle.to_string()),
+        };
+        staged
+    }
+
+    /// The mount that is there and works. Removes a device that does not.
+    fn existing(&self) -> Result<Option<(Disk, Mount)>> {
+        let Some(disk) = Disk::find(self.node, self.handle)? else { return Ok(None) };
+        let is_dead = patiently(|| self.is_dead(&disk.attached))?;
+        let is_broken = is_dead || usage::has_stopped(self.node, self.handle, &disk);
+        let staged = disk.staged(self.path).cloned();
+        match disk.target(staged.as_ref()).map(|target| target.point.display()) {
+            Some(target) if is_broken => Err(Status::failed_precondition(format!(
+                "the volume's disk on this node has failed, and is replaced once the pod that uses it on {target} is gone"
+            ))),
+            Some(target) if staged.is_none() => Err(Status::failed_precondition(format!(
+                "the volume is not staged on {}, but mounted on {target}",
+                self.path.display()
+            ))),
+            None if is_broken => remove(&disk.attached, staged.as_ref(), is_dead).map(|()| None),
+            _ => Ok(staged.map(|mount| (disk, mount))),
+        }
+    }
+
+    fn is_dead(&self, attached: &Attached) -> Result<bool> {
+        // The managers may know it before the gateway does. But a staged volume stays usable without them.
+        let known = wait(glance(self.handle.get(&self.node.managers))).ok().zip(attached.backend.origin);
+        let is_stale =
+            known.is_some_and(|(volume, origin)| rules::is_stale(origin, &volume, &self.node.config.name));
+        match node::state(attached)? {
+            State::Waiting if !is_stale => Err(Status::unavailable(format!(
+                "the gateway at {} does not serve the volume",
+                attached.backend.gateway
+            ))),
+            state => Ok(is_stale || state == State::Failed),
+        }
+    }
+
+    fn anew(&self) -> Result<(Disk, Mount)> {
+        let attached = patiently(|| self.attach())?;
+        if let Err(status) = self.mount(&attached) {
+            if let Err(second) = remove(&attached, None, false) {
+                tracing::warn!(device = %attached.device, error = second.message(), "the device stays attached");
+            }
+            return Err(status);
+        }
+        let disk = Disk::find(self.node, self.handle)?;
+        let mount = disk.as_ref().and_then(|disk| disk.staged(self.path)).cloned();
+        disk.zip(mount)
+            .ok_or_else(|| Status::unavailable(format!("the mount on {} has vanished", self.path.display())))
+    }
+
+    /// The volume, if it is published to this node.
+    fn published(&self) -> Result<Volume> {
+        let (volume, name) = (wait(self.handle.get(&self.node.managers))?, &self.node.config.name);
+        if !rules::is_published_to(&volume, name) {
+            return Err(Status::failed_precondition(format!(
+                "volume {} is not published to node {name}",
+                volume.name
+            )));
+        }
+        Ok(volume)
+    }
+
+    fn attach(&self) -> Result<Attached> {
+        let volume = self.published()?;
+        node::require_nbd()?;
+        if Disk::find(self.node, self.handle)?.is_none() {
+            let options = Options {
+                volume: volume.name,
+                gateway: self.node.config.gateway.clone(),
+                device: None,
+                connections: None,
+                read_only: volume.publication.is_some_and(|publication| publication.read_only),
+                block_bytes: 512,
+                timeout: TIMEOUT_DEFAULT,
+                dead_timeout: self.node.config.dead_timeout,
+            };
+            wait(daemon::attach(&options)).map_err(refused)?.set_read_only(false).map_err(failed)?;
+        }
+        // The gateway knows volumes by name. Finding the device by id proves that it is the right one.
+        let Some(Disk { attached, .. }) = Disk::find(self.node, self.handle)? else {
+            return Err(Status::unavailable("the gateway has opened another volume of the same name"));
+        };
+        match node::state(&attached)? {
+            State::Failed => Err(Status::unavailable(format!(
+                "a program still has the volume's former disk {} open",
+                attached.device
+            ))),
+            _ => Ok(attached),
+        }
+    }
+
+    fn mount(&self, attached: &Attached) -> Result<()> {
+        let (device, file) = (attached.device.path(), self.path.join(DEVICE_FILE));
+        disk::require_vacant(self.node, self.path)?;
+        clear_point(self.node, &file)?;
+        disk::require_vacant(self.node, &file)?;
+        // Asked after attaching: if another node gets the volume from now on, this device fails. So the answer holds for
+        // as long as the device can write.
+        let volume = patiently(|| self.published())?;
+        let read_only = attached.read_only || rules::is_read_only(self.access);
+        let Some(asked) = &self.access.mount else {
+            self.record(&volume, Content::HandedOut)?;
+            disk::make_point(&file, true)?;
+            return mounts::bind(&device, &file, read_only).map_err(failed);
+        };
+        disk::make_point(self.path, false)?;
+        let filesystem = self.prepare(&volume, attached, &asked.filesystem)?;
+        self.record(&volume, Content::HandedOut)?;
+        self.tools.mount(&device, &filesystem, self.path, read_only, &asked.flags).map_err(failed)?;
+        // A filesystem that cannot grow is still of use, and `NodeExpandVolume` reports the error.
+        if !read_only && let Err(error) = self.tools.grow(&device, &filesystem, self.path) {
+            tracing::warn!(volume = volume.name, %error, "the filesystem keeps its size");
+        }
+        Ok(())
+    }
+
+    /// Creates or checks the filesystem, and returns its type.
+    fn prepare(&self, volume: &Volume, attached: &Attached, wanted: &str) -> Result<String> {
+        let device = attached.device.path();
+        let look = || filesystem::look(&device).map_err(failed);
+        match rules::plan(volume, wanted.parse().ok(), attached.read_only, look)? {
+            Plan::Format(kind) => {
+                self.record(volume, Content::Formatting)?;
+                tracing::info!(volume = volume.name, %kind, "formatting");
+                self.tools.format(&device, kind, volume.content() == Content::Formatting).map_err(failed)?;
+                Ok(kind.to_string())
+            }
+            Plan::Mount(filesystem) => {
+                // It may still be mounted in another mount namespace.
+                if !attached.read_only && attached.device.is_free().map_err(cannot("open", &device))? {
+                    self.tools.check(&device, &filesystem).map_err(failed)?;
+                }
+                Ok(filesystem)
+            }
+        }
+    }
+
+    /// Commits what the volume contains (rule P3). A read-only publication changes nothing about that.
+    fn record(&self, volume: &Volume, content: Content) -> Result<()> {
+        let read_only = volume.publication.as_ref().is_some_and(|publication| publication.read_only);
+        if content == Content::HandedOut && (read_only || volume.content() == content) {
+            return Ok(());
+        }
+        let (volume, gateway) = (Some(self.handle.into()), self.node.config.name.clone());
+        let asked = SetContentRequest { volume, gateway, content: content.into() };
+        let set = || {
+            self.node
+                .managers
+                .call(asked.clone(), |mut client, asked| async move { client.set_content(asked).await })
+        };
+        patiently(|| wait(set())).map(drop)
+    }
+}

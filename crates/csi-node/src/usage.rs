@@ -1,0 +1,78 @@
+//! What only a mounted filesystem can tell: how full it is, and whether it still works.
+
+use crate::disk::Disk;
+use crate::node::{Node, cannot, glance, wait};
+use quoin_attach::mounts::Mount;
+use quoin_csi::v1::volume_usage::Unit;
+use quoin_csi::v1::*;
+use quoin_csi::{VolumeHandle, required};
+use rustix::io::Errno;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+use tonic::{Result, Status};
+
+const ANSWER_MAX: Duration = Duration::from_secs(10);
+
+pub(crate) async fn get(
+    node: &Arc<Node>,
+    asked: NodeGetVolumeStatsRequest,
+) -> Result<NodeGetVolumeStatsResponse> {
+    required(&asked.volume_path, "volume_path")?;
+    let (handle, shared) = (VolumeHandle::of_request(&asked.volume_id)?, node.clone());
+    let usage = ask(node, handle, move || measure(&shared, handle, &asked.volume_path)).await??;
+    Ok(NodeGetVolumeStatsResponse { usage })
+}
+
+/// Whether a filesystem has stopped writing after an error.
+pub(crate) fn has_stopped(node: &Node, handle: VolumeHandle, disk: &Disk) -> bool {
+    let Some(mount) = disk.mounts().find(|mount| mount.bound_device().is_none()) else { return false };
+    // XFS does not show this in `mountinfo`, nor does ext4 in some kernels. Both then refuse to look up any attribute.
+    let point = mount.point.clone();
+    let refuses = move || rustix::fs::getxattr(&point, "user.quoin", &mut [0_u8; 0]) == Err(Errno::IO);
+    disk.mounts().any(Mount::has_stopped_writing) || wait(glance(ask(node, handle, refuses))).unwrap_or(false)
+}
+
+/// A filesystem may not answer while its volume has no majority. Then one thread waits for it, however often kubelet
+/// asks.
+async fn ask<T: Send + 'static>(
+    node: &Node,
+    handle: VolumeHandle,
+    question: impl FnOnce() -> T + Send + 'static,
+) -> Result<T> {
+    let turn = {
+        let (mut asking, id) = (node.asking.lock(), handle.to_string());
+        asking.retain(|_, turn| turn.strong_count() > 0);
+        let turn = asking.get(&id).and_then(Weak::upgrade).unwrap_or_default();
+        asking.insert(id, Arc::downgrade(&turn));
+        turn
+    };
+    let answer = async {
+        let turn = turn.lock_owned().await;
+        tokio::task::spawn_blocking(move || (question(), turn)).await
+    };
+    match tokio::time::timeout(ANSWER_MAX, answer).await {
+        Ok(Ok((answer, _turn))) => Ok(answer),
+        _ => {
+            Err(Status::unavailable("the filesystem does not answer; `quoin status` shows what it waits for"))
+        }
+    }
+}
+
+fn measure(node: &Node, handle: VolumeHandle, path: &str) -> Result<Vec<VolumeUsage>> {
+    let (disk, mount) = Disk::at_volume_path(node, handle, path)?;
+    if mount.bound_device().is_some() {
+        return Ok(vec![usage(Unit::Bytes, [disk.attached.size_bytes, 0, 0])]);
+    }
+    let found =
+        rustix::fs::statvfs(&mount.point).map_err(|errno| cannot("measure", &mount.point)(errno.into()))?;
+    let blocks = [found.f_blocks, found.f_blocks.saturating_sub(found.f_bfree), found.f_bavail];
+    Ok(vec![
+        usage(Unit::Bytes, blocks.map(|blocks| blocks.saturating_mul(found.f_frsize))),
+        usage(Unit::Inodes, [found.f_files, found.f_files.saturating_sub(found.f_ffree), found.f_ffree]),
+    ])
+}
+
+fn usage(unit: Unit, figures: [u64; 3]) -> VolumeUsage {
+    let [total, used, available] = figures.map(|figure| i64::try_from(figure).unwrap_or(i64::MAX));
+    VolumeUsage { total, used, available, unit: unit.into() }
+}
