@@ -22,3 +22,10 @@ impl v1::Durability {
         }
     }
 }
+
+impl v1::Volume {
+    /// What names this volume for ever.
+    pub fn reference(&self) -> v1::VolumeRef {
+        v1::VolumeRef { cluster_id: self.cluster_id.clone(), id: self.id }
+    }
+}

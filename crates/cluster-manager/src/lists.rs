@@ -1,11 +1,14 @@
 //! Answers about all volumes. The leader does nothing else while it makes one, so each is bounded.
 
-use crate::member::Refused;
+use crate::member::{Refused, replicas_or_default};
 use crate::problems::{self, Scope};
-use crate::view::View;
+use crate::view::{View, cluster_id};
 use quoin_api::v1;
-use quoin_cluster::{State, Volume};
-use quoin_types::{NodeId, VolumeId};
+use quoin_cluster::codec::{self, snapshot};
+use quoin_cluster::planner::{capacity, placement};
+use quoin_cluster::{State, Volume, rules};
+use quoin_types::limits::VOLUME_BYTES_MAX;
+use quoin_types::{BLOCK_BYTES, NodeId, VolumeId};
 
 /// The most copies that one answer describes.
 const ANSWER_COPIES_MAX: usize = 250_000;
@@ -55,6 +58,41 @@ pub fn volumes(view: &View<'_>, asked: &v1::ListVolumesRequest) -> Result<v1::Li
     Ok(page)
 }
 
+/// A page of the snapshots of all volumes.
+pub fn snapshots(state: &State, asked: &v1::ListSnapshotsRequest) -> v1::ListSnapshotsReply {
+    let size =
+        if asked.page_size == 0 { PAGE_VOLUMES_MAX } else { asked.page_size.min(PAGE_VOLUMES_MAX) } as usize;
+    let all = state.volumes().values().flat_map(|volume| volume.snapshots.iter().map(|one| (volume.id, one)));
+    let mut found: Vec<_> = all
+        .filter(|(_, one)| one.id.0 > asked.after && (asked.name.is_empty() || one.name == asked.name))
+        .collect();
+    found.sort_unstable_by_key(|(_, one)| one.id);
+    let listed = found.iter().take(size).map(|(volume, one)| v1::ListedSnapshot {
+        volume: Some(v1::VolumeRef { cluster_id: cluster_id(state), id: volume.0 }),
+        snapshot: Some(snapshot::to_message(one)),
+    });
+    v1::ListSnapshotsReply {
+        snapshots: listed.collect(),
+        next: found.get(size).map_or(0, |(_, one)| one.id.0 - 1),
+    }
+}
+
+/// How large one more volume can be; `None` while a new leader has not heard from all storage nodes.
+///
+/// # Errors
+/// No volume can have so many copies.
+pub fn capacity(view: &View<'_>, asked: v1::GetCapacityRequest) -> Result<Option<v1::Capacity>, Refused> {
+    let replicas = replicas_or_default(asked.replicas);
+    rules::check_replicas(replicas)?;
+    let candidates = view.live.candidates(view.state, view.now);
+    let loads =
+        placement::loads(view.state, &candidates.online, &codec::placement::from_message(asked.placement));
+    let room = capacity::largest_volume(&loads, replicas as usize);
+    let bytes = room.min(view.state.allowance(&asked.name, replicas)).min(VOLUME_BYTES_MAX);
+    let full = room == 0 && loads.len() >= replicas as usize;
+    Ok((candidates.unknown == 0).then_some(v1::Capacity { bytes: bytes - bytes % BLOCK_BYTES, full }))
+}
+
 /// The status of the cluster, except for raft's term.
 pub fn status(view: &View<'_>, managers: Vec<v1::Manager>, asked: v1::GetStatusRequest) -> v1::ClusterStatus {
     let (all, is_too_large) = (view.state.volumes(), is_too_large(view.state));
@@ -65,7 +103,7 @@ pub fn status(view: &View<'_>, managers: Vec<v1::Manager>, asked: v1::GetStatusR
         false => problems.volumes,
     };
     v1::ClusterStatus {
-        cluster_id: view.state.cluster_id().map(|id| id.0.to_vec()).unwrap_or_default(),
+        cluster_id: cluster_id(view.state),
         nodes: view.nodes(),
         gateways: view.gateways(),
         volumes_left_out: (all.len() - volumes.len()) as u64,

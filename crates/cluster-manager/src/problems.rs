@@ -117,9 +117,15 @@ fn of_volume(view: &View<'_>, volume: &Volume, message: &v1::Volume) -> Vec<Prob
         too_few(volume),
         unavailable(message),
         lossy(volume),
+        fencing(view, volume),
         creating(view, volume),
     ];
     found.into_iter().flatten().collect()
+}
+
+fn fencing(view: &View<'_>, volume: &Volume) -> Option<Problem> {
+    let (gateway, why) = (volume.access.fencing()?, view.fence_waits_for(volume));
+    Some((Rank::Notable, format!("volume {} is being taken from gateway {gateway}: {why}", volume.name)))
 }
 
 /// What is wrong with a cluster manager. One that is not a member is no problem.
@@ -398,7 +404,7 @@ fn outlook(name: &str, outlook: Option<Outlook>) -> (Rank, String) {
 
 /// Some commands are refused until all managers know them.
 fn old_managers(view: &View<'_>) -> Option<Problem> {
-    let text = "not all cluster managers are upgraded: until then, storage nodes cannot be labelled, cordoned, drained or removed, managers cannot be changed, and there are no quotas, events, announced maintenance, `--on` and `--local`";
+    let text = "not all cluster managers are upgraded: until then, storage nodes cannot be labelled, cordoned, drained or removed, managers cannot be changed, and there are no quotas, events, publications, announced maintenance, `--on` and `--local`";
     (!machine::may_use(view.state)).then(|| (Rank::Notable, text.to_owned()))
 }
 

@@ -7,7 +7,8 @@ use quoin_cluster::codec::node::mode_to_message;
 use quoin_cluster::codec::state::{event_to_message, replica_state};
 use quoin_cluster::codec::{placement, snapshot};
 use quoin_cluster::{
-    Attachment, Cause, Change, ChangeStage, Node, Replica, ReplicaState, Segment, State, Volume, VolumeStage,
+    Access, Attachment, Cause, Change, ChangeStage, Node, Replica, ReplicaState, Segment, State, Volume,
+    VolumeStage,
 };
 use quoin_types::{GatewayId, Moment, NodeId, ReplicaId, ReplicaRole};
 use std::collections::BTreeSet;
@@ -39,7 +40,11 @@ impl View<'_> {
 
     /// The same, with only the first segments, or none.
     pub(crate) fn volume_with(&self, volume: &Volume, segments: &[Segment]) -> v1::Volume {
-        let mut message = stored_volume(volume, segments);
+        let mut message = v1::Volume {
+            cluster_id: cluster_id(self.state),
+            unchecked: volume.dirty && volume.attachment.is_none(),
+            ..stored_volume(volume, segments)
+        };
         let report = self.live.attachment_report(volume);
         for segment in &mut message.segments {
             for replica in &mut segment.replicas {
@@ -110,6 +115,15 @@ impl View<'_> {
         }
     }
 
+    /// Why the gateway of a withdrawn publication is not known to be shut out yet.
+    pub(crate) fn fence_waits_for(&self, volume: &Volume) -> String {
+        match self.live.attachment_report(volume) {
+            Some(report) if report.available => "its leases have not ended yet".to_owned(),
+            Some(report) if !report.detail.is_empty() => report.detail.clone(),
+            _ => "that needs a running gateway and a majority of the copies".to_owned(),
+        }
+    }
+
     /// A storage node with its health.
     pub fn node(&self, node: &Node) -> v1::Node {
         let presence = self.live.node_presence(node, self.now);
@@ -137,7 +151,7 @@ impl View<'_> {
             capacity_bytes: report.map_or(node.capacity_bytes, |report| report.capacity_bytes),
             used_bytes: report.map_or(0, |report| report.used_bytes),
             replicas: u32::try_from(self.state.replica_count_on(node.id)).unwrap_or(u32::MAX),
-            last_heartbeat_age_ms: u64::try_from(silence.as_millis()).unwrap_or(u64::MAX),
+            last_heartbeat_age_ms: millis(silence),
             version: node.version.clone(),
             damaged_extents: report.map_or(0, |report| report.damaged_extents),
             machine: node.machine().to_owned(),
@@ -145,9 +159,7 @@ impl View<'_> {
             disk_is_slow: report.is_some_and(|report| report.disk_is_slow),
             labels: node.labels.clone(),
             mode: mode_to_message(node.mode).into(),
-            maintenance_ms: self
-                .maintenance(node)
-                .map_or(0, |left| left.as_millis().try_into().unwrap_or(u64::MAX)),
+            maintenance_ms: self.maintenance(node).map_or(0, millis),
             drain: node.is_drained().then(|| drain::progress(self, node)),
         }
     }
@@ -157,8 +169,13 @@ impl View<'_> {
         Some(node.excused_until.since(self.live.time(self.now))).filter(|left| !left.is_zero())
     }
 
-    /// All gateways that reported recently.
+    /// The gateways that reported recently, and have not stopped.
     pub fn gateways(&self) -> Vec<v1::Gateway> {
+        self.all_gateways().gateways.into_iter().filter(|gateway| !gateway.stopped).collect()
+    }
+
+    /// All gateways that reported recently.
+    pub fn all_gateways(&self) -> v1::ListGatewaysReply {
         let gateway = |(id, report): (&GatewayId, &crate::live::GatewayReport)| v1::Gateway {
             id: id.0.clone(),
             instance: report.instance.0.to_vec(),
@@ -168,8 +185,13 @@ impl View<'_> {
             clients: report.attachments.values().map(|attachment| attachment.clients).sum(),
             version: report.version.clone(),
             machine: report.machine.clone(),
+            silent_ms: millis(self.now.since(report.at)),
+            stopped: report.left,
         };
-        self.live.gateways().iter().filter(|(_, report)| !report.left).map(gateway).collect()
+        v1::ListGatewaysReply {
+            gateways: self.live.gateways().iter().map(gateway).collect(),
+            others_silent_ms: millis(self.live.gateways_known_for(self.now)),
+        }
     }
 
     /// All storage nodes.
@@ -191,6 +213,15 @@ impl View<'_> {
             Some(Cause::Silent) | None => format!("has not reported for {seconds} s"),
         }
     }
+}
+
+fn millis(time: Duration) -> u64 {
+    time.as_millis().try_into().unwrap_or(u64::MAX)
+}
+
+/// The cluster's id, as messages have it.
+pub(crate) fn cluster_id(state: &State) -> Vec<u8> {
+    state.cluster_id().map(|id| id.0.to_vec()).unwrap_or_default()
 }
 
 /// A volume as it is stored, with the given segments and without live values.
@@ -224,6 +255,13 @@ pub(crate) fn stored_volume(volume: &Volume, segments: &[Segment]) -> v1::Volume
         snapshots: volume.snapshots.iter().map(snapshot::to_message).collect(),
         min_replicas: volume.min_replicas.unwrap_or(0),
         placement: placement::to_message(&volume.placement),
+        labels: volume.labels.clone(),
+        created_unix_ms: volume.created_unix_ms,
+        guarded: volume.access != Access::Open,
+        publication: volume.access.publication().map(Into::into),
+        content: v1::Content::from(volume.content).into(),
+        cluster_id: Vec::new(),
+        unchecked: false,
         fewest_voters: 0,
     }
 }

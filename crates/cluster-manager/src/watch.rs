@@ -1,7 +1,7 @@
 //! What storage nodes and gateways watch. A stream begins with everything. After that it has only the volumes and nodes
 //! that have changed, if the watcher can put them together.
 
-use crate::view::{gateway_volume, node_addresses, nodes_of, stored_volume};
+use crate::view::{cluster_id, gateway_volume, node_addresses, nodes_of, stored_volume};
 use quoin_api::v1;
 use quoin_cluster::codec::node::mode_to_message;
 use quoin_cluster::codec::state::replica_state;
@@ -91,7 +91,7 @@ impl GatewayWatch {
             revision: state.revision(),
             volumes: volumes.iter().map(|id| gateway_volume(&state.volumes()[id])).collect(),
             nodes: node_addresses(state, &nodes),
-            cluster_id: state.cluster_id().map(|id| id.0.to_vec()).unwrap_or_default(),
+            cluster_id: cluster_id(state),
             difference,
         })
     }
@@ -153,6 +153,7 @@ fn description(volume: &Volume) -> v1::Volume {
     let fewest_voters = volume.fewest_voters() as u32;
     v1::Volume {
         attachment: None,
+        publication: None,
         fewest_voters,
         epoch: 0,
         revision: 0,

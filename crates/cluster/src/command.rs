@@ -1,5 +1,6 @@
 //! The commands of the state machine, and their outcomes.
 
+use crate::amendment::Amendment;
 use crate::health::{ClusterTime, HealthChange};
 use crate::labels::{Labels, Placement};
 use crate::node::Mode;
@@ -147,6 +148,10 @@ pub enum Command {
         durability: Durability,
         /// Where its owner wants its copies. Set only if [`may_use`](crate::machine::may_use) allows it.
         placement: Placement,
+        /// Its labels; likewise.
+        labels: Labels,
+        /// Whether it can only be opened under a publication; likewise.
+        guarded: bool,
         /// Nodes that may get replicas.
         candidates: Vec<Candidate>,
     },
@@ -155,8 +160,15 @@ pub enum Command {
         /// The volume.
         name: String,
         /// Refused unless this is still the last epoch: the proposer checked the clients of that attachment, not of a
-        /// later one.
+        /// later one. Without it, even a published volume is deleted.
         expected_epoch: Option<Epoch>,
+    },
+    /// Changes a volume's settings, or who may use it. Only allowed if [`may_use`](crate::machine::may_use) says so.
+    AmendVolume {
+        /// The volume.
+        volume: VolumeId,
+        /// The change.
+        amendment: Amendment,
     },
     /// Grows a volume.
     ResizeVolume {

@@ -51,6 +51,11 @@ impl State {
         &self.events
     }
 
+    /// The time of the command that is being applied. Older managers do not keep it.
+    pub(crate) fn unix_ms(&self) -> u64 {
+        if self.format < Format::V5 { 0 } else { self.events.unix_ms }
+    }
+
     /// Records an event. Older managers do not keep any.
     pub(crate) fn record(&mut self, kind: &str, subject: &str, text: String) {
         if self.format < Format::V5 {

@@ -1,6 +1,7 @@
 //! Indexes derived from the state, so that common queries cost only as much as their answer is long. Never stored: they
 //! are rebuilt from a snapshot and kept up to date by [`State::change_volume`], which makes every change to a volume.
 
+use crate::access::Access;
 use crate::node::Node;
 use crate::outline::Outline;
 use crate::segment::ReplicaState;
@@ -66,6 +67,8 @@ pub(crate) struct Index {
     pub(crate) outlines: BTreeMap<VolumeId, Outline>,
     pub(crate) by_node: BTreeMap<NodeId, OnNode>,
     pub(crate) by_gateway: BTreeMap<GatewayId, AtGateway>,
+    /// How many volumes are published to each gateway.
+    pub(crate) published: BTreeMap<GatewayId, u32>,
     /// Volumes that a leader has to look after.
     pub(crate) tended: BTreeSet<VolumeId>,
     /// Volumes that may go on with one of two copies.
@@ -97,6 +100,9 @@ impl Index {
 
     fn add(&mut self, volume: &Volume, nodes: &BTreeMap<NodeId, Node>, revision: u64) {
         self.outlines.insert(volume.id, Outline::of(volume, nodes));
+        if let Some(publication) = volume.access.publication() {
+            *self.published.entry(publication.gateway.clone()).or_default() += 1;
+        }
         if volume.deleting {
             self.deleted.insert(volume.id);
         } else {
@@ -115,6 +121,11 @@ impl Index {
 
     fn remove(&mut self, volume: &Volume, revision: u64) {
         self.outlines.remove(&volume.id);
+        if let Some(publication) = volume.access.publication()
+            && let Some(count @ 2..) = self.published.remove(&publication.gateway)
+        {
+            self.published.insert(publication.gateway.clone(), count - 1);
+        }
         if !volume.deleting {
             self.names.remove(&volume.name);
         }
@@ -161,7 +172,11 @@ fn concerned(before: &Volume, after: &Volume) -> BTreeSet<NodeId> {
     let shape = |volume: &Volume| {
         (volume.stage(), volume.size_bytes, volume.replicas, volume.min_replicas, volume.fewest_voters())
     };
-    let concerns_all = shape(before) != shape(after) || before.snapshots != after.snapshots;
+    let settings = |volume: &Volume| (volume.durability, volume.content, volume.access == Access::Open);
+    let concerns_all = shape(before) != shape(after)
+        || settings(before) != settings(after)
+        || before.labels != after.labels
+        || before.snapshots != after.snapshots;
     let pairs = (0..before.segments.len().max(after.segments.len()))
         .map(|index| [before.segments.get(index), after.segments.get(index)]);
     let segments = pairs.filter(|[before, after]| concerns_all || before != after).flatten().flatten();

@@ -5,6 +5,8 @@
 //! source or socket: fresh ids, the time, free space and who was heard from arrive in the commands. Heartbeats are not
 //! stored here, but what a leader concludes from them is: a node is unreachable.
 
+mod access;
+pub mod amendment;
 pub mod apply;
 pub mod codec;
 pub mod command;
@@ -26,6 +28,8 @@ pub mod segment;
 pub mod state;
 pub mod volume;
 
+pub use access::{Access, Content, Publication, PublicationStage};
+pub use amendment::Amendment;
 pub use apply::{apply, apply_proposal};
 pub use command::{Candidate, Command, Outcome, Previous, Proposal, RequestId, SegmentAt, SegmentChange};
 pub use health::{Absence, Cause, ClusterTime, Health, HealthChange};

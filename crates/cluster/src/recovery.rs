@@ -3,6 +3,7 @@
 //! The lost managers may have known volumes, copies and attachments that this state does not. So ids and epochs that
 //! they gave out must never be given out again, and copies that only they knew must never be reported as unwanted.
 
+use crate::access::Content;
 use crate::managers::{Format, Manager};
 use crate::state::State;
 use quoin_types::{Epoch, HistoryId, ReplicaId};
@@ -42,6 +43,13 @@ impl State {
             *counter += JUMP;
         }
         self.recoveries.push(recovery);
+        // P2, P3: a gateway may have opened the volume since, and clients may have used the filesystem.
+        for volume in self.volumes.values_mut() {
+            volume.access.note_opened();
+            if volume.content == Content::Formatting {
+                volume.content = Content::Unknown;
+            }
+        }
         self.format = Format::V5;
         self.history = Some(history);
         self.revision += JUMP;

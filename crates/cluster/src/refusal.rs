@@ -1,6 +1,6 @@
 //! Why a command was refused: a kind for programs, a message and a hint for people. A refused command changes nothing.
 
-use quoin_types::{ClusterId, DiskId, NodeId, ReplicaId, SegmentId, VolumeId};
+use quoin_types::{ClusterId, DiskId, GatewayId, NodeId, ReplicaId, SegmentId, VolumeId};
 
 /// The kinds of refusals that callers may have to tell apart.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -13,6 +13,8 @@ pub enum RefusalKind {
     AlreadyExists,
     /// The request is not possible in this state.
     Precondition,
+    /// A limit is reached.
+    Exhausted,
     /// The state has changed since the proposer looked. Look again and retry.
     Stale,
 }
@@ -29,6 +31,30 @@ pub enum Refusal {
     /// Another volume has this name.
     #[error("volume `{0}` already exists")]
     VolumeExists(String),
+    /// A gateway has a publication.
+    #[error("volume `{0}` is published to gateway {1}")]
+    Published(String, GatewayId),
+    /// The gateway has it read-only instead of for writing, or the other way round.
+    #[error("volume `{0}` is already published to gateway {1}, in the other mode")]
+    PublishedOtherwise(String, GatewayId),
+    /// The gateway has no publication.
+    #[error("volume `{0}` is not published to gateway {1}")]
+    NotPublished(String, GatewayId),
+    /// The publication is withdrawn, but its gateway is not shut out yet.
+    #[error("volume `{0}` is still being taken from gateway {1}")]
+    Fencing(String, GatewayId),
+    /// The gateway may have no more publications.
+    #[error("gateway {0} already has {1} volumes, which is its limit")]
+    TooManyPublished(GatewayId, u32),
+    /// Rule P3.
+    #[error("volume `{0}` is read-only or was handed out before, so it must not be formatted")]
+    MayNotFormat(String),
+    /// A gateway has the volume for clients.
+    #[error("volume `{0}` is attached to gateway {1}")]
+    Attached(String, GatewayId),
+    /// The snapshots would be deleted with the volume.
+    #[error("volume `{0}` has snapshots, which cannot outlive it")]
+    HasSnapshots(String),
     /// The volume cannot be attached yet.
     #[error("volume `{0}` is not ready: some of its replicas have not been created yet")]
     VolumeNotReady(String),
@@ -283,12 +309,14 @@ impl Refusal {
             | Refusal::NodeUnknown(_)
             | Refusal::SegmentUnknown(_)
             | Refusal::SnapshotUnknown { .. } => RefusalKind::NotFound,
-            Refusal::VolumeExists(_) | Refusal::ClusterExists(_) | Refusal::SnapshotExists { .. } => {
-                RefusalKind::AlreadyExists
-            }
+            Refusal::VolumeExists(_)
+            | Refusal::PublishedOtherwise(..)
+            | Refusal::ClusterExists(_)
+            | Refusal::SnapshotExists { .. } => RefusalKind::AlreadyExists,
             Refusal::AttachedMeanwhile(_) | Refusal::ChangedMeanwhile(_) | Refusal::OtherManagers => {
                 RefusalKind::Stale
             }
+            Refusal::TooManyPublished(..) => RefusalKind::Exhausted,
             _ => RefusalKind::Precondition,
         }
     }
@@ -297,6 +325,23 @@ impl Refusal {
     pub fn hint(&self) -> &'static str {
         match self {
             Refusal::Invalid(_, hint) => hint,
+            Refusal::Published(..) => {
+                "stop using it there; outside Kubernetes, then run `quoin volume unpublish`"
+            }
+            Refusal::PublishedOtherwise(..) => {
+                "unpublish it before you switch between read-only and writable"
+            }
+            Refusal::NotPublished(..) => {
+                "Kubernetes does that for its pods; otherwise use `quoin volume publish`"
+            }
+            Refusal::Fencing(..) => {
+                "that needs a running gateway and a majority of the copies: see `quoin status`"
+            }
+            Refusal::TooManyPublished(..) => "use another machine, or raise `volumes_per_node`",
+            Refusal::MayNotFormat(..) => "for an empty filesystem, create a new volume",
+            Refusal::Attached(..) => "`quoin volume delete` deletes it once its clients are gone",
+            Refusal::HasSnapshots(..) => "delete its snapshots first",
+
             Refusal::VolumeUnknown(_) | Refusal::VolumeGone(_) => {
                 "`quoin volume list` shows which volumes exist"
             }

@@ -11,6 +11,8 @@ use quoin_types::{BLOCK_BYTES, EXTENT_BYTES};
 /// The most segments that a volume may have: those of the largest volume at the default segment size. This bounds how
 /// much one request can add to the state.
 pub const SEGMENTS_MAX: u64 = VOLUME_BYTES_MAX / SEGMENT_BYTES_DEFAULT;
+/// The number of copies if a request does not give one.
+pub const REPLICAS_DEFAULT: u32 = 3;
 /// The longest name of a node, gateway or snapshot, in bytes.
 pub const MEMBER_NAME_BYTES_MAX: usize = 63;
 /// The longest address, zone or version, in bytes.

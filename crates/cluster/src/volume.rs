@@ -1,7 +1,8 @@
 //! A volume: what clients see, who may write, and its snapshots.
 
+use crate::access::{Access, Content};
 use crate::command::SegmentAt;
-use crate::labels::Placement;
+use crate::labels::{Labels, Placement};
 use crate::segment::{Reason, Replica, Segment};
 use quoin_types::{
     Durability, Epoch, GatewayId, Generation, InstanceId, Purpose, SegmentId, SnapshotId, VolumeId, quorum,
@@ -54,6 +55,8 @@ pub struct Snapshot {
     pub epoch: Option<Epoch>,
     /// The volume's size when the snapshot was requested.
     pub size_bytes: u64,
+    /// The time of that, in milliseconds since 1970; 0 if unknown.
+    pub created_unix_ms: u64,
 }
 
 /// How far a volume has come. Derived from its replicas and never stored.
@@ -86,6 +89,14 @@ pub struct Volume {
     pub durability: Durability,
     /// Where its owner wants its copies.
     pub placement: Placement,
+    /// What its owner notes about it.
+    pub labels: Labels,
+    /// When it was created, in milliseconds since 1970; 0 if unknown.
+    pub created_unix_ms: u64,
+    /// Who may open it.
+    pub access: Access,
+    /// Whether it may be formatted.
+    pub content: Content,
     /// Whether this is a tombstone.
     pub deleting: bool,
     /// The size that the volume gets when the replicas of its new segments exist.
@@ -187,12 +198,22 @@ impl Volume {
         self.snapshots.iter().any(|snapshot| snapshot.state == SnapshotState::Taking)
     }
 
-    /// Whether a leader has to look after the volume: to finish a change or a snapshot, to appoint or relieve a
-    /// steward, or to give it a copy that it lacks.
+    /// Whether somebody waits for the volume's gateway or steward: for a snapshot, or for a fence.
+    pub fn is_awaited(&self) -> bool {
+        self.is_taking() || self.access.fencing().is_some()
+    }
+
+    /// The attachment, unless it is a steward's.
+    pub fn serving(&self) -> Option<&Attachment> {
+        self.attachment.as_ref().filter(|attachment| !attachment.purpose.is_steward())
+    }
+
+    /// Whether a leader has to look after the volume: to finish a change, a snapshot or a fence, to appoint or
+    /// relieve a steward, or to give it a copy that it lacks.
     pub(crate) fn is_tended(&self) -> bool {
         let steward = self.attachment.as_ref().is_some_and(|attachment| attachment.purpose.is_steward());
         let is_shrunk = self.shrunk_segments().next().is_some();
-        let has_work = steward || self.dirty || is_shrunk || self.is_taking() || self.is_changing();
+        let has_work = steward || self.dirty || is_shrunk || self.is_awaited() || self.is_changing();
         !self.deleting && has_work
     }
 
@@ -215,7 +236,7 @@ impl Volume {
 
     /// The epoch since which the attached gateway has served clients without a break; `None` if it serves none.
     pub fn unbroken_since(&self) -> Option<Epoch> {
-        let serving = self.attachment.as_ref().filter(|attachment| !attachment.purpose.is_steward())?;
+        let serving = self.serving()?;
         // An attachment for clients always has a run: it starts one or continues one.
         Some(self.run.as_ref().map_or(serving.epoch, |run| run.since))
     }

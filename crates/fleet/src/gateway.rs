@@ -53,7 +53,13 @@ impl Gateway {
             life: Life::Running,
             layout: *layout,
             watch: GatewayWatch::new(GatewayId(gateway.clone()), true),
-            heartbeat: v1::GatewayHeartbeatRequest { gateway, instance, machine, ..Default::default() },
+            heartbeat: v1::GatewayHeartbeatRequest {
+                gateway,
+                instance,
+                machine,
+                knows_publications: true,
+                ..Default::default()
+            },
             whole: v1::GatewayView::default(),
             volumes: BTreeMap::new(),
             down: BTreeSet::new(),
@@ -155,6 +161,7 @@ impl Served {
             epoch: self.attachment.epoch,
             clients: u32::from(!self.attachment.steward),
             available: true,
+            exclusive: self.attachment.steward,
             replicas: self.members.iter().map(replica).collect(),
             segments: (0..).zip(&self.generations).map(segment).collect(),
             ..Default::default()

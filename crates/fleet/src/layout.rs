@@ -130,6 +130,8 @@ impl Layout {
             durability: Durability::Flush,
             placement: Placement::default(),
             candidates: state.nodes().keys().map(candidate).collect(),
+            guarded: false,
+            labels: Default::default(),
         }
     }
 }

@@ -155,10 +155,10 @@ fn lose_a_zone(fleet: &mut Fleet) {
 /// Prints what each second of virtual time costs, and what the status costs at the end.
 fn phase(fleet: &mut Fleet, what: &str, run: impl FnOnce(&mut Fleet)) {
     fleet.managers.meter = Meter::default();
-    let begun = fleet.managers.now();
+    let (begun, copies) = (fleet.managers.now(), fleet.state().counters().replica);
     run(fleet);
     let (meter, time) = (fleet.managers.meter, fleet.managers.now().since(begun));
-    let share = |busy: Duration| format!("{:.0} % of a core", 100.0 * busy.div_duration_f64(time));
+    let share = |busy: Duration| format!("{:.1} % of a core", 100.0 * busy.div_duration_f64(time));
     let rate = |bytes: usize| size(bytes / time.as_secs() as usize);
     row(what, &format!("the leader takes {}, its longest tick {:.0?}", share(meter.busy), meter.longest));
     row(
@@ -170,6 +170,12 @@ fn phase(fleet: &mut Fleet, what: &str, run: impl FnOnce(&mut Fleet)) {
             share(meter.watch_time)
         ),
     );
+    if let copies @ 1.. = (fleet.state().counters().replica - copies) as usize {
+        row(
+            "  new copies",
+            &format!("{copies}, and {} to watchers for each", size(meter.watch_bytes / copies)),
+        );
+    }
     let slowest = (0..5).map(|_| timed(|| fleet.status(true).encode_to_vec()).1).max().unwrap_or_default();
     row(
         "  status",

@@ -94,6 +94,7 @@ pub fn attachment_report(report: &VolumeReport, clients: u32) -> v1::AttachmentR
         clients,
         lossy: report.lossy,
         available: report.available,
+        exclusive: report.exclusive,
         detail: report.detail.clone(),
         replicas: report.replicas.iter().map(replica_report).collect(),
         segments: (0..).zip(&report.segments).map(segment_report).collect(),

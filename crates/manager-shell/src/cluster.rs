@@ -5,7 +5,7 @@ use crate::route::{Api, Call};
 use quoin_api::v1;
 use quoin_cluster::Refusal;
 use quoin_cluster_manager::lists;
-use quoin_cluster_manager::member::{Request as Asked, node_called};
+use quoin_cluster_manager::member::{Request as Asked, node_called, referred_to};
 use quoin_cluster_manager::view::{View, events, quotas};
 use quoin_os::clock;
 use quoin_rpc::{Cluster, cluster_client};
@@ -64,6 +64,52 @@ impl Cluster for ClusterService {
         request: Request<v1::ResizeVolumeRequest>,
     ) -> Result<Response<v1::Volume>, Status> {
         route!(self, request, resize_volume)
+    }
+
+    async fn modify_volume(
+        &self,
+        request: Request<v1::ModifyVolumeRequest>,
+    ) -> Result<Response<v1::Volume>, Status> {
+        route!(self, request, modify_volume)
+    }
+
+    async fn publish_volume(
+        &self,
+        request: Request<v1::PublishVolumeRequest>,
+    ) -> Result<Response<v1::Volume>, Status> {
+        route!(self, request, publish_volume)
+    }
+
+    async fn fence(&self, request: Request<v1::FenceRequest>) -> Result<Response<v1::FenceReply>, Status> {
+        route!(self, request, fence)
+    }
+
+    async fn set_content(
+        &self,
+        request: Request<v1::SetContentRequest>,
+    ) -> Result<Response<v1::Volume>, Status> {
+        route!(self, request, set_content)
+    }
+
+    async fn get_capacity(
+        &self,
+        request: Request<v1::GetCapacityRequest>,
+    ) -> Result<Response<v1::Capacity>, Status> {
+        route!(self, request, get_capacity)
+    }
+
+    async fn list_snapshots(
+        &self,
+        request: Request<v1::ListSnapshotsRequest>,
+    ) -> Result<Response<v1::ListSnapshotsReply>, Status> {
+        route!(self, request, list_snapshots)
+    }
+
+    async fn list_gateways(
+        &self,
+        request: Request<v1::ListGatewaysRequest>,
+    ) -> Result<Response<v1::ListGatewaysReply>, Status> {
+        route!(self, request, list_gateways)
     }
 
     async fn move_replica(
@@ -225,10 +271,11 @@ impl Api {
     async fn get_volume(&self, call: Call, asked: v1::GetVolumeRequest) -> Result<v1::Volume, Failure> {
         self.read_barrier(call).await?;
         self.view(|view| {
-            let volume = view.state.volume_named(&asked.name);
-            volume
-                .map(|volume| view.volume(volume))
-                .ok_or_else(|| Refusal::VolumeUnknown(asked.name.clone()).into())
+            let volume = match &asked.volume {
+                Some(volume) => referred_to(view.state, Some(volume))?,
+                None => view.state.volume_named(&asked.name).ok_or(Refusal::VolumeUnknown(asked.name))?,
+            };
+            Ok(view.volume(volume))
         })
     }
 
@@ -251,6 +298,49 @@ impl Api {
 
     async fn resize_volume(&self, call: Call, asked: v1::ResizeVolumeRequest) -> Result<v1::Volume, Failure> {
         self.ask(call, Asked::ResizeVolume(asked)).await
+    }
+
+    async fn modify_volume(&self, call: Call, asked: v1::ModifyVolumeRequest) -> Result<v1::Volume, Failure> {
+        self.ask(call, Asked::ModifyVolume(asked)).await
+    }
+
+    async fn publish_volume(
+        &self,
+        call: Call,
+        asked: v1::PublishVolumeRequest,
+    ) -> Result<v1::Volume, Failure> {
+        self.ask(call, Asked::PublishVolume(asked)).await
+    }
+
+    async fn fence(&self, call: Call, asked: v1::FenceRequest) -> Result<v1::FenceReply, Failure> {
+        self.ask(call, Asked::Fence(asked)).await
+    }
+
+    async fn set_content(&self, call: Call, asked: v1::SetContentRequest) -> Result<v1::Volume, Failure> {
+        self.ask(call, Asked::SetContent(asked)).await
+    }
+
+    async fn get_capacity(&self, call: Call, asked: v1::GetCapacityRequest) -> Result<v1::Capacity, Failure> {
+        self.read_barrier(call).await?;
+        self.view(|view| lists::capacity(&view, asked))?.ok_or(Failure::TryAgain)
+    }
+
+    async fn list_snapshots(
+        &self,
+        call: Call,
+        asked: v1::ListSnapshotsRequest,
+    ) -> Result<v1::ListSnapshotsReply, Failure> {
+        self.read_barrier(call).await?;
+        Ok(self.view(|view| lists::snapshots(view.state, &asked)))
+    }
+
+    async fn list_gateways(
+        &self,
+        call: Call,
+        _: v1::ListGatewaysRequest,
+    ) -> Result<v1::ListGatewaysReply, Failure> {
+        self.read_barrier(call).await?;
+        Ok(self.view(|view| view.all_gateways()))
     }
 
     async fn move_replica(&self, call: Call, asked: v1::MoveReplicaRequest) -> Result<v1::Volume, Failure> {

@@ -42,6 +42,7 @@ pub(crate) fn to_status(refused: &Refused) -> Status {
         RefusalKind::NotFound => Status::not_found(text),
         RefusalKind::AlreadyExists => Status::already_exists(text),
         RefusalKind::Precondition => Status::failed_precondition(text),
+        RefusalKind::Exhausted => Status::resource_exhausted(text),
         RefusalKind::Stale => Status::aborted(text),
     }
 }

@@ -7,6 +7,7 @@ use crate::failure::{Failure, with_hint};
 use quoin_cluster::RequestId;
 use quoin_cluster_manager::member::{Answer, Current, OtherReply, Reply, Request as Asked};
 use quoin_cluster_manager::shared::Shared;
+use quoin_rpc::REQUEST_ID;
 use quoin_types::hex;
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -27,9 +28,6 @@ const LOOK_AGAIN: Duration = Duration::from_millis(50);
 pub(crate) const MEMBER_SILENCE_TICKS: u32 = 10;
 /// Set on forwarded calls, to the milliseconds left. Such a call is not forwarded again.
 const FORWARDED: &str = "quoin-forwarded-budget-ms";
-/// The request's id, in hex. It is the same for all retries, so that a command is carried out once. A client may set
-/// it.
-const REQUEST: &str = "quoin-request-id";
 
 /// What every service needs.
 pub(crate) struct Api {
@@ -180,7 +178,7 @@ fn random_16() -> Result<[u8; 16], Status> {
 }
 
 fn request_id(metadata: &MetadataMap) -> Result<RequestId, Status> {
-    let given = metadata.get(REQUEST).and_then(|value| value.to_str().ok());
+    let given = metadata.get(REQUEST_ID).and_then(|value| value.to_str().ok());
     match given.map(hex::decode_16) {
         Some(Ok(id)) => Ok(RequestId(id)),
         Some(Err(_)) => Err(Status::invalid_argument("quoin-request-id must be 32 hexadecimal digits")),
@@ -195,7 +193,7 @@ fn forwarded_budget(metadata: &MetadataMap) -> Option<Duration> {
 
 fn mark_forwarded(metadata: &mut MetadataMap, request: RequestId, left: Duration) {
     if let Ok(value) = MetadataValue::try_from(hex::encode(&request.0)) {
-        metadata.insert(REQUEST, value);
+        metadata.insert(REQUEST_ID, value);
     }
     let left = u64::try_from(left.as_millis()).unwrap_or(u64::MAX);
     metadata.insert(FORWARDED, MetadataValue::from(left));

@@ -2,6 +2,7 @@
 //! whichever cluster manager answers. The messages are in `quoin_api`.
 
 mod managers;
+mod request_id;
 
 #[allow(missing_docs, clippy::all, unused_qualifications, unreachable_pub)]
 mod generated {
@@ -15,4 +16,5 @@ pub use generated::cluster_server::{Cluster, ClusterServer};
 pub use generated::raft_client::RaftClient;
 pub use generated::raft_server::{Raft, RaftServer};
 pub use managers::{ANSWER_BYTES_MAX, REQUEST_BYTES_MAX};
-pub use managers::{AddressError, Managers, agent_client, cluster_client, is_unreachable};
+pub use managers::{AddressError, Attempt, Managers, agent_client, cluster_client, is_unreachable};
+pub use request_id::{REQUEST_ID, RequestId};

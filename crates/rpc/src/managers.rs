@@ -3,13 +3,14 @@
 //! Any manager serves any request (it forwards to the leader), so a client only needs one that is alive. [`Managers`]
 //! remembers the last one that worked, and moves on to the next when a call fails for want of a connection.
 
-use crate::{AgentClient, ClusterClient};
+use crate::{AgentClient, ClusterClient, RequestId};
 use quoin_api::v1::{HeartbeatReply, ListVolumesRequest, Volume};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
+use tonic::service::interceptor::InterceptedService;
 use tonic::transport::{Channel, Endpoint};
-use tonic::{Code, Status};
+use tonic::{Code, Response, Status};
 
 /// How long a connection attempt may take.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -33,6 +34,9 @@ pub fn cluster_client(channel: Channel) -> ClusterClient<Channel> {
 pub fn agent_client(channel: Channel) -> AgentClient<Channel> {
     AgentClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX)
 }
+
+/// A client for one attempt of one request. It adds the request's id.
+pub type Attempt = ClusterClient<InterceptedService<Channel, RequestId>>;
 
 /// A client of all managers of one cluster. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -93,13 +97,40 @@ impl Managers {
         &self.inner.addresses
     }
 
-    /// Tries `call` on each manager, at most once, until one is available.
+    /// Tries `call` on each manager, at most once, until one is available. `call` makes one request, which is
+    /// carried out at most once.
     pub async fn cluster<T, F>(&self, mut call: F) -> Result<T, Status>
     where
-        F: AsyncFnMut(ClusterClient<Channel>) -> Result<T, Status>,
+        F: AsyncFnMut(Attempt) -> Result<T, Status>,
     {
-        let current = &self.inner.current;
-        self.each(current, async |index| call(cluster_client(self.inner.calls[index].clone())).await).await
+        let id = RequestId::new()?;
+        self.each(&self.inner.current, async |index| call(self.attempt(index, &id)).await).await
+    }
+
+    /// Like [`Managers::cluster`], for servers: the future can be sent to another thread. Whenever the outcome is not
+    /// known, the error is `UNAVAILABLE`.
+    pub async fn call<Q: Clone, T, F>(
+        &self,
+        request: Q,
+        method: impl Fn(Attempt, Q) -> F,
+    ) -> Result<T, Status>
+    where
+        F: Future<Output = Result<Response<T>, Status>>,
+    {
+        let id = RequestId::new()?;
+        let mut rotation = self.rotation(&self.inner.current);
+        while let Some(index) = rotation.next() {
+            match method(self.attempt(index, &id), request.clone()).await {
+                Err(status) if is_unreachable(&status) => rotation.failed(index, status),
+                answer => return answer.map(Response::into_inner),
+            }
+        }
+        Err(Status::unavailable(format!("no cluster manager answers: {}", rotation.last.message())))
+    }
+
+    fn attempt(&self, index: usize, id: &RequestId) -> Attempt {
+        ClusterClient::with_interceptor(self.inner.calls[index].clone(), id.clone())
+            .max_decoding_message_size(ANSWER_BYTES_MAX)
     }
 
     /// Passes each volume that is asked for to `take`, page by page. Older managers send all volumes, with their
@@ -177,20 +208,47 @@ impl Managers {
         current: &AtomicUsize,
         mut call: impl AsyncFnMut(usize) -> Result<T, Status>,
     ) -> Result<T, Status> {
-        let count = self.inner.addresses.len();
-        let mut last = Status::unavailable("no cluster manager answers");
-        for _ in 0..count {
-            let index = current.load(Ordering::Relaxed) % count;
+        let mut rotation = self.rotation(current);
+        while let Some(index) = rotation.next() {
             match call(index).await {
-                Err(status) if is_unreachable(&status) => {
-                    last = status;
-                    let next = (index + 1) % count;
-                    let _ = current.compare_exchange(index, next, Ordering::Relaxed, Ordering::Relaxed);
-                }
+                Err(status) if is_unreachable(&status) => rotation.failed(index, status),
                 answer => return answer,
             }
         }
-        Err(last)
+        Err(rotation.last)
+    }
+
+    fn rotation<'a>(&self, current: &'a AtomicUsize) -> Rotation<'a> {
+        Rotation {
+            current,
+            count: self.inner.addresses.len(),
+            tried: 0,
+            last: Status::unavailable("no cluster manager answers"),
+        }
+    }
+}
+
+/// The managers that one request tries, beginning with the one that last worked.
+struct Rotation<'a> {
+    current: &'a AtomicUsize,
+    count: usize,
+    tried: usize,
+    last: Status,
+}
+
+impl Rotation<'_> {
+    fn next(&self) -> Option<usize> {
+        (self.tried < self.count).then(|| self.current.load(Ordering::Relaxed) % self.count)
+    }
+
+    fn failed(&mut self, index: usize, status: Status) {
+        (self.tried, self.last) = (self.tried + 1, status);
+        let _ = self.current.compare_exchange(
+            index,
+            (index + 1) % self.count,
+            Ordering::Relaxed,
+            Ordering::Relaxed,
+        );
     }
 }
 

@@ -59,7 +59,7 @@ const POWER: [(Kind, u64); 7] = [
 ];
 
 /// Scenarios with one family of faults each.
-const FAMILIES: [(&str, &[Kind]); 25] = [
+const FAMILIES: [(&str, &[Kind]); 26] = [
     ("calm", &[]),
     (SLOW, &[]),
     (
@@ -93,6 +93,21 @@ const FAMILIES: [(&str, &[Kind]); 25] = [
             Kind::CutManager,
             Kind::TakeOver,
             Kind::OneWayPartition,
+        ],
+    ),
+    (
+        FENCES,
+        &[
+            Kind::TakeOver,
+            Kind::SplitTakeOver,
+            Kind::SplitTakeOver,
+            Kind::PauseGateway,
+            Kind::KillGateway,
+            Kind::KillNode,
+            Kind::KillManager,
+            Kind::CutManager,
+            Kind::Partition,
+            Kind::Reconfigure,
         ],
     ),
     (
@@ -303,6 +318,8 @@ const MOMENTS: &str = "moments";
 const SLOWER: u64 = 6;
 /// The scenario whose clients trim and zero long ranges.
 const TRIMS: &str = "trims";
+/// The scenario whose volume goes from one gateway to the next by fences and publications.
+const FENCES: &str = "fences";
 /// The scenario whose managers rebuild the copies of lost nodes by themselves.
 const REPAIRS: &str = "repairs";
 /// The scenario whose disks are all slower than its clients.
@@ -371,6 +388,11 @@ impl Scenario {
     /// Whether many requests trim or zero long ranges.
     pub(crate) fn trims(&self) -> bool {
         self.name == TRIMS
+    }
+
+    /// Whether the volume can only be opened under a publication.
+    pub(crate) fn guards(&self) -> bool {
+        self.name == FENCES
     }
 
     /// Whether all disks are slower than the clients.

@@ -33,6 +33,8 @@ pub(crate) struct Setup {
     pub(crate) fills: bool,
     /// Whether clients trim and zero long ranges.
     pub(crate) trims: bool,
+    /// Whether the volume can only be opened under a publication.
+    pub(crate) guarded: bool,
     /// Whether faults strike one storage node only, always the same.
     pub(crate) troubles_one: bool,
     /// How long a storage node must be absent before the managers rebuild its copies elsewhere.
@@ -136,6 +138,7 @@ impl Setup {
             faults: scenario.draw_faults(random),
             fills: false,
             trims: scenario.trims(),
+            guarded: scenario.guards(),
             troubles_one: scenario.troubles_one(),
             replace_after: if scenario.repairs() { Duration::from_secs(1) } else { Duration::from_secs(600) },
         };

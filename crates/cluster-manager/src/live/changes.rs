@@ -6,7 +6,7 @@
 use super::stewards::Slots;
 use super::{AttachmentReport, Live, Presence};
 use quoin_cluster::{
-    Attachment, ChangeStage, Command, Replica, Segment, SegmentAt, SnapshotState, State, Volume,
+    Amendment, Attachment, ChangeStage, Command, Replica, Segment, SegmentAt, SnapshotState, State, Volume,
 };
 use quoin_types::{Moment, VolumeId, quorum};
 use std::collections::BTreeMap;
@@ -45,7 +45,8 @@ impl Live {
     fn next_step(&self, state: &State, volume: &Volume, now: Moment) -> Option<Command> {
         let attachment = volume.attachment.as_ref()?;
         let report = self.word_of(volume, attachment, now)?;
-        commit_snapshot(volume, attachment, report)
+        end_fence(volume, attachment, report)
+            .or_else(|| commit_snapshot(volume, attachment, report))
             .or_else(|| enter_joint(volume, attachment, report))
             .or_else(|| finish(volume, attachment, report))
             .or_else(|| shrink(state, volume, attachment, report))
@@ -66,6 +67,12 @@ impl Live {
 
 fn stage(segment: &Segment) -> Option<ChangeStage> {
     segment.change.as_ref().map(|change| change.stage)
+}
+
+/// Rule P2.
+fn end_fence(volume: &Volume, steward: &Attachment, report: &AttachmentReport) -> Option<Command> {
+    let is_done = volume.access.fencing().is_some() && report.exclusive;
+    is_done.then_some(Command::AmendVolume { volume: volume.id, amendment: Amendment::Fenced(steward.epoch) })
 }
 
 fn commit_snapshot(volume: &Volume, attachment: &Attachment, report: &AttachmentReport) -> Option<Command> {

@@ -48,6 +48,8 @@ impl Leader {
             durability: Durability::Flush,
             candidates: (1..=u64::from(replicas)).map(node).collect(),
             placement: Default::default(),
+            guarded: false,
+            labels: Default::default(),
         });
         leader.settle();
         let time = leader.state.time();
@@ -149,6 +151,7 @@ impl Leader {
             host: String::new(),
             left: false,
             attachments: report.into_iter().map(|report| (id, AttachmentReport::from(&report))).collect(),
+            knows_publications: true,
         };
         self.live.gateway_heard(gateway(name), report);
     }
@@ -417,6 +420,8 @@ fn a_gateway_is_the_steward_of_a_few_volumes_at_once() {
             durability: Durability::Flush,
             candidates: (1..=3).map(node).collect(),
             placement: Default::default(),
+            guarded: false,
+            labels: Default::default(),
         });
         leader.settle();
         leader.apply(&Command::BeginSnapshot { volume: name, name: "s".to_owned() });

@@ -23,6 +23,8 @@ pub(crate) struct GatewayReport {
     pub(crate) host: String,
     /// This is the last heartbeat: the gateway has stopped.
     pub(crate) left: bool,
+    /// Whether it is new enough to serve publications and to fence.
+    pub(crate) knows_publications: bool,
     pub(crate) attachments: BTreeMap<VolumeId, AttachmentReport>,
 }
 
@@ -87,6 +89,15 @@ impl Live {
         &self.gateways
     }
 
+    /// How long a gateway without a report has been silent at least.
+    pub(crate) fn gateways_known_for(&self, now: Moment) -> Duration {
+        now.since(self.since).min(GATEWAY_SHOWN)
+    }
+
+    pub(crate) fn knows_publications(&self, gateway: &GatewayId) -> bool {
+        self.gateways.get(gateway).is_some_and(|report| report.knows_publications)
+    }
+
     pub(crate) fn gateway_presence(&self, gateway: &GatewayId, now: Moment) -> Presence {
         match self.gateways.get(gateway) {
             Some(report) if !report.left && now.since(report.at) <= self.patience() => Presence::Online,
@@ -122,7 +133,7 @@ impl Live {
         by_other_than: Option<&GatewayId>,
         now: Moment,
     ) -> Option<InUse> {
-        let attachment = volume.attachment.as_ref().filter(|attachment| !attachment.purpose.is_steward())?;
+        let attachment = volume.serving()?;
         if by_other_than == Some(&attachment.gateway) {
             return None;
         }

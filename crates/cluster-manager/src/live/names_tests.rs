@@ -98,6 +98,8 @@ fn attach(state: &mut State, name: &str, instance: InstanceId) {
         durability: Durability::Flush,
         candidates: vec![Candidate { node: NodeId(1), free_bytes: 1 << 40 }],
         placement: Default::default(),
+        guarded: false,
+        labels: Default::default(),
     };
     apply(state, &create).unwrap();
     let created = state.volume_named(name).unwrap().replicas().map(|(.., replica)| replica.id).collect();
@@ -124,6 +126,7 @@ fn reports(state: &State, live: &mut Live, number: u8, gone: &[u8], tenths: u32)
             host: format!("host-{number}"),
             left: false,
             attachments: BTreeMap::new(),
+            knows_publications: true,
         };
         live.gateway_heard(name, report);
     }

@@ -13,6 +13,8 @@ pub(crate) struct AttachmentReport {
     pub(crate) clients: u32,
     pub(crate) lossy: bool,
     pub(crate) available: bool,
+    /// Whether a steward has shut out all earlier attachments (rule P2).
+    pub(super) exclusive: bool,
     /// Why it is not available, for people.
     pub(crate) detail: String,
     /// The replicas that are in sync, or simply missing.
@@ -153,6 +155,7 @@ impl From<&v1::AttachmentReport> for AttachmentReport {
             clients: message.clients,
             lossy: message.lossy,
             available: message.available,
+            exclusive: message.exclusive,
             detail: message.detail.clone(),
             usual,
             settled: message.settled.clone(),

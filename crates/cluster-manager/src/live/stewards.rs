@@ -1,6 +1,6 @@
 //! Appoints, relieves and replaces the stewards of volumes that no gateway has (rule C4).
 //!
-//! A detached volume needs a steward for a change, for a snapshot, or because its last attachment did not end cleanly.
+//! A detached volume needs a steward for a change, a snapshot or a fence, or if its last attachment ended uncleanly.
 //! A steward is relieved when all is done, or when it can do nothing more because what is missing is on nodes that are
 //! gone. In that case nobody is appointed until something changes.
 
@@ -9,7 +9,7 @@ use quoin_cluster::{Attachment, ChangeStage, Command, Replica, Segment, State, V
 use quoin_types::{Epoch, GatewayId, InstanceId, Moment, ReplicaId, joint};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The most volumes that one gateway is the steward of.
+/// The most volumes that one gateway is the steward of. Fences go beyond that, because pods wait for them.
 pub(super) const STEWARDED_MAX: usize = 4;
 
 /// The state of a volume when its steward could do nothing more.
@@ -35,7 +35,7 @@ impl GivenUp {
 
 /// How many more volumes each gateway may take as a steward.
 pub(super) struct Slots {
-    free: BTreeMap<GatewayId, (InstanceId, usize)>,
+    free: BTreeMap<GatewayId, (InstanceId, isize)>,
 }
 
 impl Slots {
@@ -43,22 +43,26 @@ impl Slots {
         let online = live.gateways.iter();
         let online = online.filter(|(id, _)| live.gateway_presence(id, now) == Presence::Online);
         let mut free: BTreeMap<_, _> =
-            online.map(|(id, report)| (id.clone(), (report.instance, STEWARDED_MAX))).collect();
+            online.map(|(id, report)| (id.clone(), (report.instance, STEWARDED_MAX.cast_signed()))).collect();
         for steward in state.tended_volumes().filter_map(steward_of) {
             if let Some((_, slots)) =
                 free.get_mut(&steward.gateway).filter(|(process, _)| *process == steward.instance)
             {
-                *slots = slots.saturating_sub(1);
+                *slots -= 1;
             }
         }
         Self { free }
     }
 
-    /// Takes a slot of the gateway that has most of them free, and another one than `avoid` if there is one.
-    fn take(&mut self, avoid: Option<&GatewayId>) -> Option<(GatewayId, InstanceId)> {
-        let with_room = self.free.iter_mut().filter(|(_, (_, free))| *free > 0);
+    /// Takes a slot of the fit gateway that has most of them free, and another one than `avoid` if there is one.
+    fn take(
+        &mut self,
+        avoid: Option<&GatewayId>,
+        is_fit: impl Fn(&GatewayId, isize) -> bool,
+    ) -> Option<(GatewayId, InstanceId)> {
+        let fit = self.free.iter_mut().filter(|(id, (_, free))| is_fit(id, *free));
         // Of equals the first one, so that the result does not vary.
-        let best = with_room.rev().max_by_key(|(id, (_, free))| (Some(*id) != avoid, *free));
+        let best = fit.rev().max_by_key(|(id, (_, free))| (Some(*id) != avoid, *free));
         let (id, (instance, free)) = best?;
         *free -= 1;
         Some((id.clone(), *instance))
@@ -91,10 +95,14 @@ impl Live {
         slots: &mut Slots,
         now: Moment,
     ) -> Option<Command> {
+        let fenced = volume.access.fencing();
         let avoid = match &volume.attachment {
-            None if self.needs_steward(state, volume) => None,
+            None if self.needs_steward(state, volume) => fenced.cloned(),
             Some(attachment) if attachment.purpose.is_steward() => {
                 let report = self.word_of(volume, attachment, now);
+                if fenced.is_some() && report.is_some() && !self.knows_publications(&attachment.gateway) {
+                    return Some(detach(volume, attachment, false));
+                }
                 if let Some(relieved) = report.map(|report| relieved(state, volume, report)) {
                     let clean = relieved?;
                     if !clean {
@@ -112,7 +120,9 @@ impl Live {
             }
             _ => return None,
         };
-        let Some((gateway, instance)) = slots.take(avoid.as_ref()) else {
+        let is_fit =
+            |id: &GatewayId, free| if fenced.is_some() { self.knows_publications(id) } else { free > 0 };
+        let Some((gateway, instance)) = slots.take(avoid.as_ref(), is_fit) else {
             // No other gateway can take its place. Until one can, the volume stays detached.
             return volume.attachment.as_ref().map(|lost| detach(volume, lost, false));
         };
@@ -126,7 +136,7 @@ impl Live {
         let in_vain = || self.given_up.get(&volume.id) == Some(&GivenUp::of(state, volume));
         volume.stage() == VolumeStage::Ready
             && !is_hopeless(state, volume)
-            && (volume.is_taking() || (has_work && !in_vain()))
+            && (volume.is_awaited() || (has_work && !in_vain()))
     }
 
     /// Whether a steward's process is gone, or has had enough time and still does not report on the volume.
@@ -175,7 +185,7 @@ fn relieved(state: &State, volume: &Volume, report: &AttachmentReport) -> Option
     let is_done = || {
         volume.segments_at().all(|(at, segment)| report.is_current(at) && is_at_rest(state, segment, report))
     };
-    if !is_hopeless(state, volume) && (volume.is_taking() || !is_done()) {
+    if !is_hopeless(state, volume) && (volume.is_awaited() || !is_done()) {
         return None;
     }
     let in_sync = |segment: &Segment| segment.members().all(|(replica, _)| report.in_sync(replica));

@@ -217,6 +217,8 @@ fn attach(leader: &mut Leader, gateway: &GatewayId, second: u32) {
         durability: Durability::Flush,
         candidates: vec![Candidate { node: NodeId(1), free_bytes: 1 << 40 }],
         placement: Default::default(),
+        guarded: false,
+        labels: Default::default(),
     };
     apply(&mut leader.state, &create).unwrap();
     let volume = leader.state.volume_named("v").unwrap();
@@ -249,6 +251,7 @@ fn gateway_report(second: u32, clients: Option<u32>) -> GatewayReport {
         host: String::new(),
         left: false,
         attachments: clients.map(|clients| (VolumeId(1), report(clients))).into_iter().collect(),
+        knows_publications: true,
     }
 }
 

@@ -7,6 +7,7 @@ use super::volumes::volume_in_use;
 use crate::live::{Claim, GatewayAsker, GatewayReport, InUse};
 use crate::view;
 use quoin_api::v1;
+use quoin_cluster::apply::check_admitted;
 use quoin_cluster::rules::check_member_name;
 use quoin_cluster::{Command, Outcome, Previous, Refusal, RefusalKind, State, machine};
 use quoin_types::{Epoch, GatewayId, InstanceId, VolumeId};
@@ -60,6 +61,7 @@ fn may_attach(asked: &v1::AttachRequest, cx: &mut Context<'_>) -> Result<Step, R
     let gateway = GatewayId(asked.gateway.clone());
     let volume = cx.state.volume_named(&asked.volume);
     let volume = volume.ok_or_else(|| Refusal::VolumeUnknown(asked.volume.clone()))?;
+    check_admitted(volume, &gateway)?;
     let hint = "disconnect its clients first, or stop that gateway, which disconnects all its clients";
     match cx.live.in_use(volume, Some(&gateway), cx.now) {
         Some(InUse::NotKnownYet { .. }) if !asked.take_over && cx.has_time_for(TIME_TO_ATTACH) => {
@@ -88,7 +90,7 @@ fn attached(id: VolumeId, epoch: Epoch, previous: Option<Previous>, state: &Stat
     let reply = v1::AttachReply {
         volume: Some(view::gateway_volume(volume)),
         nodes: view::node_addresses(state, &view::nodes_of(state, [volume])),
-        cluster_id: state.cluster_id().map(|id| id.0.to_vec()).unwrap_or_default(),
+        cluster_id: view::cluster_id(state),
         previous_epoch: previous.map_or(0, |previous| previous.epoch.0),
         previous_instance: previous.map(|previous| previous.instance.0.to_vec()).unwrap_or_default(),
     };
@@ -136,6 +138,7 @@ pub(super) fn heartbeat(
                 machine: asked.machine.clone(),
                 host: asked.host.clone(),
                 left: asked.leaving,
+                knows_publications: asked.knows_publications,
                 attachments: by_volume.collect(),
             };
             cx.live.gateway_heard(gateway, report);

@@ -14,6 +14,7 @@
 //! repeat. Open a directory in only one member at a time. After an error of [`Member::advance`] the member must not be
 //! used again; its directory has everything it promised, and may be opened again.
 
+mod amendments;
 mod changes;
 mod duties;
 mod gateways;
@@ -31,9 +32,11 @@ mod volumes;
 
 pub use crate::circle::Greeted;
 pub use crate::raft::{MemberError, StoreError};
+pub use amendments::referred_to;
 pub use changes::node_called;
 pub use place::{OutboundMessage, Outbox};
 pub use request::{Answer, Asked, Current, MembersChanged, OtherReply, Refused, Reply, Request, Ticket};
+pub(crate) use volumes::replicas_or_default;
 
 use crate::circle::Circle;
 use crate::identity::Identity;

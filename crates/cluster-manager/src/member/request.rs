@@ -39,6 +39,10 @@ pub enum Request {
     CreateVolume(v1::CreateVolumeRequest),
     ResizeVolume(v1::ResizeVolumeRequest),
     DeleteVolume(v1::DeleteVolumeRequest),
+    ModifyVolume(v1::ModifyVolumeRequest),
+    PublishVolume(v1::PublishVolumeRequest),
+    Fence(v1::FenceRequest),
+    SetContent(v1::SetContentRequest),
     MoveReplica(v1::MoveReplicaRequest),
     SpreadReplicas(v1::SpreadReplicasRequest),
     SetReplicas(v1::SetReplicasRequest),
@@ -109,6 +113,7 @@ pub enum Reply {
     /// The volume was created, grown or otherwise changed, or will be: its state says which.
     Volume(Box<v1::Volume>),
     DeleteVolume(v1::DeleteVolumeReply),
+    Fence(v1::FenceReply),
     /// The snapshot was taken, or will be: its state says which.
     Snapshot(v1::Snapshot),
     DeleteSnapshot(v1::DeleteSnapshotReply),
@@ -150,6 +155,11 @@ impl Refused {
     /// The request is wrong in any state.
     pub(crate) fn invalid(message: &str) -> Self {
         Self { kind: RefusalKind::Invalid, message: message.to_owned(), hint: String::new() }
+    }
+
+    /// Something that the request names does not exist.
+    pub(crate) fn not_found(message: String, hint: &str) -> Self {
+        Self { kind: RefusalKind::NotFound, message, hint: hint.to_owned() }
     }
 
     /// The request cannot be carried out now.
@@ -209,6 +219,7 @@ replies! {
     Detach: v1::DetachReply, std::convert::identity, std::convert::identity;
     Volume: v1::Volume, Box::new, |boxed: Box<v1::Volume>| *boxed;
     DeleteVolume: v1::DeleteVolumeReply, std::convert::identity, std::convert::identity;
+    Fence: v1::FenceReply, std::convert::identity, std::convert::identity;
     Snapshot: v1::Snapshot, std::convert::identity, std::convert::identity;
     DeleteSnapshot: v1::DeleteSnapshotReply, std::convert::identity, std::convert::identity;
     Current: Current, std::convert::identity, std::convert::identity;

@@ -5,7 +5,7 @@
 //! a simulator.
 
 use super::request::{Current, Refused, Reply, Request};
-use super::{changes, gateways, managers, node_care, nodes, quotas, snapshots, volumes};
+use super::{amendments, changes, gateways, managers, node_care, nodes, quotas, snapshots, volumes};
 use crate::circle::Circle;
 use crate::live::Live;
 use crate::raft::{Consensus, MemberChange};
@@ -63,6 +63,8 @@ pub(super) enum Until {
     Grown(VolumeId),
     /// A snapshot is ready.
     Taken(SnapshotId),
+    /// A withdrawn publication has ended.
+    Fenced,
     /// A majority of the members knows who they are.
     Settled,
     /// The state says that this start of a node is over.
@@ -115,6 +117,10 @@ pub(super) fn step(request: &Request, point: Point, cx: &mut Context<'_>) -> Res
         Request::CreateVolume(asked) => volumes::create(asked, point, cx),
         Request::ResizeVolume(asked) => volumes::resize(asked, point, cx),
         Request::DeleteVolume(asked) => volumes::delete(asked, point, cx),
+        Request::ModifyVolume(asked) => amendments::modify(asked, point, cx),
+        Request::PublishVolume(asked) => amendments::publish(asked, point, cx),
+        Request::Fence(asked) => amendments::fence(asked, &point, cx),
+        Request::SetContent(asked) => amendments::set_content(asked, point, cx),
         Request::MoveReplica(asked) => changes::move_replica(asked, point, cx),
         Request::SpreadReplicas(asked) => changes::spread_replicas(asked, point, cx),
         Request::SetReplicas(asked) => changes::set_replicas(asked, point, cx),

@@ -5,6 +5,7 @@
 //! zones that the copies should be spread over. That takes one heartbeat, or three if a node is gone. If the request
 //! has too little time left, the leader uses the nodes that are online, if there are enough.
 
+use super::amendments::amend;
 use super::managers::check_upgraded;
 use super::request::Refused;
 use super::step::{Context, Point, Step, Until, other_request};
@@ -12,17 +13,21 @@ use crate::excluded;
 use crate::live::{Candidates, InUse};
 use quoin_api::v1;
 use quoin_cluster::codec::placement;
-use quoin_cluster::{Candidate, Command, Outcome, Placement, Refusal, RefusalKind, VolumeStage, rules};
+use quoin_cluster::{
+    Amendment, Candidate, Command, Outcome, Placement, Refusal, RefusalKind, VolumeStage, rules,
+};
 use quoin_types::VolumeId;
 use quoin_types::limits::SEGMENT_BYTES_DEFAULT;
 use std::time::Duration;
 
-/// The number of copies if the request does not give one.
-const REPLICAS_DEFAULT: u32 = 3;
 /// How much of a request's time is reserved for placing the replicas and answering.
 const TIME_TO_PLACE: Duration = Duration::from_millis(1000);
 /// How much of a request's time is reserved for answering.
 pub(super) const TIME_TO_ANSWER: Duration = Duration::from_millis(500);
+
+pub(crate) fn replicas_or_default(asked: u32) -> u32 {
+    if asked == 0 { rules::REPLICAS_DEFAULT } else { asked }
+}
 
 pub(super) fn create(
     asked: &v1::CreateVolumeRequest,
@@ -38,12 +43,13 @@ pub(super) fn create(
             let durability = v1::Durability::try_from(asked.durability)
                 .map_err(|_| Refused::invalid("an unknown durability"))?
                 .or_default();
-            if placement != Placement::default() {
+            if placement != Placement::default() || asked.guarded || !asked.labels.is_empty() {
                 check_upgraded(cx)?;
                 rules::check_labels(&placement.on)?;
+                rules::check_labels(&asked.labels)?;
             }
             let or_default = |value, default| if value == 0 { default } else { value };
-            let replicas = if asked.replicas == 0 { REPLICAS_DEFAULT } else { asked.replicas };
+            let replicas = replicas_or_default(asked.replicas);
             let Some(candidates) = candidates(replicas, cx)? else {
                 return Ok(Step::Wait(Until::Decidable));
             };
@@ -55,6 +61,8 @@ pub(super) fn create(
                 min_replicas: Some(asked.min_replicas).filter(|min| *min > 0),
                 durability,
                 placement,
+                labels: asked.labels.clone(),
+                guarded: asked.guarded,
                 candidates,
             }))
         }
@@ -98,6 +106,7 @@ pub(super) fn delete(
             result?;
             Ok(Step::Answer(v1::DeleteVolumeReply {}.into()))
         }
+        _ if asked.unused.is_some() => amend(asked.unused.as_ref(), Amendment::DeleteUnused, cx),
         Point::Begun if asked.force => {
             Ok(Step::Propose(Command::DeleteVolume { name, expected_epoch: None }))
         }

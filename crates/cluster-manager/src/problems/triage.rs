@@ -57,6 +57,6 @@ impl<'a> Triage<'a> {
             return Some(Rank::Endangered);
         }
         let is_lossy = volume.attachment.as_ref().is_some_and(|attachment| attachment.lossy);
-        (is_lossy || outline.is_creating).then_some(Rank::Notable)
+        (is_lossy || outline.is_creating || volume.access.fencing().is_some()).then_some(Rank::Notable)
     }
 }

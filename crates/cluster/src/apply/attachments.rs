@@ -22,6 +22,7 @@ pub(super) fn attach(
     if volume.epoch != expected_epoch {
         return Err(Refusal::AttachedMeanwhile(name.to_owned()));
     }
+    super::check_admitted(volume, gateway)?;
     Ok(begin_epoch(state, volume.id, gateway, instance, Purpose::Clients))
 }
 
@@ -60,6 +61,9 @@ fn begin_epoch(
         epoch = volume.epoch.next().max(first);
         previous =
             volume.attachment.as_ref().map(|old| Previous { epoch: old.epoch, instance: old.instance });
+        if !purpose.is_steward() {
+            volume.access.note_opened();
+        }
         let gateway = gateway.clone();
         volume.set_attachment(Some(Attachment { gateway, instance, epoch, lossy: false, purpose }));
     });

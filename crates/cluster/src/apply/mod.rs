@@ -7,6 +7,7 @@ mod health;
 mod managers;
 mod node_modes;
 mod nodes;
+mod publications;
 mod quotas;
 mod remove_node;
 mod replicas;
@@ -16,7 +17,9 @@ mod volumes;
 
 pub use managers::{keep_managers, put_manager};
 pub use nodes::{check_next_start, check_unformatted_disk};
+pub use publications::check_admitted;
 
+use crate::amendment::Amendment;
 use crate::command::{Command, Outcome, Proposal};
 use crate::managers::Manager;
 use crate::refusal::Refusal;
@@ -93,6 +96,8 @@ fn dispatch(state: &mut State, command: &Command) -> Result<Outcome, Refusal> {
             min_replicas,
             durability,
             placement,
+            labels,
+            guarded,
             candidates,
         } => {
             let wanted = volumes::Wanted {
@@ -103,10 +108,15 @@ fn dispatch(state: &mut State, command: &Command) -> Result<Outcome, Refusal> {
                 min_replicas: *min_replicas,
                 durability: *durability,
                 placement,
+                labels,
+                guarded: *guarded,
             };
             volumes::create(state, &wanted, candidates)
         }
         Command::DeleteVolume { name, expected_epoch } => volumes::delete(state, name, *expected_epoch),
+        Command::AmendVolume { volume, amendment } => {
+            amend(state, *volume, amendment).map(|()| Outcome::Volume(*volume))
+        }
         Command::ResizeVolume { name, size_bytes, candidates } => {
             volumes::resize(state, name, *size_bytes, candidates)
         }
@@ -143,6 +153,17 @@ fn dispatch(state: &mut State, command: &Command) -> Result<Outcome, Refusal> {
         Command::SetQuota { prefix, bytes } => quotas::set(state, prefix, *bytes),
         Command::SetOvercommit { percent } => Ok(quotas::set_overcommit(state, *percent)),
         Command::ChangeHealth { at, changes } => Ok(health::change(state, *at, changes)),
+    }
+}
+
+fn amend(state: &mut State, id: VolumeId, amendment: &Amendment) -> Result<(), Refusal> {
+    match amendment {
+        Amendment::Modify(wanted) => volumes::modify(state, id, wanted),
+        Amendment::Publish(wanted) => publications::publish(state, id, wanted),
+        Amendment::Withdraw(gateway) => publications::withdraw(state, id, gateway),
+        Amendment::Fenced(epoch) => publications::fenced(state, id, *epoch),
+        Amendment::SetContent(gateway, content) => publications::set_content(state, id, gateway, *content),
+        Amendment::DeleteUnused => volumes::delete_unused(state, id),
     }
 }
 

@@ -52,9 +52,7 @@ pub(super) fn check(
         }
     }
     let Some(percent) = state.overcommit_percent else { return Ok(()) };
-    let disks: u128 = state.nodes.values().map(|node| u128::from(node.capacity_bytes)).sum();
-    let growth = u128::from(after - before) * u128::from(replicas);
-    if (state.provisioned_copies() + growth) * 100 > disks * u128::from(percent) {
+    if u128::from(after - before) * u128::from(replicas) > state.uncommitted(percent) {
         return Err(Refusal::Overcommitted { percent });
     }
     Ok(())
@@ -66,6 +64,21 @@ fn size(volume: &Volume) -> u64 {
 }
 
 impl State {
+    /// The largest size that the limits allow for a new volume.
+    pub fn allowance(&self, name: &str, replicas: u32) -> u64 {
+        let quotas = self.quotas.iter().filter(|(prefix, _)| name.starts_with(prefix.as_str()));
+        let left = quotas.map(|(prefix, limit)| limit.saturating_sub(self.provisioned(prefix)));
+        let of_all =
+            self.overcommit_percent.map(|percent| self.uncommitted(percent) / u128::from(replicas.max(1)));
+        left.chain(of_all.and_then(|bytes| bytes.try_into().ok())).min().unwrap_or(u64::MAX)
+    }
+
+    /// How much more all copies may take.
+    fn uncommitted(&self, percent: u32) -> u128 {
+        let disks: u128 = self.nodes.values().map(|node| u128::from(node.capacity_bytes)).sum();
+        (disks * u128::from(percent) / 100).saturating_sub(self.provisioned_copies())
+    }
+
     /// The sizes of all volumes whose names begin with `prefix`, together.
     pub fn provisioned(&self, prefix: &str) -> u64 {
         let names = self.index.names.range::<str, _>((Bound::Included(prefix), Bound::Unbounded));

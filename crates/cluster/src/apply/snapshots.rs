@@ -26,9 +26,16 @@ pub(super) fn begin(state: &mut State, volume: &str, name: &str) -> Result<Outco
     let (volume, size_bytes) = (found.id, found.size_bytes);
     let epoch = found.attachment.as_ref().map(|attachment| attachment.epoch);
     let id = state.next_snapshot();
-    let name = name.to_owned();
+    let (name, created_unix_ms) = (name.to_owned(), state.unix_ms());
     state.change_volume(volume, |volume| {
-        volume.snapshots.push(Snapshot { id, name, state: SnapshotState::Taking, epoch, size_bytes });
+        volume.snapshots.push(Snapshot {
+            id,
+            name,
+            state: SnapshotState::Taking,
+            epoch,
+            size_bytes,
+            created_unix_ms,
+        });
     });
     Ok(Outcome::Snapshot(id))
 }

@@ -1,8 +1,10 @@
 //! Creates, grows and deletes volumes.
 
-use super::quotas;
+use super::{living, publications, quotas};
+use crate::access::{Access, Content};
+use crate::amendment::Modify;
 use crate::command::{Candidate, Outcome};
-use crate::labels::Placement;
+use crate::labels::{Labels, Placement};
 use crate::machine;
 use crate::planner::placement;
 use crate::refusal::Refusal;
@@ -10,7 +12,7 @@ use crate::rules;
 use crate::segment::{Reason, ReplicaState, Segment};
 use crate::state::State;
 use crate::volume::{Volume, VolumeStage, segment_count};
-use quoin_types::{Durability, Epoch, Generation, NodeId};
+use quoin_types::{Durability, Epoch, Generation, NodeId, VolumeId};
 
 /// The properties of a new volume.
 pub(super) struct Wanted<'a> {
@@ -21,6 +23,8 @@ pub(super) struct Wanted<'a> {
     pub(super) min_replicas: Option<u32>,
     pub(super) durability: Durability,
     pub(super) placement: &'a Placement,
+    pub(super) labels: &'a Labels,
+    pub(super) guarded: bool,
 }
 
 pub(super) fn create(
@@ -32,6 +36,7 @@ pub(super) fn create(
     rules::check_size(wanted.size_bytes, wanted.segment_bytes)?;
     rules::check_replicas(wanted.replicas)?;
     rules::check_labels(&wanted.placement.on)?;
+    rules::check_labels(wanted.labels)?;
     rules::check_min_replicas(wanted.min_replicas, wanted.replicas)?;
     if state.volume_named(wanted.name).is_some() {
         return Err(Refusal::VolumeExists(wanted.name.to_owned()));
@@ -50,6 +55,10 @@ pub(super) fn create(
         min_replicas: wanted.min_replicas,
         durability: wanted.durability,
         placement: wanted.placement.clone(),
+        labels: wanted.labels.clone(),
+        created_unix_ms: state.unix_ms(),
+        access: Access::unpublished(wanted.guarded),
+        content: Content::Unknown,
         deleting: false,
         growing_to_bytes: None,
         epoch: Epoch::ZERO,
@@ -74,9 +83,13 @@ pub(super) fn delete(
     if expected_epoch.is_some_and(|expected| expected != volume.epoch) {
         return Err(Refusal::AttachedMeanwhile(name.to_owned()));
     }
+    if expected_epoch.is_some() {
+        publications::check_unpublished(volume)?;
+    }
     let id = volume.id;
     state.change_volume(id, |volume| {
         volume.deleting = true;
+        volume.access = Access::Open;
         volume.set_attachment(None);
         volume.snapshots.clear();
         volume.growing_to_bytes = None;
@@ -85,6 +98,38 @@ pub(super) fn delete(
     });
     state.record("volume_deleted", name, format!("volume {name} was deleted"));
     Ok(Outcome::Volume(id))
+}
+
+pub(super) fn delete_unused(state: &mut State, id: VolumeId) -> Result<(), Refusal> {
+    let volume = living(state, id)?;
+    let name = volume.name.clone();
+    publications::check_unpublished(volume)?;
+    if let Some(attachment) = volume.serving() {
+        return Err(Refusal::Attached(name, attachment.gateway.clone()));
+    }
+    if !volume.snapshots.is_empty() {
+        return Err(Refusal::HasSnapshots(name));
+    }
+    delete(state, &name, None).map(drop)
+}
+
+pub(super) fn modify(state: &mut State, id: VolumeId, wanted: &Modify) -> Result<(), Refusal> {
+    let volume = living(state, id)?;
+    let mut labels = volume.labels.clone();
+    labels.retain(|key, _| !wanted.remove_labels.contains(key));
+    labels.extend(wanted.set_labels.clone());
+    rules::check_labels(&labels)?;
+    if wanted.unguard {
+        publications::check_unpublished(volume)?;
+    }
+    state.change_volume(id, |volume| {
+        volume.labels = labels;
+        volume.durability = wanted.durability.unwrap_or(volume.durability);
+        if wanted.unguard {
+            volume.access = Access::Open;
+        }
+    });
+    Ok(())
 }
 
 pub(super) fn resize(

@@ -1,8 +1,8 @@
 //! The entries of the log.
 
 use super::{
-    CodecError, change, cluster, directory, disk, durability, health, history, instance, instance_bytes,
-    node, optional_instance, placement, random_16,
+    CodecError, access, change, cluster, directory, disk, durability, health, history, instance,
+    instance_bytes, node, optional_instance, placement, random_16,
 };
 use crate::command::{Candidate, Command, Proposal, RegisterNode, RequestId};
 use crate::health::{ClusterTime, HealthChange};
@@ -92,6 +92,8 @@ fn to_message(command: &Command) -> Message {
             min_replicas,
             durability,
             placement,
+            labels,
+            guarded,
             candidates,
         } => Message::CreateVolume(v1::CreateVolumeCommand {
             name: name.clone(),
@@ -101,11 +103,17 @@ fn to_message(command: &Command) -> Message {
             min_replicas: min_replicas.unwrap_or(0),
             durability: v1::Durability::from(*durability).into(),
             placement: placement::to_message(placement),
+            labels: labels.clone(),
+            guarded: *guarded,
             candidates: candidates_to_message(candidates),
         }),
         Command::DeleteVolume { name, expected_epoch } => Message::DeleteVolume(v1::DeleteVolumeCommand {
             name: name.clone(),
             expected_epoch: expected_epoch.map(|epoch| epoch.0),
+        }),
+        Command::AmendVolume { volume, amendment } => Message::AmendVolume(v1::AmendVolumeCommand {
+            volume: volume.0,
+            amendment: Some(access::amendment_to_message(amendment.clone())),
         }),
         Command::ResizeVolume { name, size_bytes, candidates } => {
             Message::ResizeVolume(v1::ResizeVolumeCommand {
@@ -227,11 +235,17 @@ fn from_message(message: Message) -> Result<Command, CodecError> {
             min_replicas: Some(m.min_replicas).filter(|min| *min > 0),
             durability: durability(m.durability)?,
             placement: placement::from_message(m.placement),
+            labels: m.labels,
+            guarded: m.guarded,
             candidates: candidates_from_message(&m.candidates),
         },
         Message::DeleteVolume(m) => {
             Command::DeleteVolume { name: m.name, expected_epoch: m.expected_epoch.map(Epoch) }
         }
+        Message::AmendVolume(m) => Command::AmendVolume {
+            volume: VolumeId(m.volume),
+            amendment: access::amendment_from_message(m.amendment)?,
+        },
         Message::ResizeVolume(m) => Command::ResizeVolume {
             name: m.name,
             size_bytes: m.size_bytes,

@@ -3,6 +3,7 @@
 //! Anything that this version does not know is refused. A member that skipped an unknown command would silently diverge
 //! from the others; one that stops can be upgraded.
 
+mod access;
 mod change;
 pub mod command;
 mod health;

@@ -41,6 +41,7 @@ pub fn to_message(snapshot: &Snapshot) -> v1::Snapshot {
         state: state(snapshot.state).into(),
         epoch: snapshot.epoch.map_or(0, |epoch| epoch.0),
         size_bytes: snapshot.size_bytes,
+        created_unix_ms: snapshot.created_unix_ms,
     }
 }
 
@@ -56,6 +57,7 @@ pub(super) fn from_message(m: v1::Snapshot) -> Result<Snapshot, CodecError> {
         name: m.name,
         epoch: Some(Epoch(m.epoch)).filter(|epoch| *epoch != Epoch::ZERO),
         size_bytes: m.size_bytes,
+        created_unix_ms: m.created_unix_ms,
     })
 }
 

@@ -1,9 +1,10 @@
 //! Snapshots of the state.
 
 use super::{
-    CodecError, cluster, disk, durability, health, history, instance_bytes, manager, node, optional_instance,
-    placement, random_16, segment, snapshot,
+    CodecError, access, cluster, disk, durability, health, history, instance_bytes, manager, node,
+    optional_instance, placement, random_16, segment, snapshot,
 };
+use crate::access::Access;
 use crate::command::{Outcome, Previous, RequestId};
 use crate::events::{Event, Events};
 use crate::health::{Absence, ClusterTime, Health};
@@ -221,6 +222,11 @@ fn volume_to_message(volume: &Volume, format: Format) -> v1::StateVolume {
         segments,
         packed,
         placement: placement::to_message(&volume.placement),
+        labels: volume.labels.clone(),
+        created_unix_ms: volume.created_unix_ms,
+        guarded: volume.access != Access::Open,
+        publication: volume.access.publication().map(Into::into),
+        content: v1::Content::from(volume.content).into(),
         revision: volume.revision,
         snapshots: volume.snapshots.iter().map(snapshot::to_message).collect(),
         dirty: volume.dirty,
@@ -250,6 +256,10 @@ fn volume_from_message(m: v1::StateVolume) -> Result<Volume, CodecError> {
         run,
         dirty: m.dirty,
         placement: placement::from_message(m.placement),
+        labels: m.labels,
+        created_unix_ms: m.created_unix_ms,
+        access: access::from_message(m.guarded, m.publication),
+        content: access::content(m.content)?,
         segments: match &m.packed {
             Some(packed) => segment::unpack(packed)?,
             None => m.segments.iter().map(segment::from_message).collect::<Result<_, _>>()?,

@@ -2,6 +2,7 @@
 
 use super::segment::{self, Found};
 use super::{Condition, Finding};
+use crate::access::Access;
 use crate::codec::placement;
 use crate::rules;
 use crate::state::State;
@@ -51,6 +52,10 @@ impl<'a> Remains<'a> {
             min_replicas: described.map(|known| known.min_replicas).filter(|min| *min > 0),
             durability: described.map_or(Durability::WriteThrough, |known| known.durability().or_default()),
             placement: placement::from_message(described.and_then(|known| known.placement.clone())),
+            labels: described.map(|known| known.labels.clone()).unwrap_or_default(),
+            created_unix_ms: described.map_or(0, |known| known.created_unix_ms),
+            access: Access::unpublished(described.is_some_and(|known| known.guarded)),
+            content: described.map(|known| known.content().into()).unwrap_or_default(),
             deleting: false,
             growing_to_bytes: None,
             epoch,
@@ -128,6 +133,7 @@ fn snapshots(volume: &Volume, described: Option<&v1::Volume>, members: &[Vec<Fou
             id: SnapshotId(*id),
             name: known.map_or_else(|| format!("recovered-{id}"), |known| known.name.clone()),
             state: SnapshotState::Ready,
+            created_unix_ms: known.map_or(0, |known| known.created_unix_ms),
             epoch: Some(
                 known.filter(|known| known.epoch > 0).map_or(volume.epoch, |known| Epoch(known.epoch)),
             ),

@@ -22,6 +22,8 @@ fn attached(replicas: u32, min_replicas: Option<u32>) -> State {
         durability: Durability::Flush,
         candidates: candidates(1..=u64::from(replicas)),
         placement: Default::default(),
+        guarded: false,
+        labels: Default::default(),
     };
     apply(&mut state, &create).unwrap();
     settle(&mut state);

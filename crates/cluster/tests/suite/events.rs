@@ -35,6 +35,8 @@ fn a_lost_node_is_told_of_once_and_not_for_each_copy() {
         durability: Durability::Flush,
         candidates: candidates(1..=3),
         placement: Default::default(),
+        guarded: false,
+        labels: Default::default(),
     };
     let proposal = Proposal { request: RequestId([1; 16]), unix_ms: 5000, command: create };
     apply_proposal(&mut state, &proposal).unwrap();

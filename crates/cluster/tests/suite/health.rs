@@ -83,6 +83,8 @@ fn nothing_is_placed_on_a_node_that_went_after_the_proposal() {
         durability: Durability::Flush,
         candidates: candidates(1..=3),
         placement: Default::default(),
+        guarded: false,
+        labels: Default::default(),
     };
     let gone = vec![seen(&state, 2, Some(Cause::Silent))];
     conclude(&mut state, 100, gone);

@@ -35,6 +35,8 @@ fn create(state: &mut State, replicas: u32, nodes: std::ops::RangeInclusive<u64>
         durability: Durability::Flush,
         candidates: candidates(nodes),
         placement: Default::default(),
+        guarded: false,
+        labels: Default::default(),
     };
     apply(state, &command).map(drop)
 }

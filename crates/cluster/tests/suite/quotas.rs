@@ -16,6 +16,8 @@ fn create(state: &mut State, name: &str, size_bytes: u64) -> Result<(), Refusal>
         durability: Durability::Flush,
         candidates: candidates(1..=3),
         placement: Default::default(),
+        guarded: false,
+        labels: Default::default(),
     };
     apply(state, &create).map(|_| settle(state))
 }

@@ -43,6 +43,8 @@ fn create_with(state: &mut State, name: &str, segments: u64, holders: &[u64], mi
         durability: Durability::Flush,
         candidates: candidates(holders.iter().copied()),
         placement: Default::default(),
+        guarded: false,
+        labels: Default::default(),
     };
     apply(state, &create).unwrap();
     settle(state);
@@ -253,6 +255,8 @@ fn a_drained_node_keeps_each_copy_until_another_one_counts() {
         durability: Durability::Flush,
         candidates: candidates([3, 5]),
         placement: Default::default(),
+        guarded: false,
+        labels: Default::default(),
     };
     assert!(matches!(apply(&mut state, &to_it), Err(Refusal::TooFewNodes { candidates: 1, .. })));
     set_mode(&mut state, 1, Mode::Cordoned);

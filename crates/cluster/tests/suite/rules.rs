@@ -20,6 +20,8 @@ fn create(state: &mut State, name: &str, replicas: u32) {
         durability: Durability::Flush,
         candidates: candidates(1..=3),
         placement: Default::default(),
+        guarded: false,
+        labels: Default::default(),
     };
     apply(state, &command).unwrap();
 }

@@ -15,6 +15,8 @@ fn created() -> State {
         durability: Durability::Flush,
         candidates: candidates(1..=3),
         placement: Default::default(),
+        guarded: false,
+        labels: Default::default(),
     };
     apply(&mut state, &create).unwrap();
     settle(&mut state);

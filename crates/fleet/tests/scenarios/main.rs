@@ -5,6 +5,7 @@ mod balance;
 mod managers;
 mod nodes;
 mod placement;
+mod publications;
 mod repair;
 
 use quoin_api::v1;

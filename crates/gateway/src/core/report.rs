@@ -14,6 +14,8 @@ pub struct VolumeReport {
     pub lossy: bool,
     /// Whether every segment has a majority.
     pub available: bool,
+    /// For a steward: whether no earlier attachment can read or write any more (rule P2).
+    pub exclusive: bool,
     /// What is missing, for people; empty if nothing is.
     pub detail: String,
     /// The configuration in use for each segment.

@@ -52,7 +52,7 @@ impl Core {
                     self.update(&shown.spec, now);
                     self.place_snapshots(id, &shown.taking, now);
                 }
-                _ => self.on_fenced(id, now),
+                _ => self.detach(id, now),
             }
         }
         let instance = self.instance;

@@ -153,6 +153,8 @@ pub(super) struct Volume {
     snapshots: Snapshots,
     serving: bool,
     fenced: bool,
+    /// See [`VolumeReport::exclusive`].
+    exclusive: bool,
     /// Whether accepted writes may be missing (rule A2). It stays set, because a client may have been told.
     lossy: bool,
     /// Whether the cluster managers have recorded that.
@@ -196,6 +198,7 @@ impl Volume {
             snapshots: Snapshots::default(),
             serving: false,
             fenced: false,
+            exclusive: false,
             lossy: false,
             loss_recorded: false,
             dirty: BTreeSet::new(),
@@ -278,6 +281,7 @@ impl Volume {
         let mut added = Vec::new();
         for (index, segment) in self.segments.iter_mut().enumerate() {
             let (generation, members) = &spec.segments[index];
+            segment.set_durability(spec.durability, links);
             let nodes = segment.configure(*generation, members, now, links);
             if !nodes.is_empty() {
                 added.push((index, nodes));
@@ -348,6 +352,9 @@ impl Volume {
             self.active.extend(0..self.segments.len());
         }
         self.for_active(|segment| segment.tick(now, links));
+        if self.attachment.purpose.is_steward() && !self.exclusive {
+            self.exclusive = self.segments.iter().all(|segment| segment.is_exclusive(now));
+        }
     }
 
     /// Calls a function that means nothing to idle segments.
@@ -814,6 +821,7 @@ impl Volume {
             epoch: self.attachment.epoch,
             lossy: self.segments.iter().any(Segment::is_lossy),
             available: self.segments.iter().all(Segment::is_available),
+            exclusive: self.exclusive,
             detail: self.detail(),
             segments: segments.collect(),
             snapshots: self.snapshots.durable(&self.segments),

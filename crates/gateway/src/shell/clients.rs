@@ -148,13 +148,15 @@ impl Clients {
         ids.into_iter().filter_map(|id| links.get(id)).for_each(|link| link.flush());
     }
 
-    /// Tells the clients of a volume that it has grown.
+    /// Tells the clients of a volume that it has grown. NBD only states a size at the start, so those that name their
+    /// connections are disconnected: they come back at once and repeat their requests.
     pub(super) fn resized(&self, volume: VolumeId, size_bytes: u64) {
-        let links = self.links.borrow();
-        links
-            .values()
-            .filter(|link| link.volume == volume)
-            .for_each(|link| link.front_end.resized(size_bytes));
+        for link in self.links.borrow().values().filter(|link| link.volume == volume) {
+            link.front_end.resized(size_bytes);
+            if link.identity.is_some() {
+                link.closed.cancel();
+            }
+        }
     }
 
     /// Disconnects the clients of a volume that was given to another gateway.

@@ -94,7 +94,9 @@ impl Client {
     pub(super) fn open(shell: &Rc<Shell>, volume: &Description, caller: Caller) -> Result<Self, Ended> {
         // The attachment may have changed while the client was told about it. From here on, a change disconnects the
         // client.
-        if volumes::attachment(shell, volume.id) != Some(volume.attachment) {
+        let missed_growth =
+            caller.identity.is_some() && shell.core.borrow().size_bytes(volume.id) != Some(volume.size_bytes);
+        if volumes::attachment(shell, volume.id) != Some(volume.attachment) || missed_growth {
             return Err(Ended::Fenced);
         }
         let link = Rc::new(Link {

@@ -40,7 +40,7 @@ pub(super) fn spawn(shell: &Rc<Shell>) {
 
 /// Ends attachments, so that other gateways need not wait. `clean` lists the volumes that need no repair.
 pub(super) async fn detach_all(shell: &Rc<Shell>, attached: &[Attached], clean: &[VolumeId]) {
-    for Attached { name, epoch, id } in attached {
+    for Attached { name, epoch, id, .. } in attached {
         let request = v1::DetachRequest {
             volume: name.clone(),
             epoch: epoch.0,
@@ -148,6 +148,7 @@ struct Outline {
     volume: VolumeId,
     epoch: Epoch,
     available: bool,
+    exclusive: bool,
     lossy: bool,
     clients: u32,
     segments: Vec<SegmentStatus>,
@@ -162,6 +163,7 @@ fn outline(shell: &Shell, reports: &[VolumeReport]) -> Vec<Outline> {
             volume: report.volume,
             epoch: report.epoch,
             available: report.available,
+            exclusive: report.exclusive,
             lossy: report.lossy,
             clients: shell.clients.count(report.volume),
             segments: report.segments.clone(),
@@ -189,6 +191,7 @@ fn heartbeat(shell: &Shell, reports: &[VolumeReport]) -> v1::GatewayHeartbeatReq
         host: rustix::system::uname().nodename().to_string_lossy().into_owned(),
         gone: Vec::new(),
         leaving: false,
+        knows_publications: true,
     }
 }
 

@@ -25,6 +25,8 @@ pub(super) struct Attached {
     pub(super) name: String,
     pub(super) id: VolumeId,
     pub(super) epoch: Epoch,
+    /// Whether its publication forbids writing (rule P1).
+    read_only: bool,
 }
 
 /// The attached volumes by name.
@@ -38,6 +40,10 @@ pub(super) struct Volumes {
 impl Volumes {
     fn get(&self, name: &str) -> Option<VolumeId> {
         self.attached.borrow().get(name).map(|volume| volume.id)
+    }
+
+    fn is_read_only(&self, name: &str) -> bool {
+        self.attached.borrow().get(name).is_some_and(|volume| volume.read_only)
     }
 
     pub(super) fn forget(&self, id: VolumeId) {
@@ -57,6 +63,7 @@ impl Volumes {
 pub(super) struct Description {
     pub(super) id: VolumeId,
     pub(super) size_bytes: u64,
+    pub(super) read_only: bool,
     pub(super) attachment: AttachmentInfo,
 }
 
@@ -126,6 +133,7 @@ pub(super) async fn attach(shell: &Rc<Shell>, name: &str) -> Result<Description,
     let described = size_bytes.zip(attachment(shell, id)).map(|(size_bytes, attachment)| Description {
         id,
         size_bytes,
+        read_only: shell.volumes.is_read_only(name),
         attachment,
     });
     described
@@ -173,16 +181,17 @@ pub(super) fn attachment(shell: &Shell, volume: VolumeId) -> Option<AttachmentIn
     Some(AttachmentInfo { cluster: shell.cluster.get()?, volume, epoch, unbroken_since })
 }
 
-/// The attachment under which another gateway has a volume.
+/// The attachment under which another gateway has a volume, or the next one if this gateway was fenced.
 async fn elsewhere(shell: &Rc<Shell>, name: &str) -> Option<AttachmentInfo> {
     let volume = described(shell, name).await.ok()?;
-    let given = volume.attachment.filter(|given| !given.steward)?;
-    Some(AttachmentInfo {
-        cluster: shell.cluster.get()?,
-        volume: VolumeId(volume.id),
-        epoch: Epoch(given.epoch),
-        unbroken_since: convert::unbroken_since(&given),
-    })
+    let is_ours =
+        volume.publication.is_some_and(|known| known.gateway == shell.config.id && !known.withdrawn);
+    let (epoch, unbroken_since) = match volume.attachment.filter(|given| !given.steward) {
+        Some(given) => (Epoch(given.epoch), convert::unbroken_since(&given)),
+        None if volume.guarded && !is_ours => (Epoch(volume.epoch).next(), Epoch(volume.epoch).next()),
+        None => return None,
+    };
+    Some(AttachmentInfo { cluster: shell.cluster.get()?, volume: VolumeId(volume.id), epoch, unbroken_since })
 }
 
 /// The names of all volumes that clients can use.
@@ -196,14 +205,15 @@ pub(super) async fn names(shell: &Rc<Shell>) -> Result<Vec<String>, Refusal> {
     Ok(names)
 }
 
-/// A volume's size in bytes. Does not attach the volume, because a client that only asks does not use it.
-pub(super) async fn size_bytes(shell: &Rc<Shell>, name: &str) -> Result<u64, Refusal> {
+/// A volume's size in bytes, and whether it is read-only. Does not attach the volume, because a client that only asks
+/// does not use it.
+pub(super) async fn look(shell: &Rc<Shell>, name: &str) -> Result<(u64, bool), Refusal> {
     if let Some(size_bytes) = shell.volumes.get(name).and_then(|id| shell.core.borrow().size_bytes(id)) {
-        return Ok(size_bytes);
+        return Ok((size_bytes, shell.volumes.is_read_only(name)));
     }
     let volume = described(shell, name).await?;
     match volume.state() {
-        v1::VolumeState::Ready => Ok(volume.size_bytes),
+        v1::VolumeState::Ready => Ok((volume.size_bytes, is_read_only(&volume))),
         _ => Err(Refusal::new(RefusalKind::Denied, "the volume is being created or deleted")),
     }
 }
@@ -225,7 +235,7 @@ pub(super) async fn snapshots(
 
 /// Asks the cluster managers for a volume.
 async fn described(shell: &Rc<Shell>, name: &str) -> Result<v1::Volume, Refusal> {
-    let request = v1::GetVolumeRequest { name: name.into() };
+    let request = v1::GetVolumeRequest { name: name.into(), volume: None };
     let ask =
         shell.managers.cluster(async |mut client| Ok(client.get_volume(request.clone()).await?.into_inner()));
     ask.await.map_err(Refusal::from)
@@ -254,7 +264,11 @@ fn begin(shell: &Rc<Shell>, name: &str, reply: &v1::AttachReply) -> Option<Volum
     shell.cluster.set(Some(ClusterId::from_slice(&reply.cluster_id)?));
     let id = spec.id;
     tracing::info!(volume = name, %id, %epoch, %unbroken_since, former_lease_voided = void.is_some(), "attaching");
-    shell.volumes.attached.borrow_mut().insert(name.into(), Attached { name: name.into(), id, epoch });
+    shell
+        .volumes
+        .attached
+        .borrow_mut()
+        .insert(name.into(), Attached { name: name.into(), id, epoch, read_only: is_read_only(volume) });
     shell.event(|core, now| {
         for node in &reply.nodes {
             core.on_address(NodeId(node.node), &node.data_address);
@@ -264,4 +278,8 @@ fn begin(shell: &Rc<Shell>, name: &str, reply: &v1::AttachReply) -> Option<Volum
         core.attach(spec, attachment, now);
     });
     Some(id)
+}
+
+fn is_read_only(volume: &v1::Volume) -> bool {
+    volume.publication.as_ref().is_some_and(|publication| publication.read_only)
 }

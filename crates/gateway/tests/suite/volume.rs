@@ -610,6 +610,23 @@ fn a_flush_covers_what_was_answered_to_others() {
     }
 }
 
+#[test]
+fn a_volume_that_is_switched_to_write_through_needs_no_flush() {
+    for seed in seeds(8) {
+        let mut world = World::new(seed, 3, SEGMENTS, SEGMENT_BYTES, Durability::Flush);
+        let write =
+            |byte| ClientOperation::Write { offset: 0, data: vec![byte; 4096].into(), durable: false };
+        done(&mut world, write(1));
+        world.show_durability(Durability::WriteThrough);
+        done(&mut world, write(2));
+        (0..3).for_each(|node| world.kill(node, true));
+        (0..3).for_each(|node| world.start(node));
+        world.restart_gateway_after_outage();
+        world.heal();
+        assert!(world.contents().iter().all(|copy| copy[..4096] == [2; 4096]), "seed {seed}");
+    }
+}
+
 /// A2: a client that repeats its requests after a restart may rely on earlier answers. It must not get any from an
 /// attachment that lacks some of that data.
 #[test]

@@ -522,8 +522,13 @@ impl Segment {
         self.is_majority(|voter| voter.lease_until > now)
     }
 
+    /// Whether the epoch has started and the leases of others have ended (rules A1, R2).
+    pub fn is_exclusive(&self, now: Moment) -> bool {
+        self.phase == Phase::Running && now >= self.serve_from
+    }
+
     fn may_serve(&self, now: Moment) -> bool {
-        self.phase == Phase::Running && self.serving_allowed && now >= self.serve_from
+        self.serving_allowed && self.is_exclusive(now)
     }
 
     fn open(&mut self, index: usize, now: Moment, links: &mut dyn Links) {

@@ -193,6 +193,14 @@ impl Segment {
         joint::position(&self.voters, Voter::role, Voter::durable).min(self.log.last())
     }
 
+    /// Changes when further writes are acknowledged.
+    pub fn set_durability(&mut self, durability: Durability, links: &mut dyn Links) {
+        if std::mem::replace(&mut self.config.durability, durability) != durability {
+            // Reads may have to wait for earlier writes now.
+            self.request_sync(links);
+        }
+    }
+
     /// The last write that reads may show, because no takeover can undo it (rule R1).
     pub(super) fn visible(&self) -> Seq {
         match self.config.durability {

@@ -4,6 +4,7 @@
 mod acknowledged_is_on_a_majority;
 mod bounded_memory;
 mod ended_sessions_do_not_count;
+mod fenced_is_shut_out;
 mod flushed_is_durable;
 mod linearizable;
 mod lossy_is_on_record;
@@ -29,6 +30,7 @@ use crate::queue::Nanos;
 use crate::world::NodeProcess;
 use acknowledged_is_on_a_majority::Positions;
 use ended_sessions_do_not_count::Counted;
+use fenced_is_shut_out::Fences;
 use flushed_is_durable::Unflushed;
 use lossy_is_on_record::Record;
 use no_amnesia::Memory;
@@ -101,6 +103,7 @@ pub(crate) struct Acknowledged<'a> {
 /// Sees all messages and answers, and never influences the processes.
 pub(crate) struct Observer {
     pub(crate) history: History,
+    pub(crate) fences: Fences,
     durability: Durability,
     segments: HashMap<ReplicaId, SegmentId>,
     configurations: Configurations,
@@ -121,6 +124,7 @@ impl Observer {
     pub(crate) fn new(durability: Durability, rotten: Rotten) -> Self {
         Self {
             history: History::default(),
+            fences: Fences::default(),
             durability,
             segments: HashMap::default(),
             configurations: HashMap::default(),
@@ -240,6 +244,7 @@ impl Observer {
     /// The managers' state of the volume has changed.
     pub(crate) fn volume_is(&mut self, volume: &Volume, now: Nanos) {
         self.stewards.volume_is(volume);
+        self.fences.volume_is(volume, now);
         self.record.volume_is(volume);
         let result = self.survivors.volume_is(volume, now);
         self.note(result);

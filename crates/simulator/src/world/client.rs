@@ -278,6 +278,9 @@ impl World {
                 self.workload.answered += 1;
                 let Pending { command, offset, length, before, .. } = pending;
                 self.workload.allocated.done(command, offset, length, before);
+                if matches!(command, Command::Read | Command::Write) {
+                    self.fail_if(self.observer.fences.served(self.clients[index].epoch, pending.start));
+                }
                 if pending.command == Command::Read {
                     match registers(pending.offset, &data) {
                         Ok(values) => pending.values = values,

@@ -473,6 +473,9 @@ impl World {
             take_over: self.fault_random.permille(700),
             ..v1::AttachRequest::default()
         };
+        if self.workload.targets[0] == index {
+            self.publish_to(index);
+        }
         self.call_manager(Process::Gateway(index), Asked::Attach(request));
     }
 
@@ -547,6 +550,7 @@ impl World {
             nbd_address: "-".into(),
             version: String::new(),
             attachments: reports.collect(),
+            knows_publications: true,
             ..v1::GatewayHeartbeatRequest::default()
         };
         // The shell also reports at once when something changes. Half the interval stands for that.

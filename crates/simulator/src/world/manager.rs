@@ -500,9 +500,33 @@ impl World {
             durability: v1::Durability::from(self.setup.durability).into(),
             segment_bytes: self.setup.segment_bytes,
             min_replicas: self.setup.min_replicas,
-            placement: None,
+            guarded: self.setup.guarded,
+            ..Default::default()
         }));
         false
+    }
+
+    /// Takes the next step towards a publication for this gateway, as Kubernetes does for a pod that has moved.
+    pub(super) fn publish_to(&mut self, gateway: usize) {
+        let cluster = self.state().and_then(|state| state.cluster_id());
+        let Some((known, cluster)) = self.managers.volume().zip(cluster) else { return };
+        let (name, volume) = (
+            &self.gateways[gateway].name,
+            Some(v1::VolumeRef { cluster_id: cluster.0.to_vec(), id: known.id.0 }),
+        );
+        self.operate(match known.access.publication() {
+            _ if known.access.admits(name) => return,
+            Some(former) => Request::Fence(v1::FenceRequest {
+                volume,
+                gateway: former.gateway.0.clone(),
+                if_silent: false,
+            }),
+            None => Request::PublishVolume(v1::PublishVolumeRequest {
+                volume,
+                gateway: name.0.clone(),
+                ..Default::default()
+            }),
+        });
     }
 
     /// Moves a replica, changes the number of replicas, or aborts such a change.

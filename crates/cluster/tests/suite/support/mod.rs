@@ -101,6 +101,8 @@ fn volumes() -> impl Strategy<Value = Command> {
         durability: Durability::WriteThrough,
         candidates: candidates(1..=4),
         placement: Default::default(),
+        guarded: false,
+        labels: Default::default(),
     });
     let delete = (name(), prop::option::of((0..4_u64).prop_map(Epoch)))
         .prop_map(|(name, expected_epoch)| Command::DeleteVolume { name, expected_epoch });

@@ -66,13 +66,14 @@ pub(super) async fn run(
                 let (volume, _) = exported_volume(&name);
                 permit.set_undecided(false);
                 let answer = if kind == OpenKind::Info {
-                    let size_bytes = volumes::size_bytes(shell, volume).await;
-                    size_bytes.map(|size_bytes| export(&name, size_bytes, None))
+                    volumes::look(shell, volume)
+                        .await
+                        .map(|(size_bytes, read_only)| export(&name, size_bytes, read_only, None))
                 } else {
                     let volume = volumes::attach(shell, volume).await;
                     volume.map(|volume| {
                         attached = Some(volume);
-                        export(&name, volume.size_bytes, Some(volume.attachment))
+                        export(&name, volume.size_bytes, volume.read_only, Some(volume.attachment))
                     })
                 };
                 handshake.answer_open(answer.map_err(|refusal| ExportError::from(&refusal)));
@@ -100,12 +101,12 @@ fn exported_volume(name: &str) -> (&str, bool) {
     name.strip_suffix(READ_ONLY_SUFFIX).map_or((name, false), |name| (name, true))
 }
 
-fn export(name: &str, size_bytes: u64, attachment: Option<AttachmentInfo>) -> ExportInfo {
+fn export(name: &str, size_bytes: u64, read_only: bool, attachment: Option<AttachmentInfo>) -> ExportInfo {
     ExportInfo {
         name: name.into(),
         description: "a replicated Quoin volume".into(),
         size_bytes,
-        read_only: exported_volume(name).1,
+        read_only: read_only || exported_volume(name).1,
         multi_conn: true,
         block_sizes: BlockSizes::new(1, BLOCK_BYTES as u32, PAYLOAD_BYTES_MAX)
             .expect("sizes that fit each other"),

@@ -454,6 +454,12 @@ impl World {
         self.carry_out_core();
     }
 
+    /// The managers show another durability.
+    pub(crate) fn show_durability(&mut self, durability: Durability) {
+        self.spec.durability = durability;
+        self.show_size(self.spec.size_bytes);
+    }
+
     /// How many messages are on their way to storage nodes.
     pub(crate) fn queued(&self) -> usize {
         self.slots.iter().map(|slot| slot.to_node.len()).sum()

@@ -184,12 +184,12 @@ pub(crate) async fn create(managers: &Managers, name: &str, replicas: u32) -> Re
 }
 
 pub(crate) async fn get(managers: &Managers, name: &str) -> Result<v1::Volume, Status> {
-    let request = v1::GetVolumeRequest { name: name.to_owned() };
+    let request = v1::GetVolumeRequest { name: name.to_owned(), volume: None };
     managers.cluster(async |mut client| Ok(client.get_volume(request.clone()).await?.into_inner())).await
 }
 
 pub(crate) async fn delete(managers: &Managers, name: &str, force: bool) -> Result<(), Status> {
-    let request = v1::DeleteVolumeRequest { name: name.to_owned(), force };
+    let request = v1::DeleteVolumeRequest { name: name.to_owned(), force, unused: None };
     managers.cluster(async |mut client| client.delete_volume(request.clone()).await.map(drop)).await
 }
 

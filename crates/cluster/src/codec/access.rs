@@ -1,0 +1,100 @@
+//! Publications, contents, and the amendments of volumes.
+
+use super::{CodecError, durability};
+use crate::access::{Access, Content, Publication, PublicationStage};
+use crate::amendment::{Amendment, Modify, Publish};
+use quoin_api::v1;
+use quoin_api::v1::amend_volume_command::{self as command, Amendment as Message};
+use quoin_types::{Epoch, GatewayId};
+
+impl From<&Publication> for v1::Publication {
+    fn from(known: &Publication) -> Self {
+        Self {
+            gateway: known.gateway.0.clone(),
+            read_only: known.read_only,
+            opened: known.stage != PublicationStage::Unused,
+            withdrawn: known.stage == PublicationStage::Withdrawn,
+        }
+    }
+}
+
+pub(super) fn from_message(guarded: bool, publication: Option<v1::Publication>) -> Access {
+    let Some(m) = publication else { return Access::unpublished(guarded) };
+    let stage = match (m.withdrawn, m.opened) {
+        (true, _) => PublicationStage::Withdrawn,
+        (false, true) => PublicationStage::Opened,
+        (false, false) => PublicationStage::Unused,
+    };
+    Access::Published(Publication { gateway: GatewayId(m.gateway), read_only: m.read_only, stage })
+}
+
+impl From<Content> for v1::Content {
+    fn from(content: Content) -> Self {
+        match content {
+            Content::Unknown => Self::Unspecified,
+            Content::Formatting => Self::Formatting,
+            Content::HandedOut => Self::HandedOut,
+        }
+    }
+}
+
+impl From<v1::Content> for Content {
+    fn from(content: v1::Content) -> Self {
+        match content {
+            v1::Content::Unspecified => Self::Unknown,
+            v1::Content::Formatting => Self::Formatting,
+            v1::Content::HandedOut => Self::HandedOut,
+        }
+    }
+}
+
+pub(super) fn content(value: i32) -> Result<Content, CodecError> {
+    v1::Content::try_from(value).map(Content::from).map_err(|_| CodecError::Unknown("content of a volume"))
+}
+
+pub(super) fn amendment_to_message(amendment: Amendment) -> Message {
+    match amendment {
+        Amendment::Modify(wanted) => Message::Modify(command::Modify {
+            durability: wanted.durability.map(v1::Durability::from).unwrap_or_default().into(),
+            set_labels: wanted.set_labels,
+            remove_labels: wanted.remove_labels,
+            unguard: wanted.unguard,
+        }),
+        Amendment::Publish(wanted) => Message::Publish(command::Publish {
+            gateway: wanted.gateway.0,
+            read_only: wanted.read_only,
+            sets_content: wanted.sets_content,
+            volumes_max: wanted.volumes_max,
+            expected_epoch: wanted.expected_epoch.0,
+        }),
+        Amendment::Withdraw(gateway) => Message::WithdrawFrom(gateway.0),
+        Amendment::Fenced(epoch) => Message::FencedByEpoch(epoch.0),
+        Amendment::SetContent(gateway, content) => Message::SetContent(command::SetContent {
+            gateway: gateway.0,
+            content: v1::Content::from(content).into(),
+        }),
+        Amendment::DeleteUnused => Message::DeleteUnused(command::DeleteUnused {}),
+    }
+}
+
+pub(super) fn amendment_from_message(message: Option<Message>) -> Result<Amendment, CodecError> {
+    Ok(match message.ok_or(CodecError::Unknown("amendment"))? {
+        Message::Modify(m) => Amendment::Modify(Modify {
+            durability: (m.durability != 0).then(|| durability(m.durability)).transpose()?,
+            set_labels: m.set_labels,
+            remove_labels: m.remove_labels,
+            unguard: m.unguard,
+        }),
+        Message::Publish(m) => Amendment::Publish(Publish {
+            gateway: GatewayId(m.gateway),
+            read_only: m.read_only,
+            sets_content: m.sets_content,
+            volumes_max: m.volumes_max,
+            expected_epoch: Epoch(m.expected_epoch),
+        }),
+        Message::WithdrawFrom(gateway) => Amendment::Withdraw(GatewayId(gateway)),
+        Message::FencedByEpoch(epoch) => Amendment::Fenced(Epoch(epoch)),
+        Message::SetContent(m) => Amendment::SetContent(GatewayId(m.gateway), content(m.content)?),
+        Message::DeleteUnused(_) => Amendment::DeleteUnused,
+    })
+}

@@ -1,0 +1,39 @@
+//! How large one more volume can be.
+
+use super::placement::NodeLoad;
+use std::collections::BTreeMap;
+
+/// The most bytes of which so many copies fit on different machines, or on different nodes if there are too few
+/// machines.
+pub fn largest_volume(loads: &[NodeLoad], replicas: usize) -> u64 {
+    let mut machines: BTreeMap<_, u64> = BTreeMap::new();
+    for load in loads {
+        let free = machines.entry((&load.machine, load.machine.is_empty().then_some(load.node))).or_default();
+        *free = free.saturating_add(load.free_bytes);
+    }
+    if machines.len() >= replicas {
+        shared_out(machines.into_values().collect(), replicas)
+    } else {
+        shared_out(loads.iter().map(|load| load.free_bytes).collect(), replicas)
+    }
+}
+
+/// A place takes at most one copy. So if the k largest take one each, the others must hold the remaining copies.
+fn shared_out(mut free: Vec<u64>, replicas: usize) -> u64 {
+    free.sort_unstable();
+    let others = |k| free.iter().rev().skip(k).copied().fold(0, u64::saturating_add);
+    (0..replicas).map(|k| others(k) / (replicas - k) as u64).min().unwrap_or(0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_large_disk_does_not_make_up_for_small_ones() {
+        assert_eq!(shared_out(vec![1000, 10, 20], 3), 10);
+        assert_eq!(shared_out(vec![1000, 10, 20], 2), 30);
+        assert_eq!(shared_out(vec![30; 4], 3), 40);
+        assert_eq!(shared_out(vec![30; 2], 3), 0);
+    }
+}

@@ -1,0 +1,27 @@
+//! P2: once a publication has ended, no read or write that is sent afterwards succeeds under its attachments.
+
+use crate::queue::Nanos;
+use quoin_cluster::{Access, Volume};
+use std::collections::BTreeMap;
+
+/// Since when the attachments up to each epoch are said to be shut out.
+#[derive(Default)]
+pub(crate) struct Fences(BTreeMap<u64, Nanos>);
+
+impl Fences {
+    pub(super) fn volume_is(&mut self, volume: &Volume, now: Nanos) {
+        if volume.access == Access::Guarded {
+            self.0.entry(volume.epoch.0).or_insert(now);
+        }
+    }
+
+    pub(crate) fn served(&self, epoch: u64, sent: Nanos) -> Result<(), String> {
+        match self.0.range(epoch..).next() {
+            Some((_, fenced)) if *fenced < sent => Err(format!(
+                "epoch {epoch} served a request that was sent {} ns after its fence",
+                sent - fenced
+            )),
+            _ => Ok(()),
+        }
+    }
+}
