@@ -10,6 +10,8 @@ mod clients;
 mod command_line;
 mod copies;
 mod crashes;
+mod csi_controller;
+mod csi_node;
 mod dev_cluster;
 mod drain;
 mod fencing;

@@ -4,12 +4,13 @@
 //! with a deadline, never for a fixed time. When a test ends, in whatever way, it kills every process that it has
 //! started, by its pid.
 //!
-//! It uses only what a user has: the binary, its documented command line, and NBD. The only crate of the project that
-//! it depends on is `quoin-history`, which checks what clients saw and does not know Quoin either.
+//! It uses only what a user has: the binary, its documented command line, NBD and CSI. From the project it takes the
+//! CSI's messages, and `quoin-history`, which checks what clients saw and does not know Quoin either.
 
 pub mod certificates;
 pub mod clock;
 pub mod command;
+pub mod csi;
 pub mod dev;
 pub mod files;
 pub mod guest;

@@ -46,12 +46,17 @@ pub(crate) enum Command {
     Mount(command::mount::MountArgs),
     /// Unmount a volume and detach it
     Umount(command::umount::UmountArgs),
+    /// Run one process that serves all disks of this machine
+    AttachDaemon(command::attach_daemon::AttachDaemonArgs),
     /// Run a cluster manager
     ClusterManager(RoleArgs<ManagerOptions>),
     /// Run a storage node
     StorageNode(RoleArgs<StorageNodeOptions>),
     /// Run a gateway
     Gateway(RoleArgs<GatewayOptions>),
+    /// Run the parts of the driver for Kubernetes
+    #[command(subcommand)]
+    Csi(command::csi::CsiCommand),
     /// Print a script that completes the command line in a shell
     Completions(command::completions::CompletionsArgs),
     /// Write a manual page for each command
@@ -100,6 +105,12 @@ pub(crate) enum VolumeCommand {
     Delete(command::volume_delete::DeleteArgs),
     /// Grow a volume, even while it is in use
     Resize(command::volume_resize::ResizeArgs),
+    /// Change a volume's durability or labels, even while it is in use
+    Set(command::volume_set::SetArgs),
+    /// Let only one gateway open a volume
+    Publish(command::volume_publish::PublishArgs),
+    /// Take a published volume from its gateway, even one that does not answer; its clients get errors
+    Unpublish(command::volume_publish::UnpublishArgs),
     /// Move the copies that a volume has on one storage node to another, even while it is in use
     Move(command::volume_move::MoveArgs),
     /// Move copies that share a machine apart, even while the volume is in use

@@ -7,12 +7,9 @@ use crate::options::setting::{HostPort, List, Value};
 use crate::view::Report;
 use crate::view::paint::Paint;
 use quoin_api::v1::{ListVolumesRequest, Volume};
-use quoin_rpc::{ClusterClient, Managers};
-use quoin_types::hex;
+use quoin_rpc::{Attempt, Managers};
 use std::path::Path;
-use tonic::metadata::AsciiMetadataValue;
-use tonic::transport::Channel;
-use tonic::{Request, Status};
+use tonic::Status;
 
 /// Where a dev cluster is looked for.
 pub(crate) const DEV_DIR: &str = "./quoin-dev";
@@ -34,7 +31,7 @@ impl Client {
     /// Asks whichever manager answers.
     pub(crate) async fn ask<T, F>(&self, call: F) -> Result<T, Failure>
     where
-        F: AsyncFnMut(ClusterClient<Channel>) -> Result<T, Status>,
+        F: AsyncFnMut(Attempt) -> Result<T, Status>,
     {
         self.ask_raw(call).await.map_err(|status| self.failure(&status))
     }
@@ -42,7 +39,7 @@ impl Client {
     /// Like [`Client::ask`], but returns the refusal as it came.
     pub(crate) async fn ask_raw<T, F>(&self, call: F) -> Result<T, Status>
     where
-        F: AsyncFnMut(ClusterClient<Channel>) -> Result<T, Status>,
+        F: AsyncFnMut(Attempt) -> Result<T, Status>,
     {
         self.managers.cluster(call).await
     }
@@ -72,26 +69,6 @@ impl Client {
     /// Prints an answer.
     pub(crate) fn print(&self, report: &Report) -> Result<(), Failure> {
         report.print(self.is_json())
-    }
-}
-
-/// The id of a request that must be carried out only once, however often managers are asked: one that did not answer in
-/// time may have done it.
-pub(crate) struct Once(AsciiMetadataValue);
-
-impl Once {
-    pub(crate) fn new() -> Result<Self, Failure> {
-        let mut id = [0; 16];
-        getrandom::fill(&mut id).map_err(|error| Failure::failed(format!("no random bytes: {error}")))?;
-        let id = AsciiMetadataValue::try_from(hex::encode(&id));
-        Ok(Self(id.expect("hexadecimal digits are ASCII")))
-    }
-
-    /// A request with this id.
-    pub(crate) fn request<T>(&self, message: T) -> Request<T> {
-        let mut request = Request::new(message);
-        request.metadata_mut().insert("quoin-request-id", self.0.clone());
-        request
     }
 }
 

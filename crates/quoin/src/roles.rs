@@ -33,6 +33,31 @@ pub(crate) fn gateway(config: quoin_gateway::Config, logging: &Logging) -> Resul
     run(Builder::new_current_thread(), async |stop| quoin_gateway::run(config, sockets, stop).await)
 }
 
+/// Runs the CSI controller plugin until SIGTERM.
+pub(crate) fn csi_controller(config: quoin_csi_controller::Config, logging: &Logging) -> Result<(), Failure> {
+    start_logging("csi-controller", &rustix::system::uname().nodename().to_string_lossy(), logging)?;
+    run(Builder::new_current_thread(), async |stop| quoin_csi_controller::run(config, stop).await)
+}
+
+/// Runs the CSI node plugin until SIGTERM.
+pub(crate) fn csi_node(config: quoin_csi_node::Config, logging: &Logging) -> Result<(), Failure> {
+    start_logging("csi-node", &config.name, logging)?;
+    run(Builder::new_current_thread(), async |stop| quoin_csi_node::run(config, stop).await)
+}
+
+/// Serves the disks of this machine until SIGTERM.
+pub(crate) fn attach_daemon(logging: &Logging) -> Result<(), Failure> {
+    start_logging("attach-daemon", &rustix::system::uname().nodename().to_string_lossy(), logging)?;
+    let ready = quoin_service::notify::ready;
+    run(Builder::new_current_thread(), async |stop| quoin_attach::daemon::run(stop, ready).await)
+}
+
+/// Runs the Kubernetes operator until SIGTERM.
+pub(crate) fn operator(config: quoin_kubernetes::Config, logging: &Logging) -> Result<(), Failure> {
+    start_logging("csi-operator", &rustix::system::uname().nodename().to_string_lossy(), logging)?;
+    run(Builder::new_current_thread(), async |stop| quoin_kubernetes::run(config, stop).await)
+}
+
 /// Creates the directories of Unix sockets. A service manager creates `/run/quoin`; without one, nobody else does.
 fn make_socket_dirs(listen: &[ListenAddress]) -> Result<(), Failure> {
     for address in listen {
@@ -49,12 +74,16 @@ fn make_socket_dirs(listen: &[ListenAddress]) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Sets up logging and the data directory.
-fn prepare(role: &str, name: &str, data_dir: &Path, logging: &Logging) -> Result<(), Failure> {
+fn start_logging(role: &str, name: &str, logging: &Logging) -> Result<(), Failure> {
     quoin_service::logging::init(role, name, logging.format, logging.filter.as_deref()).map_err(|error| {
         Failure::bad_usage(format!("option `log` (or RUST_LOG): {error}"))
             .hint("write for example info, or info,quoin_store=debug")
-    })?;
+    })
+}
+
+/// Sets up logging and the data directory.
+fn prepare(role: &str, name: &str, data_dir: &Path, logging: &Logging) -> Result<(), Failure> {
+    start_logging(role, name, logging)?;
     std::fs::create_dir_all(data_dir).map_err(|error| {
         Failure::io(format_args!("make the data directory {}", data_dir.display()), &error)
             .hint("the user that runs this role must own `data_dir`")

@@ -2,8 +2,11 @@
 
 pub(crate) mod attach;
 pub(crate) mod attach_background;
+pub(crate) mod attach_daemon;
 pub(crate) mod change;
 pub(crate) mod completions;
+pub(crate) mod csi;
+pub(crate) mod csi_zone;
 pub(crate) mod detach;
 pub(crate) mod devices;
 pub(crate) mod disk;
@@ -36,7 +39,9 @@ pub(crate) mod volume_create;
 pub(crate) mod volume_delete;
 pub(crate) mod volume_list;
 pub(crate) mod volume_move;
+pub(crate) mod volume_publish;
 pub(crate) mod volume_resize;
+pub(crate) mod volume_set;
 pub(crate) mod volume_set_replicas;
 pub(crate) mod volume_show;
 pub(crate) mod volume_spread;
@@ -59,6 +64,7 @@ pub(crate) fn run(cli: Cli, matches: &ArgMatches) -> Result<(), Failure> {
         Command::ClusterManager(args) => run_role(args, role_matches, roles::cluster_manager),
         Command::StorageNode(args) => run_role(args, role_matches, roles::storage_node),
         Command::Gateway(args) => run_role(args, role_matches, roles::gateway),
+        Command::Csi(command) => csi::run(command, role_matches),
         Command::Completions(args) => completions::run(&args),
         Command::ManPages(args) => man_pages::run(&args),
         Command::Dev(args) => block_on(dev::run(args)),
@@ -68,6 +74,9 @@ pub(crate) fn run(cli: Cli, matches: &ArgMatches) -> Result<(), Failure> {
             VolumeCommand::Show(args) => volume_show::run(client, args).await,
             VolumeCommand::Delete(args) => volume_delete::run(client, args).await,
             VolumeCommand::Resize(args) => volume_resize::run(client, args).await,
+            VolumeCommand::Set(args) => volume_set::run(client, args).await,
+            VolumeCommand::Publish(args) => volume_publish::publish(client, args).await,
+            VolumeCommand::Unpublish(args) => volume_publish::unpublish(client, args).await,
             VolumeCommand::Move(args) => volume_move::run(client, args).await,
             VolumeCommand::Spread(args) => volume_spread::run(client, args).await,
             VolumeCommand::SetReplicas(args) => volume_set_replicas::run(client, args).await,
@@ -115,6 +124,7 @@ pub(crate) fn run(cli: Cli, matches: &ArgMatches) -> Result<(), Failure> {
             }
         },
         Command::Attach(args) => block_on(attach::run(args)),
+        Command::AttachDaemon(args) => attach_daemon::run(args, role_matches),
         Command::Detach(args) => print(args.output, detach::run(args)),
         Command::Devices(args) => devices::run()?.print(args.output == Output::Json),
         Command::Mount(args) => print(args.output, mount::run(args)),

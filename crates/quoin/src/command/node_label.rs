@@ -1,6 +1,6 @@
 //! `quoin node label`.
 
-use crate::client::{Client, Once};
+use crate::client::Client;
 use crate::command::node_show;
 use crate::failure::Failure;
 use crate::view::{Report, json, placement};
@@ -24,10 +24,8 @@ pub(crate) async fn run(client: &Client, args: LabelArgs) -> Result<Report, Fail
     let set = parse(&args.labels)?;
     let node = node_show::get(client, &args.node).await?;
     let request = LabelNodeRequest { name: node.id.to_string(), set, remove: args.remove };
-    let once = Once::new()?;
-    let node = client
-        .ask(async |mut cluster| Ok(cluster.label_node(once.request(request.clone())).await?.into_inner()))
-        .await?;
+    let node =
+        client.ask(async |mut cluster| Ok(cluster.label_node(request.clone()).await?.into_inner())).await?;
     let text = format!("labels of {}: {}\n", node.name, placement::labels(&node.labels));
     Ok(Report::new(text, json::Node::from(&node)))
 }

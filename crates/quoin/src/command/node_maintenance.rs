@@ -1,6 +1,6 @@
 //! `quoin node maintenance`.
 
-use crate::client::{Client, Once};
+use crate::client::Client;
 use crate::command::node_show;
 use crate::failure::Failure;
 use crate::units::duration::{Period, human};
@@ -32,12 +32,9 @@ pub(crate) async fn run(client: &Client, args: MaintenanceArgs) -> Result<Report
     // A name that is unknown gets an error with the known ones.
     let name = node_show::get(client, &args.node).await?.id.to_string();
     let for_ms = u64::try_from(length.as_millis()).unwrap_or(u64::MAX);
-    let once = Once::new()?;
     let request = || AnnounceMaintenanceRequest { name: name.clone(), for_ms, force: args.force };
     let reply = client
-        .ask(async |mut cluster| {
-            Ok(cluster.announce_maintenance(once.request(request())).await?.into_inner())
-        })
+        .ask(async |mut cluster| Ok(cluster.announce_maintenance(request()).await?.into_inner()))
         .await?;
     let names: Vec<&str> = reply.nodes.iter().map(|node| node.name.as_str()).collect();
     let names = names.join(", ");

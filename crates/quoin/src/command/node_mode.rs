@@ -1,6 +1,6 @@
 //! `quoin node cordon` and `quoin node uncordon`.
 
-use crate::client::{Client, Once};
+use crate::client::Client;
 use crate::command::node_show;
 use crate::failure::Failure;
 use crate::view::{Report, json};
@@ -29,9 +29,6 @@ pub(crate) async fn uncordon(client: &Client, args: ModeArgs) -> Result<Report, 
 pub(crate) async fn set(client: &Client, name: &str, mode: NodeMode) -> Result<Node, Failure> {
     // A name that is unknown gets an error with the known ones.
     let id = node_show::get(client, name).await?.id.to_string();
-    let once = Once::new()?;
     let request = || SetNodeModeRequest { name: id.clone(), mode: mode.into() };
-    client
-        .ask(async |mut cluster| Ok(cluster.set_node_mode(once.request(request())).await?.into_inner()))
-        .await
+    client.ask(async |mut cluster| Ok(cluster.set_node_mode(request()).await?.into_inner())).await
 }

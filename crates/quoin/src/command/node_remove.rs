@@ -1,6 +1,6 @@
 //! `quoin node remove`: rebuilds the copies of a lost storage node elsewhere, then forgets the node.
 
-use crate::client::{Client, Once};
+use crate::client::Client;
 use crate::command::volume_delete::confirm;
 use crate::command::{node_drain, node_show, volume_list};
 use crate::failure::Failure;
@@ -45,9 +45,8 @@ pub(crate) async fn run(client: &Client, args: RemoveArgs) -> Result<Report, Fai
     }
     let drained = node_drain::begin(client, &node.id.to_string()).await?;
     node_drain::finish(client, drained).await?;
-    let once = Once::new()?;
     let request = || RemoveNodeRequest { name: node.id.to_string() };
-    client.ask(async |mut cluster| cluster.remove_node(once.request(request())).await.map(drop)).await?;
+    client.ask(async |mut cluster| cluster.remove_node(request()).await.map(drop)).await?;
     let text = format!("removed {}\n", node.name);
     Ok(Report::new(text, serde_json::json!({ "removed": node.name })))
 }

@@ -7,7 +7,7 @@ use crate::units::duration::human;
 use crate::units::size::Size;
 use crate::view::{Report, json, placement, table, words};
 use clap::Args;
-use quoin_api::v1::{GetNodeRequest, Node, Volume};
+use quoin_api::v1::{GetNodeRequest, Node, NodeHealth, ReplicaHealth, ReplicaRole, Volume};
 use quoin_types::hex;
 use std::time::Duration;
 use tonic::Code;
@@ -16,14 +16,42 @@ use tonic::Code;
 pub(crate) struct ShowArgs {
     /// The node's name or number
     node: String,
+    /// Fail unless the node is online and none of its copies may be behind, as after a restart
+    #[arg(long)]
+    in_sync: bool,
 }
 
 pub(crate) async fn run(client: &Client, args: ShowArgs) -> Result<Report, Failure> {
     let node = get(client, &args.node).await?;
     let volumes = volume_list::on_node(client, node.id).await?;
+    if args.in_sync {
+        check_in_sync(&node, &volumes)?;
+    }
     let text = render(client, &node, &volumes);
     let placements = json::placements(&volumes, node.id);
     Ok(Report::new(text, json::NodeDetail { node: json::Node::from(&node), placements }))
+}
+
+fn check_in_sync(node: &Node, volumes: &[Volume]) -> Result<(), Failure> {
+    let may_be_behind = |volume: &&Volume| {
+        let here = volume
+            .segments
+            .iter()
+            .flat_map(|segment| &segment.replicas)
+            .filter(|replica| replica.node == node.id);
+        let mut voters =
+            here.filter(|replica| !matches!(replica.role(), ReplicaRole::Unspecified | ReplicaRole::Learner));
+        voters.any(|replica| match replica.health() {
+            ReplicaHealth::Unknown => volume.unchecked || volume.attachment.is_some(),
+            health => health != ReplicaHealth::InSync,
+        })
+    };
+    let why = match volumes.iter().find(may_be_behind) {
+        _ if node.health() != NodeHealth::Online => format!("storage node {} is not online", node.name),
+        Some(volume) => format!("the copy of volume {} on {} is not in sync yet", volume.name, node.name),
+        None => return Ok(()),
+    };
+    Err(Failure::unavailable(why).hint("`quoin status` shows what it waits for"))
 }
 
 /// The node with this name or number.

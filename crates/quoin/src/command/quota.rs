@@ -1,6 +1,6 @@
 //! `quoin quota`.
 
-use crate::client::{Client, Once};
+use crate::client::Client;
 use crate::failure::Failure;
 use crate::units::size::Size;
 use crate::view::{Report, table};
@@ -53,29 +53,28 @@ fn percent(text: &str) -> Result<Limit, String> {
 }
 
 pub(crate) async fn run(client: &Client, command: QuotaCommand) -> Result<Report, Failure> {
-    let once = Once::new()?;
     let quotas = match command {
         QuotaCommand::List => {
             let ask = client.ask(async |mut cluster| cluster.get_quotas(GetQuotasRequest {}).await);
             ask.await?.into_inner()
         }
         QuotaCommand::Set(SetArgs { prefix, size: Size(bytes) }) => {
-            set(client, &once, SetQuotaRequest { prefix, bytes: Some(bytes) }).await?
+            set(client, SetQuotaRequest { prefix, bytes: Some(bytes) }).await?
         }
         QuotaCommand::Remove(RemoveArgs { prefix }) => {
-            set(client, &once, SetQuotaRequest { prefix, bytes: None }).await?
+            set(client, SetQuotaRequest { prefix, bytes: None }).await?
         }
         QuotaCommand::Overcommit(OvercommitArgs { limit: Limit(percent) }) => {
             let request = SetOvercommitRequest { percent };
-            let ask = client.ask(async |mut cluster| cluster.set_overcommit(once.request(request)).await);
+            let ask = client.ask(async |mut cluster| cluster.set_overcommit(request).await);
             ask.await?.into_inner()
         }
     };
     Ok(Report::new(render(&quotas), json(&quotas)))
 }
 
-async fn set(client: &Client, once: &Once, request: SetQuotaRequest) -> Result<Quotas, Failure> {
-    let ask = client.ask(async |mut cluster| cluster.set_quota(once.request(request.clone())).await);
+async fn set(client: &Client, request: SetQuotaRequest) -> Result<Quotas, Failure> {
+    let ask = client.ask(async |mut cluster| cluster.set_quota(request.clone()).await);
     Ok(ask.await?.into_inner())
 }
 

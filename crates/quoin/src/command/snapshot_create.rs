@@ -1,6 +1,6 @@
 //! `quoin snapshot create`.
 
-use crate::client::{Client, Once};
+use crate::client::Client;
 use crate::command::volume_show;
 use crate::failure::Failure;
 use crate::units::duration::Period;
@@ -29,15 +29,13 @@ pub(crate) struct CreateArgs {
 
 pub(crate) async fn run(client: &Client, args: CreateArgs) -> Result<Report, Failure> {
     let deadline = Instant::now() + args.wait.0;
-    let once = Once::new()?;
     let request = || CreateSnapshotRequest {
         volume: args.volume.clone(),
         name: args.name.clone(),
         no_wait: args.no_wait,
     };
-    let answer = client
-        .ask_raw(async |mut cluster| Ok(cluster.create_snapshot(once.request(request())).await?.into_inner()))
-        .await;
+    let answer =
+        client.ask_raw(async |mut cluster| Ok(cluster.create_snapshot(request()).await?.into_inner())).await;
     let mut snapshot = match answer {
         Ok(snapshot) => snapshot,
         Err(status) => return Err(volume_show::refused(client, &args.volume, &status).await),

@@ -1,6 +1,6 @@
 //! `quoin snapshot delete`.
 
-use crate::client::{Client, Once};
+use crate::client::Client;
 use crate::command::volume_show;
 use crate::failure::Failure;
 use crate::view::Report;
@@ -16,11 +16,8 @@ pub(crate) struct DeleteArgs {
 }
 
 pub(crate) async fn run(client: &Client, args: DeleteArgs) -> Result<Report, Failure> {
-    let once = Once::new()?;
     let request = || DeleteSnapshotRequest { volume: args.volume.clone(), name: args.name.clone() };
-    let answer = client
-        .ask_raw(async |mut cluster| cluster.delete_snapshot(once.request(request())).await.map(drop))
-        .await;
+    let answer = client.ask_raw(async |mut cluster| cluster.delete_snapshot(request()).await.map(drop)).await;
     if let Err(status) = answer {
         return Err(volume_show::refused(client, &args.volume, &status).await);
     }

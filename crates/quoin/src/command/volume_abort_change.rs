@@ -1,6 +1,6 @@
 //! `quoin volume abort-change`.
 
-use crate::client::{Client, Once};
+use crate::client::Client;
 use crate::command::volume_show;
 use crate::failure::Failure;
 use crate::view::{Report, json, words};
@@ -14,11 +14,9 @@ pub(crate) struct AbortChangeArgs {
 }
 
 pub(crate) async fn run(client: &Client, args: AbortChangeArgs) -> Result<Report, Failure> {
-    let once = Once::new()?;
     let request = || AbortChangeRequest { volume: args.volume.clone() };
-    let answer = client
-        .ask_raw(async |mut cluster| Ok(cluster.abort_change(once.request(request())).await?.into_inner()))
-        .await;
+    let answer =
+        client.ask_raw(async |mut cluster| Ok(cluster.abort_change(request()).await?.into_inner())).await;
     let volume = match answer {
         Ok(volume) => volume,
         Err(status) => return Err(volume_show::refused(client, &args.volume, &status).await),

@@ -43,6 +43,12 @@ pub(crate) struct CreateArgs {
     /// Keep one copy on the machine where the volume is used, if that has a storage node
     #[arg(long)]
     local: bool,
+    /// Labels of the volume, for example team=search
+    #[arg(long, value_name = "KEY=VALUE", value_delimiter = ',')]
+    label: Vec<String>,
+    /// Let no gateway open it before `quoin volume publish`
+    #[arg(long)]
+    guarded: bool,
     /// How long to wait until all copies have been created
     #[arg(long, value_name = "DURATION", default_value = "30s")]
     wait: Period,
@@ -59,6 +65,7 @@ pub(crate) async fn run(client: &Client, args: CreateArgs) -> Result<Report, Fai
 async fn create(client: &Client, args: &CreateArgs) -> Result<Volume, Failure> {
     let size = whole_blocks(args.size)?;
     let deadline = Instant::now() + args.wait.0;
+    let placement = v1::Placement { on: node_label::parse(&args.on)?, local: args.local };
     let request = CreateVolumeRequest {
         name: args.name.clone(),
         size_bytes: size.0,
@@ -66,9 +73,15 @@ async fn create(client: &Client, args: &CreateArgs) -> Result<Volume, Failure> {
         durability: v1::Durability::from(args.durability).into(),
         segment_bytes: 0,
         min_replicas: args.min_replicas.unwrap_or(0),
-        placement: placement(client, args).await?,
+        placement: Some(placement).filter(|wanted| *wanted != v1::Placement::default()),
+        labels: node_label::parse(&args.label)?,
+        guarded: args.guarded,
     };
-    let mut volume = request_once(client, &request).await?;
+    if request.placement.is_some() || request.guarded || !request.labels.is_empty() {
+        // An older manager would ignore these fields. It refuses this call, which came with the same version.
+        client.ask(async |mut cluster| cluster.get_quotas(v1::GetQuotasRequest {}).await).await?;
+    }
+    let mut volume = ask(client, &request).await?;
     while volume.state() != VolumeState::Ready {
         if Instant::now() >= deadline {
             return Err(still_creating(&volume));
@@ -79,39 +92,10 @@ async fn create(client: &Client, args: &CreateArgs) -> Result<Volume, Failure> {
     Ok(volume)
 }
 
-/// Where the copies are wanted, unless anywhere will do.
-async fn placement(client: &Client, args: &CreateArgs) -> Result<Option<v1::Placement>, Failure> {
-    if args.on.is_empty() && !args.local {
-        return Ok(None);
-    }
-    let on = node_label::parse(&args.on)?;
-    // An older manager would ignore the field. It refuses this call, which came with the same version.
-    client.ask(async |mut cluster| cluster.get_quotas(v1::GetQuotasRequest {}).await).await?;
-    Ok(Some(v1::Placement { on, local: args.local }))
-}
-
-/// Creates the volume. If the first manager did not answer in time, and the next one says that the volume exists, the
-/// first one has created it, provided that it is as requested.
-async fn request_once(client: &Client, request: &CreateVolumeRequest) -> Result<Volume, Failure> {
-    let mut tries = 0;
-    let answer = client
-        .ask_raw(async |mut cluster| {
-            tries += 1;
-            Ok(cluster.create_volume(request.clone()).await?.into_inner())
-        })
-        .await;
-    match answer {
-        Ok(volume) => Ok(volume),
+async fn ask(client: &Client, request: &CreateVolumeRequest) -> Result<Volume, Failure> {
+    match client.ask_raw(async |mut cluster| cluster.create_volume(request.clone()).await).await {
+        Ok(volume) => Ok(volume.into_inner()),
         Err(status) if status.code() == Code::AlreadyExists => {
-            let found = volume_show::get(client, &request.name).await?;
-            let is_alike = found.size_bytes == request.size_bytes
-                && found.replicas == request.replicas
-                && found.min_replicas == request.min_replicas
-                && found.placement == request.placement
-                && found.durability == request.durability;
-            if tries > 1 && is_alike {
-                return Ok(found);
-            }
             Err(Failure::failed(format!("volume {} already exists", request.name))
                 .hint(format!("choose another name, or see `quoin volume show {}`", request.name)))
         }

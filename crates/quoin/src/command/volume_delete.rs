@@ -29,18 +29,9 @@ pub(crate) async fn run(client: &Client, args: DeleteArgs) -> Result<Report, Fai
             format!("Delete {} ({}) and all its data? [y/N] ", volume.name, Size(volume.size_bytes));
         confirm(&question, "nothing was deleted")?;
     }
-    let request = || DeleteVolumeRequest { name: args.name.clone(), force: args.force };
-    let mut tries = 0;
-    let answer = client
-        .ask_raw(async |mut cluster| {
-            tries += 1;
-            cluster.delete_volume(request()).await
-        })
-        .await;
-    match answer {
+    let request = || DeleteVolumeRequest { name: args.name.clone(), force: args.force, unused: None };
+    match client.ask_raw(async |mut cluster| cluster.delete_volume(request()).await).await {
         Ok(_) => {}
-        // The manager that was asked first has deleted it, but did not answer in time.
-        Err(status) if status.code() == Code::NotFound && tries > 1 => {}
         Err(status) if status.code() == Code::NotFound => {
             return Err(volume_show::not_found(client, &args.name).await);
         }

@@ -1,6 +1,6 @@
 //! `quoin volume move`.
 
-use crate::client::{Client, Once};
+use crate::client::Client;
 use crate::command::{change, volume_show};
 use crate::failure::Failure;
 use crate::view::{Report, json};
@@ -25,16 +25,14 @@ pub(crate) struct MoveArgs {
 }
 
 pub(crate) async fn run(client: &Client, args: MoveArgs) -> Result<Report, Failure> {
-    let once = Once::new()?;
     let request = || MoveReplicaRequest {
         volume: args.volume.clone(),
         segment: args.segment,
         from: args.from.clone(),
         to: args.to.clone().unwrap_or_default(),
     };
-    let answer = client
-        .ask_raw(async |mut cluster| Ok(cluster.move_replica(once.request(request())).await?.into_inner()))
-        .await;
+    let answer =
+        client.ask_raw(async |mut cluster| Ok(cluster.move_replica(request()).await?.into_inner())).await;
     let begun = match answer {
         Ok(volume) => volume,
         Err(status) => return Err(volume_show::refused(client, &args.volume, &status).await),

@@ -1,6 +1,6 @@
 //! `quoin volume set-replicas`.
 
-use crate::client::{Client, Once};
+use crate::client::Client;
 use crate::command::{change, volume_show};
 use crate::failure::Failure;
 use crate::view::{Report, json, words};
@@ -20,11 +20,9 @@ pub(crate) struct SetReplicasArgs {
 }
 
 pub(crate) async fn run(client: &Client, args: SetReplicasArgs) -> Result<Report, Failure> {
-    let once = Once::new()?;
     let request = || SetReplicasRequest { volume: args.volume.clone(), replicas: args.replicas };
-    let answer = client
-        .ask_raw(async |mut cluster| Ok(cluster.set_replicas(once.request(request())).await?.into_inner()))
-        .await;
+    let answer =
+        client.ask_raw(async |mut cluster| Ok(cluster.set_replicas(request()).await?.into_inner())).await;
     let begun = match answer {
         Ok(volume) => volume,
         Err(status) => return Err(volume_show::refused(client, &args.volume, &status).await),

@@ -4,7 +4,7 @@ use crate::client::Client;
 use crate::command::node_list;
 use crate::failure::Failure;
 use crate::units::size::Size;
-use crate::view::{Report, json, placement, status, table};
+use crate::view::{Report, json, placement, status, table, words};
 use clap::Args;
 use quoin_api::v1::{GetVolumeRequest, ListVolumesRequest, Volume};
 use std::collections::BTreeMap;
@@ -33,6 +33,9 @@ pub(crate) async fn run(client: &Client, args: ShowArgs) -> Result<Report, Failu
         ("epoch", volume.epoch.to_string()),
         ("attached to", table::attachment(&volume, paint)),
     ];
+    fields.extend(volume.guarded.then(|| ("published to", publication(&volume))));
+    fields.extend(words::time(volume.created_unix_ms).map(|time| ("created", time)));
+    fields.extend((!volume.labels.is_empty()).then(|| ("labels", placement::labels(&volume.labels))));
     fields.extend(placement::wishes(&volume, &nodes));
     fields.extend(status::change(&volume).map(|words| ("changing", words)));
     let mut text = table::fields(&fields);
@@ -49,9 +52,18 @@ pub(crate) async fn run(client: &Client, args: ShowArgs) -> Result<Report, Failu
     Ok(Report::new(text, json::Volume::from(&volume)))
 }
 
+fn publication(volume: &Volume) -> String {
+    match &volume.publication {
+        None => "no gateway, so none may open it".to_owned(),
+        Some(known) if known.withdrawn => format!("{}, which is being shut out", known.gateway),
+        Some(known) if known.read_only => format!("{}, read-only", known.gateway),
+        Some(known) => known.gateway.clone(),
+    }
+}
+
 /// The volume with this name.
 pub(crate) async fn get(client: &Client, name: &str) -> Result<Volume, Failure> {
-    let request = || GetVolumeRequest { name: name.to_owned() };
+    let request = || GetVolumeRequest { name: name.to_owned(), volume: None };
     let answer =
         client.ask_raw(async |mut cluster| Ok(cluster.get_volume(request()).await?.into_inner())).await;
     match answer {

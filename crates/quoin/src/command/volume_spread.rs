@@ -1,6 +1,6 @@
 //! `quoin volume spread`.
 
-use crate::client::{Client, Once};
+use crate::client::Client;
 use crate::command::{change, node_list, volume_show};
 use crate::failure::Failure;
 use crate::view::{Report, json};
@@ -43,11 +43,9 @@ pub(crate) async fn run(client: &Client, args: SpreadArgs) -> Result<Report, Fai
 }
 
 async fn spread(client: &Client, name: &str) -> Result<Volume, Failure> {
-    let once = Once::new()?;
     let request = || SpreadReplicasRequest { volume: name.to_owned() };
-    let answer = client
-        .ask_raw(async |mut cluster| Ok(cluster.spread_replicas(once.request(request())).await?.into_inner()))
-        .await;
+    let answer =
+        client.ask_raw(async |mut cluster| Ok(cluster.spread_replicas(request()).await?.into_inner())).await;
     match answer {
         Ok(volume) => Ok(volume),
         Err(status) => Err(volume_show::refused(client, name, &status).await),

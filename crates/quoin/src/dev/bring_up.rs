@@ -116,7 +116,7 @@ impl BringUp {
     async fn get_volume(&self) -> Result<Volume, tonic::Status> {
         let get = async |mut cluster: ClusterClient<_>| {
             let name = self.state.volume.clone();
-            Ok(cluster.get_volume(GetVolumeRequest { name }).await?.into_inner())
+            Ok(cluster.get_volume(GetVolumeRequest { name, volume: None }).await?.into_inner())
         };
         self.managers.cluster(get).await
     }

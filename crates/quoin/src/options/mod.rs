@@ -4,8 +4,12 @@
 //! `--data-dir`), its `QUOIN_…` variable, its type, its default and its help. A flag overrides a variable, a variable
 //! the file, and the file the default.
 
+pub(crate) mod attach_daemon;
+pub(crate) mod csi_controller;
+pub(crate) mod csi_node;
 pub(crate) mod gateway;
 pub(crate) mod manager;
+pub(crate) mod operator;
 pub(crate) mod setting;
 pub(crate) mod storage_node;
 #[cfg(test)]

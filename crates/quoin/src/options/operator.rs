@@ -57,9 +57,10 @@ impl Settings for OperatorSettings {
                 return Err(self.local_classes.refusal("a class occurs twice").hint(LocalClass::HINT));
             }
         }
+        // Failover may wait five times as long, and the managers count a silence only up to ten minutes.
         let is_good =
-            |period: &Period| (Duration::from_secs(4)..=Duration::from_secs(300)).contains(&period.0);
-        let after = self.failover_after.get_if(is_good, "it is 4s to 5m")?.0;
+            |period: &Period| (Duration::from_secs(4)..=Duration::from_secs(120)).contains(&period.0);
+        let after = self.failover_after.get_if(is_good, "it is 4s to 2m")?.0;
         let duties = Duties {
             namespace: self.namespace.get()?.0,
             node: self.node.optional()?.map(|name| name.0),

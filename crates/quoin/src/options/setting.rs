@@ -187,6 +187,7 @@ macro_rules! values {
 values! {
     u64: "write a whole number, for example 3",
     u32: "write a whole number, for example 3",
+    bool: "write true or false",
     Size: "write for example 4GiB, 512MiB or 4096",
     Period: "write for example 500ms or 2s",
     SocketAddr: "write an IP address and a port, for example 127.0.0.1:7400 or [::]:7400",
@@ -350,6 +351,21 @@ impl<T: Value> Value for List<T> {
             .map(|item| T::read(item).map_err(|reason| format!("`{item}`: {reason}")))
             .collect::<Result<_, _>>()?;
         if items.is_empty() { Err("the list is empty".to_owned()) } else { Ok(List(items)) }
+    }
+}
+
+/// The socket of a CSI plugin: `unix:///PATH`, or only the path.
+#[derive(Clone, Debug)]
+pub(crate) struct Endpoint(pub(crate) PathBuf);
+
+impl Value for Endpoint {
+    const HINT: &'static str = "write for example unix:///csi/csi.sock";
+
+    fn read(text: &str) -> Result<Self, String> {
+        let path = PathBuf::from(text.strip_prefix("unix://").or(text.strip_prefix("unix:")).unwrap_or(text));
+        path.is_absolute()
+            .then_some(Self(path))
+            .ok_or_else(|| "it is not a Unix socket with a full path".to_owned())
     }
 }
 

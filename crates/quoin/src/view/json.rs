@@ -2,6 +2,7 @@
 
 use super::words;
 use quoin_api::v1;
+use quoin_csi::VolumeHandle;
 use quoin_types::hex;
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -18,12 +19,24 @@ pub(crate) struct Volume {
     durability: &'static str,
     on: BTreeMap<String, String>,
     local: bool,
+    labels: BTreeMap<String, String>,
+    created: Option<String>,
+    csi_handle: Option<String>,
+    guarded: bool,
+    publication: Option<Publication>,
     state: &'static str,
     epoch: u64,
     revision: u64,
     attachment: Option<Attachment>,
     segments: Vec<Segment>,
     snapshots: Vec<Snapshot>,
+}
+
+#[derive(Serialize)]
+struct Publication {
+    gateway: String,
+    read_only: bool,
+    withdrawn: bool,
 }
 
 /// A snapshot, as in `snapshot list`.
@@ -35,6 +48,7 @@ pub(crate) struct Snapshot {
     state: &'static str,
     epoch: u64,
     size_bytes: u64,
+    created: Option<String>,
 }
 
 impl Snapshot {
@@ -47,6 +61,7 @@ impl Snapshot {
             state: words::snapshot_state(snapshot.state()),
             epoch: snapshot.epoch,
             size_bytes: snapshot.size_bytes,
+            created: words::time(snapshot.created_unix_ms),
         }
     }
 }
@@ -106,6 +121,18 @@ impl From<&v1::Volume> for Volume {
             durability: volume.durability().or_default().name(),
             on,
             local,
+            labels: volume.labels.clone(),
+            created: words::time(volume.created_unix_ms),
+            csi_handle: (!volume.cluster_id.is_empty())
+                .then(|| VolumeHandle::from(volume.reference()).to_string()),
+            guarded: volume.guarded,
+            publication: volume.publication.clone().map(
+                |v1::Publication { gateway, read_only, withdrawn, .. }| Publication {
+                    gateway,
+                    read_only,
+                    withdrawn,
+                },
+            ),
             state: words::volume_state(volume.state()),
             epoch: volume.epoch,
             revision: volume.revision,
@@ -371,13 +398,18 @@ mod tests {
             keys(&json),
             [
                 "attachment",
+                "created",
+                "csi_handle",
                 "durability",
                 "epoch",
+                "guarded",
                 "id",
+                "labels",
                 "local",
                 "min_replicas",
                 "name",
                 "on",
+                "publication",
                 "replicas",
                 "revision",
                 "segment_bytes",

@@ -96,6 +96,12 @@ pub(crate) const fn replica_reason(reason: ReplicaReason) -> &'static str {
     }
 }
 
+/// A time in UTC, to the second, unless it is unknown.
+pub(crate) fn time(unix_ms: u64) -> Option<String> {
+    let time = jiff::Timestamp::from_second(i64::try_from(unix_ms / 1000).ok()?).ok()?;
+    (unix_ms > 0).then(|| time.to_string())
+}
+
 #[cfg(test)]
 pub(crate) mod tests {
     use quoin_api::v1;
@@ -145,6 +151,7 @@ pub(crate) mod tests {
                 state: v1::SnapshotState::Ready.into(),
                 epoch: 1,
                 size_bytes: 4 << 30,
+                created_unix_ms: 0,
             }],
             ..v1::Volume::default()
         }

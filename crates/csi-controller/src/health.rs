@@ -1,0 +1,76 @@
+//! The health of volumes, as the managers see it.
+
+use crate::lists::Page;
+use quoin_api::v1::{self as api, ReplicaHealth, ReplicaRole};
+use quoin_csi::VolumeHandle;
+use quoin_csi::v1::volume_health::VolumeHealthEntry;
+use quoin_csi::v1::*;
+use quoin_rpc::Managers;
+use quoin_types::quorum;
+use tonic::Result;
+
+pub(crate) async fn get(
+    managers: &Managers,
+    asked: ControllerGetVolumeHealthRequest,
+) -> Result<ControllerGetVolumeHealthResponse> {
+    let volume = VolumeHandle::of_request(&asked.volume_id)?.get(managers).await?;
+    Ok(ControllerGetVolumeHealthResponse { volume_health: Some(health(&volume)) })
+}
+
+/// Lists only the volumes that have a problem.
+pub(crate) async fn list(
+    managers: &Managers,
+    asked: ControllerListVolumeHealthRequest,
+) -> Result<ControllerListVolumeHealthResponse> {
+    let ill = |volume: &api::Volume| Some(health(volume)).filter(|health| !health.health_statuses.is_empty());
+    let (entries, next_token) = Page::read(asked.max_entries, &asked.starting_token)?
+        .of_volumes(managers, Default::default(), ill)
+        .await?;
+    Ok(ControllerListVolumeHealthResponse { entries, next_token })
+}
+
+fn health(volume: &api::Volume) -> VolumeHealth {
+    let lossy = volume.attachment.as_ref().filter(|attachment| attachment.lossy).map(|_| {
+        let message = "most copies lost power at once: writes that were never flushed may be missing";
+        entry(VolumeHealthErrorType::DataLoss, "UnflushedWritesLost", message.to_owned())
+    });
+    VolumeHealth {
+        volume_id: VolumeHandle::from(volume.reference()).to_string(),
+        health_statuses: copies(volume).into_iter().chain(lossy).collect(),
+    }
+}
+
+fn copies(volume: &api::Volume) -> Option<VolumeHealthEntry> {
+    // Both halves of a configuration that is being changed.
+    let halves = volume
+        .segments
+        .iter()
+        .flat_map(|segment| [ReplicaRole::Outgoing, ReplicaRole::Incoming].map(|role| count(segment, role)));
+    let (good, voters) = halves.min_by_key(|(good, voters)| (*good >= quorum::majority(*voters), *good))?;
+    let message =
+        format!("{good} of {} copies are usable: see `quoin volume show {}`", volume.replicas, volume.name);
+    if good < quorum::majority(voters) {
+        return Some(entry(VolumeHealthErrorType::Inaccessible, "NoMajority", message));
+    }
+    if let Some(stalled) =
+        volume.attachment.as_ref().filter(|attachment| !attachment.steward && !attachment.available)
+    {
+        return Some(entry(VolumeHealthErrorType::Inaccessible, "GatewayNotServing", stalled.detail.clone()));
+    }
+    (good < volume.replicas as usize)
+        .then(|| entry(VolumeHealthErrorType::Degraded, "CopiesMissing", message))
+}
+
+/// How many voters are usable, and how many there are.
+fn count(segment: &api::Segment, role: ReplicaRole) -> (usize, usize) {
+    let voters =
+        segment.replicas.iter().filter(|replica| [ReplicaRole::Voter, role].contains(&replica.role()));
+    let good = voters
+        .clone()
+        .filter(|replica| matches!(replica.health(), ReplicaHealth::InSync | ReplicaHealth::Unknown));
+    (good.count(), voters.count())
+}
+
+fn entry(status: VolumeHealthErrorType, reason: &str, message: String) -> VolumeHealthEntry {
+    VolumeHealthEntry { status: status.into(), reason: reason.to_owned(), message }
+}

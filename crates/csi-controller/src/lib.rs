@@ -1,0 +1,105 @@
+//! The CSI controller plugin: translates the calls of Kubernetes' sidecars into requests to the cluster managers.
+//!
+//! It keeps no state, so it may restart at any time, and several may run at once. The sidecars take every error but
+//! `UNAVAILABLE`, `ABORTED` and a timeout to mean that nothing is left behind, so unfinished work only gives those.
+
+mod health;
+mod lists;
+mod names;
+mod parameters;
+mod publications;
+mod service;
+mod snapshots;
+mod volumes;
+
+use quoin_csi::Calls;
+use quoin_csi::v1::controller_server::ControllerServer;
+use quoin_rpc::Managers;
+use std::io;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+use tonic::service::Routes;
+use tonic::{Code, Result, Status};
+
+/// How long a call waits for work in the cluster. The sidecars wait longer, so that users see our reason instead of a
+/// timeout.
+const WAIT_MAX: Duration = Duration::from_secs(20);
+const LOOK_AGAIN: Duration = Duration::from_millis(100);
+
+/// The settings of the plugin.
+#[derive(Clone, Debug)]
+pub struct Config {
+    /// The Unix socket on which CSI is served.
+    pub endpoint: PathBuf,
+    /// The cluster managers, as `host:port`.
+    pub managers: Vec<String>,
+    /// Where health and metrics are served, if at all.
+    pub admin_listen: Option<SocketAddr>,
+    /// The most volumes that are published to one node; 0 for any number.
+    pub volumes_per_node: u32,
+}
+
+/// Runs the plugin until `stop`.
+///
+/// # Errors
+/// A socket cannot be created, or an address is invalid.
+pub async fn run(config: Config, stop: CancellationToken) -> io::Result<()> {
+    let mut registry = Default::default();
+    let service = service::Service {
+        managers: Managers::new(&config.managers).map_err(io::Error::other)?,
+        calls: Calls::new(&mut registry),
+        volumes_per_node: config.volumes_per_node,
+    };
+    let admin = async {
+        let Some(listen) = config.admin_listen else { return Ok(()) };
+        quoin_service::admin::serve(listen, Arc::new(registry), Arc::new(|| Ok(())), stop.clone()).await
+    };
+    let csi = quoin_csi::serve(&config.endpoint, Routes::new(ControllerServer::new(service)), stop.clone());
+    tokio::try_join!(admin, csi).map(drop)
+}
+
+/// Calls a method of the managers.
+macro_rules! ask {
+    ($managers:expr, $method:ident, $request:expr) => {
+        $managers.call($request, |mut client, request| async move { client.$method(request).await })
+    };
+}
+use ask;
+
+/// The time that a call may spend waiting.
+struct Patience(Instant);
+
+impl Patience {
+    fn new() -> Self {
+        Self(Instant::now() + WAIT_MAX)
+    }
+
+    /// Pauses before the next look, or tells the sidecar to call again.
+    async fn pause(&self, why: &str) -> Result<()> {
+        if Instant::now() >= self.0 {
+            return Err(Status::aborted(format!("still under way: {why}")));
+        }
+        tokio::time::sleep(LOOK_AGAIN).await;
+        Ok(())
+    }
+}
+
+/// `None` instead of `NOT_FOUND`.
+fn if_found<T>(result: Result<T>) -> Result<Option<T>> {
+    match result {
+        Err(status) if status.code() == Code::NotFound => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+/// The managers refuse to create something for lack of nodes, quota or room.
+fn exhausted(status: Status) -> Status {
+    match status.code() {
+        Code::FailedPrecondition => Status::resource_exhausted(status.message()),
+        _ => status,
+    }
+}

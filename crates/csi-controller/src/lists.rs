@@ -1,0 +1,132 @@
+//! Describes and lists volumes, and says how large the next one can be.
+
+use crate::ask;
+use crate::parameters::Parameters;
+use quoin_api::v1 as api;
+use quoin_csi::v1::*;
+use quoin_csi::{Access, TOPOLOGY_ATTACH, VolumeHandle};
+use quoin_rpc::Managers;
+use tonic::{Result, Status};
+
+const TOKEN_PREFIX: &str = "after-";
+/// The most entries in an answer, which keeps it below the 4 MiB that gRPC clients accept.
+const ENTRIES_MAX: usize = 2000;
+
+/// The part of a list that a request asks for. Ids only rise, so a token stays valid whatever is created or deleted.
+#[derive(Clone, Copy)]
+pub(crate) struct Page {
+    pub(crate) after: u64,
+    pub(crate) size: usize,
+}
+
+impl Page {
+    pub(crate) fn read(max_entries: i32, token: &str) -> Result<Self> {
+        let size = usize::try_from(max_entries)
+            .map_err(|_| Status::invalid_argument("`max_entries` is negative"))?;
+        let after = if token.is_empty() {
+            Some(0)
+        } else {
+            token.strip_prefix(TOKEN_PREFIX).and_then(|id| id.parse().ok())
+        };
+        let after =
+            after.ok_or_else(|| Status::aborted("`starting_token` is not valid: start again without one"))?;
+        Ok(Self { after, size: if size == 0 { ENTRIES_MAX } else { size.min(ENTRIES_MAX) } })
+    }
+
+    /// The token of the page after this id; none for 0.
+    pub(crate) fn token(after: u64) -> String {
+        if after == 0 { String::new() } else { format!("{TOKEN_PREFIX}{after}") }
+    }
+
+    /// The entries that `entry` makes of living volumes, and the next token.
+    pub(crate) async fn of_volumes<T>(
+        self,
+        managers: &Managers,
+        asked: api::ListVolumesRequest,
+        entry: impl Fn(&api::Volume) -> Option<T>,
+    ) -> Result<(Vec<T>, String)> {
+        let (mut entries, mut after) = (Vec::new(), self.after);
+        loop {
+            let page =
+                ask!(managers, list_volumes, api::ListVolumesRequest { page_size: u32::MAX, after, ..asked })
+                    .await?;
+            for volume in page.volumes.iter().filter(|volume| volume.state() != api::VolumeState::Deleting) {
+                match entry(volume) {
+                    Some(_) if entries.len() == self.size => {
+                        return Ok((entries, Self::token(volume.id - 1)));
+                    }
+                    found => entries.extend(found),
+                }
+            }
+            if page.next == 0 {
+                return Ok((entries, String::new()));
+            }
+            after = page.next;
+        }
+    }
+}
+
+pub(crate) fn described(volume: &api::Volume) -> Volume {
+    Volume {
+        volume_id: VolumeHandle::from(volume.reference()).to_string(),
+        capacity_bytes: volume.size_bytes.cast_signed(),
+        accessible_topology: vec![Topology {
+            segments: [(TOPOLOGY_ATTACH.to_owned(), "true".to_owned())].into(),
+        }],
+        ..Volume::default()
+    }
+}
+
+pub(crate) fn can_attach(topology: &Topology) -> bool {
+    topology.segments.get(TOPOLOGY_ATTACH).is_none_or(|value| value == "true")
+}
+
+/// From the managers' state, whether or not the node answers: the attacher attaches again what is not listed.
+fn published_to(volume: &api::Volume) -> Vec<String> {
+    volume.publication.iter().map(|known| known.gateway.clone()).collect()
+}
+
+pub(crate) async fn volumes(managers: &Managers, asked: ListVolumesRequest) -> Result<ListVolumesResponse> {
+    let entry = |volume: &api::Volume| {
+        let status = list_volumes_response::VolumeStatus { published_node_ids: published_to(volume) };
+        Some(list_volumes_response::Entry { volume: Some(described(volume)), status: Some(status) })
+    };
+    let brief = api::ListVolumesRequest { without_segments: true, ..Default::default() };
+    let (entries, next_token) =
+        Page::read(asked.max_entries, &asked.starting_token)?.of_volumes(managers, brief, entry).await?;
+    Ok(ListVolumesResponse { entries, next_token })
+}
+
+pub(crate) async fn volume(
+    managers: &Managers,
+    asked: ControllerGetVolumeRequest,
+) -> Result<ControllerGetVolumeResponse> {
+    let volume = VolumeHandle::of_request(&asked.volume_id)?.get(managers).await?;
+    let status = controller_get_volume_response::VolumeStatus { published_node_ids: published_to(&volume) };
+    Ok(ControllerGetVolumeResponse { volume: Some(described(&volume)), status: Some(status) })
+}
+
+pub(crate) async fn capacity(managers: &Managers, asked: GetCapacityRequest) -> Result<GetCapacityResponse> {
+    // With no capacity for a wrong class, its pods would never be scheduled, and nobody would see what CreateVolume
+    // has to say about it.
+    let wanted = Parameters::read(&asked.parameters, &Default::default()).unwrap_or_default();
+    // The provisioner asks with a capability that has no mode.
+    let mut named =
+        asked.volume_capabilities.iter().filter(|one| one.access_mode.is_some_and(|access| access.mode != 0));
+    if named.any(|one| Access::of(Some(one)).is_err())
+        || !asked.accessible_topology.as_ref().is_none_or(can_attach)
+    {
+        return Ok(GetCapacityResponse::default());
+    }
+    let like = api::GetCapacityRequest {
+        replicas: wanted.replicas.unwrap_or_default(),
+        placement: wanted.placement,
+        name: "pvc-".to_owned(),
+    };
+    let bytes = ask!(managers, get_capacity, like).await?.bytes.cast_signed();
+    Ok(GetCapacityResponse {
+        available_capacity: bytes,
+        maximum_volume_size: Some(bytes),
+        minimum_volume_size: None,
+    })
+}

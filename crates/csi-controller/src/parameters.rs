@@ -1,0 +1,156 @@
+//! The parameters of StorageClasses and VolumeAttributesClasses, and requested sizes.
+
+use quoin_api::v1::{Placement, Volume};
+use quoin_cluster::{Labels, Refusal, rules};
+use quoin_csi::v1::CapacityRange;
+use quoin_types::limits::VOLUME_BYTES_MAX;
+use quoin_types::{BLOCK_BYTES, Durability};
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+use std::str::FromStr;
+use tonic::{Result, Status};
+
+const ALL: [&str; 5] = ["replicas", "durability", "minReplicas", "on", "local"];
+const MUTABLE: [&str; 2] = ["replicas", "durability"];
+
+/// What a class asks for.
+#[derive(Default, PartialEq, Debug)]
+pub(crate) struct Parameters {
+    pub(crate) replicas: Option<u32>,
+    pub(crate) durability: Option<Durability>,
+    pub(crate) min_replicas: Option<u32>,
+    pub(crate) placement: Option<Placement>,
+}
+
+impl Parameters {
+    /// The mutable ones win.
+    pub(crate) fn read(fixed: &BTreeMap<String, String>, mutable: &BTreeMap<String, String>) -> Result<Self> {
+        check_keys(fixed, &ALL, "a StorageClass")?;
+        check_keys(mutable, &MUTABLE, "a VolumeAttributesClass")?;
+        let given = |key| mutable.get_key_value(key).or_else(|| fixed.get_key_value(key));
+        let placement = Placement {
+            on: given("on").map(|(_, text)| labels(text)).transpose()?.unwrap_or_default(),
+            local: parse(given("local"), "true or false")?.unwrap_or(false),
+        };
+        let read = Self {
+            replicas: parse(given("replicas"), "a number")?,
+            durability: parse(given("durability"), "flush or write-through")?,
+            min_replicas: parse(given("minReplicas"), "a number")?,
+            placement: Some(placement).filter(|wanted| *wanted != Placement::default()),
+        };
+        let replicas = read.replicas.unwrap_or(rules::REPLICAS_DEFAULT);
+        valid(rules::check_replicas(replicas).and(rules::check_min_replicas(read.min_replicas, replicas)))?;
+        Ok(read)
+    }
+
+    /// Whether a volume has everything that was asked for explicitly.
+    pub(crate) fn fit(&self, volume: &Volume) -> bool {
+        self.replicas.is_none_or(|replicas| replicas == volume.replicas)
+            && self.durability.is_none_or(|durability| durability == volume.durability().or_default())
+            && self.min_replicas.is_none_or(|min| min == volume.min_replicas)
+            && (self.placement.is_none() || self.placement == volume.placement)
+    }
+}
+
+/// Refuses unknown keys, except those that the sidecars add.
+pub(crate) fn check_keys(given: &BTreeMap<String, String>, known: &[&str], class: &str) -> Result<()> {
+    let is_unknown =
+        |key: &&String| !known.contains(&key.as_str()) && !key.starts_with("csi.storage.k8s.io/");
+    let Some(key) = given.keys().find(is_unknown) else { return Ok(()) };
+    let known = if known.is_empty() { "none".to_owned() } else { known.join(", ") };
+    Err(Status::invalid_argument(format!("unknown parameter {key:?}: {class} of Quoin takes {known}")))
+}
+
+fn parse<T: FromStr>(given: Option<(&String, &String)>, expected: &str) -> Result<Option<T>> {
+    let Some((key, value)) = given else { return Ok(None) };
+    let refused =
+        |_| Status::invalid_argument(format!("the parameter `{key}` must be {expected}, not {value:?}"));
+    value.trim().parse().map(Some).map_err(refused)
+}
+
+fn labels(text: &str) -> Result<Labels> {
+    let refused = || {
+        Status::invalid_argument(format!(
+            "the parameter `on` must be like ssd=true,rack=7, with each key once, not {text:?}"
+        ))
+    };
+    let mut labels = Labels::new();
+    for pair in text.split(',').filter(|pair| !pair.trim().is_empty()) {
+        let (key, value) = pair.split_once('=').ok_or_else(refused)?;
+        if labels.insert(key.trim().to_owned(), value.trim().to_owned()).is_some() {
+            return Err(refused());
+        }
+    }
+    valid(rules::check_labels(&labels)).map(|()| labels)
+}
+
+pub(crate) fn valid(checked: Result<(), Refusal>) -> Result<()> {
+    checked.map_err(|refusal| Status::invalid_argument(format!("{refusal}: {}", refusal.hint())))
+}
+
+/// The sizes that a volume can have within a requested range. Both ends are whole blocks.
+pub(crate) fn sizes(range: CapacityRange) -> Result<RangeInclusive<u64>> {
+    let (Ok(required), Ok(limit)) = (u64::try_from(range.required_bytes), u64::try_from(range.limit_bytes))
+    else {
+        return Err(Status::invalid_argument("a size cannot be negative"));
+    };
+    let limit = if limit == 0 { VOLUME_BYTES_MAX } else { limit.min(VOLUME_BYTES_MAX) };
+    let sizes = required.max(1).next_multiple_of(BLOCK_BYTES)..=limit - limit % BLOCK_BYTES;
+    if sizes.is_empty() {
+        return Err(Status::out_of_range(format!(
+            "no volume can have at least {required} and at most {limit} bytes: sizes are multiples of 4096 bytes, up to 64 TiB"
+        )));
+    }
+    Ok(sizes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tonic::Code;
+
+    fn read(fixed: &[(&str, &str)], mutable: &[(&str, &str)]) -> Result<Parameters> {
+        let map = |pairs: &[(&str, &str)]| {
+            pairs.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect()
+        };
+        Parameters::read(&map(fixed), &map(mutable))
+    }
+
+    #[test]
+    fn mutable_parameters_win_and_wrong_ones_are_named() {
+        let fixed = [("replicas", "2"), ("on", "ssd=true, rack = 7\n"), ("csi.storage.k8s.io/pv/name", "x")];
+        let good = read(&fixed, &[("replicas", " 5")]).unwrap();
+        assert_eq!((good.replicas, good.placement.unwrap().on["rack"].as_str()), (Some(5), "7"));
+        for (wrong, named) in [
+            (("replica", "3"), "takes replicas,"),
+            (("replicas", "three"), "a number"),
+            (("replicas", "0"), "1 to 7"),
+            (("minReplicas", "4"), "minimum"),
+            (("durability", "always"), "write-through"),
+            (("local", "yes"), "true or false"),
+            (("on", "ssd"), "ssd=true"),
+            (("on", "a=1,a=2"), "once"),
+            (("on", "a=b c"), "label"),
+        ] {
+            let refused = read(&[wrong], &[]).unwrap_err();
+            assert!(
+                refused.code() == Code::InvalidArgument && refused.message().contains(named),
+                "{refused}"
+            );
+        }
+        assert!(read(&[], &[("local", "true")]).unwrap_err().message().contains("VolumeAttributesClass"));
+    }
+
+    #[test]
+    fn sizes_are_whole_blocks_within_the_range() {
+        let of = |required_bytes, limit_bytes| {
+            sizes(CapacityRange { required_bytes, limit_bytes }).map_err(|status| status.code())
+        };
+        assert_eq!(of(4097, 13_000), Ok(8192..=12_288));
+        assert_eq!(of(0, 0), Ok(4096..=VOLUME_BYTES_MAX));
+        for (required, limit) in [(4097, 8000), (8192, 4096), (i64::MAX, 0), (0, 1)] {
+            assert_eq!(of(required, limit), Err(Code::OutOfRange));
+        }
+        assert_eq!(of(-1, 0), Err(Code::InvalidArgument));
+    }
+}

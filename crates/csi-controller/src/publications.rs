@@ -1,0 +1,40 @@
+//! Gives volumes to nodes, and takes them away.
+
+use crate::{Patience, ask};
+use quoin_api::v1 as api;
+use quoin_csi::v1::*;
+use quoin_csi::{Access, VolumeHandle, required};
+use quoin_rpc::Managers;
+use tonic::Result;
+
+pub(crate) async fn publish(
+    managers: Managers,
+    asked: ControllerPublishVolumeRequest,
+    volumes_max: u32,
+) -> Result<ControllerPublishVolumeResponse> {
+    let publication = api::PublishVolumeRequest {
+        gateway: required(&asked.node_id, "node_id")?.to_owned(),
+        read_only: Access::of(asked.volume_capability.as_ref())?.is_read_only() || asked.readonly,
+        volume: Some(VolumeHandle::of_request(&asked.volume_id)?.into()),
+        sets_content: true,
+        volumes_max,
+    };
+    ask!(managers, publish_volume, publication).await?;
+    Ok(ControllerPublishVolumeResponse::default())
+}
+
+/// Succeeds only when the node can neither read nor write, whether or not it answers.
+pub(crate) async fn unpublish(
+    managers: Managers,
+    asked: ControllerUnpublishVolumeRequest,
+) -> Result<ControllerUnpublishVolumeResponse> {
+    if let Some(handle) = VolumeHandle::parse(required(&asked.volume_id, "volume_id")?) {
+        let fence =
+            api::FenceRequest { volume: Some(handle.into()), gateway: asked.node_id, if_silent: false };
+        let patience = Patience::new();
+        while let api::FenceReply { done: false, detail } = ask!(managers, fence, fence.clone()).await? {
+            patience.pause(&format!("the node is not shut out yet: {detail}")).await?;
+        }
+    }
+    Ok(ControllerUnpublishVolumeResponse {})
+}

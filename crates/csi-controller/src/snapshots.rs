@@ -1,0 +1,121 @@
+//! Creates, lists and deletes snapshots.
+
+use crate::lists::Page;
+use crate::parameters::check_keys;
+use crate::{Patience, ask, exhausted, if_found, names};
+use quoin_api::v1 as api;
+use quoin_cluster::rules;
+use quoin_csi::v1::*;
+use quoin_csi::{SnapshotHandle, VolumeHandle, required};
+use quoin_rpc::Managers;
+use quoin_types::SnapshotId;
+use std::time::{Duration, UNIX_EPOCH};
+use tonic::{Code, Result, Status};
+
+pub(crate) async fn create(
+    managers: Managers,
+    asked: CreateSnapshotRequest,
+) -> Result<CreateSnapshotResponse> {
+    let name = names::name(&asked.name, rules::check_snapshot_name)?;
+    check_keys(&asked.parameters, &[], "a VolumeSnapshotClass")?;
+    let source = VolumeHandle::of_request(&asked.source_volume_id)?;
+    let named = api::ListSnapshotsRequest { name: name.clone(), ..Default::default() };
+    let namesakes = ask!(managers, list_snapshots, named).await?.snapshots;
+    if !namesakes.is_empty() && namesakes.iter().all(|known| known.volume != Some(source.into())) {
+        return Err(Status::already_exists(format!("another volume has a snapshot named `{name}`")));
+    }
+    let patience = Patience::new();
+    loop {
+        let volume = source.get(&managers).await?;
+        match volume.snapshots.iter().find(|known| known.name == name).map(|known| described(source, known)) {
+            Some(snapshot) if snapshot.ready_to_use => {
+                return Ok(CreateSnapshotResponse { snapshot: Some(snapshot) });
+            }
+            Some(_) => {}
+            // Also if it has ended with the attachment that was taking it.
+            None => begin(&managers, volume.name, name.clone()).await?,
+        }
+        patience.pause("the snapshot needs the volume's gateway and a majority of its copies").await?;
+    }
+}
+
+async fn begin(managers: &Managers, volume: String, name: String) -> Result<()> {
+    match ask!(managers, create_snapshot, api::CreateSnapshotRequest { volume, name, no_wait: true }).await {
+        Err(status) if status.code() != Code::AlreadyExists => Err(exhausted(status)),
+        _ => Ok(()),
+    }
+}
+
+pub(crate) async fn delete(
+    managers: Managers,
+    asked: DeleteSnapshotRequest,
+) -> Result<DeleteSnapshotResponse> {
+    if let Some((volume, snapshot)) = find(&managers, &asked.snapshot_id).await? {
+        if_found(
+            ask!(
+                managers,
+                delete_snapshot,
+                api::DeleteSnapshotRequest { volume: volume.name, name: snapshot.name }
+            )
+            .await,
+        )?;
+    }
+    Ok(DeleteSnapshotResponse {})
+}
+
+pub(crate) async fn get(managers: &Managers, asked: GetSnapshotRequest) -> Result<GetSnapshotResponse> {
+    let found = find(managers, &asked.snapshot_id).await?;
+    let (volume, snapshot) =
+        found.ok_or_else(|| Status::not_found(format!("there is no snapshot {:?}", asked.snapshot_id)))?;
+    Ok(GetSnapshotResponse { snapshot: Some(described(volume.reference().into(), &snapshot)) })
+}
+
+async fn find(managers: &Managers, id: &str) -> Result<Option<(api::Volume, api::Snapshot)>> {
+    let Some(handle) = SnapshotHandle::parse(required(id, "snapshot_id")?) else { return Ok(None) };
+    let Some(volume) = if_found(handle.volume.get(managers).await)? else { return Ok(None) };
+    let snapshot = volume.snapshots.iter().find(|known| known.id == handle.snapshot.0).cloned();
+    Ok(snapshot.map(|snapshot| (volume, snapshot)))
+}
+
+pub(crate) async fn list(managers: &Managers, asked: ListSnapshotsRequest) -> Result<ListSnapshotsResponse> {
+    let page = Page::read(asked.max_entries, &asked.starting_token)?;
+    let (snapshots, next) = match (asked.snapshot_id.as_str(), asked.source_volume_id.as_str()) {
+        ("", "") => of_all(managers, page).await?,
+        ("", source) => of_volume(managers, source, page).await?,
+        (id, source) => {
+            let found =
+                find(managers, id).await?.map(|(volume, one)| described(volume.reference().into(), &one));
+            (found.into_iter().filter(|one| source.is_empty() || one.source_volume_id == source).collect(), 0)
+        }
+    };
+    let entries = snapshots.into_iter().map(|one| list_snapshots_response::Entry { snapshot: Some(one) });
+    Ok(ListSnapshotsResponse { entries: entries.collect(), next_token: Page::token(next) })
+}
+
+async fn of_all(managers: &Managers, page: Page) -> Result<(Vec<Snapshot>, u64)> {
+    let asked =
+        api::ListSnapshotsRequest { name: String::new(), page_size: page.size as u32, after: page.after };
+    let listed = ask!(managers, list_snapshots, asked).await?;
+    let snapshots =
+        listed.snapshots.into_iter().filter_map(|one| Some(described(one.volume?.into(), &one.snapshot?)));
+    Ok((snapshots.collect(), listed.next))
+}
+
+async fn of_volume(managers: &Managers, source: &str, page: Page) -> Result<(Vec<Snapshot>, u64)> {
+    let Some(source) = VolumeHandle::parse(source) else { return Ok(Default::default()) };
+    let volume = if_found(source.get(managers).await)?.unwrap_or_default();
+    let mut rest = volume.snapshots.iter().filter(|one| one.id > page.after);
+    let snapshots = rest.by_ref().take(page.size).map(|one| described(source, one)).collect();
+    Ok((snapshots, rest.next().map_or(0, |one| one.id - 1)))
+}
+
+fn described(volume: VolumeHandle, snapshot: &api::Snapshot) -> Snapshot {
+    Snapshot {
+        snapshot_id: SnapshotHandle { volume, snapshot: SnapshotId(snapshot.id) }.to_string(),
+        source_volume_id: volume.to_string(),
+        size_bytes: snapshot.size_bytes.cast_signed(),
+        creation_time: Some((UNIX_EPOCH + Duration::from_millis(snapshot.created_unix_ms)).into()),
+        ready_to_use: snapshot.state() == api::SnapshotState::Ready,
+        ..Snapshot::default()
+    }
+}

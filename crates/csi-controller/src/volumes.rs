@@ -1,0 +1,205 @@
+//! Creates, grows, modifies and deletes volumes.
+
+use crate::parameters::{Parameters, sizes, valid};
+use crate::{Patience, ask, exhausted, if_found, lists, names};
+use quoin_api::v1 as api;
+use quoin_cluster::rules;
+use quoin_csi::v1::*;
+use quoin_csi::{Access, VolumeHandle, required};
+use quoin_rpc::Managers;
+use tonic::{Code, Result, Status};
+
+/// The size of a volume whose request names none.
+const SIZE_DEFAULT: u64 = 1 << 30;
+/// The smallest devices on which `mkfs` makes a filesystem with a journal.
+const EXT4_BYTES_MIN: u64 = 8 << 20;
+const XFS_BYTES_MIN: u64 = 300 << 20;
+
+pub(crate) async fn create(managers: Managers, asked: CreateVolumeRequest) -> Result<CreateVolumeResponse> {
+    let parameters = Parameters::read(&asked.parameters, &asked.mutable_parameters)?;
+    let wanted = wanted(&asked, &parameters)?;
+    let mut volume = find_or_create(&managers, wanted).await?;
+    let has_size = sizes(asked.capacity_range.unwrap_or_default())?.contains(&volume.size_bytes);
+    if !has_size || !parameters.fit(&volume) || !volume.guarded {
+        return Err(Status::already_exists(format!(
+            "volume `{}` already exists, with another size or other settings",
+            volume.name
+        )));
+    }
+    let patience = Patience::new();
+    while volume.state() != api::VolumeState::Ready {
+        patience.pause("storage nodes have not created all copies yet").await?;
+        volume = VolumeHandle::from(volume.reference()).get(&managers).await?;
+    }
+    Ok(CreateVolumeResponse { volume: Some(lists::described(&volume)) })
+}
+
+fn wanted(asked: &CreateVolumeRequest, parameters: &Parameters) -> Result<api::CreateVolumeRequest> {
+    let name = names::name(&asked.name, rules::check_volume_name)?;
+    let size_bytes = size(asked)?;
+    if asked.volume_content_source.is_some() {
+        return Err(Status::invalid_argument(
+            "Quoin cannot create a volume from a snapshot or another volume: remove `dataSource`",
+        ));
+    }
+    let requisite = asked.accessibility_requirements.as_ref().map_or(&[][..], |wanted| &wanted.requisite);
+    if !requisite.is_empty() && !requisite.iter().any(lists::can_attach) {
+        return Err(Status::resource_exhausted(
+            "none of the requested nodes can attach volumes: they need the kernel module nbd",
+        ));
+    }
+    Ok(api::CreateVolumeRequest {
+        name,
+        size_bytes,
+        replicas: parameters.replicas.unwrap_or_default(),
+        durability: parameters.durability.map(api::Durability::from).unwrap_or_default().into(),
+        segment_bytes: 0,
+        min_replicas: parameters.min_replicas.unwrap_or_default(),
+        placement: parameters.placement.clone(),
+        labels: names::labels(&asked.parameters),
+        guarded: true,
+    })
+}
+
+/// The smallest size that the request and its filesystems allow.
+fn size(asked: &CreateVolumeRequest) -> Result<u64> {
+    let mounts = accesses(&asked.volume_capabilities)?.into_iter().filter_map(|access| access.mount);
+    let needed = mounts
+        .map(|mount| if mount.filesystem == "xfs" { XFS_BYTES_MIN } else { EXT4_BYTES_MIN })
+        .max()
+        .unwrap_or(0);
+    let range = asked.capacity_range.unwrap_or_default();
+    let (least, most) = sizes(range)?.into_inner();
+    if needed > most {
+        return Err(Status::out_of_range(format!("this filesystem needs at least {} MiB", needed >> 20)));
+    }
+    Ok(if range.required_bytes == 0 { SIZE_DEFAULT.min(most) } else { least.max(needed) })
+}
+
+fn accesses(capabilities: &[VolumeCapability]) -> Result<Vec<Access>> {
+    if capabilities.is_empty() {
+        return Err(Status::invalid_argument("`volume_capabilities` is missing"));
+    }
+    capabilities.iter().map(|capability| Access::of(Some(capability))).collect()
+}
+
+/// Looks first, so that a retry finds its volume even if the cluster is full by now.
+async fn find_or_create(managers: &Managers, wanted: api::CreateVolumeRequest) -> Result<api::Volume> {
+    let named = api::GetVolumeRequest { name: wanted.name.clone(), volume: None };
+    if let Some(volume) = if_found(ask!(managers, get_volume, named.clone()).await)? {
+        return Ok(volume);
+    }
+    let like = api::GetCapacityRequest {
+        replicas: wanted.replicas,
+        placement: wanted.placement.clone(),
+        name: wanted.name.clone(),
+    };
+    if ask!(managers, get_capacity, like).await?.full {
+        return Err(Status::resource_exhausted(
+            "too few of Quoin's storage nodes have free space: add disks, or delete data",
+        ));
+    }
+    match ask!(managers, create_volume, wanted).await {
+        Err(status) if status.code() == Code::AlreadyExists => ask!(managers, get_volume, named).await,
+        created => created.map_err(exhausted),
+    }
+}
+
+pub(crate) async fn delete(managers: Managers, asked: DeleteVolumeRequest) -> Result<DeleteVolumeResponse> {
+    if let Some(handle) = VolumeHandle::parse(required(&asked.volume_id, "volume_id")?) {
+        let unused = api::DeleteVolumeRequest { unused: Some(handle.into()), ..Default::default() };
+        if_found(ask!(managers, delete_volume, unused).await)?;
+    }
+    Ok(DeleteVolumeResponse {})
+}
+
+pub(crate) async fn expand(
+    managers: Managers,
+    asked: ControllerExpandVolumeRequest,
+) -> Result<ControllerExpandVolumeResponse> {
+    let range =
+        asked.capacity_range.ok_or_else(|| Status::invalid_argument("`capacity_range` is missing"))?;
+    asked.volume_capability.as_ref().map(|capability| Access::of(Some(capability))).transpose()?;
+    let (handle, size_bytes) = (VolumeHandle::of_request(&asked.volume_id)?, *sizes(range)?.start());
+    let mut volume = handle.get(&managers).await?;
+    if volume.size_bytes < size_bytes {
+        let resize = api::ResizeVolumeRequest { name: volume.name, size_bytes };
+        // To the resizer, FAILED_PRECONDITION would mean that the volume can only grow while no pod uses it.
+        volume = ask!(managers, resize_volume, resize).await.map_err(exhausted)?;
+    }
+    let patience = Patience::new();
+    while volume.size_bytes < size_bytes {
+        patience.pause("storage nodes have not created all new copies yet").await?;
+        volume = handle.get(&managers).await?;
+    }
+    Ok(ControllerExpandVolumeResponse {
+        capacity_bytes: volume.size_bytes.cast_signed(),
+        node_expansion_required: true,
+    })
+}
+
+/// `INVALID_ARGUMENT` promises that nothing was changed, so what can be refused comes first.
+pub(crate) async fn modify(
+    managers: Managers,
+    asked: ControllerModifyVolumeRequest,
+) -> Result<ControllerModifyVolumeResponse> {
+    let handle = VolumeHandle::of_request(&asked.volume_id)?;
+    let mut volume = handle.get(&managers).await?;
+    let wanted = Parameters::read(&Default::default(), &asked.mutable_parameters)?;
+    if let Some(replicas) = wanted.replicas.filter(|replicas| *replicas != volume.replicas) {
+        valid(rules::check_min_replicas(Some(volume.min_replicas).filter(|min| *min > 0), replicas))?;
+        volume =
+            ask!(managers, set_replicas, api::SetReplicasRequest { volume: volume.name, replicas }).await?;
+    }
+    if let Some(durability) =
+        wanted.durability.map(api::Durability::from).filter(|new| *new != volume.durability())
+    {
+        let change = api::ModifyVolumeRequest {
+            volume: Some(handle.into()),
+            durability: durability.into(),
+            ..Default::default()
+        };
+        ask!(managers, modify_volume, change).await?;
+    }
+    let patience = Patience::new();
+    while wanted.replicas.is_some_and(|replicas| !has_reached(&volume, replicas)) {
+        patience.pause("copies are being added or removed; `quoin volume show` shows the progress").await?;
+        volume = handle.get(&managers).await?;
+    }
+    Ok(ControllerModifyVolumeResponse {})
+}
+
+fn has_reached(volume: &api::Volume, replicas: u32) -> bool {
+    let mut changes = volume.segments.iter().filter_map(|segment| segment.change.as_ref());
+    volume.replicas == replicas && changes.all(|change| change.add.len() == change.remove.len())
+}
+
+pub(crate) async fn validate(
+    managers: &Managers,
+    asked: ValidateVolumeCapabilitiesRequest,
+) -> Result<ValidateVolumeCapabilitiesResponse> {
+    let ValidateVolumeCapabilitiesRequest {
+        volume_id,
+        volume_context,
+        volume_capabilities,
+        parameters,
+        mutable_parameters,
+    } = asked;
+    let supported = match accesses(&volume_capabilities) {
+        Err(missing) if volume_capabilities.is_empty() => return Err(missing),
+        checked => checked.and_then(|_| Parameters::read(&parameters, &mutable_parameters)),
+    };
+    let volume = VolumeHandle::of_request(&volume_id)?.get(managers).await?;
+    let message = match supported {
+        Ok(wanted) if wanted.fit(&volume) => String::new(),
+        Ok(_) => format!("volume `{}` has other settings", volume.name),
+        Err(status) => status.message().to_owned(),
+    };
+    let confirmed = validate_volume_capabilities_response::Confirmed {
+        volume_context,
+        volume_capabilities,
+        parameters,
+        mutable_parameters,
+    };
+    Ok(ValidateVolumeCapabilitiesResponse { confirmed: message.is_empty().then_some(confirmed), message })
+}

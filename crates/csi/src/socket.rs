@@ -1,0 +1,35 @@
+//! The Unix socket of a plugin.
+
+use crate::identity::Identity;
+use crate::v1::identity_server::IdentityServer;
+use std::os::unix::fs::FileTypeExt;
+use std::path::Path;
+use std::{fs, io};
+use tokio::net::UnixListener;
+use tokio_stream::wrappers::UnixListenerStream;
+use tokio_util::sync::CancellationToken;
+use tonic::service::Routes;
+use tonic::transport::Server;
+
+/// Serves a plugin's service and the identity service until `stop`, and then finishes the calls under way. Replaces the
+/// socket of an earlier process. Leaves its own behind, because the path may belong to a successor by then.
+///
+/// # Errors
+/// The socket cannot be created.
+pub async fn serve(path: &Path, plugin: Routes, stop: CancellationToken) -> io::Result<()> {
+    let listener = listen(path)
+        .map_err(|error| io::Error::new(error.kind(), format!("the socket {}: {error}", path.display())))?;
+    tracing::info!(socket = %path.display(), "serving CSI");
+    let server = Server::builder().add_routes(plugin).add_service(IdentityServer::new(Identity));
+    let served =
+        server.serve_with_incoming_shutdown(UnixListenerStream::new(listener), stop.cancelled_owned());
+    served.await.map_err(io::Error::other)
+}
+
+fn listen(path: &Path) -> io::Result<UnixListener> {
+    path.parent().map(fs::create_dir_all).transpose()?;
+    if fs::symlink_metadata(path).is_ok_and(|found| found.file_type().is_socket()) {
+        fs::remove_file(path)?;
+    }
+    UnixListener::bind(path)
+}

@@ -1,0 +1,37 @@
+//! The options of `quoin csi controller`.
+
+use super::setting::{Endpoint, HostPort, List, LogFilter};
+use super::{Logging, Settings, options};
+use crate::failure::Failure;
+use quoin_csi_controller::Config;
+use quoin_service::logging::LogFormat;
+use std::net::SocketAddr;
+
+options! { CsiControllerOptions, CsiControllerSettings {
+    /// The socket on which CSI is served: unix:///PATH
+    endpoint: Endpoint = "CSI_ENDPOINT", "URI";
+    /// The cluster managers: HOST:PORT,HOST:PORT,…
+    managers: List<HostPort> = "QUOIN_MANAGERS", "LIST";
+    /// Where /healthz, /readyz and /metrics are served [default: nowhere]
+    admin_listen: SocketAddr = "QUOIN_ADMIN_LISTEN", "IP:PORT";
+    /// The most volumes that are published to one node; 0 for any number
+    volumes_per_node: u32 = "QUOIN_VOLUMES_PER_NODE", "N", default "0";
+    /// What is logged, for example info,quoin_csi=warn [default: RUST_LOG, or info]
+    log: LogFilter = "QUOIN_LOG", "FILTER";
+    /// The format of log lines: text or json
+    log_format: LogFormat = "QUOIN_LOG_FORMAT", "FORMAT", default "text";
+} }
+
+impl Settings for CsiControllerSettings {
+    type Config = Config;
+
+    fn resolve(&self) -> Result<(Config, Logging), Failure> {
+        let config = Config {
+            endpoint: self.endpoint.get()?.0,
+            managers: self.managers.get()?.0.into_iter().map(|address| address.0).collect(),
+            admin_listen: self.admin_listen.optional()?,
+            volumes_per_node: self.volumes_per_node.get()?,
+        };
+        Ok((config, Logging::of(&self.log, &self.log_format)?))
+    }
+}

@@ -1,0 +1,264 @@
+//! The CSI controller plugin, driven as Kubernetes' sidecars drive it.
+
+use crate::PATIENCE;
+use quoin_csi::v1::volume_capability::access_mode::Mode;
+use quoin_csi::v1::*;
+use quoin_e2e::csi::{Controller, at_least, call, capability};
+use quoin_e2e::network::Link;
+use quoin_e2e::{Nbd, Roles, clock, until};
+use std::collections::BTreeMap;
+use std::fmt::Debug;
+use tonic::{Code, Result};
+
+const SIZE: i64 = 64 << 20;
+
+fn start(roles: &Roles) -> Controller {
+    Controller::start(&roles.managers, &roles.beside("csi.sock"), &["--volumes-per-node", "1"])
+}
+
+fn block() -> VolumeCapability {
+    capability(None, Mode::SingleNodeWriter)
+}
+
+fn map(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
+    pairs.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect()
+}
+
+#[track_caller]
+fn refused(result: Result<impl Debug>, code: Code, words: &str) {
+    let status = result.unwrap_err();
+    assert!(status.code() == code && status.message().contains(words), "{status}");
+}
+
+/// All volumes with their nodes, read one per page.
+fn listed(plugin: &Controller) -> BTreeMap<String, Vec<String>> {
+    let (mut all, mut starting_token) = (BTreeMap::new(), String::new());
+    loop {
+        let page = call(plugin.client().list_volumes(ListVolumesRequest { max_entries: 1, starting_token }))
+            .unwrap();
+        assert!(page.entries.len() <= 1);
+        all.extend(
+            page.entries
+                .into_iter()
+                .map(|one| (one.volume.unwrap().volume_id, one.status.unwrap().published_node_ids)),
+        );
+        if page.next_token.is_empty() {
+            return all;
+        }
+        starting_token = page.next_token;
+    }
+}
+
+#[test]
+fn volumes_are_created_changed_and_deleted_and_wrong_requests_leave_nothing_behind() {
+    let mut roles = Roles::start();
+    roles.start_gateway("gateway-a");
+    let plugin = start(&roles);
+    let create = || plugin.create("pvc-1", SIZE, &block()).unwrap();
+    let [id, again] =
+        std::thread::scope(|scope| [(); 2].map(|()| scope.spawn(create)).map(|call| call.join().unwrap()));
+    assert_eq!(id, again);
+    wrong_volumes(&roles, &plugin);
+    assert_eq!(listed(&plugin), [(id.clone(), vec![])].into());
+
+    assert_eq!(plugin.expand(&id, (17 << 30) - 1).unwrap(), 17 << 30);
+    assert_eq!(plugin.expand(&id, SIZE).unwrap(), 17 << 30);
+    let modify = |pairs| {
+        call(plugin.client().controller_modify_volume(ControllerModifyVolumeRequest {
+            volume_id: id.clone(),
+            mutable_parameters: map(pairs),
+        }))
+    };
+    refused(modify(&[("replicas", "9")]), Code::InvalidArgument, "1 to 7");
+    modify(&[("replicas", "2"), ("durability", "write-through")]).unwrap();
+    let shown = roles.quoin(&["volume", "set", "pvc-1", "--label", "team=a", "--output", "json"]).ok().json();
+    assert!(
+        shown["replicas"] == 2
+            && shown["durability"] == "write-through"
+            && shown["csi_handle"] == id.as_str(),
+        "{shown}"
+    );
+    assert!(shown["labels"]["team"] == "a" && shown["created"].is_string(), "{shown}");
+    for (mode, replicas, holds) in [
+        (Mode::SingleNodeMultiWriter, "2", true),
+        (Mode::MultiNodeMultiWriter, "2", false),
+        (Mode::SingleNodeWriter, "3", false),
+    ] {
+        let asked = ValidateVolumeCapabilitiesRequest {
+            volume_id: id.clone(),
+            volume_capabilities: vec![capability(None, mode)],
+            parameters: map(&[("replicas", replicas)]),
+            ..Default::default()
+        };
+        assert_eq!(
+            call(plugin.client().validate_volume_capabilities(asked)).unwrap().confirmed.is_some(),
+            holds
+        );
+    }
+
+    let other = plugin.create("any text: ü", SIZE, &block()).unwrap();
+    snapshots(&plugin, &id, &other);
+    let of_another_cluster = format!("{}{}", "0".repeat(32), &other[32..]);
+    // The id of a volume that was deleted by hand must not name the next one with that name.
+    roles.quoin(&["volume", "delete", "pvc-1", "--yes"]).ok();
+    let next = create();
+    for gone in [&id, &of_another_cluster, "nonsense"] {
+        refused(plugin.publish(gone, "gateway-a", &block()), Code::NotFound, "volume");
+        plugin.unpublish(gone, "gateway-a").unwrap();
+        plugin.delete(gone).unwrap();
+    }
+    assert!(listed(&plugin).keys().eq([&other, &next]));
+    plugin.delete(&other).unwrap();
+    health(&mut roles, &plugin, &next);
+}
+
+fn wrong_volumes(roles: &Roles, plugin: &Controller) {
+    refused(plugin.create("pvc-1", 2 * SIZE, &block()), Code::AlreadyExists, "another size");
+    refused(plugin.create("", SIZE, &block()), Code::InvalidArgument, "name");
+    refused(plugin.create("pvc-2", 65 << 40, &block()), Code::OutOfRange, "64 TiB");
+    refused(
+        plugin.create("pvc-2", SIZE, &capability(None, Mode::MultiNodeMultiWriter)),
+        Code::InvalidArgument,
+        "ReadWriteOnce",
+    );
+    refused(
+        plugin.create("pvc-2", SIZE, &capability(Some("ntfs"), Mode::SingleNodeWriter)),
+        Code::InvalidArgument,
+        "ext4 or xfs",
+    );
+    for (parameter, code, words) in [
+        (("copies", "3"), Code::InvalidArgument, "takes replicas"),
+        (("on", "ssd=true"), Code::ResourceExhausted, "node-1 lacks the label"),
+    ] {
+        let asked = CreateVolumeRequest {
+            name: "pvc-2".to_owned(),
+            capacity_range: at_least(SIZE),
+            volume_capabilities: vec![block()],
+            parameters: map(&[parameter]),
+            ..Default::default()
+        };
+        refused(call(plugin.client().create_volume(asked)), code, words);
+    }
+    let capacity = |replicas| {
+        let asked = GetCapacityRequest { parameters: map(&[("replicas", replicas)]), ..Default::default() };
+        call(plugin.client().get_capacity(asked)).unwrap().available_capacity
+    };
+    assert!(capacity("4") == 0 && capacity("3") > SIZE && capacity("1") > 2 * capacity("3"));
+    roles.quoin(&["quota", "set", "pvc-", "65MiB"]).ok();
+    assert_eq!(capacity("3"), 1 << 20);
+    refused(plugin.create("pvc-2", SIZE, &block()), Code::ResourceExhausted, "quota");
+    roles.quoin(&["quota", "set", "pvc-", "1TiB"]).ok();
+    refused(
+        call(
+            plugin
+                .client()
+                .list_volumes(ListVolumesRequest { max_entries: 0, starting_token: "7".to_owned() }),
+        ),
+        Code::Aborted,
+        "starting_token",
+    );
+}
+
+fn snapshots(plugin: &Controller, id: &str, other: &str) {
+    let take = |source: &str, name: &str| {
+        let asked = CreateSnapshotRequest {
+            source_volume_id: source.to_owned(),
+            name: name.to_owned(),
+            ..Default::default()
+        };
+        call(plugin.client().create_snapshot(asked)).map(|answer| answer.snapshot.unwrap())
+    };
+    let taken = [take(other, &"long".repeat(32)).unwrap(), take(id, "a").unwrap(), take(id, "b").unwrap()];
+    assert!(taken.iter().all(|one| one.ready_to_use && one.creation_time.unwrap().seconds > 0));
+    assert_eq!(take(id, "a").unwrap(), taken[1]);
+    refused(take(other, "a"), Code::AlreadyExists, "another volume");
+    refused(plugin.delete(id), Code::FailedPrecondition, "has snapshots");
+    for (source, expected) in [("", &taken[..]), (id, &taken[1..])] {
+        let mut starting_token = String::new();
+        for one in expected {
+            let asked = ListSnapshotsRequest {
+                max_entries: 1,
+                starting_token,
+                source_volume_id: source.to_owned(),
+                ..Default::default()
+            };
+            let page = call(plugin.client().list_snapshots(asked)).unwrap();
+            assert!(page.entries.iter().flat_map(|entry| &entry.snapshot).eq([one]));
+            starting_token = page.next_token;
+        }
+        assert_eq!(starting_token, "");
+    }
+    let snapshot_id = || taken[0].snapshot_id.clone();
+    let get = || call(plugin.client().get_snapshot(GetSnapshotRequest { snapshot_id: snapshot_id() }));
+    assert_eq!(get().unwrap().snapshot.unwrap(), taken[0]);
+    for _ in 0..2 {
+        call(plugin.client().delete_snapshot(DeleteSnapshotRequest { snapshot_id: snapshot_id() })).unwrap();
+    }
+    refused(get(), Code::NotFound, "no snapshot");
+}
+
+fn health(roles: &mut Roles, plugin: &Controller, id: &str) {
+    let ill = || {
+        call(plugin.client().controller_list_volume_health(ControllerListVolumeHealthRequest::default()))
+            .map(|answer| answer.entries)
+    };
+    assert_eq!(ill().unwrap(), []);
+    for (node, reason) in [("node-1", "CopiesMissing"), ("node-2", "NoMajority")] {
+        roles.quoin(&["node", "show", node, "--in-sync"]).ok();
+        roles.terminate(node, PATIENCE);
+        until(reason, PATIENCE, || match &ill().unwrap()[..] {
+            [one] if one.volume_id == id && one.health_statuses[0].reason == reason => Ok(()),
+            others => Err(format!("{others:?}")),
+        });
+        assert!(roles.quoin(&["node", "show", node, "--in-sync"]).stderr.contains("not online"));
+    }
+    (1..=3).for_each(|number| roles.kill(&format!("manager-{number}")));
+    refused(plugin.delete(id), Code::Unavailable, "no cluster manager");
+}
+
+#[test]
+fn a_node_that_is_cut_off_can_neither_read_nor_write_once_its_volume_is_unpublished() {
+    let mut roles = Roles::start_on_network();
+    let (first, second) = (roles.start_gateway("gateway-a"), roles.start_gateway("gateway-b"));
+    let plugin = start(&roles);
+    let [id, other] = ["v", "w"].map(|name| plugin.create(name, SIZE, &block()).unwrap());
+    let reading = capability(None, Mode::SingleNodeReaderOnly);
+    assert!(Nbd::open(first, "v").err().unwrap().to_string().contains("not published"));
+    (0..2).for_each(|_| plugin.publish(&id, "gateway-a", &block()).unwrap());
+    refused(plugin.publish(&id, "gateway-a", &reading), Code::AlreadyExists, "other mode");
+    refused(plugin.publish(&other, "gateway-a", &block()), Code::ResourceExhausted, "limit");
+    refused(plugin.publish(&other, "nowhere", &block()), Code::NotFound, "nowhere");
+    refused(plugin.delete(&id), Code::FailedPrecondition, "gateway-a");
+    assert!(roles.quoin(&["volume", "delete", "v", "--yes"]).code(1).stderr.contains("published"));
+    let (mut reader, mut writer) = (Nbd::open(first, "v").unwrap(), Nbd::open(first, "v").unwrap());
+
+    // The gateway hears nothing of the fence, and still reaches all copies.
+    (1..=3)
+        .for_each(|number| roles.network().set("gateway-a", &format!("manager-{number}"), Link::PARTITION));
+    writer.write(0, &[1; 4096]).unwrap();
+    refused(plugin.publish(&id, "gateway-b", &block()), Code::FailedPrecondition, "gateway-a");
+    drop(plugin);
+    let plugin = start(&roles);
+    assert_eq!(listed(&plugin)[&id], ["gateway-a"]);
+    let begun = clock::now();
+    plugin.unpublish(&id, "gateway-a").unwrap();
+    println!("a gateway that is cut off was fenced in {:?}", begun.elapsed());
+    assert!(reader.read(0, 4096).is_err() && writer.write(0, &[2; 4096]).is_err());
+
+    plugin.publish(&id, "gateway-b", &reading).unwrap();
+    let mut next = Nbd::open(second, "v").unwrap();
+    assert!(next.write(0, &[3; 4096]).is_err() && next.trim(0, 65536).is_err());
+    assert_eq!(next.read(0, 4096).unwrap(), [1; 4096]);
+    roles.network().heal();
+    assert!(Nbd::open(first, "v").is_err());
+
+    let begun = clock::now();
+    roles.quoin(&["volume", "unpublish", "v"]).ok();
+    println!("one that answers in {:?}", begun.elapsed());
+    assert!(next.read(0, 4096).is_err());
+    roles.quoin(&["volume", "publish", "w", "gateway-b"]).ok();
+    roles.quoin(&["volume", "set", "v", "--unguarded"]).ok();
+    for volume in ["v", "w"] {
+        Nbd::open(second, volume).unwrap().write(0, &[4; 4096]).unwrap();
+    }
+}
