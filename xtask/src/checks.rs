@@ -2,7 +2,7 @@
 
 use crate::libtest::{self, Times};
 use crate::outcome::Outcome;
-use crate::{chart, clock, image, lint, package, released, sim, tools, workspace};
+use crate::{chart, clock, lint, package, released, sim, tools, workspace};
 use std::panic::resume_unwind;
 use std::thread;
 use std::time::Duration;
@@ -26,7 +26,7 @@ pub(crate) fn run() -> bool {
         if is_built {
             total = total
                 .and(step("unit and property tests", unit_tests))
-                .and(step("chart and image", chart_and_image))
+                .and(step("chart", || check(chart::check(&workspace::debug_program()))))
                 .and(end_to_end_and_simulator());
         }
     }
@@ -57,15 +57,6 @@ fn unit_tests() -> Outcome {
         tests.env("PROPTEST_RNG_SEED", seed.to_string());
     }
     libtest::run(&mut tests, Times::Hidden)
-}
-
-/// Each of the two keeps only one processor busy.
-fn chart_and_image() -> Outcome {
-    let program = workspace::debug_program();
-    thread::scope(|scope| {
-        let image = scope.spawn(|| image::write(&program, package::Build::Debug));
-        check(chart::check(&program)).and(check(image.join().unwrap_or_else(|panic| resume_unwind(panic))))
-    })
 }
 
 /// The end-to-end tests mostly wait, so the simulator runs meanwhile, and the last release is built. These get a

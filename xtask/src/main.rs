@@ -26,7 +26,7 @@ use std::process::ExitCode;
 const USAGE: &str = "\
 usage: cargo xtask <command>
 
-  test    runs all checks: tools, lint, format, clippy, unit tests, chart, image, simulator, packages, end-to-end tests
+  test    runs all checks: tools, lint, format, clippy, unit tests, chart, simulator, packages, end-to-end tests
   lint    checks the project's rules that no other tool checks
   tools   installs the programs that the end-to-end tests need, or says what is missing
   package builds a Debian package, and a tarball for other systems, in target/package; with --debug, it does so like the

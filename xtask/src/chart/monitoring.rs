@@ -18,10 +18,9 @@ pub(super) fn check(scratch: &Path) -> Result<(), String> {
 
     let queries = workspace::read(&rules)? + &workspace::read(&dashboard)?;
     let manual = workspace::read(&workspace::root().join("docs/operations/metrics.md"))?;
-    let (used, documented, crates) = (metrics(&queries), metrics(&manual), crate_sources()?);
+    let (used, documented, source) = (metrics(&queries), metrics(&manual), source()?);
     for name in &used {
-        let is_there = crates.iter().any(|source| registers(source, name));
-        ensure(is_there, &format!("no crate registers the metric {name}"))?;
+        ensure(registers(&source, name), &format!("no crate registers the metric {name}"))?;
         let is_documented = documented.contains(name) || documented.contains(registered_name(name));
         ensure(is_documented, &format!("docs/operations/metrics.md lacks {name}"))?;
     }
@@ -59,16 +58,10 @@ fn registers(source: &str, name: &str) -> bool {
     has(name) || name.match_indices('_').any(|(index, _)| has(&name[..index]) && has(&name[index + 1..]))
 }
 
-/// The source of each crate that has metrics.
-fn crate_sources() -> Result<Vec<String>, String> {
-    let dir = workspace::root().join("crates");
-    let mut sources = Vec::new();
-    for member in fs::read_dir(&dir).map_err(at(&dir))?.flatten().map(|entry| entry.path()) {
-        if workspace::read(&member.join("Cargo.toml")).is_ok_and(|text| text.contains("prometheus-client")) {
-            let mut files = Vec::new();
-            crate::lint::list(&member.join("src"), &mut files).map_err(at(&member))?;
-            sources.push(files.iter().map(|file| workspace::read(file)).collect::<Result<_, _>>()?);
-        }
-    }
-    Ok(sources)
+/// The source of the files that deal with metrics.
+fn source() -> Result<String, String> {
+    let (dir, mut files) = (workspace::root().join("crates"), Vec::new());
+    crate::lint::list(&dir, &mut files).map_err(at(&dir))?;
+    let texts = files.iter().filter_map(|file| fs::read_to_string(file).ok());
+    Ok(texts.filter(|text| text.contains("prometheus_client")).collect())
 }

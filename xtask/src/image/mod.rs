@@ -8,7 +8,6 @@ mod oci;
 use crate::package::{self, Build};
 use crate::workspace::{self, at};
 use std::fs;
-use std::path::Path;
 
 /// The name that the chart expects. No registry answers for it, so nobody else's image can take its place.
 const REPOSITORY: &str = "localhost/quoin";
@@ -18,15 +17,11 @@ const ENTRYPOINT: &str = "/usr/bin/quoin";
 
 /// Builds the program and the image.
 pub(crate) fn run(build: Build) -> Result<(), String> {
-    write(&package::portable::build(build)?, build)
-}
-
-/// Builds the image around a program.
-pub(crate) fn write(program: &Path, build: Build) -> Result<(), String> {
+    let program = package::portable::build(build)?;
     let dir = workspace::target().join("image");
     let (root, scratch) = (dir.join("files"), dir.join("scratch"));
     workspace::empty_dir(&dir)?;
-    files::write(&root, program, &scratch.join("packages"))?;
+    files::write(&root, &program, &scratch.join("packages"))?;
     let tag = match build {
         Build::Release => env!("CARGO_PKG_VERSION"),
         Build::Debug => concat!(env!("CARGO_PKG_VERSION"), "-debug"),
