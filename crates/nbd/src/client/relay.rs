@@ -87,7 +87,8 @@ struct Unanswered {
 /// because the kernel may repeat a request on another one.
 ///
 /// A repeated request is the same and has the same tag, which no other request gets before this one is answered. So if
-/// a different request arrives with that tag, the old one is forgotten.
+/// a different request arrives with that tag, the old one is forgotten. With an I/O scheduler, a repeated request may
+/// get another tag, and its entry stays. So a write to its range makes it forgotten, too.
 #[derive(Debug, Default)]
 pub struct CarriedOut(BTreeMap<u32, [u8; REQUEST_BYTES]>);
 
@@ -100,6 +101,10 @@ impl CarriedOut {
 
     /// Whether this request was already carried out before the kernel repeated it.
     fn take(&mut self, cookie: u64, header: &[u8; REQUEST_BYTES]) -> bool {
+        if header[6..8] == command::WRITE.to_be_bytes() {
+            let written = range(header);
+            self.0.retain(|_, done| range(done).end <= written.start || written.end <= range(done).start);
+        }
         self.0.remove(&tag(cookie)) == Some(without_cookie(header))
     }
 }
@@ -108,6 +113,12 @@ impl CarriedOut {
 /// `drivers/block/nbd.c`): one half, in the machine's own byte order. The other half is a counter.
 fn tag(cookie: u64) -> u32 {
     u64::from_ne_bytes(cookie.to_be_bytes()) as u32
+}
+
+fn range(header: &[u8; REQUEST_BYTES]) -> Range<u64> {
+    let mut fields = &header[16..];
+    let offset = fields.get_u64();
+    offset..offset.saturating_add(fields.get_u32().into())
 }
 
 fn without_cookie(header: &[u8; REQUEST_BYTES]) -> [u8; REQUEST_BYTES] {
@@ -353,6 +364,21 @@ mod tests {
 
     fn take(relay: &mut Relay, bytes: &[u8]) -> Result<Requests, RelayError> {
         relay.take_requests(&mut BytesMut::from(bytes), false, Duration::ZERO, &mut CarriedOut::default())
+    }
+
+    #[test]
+    fn zeroing_no_longer_counts_as_done_after_a_write_to_its_range() {
+        let header = |kind: u16, offset: u8| {
+            let mut header = [0; REQUEST_BYTES];
+            (header[7], header[23], header[27]) = (kind as u8, offset, 8);
+            header
+        };
+        for (offset, is_done) in [(0, true), (1, false), (15, false), (16, true)] {
+            let (mut carried_out, zeroing) = (CarriedOut::default(), header(command::WRITE_ZEROES, 8));
+            carried_out.note(0, &zeroing);
+            assert!(!carried_out.take(u64::MAX, &header(command::WRITE, offset)));
+            assert_eq!(carried_out.take(0, &zeroing), is_done, "{offset}");
+        }
     }
 
     #[test]
