@@ -13,13 +13,14 @@ use crate::Error;
 use crate::device::{Attached, Backend, Device, Places};
 use crate::link::Sockets;
 use crate::netlink::Control;
-use crate::netlink::message::{Change, Connect};
+use crate::netlink::message::Connect;
 use crate::origin::Origin;
 use crate::session::Options;
 use bytes::{Buf, Bytes};
 use quoin_nbd::client::{OpenedExport, REPLY_BEGINNING};
 use quoin_os::unread::has_read_all;
 use quoin_transport::Queue;
+use rustix::net::{Shutdown, shutdown, sockopt};
 use std::io::{self, Write};
 use std::os::fd::AsFd;
 use std::os::unix::net::UnixStream as StdUnixStream;
@@ -36,11 +37,10 @@ const LOOK_OFTEN: Duration = Duration::from_millis(1);
 pub(crate) const LOOK_AGAIN: Duration = Duration::from_millis(10);
 /// How long a device may take to go away after the kernel was told to detach it.
 const DETACH_MAX: Duration = Duration::from_secs(10);
+/// Room for the replies to a full queue of large reads.
+const LAST_REPLIES_BYTES: usize = 256 << 20;
 /// The kernel's default time-out for a request.
 pub const TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
-/// Replaces the default while a device changes hands. What the kernel sends after the old process has stopped reading is
-/// lost, and is only repeated after the time-out.
-pub(crate) const TIMEOUT_HAND_OVER: Duration = Duration::from_secs(1);
 
 /// A device of the kernel, and our ends of its connections.
 pub(crate) struct Connected {
@@ -101,9 +101,6 @@ pub(crate) async fn take_over(
 ) -> Result<Connected, Error> {
     let device = former.device;
     let backend = former.backend.to_string();
-    if places.timeout(device) == Some(TIMEOUT_HAND_OVER) {
-        control.change(device, &backend, Change::TimeoutS(TIMEOUT_DEFAULT.as_secs()))?;
-    }
     let mut connections = Vec::new();
     for _ in 0..count {
         let (kernel, ours) = pair().map_err(Error::io("create a socket pair"))?;
@@ -164,6 +161,15 @@ impl Outgoing {
         self.queue.push_payload(replies);
     }
 
+    /// Refuses further requests, and then sends everything queued. The kernel's next request makes it close the
+    /// connection, but it still reads what is in the socket by then. So that gets room for all replies at once.
+    pub(crate) async fn send_last(&mut self, kernel: &UnixStream) -> io::Result<()> {
+        // Without the permission for this, large replies are more likely to be too late.
+        let _ = sockopt::set_socket_send_buffer_size_force(kernel, LAST_REPLIES_BYTES);
+        shutdown(kernel, Shutdown::Read)?;
+        self.send_all(kernel).await
+    }
+
     /// Sends everything queued. If the caller gives up, the rest stays queued.
     pub(crate) async fn send_all(&mut self, kernel: &UnixStream) -> io::Result<()> {
         self.queue.send_all(kernel).await
@@ -185,11 +191,11 @@ impl Renewal {
         Self { control, device, backend, one_at_a_time }
     }
 
-    /// Changes the device, while this thread goes on serving it.
-    pub(crate) async fn change(&self, change: Change) -> Result<(), Error> {
+    /// Resizes the device, while this thread goes on serving it.
+    pub(crate) async fn resize(&self, size_bytes: u64) -> Result<(), Error> {
         let (control, device, backend) = (self.control.clone(), self.device, self.backend.clone());
         let told = spawn_blocking(move || {
-            control.lock().unwrap_or_else(PoisonError::into_inner).change(device, &backend, change)
+            control.lock().unwrap_or_else(PoisonError::into_inner).resize(device, &backend, size_bytes)
         });
         told.await.unwrap_or_else(|panic| std::panic::resume_unwind(panic.into_panic()))
     }

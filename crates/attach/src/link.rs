@@ -18,10 +18,14 @@
 //! **Growth.** NBD tells the size only when an export is opened, so the gateway ends named connections when their volume
 //! grows. A connection that was opened with a smaller size than another one is opened again before it passes on anything
 //! more, because the gateway would refuse requests for the new part.
+//!
+//! **Leaving.** A request that the kernel cannot send waits for the next process. One that it has sent, but that is
+//! never answered, waits for the whole time-out. So a process that leaves holds back its replies until the kernel has
+//! nothing more to send, shuts the connection for requests, and only then answers.
 
 use crate::Error;
 use crate::device::Backend;
-use crate::kernel::Outgoing;
+use crate::kernel::{LOOK_AGAIN, Outgoing};
 use crate::origin::Origin;
 use crate::state::Monitor;
 use crate::upstream::{self, READ_BYTES, Upstream};
@@ -30,7 +34,7 @@ use quoin_nbd::ConnectionName;
 use quoin_nbd::client::{CarriedOut, OpenError, Relay, RelayError};
 use quoin_os::clock;
 use quoin_transport::{Queue, Stream};
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -62,7 +66,7 @@ pub(crate) struct Shared {
     /// The attachment that the device began with, if the gateway sent it.
     pub(crate) origin: Option<Origin>,
     /// The kernel's time-out for a request.
-    pub(crate) timeout: Cell<Duration>,
+    pub(crate) timeout: Duration,
     /// The unanswered requests of each connection.
     pub(crate) relays: Vec<RefCell<Relay>>,
     /// Requests that were carried out after the kernel had stopped waiting.
@@ -72,7 +76,7 @@ pub(crate) struct Shared {
     /// Notified when a request was answered or given up.
     pub(crate) answered: Notify,
     pub(crate) monitor: Arc<Monitor>,
-    /// This process is about to exit: nothing more is read from the kernel.
+    /// This process is about to exit: replies are held back until their connection is quiet.
     pub(crate) leaving: CancellationToken,
 }
 
@@ -89,6 +93,8 @@ pub(crate) enum Broken {
     ShutDown,
     /// The device must not use the volume any more.
     Fenced,
+    /// The connection is left to the next process.
+    Left,
 }
 
 /// Provides new sockets that are connected to the kernel; `None` if the device no longer exists.
@@ -181,6 +187,7 @@ impl Link {
                     }
                 }
                 Broken::Detached => return,
+                Broken::Left => std::future::pending().await,
             }
         }
     }
@@ -192,9 +199,18 @@ impl Link {
         shared.size_bytes.send_modify(|bytes| *bytes = export.size_bytes.max(*bytes));
         let mut size_bytes = shared.size_bytes.subscribe();
         let both = async {
-            tokio::select! {
-                broken = shared.requests(*number, kernel, from_kernel, stream, unsent) => broken,
-                broken = shared.replies(*number, stream, input, kernel, to_kernel) => broken,
+            loop {
+                tokio::select! {
+                    broken = shared.requests(*number, kernel, from_kernel, stream, unsent) => return broken,
+                    broken = shared.replies(*number, stream, input, kernel, to_kernel) => return broken,
+                    () = shared.until_quiet_and_leaving(*number, kernel) => {}
+                }
+                if from_kernel.bytes.is_empty() {
+                    if let Err(error) = to_kernel.send_last(kernel).await {
+                        tracing::warn!(%error, "some replies came too late; the kernel will repeat their requests");
+                    }
+                    return Broken::Left;
+                }
             }
         };
         shared.monitor.connected.fetch_add(1, Ordering::Relaxed);
@@ -277,7 +293,7 @@ impl Shared {
             size_bytes: watch::Sender::new(size_bytes),
             name,
             origin: backend.origin,
-            timeout: Cell::new(timeout),
+            timeout,
             relays: (0..connections).map(|_| RefCell::default()).collect(),
             carried_out: RefCell::default(),
             known: Notify::new(),
@@ -351,7 +367,7 @@ impl Shared {
             };
             to_kernel.push(taken.bytes);
             self.answered.notify_waiters();
-            if to_kernel.send_all(kernel).await.is_err() {
+            if !self.leaving.is_cancelled() && to_kernel.send_all(kernel).await.is_err() {
                 return Broken::Kernel;
             }
             if taken.is_shut_down {
@@ -374,9 +390,19 @@ impl Shared {
         }
     }
 
+    async fn until_quiet_and_leaving(&self, number: usize, kernel: &UnixStream) {
+        self.leaving.cancelled().await;
+        loop {
+            tokio::time::sleep(LOOK_AGAIN).await;
+            if self.relays[number].borrow().is_empty() && rustix::io::ioctl_fionread(kernel) == Ok(0) {
+                return;
+            }
+        }
+    }
+
     /// Whether a change has been unanswered for so long that the kernel may soon repeat it.
     fn holds_changes(&self) -> bool {
-        self.has_change_older_than(self.timeout.get() / 2)
+        self.has_change_older_than(self.timeout / 2)
     }
 
     pub(crate) fn has_change_older_than(&self, age: Duration) -> bool {
@@ -418,13 +444,7 @@ impl Shared {
     /// requests on another connection.
     async fn read(&self, kernel: &UnixStream, input: &mut Arrived, missing: usize) -> io::Result<()> {
         loop {
-            if self.leaving.is_cancelled() {
-                std::future::pending::<()>().await;
-            }
-            let ready = tokio::select! {
-                ready = kernel.ready(Interest::READABLE) => ready?,
-                () = self.leaving.cancelled() => continue,
-            };
+            let ready = kernel.ready(Interest::READABLE).await?;
             let is_closed = ready.is_read_closed();
             let Arrived { bytes, first, last } = &mut *input;
             let is_between_requests = bytes.is_empty();

@@ -5,6 +5,7 @@ use quoin_nbd::{
     AttachmentInfo, BlockSizes, ConnectionName, ExportError, ExportErrorKind, ExportInfo, Handshake, Limits,
     Step,
 };
+use std::cell::Cell;
 use std::future::Future;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -451,6 +452,25 @@ fn all_connections_are_opened_again_when_one_finds_the_volume_grown() {
         second.write_all(&write).await.unwrap();
         expect_silence(gateway_of_second).await;
         expect(&mut bench.gateway.accept_with(128 << 20, Some(FIRST)).await, &write).await;
+    });
+}
+
+#[test]
+fn a_process_that_leaves_answers_every_request_that_the_kernel_could_send() {
+    play(async {
+        let bench = Bench::new(1, Duration::from_secs(30)).await;
+        let (mut kernel, mut gateway, _link) = bench.connected(0).await;
+        for cookie in 1..=2 {
+            let write = request(1, cookie, 1, b"x");
+            kernel.write_all(&write).await.unwrap();
+            expect(&mut gateway, &write).await;
+            bench.shared.leaving.cancel();
+        }
+        gateway.write_all(&[reply(0, 1, b""), reply(0, 2, b"")].concat()).await.unwrap();
+        expect(&mut kernel, &reply(0, 1, b"")).await;
+        let refused = kernel.write_all(&request(1, 3, 1, b"x")).await.unwrap_err();
+        assert_eq!(refused.kind(), io::ErrorKind::BrokenPipe);
+        expect(&mut kernel, &reply(0, 2, b"")).await;
     });
 }
 

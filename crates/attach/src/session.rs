@@ -2,11 +2,10 @@
 
 use crate::Error;
 use crate::device::{Attached, Backend, Device, Places};
-use crate::kernel::{self, Connected, LOOK_AGAIN, Renewal, TIMEOUT_DEFAULT, TIMEOUT_HAND_OVER};
+use crate::kernel::{self, Connected, LOOK_AGAIN, Renewal};
 use crate::link::{LOG_AGAIN, Link, RETRY_MAX, RETRY_MIN, Shared, since_boot};
 use crate::lock::{self, Lock};
 use crate::netlink::Control;
-use crate::netlink::message::Change;
 use crate::origin::Origin;
 use crate::state::Monitor;
 use crate::upstream::Upstream;
@@ -16,6 +15,7 @@ use quoin_os::clock;
 use serde::{Deserialize, Serialize};
 use std::fs;
 use std::rc::Rc;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 use tokio::task::{JoinSet, LocalSet, spawn_blocking};
@@ -25,8 +25,6 @@ use tokio_util::sync::CancellationToken;
 const CONNECTIONS_DEFAULT: u32 = 4;
 /// How long to wait for answers before leaving a device to the next session.
 const DRAIN_MAX: Duration = Duration::from_secs(5);
-/// How long to go on reading after the time-out was shortened, for requests that began with the longer one.
-const STRAGGLERS: Duration = Duration::from_millis(100);
 /// A device counts as stalled while a change is unanswered for this long.
 const STALLED: Duration = Duration::from_secs(2);
 
@@ -189,10 +187,10 @@ impl Session {
     /// Serves requests until somebody detaches the device. When `stop` is cancelled, it detaches the device if nobody
     /// uses it, and otherwise leaves it to the next session.
     pub async fn run(self, stop: CancellationToken) -> Ended {
-        let device = self.device;
-        self.run_until(async |_, sockets| {
+        let (device, control) = (self.device, self.sockets.control.clone());
+        self.run_until(async {
             stop.cancelled().await;
-            match give_up(device, sockets.control.clone()).await {
+            match give_up(device, control).await {
                 Ok(()) => std::future::pending().await,
                 Err(error) => tracing::warn!(%error, "the device is left to the next session"),
             }
@@ -202,22 +200,11 @@ impl Session {
 
     /// Like [`Session::run`], but always leaves the device to the next session.
     pub(crate) async fn run_and_hand_over(self, stop: CancellationToken) -> Ended {
-        self.run_until(async |shared, sockets| {
-            stop.cancelled().await;
-            // The next session could not know any other time-out to restore.
-            if shared.timeout.get() == TIMEOUT_DEFAULT {
-                shared.timeout.set(TIMEOUT_HAND_OVER);
-                match sockets.change(Change::TimeoutS(TIMEOUT_HAND_OVER.as_secs())).await {
-                    Ok(()) => tokio::time::sleep(STRAGGLERS).await,
-                    Err(error) => tracing::warn!(%error, "some requests may wait for the whole time-out"),
-                }
-            }
-        })
-        .await
+        self.run_until(stop.cancelled()).await
     }
 
     /// Serves requests until the device is detached, or `leave` returns.
-    async fn run_until(self, leave: impl AsyncFnOnce(&Shared, &Renewal)) -> Ended {
+    async fn run_until(self, leave: impl Future<Output = ()>) -> Ended {
         let Self { shared, sockets, links, _lock, .. } = self;
         protect();
         let (local, mut tasks) = (LocalSet::new(), JoinSet::new());
@@ -226,7 +213,7 @@ impl Session {
         }
         local.spawn_local(follow_size(shared.clone(), sockets.clone()));
         let left = async {
-            leave(&shared, &sockets).await;
+            leave.await;
             drain(&shared).await;
         };
         tokio::select! {
@@ -252,7 +239,7 @@ async fn follow_size(shared: Rc<Shared>, sockets: Rc<Renewal>) {
         while shared.has_change_older_than(STALLED) {
             tokio::time::sleep(RETRY_MAX).await;
         }
-        match sockets.change(Change::SizeBytes(size_bytes)).await {
+        match sockets.resize(size_bytes).await {
             Ok(()) => tracing::info!(size_bytes, "the volume has grown"),
             Err(error) => tracing::error!(size_bytes, %error, "the volume has grown, but not its device"),
         }
@@ -301,12 +288,12 @@ async fn give_up(device: Device, control: Arc<Mutex<Control>>) -> Result<(), Err
     ended.await.unwrap_or_else(|panic| std::panic::resume_unwind(panic.into_panic()))
 }
 
-/// Waits for a while until the gateway has answered all requests.
+/// Waits for a while until all requests are answered.
 async fn drain(shared: &Shared) {
     shared.leaving.cancel();
     let is_idle = || shared.relays.iter().all(|relay| relay.borrow().is_empty());
     let drained = async {
-        while !is_idle() {
+        while !is_idle() || shared.monitor.connected.load(Ordering::Relaxed) > 0 {
             tokio::time::sleep(LOOK_AGAIN).await;
         }
     };

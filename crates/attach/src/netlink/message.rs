@@ -57,15 +57,6 @@ pub struct Connect<'a> {
     pub backend: &'a str,
 }
 
-/// A property that can change while a device is in use.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Change {
-    /// [`Connect::size_bytes`].
-    SizeBytes(u64),
-    /// [`Connect::timeout_s`], for requests that begin from now on.
-    TimeoutS(u64),
-}
-
 /// A message to or from the kernel's NBD client.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Message {
@@ -103,14 +94,11 @@ impl Message {
         Self::new(command::RECONFIGURE, attributes)
     }
 
-    /// `NBD_CMD_RECONFIGURE`: changes a property.
-    pub fn change(index: u32, backend: &str, change: Change) -> Self {
-        let change = match change {
-            Change::SizeBytes(bytes) => number_64(attribute::SIZE_BYTES, bytes),
-            Change::TimeoutS(seconds) => number_64(attribute::TIMEOUT, seconds),
-        };
+    /// `NBD_CMD_RECONFIGURE`: changes the size.
+    pub fn resize(index: u32, backend: &str, size_bytes: u64) -> Self {
+        let size = number_64(attribute::SIZE_BYTES, size_bytes);
         let backend = text(attribute::BACKEND_IDENTIFIER, backend);
-        Self::new(command::RECONFIGURE, vec![number_32(attribute::INDEX, index), backend, change])
+        Self::new(command::RECONFIGURE, vec![number_32(attribute::INDEX, index), backend, size])
     }
 
     /// `NBD_CMD_DISCONNECT`.

@@ -7,7 +7,7 @@ pub mod message;
 
 use crate::Error;
 use crate::device::Device;
-use message::{Change, Connect, Message};
+use message::{Connect, Message};
 use netlink_packet_core::{
     Emitable, NLM_F_ACK, NLM_F_REQUEST, NetlinkBuffer, NetlinkMessage, NetlinkPayload, ParseableParametrized,
 };
@@ -96,15 +96,15 @@ impl Control {
         self.ask_nbd(message).map(drop).map_err(refused("reconnect the device"))
     }
 
-    /// Changes a device. For a new size, the kernel may wait until the requests under way are answered.
+    /// Resizes a device. The kernel may wait until the requests under way are answered.
     ///
     /// # Errors
     ///
     /// Those of [`Control::reconnect`].
-    pub fn change(&mut self, device: Device, backend: &str, change: Change) -> Result<(), Error> {
-        self.ask_nbd(Message::change(device.0, backend, change))
+    pub fn resize(&mut self, device: Device, backend: &str, size_bytes: u64) -> Result<(), Error> {
+        self.ask_nbd(Message::resize(device.0, backend, size_bytes))
             .map(drop)
-            .map_err(refused("change the device"))
+            .map_err(refused("resize the device"))
     }
 
     /// Detaches a device, even if it is in use.
