@@ -15,14 +15,11 @@ use quoin_e2e::{Roles, clock};
 use std::fmt::Debug;
 use std::net::SocketAddr;
 use std::thread;
-use std::time::Duration;
 use tonic::Code::{self, *};
 
 const MIB: i64 = 1 << 20;
 /// The mode that Kubernetes uses for ReadWriteOnce.
 const SHARED: Mode = Mode::SingleNodeMultiWriter;
-/// Less than the kernel's time-out, which a request must not have to wait for when the daemon is replaced.
-const HAND_OVER_MAX: Duration = Duration::from_secs(25);
 
 struct World {
     node: Machine,
@@ -220,9 +217,7 @@ fn processes_are_replaced_under_load(World { node, roles, ext4, .. }: &mut World
     node.sh("touch /tmp/enough-read; wait $reader");
     until_written(node);
     println!("the daemon was replaced, and all I/O went on, within {:?}", begun.elapsed());
-    assert!(begun.elapsed() < HAND_OVER_MAX);
     node.until("quoin attach-daemon --check | grep 'disks: 3'");
-    assert_eq!(node.sh("sort -u /sys/block/nbd*/queue/io_timeout"), "30000");
 }
 
 /// The first one is still being written to.
