@@ -166,10 +166,11 @@ fn is_zero_at_both_ends(device: &Path) -> io::Result<bool> {
     let file = File::open(device)?;
     let size = io::Seek::seek(&mut &file, io::SeekFrom::End(0))?;
     let length = LOOKED_AT_BYTES.min(size);
-    let mut bytes = vec![0; usize::try_from(length).expect("a few MiB")];
+    let zeros = vec![0; usize::try_from(length).expect("a few MiB")];
+    let mut bytes = zeros.clone();
     for at in [0, size - length] {
         file.read_exact_at(&mut bytes, at)?;
-        if bytes.iter().any(|byte| *byte != 0) {
+        if bytes != zeros {
             return Ok(false);
         }
     }

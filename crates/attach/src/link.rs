@@ -15,9 +15,9 @@
 //! have unread requests on a connection that is believed broken here. It is told which connection a new one replaces
 //! ([`ConnectionName`]), and takes nothing more from that.
 //!
-//! **Growth.** NBD tells the size only when an export is opened, so the gateway ends named connections when their volume
-//! grows. A connection that was opened with a smaller size than another one is opened again before it passes on anything
-//! more, because the gateway would refuse requests for the new part.
+//! **Growth.** NBD tells the size only when an export is opened, so the gateway ends named connections when their
+//! volume grows. A connection that was opened with a smaller size than another one is opened again before it passes on
+//! anything more, because the gateway would refuse requests for the new part.
 //!
 //! **Leaving.** A request that the kernel cannot send waits for the next process. One that it has sent, but that is
 //! never answered, waits for the whole time-out. So a process that leaves holds back its replies until the kernel has

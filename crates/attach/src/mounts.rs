@@ -125,8 +125,8 @@ pub fn bind(source: &Path, target: &Path, read_only: bool) -> Result<(), Error> 
     bind().map_err(Error::io(format!("mount {} on {}", source.display(), target.display())))
 }
 
-/// Removes the topmost mount on a path; if `lazy`, even while programs use it. For a filesystem's last mount, this waits
-/// until everything is written.
+/// Removes the topmost mount on a path; if `lazy`, even while programs use it. For a filesystem's last mount, this
+/// waits until everything is written.
 ///
 /// # Errors
 ///

@@ -133,8 +133,8 @@ impl Session {
         Ok(Self { is_new: former.is_none(), ..Self::new(control, lock, connected, shared, upstreams) })
     }
 
-    /// Takes over a device without waiting for its gateway. If the device turns out to have lost its volume, its requests
-    /// fail.
+    /// Takes over a device without waiting for its gateway. If the device turns out to have lost its volume, its
+    /// requests fail.
     pub(crate) async fn resume(former: &Attached) -> Result<Self, Error> {
         let (places, mut control) = (Places::default(), Control::open()?);
         let lock = lock_volume(&places, &former.backend.volume)?;

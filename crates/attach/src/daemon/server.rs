@@ -37,8 +37,8 @@ struct Daemon {
     stop: CancellationToken,
 }
 
-/// Waits until a former daemon has ended, takes over all devices that no process serves, calls `ready`, and serves until
-/// `stop`. Then it leaves all devices to the next daemon.
+/// Waits until a former daemon has ended, takes over all devices that no process serves, calls `ready`, and serves
+/// until `stop`. Then it leaves all devices to the next daemon.
 ///
 /// # Errors
 ///
