@@ -199,8 +199,8 @@ impl Staging<'_> {
         disk::require_vacant(self.node, self.path)?;
         clear_point(self.node, &file)?;
         disk::require_vacant(self.node, &file)?;
-        // Asked after attaching: if another node gets the volume from now on, this device fails. So the answer holds for
-        // as long as the device can write.
+        // Asked after attaching: if another node gets the volume from now on, this device fails. So the answer holds
+        // for as long as the device can write.
         let volume = patiently(|| self.published())?;
         let read_only = attached.read_only || rules::is_read_only(self.access);
         let Some(asked) = &self.access.mount else {

@@ -17,7 +17,7 @@ pub(super) const NODE: &str = "gateway-a";
 /// gateway are outside of the guest, so `socat` carries both Unix sockets there.
 ///
 /// `writes FILE` writes numbered blocks until `/tmp/enough` exists, and then compares them. `reads FILE` nearly
-/// always has a request under way.
+/// always has requests under way.
 const SETUP: &str = r#"
 mount -t tmpfs kubelet /mnt; mount --make-shared /mnt
 mkdir -p /mnt/pods /run/quoin /tmp/bin; ln -s /mnt /link
@@ -44,7 +44,7 @@ writes() {
 }
 reads() {
     while [ ! -e /tmp/enough-read ]; do
-        /usr/sbin/dd if=$1 of=/dev/null count=30 bs=4k iflag=direct status=none || return
+        /usr/sbin/dd if=$1 of=/dev/null count=10 bs=128k iflag=direct status=none || return
         touch /tmp/read
     done
 }

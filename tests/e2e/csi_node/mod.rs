@@ -210,6 +210,8 @@ fn processes_are_replaced_under_load(World { node, roles, ext4, .. }: &mut World
     node.plugin.until_health(ext4, &["GatewayUnreachable"]);
     roles.start_again("gateway", NODE);
     until_written(node);
+    // Each read becomes 32 requests.
+    node.sh("echo 4 >/sys/block/nbd1/queue/max_sectors_kb");
     node.sh("reads /dev/nbd1 >/dev/console 2>&1 & reader=$!");
     node.until("[ -e /tmp/read ]");
     let begun = clock::now();
