@@ -1,7 +1,7 @@
 //! Follows one node from the silence of its gateway until it is back in service, or deleted.
 
 use super::probe::Prober;
-use super::roll::{Roll, Standing};
+use super::roll::{Roll, Silence, Standing};
 use super::verdict::{Judge, Timing, Verdict};
 use crate::api::{Reason, node_ref};
 use crate::metrics::FAILOVER;
@@ -120,12 +120,12 @@ impl<'a> Case<'a> {
                 self.hold(&format!("{silent} of {all} nodes are silent at once")).await;
                 Some(self.back_off(self.timing.probe()))
             }
-            Standing::Silent(_) => Some(self.attend().await?),
+            Standing::Silent(silence) => Some(self.attend(silence).await?),
         })
     }
 
-    async fn attend(&mut self) -> Result<Duration> {
-        match self.verdict().await? {
+    async fn attend(&mut self, silence: Silence) -> Result<Duration> {
+        match self.verdict(silence).await? {
             Some(Verdict::Dead) => {
                 self.enter(State::Dead);
                 // Rounds go on after a failover, because pods can still be assigned to the node.
@@ -148,7 +148,7 @@ impl<'a> Case<'a> {
     }
 
     /// `None` if the managers' view has changed during the probes.
-    async fn verdict(&mut self) -> Result<Option<Verdict>> {
+    async fn verdict(&mut self, silence: Silence) -> Result<Option<Verdict>> {
         if self.inquiry.dead_until.is_some_and(|until| clock::now() < until) {
             return Ok(Some(Verdict::Dead));
         }
@@ -157,8 +157,11 @@ impl<'a> Case<'a> {
             findings = self.inquiry.prober.look(self.operator, self.timing, &self.name, &witnesses) => findings?,
             _ = self.roll.wait_for(|roll| roll.is_reporting(&self.name)) => return Ok(None),
         };
-        let Standing::Silent(silence) = self.standing() else { return Ok(None) };
+        // The judge must learn of a sign of life even if this verdict is not used.
         let verdict = self.inquiry.judge.judge(self.timing, silence, findings, clock::now());
+        if !matches!(self.standing(), Standing::Silent(_)) {
+            return Ok(None);
+        }
         self.inquiry.dead_until = (verdict == Verdict::Dead).then(|| clock::now() + self.timing.after * 2);
         Ok(Some(verdict))
     }

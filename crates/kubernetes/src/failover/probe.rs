@@ -23,6 +23,8 @@ const READY_TIMEOUT: Duration = Duration::from_secs(3);
 pub(super) struct Prober {
     /// The lease is compared with itself, because the clocks of two machines need not agree.
     lease: Option<LeaseSpec>,
+    /// See [`Findings::renewed`]. It is kept here, so that it outlasts a look that fails.
+    renewed: Option<Duration>,
 }
 
 impl Prober {
@@ -36,30 +38,33 @@ impl Prober {
     ) -> Result<Findings> {
         let kubernetes = operator.kubernetes;
         let witnesses = async { Ok(join_all(witnesses.iter().map(|name| kubernetes.node(name))).await) };
-        let (node, mut ports, before, witnesses) = tokio::try_join!(
+        let (node, mut ports, (), witnesses) = tokio::try_join!(
             kubernetes.node(name),
             plugins(operator, name),
-            self.renewed(operator, name),
+            self.read_lease(operator, name),
             witnesses
         )?;
         ports.extend(kubelet(&node));
         let witnesses: Vec<_> = witnesses.iter().flatten().flat_map(kubelet).collect();
         let echo = echo(timing, &ports, &witnesses).await;
-        let renewed = self.renewed(operator, name).await?.or(before);
-        Ok(Findings { echo, renewed, given_up: marks::readiness(&node) == Some("Unknown") })
+        self.read_lease(operator, name).await?;
+        Ok(Findings {
+            echo,
+            renewed: self.renewed.take(),
+            given_up: marks::readiness(&node) == Some("Unknown"),
+        })
     }
 
-    async fn renewed(&mut self, operator: &Operator<'_>, name: &str) -> Result<Option<Duration>> {
+    async fn read_lease(&mut self, operator: &Operator<'_>, name: &str) -> Result<()> {
         let leases = operator.kubernetes.within::<Lease>("kube-node-lease");
         let lease = operator.kubernetes.ask(async || leases.get_opt(name).await).await?;
-        let Some(lease) = lease.and_then(|lease| lease.spec) else { return Ok(None) };
+        let Some(lease) = lease.and_then(|lease| lease.spec) else { return Ok(()) };
         // Kubelet renews after a quarter of the duration.
         let next = Duration::from_secs(lease.lease_duration_seconds.unwrap_or(0).unsigned_abs().into()) / 3;
-        Ok(self
-            .lease
-            .replace(lease.clone())
-            .filter(|before| before.renew_time != lease.renew_time)
-            .map(|_| next))
+        if self.lease.replace(lease.clone()).is_some_and(|before| before.renew_time != lease.renew_time) {
+            self.renewed = Some(next);
+        }
+        Ok(())
     }
 }
 

@@ -1,4 +1,4 @@
-//! What is not a death. Each test ends by changing one fact, to show that this fact held the failover back.
+//! When failover does not start. Each test ends by changing one fact, to show that this fact held it back.
 
 use crate::support::{AFTER_MS, World};
 use serde_json::json;
@@ -53,7 +53,14 @@ async fn kubelet_renews_its_lease() {
             drop(api.apply(key, lease("2000-01-01T00:01:40.000000Z")));
         });
     });
-    holds_until(&world, Some(("a", "GatewaySilent")), || give_up(&world)).await;
+    // The renewal counts even though the managers are away when it is seen.
+    let interruption = async {
+        world.until("the first look", || world.requests("GET leases") > 0).await;
+        let gateways = world.managers.gateways.take();
+        world.give_it_time().await;
+        world.managers.gateways.replace(gateways);
+    };
+    tokio::join!(interruption, holds_until(&world, Some(("a", "GatewaySilent")), || give_up(&world)));
 }
 
 #[tokio::test]
