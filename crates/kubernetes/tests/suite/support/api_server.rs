@@ -45,7 +45,9 @@ impl Objects {
         let object = self.objects.entry(key.to_owned()).or_insert_with(|| {
             let created = jiff::Timestamp::from_second(self.version.cast_signed()).unwrap().to_string();
             let (namespace, uid) = ((parts.len() == 3).then(|| parts[1]), format!("uid-{}", self.version));
-            json!({ "metadata": { "name": parts.last(), "namespace": namespace, "uid": uid, "creationTimestamp": created } })
+            json!({ "metadata": {
+                "name": parts.last(), "namespace": namespace, "uid": uid, "creationTimestamp": created
+            } })
         });
         merge(object, patch);
         object["metadata"]["resourceVersion"] = self.version.to_string().into();
@@ -106,7 +108,9 @@ impl Objects {
         Ok(match options["gracePeriodSeconds"].as_u64().unwrap_or(30) {
             0 if self.get(key)["metadata"]["finalizers"].is_null() => self.remove(key),
             grace => {
-                let metadata = json!({ "deletionTimestamp": "2000-01-01T00:00:00Z", "deletionGracePeriodSeconds": grace });
+                let metadata = json!({
+                    "deletionTimestamp": "2000-01-01T00:00:00Z", "deletionGracePeriodSeconds": grace
+                });
                 self.apply(key, json!({ "metadata": metadata }))
             }
         })
