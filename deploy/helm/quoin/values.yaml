@@ -90,7 +90,7 @@ node:
   # Must include the machines of managers and storage nodes, because these pods create the directories below dataDir.
   nodeSelector: {}
   resources:
-    requests: {cpu: 10m, memory: 32Mi}
+    requests: {cpu: 50m, memory: 32Mi}
 
 # The CSI controller plugin and the operator. The resources apply to each of the two.
 controller:
@@ -99,11 +99,12 @@ controller:
   nodeSelector: {}
   tolerations: []
   resources:
-    requests: {cpu: 10m, memory: 32Mi}
+    requests: {cpu: 50m, memory: 32Mi}
 
 # Moves the pods of a dead machine: see docs/operations/failover.md.
 failover:
   enabled: true
+  # 4s to 2m.
   after: 6s
 
 # The classes quoin and quoin-retain. Kubernetes does not let parameters change: delete the classes first.
@@ -128,7 +129,7 @@ sidecars:
     csi-resizer: v2.2.1
     csi-snapshotter: v8.6.0
   resources:
-    requests: {cpu: 10m, memory: 32Mi}
+    requests: {cpu: 20m, memory: 32Mi}
 
 networkPolicy:
   enabled: true
