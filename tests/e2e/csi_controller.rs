@@ -5,6 +5,7 @@ use quoin_csi::v1::volume_capability::access_mode::Mode;
 use quoin_csi::v1::*;
 use quoin_e2e::csi::{Controller, at_least, call, capability};
 use quoin_e2e::network::Link;
+use quoin_e2e::processes::Signal;
 use quoin_e2e::{Nbd, Roles, clock, until};
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -71,6 +72,7 @@ fn volumes_are_created_changed_and_deleted_and_wrong_requests_leave_nothing_behi
     };
     refused(modify(&[("replicas", "9")]), Code::InvalidArgument, "1 to 7");
     modify(&[("replicas", "2"), ("durability", "write-through")]).unwrap();
+    refused(plugin.create("pvc-1", SIZE, &block()), Code::AlreadyExists, "different settings");
     let shown = roles.quoin(&["volume", "set", "pvc-1", "--label", "team=a", "--output", "json"]).ok().json();
     assert!(
         shown["replicas"] == 2
@@ -113,7 +115,7 @@ fn volumes_are_created_changed_and_deleted_and_wrong_requests_leave_nothing_behi
 }
 
 fn wrong_volumes(roles: &Roles, plugin: &Controller) {
-    refused(plugin.create("pvc-1", 2 * SIZE, &block()), Code::AlreadyExists, "another size");
+    refused(plugin.create("pvc-1", 2 * SIZE, &block()), Code::AlreadyExists, "different size");
     refused(plugin.create("", SIZE, &block()), Code::InvalidArgument, "name");
     refused(plugin.create("pvc-2", 65 << 40, &block()), Code::OutOfRange, "64 TiB");
     refused(
@@ -261,4 +263,25 @@ fn a_node_that_is_cut_off_can_neither_read_nor_write_once_its_volume_is_unpublis
     for volume in ["v", "w"] {
         Nbd::open(second, volume).unwrap().write(0, &[4; 4096]).unwrap();
     }
+}
+
+#[test]
+fn a_fence_gets_past_a_hung_manager_and_a_steward_that_reaches_no_copy() {
+    let mut roles = Roles::start_on_network();
+    let [first, ..] = ["gateway-a", "gateway-b", "gateway-c"].map(|name| roles.start_gateway(name));
+    roles.quoin(&["manager", "transfer-leader", "2"]).ok();
+    let id = start(&roles).create("v", SIZE, &block()).unwrap();
+    roles.quoin(&["volume", "publish", "v", "gateway-a"]).ok();
+    Nbd::open(first, "v").unwrap().write(0, &[1; 4096]).unwrap();
+    (1..=3).for_each(|number| roles.network().set("gateway-b", &format!("node-{number}"), Link::PARTITION));
+    // It asks the first manager first.
+    let plugin = start(&roles);
+    roles.signal("manager-1", Signal::STOP);
+    let begun = clock::now();
+    assert_eq!(listed(&plugin)[&id], ["gateway-a"]);
+    assert!(begun.elapsed().as_secs() < 3, "a connection takes 4 s to time out: {:?}", begun.elapsed());
+    roles.signal("manager-1", Signal::CONT);
+    let begun = clock::now();
+    plugin.unpublish(&id, "gateway-a").unwrap();
+    println!("fenced by the second steward in {:?}", begun.elapsed());
 }

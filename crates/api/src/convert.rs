@@ -24,7 +24,7 @@ impl v1::Durability {
 }
 
 impl v1::Volume {
-    /// What names this volume for ever.
+    /// The volume's permanent identity.
     pub fn reference(&self) -> v1::VolumeRef {
         v1::VolumeRef { cluster_id: self.cluster_id.clone(), id: self.id }
     }

@@ -120,7 +120,7 @@ impl View<'_> {
         match self.live.attachment_report(volume) {
             Some(report) if report.available => "its leases have not ended yet".to_owned(),
             Some(report) if !report.detail.is_empty() => report.detail.clone(),
-            _ => "that needs a running gateway and a majority of the copies".to_owned(),
+            _ => "that needs a running gateway and a majority of the copies; if they are lost for good, `quoin volume delete --force` gives the volume up".to_owned(),
         }
     }
 

@@ -21,11 +21,11 @@ pub struct Publication {
     pub gateway: GatewayId,
     /// Whether it must refuse writes.
     pub read_only: bool,
-    /// How far it has come.
+    /// Its stage.
     pub stage: PublicationStage,
 }
 
-/// How far a publication has come.
+/// The stages of a publication.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum PublicationStage {
     /// The gateway has not opened the volume, so there is nothing to fence.

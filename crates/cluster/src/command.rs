@@ -148,9 +148,9 @@ pub enum Command {
         durability: Durability,
         /// Where its owner wants its copies. Set only if [`may_use`](crate::machine::may_use) allows it.
         placement: Placement,
-        /// Its labels; likewise.
+        /// Its labels. Only from format 5 on.
         labels: Labels,
-        /// Whether it can only be opened under a publication; likewise.
+        /// Whether it can only be opened under a publication. Only from format 5 on.
         guarded: bool,
         /// Nodes that may get replicas.
         candidates: Vec<Candidate>,

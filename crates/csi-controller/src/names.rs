@@ -1,4 +1,4 @@
-//! Names and labels in Quoin for what the CSI names. The CSI allows nearly any text.
+//! Maps CSI names, which may be nearly any text, to Quoin's names and labels.
 
 use aws_lc_rs::digest::{SHA256, digest};
 use quoin_cluster::{Labels, Refusal, rules};

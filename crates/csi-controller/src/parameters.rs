@@ -43,6 +43,14 @@ impl Parameters {
         Ok(read)
     }
 
+    /// Whether a volume is like one that is created with these parameters.
+    pub(crate) fn describe(&self, volume: &Volume) -> bool {
+        self.replicas.unwrap_or(rules::REPLICAS_DEFAULT) == volume.replicas
+            && self.durability.unwrap_or_default() == volume.durability().or_default()
+            && self.min_replicas.unwrap_or(0) == volume.min_replicas
+            && self.placement == volume.placement
+    }
+
     /// Whether a volume has everything that was asked for explicitly.
     pub(crate) fn fit(&self, volume: &Volume) -> bool {
         self.replicas.is_none_or(|replicas| replicas == volume.replicas)

@@ -20,9 +20,9 @@ pub(crate) async fn create(managers: Managers, asked: CreateVolumeRequest) -> Re
     let wanted = wanted(&asked, &parameters)?;
     let mut volume = find_or_create(&managers, wanted).await?;
     let has_size = sizes(asked.capacity_range.unwrap_or_default())?.contains(&volume.size_bytes);
-    if !has_size || !parameters.fit(&volume) || !volume.guarded {
+    if !has_size || !parameters.describe(&volume) || !volume.guarded {
         return Err(Status::already_exists(format!(
-            "volume `{}` already exists, with another size or other settings",
+            "volume `{}` already exists, with a different size or different settings",
             volume.name
         )));
     }
@@ -148,6 +148,11 @@ pub(crate) async fn modify(
     let wanted = Parameters::read(&Default::default(), &asked.mutable_parameters)?;
     if let Some(replicas) = wanted.replicas.filter(|replicas| *replicas != volume.replicas) {
         valid(rules::check_min_replicas(Some(volume.min_replicas).filter(|min| *min > 0), replicas))?;
+        if volume.segments.iter().any(|segment| segment.change.is_some()) {
+            return Err(Status::aborted(
+                "copies of the volume are being moved or rebuilt, which has to end first",
+            ));
+        }
         volume =
             ask!(managers, set_replicas, api::SetReplicasRequest { volume: volume.name, replicas }).await?;
     }
@@ -185,8 +190,11 @@ pub(crate) async fn validate(
         parameters,
         mutable_parameters,
     } = asked;
+    let is_incomplete = |one: &VolumeCapability| one.access_mode.is_none() || one.access_type.is_none();
     let supported = match accesses(&volume_capabilities) {
-        Err(missing) if volume_capabilities.is_empty() => return Err(missing),
+        Err(missing) if volume_capabilities.is_empty() || volume_capabilities.iter().any(is_incomplete) => {
+            return Err(missing);
+        }
         checked => checked.and_then(|_| Parameters::read(&parameters, &mutable_parameters)),
     };
     let volume = VolumeHandle::of_request(&volume_id)?.get(managers).await?;

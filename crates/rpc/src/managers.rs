@@ -4,6 +4,7 @@
 //! remembers the last one that worked, and moves on to the next when a call fails for want of a connection.
 
 use crate::{AgentClient, ClusterClient, RequestId};
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use quoin_api::v1::{HeartbeatReply, ListVolumesRequest, Volume};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -16,6 +17,8 @@ use tonic::{Code, Response, Status};
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long one call may take before another manager is tried. Does not apply to watch streams.
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
+/// See [`Managers::call`].
+const ASK_NEXT_AFTER: Duration = Duration::from_millis(500);
 /// The longest reply that is accepted. `quoin status` has the longest: about 0.4 KiB for each volume of three copies,
 /// and 0.1 KiB for each further copy of a segment.
 pub const ANSWER_BYTES_MAX: usize = 256 << 20;
@@ -107,8 +110,9 @@ impl Managers {
         self.each(&self.inner.current, async |index| call(self.attempt(index, &id)).await).await
     }
 
-    /// Like [`Managers::cluster`], for servers: the future can be sent to another thread. Whenever the outcome is not
-    /// known, the error is `UNAVAILABLE`.
+    /// Like [`Managers::cluster`], for servers: the future can be sent to another thread. If a manager is slow to answer,
+    /// the next one is asked too, because a failover cannot wait to find out that the first was on the dead machine.
+    /// Whenever the outcome is not known, the error is `UNAVAILABLE`.
     pub async fn call<Q: Clone, T, F>(
         &self,
         request: Q,
@@ -118,14 +122,32 @@ impl Managers {
         F: Future<Output = Result<Response<T>, Status>>,
     {
         let id = RequestId::new()?;
-        let mut rotation = self.rotation(&self.inner.current);
-        while let Some(index) = rotation.next() {
-            match method(self.attempt(index, &id), request.clone()).await {
-                Err(status) if is_unreachable(&status) => rotation.failed(index, status),
-                answer => return answer.map(Response::into_inner),
+        let (first, count) = (self.inner.current.load(Ordering::Relaxed), self.inner.calls.len());
+        let (mut unasked, mut attempts) = (first..first + count, FuturesUnordered::new());
+        loop {
+            if let Some(index) = unasked.next().map(|index| index % count) {
+                let attempt = method(self.attempt(index, &id), request.clone());
+                attempts.push(async move { (index, attempt.await) });
+            }
+            let Ok(Some((index, answer))) = tokio::time::timeout(ASK_NEXT_AFTER, attempts.next()).await
+            else {
+                continue;
+            };
+            match answer {
+                Err(status) if is_unreachable(&status) => {
+                    if unasked.is_empty() && attempts.is_empty() {
+                        return Err(Status::unavailable(format!(
+                            "no cluster manager answers: {}",
+                            status.message()
+                        )));
+                    }
+                }
+                answer => {
+                    self.inner.current.store(index, Ordering::Relaxed);
+                    return answer.map(Response::into_inner);
+                }
             }
         }
-        Err(Status::unavailable(format!("no cluster manager answers: {}", rotation.last.message())))
     }
 
     fn attempt(&self, index: usize, id: &RequestId) -> Attempt {
@@ -208,47 +230,20 @@ impl Managers {
         current: &AtomicUsize,
         mut call: impl AsyncFnMut(usize) -> Result<T, Status>,
     ) -> Result<T, Status> {
-        let mut rotation = self.rotation(current);
-        while let Some(index) = rotation.next() {
+        let count = self.inner.addresses.len();
+        let mut last = Status::unavailable("no cluster manager answers");
+        for _ in 0..count {
+            let index = current.load(Ordering::Relaxed) % count;
             match call(index).await {
-                Err(status) if is_unreachable(&status) => rotation.failed(index, status),
+                Err(status) if is_unreachable(&status) => {
+                    last = status;
+                    let next = (index + 1) % count;
+                    let _ = current.compare_exchange(index, next, Ordering::Relaxed, Ordering::Relaxed);
+                }
                 answer => return answer,
             }
         }
-        Err(rotation.last)
-    }
-
-    fn rotation<'a>(&self, current: &'a AtomicUsize) -> Rotation<'a> {
-        Rotation {
-            current,
-            count: self.inner.addresses.len(),
-            tried: 0,
-            last: Status::unavailable("no cluster manager answers"),
-        }
-    }
-}
-
-/// The managers that one request tries, beginning with the one that last worked.
-struct Rotation<'a> {
-    current: &'a AtomicUsize,
-    count: usize,
-    tried: usize,
-    last: Status,
-}
-
-impl Rotation<'_> {
-    fn next(&self) -> Option<usize> {
-        (self.tried < self.count).then(|| self.current.load(Ordering::Relaxed) % self.count)
-    }
-
-    fn failed(&mut self, index: usize, status: Status) {
-        (self.tried, self.last) = (self.tried + 1, status);
-        let _ = self.current.compare_exchange(
-            index,
-            (index + 1) % self.count,
-            Ordering::Relaxed,
-            Ordering::Relaxed,
-        );
+        Err(last)
     }
 }
 

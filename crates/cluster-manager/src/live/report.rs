@@ -129,6 +129,11 @@ impl AttachmentReport {
         self.health(replica) == Some(Health::Failed)
     }
 
+    /// Whether the gateway cannot reach a replica.
+    pub(super) fn misses(&self, replica: &Replica) -> bool {
+        self.health(replica) == Some(Health::Missing)
+    }
+
     /// Whether a replica is whole (rule C3).
     pub(super) fn is_whole(&self, replica: &Replica) -> bool {
         self.replica(replica.id).is_some_and(|report| report.whole)

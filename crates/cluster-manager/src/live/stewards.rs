@@ -54,15 +54,26 @@ impl Slots {
         Self { free }
     }
 
-    /// Takes a slot of the fit gateway that has most of them free, and another one than `avoid` if there is one.
+    /// The next eligible gateway by name, so that all get their turn.
+    fn after(
+        &self,
+        gateway: &GatewayId,
+        is_eligible: impl Fn(&GatewayId) -> bool,
+    ) -> Option<(GatewayId, InstanceId)> {
+        let mut all = self.free.range(gateway..).chain(self.free.range(..gateway));
+        all.find(|(id, _)| *id != gateway && is_eligible(id))
+            .map(|(id, (instance, _))| (id.clone(), *instance))
+    }
+
+    /// Takes a slot of the eligible gateway that has most of them free, if possible one other than `avoid`.
     fn take(
         &mut self,
         avoid: Option<&GatewayId>,
-        is_fit: impl Fn(&GatewayId, isize) -> bool,
+        is_eligible: impl Fn(&GatewayId, isize) -> bool,
     ) -> Option<(GatewayId, InstanceId)> {
-        let fit = self.free.iter_mut().filter(|(id, (_, free))| is_fit(id, *free));
+        let eligible = self.free.iter_mut().filter(|(id, (_, free))| is_eligible(id, *free));
         // Of equals the first one, so that the result does not vary.
-        let best = fit.rev().max_by_key(|(id, (_, free))| (Some(*id) != avoid, *free));
+        let best = eligible.rev().max_by_key(|(id, (_, free))| (Some(*id) != avoid, *free));
         let (id, (instance, free)) = best?;
         *free -= 1;
         Some((id.clone(), *instance))
@@ -100,8 +111,11 @@ impl Live {
             None if self.needs_steward(state, volume) => fenced.cloned(),
             Some(attachment) if attachment.purpose.is_steward() => {
                 let report = self.word_of(volume, attachment, now);
-                if fenced.is_some() && report.is_some() && !self.knows_publications(&attachment.gateway) {
-                    return Some(detach(volume, attachment, false));
+                if fenced.is_some()
+                    && report.is_some_and(|report| self.cannot_fence(state, volume, attachment, report, now))
+                    && let Some(next) = slots.after(&attachment.gateway, |id| self.knows_publications(id))
+                {
+                    return Some(self.assign(volume, next, now));
                 }
                 if let Some(relieved) = report.map(|report| relieved(state, volume, report)) {
                     let clean = relieved?;
@@ -120,15 +134,42 @@ impl Live {
             }
             _ => return None,
         };
-        let is_fit =
+        let is_eligible =
             |id: &GatewayId, free| if fenced.is_some() { self.knows_publications(id) } else { free > 0 };
-        let Some((gateway, instance)) = slots.take(avoid.as_ref(), is_fit) else {
+        let Some(steward) = slots.take(avoid.as_ref(), is_eligible) else {
             // No other gateway can take its place. Until one can, the volume stays detached.
             return volume.attachment.as_ref().map(|lost| detach(volume, lost, false));
         };
+        Some(self.assign(volume, steward, now))
+    }
+
+    fn assign(
+        &mut self,
+        volume: &Volume,
+        (gateway, instance): (GatewayId, InstanceId),
+        now: Moment,
+    ) -> Command {
         self.attaching(volume.id, gateway.clone(), now);
-        let expected_epoch = volume.epoch;
-        Some(Command::AssignSteward { volume: volume.id, gateway, instance, expected_epoch })
+        Command::AssignSteward { volume: volume.id, gateway, instance, expected_epoch: volume.epoch }
+    }
+
+    /// Whether a steward is too old to fence, or has had enough time and reaches too few of the copies that are online.
+    fn cannot_fence(
+        &self,
+        state: &State,
+        volume: &Volume,
+        steward: &Attachment,
+        report: &AttachmentReport,
+        now: Moment,
+    ) -> bool {
+        let is_cut_off = |segment: &Segment| {
+            let members: Vec<_> = segment.members().collect();
+            joint::is_majority(&members, |m| m.1, |m| state.is_there(m.0))
+                && !joint::is_majority(&members, |m| m.1, |m| !report.misses(m.0))
+        };
+        !self.knows_publications(&steward.gateway)
+            || (!self.is_new(volume, &steward.gateway, now)
+                && volume.served_segments().iter().any(is_cut_off))
     }
 
     fn needs_steward(&self, state: &State, volume: &Volume) -> bool {

@@ -69,7 +69,7 @@ pub(super) fn set_content(
     }
     rules::check_member_name(&asked.gateway, "a gateway")?;
     if asked.content() == v1::Content::Unspecified {
-        return Err(Refused::invalid("an unknown content"));
+        return Err(Refused::invalid("an unknown state of the content"));
     }
     amend(
         asked.volume.as_ref(),
@@ -83,13 +83,16 @@ pub(super) fn publish(
     point: Point,
     cx: &Context<'_>,
 ) -> Result<Step, Refused> {
-    match point {
+    match cx.unless_repeated(point) {
         Point::Begun => return Ok(Step::Read),
         Point::Applied(Err(refusal)) if refusal.kind() == RefusalKind::Stale => return Ok(Step::Read),
         Point::Applied(result) => return show(volume_of(result?)?, cx),
         Point::Current | Point::Look(_) => {}
     }
     let (volume, gateway) = (referred_to(cx.state, asked.volume.as_ref())?, GatewayId(asked.gateway.clone()));
+    if volume.access.fencing().is_some() && cx.has_time_for(TIME_TO_ANSWER) {
+        return Ok(Step::Wait(Until::Fenced));
+    }
     if volume.access.publication().is_none_or(|known| known.gateway != gateway) {
         if cx.live.gateway_presence(&gateway, cx.now) == Presence::Unknown {
             return Ok(Step::Wait(Until::Decidable));

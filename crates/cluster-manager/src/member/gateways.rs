@@ -62,6 +62,11 @@ fn may_attach(asked: &v1::AttachRequest, cx: &mut Context<'_>) -> Result<Step, R
     let volume = cx.state.volume_named(&asked.volume);
     let volume = volume.ok_or_else(|| Refusal::VolumeUnknown(asked.volume.clone()))?;
     check_admitted(volume, &gateway)?;
+    if volume.access.publication().is_some_and(|known| known.read_only) && !asked.knows_publications {
+        let message =
+            format!("gateway {gateway} runs an older version, which cannot keep a volume read-only");
+        return Err(Refused::precondition(message, "upgrade it"));
+    }
     let hint = "disconnect its clients first, or stop that gateway, which disconnects all its clients";
     match cx.live.in_use(volume, Some(&gateway), cx.now) {
         Some(InUse::NotKnownYet { .. }) if !asked.take_over && cx.has_time_for(TIME_TO_ATTACH) => {

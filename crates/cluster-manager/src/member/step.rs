@@ -96,6 +96,11 @@ impl Context<'_> {
         self.left > wait
     }
 
+    /// A request that was carried out before continues from there, even if it would be refused by now.
+    pub(super) fn unless_repeated(&self, point: Point) -> Point {
+        self.state.answer_to(self.request).map_or(point, |outcome| Point::Applied(Ok(outcome)))
+    }
+
     pub(super) fn view(&self) -> View<'_> {
         View { state: self.state, live: self.live, now: self.now }
     }

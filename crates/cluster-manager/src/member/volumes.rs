@@ -35,7 +35,7 @@ pub(super) fn create(
     cx: &mut Context<'_>,
 ) -> Result<Step, Refused> {
     let placement = placement::from_message(asked.placement.clone());
-    match point {
+    match cx.unless_repeated(point) {
         Point::Applied(Err(refusal)) => Err(explained(refusal, &placement, cx)),
         Point::Applied(Ok(outcome)) => until_made(volume_of(outcome)?, cx),
         Point::Look(Until::Made(id)) => until_made(id, cx),
@@ -74,7 +74,7 @@ pub(super) fn resize(
     point: Point,
     cx: &mut Context<'_>,
 ) -> Result<Step, Refused> {
-    match point {
+    match cx.unless_repeated(point) {
         Point::Applied(Err(refusal)) => Err(match cx.state.volume_named(&asked.name) {
             Some(volume) => explained(refusal, &volume.placement, cx),
             None => refusal.into(),
@@ -101,7 +101,7 @@ pub(super) fn delete(
     cx: &mut Context<'_>,
 ) -> Result<Step, Refused> {
     let name = asked.name.clone();
-    match point {
+    match cx.unless_repeated(point) {
         Point::Applied(result) => {
             result?;
             Ok(Step::Answer(v1::DeleteVolumeReply {}.into()))
@@ -110,8 +110,7 @@ pub(super) fn delete(
         Point::Begun if asked.force => {
             Ok(Step::Propose(Command::DeleteVolume { name, expected_epoch: None }))
         }
-        // Only looks at the present attachment: if there is another one by then, the command is refused. If a repeated
-        // request has already deleted the volume, there is none, and the table of requests has the answer.
+        // Only looks at the present attachment: if there is another one by then, the command is refused.
         Point::Begun => Ok(Step::Read),
         Point::Current | Point::Look(_) => {
             let volume = cx.state.volume_named(&name);

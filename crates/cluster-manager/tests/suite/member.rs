@@ -155,23 +155,31 @@ impl Group {
             ..v1::RegisterNodeRequest::default()
         };
         group.reply(Request::RegisterNode(register));
+        group.create_volume();
+        group
+    }
+
+    fn create_volume(&mut self) {
         let create = v1::CreateVolumeRequest {
             name: "v".to_owned(),
             size_bytes: 1 << 20,
             replicas: 1,
             ..v1::CreateVolumeRequest::default()
         };
-        let creating = group.ask(Request::CreateVolume(create)).unwrap_err();
-        let replicas = group.members[&1].node_view(NodeId(1), DiskId([7; 16])).replicas;
-        let created: Vec<u64> = replicas.iter().map(|replica| replica.replica).collect();
+        let creating = self.ask(Request::CreateVolume(create)).unwrap_err();
+        let replicas = self.members[&1].node_view(NodeId(1), DiskId([7; 16])).replicas;
+        let created: Vec<u64> = replicas
+            .iter()
+            .filter(|replica| replica.state() == v1::ReplicaState::Creating)
+            .map(|replica| replica.replica)
+            .collect();
         assert_eq!(created.len(), 1);
         let report = v1::ReportReplicasRequest { node: 1, disk: vec![7; 16], created, dropped: Vec::new() };
-        group.reply(Request::ReportReplicas(report));
-        let Some(Answer::Reply(Reply::Volume(volume))) = group.answers.remove(&creating) else {
+        self.reply(Request::ReportReplicas(report));
+        let Some(Answer::Reply(Reply::Volume(volume))) = self.answers.remove(&creating) else {
             panic!("not answered when the replica was there")
         };
         assert_eq!(volume.state(), v1::VolumeState::Ready);
-        group
     }
 }
 
@@ -433,4 +441,21 @@ fn while_a_majority_lacks_room_requests_that_need_it_are_refused() {
     group.disks[&2].heal();
     (0..40).for_each(|_| group.tick());
     assert!(refusal(&mut group).contains("node"), "only the storage nodes are missing now");
+}
+
+#[test]
+fn a_repeated_request_gets_its_first_answer_even_if_it_would_be_refused_by_now() {
+    let mut group = Group::with_volume();
+    let delete =
+        Request::DeleteVolume(v1::DeleteVolumeRequest { name: "v".to_owned(), ..Default::default() });
+    let before = group.last_ticket;
+    let first = group.reply(delete.clone());
+    group.create_volume();
+    group.reply(attach("gw-a"));
+    group.reply(report("gw-a", vec![v1::AttachmentReport { volume: 2, ..clients(1, 1).remove(0) }]));
+    assert!(matches!(group.ask(delete.clone()), Ok(Answer::Refused(_))));
+    // The same ticket gives the same request id.
+    group.last_ticket = before;
+    assert_eq!(group.reply(delete), first);
+    assert!(group.members[&1].state().volume_named("v").is_some());
 }

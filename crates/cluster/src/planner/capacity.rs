@@ -3,7 +3,7 @@
 use super::placement::NodeLoad;
 use std::collections::BTreeMap;
 
-/// The most bytes of which so many copies fit on different machines, or on different nodes if there are too few
+/// The most bytes of which this many copies fit on different machines, or on different nodes if there are too few
 /// machines.
 pub fn largest_volume(loads: &[NodeLoad], replicas: usize) -> u64 {
     let mut machines: BTreeMap<_, u64> = BTreeMap::new();

@@ -247,6 +247,7 @@ async fn ask(shell: &Rc<Shell>, name: &str) -> Result<v1::AttachReply, Status> {
         gateway: shell.config.id.clone(),
         instance: shell.core.borrow().instance().as_bytes().to_vec(),
         take_over: false,
+        knows_publications: true,
         machine: shell.machine.clone(),
         gone: shell.instance_lock.gone(),
     };
