@@ -128,7 +128,7 @@ impl Roll {
             !other.reporting && (member.silence.said_goodbye || !other.silence.said_goodbye)
         };
         let (silent, all) = (peers().filter(is_alike).count(), peers().count());
-        if silent == all || silent > (all / 3).max(1) {
+        if silent == all || (silent > 1 && 3 * silent >= all) {
             return Standing::AmongMany { silent, all };
         }
         Standing::Silent(member.silence)
@@ -182,8 +182,8 @@ mod tests {
     }
 
     #[test]
-    fn up_to_a_third_may_fail_over_and_one_node_always_unless_it_is_alone() {
-        for (all, most) in [(1, 0), (2, 1), (3, 1), (5, 1), (6, 2), (1000, 333)] {
+    fn less_than_a_third_may_fail_over_and_one_node_always_unless_it_is_alone() {
+        for (all, most) in [(1, 0), (2, 1), (3, 1), (5, 1), (6, 1), (7, 2), (1000, 333)] {
             for silent in [most.max(1), most + 1] {
                 let silences: Vec<_> = (0..all).map(|n| if n < silent { 6 } else { 0 }).collect();
                 assert_eq!(may_fail_over(&roll(&silences, &[])), silent <= most, "{silent} of {all}");
