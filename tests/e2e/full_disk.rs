@@ -3,6 +3,8 @@
 //! room.
 
 use crate::PATIENCE;
+use quoin_csi::v1::volume_capability::access_mode::Mode;
+use quoin_e2e::csi::{Controller, capability};
 use quoin_e2e::nbd::NbdError;
 use quoin_e2e::{Dev, Nbd, program, run, until};
 use std::fs::{self, File};
@@ -127,6 +129,13 @@ fn a_full_filesystem_stops_no_reads_or_overwrites_and_free_space_is_used_again()
     let written = write_all(&mut nbd, 1);
     assert!(written.len() > 64 && written.len() < VOLUME_MIB as usize, "{}", written.len());
     until_status(&dev, true);
+    let plugin = Controller::start(&dev.managers(), &dev.beside("csi.sock"), &[]);
+    let create = || plugin.create("more", 1 << 30, &capability(None, Mode::SingleNodeWriter));
+    let refused = create().unwrap_err();
+    assert!(
+        refused.code() == tonic::Code::ResourceExhausted && refused.message().contains("free space"),
+        "{refused}"
+    );
     overwrite_and_read(&mut nbd, &written, 2);
     // Another program takes all that is left.
     small.fill("more", FILESYSTEM_MIB);
@@ -137,6 +146,7 @@ fn a_full_filesystem_stops_no_reads_or_overwrites_and_free_space_is_used_again()
     overwrite_and_read(&mut nbd, &written, 4);
     fs::remove_file(small.path("filler")).unwrap();
     fs::remove_file(small.path("more")).unwrap();
+    until("room for new volumes", PATIENCE, || create().map_err(|status| status.to_string()));
     let next = (0..VOLUME_MIB).find(|mib| !written.contains(mib)).unwrap();
     until("writes to work again", PATIENCE, || {
         nbd.write(next * MIB, &content(next, 5)).map_err(|error| error.to_string())

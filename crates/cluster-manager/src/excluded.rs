@@ -24,8 +24,9 @@ pub(crate) fn why(view: &View<'_>, node: &Node, placement: &Placement) -> Option
 
 /// Like [`why`], for a copy that is only moved, which needs more room.
 pub(crate) fn why_not_moved(view: &View<'_>, node: &Node, placement: &Placement) -> Option<String> {
-    let is_nearly_full =
-        |report: &&NodeReport| report.is_full() || report.room_bytes() < report.capacity_bytes / 10;
+    let is_nearly_full = |report: &&NodeReport| {
+        report.is_full() || report.filesystem_full || report.room_bytes() < report.capacity_bytes / 10
+    };
     why(view, node, placement)
         .or_else(|| view.live.node_report(node).filter(is_nearly_full).map(|_| "is full".to_owned()))
 }

@@ -222,7 +222,8 @@ impl Live {
         for node in state.nodes().values().filter(is_open) {
             match (self.node_presence(node, now), self.node_report(node)) {
                 (Presence::Online, Some(report)) => {
-                    let free_bytes = if report.is_full() { 0 } else { report.room_bytes() };
+                    let free_bytes =
+                        if report.is_full() || report.filesystem_full { 0 } else { report.room_bytes() };
                     candidates.online.push(Candidate { node: node.id, free_bytes });
                 }
                 (Presence::Online | Presence::Unknown, _) => candidates.unknown += 1,
