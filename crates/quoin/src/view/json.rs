@@ -444,7 +444,10 @@ mod tests {
         );
         assert_eq!(keys(&json["segments"][0]), ["change", "generation", "index", "replicas"]);
         assert!(json["segments"][0]["change"].is_null() && json["min_replicas"].is_null());
-        assert_eq!(keys(&json["snapshots"][0]), ["epoch", "id", "name", "size_bytes", "state", "volume"]);
+        assert_eq!(
+            keys(&json["snapshots"][0]),
+            ["created", "epoch", "id", "name", "size_bytes", "state", "volume"]
+        );
         assert_eq!((&json["attachment"]["steward"], &replica["role"]), (&false.into(), &"voter".into()));
         let changing = serde_json::to_value(Volume::from(&a_changing_volume())).unwrap();
         let change = &changing["segments"][0]["change"];
