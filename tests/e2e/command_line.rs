@@ -66,7 +66,9 @@ fn volumes_are_created_listed_shown_grown_and_deleted() {
         let ran = dev.quoin(&["volume", "delete", "data", "--yes", "--output", "json"]);
         if ran.code == Some(0) { Ok(ran) } else { Err(ran.stderr) }
     });
-    assert!(dev.try_nbd("data").is_err());
+    until("the gateway to hear of it", PATIENCE, || {
+        dev.try_nbd("data").err().ok_or("it is still served".to_owned())
+    });
     let volume = dev.json(&["volume", "create", "data", "--size", "64MiB", "--replicas", "2"]);
     assert_eq!(volume["replicas"], 2, "{volume}");
     let mut nbd = dev.try_nbd("data").unwrap();

@@ -25,6 +25,8 @@ pub const HOST: &str = "10.0.2.2";
 pub const RECENT: (u32, u32) = (6, 12);
 /// The guest's port that this machine reaches at [`Guest::forwarded`].
 pub const FORWARDED_PORT: u16 = 7000;
+/// What the guest says before it runs the script.
+const BEGINS: &str = "GUEST begins";
 /// Runs the commands of [`Guest::run`].
 const SHELL: &str = r#"
 set +e
@@ -63,8 +65,26 @@ impl Guest {
         Self::start(at_least, 4, script)
     }
 
+    /// Under emulation, Linux occasionally crashes while it patches its own code at boot. Nothing of Quoin has run by
+    /// then, so a guest that ends before its first line is booted once more.
     #[track_caller]
     fn start(at_least: (u32, u32), processors: u32, script: &str) -> Self {
+        let mut guest = Self::spawn(at_least, processors, script);
+        match guest.lines.recv_timeout(BOOT) {
+            Ok(line) if line.starts_with(BEGINS) => return guest,
+            Ok(line) => guest.transcript.push(line),
+            Err(RecvTimeoutError::Timeout) => panic!("the guest has not booted within {BOOT:?}"),
+            Err(RecvTimeoutError::Disconnected) => {
+                println!("the guest crashed while it booted; booting it again");
+                guest = Self::spawn(at_least, processors, script);
+            }
+        }
+        guest.line(BEGINS, BOOT);
+        guest
+    }
+
+    #[track_caller]
+    fn spawn(at_least: (u32, u32), processors: u32, script: &str) -> Self {
         let dir = tempfile::Builder::new().prefix("quoin-guest-").tempdir().expect("a temporary directory");
         let initramfs = dir.path().join("initramfs");
         let kernel = image::build(&image::packages(at_least), script, &initramfs);
@@ -85,9 +105,7 @@ impl Guest {
             // An error means that the test is over.
             texts.try_for_each(|line| sender.send(line))
         });
-        let mut guest = Self { child, stdin, lines, transcript: Vec::new(), forwarded, dir };
-        guest.line("GUEST begins", BOOT);
-        guest
+        Self { child, stdin, lines, transcript: Vec::new(), forwarded, dir }
     }
 
     /// The same as [`Guest::boot_with`], but after the script its shell waits for [`Guest::run`].
