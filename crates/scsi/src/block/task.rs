@@ -1,0 +1,184 @@
+//! Takes a valid command through its operations, one at a time, so that a long one holds little memory.
+
+use super::Span;
+use crate::limits::{BLOCK_BYTES, STEP_BYTES_MAX, UNMAP_BYTES_MAX};
+use crate::{Answer, Extent, Failure, Operation, Outcome, Sense, Status, Step, Transfer};
+use bytes::{BufMut, Bytes};
+
+/// A command that waits for the outcome of an operation.
+#[derive(Debug)]
+pub struct Task {
+    awaits: Awaits,
+    /// What has been moved so far.
+    transfer: Transfer,
+}
+
+#[derive(Debug)]
+enum Awaits {
+    Done { then: Work },
+    DataToSend { length: u32 },
+    DataToCompare { length: u32, comparison: Comparison },
+    Status { lba: u64, allocation_bytes: u32 },
+}
+
+impl Task {
+    /// Continues with the outcome of the operation. The result is [`Step::Run`] or [`Step::Answer`].
+    pub fn advance(self, outcome: Result<Outcome, Failure>) -> Step {
+        let Self { awaits, transfer } = self;
+        let has = |pieces: &[Bytes], length| pieces.iter().map(Bytes::len).sum::<usize>() == length as usize;
+        match (awaits, outcome) {
+            (_, Err(failure)) => Step::end(failure, transfer),
+            (_, Ok(Outcome::Differs { at })) => Step::end(Sense::miscompare(at), transfer),
+            (Awaits::Done { then }, Ok(Outcome::Done)) => then.start(transfer),
+            (Awaits::DataToSend { length }, Ok(Outcome::Read(data))) if has(&data, length) => {
+                Step::Answer(Answer { status: Status::Good, data, transfer: Transfer::In(length) })
+            }
+            (Awaits::DataToCompare { length, mut comparison }, Ok(Outcome::Read(data)))
+                if has(&data, length) =>
+            {
+                match data.iter().try_for_each(|piece| comparison.check(piece)) {
+                    Ok(()) => Work::Compare(comparison).start(transfer),
+                    Err(sense) => Step::end(sense, transfer),
+                }
+            }
+            (Awaits::Status { lba, allocation_bytes }, Ok(Outcome::Status(extents)))
+                if !extents.is_empty() =>
+            {
+                Step::reply(lba_status(lba, &extents, allocation_bytes), allocation_bytes)
+            }
+            // An outcome that does not fit its operation must not pass for success.
+            (_, Ok(_)) => Step::end(Sense::INTERNAL_FAILURE, transfer),
+        }
+    }
+
+    pub(super) fn status(Span { offset, length }: Span, allocation_bytes: u32) -> Step {
+        let awaits = Awaits::Status { lba: offset / u64::from(BLOCK_BYTES), allocation_bytes };
+        Self::run(Operation::Status { offset, length }, awaits, Transfer::None)
+    }
+
+    fn run(operation: Operation, awaits: Awaits, transfer: Transfer) -> Step {
+        Step::Run { operation, then: Self { awaits, transfer } }
+    }
+}
+
+/// What is left to do.
+#[derive(Debug)]
+pub(super) enum Work {
+    Nothing,
+    Read(Span),
+    Verify(Span),
+    Compare(Comparison),
+    /// `pattern` is one block, repeated for the longest step.
+    Fill {
+        rest: Span,
+        pattern: Bytes,
+        durable: bool,
+    },
+    /// The last span is next.
+    Zero {
+        spans: Vec<Span>,
+        durable: bool,
+    },
+}
+
+impl Work {
+    pub(super) fn format(blocks: u64) -> Self {
+        Self::Zero { spans: vec![Span { offset: 0, length: blocks * u64::from(BLOCK_BYTES) }], durable: true }
+    }
+
+    /// Carries out `operation` first.
+    pub(super) fn after(self, operation: Operation, transfer: Transfer) -> Step {
+        Task::run(operation, Awaits::Done { then: self }, transfer)
+    }
+
+    pub(super) fn start_flushed(self, flush: bool, transfer: Transfer) -> Step {
+        if flush { self.after(Operation::Flush, transfer) } else { self.start(transfer) }
+    }
+
+    /// The next operation, or GOOD if none is left.
+    pub(super) fn start(self, transfer: Transfer) -> Step {
+        let step_bytes = u64::from(STEP_BYTES_MAX);
+        match self {
+            Self::Read(Span { offset, length }) if length > 0 => {
+                let length = length as u32;
+                Task::run(Operation::Read { offset, length }, Awaits::DataToSend { length }, transfer)
+            }
+            Self::Verify(mut rest) if rest.length > 0 => {
+                let Span { offset, length } = rest.take(step_bytes);
+                Self::Verify(rest).after(Operation::Cache { offset, length }, transfer)
+            }
+            Self::Compare(mut comparison) if comparison.rest.length > 0 => {
+                let Span { offset, length } = comparison.rest.take(step_bytes);
+                let length = length as u32;
+                Task::run(
+                    Operation::Read { offset, length },
+                    Awaits::DataToCompare { length, comparison },
+                    transfer,
+                )
+            }
+            Self::Fill { mut rest, pattern, durable } if rest.length > 0 => {
+                let Span { offset, length } = rest.take(step_bytes);
+                let data = pattern.slice(..length as usize);
+                Self::Fill { rest, pattern, durable }
+                    .after(Operation::Write { offset, data, durable }, transfer)
+            }
+            Self::Zero { mut spans, durable } => {
+                while spans.pop_if(|span| span.length == 0).is_some() {}
+                let Some(span) = spans.last_mut() else { return Step::end(Status::Good, transfer) };
+                let Span { offset, length } = span.take(UNMAP_BYTES_MAX);
+                let zero = Operation::Zero { offset, length, durable, allocate: false };
+                Self::Zero { spans, durable }.after(zero, transfer)
+            }
+            _ => Step::end(Status::Good, transfer),
+        }
+    }
+}
+
+/// Compares blocks of the volume with the initiator's data, which repeats if it is shorter.
+#[derive(Debug)]
+pub(super) struct Comparison {
+    rest: Span,
+    expected: Bytes,
+    /// The next byte of `expected`.
+    at: usize,
+}
+
+impl Comparison {
+    pub(super) fn new(span: Span, expected: Bytes) -> Self {
+        Self { rest: span, expected, at: 0 }
+    }
+
+    fn check(&mut self, mut found: &[u8]) -> Result<(), Sense> {
+        while !found.is_empty() {
+            let expected = &self.expected[self.at..];
+            let (front, rest) = found.split_at(found.len().min(expected.len()));
+            if !expected.starts_with(front) {
+                let equal = front.iter().zip(expected).take_while(|(a, b)| a == b).count();
+                return Err(Sense::miscompare((self.at + equal) as u32));
+            }
+            self.at = (self.at + front.len()) % self.expected.len();
+            found = rest;
+        }
+        Ok(())
+    }
+}
+
+/// The data of GET LBA STATUS (SBC-3 5.4.2). The first descriptor begins at `lba`, even inside a physical block.
+fn lba_status(mut lba: u64, extents: &[Extent], allocation_bytes: u32) -> Vec<u8> {
+    const HEADER_BYTES: usize = 8;
+    const DESCRIPTOR_BYTES: usize = 16;
+    const MAPPED: u8 = 0;
+    const DEALLOCATED: u8 = 1;
+    let room = (allocation_bytes as usize).saturating_sub(HEADER_BYTES) / DESCRIPTOR_BYTES;
+    let mut out = vec![0; HEADER_BYTES];
+    for run in extents.chunk_by(|a, b| a.mapped == b.mapped).take(room.max(1)) {
+        let blocks = run.iter().map(|extent| extent.length).sum::<u64>() / u64::from(BLOCK_BYTES);
+        out.put_u64(lba);
+        out.put_u32(blocks as u32);
+        out.extend([if run[0].mapped { MAPPED } else { DEALLOCATED }, 0, 0, 0]);
+        lba += blocks;
+    }
+    let length = out.len() as u32 - 4;
+    out[..4].copy_from_slice(&length.to_be_bytes());
+    out
+}
