@@ -294,6 +294,15 @@ impl Core {
         true
     }
 
+    /// Takes a request back. The parts that have no seq yet never happen, and the others stay ordered before all later
+    /// requests. Unless it is answered already, the answer is [`Reply::Withdrawn`], once those parts are done.
+    pub fn withdraw(&mut self, id: VolumeId, ticket: Ticket, now: Moment) {
+        if let Some(volume) = self.volumes.get_mut(&id) {
+            volume.withdraw(ticket, now, &mut self.links);
+            self.collect(id, now);
+        }
+    }
+
     /// How many bytes the unanswered requests of a volume's clients hold.
     pub fn in_flight_bytes(&self, id: VolumeId) -> usize {
         self.volumes.get(&id).map_or(0, Volume::in_flight_bytes)

@@ -35,6 +35,16 @@ pub enum ClientOperation {
         /// Whether it must be durable before it is answered (FUA).
         durable: bool,
     },
+    /// Writes durably, if the bytes are as expected. No other change comes between the comparison and the write. The
+    /// bytes must lie within one block of 4 KiB.
+    CompareAndWrite {
+        /// The first byte.
+        offset: u64,
+        /// The bytes that must be there.
+        expected: Bytes,
+        /// As many new bytes.
+        data: Bytes,
+    },
     /// Writes zeros. Unless `allocate`, whole extents give their space back.
     Zero {
         /// The first byte.
@@ -81,6 +91,7 @@ impl ClientOperation {
         match self {
             ClientOperation::Read { length, .. } => *length as usize,
             ClientOperation::Write { data, .. } => data.len(),
+            ClientOperation::CompareAndWrite { expected, data, .. } => expected.len() + data.len(),
             ClientOperation::Status { about, .. } => about.len() * STATUS_BYTES,
             // Zeros take no memory here, but replicas that lag are sent them again like any data (rule W2).
             ClientOperation::Zero { length, allocate: true, .. } if !is_long(*length, WRITE_BYTES_MAX) => {
@@ -111,6 +122,13 @@ pub enum Reply {
     Read(Vec<Bytes>),
     /// The state of the blocks: one list for each question, beginning with the first byte.
     Status(Vec<Vec<StatusExtent>>),
+    /// Compare-and-write found other bytes than expected, and wrote nothing.
+    Differs {
+        /// The index of the first different byte.
+        at: u32,
+    },
+    /// The request was withdrawn. Any part of it may have taken effect.
+    Withdrawn,
 }
 
 /// Adjacent bytes whose blocks are in the same state.

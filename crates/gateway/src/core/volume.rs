@@ -1,12 +1,12 @@
-//! One attached volume: applies clients' requests to its segments.
-//!
-//! A request is cut into pieces. To change a part of a block, the gateway reads the block, changes it and writes it
-//! back. Later changes of that block wait until it is written, so each change is atomic.
+//! One attached volume: cuts clients' requests into pieces, and applies those to its segments.
 
 mod long;
+mod partial;
+mod withdraw;
 
 pub(super) use long::is_long;
 use long::{LongRequests, Sweep};
+use partial::{Edit, PartialChange};
 
 use super::links::LinkTable;
 use super::pieces::{Piece, cut};
@@ -14,7 +14,7 @@ use super::reply::{ClientOperation, Reply, StatusExtent, Ticket};
 use super::report::{ReplicaStatus, SegmentStatus, VolumeReport};
 use super::snapshots::Snapshots;
 use super::status::Question;
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use quoin_replication::Timing;
 use quoin_replication::writer::{
     Completion, Failure, Operation, Request, Segment, SegmentConfig, Statistics, Token, VoterConfig,
@@ -80,6 +80,8 @@ struct Open {
     is_long: bool,
     has_begun: bool,
     failure: Option<Failure>,
+    /// The answer, if it is decided before all pieces are done.
+    verdict: Option<Reply>,
     /// The data read so far, by piece; empty for other requests.
     data: Vec<Bytes>,
     /// The answers about blocks so far, by question; empty for other requests.
@@ -100,18 +102,6 @@ enum Part {
     Status { request: u64, index: usize, question: Question },
     /// The read of a block that will be changed in part.
     Modify { request: u64, change: PartialChange },
-}
-
-/// A change of part of a block.
-#[derive(Clone, Debug)]
-struct PartialChange {
-    segment: usize,
-    block: u64,
-    from: u64,
-    /// The new bytes; `None` for zeros.
-    data: Option<Bytes>,
-    length: u64,
-    durable: bool,
 }
 
 /// A change that has to wait for earlier changes of the same blocks.
@@ -463,6 +453,7 @@ impl Volume {
             is_long: false,
             has_begun: true,
             failure: None,
+            verdict: None,
             data,
             status,
             memory_bytes,
@@ -475,6 +466,10 @@ impl Volume {
             }
             ClientOperation::Write { offset, data, durable } => {
                 self.write(request, offset, &data, durable, now, links);
+            }
+            ClientOperation::CompareAndWrite { offset, expected, data } => {
+                let change = PartialChange::swap(offset, expected, data, self.spec.segment_bytes);
+                self.change_part(request, change, now, links);
             }
             ClientOperation::Zero { offset, length, durable, allocate } => {
                 let sweep = if allocate { Sweep::WriteZeros } else { Sweep::Zero };
@@ -541,7 +536,8 @@ impl Volume {
                     self.change(request, segment, operation, durable, now, links);
                 }
                 Piece::Partial { segment, block, from, length } => {
-                    let change = PartialChange { segment, block, from, data: Some(bytes), length, durable };
+                    let change =
+                        PartialChange { segment, block, from, edit: Edit::Write(bytes), length, durable };
                     self.change_part(request, change, now, links);
                 }
             }
@@ -581,7 +577,7 @@ impl Volume {
                     self.change(request, segment, Operation::Zero { offset, length }, durable, now, links);
                 }
                 Piece::Partial { segment, block, from, length } if sweep == Sweep::Zero => {
-                    let change = PartialChange { segment, block, from, data: None, length, durable };
+                    let change = PartialChange { segment, block, from, edit: Edit::Zero, length, durable };
                     self.change_part(request, change, now, links);
                 }
                 Piece::Partial { .. } => {}
@@ -635,20 +631,6 @@ impl Volume {
             now,
             links,
         );
-    }
-
-    /// Changes part of a block, by reading it first.
-    fn change_part(&mut self, request: u64, change: PartialChange, now: Moment, links: &mut LinkTable) {
-        let (segment, block) = (change.segment, change.block);
-        if self.must_wait(request, segment, block, BLOCK_BYTES) {
-            self.begin_piece(request);
-            let change = DelayedChange::Partial(change);
-            self.delayed.push_back(Delayed { request, segment, offset: block, length: BLOCK_BYTES, change });
-            return;
-        }
-        self.modifying.insert((segment, block));
-        let read = Request::Read { offset: block, length: BLOCK_BYTES as u32, in_order: true };
-        self.start(request, Part::Modify { request, change }, segment, read, now, links);
     }
 
     /// Whether a change would overtake an earlier one of the same blocks that is under way or waiting.
@@ -706,14 +688,7 @@ impl Volume {
                 }
                 self.piece_done(request, outcome.map(drop));
             }
-            Part::Modify { request, change } => {
-                self.modifying.remove(&(change.segment, change.block));
-                match outcome {
-                    Ok(block) => self.write_modified(request, &change, &block, now, links),
-                    Err(failure) => self.piece_done(request, Err(failure)),
-                }
-                self.resume_delayed(now, links);
-            }
+            Part::Modify { request, change } => self.block_was_read(request, &change, outcome, now, links),
         }
     }
 
@@ -723,31 +698,6 @@ impl Volume {
             open.status[*index] = question.extents(runs);
         }
         self.piece_done(*request, Ok(()));
-    }
-
-    /// The second half of a read-modify-write. The write is ordered after all earlier ones, and before all delayed
-    /// ones.
-    fn write_modified(
-        &mut self,
-        request: u64,
-        change: &PartialChange,
-        block: &Bytes,
-        now: Moment,
-        links: &mut LinkTable,
-    ) {
-        let mut new = BytesMut::from(block.as_ref());
-        let target = &mut new[change.from as usize..(change.from + change.length) as usize];
-        match &change.data {
-            Some(data) => target.copy_from_slice(data),
-            None => target.fill(0),
-        }
-        let data = new.freeze();
-        let checksums = quoin_wire::block_checksums(&data);
-        let operation = Operation::Write { offset: change.block, checksums, data };
-        let replicate = Request::Replicate { operation, durable: change.durable };
-        self.touched.insert(change.segment);
-        self.start(request, Part::Change { request }, change.segment, replicate, now, links);
-        self.piece_done(request, Ok(()));
     }
 
     fn resume_delayed(&mut self, now: Moment, links: &mut LinkTable) {
@@ -783,6 +733,9 @@ impl Volume {
         }
         let Some(open) = self.requests.remove(&request) else { return };
         self.in_flight_bytes -= open.memory_bytes;
+        if let Some(verdict) = open.verdict {
+            return self.replies.push((open.ticket, Ok(verdict)));
+        }
         // Only now: until a flush of all segments has succeeded, later ones must include those that only earlier
         // attachments changed.
         self.flushed_all |= open.flushes_all && open.failure.is_none();

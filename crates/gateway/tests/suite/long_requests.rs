@@ -11,15 +11,15 @@ use quoin_types::random::Random;
 const MIB: u64 = 1 << 20;
 const SEGMENT_BYTES: u64 = 24 * MIB;
 
-fn zero(offset: u64, length: u64) -> ClientOperation {
+pub(crate) fn zero(offset: u64, length: u64) -> ClientOperation {
     ClientOperation::Zero { offset, length, durable: false, allocate: true }
 }
 
-fn write(offset: u64, fill: u8, length: usize) -> ClientOperation {
+pub(crate) fn write(offset: u64, fill: u8, length: usize) -> ClientOperation {
     ClientOperation::Write { offset, data: Bytes::from(vec![fill; length]), durable: false }
 }
 
-fn read(world: &mut World, offset: u64, length: u64) -> Vec<u8> {
+pub(crate) fn read(world: &mut World, offset: u64, length: u64) -> Vec<u8> {
     let ticket = world.submit(ClientOperation::Read { offset, length: length as u32 });
     let Ok(Reply::Read(data)) = world.answer(ticket) else { panic!("no data") };
     data.into_iter().flatten().collect()

@@ -212,6 +212,8 @@ pub struct Segment {
     usual_reader: Option<ReplicaId>,
     /// C1: the last seq that was given before the present configuration came into use.
     settled_at: Seq,
+    /// The last write that was withdrawn too late. Reads of its blocks must show it.
+    withdrawn: Seq,
     /// R1: reads that have their data, but wait until a write that they saw is committed.
     reads_to_commit: Vec<(Seq, Completion)>,
     completions: Vec<Completion>,
@@ -262,6 +264,7 @@ impl Segment {
             next_read,
             usual_reader: None,
             settled_at: Seq::ZERO,
+            withdrawn: Seq::ZERO,
             reads_to_commit: Vec::new(),
             completions: Vec::new(),
             serving_allowed: false,

@@ -124,6 +124,13 @@ impl PendingRead {
 }
 
 impl Segment {
+    /// Nobody waits for the answer to a withdrawn write, so a client may take it as over. If it has a seq, a read must
+    /// not show the old data, which would change afterwards.
+    pub(super) fn behind_withdrawn(&self, read: WaitingRead) -> WaitingRead {
+        let last = self.log.last_overlapping((self.committed, self.withdrawn), read.offset, read.length);
+        WaitingRead { covers: last.unwrap_or(read.covers), ..read }
+    }
+
     /// Starts the waiting reads that can start now. One that must see more writes may have to wait longer than others.
     pub(super) fn start_waiting_reads(&mut self, now: Moment, links: &mut dyn Links) {
         let (mut index, mut plain_ones_wait) = (0, false);

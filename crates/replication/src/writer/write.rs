@@ -10,13 +10,34 @@ impl Segment {
         if self.phase == Phase::Fenced {
             self.completions.push(Completion::Failed(token, Failure::Fenced));
         } else if let Some(read) = WaitingRead::out_of_order(token, &request) {
-            self.waiting_reads.push_back(read);
+            self.waiting_reads.push_back(self.behind_withdrawn(read));
             self.start_waiting_reads(now, links);
         } else if !self.waiting.is_empty() || !self.may_serve(now) {
             self.waiting.push_back((token, request));
         } else if let Some(request) = self.try_start(token, request, now, links) {
             self.waiting.push_back((token, request));
         }
+    }
+
+    /// Takes back the chosen requests that have not started, and returns their tokens. The others complete as usual.
+    pub fn withdraw(
+        &mut self,
+        is_chosen: impl Fn(Token) -> bool,
+        now: Moment,
+        links: &mut dyn Links,
+    ) -> Vec<Token> {
+        let numbered = self.acknowledge_accepted.iter().chain(&self.acknowledge_durable);
+        let too_late = numbered.filter(|(_, token)| is_chosen(*token)).map(|(seq, _)| *seq);
+        self.withdrawn = too_late.fold(self.withdrawn, Seq::max);
+        let mut taken = Vec::new();
+        let mut stays = |token| {
+            taken.extend(is_chosen(token).then_some(token));
+            !is_chosen(token)
+        };
+        self.waiting.retain(|(token, _)| stays(*token));
+        self.waiting_reads.retain(|read| stays(read.token));
+        self.start_waiting(now, links);
+        taken
     }
 
     /// Starts the waiting requests that can start now.

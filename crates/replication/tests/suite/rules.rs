@@ -42,6 +42,33 @@ fn r2_a_segment_is_untouched_only_as_long_as_nobody_else_can_write() {
 }
 
 #[test]
+fn a_read_waits_for_a_withdrawn_write_that_has_its_seq() {
+    let links = &mut Sent::default();
+    let mut segment = support::running(links, 1, &report(&[], 0), 64 << 20);
+    // More than the voters' windows, so the last write is not sent yet.
+    for number in 0..20 {
+        let operation =
+            Operation::Write { offset: number << 20, checksums: Vec::new(), data: zeros(1 << 20) };
+        segment.submit(Token(number), Request::Replicate { operation, durable: true }, at(2), links);
+    }
+    assert_eq!(segment.withdraw(|token| token == Token(19), at(2), links), []);
+    for number in [19, 20] {
+        let read = Request::Read { offset: number << 20, length: 4096, in_order: false };
+        segment.submit(Token(100 + number), read, at(2), links);
+    }
+    let reads = |links: &Sent| -> Vec<u64> {
+        let all = links.messages.iter();
+        all.filter_map(
+            |(_, sent)| if let Message::Read(read) = sent { Some(read.offset >> 20) } else { None },
+        )
+        .collect()
+    };
+    assert_eq!(reads(links), [20], "other blocks need not wait");
+    (0..3).for_each(|replica| position(&mut segment, links, replica, 10, 10));
+    assert_eq!(reads(links), [20, 19]);
+}
+
+#[test]
 fn a2_a_loss_is_certain_as_soon_as_all_have_answered() {
     let links = &mut Sent::default();
     let mut segment = opening(links, 2);

@@ -67,6 +67,11 @@ impl LongRequests {
         earlier.any(|rest| rest.sweep != Sweep::Cache && overlap(&rest.range, range))
     }
 
+    /// Drops what has not begun of one request.
+    pub(super) fn withdraw(&mut self, request: u64) {
+        self.rests.retain(|rest| rest.request != request);
+    }
+
     /// Drops everything that has not begun. Returns the requests that it belonged to.
     pub(super) fn give_up(&mut self) -> Vec<u64> {
         self.rests.drain(..).map(|rest| rest.request).collect()

@@ -329,6 +329,11 @@ impl World {
         self.carry_out_core();
     }
 
+    pub(crate) fn withdraw(&mut self, ticket: Ticket) {
+        self.core.withdraw(VOLUME, ticket, self.now);
+        self.carry_out_core();
+    }
+
     pub(crate) fn submit(&mut self, operation: ClientOperation) -> Ticket {
         self.next_ticket += 1;
         let ticket = Ticket(self.next_ticket);

@@ -1,0 +1,101 @@
+//! Changes that depend on what a block holds: those of a part of it, and compare-and-write.
+//!
+//! The gateway reads the block, changes it and writes it back. Later changes of that block wait until it is written, so
+//! each change is atomic. That also holds across gateways, because the write fails if the epoch of the read is over.
+
+use super::{Delayed, DelayedChange, LinkTable, Part, Reply, Volume};
+use bytes::{Bytes, BytesMut};
+use quoin_replication::writer::{Failure, Operation, Request};
+use quoin_types::{BLOCK_BYTES, Moment};
+
+/// A change within one block.
+#[derive(Clone, Debug)]
+pub(super) struct PartialChange {
+    pub(super) segment: usize,
+    pub(super) block: u64,
+    pub(super) from: u64,
+    pub(super) length: u64,
+    pub(super) edit: Edit,
+    pub(super) durable: bool,
+}
+
+#[derive(Clone, Debug)]
+pub(super) enum Edit {
+    Zero,
+    Write(Bytes),
+    Swap { expected: Bytes, data: Bytes },
+}
+
+impl PartialChange {
+    /// Compare-and-write at this byte of the volume.
+    pub(super) fn swap(offset: u64, expected: Bytes, data: Bytes, segment_bytes: u64) -> Self {
+        let (from, length) = (offset % BLOCK_BYTES, data.len() as u64);
+        assert!(expected.len() == data.len() && from + length <= BLOCK_BYTES, "the front end has checked it");
+        let (segment, block) = ((offset / segment_bytes) as usize, offset % segment_bytes - from);
+        Self { segment, block, from, length, edit: Edit::Swap { expected, data }, durable: true }
+    }
+
+    /// The new block, or the index of the first byte that is not as expected.
+    fn apply(&self, block: &[u8]) -> Result<Bytes, usize> {
+        let mut new = BytesMut::from(block);
+        let target = &mut new[self.from as usize..(self.from + self.length) as usize];
+        match &self.edit {
+            Edit::Zero => target.fill(0),
+            Edit::Write(data) => target.copy_from_slice(data),
+            Edit::Swap { expected, data } => match target.iter().zip(expected).position(|(a, b)| a != b) {
+                Some(at) => return Err(at),
+                None => target.copy_from_slice(data),
+            },
+        }
+        Ok(new.freeze())
+    }
+}
+
+impl Volume {
+    /// Changes part of a block, by reading it first.
+    pub(super) fn change_part(
+        &mut self,
+        request: u64,
+        change: PartialChange,
+        now: Moment,
+        links: &mut LinkTable,
+    ) {
+        let (segment, block) = (change.segment, change.block);
+        if self.must_wait(request, segment, block, BLOCK_BYTES) {
+            self.begin_piece(request);
+            let change = DelayedChange::Partial(change);
+            self.delayed.push_back(Delayed { request, segment, offset: block, length: BLOCK_BYTES, change });
+            return;
+        }
+        self.modifying.insert((segment, block));
+        let read = Request::Read { offset: block, length: BLOCK_BYTES as u32, in_order: true };
+        self.start(request, Part::Modify { request, change }, segment, read, now, links);
+    }
+
+    /// The second half of a change. Its write is ordered after all earlier ones, and before all delayed ones.
+    pub(super) fn block_was_read(
+        &mut self,
+        request: u64,
+        change: &PartialChange,
+        outcome: Result<Bytes, Failure>,
+        now: Moment,
+        links: &mut LinkTable,
+    ) {
+        self.modifying.remove(&(change.segment, change.block));
+        let wanted = self.requests.get_mut(&request).filter(|open| open.verdict.is_none());
+        if let (Ok(block), Some(open)) = (&outcome, wanted) {
+            match change.apply(block) {
+                Err(at) => open.verdict = Some(Reply::Differs { at: at as u32 }),
+                Ok(data) => {
+                    let checksums = quoin_wire::block_checksums(&data);
+                    let operation = Operation::Write { offset: change.block, checksums, data };
+                    let replicate = Request::Replicate { operation, durable: change.durable };
+                    self.touched.insert(change.segment);
+                    self.start(request, Part::Change { request }, change.segment, replicate, now, links);
+                }
+            }
+        }
+        self.piece_done(request, outcome.map(drop));
+        self.resume_delayed(now, links);
+    }
+}

@@ -1,0 +1,49 @@
+//! Takes back a request that its client has given up. While a volume has no majority, each retry would otherwise leave
+//! another copy in memory.
+
+use super::{LinkTable, Part, Reply, Ticket, Volume};
+use quoin_types::Moment;
+
+impl Part {
+    fn request(&self) -> u64 {
+        match self {
+            Self::Change { request }
+            | Self::Read { request, .. }
+            | Self::Status { request, .. }
+            | Self::Modify { request, .. } => *request,
+        }
+    }
+}
+
+impl Volume {
+    pub(in crate::core) fn withdraw(&mut self, ticket: Ticket, now: Moment, links: &mut LinkTable) {
+        let Some((&request, open)) = self.requests.iter_mut().find(|(_, open)| open.ticket == ticket) else {
+            return;
+        };
+        open.verdict = Some(Reply::Withdrawn);
+        self.long.withdraw(request);
+        let delayed = self.delayed.len();
+        self.delayed.retain(|delayed| delayed.request != request);
+        let pieces = delayed - self.delayed.len() + self.withdraw_from_segments(request, now, links);
+        (0..pieces).for_each(|_| self.piece_done(request, Ok(())));
+        self.all_has_begun(request, None);
+        self.resume_delayed(now, links);
+    }
+
+    /// Returns how many pieces the segments gave back.
+    fn withdraw_from_segments(&mut self, request: u64, now: Moment, links: &mut LinkTable) -> usize {
+        self.dirty.extend(&self.active);
+        let is_chosen = |token| self.parts.get(&token).is_some_and(|part| part.request() == request);
+        let tokens: Vec<_> = self
+            .dirty
+            .iter()
+            .flat_map(|index| self.segments[*index].withdraw(is_chosen, now, links))
+            .collect();
+        for token in &tokens {
+            if let Some(Part::Modify { change, .. }) = self.parts.remove(token) {
+                self.modifying.remove(&(change.segment, change.block));
+            }
+        }
+        tokens.len()
+    }
+}
