@@ -14,7 +14,7 @@ mod volumes;
 
 use quoin_csi::Calls;
 use quoin_csi::v1::controller_server::ControllerServer;
-use quoin_rpc::Managers;
+use quoin_rpc::{Managers, ask};
 use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -61,14 +61,6 @@ pub async fn run(config: Config, stop: CancellationToken) -> io::Result<()> {
     let csi = quoin_csi::serve(&config.endpoint, Routes::new(ControllerServer::new(service)), stop.clone());
     tokio::try_join!(admin, csi).map(drop)
 }
-
-/// Calls a method of the managers.
-macro_rules! ask {
-    ($managers:expr, $method:ident, $request:expr) => {
-        $managers.call($request, |mut client, request| async move { client.$method(request).await })
-    };
-}
-use ask;
 
 /// The time that a call may spend waiting.
 struct Patience(Instant);

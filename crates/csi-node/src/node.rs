@@ -7,9 +7,9 @@ use quoin_attach::device::{Attached, Places};
 use quoin_attach::{Error, State, Tools};
 use quoin_csi::VolumeHandle;
 use quoin_rpc::Managers;
+use quoin_types::in_use::InUse;
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::Weak;
 use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::time::Instant;
@@ -28,7 +28,7 @@ pub(crate) struct Node {
     /// Why volumes could not be staged, by id. Only for reports of health.
     pub(crate) failures: Mutex<BTreeMap<String, String>>,
     /// Held while a volume's filesystem is asked something, by id.
-    pub(crate) asking: Mutex<BTreeMap<String, Weak<tokio::sync::Mutex<()>>>>,
+    pub(crate) asking: Mutex<InUse<tokio::sync::Mutex<()>>>,
 }
 
 impl Node {

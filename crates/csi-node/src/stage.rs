@@ -248,11 +248,7 @@ impl Staging<'_> {
         }
         let (volume, gateway) = (Some(self.handle.into()), self.node.config.name.clone());
         let asked = SetContentRequest { volume, gateway, content: content.into() };
-        let set = || {
-            self.node
-                .managers
-                .call(asked.clone(), |mut client, asked| async move { client.set_content(asked).await })
-        };
+        let set = || quoin_rpc::ask!(self.node.managers, set_content, asked.clone());
         patiently(|| wait(set())).map(drop)
     }
 }

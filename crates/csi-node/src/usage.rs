@@ -7,7 +7,7 @@ use quoin_csi::v1::volume_usage::Unit;
 use quoin_csi::v1::*;
 use quoin_csi::{VolumeHandle, required};
 use rustix::io::Errno;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 use tonic::{Result, Status};
 
@@ -39,13 +39,7 @@ async fn ask<T: Send + 'static>(
     handle: VolumeHandle,
     question: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T> {
-    let turn = {
-        let (mut asking, id) = (node.asking.lock(), handle.to_string());
-        asking.retain(|_, turn| turn.strong_count() > 0);
-        let turn = asking.get(&id).and_then(Weak::upgrade).unwrap_or_default();
-        asking.insert(id, Arc::downgrade(&turn));
-        turn
-    };
+    let turn = node.asking.lock().share(&handle.to_string(), Default::default);
     let answer = async {
         let turn = turn.lock_owned().await;
         tokio::task::spawn_blocking(move || (question(), turn)).await

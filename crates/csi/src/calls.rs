@@ -4,8 +4,8 @@ use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::registry::Registry;
-use std::collections::HashMap;
-use std::sync::{Arc, Weak};
+use quoin_types::in_use::InUse;
+use std::sync::Arc;
 use tonic::{Code, Response, Result, Status};
 
 /// The longest id, name or path in a request.
@@ -32,7 +32,7 @@ struct Queue {
 /// The calls of one plugin. Cheap to clone.
 #[derive(Clone, Default)]
 pub struct Calls {
-    queues: Arc<Mutex<HashMap<String, Weak<Queue>>>>,
+    queues: Arc<Mutex<InUse<Queue>>>,
     answered: Family<[(&'static str, String); 2], Counter>,
 }
 
@@ -88,13 +88,7 @@ impl Calls {
     }
 
     fn queue(&self, method: &'static str, key: &str) -> Arc<Queue> {
-        let mut queues = self.queues.lock();
-        queues.retain(|_, queue| queue.strong_count() > 0);
-        queues.get(key).and_then(Weak::upgrade).unwrap_or_else(|| {
-            let queue = Arc::new(Queue { method, turn: Arc::default() });
-            queues.insert(key.to_owned(), Arc::downgrade(&queue));
-            queue
-        })
+        self.queues.lock().share(key, || Queue { method, turn: Arc::default() })
     }
 }
 

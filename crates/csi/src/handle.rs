@@ -40,7 +40,7 @@ impl VolumeHandle {
     /// `NOT_FOUND`, or `UNAVAILABLE` if no manager answers.
     pub async fn get(self, managers: &Managers) -> Result<Volume, Status> {
         let asked = GetVolumeRequest { volume: Some(self.into()), ..Default::default() };
-        managers.call(asked, |mut client, asked| async move { client.get_volume(asked).await }).await
+        quoin_rpc::ask!(managers, get_volume, asked).await
     }
 }
 

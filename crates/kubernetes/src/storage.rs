@@ -21,15 +21,11 @@ pub trait Storage {
 #[tonic::async_trait(?Send)]
 impl Storage for Managers {
     async fn gateways(&self) -> Result<ListGatewaysReply> {
-        self.call(
-            ListGatewaysRequest {},
-            |mut client, asked| async move { client.list_gateways(asked).await },
-        )
-        .await
+        quoin_rpc::ask!(self, list_gateways, ListGatewaysRequest {}).await
     }
 
     async fn fence(&self, request: FenceRequest) -> Result<FenceReply> {
-        self.call(request, |mut client, asked| async move { client.fence(asked).await }).await
+        quoin_rpc::ask!(self, fence, request).await
     }
 
     async fn publication(&self, volume: VolumeHandle) -> Result<Option<Publication>> {

@@ -16,5 +16,7 @@ pub use generated::cluster_server::{Cluster, ClusterServer};
 pub use generated::raft_client::RaftClient;
 pub use generated::raft_server::{Raft, RaftServer};
 pub use managers::{ANSWER_BYTES_MAX, REQUEST_BYTES_MAX};
-pub use managers::{AddressError, Attempt, Managers, agent_client, cluster_client, is_unreachable};
+pub use managers::{
+    AddressError, AgentAttempt, Attempt, Managers, agent_client, cluster_client, is_unreachable,
+};
 pub use request_id::{REQUEST_ID, RequestId};

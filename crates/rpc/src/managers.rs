@@ -41,6 +41,9 @@ pub fn agent_client(channel: Channel) -> AgentClient<Channel> {
 /// A client for one attempt of one request. It adds the request's id.
 pub type Attempt = ClusterClient<InterceptedService<Channel, RequestId>>;
 
+/// The same for the service that storage nodes and gateways use.
+pub type AgentAttempt = AgentClient<InterceptedService<Channel, RequestId>>;
+
 /// A client of all managers of one cluster. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Managers {
@@ -177,10 +180,14 @@ impl Managers {
     /// Like [`Managers::cluster`], for the service that storage nodes and gateways use.
     pub async fn agent<T, F>(&self, mut call: F) -> Result<T, Status>
     where
-        F: AsyncFnMut(AgentClient<Channel>) -> Result<T, Status>,
+        F: AsyncFnMut(AgentAttempt) -> Result<T, Status>,
     {
-        let current = &self.inner.current;
-        self.each(current, async |index| call(agent_client(self.inner.calls[index].clone())).await).await
+        let id = RequestId::new()?;
+        self.each(&self.inner.current, async |index| {
+            let client = AgentClient::with_interceptor(self.inner.calls[index].clone(), id.clone());
+            call(client.max_decoding_message_size(ANSWER_BYTES_MAX)).await
+        })
+        .await
     }
 
     /// Like [`Managers::agent`], for heartbeats. They go straight to the leader, which every reply names. Each manager
@@ -245,6 +252,14 @@ impl Managers {
         }
         Err(last)
     }
+}
+
+/// Calls a method of the managers with [`Managers::call`].
+#[macro_export]
+macro_rules! ask {
+    ($managers:expr, $method:ident, $request:expr) => {
+        $managers.call($request, |mut client, request| async move { client.$method(request).await })
+    };
 }
 
 /// Whether to try another manager: the call did not reach this one, or broke on the way, or this one could not reach

@@ -8,6 +8,7 @@ pub mod collections;
 pub mod durability;
 pub mod hex;
 pub mod id;
+pub mod in_use;
 pub mod limits;
 pub mod number;
 pub mod purpose;

@@ -6,6 +6,7 @@ use crate::kernel::LOOK_AGAIN;
 use crate::state::Monitor;
 use crate::{Error, Options, Session, State, lock};
 use parking_lot::Mutex;
+use quoin_types::in_use::InUse;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::collections::BTreeMap;
 use std::os::unix::fs::PermissionsExt;
@@ -32,7 +33,7 @@ struct Daemon {
     /// The devices that are served here, by their backend identifiers.
     monitors: Mutex<BTreeMap<String, Weak<Monitor>>>,
     /// Sessions for one volume start one after the other.
-    turns: Mutex<BTreeMap<String, Weak<Turn<()>>>>,
+    turns: Mutex<InUse<Turn<()>>>,
     threads: TaskTracker,
     stop: CancellationToken,
 }
@@ -183,13 +184,7 @@ impl Daemon {
     }
 
     async fn turn(&self, volume: &str) -> OwnedMutexGuard<()> {
-        let turn = {
-            let mut turns = self.turns.lock();
-            turns.retain(|_, turn| turn.strong_count() > 0);
-            let turn = turns.get(volume).and_then(Weak::upgrade).unwrap_or_default();
-            turns.insert(volume.to_owned(), Arc::downgrade(&turn));
-            turn
-        };
+        let turn = self.turns.lock().share(volume, Turn::default);
         turn.lock_owned().await
     }
 

@@ -110,7 +110,7 @@ fn change(
     cx: &mut Context<'_>,
     plan: impl Fn(&Context<'_>) -> Result<Plan, Refused>,
 ) -> Result<Step, Refused> {
-    match point {
+    match cx.unless_repeated(point) {
         Point::Begun => Ok(Step::Read),
         Point::Applied(Err(refusal))
             if refusal.kind() == RefusalKind::Stale && cx.has_time_for(TIME_TO_RETRY) =>
@@ -118,16 +118,11 @@ fn change(
             Ok(Step::Read)
         }
         Point::Applied(result) => show(volume_of(result?)?, cx),
-        Point::Current | Point::Look(_) => {
-            if let Some(outcome) = cx.state.answer_to(cx.request) {
-                return show(volume_of(outcome)?, cx);
-            }
-            match plan(cx)? {
-                Plan::Wait => Ok(Step::Wait(Until::Decidable)),
-                Plan::Nothing(volume) => show(volume, cx),
-                Plan::Do(command) => Ok(Step::Propose(command)),
-            }
-        }
+        Point::Current | Point::Look(_) => match plan(cx)? {
+            Plan::Wait => Ok(Step::Wait(Until::Decidable)),
+            Plan::Nothing(volume) => show(volume, cx),
+            Plan::Do(command) => Ok(Step::Propose(command)),
+        },
     }
 }
 

@@ -93,6 +93,27 @@ async fn a_request_repeated_under_its_id_is_carried_out_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_repeated_attach_takes_nothing_from_a_later_gateway() {
+    let cluster = TestCluster::start(3);
+    let managers = cluster.managers();
+    let _nodes = FakeNode::start_all(&managers, 3).await;
+    create(&managers, "vol1", 3).await.unwrap();
+    let (volume, gateway) = ("vol1".to_owned(), "gw-a".to_owned());
+    let asked =
+        v1::AttachRequest { volume, gateway, instance: vec![1; 16], take_over: true, ..Default::default() };
+    let mut epochs = Vec::new();
+    let last = managers.agent::<(), _>(async |mut client| {
+        epochs.push(client.attach(asked.clone()).await?.into_inner().volume.unwrap().epoch);
+        if epochs.len() == 2 {
+            attach(&managers, "vol1", "gw-b", true).await?;
+        }
+        Err(tonic::Status::unavailable("the answer is lost"))
+    });
+    assert_eq!(last.await.unwrap_err().code(), Code::FailedPrecondition);
+    assert_eq!(epochs, [1, 1]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_forwarded_call_is_not_forwarded_again() {
     let cluster = TestCluster::start(3);
     let follower = cluster.follower().await;
