@@ -38,3 +38,32 @@ tests:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 30m
         exp_samples: [{labels: '{alertname="QuoinNoLeader"}', value: 1}]
+  - interval: 5m
+    input_series:
+      - {series: 'kube_storageclass_info{storageclass="quoin",provisioner="csi.quoin.io"}', values: 1+0x80}
+      - {series: 'kube_persistentvolumeclaim_info{namespace="a",storageclass="quoin"}', values: 1+0x80}
+      - {series: 'kube_persistentvolumeclaim_info{namespace="b",storageclass="other"}', values: 1+0x80}
+      - {series: 'kube_cronjob_spec_suspend{namespace="a",cronjob="backup-good"}', values: 0+0x80}
+      - {series: 'kube_cronjob_next_schedule_time{namespace="a",cronjob="backup-good"}', values: 1e6+0x80}
+      - {series: 'kube_cronjob_status_last_schedule_time{namespace="a",cronjob="backup-good"}', values: 10+0x80}
+      - {series: 'kube_cronjob_status_last_successful_time{namespace="a",cronjob="backup-good"}', values: 20+0x80}
+      - {series: 'kube_cronjob_spec_suspend{namespace="a",cronjob="backup-fails"}', values: 0+0x80}
+      - {series: 'kube_cronjob_status_last_schedule_time{namespace="a",cronjob="backup-fails"}', values: 10+0x80}
+      - {series: 'kube_cronjob_status_last_successful_time{namespace="a",cronjob="backup-fails"}', values: 5+0x80}
+      - {series: 'kube_cronjob_spec_suspend{namespace="a",cronjob="backup-new"}', values: 0+0x80}
+      - {series: 'kube_cronjob_status_last_schedule_time{namespace="a",cronjob="backup-new"}', values: 10+0x80}
+      - {series: 'kube_cronjob_spec_suspend{namespace="a",cronjob="backup-stuck"}', values: 0+0x80}
+      - {series: 'kube_cronjob_next_schedule_time{namespace="a",cronjob="backup-stuck"}', values: 30+0x80}
+      - {series: 'kube_cronjob_spec_suspend{namespace="a",cronjob="backup-off"}', values: 1+0x80}
+      - {series: 'kube_cronjob_status_last_schedule_time{namespace="a",cronjob="backup-off"}', values: 10+0x80}
+      - {series: 'kube_cronjob_spec_suspend{namespace="a",cronjob="report"}', values: 0+0x80}
+      - {series: 'kube_cronjob_status_last_schedule_time{namespace="a",cronjob="report"}', values: 10+0x80}
+      - {series: 'kube_cronjob_spec_suspend{namespace="b",cronjob="backup"}', values: 0+0x80}
+      - {series: 'kube_cronjob_status_last_schedule_time{namespace="b",cronjob="backup"}', values: 10+0x80}
+    promql_expr_test:
+      - expr: count by (cronjob) (ALERTS{alertname="QuoinBackupLate", alertstate="firing"})
+        eval_time: 6h10m
+        exp_samples:
+          - {labels: '{cronjob="backup-fails"}', value: 1}
+          - {labels: '{cronjob="backup-new"}', value: 1}
+          - {labels: '{cronjob="backup-stuck"}', value: 1}

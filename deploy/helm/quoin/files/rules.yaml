@@ -1,4 +1,4 @@
-# Alerts for Prometheus. Restarts and memory need the metrics of kube-state-metrics and of kubelet.
+# Alerts for Prometheus. Restarts, memory and backups need the metrics of kube-state-metrics and of kubelet.
 groups:
   - name: quoin-machine
     rules:
@@ -119,6 +119,24 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Snapshots keep failing, so whatever is scheduled to take them is late.
+      # A backup is a CronJob with that word in its name, in a namespace with Quoin's volumes. It is late if a run is
+      # due and does not start, or if none has succeeded since the last start.
+      - alert: QuoinBackupLate
+        expr: |-
+          group by (namespace, cronjob) (
+            (kube_cronjob_spec_suspend{cronjob=~".*backup.*"} == 0) and (
+              kube_cronjob_next_schedule_time < time() or (
+                kube_cronjob_status_last_schedule_time
+                unless kube_cronjob_status_last_successful_time >= kube_cronjob_status_last_schedule_time
+              )
+            )
+          ) and on (namespace) (
+            kube_persistentvolumeclaim_info and on (storageclass) kube_storageclass_info{provisioner="csi.quoin.io"}
+          )
+        for: 6h
+        labels: {severity: warning}
+        annotations:
+          summary: The backup {{ $labels.namespace }}/{{ $labels.cronjob }} is more than six hours late.
       - alert: QuoinFailoverHeld
         expr: max(quoin_failover_nodes{state="held"}) > 0
         for: 1m
