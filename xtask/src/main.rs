@@ -8,6 +8,7 @@ mod clock;
 mod guest;
 mod history;
 mod image;
+mod iscsi;
 mod libtest;
 mod lint;
 mod mutants;
@@ -35,7 +36,7 @@ usage: cargo xtask <command>
   chart   checks the Helm chart, its alerts and its dashboard
   released
           builds the last release in target/released, for the tests of upgrades
-  bench   runs benchmarks: `cargo xtask bench [disk|kill|micro|nbd [--seconds N] [--rounds N] [--only WORD,WORD]]`
+  bench   runs benchmarks: `cargo xtask bench [disk|kill|micro|nbd|iscsi [--seconds N] [--rounds N] [--only WORD,WORD]]`
           and `cargo xtask bench steady [--seconds N] [--only WORD,WORD] [--picture FILE]`, which takes an hour and a half;
           `cargo xtask bench scale [NODES]` simulates the managers of a large cluster
   history checks what clients saw: `cargo xtask history check FILE`, with one JSON object per operation
@@ -61,9 +62,11 @@ fn main() -> ExitCode {
         ["image", "--debug"] => checks::report("image", || image::run(Build::Debug)),
         ["chart"] => checks::report("chart", chart::run),
         ["released"] => checks::report("the last release", released::build),
-        ["bench"] => bench::run_all(&["micro", "disk", "kill", "nbd"], &[]),
+        ["bench"] => bench::run_all(&["micro", "disk", "kill", "nbd", "iscsi"], &[]),
         ["bench", which @ ("disk" | "kill" | "micro")] => bench::run_all(&[which], &[]),
-        ["bench", which @ ("nbd" | "steady"), ref options @ ..] => bench::run_all(&[which], options),
+        ["bench", which @ ("iscsi" | "nbd" | "steady"), ref options @ ..] => {
+            bench::run_all(&[which], options)
+        }
         ["bench", "scale"] => bench::scale(&["250", "1000"]),
         ["bench", "scale", nodes] => bench::scale(&[nodes]),
         ["history", "check", path] => checks::report("history", || history::check(path)),

@@ -1,6 +1,6 @@
 //! The programs that the end-to-end tests need. A missing one is installed, unpacked, or reported.
 
-use crate::{chart, guest, unpacked, workspace};
+use crate::{chart, guest, iscsi, unpacked, workspace};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
@@ -55,6 +55,7 @@ pub(crate) fn run() -> Result<(), String> {
     components()?;
     provide(&TOOLS, "the end-to-end tests need")?;
     run_for_chart()?;
+    iscsi::provide()?;
     guest::fetch()
 }
 

@@ -14,6 +14,8 @@ use std::process::Command;
 const PROGRAM_DIRS: [&str; 4] = ["usr/bin", "usr/sbin", "bin", "sbin"];
 /// The C library must match the loader, which is the system's.
 const C_LIBRARY: &str = "libc6_";
+/// What is left out of the packages.
+const UNUSED: [&str; 4] = ["usr/share/doc", "usr/share/man", "usr/share/locale", "usr/bin/iscsi-test-cu"];
 
 /// The directory with a script for each unpacked program. The end-to-end tests also look here.
 pub(crate) fn programs() -> PathBuf {
@@ -26,17 +28,28 @@ fn place() -> PathBuf {
 
 /// Downloads and unpacks these packages with all their dependencies, and writes scripts for these programs.
 pub(crate) fn provide(packages: &[&str], names: &[&str]) -> Result<(), String> {
+    provide_in(&place(), packages, names)
+}
+
+/// The same as [`provide`] in another directory, where the programs do not hide the system's.
+pub(crate) fn provide_in(place: &Path, packages: &[&str], names: &[&str]) -> Result<(), String> {
     let files = Apt::new(Suite::Release)?.download_all(packages)?;
-    let root = place().join("root");
+    let (root, scripts) = (place.join("root"), place.join("bin"));
     fs::create_dir_all(&root).map_err(|error| format!("{}: {error}", root.display()))?;
     for file in &files {
         if !file.file_name().is_some_and(|name| name.to_string_lossy().starts_with(C_LIBRARY)) {
-            workspace::output(Command::new("dpkg-deb").arg("-x").arg(file).arg(&root))?;
+            unpack(file, &root)?;
         }
         // The file is no longer needed. If it stays, it is only unpacked again.
         let _ = fs::remove_file(file);
     }
-    write_scripts(&root, &programs(), names).map_err(|error| format!("{}: {error}", programs().display()))
+    write_scripts(&root, &scripts, names).map_err(|error| format!("{}: {error}", scripts.display()))
+}
+
+fn unpack(package: &Path, root: &Path) -> Result<String, String> {
+    let mut shell = Command::new("bash");
+    shell.args(["-o", "pipefail", "-c", r#"dpkg-deb --fsys-tarfile "$0" | tar -x "$@""#]).arg(package);
+    workspace::output(shell.arg("-C").arg(root).args(UNUSED.map(|path| format!("--exclude=./{path}"))))
 }
 
 fn write_scripts(root: &Path, into: &Path, names: &[&str]) -> io::Result<()> {
