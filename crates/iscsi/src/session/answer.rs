@@ -6,12 +6,12 @@ use super::tasks::Task;
 use super::{Session, TaskId};
 use crate::pdu::{Digests, Header, NO_TAG, Sink, WORD_BYTES, field, flag, opcode};
 use bytes::Bytes;
-use std::cmp::Ordering;
 
 const GOOD: u8 = 0x00;
 const CHECK_CONDITION: u8 = 0x02;
-/// Sense data in fixed format with the key ABORTED COMMAND, and where its additional code goes (SPC-4, 4.5.3).
-const ABORTED_COMMAND: [u8; 18] = [0x70, 0, 0x0b, 0, 0, 0, 0, 10, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
+/// Sense data in fixed format, and where its key and additional code go (SPC-4, 4.5.3).
+const SENSE: [u8; 18] = [0x70, 0, 0, 0, 0, 0, 0, 10, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
+const SENSE_KEY_AT: usize = 2;
 const SENSE_CODE_AT: usize = 12;
 
 /// What a SCSI response says.
@@ -36,12 +36,10 @@ impl Outcome {
 
     /// Puts the status and the residual into a header (11.4.5).
     fn put(&self, header: Header, expected_bytes: u32) -> Header {
-        let (flags, residual) = match self.used_bytes.cmp(&expected_bytes) {
-            _ if self.overflow_bytes > 0 => {
-                (flag::OVERFLOW, self.overflow_bytes.try_into().unwrap_or(u32::MAX))
-            }
-            Ordering::Less => (flag::UNDERFLOW, expected_bytes - self.used_bytes),
-            _ => (0, 0),
+        let (flags, residual) = match (self.overflow_bytes, expected_bytes - self.used_bytes) {
+            (0, 0) => (0, 0),
+            (0, unused_bytes) => (flag::UNDERFLOW, unused_bytes),
+            (overflow_bytes, _) => (flag::OVERFLOW, overflow_bytes.try_into().unwrap_or(u32::MAX)),
         };
         header
             .with_flags(header.flags() | flags)
@@ -52,13 +50,24 @@ impl Outcome {
 
 impl From<Condition> for Outcome {
     fn from(condition: Condition) -> Self {
-        let mut sense = ABORTED_COMMAND;
-        sense[SENSE_CODE_AT..][..2].copy_from_slice(&(condition as u16).to_be_bytes());
+        let [_, key, code @ ..] = (condition as u32).to_be_bytes();
+        let mut sense = SENSE;
+        sense[SENSE_KEY_AT] = key;
+        sense[SENSE_CODE_AT..][..code.len()].copy_from_slice(&code);
         Self::new(CHECK_CONDITION, &sense, 0, 0)
     }
 }
 
 impl Task {
+    /// The outcome of a command that has succeeded with the buffer that the initiator has for its direction.
+    fn good(&self, transfer_bytes: u64, buffer_bytes: u32) -> Outcome {
+        if transfer_bytes > 0 && buffer_bytes != self.expected_bytes() {
+            Condition::WrongDirection.into()
+        } else {
+            Outcome::new(GOOD, &[], transfer_bytes, buffer_bytes)
+        }
+    }
+
     /// Fixes the response, unless there is one. Data that still comes is dropped.
     pub(super) fn conclude(&mut self, outcome: Outcome) {
         self.outcome.get_or_insert(outcome);
@@ -78,8 +87,7 @@ impl Session {
         let available: u64 = pieces.as_ref().iter().map(|piece| piece.len() as u64).sum();
         // The initiator must never be told of more data than it gets.
         let is_short = available < transfer_bytes.min(task.data_in_bytes().into());
-        let outcome =
-            Outcome::new(GOOD, &[], if is_short { available } else { transfer_bytes }, task.data_in_bytes());
+        let outcome = task.good(if is_short { available } else { transfer_bytes }, task.data_in_bytes());
         if outcome.used_bytes == 0 {
             task.conclude(outcome);
             return self.settle(id, sink);
@@ -120,9 +128,10 @@ impl Session {
         sink: &mut impl Sink,
     ) {
         let Some(task) = self.tasks.with_caller(id) else { return };
-        // A command that succeeds this way can only have used the initiator's data, not its room for ours.
-        let buffer_bytes = if status == GOOD { task.data_out_bytes() } else { task.expected_bytes() };
-        task.conclude(Outcome::new(status, sense, transfer_bytes, buffer_bytes));
+        task.conclude(match status {
+            GOOD => task.good(transfer_bytes, task.data_out_bytes()),
+            _ => Outcome::new(status, sense, transfer_bytes, task.expected_bytes()),
+        });
         self.settle(id, sink);
     }
 

@@ -5,13 +5,15 @@ use crate::numbering::TransferTags;
 use crate::pdu::{Header, NO_TAG, field, flag, opcode};
 use crate::{Parameters, ProtocolError};
 
-/// What went wrong with a command's data, as additional sense code and qualifier (11.4.7.2).
+/// What went wrong with a command's data, as sense key, additional code and qualifier (11.4.7.2).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Condition {
-    UnexpectedUnsolicitedData = 0x0c0c,
-    IncorrectAmountOfData = 0x0c0d,
+    UnexpectedUnsolicitedData = 0x0b_0c_0c,
+    IncorrectAmountOfData = 0x0b_0c_0d,
     /// Also for a PDU out of sequence, which implies that an earlier one was damaged (7.9).
-    ProtocolServiceCrcError = 0x4705,
+    ProtocolServiceCrcError = 0x0b_47_05,
+    /// The flags contradict the command. SPC-4 calls this an invalid field in the command's information unit.
+    WrongDirection = 0x05_0e_03,
 }
 
 /// The progress of one command's data.

@@ -21,14 +21,9 @@ const DROPPING_SESSION: u32 = 3;
 impl Session {
     /// Queues a NOP-In that wants no answer.
     pub fn nop_in(&mut self, sink: &mut impl Sink) {
-        self.send_nop(NO_TAG, sink);
-    }
-
-    /// Queues a NOP-In that wants an answer, which is [`Event::Pong`].
-    pub fn ping(&mut self, sink: &mut impl Sink) {
-        let transfer_tag = self.transfer_tags.take(1);
-        self.ping = Some(transfer_tag);
-        self.send_nop(transfer_tag, sink);
+        let header = Header::new(opcode::NOP_IN, flag::FINAL, NO_TAG).with(field::TRANSFER_TAG, NO_TAG);
+        let header = self.numbering.preview(header);
+        self.send(header, &[], sink);
     }
 
     /// Queues an asynchronous message.
@@ -43,12 +38,6 @@ impl Session {
         self.send_status(header, &[], sink);
     }
 
-    fn send_nop(&mut self, transfer_tag: u32, sink: &mut impl Sink) {
-        let header = Header::new(opcode::NOP_IN, flag::FINAL, NO_TAG).with(field::TRANSFER_TAG, transfer_tag);
-        let header = self.numbering.preview(header);
-        self.send(header, &[], sink);
-    }
-
     pub(super) fn nop_out(
         &mut self,
         request: &Header,
@@ -57,9 +46,6 @@ impl Session {
     ) -> Result<(), Reject> {
         match (request.tag(), request.get(field::TRANSFER_TAG)) {
             (NO_TAG, NO_TAG) => {}
-            (NO_TAG, transfer_tag) if self.transfer_tags.was_issued(transfer_tag) => {
-                self.events.extend(self.ping.take_if(|ping| *ping == transfer_tag).map(|_| Event::Pong));
-            }
             (tag, NO_TAG) => {
                 let header = Header::new(opcode::NOP_IN, flag::FINAL, tag).with(field::TRANSFER_TAG, NO_TAG);
                 self.send_status(header, &data[..data.len().min(self.agreed.segment_bytes as usize)], sink);

@@ -24,8 +24,6 @@ pub enum Event {
     Manage(Management),
     /// Answer with [`send_targets`](crate::Session::send_targets).
     SendTargets(Wanted),
-    /// The answer to [`ping`](crate::Session::ping).
-    Pong,
     /// The session has ended with all its tasks. Send what is queued, then close the connection.
     LoggedOut,
 }

@@ -62,8 +62,6 @@ pub struct Session {
     /// What waits for earlier numbers, by `CmdSN`.
     early: BTreeMap<u32, order::Turn>,
     exchange: Option<exchange::Exchange>,
-    /// The transfer tag of the latest ping that is not answered.
-    ping: Option<u32>,
     /// The events of one PDU at most.
     events: VecDeque<Event>,
     has_ended: bool,
@@ -81,7 +79,6 @@ impl Session {
             segment: None,
             early: BTreeMap::new(),
             exchange: None,
-            ping: None,
             events: VecDeque::new(),
             has_ended: false,
         }
