@@ -404,7 +404,7 @@ fn outlook(name: &str, outlook: Option<Outlook>) -> (Rank, String) {
 
 /// Some commands are refused until all managers know them.
 fn old_managers(view: &View<'_>) -> Option<Problem> {
-    let text = "not all cluster managers are upgraded: until then, storage nodes cannot be labelled, cordoned, drained or removed, managers cannot be changed, and there are no quotas, events, publications, announced maintenance, `--on` and `--local`";
+    let text = "not all cluster managers are upgraded: until then, storage nodes cannot be labelled, cordoned, drained or removed, managers cannot be changed, and there are no iSCSI targets, quotas, events, publications, announced maintenance, `--on` and `--local`";
     (!machine::may_use(view.state)).then(|| (Rank::Notable, text.to_owned()))
 }
 

@@ -42,6 +42,7 @@ impl View<'_> {
     pub(crate) fn volume_with(&self, volume: &Volume, segments: &[Segment]) -> v1::Volume {
         let mut message = v1::Volume {
             cluster_id: cluster_id(self.state),
+            naming: self.state.naming(),
             unchecked: volume.dirty && volume.attachment.is_none(),
             ..stored_volume(volume, segments)
         };
@@ -181,6 +182,7 @@ impl View<'_> {
             instance: report.instance.0.to_vec(),
             online: self.live.gateway_presence(id, self.now) != Presence::Unreachable,
             nbd_address: report.nbd_address.clone(),
+            iscsi_addresses: report.iscsi_addresses.clone(),
             attached_volumes: u32::try_from(self.state.attached_count(id)).unwrap_or(u32::MAX),
             clients: report.attachments.values().map(|attachment| attachment.clients).sum(),
             version: report.version.clone(),
@@ -215,7 +217,7 @@ impl View<'_> {
     }
 }
 
-fn millis(time: Duration) -> u64 {
+pub(crate) fn millis(time: Duration) -> u64 {
     time.as_millis().try_into().unwrap_or(u64::MAX)
 }
 
@@ -260,10 +262,18 @@ pub(crate) fn stored_volume(volume: &Volume, segments: &[Segment]) -> v1::Volume
         guarded: volume.access != Access::Open,
         publication: volume.access.publication().map(Into::into),
         content: v1::Content::from(volume.content).into(),
+        successor: volume.successor.clone().unwrap_or_default().0,
+        reservations: None,
+        naming: None,
         cluster_id: Vec::new(),
         unchecked: false,
         fewest_voters: 0,
     }
+}
+
+/// Adds a volume's persistent reservations to its message. Lists and watches do without, because they can be long.
+pub fn with_reservations(message: v1::Volume, volume: &Volume) -> v1::Volume {
+    v1::Volume { reservations: volume.reservations.as_ref().map(|stored| stored.table().clone()), ..message }
 }
 
 fn stored_segment(index: u32, segment: &Segment) -> v1::Segment {

@@ -66,16 +66,22 @@ pub struct GatewayWatch {
     sent: Sent,
     /// The nodes whose addresses the gateway has, with their revisions.
     nodes: Vec<(NodeId, u64)>,
+    /// The state's format at the last message.
+    format: u32,
 }
 
 impl GatewayWatch {
     /// A stream that has sent nothing yet.
     pub fn new(gateway: GatewayId, takes_differences: bool) -> Self {
-        Self { gateway, sent: Sent::new(takes_differences), nodes: Vec::new() }
+        Self { gateway, sent: Sent::new(takes_differences), nodes: Vec::new(), format: 0 }
     }
 
     /// The next message, if there is news. Finding that there is none is cheap.
     pub fn next(&mut self, state: &State) -> Option<v1::GatewayView> {
+        // An upgrade brings the naming, although none of the gateway's volumes changes.
+        if std::mem::replace(&mut self.format, state.format()) != self.format {
+            self.sent.revision = None;
+        }
         let present = state.volumes_attached_to(&self.gateway).map(|volume| (volume.id, volume.revision));
         let (volumes, mut difference) =
             self.sent.next(state, state.gateway_revision(&self.gateway), present)?;
@@ -92,6 +98,7 @@ impl GatewayWatch {
             volumes: volumes.iter().map(|id| gateway_volume(&state.volumes()[id])).collect(),
             nodes: node_addresses(state, &nodes),
             cluster_id: cluster_id(state),
+            naming: state.naming(),
             difference,
         })
     }
@@ -154,6 +161,7 @@ fn description(volume: &Volume) -> v1::Volume {
     v1::Volume {
         attachment: None,
         publication: None,
+        successor: String::new(),
         fewest_voters,
         epoch: 0,
         revision: 0,
@@ -174,5 +182,6 @@ fn roster<'a>(state: &State, nodes: impl Iterator<Item = &'a Node>) -> v1::Roste
         nodes: nodes.map(node).collect(),
         quotas: state.quotas().clone(),
         overcommit_percent: state.overcommit_percent(),
+        naming: state.chosen_naming().to_message(),
     }
 }

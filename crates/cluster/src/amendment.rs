@@ -1,6 +1,6 @@
 //! The changes that [`Command::AmendVolume`](crate::Command::AmendVolume) makes to a volume.
 
-use crate::{Content, Labels};
+use crate::{Content, Labels, Reservations};
 use quoin_types::{Durability, Epoch, GatewayId};
 
 /// A change of a volume's settings, or of who may use it.
@@ -18,6 +18,12 @@ pub enum Amendment {
     SetContent(GatewayId, Content),
     /// Deletes the volume, unless it is published, attached for clients, or has snapshots.
     DeleteUnused,
+    /// Replaces the persistent reservations, for the attachment of this epoch.
+    SetReservations(Epoch, Reservations),
+    /// Removes the persistent reservation and all registrations.
+    ClearReservations,
+    /// Sends the volume's iSCSI initiators to this gateway.
+    HandOver(GatewayId),
 }
 
 /// New settings and labels.

@@ -4,6 +4,7 @@
 //! operator. Its *member id* is what raft knows it by: it belongs to one data directory and is never reused. Raft's own
 //! log entries decide who votes; the state follows them ([`crate::apply::put_manager`]).
 
+use crate::naming::Naming;
 use crate::state::State;
 use quoin_types::{ClusterId, DirectoryId, HistoryId};
 use std::collections::BTreeMap;
@@ -38,8 +39,13 @@ impl Manager {
 
 impl State {
     /// The first state of a new cluster. The first managers' member ids are their numbers.
-    pub fn found(cluster_id: ClusterId, history: HistoryId, managers: BTreeMap<u64, Manager>) -> Self {
-        let mut state = Self { format: Format::V5, revision: 1, ..Self::default() };
+    pub fn found(
+        cluster_id: ClusterId,
+        history: HistoryId,
+        managers: BTreeMap<u64, Manager>,
+        naming: Naming,
+    ) -> Self {
+        let mut state = Self { format: Format::V5, revision: 1, naming, ..Self::default() };
         state.cluster_id = Some(cluster_id);
         state.history = Some(history);
         state.counters.manager = managers.keys().max().copied().unwrap_or_default();

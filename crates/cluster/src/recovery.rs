@@ -11,6 +11,12 @@ use quoin_types::{Epoch, HistoryId, ReplicaId};
 /// More ids and epochs than the survivor can have missed.
 pub(crate) const JUMP: u64 = 1 << 20;
 
+/// How many more volume ids are skipped: a random number below 2^40. Hosts remember a volume by its id even after it is
+/// deleted, when neither the disks nor an old manager show that an earlier recovery has made the same jump.
+fn scatter(history: HistoryId) -> u64 {
+    history.0[..5].iter().fold(0, |number, byte| number << 8 | u64::from(*byte))
+}
+
 /// What is unknown since a recovery.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Recovery {
@@ -42,6 +48,7 @@ impl State {
         ] {
             *counter += JUMP;
         }
+        counters.volume += scatter(history);
         self.recoveries.push(recovery);
         // P2, P3: a gateway may have opened the volume since, and clients may have used the filesystem.
         for volume in self.volumes.values_mut() {

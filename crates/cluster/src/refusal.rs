@@ -46,6 +46,12 @@ pub enum Refusal {
     /// The gateway may have no more publications.
     #[error("gateway {0} already has {1} volumes, which is its limit")]
     TooManyPublished(GatewayId, u32),
+    /// Only publications decide which gateway has the volume.
+    #[error("volume `{0}` is guarded, so it cannot be handed over")]
+    Guarded(String),
+    /// The gateway's copy of the persistent reservations no longer counts.
+    #[error("the attachment or the reservations of volume `{0}` have changed")]
+    ReservationsOutdated(String),
     /// Rule P3.
     #[error("volume `{0}` is read-only or was handed out before, so it must not be formatted")]
     MayNotFormat(String),
@@ -338,6 +344,8 @@ impl Refusal {
                 "that needs a running gateway and a majority of the copies: see `quoin status`"
             }
             Refusal::TooManyPublished(..) => "use another machine, or raise `volumes_per_node`",
+            Refusal::Guarded(_) => "unpublish it, and publish it to the other gateway",
+            Refusal::ReservationsOutdated(_) => "the gateway must attach the volume again",
             Refusal::MayNotFormat(..) => "for an empty filesystem, create a new volume",
             Refusal::Attached(..) => "`quoin volume delete` deletes it once its clients are gone",
             Refusal::HasSnapshots(..) => "delete its snapshots first",

@@ -6,6 +6,7 @@ use crate::events::Events;
 use crate::health::ClusterTime;
 use crate::index::{Index, Part};
 use crate::managers::{Format, Manager};
+use crate::naming::Naming;
 use crate::node::Node;
 use crate::outline::Outline;
 use crate::recovery::Recovery;
@@ -45,6 +46,7 @@ pub struct State {
     pub(crate) revision: u64,
     pub(crate) history: Option<HistoryId>,
     pub(crate) cluster_id: Option<ClusterId>,
+    pub(crate) naming: Naming,
     pub(crate) counters: Counters,
     pub(crate) time: ClusterTime,
     pub(crate) managers: BTreeMap<u64, Manager>,

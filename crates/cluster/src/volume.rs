@@ -3,6 +3,7 @@
 use crate::access::{Access, Content};
 use crate::command::SegmentAt;
 use crate::labels::{Labels, Placement};
+use crate::reservations::Reservations;
 use crate::segment::{Reason, Replica, Segment};
 use quoin_types::{
     Durability, Epoch, GatewayId, Generation, InstanceId, Purpose, SegmentId, SnapshotId, VolumeId, quorum,
@@ -97,6 +98,10 @@ pub struct Volume {
     pub access: Access,
     /// Whether it may be formatted.
     pub content: Content,
+    /// Its persistent reservations, if it ever had any.
+    pub reservations: Option<Reservations>,
+    /// The gateway that iSCSI initiators are sent to, until the volume is next attached for clients.
+    pub successor: Option<GatewayId>,
     /// Whether this is a tombstone.
     pub deleting: bool,
     /// The size that the volume gets when the replicas of its new segments exist.
@@ -206,6 +211,19 @@ impl Volume {
     /// The attachment, unless it is a steward's.
     pub fn serving(&self) -> Option<&Attachment> {
         self.attachment.as_ref().filter(|attachment| !attachment.purpose.is_steward())
+    }
+
+    /// Ends the attachment, unless it is a steward's. Its gateway is not asked, so the copies must be checked.
+    pub(crate) fn stop_serving(&mut self) {
+        if self.serving().is_some() {
+            self.set_attachment(None);
+            self.dirty = true;
+        }
+    }
+
+    /// Whether initiators are registered. Without that, there is no persistent reservation either.
+    pub fn has_registrations(&self) -> bool {
+        self.reservations.as_ref().is_some_and(|stored| !stored.table().registrations.is_empty())
     }
 
     /// Whether a leader has to look after the volume: to finish a change, a snapshot or a fence, to appoint or

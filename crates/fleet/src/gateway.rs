@@ -78,6 +78,30 @@ impl Gateway {
         })
     }
 
+    /// From now on it serves iSCSI at this address, and all its clients are initiators.
+    pub fn serve_iscsi(&mut self, address: &str) {
+        self.heartbeat.iscsi_addresses = vec![address.to_owned()];
+        self.heartbeat.host.clone_from(&self.heartbeat.machine);
+    }
+
+    /// The request that it makes when an initiator logs in.
+    pub fn log_in(&self, volume_id: u64, take_over_epoch: Option<u64>) -> Request {
+        let (gateway, instance) = (self.heartbeat.gateway.clone(), self.heartbeat.instance.clone());
+        Request::Attach(v1::AttachRequest {
+            volume_id,
+            gateway,
+            instance,
+            redirects: true,
+            take_over_epoch,
+            ..Default::default()
+        })
+    }
+
+    /// What it has learned from its watch, if the layout checks watches.
+    pub fn view(&self) -> &v1::GatewayView {
+        &self.whole
+    }
+
     pub(crate) fn holds_leases_as(&self, process: &[u8]) -> bool {
         self.life != Life::Dead && self.heartbeat.instance == process
     }
@@ -106,6 +130,11 @@ impl Gateway {
                 .iter_mut()
                 .map(|(id, served)| served.report(*id, down, managers.now()))
                 .collect();
+            if !self.heartbeat.iscsi_addresses.is_empty() {
+                for report in &mut self.heartbeat.attachments {
+                    report.iscsi = Some(v1::IscsiUsage { clients: report.clients, ..Default::default() });
+                }
+            }
             managers.heartbeat(&self.heartbeat, Request::GatewayHeartbeat);
         }
     }

@@ -61,7 +61,7 @@ impl Layout {
 
     /// Fills the empty directory of the first manager.
     pub fn write(&self, directory: &dyn Dir) {
-        let state = self.fill(State::found(CLUSTER, HistoryId(id(1)), BTreeMap::new()));
+        let state = self.fill(State::found(CLUSTER, HistoryId(id(1)), BTreeMap::new(), Default::default()));
         Survivor::with_state(directory, state)
             .and_then(|first| first.recover(1, [id(1), id(2)]))
             .expect("an empty directory");

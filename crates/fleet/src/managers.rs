@@ -119,6 +119,7 @@ impl Managers {
             tick: STEP,
             heartbeat_interval: STEP * STEPS_PER_HEARTBEAT,
             replace_after: self.replace_after,
+            naming: Default::default(),
             wall_clock: || 0,
         };
         self.members.insert(
@@ -136,7 +137,8 @@ impl Managers {
         done
     }
 
-    pub(crate) fn request(&mut self, request: Request) -> Ticket {
+    /// Begins a request, without letting time pass.
+    pub fn request(&mut self, request: Request) -> Ticket {
         self.request_with(|| request)
     }
 

@@ -14,7 +14,7 @@ pub struct Config {
     pub id: String,
     /// A directory on the machine's own disk, for the lock that proves former processes gone (rule R2).
     pub data_dir: PathBuf,
-    /// Where NBD is served; not empty.
+    /// Where NBD and iSCSI are served; not empty.
     pub listen: Vec<ListenAddress>,
     /// The permissions of Unix sockets: anybody who may write to one may connect.
     pub socket_mode: u32,
@@ -26,6 +26,8 @@ pub struct Config {
     pub machine: Option<String>,
     /// TLS for clients, if it is offered.
     pub tls: Option<Tls>,
+    /// The settings for iSCSI.
+    pub iscsi: Iscsi,
     /// The limits on what clients can make it hold.
     pub limits: ClientLimits,
     /// The most bytes of requests under way on one volume, before its clients have to wait.
@@ -40,6 +42,15 @@ pub struct Config {
     pub busy_poll: Duration,
     /// How often to report to the managers.
     pub heartbeat_interval: Duration,
+}
+
+/// The settings for iSCSI.
+#[derive(Clone, Default, Debug)]
+pub struct Iscsi {
+    /// Where initiators reach this gateway, each as `host:port`. Empty if it does not serve iSCSI.
+    pub advertise: Vec<String>,
+    /// The file with the [rules and secrets](crate::access). Without it, nothing is allowed.
+    pub access_file: Option<PathBuf>,
 }
 
 /// The limits on what clients, known or not, can make a gateway hold.

@@ -1,5 +1,9 @@
 //! Converts between the cluster managers' messages and the types of the core.
 
+mod iscsi;
+
+pub use iscsi::{hand_overs, identity, reservations, set_reservations};
+
 use crate::core::{ReplicaStatus, SegmentStatus, View, ViewedVolume, VolumeReport, VolumeSpec};
 use quoin_api::v1;
 use quoin_replication::writer::{VoterConfig, VoterHealth};

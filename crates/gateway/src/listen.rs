@@ -1,17 +1,20 @@
 //! The addresses where a gateway serves its clients, as written in a configuration.
 
+use quoin_iscsi::PORT_DEFAULT;
 use std::fmt;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::str::FromStr;
 
-/// Where clients connect: `tcp://IP:PORT` (or just `IP:PORT`), or `unix:///PATH`.
+/// Where clients connect: `tcp://IP:PORT` (or just `IP:PORT`) or `unix:///PATH` for NBD, or `iscsi://IP:PORT`.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum ListenAddress {
     /// A TCP port.
     Tcp(SocketAddr),
     /// A Unix socket, by its absolute path.
     Unix(PathBuf),
+    /// A TCP port for iSCSI.
+    Iscsi(SocketAddr),
 }
 
 /// The longest path of a Unix socket, in bytes: the size of `sun_path`, without the final NUL.
@@ -21,7 +24,7 @@ const UNIX_PATH_BYTES_MAX: usize = 107;
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum ListenAddressError {
     /// Neither an IP address with a port, nor a URI of a known kind.
-    #[error("`{0}` is not IP:PORT, tcp://IP:PORT or unix:///PATH")]
+    #[error("`{0}` is not IP:PORT, tcp://IP:PORT, unix:///PATH or iscsi://IP:PORT")]
     Unknown(String),
     /// A Unix socket's path is not absolute.
     #[error("the path of a Unix socket must be absolute: unix:///run/quoin/nbd.sock has three slashes")]
@@ -42,8 +45,13 @@ impl FromStr for ListenAddress {
                 _ => Ok(Self::Unix(path.into())),
             };
         }
-        let address = text.strip_prefix("tcp://").unwrap_or(text).parse();
-        address.map(Self::Tcp).map_err(|_| ListenAddressError::Unknown(text.to_owned()))
+        let address = match text.strip_prefix("iscsi://") {
+            Some(portal) => {
+                portal.parse().or_else(|_| format!("{portal}:{PORT_DEFAULT}").parse()).map(Self::Iscsi)
+            }
+            None => text.strip_prefix("tcp://").unwrap_or(text).parse().map(Self::Tcp),
+        };
+        address.map_err(|_| ListenAddressError::Unknown(text.to_owned()))
     }
 }
 
@@ -52,6 +60,7 @@ impl fmt::Display for ListenAddress {
         match self {
             Self::Tcp(address) => write!(f, "{address}"),
             Self::Unix(path) => write!(f, "unix://{}", path.display()),
+            Self::Iscsi(address) => write!(f, "iscsi://{address}"),
         }
     }
 }
@@ -65,6 +74,8 @@ mod tests {
         for (text, told) in [
             ("127.0.0.1:10809", "127.0.0.1:10809"),
             ("tcp://[::1]:10809", "[::1]:10809"),
+            ("iscsi://127.0.0.1:3261", "iscsi://127.0.0.1:3261"),
+            ("iscsi://[::1]", "iscsi://[::1]:3260"),
             ("unix:///run/quoin/nbd.sock", "unix:///run/quoin/nbd.sock"),
         ] {
             let address: ListenAddress = text.parse().unwrap();
@@ -79,7 +90,15 @@ mod tests {
         assert_eq!(read("unix://run/nbd.sock"), ListenAddressError::Relative);
         assert_eq!(read(&format!("unix:///{}", "x".repeat(107))), ListenAddressError::Long);
         assert!(format!("unix:///{}", "x".repeat(106)).parse::<ListenAddress>().is_ok());
-        for text in ["", "localhost:10809", "tcp://", "127.0.0.1", "udp://127.0.0.1:1"] {
+        for text in [
+            "",
+            "localhost:10809",
+            "tcp://",
+            "127.0.0.1",
+            "udp://127.0.0.1:1",
+            "iscsi://",
+            "iscsi://127.0.0.1:65536",
+        ] {
             assert_eq!(read(text), ListenAddressError::Unknown(text.to_owned()));
         }
     }

@@ -84,6 +84,13 @@ impl Agent for AgentService {
         route!(self, request, detach, Asked::Detach)
     }
 
+    async fn set_reservations(
+        &self,
+        request: Request<v1::SetReservationsRequest>,
+    ) -> Result<Response<v1::SetReservationsReply>, Status> {
+        route!(self, request, set_reservations, Asked::SetReservations)
+    }
+
     async fn gateway_heartbeat(
         &self,
         request: Request<v1::GatewayHeartbeatRequest>,

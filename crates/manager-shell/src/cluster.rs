@@ -6,7 +6,7 @@ use quoin_api::v1;
 use quoin_cluster::Refusal;
 use quoin_cluster_manager::lists;
 use quoin_cluster_manager::member::{Request as Asked, node_called, referred_to};
-use quoin_cluster_manager::view::{View, events, quotas};
+use quoin_cluster_manager::view::{View, events, quotas, with_reservations};
 use quoin_os::clock;
 use quoin_rpc::{Cluster, cluster_client};
 use std::sync::Arc;
@@ -89,6 +89,17 @@ impl Cluster for ClusterService {
         request: Request<v1::SetContentRequest>,
     ) -> Result<Response<v1::Volume>, Status> {
         route!(self, request, set_content)
+    }
+
+    async fn hand_over(&self, request: Request<v1::HandOverRequest>) -> Result<Response<v1::Volume>, Status> {
+        route!(self, request, hand_over)
+    }
+
+    async fn clear_reservations(
+        &self,
+        request: Request<v1::ClearReservationsRequest>,
+    ) -> Result<Response<v1::Volume>, Status> {
+        route!(self, request, clear_reservations)
     }
 
     async fn get_capacity(
@@ -275,7 +286,7 @@ impl Api {
                 Some(volume) => referred_to(view.state, Some(volume))?,
                 None => view.state.volume_named(&asked.name).ok_or(Refusal::VolumeUnknown(asked.name))?,
             };
-            Ok(view.volume(volume))
+            Ok(with_reservations(view.volume(volume), volume))
         })
     }
 
@@ -318,6 +329,18 @@ impl Api {
 
     async fn set_content(&self, call: Call, asked: v1::SetContentRequest) -> Result<v1::Volume, Failure> {
         self.ask(call, Asked::SetContent(asked)).await
+    }
+
+    async fn hand_over(&self, call: Call, asked: v1::HandOverRequest) -> Result<v1::Volume, Failure> {
+        self.ask(call, Asked::HandOver(asked)).await
+    }
+
+    async fn clear_reservations(
+        &self,
+        call: Call,
+        asked: v1::ClearReservationsRequest,
+    ) -> Result<v1::Volume, Failure> {
+        self.ask(call, Asked::ClearReservations(asked)).await
     }
 
     async fn get_capacity(&self, call: Call, asked: v1::GetCapacityRequest) -> Result<v1::Capacity, Failure> {

@@ -1,5 +1,6 @@
 //! The settings of a cluster manager.
 
+use quoin_cluster::Naming;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -32,4 +33,6 @@ pub struct Config {
     pub heartbeat_interval: Duration,
     /// How long a storage node must be absent before its copies are rebuilt elsewhere.
     pub replace_after: Duration,
+    /// How volumes are named for iSCSI, if this manager founds the cluster.
+    pub naming: Naming,
 }

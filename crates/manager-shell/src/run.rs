@@ -172,6 +172,7 @@ fn start_driver(
         tick: config.tick,
         heartbeat_interval: config.heartbeat_interval,
         replace_after: config.replace_after,
+        naming: config.naming.clone(),
         wall_clock: clock::unix_ms,
     };
     let directory =

@@ -111,6 +111,10 @@ pub(crate) enum VolumeCommand {
     Publish(command::volume_publish::PublishArgs),
     /// Take a published volume from its gateway, even one that does not answer; its clients get errors
     Unpublish(command::volume_publish::UnpublishArgs),
+    /// Send a volume's iSCSI initiators to another gateway, even while they use it
+    HandOver(command::volume_hand_over::HandOverArgs),
+    /// Remove a volume's persistent SCSI reservation and all registrations
+    ClearReservations(command::volume_clear_reservations::ClearArgs),
     /// Move the copies that a volume has on one storage node to another, even while it is in use
     Move(command::volume_move::MoveArgs),
     /// Move copies that share a machine apart, even while the volume is in use

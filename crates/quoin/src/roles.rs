@@ -2,6 +2,7 @@
 
 use crate::failure::Failure;
 use crate::options::Logging;
+use crate::options::gateway::check_access_file;
 use quoin_gateway::ListenAddress;
 use std::error::Error;
 use std::path::Path;
@@ -28,7 +29,11 @@ pub(crate) fn storage_node(config: quoin_storage_node::Config, logging: &Logging
 pub(crate) fn gateway(config: quoin_gateway::Config, logging: &Logging) -> Result<(), Failure> {
     let sockets = quoin_os::inherited::listening_sockets()
         .map_err(|error| Failure::io("take the sockets that the gateway was started with", &error))?;
+    check_access_file(config.iscsi.access_file.as_deref())?;
     prepare("gateway", &config.id, &config.data_dir, logging)?;
+    if !config.iscsi.advertise.is_empty() && config.iscsi.access_file.is_none() {
+        tracing::warn!("every iSCSI login is refused: there is no `iscsi_access_file`");
+    }
     make_socket_dirs(&config.listen)?;
     run(Builder::new_current_thread(), async |stop| quoin_gateway::run(config, sockets, stop).await)
 }

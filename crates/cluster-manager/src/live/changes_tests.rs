@@ -146,6 +146,7 @@ impl Leader {
             alone_since: at(second),
             instance: process(number),
             nbd_address: String::new(),
+            iscsi_addresses: Vec::new(),
             version: String::new(),
             machine: String::new(),
             host: String::new(),

@@ -17,6 +17,7 @@ pub(crate) struct GatewayReport {
     pub(crate) alone_since: Moment,
     pub(crate) instance: InstanceId,
     pub(crate) nbd_address: String,
+    pub(crate) iscsi_addresses: Vec<String>,
     pub(crate) version: String,
     /// The machine that it runs on, for programs and for people.
     pub(crate) machine: String,

@@ -121,6 +121,7 @@ fn reports(state: &State, live: &mut Live, number: u8, gone: &[u8], tenths: u32)
             alone_since: at(tenths),
             instance: process(number),
             nbd_address: String::new(),
+            iscsi_addresses: Vec::new(),
             version: String::new(),
             machine: "m".to_owned(),
             host: format!("host-{number}"),

@@ -11,6 +11,8 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(crate) struct AttachmentReport {
     pub(crate) epoch: Epoch,
     pub(crate) clients: u32,
+    /// Boxed, because most volumes have none.
+    pub(crate) iscsi: Option<Box<v1::IscsiUsage>>,
     pub(crate) lossy: bool,
     pub(crate) available: bool,
     /// Whether a steward has shut out all earlier attachments (rule P2).
@@ -158,6 +160,7 @@ impl From<&v1::AttachmentReport> for AttachmentReport {
         Self {
             epoch: Epoch(message.epoch),
             clients: message.clients,
+            iscsi: message.iscsi.clone().map(Box::new),
             lossy: message.lossy,
             available: message.available,
             exclusive: message.exclusive,

@@ -246,6 +246,7 @@ fn gateway_report(second: u32, clients: Option<u32>) -> GatewayReport {
         alone_since: at(second),
         instance: InstanceId([1; 16]),
         nbd_address: String::new(),
+        iscsi_addresses: Vec::new(),
         version: String::new(),
         machine: String::new(),
         host: String::new(),

@@ -1,5 +1,6 @@
 //! Requests of gateways.
 
+use super::iscsi;
 use super::nodes::instance_id;
 use super::request::Refused;
 use super::step::{Context, Point, Step, Until, other_request};
@@ -9,7 +10,7 @@ use crate::view;
 use quoin_api::v1;
 use quoin_cluster::apply::check_admitted;
 use quoin_cluster::rules::check_member_name;
-use quoin_cluster::{Command, Outcome, Previous, Refusal, RefusalKind, State, machine};
+use quoin_cluster::{Command, Outcome, Previous, Refusal, RefusalKind, State, Volume, machine};
 use quoin_types::{Epoch, GatewayId, InstanceId, VolumeId};
 use std::time::Duration;
 
@@ -20,7 +21,7 @@ const NAME_HINT: &str =
     "give every gateway its own `name`; the name of one that is gone is free after three heartbeats";
 
 pub(super) fn attach(asked: &v1::AttachRequest, point: Point, cx: &mut Context<'_>) -> Result<Step, Refused> {
-    match point {
+    match cx.unless_repeated(point) {
         Point::Begun => {
             instance_id(&asked.instance)?;
             Ok(Step::Read)
@@ -35,6 +36,10 @@ pub(super) fn attach(asked: &v1::AttachRequest, point: Point, cx: &mut Context<'
         // Another gateway attached between the look and the command: look again.
         Point::Applied(Err(refusal)) if refusal.kind() == RefusalKind::Stale => Ok(Step::Read),
         Point::Applied(result) => match result? {
+            // The command has only the name, which may have gone to another volume since the look.
+            Outcome::Attached { volume, .. } if ![0, volume.0].contains(&asked.volume_id) => {
+                Err(Refusal::VolumeGone(VolumeId(asked.volume_id)).into())
+            }
             Outcome::Attached { volume, epoch, previous } => attached(volume, epoch, previous, cx.state),
             _ => Err(other_request()),
         },
@@ -59,8 +64,15 @@ fn claim(
 /// it is, as long as the request's time allows.
 fn may_attach(asked: &v1::AttachRequest, cx: &mut Context<'_>) -> Result<Step, Refused> {
     let gateway = GatewayId(asked.gateway.clone());
-    let volume = cx.state.volume_named(&asked.volume);
-    let volume = volume.ok_or_else(|| Refusal::VolumeUnknown(asked.volume.clone()))?;
+    let volume = wanted(asked, cx.state)?;
+    let takes_over =
+        asked.take_over || (asked.take_over_epoch == Some(volume.epoch.0) && volume.access.admits(&gateway));
+    if asked.redirects
+        && !takes_over
+        && let Some(step) = iscsi::redirect(volume, &gateway, cx)
+    {
+        return Ok(step);
+    }
     check_admitted(volume, &gateway)?;
     if volume.access.publication().is_some_and(|known| known.read_only) && !asked.knows_publications {
         let message =
@@ -69,19 +81,29 @@ fn may_attach(asked: &v1::AttachRequest, cx: &mut Context<'_>) -> Result<Step, R
     }
     let hint = "disconnect its clients first, or stop that gateway, which disconnects all its clients";
     match cx.live.in_use(volume, Some(&gateway), cx.now) {
-        Some(InUse::NotKnownYet { .. }) if !asked.take_over && cx.has_time_for(TIME_TO_ATTACH) => {
+        Some(InUse::NotKnownYet { .. }) if !takes_over && cx.has_time_for(TIME_TO_ATTACH) => {
             Ok(Step::Wait(Until::Decidable))
         }
-        Some(in_use) if !asked.take_over => Err(volume_in_use(&asked.volume, &in_use, hint)),
+        Some(in_use) if !takes_over => Err(volume_in_use(&volume.name, &in_use, hint)),
         _ => {
             cx.live.attaching(volume.id, gateway.clone(), cx.now);
             Ok(Step::Propose(Command::Attach {
-                volume: asked.volume.clone(),
+                volume: volume.name.clone(),
                 gateway,
                 instance: instance_id(&asked.instance)?,
                 expected_epoch: volume.epoch,
             }))
         }
+    }
+}
+
+/// The volume that a gateway asks for, by its id or by its name.
+fn wanted<'a>(asked: &v1::AttachRequest, state: &'a State) -> Result<&'a Volume, Refusal> {
+    match VolumeId(asked.volume_id) {
+        VolumeId(0) => {
+            state.volume_named(&asked.volume).ok_or_else(|| Refusal::VolumeUnknown(asked.volume.clone()))
+        }
+        id => state.volumes().get(&id).filter(|volume| !volume.deleting).ok_or(Refusal::VolumeGone(id)),
     }
 }
 
@@ -93,7 +115,9 @@ fn attached(id: VolumeId, epoch: Epoch, previous: Option<Previous>, state: &Stat
         Refused::precondition(message, "look at the volume's attachment and try again")
     })?;
     let reply = v1::AttachReply {
-        volume: Some(view::gateway_volume(volume)),
+        volume: Some(view::with_reservations(view::gateway_volume(volume), volume)),
+        naming: state.naming(),
+        redirect: None,
         nodes: view::node_addresses(state, &view::nodes_of(state, [volume])),
         cluster_id: view::cluster_id(state),
         previous_epoch: previous.map_or(0, |previous| previous.epoch.0),
@@ -139,6 +163,7 @@ pub(super) fn heartbeat(
                 alone_since: cx.now,
                 instance: instance_id(&asked.instance)?,
                 nbd_address: asked.nbd_address.clone(),
+                iscsi_addresses: asked.iscsi_addresses.clone(),
                 version: asked.version.clone(),
                 machine: asked.machine.clone(),
                 host: asked.host.clone(),

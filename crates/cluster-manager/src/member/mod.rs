@@ -18,6 +18,7 @@ mod amendments;
 mod changes;
 mod duties;
 mod gateways;
+mod iscsi;
 mod jobs;
 mod managers;
 mod node_care;
@@ -47,7 +48,7 @@ use crate::view::View;
 use crate::watch::{GatewayWatch, NodeWatch};
 use jobs::{Caller, Job};
 use quoin_api::v1;
-use quoin_cluster::State;
+use quoin_cluster::{Naming, State};
 use quoin_disk::Dir;
 use quoin_types::random::Random;
 use quoin_types::{DiskId, GatewayId, InstanceId, Moment, NodeId};
@@ -73,6 +74,8 @@ pub struct MemberConfig {
     pub heartbeat_interval: Duration,
     /// How long a storage node must be absent before its copies are rebuilt elsewhere.
     pub replace_after: Duration,
+    /// How volumes are named for iSCSI, if this manager founds the cluster.
+    pub naming: Naming,
     /// The wall clock, in milliseconds since 1970. It is only shown to people.
     pub wall_clock: fn() -> u64,
 }
@@ -104,6 +107,8 @@ pub struct Member {
     settled: Option<(u64, Vec<u64>)>,
     /// Whether it has founded a cluster that has no leader yet.
     has_founded: bool,
+    /// Whether the configured naming was compared with the cluster's.
+    has_compared_naming: bool,
     /// An error that ends this member, because something could not be made durable.
     failure: Option<MemberError>,
 }
@@ -153,6 +158,7 @@ impl Member {
             next_check_at: now,
             settled: None,
             has_founded: false,
+            has_compared_naming: false,
             failure: None,
         })
     }

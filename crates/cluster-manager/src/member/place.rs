@@ -209,12 +209,28 @@ impl Member {
         if self.identity.member.is_none() {
             return self.found_cluster(now);
         }
+        self.compare_naming();
         let history = self.shared.state().history();
         if history.is_some() && history != self.identity.history {
             self.identity.history = history;
             self.consensus.write_identity(&self.identity)?;
         }
         Ok(())
+    }
+
+    /// Warns once if the configuration asks for other names than the cluster has.
+    fn compare_naming(&mut self) {
+        if !self.has_compared_naming
+            && let Some(used) = self.shared.state().naming()
+        {
+            self.has_compared_naming = true;
+            if !self.config.naming.is_followed_by(&used) {
+                tracing::warn!(
+                    prefix = used.target_prefix,
+                    "`iscsi_target_prefix` and `ieee_company_id` are ignored: a cluster keeps those of its first start"
+                );
+            }
+        }
     }
 
     /// Founds the cluster, if this manager is the one to do it and all others are ready.
@@ -229,7 +245,7 @@ impl Member {
         };
         let (cluster_id, history) = (ClusterId(self.random.bytes_16()), HistoryId(self.random.bytes_16()));
         let voters = members.keys().copied().collect();
-        let state = State::found(cluster_id, history, members);
+        let state = State::found(cluster_id, history, members, self.config.naming.clone());
         self.identity.member = Some(self.identity.number);
         self.identity.history = Some(history);
         self.consensus.take_place(&self.identity, Some((&state, voters)))?;

@@ -35,6 +35,7 @@ pub enum Request {
     TransferLeader(v1::TransferLeaderRequest),
     Attach(v1::AttachRequest),
     Detach(v1::DetachRequest),
+    SetReservations(v1::SetReservationsRequest),
     GatewayHeartbeat(v1::GatewayHeartbeatRequest),
     CreateVolume(v1::CreateVolumeRequest),
     ResizeVolume(v1::ResizeVolumeRequest),
@@ -43,6 +44,8 @@ pub enum Request {
     PublishVolume(v1::PublishVolumeRequest),
     Fence(v1::FenceRequest),
     SetContent(v1::SetContentRequest),
+    HandOver(v1::HandOverRequest),
+    ClearReservations(v1::ClearReservationsRequest),
     MoveReplica(v1::MoveReplicaRequest),
     SpreadReplicas(v1::SpreadReplicasRequest),
     SetReplicas(v1::SetReplicasRequest),
@@ -110,6 +113,7 @@ pub enum Reply {
     Quotas(v1::Quotas),
     Attach(Box<v1::AttachReply>),
     Detach(v1::DetachReply),
+    SetReservations(v1::SetReservationsReply),
     /// The volume was created, grown or otherwise changed, or will be: its state says which.
     Volume(Box<v1::Volume>),
     DeleteVolume(v1::DeleteVolumeReply),
@@ -217,6 +221,7 @@ replies! {
     Quotas: v1::Quotas, std::convert::identity, std::convert::identity;
     Attach: v1::AttachReply, Box::new, |boxed: Box<v1::AttachReply>| *boxed;
     Detach: v1::DetachReply, std::convert::identity, std::convert::identity;
+    SetReservations: v1::SetReservationsReply, std::convert::identity, std::convert::identity;
     Volume: v1::Volume, Box::new, |boxed: Box<v1::Volume>| *boxed;
     DeleteVolume: v1::DeleteVolumeReply, std::convert::identity, std::convert::identity;
     Fence: v1::FenceReply, std::convert::identity, std::convert::identity;

@@ -5,7 +5,7 @@
 //! a simulator.
 
 use super::request::{Current, Refused, Reply, Request};
-use super::{amendments, changes, gateways, managers, node_care, nodes, quotas, snapshots, volumes};
+use super::{amendments, changes, gateways, iscsi, managers, node_care, nodes, quotas, snapshots, volumes};
 use crate::circle::Circle;
 use crate::live::Live;
 use crate::raft::{Consensus, MemberChange};
@@ -126,6 +126,9 @@ pub(super) fn step(request: &Request, point: Point, cx: &mut Context<'_>) -> Res
         Request::PublishVolume(asked) => amendments::publish(asked, point, cx),
         Request::Fence(asked) => amendments::fence(asked, &point, cx),
         Request::SetContent(asked) => amendments::set_content(asked, point, cx),
+        Request::HandOver(asked) => iscsi::hand_over(asked, point, cx),
+        Request::SetReservations(asked) => iscsi::set_reservations(asked, point, cx),
+        Request::ClearReservations(asked) => iscsi::clear_reservations(asked, point, cx),
         Request::MoveReplica(asked) => changes::move_replica(asked, point, cx),
         Request::SpreadReplicas(asked) => changes::spread_replicas(asked, point, cx),
         Request::SetReplicas(asked) => changes::set_replicas(asked, point, cx),

@@ -49,6 +49,10 @@ impl Group {
                 tick: TICK,
                 heartbeat_interval: HEARTBEAT,
                 replace_after: Duration::from_secs(600),
+                naming: quoin_cluster::Naming {
+                    target_prefix: Some(format!("iqn.2001-04.org.example:{id}")),
+                    ieee_company_id: Some(0xac_de48),
+                },
                 wall_clock: || 0,
             };
             group.members.insert(id, Member::open(config, &disk as &dyn Dir, group.now).unwrap());
@@ -458,4 +462,15 @@ fn a_repeated_request_gets_its_first_answer_even_if_it_would_be_refused_by_now()
     group.last_ticket = before;
     assert_eq!(group.reply(delete), first);
     assert!(group.members[&1].state().volume_named("v").is_some());
+}
+
+#[test]
+fn the_founder_chooses_the_naming_for_all_managers_gateways_and_catalogs() {
+    let chosen =
+        v1::Naming { target_prefix: "iqn.2001-04.org.example:1".into(), ieee_company_id: Some(0xac_de48) };
+    for member in Group::of(3).members.values() {
+        let roster = member.node_view(NodeId(1), DiskId([7; 16])).roster.unwrap();
+        assert_eq!(roster.naming.as_ref(), Some(&chosen));
+        assert_eq!(member.gateway_view(&GatewayId("gw-a".to_owned())).naming.as_ref(), Some(&chosen));
+    }
 }

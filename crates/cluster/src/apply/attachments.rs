@@ -42,7 +42,7 @@ pub(super) fn assign_steward(
     if volume.epoch != expected_epoch {
         return Err(Refusal::AttachedMeanwhile(volume.name.clone()));
     }
-    if volume.attachment.as_ref().is_some_and(|at| !at.purpose.is_steward()) {
+    if volume.serving().is_some() {
         return Err(Refusal::NoStewardNeeded(id));
     }
     Ok(begin_epoch(state, id, gateway, instance, Purpose::Steward))
@@ -63,6 +63,7 @@ fn begin_epoch(
             volume.attachment.as_ref().map(|old| Previous { epoch: old.epoch, instance: old.instance });
         if !purpose.is_steward() {
             volume.access.note_opened();
+            volume.successor = None;
         }
         let gateway = gateway.clone();
         volume.set_attachment(Some(Attachment { gateway, instance, epoch, lossy: false, purpose }));

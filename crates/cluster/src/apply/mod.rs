@@ -4,6 +4,7 @@
 mod attachments;
 mod changes;
 mod health;
+mod iscsi;
 mod managers;
 mod node_modes;
 mod nodes;
@@ -164,6 +165,9 @@ fn amend(state: &mut State, id: VolumeId, amendment: &Amendment) -> Result<(), R
         Amendment::Fenced(epoch) => publications::fenced(state, id, *epoch),
         Amendment::SetContent(gateway, content) => publications::set_content(state, id, gateway, *content),
         Amendment::DeleteUnused => volumes::delete_unused(state, id),
+        Amendment::SetReservations(epoch, next) => iscsi::set_reservations(state, id, *epoch, next),
+        Amendment::ClearReservations => iscsi::clear_reservations(state, id),
+        Amendment::HandOver(gateway) => iscsi::hand_over(state, id, gateway),
     }
 }
 

@@ -47,6 +47,7 @@ pub(super) fn publish(state: &mut State, id: VolumeId, wanted: &Publish) -> Resu
             volume.content = Content::HandedOut;
         }
         volume.access = Access::Published(Publication { gateway, read_only, stage });
+        volume.successor = None;
     });
     Ok(())
 }
@@ -65,10 +66,7 @@ fn check_new(state: &State, volume: &Volume, wanted: &Publish) -> Result<(), Ref
 
 /// Takes the volume from its clients for good: what they have cached no longer counts, even on the same gateway.
 fn end_run(volume: &mut Volume) {
-    if volume.serving().is_some() {
-        volume.set_attachment(None);
-        volume.dirty = true;
-    }
+    volume.stop_serving();
     volume.run = None;
 }
 

@@ -59,6 +59,8 @@ pub(super) fn create(
         created_unix_ms: state.unix_ms(),
         access: Access::unpublished(wanted.guarded),
         content: Content::Unknown,
+        reservations: None,
+        successor: None,
         deleting: false,
         growing_to_bytes: None,
         epoch: Epoch::ZERO,
@@ -92,6 +94,7 @@ pub(super) fn delete(
         volume.access = Access::Open;
         volume.set_attachment(None);
         volume.snapshots.clear();
+        (volume.reservations, volume.successor) = (None, None);
         volume.growing_to_bytes = None;
         volume.segments.iter_mut().for_each(|segment| segment.change = None);
         volume.replicas_mut().for_each(|replica| replica.state = ReplicaState::Dropping);

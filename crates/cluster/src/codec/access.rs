@@ -1,8 +1,9 @@
-//! Publications, contents, and the amendments of volumes.
+//! Publications, contents, reservations, and the amendments of volumes.
 
 use super::{CodecError, durability};
 use crate::access::{Access, Content, Publication, PublicationStage};
 use crate::amendment::{Amendment, Modify, Publish};
+use crate::reservations::Reservations;
 use quoin_api::v1;
 use quoin_api::v1::amend_volume_command::{self as command, Amendment as Message};
 use quoin_types::{Epoch, GatewayId};
@@ -52,6 +53,10 @@ pub(super) fn content(value: i32) -> Result<Content, CodecError> {
     v1::Content::try_from(value).map(Content::from).map_err(|_| CodecError::Unknown("content of a volume"))
 }
 
+pub(super) fn reservations(table: v1::Reservations) -> Result<Reservations, CodecError> {
+    table.try_into().map_err(|_| CodecError::Field("reservations"))
+}
+
 pub(super) fn amendment_to_message(amendment: Amendment) -> Message {
     match amendment {
         Amendment::Modify(wanted) => Message::Modify(command::Modify {
@@ -74,6 +79,12 @@ pub(super) fn amendment_to_message(amendment: Amendment) -> Message {
             content: v1::Content::from(content).into(),
         }),
         Amendment::DeleteUnused => Message::DeleteUnused(command::DeleteUnused {}),
+        Amendment::SetReservations(epoch, next) => Message::SetReservations(command::SetReservations {
+            epoch: epoch.0,
+            reservations: Some(next.table().clone()),
+        }),
+        Amendment::ClearReservations => Message::ClearReservations(command::ClearReservations {}),
+        Amendment::HandOver(gateway) => Message::HandOverTo(gateway.0),
     }
 }
 
@@ -96,5 +107,10 @@ pub(super) fn amendment_from_message(message: Option<Message>) -> Result<Amendme
         Message::FencedByEpoch(epoch) => Amendment::Fenced(Epoch(epoch)),
         Message::SetContent(m) => Amendment::SetContent(GatewayId(m.gateway), content(m.content)?),
         Message::DeleteUnused(_) => Amendment::DeleteUnused,
+        Message::SetReservations(m) => {
+            Amendment::SetReservations(Epoch(m.epoch), reservations(m.reservations.unwrap_or_default())?)
+        }
+        Message::ClearReservations(_) => Amendment::ClearReservations,
+        Message::HandOverTo(gateway) => Amendment::HandOver(GatewayId(gateway)),
     })
 }

@@ -10,6 +10,7 @@ use crate::events::{Event, Events};
 use crate::health::{Absence, ClusterTime, Health};
 use crate::index::Index;
 use crate::managers::Format;
+use crate::naming::Naming;
 use crate::node::{Absences, Node};
 use crate::recovery::Recovery;
 use crate::requests::AnsweredRequests;
@@ -17,7 +18,7 @@ use crate::state::{Counters, State};
 use crate::volume::{Attachment, Run, Volume};
 use prost::Message as _;
 use quoin_api::v1;
-use quoin_types::{Epoch, NodeId, SnapshotId, VolumeId};
+use quoin_types::{Epoch, GatewayId, NodeId, SnapshotId, VolumeId};
 use std::time::Duration;
 
 pub use super::segment::replica_state;
@@ -57,6 +58,7 @@ pub(crate) fn to_message(state: &State) -> v1::StateSnapshot {
         last_event: state.events.last,
         quotas: state.quotas.iter().map(quota_to_message).collect(),
         overcommit_percent: state.overcommit_percent,
+        naming: state.naming.to_message(),
     }
 }
 
@@ -96,6 +98,7 @@ pub(crate) fn from_bytes(bytes: &[u8]) -> Result<State, CodecError> {
         },
         quotas: message.quotas.into_iter().map(|quota| (quota.prefix, quota.bytes)).collect(),
         overcommit_percent: message.overcommit_percent,
+        naming: Naming::from_message(message.naming),
         ..State::default()
     };
     for node in message.nodes {
@@ -227,6 +230,8 @@ fn volume_to_message(volume: &Volume, format: Format) -> v1::StateVolume {
         guarded: volume.access != Access::Open,
         publication: volume.access.publication().map(Into::into),
         content: v1::Content::from(volume.content).into(),
+        reservations: volume.reservations.as_ref().map(|stored| stored.table().clone()),
+        successor: volume.successor.clone().unwrap_or_default().0,
         revision: volume.revision,
         snapshots: volume.snapshots.iter().map(snapshot::to_message).collect(),
         dirty: volume.dirty,
@@ -260,6 +265,8 @@ fn volume_from_message(m: v1::StateVolume) -> Result<Volume, CodecError> {
         created_unix_ms: m.created_unix_ms,
         access: access::from_message(m.guarded, m.publication),
         content: access::content(m.content)?,
+        reservations: m.reservations.map(access::reservations).transpose()?,
+        successor: Some(m.successor).filter(|name| !name.is_empty()).map(GatewayId),
         segments: match &m.packed {
             Some(packed) => segment::unpack(packed)?,
             None => m.segments.iter().map(segment::from_message).collect::<Result<_, _>>()?,

@@ -3,6 +3,7 @@
 use super::Unfit;
 use crate::codec::node::mode_from_message;
 use crate::health::{Absence, Cause, ClusterTime, Health};
+use crate::naming::Naming;
 use crate::node::Node;
 use crate::rules;
 use crate::state::State;
@@ -21,8 +22,10 @@ pub(super) fn add_all(
     inventories: &[Inventory],
     roster: Option<&Roster>,
 ) -> Result<(Vec<Place>, Vec<String>), Unfit> {
-    let Roster { nodes: mut listed, quotas, overcommit_percent } = roster.cloned().unwrap_or_default();
+    let Roster { nodes: mut listed, quotas, overcommit_percent, naming } =
+        roster.cloned().unwrap_or_default();
     (state.quotas, state.overcommit_percent) = (quotas, overcommit_percent);
+    state.naming = Naming::from_message(naming);
     state.counters.node = listed.iter().map(|node| node.id.min(NUMBER_MAX)).max().unwrap_or(0);
     if let Some(other) = inventories.iter().find(|other| other.cluster_id != inventories[0].cluster_id) {
         return Err(Unfit::TwoClusters(inventories[0].name.clone(), other.name.clone()));

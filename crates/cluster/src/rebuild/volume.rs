@@ -56,6 +56,8 @@ impl<'a> Remains<'a> {
             created_unix_ms: described.map_or(0, |known| known.created_unix_ms),
             access: Access::unpublished(described.is_some_and(|known| known.guarded)),
             content: described.map(|known| known.content().into()).unwrap_or_default(),
+            reservations: None,
+            successor: None,
             deleting: false,
             growing_to_bytes: None,
             epoch,

@@ -15,7 +15,7 @@ fn told(state: &State, after: u64) -> Vec<(&str, &str)> {
 /// A cluster of format 5 with four nodes.
 fn cluster() -> State {
     let manager = Manager { number: 1, address: "m1:1".to_owned(), directory: Some(DirectoryId([1; 16])) };
-    let mut state = State::found(CLUSTER, HistoryId([1; 16]), [(1, manager)].into());
+    let mut state = State::found(CLUSTER, HistoryId([1; 16]), [(1, manager)].into(), Default::default());
     for number in 1..=4 {
         apply(&mut state, &Command::RegisterNode(node(number, number, 1))).unwrap();
     }

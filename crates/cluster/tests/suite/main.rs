@@ -10,6 +10,7 @@ mod plans;
 mod quotas;
 mod rebuild;
 mod repair;
+mod reservations;
 mod rules;
 mod snapshots;
 mod support;

@@ -6,8 +6,8 @@ use quoin_api::v1::{self, Catalog, FoundReplica, Inventory, Roster, RosterNode};
 use quoin_cluster::command::RegisterNode;
 use quoin_cluster::planner::repair::plan;
 use quoin_cluster::rebuild::{Condition, Unfit, rebuild};
-use quoin_cluster::{Command, Node, State, apply};
-use quoin_types::{ClusterId, DiskId, NodeId, ReplicaId, quorum};
+use quoin_cluster::{Command, Manager, Node, State, apply};
+use quoin_types::{ClusterId, DiskId, HistoryId, NodeId, ReplicaId, quorum};
 use std::collections::BTreeMap;
 
 const SEGMENT: u64 = 1 << 16;
@@ -232,4 +232,29 @@ fn a_snapshot_that_some_copies_have_deleted_does_not_come_back() {
         rebuild(&disks, 0).unwrap().state.volume_named("db").unwrap().snapshots.len()
     };
     assert_eq!([kept(false, 0), kept(false, 1), kept(true, 0), kept(true, 1)], [0, 0, 0, 1]);
+}
+
+fn recovered(disks: &[Inventory], history: u8) -> State {
+    let mut state = rebuild(disks, 0).unwrap().state;
+    state.recover(HistoryId([history; 16]), Manager { number: 1, address: String::new(), directory: None });
+    State::decode(&state.encode()).unwrap()
+}
+
+#[test]
+fn volumes_keep_their_iscsi_names() {
+    let mut disks = disks(3, 3);
+    let default = v1::Naming { target_prefix: "iqn.2026-12.io.quoin.09090909".into(), ieee_company_id: None };
+    assert_eq!(recovered(&disks, 1).naming(), Some(default));
+    let chosen = v1::Naming { target_prefix: "iqn.2001-04.org.example".into(), ieee_company_id: Some(0) };
+    newest(&mut disks[0]).roster.as_mut().unwrap().naming = Some(chosen.clone());
+    let state = recovered(&disks, 1);
+    assert_eq!(state.naming(), Some(chosen));
+    assert_eq!((state.cluster_id(), state.volume_named("db").unwrap().id.0), (Some(ClusterId([9; 16])), 1));
+}
+
+/// Volumes that were created and deleted between two rebuilds leave no trace on the disks.
+#[test]
+fn a_second_rebuild_does_not_give_out_the_ids_of_the_first() {
+    let [first, second] = [1, 2].map(|history| recovered(&disks(3, 3), history).counters().volume);
+    assert!(first.abs_diff(second) > 1 << 20, "{first} and {second}");
 }

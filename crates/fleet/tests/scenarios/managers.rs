@@ -88,3 +88,15 @@ fn the_only_survivor_finishes_a_repair_and_takes_in_new_managers() {
     assert!(epoch(&fleet) > before + 1000, "the lost managers may have given out the next epochs");
     assert_eq!(fleet.state().managers().len(), 3);
 }
+
+#[test]
+fn iscsi_begins_when_the_last_manager_is_upgraded() {
+    let root = tempfile::tempdir().unwrap();
+    let mut fleet = half_upgraded(root.path(), USUAL);
+    let refused = fleet.ask(&Request::SetReservations(Default::default())).unwrap_err();
+    assert!(refused.message.contains("manager 3"), "{refused:?}");
+    assert_eq!(fleet.gateways[0].view().naming, None);
+    fleet.managers.older.clear();
+    fleet.managers.restart(2);
+    fleet.until(MINUTE, |fleet| fleet.gateways[0].view().naming.is_some());
+}

@@ -5,11 +5,11 @@ use quoin_cluster::{Access, Content};
 use quoin_fleet::Life;
 use quoin_types::VolumeId;
 
-fn volume(fleet: &Fleet, id: u64) -> Option<v1::VolumeRef> {
+pub(crate) fn volume(fleet: &Fleet, id: u64) -> Option<v1::VolumeRef> {
     Some(v1::VolumeRef { cluster_id: fleet.state().cluster_id().unwrap().0.to_vec(), id })
 }
 
-fn publish(fleet: &mut Fleet, id: u64, gateway: u64) -> Result<Reply, Refused> {
+pub(crate) fn publish(fleet: &mut Fleet, id: u64, gateway: u64) -> Result<Reply, Refused> {
     let (volume, gateway) = (volume(fleet, id), format!("gateway-{gateway}"));
     fleet.ask(&Request::PublishVolume(v1::PublishVolumeRequest {
         volume,

@@ -75,6 +75,7 @@ tells_copies_alone! {
     report_replicas: ReportReplicasRequest -> v1::ReportReplicasReply;
     attach: AttachRequest -> v1::AttachReply;
     detach: DetachRequest -> v1::DetachReply;
+    set_reservations: SetReservationsRequest -> v1::SetReservationsReply;
     gateway_heartbeat: GatewayHeartbeatRequest -> v1::HeartbeatReply;
     watch_gateway: WatchGatewayRequest -> Self::WatchGatewayStream;
 }

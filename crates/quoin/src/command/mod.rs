@@ -35,8 +35,10 @@ pub(crate) mod snapshot_list;
 pub(crate) mod status;
 pub(crate) mod umount;
 pub(crate) mod volume_abort_change;
+pub(crate) mod volume_clear_reservations;
 pub(crate) mod volume_create;
 pub(crate) mod volume_delete;
+pub(crate) mod volume_hand_over;
 pub(crate) mod volume_list;
 pub(crate) mod volume_move;
 pub(crate) mod volume_publish;
@@ -77,6 +79,8 @@ pub(crate) fn run(cli: Cli, matches: &ArgMatches) -> Result<(), Failure> {
             VolumeCommand::Set(args) => volume_set::run(client, args).await,
             VolumeCommand::Publish(args) => volume_publish::publish(client, args).await,
             VolumeCommand::Unpublish(args) => volume_publish::unpublish(client, args).await,
+            VolumeCommand::HandOver(args) => volume_hand_over::run(client, args).await,
+            VolumeCommand::ClearReservations(args) => volume_clear_reservations::run(client, args).await,
             VolumeCommand::Move(args) => volume_move::run(client, args).await,
             VolumeCommand::Spread(args) => volume_spread::run(client, args).await,
             VolumeCommand::SetReplicas(args) => volume_set_replicas::run(client, args).await,

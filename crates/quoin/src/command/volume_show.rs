@@ -4,7 +4,7 @@ use crate::client::Client;
 use crate::command::node_list;
 use crate::failure::Failure;
 use crate::units::size::Size;
-use crate::view::{Report, json, placement, status, table, words};
+use crate::view::{Report, iscsi, json, placement, status, table, words};
 use clap::Args;
 use quoin_api::v1::{GetVolumeRequest, ListVolumesRequest, Volume};
 use std::collections::BTreeMap;
@@ -18,7 +18,10 @@ pub(crate) struct ShowArgs {
 }
 
 pub(crate) async fn run(client: &Client, args: ShowArgs) -> Result<Report, Failure> {
-    let volume = get(client, &args.name).await?;
+    let mut volume = get(client, &args.name).await?;
+    // Here, unlike in lists, a missing table is an empty one.
+    volume.reservations.get_or_insert_default();
+    let target = iscsi::Target::of(&volume);
     let nodes = node_list::all(client).await?;
     let names: BTreeMap<u64, String> = nodes.iter().map(|node| (node.id, node.name.clone())).collect();
     let paint = client.paint;
@@ -34,6 +37,7 @@ pub(crate) async fn run(client: &Client, args: ShowArgs) -> Result<Report, Failu
         ("attached to", table::attachment(&volume, paint)),
     ];
     fields.extend(volume.guarded.then(|| ("published to", publication(&volume))));
+    fields.extend(target.iter().flat_map(iscsi::Target::fields));
     fields.extend(words::time(volume.created_unix_ms).map(|time| ("created", time)));
     fields.extend((!volume.labels.is_empty()).then(|| ("labels", placement::labels(&volume.labels))));
     fields.extend(placement::wishes(&volume, &nodes));
@@ -45,6 +49,10 @@ pub(crate) async fn run(client: &Client, args: ShowArgs) -> Result<Report, Failu
     }
     text.push_str("placement\n");
     text.push_str(&placement::explain(&volume, &nodes));
+    if let Some(registrations) = target.and_then(|target| target.registrations()) {
+        text.push_str("registrations\n");
+        text.push_str(&registrations);
+    }
     if !volume.snapshots.is_empty() {
         text.push_str("snapshots\n");
         text.push_str(&table::snapshots(std::slice::from_ref(&volume), paint, 2));

@@ -18,7 +18,7 @@ pub(crate) fn write_all(layout: &Layout, state: &State) -> Result<(), Failure> {
         let text = format!("# {}: written by `quoin dev` at each start.\n\n{body}", member.member());
         write_atomically(&layout.config(member.member()), &text)?;
     }
-    Ok(())
+    state.portal.write_rule(layout)
 }
 
 fn table(layout: &Layout, state: &State, member: &MemberState) -> Table {
@@ -49,8 +49,13 @@ fn table(layout: &Layout, state: &State, member: &MemberState) -> Table {
         }
         Role::Gateway => {
             set("name", member.name.clone());
+            if let Some((file, advertise)) = state.portal.access_file(layout).zip(state.portal.advertise()) {
+                set("iscsi_access_file", file.display().to_string());
+                set("iscsi_advertise", advertise);
+            }
+            let portal = state.portal.listen.map(|address| format!("iscsi://{address}"));
             let socket = layout.nbd_socket().map(|path| format!("unix://{}", path.display()));
-            let listen = std::iter::once(format!("tcp://{}", member.listen)).chain(socket);
+            let listen = std::iter::once(format!("tcp://{}", member.listen)).chain(socket).chain(portal);
             table.insert("listen".to_owned(), strings(listen));
             table.insert("managers".to_owned(), strings(state.manager_addresses().into_iter()));
         }

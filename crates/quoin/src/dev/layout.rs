@@ -86,6 +86,10 @@ impl Layout {
         self.dir.join(format!("config/{member}.toml"))
     }
 
+    pub(crate) fn iscsi_access(&self) -> PathBuf {
+        self.dir.join("config/iscsi-access.toml")
+    }
+
     pub(crate) fn pid(&self, member: Member) -> PathBuf {
         self.dir.join(format!("run/{member}.pid"))
     }

@@ -10,7 +10,11 @@ use std::path::Path;
 
 /// Opens the sockets. A Unix socket left by an earlier supervisor is removed, because this one has locked the
 /// directory.
-pub(crate) fn open(tcp: SocketAddr, unix: Option<&Path>) -> Result<Vec<OwnedFd>, Failure> {
+pub(crate) fn open(
+    tcp: SocketAddr,
+    unix: Option<&Path>,
+    iscsi: Option<SocketAddr>,
+) -> Result<Vec<OwnedFd>, Failure> {
     let listener =
         TcpListener::bind(tcp).map_err(|error| Failure::io(format_args!("serve NBD at {tcp}"), &error))?;
     let mut sockets = vec![OwnedFd::from(listener)];
@@ -18,6 +22,11 @@ pub(crate) fn open(tcp: SocketAddr, unix: Option<&Path>) -> Result<Vec<OwnedFd>,
         let bound = remove(path).and_then(|()| UnixListener::bind(path));
         let listener =
             bound.map_err(|error| Failure::io(format_args!("serve NBD at {}", path.display()), &error))?;
+        sockets.push(listener.into());
+    }
+    if let Some(address) = iscsi {
+        let listener = TcpListener::bind(address)
+            .map_err(|error| Failure::io(format_args!("serve iSCSI at {address}"), &error))?;
         sockets.push(listener.into());
     }
     Ok(sockets)
@@ -39,9 +48,9 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("nbd.sock");
         let address = "127.0.0.1:0".parse().unwrap();
-        drop(open(address, Some(&path)).unwrap());
+        drop(open(address, Some(&path), None).unwrap());
         assert!(path.exists());
-        assert_eq!(open(address, Some(&path)).unwrap().len(), 2);
-        assert_eq!(open(address, None).unwrap().len(), 1);
+        assert_eq!(open(address, Some(&path), Some(address)).unwrap().len(), 3);
+        assert_eq!(open(address, None, None).unwrap().len(), 1);
     }
 }

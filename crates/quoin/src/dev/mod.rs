@@ -3,6 +3,7 @@
 mod bring_up;
 mod config_file;
 mod control;
+mod iscsi;
 mod layout;
 mod leftovers;
 mod listeners;
@@ -21,6 +22,7 @@ use crate::cli::Output;
 use crate::client::DEV_DIR;
 use crate::command::volume_create::{size_text, whole_blocks};
 use crate::failure::Failure;
+use crate::options::gateway::check_access_file;
 use crate::units::size::Size;
 use crate::view::{Report, words};
 use bring_up::BringUp;
@@ -28,6 +30,7 @@ use clap::{Args, Subcommand};
 use control::{Action, Request};
 use layout::Layout;
 use member::{RespawnRoles, Role};
+use quoin_api::v1::Volume;
 use quoin_types::Durability;
 use say::Say;
 use state::State;
@@ -68,6 +71,8 @@ struct RunArgs {
     /// Where NBD is served; port 0 chooses a free one [default: 127.0.0.1:10809]
     #[arg(long, value_name = "IP:PORT")]
     nbd: Option<SocketAddr>,
+    #[command(flatten)]
+    iscsi: iscsi::IscsiArgs,
     /// When a plain write to vol1 is acknowledged: `flush`, or `write-through` [default: flush]
     #[arg(long)]
     durability: Option<Durability>,
@@ -174,7 +179,7 @@ async fn serve(
             volume = &mut coming_up, if !is_up => {
                 is_up = true;
                 supervisor.is_up();
-                supervisor.tell_ready(Size(volume?.size_bytes));
+                supervisor.tell_ready(&volume?);
             }
         }
     }
@@ -195,6 +200,7 @@ fn prepare(layout: &Layout, args: &RunArgs) -> Result<State, Failure> {
     state.supervisor_pid = Some(std::process::id());
     layout.make_dirs()?;
     config_file::write_all(layout, &state)?;
+    check_access_file(state.portal.access_file(layout).as_deref())?;
     state.save(&layout.state())?;
     Ok(state)
 }
@@ -214,7 +220,7 @@ impl RespawnRoles {
 
 impl Supervisor {
     /// Says that the cluster is ready, and suggests commands to try.
-    fn tell_ready(&self, size: Size) {
+    fn tell_ready(&self, volume: &Volume) {
         let uri = self.state.uri();
         let program = program();
         let is_default = std::fs::canonicalize(DEV_DIR).is_ok_and(|dir| dir == self.layout.dir());
@@ -224,18 +230,18 @@ impl Supervisor {
             false => format!(" --manager {}", self.state.manager_addresses().join(",")),
         };
         let victim = self.state.of(Role::StorageNode).last().map_or(1, |node| node.n);
-        let writes = (size.0 / 65536).clamp(1, 16384);
+        let writes = (volume.size_bytes / 65536).clamp(1, 16384);
         let fill = format!("qemu-img bench -w -f raw -t none -s 65536 -d 16 -c {writes} {uri}");
         let unix_uri = self.layout.nbd_socket().map(|socket| unix_uri(&self.state.volume, &socket));
-        self.say.ready(
-            uri,
-            unix_uri.as_deref(),
-            &[
-                ("fill it", fill),
-                ("kill a storage node meanwhile", format!("{program} dev kill storage-node-{victim}{dir}")),
-                ("look at the status", format!("{program} status{managers}")),
-            ],
-        );
+        let iscsi_uri = self.state.portal.uri(volume);
+        let mut commands = vec![
+            ("fill it", fill),
+            ("kill a storage node meanwhile", format!("{program} dev kill storage-node-{victim}{dir}")),
+            ("look at the status", format!("{program} status{managers}")),
+        ];
+        commands
+            .extend(iscsi_uri.iter().map(|uri| ("open it through iSCSI", format!("qemu-img info {uri}"))));
+        self.say.ready(uri, unix_uri.as_deref(), iscsi_uri.as_deref(), &commands);
     }
 }
 

@@ -26,6 +26,8 @@ pub(crate) fn plan(args: &RunArgs, former: Option<&State>) -> Result<State, Fail
         let listen = manager(member, former, &mut ports)?;
         members.push((member, listen));
     }
+    let portal =
+        former.map(|state| state.portal.clone()).unwrap_or_default().plan(&args.iscsi, &mut ports)?;
     for n in 1..=nodes {
         // A node tells the managers its address at each start, so it may change.
         let member = Member::new(Role::StorageNode, n);
@@ -40,7 +42,9 @@ pub(crate) fn plan(args: &RunArgs, former: Option<&State>) -> Result<State, Fail
             Ok(MemberState::new(member, listen, kept(former_admin, &mut ports)?))
         })
         .collect::<Result<_, Failure>>()?;
-    Ok(State::new(VOLUME, durability, members))
+    let mut state = State::new(VOLUME, durability, members);
+    state.portal = portal;
+    Ok(state)
 }
 
 /// The earlier address if it is free, otherwise another one.

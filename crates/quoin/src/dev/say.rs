@@ -27,15 +27,21 @@ impl Say {
     }
 
     /// Reports that the cluster serves its volume. Scripts wait for the line `ready URI`.
-    pub(crate) fn ready(self, uri: &str, unix_uri: Option<&str>, commands: &[(&str, String)]) {
+    pub(crate) fn ready(
+        self,
+        uri: &str,
+        unix_uri: Option<&str>,
+        iscsi_uri: Option<&str>,
+        commands: &[(&str, String)],
+    ) {
         if self.as_json {
-            let ready = serde_json::json!({ "event": "ready", "uri": uri, "unix_uri": unix_uri });
+            let ready = serde_json::json!({ "event": "ready", "uri": uri, "unix_uri": unix_uri, "iscsi_uri": iscsi_uri });
             self.line(&ready.to_string());
             return;
         }
         self.line(&format!("ready {uri}"));
-        if let Some(unix_uri) = unix_uri {
-            self.line(&format!("   or {unix_uri}"));
+        for other in unix_uri.into_iter().chain(iscsi_uri) {
+            self.line(&format!("   or {other}"));
         }
         self.line("\ntry, in another terminal:");
         for (purpose, command) in commands {

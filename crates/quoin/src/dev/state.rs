@@ -1,6 +1,7 @@
 //! `cluster.json`: what a dev cluster consists of. Its supervisor writes it, and every command that looks for one reads
 //! it.
 
+use super::iscsi::Portal;
 use super::layout::write_atomically;
 use super::member::{Member, Role};
 use crate::failure::Failure;
@@ -27,6 +28,8 @@ pub(crate) struct State {
     durability: String,
     /// How a client reaches the volume.
     uri: String,
+    #[serde(flatten)]
+    pub(crate) portal: Portal,
     /// Every process.
     pub(crate) members: Vec<MemberState>,
 }
@@ -65,6 +68,7 @@ impl State {
             volume: volume.to_owned(),
             durability: durability.to_string(),
             uri: String::new(),
+            portal: Portal::default(),
             members,
         };
         state.members.sort_by_key(|member| (std::cmp::Reverse(member.role), member.n));

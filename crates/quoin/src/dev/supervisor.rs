@@ -128,8 +128,11 @@ impl Supervisor {
             let _ = events.send(Event::Exited { member, run, status });
         };
         if member.role == Role::Gateway && self.listeners.is_empty() {
-            self.listeners =
-                listeners::open(self.state.gateway().listen, self.layout.nbd_socket().as_deref())?;
+            self.listeners = listeners::open(
+                self.state.gateway().listen,
+                self.layout.nbd_socket().as_deref(),
+                self.state.portal.listen,
+            )?;
         }
         let listeners = if member.role == Role::Gateway { &self.listeners[..] } else { &[] };
         let process = Process::spawn(&self.layout, member, listeners, on_exit)

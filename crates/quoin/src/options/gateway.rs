@@ -3,17 +3,18 @@
 use super::manager::heartbeat;
 use super::setting::{
     ClientCertificatesMode, CongestionControl, FileMode, HostPort, List, LogFilter, MachineName, Name,
-    Setting, TlsMode,
+    Setting, TlsMode, names_no_machine,
 };
 use super::{Logging, Settings, busy_poll, options};
 use crate::failure::Failure;
 use crate::units::duration::Period;
 use crate::units::size::Size;
-use quoin_gateway::{ClientCertificates, ClientLimits, Config, ListenAddress, Tls, TlsCredentials};
+use quoin_gateway::access::AccessFile;
+use quoin_gateway::{ClientCertificates, ClientLimits, Config, Iscsi, ListenAddress, Tls, TlsCredentials};
 use quoin_service::logging::LogFormat;
 use quoin_transport::LocalSockets;
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 options! { GatewayOptions, GatewaySettings {
@@ -21,7 +22,7 @@ options! { GatewayOptions, GatewaySettings {
     name: Name = "QUOIN_NAME", "NAME";
     /// A directory on a disk of this machine, for the lock that proves an earlier process gone
     data_dir: PathBuf = "QUOIN_DATA_DIR", "DIR";
-    /// Where NBD is served: tcp://IP:PORT,unix:///PATH,…
+    /// Where clients connect: tcp://IP:PORT and unix:///PATH for NBD, iscsi://IP:PORT for iSCSI
     listen: List<ListenAddress> = "QUOIN_LISTEN", "LIST", default "tcp://127.0.0.1:10809";
     /// The permissions of Unix sockets, in octal: whoever may write to a socket may use every volume
     socket_mode: FileMode = "QUOIN_SOCKET_MODE", "MODE", default "0660";
@@ -43,6 +44,10 @@ options! { GatewayOptions, GatewaySettings {
     tls_client_certificates: ClientCertificatesMode = "QUOIN_TLS_CLIENT_CERTIFICATES", "MODE";
     /// Keys shared with clients, instead of certificates: NAME:HEXKEY lines, as psktool writes them. Read again when it changes
     tls_psk_file: PathBuf = "QUOIN_TLS_PSK_FILE", "FILE";
+    /// Which iSCSI initiators may use which volumes, and their CHAP secrets. Read again when it changes
+    iscsi_access_file: PathBuf = "QUOIN_ISCSI_ACCESS_FILE", "FILE";
+    /// Where iSCSI initiators reach this gateway: HOST:PORT,… [default: the iSCSI addresses in listen]
+    iscsi_advertise: List<HostPort> = "QUOIN_ISCSI_ADVERTISE", "LIST";
     /// The most client connections at once
     connections_max: u32 = "QUOIN_CONNECTIONS_MAX", "N", default "1024";
     /// The most connections from one IP address [default: the same as connections_max]
@@ -96,6 +101,7 @@ impl Settings for GatewaySettings {
             managers: self.managers.get()?.0.into_iter().map(|address| address.0).collect(),
             machine: self.machine.optional()?.map(|name| name.0),
             tls: self.tls()?,
+            iscsi: self.iscsi()?,
             limits: self.limits()?,
             in_flight_bytes_max: memory(&self.in_flight_max)?,
             retained_bytes_max: memory(&self.retained_max)?,
@@ -108,11 +114,41 @@ impl Settings for GatewaySettings {
     }
 
     fn check(config: &Config) -> Result<(), Failure> {
+        check_access_file(config.iscsi.access_file.as_deref())?;
         quoin_gateway::check_tls(config).map_err(|error| Failure::bad_usage(error.to_string()))
     }
 }
 
+/// Says what is wrong with an iSCSI access file, if there is one.
+pub(crate) fn check_access_file(path: Option<&Path>) -> Result<(), Failure> {
+    AccessFile::open(path).map(drop).map_err(|error| Failure::bad_usage(error.to_string()).hint(error.hint()))
+}
+
 impl GatewaySettings {
+    fn iscsi(&self) -> Result<Iscsi, Failure> {
+        let portal = |address| if let ListenAddress::Iscsi(portal) = address { Some(portal) } else { None };
+        let portals: Vec<SocketAddr> = self.listen.get()?.0.into_iter().filter_map(portal).collect();
+        let advertise = match self.iscsi_advertise.optional()? {
+            Some(_) if portals.is_empty() => {
+                let refusal = self.iscsi_advertise.refusal("this gateway does not serve iSCSI");
+                return Err(refusal.hint("add iscsi://IP:PORT to `listen`"));
+            }
+            Some(List(given)) if given.iter().any(|address| names_no_machine(&address.0)) => {
+                let refusal = self.iscsi_advertise.refusal("it names no machine");
+                return Err(refusal.hint("write the HOST:PORT where initiators reach this gateway"));
+            }
+            Some(List(given)) => given.into_iter().map(|address| address.0).collect(),
+            None if portals.iter().any(|portal| portal.ip().is_unspecified() || portal.port() == 0) => {
+                let refusal = self.listen.refusal("iSCSI initiators cannot be sent to this address");
+                return Err(
+                    refusal.hint("give `iscsi_advertise` too: the HOST:PORT where they reach this gateway")
+                );
+            }
+            None => portals.iter().map(ToString::to_string).collect(),
+        };
+        Ok(Iscsi { advertise, access_file: self.iscsi_access_file.optional()? })
+    }
+
     fn tls(&self) -> Result<Option<Tls>, Failure> {
         let required = match self.tls.get()? {
             TlsMode::Off => return Ok(None),

@@ -4,6 +4,7 @@ use super::setting::{HostPort, List, LogFilter, Setting, Value};
 use super::{Logging, Settings, options};
 use crate::failure::Failure;
 use crate::units::duration::Period;
+use quoin_cluster::Naming;
 use quoin_manager_shell::{Config, Peer};
 use quoin_service::logging::LogFormat;
 use std::collections::BTreeSet;
@@ -28,6 +29,10 @@ options! { ManagerOptions, ManagerSettings {
     heartbeat_interval: Period = "QUOIN_HEARTBEAT_INTERVAL", "DURATION", default "1s";
     /// How long a storage node must be away before its copies are rebuilt elsewhere
     replace_after: Period = "QUOIN_REPLACE_AFTER", "DURATION", default "10m";
+    /// How the names of iSCSI targets begin. Counts only at the cluster's first start [default: from the cluster's id]
+    iscsi_target_prefix: TargetPrefix = "QUOIN_ISCSI_TARGET_PREFIX", "IQN";
+    /// Your IEEE company id, for the NAA identifiers of volumes. Counts only at the cluster's first start [default: locally assigned ones]
+    ieee_company_id: CompanyId = "QUOIN_IEEE_COMPANY_ID", "XX-XX-XX";
     /// What is logged, for example info,quoin_cluster=debug [default: RUST_LOG, or info]
     log: LogFilter = "QUOIN_LOG", "FILTER";
     /// The format of log lines: text or json
@@ -49,6 +54,39 @@ impl Value for PeerAddress {
     }
 }
 
+/// The beginning of an iSCSI name.
+#[derive(Clone, Debug)]
+pub(crate) struct TargetPrefix(String);
+
+impl Value for TargetPrefix {
+    const HINT: &'static str =
+        "write a month and your domain in reverse, for example iqn.2026-12.net.example";
+
+    fn read(text: &str) -> Result<Self, String> {
+        let prefix = text.to_ascii_lowercase();
+        quoin_iscsi::check_prefix(&prefix).map_err(|error| error.to_string())?;
+        Ok(Self(prefix))
+    }
+}
+
+/// An IEEE company id of 24 bits. It needs its separators: TOML turns `0x0a1b2c` into six decimal digits, which would
+/// pass for another id.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct CompanyId(u32);
+
+impl Value for CompanyId {
+    const HINT: &'static str = "write it as the IEEE does, for example AC-DE-48";
+
+    fn read(text: &str) -> Result<Self, String> {
+        let pairs: Vec<&str> = text.split(['-', ':']).collect();
+        let is_pair = |pair: &&str| pair.len() == 2 && pair.bytes().all(|digit| digit.is_ascii_hexdigit());
+        match u32::from_str_radix(&pairs.concat(), 16) {
+            Ok(id) if pairs.len() == 3 && pairs.iter().all(is_pair) => Ok(Self(id)),
+            _ => Err("it is not three separate pairs of hexadecimal digits".to_owned()),
+        }
+    }
+}
+
 impl Settings for ManagerSettings {
     type Config = Config;
 
@@ -65,6 +103,10 @@ impl Settings for ManagerSettings {
             tick: self.tick.get_if(is_tick, "a tick is 5ms to 5s")?.0,
             heartbeat_interval: heartbeat(&self.heartbeat_interval)?,
             replace_after: self.replace_after.get_if(is_absence, "it is at least 1s")?.0,
+            naming: Naming {
+                target_prefix: self.iscsi_target_prefix.optional()?.map(|prefix| prefix.0),
+                ieee_company_id: self.ieee_company_id.optional()?.map(|id| id.0),
+            },
         };
         Ok((config, Logging::of(&self.log, &self.log_format)?))
     }

@@ -192,7 +192,7 @@ values! {
     Period: "write for example 500ms or 2s",
     SocketAddr: "write an IP address and a port, for example 127.0.0.1:7400 or [::]:7400",
     LogFormat: "write text or json",
-    ListenAddress: "write for example tcp://127.0.0.1:10809 or unix:///run/quoin/nbd.sock",
+    ListenAddress: "write for example tcp://127.0.0.1:10809, unix:///run/quoin/nbd.sock or iscsi://127.0.0.1:3260",
 }
 
 impl Value for PathBuf {
@@ -336,6 +336,11 @@ impl Value for HostPort {
             _ => Err(format!("`{port}` is not a valid port")),
         }
     }
+}
+
+/// Whether an address means every interface, and so no particular machine.
+pub(super) fn names_no_machine(address: &str) -> bool {
+    address.parse::<SocketAddr>().is_ok_and(|address| address.ip().is_unspecified())
 }
 
 /// A list, separated by commas. Never empty.

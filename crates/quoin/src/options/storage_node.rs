@@ -1,7 +1,7 @@
 //! The options of `quoin storage-node`.
 
 use super::manager::heartbeat;
-use super::setting::{CongestionControl, HostPort, List, LogFilter, MachineName, Name};
+use super::setting::{CongestionControl, HostPort, List, LogFilter, MachineName, Name, names_no_machine};
 use super::{Logging, Settings, busy_poll, options};
 use crate::failure::Failure;
 use crate::units::duration::Period;
@@ -134,9 +134,4 @@ impl StorageNodeSettings {
         }
         Ok(advertise)
     }
-}
-
-/// Whether an address means every interface, and so no particular machine.
-fn names_no_machine(address: &str) -> bool {
-    address.parse::<SocketAddr>().is_ok_and(|address| address.ip().is_unspecified())
 }

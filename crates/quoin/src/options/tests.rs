@@ -160,6 +160,36 @@ fn a_gateway_listens_where_it_is_told_and_bounds_its_clients() {
 }
 
 #[test]
+fn a_gateway_advertises_only_addresses_that_initiators_can_use() {
+    let read = |more: &str| {
+        let file = format!("name = 'g'\ndata_dir = '/d'\nmanagers = 'a:1'\n{more}");
+        load::<GatewayOptions>(&file, &[]).unwrap().resolve().map(|(config, _)| config.iscsi.advertise)
+    };
+    assert_eq!(read("listen = '127.0.0.1:1,iscsi://[::1]'").unwrap(), ["[::1]:3260"]);
+    assert_eq!(read("listen = 'iscsi://0.0.0.0'\niscsi_advertise = 'g:1'").unwrap(), ["g:1"]);
+    for (bad, why) in [
+        ("listen = 'iscsi://0.0.0.0'", "cannot be sent"),
+        ("listen = 'iscsi://[::1]'\niscsi_advertise = '[::]:1'", "names no machine"),
+        ("iscsi_advertise = 'g:1'", "does not serve iSCSI"),
+    ] {
+        assert!(read(bad).unwrap_err().message.contains(why), "{bad}");
+    }
+}
+
+#[test]
+fn a_clusters_naming_is_never_guessed() {
+    let read = |more: &str| load::<ManagerOptions>(&format!("{MANAGER}{more}"), &[]).unwrap().resolve();
+    let (config, _) =
+        read("ieee_company_id = '0A-de-48'\niscsi_target_prefix = 'iqn.2001-04.org.Example'").unwrap();
+    assert_eq!(config.naming.ieee_company_id, Some(0x0a_de48));
+    assert_eq!(config.naming.target_prefix.unwrap(), "iqn.2001-04.org.example");
+    for bad in ["0x0a1b2c", "'AC-DE'", "'+C-DE-48'", "'AC-DE-48-00'"] {
+        assert!(read(&format!("ieee_company_id = {bad}")).is_err(), "{bad}");
+    }
+    assert!(read("iscsi_target_prefix = 'example.org'").is_err());
+}
+
+#[test]
 fn tls_has_one_kind_of_credentials_and_a_ca_means_that_it_is_used() {
     use quoin_gateway::{ClientCertificates, TlsCredentials};
     let file = "name = 'g'\ndata_dir = '/d'\nmanagers = 'a:1'\n";

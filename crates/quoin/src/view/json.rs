@@ -1,6 +1,6 @@
 //! The JSON of `--output json`: a contract, described in docs/operations/cli.md. Fields are added, never changed.
 
-use super::words;
+use super::{iscsi, words};
 use quoin_api::v1;
 use quoin_csi::VolumeHandle;
 use quoin_types::hex;
@@ -24,6 +24,7 @@ pub(crate) struct Volume {
     csi_handle: Option<String>,
     guarded: bool,
     publication: Option<Publication>,
+    iscsi: Option<iscsi::Target>,
     state: &'static str,
     epoch: u64,
     revision: u64,
@@ -133,6 +134,7 @@ impl From<&v1::Volume> for Volume {
                     withdrawn,
                 },
             ),
+            iscsi: iscsi::Target::of(volume),
             state: words::volume_state(volume.state()),
             epoch: volume.epoch,
             revision: volume.revision,
@@ -320,6 +322,7 @@ struct Gateway {
     instance: String,
     online: bool,
     nbd_address: String,
+    iscsi_addresses: Vec<String>,
     attached_volumes: u32,
     clients: u32,
     version: String,
@@ -356,6 +359,7 @@ impl From<&v1::Gateway> for Gateway {
             instance: hex::encode(&gateway.instance),
             online: gateway.online,
             nbd_address: gateway.nbd_address.clone(),
+            iscsi_addresses: gateway.iscsi_addresses.clone(),
             attached_volumes: gateway.attached_volumes,
             clients: gateway.clients,
             version: gateway.version.clone(),
@@ -404,6 +408,7 @@ mod tests {
                 "epoch",
                 "guarded",
                 "id",
+                "iscsi",
                 "labels",
                 "local",
                 "min_replicas",

@@ -3,6 +3,7 @@
 pub(crate) mod attached;
 pub(crate) mod disk;
 mod fold;
+pub(crate) mod iscsi;
 pub(crate) mod json;
 pub(crate) mod paint;
 pub(crate) mod placement;

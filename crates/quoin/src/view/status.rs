@@ -136,6 +136,7 @@ fn managers(status: &ClusterStatus, paint: Paint) -> String {
 }
 
 fn gateways(gateways: &[Gateway], paint: Paint) -> String {
+    let has_iscsi = gateways.iter().any(|gateway| !gateway.iscsi_addresses.is_empty());
     let rows = gateways
         .iter()
         .map(|gateway| {
@@ -145,10 +146,14 @@ fn gateways(gateways: &[Gateway], paint: Paint) -> String {
             };
             let counts = [gateway.attached_volumes.to_string(), gateway.clients.to_string()];
             let [volumes, clients] = counts;
-            vec![gateway.id.clone(), state, volumes, clients, gateway.nbd_address.clone()]
+            let mut row = vec![gateway.id.clone(), state, volumes, clients, gateway.nbd_address.clone()];
+            row.extend(has_iscsi.then(|| gateway.iscsi_addresses.join(", ")));
+            row
         })
         .collect();
-    table::table(&["NAME", "STATE", "VOLUMES", "CLIENTS", "NBD"], rows, 2, "no gateway has registered yet")
+    let mut heading = vec!["NAME", "STATE", "VOLUMES", "CLIENTS", "NBD"];
+    heading.extend(has_iscsi.then_some("ISCSI"));
+    table::table(&heading, rows, 2, "no gateway has registered yet")
 }
 
 /// The copies of one volume on one node that have the same role and health.

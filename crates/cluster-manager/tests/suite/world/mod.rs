@@ -202,6 +202,7 @@ impl World {
             tick: TICK,
             heartbeat_interval: Duration::from_millis(500),
             replace_after: Duration::from_secs(600),
+            naming: Default::default(),
             wall_clock: || 0,
         };
         host.member = Some(Member::open(config, &host.directory, self.now).unwrap());

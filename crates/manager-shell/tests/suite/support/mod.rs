@@ -87,6 +87,7 @@ impl TestCluster {
             tick: TICK,
             heartbeat_interval: HEARTBEAT,
             replace_after: Duration::from_secs(600),
+            naming: Default::default(),
         };
         let configs: Vec<Config> = (1..=members).zip(&listen).map(config).collect();
         let running = configs.iter().map(|_| None).collect();
