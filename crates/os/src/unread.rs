@@ -9,9 +9,15 @@ const SIOCOUTQ: Opcode = 0x5411;
 
 /// Whether the other end of a Unix stream socket has read everything that was sent, or is closed.
 pub fn has_read_all(socket: impl AsFd) -> bool {
+    !matches!(pending_bytes(socket), Some(1..))
+}
+
+/// How many of the bytes written to a TCP socket the other end has not acknowledged; `None` if the system does not
+/// tell.
+pub fn pending_bytes(socket: impl AsFd) -> Option<u64> {
     // SAFETY: the request writes one `int`, and has no other effect.
-    let unread = unsafe { ioctl(socket, Getter::<SIOCOUTQ, c_int>::new()) };
-    !matches!(unread, Ok(1..))
+    let pending = unsafe { ioctl(socket, Getter::<SIOCOUTQ, c_int>::new()) };
+    pending.ok()?.try_into().ok()
 }
 
 #[cfg(test)]

@@ -4,7 +4,8 @@ use crate::sharing::{SharedMemory, Sharing, Side};
 use crate::{Queue, Socket};
 use bytes::BytesMut;
 use rustix::net::{Shutdown, shutdown, sockopt};
-use std::io::{self, IoSlice};
+use std::io::{self, IoSlice, IoSliceMut};
+use std::os::fd::{AsFd, BorrowedFd};
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::io::Interest;
@@ -44,6 +45,15 @@ impl From<TcpStream> for Stream {
 impl From<UnixStream> for Stream {
     fn from(stream: UnixStream) -> Self {
         Self { kind: Kind::Unix(stream), sharing: None }
+    }
+}
+
+impl AsFd for Stream {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        match &self.kind {
+            Kind::Tcp(stream) => stream.as_fd(),
+            Kind::Unix(stream) => stream.as_fd(),
+        }
     }
 }
 
@@ -181,6 +191,17 @@ impl Stream {
         self.try_read_with(room.len(), || match &self.kind {
             Kind::Tcp(stream) => stream.try_read(room),
             Kind::Unix(stream) => stream.try_read(room),
+        })
+    }
+
+    /// Reads what has arrived into one room after the other. They must not all be empty.
+    ///
+    /// # Errors
+    /// Those of [`Stream::try_read`].
+    pub fn try_read_vectored(&self, rooms: &mut [IoSliceMut<'_>]) -> io::Result<usize> {
+        self.try_read_with(rooms.iter().map(|room| room.len()).sum(), || match &self.kind {
+            Kind::Tcp(stream) => stream.try_read_vectored(rooms),
+            Kind::Unix(stream) => stream.try_read_vectored(rooms),
         })
     }
 

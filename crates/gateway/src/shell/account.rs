@@ -7,6 +7,10 @@
 //! progress are disconnected.
 //!
 //! Writes under way are limited for each volume instead, because they wait for storage nodes and not for clients.
+//!
+//! A client with a command window sends data that cannot be refused. That is counted apart, as *kept*, so that it
+//! never holds up the reads that it waits behind. Windows shrink as memory gets short. If the kept data alone exceeds
+//! the total all the same, whoever adds to it is disconnected.
 
 use crate::config::ClientLimits;
 use crate::core::ANSWER_BYTES_MIN;
@@ -21,6 +25,8 @@ use tokio_util::sync::CancellationToken;
 const PROGRESS_BYTES_MIN: u64 = 64 * 1024;
 /// Incomplete requests up to this size are not counted, and may always be received.
 const SMALL_REQUEST_BYTES_MAX: usize = 128 * 1024;
+/// Unsent answers up to this size never stop a client's socket from being read.
+const UNSENT_BYTES_SMALL: usize = 256 * 1024;
 
 /// The accounts of all clients, and what they may hold together.
 pub(super) struct Accounts {
@@ -28,6 +34,7 @@ pub(super) struct Accounts {
     share_bytes: usize,
     total_bytes: usize,
     held: Cell<usize>,
+    kept: Cell<usize>,
     /// How many clients wait for memory that others hold.
     squeezed: Cell<usize>,
     next: Cell<u64>,
@@ -43,6 +50,9 @@ struct State {
     unsent: Cell<usize>,
     /// Bytes of an incomplete request.
     unread: Cell<usize>,
+    /// Bytes of data that came within a command window, or were asked for, and whether some of it is incomplete.
+    kept: Cell<usize>,
+    keeps_incomplete: Cell<bool>,
     /// All bytes received and sent so far.
     moved: Cell<u64>,
     moved_at_last_look: Cell<u64>,
@@ -65,6 +75,7 @@ impl Accounts {
             share_bytes: limits.client_memory_bytes_max,
             total_bytes: limits.clients_memory_bytes_max,
             held: Cell::new(0),
+            kept: Cell::new(0),
             squeezed: Cell::new(0),
             next: Cell::new(0),
             open: RefCell::default(),
@@ -82,18 +93,31 @@ impl Accounts {
 
     /// How many bytes are held for all clients.
     pub(super) fn held(&self) -> usize {
-        self.held.get()
+        self.held.get() + self.kept.get()
+    }
+
+    /// How many bytes are left of the total.
+    pub(super) fn free(&self) -> usize {
+        self.total_bytes.saturating_sub(self.held())
+    }
+
+    /// Waits for a condition that comes true when memory is given back.
+    pub(super) async fn until(&self, condition: impl Fn() -> bool) {
+        while !condition() {
+            self.freed.notified().await;
+        }
     }
 
     /// Checks which clients have made progress since the last check. If memory is short, disconnects the others and
     /// returns their number.
     pub(super) fn cut_off_stalled(&self) -> usize {
-        let is_short = self.held.get() > self.total_bytes / 2 || self.squeezed.get() > 0;
+        let is_short = self.held() > self.total_bytes / 2 || self.squeezed.get() > 0;
         let mut count = 0;
         for state in self.open.borrow().values() {
             let moved = state.moved.get();
             let progress = moved - state.moved_at_last_look.replace(moved);
-            let waits_for_client = state.unsent.get() + state.unread.get() > 0;
+            let waits_for_client =
+                state.unsent.get() + state.unread.get() > 0 || state.keeps_incomplete.get();
             if is_short && waits_for_client && progress < PROGRESS_BYTES_MIN && !state.cut.is_cancelled() {
                 state.cut.cancel();
                 count += 1;
@@ -138,6 +162,28 @@ impl Account {
     /// Whether any request is under way.
     pub(super) fn is_busy(&self) -> bool {
         self.requests.get() > 0
+    }
+
+    /// Whether as many requests as allowed are under way.
+    pub(super) fn is_full(&self) -> bool {
+        self.requests.get() >= self.accounts.requests_max
+    }
+
+    /// Whether a queue of this length is more than the client may leave unread.
+    pub(super) fn is_congested(&self, unsent: usize) -> bool {
+        unsent > UNSENT_BYTES_SMALL && unsent > self.accounts.share_bytes.min(self.accounts.free())
+    }
+
+    /// This many bytes of data are kept for a client with a command window.
+    pub(super) fn keep(&self, bytes: usize, is_incomplete: bool) {
+        let (all, before) = (&self.accounts, self.state.kept.replace(bytes));
+        self.state.keeps_incomplete.set(is_incomplete);
+        all.kept.set(all.kept.get() - before + bytes);
+        if bytes < before {
+            all.freed.notify_waiters();
+        } else if bytes > before.max(SMALL_REQUEST_BYTES_MAX) && all.kept.get() > all.total_bytes {
+            self.state.cut.cancel();
+        }
     }
 
     /// Waits for the next answer.
@@ -244,6 +290,7 @@ impl Drop for Squeezed<'_> {
 
 impl Drop for Account {
     fn drop(&mut self) {
+        self.keep(0, false);
         self.accounts.open.borrow_mut().remove(&self.number);
         self.accounts.held.set(self.accounts.held.get() - self.state.held());
         self.accounts.freed.notify_waiters();
@@ -351,6 +398,23 @@ pub(super) mod tests {
         waiting.await;
         assert!(newcomer.has_room(800));
         assert_eq!(all.squeezed.get(), 0);
+    }
+
+    #[test]
+    fn kept_data_stops_no_read_and_is_bounded_all_the_same() {
+        let all = accounts(4 << 20, 4 << 20);
+        let clients = [(); 4].map(|()| all.open());
+        let cut = || clients.each_ref().map(|client| client.state.cut.is_cancelled());
+        clients[0].keep(3 << 20, false);
+        clients[1].keep(1 << 20, true);
+        assert!(all.free() == 0 && clients[0].begin(1 << 20));
+        clients[2].keep(4096, false);
+        clients[3].keep(1 << 20, false);
+        assert_eq!(cut(), [false, false, false, true]);
+        all.cut_off_stalled();
+        assert_eq!(cut(), [false, true, false, true], "waiting for storage is not the client's fault");
+        drop(clients);
+        assert_eq!(all.held(), 0);
     }
 
     #[test]

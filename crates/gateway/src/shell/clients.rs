@@ -1,7 +1,7 @@
 //! The clients that have a volume open. Brings them the core's answers, and the news about their volumes.
 
 use super::account::Account;
-use super::front_end::FrontEnd;
+use super::front_end::{FrontEnd, Pace};
 use super::metrics::Metrics;
 use super::socket::ClientSocket;
 use super::tickets::{Tickets, Waiting};
@@ -34,6 +34,7 @@ pub(super) struct Link {
     pub(super) identity: Option<Identity>,
     /// Whether the client was told that the attachment continues an earlier one, and may rely on that.
     pub(super) goes_on: bool,
+    pub(super) pace: Pace,
     pub(super) front_end: Rc<dyn FrontEnd>,
     pub(super) outbox: Outbox<ClientSocket>,
     pub(super) account: Account,
@@ -99,9 +100,10 @@ impl Clients {
         self.links.borrow().len()
     }
 
-    /// How many clients have this volume open.
+    /// How many clients have this volume open, other than those with a command window: their target counts them.
     pub(super) fn count(&self, volume: VolumeId) -> u32 {
-        self.links.borrow().values().filter(|link| link.volume == volume).count() as u32
+        self.links.borrow().values().filter(|link| link.volume == volume && link.pace == Pace::Socket).count()
+            as u32
     }
 
     /// How many requests are under way.
@@ -126,6 +128,14 @@ impl Clients {
         taken
     }
 
+    /// Withdraws requests from the core. The newest go first, so that none begins because an older one has gone.
+    pub(super) fn withdraw(&self, core: &mut Core, volume: VolumeId, is_meant: impl Fn(&Waiting) -> bool) {
+        let now = clock::now();
+        for ticket in self.tickets.borrow().select(is_meant) {
+            core.withdraw(volume, ticket, now);
+        }
+    }
+
     /// Queues the answer to a request. Returns the client, if it is still connected.
     pub(super) fn answer(
         &self,
@@ -136,8 +146,9 @@ impl Clients {
         let waiting = self.tickets.borrow_mut().remove(ticket)?;
         let links = self.links.borrow();
         let link = links.get(&waiting.client)?;
-        metrics.answered(waiting.is_read, clock::now().since(waiting.begun), reply.is_ok());
-        link.outbox.with(|queue| link.front_end.answer(waiting.tag, reply, queue));
+        let now = clock::now();
+        metrics.answered(waiting.is_read, now.since(waiting.begun), reply.is_ok());
+        link.front_end.answer(waiting.tag, reply, &link.outbox, now);
         link.account.answered(waiting.answer_bytes, link.outbox.len());
         Some(waiting.client)
     }
@@ -150,9 +161,8 @@ impl Clients {
 
     /// Tells the clients of a volume that it has grown. NBD only states a size at the start, so those that name their
     /// connections are disconnected: they come back at once and repeat their requests.
-    pub(super) fn resized(&self, volume: VolumeId, size_bytes: u64) {
+    pub(super) fn resized(&self, volume: VolumeId) {
         for link in self.links.borrow().values().filter(|link| link.volume == volume) {
-            link.front_end.resized(size_bytes);
             if link.identity.is_some() {
                 link.closed.cancel();
             }
@@ -183,50 +193,48 @@ mod tests {
     use super::*;
     use crate::shell::account::tests::accounts;
     use crate::shell::front_end::Tag;
-    use quoin_transport::{Queue, Stream};
+    use quoin_transport::Stream;
+    use quoin_types::Moment;
     use tokio::net::UnixStream;
 
-    /// A front end that only listens.
-    #[derive(Default)]
-    struct Ear {
-        size_bytes: Cell<u64>,
-    }
+    struct Silent;
 
-    impl FrontEnd for Ear {
-        fn answer(&self, _: Tag, _: Result<Reply, Failure>, _: &mut Queue) {
+    impl FrontEnd for Silent {
+        fn answer(&self, _: Tag, _: Result<Reply, Failure>, _: &Outbox<ClientSocket>, _: Moment) {
             unreachable!("nothing was asked")
         }
-
-        fn resized(&self, size_bytes: u64) {
-            self.size_bytes.set(size_bytes);
-        }
     }
 
-    fn link(volume: u64, goes_on: bool, identity: Option<Identity>) -> (Rc<Link>, Rc<Ear>) {
+    fn link(volume: u64, goes_on: bool, identity: Option<Identity>) -> Rc<Link> {
         let (socket, _) = UnixStream::pair().unwrap();
-        let ear = Rc::new(Ear::default());
         let link = Link {
             volume: VolumeId(volume),
             identity,
             goes_on,
-            front_end: ear.clone(),
+            pace: Pace::Socket,
+            front_end: Rc::new(Silent),
             outbox: Outbox::new(Rc::new(ClientSocket::from(Stream::from(socket)))),
             account: accounts(1000, 1000).open(),
             closed: CancellationToken::new(),
         };
-        (Rc::new(link), ear)
+        Rc::new(link)
     }
 
     #[tokio::test]
     async fn news_of_a_volume_reach_its_clients_and_no_others() {
         let clients = Clients::default();
         let all = [(1, true), (1, false), (2, true)].map(|(volume, goes_on)| link(volume, goes_on, None));
-        for (link, _) in &all {
+        for link in &all {
             clients.add(link.clone());
         }
-        let closed = || all.each_ref().map(|(link, _)| link.closed.is_cancelled());
-        clients.resized(VolumeId(1), 4096);
-        assert_eq!(all.each_ref().map(|(_, ear)| ear.size_bytes.get()), [4096, 4096, 0]);
+        let closed = || all.each_ref().map(|link| link.closed.is_cancelled());
+        let named = link(1, false, Some(Identity { client: b"vm".into(), process: 7, connection: 2 }));
+        let id = clients.add(named.clone());
+        clients.resized(VolumeId(2));
+        assert!(!named.closed.is_cancelled());
+        clients.resized(VolumeId(1));
+        assert_eq!((closed(), named.closed.is_cancelled()), ([false; 3], true));
+        clients.remove(id);
         clients.lossy(VolumeId(1));
         assert_eq!((closed(), clients.count(VolumeId(1))), ([true, false, false], 1));
         clients.fenced(VolumeId(1));
@@ -237,10 +245,9 @@ mod tests {
     async fn a_connection_replaces_its_predecessor_and_a_new_process_replaces_all() {
         let replaces = |client: &[u8], process, connection| {
             let clients = Clients::default();
-            let (former, _) =
-                link(1, false, Some(Identity { client: b"vm".into(), process: 7, connection: 2 }));
+            let former = link(1, false, Some(Identity { client: b"vm".into(), process: 7, connection: 2 }));
             clients.add(former.clone());
-            clients.add(link(1, false, Some(Identity { client: client.into(), process, connection })).0);
+            clients.add(link(1, false, Some(Identity { client: client.into(), process, connection })));
             former.closed.is_cancelled()
         };
         assert!(replaces(b"vm", 7, 2));

@@ -3,7 +3,7 @@
 use super::admission::{Admission, Permit};
 use super::metrics::TurnedAway;
 use super::socket::{ClientSocket, Peer};
-use super::{RunError, Shell, nbd};
+use super::{RunError, Shell, iscsi, nbd};
 use crate::listen::ListenAddress;
 use quoin_transport::{SocketFile, Stream};
 use std::future::poll_fn;
@@ -27,6 +27,7 @@ const BACKLOG: u32 = 1024;
 #[derive(Debug)]
 pub(super) enum Listener {
     Tcp(TcpListener),
+    Iscsi(TcpListener),
     Unix {
         /// Declared first, so that it is removed before the listener is closed. `None` for an inherited socket, whose
         /// file belongs to somebody else.
@@ -48,11 +49,20 @@ pub(super) fn bind(
         .map_err(RunError::io("a socket that the gateway was started with"))?;
     let mut listeners = Vec::new();
     for address in addresses {
-        let listener = match inherited.iter().position(|(own, _)| own == address) {
+        // A socket does not know its protocol.
+        let (place, protocol) = match address {
+            ListenAddress::Iscsi(port) => (&ListenAddress::Tcp(*port), "iSCSI"),
+            ListenAddress::Tcp(_) | ListenAddress::Unix(_) => (address, "NBD"),
+        };
+        let listener = match inherited.iter().position(|(own, _)| own == place) {
             Some(index) => Ok(inherited.swap_remove(index).1),
             None => listen(address, socket_mode),
         };
-        listeners.push(listener.map_err(RunError::io(format!("cannot serve NBD at {address}")))?);
+        let listener = listener.map_err(RunError::io(format!("cannot serve {protocol} at {place}")))?;
+        listeners.push(match (address, listener) {
+            (ListenAddress::Iscsi(_), Listener::Tcp(listener)) => Listener::Iscsi(listener),
+            (_, listener) => listener,
+        });
     }
     match inherited.first() {
         Some((address, _)) => Err(RunError::Uninvited(address.clone())),
@@ -79,7 +89,7 @@ fn adopt(socket: OwnedFd) -> io::Result<(ListenAddress, Listener)> {
 
 fn listen(address: &ListenAddress, socket_mode: u32) -> io::Result<Listener> {
     match address {
-        ListenAddress::Tcp(address) => {
+        ListenAddress::Tcp(address) | ListenAddress::Iscsi(address) => {
             // Allows a port whose connections the previous process closed only a moment ago, as tokio's own `bind`
             // does.
             let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
@@ -100,6 +110,9 @@ impl Listener {
             Self::Tcp(listener) => listener
                 .poll_accept(context)
                 .map_ok(|(stream, address)| (Stream::from(stream).into(), Peer::Tcp(address))),
+            Self::Iscsi(listener) => listener
+                .poll_accept(context)
+                .map_ok(|(stream, address)| (Stream::from(stream).into(), Peer::Initiator(address))),
             Self::Unix { listener, .. } => listener.poll_accept(context).map_ok(|(stream, _)| {
                 let process = stream.peer_cred().ok().map(|cred| (cred.pid().unwrap_or(0), cred.uid()));
                 (Stream::from(stream).into(), Peer::Unix(process))
@@ -164,7 +177,11 @@ pub(super) async fn accept(shell: Rc<Shell>, listeners: Vec<Listener>) {
 }
 
 async fn serve(shell: &Rc<Shell>, socket: ClientSocket, peer: Peer, permit: Permit) {
-    match nbd::serve(shell, socket, permit).await {
+    let served = match peer {
+        Peer::Initiator(address) => iscsi::serve(shell, socket, address, permit).await,
+        Peer::Tcp(_) | Peer::Unix(_) => nbd::serve(shell, socket, permit).await,
+    };
+    match served {
         Ok(()) => tracing::debug!(%peer, "a client has left"),
         Err(error) => {
             if let Some(reason) = error.reason() {
@@ -200,6 +217,8 @@ mod tests {
         );
         drop(listeners);
         assert!(path.exists(), "the file of an inherited socket stays");
+        let with_iscsi = [addresses[0].clone(), ListenAddress::Iscsi(tcp.local_addr().unwrap())];
+        assert!(matches!(bind(&with_iscsi, hand_over(), 0o600).unwrap()[1], Listener::Iscsi(_)));
         let refusal = bind(&addresses[..1], hand_over(), 0o600).unwrap_err();
         assert!(matches!(refusal, RunError::Uninvited(address) if address == addresses[1]));
     }

@@ -1,14 +1,14 @@
 //! The exchange with the cluster managers: heartbeats with reports, and the watch of attachments. Never on the I/O
 //! path.
 
-use super::Shell;
 use super::volumes::Attached;
+use super::{Shell, iscsi};
 use crate::convert;
 use crate::core::{SegmentStatus, VolumeReport};
 use quoin_api::v1;
 use quoin_os::clock;
 use quoin_replication::writer::VoterHealth;
-use quoin_rpc::AgentClient;
+use quoin_rpc::{AgentClient, is_unreachable};
 use quoin_service::alarm::Alarm;
 use quoin_types::{ClusterId, Epoch, Moment, SnapshotId, VolumeId};
 use std::mem::Discriminant;
@@ -24,7 +24,7 @@ const PAUSE_FACTOR: u32 = 20;
 const WITH_A_TICK: Duration = Duration::from_millis(10);
 /// How long reporting the end may take.
 const GOODBYE_MAX: Duration = Duration::from_millis(500);
-/// How long to wait before a broken watch is started again.
+/// How long to wait before a broken watch or call is started again.
 const TRY_AGAIN: Duration = Duration::from_millis(200);
 
 /// Starts the tasks that talk to the cluster managers.
@@ -39,8 +39,8 @@ pub(super) fn spawn(shell: &Rc<Shell>) {
 }
 
 /// Ends attachments, so that other gateways need not wait. `clean` lists the volumes that need no repair.
-pub(super) async fn detach_all(shell: &Rc<Shell>, attached: &[Attached], clean: &[VolumeId]) {
-    for Attached { name, epoch, id, .. } in attached {
+pub(super) async fn detach_all(shell: &Rc<Shell>, attached: &[Rc<Attached>], clean: &[VolumeId]) {
+    for Attached { name, epoch, id, .. } in attached.iter().map(Rc::as_ref) {
         let request = v1::DetachRequest {
             volume: name.clone(),
             epoch: epoch.0,
@@ -55,6 +55,19 @@ pub(super) async fn detach_all(shell: &Rc<Shell>, attached: &[Attached], clean: 
                 error = status.message(),
                 "could not report that a volume is detached"
             );
+        }
+    }
+}
+
+/// Stores a volume's reservations. Asks until the managers answer, because a call that broke may have had its effect.
+pub(super) async fn set_reservations(
+    shell: &Shell,
+    request: v1::SetReservationsRequest,
+) -> Result<(), Status> {
+    loop {
+        match shell.managers.agent(async |mut client| client.set_reservations(request.clone()).await).await {
+            Err(status) if is_unreachable(&status) => tokio::time::sleep(TRY_AGAIN).await,
+            answer => return answer.map(drop),
         }
     }
 }
@@ -150,7 +163,7 @@ struct Outline {
     available: bool,
     exclusive: bool,
     lossy: bool,
-    clients: u32,
+    clients: (u32, Option<v1::IscsiUsage>),
     segments: Vec<SegmentStatus>,
     snapshots: Vec<SnapshotId>,
     replicas: Vec<(Discriminant<VoterHealth>, bool)>,
@@ -165,7 +178,7 @@ fn outline(shell: &Shell, reports: &[VolumeReport]) -> Vec<Outline> {
             available: report.available,
             exclusive: report.exclusive,
             lossy: report.lossy,
-            clients: shell.clients.count(report.volume),
+            clients: clients(shell, report.volume),
             segments: report.segments.clone(),
             replicas: report
                 .replicas
@@ -177,15 +190,25 @@ fn outline(shell: &Shell, reports: &[VolumeReport]) -> Vec<Outline> {
         .collect()
 }
 
+/// How many clients a volume has, and which of them use iSCSI if this gateway serves that.
+fn clients(shell: &Shell, volume: VolumeId) -> (u32, Option<v1::IscsiUsage>) {
+    let (others, usage) = (shell.clients.count(volume), shell.iscsi.usage(volume));
+    (others + usage.clients, (!shell.config.iscsi.advertise.is_empty()).then(|| usage.report(others)))
+}
+
 fn heartbeat(shell: &Shell, reports: &[VolumeReport]) -> v1::GatewayHeartbeatRequest {
     v1::GatewayHeartbeatRequest {
         gateway: shell.config.id.clone(),
         instance: shell.core.borrow().instance().as_bytes().to_vec(),
-        nbd_address: shell.listen_addresses(),
+        nbd_address: shell.nbd_addresses(),
+        iscsi_addresses: shell.config.iscsi.advertise.clone(),
         version: env!("CARGO_PKG_VERSION").into(),
         attachments: reports
             .iter()
-            .map(|report| convert::attachment_report(report, shell.clients.count(report.volume)))
+            .map(|report| {
+                let (clients, iscsi) = clients(shell, report.volume);
+                v1::AttachmentReport { iscsi, ..convert::attachment_report(report, clients) }
+            })
             .collect(),
         machine: shell.machine.clone(),
         host: rustix::system::uname().nodename().to_string_lossy().into_owned(),
@@ -218,8 +241,9 @@ async fn watch_once(shell: &Rc<Shell>) -> Result<(), Status> {
     while let Some(next) = stream.message().await? {
         view.update(next);
         shell.cluster.set(ClusterId::from_slice(&view.cluster_id).or(shell.cluster.get()));
-        let view = convert::view(&view);
-        shell.event(|core, now| core.on_view(&view, now));
+        let converted = convert::view(&view);
+        shell.event(|core, now| core.on_view(&converted, now));
+        iscsi::on_view(shell, &view);
     }
     Ok(())
 }

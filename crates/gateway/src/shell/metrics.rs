@@ -52,6 +52,7 @@ impl TurnedAway {
 }
 
 pub(super) struct Metrics {
+    pub(super) iscsi: super::iscsi::Metrics,
     registry: Arc<Registry>,
     read_seconds: Histogram,
     write_seconds: Histogram,
@@ -129,6 +130,7 @@ impl Metrics {
         let resends = gauge("replica_resends", "Replicas of attached volumes brought back from memory");
         let resyncs = gauge("replica_resyncs", "Replicas of attached volumes brought back from a peer");
         Self {
+            iscsi: super::iscsi::Metrics::new(&mut registry),
             registry: Arc::new(registry),
             read_seconds,
             write_seconds,

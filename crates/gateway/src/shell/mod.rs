@@ -5,6 +5,7 @@ mod admission;
 mod clients;
 mod front_end;
 mod instance_lock;
+mod iscsi;
 mod listener;
 mod manager;
 mod metrics;
@@ -15,6 +16,7 @@ mod tickets;
 mod tls;
 mod volumes;
 
+use crate::access::{AccessError, AccessFile};
 use crate::config::Config;
 use crate::core::{Core, Output};
 use crate::listen::ListenAddress;
@@ -37,7 +39,7 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::task::LocalSet;
 use tokio_util::sync::CancellationToken;
-use volumes::Volumes;
+use volumes::{Attached, Volumes};
 
 /// How long requests under way may take once the gateway stops.
 const DRAIN_MAX: Duration = Duration::from_secs(5);
@@ -59,6 +61,9 @@ pub enum RunError {
     /// The TLS credentials cannot be used.
     #[error("TLS for clients: {0}")]
     Tls(String),
+    /// The rules for iSCSI initiators cannot be used.
+    #[error(transparent)]
+    Access(#[from] AccessError),
     /// The address of a cluster manager is invalid.
     #[error(transparent)]
     Managers(#[from] quoin_rpc::AddressError),
@@ -78,6 +83,7 @@ struct Shell {
     volumes: Volumes,
     nodes: RefCell<HashMap<NodeId, node::NodeLink>>,
     clients: Clients,
+    iscsi: iscsi::Portal,
     accounts: Rc<account::Accounts>,
     /// The connections to storage nodes. Large writes are received in their shared memory, so that nodes on this
     /// machine can read them there.
@@ -133,6 +139,7 @@ async fn run_local(
     let instance = new_instance()?;
     let instance_lock = instance_lock::InstanceLock::take(&config.data_dir, instance)?;
     let tls = load_tls(&config)?;
+    let access = AccessFile::open(config.iscsi.access_file.as_deref())?;
     let listeners = listener::bind(&config.listen, inherited, config.socket_mode)?;
     let managers = Managers::new(&config.managers)?;
     let busy_poll = BusyPoll::new(config.busy_poll);
@@ -145,6 +152,7 @@ async fn run_local(
         volumes: Volumes::default(),
         nodes: RefCell::default(),
         clients: Clients::default(),
+        iscsi: iscsi::Portal::new(access),
         accounts: account::Accounts::new(&config.limits),
         routes: Routes {
             memory: SharedMemory::new(Arc::default(), config.local_sockets.is_some(), loans),
@@ -163,7 +171,8 @@ async fn run_local(
         stopping,
         config,
     });
-    tracing::info!(%instance, nbd = shell.listen_addresses(), "the gateway starts");
+    let portals = Some(shell.config.iscsi.advertise.join(", ")).filter(|portals| !portals.is_empty());
+    tracing::info!(%instance, nbd = shell.nbd_addresses(), iscsi = portals, "the gateway starts");
     let admin = tokio::task::spawn_local(quoin_service::admin::serve(
         shell.config.admin_listen,
         shell.metrics.registry(),
@@ -171,6 +180,7 @@ async fn run_local(
         shell.stopping.clone(),
     ));
     manager::spawn(&shell);
+    tokio::task::spawn_local(iscsi::watch_rules(shell.clone()));
     let clients = tokio::task::spawn_local(listener::accept(shell.clone(), listeners));
     tokio::task::spawn_local(tick(shell.clone()));
     let polling = shell.clone();
@@ -228,9 +238,10 @@ async fn tick(shell: Rc<Shell>) {
 }
 
 impl Shell {
-    /// The addresses where clients connect, for people.
-    fn listen_addresses(&self) -> String {
-        self.config.listen.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
+    /// The addresses where NBD clients connect, for people.
+    fn nbd_addresses(&self) -> String {
+        let nbd = self.config.listen.iter().filter(|address| !matches!(address, ListenAddress::Iscsi(_)));
+        nbd.map(ToString::to_string).collect::<Vec<_>>().join(", ")
     }
 
     /// Passes an event (or a batch of them) to the core and carries out the result. Polls for more work afterwards.
@@ -288,6 +299,7 @@ impl Shell {
                     tracing::warn!(volume = %id, "the volume is no longer this gateway's; its clients are disconnected");
                     self.volumes.forget(id);
                     self.clients.fenced(id);
+                    self.iscsi.fenced(id);
                 }
                 Output::Lossy(id) => {
                     tracing::warn!(
@@ -296,7 +308,10 @@ impl Shell {
                     );
                     self.clients.lossy(id);
                 }
-                Output::Resized(id, size_bytes) => self.clients.resized(id, size_bytes),
+                Output::Resized(id, size_bytes) => {
+                    self.clients.resized(id);
+                    self.iscsi.resized(id, size_bytes);
+                }
             }
         }
         for id in dirty_nodes {
@@ -312,7 +327,11 @@ impl Shell {
     /// disks.
     async fn release_volumes(self: &Rc<Self>) {
         self.clients.clear();
-        let attached = self.volumes.attached();
+        self.release(&self.volumes.attached()).await;
+    }
+
+    /// Gives the leases and attachments of some volumes back.
+    async fn release(self: &Rc<Self>, attached: &[Rc<Attached>]) {
         let clean: Vec<VolumeId> = {
             let reports = self.core.borrow().reports();
             reports.iter().filter(|report| report.is_clean()).map(|report| report.volume).collect()
@@ -325,7 +344,7 @@ impl Shell {
                 // A node that is gone does not need the release.
                 let _ = outbox.drain().await;
             }
-            manager::detach_all(self, &attached, &clean).await;
+            manager::detach_all(self, attached, &clean).await;
         };
         if tokio::time::timeout(Duration::from_secs(1), sent).await.is_err() {
             tracing::debug!("could not release all volumes in time; their leases will expire by themselves");

@@ -3,7 +3,8 @@
 use bytes::{Buf, BytesMut};
 use quoin_tls::{Session, TlsError};
 use quoin_transport::{Socket, Stream};
-use std::cell::{OnceCell, RefCell};
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::fmt;
 use std::io::{self, IoSlice};
 use std::net::{IpAddr, SocketAddr};
@@ -16,6 +17,8 @@ const CIPHER_READ_BYTES: usize = 64 * 1024;
 pub(super) struct ClientSocket {
     plain: Stream,
     tls: OnceCell<RefCell<Tls>>,
+    /// How many bytes the kernel has taken in plain text.
+    sent_bytes: Cell<u64>,
 }
 
 /// The TLS session, and the received bytes that it has not decrypted yet.
@@ -34,10 +37,12 @@ pub(super) enum TlsStartError {
     Tls(#[from] TlsError),
 }
 
-/// The client, for logs.
+/// The client, and how it has connected.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Peer {
     Tcp(SocketAddr),
+    /// It has come to a port for iSCSI.
+    Initiator(SocketAddr),
     /// A process on this machine, with its pid and user id if the system tells them.
     Unix(Option<(i32, u32)>),
 }
@@ -46,7 +51,7 @@ impl Peer {
     /// The address of the client's machine; `None` for Unix sockets.
     pub(super) fn machine(&self) -> Option<IpAddr> {
         match self {
-            Self::Tcp(address) => Some(address.ip().to_canonical()),
+            Self::Tcp(address) | Self::Initiator(address) => Some(address.ip().to_canonical()),
             Self::Unix(_) => None,
         }
     }
@@ -55,7 +60,7 @@ impl Peer {
 impl fmt::Display for Peer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Tcp(address) => write!(f, "{address}"),
+            Self::Tcp(address) | Self::Initiator(address) => write!(f, "{address}"),
             Self::Unix(Some((pid, user))) => write!(f, "process {pid} of user {user}"),
             Self::Unix(None) => f.write_str("a process of this machine"),
         }
@@ -64,7 +69,7 @@ impl fmt::Display for Peer {
 
 impl From<Stream> for ClientSocket {
     fn from(plain: Stream) -> Self {
-        Self { plain, tls: OnceCell::new() }
+        Self { plain, tls: OnceCell::new(), sent_bytes: Cell::new(0) }
     }
 }
 
@@ -116,19 +121,53 @@ impl ClientSocket {
         self.plain.hung_up().await;
     }
 
+    /// Whether the client has closed or reset the connection, even if bytes from before that are unread.
+    pub(super) fn has_hung_up(&self) -> bool {
+        poll(&mut [PollFd::new(&self.plain, PollFlags::RDHUP)], Some(&Timespec::default())) == Ok(1)
+    }
+
+    /// How many bytes were sent in plain text.
+    pub(super) fn sent_bytes(&self) -> u64 {
+        self.sent_bytes.get()
+    }
+
+    /// How many of them the client's TCP is known to have acknowledged.
+    pub(super) fn acknowledged_bytes(&self) -> u64 {
+        quoin_os::unread::pending_bytes(&self.plain)
+            .map_or(0, |pending| self.sent_bytes().saturating_sub(pending))
+    }
+
+    /// The address that a TCP client has connected to.
+    pub(super) fn local_address(&self) -> Option<SocketAddr> {
+        let address = SocketAddr::try_from(rustix::net::getsockname(&self.plain).ok()?).ok()?;
+        Some(SocketAddr::new(address.ip().to_canonical(), address.port()))
+    }
+
+    /// The socket itself, for reading a protocol that has no TLS.
+    pub(super) fn plain(&self) -> &Stream {
+        assert!(!self.is_encrypted(), "encrypted data must be decrypted first");
+        &self.plain
+    }
+
     /// Tells an encrypted client that no more data follows, and waits until it has left. In plain text the end of the
-    /// connection says that. TLS needs a message (RFC 8446, 6.1), and the connection must not be closed while bytes
-    /// from the client are unread, because the reset would overtake that message.
+    /// connection says that. TLS needs a message (RFC 8446, 6.1).
     pub(super) async fn end(&self) -> io::Result<()> {
         let Some(tls) = self.tls.get() else { return Ok(()) };
         tls.borrow_mut().session.end();
         while !tls.borrow_mut().flush(&self.plain)? {
             self.plain.writable().await?;
         }
+        self.linger().await
+    }
+
+    /// Sends no more, and waits until the client has left. Closing a connection with unread bytes resets it, and the
+    /// reset would overtake what was sent last.
+    pub(super) async fn linger(&self) -> io::Result<()> {
         self.plain.end_writing()?;
         let mut rest = BytesMut::new();
         loop {
             self.plain.readable().await?;
+            tokio::task::coop::consume_budget().await;
             rest.clear();
             rest.reserve(CIPHER_READ_BYTES);
             match self.plain.try_read(&mut rest) {
@@ -222,7 +261,10 @@ impl Socket for ClientSocket {
 
     fn try_write_vectored(&self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
         match self.tls.get() {
-            None => self.plain.try_write_vectored(slices),
+            None => self
+                .plain
+                .try_write_vectored(slices)
+                .inspect(|sent| self.sent_bytes.update(|sum| sum + *sent as u64)),
             Some(tls) => tls.borrow_mut().write(&self.plain, slices),
         }
     }
@@ -245,6 +287,32 @@ mod tests {
     use std::io::{Read, Write};
     use std::os::unix::net::UnixStream;
     use std::sync::Arc;
+
+    #[tokio::test]
+    async fn a_sleeping_client_acknowledges_and_a_hang_up_shows_behind_unread_bytes() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let mut client = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        let socket = ClientSocket::from(Stream::from(listener.accept().await.unwrap().0));
+        assert_eq!(socket.local_address(), listener.local_addr().ok());
+        let until = async |condition: &dyn Fn() -> bool| {
+            let looking = async {
+                while !condition() {
+                    tokio::task::yield_now().await;
+                }
+            };
+            tokio::time::timeout(Duration::from_secs(30), looking).await.unwrap();
+        };
+        client.write_all(b"an old write").unwrap();
+        socket.writable().await.unwrap();
+        socket.try_write_vectored(&[IoSlice::new(b"ping")]).unwrap();
+        until(&|| socket.acknowledged_bytes() == 4).await;
+        assert!(!socket.has_hung_up());
+        client.read_exact(&mut [0; 4]).unwrap();
+        drop(client);
+        until(&|| socket.has_hung_up()).await;
+        socket.try_write_vectored(&[IoSlice::new(b"ping")]).unwrap();
+        assert_eq!((socket.sent_bytes(), socket.acknowledged_bytes()), (8, 4));
+    }
 
     /// Without `close_notify`, clients must assume that the data was cut off, even if they end the session at the same
     /// time.

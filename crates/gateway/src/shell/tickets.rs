@@ -6,6 +6,7 @@ use crate::core::Ticket;
 use quoin_service::busy_poll::Load;
 use quoin_types::Moment;
 use quoin_types::collections::HashMap;
+use std::cmp::Reverse;
 
 /// Where the answer to a request goes.
 pub(super) struct Waiting {
@@ -38,6 +39,14 @@ impl Tickets {
         let waiting = self.waiting.remove(&ticket)?;
         self.reads -= usize::from(waiting.is_read);
         Some(waiting)
+    }
+
+    /// The tickets that fit, the newest first.
+    pub(super) fn select(&self, fits: impl Fn(&Waiting) -> bool) -> Vec<Ticket> {
+        let fitting = self.waiting.iter().filter(|(_, waiting)| fits(waiting));
+        let mut tickets: Vec<Ticket> = fitting.map(|(ticket, _)| *ticket).collect();
+        tickets.sort_unstable_by_key(|ticket| Reverse(ticket.0));
+        tickets
     }
 
     /// How many requests are under way.

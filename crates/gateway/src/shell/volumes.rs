@@ -5,6 +5,7 @@ use crate::convert;
 use crate::core::Attachment;
 use quoin_api::v1;
 use quoin_rpc::is_unreachable;
+use quoin_scsi::Reservations;
 use quoin_types::collections::HashMap;
 use quoin_types::{ClusterId, Epoch, InstanceId, NodeId, Purpose, SnapshotId, VolumeId};
 use quoin_wire::LeaseHolder;
@@ -20,19 +21,21 @@ const ATTACH_MAX: Duration = Duration::from_secs(20);
 const TRY_AGAIN: Duration = Duration::from_millis(100);
 
 /// A volume that this gateway has.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+#[derive(Debug)]
 pub(super) struct Attached {
     pub(super) name: String,
     pub(super) id: VolumeId,
     pub(super) epoch: Epoch,
     /// Whether its publication forbids writing (rule P1).
-    read_only: bool,
+    pub(super) read_only: bool,
+    /// Its persistent reservations at the start of the attachment, with their revision.
+    pub(super) reservations: (u64, Reservations),
 }
 
 /// The attached volumes by name.
 #[derive(Default)]
 pub(super) struct Volumes {
-    attached: RefCell<HashMap<String, Attached>>,
+    attached: RefCell<HashMap<String, Rc<Attached>>>,
     /// Only one volume is attached at a time. A second client of the same volume then finds it attached.
     attaching: Mutex<()>,
 }
@@ -40,6 +43,10 @@ pub(super) struct Volumes {
 impl Volumes {
     fn get(&self, name: &str) -> Option<VolumeId> {
         self.attached.borrow().get(name).map(|volume| volume.id)
+    }
+
+    pub(super) fn by_id(&self, id: VolumeId) -> Option<Rc<Attached>> {
+        self.attached.borrow().values().find(|volume| volume.id == id).cloned()
     }
 
     fn is_read_only(&self, name: &str) -> bool {
@@ -51,9 +58,9 @@ impl Volumes {
     }
 
     /// All attached volumes, by name.
-    pub(super) fn attached(&self) -> Vec<Attached> {
+    pub(super) fn attached(&self) -> Vec<Rc<Attached>> {
         let mut list: Vec<_> = self.attached.borrow().values().cloned().collect();
-        list.sort_unstable();
+        list.sort_unstable_by(|one, other| one.name.cmp(&other.name));
         list
     }
 }
@@ -110,6 +117,10 @@ impl Refusal {
     fn new(kind: RefusalKind, message: impl Into<String>) -> Self {
         Self { kind, message: message.into(), elsewhere: None }
     }
+
+    fn invalid() -> Self {
+        Self::new(RefusalKind::Denied, "the cluster manager sent an invalid description of the volume")
+    }
 }
 
 impl From<Status> for Refusal {
@@ -129,15 +140,14 @@ pub(super) async fn attach(shell: &Rc<Shell>, name: &str) -> Result<Description,
         Some(id) => id,
         None => attach_now(shell, name).await?,
     };
-    let size_bytes = shell.core.borrow().size_bytes(id);
-    let described = size_bytes.zip(attachment(shell, id)).map(|(size_bytes, attachment)| Description {
-        id,
-        size_bytes,
-        read_only: shell.volumes.is_read_only(name),
-        attachment,
-    });
-    described
+    describe(shell, id)
         .ok_or_else(|| Refusal::new(RefusalKind::Unavailable, "the volume has just been detached; try again"))
+}
+
+/// A volume that this gateway has for clients.
+pub(super) fn describe(shell: &Shell, id: VolumeId) -> Option<Description> {
+    let (size_bytes, read_only) = (shell.core.borrow().size_bytes(id)?, shell.volumes.by_id(id)?.read_only);
+    Some(Description { id, size_bytes, read_only, attachment: attachment(shell, id)? })
 }
 
 async fn attach_now(shell: &Rc<Shell>, name: &str) -> Result<VolumeId, Refusal> {
@@ -147,7 +157,7 @@ async fn attach_now(shell: &Rc<Shell>, name: &str) -> Result<VolumeId, Refusal> 
     }
     let ask = async {
         loop {
-            match ask(shell, name).await {
+            match ask(shell, v1::AttachRequest { volume: name.into(), ..Default::default() }).await {
                 Err(status) if is_unreachable(&status) => tokio::time::sleep(TRY_AGAIN).await,
                 answer => return answer,
             }
@@ -168,9 +178,32 @@ async fn attach_now(shell: &Rc<Shell>, name: &str) -> Result<VolumeId, Refusal> 
             return Err(Refusal { elsewhere, ..refusal });
         }
     };
-    begin(shell, name, &reply).ok_or_else(|| {
-        Refusal::new(RefusalKind::Denied, "the cluster manager sent an invalid description of the volume")
-    })
+    begin(shell, &reply).ok_or_else(Refusal::invalid)
+}
+
+/// Tries once to attach a volume, unless it already is, for a client that can be sent to another gateway instead. That
+/// one loses the volume if `take_over` is the epoch under which it has it.
+pub(super) async fn attach_or_redirect(
+    shell: &Rc<Shell>,
+    id: VolumeId,
+    take_over: Option<Epoch>,
+) -> Result<Option<v1::Redirect>, Refusal> {
+    let is_attached = || shell.core.borrow().is_attached(id);
+    // First without the lock, whose holder may be waiting for a manager.
+    if is_attached() {
+        return Ok(None);
+    }
+    let _one_at_a_time = shell.volumes.attaching.lock().await;
+    if is_attached() {
+        return Ok(None);
+    }
+    let take_over_epoch = take_over.map(|epoch| epoch.0);
+    let wish = v1::AttachRequest { volume_id: id.0, redirects: true, take_over_epoch, ..Default::default() };
+    let reply = ask(shell, wish).await?;
+    if reply.redirect.is_none() {
+        begin(shell, &reply).ok_or_else(Refusal::invalid)?;
+    }
+    Ok(reply.redirect)
 }
 
 /// The attachment of a volume that this gateway has for clients.
@@ -194,12 +227,15 @@ async fn elsewhere(shell: &Rc<Shell>, name: &str) -> Option<AttachmentInfo> {
     Some(AttachmentInfo { cluster: shell.cluster.get()?, volume: VolumeId(volume.id), epoch, unbroken_since })
 }
 
-/// The names of all volumes that clients can use.
-pub(super) async fn names(shell: &Rc<Shell>) -> Result<Vec<String>, Refusal> {
+/// The ids and names of all volumes that clients can use.
+pub(super) async fn list(shell: &Rc<Shell>) -> Result<Vec<(VolumeId, String)>, Refusal> {
     let (mut names, asked) =
         (Vec::new(), v1::ListVolumesRequest { without_segments: true, ..Default::default() });
-    let take =
-        |volume: v1::Volume| names.extend((volume.state() == v1::VolumeState::Ready).then_some(volume.name));
+    let take = |volume: v1::Volume| {
+        if volume.state() == v1::VolumeState::Ready {
+            names.push((VolumeId(volume.id), volume.name));
+        }
+    };
     let listed = shell.managers.each_volume(asked, take).await;
     listed.map_err(|status| Refusal::new(RefusalKind::Unavailable, status.message()))?;
     Ok(names)
@@ -233,30 +269,44 @@ pub(super) async fn snapshots(
     Ok(ready.map(|snapshot| (snapshot.name, SnapshotId(snapshot.id))).collect())
 }
 
+/// A volume's name. The cluster managers are only asked if it is not attached.
+pub(super) async fn name_of(shell: &Rc<Shell>, id: VolumeId) -> Result<String, Refusal> {
+    if let Some(volume) = shell.volumes.by_id(id) {
+        return Ok(volume.name.clone());
+    }
+    let unheard = || Refusal::new(RefusalKind::Unavailable, "no cluster manager has answered yet");
+    let volume = v1::VolumeRef { cluster_id: shell.cluster.get().ok_or_else(unheard)?.0.to_vec(), id: id.0 };
+    Ok(get(shell, v1::GetVolumeRequest { name: String::new(), volume: Some(volume) }).await?.name)
+}
+
 /// Asks the cluster managers for a volume.
 async fn described(shell: &Rc<Shell>, name: &str) -> Result<v1::Volume, Refusal> {
-    let request = v1::GetVolumeRequest { name: name.into(), volume: None };
+    get(shell, v1::GetVolumeRequest { name: name.into(), volume: None }).await
+}
+
+async fn get(shell: &Rc<Shell>, request: v1::GetVolumeRequest) -> Result<v1::Volume, Refusal> {
     let ask =
         shell.managers.cluster(async |mut client| Ok(client.get_volume(request.clone()).await?.into_inner()));
     ask.await.map_err(Refusal::from)
 }
 
-async fn ask(shell: &Rc<Shell>, name: &str) -> Result<v1::AttachReply, Status> {
+/// Asks for an attachment in the name of this gateway.
+async fn ask(shell: &Rc<Shell>, wish: v1::AttachRequest) -> Result<v1::AttachReply, Status> {
     let request = v1::AttachRequest {
-        volume: name.into(),
         gateway: shell.config.id.clone(),
         instance: shell.core.borrow().instance().as_bytes().to_vec(),
-        take_over: false,
         knows_publications: true,
         machine: shell.machine.clone(),
         gone: shell.instance_lock.gone(),
+        ..wish
     };
     shell.managers.agent(async |mut client| Ok(client.attach(request.clone()).await?.into_inner())).await
 }
 
-fn begin(shell: &Rc<Shell>, name: &str, reply: &v1::AttachReply) -> Option<VolumeId> {
+fn begin(shell: &Rc<Shell>, reply: &v1::AttachReply) -> Option<VolumeId> {
     let volume = reply.volume.as_ref()?;
     let spec = convert::spec(volume, &reply.nodes)?;
+    let (name, reservations) = (&volume.name, convert::reservations(volume)?);
     let given = volume.attachment.as_ref()?;
     let (epoch, unbroken_since) = (Epoch(given.epoch), convert::unbroken_since(given));
     let previous = InstanceId::from_slice(&reply.previous_instance)
@@ -265,11 +315,8 @@ fn begin(shell: &Rc<Shell>, name: &str, reply: &v1::AttachReply) -> Option<Volum
     shell.cluster.set(Some(ClusterId::from_slice(&reply.cluster_id)?));
     let id = spec.id;
     tracing::info!(volume = name, %id, %epoch, %unbroken_since, former_lease_voided = void.is_some(), "attaching");
-    shell
-        .volumes
-        .attached
-        .borrow_mut()
-        .insert(name.into(), Attached { name: name.into(), id, epoch, read_only: is_read_only(volume) });
+    let attached = Attached { name: name.clone(), id, epoch, read_only: is_read_only(volume), reservations };
+    shell.volumes.attached.borrow_mut().insert(name.clone(), Rc::new(attached));
     shell.event(|core, now| {
         for node in &reply.nodes {
             core.on_address(NodeId(node.node), &node.data_address);

@@ -1,8 +1,9 @@
 //! The handshake: answers a client's questions about exports, until it has chosen one.
 
-use super::{Chosen, HANDSHAKE_READ_BYTES, SessionError};
+use super::{Chosen, HANDSHAKE_READ_BYTES};
 use crate::shell::Shell;
 use crate::shell::admission::Permit;
+use crate::shell::front_end::Ended;
 use crate::shell::socket::ClientSocket;
 use crate::shell::volumes::{self, AttachmentInfo, Refusal, RefusalKind};
 use bytes::BytesMut;
@@ -23,7 +24,7 @@ pub(super) async fn run(
     socket: &Rc<ClientSocket>,
     permit: &Permit,
     input: &mut BytesMut,
-) -> Result<Option<Chosen>, SessionError> {
+) -> Result<Option<Chosen>, Ended> {
     let mut handshake = Handshake::with_tls(Limits::default(), tls_policy(shell, socket));
     let outbox = Outbox::new(socket.clone());
     let mut attached = None;
@@ -47,9 +48,10 @@ pub(super) async fn run(
             // begins.
             Step::ListExports => {
                 permit.set_undecided(false);
-                let names = volumes::names(shell).await;
+                let volumes = volumes::list(shell).await;
                 permit.set_undecided(true);
-                let list = names.map(|names| names.into_iter().map(summary).collect::<Vec<_>>());
+                let list =
+                    volumes.map(|all| all.into_iter().map(|(_, name)| summary(name)).collect::<Vec<_>>());
                 handshake.answer_list(list.as_deref().map_err(ExportError::from));
             }
             Step::MetaContexts { export, with_snapshots } => {

@@ -6,8 +6,7 @@ mod transmission;
 use super::Shell;
 use super::admission::Permit;
 use super::clients::Identity;
-use super::front_end::{Caller, Client, Ended, FrontEnd, LEAVE_MAX, Tag};
-use super::metrics::TurnedAway;
+use super::front_end::{Caller, Client, Ended, FrontEnd, LEAVE_MAX, Pace, Tag};
 use super::socket::{ClientSocket, TlsStartError};
 use super::volumes::Description;
 use crate::core::Reply;
@@ -15,56 +14,27 @@ use crate::nbd::{ReplyTo, Sink};
 use bytes::{Bytes, BytesMut};
 use quoin_nbd::{ConnectionName, ExportInfo, Limits, Negotiated, ProtocolError, ReplyEncoder, Transmission};
 use quoin_replication::writer::Failure;
-use quoin_tls::TlsError;
-use quoin_transport::Queue;
+use quoin_transport::{Outbox, Queue};
+use quoin_types::Moment;
 use slab::Slab;
 use std::cell::RefCell;
-use std::io;
 use std::rc::Rc;
 use transmission::Session;
 
 /// How much to read at once during the handshake, when there may be many unknown clients.
 const HANDSHAKE_READ_BYTES: usize = 4 * 1024;
 
-/// The gateway ended a client's session, or the connection broke.
-#[derive(Debug, thiserror::Error)]
-pub(super) enum SessionError {
-    #[error(transparent)]
-    Ended(#[from] Ended),
-    #[error(transparent)]
-    Protocol(#[from] ProtocolError),
-    #[error(transparent)]
-    Tls(#[from] TlsError),
-    #[error("it took too long to choose an export")]
-    Slow,
-    #[error("it had not chosen an export when a newer connection needed room")]
-    Displaced,
-}
-
-impl From<io::Error> for SessionError {
-    fn from(error: io::Error) -> Self {
-        Self::Ended(error.into())
+impl From<ProtocolError> for Ended {
+    fn from(error: ProtocolError) -> Self {
+        Self::Protocol(error.into())
     }
 }
 
-impl From<TlsStartError> for SessionError {
+impl From<TlsStartError> for Ended {
     fn from(error: TlsStartError) -> Self {
         match error {
             TlsStartError::Socket(error) => error.into(),
             TlsStartError::Tls(error) => error.into(),
-        }
-    }
-}
-
-impl SessionError {
-    /// The reason under which the metrics count it; `None` if the gateway did not turn the client away.
-    pub(super) fn reason(&self) -> Option<TurnedAway> {
-        match self {
-            Self::Ended(ended) => ended.reason(),
-            Self::Protocol(_) => Some(TurnedAway::Protocol),
-            Self::Tls(_) => Some(TurnedAway::Tls),
-            Self::Slow => Some(TurnedAway::Handshake),
-            Self::Displaced => Some(TurnedAway::Displaced),
         }
     }
 }
@@ -84,12 +54,9 @@ struct Answers {
 }
 
 impl FrontEnd for Answers {
-    fn answer(&self, Tag(tag): Tag, reply: Result<Reply, Failure>, queue: &mut Queue) {
-        self.requests.borrow_mut().remove(tag).answer(self.encoder, reply, queue);
+    fn answer(&self, Tag(tag): Tag, reply: Result<Reply, Failure>, outbox: &Outbox<ClientSocket>, _: Moment) {
+        outbox.with(|queue| self.requests.borrow_mut().remove(tag).answer(self.encoder, reply, queue));
     }
-
-    /// NBD's clients learn the size when they open an export, and only then.
-    fn resized(&self, _size_bytes: u64) {}
 }
 
 impl Sink for Queue {
@@ -103,11 +70,7 @@ impl Sink for Queue {
 }
 
 /// Serves a client until its session ends.
-pub(super) async fn serve(
-    shell: &Rc<Shell>,
-    socket: ClientSocket,
-    permit: Permit,
-) -> Result<(), SessionError> {
+pub(super) async fn serve(shell: &Rc<Shell>, socket: ClientSocket, permit: Permit) -> Result<(), Ended> {
     let socket = Rc::new(socket);
     serve_session(shell, &socket, &permit).await?;
     // Do not wait for a client that has left already, or that stays. After an error nothing announces the end, because
@@ -116,33 +79,35 @@ pub(super) async fn serve(
     Ok(())
 }
 
-async fn serve_session(
-    shell: &Rc<Shell>,
-    socket: &Rc<ClientSocket>,
-    permit: &Permit,
-) -> Result<(), SessionError> {
+async fn serve_session(shell: &Rc<Shell>, socket: &Rc<ClientSocket>, permit: &Permit) -> Result<(), Ended> {
     let limits = shell.config.limits;
     socket.prepare(limits.peer_timeout, shell.config.tcp_congestion_control.as_deref())?;
     let mut input = BytesMut::with_capacity(HANDSHAKE_READ_BYTES);
     let handshake = handshake::run(shell, socket, permit, &mut input);
     let chosen = tokio::select! {
         chosen = tokio::time::timeout(limits.handshake_timeout, handshake) => chosen,
-        () = permit.displaced() => return Err(SessionError::Displaced),
+        () = permit.displaced() => return Err(Ended::Displaced),
         () = shell.shutdown.cancelled() => return Ok(()),
     };
-    let Some(Chosen { volume, export, negotiated }) = chosen.map_err(|_| SessionError::Slow)?? else {
+    let Some(Chosen { volume, export, negotiated }) = chosen.map_err(|_| Ended::Slow)?? else {
         return Ok(());
     };
     let (identity, keeps_data) =
         (negotiated.connection.map(|name| identity(name, &export.name)), negotiated.knows_attachment);
     let transmission = Transmission::new(&export, negotiated, Limits::default());
     let answers = Rc::new(Answers { encoder: transmission.replies(), requests: RefCell::default() });
-    let caller = Caller { socket: socket.clone(), identity, keeps_data, front_end: answers.clone() };
+    let caller = Caller {
+        socket: socket.clone(),
+        identity,
+        keeps_data,
+        pace: Pace::Socket,
+        front_end: answers.clone(),
+    };
     let client = Client::open(shell, &volume, caller)?;
     let mut session = Session::new(shell, socket, &client, transmission, &answers);
     tokio::select! {
         result = session.run(&mut input) => result,
-        ended = client.ended() => Err(ended.into()),
+        ended = client.ended() => Err(ended),
     }
 }
 

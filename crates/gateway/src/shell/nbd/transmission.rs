@@ -1,18 +1,14 @@
 //! The transmission phase: receives a client's requests, and submits them in batches.
 
-use super::{Answers, SessionError};
+use super::Answers;
 use crate::nbd;
 use crate::shell::Shell;
-use crate::shell::front_end::{Client, Tag};
+use crate::shell::front_end::{Client, Ended, READ_BYTES, Tag};
 use crate::shell::socket::ClientSocket;
 use bytes::BytesMut;
 use quoin_nbd::{ProtocolError, Received, Transmission};
-use quoin_os::landing::{CHUNK_BYTES_MAX, Chunk};
-use quoin_transport::LARGE_BYTES_MIN;
+use quoin_os::landing::Chunk;
 use std::io;
-
-/// How much to read at once when it is unknown how much will arrive.
-const READ_BYTES: usize = 128 * 1024;
 
 /// The transmission phase of one client.
 pub(super) struct Session<'a> {
@@ -36,16 +32,16 @@ impl<'a> Session<'a> {
         Self { shell, socket, client, transmission, answers, arriving: None }
     }
 
-    pub(super) async fn run(&mut self, input: &mut BytesMut) -> Result<(), SessionError> {
+    pub(super) async fn run(&mut self, input: &mut BytesMut) -> Result<(), Ended> {
         let (shell, client) = (self.shell, self.client);
         loop {
             let leaving = self.take_requests(input)?;
             if leaving || shell.shutdown.is_cancelled() {
-                return Ok(client.leave().await?);
+                return client.leave().await;
             }
             tokio::select! {
                 // The client may only have ended its writing side, and still wait for answers.
-                has_more = self.receive(input) => if !has_more? { return Ok(client.leave().await?) },
+                has_more = self.receive(input) => if !has_more? { return client.leave().await },
                 () = shell.shutdown.cancelled() => {}
             }
         }
@@ -53,9 +49,9 @@ impl<'a> Session<'a> {
 
     /// Submits the complete requests in the input, as long as there is room for their answers. `true`: the client
     /// disconnects.
-    fn take_requests(&mut self, input: &mut BytesMut) -> Result<bool, SessionError> {
+    fn take_requests(&mut self, input: &mut BytesMut) -> Result<bool, Ended> {
         let client = self.client;
-        client.batch(|core| {
+        client.batch(|core, _| {
             while client.may_submit()
                 && let Some(received) = self.next_request(input)?
             {
@@ -108,11 +104,9 @@ impl<'a> Session<'a> {
     /// Arranges for the payload of a large write to be received in memory that storage nodes on this machine can read.
     fn begin_landing(&mut self, input: &mut BytesMut) {
         let Some(bytes) = self.transmission.awaited_write() else { return };
-        let may_land = (LARGE_BYTES_MIN..=CHUNK_BYTES_MAX).contains(&bytes) && !self.socket.is_encrypted();
-        if self.arriving.is_some() || !may_land {
-            return;
-        }
-        if let Some(mut chunk) = self.shell.routes.memory.landing().take_shared(bytes) {
+        if self.arriving.is_none()
+            && let Some(mut chunk) = self.client.landing(bytes)
+        {
             chunk.fill_from(input);
             self.arriving = Some(chunk);
         }

@@ -1,0 +1,178 @@
+//! How sessions begin and end.
+//!
+//! An initiator that comes back repeats what was unanswered, and then goes on. What its former connection still holds
+//! must never run after that, because it would undo newer writes. With the same ISID, the former session simply ends.
+//! But libiscsi takes a new ISID each time, and so looks like a second path. So the commands of a new session wait
+//! until each other session of that initiator has ended, or has shown that its peer is still there.
+
+use super::{Phase, Target};
+use crate::iscsi::action::{Action, Ending, Probe, SessionId};
+use crate::iscsi::link::{Held, Link};
+use crate::iscsi::member::{Entry, Member};
+use crate::iscsi::usage::Usage;
+use quoin_iscsi::Notice;
+use quoin_scsi::InitiatorPort;
+use quoin_types::Moment;
+use std::time::Duration;
+
+/// How long a peer's TCP may take to answer a probe: enough for three retransmissions. A session that is ended by
+/// mistake only has to log in again.
+const PROBE_MAX: Duration = Duration::from_secs(2);
+/// How long the commands under way may take once the gateway stops. It leaves time to tell the initiators.
+const STOP_MAX: Duration = Duration::from_secs(4);
+/// How long initiators may take to log out when the volume moves.
+const LOG_OUT_MAX_S: u16 = 5;
+
+impl<L: Link> Target<L> {
+    /// Whether it takes new sessions.
+    pub fn is_serving(&self) -> bool {
+        self.common.phase == Phase::Serving
+    }
+
+    /// Whether this session exists.
+    pub fn has_session(&self, port: &InitiatorPort, tsih: u16) -> bool {
+        self.members.values().any(|member| member.port == *port && member.tsih == tsih)
+    }
+
+    /// Who uses it.
+    pub fn usage(&self, now: Moment) -> Usage {
+        self.absent.usage(self.members.values().map(|member| member.port.name.as_str()), self.logins, now)
+    }
+
+    /// Begins a session. Unless [`Target::is_serving`], it ends at once.
+    pub fn open(&mut self, entry: Entry, link: L, now: Moment) -> SessionId {
+        self.logins += 1;
+        let id = SessionId(self.logins);
+        let refusal = match self.common.phase {
+            Phase::Serving => None,
+            Phase::Stopping { .. } => Some(Ending::Stopping),
+            Phase::Moving { .. } => Some(Ending::Moved),
+            Phase::Ended => Some(Ending::Fenced),
+        };
+        if let Some(reason) = refusal {
+            self.common.actions.push_back(Action::Close { session: id, link, reason });
+            return id;
+        }
+        self.end_each(|former| former.port == entry.port, || Ending::Replaced, now);
+        self.absent.returned(&entry.port.name);
+        for other in self.members.values_mut().filter(|other| other.port.name == entry.port.name) {
+            let probe = Probe { session: other.id, newcomer: id };
+            other.session.nop_in(&mut other.link);
+            self.common.probes.push((probe, now + PROBE_MAX));
+            self.common.actions.push_back(Action::Probe(probe));
+        }
+        let nexus = self.common.unit.login(entry.port.clone(), entry.access, entry.cache);
+        self.members.insert(id, Member::new(id, entry, nexus, link));
+        self.settle(now);
+        id
+    }
+
+    /// Whether a probe still needs an answer.
+    pub fn awaits(&self, probe: Probe) -> bool {
+        self.common.probes.iter().any(|(open, _)| *open == probe)
+    }
+
+    /// The probed peer is still there: its initiator has two sessions.
+    pub fn on_acknowledged(&mut self, probe: Probe, now: Moment) {
+        self.common.probes.retain(|(open, _)| *open != probe);
+        self.settle_session(probe.newcomer, now);
+    }
+
+    /// A session's connection has ended.
+    pub fn on_broken(&mut self, id: SessionId, now: Moment) {
+        self.close(id, Ending::Broken, now);
+    }
+
+    /// Ends a session. Its commands get no answer, and nothing waits for storage.
+    pub fn close(&mut self, id: SessionId, reason: Ending, now: Moment) {
+        self.end(id, reason, now);
+        self.settle(now);
+    }
+
+    /// The gateway stops, probably to start again. Each session gets the answers that are under way, and is then told
+    /// that it may log in again at once.
+    pub fn stop(&mut self, now: Moment) {
+        if matches!(self.common.phase, Phase::Serving | Phase::Moving { .. }) {
+            self.common.phase = Phase::Stopping { until: now + STOP_MAX };
+            self.wind_down(now);
+        }
+    }
+
+    /// The volume is to move to another gateway: asks the initiators to log out. [`Action::Release`] follows.
+    pub fn hand_over(&mut self, now: Moment) {
+        if self.is_serving() {
+            self.common.phase = Phase::Moving { until: now + Duration::from_secs(LOG_OUT_MAX_S.into()) };
+            for member in self.members.values_mut() {
+                member.session.notify(Notice::LogOut { within_s: LOG_OUT_MAX_S }, &mut member.link);
+            }
+            self.wind_down(now);
+        }
+    }
+
+    /// When [`Target::tick`] is needed next.
+    pub fn deadline(&self) -> Option<Moment> {
+        let end = match self.common.phase {
+            Phase::Stopping { until } | Phase::Moving { until } => Some(until),
+            Phase::Serving | Phase::Ended => None,
+        };
+        self.common.probes.iter().map(|(_, until)| *until).chain(end).min()
+    }
+
+    /// Lets time pass.
+    pub fn tick(&mut self, now: Moment) {
+        while let Some(&(probe, _)) = self.common.probes.iter().find(|(_, until)| now >= *until) {
+            self.end(probe.session, Ending::Silent, now);
+        }
+        self.settle(now);
+    }
+
+    /// Takes the next steps of a stop or a move.
+    pub(super) fn wind_down(&mut self, now: Moment) {
+        match self.common.phase {
+            Phase::Stopping { until } => {
+                self.end_each(|member| now >= until || !member.is_busy(), || Ending::Stopping, now);
+                if self.members.is_empty() {
+                    self.common.phase = Phase::Ended;
+                }
+            }
+            Phase::Moving { until } if now >= until || self.members.is_empty() => {
+                self.release(|| Ending::Moved, now);
+            }
+            Phase::Serving | Phase::Moving { .. } | Phase::Ended => {}
+        }
+    }
+
+    pub(super) fn release(&mut self, reason: fn() -> Ending, now: Moment) {
+        self.end_each(|_| true, reason, now);
+        if std::mem::replace(&mut self.common.phase, Phase::Ended) != Phase::Ended {
+            self.common.actions.push_back(Action::Release);
+        }
+    }
+
+    pub(super) fn end_each(
+        &mut self,
+        is_meant: impl Fn(&Member<L>) -> bool,
+        reason: fn() -> Ending,
+        now: Moment,
+    ) {
+        while let Some(id) = self.members.values().find(|member| is_meant(member)).map(|member| member.id) {
+            self.end(id, reason(), now);
+        }
+    }
+
+    fn end(&mut self, id: SessionId, reason: Ending, now: Moment) {
+        let Some(mut member) = self.members.remove(&id) else { return };
+        member.forget(|_| true, &mut self.common);
+        member.link.hold(Held::default());
+        self.common.unit.logout(member.nexus);
+        if matches!(reason, Ending::Stopping | Ending::Moved) {
+            member.session.notify(Notice::Dropping, &mut member.link);
+        }
+        let is_back = self.common.probes.iter().any(|(probe, _)| probe.session == id);
+        self.common.probes.retain(|(probe, _)| probe.session != id && probe.newcomer != id);
+        if reason.is_pause() && !is_back {
+            self.absent.left(member.port.name, now);
+        }
+        self.common.actions.push_back(Action::Close { session: id, link: member.link, reason });
+    }
+}

@@ -1,0 +1,8 @@
+//! The pure iSCSI target, with real PDUs. The tests play the initiators, the core and the cluster managers.
+
+mod commands;
+mod logins;
+mod memory;
+mod reservations;
+mod rig;
+mod sessions;
