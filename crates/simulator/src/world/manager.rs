@@ -180,6 +180,7 @@ impl World {
             tick: TICK,
             heartbeat_interval: HEARTBEAT,
             replace_after: self.setup.replace_after,
+            naming: Default::default(),
             wall_clock: || 0,
         };
         let now = process.clock.at(self.now);
