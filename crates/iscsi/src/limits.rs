@@ -18,3 +18,9 @@ pub(crate) const TEXT_BYTES_MAX: usize = 64 * 1024;
 pub(crate) const LOGIN_REQUESTS_MAX: u32 = 256;
 /// The length of an iSCSI name (4.2.7.1).
 pub(crate) const NAME_BYTES_MAX: usize = 223;
+
+/// The target's `MaxRecvDataSegmentLength` in a session with this target. Discovery may be open to strangers, and needs
+/// no more than a login.
+pub(crate) fn segment_bytes_max(target: Option<&str>) -> usize {
+    (if target.is_some() { SEGMENT_BYTES_MAX } else { SEGMENT_BYTES_DEFAULT }) as usize
+}

@@ -3,7 +3,7 @@
 use super::refusal::Fault;
 use super::request::{Caller, Stage};
 use crate::keys::{self, Key, MAX_BURST_LENGTH, Parameters, SEGMENT_LENGTH};
-use crate::limits::SEGMENT_BYTES_MAX;
+use crate::limits::segment_bytes_max;
 use crate::text::{self, IRRELEVANT, NOT_UNDERSTOOD, Pairs, REJECT};
 use bytes::BytesMut;
 use std::collections::BTreeSet;
@@ -50,19 +50,17 @@ impl Negotiation {
             }
         }
         if stage == Stage::Operational && !std::mem::replace(&mut self.has_declared, true) {
-            text::put(out, SEGMENT_LENGTH, SEGMENT_BYTES_MAX);
+            text::put(out, SEGMENT_LENGTH, segment_bytes_max(caller.target.as_deref()));
         }
         Ok(())
     }
 
     fn check(&mut self, stage: Stage, key: Key, name: &str, value: &str) -> Result<(), Fault> {
-        let own_stage = match key {
-            Key::Security => Stage::Security,
-            Key::SegmentLength | Key::General(_) | Key::Normal(_) => Stage::Operational,
-            Key::Identity | Key::Remark | Key::SendTargets | Key::Unwanted | Key::Unknown => return Ok(()),
-        };
-        if stage != own_stage {
-            Err(Fault::malformed("a key belongs to another stage"))
+        // Operational keys do not belong in the security stage either, but answering them there does no harm.
+        if matches!(key, Key::Identity | Key::Remark | Key::SendTargets | Key::Unwanted | Key::Unknown) {
+            Ok(())
+        } else if matches!(key, Key::Security) && stage != Stage::Security {
+            Err(Fault::malformed("a key of the authentication comes after its stage"))
         } else if !self.seen.insert(name.into()) {
             Err(Fault::malformed("a key comes twice"))
         } else if [REJECT, IRRELEVANT, NOT_UNDERSTOOD].contains(&value) {

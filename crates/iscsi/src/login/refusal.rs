@@ -15,9 +15,6 @@ pub enum Refusal {
     /// There is no target of this name.
     #[error("there is no such target")]
     NotFound = 0x0203,
-    /// The target is gone for good.
-    #[error("the target was removed")]
-    Removed = 0x0204,
     /// The initiator needs a later version than 0.
     #[error("the version of iSCSI is not supported")]
     UnsupportedVersion = 0x0205,
@@ -36,12 +33,6 @@ pub enum Refusal {
     /// Another PDU came before the login was complete.
     #[error("the request is invalid during a login")]
     InvalidDuringLogin = 0x020b,
-    /// The target has failed.
-    #[error("the target has an error")]
-    TargetError = 0x0300,
-    /// The target cannot be served now.
-    #[error("the target is not available")]
-    Unavailable = 0x0301,
     /// The target has no room.
     #[error("the target is out of resources")]
     OutOfResources = 0x0302,

@@ -46,11 +46,6 @@ impl Session {
         None
     }
 
-    /// Whether the initiator owes any Data-Out.
-    pub fn awaits_data(&self) -> bool {
-        self.tasks.iter().any(|(_, task)| task.bursts.is_open())
-    }
-
     /// Takes the header of a Data-Out, and returns the task that its data belongs to.
     pub(super) fn data_out(
         &mut self,

@@ -3,7 +3,7 @@
 use super::store::Store;
 use super::{Reject, Session, TaskId, command};
 use crate::ProtocolError;
-use crate::limits::SEGMENT_BYTES_MAX;
+use crate::limits::segment_bytes_max;
 use crate::pdu::{HEADER_BYTES, Header, NO_TAG, Sink, WORD_BYTES, field, flag, opcode};
 use bytes::{Buf, BytesMut};
 
@@ -27,9 +27,7 @@ impl Session {
             (Some(segment), _) => segment.data_bytes + segment.trailer_bytes,
             (None, None) => HEADER_BYTES + WORD_BYTES * usize::from(digests.header),
             // Such a length is refused as soon as the header is complete.
-            (None, Some(header)) if header.data_bytes() > SEGMENT_BYTES_MAX as usize => {
-                digests.data_at(&header)
-            }
+            (None, Some(header)) if self.is_too_long(&header) => digests.data_at(&header),
             (None, Some(header)) => digests.pdu_bytes(&header),
         };
         bytes.saturating_sub(input.len())
@@ -82,6 +80,10 @@ impl Session {
         Ok(true)
     }
 
+    fn is_too_long(&self, header: &Header) -> bool {
+        header.data_bytes() > segment_bytes_max(self.target.as_deref())
+    }
+
     /// Acts on the next PDU, and leaves its data in the input.
     fn read_header(
         &mut self,
@@ -90,6 +92,9 @@ impl Session {
     ) -> Result<Option<Segment>, ProtocolError> {
         let digests = self.agreed.digests;
         let Some(header) = digests.checked_header(input)? else { return Ok(None) };
+        if self.is_too_long(&header) {
+            return Err(ProtocolError::SegmentTooLong(header.data_bytes()));
+        }
         check_form(&header)?;
         let data_bytes = header.data_bytes();
         let has_payload = matches!(header.opcode(), opcode::COMMAND | opcode::DATA_OUT);
@@ -120,9 +125,6 @@ impl Session {
 
 /// Format errors end the session (7.7).
 fn check_form(header: &Header) -> Result<(), ProtocolError> {
-    if header.data_bytes() > SEGMENT_BYTES_MAX as usize {
-        return Err(ProtocolError::SegmentTooLong(header.data_bytes()));
-    }
     Err(ProtocolError::Format(match header.opcode() {
         opcode::COMMAND if !header.has(flag::FINAL | flag::WRITE) => {
             "data follows a command that writes nothing"

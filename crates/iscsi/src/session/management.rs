@@ -1,8 +1,8 @@
 //! Task management (11.5, 11.6). The session aborts single tasks. Sets of tasks are the caller's, because they reach
 //! into other sessions.
 //!
-//! A response waits for nothing. 4.2.3.3 would have it wait for the data of open R2Ts, and for commands that the request
-//! has overtaken, but initiators may never send either. If they do, it is dropped, so the outcome is the same.
+//! A response waits for nothing. 4.2.3.3 would have it wait for the data of open R2Ts, and for commands that the
+//! request has overtaken, but initiators may never send either. If they do, it is dropped, so the outcome is the same.
 
 use super::{Event, Function, Managed, Management, Session};
 use crate::numbering::is_before;

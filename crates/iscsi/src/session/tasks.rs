@@ -12,13 +12,6 @@ pub struct TaskId {
     index: usize,
 }
 
-impl TaskId {
-    /// A small number that no other task of the session has at the same time.
-    pub fn index(self) -> usize {
-        self.index
-    }
-}
-
 /// A command that has arrived.
 pub(super) struct Task {
     pub(super) command: Header,
