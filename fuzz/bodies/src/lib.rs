@@ -9,8 +9,11 @@ mod disk;
 mod edits;
 mod exercise;
 mod frames;
+mod iscsi_login;
+mod iscsi_session;
 mod layout;
 mod nbd;
+mod scsi;
 mod source;
 mod template;
 
@@ -18,7 +21,7 @@ mod template;
 pub type Body = fn(&[u8]);
 
 /// All targets, by the names of the files in `/fuzz/fuzz_targets` and of the directories in `/fuzz/corpus`.
-pub const TARGETS: [(&str, Body); 8] = [
+pub const TARGETS: [(&str, Body); 11] = [
     ("superblock", disk::superblock),
     ("checkpoint", disk::checkpoint),
     ("journal", disk::journal),
@@ -27,6 +30,9 @@ pub const TARGETS: [(&str, Body); 8] = [
     ("wire_frames", frames::wire_frames),
     ("nbd_handshake", nbd::handshake),
     ("nbd_transmission", nbd::transmission),
+    ("iscsi_login", iscsi_login::login),
+    ("iscsi_session", iscsi_session::session),
+    ("scsi_commands", scsi::commands),
 ];
 
 /// Runs one target on one input.

@@ -26,6 +26,12 @@ impl Source<'_> {
         self.bytes().map(u64::from_le_bytes)
     }
 
+    /// Up to 255 bytes, behind their number.
+    pub(crate) fn slice(&mut self) -> Option<&[u8]> {
+        let length = self.u8()?;
+        self.0.split_off(..usize::from(length).min(self.0.len()))
+    }
+
     /// Picks one of `count` things by one byte.
     pub(crate) fn pick(&mut self, count: usize) -> Option<usize> {
         Some(usize::from(self.u8()?) % count.max(1))

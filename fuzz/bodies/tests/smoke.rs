@@ -112,6 +112,21 @@ fn nbd_transmission() {
 }
 
 #[test]
+fn iscsi_login() {
+    smoke("iscsi_login", 20_000);
+}
+
+#[test]
+fn iscsi_session() {
+    smoke("iscsi_session", 20_000);
+}
+
+#[test]
+fn scsi_commands() {
+    smoke("scsi_commands", 20_000);
+}
+
+#[test]
 fn each_target_has_a_program() {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../fuzz_targets");
     for (target, _) in TARGETS {
