@@ -62,7 +62,7 @@ pub enum Action<L> {
 pub struct Probe {
     /// The session in doubt.
     pub session: SessionId,
-    /// The new session of the same initiator, whose commands wait for the answer.
+    /// The newest session of the same initiator whose commands wait for the answer.
     pub newcomer: SessionId,
 }
 

@@ -1,7 +1,7 @@
 //! One session of a target: takes each of its commands from arrival to answer. What concerns several sessions is the
 //! target's business.
 
-use super::action::{Action, Ending, SessionId, TaskId};
+use super::action::{Action, Ending, Probe, SessionId, TaskId};
 use super::link::{Held, Link};
 use super::target::Common;
 use super::tasks::{Stage, Task, Tasks};
@@ -128,6 +128,11 @@ impl<L: Link> Member<L> {
             let sense = sense.as_ref().map_or(&[][..], |sense| sense);
             self.session.respond(task, status.code(), sense, transfer_bytes, &mut self.link);
         }
+    }
+
+    pub(super) fn send_probe(&mut self, probe: Probe, common: &mut Common<L>) {
+        self.session.nop_in(&mut self.link);
+        common.actions.push_back(Action::Probe(probe));
     }
 
     /// Whether a command may have had an effect, and has no answer yet.

@@ -1,16 +1,18 @@
 //! The target of one attached volume: its sessions, and the logical unit that they share.
 
 mod management;
+mod probes;
 mod reservations;
 mod sessions;
 
-use super::action::{Action, Ending, Probe, SessionId, TaskId};
+use super::action::{Action, Ending, SessionId, TaskId};
 use super::link::Link;
 use super::member::Member;
 use super::translate;
 use super::usage::Absent;
 use crate::core::Reply;
 use bytes::BytesMut;
+use probes::Probes;
 use quoin_iscsi::{Command, Event, Session};
 use quoin_replication::writer::Failure;
 use quoin_scsi::{LogicalUnit, Nexus};
@@ -42,8 +44,7 @@ pub(super) struct Common<L> {
     /// Whether a PERSISTENT RESERVE OUT may be waiting for its turn.
     pub(super) may_have_reserving: bool,
     commit: Option<OpenCommit>,
-    /// The unanswered probes, each with its deadline.
-    probes: Vec<(Probe, Moment)>,
+    probes: Probes,
     phase: Phase,
     last_task: u64,
 }
@@ -73,7 +74,7 @@ impl<L> Common<L> {
         let depends_on =
             |open: &OpenCommit| self.unit.depends_on(&open.change, nexus, translate::request(command));
         matches!(self.phase, Phase::Stopping { .. })
-            || self.probes.iter().any(|(probe, _)| probe.newcomer == session)
+            || self.probes.holds_back(session)
             || self.commit.as_ref().is_some_and(depends_on)
     }
 
@@ -92,7 +93,7 @@ impl<L: Link> Target<L> {
             actions: VecDeque::new(),
             may_have_reserving: false,
             commit: None,
-            probes: Vec::new(),
+            probes: Probes::default(),
             phase: Phase::Serving,
             last_task: 0,
         };

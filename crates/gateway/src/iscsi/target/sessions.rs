@@ -15,9 +15,6 @@ use quoin_scsi::InitiatorPort;
 use quoin_types::Moment;
 use std::time::Duration;
 
-/// How long a peer's TCP may take to answer a probe: enough for three retransmissions. A session that is ended by
-/// mistake only has to log in again.
-const PROBE_MAX: Duration = Duration::from_secs(2);
 /// How long the commands under way may take once the gateway stops. It leaves time to tell the initiators.
 const STOP_MAX: Duration = Duration::from_secs(4);
 /// How long initiators may take to log out when the volume moves.
@@ -56,10 +53,9 @@ impl<L: Link> Target<L> {
         self.end_each(|former| former.port == entry.port, || Ending::Replaced, now);
         self.absent.returned(&entry.port.name);
         for other in self.members.values_mut().filter(|other| other.port.name == entry.port.name) {
-            let probe = Probe { session: other.id, newcomer: id };
-            other.session.nop_in(&mut other.link);
-            self.common.probes.push((probe, now + PROBE_MAX));
-            self.common.actions.push_back(Action::Probe(probe));
+            if let Some(probe) = self.common.probes.doubt(other.id, id, now) {
+                other.send_probe(probe, &mut self.common);
+            }
         }
         let nexus = self.common.unit.login(entry.port.clone(), entry.access, entry.cache);
         self.members.insert(id, Member::new(id, entry, nexus, link));
@@ -69,13 +65,17 @@ impl<L: Link> Target<L> {
 
     /// Whether a probe still needs an answer.
     pub fn awaits(&self, probe: Probe) -> bool {
-        self.common.probes.iter().any(|(open, _)| *open == probe)
+        self.common.probes.awaits(probe)
     }
 
     /// The probed peer is still there: its initiator has two sessions.
     pub fn on_acknowledged(&mut self, probe: Probe, now: Moment) {
-        self.common.probes.retain(|(open, _)| *open != probe);
-        self.settle_session(probe.newcomer, now);
+        if let Some(next) = self.common.probes.acknowledged(probe, now)
+            && let Some(member) = self.members.get_mut(&probe.session)
+        {
+            member.send_probe(next, &mut self.common);
+        }
+        self.settle(now);
     }
 
     /// A session's connection has ended.
@@ -115,13 +115,13 @@ impl<L: Link> Target<L> {
             Phase::Stopping { until } | Phase::Moving { until } => Some(until),
             Phase::Serving | Phase::Ended => None,
         };
-        self.common.probes.iter().map(|(_, until)| *until).chain(end).min()
+        self.common.probes.next_due().map(|(until, _)| until).into_iter().chain(end).min()
     }
 
     /// Lets time pass.
     pub fn tick(&mut self, now: Moment) {
-        while let Some(&(probe, _)) = self.common.probes.iter().find(|(_, until)| now >= *until) {
-            self.end(probe.session, Ending::Silent, now);
+        while let Some((_, session)) = self.common.probes.next_due().filter(|(until, _)| now >= *until) {
+            self.end(session, Ending::Silent, now);
         }
         self.settle(now);
     }
@@ -168,8 +168,7 @@ impl<L: Link> Target<L> {
         if matches!(reason, Ending::Stopping | Ending::Moved) {
             member.session.notify(Notice::Dropping, &mut member.link);
         }
-        let is_back = self.common.probes.iter().any(|(probe, _)| probe.session == id);
-        self.common.probes.retain(|(probe, _)| probe.session != id && probe.newcomer != id);
+        let is_back = self.common.probes.resolve(id);
         if reason.is_pause() && !is_back {
             self.absent.left(member.port.name, now);
         }

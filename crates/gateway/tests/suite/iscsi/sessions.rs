@@ -60,11 +60,21 @@ fn each_login_needs_fresh_signs_of_life_from_all_others() {
     let (mut rig, ..) = returned();
     let third = rig.log_in("a", 2);
     rig.command(third, &TEST_UNIT_READY, SIMPLE, 0);
-    for (index, answers) in [(0, 0), (2, 0), (1, 1)] {
+    for (index, answers) in [(0, 0), (1, 0), (0, 0), (2, 1)] {
         let probe = rig.probes[index];
         rig.event(|target, now| target.on_acknowledged(probe, now));
         assert_eq!(rig.answers(third).len(), answers);
     }
+}
+
+#[test]
+fn a_burst_of_logins_costs_at_most_two_probes_for_each_session() {
+    let mut rig = Rig::new();
+    let sessions: Vec<_> = (0..100).map(|isid| rig.log_in("a", isid)).collect();
+    while let Some(probe) = rig.probes.pop() {
+        rig.event(|target, now| target.on_acknowledged(probe, now));
+    }
+    assert!(sessions.into_iter().all(|id| rig.heard(id).len() <= 2 && rig.attentions(id).len() == 1));
 }
 
 #[test]
