@@ -15,7 +15,6 @@ enum Key {
     IllegalRequest = 0x5,
     UnitAttention = 0x6,
     DataProtect = 0x7,
-    AbortedCommand = 0xb,
     Miscompare = 0xe,
 }
 
@@ -39,11 +38,8 @@ pub struct Sense {
 impl Sense {
     /// The command's task attribute is not supported (SAM-5 5.12).
     pub const INVALID_MESSAGE: Self = Self::new(Key::IllegalRequest, 0x49, 0x00);
-    /// The command's tag is in use (SAM-5 5.10).
-    pub const OVERLAPPED_COMMANDS: Self = Self::new(Key::AbortedCommand, 0x4e, 0x00);
-    /// What the transport says about the command's data does not fit the CDB.
-    pub const INVALID_INFORMATION_UNIT: Self = Self::new(Key::IllegalRequest, 0x0e, 0x03);
 
+    pub(crate) const INVALID_INFORMATION_UNIT: Self = Self::new(Key::IllegalRequest, 0x0e, 0x03);
     pub(crate) const NONE: Self = Self::new(Key::NoSense, 0x00, 0x00);
     pub(crate) const UNRECOVERED_READ_ERROR: Self = Self::new(Key::MediumError, 0x11, 0x00);
     pub(crate) const INTERNAL_FAILURE: Self = Self::new(Key::HardwareError, 0x44, 0x00);

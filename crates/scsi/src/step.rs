@@ -107,7 +107,7 @@ pub enum Operation {
         /// Whether it must be durable before it ends.
         durable: bool,
     },
-    /// Makes every byte read as zero, also in parts of physical blocks.
+    /// Makes every byte read as zero, also in parts of physical blocks, and gives space back where it can.
     Zero {
         /// The first byte.
         offset: u64,
@@ -115,8 +115,6 @@ pub enum Operation {
         length: u64,
         /// Whether it must be durable before it ends.
         durable: bool,
-        /// Whether the range must take space.
-        allocate: bool,
     },
     /// Reads, and throws the data away.
     Cache {

@@ -201,16 +201,6 @@ impl LogicalUnit {
         &self.persistent
     }
 
-    /// Replaces the persistent reservations by what is durable. Sessions that lose their registration are told.
-    pub fn set_reservations(&mut self, table: Reservations) {
-        for session in self.sessions.values_mut() {
-            if self.persistent.key_of(&session.port).is_some() && table.key_of(&session.port).is_none() {
-                session.attentions.raise(Attention::RegistrationsPreempted);
-            }
-        }
-        self.persistent = table;
-    }
-
     fn tell_all(&mut self, attention: Attention) {
         self.sessions.values_mut().for_each(|session| session.attentions.raise(attention));
     }

@@ -3,7 +3,7 @@
 use super::Span;
 use super::task::{Comparison, Work};
 use crate::cdb::Field;
-use crate::limits::{STEP_BYTES_MAX, UNMAP_BYTES_MAX, UNMAP_DESCRIPTORS_MAX};
+use crate::limits::{UNMAP_BYTES_MAX, UNMAP_DESCRIPTORS_MAX};
 use crate::{Operation, Sense, Step, Transfer};
 use bytes::Bytes;
 
@@ -38,28 +38,18 @@ impl WithData {
             Self::Compare { span, flush } => {
                 Work::Compare(Comparison::new(span, data)).start_flushed(flush, transfer)
             }
-            Self::WriteSame { span, durable } => same_blocks(span, &data, durable).start(transfer),
+            Self::WriteSame { span, durable } => Work::write_same(span, &data, durable).start(transfer),
             Self::CompareAndWrite { offset } => {
                 let expected = data.split_to(data.len() / 2);
                 Work::Nothing.after(Operation::CompareAndWrite { offset, expected, data }, transfer)
             }
-            Self::Unmap { durable } => {
-                Work::Zero { spans: unmap_list(&data, capacity)?, durable }.start(transfer)
-            }
+            Self::Unmap { durable } => Work::zero(unmap_list(&data, capacity)?, durable).start(transfer),
             Self::Format => {
                 check_format_header(&data)?;
                 Work::format(capacity).start(transfer)
             }
         })
     }
-}
-
-fn same_blocks(span: Span, block: &[u8], durable: bool) -> Work {
-    if block.iter().all(|byte| *byte == 0) {
-        return Work::Zero { spans: vec![span], durable };
-    }
-    let step_bytes = span.length.min(STEP_BYTES_MAX.into()) as usize;
-    Work::Fill { rest: span, pattern: block.repeat(step_bytes / block.len()).into(), durable }
 }
 
 /// Checks all descriptors (SBC-3 5.28.2), and returns what they cover, last first.

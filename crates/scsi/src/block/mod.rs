@@ -117,7 +117,7 @@ impl Command<'_> {
             return Err(Sense::invalid_in_cdb(cdb.count_field()));
         }
         match (cdb.has(NDOB), self.offered_bytes) {
-            (true, 0) => Ok(Work::Zero { spans: vec![span], durable }.start(Transfer::None)),
+            (true, 0) => Ok(Work::zero(vec![span], durable).start(Transfer::None)),
             (true, _) => Err(Sense::invalid_in_cdb(NDOB)),
             (false, _) => Ok(self.receive_exactly(
                 BLOCK_BYTES,

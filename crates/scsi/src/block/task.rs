@@ -72,18 +72,32 @@ pub(super) enum Work {
     Fill {
         rest: Span,
         pattern: Bytes,
-        durable: bool,
+        durability: Durability,
     },
-    /// The last span is next.
+    /// The last span is next, and none is empty.
     Zero {
         spans: Vec<Span>,
-        durable: bool,
+        durability: Durability,
     },
 }
 
 impl Work {
+    pub(super) fn zero(mut spans: Vec<Span>, durable: bool) -> Self {
+        spans.retain(|span| span.length > 0);
+        Self::Zero { spans, durability: Durability::new(durable) }
+    }
+
+    pub(super) fn write_same(span: Span, block: &[u8], durable: bool) -> Self {
+        if block.iter().all(|byte| *byte == 0) {
+            return Self::zero(vec![span], durable);
+        }
+        let step_bytes = span.length.min(STEP_BYTES_MAX.into()) as usize;
+        let pattern = block.repeat(step_bytes / block.len()).into();
+        Self::Fill { rest: span, pattern, durability: Durability::new(durable) }
+    }
+
     pub(super) fn format(blocks: u64) -> Self {
-        Self::Zero { spans: vec![Span { offset: 0, length: blocks * u64::from(BLOCK_BYTES) }], durable: true }
+        Self::zero(vec![Span { offset: 0, length: blocks * u64::from(BLOCK_BYTES) }], true)
     }
 
     /// Carries out `operation` first.
@@ -116,21 +130,48 @@ impl Work {
                     transfer,
                 )
             }
-            Self::Fill { mut rest, pattern, durable } if rest.length > 0 => {
+            Self::Fill { mut rest, pattern, mut durability } if rest.length > 0 => {
                 let Span { offset, length } = rest.take(step_bytes);
-                let data = pattern.slice(..length as usize);
-                Self::Fill { rest, pattern, durable }
+                let (data, durable) = (pattern.slice(..length as usize), durability.step(rest.length == 0));
+                Self::Fill { rest, pattern, durability }
                     .after(Operation::Write { offset, data, durable }, transfer)
             }
-            Self::Zero { mut spans, durable } => {
-                while spans.pop_if(|span| span.length == 0).is_some() {}
-                let Some(span) = spans.last_mut() else { return Step::end(Status::Good, transfer) };
+            Self::Fill { durability, .. } => durability.finish(transfer),
+            Self::Zero { mut spans, mut durability } => {
+                let Some(span) = spans.last_mut() else { return durability.finish(transfer) };
                 let Span { offset, length } = span.take(UNMAP_BYTES_MAX);
-                let zero = Operation::Zero { offset, length, durable, allocate: false };
-                Self::Zero { spans, durable }.after(zero, transfer)
+                spans.pop_if(|span| span.length == 0);
+                let durable = durability.step(spans.is_empty());
+                Self::Zero { spans, durability }.after(Operation::Zero { offset, length, durable }, transfer)
             }
             _ => Step::end(Status::Good, transfer),
         }
+    }
+}
+
+/// How a change becomes durable. Several steps share one flush at the end, instead of each waiting for the disks.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Durability {
+    NotNeeded,
+    InOneStep,
+    ByFlush,
+}
+
+impl Durability {
+    fn new(durable: bool) -> Self {
+        if durable { Self::InOneStep } else { Self::NotNeeded }
+    }
+
+    /// Whether the next step must be durable by itself.
+    fn step(&mut self, is_last: bool) -> bool {
+        if *self == Self::InOneStep && !is_last {
+            *self = Self::ByFlush;
+        }
+        *self == Self::InOneStep
+    }
+
+    fn finish(self, transfer: Transfer) -> Step {
+        Work::Nothing.start_flushed(self == Self::ByFlush, transfer)
     }
 }
 

@@ -135,18 +135,21 @@ fn buffers_of_another_length() {
 #[test]
 fn long_commands_take_aligned_steps() {
     let mut rig = Rig::new(3 << 22);
-    rig.does(&cdb(0x93, 0, 3, 4100), "0102*256", &["write 3+2045", "write 2048+2048", "write 4096+7"]);
+    let steps = ["write 3+2045 volatile", "write 2048+2048 volatile", "write 4096+7 volatile", "flush"];
+    rig.does(&cdb(0x93, 0, 3, 4100), "0102*256", &steps);
     rig.does(&cdb(0x8f, 0, 3, 4100), "", &["cache 3+2045", "cache 2048+2048", "cache 4096+7"]);
     rig.does(&cdb(0x8f, 6, 3, 4100), "0102*256", &["read 3+2045", "read 2048+2048", "read 4096+7"]);
     rig.expect(&cdb(0x8f, 2, 3, 4100), "0102*1049599 0103", "0e/1d/00 at 2099199");
-    rig.does("04", "", &["zero 0+8388608", "zero 8388608+4194304"]);
+    rig.does("04", "", &["zero 0+8388608 volatile", "zero 8388608+4194304 volatile", "flush"]);
+    rig.login_with(1, Access::ReadWrite, WriteCache::Enabled);
+    rig.does(&cdb(0x93, 0, 3, 4100), "0102*256", &steps[..3]);
 }
 
 #[test]
 fn unmap_lists() {
     let mut rig = Rig::new(1 << 30);
     assert_eq!(unmap(&mut rig, &[(300, 1), (64, 64), (200, 0), (0, 64), (3, 5)]), GOOD);
-    assert_eq!(rig.operations, ["zero 0+128", "zero 300+1"]);
+    assert_eq!(rig.operations, ["zero 0+128 volatile", "zero 300+1 volatile", "flush"]);
     assert_eq!(unmap(&mut rig, &[(0, 1 << 15); 256]), GOOD);
     assert_eq!(unmap(&mut rig, &[(0, 1); 257]), "05/26/00 list 2");
     assert_eq!(unmap(&mut rig, &[(0, 1 << 23), (0, 1)]), "05/26/00 list 32");

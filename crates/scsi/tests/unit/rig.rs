@@ -181,9 +181,7 @@ impl Rig {
             Operation::Flush => return self.operations.push("flush".into()),
             Operation::Read { offset, length } => ("read", offset, length.into(), true),
             Operation::Write { offset, ref data, durable } => ("write", offset, data.len() as u64, durable),
-            Operation::Zero { offset, length, durable, allocate } => {
-                (if allocate { "fill" } else { "zero" }, offset, length, durable)
-            }
+            Operation::Zero { offset, length, durable } => ("zero", offset, length, durable),
             Operation::Cache { offset, length } => ("cache", offset, length, true),
             Operation::Status { offset, length } => ("status", offset, length, true),
             Operation::CompareAndWrite { offset, ref data, .. } => ("swap", offset, data.len() as u64, true),
