@@ -14,7 +14,7 @@ pub(super) fn operation(operation: Operation) -> ClientOperation {
     match operation {
         Operation::Read { offset, length } => ClientOperation::Read { offset, length },
         Operation::Write { offset, data, durable } => ClientOperation::Write { offset, data, durable },
-        Operation::Zero { offset, length, durable, .. } => {
+        Operation::Zero { offset, length, durable } => {
             ClientOperation::Zero { offset, length, durable, allocate: false }
         }
         Operation::Cache { offset, length } => ClientOperation::Cache { offset, length },
