@@ -125,6 +125,13 @@ impl Refusal {
 
 impl From<Status> for Refusal {
     fn from(status: Status) -> Self {
+        if std::error::Error::source(&status).is_some() {
+            // It was made here, for a broken connection, and says little more than "http2 error".
+            return Self::new(
+                RefusalKind::Unavailable,
+                format!("no cluster manager answers ({})", status.message()),
+            );
+        }
         let kind = match status.code() {
             Code::NotFound => RefusalKind::Unknown,
             Code::Unavailable | Code::DeadlineExceeded => RefusalKind::Unavailable,

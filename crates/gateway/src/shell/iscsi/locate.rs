@@ -63,26 +63,28 @@ pub(super) async fn find(
     applicant: &Applicant,
     target: &str,
 ) -> Result<Found, Obstacle> {
-    let mut reason = "no cluster manager answers".to_owned();
+    let mut reason = None;
     let attempts = async {
         let mut pause = PAUSE_MIN;
         // A login that its initiator has given up must neither take a volume nor replace a newer session.
         while !incoming.socket.has_hung_up() {
             match attempt(incoming, applicant, target).await {
-                Err(Obstacle::NotYet(why)) => reason = why,
+                Err(Obstacle::NotYet(why)) => reason = Some(why),
                 Ok(_) if incoming.socket.has_hung_up() => break,
                 result => return result,
             }
             sleep(pause).await;
             pause = (pause * 2).min(PAUSE_MAX);
         }
-        Err(Obstacle::NotYet("the initiator has not waited for the answer".into()))
+        Err(Obstacle::NotYet(
+            reason.take().unwrap_or_else(|| "the initiator has not waited for the answer".into()),
+        ))
     };
     // A client is not displaced while it waits for the gateway.
     incoming.permit.set_undecided(false);
     let found = timeout(WAIT_MAX, attempts).await;
     incoming.permit.set_undecided(true);
-    found.unwrap_or(Err(Obstacle::NotYet(reason)))
+    found.unwrap_or(Err(Obstacle::NotYet(reason.unwrap_or_else(|| "no cluster manager answers".into()))))
 }
 
 async fn attempt(incoming: &Incoming<'_>, applicant: &Applicant, target: &str) -> Result<Found, Obstacle> {
