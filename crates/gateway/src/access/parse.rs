@@ -103,10 +103,22 @@ impl Source<'_> {
 
     fn written(&self) -> Result<Written, Mistake> {
         let offset = |error: &toml::de::Error| error.span().map_or(0, |span| span.start);
-        let document = toml::Deserializer::parse(self.0)
-            .map_err(|error| self.mistake(offset(&error), "this is not valid TOML", SYNTAX_HINT))?;
+        let document = toml::Deserializer::parse(self.0).map_err(|error| self.bad_syntax(offset(&error)))?;
         Written::deserialize(document)
             .map_err(|error| self.mistake(offset(&error), &without_quotation(error.message()), LAYOUT_HINT))
+    }
+
+    fn bad_syntax(&self, offset: usize) -> Mistake {
+        let mistake = self.mistake(offset, "this is not valid TOML", SYNTAX_HINT);
+        let is_invisible = |letter: char| letter.is_whitespace() && !" \t".contains(letter);
+        if self.0.lines().nth(mistake.line - 1).is_some_and(|line| line.contains(is_invisible)) {
+            return self.mistake(
+                offset,
+                "it has an unusual kind of space or line break",
+                "type the line again",
+            );
+        }
+        mistake
     }
 
     fn users(&self, written: &[WrittenUser]) -> Result<BTreeMap<String, Credentials>, Mistake> {

@@ -100,6 +100,7 @@ fn users_have_their_secrets_and_do_not_show_them() {
 fn a_mistake_has_its_line_and_quotes_nothing() {
     for (line, written, expected) in [
         (1, "discovery = 'hush'", "line 1: wrong value, expected one of `chap`"),
+        (3, "name\u{a0}= 'alice'", "line 3: it has an unusual kind of space"),
         (3, "name = ''", "line 3: this is not a user's name"),
         (4, "secret = hush-hush-one", "line 4: this is not valid TOML"),
         (4, "secret = 'hush-hush-one", "line 4: this is not valid TOML"),
