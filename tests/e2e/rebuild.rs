@@ -61,7 +61,7 @@ fn start_all(roles: &mut Roles, nodes: &[&str]) {
 fn settings(roles: &Roles) -> Vec<Value> {
     let json = |command: &[&str]| roles.quoin(&[command, &["--output", "json"]].concat()).ok().json();
     let volume = json(&["volume", "show", "db"]);
-    let mut settings = ["id", "size_bytes", "replicas", "durability", "snapshots", "local"]
+    let mut settings = ["id", "size_bytes", "replicas", "durability", "snapshots", "local", "iscsi"]
         .map(|key| volume[key].clone())
         .to_vec();
     settings.extend([
