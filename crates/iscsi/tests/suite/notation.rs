@@ -1,13 +1,13 @@
 //! PDUs as lines of text. The layout and the digest are written down again here, so that they check the crate's.
 //!
-//! A line is `KIND FLAGS field=value … | DATA`. `!` after the kind means immediate, and flags are hexadecimal. A value
-//! is decimal, `0x…`, or `-` for the reserved tag; other fields are zero. Data is `key=value` (which gets its zero
-//! byte), `'text` (which does not) or hexadecimal, each with an optional `*COUNT`.
+//! A line is `KIND FLAGS field=value … | DATA`. `!` after the kind means immediate, and flags are hexadecimal. A
+//! value is decimal, `0x…`, or `-` for the reserved tag; other fields are zero. Data is `key=value` (which gets its
+//! zero byte), `'text` (which does not) or hexadecimal, each with an optional `*COUNT`.
 
 use quoin_iscsi::pdu::Digests;
 
-const KINDS: &str = "nop-out:00 command:01 manage:02 login:03 text:04 data-out:05 logout:06 snack:10 vendor:1c nop-in:20 \
-    response:21 managed:22 logged-in:23 text-in:24 data-in:25 logged-out:26 r2t:31 async:32 reject:3f";
+const KINDS: &str = "nop-out:00 command:01 manage:02 login:03 text:04 data-out:05 logout:06 snack:10 vendor:1c \
+    nop-in:20 response:21 managed:22 logged-in:23 text-in:24 data-in:25 logged-out:26 r2t:31 async:32 reject:3f";
 /// Name, first byte and width.
 const FIELDS: &str = "response:2:1 reason:2:1 status:3:1 version:3:1 ahs:4:1 length:5:3 lun:8:2 isid:8:6 tsih:14:2 \
     itt:16:4 ttt:20:4 expected:20:4 ref:20:4 cid:20:2 sn:24:4 stat:24:4 exp:28:4 max:32:4 refsn:32:4 cdb:32:1 \
