@@ -7,13 +7,14 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread;
 
 /// How many fresh seeds of each scenario `cargo xtask test` runs.
-const FRESH_SEEDS: [(&str, &str); 19] = [
+const FRESH_SEEDS: [(&str, &str); 20] = [
     ("default", "700"),
     ("moments", "300"),
     ("power", "200"),
     ("takeovers", "200"),
     ("wipes", "200"),
     ("replacements", "200"),
+    ("iscsi", "150"),
     ("backups", "100"),
     ("stewards", "100"),
     ("repairs", "100"),

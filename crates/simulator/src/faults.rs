@@ -79,6 +79,10 @@ pub(crate) enum Kind {
     TroubleOne,
     /// All managers lose their directories, and are rebuilt from the disks.
     LoseAllManagers,
+    /// An initiator logs in again, while its former connection holds requests that the gateway reads only later.
+    LeaveUnread,
+    /// The operator moves the volume and its iSCSI initiators to another gateway.
+    HandOver,
 }
 
 impl Kind {
@@ -239,6 +243,8 @@ impl World {
             Kind::AtMoment => self.begin_plot(),
             Kind::RollBack => self.roll_back(node, time),
             Kind::FillFilesystem => self.fill_filesystem(node, time),
+            Kind::LeaveUnread => self.leave_unread(2 * time),
+            Kind::HandOver => self.hand_over(gateway),
             Kind::TroubleOne => self.trouble_one(gateway, time),
         }
     }

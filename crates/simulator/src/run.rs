@@ -220,6 +220,7 @@ fn insist(
 fn last_round(world: &mut World) -> Result<(), String> {
     insist(world, "the last reads are not answered", World::read_everything, is_quiet)?;
     until(world, LAST_ROUND_MAX, "the storage nodes do not come to rest", at_rest)?;
+    world.observer.check_initiators()?;
     let shown = checker::replicas_converge(world)?;
     world.managers.volume().map_or(Ok(()), |volume| world.observer.check_members(volume))?;
     world.observer.snapshots_show(&shown)?;

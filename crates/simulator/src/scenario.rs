@@ -59,7 +59,7 @@ const POWER: [(Kind, u64); 7] = [
 ];
 
 /// Scenarios with one family of faults each.
-const FAMILIES: [(&str, &[Kind]); 26] = [
+const FAMILIES: [(&str, &[Kind]); 27] = [
     ("calm", &[]),
     (SLOW, &[]),
     (
@@ -235,6 +235,27 @@ const FAMILIES: [(&str, &[Kind]); 26] = [
             Kind::BreakConnections,
         ],
     ),
+    (
+        "iscsi",
+        &[
+            Kind::LeaveUnread,
+            Kind::LeaveUnread,
+            Kind::LeaveUnread,
+            Kind::LeaveUnread,
+            Kind::HandOver,
+            Kind::TakeOver,
+            Kind::AttachRace,
+            Kind::SplitTakeOver,
+            Kind::KillGateway,
+            Kind::PowerGateway,
+            Kind::PauseGateway,
+            Kind::PowerNode,
+            Kind::PauseNode,
+            Kind::BreakConnections,
+            Kind::KillManager,
+            Kind::Resize,
+        ],
+    ),
     ("trouble", &[Kind::TroubleOne]),
     (
         "stewards",
@@ -383,6 +404,11 @@ impl Scenario {
     /// Whether clients want more space than the disks have.
     pub(crate) fn fills(&self) -> bool {
         self.weights.iter().any(|(kind, _)| *kind == Kind::FillFilesystem)
+    }
+
+    /// Whether clients speak iSCSI.
+    pub(crate) fn has_iscsi(&self) -> bool {
+        self.weights.iter().any(|(kind, _)| matches!(kind, Kind::LeaveUnread | Kind::HandOver))
     }
 
     /// Whether many requests trim or zero long ranges.

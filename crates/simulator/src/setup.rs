@@ -51,6 +51,8 @@ pub(crate) struct Setup {
     pub(crate) disk_writes_per_second: Option<u64>,
     pub(crate) uncached_permille: u64,
     pub(crate) clients: usize,
+    /// Whether clients speak iSCSI.
+    pub(crate) iscsi: bool,
     pub(crate) depth: usize,
     pub(crate) hot_blocks: u64,
     /// The average time between a client's requests.
@@ -136,6 +138,7 @@ impl Setup {
             fault_gap: random.pick(&[20, 60, 150]) * MILLISECOND,
             fault_time: random.pick(&[10, 60, 300]) * MILLISECOND,
             faults: scenario.draw_faults(random),
+            iscsi: scenario.has_iscsi(),
             fills: false,
             trims: scenario.trims(),
             guarded: scenario.guards(),

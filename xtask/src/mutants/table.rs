@@ -8,7 +8,7 @@ use std::path::Path;
 /// Where the table is.
 const FOLDER: &str = "crates/simulator/mutants";
 /// The files of the table.
-const PARTS: [&str; 6] = ["stream", "attach", "resync", "configuration", "snapshots", "disk"];
+const PARTS: [&str; 7] = ["stream", "attach", "resync", "configuration", "snapshots", "disk", "iscsi"];
 /// Stands in a new text for the condition that the mutant is switched on.
 const SWITCH: &str = "MUTANT";
 

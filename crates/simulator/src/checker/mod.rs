@@ -6,11 +6,13 @@ mod bounded_memory;
 mod ended_sessions_do_not_count;
 mod fenced_is_shut_out;
 mod flushed_is_durable;
+mod given_up_writes_stay_behind;
 mod linearizable;
 mod lossy_is_on_record;
 pub(crate) mod never_stalled;
 mod no_amnesia;
 mod no_space_leak;
+mod registrations_persist;
 mod replicas_converge;
 pub(crate) mod rolled_back_disks_stay_out;
 mod single_writer;
@@ -18,6 +20,7 @@ mod snapshot_is_a_cut;
 pub(crate) mod space_is_decided_early;
 mod stewards_serve_nobody;
 mod survivors_are_whole;
+mod swaps_are_atomic;
 
 pub(crate) use bounded_memory::{Held, check as bounded_memory};
 pub(crate) use linearizable::check as linearizable;
@@ -25,6 +28,7 @@ pub(crate) use no_amnesia::Rotten;
 pub(crate) use no_space_leak::check as no_space_leak;
 pub(crate) use replicas_converge::check as replicas_converge;
 pub(crate) use space_is_decided_early::Refused;
+pub(crate) use swaps_are_atomic::Swap;
 
 use crate::queue::Nanos;
 use crate::world::NodeProcess;
@@ -32,6 +36,7 @@ use acknowledged_is_on_a_majority::Positions;
 use ended_sessions_do_not_count::Counted;
 use fenced_is_shut_out::Fences;
 use flushed_is_durable::Unflushed;
+use given_up_writes_stay_behind::GivenUp;
 use lossy_is_on_record::Record;
 use no_amnesia::Memory;
 use quoin_cluster::Volume;
@@ -42,6 +47,7 @@ use quoin_types::{
     BLOCK_BYTES, Durability, Epoch, NodeId, ReplicaId, ReplicaRole, SegmentId, Seq, SnapshotId,
 };
 use quoin_wire::Message;
+use registrations_persist::Registrations;
 use single_writer::Writers;
 use snapshot_is_a_cut::{Windows, Writes};
 use std::collections::BTreeMap;
@@ -104,6 +110,9 @@ pub(crate) struct Acknowledged<'a> {
 pub(crate) struct Observer {
     pub(crate) history: History,
     pub(crate) fences: Fences,
+    pub(crate) given_up: GivenUp,
+    pub(crate) swaps: Vec<Swap>,
+    pub(crate) registrations: Registrations,
     durability: Durability,
     segments: HashMap<ReplicaId, SegmentId>,
     configurations: Configurations,
@@ -125,6 +134,9 @@ impl Observer {
         Self {
             history: History::default(),
             fences: Fences::default(),
+            given_up: GivenUp::default(),
+            swaps: Vec::new(),
+            registrations: Registrations::default(),
             durability,
             segments: HashMap::default(),
             configurations: HashMap::default(),
@@ -261,6 +273,13 @@ impl Observer {
                 self.counted.configured(id, &members, &self.configurations);
             }
         }
+    }
+
+    /// Completes the history with the writes that initiators gave up, and checks what only initiators do.
+    pub(crate) fn check_initiators(&mut self) -> Result<(), String> {
+        self.given_up.settle(&mut self.history);
+        swaps_are_atomic::check(&self.swaps, &self.history)?;
+        self.registrations.check()
     }
 
     /// Checks the replicas that are members at the end.

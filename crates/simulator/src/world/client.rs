@@ -1,6 +1,9 @@
 //! Clients. Each has one connection to a gateway and a few open requests, and records in the history what it sees.
 
+mod initiator;
+
 use super::allocated::{Allocated, Before};
+use super::cdbs;
 use super::full::NO_SPACE;
 use super::gateway::EXPORT;
 use super::nbd_client::{Command, Heard, NbdClient};
@@ -10,6 +13,7 @@ use crate::checker::{Acknowledged, never_stalled};
 use crate::queue::{MILLISECOND, Nanos};
 use crate::setup::Setup;
 use bytes::{BufMut, Bytes, BytesMut};
+use initiator::{Initiator, LOCK};
 use quoin_history::{Operation, What};
 use quoin_types::random::Random;
 use quoin_types::{BLOCK_BYTES, Durability, EXTENT_BYTES, Generation};
@@ -22,7 +26,7 @@ const CELLS: u64 = BLOCK_BYTES / CELL_BYTES;
 const CELLS_FROM: u64 = 1 << 32;
 
 /// Whether parts of a block may be written.
-fn is_written_in_parts(block: u64) -> bool {
+const fn is_written_in_parts(block: u64) -> bool {
     block % 7 == 3
 }
 
@@ -35,6 +39,8 @@ pub(super) fn is_whole_blocks(offset: u64, length: u64) -> bool {
 pub(crate) struct Workload {
     random: Random,
     next_value: u64,
+    /// The value that a client last saw in the cell for which initiators compete.
+    lock: u64,
     /// The blocks that are used most.
     hot: Vec<u64>,
     /// The gateway that each client should use.
@@ -65,6 +71,7 @@ impl Workload {
         Self {
             random,
             next_value: 1,
+            lock: 0,
             hot,
             targets,
             bounds: vec![None; setup.clients],
@@ -90,6 +97,8 @@ pub(super) struct Pending {
     start: Nanos,
     /// Registers with the values written to them.
     pub(super) values: Vec<(u64, u64)>,
+    /// The value that must be there, if a write compares first.
+    expected: Option<u64>,
     /// Whether the request belongs to the last round, where none may fail.
     is_last: bool,
     pub(super) before: Before,
@@ -98,11 +107,20 @@ pub(super) struct Pending {
 /// How many reads a client may have open beyond its usual number of requests.
 const READS_BESIDES: usize = 4;
 
+/// In a run with iSCSI, this many clients speak it. Any others share the volume through NBD.
+const INITIATORS_MAX: usize = 3;
+
+/// What a client speaks.
+enum Protocol {
+    Nbd(NbdClient),
+    Iscsi(Initiator),
+}
+
 /// One client.
 pub(crate) struct Client {
     conn: Option<ConnId>,
     gateway: usize,
-    nbd: NbdClient,
+    protocol: Protocol,
     epoch: u64,
     size_bytes: u64,
     pending: BTreeMap<u64, Pending>,
@@ -112,11 +130,16 @@ pub(crate) struct Client {
 }
 
 impl Client {
-    pub(crate) fn new() -> Self {
+    pub(crate) fn new(index: usize, setup: &Setup, random: &mut Random) -> Self {
+        let protocol = if setup.iscsi && index < INITIATORS_MAX {
+            Protocol::Iscsi(Initiator::new(index, random))
+        } else {
+            Protocol::Nbd(NbdClient::new(EXPORT, false))
+        };
         Self {
             conn: None,
             gateway: 0,
-            nbd: NbdClient::new(EXPORT, false),
+            protocol,
             epoch: 0,
             size_bytes: 0,
             pending: BTreeMap::new(),
@@ -133,7 +156,11 @@ impl Client {
 
     /// Whether it can send requests.
     pub(crate) fn is_connected(&self) -> bool {
-        self.conn.is_some() && self.nbd.is_open()
+        let is_open = match &self.protocol {
+            Protocol::Nbd(nbd) => nbd.is_open(),
+            Protocol::Iscsi(initiator) => initiator.connection.is_open(),
+        };
+        self.conn.is_some() && is_open
     }
 }
 
@@ -159,7 +186,7 @@ impl World {
         let client = &self.clients[index];
         let Some(conn) = client.conn else { return self.open_export(index) };
         let oldest = client.pending.values().map(|pending| pending.start).min();
-        let waits_since = if client.nbd.is_open() { oldest } else { Some(client.opened_at) };
+        let waits_since = if client.is_connected() { oldest } else { Some(client.opened_at) };
         if waits_since.is_some_and(|since| self.now - since > patience) {
             if self.is_steady(waits_since.unwrap_or_default()) {
                 self.fail_if(never_stalled::gave_up(&self.setup, patience));
@@ -176,7 +203,8 @@ impl World {
             self.close(conn, CALLER);
             return self.client_conn_ended(index, conn);
         }
-        if self.clients[index].nbd.is_open() && self.workload.active {
+        if self.clients[index].is_connected() && self.workload.active {
+            self.initiator_act(index, conn);
             let pending = self.clients[index].pending.len();
             if pending < self.setup.depth {
                 self.ask_something(index);
@@ -209,14 +237,18 @@ impl World {
             return self.arm_client(index, wait);
         }
         let gateway = self.workload.targets[index];
-        let structured = self.workload.random.permille(500);
         let conn = self.connect(Process::Client(index), Process::Gateway(gateway));
         let client = &mut self.clients[index];
         client.gateway = gateway;
-        client.nbd = NbdClient::new(EXPORT, structured);
         client.conn = Some(conn);
         client.opened_at = self.now;
-        let hello = client.nbd.hello();
+        let hello = match &mut client.protocol {
+            Protocol::Nbd(nbd) => {
+                *nbd = NbdClient::new(EXPORT, self.workload.random.permille(500));
+                nbd.hello()
+            }
+            Protocol::Iscsi(initiator) => initiator.log_in(&mut self.workload.random),
+        };
         self.send_on(conn, CALLER, hello);
         self.arm_client(index, self.setup.patience / 2);
     }
@@ -229,10 +261,8 @@ impl World {
         }
         client.conn = None;
         let pending = std::mem::take(&mut client.pending);
-        for pending in pending.into_values() {
-            self.workload.failed += 1;
-            self.record(index, &pending, None, false);
-        }
+        pending.values().for_each(|pending| self.give_up(index, pending));
+        self.initiator_conn_ended(index);
         let wait = self.workload.random.between(5, 60) * MILLISECOND;
         self.arm_client(index, wait);
     }
@@ -241,25 +271,29 @@ impl World {
         if self.clients[index].conn != Some(conn) {
             return;
         }
-        let heard = match self.clients[index].nbd.take(bytes) {
-            Ok(heard) => heard,
-            Err(reason) => return self.fail(format!("client {index} received invalid NBD: {reason}")),
+        let Protocol::Nbd(nbd) = &mut self.clients[index].protocol else {
+            return self.initiator_bytes(index, conn, bytes);
         };
-        for heard in heard {
-            match heard {
-                Heard::Open(size_bytes) => {
-                    let gateway = self.clients[index].gateway;
-                    let epoch = self.gateways[gateway].export().map_or(0, |export| export.epoch.0);
-                    let client = &mut self.clients[index];
-                    (client.epoch, client.size_bytes) = (epoch, size_bytes);
-                    self.arm_client(index, 0);
-                }
-                Heard::Refused => {
-                    self.close(conn, CALLER);
-                    return self.client_conn_ended(index, conn);
-                }
-                Heard::Answer(cookie, answer) => self.answered(index, cookie, answer),
+        match nbd.take(bytes) {
+            Ok(heard) => heard.into_iter().for_each(|heard| self.client_hears(index, conn, heard)),
+            Err(reason) => self.fail(format!("client {index} received invalid NBD: {reason}")),
+        }
+    }
+
+    fn client_hears(&mut self, index: usize, conn: ConnId, heard: Heard) {
+        match heard {
+            Heard::Open(size_bytes) => {
+                let gateway = self.clients[index].gateway;
+                let epoch = self.gateways[gateway].export().map_or(0, |export| export.epoch.0);
+                let client = &mut self.clients[index];
+                (client.epoch, client.size_bytes) = (epoch, size_bytes);
+                self.arm_client(index, 0);
             }
+            Heard::Refused => {
+                self.close(conn, CALLER);
+                self.client_conn_ended(index, conn);
+            }
+            Heard::Answer(cookie, answer) => self.answered(index, cookie, answer),
         }
     }
 
@@ -286,6 +320,9 @@ impl World {
                         Ok(values) => pending.values = values,
                         Err(problem) => return self.fail(format!("client {index}: {problem}")),
                     }
+                }
+                if let Some((_, value)) = pending.values.iter().find(|(register, _)| *register == LOCK) {
+                    self.workload.lock = *value;
                 }
                 self.workload.last_open -= u64::from(pending.is_last);
                 self.record(index, &pending, Some(self.now), pending.fua);
@@ -335,6 +372,9 @@ impl World {
         let mut push = |what| {
             self.observer.history.push(Operation { client, epoch, what, start_ns, end_ns });
         };
+        if let Some(value) = pending.expected {
+            push(What::Read { block: LOCK, value });
+        }
         match pending.command {
             Command::Read if end_ns.is_none() => {}
             Command::Read => {
@@ -535,12 +575,19 @@ impl World {
         client.next_cookie += 1;
         let cookie = client.next_cookie;
         let fua = fua && command != Command::Read && command != Command::Flush;
-        let bytes = client.nbd.request(command, cookie, fua, range, data);
+        let (bytes, fua) = match &mut client.protocol {
+            Protocol::Nbd(nbd) => (nbd.request(command, cookie, fua, range, data), fua),
+            Protocol::Iscsi(initiator) => {
+                let bytes = initiator.connection.request(cookie, cdbs::block(command, fua, range, data));
+                (bytes, initiator.is_durable(command, fua))
+            }
+        };
         let (offset, length) = (range.0, u64::from(range.1));
         let before = self.workload.allocated.asked(command, offset, length);
-        client
-            .pending
-            .insert(cookie, Pending { command, fua, offset, length, start, values, is_last, before });
+        client.pending.insert(
+            cookie,
+            Pending { command, fua, offset, length, start, values, expected: None, is_last, before },
+        );
         self.workload.asked += 1;
         self.workload.last_open += u64::from(is_last);
         self.send_on(conn, CALLER, bytes);

@@ -1,5 +1,11 @@
 //! A gateway's process. Does what the gateway's shell does, with virtual time instead of sockets and timers.
 
+mod portal;
+mod served;
+
+pub(super) use portal::writes_back;
+pub(crate) use served::Due;
+
 use super::frames::{Inbox, Outbox, brief, frame};
 use super::manager::{HEARTBEAT, reply};
 use super::network::{CALLED, CALLER, ConnId};
@@ -7,6 +13,7 @@ use super::{Event, Machine, Process, World};
 use crate::clock::Clock;
 use crate::queue::{MILLISECOND, Nanos};
 use bytes::{Bytes, BytesMut};
+use portal::Portal;
 use quoin_api::v1;
 use quoin_cluster_manager::member::{Answer, Reply as Told, Request as Asked};
 use quoin_gateway::convert;
@@ -21,6 +28,7 @@ use quoin_types::collections::HashMap;
 use quoin_types::random::Random;
 use quoin_types::{ClusterId, Epoch, GatewayId, Generation, InstanceId, Moment, NodeId, Purpose, VolumeId};
 use quoin_wire::{Hello, LeaseHolder, Message, Speaker};
+use served::Served;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -82,6 +90,7 @@ pub(crate) struct Running {
     clients: BTreeMap<ConnId, ClientSession>,
     tickets: HashMap<Ticket, Waiting>,
     next_ticket: u64,
+    portal: Portal,
     /// The generations that it has used, one for each segment, with the time until which it used them.
     ran: Vec<(Nanos, Vec<Generation>)>,
 }
@@ -162,6 +171,7 @@ impl World {
             clients: BTreeMap::new(),
             tickets: HashMap::default(),
             next_ticket: 0,
+            portal: Portal::default(),
             ran: Vec::new(),
         });
         process.past.push(instance);
@@ -203,6 +213,7 @@ impl World {
         }
         self.judge_attachment(index);
         self.carry_out_gateway(index, outputs);
+        self.run_target(index);
         result
     }
 
@@ -264,8 +275,12 @@ impl World {
                 Output::Connect(node, address) => self.keep_session(index, node, address),
                 Output::Cut(node, _) => self.cut_later(index, node),
                 Output::Fenced(_) => self.lose_volume(index),
-                // These clients do not ask which attachment they use, and cache nothing. NBD has no word for a new size.
-                Output::Lossy(_) | Output::Resized(..) => {}
+                // These clients do not ask which attachment they use, and cache nothing.
+                Output::Lossy(_) => {}
+                // NBD has no word for a new size.
+                Output::Resized(_, size_bytes) => {
+                    self.served(index).into_iter().for_each(|served| served.target.resize(size_bytes));
+                }
             }
         }
         for (conn, outbox) in outboxes {
@@ -282,7 +297,8 @@ impl World {
         running.export = None;
         let clients = std::mem::take(&mut running.clients);
         running.tickets.clear();
-        for conn in clients.into_keys() {
+        let initiators = running.portal.served.take().into_iter().flat_map(Served::conns);
+        for conn in clients.into_keys().chain(initiators) {
             self.close(conn, CALLED);
         }
     }
@@ -295,7 +311,10 @@ impl World {
         answers: &mut BTreeMap<ConnId, BytesMut>,
     ) {
         let Some(running) = self.gateways[index].running.as_mut() else { return };
-        let Some(waiting) = running.tickets.remove(&ticket) else { return };
+        let Some(waiting) = running.tickets.remove(&ticket) else {
+            let now = self.gateways[index].clock.at(self.now);
+            return self.served(index).map_or((), |served| served.on_reply(ticket, reply, now));
+        };
         if matches!(reply, Ok(Reply::Done)) {
             running.note_generations(self.now);
             let ran = running.ran.clone();
@@ -402,6 +421,9 @@ impl World {
     }
 
     pub(super) fn gateway_bytes(&mut self, index: usize, conn: ConnId, side: usize, bytes: &Bytes) {
+        if self.speaks_iscsi(conn) {
+            return self.take_from_initiator(index, conn, bytes);
+        }
         if side == CALLED {
             return self.take_from_client(index, conn, bytes);
         }
@@ -446,6 +468,8 @@ impl World {
         let Some(running) = self.gateways[index].running.as_mut() else { return };
         if running.clients.remove(&conn).is_some() {
             running.tickets.retain(|_, waiting| waiting.conn != conn);
+        } else if self.speaks_iscsi(conn) {
+            self.initiator_is_gone(index, conn);
         } else {
             self.session_ended(index, conn);
         }
@@ -460,6 +484,7 @@ impl World {
             return;
         };
         if running.export.is_some() {
+            self.answer_logins(index, None);
             return self.answer_opens(index, true);
         }
         if std::mem::replace(&mut running.attaching, true) {
@@ -473,6 +498,9 @@ impl World {
             take_over: self.fault_random.permille(700),
             ..v1::AttachRequest::default()
         };
+        // Some logins take the volume by force, as NBD's clients do here, so that live owners lose it, too.
+        let is_polite = running.portal.has_logins() && (self.healed || self.fault_random.permille(700));
+        let request = if is_polite { running.portal.request(request) } else { request };
         if self.workload.targets[0] == index {
             self.publish_to(index);
         }
@@ -481,16 +509,20 @@ impl World {
 
     /// Handles the managers' answer to a request. `None`: the request was given up.
     pub(super) fn gateway_is_answered(&mut self, index: usize, request: &Asked, answer: Option<Box<Answer>>) {
+        if let Asked::SetReservations(request) = request {
+            return self.reservations_answered(index, request, answer.as_deref());
+        }
         if !matches!(request, Asked::Attach(_)) {
             return;
         }
         if let Some(running) = self.gateways[index].running.as_mut() {
             running.attaching = false;
         }
-        let attached = match reply(answer) {
-            Some(Told::Attach(reply)) => self.gateway_attached(index, &reply),
-            _ => None,
+        let (attached, redirect) = match reply(answer) {
+            Some(Told::Attach(reply)) => (self.gateway_attached(index, &reply), reply.redirect),
+            _ => (None, None),
         };
+        self.answer_logins(index, redirect.as_ref());
         self.answer_opens(index, attached.is_some());
     }
 
@@ -507,6 +539,8 @@ impl World {
         let void = previous.filter(|old| process.past.contains(&old.instance) && old.instance != own);
         running.cluster = ClusterId::from_slice(&reply.cluster_id);
         running.export = Some(Export { id: spec.id, epoch, judged: false });
+        running.portal.served =
+            running.export.filter(|_| self.setup.iscsi).and_then(|export| Served::new(export, reply));
         let revision = volume.revision;
         self.gateway_event(index, |core, now| {
             for node in &reply.nodes {
@@ -526,6 +560,7 @@ impl World {
         if let Some(running) = self.gateways[index].running.as_mut() {
             running.cluster = ClusterId::from_slice(&view.cluster_id).or(running.cluster);
         }
+        self.target_sees(index, view);
         let view = convert::view(view);
         self.gateway_event(index, |core, now| core.on_view(&view, now));
         if let Some(running) = self.gateways[index].running.as_mut() {
@@ -538,16 +573,24 @@ impl World {
         let Some(running) = &process.running else { return };
         let export = running.export.map(|export| export.id);
         let in_use = running.clients.values().filter(|client| matches!(client.stage, Stage::Transmission(_)));
-        let clients = in_use.count() as u32;
+        let nbd_clients = in_use.count() as u32;
+        let usage = running
+            .portal
+            .served
+            .as_ref()
+            .map(|served| served.target.usage(process.clock.at(self.now)).report(nbd_clients));
+        let clients = nbd_clients + usage.as_ref().map_or(0, |usage| usage.clients);
         let reports = running.core.reports();
         let reports = reports.iter().map(|report| {
-            convert::attachment_report(report, if export == Some(report.volume) { clients } else { 0 })
+            let clients = if export == Some(report.volume) { clients } else { 0 };
+            v1::AttachmentReport { iscsi: usage.clone(), ..convert::attachment_report(report, clients) }
                 .packed()
         });
         let request = v1::GatewayHeartbeatRequest {
             gateway: process.name.0.clone(),
             instance: running.core.instance().as_bytes().to_vec(),
             nbd_address: "-".into(),
+            iscsi_addresses: self.setup.iscsi.then(|| portal::address(index)).into_iter().collect(),
             version: String::new(),
             attachments: reports.collect(),
             knows_publications: true,

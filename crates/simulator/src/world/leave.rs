@@ -16,13 +16,16 @@ impl World {
     pub(crate) fn leave_volume(&mut self, away: Nanos) {
         self.send_clients_away(self.now + away);
         for index in 0..self.gateways.len() {
-            self.stop_gateway(index);
+            if self.gateways[index].export().is_some() {
+                self.release_volume(index);
+                self.kill(Process::Gateway(index), STARTED_AGAIN);
+            }
         }
     }
 
-    /// Stops a gateway as the shell does: it gives its leases back and tells the managers whether all replicas are in
-    /// sync.
-    fn stop_gateway(&mut self, index: usize) {
+    /// Ends an attachment as the shell does: the gateway gives its leases back and tells the managers whether all
+    /// replicas are in sync.
+    pub(super) fn release_volume(&mut self, index: usize) {
         let process = &self.gateways[index];
         let (Some(export), Some(running)) = (process.export(), &process.running) else { return };
         let report = running.core.reports().into_iter().find(|report| report.volume == export.id);
@@ -35,7 +38,6 @@ impl World {
             gateway,
             clean,
         }));
-        self.kill(Process::Gateway(index), STARTED_AGAIN);
     }
 
     /// Ends a node until everything is healed, so that the managers take it for gone for good. Does this to one node at

@@ -1,11 +1,13 @@
 //! The simulated world: machines with their processes, the network between them, clients, and virtual time.
 
 mod allocated;
+mod cdbs;
 mod client;
 mod deeds;
 mod frames;
 mod full;
 mod gateway;
+mod iscsi_client;
 mod leave;
 mod lost;
 mod manager;
@@ -30,7 +32,7 @@ use crate::queue::{Nanos, Queue};
 use crate::setup::Setup;
 use crate::trace::Trace;
 use bytes::Bytes;
-use gateway::GatewayProcess;
+use gateway::{Due, GatewayProcess};
 use lost::{LOOK_AGAIN, LostDisks};
 use manager::{MEMBERS, Managers, Told};
 use network::{ConnId, Network};
@@ -54,6 +56,8 @@ pub(crate) enum Event {
     GatewayCut { gateway: usize, incarnation: u64, node: NodeId, conn: ConnId },
     /// A gateway asks the managers to attach the volume, unless it is attached.
     GatewayAttach { gateway: usize, incarnation: u64 },
+    /// A timer of a gateway's iSCSI front end fires.
+    Portal { gateway: usize, incarnation: u64, due: Due },
     /// A storage node's timer fires.
     NodeTick { node: usize, timer: u64 },
     /// A disk job ends.
@@ -110,6 +114,7 @@ impl Event {
             Event::GatewayConnectTimeout { gateway, conn, .. } => (4, *gateway, *conn),
             Event::GatewayCut { gateway, conn, .. } => (5, *gateway, *conn),
             Event::GatewayAttach { gateway, .. } => (6, *gateway, 0),
+            Event::Portal { gateway, .. } => (30, *gateway, 0),
             Event::NodeTick { node, .. } => (7, *node, 0),
             Event::Job { node, number, .. } => (8, *node, *number as usize),
             Event::PullTimeout { node, conn, .. } => (9, *node, *conn),
@@ -226,7 +231,9 @@ impl World {
             self.gateways.push(GatewayProcess::new(index, machine, &mut self.id_random));
             self.queue.push(self.now, Event::GatewayStart { gateway: index, incarnation: 0 });
         }
-        self.clients.resize_with(self.setup.clients, Client::new);
+        self.clients = (0..self.setup.clients)
+            .map(|index| Client::new(index, &self.setup, &mut self.id_random))
+            .collect();
     }
 
     pub(crate) fn fail(&mut self, problem: impl Into<String>) {
@@ -270,6 +277,7 @@ impl World {
                 self.gateway_cut(gateway, incarnation, node, conn);
             }
             Event::GatewayAttach { gateway, incarnation } => self.gateway_attach(gateway, incarnation),
+            Event::Portal { gateway, incarnation, due } => self.on_portal_timer(gateway, incarnation, due),
             Event::NodeTick { node, timer } => self.on_node_tick(node, timer),
             Event::Job { node, incarnation, number } => self.on_job(node, incarnation, number),
             Event::PullTimeout { node, incarnation, conn, heard } => {
@@ -308,6 +316,7 @@ impl World {
             | Event::GatewayConnect { gateway, .. }
             | Event::GatewayConnectTimeout { gateway, .. }
             | Event::GatewayCut { gateway, .. }
+            | Event::Portal { gateway, .. }
             | Event::GatewayAttach { gateway, .. } => Some(Process::Gateway(*gateway)),
             Event::NodeTick { node, .. } | Event::Job { node, .. } | Event::PullTimeout { node, .. } => {
                 Some(Process::Node(*node))

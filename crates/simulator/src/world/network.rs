@@ -118,7 +118,14 @@ impl Network {
         self.slow.clear();
     }
 
-    fn is_open(&self, id: ConnId, side: usize) -> bool {
+    /// What is sent to this end from now on is not read before that time.
+    pub(super) fn hold(&mut self, id: ConnId, side: usize, until: Nanos) {
+        if let Some(conn) = self.conns.get_mut(&id) {
+            conn.pipes[side].last_arrival = conn.pipes[side].last_arrival.max(until);
+        }
+    }
+
+    pub(super) fn is_open(&self, id: ConnId, side: usize) -> bool {
         self.conns.get(&id).is_some_and(|conn| conn.ends[side].open)
     }
 }
@@ -139,6 +146,14 @@ impl World {
             Process::Node(index) => self.nodes[index].incarnation,
             Process::Manager(index) => self.managers.members[index].incarnation,
             Process::Client(_) | Process::Operator => 0,
+        }
+    }
+
+    /// The client that has opened a connection.
+    pub(super) fn client_of(&self, id: ConnId) -> Option<usize> {
+        match self.network.conns.get(&id)?.ends[CALLER].process {
+            Process::Client(index) => Some(index),
+            _ => None,
         }
     }
 
