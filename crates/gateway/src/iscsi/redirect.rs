@@ -66,6 +66,8 @@ struct Sent {
     at: Moment,
     /// The epoch, and the number of logins in it.
     progress: (Epoch, Option<u64>),
+    /// Whether the one before it was in vain.
+    is_repeated: bool,
 }
 
 impl Redirects {
@@ -75,8 +77,11 @@ impl Redirects {
         self.taken.retain(|_, at| now < *at + REMEMBER);
         let key = (volume, initiator.to_owned());
         let progress = (owner.epoch, owner.usage.as_ref().map(|usage| usage.logins));
-        let in_vain_for =
-            self.sent.get(&key).filter(|sent| sent.progress == progress).map(|sent| now.since(sent.at));
+        let in_vain = self.sent.get(&key).filter(|sent| sent.progress == progress);
+        // One login that breaks must not undo a planned move, so a successor gets a second chance.
+        let is_second_chance = owner.usage.is_none() && in_vain.is_some_and(|sent| !sent.is_repeated);
+        let is_repeated = in_vain.is_some();
+        let in_vain_for = in_vain.filter(|_| !is_second_chance).map(|sent| now.since(sent.at));
         let is_alone =
             owner.usage.as_ref().is_none_or(|usage| usage.sole_initiator.as_deref() == Some(initiator));
         let may_take = is_alone && !self.taken.contains_key(&volume);
@@ -92,7 +97,7 @@ impl Redirects {
         if self.sent.len() == REMEMBERED_MAX {
             self.sent.pop_first();
         }
-        self.sent.insert(key, Sent { at: now, progress });
+        self.sent.insert(key, Sent { at: now, progress, is_repeated });
         if owner.seems_gone && in_vain_for.is_none() { Verdict::Wait } else { Verdict::Redirect }
     }
 }

@@ -7,13 +7,15 @@ use std::time::Duration;
 
 /// How long a session that broke still counts. Otherwise a stray login elsewhere would take the volume in the pause.
 const LINGER: Duration = Duration::from_secs(30);
+/// How long a login that waits for storage still counts after its last attempt.
+const ARRIVAL: Duration = Duration::from_secs(2);
 /// The most initiators that are remembered. Two would be enough to keep the volume.
 const ABSENT_MAX: usize = 64;
 
 /// Who uses a target.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Usage {
-    /// Its sessions, and the initiators that are expected back.
+    /// Its sessions, and the initiators that are expected.
     pub clients: u32,
     /// The initiator that all of them belong to, if there is one.
     pub sole_initiator: Option<String>,
@@ -35,17 +37,27 @@ impl From<v1::IscsiUsage> for Usage {
     }
 }
 
-/// The initiators that are expected back, and until when.
+/// The initiators that are expected to log in, and until when.
 #[derive(Default, Debug)]
 pub(super) struct Absent(VecDeque<(String, Moment)>);
 
 impl Absent {
     pub(super) fn left(&mut self, initiator: String, now: Moment) {
+        self.expect(initiator, now + LINGER);
+    }
+
+    pub(super) fn arrives(&mut self, initiator: String, now: Moment) {
+        self.expect(initiator, now + ARRIVAL);
+    }
+
+    fn expect(&mut self, initiator: String, until: Moment) {
+        let known = self.0.iter().find(|(name, _)| *name == initiator);
+        let until = known.map_or(until, |(_, former)| until.max(*former));
         self.returned(&initiator);
         if self.0.len() == ABSENT_MAX {
             self.0.pop_front();
         }
-        self.0.push_back((initiator, now + LINGER));
+        self.0.push_back((initiator, until));
     }
 
     pub(super) fn returned(&mut self, initiator: &str) {

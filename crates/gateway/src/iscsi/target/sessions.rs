@@ -36,6 +36,12 @@ impl<L: Link> Target<L> {
         self.absent.usage(self.members.values().map(|member| member.port.name.as_str()), self.logins, now)
     }
 
+    /// A login waits for the volume's storage nodes. It counts as a client, or else logins at two gateways would take
+    /// the volume from each other for as long as that lasts.
+    pub fn on_login_waits(&mut self, initiator: &str, now: Moment) {
+        self.absent.arrives(initiator.to_owned(), now);
+    }
+
     /// Begins a session. Unless [`Target::is_serving`], it ends at once.
     pub fn open(&mut self, entry: Entry, link: L, now: Moment) -> SessionId {
         self.logins += 1;

@@ -108,8 +108,8 @@ impl<'a> Attempt<'a> {
                 self.login.accept(self.tsih);
             }
             Found::Elsewhere(address) => {
-                let initiator = &applicant.caller.initiator;
-                tracing::info!(peer = %incoming.peer, initiator, target_name = target, to = address, "an iSCSI login is redirected");
+                let (peer, initiator) = (incoming.peer, &applicant.caller.initiator);
+                tracing::info!(%peer, initiator, target_name = target, to = address, "an iSCSI login is redirected");
                 incoming.shell.metrics.iscsi.login(Outcome::Redirected);
                 self.login.redirect(&address);
             }

@@ -57,12 +57,20 @@ fn verdicts<const N: usize>(logins: [(u64, &Owner); N]) -> [Verdict; N] {
 
 #[test]
 fn an_initiator_that_cannot_reach_the_owner_gets_the_volume_if_it_is_alone() {
-    for mine in [&owner("me", 1), &Owner { usage: None, ..owner("", 0) }] {
-        assert_eq!(verdicts([(0, mine), (999, mine), (1000, mine)]), [Redirect, Wait, TakeOver]);
-        assert_eq!(verdicts([(0, mine), (10_000, mine)]), [Redirect, Redirect]);
-    }
+    let mine = &owner("me", 1);
+    assert_eq!(verdicts([(0, mine), (999, mine), (1000, mine)]), [Redirect, Wait, TakeOver]);
+    assert_eq!(verdicts([(0, mine), (10_000, mine)]), [Redirect, Redirect]);
     let theirs = &owner("another", 1);
     assert_eq!(verdicts([(0, theirs), (100, theirs), (5000, theirs)]), [Redirect, Wait, Redirect]);
+}
+
+#[test]
+fn a_planned_move_is_given_up_only_after_two_redirects() {
+    let successor = &Owner { usage: None, ..owner("", 0) };
+    assert_eq!(
+        verdicts([0, 2000, 2999, 3000].map(|at_ms| (at_ms, successor))),
+        [Redirect, Redirect, Wait, TakeOver]
+    );
 }
 
 #[test]

@@ -105,6 +105,16 @@ fn a_broken_session_counts_for_30_seconds_or_until_it_is_back() {
 }
 
 #[test]
+fn a_waiting_login_keeps_the_volume_for_a_moment() {
+    let mut rig = Rig::new();
+    rig.event(|target, now| ["a", "b"].map(|host| target.on_login_waits(&initiator(host), now)));
+    rig.ready("a");
+    assert_eq!(rig.target.usage(rig.now).clients, 2);
+    rig.pass_ms(2000);
+    assert_eq!(rig.target.usage(rig.now).clients, 1);
+}
+
+#[test]
 fn a_stop_answers_what_is_under_way_and_begins_nothing() {
     let (mut rig, [idle, busy, stuck]) = Rig::with(["idle", "busy", "stuck"]);
     rig.write(busy);
