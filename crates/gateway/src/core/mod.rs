@@ -141,6 +141,13 @@ impl Core {
         self.volumes.get(&id).map(Volume::attachment)
     }
 
+    /// Whether no earlier attachment can acknowledge a write any more (rule A1). An iSCSI login waits for this.
+    /// Otherwise its initiator could leave a write here and return to the former gateway, and that write would later
+    /// undo newer ones.
+    pub fn is_sole_writer(&self, id: VolumeId) -> bool {
+        self.volumes.get(&id).is_some_and(|volume| volume.is_sole_writer)
+    }
+
     /// The size of an attached volume, in bytes.
     pub fn size_bytes(&self, id: VolumeId) -> Option<u64> {
         self.volumes.get(&id).map(Volume::size_bytes)

@@ -142,6 +142,8 @@ pub(super) struct Volume {
     flushed_all: bool,
     snapshots: Snapshots,
     serving: bool,
+    /// Whether it has ever been `serving`. Growth does not end that: no earlier attachment writes to new segments.
+    pub(super) is_sole_writer: bool,
     fenced: bool,
     /// See [`VolumeReport::exclusive`].
     exclusive: bool,
@@ -187,6 +189,7 @@ impl Volume {
             flushed_all: false,
             snapshots: Snapshots::default(),
             serving: false,
+            is_sole_writer: false,
             fenced: false,
             exclusive: false,
             lossy: false,
@@ -429,6 +432,7 @@ impl Volume {
         }
         if !self.serving && self.segments.iter().all(Segment::is_promised) {
             self.serving = true;
+            self.is_sole_writer = true;
             self.segments.iter_mut().for_each(|segment| segment.allow_serving(now, links));
             self.mark_all_dirty();
         }
