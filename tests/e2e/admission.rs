@@ -6,8 +6,8 @@ use quoin_e2e::clock::{now, pause};
 use quoin_e2e::load::Plan;
 use quoin_e2e::nbd::Command;
 use quoin_e2e::pattern::mix;
+use quoin_e2e::processes::memory;
 use quoin_e2e::{Load, Nbd, Roles, until};
-use std::fs;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::sync::Arc;
@@ -31,16 +31,6 @@ const GARBAGE: u64 = 200;
 const DRIBBLING: u64 = 100;
 const GREEDY: usize = 40;
 const READ: u32 = 16 << 20;
-
-/// The resident memory of a process in bytes: the present value, and the highest so far.
-fn memory(pid: u32) -> (u64, u64) {
-    let status = fs::read_to_string(format!("/proc/{pid}/status")).expect("a process");
-    let figure = |name: &str| {
-        let line = status.lines().find_map(|line| line.strip_prefix(name)).expect("a figure");
-        line.trim().trim_end_matches(" kB").parse::<u64>().expect("a number") * 1024
-    };
-    (figure("VmRSS:"), figure("VmHWM:"))
-}
 
 fn turned_away(roles: &Roles, reason: &str) -> f64 {
     let name = format!("quoin_gateway_turned_away_connections_total{{reason=\"{reason}\"}}");

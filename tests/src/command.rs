@@ -75,11 +75,16 @@ impl Background {
     /// If it cannot be started.
     #[track_caller]
     pub fn start_with_stderr(command: &mut Command, stderr: impl Into<Stdio>) -> Self {
+        Self::start_with(command, Stdio::null(), stderr.into())
+    }
+
+    #[track_caller]
+    pub(crate) fn start_with(command: &mut Command, stdin: Stdio, stderr: Stdio) -> Self {
         let line = format!("{command:?}");
         let mut child =
-            command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(stderr).spawn().unwrap_or_else(
-                |error| panic!("cannot start {line}: {error}; `cargo xtask test` installs what is needed"),
-            );
+            command.stdin(stdin).stdout(Stdio::piped()).stderr(stderr).spawn().unwrap_or_else(|error| {
+                panic!("cannot start {line}: {error}; `cargo xtask test` installs what is needed")
+            });
         let (stdout, stderr) = (child.stdout.take().map(collect), child.stderr.take().map(collect));
         Self { child, line, begun: now(), stdout, stderr }
     }
@@ -173,6 +178,14 @@ pub fn released_quoin(arguments: &[&str]) -> Command {
     let path = target().join("released/quoin");
     assert!(path.exists(), "{} does not exist: run `cargo xtask released`", path.display());
     without_settings(path, arguments)
+}
+
+/// The same as [`quoin`], but its standard input becomes a listening socket as systemd passes it.
+pub(crate) fn activated_quoin(arguments: &[&str]) -> Command {
+    let script = r#"LISTEN_PID=$$ LISTEN_FDS=1 exec "$0" "$@" 3<&0 </dev/null"#;
+    let mut shell = without_settings("sh".into(), &["-c", script]);
+    shell.arg(binary()).args(arguments);
+    shell
 }
 
 fn without_settings(binary: PathBuf, arguments: &[&str]) -> Command {

@@ -1,6 +1,7 @@
 //! A dev cluster for a test: `quoin dev` in its own directory.
 
 use crate::command::{Background, Ran, binary, program, quoin, run};
+use crate::iscsi::Disk;
 use crate::nbd::{Nbd, NbdError};
 use crate::processes::{self, Signal};
 use crate::{Turn, http, until};
@@ -122,6 +123,14 @@ impl Dev {
         let uri = self.uri();
         let address = uri.strip_prefix("nbd://").and_then(|rest| rest.split('/').next());
         address.and_then(|address| address.parse().ok()).unwrap_or_else(|| panic!("no address in {uri}"))
+    }
+
+    /// A volume as an iSCSI target. The cluster must have been started with `--iscsi`.
+    #[track_caller]
+    pub fn disk(&self, volume: &str) -> Disk {
+        let portal = self.state()["iscsi"].as_str().and_then(|portal| portal.parse().ok()).expect("a portal");
+        let shown = self.json(&["volume", "show", volume]);
+        Disk { portal, target: shown["iscsi"]["target_name"].as_str().expect("a target").to_owned() }
     }
 
     /// A new connection to `vol1`.

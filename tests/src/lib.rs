@@ -4,8 +4,8 @@
 //! with a deadline, never for a fixed time. When a test ends, in whatever way, it kills every process that it has
 //! started, by its pid.
 //!
-//! It uses only what a user has: the binary, its documented command line, NBD and CSI. From the project it takes the
-//! CSI's messages, and `quoin-history`, which checks what clients saw and does not know Quoin either.
+//! It uses only what a user has: the binary, its documented command line, NBD, iSCSI and CSI. From the project it
+//! takes the CSI's messages, and `quoin-history`, which checks what clients saw and does not know Quoin either.
 
 pub mod certificates;
 pub mod clock;
@@ -16,6 +16,7 @@ pub mod files;
 pub mod guest;
 pub mod http;
 pub mod image;
+pub mod iscsi;
 pub mod load;
 pub mod nbd;
 pub mod network;

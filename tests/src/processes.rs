@@ -52,6 +52,16 @@ pub fn kill_all_of(dir: &Path) {
     pids.iter().for_each(|pid| until_gone(*pid, Duration::from_secs(20)));
 }
 
+/// The resident memory of a process in bytes: the present value, and the highest so far.
+pub fn memory(pid: u32) -> (u64, u64) {
+    let status = fs::read_to_string(format!("/proc/{pid}/status")).expect("a process");
+    let figure = |name: &str| {
+        let line = status.lines().find_map(|line| line.strip_prefix(name)).expect("a figure");
+        line.trim().trim_end_matches(" kB").parse::<u64>().expect("a number") * 1024
+    };
+    (figure("VmRSS:"), figure("VmHWM:"))
+}
+
 fn command_line(pid: u32) -> Option<Vec<u8>> {
     fs::read(format!("/proc/{pid}/cmdline")).ok()
 }

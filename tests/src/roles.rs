@@ -1,7 +1,7 @@
 //! Runs the roles as on separate machines, each with its own configuration file, and without `quoin dev`.
 
 use crate::clock::{now, pause};
-use crate::command::{Background, Ran, binary, program, quoin, released_quoin, run};
+use crate::command::{Background, Ran, activated_quoin, binary, program, quoin, released_quoin, run};
 use crate::dev::{PATIENCE, healths, show_logs};
 use crate::network::Network;
 use crate::processes::{self, Signal};
@@ -10,8 +10,9 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::os::fd::OwnedFd;
 use std::path::PathBuf;
-use std::process::Command;
+use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
 use std::thread::JoinHandle;
@@ -52,6 +53,8 @@ pub struct Roles {
     /// The managers' addresses, in the form for `--manager`.
     pub managers: String,
     processes: BTreeMap<String, Process>,
+    /// The listening sockets that outlive their processes.
+    sockets: BTreeMap<String, OwnedFd>,
     /// The network between the processes, if it is simulated.
     network: Option<Network>,
     /// The addresses at which gateways and storage nodes reach the managers.
@@ -103,9 +106,18 @@ impl Roles {
             }
             None => managers.clone(),
         };
-        let processes = BTreeMap::new();
-        let mut roles =
-            Self { dir, managers, processes, network, manager_proxies, traced, version, _turn: turn };
+        let (processes, sockets) = (BTreeMap::new(), BTreeMap::new());
+        let mut roles = Self {
+            dir,
+            managers,
+            processes,
+            sockets,
+            network,
+            manager_proxies,
+            traced,
+            version,
+            _turn: turn,
+        };
         let peers: Vec<String> =
             (1..).zip(&listen).map(|(id, address)| format!("\"{id}={address}\"")).collect();
         let peers = peers.join(", ");
@@ -176,6 +188,19 @@ impl Roles {
         self.until_ready();
     }
 
+    /// Listens for a gateway that starts later, as its socket unit does: while it restarts, clients are not refused.
+    #[track_caller]
+    pub fn keep_socket(&mut self, name: &str, address: SocketAddr) {
+        self.sockets.insert(name.to_owned(), TcpListener::bind(address).expect("a free address").into());
+    }
+
+    /// Kills a gateway, and closes the socket that was kept for it.
+    #[track_caller]
+    pub fn kill_with_socket(&mut self, name: &str) {
+        self.sockets.remove(name);
+        self.kill(name);
+    }
+
     /// Starts a process with this configuration, to which the managers and the directories are added. Does not wait
     /// until it is ready.
     #[track_caller]
@@ -229,7 +254,8 @@ impl Roles {
             // Not in the file, because the release does not know the setting.
             command.env("QUOIN_MACHINE", name);
         }
-        let background = Background::start_with_stderr(&mut command, log);
+        let socket = self.sockets.get(name).map(|socket| socket.try_clone().expect("a descriptor").into());
+        let background = Background::start_with(&mut command, socket.unwrap_or_else(Stdio::null), log.into());
         if let Some(network) = &self.network {
             network.call(name, background.pid());
         }
@@ -241,6 +267,9 @@ impl Roles {
     fn command(&self, role: &str, name: &str) -> Command {
         if self.version == Version::Released {
             return released_quoin(&[role]);
+        }
+        if self.sockets.contains_key(name) {
+            return activated_quoin(&[role]);
         }
         if self.traced != Some(name) {
             return quoin(&[role]);

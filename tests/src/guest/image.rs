@@ -1,6 +1,7 @@
 //! The guest's kernel and its initramfs, which is its only filesystem.
 
 use super::archive::Archive;
+use super::{Client, initiator};
 use crate::command::{binary, program, run, target};
 use crate::files::{entries, find};
 use std::collections::BTreeSet;
@@ -86,7 +87,7 @@ fn version(name: &str) -> Option<(u32, u32)> {
 ///
 /// # Panics
 /// If something is missing.
-pub(super) fn build(packages: &Packages, script: &str, initramfs: &Path) -> PathBuf {
+pub(super) fn build(packages: &Packages, client: Client, script: &str, initramfs: &Path) -> PathBuf {
     let unpacked = initramfs.with_extension("unpacked");
     for package in [&packages.kernel, &packages.busybox] {
         let (package, into) = (package.display().to_string(), unpacked.display().to_string());
@@ -100,6 +101,9 @@ pub(super) fn build(packages: &Packages, script: &str, initramfs: &Path) -> Path
         archive.file("script", script.as_bytes())?;
         let (all, mut order) = (within(&unpacked, "lib/modules"), Vec::new());
         MODULES.iter().for_each(|module| modules(&all, module, &mut order));
+        if client == Client::Iscsi {
+            initiator::MODULES.iter().for_each(|module| modules(&all, module, &mut order));
+        }
         for (name, content) in &order {
             archive.file(&format!("modules/{name}.ko"), content)?;
         }
@@ -110,10 +114,15 @@ pub(super) fn build(packages: &Packages, script: &str, initramfs: &Path) -> Path
             let path = which(name);
             let real = path.canonicalize().expect("a program that was found");
             archive.file(&format!("usr/sbin/{name}"), &read(&real))?;
-            libraries.extend(libraries_of(&real));
+            libraries.extend(libraries_of(&real, &[]));
         }
-        archive.file("usr/bin/quoin", &read(&binary()))?;
-        libraries.extend(libraries_of(&binary()));
+        match client {
+            Client::Quoin => {
+                archive.file("usr/bin/quoin", &read(&binary()))?;
+                libraries.extend(libraries_of(&binary(), &[]));
+            }
+            Client::Iscsi => initiator::add(&mut archive)?,
+        }
         for library in libraries {
             archive.file(library.trim_start_matches('/'), &read(Path::new(&library)))?;
         }
@@ -125,12 +134,12 @@ pub(super) fn build(packages: &Packages, script: &str, initramfs: &Path) -> Path
 }
 
 /// A path in the unpacked packages. Newer packages have everything below `usr`.
-fn within(unpacked: &Path, path: &str) -> PathBuf {
+pub(super) fn within(unpacked: &Path, path: &str) -> PathBuf {
     let old = unpacked.join(path);
     if old.exists() { old } else { unpacked.join("usr").join(path) }
 }
 
-fn read(path: &Path) -> Vec<u8> {
+pub(super) fn read(path: &Path) -> Vec<u8> {
     fs::read(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 
@@ -179,8 +188,9 @@ fn which(name: &str) -> PathBuf {
     found.unwrap_or_else(|| panic!("the program {name} is missing: `cargo xtask tools` installs it"))
 }
 
-/// The shared libraries of a program, including the loader, according to `ldd`.
-fn libraries_of(program_path: &Path) -> Vec<String> {
-    let said = run(&mut program("ldd", &[&program_path.display().to_string()]), PATIENCE).ok().stdout;
+/// The shared libraries of a program, including the loader, according to `ldd`. It searches `first` before the system.
+pub(super) fn libraries_of(program_path: &Path, first: &[PathBuf]) -> Vec<String> {
+    let first = std::env::join_paths(first).expect("paths without colons");
+    let said = run(program("ldd", &[]).arg(program_path).env("LD_LIBRARY_PATH", first), PATIENCE).ok().stdout;
     said.split_whitespace().filter(|word| word.starts_with('/')).map(str::to_owned).collect()
 }

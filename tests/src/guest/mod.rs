@@ -1,4 +1,4 @@
-//! A virtual machine with its own kernel, because this machine's kernel may lack the NBD client.
+//! A virtual machine with its own kernel, because this machine's kernel may lack the NBD and iSCSI clients.
 //!
 //! QEMU emulates it with Debian's kernel, which `cargo xtask tools` downloads. The initramfs is made here from busybox,
 //! kernel modules, and this machine's programs and libraries. The guest boots in about four seconds, reaches this
@@ -6,6 +6,7 @@
 
 mod archive;
 mod image;
+mod initiator;
 
 use crate::clock::{now, pause};
 use crate::command::program;
@@ -38,6 +39,13 @@ done
 /// How long a boot may take.
 const BOOT: Duration = Duration::from_secs(60);
 
+/// The programs with which a guest uses volumes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Client {
+    Quoin,
+    Iscsi,
+}
+
 /// A running guest. Dropping it ends it.
 pub struct Guest {
     child: Child,
@@ -62,21 +70,21 @@ impl Guest {
     /// always available.
     #[track_caller]
     pub fn boot_with(at_least: (u32, u32), script: &str) -> Self {
-        Self::start(at_least, 4, script)
+        Self::start(at_least, Client::Quoin, 4, script)
     }
 
     /// Under emulation, Linux occasionally crashes while it patches its own code at boot. Nothing of Quoin has run by
     /// then, so a guest that ends before its first line is booted once more.
     #[track_caller]
-    fn start(at_least: (u32, u32), processors: u32, script: &str) -> Self {
-        let mut guest = Self::spawn(at_least, processors, script);
+    fn start(at_least: (u32, u32), client: Client, processors: u32, script: &str) -> Self {
+        let mut guest = Self::spawn(at_least, client, processors, script);
         match guest.lines.recv_timeout(BOOT) {
             Ok(line) if line.starts_with(BEGINS) => return guest,
             Ok(line) => guest.transcript.push(line),
             Err(RecvTimeoutError::Timeout) => panic!("the guest has not booted within {BOOT:?}"),
             Err(RecvTimeoutError::Disconnected) => {
                 println!("the guest crashed while it booted; booting it again");
-                guest = Self::spawn(at_least, processors, script);
+                guest = Self::spawn(at_least, client, processors, script);
             }
         }
         guest.line(BEGINS, BOOT);
@@ -84,10 +92,10 @@ impl Guest {
     }
 
     #[track_caller]
-    fn spawn(at_least: (u32, u32), processors: u32, script: &str) -> Self {
+    fn spawn(at_least: (u32, u32), client: Client, processors: u32, script: &str) -> Self {
         let dir = tempfile::Builder::new().prefix("quoin-guest-").tempdir().expect("a temporary directory");
         let initramfs = dir.path().join("initramfs");
-        let kernel = image::build(&image::packages(at_least), script, &initramfs);
+        let kernel = image::build(&image::packages(at_least), client, script, &initramfs);
         let forwarded = free_address();
         let mut command = qemu(&kernel, &initramfs, &dir.path().join("console.log"), forwarded);
         command.args(["-smp", &processors.to_string()]);
@@ -112,7 +120,14 @@ impl Guest {
     #[track_caller]
     pub fn boot_shell(at_least: (u32, u32), script: &str) -> Self {
         // Emulated processors wait for each other a lot if this machine has fewer.
-        Self::start(at_least, 2, &format!("{script}{SHELL}"))
+        Self::start(at_least, Client::Quoin, 2, &format!("{script}{SHELL}"))
+    }
+
+    /// The same as [`Guest::boot_shell`], with Linux's iSCSI programs instead of `quoin`. Udev and iscsid run.
+    #[track_caller]
+    pub fn boot_initiator(script: &str) -> Self {
+        // With two processors, a login can fail if this machine holds one up ("Login/Text in progress").
+        Self::start((0, 0), Client::Iscsi, 1, &format!("{}{script}{SHELL}", initiator::START))
     }
 
     /// Runs one line in the guest's shell, and returns its output with spaces for line breaks.
