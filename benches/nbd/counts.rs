@@ -2,9 +2,9 @@
 
 use crate::fio;
 use crate::servers::Server;
-use crate::usage::Usage;
 use crate::workload::{Mode, Workload};
 use benches::print_table;
+use benches::usage::Usage;
 use quoin_e2e::clock::{now, until};
 use quoin_e2e::processes::{self, Signal};
 use quoin_e2e::{Background, Dev, program};

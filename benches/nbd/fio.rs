@@ -1,9 +1,9 @@
 //! Runs fio, and summarizes several runs.
 
 use crate::servers::{Server, Target, bytes};
-use crate::usage::{Usage, machine_seconds};
 use crate::workload::Workload;
 use benches::owned;
+use benches::usage::{Usage, machine_seconds};
 use quoin_e2e::clock::now;
 use quoin_e2e::{command, program};
 use serde_json::Value;

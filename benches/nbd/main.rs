@@ -13,21 +13,17 @@ mod counts;
 mod fio;
 mod servers;
 mod table;
-mod usage;
 mod workload;
 
 use benches::Options;
+use benches::usage::{self, come_to_rest, load_average};
 use quoin_e2e::Dev;
-use quoin_e2e::clock::{now, until};
 use servers::{Against, Server};
-use std::time::Duration;
 use table::Table;
-use usage::{Usage, load_average};
 use workload::{Mode, WORKLOADS, Workload};
 
 /// The size of every volume and file. All of it is written before anything is measured.
 const SIZE: &str = "1GiB";
-const PATIENCE: Duration = Duration::from_secs(60);
 
 fn main() -> Result<(), String> {
     let options = Options::parse(2, 3)?;
@@ -82,21 +78,6 @@ fn prefill(dev: &Dev, against: Option<&Against>) {
         server.write_back();
     }
     come_to_rest(dev);
-}
-
-fn come_to_rest(dev: &Dev) {
-    let cluster = Usage::pids(&dev.dir());
-    let mut before = (now(), Usage::cpu_seconds(&cluster));
-    until("the cluster to come to rest", PATIENCE, || {
-        let elapsed = before.0.elapsed();
-        if elapsed < Duration::from_millis(500) {
-            return Err("a moment more".into());
-        }
-        let cpu = Usage::cpu_seconds(&cluster);
-        let share = (cpu - before.1) / elapsed.as_secs_f64();
-        before = (now(), cpu);
-        if share < 0.1 { Ok(()) } else { Err(format!("it uses {share:.2} of a core")) }
-    });
 }
 
 /// Measures one line of the suite on every server, in turns.

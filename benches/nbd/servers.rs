@@ -1,13 +1,11 @@
 //! What fio measures: Quoin's volumes, two servers that export a file, and a raw file.
 
 use crate::SIZE;
-use crate::usage::Usage;
 use crate::workload::{Mode, Workload};
-use benches::{Served, owned};
+use benches::usage::Usage;
+use benches::{Served, owned, page_cache};
 use quoin_e2e::Dev;
-use rustix::fs::{Advice, fadvise};
 use std::fs::{self, File};
-use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 /// How fio reaches it.
@@ -34,7 +32,7 @@ impl Server {
     /// A volume of the cluster.
     pub(crate) fn quoin(dev: &Dev, mode: Mode) -> Self {
         let target = Target::Nbd(dev.uri_of(mode.volume()));
-        let files = (1..=3).map(|n| dev.dir().join(format!("data/storage-node-{n}/data"))).collect();
+        let files = page_cache::data_files(dev);
         Self { name: "quoin ×3", target, pids: Usage::pids(&dev.dir()), files, _served: None }
     }
 
@@ -51,29 +49,13 @@ impl Server {
         Self { name: "raw O_DSYNC", target, pids: Vec::new(), files: vec![file], _served: None }
     }
 
-    /// Reads all files into the page cache, from which reads are measured. Does so without readahead, whose large pages
-    /// would make later writes slower for all servers.
     pub(crate) fn warm(&self) {
-        for path in &self.files {
-            read_all(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
-        }
+        page_cache::warm(&self.files);
     }
 
-    /// Writes its dirty pages to the disk, so that they do not slow down the next run.
     pub(crate) fn write_back(&self) {
-        for path in &self.files {
-            let synced = File::open(path).and_then(|file| file.sync_data());
-            synced.unwrap_or_else(|error| panic!("{}: {error}", path.display()));
-        }
+        page_cache::write_back(&self.files);
     }
-}
-
-fn read_all(path: &Path) -> io::Result<()> {
-    let mut file = File::open(path)?;
-    fadvise(&file, 0, None, Advice::Random)?;
-    let mut buffer = vec![0; 1 << 20];
-    while file.read(&mut buffer)? > 0 {}
-    Ok(())
 }
 
 /// What Quoin is compared with.

@@ -2,7 +2,9 @@
 //! one.
 
 mod options;
+pub mod page_cache;
 mod served;
+pub mod usage;
 
 pub use options::Options;
 pub use served::{Served, owned};

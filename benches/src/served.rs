@@ -1,8 +1,9 @@
-//! Other NBD servers, for comparison.
+//! Other servers, for comparison.
 
 use quoin_e2e::{Background, program, until};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::Path;
+use std::process::Command;
 use std::time::Duration;
 
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -20,14 +21,22 @@ impl Served {
     /// # Panics
     /// If it does not listen.
     pub fn start(name: &str, arguments: impl FnOnce(&str) -> Vec<String>) -> Self {
+        Self::start_command(|address| {
+            let mut command = program(name, &[]);
+            command.args(arguments(&address.port().to_string()));
+            command
+        })
+    }
+
+    /// The same as [`Served::start`], with a function that makes the whole command from the address.
+    pub fn start_command(command: impl FnOnce(SocketAddr) -> Command) -> Self {
         let address = free_address();
-        let arguments = arguments(&address.port().to_string());
-        let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
-        let mut process = Background::start(&mut program(name, &arguments));
+        let mut command = command(address);
+        let mut process = Background::start(&mut command);
         until("a server to listen", PATIENCE, || match TcpStream::connect(address) {
             Ok(_) => Ok(()),
             Err(error) if process.is_running() => Err(error.to_string()),
-            Err(error) => panic!("{name} has ended: {error}"),
+            Err(error) => panic!("{command:?} has ended: {error}"),
         });
         Self { process, address }
     }

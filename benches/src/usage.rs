@@ -1,33 +1,39 @@
 //! Reads from `/proc` what processes have used, and what else the machine does.
 
-use quoin_e2e::processes;
+use quoin_e2e::clock::{now, until};
+use quoin_e2e::dev::PATIENCE;
+use quoin_e2e::{Dev, processes};
 use std::fs;
 use std::path::Path;
+use std::time::Duration;
 
 /// The unit of times in `/proc`, which is the same on every Linux.
 const TICKS_PER_SECOND: f64 = 100.0;
 
 /// What some processes have used since they started.
 #[derive(Clone, Copy, Default, Debug)]
-pub(crate) struct Usage {
-    pub(crate) cpu_seconds: f64,
-    pub(crate) voluntary_switches: f64,
-    pub(crate) other_switches: f64,
+pub struct Usage {
+    /// User and system time.
+    pub cpu_seconds: f64,
+    /// How often a thread began to wait.
+    pub voluntary_switches: f64,
+    /// How often a thread was preempted.
+    pub other_switches: f64,
 }
 
 impl Usage {
     /// All processes of a cluster.
-    pub(crate) fn pids(dir: &Path) -> Vec<u32> {
+    pub fn pids(dir: &Path) -> Vec<u32> {
         processes::of_dir(dir)
     }
 
     /// User and system time, including that of ended threads. Exact to about 10 ms for each process.
-    pub(crate) fn cpu_seconds(pids: &[u32]) -> f64 {
+    pub fn cpu_seconds(pids: &[u32]) -> f64 {
         pids.iter().map(|pid| ticks(&read(&format!("/proc/{pid}/stat")))).sum::<f64>() / TICKS_PER_SECOND
     }
 
     /// The use of all threads that run now, exact to the nanosecond.
-    pub(crate) fn of(pids: &[u32]) -> Self {
+    pub fn of(pids: &[u32]) -> Self {
         let mut sum = Self::default();
         for pid in pids {
             for task in fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten() {
@@ -45,7 +51,8 @@ impl Usage {
         sum
     }
 
-    pub(crate) fn since(self, before: Self) -> Self {
+    /// What was used after an earlier look.
+    pub fn since(self, before: Self) -> Self {
         Self {
             cpu_seconds: self.cpu_seconds - before.cpu_seconds,
             voluntary_switches: self.voluntary_switches - before.voluntary_switches,
@@ -66,7 +73,7 @@ fn ticks(stat: &str) -> f64 {
 }
 
 /// The processor time that the whole machine has used, including interrupts and what the hypervisor took.
-pub(crate) fn machine_seconds() -> f64 {
+pub fn machine_seconds() -> f64 {
     const IDLE: [usize; 2] = [3, 4];
     let stat = read("/proc/stat");
     let all = stat.lines().next().and_then(|line| line.strip_prefix("cpu ")).unwrap_or_default();
@@ -75,12 +82,12 @@ pub(crate) fn machine_seconds() -> f64 {
 }
 
 /// The load average of the last minute.
-pub(crate) fn load_average() -> String {
+pub fn load_average() -> String {
     read("/proc/loadavg").split(' ').next().unwrap_or("unknown").to_owned()
 }
 
 /// A description of the machine.
-pub(crate) fn machine() -> String {
+pub fn machine() -> String {
     let cpuinfo = read("/proc/cpuinfo");
     let model = cpuinfo.lines().find_map(|line| line.strip_prefix("model name")).unwrap_or(": unknown");
     let cores = cpuinfo.lines().filter(|line| line.starts_with("processor")).count();
@@ -92,4 +99,20 @@ pub(crate) fn machine() -> String {
         kernel.trim(),
         congestion.trim()
     )
+}
+
+/// Waits until a cluster has finished what earlier writes left to do.
+pub fn come_to_rest(dev: &Dev) {
+    let cluster = Usage::pids(&dev.dir());
+    let mut before = (now(), Usage::cpu_seconds(&cluster));
+    until("the cluster to come to rest", PATIENCE, || {
+        let elapsed = before.0.elapsed();
+        if elapsed < Duration::from_millis(500) {
+            return Err("a moment more".into());
+        }
+        let cpu = Usage::cpu_seconds(&cluster);
+        let share = (cpu - before.1) / elapsed.as_secs_f64();
+        before = (now(), cpu);
+        if share < 0.1 { Ok(()) } else { Err(format!("it uses {share:.2} of a core")) }
+    });
 }

@@ -1,0 +1,111 @@
+//! Compares iSCSI with NBD on the same volume of a dev cluster with three replicas, and with tgt on one local file. Run
+//! it with `cargo xtask bench iscsi`; it takes about five minutes.
+//!
+//! The client is always QEMU. The volume has the mode `write-through`, so both protocols make each write durable
+//! before its answer. Tgt is measured both in that way and with the page cache.
+//!
+//! The options are `--seconds N` for one turn, `--rounds N`, and `--only WORD,WORD` for the lines whose names contain
+//! one of these words. `QUOIN_BINARY` names a binary that is already built, and `TMPDIR` the directory to measure in,
+//! which needs about 8 GiB.
+
+mod qemu;
+mod servers;
+
+use benches::usage::{come_to_rest, load_average, machine};
+use benches::{Options, owned, print_table};
+use qemu::{Turn, WORKLOADS, Workload};
+use quoin_e2e::Dev;
+use servers::{Server, Tgt};
+
+/// The size of the volume and the files. All of it is written before anything is measured.
+const SIZE_BYTES: u64 = 1 << 30;
+/// The share of NBD's rate that iSCSI must reach.
+const RATIO_MIN: f64 = 0.9;
+const HEADING: [&str; 10] = [
+    "workload",
+    "server",
+    "rate",
+    "iSCSI ÷ this",
+    "in the rounds",
+    "",
+    "CPU µs per I/O",
+    "p50 µs",
+    "p99",
+    "p99.9",
+];
+
+fn main() -> Result<(), String> {
+    let options = Options::parse(2, 5)?;
+    let wanted: Vec<_> = WORKLOADS.iter().filter(|workload| options.wants(workload.name)).collect();
+    if wanted.is_empty() {
+        return Err(format!("--only {}: no line has such a name", options.only.join(",")));
+    }
+    let load = load_average();
+    println!("machine: {}\nclient: {}", machine(), qemu::version());
+    let dev = Dev::start(&["--size", "64MiB", "--iscsi-listen", "127.0.0.1:0"]);
+    let tgt = Tgt::start(&dev.beside(""));
+    let [iscsi, nbd] = Server::quoin(&dev);
+    let [synced, cached] = tgt.servers();
+    [&nbd, &synced, &cached].into_iter().for_each(qemu::prefill);
+    let mut table = vec![owned(&HEADING)];
+    for workload in wanted {
+        let mut servers = vec![&iscsi, &nbd, &cached];
+        servers.extend(workload.writes.then_some(&synced));
+        come_to_rest(&dev);
+        let turns = measure(&options, workload, &servers);
+        for (server, own) in servers.iter().zip(&turns) {
+            let mut line = owned(&[workload.name, server.name]);
+            line.push(workload.rate(median(own.iter().map(|turn| turn.per_second))));
+            line.extend(match server.name == iscsi.name {
+                true => Default::default(),
+                false => compare(&turns[0], own, server.name == nbd.name),
+            });
+            line.push(format!("{:.1}", median(own.iter().map(|turn| turn.servers_cpu_us))));
+            line.extend(qemu::latencies_us(server, workload).iter().flatten().map(|us| format!("{us:.0}")));
+            println!("{}", line.join("  "));
+            table.push(line);
+        }
+    }
+    println!();
+    print_table(&table);
+    println!("\nmedians of {} rounds; the CPU time is that of the servers", options.rounds);
+    println!("load average {load} before, {} after", load_average());
+    Ok(())
+}
+
+/// The turns of each server. The first two swap places in each round, so that neither always follows the other.
+fn measure(options: &Options, workload: &Workload, servers: &[&Server]) -> Vec<Vec<Turn>> {
+    if !workload.writes {
+        servers.iter().for_each(|server| server.warm());
+    }
+    let mut rates: Vec<_> = servers.iter().map(|server| qemu::estimate(server, workload)).collect();
+    let mut turns = vec![Vec::new(); servers.len()];
+    let mut order: Vec<_> = (0..servers.len()).collect();
+    for _ in 0..options.rounds {
+        for &index in &order {
+            // QEMU takes a number of requests, not a time.
+            let requests = (rates[index] * f64::from(options.seconds)).ceil() as u64;
+            let turn = qemu::run(servers[index], workload, requests);
+            rates[index] = turn.per_second;
+            turns[index].push(turn);
+        }
+        order.swap(0, 1);
+    }
+    turns
+}
+
+/// The median and the range of the rounds' ratios, and the verdict.
+fn compare(iscsi: &[Turn], other: &[Turn], has_target: bool) -> [String; 3] {
+    let ratios = || iscsi.iter().zip(other).map(|(iscsi, other)| iscsi.per_second / other.per_second);
+    let (ratio, least, most) =
+        (median(ratios()), ratios().fold(f64::MAX, f64::min), ratios().fold(0.0, f64::max));
+    let verdict = if ratio >= RATIO_MIN { "pass" } else { "MISS" };
+    let verdict = if has_target { format!("≥ {RATIO_MIN:.2}: {verdict}") } else { String::new() };
+    [format!("{ratio:.2}"), format!("{least:.2}–{most:.2}"), verdict]
+}
+
+fn median(values: impl Iterator<Item = f64>) -> f64 {
+    let mut values: Vec<_> = values.collect();
+    values.sort_by(f64::total_cmp);
+    values[(values.len() - 1) / 2].midpoint(values[values.len() / 2])
+}

@@ -1,0 +1,36 @@
+//! Brings the files of all servers into the same state before a run.
+
+use quoin_e2e::Dev;
+use rustix::fs::{Advice, fadvise};
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+
+/// The files that contain a cluster's data.
+pub fn data_files(dev: &Dev) -> Vec<PathBuf> {
+    (1..=3).map(|n| dev.dir().join(format!("data/storage-node-{n}/data"))).collect()
+}
+
+/// Reads all files into the page cache, from which reads are measured. Does so without readahead, whose large pages
+/// would make later writes slower for all servers.
+pub fn warm(files: &[PathBuf]) {
+    for path in files {
+        read_all(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
+    }
+}
+
+/// Writes their dirty pages to the disk, so that they do not slow down the next run.
+pub fn write_back(files: &[PathBuf]) {
+    for path in files {
+        let synced = File::open(path).and_then(|file| file.sync_data());
+        synced.unwrap_or_else(|error| panic!("{}: {error}", path.display()));
+    }
+}
+
+fn read_all(path: &Path) -> io::Result<()> {
+    let mut file = File::open(path)?;
+    fadvise(&file, 0, None, Advice::Random)?;
+    let mut buffer = vec![0; 1 << 20];
+    while file.read(&mut buffer)? > 0 {}
+    Ok(())
+}
