@@ -4,6 +4,9 @@ use crate::queue::{MILLISECOND, Nanos, SECOND};
 use crate::world::{Event, Process, World};
 use serde::Deserialize;
 
+/// Time enough for clients to connect and make a few requests.
+const TURN_BACK_AFTER: Nanos = 200 * MILLISECOND;
+
 /// A kind of fault. Scenario files write the names in kebab case: `kill-node`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -83,6 +86,8 @@ pub(crate) enum Kind {
     LeaveUnread,
     /// The operator moves the volume and its iSCSI initiators to another gateway.
     HandOver,
+    /// Clients move to a gateway that reaches no storage node yet, lose it, and return to the one that it replaces.
+    TurnBack,
 }
 
 impl Kind {
@@ -105,6 +110,7 @@ pub(crate) enum Fault {
     FullFilesystem,
     Managers,
     Drain,
+    TurnBack,
 }
 
 impl World {
@@ -134,6 +140,7 @@ impl World {
                 | Kind::PowerAllNodes
                 | Kind::PowerEverything
                 | Kind::SplitTakeOver
+                | Kind::TurnBack
                 | Kind::IsolateNode
                 | Kind::LoseAllManagers
         );
@@ -244,6 +251,7 @@ impl World {
             Kind::RollBack => self.roll_back(node, time),
             Kind::FillFilesystem => self.fill_filesystem(node, time),
             Kind::LeaveUnread => self.leave_unread(2 * time),
+            Kind::TurnBack => self.stalled_take_over(time),
             Kind::HandOver => self.hand_over(gateway),
             Kind::TroubleOne => self.trouble_one(gateway, time),
         }
@@ -320,6 +328,30 @@ impl World {
         self.mend_later(Fault::Race, new, 0, time);
     }
 
+    /// The next gateway gets an epoch but no promises, and the old one does not hear of it.
+    fn stalled_take_over(&mut self, time: Nanos) {
+        let old = self.workload.targets[0];
+        let new = (old + 1) % self.setup.gateways;
+        let unheard = self.managers.members.iter().map(|member| (member.machine, self.gateways[old].machine));
+        let unasked = self.nodes.iter().map(|node| (self.gateways[new].machine, node.machine));
+        for (from, to) in unheard.chain(unasked).collect::<Vec<_>>() {
+            self.block(from, to);
+            self.mend_later(Fault::OneWay, from, to, 2 * TURN_BACK_AFTER + time);
+        }
+        self.send_clients_to(new);
+        self.mend_later(Fault::TurnBack, old, new, TURN_BACK_AFTER);
+    }
+
+    /// The new gateway does not learn that its clients have left, until the old one's leases have ended.
+    fn turn_back(&mut self, old: usize, new: usize) {
+        if !self.healed {
+            let (machine, lease) = (self.gateways[new].machine, self.setup.timing.lease.as_nanos() as Nanos);
+            self.block(self.client_machine, machine);
+            self.mend_later(Fault::OneWay, self.client_machine, machine, 2 * lease + SECOND);
+            self.send_clients_to(old);
+        }
+    }
+
     fn cut_manager(&mut self, index: usize, time: Nanos) {
         self.managers.apart_until = self.now + time;
         let machine = self.managers.members[index].machine;
@@ -362,6 +394,7 @@ impl World {
             Fault::FullFilesystem => self.nodes[a].disk.set_full(false),
             Fault::Managers => self.add_managers(),
             Fault::Drain => self.open_node(a),
+            Fault::TurnBack => self.turn_back(a, b),
             Fault::Race => {
                 if !self.healed {
                     self.send_clients_to(a);

@@ -243,6 +243,7 @@ const FAMILIES: [(&str, &[Kind]); 27] = [
             Kind::LeaveUnread,
             Kind::LeaveUnread,
             Kind::HandOver,
+            Kind::TurnBack,
             Kind::TakeOver,
             Kind::AttachRace,
             Kind::SplitTakeOver,
@@ -408,7 +409,9 @@ impl Scenario {
 
     /// Whether clients speak iSCSI.
     pub(crate) fn has_iscsi(&self) -> bool {
-        self.weights.iter().any(|(kind, _)| matches!(kind, Kind::LeaveUnread | Kind::HandOver))
+        self.weights
+            .iter()
+            .any(|(kind, _)| matches!(kind, Kind::LeaveUnread | Kind::HandOver | Kind::TurnBack))
     }
 
     /// Whether many requests trim or zero long ranges.

@@ -1,5 +1,8 @@
 //! A write that an initiator has aborted, or left in a former session, never happens after what that initiator does
 //! next with the block. The history's checker decides that: such a write gets the end of the next access as its own.
+//!
+//! A read through an earlier attachment does not count. That one may still read under its leases, but the initiator
+//! cannot repeat the write there.
 
 use crate::queue::Nanos;
 use quoin_history::{History, Operation, What};
@@ -32,6 +35,8 @@ impl GivenUp {
             let has_happened = others.iter().any(|other| other.what == What::Read { block, value });
             let later =
                 others.iter().filter(|other| other.client == write.client && other.start_ns >= given_up);
+            let later =
+                later.filter(|other| other.epoch >= write.epoch || matches!(other.what, What::Write { .. }));
             let end_ns = later.filter_map(|other| other.end_ns).min().filter(|_| has_happened);
             history.push(Operation { end_ns, ..write });
         }

@@ -1,5 +1,6 @@
 //! A gateway's iSCSI logins. Everybody is allowed; a login waits for the volume, or is sent to the gateway that has it.
 
+use super::Running;
 use super::served::{Due, Served};
 use crate::queue::{MILLISECOND, Nanos};
 use crate::world::World;
@@ -60,6 +61,13 @@ impl Portal {
     }
 }
 
+impl Running {
+    fn takes_sessions(&self) -> bool {
+        self.export.is_some_and(|export| self.core.is_sole_writer(export.id))
+            && self.portal.served.as_ref().is_some_and(|served| served.target.is_serving())
+    }
+}
+
 impl World {
     pub(super) fn portal(&mut self, index: usize) -> Option<&mut Portal> {
         self.gateways[index].running.as_mut().map(|running| &mut running.portal)
@@ -84,11 +92,12 @@ impl World {
 
     /// Goes on with the logins that wait, after the managers have answered or if the volume is here.
     pub(super) fn answer_logins(&mut self, index: usize, redirect: Option<&v1::Redirect>) {
+        let now = self.gateways[index].clock.at(self.now);
         let waiting = self.portal(index).map(|portal| std::mem::take(&mut portal.waiting));
         for (conn, mut waiting) in waiting.unwrap_or_default() {
             if !self.network.is_open(conn, CALLER) {
                 self.close(conn, CALLED);
-            } else if self.served(index).is_some_and(|served| served.target.is_serving()) {
+            } else if self.gateways[index].running.as_ref().is_some_and(Running::takes_sessions) {
                 waiting.login.accept(NonZeroU16::MIN);
                 self.end_login(index, conn, waiting);
             } else if let Some(address) =
@@ -97,6 +106,9 @@ impl World {
                 waiting.login.redirect(address);
                 self.end_login(index, conn, waiting);
             } else if let Some(portal) = self.portal(index) {
+                if let Some(served) = &mut portal.served {
+                    served.target.on_login_waits(&waiting.caller.initiator, now);
+                }
                 portal.waiting.insert(conn, waiting);
             }
         }
