@@ -19,6 +19,7 @@ mod full_disk;
 mod guest;
 mod healthy;
 mod interface;
+mod iscsi;
 mod long_requests;
 mod majority;
 mod managers;
