@@ -10,7 +10,7 @@ use crate::shell::volumes::{self, Refusal, RefusalKind};
 use quoin_api::v1;
 use quoin_os::clock;
 use quoin_types::VolumeId;
-use std::io;
+use std::io::ErrorKind::{ConnectionRefused, ConnectionReset};
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
@@ -104,10 +104,14 @@ async fn attempt(incoming: &Incoming<'_>, applicant: &Applicant, target: &str) -
     if let Some(address) = attach(incoming, applicant, volume).await? {
         return Ok(Found::Elsewhere(address));
     }
-    match Served::of(shell, volume).filter(|served| served.target.borrow().is_serving()) {
-        Some(served) => Ok(Found::Here(Admitted { served, grant })),
-        None => Err(Obstacle::NotYet("the volume is leaving this gateway".into())),
+    let Some(served) = Served::of(shell, volume).filter(|served| served.target.borrow().is_serving()) else {
+        return Err(Obstacle::NotYet("the volume is leaving this gateway".into()));
+    };
+    if !shell.core.borrow().is_sole_writer(volume) {
+        served.event(|target, now| target.on_login_waits(&applicant.caller.initiator, now));
+        return Err(Obstacle::NotYet("too few of the volume's storage nodes have answered".into()));
     }
+    Ok(Found::Here(Admitted { served, grant }))
 }
 
 /// Attaches the volume, or returns the portal to send the initiator to.
@@ -136,7 +140,7 @@ async fn attach(
             if volumes::attach_or_redirect(shell, volume, Some(owner.epoch)).await?.is_some() {
                 return not_yet("and keeps it");
             }
-            tracing::warn!(%volume, from = gateway, initiator, "took a volume over from a gateway that is out of reach");
+            tracing::warn!(%volume, from = gateway, initiator, "took a volume over from a gateway out of reach");
             shell.metrics.iscsi.takeovers.inc();
             Ok(None)
         }
@@ -154,5 +158,5 @@ async fn refuses(incoming: &Incoming<'_>, portal: &str) -> bool {
         return false;
     }
     let connected = timeout(CONNECT_MAX, TcpStream::connect(portal)).await;
-    matches!(connected, Ok(Err(error)) if matches!(error.kind(), io::ErrorKind::ConnectionRefused | io::ErrorKind::ConnectionReset))
+    matches!(connected, Ok(Err(error)) if matches!(error.kind(), ConnectionRefused | ConnectionReset))
 }
