@@ -694,6 +694,13 @@ fn zeros_without_holes_take_space_and_holes_give_it_back() {
     assert_eq!(told(&mut world, 1 << 16, 1 << 16), [(1 << 16, BlockState::Hole)]);
 }
 
+#[test]
+fn zeroing_a_part_of_a_block_leaves_a_hole_alone() {
+    let mut world = World::new(3, 3, SEGMENTS, SEGMENT_BYTES, Durability::Flush);
+    done(&mut world, ClientOperation::Zero { offset: 1024, length: 1024, durable: false, allocate: false });
+    assert_eq!(told(&mut world, 0, 1 << 16), [(1 << 16, BlockState::Hole)]);
+}
+
 /// The answer ends with the segment, and the client asks again from there.
 #[test]
 fn block_status_ends_with_the_segment() {

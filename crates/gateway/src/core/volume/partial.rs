@@ -35,8 +35,8 @@ impl PartialChange {
         Self { segment, block, from, length, edit: Edit::Swap { expected, data }, durable: true }
     }
 
-    /// The new block, or the index of the first byte that is not as expected.
-    fn apply(&self, block: &[u8]) -> Result<Bytes, usize> {
+    /// What makes the change, given the block; or the index of the first byte that is not as expected.
+    fn apply(&self, block: &[u8]) -> Result<Operation, usize> {
         let mut new = BytesMut::from(block);
         let target = &mut new[self.from as usize..(self.from + self.length) as usize];
         match &self.edit {
@@ -47,7 +47,12 @@ impl PartialChange {
                 None => target.copy_from_slice(data),
             },
         }
-        Ok(new.freeze())
+        // Giving space back must not take any, which a write of zeros would.
+        if matches!(self.edit, Edit::Zero) && new.iter().all(|byte| *byte == 0) {
+            return Ok(Operation::Zero { offset: self.block, length: BLOCK_BYTES });
+        }
+        let checksums = quoin_wire::block_checksums(&new);
+        Ok(Operation::Write { offset: self.block, checksums, data: new.freeze() })
     }
 }
 
@@ -86,9 +91,7 @@ impl Volume {
         if let (Ok(block), Some(open)) = (&outcome, wanted) {
             match change.apply(block) {
                 Err(at) => open.verdict = Some(Reply::Differs { at: at as u32 }),
-                Ok(data) => {
-                    let checksums = quoin_wire::block_checksums(&data);
-                    let operation = Operation::Write { offset: change.block, checksums, data };
+                Ok(operation) => {
                     let replicate = Request::Replicate { operation, durable: change.durable };
                     self.touched.insert(change.segment);
                     self.start(request, Part::Change { request }, change.segment, replicate, now, links);
