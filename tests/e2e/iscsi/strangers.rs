@@ -9,7 +9,8 @@ use quoin_e2e::pattern::mix;
 use quoin_e2e::processes::memory;
 use quoin_e2e::{Load, until};
 
-const LIMITS: &str = "connections_max = 150\nhandshake_timeout = '2s'\nclient_memory_max = '32MiB'\nclients_memory_max = '128MiB'";
+const LIMITS: &str = "connections_max = 150\nhandshake_timeout = '2s'\n\
+                      client_memory_max = '32MiB'\nclients_memory_max = '128MiB'";
 /// What all strangers together may cost. They send more than that.
 const STRANGERS_MEMORY: u64 = 40 * MIB;
 /// The limit above, and as much beyond it as for NBD's clients. The greedy ones ask for 4 GiB.
