@@ -1,13 +1,14 @@
 //! Compares iSCSI with NBD on the same volume of a dev cluster with three replicas, and with tgt on one local file. Run
 //! it with `cargo xtask bench iscsi`; it takes about five minutes.
 //!
-//! The client is always QEMU. The volume has the mode `write-through`, so both protocols make each write durable
-//! before its answer. Tgt is measured both in that way and with the page cache.
+//! The client is QEMU, except in `bare`. The volume has the mode `write-through`, so both protocols make each write
+//! durable before its answer. Tgt is measured both in that way and with the page cache.
 //!
 //! The options are `--seconds N` for one turn, `--rounds N`, and `--only WORD,WORD` for the lines whose names contain
 //! one of these words. `QUOIN_BINARY` names a binary that is already built, and `TMPDIR` the directory to measure in,
 //! which needs about 8 GiB.
 
+mod bare;
 mod qemu;
 mod servers;
 
@@ -58,12 +59,15 @@ fn main() -> Result<(), String> {
             line.push(workload.rate(median(own.iter().map(|turn| turn.per_second))));
             line.extend(match server.name == iscsi.name {
                 true => Default::default(),
-                false => compare(&turns[0], own, server.name == nbd.name),
+                false => compare(&rates(&turns[0]), &rates(own), server.name == nbd.name),
             });
             line.push(format!("{:.1}", median(own.iter().map(|turn| turn.servers_cpu_us))));
             line.extend(qemu::latencies_us(server, workload).iter().flatten().map(|us| format!("{us:.0}")));
             println!("{}", line.join("  "));
             table.push(line);
+        }
+        if !workload.writes && workload.outstanding == 1 {
+            table.extend(bare_lines(&dev, workload, &options));
         }
     }
     println!();
@@ -71,6 +75,20 @@ fn main() -> Result<(), String> {
     println!("\nmedians of {} rounds; the CPU time is that of the servers", options.rounds);
     println!("load average {load} before, {} after", load_average());
     Ok(())
+}
+
+fn bare_lines(dev: &Dev, workload: &Workload, options: &Options) -> [Vec<String>; 2] {
+    let (iscsi, nbd) = bare::rates(dev, workload, options);
+    let line =
+        |name, rates: &[f64]| owned(&[workload.name, name, &workload.rate(median(rates.iter().copied()))]);
+    [
+        line("iSCSI ×3, bare client", &iscsi),
+        [line("NBD ×3, bare client", &nbd), compare(&iscsi, &nbd, true).into()].concat(),
+    ]
+}
+
+fn rates(turns: &[Turn]) -> Vec<f64> {
+    turns.iter().map(|turn| turn.per_second).collect()
 }
 
 /// The turns of each server. The first two swap places in each round, so that neither always follows the other.
@@ -95,8 +113,8 @@ fn measure(options: &Options, workload: &Workload, servers: &[&Server]) -> Vec<V
 }
 
 /// The median and the range of the rounds' ratios, and the verdict.
-fn compare(iscsi: &[Turn], other: &[Turn], has_target: bool) -> [String; 3] {
-    let ratios = || iscsi.iter().zip(other).map(|(iscsi, other)| iscsi.per_second / other.per_second);
+fn compare(iscsi: &[f64], other: &[f64], has_target: bool) -> [String; 3] {
+    let ratios = || iscsi.iter().zip(other).map(|(iscsi, other)| iscsi / other);
     let (ratio, least, most) =
         (median(ratios()), ratios().fold(f64::MAX, f64::min), ratios().fold(0.0, f64::max));
     let verdict = if ratio >= RATIO_MIN { "pass" } else { "MISS" };

@@ -18,7 +18,7 @@ pub(crate) struct Workload {
     pub(crate) name: &'static str,
     pub(crate) writes: bool,
     bytes: u64,
-    outstanding: u32,
+    pub(crate) outstanding: u32,
 }
 
 const FILL: Workload = Workload { name: "write 1m x8", writes: true, bytes: MIB, outstanding: 8 };
@@ -35,7 +35,7 @@ pub(crate) const WORKLOADS: [Workload; 6] = [
 impl Workload {
     /// The distance between two requests. QEMU has no random offsets, but a long step of an odd number of blocks
     /// scatters small requests over all blocks.
-    fn step_bytes(&self) -> u64 {
+    pub(crate) fn step_bytes(&self) -> u64 {
         if self.bytes == MIB { MIB } else { 100_129 * self.bytes }
     }
 

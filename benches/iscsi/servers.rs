@@ -10,7 +10,7 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-const VOLUME: &str = "through";
+pub(crate) const VOLUME: &str = "through";
 
 /// Something that QEMU measures.
 pub(crate) struct Server {
