@@ -3,7 +3,7 @@
 use super::*;
 use quoin_e2e::clock::now;
 use quoin_e2e::iscsi::Qemu;
-use quoin_e2e::iscsi::raw::Connection;
+use quoin_e2e::iscsi::raw::{Connection, Pdu};
 use quoin_e2e::load::Plan;
 use quoin_e2e::processes::{Signal, until_gone};
 use quoin_e2e::{Dev, Load, until};
@@ -122,4 +122,22 @@ fn a_write_that_waits_in_a_frozen_gateway_never_happens_after_a_takeover() {
     // Not even if the gateway gets the volume back.
     roles.terminate("gateway-b", PATIENCE).ok();
     qemu_io(&disk.options(INITIATOR), &["read -P 3 0 4k"]).ok();
+}
+
+/// Until a majority has promised the new epoch, a former gateway may still acknowledge writes. One that an initiator
+/// left here meanwhile would undo them.
+#[test]
+fn no_session_begins_before_former_gateways_are_shut_out() {
+    let mut roles = cluster(ALLOW_ALL);
+    let portal = gateway(&mut roles, "gateway-a", "handshake_timeout = '3s'");
+    let disk = create(&roles, portal, "v", "64MiB");
+    let signal_majority =
+        |signal| ["node-1", "node-2"].into_iter().for_each(|node| roles.signal(node, signal));
+    signal_majority(Signal::STOP);
+    let mut early = Connection::open(portal);
+    early.send(&Pdu::login(&format!("InitiatorName={INITIATOR} TargetName={}", disk.target)));
+    assert!(early.receive().is_none(), "the login was answered");
+    assert_eq!(owner(&roles, "v"), "gateway-a");
+    signal_majority(Signal::CONT);
+    qemu_io(&disk.options(INITIATOR), &["write -P 3 0 4k", "read -P 3 0 4k"]).ok();
 }
