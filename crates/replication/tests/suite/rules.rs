@@ -65,6 +65,7 @@ fn a_read_waits_for_a_withdrawn_write_that_has_its_seq() {
     };
     assert_eq!(reads(links), [20], "other blocks need not wait");
     (0..3).for_each(|replica| position(&mut segment, links, replica, 10, 10));
+    segment.on_credit(NodeId(0), at(2), links);
     assert_eq!(reads(links), [20, 19]);
 }
 
