@@ -244,19 +244,20 @@ impl Observer {
         self.sent.contains_key(&value)
     }
 
-    /// An attachment is lossy (rule A2): accepted writes may be missing. `began`: it serves clients.
-    pub(crate) fn attachment_is_lossy(&mut self, epoch: Epoch, began: bool) {
-        self.history.push_lossy(epoch.0);
-        if began {
-            let result = self.record.begins_lossy(epoch);
-            self.note(result);
-        }
+    /// A lossy attachment (rule A2) begins to serve clients.
+    pub(crate) fn attachment_begins_lossy(&mut self, epoch: Epoch) {
+        let result = self.record.begins_lossy(epoch);
+        self.note(result);
     }
 
     /// The managers' state of the volume has changed.
     pub(crate) fn volume_is(&mut self, volume: &Volume, now: Nanos) {
         self.stewards.volume_is(volume);
         self.fences.volume_is(volume, now);
+        // Only a loss that users can learn of excuses a missing write, whether a steward found it or a client's gateway.
+        if let Some(lossy) = volume.attachment.as_ref().filter(|attachment| attachment.lossy) {
+            self.history.push_lossy(lossy.epoch.0);
+        }
         self.record.volume_is(volume);
         let result = self.survivors.volume_is(volume, now);
         self.note(result);

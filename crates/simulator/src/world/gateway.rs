@@ -227,8 +227,8 @@ impl World {
         };
         // Only an attachment that has begun can have lost anything for good; until then it is checked again.
         export.judged = report.available;
-        if report.lossy {
-            self.observer.attachment_is_lossy(export.epoch, report.available);
+        if report.lossy && report.available {
+            self.observer.attachment_begins_lossy(export.epoch);
         }
     }
 
