@@ -105,8 +105,13 @@ pub(super) fn detach(
 /// Idempotent; an attachment that has ended is not marked. Writes that clients saw accepted may be lost, even if this
 /// is a steward's attachment, so the run starts anew.
 pub(super) fn mark_lossy(state: &mut State, id: VolumeId, epoch: Epoch) -> Result<Outcome, Refusal> {
-    let attachment = state.volumes.get(&id).and_then(|volume| volume.attachment.as_ref());
-    if attachment.is_some_and(|at| at.epoch == epoch && !at.lossy) {
+    let Some(volume) = state.volumes.get(&id) else { return Ok(Outcome::Done) };
+    if volume.attachment.as_ref().is_some_and(|at| at.epoch == epoch && !at.lossy) {
+        // The mark ends with the attachment, and a steward's is over within seconds.
+        let name = volume.name.clone();
+        let text =
+            format!("volume {name}: writes that were never flushed may be missing after a power failure");
+        state.record("volume_lossy", &name, text);
         state.change_volume(id, |volume| {
             if let Some(attachment) = &mut volume.attachment {
                 attachment.lossy = true;

@@ -22,11 +22,8 @@ fn cluster() -> State {
     state
 }
 
-#[test]
-fn a_lost_node_is_told_of_once_and_not_for_each_copy() {
-    let mut state = cluster();
-    assert_eq!(told(&state, 3), [("node_joined", "node-4")]);
-    let create = Command::CreateVolume {
+fn create() -> Command {
+    Command::CreateVolume {
         name: "v".to_owned(),
         size_bytes: 2 << 16,
         segment_bytes: 1 << 16,
@@ -37,8 +34,32 @@ fn a_lost_node_is_told_of_once_and_not_for_each_copy() {
         placement: Default::default(),
         guarded: false,
         labels: Default::default(),
-    };
-    let proposal = Proposal { request: RequestId([1; 16]), unix_ms: 5000, command: create };
+    }
+}
+
+#[test]
+fn a_loss_that_a_steward_finds_is_still_known_when_clients_return() {
+    let mut state = cluster();
+    apply(&mut state, &create()).unwrap();
+    settle(&mut state);
+    let (volume, gateway, instance) = (VolumeId(1), GatewayId("gw".to_owned()), InstanceId([1; 16]));
+    let commands = [
+        Command::AssignSteward { volume, gateway: gateway.clone(), instance, expected_epoch: Epoch(0) },
+        Command::MarkLossy { volume, epoch: Epoch(1) },
+        Command::MarkLossy { volume, epoch: Epoch(1) },
+        Command::Attach { volume: "v".to_owned(), gateway, instance, expected_epoch: Epoch(1) },
+    ];
+    for command in commands {
+        apply(&mut state, &command).unwrap();
+    }
+    assert_eq!(told(&state, 5), [("volume_lossy", "v")]);
+}
+
+#[test]
+fn a_lost_node_is_told_of_once_and_not_for_each_copy() {
+    let mut state = cluster();
+    assert_eq!(told(&state, 3), [("node_joined", "node-4")]);
+    let proposal = Proposal { request: RequestId([1; 16]), unix_ms: 5000, command: create() };
     apply_proposal(&mut state, &proposal).unwrap();
     assert_eq!(state.events().after(4).next().unwrap().unix_ms, 5000);
     settle(&mut state);
