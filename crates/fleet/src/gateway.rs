@@ -23,6 +23,8 @@ pub enum Life {
 pub struct Gateway {
     /// Whether it runs.
     pub life: Life,
+    /// Whether its volumes have no clients.
+    pub is_idle: bool,
     layout: Layout,
     /// Its heartbeat, with the reports that were sent last.
     heartbeat: v1::GatewayHeartbeatRequest,
@@ -51,6 +53,7 @@ impl Gateway {
             (format!("gateway-{number}"), id(number).to_vec(), layout.node(number).machine);
         Self {
             life: Life::Running,
+            is_idle: false,
             layout: *layout,
             watch: GatewayWatch::new(GatewayId(gateway.clone()), true),
             heartbeat: v1::GatewayHeartbeatRequest {
@@ -130,6 +133,9 @@ impl Gateway {
                 .iter_mut()
                 .map(|(id, served)| served.report(*id, down, managers.now()))
                 .collect();
+            if self.is_idle {
+                self.heartbeat.attachments.iter_mut().for_each(|report| report.clients = 0);
+            }
             if !self.heartbeat.iscsi_addresses.is_empty() {
                 for report in &mut self.heartbeat.attachments {
                     report.iscsi = Some(v1::IscsiUsage { clients: report.clients, ..Default::default() });

@@ -84,6 +84,13 @@ impl Agent for AgentService {
         route!(self, request, detach, Asked::Detach)
     }
 
+    async fn announce_login(
+        &self,
+        request: Request<v1::AnnounceLoginRequest>,
+    ) -> Result<Response<v1::AnnounceLoginReply>, Status> {
+        route!(self, request, announce_login, Asked::AnnounceLogin)
+    }
+
     async fn set_reservations(
         &self,
         request: Request<v1::SetReservationsRequest>,

@@ -16,6 +16,7 @@ const PLAN: Plan = Plan { clients: 4, blocks: 256, reads_of_ten: 3, flush_every:
 const REQUESTS: u64 = 300;
 /// After it has reconnected, libiscsi does not do so again for this time.
 const LIBISCSI_REST: Duration = Duration::from_secs(3);
+const MOVED_TEMPORARILY: [u8; 2] = [1, 1];
 
 /// A load through QEMU, and what has happened to it.
 struct Watched {
@@ -72,7 +73,6 @@ fn qemu_goes_on_within_a_second_when_the_gateway_restarts() {
 
 #[track_caller]
 fn assert_redirected(disk: &Disk, to: SocketAddr) {
-    const MOVED_TEMPORARILY: [u8; 2] = [1, 1];
     let (_, response) = Connection::login(disk, "iqn.2026-01.org.example:onlooker");
     assert_eq!(response.login_status(), MOVED_TEMPORARILY);
     assert_eq!(response.key("TargetAddress"), Some(format!("{to},1").as_str()));
@@ -98,6 +98,51 @@ fn qemu_follows_its_volume_to_another_gateway_and_back_when_that_dies() {
     assert_eq!(owner(&roles, "v"), "gateway-a");
     assert_eq!(watched.qemu.nbd().read(32 * MIB, 4096).unwrap(), [8; 4096]);
     watched.check();
+}
+
+/// A host with multipath does this when it boots. Linux never uses a path whose session breaks during its first scan.
+#[test]
+fn of_simultaneous_logins_to_an_idle_volume_one_is_served_and_the_other_sent_there() {
+    let mut roles = cluster(ALLOW_ALL);
+    let [a, b] = ["gateway-a", "gateway-b"].map(|name| gateway(&mut roles, name, ""));
+    for round in 0..6 {
+        let name = format!("v{round}");
+        let disk = create(&roles, a, &name, "64MiB");
+        qemu_io(&disk.options(INITIATOR), &["read 0 4k"]).ok();
+        until("the volume to be reported as idle", PATIENCE, || {
+            let attachment = &show(&roles, &name)["attachment"];
+            let is_idle = attachment["available"] == true && attachment["clients"] == 0;
+            is_idle.then_some(()).ok_or_else(|| attachment.to_string())
+        });
+        let mut paths = [a, b].map(Connection::open);
+        // The worst case: the gateway reads its login just before the news that it has lost the volume.
+        let is_late = round % 2 == 1;
+        if is_late {
+            roles.signal("gateway-a", Signal::STOP);
+        }
+        for path in &mut paths {
+            path.send(&Pdu::login(&format!("InitiatorName={INITIATOR} TargetName={}", disk.target)));
+        }
+        if is_late {
+            until("the other gateway to get the volume", PATIENCE, || {
+                (owner(&roles, &name) == "gateway-b").then_some(()).ok_or_else(String::new)
+            });
+            roles.signal("gateway-a", Signal::CONT);
+        }
+        let mut answers = paths.each_mut().map(|path| path.receive().expect("an answer").login_status());
+        answers.sort_unstable();
+        assert_eq!(answers, [[0, 0], MOVED_TEMPORARILY], "round {round}");
+    }
+}
+
+#[test]
+fn an_idle_volume_takes_a_login_while_no_manager_answers() {
+    let mut roles = cluster(ALLOW_ALL);
+    let portal = gateway(&mut roles, "gateway-a", "");
+    let disk = create(&roles, portal, "v", "64MiB");
+    qemu_io(&disk.options(INITIATOR), &["write -P 3 0 4k"]).ok();
+    roles.signal("manager-1", Signal::STOP);
+    qemu_io(&disk.options(INITIATOR), &["read -P 3 0 4k"]).ok();
 }
 
 #[test]

@@ -49,6 +49,7 @@ impl Live {
     pub(super) fn forget_old(&mut self, now: Moment) {
         let patience = self.patience();
         self.attaching.retain(|_, known| now.since(*known) <= patience);
+        self.arrivals.retain(|_, arrival| now.since(arrival.at) <= patience);
         self.gateways.retain(|_, known| now.since(known.at) < GATEWAY_SHOWN);
     }
 

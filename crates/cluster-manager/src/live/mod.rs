@@ -4,6 +4,7 @@
 //! parameter.
 
 mod abandoned;
+mod arrivals;
 mod changes;
 #[cfg(test)]
 mod changes_tests;
@@ -27,6 +28,7 @@ pub(crate) use nodes::{Candidates, NodeReport};
 pub(crate) use report::AttachmentReport;
 
 use abandoned::Silent;
+use arrivals::Arrival;
 use failed::Failures;
 use names::Newcomers;
 use nodes::{Heard, Refusals};
@@ -68,6 +70,7 @@ pub struct Live {
     gateways: BTreeMap<GatewayId, GatewayReport>,
     /// When each gateway was about to be given a volume.
     attaching: BTreeMap<(VolumeId, GatewayId), Moment>,
+    arrivals: BTreeMap<VolumeId, Arrival>,
     /// Storage nodes and gateways that were refused.
     refused: Refusals,
     refused_gateways: Refusals,
@@ -93,6 +96,7 @@ impl Live {
             nodes: BTreeMap::new(),
             gateways: BTreeMap::new(),
             attaching: BTreeMap::new(),
+            arrivals: BTreeMap::new(),
             refused: Refusals::default(),
             refused_gateways: Refusals::default(),
             newcomers: Newcomers::new(),
@@ -131,6 +135,7 @@ impl Live {
             report.alone_since = report.alone_since + pause;
         }
         self.attaching.values_mut().for_each(|at| *at = *at + pause);
+        self.arrivals.values_mut().for_each(|arrival| arrival.at = arrival.at + pause);
         let refused = self.refused.values_mut().chain(self.refused_gateways.values_mut());
         refused.for_each(|refused| refused.at = refused.at + pause);
         self.newcomers.values_mut().for_each(|newcomer| newcomer.ignore_pause(pause));

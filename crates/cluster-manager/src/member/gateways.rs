@@ -87,6 +87,7 @@ fn may_attach(asked: &v1::AttachRequest, cx: &mut Context<'_>) -> Result<Step, R
         Some(in_use) if !takes_over => Err(volume_in_use(&volume.name, &in_use, hint)),
         _ => {
             cx.live.attaching(volume.id, gateway.clone(), cx.now);
+            cx.live.client_arrives(volume, gateway.clone(), cx.now);
             Ok(Step::Propose(Command::Attach {
                 volume: volume.name.clone(),
                 gateway,

@@ -22,11 +22,34 @@ pub(super) fn redirect(volume: &Volume, asker: &GatewayId, cx: &Context<'_>) -> 
     {
         return Some(step);
     }
-    match cx.live.in_use(volume, Some(asker), cx.now)? {
-        InUse::Clients { gateway, .. } if meant != Some(asker) => send_to(&gateway, volume, asker, cx),
+    match cx.live.in_use(volume, Some(asker), cx.now) {
+        Some(InUse::Clients { gateway, .. }) if meant != Some(asker) => send_to(&gateway, volume, asker, cx),
         // A successor waits until the other gateway has ended its sessions.
-        InUse::Clients { .. } | InUse::NotKnownYet { .. } => Some(Step::Wait(Until::Decidable)),
+        Some(InUse::Clients { .. } | InUse::NotKnownYet { .. }) => Some(Step::Wait(Until::Decidable)),
+        None => {
+            let owner = &volume.serving()?.gateway;
+            let is_awaited = owner != asker && cx.live.arriving_at(volume, cx.now) == Some(owner);
+            (is_awaited && meant != Some(asker)).then(|| send_to(owner, volume, asker, cx))?
+        }
     }
+}
+
+pub(super) fn announce_login(
+    asked: &v1::AnnounceLoginRequest,
+    point: &Point,
+    cx: &mut Context<'_>,
+) -> Result<Step, Refused> {
+    if matches!(point, Point::Begun) {
+        return Ok(Step::Read);
+    }
+    let too_late = || Refused::precondition("the volume is leaving this gateway".to_owned(), "log in again");
+    let volume = cx.state.volumes().get(&VolumeId(asked.volume)).ok_or_else(too_late)?;
+    let attachment = volume.serving().filter(|at| at.epoch == Epoch(asked.epoch)).ok_or_else(too_late)?;
+    if cx.live.arriving_at(volume, cx.now).is_some_and(|first| *first != attachment.gateway) {
+        return Err(too_late());
+    }
+    cx.live.client_arrives(volume, attachment.gateway.clone(), cx.now);
+    Ok(Step::Answer(v1::AnnounceLoginReply {}.into()))
 }
 
 /// `None` if the gateway is gone, or has no address for this initiator.

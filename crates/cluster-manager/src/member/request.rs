@@ -36,6 +36,7 @@ pub enum Request {
     Attach(v1::AttachRequest),
     Detach(v1::DetachRequest),
     SetReservations(v1::SetReservationsRequest),
+    AnnounceLogin(v1::AnnounceLoginRequest),
     GatewayHeartbeat(v1::GatewayHeartbeatRequest),
     CreateVolume(v1::CreateVolumeRequest),
     ResizeVolume(v1::ResizeVolumeRequest),
@@ -114,6 +115,7 @@ pub enum Reply {
     Attach(Box<v1::AttachReply>),
     Detach(v1::DetachReply),
     SetReservations(v1::SetReservationsReply),
+    AnnounceLogin(v1::AnnounceLoginReply),
     /// The volume was created, grown or otherwise changed, or will be: its state says which.
     Volume(Box<v1::Volume>),
     DeleteVolume(v1::DeleteVolumeReply),
@@ -222,6 +224,7 @@ replies! {
     Attach: v1::AttachReply, Box::new, |boxed: Box<v1::AttachReply>| *boxed;
     Detach: v1::DetachReply, std::convert::identity, std::convert::identity;
     SetReservations: v1::SetReservationsReply, std::convert::identity, std::convert::identity;
+    AnnounceLogin: v1::AnnounceLoginReply, std::convert::identity, std::convert::identity;
     Volume: v1::Volume, Box::new, |boxed: Box<v1::Volume>| *boxed;
     DeleteVolume: v1::DeleteVolumeReply, std::convert::identity, std::convert::identity;
     Fence: v1::FenceReply, std::convert::identity, std::convert::identity;

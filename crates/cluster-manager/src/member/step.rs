@@ -128,6 +128,7 @@ pub(super) fn step(request: &Request, point: Point, cx: &mut Context<'_>) -> Res
         Request::SetContent(asked) => amendments::set_content(asked, point, cx),
         Request::HandOver(asked) => iscsi::hand_over(asked, point, cx),
         Request::SetReservations(asked) => iscsi::set_reservations(asked, point, cx),
+        Request::AnnounceLogin(asked) => iscsi::announce_login(asked, &point, cx),
         Request::ClearReservations(asked) => iscsi::clear_reservations(asked, point, cx),
         Request::MoveReplica(asked) => changes::move_replica(asked, point, cx),
         Request::SpreadReplicas(asked) => changes::spread_replicas(asked, point, cx),

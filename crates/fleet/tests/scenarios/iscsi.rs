@@ -69,6 +69,21 @@ fn of_two_gateways_that_take_over_the_second_redirects() {
 }
 
 #[test]
+fn an_idle_volume_goes_to_the_gateway_that_announces_a_login_first() {
+    let mut fleet = with_portals(&[1, 2]);
+    fleet.gateways[0].is_idle = true;
+    fleet.run(2 * SECOND);
+    let announce = Request::AnnounceLogin(v1::AnnounceLoginRequest { volume: 1, epoch: epoch(&fleet) });
+    fleet.ask(&announce).unwrap();
+    assert_eq!(served_at(&mut fleet, 2, None), "portal-1:3260");
+    // That login has not led to a session. Now the other gateway is first.
+    fleet.run(4 * SECOND);
+    fleet.managers.request(fleet.gateways[1].log_in(1, None));
+    assert_eq!(fleet.ask(&announce).unwrap_err().kind, RefusalKind::Precondition);
+    assert_eq!(served_at(&mut fleet, 1, None), "portal-2:3260");
+}
+
+#[test]
 fn clients_keep_a_volume_where_initiators_cannot_follow() {
     let mut fleet = with_portals(&[2]);
     assert_eq!(log_in(&mut fleet, 2, None).unwrap_err().kind, RefusalKind::Precondition);

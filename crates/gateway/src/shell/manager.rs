@@ -22,6 +22,8 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 const PAUSE_FACTOR: u32 = 20;
 /// How much later than planned a heartbeat may be, so that it can share a wake-up with a tick.
 const WITH_A_TICK: Duration = Duration::from_millis(10);
+/// How long a login waits to be announced.
+const ANNOUNCE_MAX: Duration = Duration::from_millis(500);
 /// How long reporting the end may take.
 const GOODBYE_MAX: Duration = Duration::from_millis(500);
 /// How long to wait before a broken watch or call is started again.
@@ -70,6 +72,18 @@ pub(super) async fn set_reservations(
             answer => return answer.map(drop),
         }
     }
+}
+
+/// Announces the first login to an idle volume, which any other gateway could otherwise take until the next report.
+/// Returns false if one is doing that already. Without an answer, the login goes ahead.
+pub(super) async fn announce_login(shell: &Shell, volume: &Attached) -> bool {
+    if clients(shell, volume.id).0 > 0 {
+        return true;
+    }
+    let request = v1::AnnounceLoginRequest { volume: volume.id.0, epoch: volume.epoch.0 };
+    let said = shell.managers.agent(async |mut client| client.announce_login(request).await);
+    let answer = tokio::time::timeout(ANNOUNCE_MAX, said).await;
+    !matches!(answer, Ok(Err(status)) if status.code() == tonic::Code::FailedPrecondition)
 }
 
 async fn heartbeats(shell: &Rc<Shell>) {

@@ -76,6 +76,7 @@ tells_copies_alone! {
     attach: AttachRequest -> v1::AttachReply;
     detach: DetachRequest -> v1::DetachReply;
     set_reservations: SetReservationsRequest -> v1::SetReservationsReply;
+    announce_login: AnnounceLoginRequest -> v1::AnnounceLoginReply;
     gateway_heartbeat: GatewayHeartbeatRequest -> v1::HeartbeatReply;
     watch_gateway: WatchGatewayRequest -> Self::WatchGatewayStream;
 }

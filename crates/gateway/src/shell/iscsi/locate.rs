@@ -1,11 +1,12 @@
 //! Finds the target for an authenticated login: attaches its volume, or learns which gateway has it. A login to a
-//! volume that is attached here needs no cluster manager.
+//! volume that is attached here succeeds even if no cluster manager answers.
 
 use super::Incoming;
 use super::served::Served;
 use crate::access::Grant;
 use crate::iscsi::login::{Applicant, Denial};
 use crate::iscsi::{Owner, Verdict, nearest};
+use crate::shell::manager;
 use crate::shell::volumes::{self, Refusal, RefusalKind};
 use quoin_api::v1;
 use quoin_os::clock;
@@ -101,12 +102,17 @@ async fn attempt(incoming: &Incoming<'_>, applicant: &Applicant, target: &str) -
     applicant.check_new(|port, tsih| {
         portal.target(volume).is_some_and(|served| served.target.borrow().has_session(port, tsih))
     })?;
+    let leaving = || Obstacle::NotYet("the volume is leaving this gateway".into());
+    if let Some(attached) = shell.volumes.by_id(volume)
+        && !manager::announce_login(shell, &attached).await
+    {
+        return Err(leaving());
+    }
     if let Some(address) = attach(incoming, applicant, volume).await? {
         return Ok(Found::Elsewhere(address));
     }
-    let Some(served) = Served::of(shell, volume).filter(|served| served.target.borrow().is_serving()) else {
-        return Err(Obstacle::NotYet("the volume is leaving this gateway".into()));
-    };
+    let served =
+        Served::of(shell, volume).filter(|served| served.target.borrow().is_serving()).ok_or_else(leaving)?;
     if !shell.core.borrow().is_sole_writer(volume) {
         served.event(|target, now| target.on_login_waits(&applicant.caller.initiator, now));
         return Err(Obstacle::NotYet("too few of the volume's storage nodes have answered".into()));
