@@ -416,7 +416,7 @@ impl Node {
         self.sync_policy.wrote(now);
         self.pace.wrote(now);
         if let Some(job) = sync {
-            self.sync_policy.sync_begins(true);
+            self.sync_policy.sync_begins(true, now);
             self.outputs.push(Output::Sync(job));
         }
         for id in self.appended.drain() {
@@ -509,7 +509,7 @@ impl Node {
         }
         if self.sync_policy.wants_sync(self.effects.are_awaited(), now) {
             let job = self.engine.start_sync();
-            self.sync_policy.sync_begins(job.is_some());
+            self.sync_policy.sync_begins(job.is_some(), now);
             self.outputs.extend(job.map(Output::Sync));
         }
         if self.sync_policy.wants_apply(now) {

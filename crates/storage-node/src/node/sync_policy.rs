@@ -5,9 +5,13 @@
 use quoin_types::Moment;
 use std::time::Duration;
 
-/// Accepted writes become durable within this time and that of a sync. A loss of power may take as much, as with any
-/// disk that has a volatile cache.
+/// How long accepted writes wait for a sync that nobody asks for. A loss of power may take them, as with any disk that
+/// has a volatile cache.
 const SYNC_WITHIN: Duration = Duration::from_millis(10);
+/// Such a sync also waits this many times as long as the last one took, up to `REST_MAX`. Otherwise a slow or busy
+/// device would spend most of its time on them.
+const REST_FACTOR: u32 = 4;
+const REST_MAX: Duration = Duration::from_millis(50);
 /// This many bytes are synced at once.
 const SYNC_BYTES: u64 = 4 << 20;
 /// Durable data is applied in place within this time. Nobody waits for that: reads find it in memory meanwhile.
@@ -33,8 +37,8 @@ impl Gathered {
         self.bytes += bytes;
     }
 
-    fn is_due(&self, within: Duration, bytes: u64, now: Moment) -> bool {
-        self.since.is_some_and(|since| self.bytes >= bytes || now >= since + within)
+    fn is_due(&self, due: Option<Moment>, bytes: u64, now: Moment) -> bool {
+        due.is_some_and(|due| self.bytes >= bytes || now >= due)
     }
 }
 
@@ -47,8 +51,10 @@ pub(super) struct SyncPolicy {
     asked: bool,
     /// The number of writes since a client last asked for a sync.
     writes_since_asked: u32,
-    /// The bytes that the sync under way covers.
-    syncing: Option<u64>,
+    /// When the sync under way began, and the bytes that it covers.
+    syncing: Option<(Moment, u64)>,
+    /// When the device has had its rest after the last sync.
+    rested: Moment,
     applying: bool,
     /// Whether the next pass must look for space to free or to allocate, even without records to apply.
     checks_space: bool,
@@ -79,6 +85,7 @@ impl SyncPolicy {
     /// part of the batch by itself.
     pub(super) fn make_room(&mut self, now: Moment) {
         self.to_sync.since.get_or_insert(now);
+        self.rested = now;
     }
 
     /// A client asks for everything written so far to be durable.
@@ -100,20 +107,21 @@ impl SyncPolicy {
     /// Whether a sync must begin now. `awaited`: somebody waits for records other than writes.
     pub(super) fn wants_sync(&self, awaited: bool, now: Moment) -> bool {
         let at_once = self.asked || awaited || self.writes_since_asked < EAGER_WRITES;
-        let is_due = || self.to_sync.is_due(SYNC_WITHIN, SYNC_BYTES, now);
+        let is_due = || self.to_sync.is_due(self.sync_due(), SYNC_BYTES, now);
         self.syncing.is_none() && self.to_sync.since.is_some() && (at_once || is_due())
     }
 
     /// A sync of everything begins, unless there was nothing to sync.
-    pub(super) fn sync_begins(&mut self, has_begun: bool) {
+    pub(super) fn sync_begins(&mut self, has_begun: bool, now: Moment) {
         self.asked = false;
         let gathered = std::mem::take(&mut self.to_sync);
-        self.syncing = has_begun.then_some(gathered.bytes);
+        self.syncing = has_begun.then_some((now, gathered.bytes));
     }
 
     /// The sync has ended.
     pub(super) fn synced(&mut self, now: Moment) {
-        let bytes = self.syncing.take().unwrap_or_default();
+        let (begun, bytes) = self.syncing.take().unwrap_or((now, 0));
+        self.rested = now + (now.since(begun) * REST_FACTOR).min(REST_MAX);
         // If a client asked meanwhile, and this sync covered everything, nobody waits for the next one.
         self.asked &= self.has_unsynced();
         self.to_apply.add(bytes, now);
@@ -138,7 +146,7 @@ impl SyncPolicy {
 
     /// Whether a pass over the data file must begin now.
     pub(super) fn wants_apply(&self, now: Moment) -> bool {
-        let is_due = || self.to_apply.is_due(APPLY_WITHIN, APPLY_BYTES, now);
+        let is_due = || self.to_apply.is_due(self.apply_due(), APPLY_BYTES, now);
         !self.applying && (self.checks_space || is_due())
     }
 
@@ -157,9 +165,16 @@ impl SyncPolicy {
 
     /// When the next sync or pass must begin, if nothing starts it sooner.
     pub(super) fn due(&self) -> Option<Moment> {
-        let sync = self.to_sync.since.filter(|_| self.syncing.is_none()).map(|since| since + SYNC_WITHIN);
-        let apply = self.to_apply.since.filter(|_| !self.applying).map(|since| since + APPLY_WITHIN);
-        sync.into_iter().chain(apply).min()
+        self.sync_due().into_iter().chain(self.apply_due()).min()
+    }
+
+    fn sync_due(&self) -> Option<Moment> {
+        let since = self.to_sync.since.filter(|_| self.syncing.is_none())?;
+        Some((since + SYNC_WITHIN).max(self.rested))
+    }
+
+    fn apply_due(&self) -> Option<Moment> {
+        self.to_apply.since.filter(|_| !self.applying).map(|since| since + APPLY_WITHIN)
     }
 }
 
@@ -189,7 +204,7 @@ mod tests {
         assert!(!policy.wants_sync(false, after(9)));
         assert_eq!(policy.due(), Some(after(10)));
         assert!(policy.wants_sync(false, after(10)));
-        policy.sync_begins(true);
+        policy.sync_begins(true, after(10));
         policy.took(4096);
         policy.wrote(after(11));
         assert!(!policy.wants_sync(false, after(60)), "one at a time");
@@ -200,13 +215,37 @@ mod tests {
     }
 
     #[test]
+    fn a_slow_device_rests_between_syncs_unless_somebody_waits() {
+        let after_a_sync_of = |millis| {
+            let mut policy = unasked();
+            policy.sync_begins(true, START);
+            policy.took(4096);
+            policy.wrote(START);
+            policy.synced(after(millis));
+            policy
+        };
+        for (took, next) in [(1, 10), (6, 30), (200, 250)] {
+            let policy = after_a_sync_of(took);
+            assert!(
+                !policy.wants_sync(false, after(next - 1)) && policy.wants_sync(false, after(next)),
+                "{took}"
+            );
+        }
+        let (mut asked, mut full) = (after_a_sync_of(20), after_a_sync_of(20));
+        assert!(asked.wants_sync(true, after(20)));
+        asked.ask();
+        full.make_room(after(20));
+        assert!(asked.wants_sync(false, after(20)) && full.wants_sync(false, after(20)));
+    }
+
+    #[test]
     fn much_data_is_synced_and_applied_at_once() {
         let mut policy = unasked();
         policy.took(SYNC_BYTES);
         assert!(!policy.wants_sync(false, START), "it is not in the journal yet");
         policy.wrote(START);
         assert!(policy.wants_sync(false, START));
-        policy.sync_begins(true);
+        policy.sync_begins(true, START);
         assert!(!policy.wants_apply(START));
         policy.synced(START);
         assert!(policy.wants_apply(START));
@@ -223,12 +262,12 @@ mod tests {
     #[test]
     fn records_other_than_writes_are_applied_at_once() {
         let mut policy = unasked();
-        policy.sync_begins(true);
+        policy.sync_begins(true, START);
         policy.synced(START);
         assert!(!policy.wants_apply(START));
         policy.wrote(START);
         assert!(policy.wants_sync(true, START));
-        policy.sync_begins(true);
+        policy.sync_begins(true, START);
         policy.synced(START);
         assert!(policy.wants_apply(START));
     }
@@ -236,7 +275,7 @@ mod tests {
     #[test]
     fn asking_for_durable_data_starts_no_other_sync() {
         let mut policy = unasked();
-        policy.sync_begins(true);
+        policy.sync_begins(true, START);
         policy.ask();
         assert!(policy.is_asked(), "another sync may be needed for that");
         policy.synced(START);
@@ -254,7 +293,7 @@ mod tests {
         assert!(policy.wants_sync(true, START), "somebody waits for a record");
         policy.ask();
         assert!(policy.wants_sync(false, START));
-        policy.sync_begins(true);
+        policy.sync_begins(true, START);
         policy.synced(START);
         assert!(!policy.wants_sync(false, START), "there is nothing to sync");
         policy.took(4096);
