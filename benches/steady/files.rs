@@ -1,58 +1,108 @@
-//! What the disk allows: the writes that three copies cost at the least, made directly to three files.
+//! What the disk allows: the writes and syncs of three copies, made directly on files. Without the syncs, this would
+//! measure the device's cache.
 
+use crate::workload::{Client, Order};
 use crate::{Answered, BYTES};
 use memmap2::MmapMut;
 use quoin_e2e::clock::now;
 use quoin_e2e::pattern::mix;
+use quoin_types::EXTENT_BYTES;
 use rustix::fs::OFlags;
 use std::fs::File;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
-use std::path::{Path, PathBuf};
+use std::path::Path;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
-const COPIES: u64 = 3;
-const MIB: usize = 1 << 20;
+const COPIES: usize = 3;
+const MIB: u64 = 1 << 20;
+/// The size of a dev cluster's journals. Each file has one behind its data.
+const JOURNAL_BYTES: u64 = 64 * MIB;
+/// The longest pause between a storage node's syncs.
+const SYNC_PAUSE: Duration = Duration::from_millis(50);
 
 /// The files, written once.
-pub(crate) struct Files(Vec<PathBuf>);
+pub(crate) struct Files([File; COPIES]);
 
 impl Files {
     pub(crate) fn create(dir: &Path) -> Self {
-        let file = |copy| {
-            let path = dir.join(format!("copy-{copy}"));
-            let file = File::create(&path).expect("a file");
-            let content = vec![1; MIB];
-            (0..BYTES / MIB as u64).for_each(|n| file.write_all_at(&content, n << 20).expect("a write"));
+        Self(std::array::from_fn(|copy| {
+            let mut options = File::options();
+            options.write(true).create_new(true).custom_flags(OFlags::DIRECT.bits() as i32);
+            let file = options.open(dir.join(format!("copy-{copy}"))).expect("a file");
+            let content = aligned(MIB);
+            for number in 0..(BYTES + JOURNAL_BYTES) / MIB {
+                file.write_all_at(&content, number * MIB).expect("a write");
+            }
             file.sync_all().expect("a sync");
-            path
-        };
-        Self((0..COPIES).map(file).collect())
+            file
+        }))
     }
 
-    /// Writes blocks of 4 KiB at random places, as many at a time to each file. A write counts when all three have one more.
-    pub(crate) fn run(&self, outstanding: usize, (begun, span): (Instant, Duration)) -> Vec<Answered> {
-        let write = |path: &Path, mut random: u64| {
-            let file = File::options().write(true).custom_flags(OFlags::DIRECT.bits() as i32).open(path);
-            let file = file.expect("a file");
-            let mut block = MmapMut::map_anon(4096).expect("memory");
-            block.fill(2);
-            let mut answered = Vec::new();
-            while begun.elapsed() < span {
-                random = mix(random);
-                let sent = now();
-                file.write_all_at(&block, random % (BYTES / 4096) * 4096).expect("a write");
-                answered.push(Answered::new(begun, sent));
-            }
-            answered
-        };
+    /// Makes the client's writes on each file. Three of them count as one answer.
+    pub(crate) fn run(&self, client: Client, (begun, span): (Instant, Duration)) -> Vec<Answered> {
+        let copies =
+            self.0.each_ref().map(|file| Turn { file, client, begun, span, writes: AtomicU64::new(0) });
         std::thread::scope(|scope| {
-            let threads = self.0.iter().flat_map(|path| (0..outstanding).map(move |number| (path, number)));
-            let threads: Vec<_> =
-                threads.map(|(path, number)| scope.spawn(move || write(path, mix(number as u64)))).collect();
-            let all = threads.into_iter().flat_map(|thread| thread.join().expect("a thread"));
-            let mut all: Vec<Answered> = all.collect();
+            let mut writers = Vec::new();
+            for copy in &copies {
+                scope.spawn(|| copy.sync());
+                writers.extend((0..client.outstanding).map(|_| scope.spawn(|| copy.write())));
+            }
+            let mut all: Vec<_> =
+                writers.into_iter().flat_map(|writer| writer.join().expect("a thread")).collect();
             all.sort_unstable_by_key(|answered| answered.at_us);
-            all.into_iter().step_by(COPIES as usize).collect()
+            all.into_iter().step_by(COPIES).collect()
         })
     }
+}
+
+/// A client's work on one file.
+struct Turn<'a> {
+    file: &'a File,
+    client: Client,
+    begun: Instant,
+    span: Duration,
+    /// How many writes have begun.
+    writes: AtomicU64,
+}
+
+impl Turn<'_> {
+    fn write(&self) -> Vec<Answered> {
+        let bytes = u64::from(self.client.bytes);
+        let (data, mut answered) = (aligned(bytes), Vec::new());
+        while self.begun.elapsed() < self.span {
+            let count = self.writes.fetch_add(1, Relaxed);
+            let number = if self.client.order == Order::Random { mix(count) } else { count };
+            let sent = now();
+            self.file.write_all_at(&data, number % (BYTES / bytes) * bytes).expect("a write");
+            answered.push(Answered::new(self.begun, sent));
+        }
+        answered
+    }
+
+    /// Appends as much to the journal as small writes have written, and syncs.
+    #[expect(clippy::disallowed_methods, reason = "the pause is part of the load")]
+    fn sync(&self) {
+        let bytes = u64::from(self.client.bytes);
+        let (data, mut journaled) = (aligned(JOURNAL_BYTES), 0);
+        while self.begun.elapsed() < self.span {
+            std::thread::sleep(SYNC_PAUSE);
+            let written = self.writes.load(Relaxed) * bytes;
+            while bytes < EXTENT_BYTES && journaled < written {
+                let place = journaled % JOURNAL_BYTES;
+                let length = (written - journaled).min(JOURNAL_BYTES - place);
+                self.file.write_all_at(&data[..length as usize], BYTES + place).expect("a write");
+                journaled += length;
+            }
+            self.file.sync_data().expect("a sync");
+        }
+    }
+}
+
+/// Data for direct writes.
+fn aligned(bytes: u64) -> MmapMut {
+    let mut data = MmapMut::map_anon(bytes as usize).expect("memory");
+    data.fill(2);
+    data
 }

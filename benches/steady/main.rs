@@ -83,9 +83,9 @@ fn main() -> Result<(), String> {
         let nodes_waited = waits(&dev) - nodes_waited;
         let theirs = measure(workload, span, nbdkit);
         let mut measured = vec![("quoin ×3", ours), ("nbdkit", theirs)];
-        if let [Client { bytes: 4096, outstanding, reads_of_ten: 0, .. }] = workload.clients {
+        if let [client @ Client { reads_of_ten: 0, .. }] = workload.clients {
             rustix::fs::sync();
-            let answered = files.run(*outstanding, (now(), span));
+            let answered = files.run(*client, (now(), span));
             measured.push(("three files", vec![Figures::of(&answered, span)]));
         }
         tell(workload, &measured, &mut lines);

@@ -31,10 +31,11 @@ const RANDOM: Client =
 
 pub(crate) const VOLUMES: usize = 3;
 
-pub(crate) const WORKLOADS: [Workload; 7] = [
+pub(crate) const WORKLOADS: [Workload; 8] = [
     Workload { name: "randwrite 4k x1", clients: &[Client { outstanding: 1, ..RANDOM }] },
     Workload { name: "randwrite 4k x8", clients: &[RANDOM] },
     Workload { name: "randwrite 4k x32", clients: &[Client { outstanding: 32, ..RANDOM }] },
+    Workload { name: "write 1m x8", clients: &[Client { bytes: 1 << 20, order: Order::InTurn, ..RANDOM }] },
     Workload { name: "randrw 70/30 4k x8", clients: &[Client { reads_of_ten: 7, ..RANDOM }] },
     Workload {
         name: "randwrite 4k x8 beside write 1m x2",
