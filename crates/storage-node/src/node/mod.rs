@@ -507,6 +507,9 @@ impl Node {
         while let Some(job) = self.engine.start_place() {
             self.outputs.push(Output::Place(job));
         }
+        if self.wants_checkpoint {
+            self.sync_policy.end_rest();
+        }
         if self.sync_policy.wants_sync(self.effects.are_awaited(), now) {
             let job = self.engine.start_sync();
             self.sync_policy.sync_begins(job.is_some(), now);

@@ -85,7 +85,11 @@ impl SyncPolicy {
     /// part of the batch by itself.
     pub(super) fn make_room(&mut self, now: Moment) {
         self.to_sync.since.get_or_insert(now);
-        self.rested = now;
+    }
+
+    /// Writes wait for space that only a checkpoint frees, so the next sync does not wait for the device's rest.
+    pub(super) fn end_rest(&mut self) {
+        self.rested = Moment::ZERO;
     }
 
     /// A client asks for everything written so far to be durable.
@@ -234,7 +238,7 @@ mod tests {
         let (mut asked, mut full) = (after_a_sync_of(20), after_a_sync_of(20));
         assert!(asked.wants_sync(true, after(20)));
         asked.ask();
-        full.make_room(after(20));
+        full.end_rest();
         assert!(asked.wants_sync(false, after(20)) && full.wants_sync(false, after(20)));
     }
 
