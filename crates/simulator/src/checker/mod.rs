@@ -8,7 +8,6 @@ mod fenced_is_shut_out;
 mod flushed_is_durable;
 mod given_up_writes_stay_behind;
 mod linearizable;
-mod lossy_is_on_record;
 pub(crate) mod never_stalled;
 mod no_amnesia;
 mod no_space_leak;
@@ -37,7 +36,6 @@ use ended_sessions_do_not_count::Counted;
 use fenced_is_shut_out::Fences;
 use flushed_is_durable::Unflushed;
 use given_up_writes_stay_behind::GivenUp;
-use lossy_is_on_record::Record;
 use no_amnesia::Memory;
 use quoin_cluster::Volume;
 use quoin_history::History;
@@ -122,7 +120,6 @@ pub(crate) struct Observer {
     counted: Counted,
     writers: Writers,
     stewards: Stewards,
-    record: Record,
     survivors: Survivors,
     memory: Memory,
     windows: Windows,
@@ -146,7 +143,6 @@ impl Observer {
             counted: Counted::default(),
             writers: Writers::default(),
             stewards: Stewards::default(),
-            record: Record::default(),
             survivors: Survivors::default(),
             memory: Memory::new(rotten),
             windows: Windows::default(),
@@ -244,10 +240,14 @@ impl Observer {
         self.sent.contains_key(&value)
     }
 
-    /// A lossy attachment (rule A2) begins to serve clients.
+    /// A lossy attachment begins to serve clients. A2: the managers must have recorded it, because its replicas no
+    /// longer show it afterwards.
     pub(crate) fn attachment_begins_lossy(&mut self, epoch: Epoch) {
-        let result = self.record.begins_lossy(epoch);
-        self.note(result);
+        if !self.history.lossy().contains(&epoch.0) {
+            self.note(Err(format!(
+                "the lossy attachment of epoch {epoch} began before the managers recorded it"
+            )));
+        }
     }
 
     /// The managers' state of the volume has changed.
@@ -258,7 +258,6 @@ impl Observer {
         if let Some(lossy) = volume.attachment.as_ref().filter(|attachment| attachment.lossy) {
             self.history.push_lossy(lossy.epoch.0);
         }
-        self.record.volume_is(volume);
         let result = self.survivors.volume_is(volume, now);
         self.note(result);
         self.windows.volume_is(volume, now);
