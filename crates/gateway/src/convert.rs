@@ -9,7 +9,9 @@ use quoin_api::v1;
 use quoin_replication::writer::{VoterConfig, VoterHealth};
 use quoin_types::collections::HashMap;
 use quoin_types::limits::MEMBERS_MAX;
-use quoin_types::{Epoch, Generation, InstanceId, NodeId, ReplicaId, ReplicaRole, SnapshotId, VolumeId};
+use quoin_types::{
+    Epoch, Generation, InstanceId, NodeId, Purpose, ReplicaId, ReplicaRole, SnapshotId, VolumeId,
+};
 
 /// The description of a volume. `None` if the message is invalid.
 pub fn spec(volume: &v1::Volume, nodes: &[v1::NodeAddress]) -> Option<VolumeSpec> {
@@ -73,7 +75,7 @@ pub fn view(view: &v1::GatewayView) -> View {
             spec: spec(volume, &view.nodes)?,
             epoch: Epoch(attachment.epoch),
             instance: InstanceId::from_slice(&attachment.instance)?,
-            steward: attachment.steward,
+            purpose: if attachment.steward { Purpose::Steward } else { Purpose::Clients },
             lossy: attachment.lossy,
             taking: volume
                 .snapshots

@@ -23,8 +23,8 @@ pub struct ViewedVolume {
     pub epoch: Epoch,
     /// The process of this gateway that has it. An epoch belongs to one process (rule W4).
     pub instance: InstanceId,
-    /// Whether this gateway is only its steward (rule C4).
-    pub steward: bool,
+    /// What this gateway has it for.
+    pub purpose: Purpose,
     /// Whether the managers have recorded that the attachment is lossy (rule A2).
     pub lossy: bool,
     /// The snapshots to take in this attachment.
@@ -56,7 +56,9 @@ impl Core {
             }
         }
         let instance = self.instance;
-        for shown in view.volumes.iter().filter(|shown| shown.steward && shown.instance == instance) {
+        for shown in
+            view.volumes.iter().filter(|shown| shown.purpose.is_steward() && shown.instance == instance)
+        {
             let id = shown.spec.id;
             let is_known = self.stewarded.get(&id).is_some_and(|epoch| *epoch >= shown.epoch);
             if self.attachment(id).is_none() && !is_known {

@@ -167,7 +167,7 @@ fn a_snapshot_that_was_asked_for_before_the_attachment_began_is_taken() {
         spec: spec(false),
         epoch: EPOCH,
         instance: INSTANCE,
-        steward: false,
+        purpose: Purpose::Clients,
         lossy: false,
         taking: vec![SnapshotId(7)],
     };

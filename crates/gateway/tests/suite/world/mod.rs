@@ -443,7 +443,7 @@ impl World {
             spec: self.spec.clone(),
             epoch: Epoch(self.epoch),
             instance: self.core.instance(),
-            steward: false,
+            purpose: Purpose::Clients,
             lossy: true,
             taking: Vec::new(),
         };
