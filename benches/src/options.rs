@@ -12,6 +12,10 @@ pub struct Options {
     pub only: Vec<String>,
     /// The file for a picture of the measured rates.
     pub picture: Option<PathBuf>,
+    /// How long one run of sustained writes takes on what Quoin is compared with, if not as long as on Quoin.
+    pub others_seconds: Option<u32>,
+    /// For sustained writes, the operations a second to which each storage node's disk is limited.
+    pub iops: Option<u32>,
 }
 
 impl Options {
@@ -20,7 +24,8 @@ impl Options {
     /// # Errors
     /// An option is unknown, or its value is missing or wrong.
     pub fn parse(seconds: u32, rounds: usize) -> Result<Self, String> {
-        let mut options = Self { seconds, rounds, only: Vec::new(), picture: None };
+        let mut options =
+            Self { seconds, rounds, only: Vec::new(), picture: None, others_seconds: None, iops: None };
         let mut words = std::env::args().skip(1).filter(|word| word != "--bench");
         while let Some(word) = words.next() {
             let value = words.next().ok_or_else(|| format!("{word} needs a value"))?;
@@ -31,9 +36,12 @@ impl Options {
                 "--rounds" => options.rounds = number()? as usize,
                 "--only" => options.only.extend(value.split(',').map(str::to_owned)),
                 "--picture" => options.picture = Some(value.into()),
+                "--others-seconds" => options.others_seconds = Some(number()?),
+                "--iops" => options.iops = Some(number()?),
                 _ => {
                     return Err(format!(
-                        "unknown option {word}; known: --seconds N, --rounds N, --only WORDS, --picture FILE"
+                        "unknown option {word}; known: --seconds N, --rounds N, --only WORDS, --picture FILE, \
+                         --others-seconds N, --iops N"
                     ));
                 }
             }

@@ -2,21 +2,23 @@
 //! what three copies cost at the least, written directly to three files. `cargo bench -p benches --bench steady`, or
 //! `cargo xtask bench steady`.
 //!
-//! Options after `--`: `--seconds N` for one turn, `--only WORD,WORD`, `--picture FILE` for the rates over time, as SVG. `TMPDIR` names
-//! the directory to measure in; it takes some 18 GiB.
+//! docs/benchmarks.md explains the options.
 
 mod client;
 mod figures;
 mod files;
+mod others;
 mod picture;
+mod slow_disks;
 mod workload;
 
-use benches::{Options, Served, print_table};
+use benches::{Options, print_table};
 use figures::Figures;
-use files::Files;
+use others::Others;
 use picture::Chart;
 use quoin_e2e::clock::now;
 use quoin_e2e::{Dev, Nbd};
+use slow_disks::SlowDisks;
 use std::fs;
 use std::time::{Duration, Instant};
 use workload::{Client, Order, VOLUMES, WORKLOADS, Workload};
@@ -61,33 +63,22 @@ fn main() -> Result<(), String> {
     for volume in 2..=VOLUMES {
         dev.quoin(&["volume", "create", &format!("vol{volume}"), "--size", "1GiB"]).ok();
     }
-    let dir = dev.beside("others");
-    fs::create_dir(&dir).map_err(|error| format!("{}: {error}", dir.display()))?;
-    let others: Vec<Served> = (0..VOLUMES)
-        .map(|number| {
-            let path = dir.join(format!("volume-{number}"));
-            fs::File::create(&path).and_then(|file| file.set_len(BYTES)).expect("a file");
-            Served::nbdkit(&path)
-        })
-        .collect();
-    let files = Files::create(&dir);
     let quoin =
         |volume: usize| Nbd::open(dev.nbd_address(), &format!("vol{}", volume + 1)).expect("a volume");
-    let nbdkit = |volume: usize| Nbd::open(others[volume].address, "").expect("an export");
-    (0..VOLUMES).for_each(|volume| [quoin(volume), nbdkit(volume)].into_iter().for_each(fill));
+    (0..VOLUMES).map(quoin).for_each(fill);
+    // The others would not be limited, so there is nothing to compare with on slow disks.
+    let (others, _slow_disks) = match options.iops {
+        Some(iops) => (None, Some(SlowDisks::limit(&dev, iops)?)),
+        None => (Some(Others::start(&dev.beside("others"))?), None),
+    };
+    let others_span = options.others_seconds.map_or(span, |seconds| Duration::from_secs(seconds.into()));
 
     let (mut lines, mut charts) = (vec![HEADING.map(str::to_owned).to_vec()], Vec::new());
     for workload in wanted {
         let nodes_waited = waits(&dev);
-        let ours = measure(workload, span, quoin);
+        let mut measured = vec![("quoin ×3", measure(workload, span, quoin))];
         let nodes_waited = waits(&dev) - nodes_waited;
-        let theirs = measure(workload, span, nbdkit);
-        let mut measured = vec![("quoin ×3", ours), ("nbdkit", theirs)];
-        if let [client @ Client { reads_of_ten: 0, .. }] = workload.clients {
-            rustix::fs::sync();
-            let answered = files.run(*client, (now(), span));
-            measured.push(("three files", vec![Figures::of(&answered, span)]));
-        }
+        measured.extend(others.iter().flat_map(|others| others.measure(workload, others_span)));
         tell(workload, &measured, &mut lines);
         println!("storage nodes had to wait for room in their journals {nodes_waited} times");
         let over_time = |(name, mut figures): (_, Vec<Figures>)| (name, figures.swap_remove(0).over_time);
@@ -133,8 +124,9 @@ fn tell(workload: &Workload, measured: &[(&'static str, Vec<Figures>)], lines: &
         for (number, figures_of_client) in figures.iter().enumerate() {
             let client = if figures.len() > 1 { format!(", client {}", number + 1) } else { String::new() };
             let mut cells = figures_of_client.cells();
-            let beside = &measured[1].1[number];
-            cells.insert(1, format!("{:.2}", figures_of_client.per_second / beside.per_second));
+            let ratio =
+                measured.get(1).map(|(_, beside)| figures_of_client.per_second / beside[number].per_second);
+            cells.insert(1, ratio.map(|ratio| format!("{ratio:.2}")).unwrap_or_default());
             let missed =
                 if *name == "quoin ×3" { figures_of_client.missed().join(", ") } else { String::new() };
             let head = [format!("{}{client}", workload.name), (*name).to_owned()];

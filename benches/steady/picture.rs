@@ -38,6 +38,7 @@ pub(crate) fn draw(charts: &[Chart], seconds: u32) -> String {
 
 fn draw_chart(svg: &mut String, chart: &Chart, top: f64) {
     let most = chart.lines.iter().flat_map(|(_, rates)| rates).copied().fold(1.0, f64::max);
+    let step = WIDTH / chart.lines.iter().map(|(_, rates)| rates.len()).fold(1, usize::max) as f64;
     let (bottom, right) = (top + HEIGHT, LEFT + WIDTH);
     let _ = writeln!(
         svg,
@@ -48,7 +49,6 @@ fn draw_chart(svg: &mut String, chart: &Chart, top: f64) {
     );
     for (index, (name, rates)) in chart.lines.iter().enumerate().rev() {
         let colour = COLOURS[index % COLOURS.len()];
-        let step = WIDTH / rates.len().max(1) as f64;
         let point = |(at, rate): (usize, &f64)| {
             format!("{:.1},{:.1}", LEFT + (at as f64 + 0.5) * step, bottom - rate / most * HEIGHT)
         };

@@ -37,7 +37,8 @@ usage: cargo xtask <command>
   released
           builds the last release in target/released, for the tests of upgrades
   bench   runs benchmarks: `cargo xtask bench [disk|kill|micro|nbd|iscsi [--seconds N] [--rounds N] [--only WORD,WORD]]`
-          and `cargo xtask bench steady [--seconds N] [--only WORD,WORD] [--picture FILE]`, which takes 100 minutes;
+          and `cargo xtask bench steady [--seconds N] [--only WORD,WORD] [--picture FILE] [--others-seconds N]
+          [--iops N]`, which takes 100 minutes;
           `cargo xtask bench scale [NODES]` simulates the managers of a large cluster
   history checks what clients saw: `cargo xtask history check FILE`, with one JSON object per operation
   mutants checks that the simulator finds deliberate bugs: `cargo xtask mutants [--only NAME] [--seeds N]`
