@@ -302,6 +302,11 @@ impl Map for FaultyMap {
         self.inner.flush()
     }
 
+    fn write_out(&self, range: Range<u64>) -> io::Result<Duration> {
+        self.faults.check(Operation::Sync, &self.name)?;
+        self.inner.write_out(range)
+    }
+
     fn len(&self) -> u64 {
         self.inner.len()
     }

@@ -160,6 +160,11 @@ pub trait Map: Send + Sync {
     /// Makes every store that has returned durable (`msync`, then `fdatasync` for the file's blocks and length).
     fn flush(&self) -> io::Result<()>;
 
+    /// As [`File::write_out`], for the next [`Map::flush`].
+    fn write_out(&self, _range: Range<u64>) -> io::Result<Duration> {
+        Ok(Duration::ZERO)
+    }
+
     /// The length of the map in bytes.
     fn len(&self) -> u64;
 

@@ -356,6 +356,10 @@ impl Map for OsMap {
         self.file.sync_data()
     }
 
+    fn write_out(&self, range: Range<u64>) -> io::Result<Duration> {
+        write_out(&self.file, range)
+    }
+
     fn len(&self) -> u64 {
         self.read_guard().as_ref().map_or(0, |map| map.len() as u64)
     }

@@ -29,6 +29,8 @@ struct Switches {
 }
 
 const PAGE_BYTES: u64 = 4096;
+/// The most pages that the device takes in one write.
+const WRITE_PAGES_MAX: u64 = 16;
 
 /// How often, in a thousand, other users of a full filesystem take the blocks that a file frees.
 const TAKEN_PERMILLE: u64 = 200;
@@ -146,12 +148,16 @@ impl SimDisk {
         }
     }
 
-    /// How long the device needs for what was written to this range and not synced.
-    fn time_to_write(&self, name: &str, range: Range<u64>) -> Duration {
+    /// Gives the device the written pages of this range, and returns how long it needs. Neighbours take one write.
+    fn write_out(&self, name: &str, range: Range<u64>) -> Duration {
         self.with(|switches| {
-            let Some(rate) = switches.writes_per_second else { return Duration::ZERO };
-            let pages = switches.unsynced.get(name).map_or(0, |pages| pages.range(pages_of(range)).count());
-            Duration::from_secs_f64(pages as f64 / rate as f64)
+            let (Some(rate), Some(pages)) = (switches.writes_per_second, switches.unsynced.get_mut(name))
+            else {
+                return Duration::ZERO;
+            };
+            let pages: Vec<u64> = pages.extract_if(pages_of(range), |_| true).collect();
+            let writes = pages.chunk_by(|a, b| a + 1 == *b && !b.is_multiple_of(WRITE_PAGES_MAX)).count();
+            Duration::from_secs_f64(writes as f64 / rate as f64)
         })
     }
 
@@ -285,7 +291,7 @@ impl File for SimFile {
 
     fn write_out(&self, range: Range<u64>) -> io::Result<Duration> {
         self.disk.check(true)?;
-        Ok(self.disk.time_to_write(&self.name, range))
+        Ok(self.disk.write_out(&self.name, range))
     }
 
     fn allocate(&self, offset: u64, length: u64) -> io::Result<()> {
@@ -348,6 +354,11 @@ impl Map for SimMap {
         self.disk.check(true)?;
         self.disk.note_synced(&self.name);
         self.inner.flush()
+    }
+
+    fn write_out(&self, range: Range<u64>) -> io::Result<Duration> {
+        self.disk.check(true)?;
+        Ok(self.disk.write_out(&self.name, range))
     }
 
     fn len(&self) -> u64 {

@@ -1,5 +1,5 @@
-//! Applies durable records: a job brings their changes into data file and maps, and also allocates and frees space. It
-//! may run on any thread, so the engine's owner never waits for the filesystem.
+//! Applies durable records: a job stores their entries in the maps and hands their blocks to write-back. It also
+//! allocates and frees space. It may run on any thread, so the engine's owner never waits for the filesystem.
 
 use crate::engine::Engine;
 use crate::format::entry::{Cell, ENTRY_BYTES, EntryBytes, Layer, MapId};
@@ -8,25 +8,23 @@ use crate::format::{BLOCK, Salt};
 use crate::layer::{LayerChunk, LayerMap};
 use crate::map::{self, MapFile};
 use crate::pool::{self, PoolChunk};
+use crate::redo::Cost;
 use crate::room::{Allocated, allocate_some};
 use crate::slots::{Slot, SlotRun};
 use crate::task::{Task, Work};
-use crate::unsynced::Unsynced;
+use crate::write_back::{Blocks, WriteBack};
 use crate::{Error, Lsn};
 use quoin_disk::{Dir, File, Map};
 use quoin_types::collections::HashMap;
 use quoin_types::{BLOCK_BYTES, EXTENT_BYTES, ExtentIndex, ReplicaId};
 use std::collections::BTreeMap;
-use std::io::IoSlice;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// The most block data that one job writes. This limits how long its overlay entries stay.
+/// The most block data that one job takes. This limits how long its overlay entries stay.
 const APPLY_BYTES_MAX: u64 = 16 << 20;
 /// For how many dropped replicas one job looks for the slots.
 const RECLAIMED_AT_ONCE: usize = 16;
-/// How many entries that are zeroed together take as long as one that is stored by itself.
-const ZEROED_AT_ONCE: u64 = 4;
 /// How many neighbouring slots get blocks in one job: 32 MiB.
 const ALLOCATE_AHEAD: u64 = 512;
 /// The same on a filesystem that was full: 4 MiB.
@@ -63,7 +61,7 @@ pub(crate) struct Applying {
 pub(crate) struct ApplyWork {
     dir: Arc<dyn Dir>,
     data: Arc<dyn File>,
-    unsynced: Arc<Unsynced>,
+    write_back: Arc<WriteBack>,
     maps: HashMap<ReplicaId, Live>,
     pool: Arc<dyn Map>,
     salt: Salt,
@@ -113,19 +111,24 @@ impl Work for ApplyWork {
         // A failure does not matter: a write that needs a slot tries again, and reports a lack of space.
         let allocated = self.allocate.map(|run| allocate_some(&*self.data, run));
         let mut applied = Applied { allocated, ..Applied::default() };
-        let mut written = write_in_place(&*self.data, &self.records)?;
-        copy_blocks(&*self.data, &self.records, &mut written)?;
-        applied.data_bytes = written.iter().map(|place| place.end - place.start).sum();
-        self.unsynced.add(&written);
+        let blocks = &self.write_back.blocks;
+        for run in self.records.iter().flat_map(|record| record.body.runs()) {
+            blocks.put(run.byte_offset(), &run.data);
+            applied.data_bytes += run.data.len() as u64;
+        }
+        applied.data_bytes += copy_blocks(blocks, &self.records);
         for record in self.records.iter() {
             if let Some(Live { map, hides_base }) = self.maps.get(&record.replica) {
                 let mut slots = Vec::new();
                 applied.entries += store_entries(map, *hides_base, record, &mut slots);
                 applied.zeroed.extend((!slots.is_empty()).then_some((record.replica, slots)));
+                changed_extents(record).for_each(|extents| map.changed(extents, &self.write_back));
             }
         }
         for (chunk, extent, entry) in &self.kept {
             pool::store(&*self.pool, *chunk, *extent, entry);
+            let offset = chunk.entry_offset(*extent);
+            self.write_back.map_changed(None, &self.pool, offset..offset + ENTRY_BYTES as u64);
         }
         applied.entries += self.kept.len() as u64;
         for run in &self.punch {
@@ -166,43 +169,21 @@ fn store_entries(map: &MapFile, hides_base: bool, record: &Record, slots: &mut V
     }
 }
 
-/// Writes the records' block data to the slots: only the last version of each block, and neighbours together. Returns
-/// the ranges.
-fn write_in_place(data: &dyn File, records: &[Record]) -> Result<Vec<Range<u64>>, Error> {
-    let mut blocks: Vec<(u64, usize, &[u8])> = Vec::new();
-    for record in records {
-        for run in record.body.runs() {
-            let start = run.byte_offset();
-            for (index, block) in run.data.chunks(BLOCK).enumerate() {
-                blocks.push((start + index as u64 * BLOCK_BYTES, blocks.len(), block));
-            }
-        }
-    }
-    blocks.sort_unstable_by_key(|(offset, order, _)| (*offset, *order));
-    let mut last_of_each: Vec<(u64, &[u8])> = Vec::with_capacity(blocks.len());
-    for (offset, _, block) in blocks {
-        match last_of_each.last_mut() {
-            Some(last) if last.0 == offset => last.1 = block,
-            _ => last_of_each.push((offset, block)),
-        }
-    }
-    let mut written = Vec::new();
-    for neighbours in last_of_each.chunk_by(|a, b| a.0 + BLOCK_BYTES == b.0) {
-        let slices: Vec<IoSlice<'_>> = neighbours.iter().map(|(_, block)| IoSlice::new(block)).collect();
-        let start = neighbours[0].0;
-        data.write_vectored_at(&slices, start).map_err(Error::io("writing data"))?;
-        written.push(start..start + neighbours.len() as u64 * BLOCK_BYTES);
-    }
-    Ok(written)
+/// The extents whose entries in the live map the record may change.
+fn changed_extents(record: &Record) -> impl Iterator<Item = Range<u32>> {
+    let live = record.body.changes().iter().filter(|change| change.layer == Layer::LIVE);
+    let zeroed =
+        record.chunks.iter().map(|chunk| chunk * map::CHUNK_ENTRIES..(chunk + 1) * map::CHUNK_ENTRIES);
+    live.map(|change| change.extent.0..change.extent.0 + 1).chain(zeroed)
 }
 
 /// Copies blocks that extents share with snapshots, except those that these records bring. An unreadable block becomes
-/// zeros, which do not match its checksum. So it is as damaged as before.
-fn copy_blocks(data: &dyn File, records: &[Record], written: &mut Vec<Range<u64>>) -> Result<(), Error> {
+/// zeros, which do not match its checksum. So it is as damaged as before. Returns the number of bytes.
+fn copy_blocks(data: &Blocks, records: &[Record]) -> u64 {
     let copies: Vec<Copy> =
         records.iter().flat_map(|record| record.body.changes()).filter_map(ExtentChange::copy).collect();
     if copies.is_empty() {
-        return Ok(());
+        return 0;
     }
     let mut brought: HashMap<Slot, u16> = copies.iter().map(|copy| (copy.to, 0)).collect();
     for run in records.iter().flat_map(|record| record.body.runs()) {
@@ -211,7 +192,7 @@ fn copy_blocks(data: &dyn File, records: &[Record], written: &mut Vec<Range<u64>
             *mask |= blocks.fold(0, |mask, block| mask | 1 << block);
         }
     }
-    let mut buffer = vec![0; EXTENT_BYTES as usize];
+    let (mut buffer, mut copied) = (vec![0; EXTENT_BYTES as usize], 0);
     for Copy { from, to, mask } in copies {
         let wanted = mask & !brought.get(&to).copied().unwrap_or(0);
         for blocks in runs_of(wanted) {
@@ -220,35 +201,21 @@ fn copy_blocks(data: &dyn File, records: &[Record], written: &mut Vec<Range<u64>
             if data.read_at(buffer, from.byte_offset() + start).is_err() {
                 read_one_by_one(data, from.byte_offset() + start, buffer);
             }
-            let place = to.byte_offset() + start;
-            data.write_at(buffer, place).map_err(Error::io("writing data"))?;
-            written.push(place..place + length as u64);
+            data.put(to.byte_offset() + start, buffer);
+            copied += length as u64;
         }
     }
-    Ok(())
+    copied
 }
 
 /// Reads the blocks one by one, so that a bad sector affects only its own block.
-fn read_one_by_one(data: &dyn File, start: u64, buffer: &mut [u8]) {
+fn read_one_by_one(data: &Blocks, start: u64, buffer: &mut [u8]) {
     for (offset, block) in (start..).step_by(BLOCK).zip(buffer.chunks_mut(BLOCK)) {
         if let Err(error) = data.read_at(block, offset) {
             tracing::error!(%error, offset, "cannot read a block that is shared with a snapshot");
             block.fill(0);
         }
     }
-}
-
-/// How many bytes are written to apply the record, at most.
-pub(crate) fn work_bytes(record: &Record) -> u64 {
-    let copies = record.body.changes().iter().filter_map(ExtentChange::copy).count() as u64;
-    let kept = match &record.body {
-        Body::Zero { count, keep_in: Some(_), .. } => u64::from(*count),
-        _ => 0,
-    };
-    // Entries that are zeroed as a whole are read and stored together with their neighbours, which takes less time.
-    let zeroed = record.chunks.len() as u64 * u64::from(map::CHUNK_ENTRIES) / ZEROED_AT_ONCE;
-    let entries = record.body.changes().len() as u64 + kept + zeroed;
-    record.body.data_bytes() as u64 + copies * EXTENT_BYTES + entries * ENTRY_BYTES as u64
 }
 
 /// The runs of bits that are set.
@@ -285,8 +252,10 @@ impl Engine {
 
     fn begin_apply(&mut self, with_space: bool) -> Option<ApplyJob> {
         // Whoever needs room in the journal now cannot wait for the device.
-        let places_max = if with_space { self.unsynced.room() } else { usize::MAX };
-        let (through, records) = self.take_durable(places_max);
+        let (through, records) = match with_space {
+            true => self.take_durable(self.write_back.room(), self.apply_limit()),
+            false => self.take_durable(usize::MAX, u64::MAX),
+        };
         let mut work = self.work_on(Arc::new(records));
         if with_space {
             self.add_space_work(&mut work);
@@ -332,16 +301,17 @@ impl Engine {
     }
 
     /// E1: takes only durable records, in order and in whole batches, up to a limit.
-    fn take_durable(&mut self, places_max: usize) -> ((Lsn, u64), Vec<Record>) {
+    fn take_durable(&mut self, places_max: usize, position_max: u64) -> ((Lsn, u64), Vec<Record>) {
         let (mut through, mut records, mut bytes) = ((self.applied, self.applied_position), Vec::new(), 0);
         let mut places = 0;
         while bytes < APPLY_BYTES_MAX
             && places < places_max
+            && through.1 < position_max
             && let Some(end) = self.batch_ends.pop_front_if(|(lsn, _)| *lsn <= self.durable)
         {
             let count = self.pending.partition_point(|record| record.lsn <= end.0);
             records.extend(self.pending.drain(..count).inspect(|record| {
-                bytes += work_bytes(record);
+                bytes += Cost::of(record).bytes;
                 places += record.body.runs().len();
             }));
             through = end;
@@ -362,7 +332,7 @@ impl Engine {
         ApplyWork {
             dir: self.dir.clone(),
             data: self.data.clone(),
-            unsynced: self.unsynced.clone(),
+            write_back: self.write_back.clone(),
             maps,
             pool: self.pool.file().clone(),
             salt: self.salt,
@@ -423,7 +393,7 @@ impl Engine {
         let Some(through) = records.last().map(|record| record.lsn) else { return };
         for record in records {
             self.unapplied_bytes = self.unapplied_bytes.saturating_sub(record.body.data_bytes() as u64);
-            self.redo_work.applied += work_bytes(record);
+            self.redo_work.applied += Cost::of(record);
             // Replayed records were never counted.
             self.zeroing = self.zeroing.saturating_sub(usize::from(!record.chunks.is_empty()));
             let copies = record.body.changes().iter().filter_map(ExtentChange::copy).map(|copy| copy.to);
@@ -499,6 +469,6 @@ impl Engine {
         let records = Arc::new(records);
         let applied = self.work_on(records.clone()).run()?;
         self.note_applied(&records, &applied);
-        Ok(())
+        self.write_back.write_all().map_err(Error::io("writing data"))
     }
 }

@@ -7,13 +7,14 @@ use crate::map::no_space_or;
 use crate::replica::Replica;
 use crate::slots::Slot;
 use crate::task::{Task, Work};
-use crate::unsynced::Unsynced;
+use crate::write_back::Round;
 use crate::{Error, Lsn};
-use quoin_disk::{Dir, File, Map};
+use quoin_disk::{Dir, File};
 use quoin_types::ReplicaId;
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// This many freed slots are worth a checkpoint: 256 MiB. Whole extents that are written again and again then go to
 /// slots that were written before. For those, the filesystem need not allocate blocks, nor record with each sync that
@@ -40,39 +41,11 @@ pub struct CheckpointDone {
 
 pub(crate) struct CheckpointWork {
     data: Arc<dyn File>,
-    unsynced: Arc<Unsynced>,
-    /// Whether somebody waits for the space that it frees, or for its end.
-    is_urgent: bool,
-    maps: Vec<Arc<dyn Map>>,
+    /// After an error, nothing more is written (E4).
+    round: io::Result<Round>,
     dir: Option<Arc<dyn Dir>>,
     file: Arc<dyn File>,
     content: Vec<u8>,
-}
-
-/// The work that a restart would have to do again, in bytes written. A short record may cause much of it: a copy, or a
-/// long range of zeros. So this limits the time of a restart, whatever the size of the journal.
-#[derive(Default)]
-pub(crate) struct RedoWork {
-    /// The work of all records of this start.
-    pub(crate) appended: u64,
-    /// The work of those that are applied.
-    pub(crate) applied: u64,
-    /// The work of those that a checkpoint covers.
-    covered: u64,
-}
-
-/// With this much work to do again, a checkpoint is worth it. With twice as much, nothing is written before there is
-/// one.
-const REDO_BYTES_MANY: u64 = 256 << 20;
-
-impl RedoWork {
-    fn is_much(&self) -> bool {
-        self.appended - self.covered >= REDO_BYTES_MANY
-    }
-
-    pub(crate) fn is_too_much(&self) -> bool {
-        self.appended - self.covered >= 2 * REDO_BYTES_MANY
-    }
 }
 
 /// A checkpoint that is not finished. The engine keeps it, because a full journal cannot wait until somebody runs the
@@ -80,47 +53,38 @@ impl RedoWork {
 pub(crate) struct InFlight {
     number: u64,
     lsn: Lsn,
-    position: u64,
+    /// Where the journal will begin.
+    pub(crate) position: u64,
     /// The replicas in the checkpoint.
     listed: BTreeSet<ReplicaId>,
-    /// `RedoWork::applied` when it began.
-    redone: u64,
     task: Task<CheckpointWork>,
+}
+
+impl CheckpointWork {
+    fn step(&mut self) -> Option<Duration> {
+        self.round.as_mut().ok()?.step().unwrap_or_else(|error| {
+            self.round = Err(error);
+            None
+        })
+    }
 }
 
 impl Work for CheckpointWork {
     type Outcome = io::Result<()>;
 
     /// E3: first makes everything durable that the checkpoint covers, then writes the checkpoint.
-    fn run(self) -> io::Result<()> {
-        self.unsynced.write_out(&*self.data, self.is_urgent)?;
+    fn run(mut self) -> io::Result<()> {
+        while let Some(took) = self.step() {
+            self.round.iter().for_each(|round| round.rest(took));
+        }
+        self.round?;
         self.data.sync()?;
-        flush_all(&self.maps)?;
         if let Some(dir) = &self.dir {
             dir.sync()?;
         }
         self.file.write_at(&self.content, 0)?;
         self.file.sync()
     }
-}
-
-/// With more maps than this, several threads flush them. Each flush waits for a commit of the filesystem, and
-/// simultaneous ones share it.
-const MAPS_ALONE_MAX: usize = 16;
-const FLUSH_THREADS: usize = 8;
-
-fn flush_all(maps: &[Arc<dyn Map>]) -> io::Result<()> {
-    if maps.len() <= MAPS_ALONE_MAX {
-        return maps.iter().try_for_each(|map| map.flush());
-    }
-    std::thread::scope(|scope| {
-        let share = maps.len().div_ceil(FLUSH_THREADS);
-        let flush = |maps: &[Arc<dyn Map>]| maps.iter().try_for_each(|map| map.flush());
-        let threads: Vec<_> = maps.chunks(share).map(|maps| scope.spawn(move || flush(maps))).collect();
-        // If a thread panicked, its maps may not be flushed.
-        let joined = threads.into_iter().map(|thread| thread.join());
-        joined.into_iter().try_for_each(|result| result.unwrap_or_else(|_| Err(io::ErrorKind::Other.into())))
-    })
 }
 
 /// These replicas and all that they are clones of, directly or indirectly, dropped or not.
@@ -139,6 +103,12 @@ pub(crate) fn needed(
 }
 
 impl CheckpointJob {
+    /// Writes the next few blocks, and returns how long the device took; `None` if only [`CheckpointJob::run`] is left.
+    /// That takes all steps by itself. Simulations take them one by one, so that other things happen in between.
+    pub fn step(&self) -> Option<Duration> {
+        self.task.advance(CheckpointWork::step).flatten()
+    }
+
     /// Writes the checkpoint, and waits until the device has it.
     pub fn run(self) -> CheckpointDone {
         self.task.run();
@@ -168,7 +138,7 @@ impl Engine {
                 })
         };
         let is_urgent = force || self.redo_work.is_much() || (space_is_short && slots_wait());
-        if !is_urgent && !journal_is_worth_it && !self.unsynced.is_much() && !many_wait {
+        if !is_urgent && !journal_is_worth_it && !self.write_back.is_much() && !many_wait {
             return None;
         }
         match self.begin_checkpoint(is_urgent) {
@@ -180,11 +150,11 @@ impl Engine {
         }
     }
 
-    /// How many bytes in the journal are worth a checkpoint: an eighth to a quarter of its size. So there is little to
+    /// How many bytes in the journal are worth a checkpoint: an eighth to a quarter of its span. So there is little to
     /// sync at once, and the journal has room for new records meanwhile. The number differs between disks and between
     /// checkpoints, so that copies with the same writes do not all sync at the same moment.
     fn checkpoint_after(&self) -> u64 {
-        let eighth = self.journal.ring().bytes() / 8;
+        let eighth = self.journal_span() / 8;
         let mut hasher = crc32fast::Hasher::new();
         hasher.update(&self.identity.disk.0);
         hasher.update(&self.checkpoint_number.to_le_bytes());
@@ -198,25 +168,18 @@ impl Engine {
         let content = checkpoint.encode(self.salt);
         self.with_blocks(|engine| engine.make_checkpoints_fit(content.len() as u64))?;
         let maps = self.replicas.values_mut().filter_map(|replica| replica.map.take_dirty());
+        let maps = maps.chain(self.pool.take_dirty()).collect();
         let work = CheckpointWork {
             data: self.data.clone(),
-            unsynced: self.unsynced.clone(),
-            is_urgent,
-            maps: maps.chain(self.pool.take_dirty()).collect(),
+            round: Ok(Round::begin(self.write_back.clone(), maps, is_urgent)),
             dir: std::mem::take(&mut self.names_changed).then(|| self.dir.clone()),
             file: self.checkpoint_files[(number % 2) as usize].clone(),
             content,
         };
         let task = Task::new(work);
+        self.redo_work.checkpoint_begins();
         let (lsn, position) = (self.applied, self.applied_position);
-        self.checkpoint_in_flight = Some(InFlight {
-            number,
-            lsn,
-            position,
-            listed,
-            redone: self.redo_work.applied,
-            task: task.clone(),
-        });
+        self.checkpoint_in_flight = Some(InFlight { number, lsn, position, listed, task: task.clone() });
         Ok(CheckpointJob { number, task })
     }
 
@@ -265,20 +228,20 @@ impl Engine {
     fn harvest_checkpoint(&mut self) -> Result<(), Error> {
         let Some(in_flight) = self.checkpoint_in_flight.take() else { return Ok(()) };
         // If it is still running, the engine waits for it now.
-        self.unsynced.set_backlog(1.0);
+        self.write_back.set_backlog(1.0);
         if let Some(Err(error)) = in_flight.task.harvest() {
             return Err(self.poison(Error::io("writing a checkpoint")(error)));
         }
         self.checkpoint_number = in_flight.number;
         self.checkpoint_lsn = in_flight.lsn;
-        self.redo_work.covered = in_flight.redone;
+        self.redo_work.checkpoint_ends();
         for (id, replica) in &mut self.replicas {
             replica.listed = in_flight.listed.contains(id);
         }
         self.statistics.checkpoints += 1;
         self.journal.recycle(in_flight.position);
         self.free_slots(in_flight.lsn);
-        self.unsynced.set_backlog(self.backlog());
+        self.write_back.set_backlog(self.backlog());
         Ok(())
     }
 

@@ -5,8 +5,8 @@
 //! [`crate::ApplyJob`] brings them into data file and maps, and a [`crate::CheckpointJob`] makes the journal and freed
 //! slots usable again. Each operation has its own file.
 
-use crate::apply::{Applying, work_bytes};
-use crate::checkpoint::{InFlight, RedoWork};
+use crate::apply::Applying;
+use crate::checkpoint::InFlight;
 use crate::format::Salt;
 use crate::format::entry::{Cell, Entry, MapId};
 use crate::format::record::{Body, ExtentChange, Record};
@@ -15,11 +15,12 @@ use crate::journal::Journal;
 use crate::map::no_space_or;
 use crate::place::Placements;
 use crate::pool::{Pool, PoolChunk};
+use crate::redo::{Cost, RedoWork};
 use crate::replica::Replica;
 use crate::room::Growth;
 use crate::slot_data::SlotData;
 use crate::slots::{Slot, SlotRun, Slots};
-use crate::unsynced::Unsynced;
+use crate::write_back::WriteBack;
 use crate::write_through::UnderWay;
 use crate::{Error, Identity, Lsn, Space, Statistics};
 use bytes::Bytes;
@@ -40,8 +41,9 @@ pub struct Engine {
     pub(crate) starts: Starts,
     pub(crate) starts_file: Arc<dyn File>,
     pub(crate) checkpoint_files: [Arc<dyn File>; 2],
+    /// The data file. It lacks the blocks that `write_back` still holds, so reads go through that.
     pub(crate) data: Arc<dyn File>,
-    pub(crate) unsynced: Arc<Unsynced>,
+    pub(crate) write_back: Arc<WriteBack>,
     pub(crate) journal: Journal,
     pub(crate) slots: Slots,
     pub(crate) reserve_slots: u64,
@@ -64,7 +66,7 @@ pub struct Engine {
     pub(crate) sync_under_way: bool,
     /// The batch that this sync writes itself, if any.
     pub(crate) write_through: Option<UnderWay>,
-    /// Every record up to here is in data file and maps (E1: never above `durable`).
+    /// Every record up to here is in the maps, and its data with write-back or in the data file (E1: never above `durable`).
     pub(crate) applied: Lsn,
     /// Where the first batch after `applied` begins.
     pub(crate) applied_position: u64,
@@ -163,7 +165,7 @@ impl Engine {
         self.durable
     }
 
-    /// Everything up to here is in data file and maps.
+    /// Everything up to here is applied, so the next checkpoint covers it.
     pub fn applied(&self) -> Lsn {
         self.applied
     }
@@ -222,7 +224,7 @@ impl Engine {
         self.measure_growth();
     }
 
-    /// Bytes of block data that are in the journal, but not in their place yet. They are also in memory.
+    /// Bytes of block data that are in the journal, but not applied yet. They are also in memory.
     pub fn unapplied_bytes(&self) -> u64 {
         self.unapplied_bytes
     }
@@ -404,7 +406,7 @@ impl Engine {
         }
         self.freed.extend(effects.freed.into_iter().map(|slot| (lsn, slot)));
         self.unapplied_bytes += record.body.data_bytes() as u64;
-        self.redo_work.appended += work_bytes(&record);
+        self.redo_work.appended += Cost::of(&record);
         self.pending.push_back(record);
         lsn
     }

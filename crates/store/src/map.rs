@@ -8,6 +8,7 @@ use crate::format::entry::{Cell, ENTRY_BYTES, Entry, EntryBytes, MapId};
 use crate::format::{BLOCK, FORMAT_VERSION, Salt, check_version};
 use crate::pool::empty_chunk;
 use crate::slots::Slot;
+use crate::write_back::WriteBack;
 use quoin_disk::{Dir, File, Map};
 use quoin_types::{EXTENT_BYTES, ExtentIndex, ReplicaId, Seq, Version};
 use std::ops::Range;
@@ -322,6 +323,12 @@ impl MapFile {
                 }
             }
         }
+    }
+
+    /// Tells write-back that the entries of these extents have changed.
+    pub(crate) fn changed(&self, extents: Range<u32>, write_back: &WriteBack) {
+        let bytes = Self::offset(ExtentIndex(extents.start))..Self::offset(ExtentIndex(extents.end));
+        write_back.map_changed(Some(self.replica), &self.map, bytes);
     }
 
     fn offset(extent: ExtentIndex) -> u64 {

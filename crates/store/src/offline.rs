@@ -11,6 +11,7 @@ use crate::replayed::{Piece, Replayed, ReplayedDisk};
 use crate::report::{Part, Problem, Progress, Report};
 use crate::scrub::harm_of_blocks;
 use crate::slots::Slots;
+use crate::write_back::Blocks;
 use crate::{Damage, Error, Harm, Identity, map, pool, recover, tail};
 use quoin_disk::{Dir, File, Lock, OpenMode};
 use quoin_types::{EXTENT_BYTES, ExtentIndex, ReplicaId};
@@ -205,7 +206,7 @@ impl Offline {
             report.blocks += blocks;
             report.verified_bytes += blocks * BLOCK as u64;
             let on_disk = !entry.zero_mask & !entry.slot.map_or(0, |slot| all.unapplied(slot));
-            if let Some(harm) = harm_of_blocks(&*self.data, extent, &entry, on_disk) {
+            if let Some(harm) = harm_of_blocks(&Blocks::new(self.data.clone()), extent, &entry, on_disk) {
                 report.problems.push(Problem::new(Part::Data, damage(Some(entry.version), harm)));
             }
         }

@@ -1,6 +1,5 @@
 //! Formats, opens and shuts down a disk.
 
-use crate::checkpoint::RedoWork;
 use crate::engine::Engine;
 use crate::format::checkpoint::{self, Checkpoint, Geometry};
 use crate::format::starts::{self, Starts};
@@ -8,10 +7,12 @@ use crate::format::{BLOCK, Salt, superblock};
 use crate::journal::{Journal, Ring, file_name};
 use crate::place::Placements;
 use crate::pool::Pool;
+use crate::redo::RedoWork;
 use crate::resize::reserve_slots;
 use crate::room::Growth;
 use crate::slot_data::SlotData;
 use crate::slots::Slots;
+use crate::write_back::WriteBack;
 use crate::{Error, Identity, Opened, Options, Statistics, Unopened, map, recover};
 use bytes::Bytes;
 use quoin_disk::{Dir, File, Lock, OpenMode};
@@ -148,8 +149,8 @@ impl Engine {
             starts,
             starts_file,
             checkpoint_files: [file(checkpoint::file_name(0))?, file(checkpoint::file_name(1))?],
+            write_back: Arc::new(WriteBack::new(data.clone())),
             data,
-            unsynced: Arc::default(),
             journal: Journal::new(ring, salt, count, checkpoint.lsn, checkpoint.position),
             slots,
             reserve_slots,

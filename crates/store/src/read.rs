@@ -7,8 +7,8 @@ use crate::format::entry::Entry;
 use crate::slot_data::Source;
 use crate::view::View;
 use crate::write::parts;
+use crate::write_back::Blocks;
 use bytes::Bytes;
-use quoin_disk::File;
 use quoin_os::landing::{Chunk, Landing};
 use quoin_types::limits::READ_BYTES_MAX;
 use quoin_types::{BLOCK_BYTES, BlockIndex, ExtentIndex, ReplicaId, Version};
@@ -32,7 +32,7 @@ pub struct ReadPlan {
     length: u64,
     /// Whether to leave out blocks of zeros.
     compact: bool,
-    file: Arc<dyn File>,
+    file: Arc<Blocks>,
     /// E2: while this is held, no slot that the plan uses is used again.
     _epoch: Arc<()>,
     parts: Vec<Part>,
@@ -142,13 +142,13 @@ impl ReadPlan {
         self.fetch(|file, buffer, offset| file.read_at(buffer, offset).map(|()| true));
     }
 
-    fn fetch(&mut self, read: impl Fn(&dyn File, &mut [u8], u64) -> io::Result<bool>) {
+    fn fetch(&mut self, read: impl Fn(&Blocks, &mut [u8], u64) -> io::Result<bool>) {
         if !matches!(self.state, Progress::Planned) {
             return;
         }
         let buffer = self.content.buffer();
         for fetch in &self.fetches {
-            match read(&*self.file, &mut buffer[fetch.target.clone()], fetch.file_offset) {
+            match read(&self.file, &mut buffer[fetch.target.clone()], fetch.file_offset) {
                 Ok(true) => {}
                 Ok(false) => return,
                 Err(error) => {
@@ -208,7 +208,7 @@ impl Engine {
             offset,
             length,
             compact,
-            file: self.data.clone(),
+            file: self.write_back.blocks.clone(),
             _epoch: self.read_epoch.clone(),
             parts: Vec::new(),
             content: Content::Shared(Bytes::new()),

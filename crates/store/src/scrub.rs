@@ -6,7 +6,7 @@ use crate::engine::Engine;
 use crate::format::BLOCK;
 use crate::format::entry::{Cell, ENTRY_BYTES, Entry, Layer, MapId};
 use crate::pool::CHUNK_ENTRIES;
-use quoin_disk::File;
+use crate::write_back::Blocks;
 use quoin_types::{BlockIndex, EXTENT_BYTES, ExtentIndex, ReplicaId, SnapshotId, Version};
 use std::fmt;
 use std::sync::Arc;
@@ -30,7 +30,7 @@ impl Scrub {
 
 /// A step of a scrub. Run it on any thread, then pass it to [`Engine::finish_scrub`]. It may be dropped at any time.
 pub struct ScrubJob {
-    data: Arc<dyn File>,
+    data: Arc<Blocks>,
     /// E2: while this is held, no slot that the step reads is used again.
     _epoch: Arc<()>,
     extents: Vec<(MapId, ExtentIndex, Entry)>,
@@ -119,19 +119,19 @@ impl ScrubJob {
     /// Reads the data from the device, not only from the page cache, and verifies it.
     pub fn run(&mut self) {
         for (map, extent, entry) in std::mem::take(&mut self.extents) {
-            self.suspects.extend(harm_of(&*self.data, extent, &entry).map(|harm| (map, extent, entry, harm)));
+            self.suspects.extend(harm_of(&self.data, extent, &entry).map(|harm| (map, extent, entry, harm)));
         }
     }
 }
 
-fn harm_of(data: &dyn File, extent: ExtentIndex, entry: &Entry) -> Option<Harm> {
+fn harm_of(data: &Blocks, extent: ExtentIndex, entry: &Entry) -> Option<Harm> {
     // If this fails, the data in the cache is verified, which is better than nothing.
-    let _ = entry.slot.map(|slot| data.drop_cached(slot.byte_offset(), EXTENT_BYTES));
+    let _ = entry.slot.map(|slot| data.file().drop_cached(slot.byte_offset(), EXTENT_BYTES));
     harm_of_blocks(data, extent, entry, !entry.zero_mask)
 }
 
 /// The first damage in these blocks of an extent.
-pub(crate) fn harm_of_blocks(data: &dyn File, extent: ExtentIndex, entry: &Entry, mask: u16) -> Option<Harm> {
+pub(crate) fn harm_of_blocks(data: &Blocks, extent: ExtentIndex, entry: &Entry, mask: u16) -> Option<Harm> {
     let slot = entry.slot?;
     let mut buffer = [0; BLOCK];
     for block in (0..16).filter(|block| mask >> block & 1 == 1) {
@@ -149,7 +149,7 @@ impl Engine {
     /// Plans the next step: extents of about `budget_bytes` of map and data together. `None` at the end of a lap.
     pub fn start_scrub(&mut self, scrub: &mut Scrub, budget_bytes: u64) -> Option<ScrubJob> {
         let mut job = ScrubJob {
-            data: self.data.clone(),
+            data: self.write_back.blocks.clone(),
             _epoch: self.read_epoch.clone(),
             extents: Vec::new(),
             found: Vec::new(),

@@ -1,4 +1,4 @@
-//! Data that is not in its slots yet (E1). Reads look here before they use the data file.
+//! Data that is not applied yet (E1). Reads look here before they use write-back and the data file.
 
 use crate::Lsn;
 use crate::format::BLOCK;
@@ -45,7 +45,7 @@ impl SlotData {
         self.slots.entry(slot).or_default().copy = Some((lsn, from));
     }
 
-    /// Data for the slot up to `lsn` is in the data file now.
+    /// Data for the slot up to `lsn` is applied now.
     pub(crate) fn applied(&mut self, lsn: Lsn, slot: Slot) {
         let Some(waiting) = self.slots.get_mut(&slot) else { return };
         waiting.copy = waiting.copy.filter(|(copied_by, _)| *copied_by > lsn);

@@ -9,7 +9,7 @@ use std::io;
 use std::sync::Arc;
 
 /// The most block data that may wait in memory to be applied.
-const UNAPPLIED_BYTES_MAX: u64 = 64 << 20;
+const UNAPPLIED_BYTES_MAX: u64 = 128 << 20;
 
 /// A sync of the journal's files, and of data placed outside of them. Run it on any thread, then pass the result to
 /// [`Engine::finish_sync`]. The engine starts no other sync before.
@@ -72,7 +72,7 @@ impl Engine {
         let last = self.journal.written();
         self.update_accepted();
         self.batch_ends.push_back((last, self.journal.head()));
-        self.unsynced.set_backlog(self.backlog());
+        self.write_back.set_backlog(self.backlog());
         Ok(last)
     }
 
@@ -105,11 +105,28 @@ impl Engine {
         UNAPPLIED_BYTES_MAX * if self.zeroing > 0 { 4 } else { 1 }
     }
 
-    /// How full the journal is, or the memory for unapplied data, whichever is fuller. At 1, nothing can be written
-    /// until other jobs have made room.
+    /// How much of the journal is meant to be used. A larger one would fill the memory for unapplied data first.
+    pub(crate) fn journal_span(&self) -> u64 {
+        self.journal.ring().bytes().min(self.unapplied_bytes_max() / 2 * 3)
+    }
+
+    /// How far write-back is behind. At 1, there may be no room for more until a checkpoint ends.
+    ///
+    /// A checkpoint frees its part of the journal all at once. A pace that followed that would alternate between
+    /// bursts and pauses. So the part counts as free as far as it is written back, and a third of the journal is set
+    /// aside for the difference.
     pub fn backlog(&self) -> f64 {
-        let journal = self.journal.used() as f64 / self.journal.ring().bytes() as f64;
-        journal.max(self.unapplied_bytes as f64 / self.unapplied_bytes_max() as f64)
+        let used = self.journal.used();
+        let covered =
+            self.checkpoint_in_flight.as_ref().map_or(0, |it| used - (self.journal.head() - it.position));
+        let progress = self.write_back.progress();
+        let left = used as f64 - covered as f64 * progress;
+        (left / (self.journal_span() / 3 * 2) as f64).max(self.redo_work.backlog(progress))
+    }
+
+    /// Up to which journal position records may be applied, so that the next checkpoint covers only that third.
+    pub(crate) fn apply_limit(&self) -> u64 {
+        self.checkpoint_in_flight.as_ref().map_or(u64::MAX, |it| it.position + self.journal_span() / 3)
     }
 
     /// Whether [`Engine::submit`] would have to wait for the device now, but not after the jobs under way and a

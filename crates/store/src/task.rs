@@ -42,6 +42,14 @@ impl<W: Work> Task<W> {
         };
     }
 
+    /// Does a part of the work; `None` if all of it is done already.
+    pub(crate) fn advance<T>(&self, step: impl FnOnce(&mut W) -> T) -> Option<T> {
+        match &mut *self.0.lock().unwrap_or_else(PoisonError::into_inner) {
+            Progress::Ready(work) => Some(step(work)),
+            Progress::Done(_) | Progress::Harvested => None,
+        }
+    }
+
     /// As [`Task::run`], and passes the result to `look`; `None` if it was already taken.
     pub(crate) fn run_and<T>(&self, look: impl FnOnce(Option<&W::Outcome>) -> T) -> T {
         self.run();

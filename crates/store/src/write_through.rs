@@ -47,7 +47,7 @@ impl Engine {
         self.statistics.batches += 1;
         self.statistics.journal_bytes += batch.bytes();
         self.batch_ends.push_back((lsn, self.journal.head()));
-        self.unsynced.set_backlog(self.backlog());
+        self.write_back.set_backlog(self.backlog());
         let task = Task::new(WriteThrough(batch));
         self.write_through = Some(UnderWay { before, task: task.clone() });
         self.sync_under_way = true;

@@ -729,6 +729,14 @@ impl World {
         if process.hung_until > self.now {
             return self.queue.push(process.hung_until, Event::Job { node: index, incarnation, number });
         }
+        // Anything may happen between two steps of a checkpoint.
+        if let Some(Job::Checkpoint(job)) = process.volatile.jobs.get(&number)
+            && let Some(took) = job.step()
+        {
+            let next = self.now + self.setup.disk_latency + took.as_nanos() as Nanos;
+            process.volatile.lanes.insert(Lane::Checkpoint, next);
+            return self.queue.push(next, Event::Job { node: index, incarnation, number });
+        }
         let Some(job) = process.volatile.jobs.remove(&number) else { return };
         self.node_event(index, |node, now| match job {
             Job::Place(job) => node.on_placed(job.run(), now),
@@ -751,8 +759,8 @@ impl World {
     pub(crate) const TWO_CHECKPOINTS: Nanos = 34 * SECOND;
 }
 
-/// How long a disk that does only `rate` writes a second needs for a job. The journal's pages are one write; a checkpoint
-/// writes everything else, a few pages at a time, so that syncs wait for those only.
+/// How long a disk that does only `rate` writes a second needs for a job. The journal's pages are one write. A checkpoint
+/// begins with the maps, and then writes a few blocks in each step, so that syncs wait for those only.
 fn device_time(process: &NodeProcess, lane: Lane, now: Nanos, rate: u64) -> Nanos {
     let has_checkpoint = process.volatile.lanes.get(&Lane::Checkpoint).is_some_and(|end| *end > now);
     let writes = match lane {

@@ -7,7 +7,7 @@ use quoin_types::Moment;
 use std::time::Duration;
 
 /// Up to this backlog ([`quoin_store::Engine::backlog`]), no batch waits.
-const FREE: f64 = 0.6;
+const FREE: f64 = 0.7;
 /// How long a batch waits for a journal that is nearly full.
 const PAUSE_MAX: Duration = Duration::from_millis(100);
 
@@ -46,7 +46,7 @@ impl Pace {
 /// The pause after a batch. It rises slowly at first, because the disk is usually only a little behind.
 fn pause(backlog: f64) -> Duration {
     let over = ((backlog - FREE) / (1.0 - FREE)).clamp(0.0, 1.0);
-    PAUSE_MAX.mul_f64(over * over)
+    PAUSE_MAX.mul_f64(over.powi(4))
 }
 
 #[cfg(test)]
@@ -55,8 +55,8 @@ mod tests {
 
     #[test]
     fn the_fuller_the_journal_the_longer_the_pause() {
-        let pauses = [0.0, 0.6, 0.7, 0.8, 0.9, 1.0, 3.0].map(|backlog| pause(backlog).as_millis());
-        assert_eq!(pauses, [0, 0, 6, 25, 56, 100, 100]);
+        let pauses = [0.0, 0.7, 0.8, 0.85, 0.9, 0.95, 1.0, 3.0].map(|backlog| pause(backlog).as_millis());
+        assert_eq!(pauses, [0, 0, 1, 6, 19, 48, 100, 100]);
     }
 
     #[test]
@@ -65,9 +65,9 @@ mod tests {
         let mut pace = Pace::default();
         pace.wrote(after(1000));
         assert!(pace.allows(false, 0.5, after(1000)));
-        assert!(!pace.allows(false, 0.8, after(1010)) && !pace.allows(false, 0.8, after(1011)));
-        assert_eq!((pace.due(), pace.held), (Some(after(1025)), 1));
-        assert!(pace.allows(false, 0.8, after(1025)) && pace.due().is_none());
+        assert!(!pace.allows(false, 0.9, after(1010)) && !pace.allows(false, 0.9, after(1011)));
+        assert_eq!((pace.due(), pace.held), (Some(after(1000) + pause(0.9)), 1));
+        assert!(pace.allows(false, 0.9, after(1025)) && pace.due().is_none());
         pace.wrote(after(1025));
         assert!(!pace.allows(false, 1.0, after(1025)) && pace.allows(false, 0.1, after(1026)));
         assert!(!pace.allows(true, 0.1, after(1027)) && pace.due().is_none());

@@ -204,7 +204,10 @@ fn no_byte_changes_in_place_before_its_record_is_durable() {
     assert!(before == (bytes_of(&dir, "data"), bytes_of(&dir, "map.1")));
     engine.finish_sync(done).unwrap();
     apply(&mut engine);
-    assert!(before.0 != bytes_of(&dir, "data") && before.1 != bytes_of(&dir, "map.1"));
+    assert!(before.0 == bytes_of(&dir, "data") && before.1 != bytes_of(&dir, "map.1"));
+    assert_eq!(read(&mut engine, ONE, 0, 2), [2, 3]);
+    checkpoint(&mut engine);
+    assert!(before.0 != bytes_of(&dir, "data"));
     assert_eq!(read(&mut engine, ONE, 0, 2), [2, 3]);
 }
 
@@ -238,17 +241,17 @@ fn a_checkpoint_does_not_cover_what_is_not_applied() {
 fn a_commit_applies_data_that_would_fill_the_memory() {
     let dir = MemDir::new();
     format(&dir, 64);
-    let options = Options { journal_file_bytes: 32 << 20, journal_files: 4, reserve_bytes: 0 };
+    let options = Options { journal_file_bytes: 64 << 20, journal_files: 4, reserve_bytes: 0 };
     let (mut engine, _) = Engine::open(Arc::new(dir.clone()), None, BootId([1; 16]), options).unwrap();
     engine.create_replica(ONE, 64 * EXTENT, Bytes::new()).unwrap();
-    for seq in 1..=1200 {
+    for seq in 1..=2400 {
         write(&mut engine, ONE, seq, seq % 60 * 16 + 1, &[seq; 15]).unwrap();
         engine.commit().unwrap();
     }
     assert_eq!((engine.statistics().overlay_full, engine.statistics().journal_full), (1, 0));
-    assert!(engine.applied() > Lsn(1000));
+    assert!(engine.applied() > Lsn(2000));
     let (_, mut engine, _) = reopen(&dir);
-    for seq in 1141..=1200 {
+    for seq in 2341..=2400 {
         assert_eq!(read(&mut engine, ONE, seq % 60 * 16, 3), [0, seq, seq]);
     }
 }
@@ -555,7 +558,7 @@ fn a_full_disk_stays_healthy_and_comes_back() {
 fn bit_rot_in_data_is_found_and_repaired() {
     let (dir, mut engine) = disk(8);
     write(&mut engine, ONE, 1, 0, &[1, 2, 3]).unwrap();
-    sync(&mut engine);
+    checkpoint(&mut engine);
     damage(&dir, "data", 4096 + 100);
     assert_eq!(try_read(&mut engine, ONE, 0, 3), Err(1));
     assert_eq!(read(&mut engine, ONE, 2, 1), [3]);
@@ -565,6 +568,8 @@ fn bit_rot_in_data_is_found_and_repaired() {
     engine.put_extent(ONE, ExtentIndex(0), Seq(1), !2, &checksums, !2, data).unwrap();
     assert_eq!(read(&mut engine, ONE, 0, 3), [1, 2, 3]);
     sync(&mut engine);
+    assert_eq!(read(&mut engine, ONE, 0, 3), [1, 2, 3]);
+    checkpoint(&mut engine);
     assert_eq!(read(&mut engine, ONE, 0, 3), [1, 2, 3]);
 }
 

@@ -15,5 +15,6 @@ mod placed;
 mod room;
 mod scrub;
 mod twin;
+mod write_back;
 mod write_through;
 mod zeroes;

@@ -147,6 +147,8 @@ fn a_block_of_a_later_record_is_not_damage() {
     write(&mut engine, ONE, 2, 3, &[2, 2]).unwrap();
     sync_only(&mut engine);
     apply(&mut engine);
+    let unfinished = engine.start_checkpoint(true).unwrap();
+    while unfinished.step().is_some() {}
     let at = find(&dir, 2);
     // No later batch reports all of this as durable, so recovery has to check it.
     let expected = [[1; 3].as_slice(), &[2; 2], &[1; 11]].concat();

@@ -32,6 +32,7 @@ enum Op {
     StartApply,
     FinishApply,
     StartCheckpoint,
+    StepCheckpoint,
     FinishCheckpoint,
     PlanRead { id: u64, snapshot: Option<u64>, block: u64, count: u64 },
     FinishRead,
@@ -69,6 +70,7 @@ fn ops() -> impl Strategy<Value = Op> {
         5 => Just(Op::StartApply),
         5 => Just(Op::FinishApply),
         2 => Just(Op::StartCheckpoint),
+        2 => Just(Op::StepCheckpoint),
         2 => Just(Op::FinishCheckpoint),
         4 => (id.clone(), proptest::option::of(1..5u64), block, 1..40u64)
             .prop_map(|(id, snapshot, block, count)| Op::PlanRead { id, snapshot, block, count }),
@@ -303,6 +305,9 @@ impl World {
             }
             Op::StartCheckpoint => {
                 self.checkpoint = self.checkpoint.take().or_else(|| self.engine.start_checkpoint(true));
+            }
+            Op::StepCheckpoint => {
+                self.checkpoint.as_ref().and_then(CheckpointJob::step);
             }
             Op::FinishCheckpoint => {
                 if let Some(job) = self.checkpoint.take() {

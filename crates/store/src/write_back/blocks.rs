@@ -1,0 +1,128 @@
+//! Holds applied blocks in memory until a checkpoint writes them to the data file.
+//!
+//! The page cache could hold them, too. But then every sync of the data file would write all of them at once, while
+//! clients wait, and a checkpoint could not leave out those that are applied after it has begun.
+
+use crate::format::BLOCK;
+use quoin_disk::File;
+use quoin_types::{BLOCK_BYTES, EXTENT_BYTES};
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+/// A block's offset in the data file, and its content.
+pub(super) type Block = (u64, Arc<[u8]>);
+
+/// The data file as it is with all applied records. Any thread may use it.
+pub(crate) struct Blocks {
+    file: Arc<dyn File>,
+    held: Mutex<Held>,
+}
+
+#[derive(Default)]
+struct Held {
+    /// What the checkpoint under way has yet to write.
+    writing: BTreeMap<u64, Arc<[u8]>>,
+    /// What the next one will write.
+    newer: BTreeMap<u64, Arc<[u8]>>,
+    /// In how many slots these are.
+    newer_slots: usize,
+}
+
+impl Blocks {
+    pub(crate) fn new(file: Arc<dyn File>) -> Self {
+        Self { file, held: Mutex::default() }
+    }
+
+    /// The file itself, without the blocks in memory.
+    pub(crate) fn file(&self) -> &dyn File {
+        &*self.file
+    }
+
+    /// Takes whole blocks of a durable record (E1). They are copied, so that they do not keep a larger buffer alive.
+    pub(crate) fn put(&self, offset: u64, data: &[u8]) {
+        for (offset, block) in (offset..).step_by(BLOCK).zip(data.chunks(BLOCK)) {
+            let (block, slot) = (Arc::from(block), offset - offset % EXTENT_BYTES);
+            let mut held = self.held();
+            held.newer_slots += usize::from(held.newer.range(slot..slot + EXTENT_BYTES).next().is_none());
+            held.newer.insert(offset, block);
+        }
+    }
+
+    /// As [`File::read_at`], for whole blocks.
+    pub(crate) fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+        self.read(buffer, offset, |part, offset| self.file.read_at(part, offset).map(|()| true)).map(drop)
+    }
+
+    /// As [`File::read_cached_at`], for whole blocks.
+    pub(crate) fn read_cached_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<bool> {
+        self.read(buffer, offset, |part, offset| self.file.read_cached_at(part, offset))
+    }
+
+    /// Looks in memory first: a block leaves it only when the file has it.
+    fn read(
+        &self,
+        buffer: &mut [u8],
+        offset: u64,
+        from_file: impl Fn(&mut [u8], u64) -> io::Result<bool>,
+    ) -> io::Result<bool> {
+        let mut done = 0;
+        for (at, block) in self.find(offset, buffer.len() as u64) {
+            let start = (at - offset) as usize;
+            if done < start && !from_file(&mut buffer[done..start], offset + done as u64)? {
+                return Ok(false);
+            }
+            done = start + BLOCK;
+            buffer[start..done].copy_from_slice(&block);
+        }
+        Ok(done == buffer.len() || from_file(&mut buffer[done..], offset + done as u64)?)
+    }
+
+    /// The newest version of each block of the range that is in memory.
+    fn find(&self, offset: u64, length: u64) -> BTreeMap<u64, Arc<[u8]>> {
+        let (held, mut found) = (self.held(), BTreeMap::new());
+        for blocks in [&held.writing, &held.newer] {
+            found.extend(blocks.range(offset..offset + length).map(|(at, block)| (*at, block.clone())));
+        }
+        found
+    }
+
+    /// How many slots the next checkpoint has to write to, and how many bytes.
+    pub(super) fn waiting(&self) -> (usize, u64) {
+        let held = self.held();
+        (held.newer_slots, held.newer.len() as u64 * BLOCK_BYTES)
+    }
+
+    /// Gives all blocks to a checkpoint, and returns in how many slots they are.
+    pub(super) fn begin_writing(&self) -> usize {
+        let held = &mut *self.held();
+        held.writing.append(&mut held.newer);
+        std::mem::take(&mut held.newer_slots)
+    }
+
+    /// The checkpoint's next blocks, by slot and in order: those of this many slots, or about this many bytes.
+    pub(super) fn next_to_write(&self, slots_max: usize, bytes_max: u64) -> Vec<Vec<Block>> {
+        let mut slots: Vec<Vec<Block>> = Vec::new();
+        for (count, (offset, block)) in self.held().writing.iter().enumerate() {
+            let is_full = slots.len() == slots_max || count as u64 * BLOCK_BYTES >= bytes_max;
+            match slots.last_mut() {
+                Some(slot) if slot[0].0 / EXTENT_BYTES == offset / EXTENT_BYTES => {
+                    slot.push((*offset, block.clone()));
+                }
+                _ if is_full => break,
+                _ => slots.push(vec![(*offset, block.clone())]),
+            }
+        }
+        slots
+    }
+
+    /// The file has the checkpoint's blocks before this offset.
+    pub(super) fn written_before(&self, offset: u64) {
+        let mut held = self.held();
+        held.writing = held.writing.split_off(&offset);
+    }
+
+    fn held(&self) -> MutexGuard<'_, Held> {
+        self.held.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,140 @@
+//! Write-back: what a checkpoint writes before it syncs, and at which pace.
+//!
+//! Each checkpoint makes one [`Round`] over what was applied before it began, in the order of the files and in small
+//! groups. So the device never has much to do when a client needs it. The round reports its progress, which lets the
+//! engine's owner take new writes as evenly as old ones leave.
+
+mod blocks;
+mod round;
+mod speed;
+
+pub(crate) use blocks::Blocks;
+pub(crate) use round::Round;
+
+use quoin_disk::{File, Map};
+use quoin_types::{EXTENT_BYTES, ReplicaId};
+use speed::Speed;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+/// The most block data for one checkpoint. The journal alone is no limit, because short records may copy whole slots.
+const ROUND_BYTES_MAX: u64 = 64 << 20;
+/// Up to this backlog, groups are small and far apart. Journal syncs, for which clients wait, then rarely meet them.
+const CALM: f64 = 0.4;
+/// From this backlog on, write-back is as fast as possible. Only above it are clients slowed down.
+const FULL_HASTE: f64 = 0.65;
+
+/// What the engine shares with the jobs that apply records and those that write checkpoints.
+pub(crate) struct WriteBack {
+    pub(crate) blocks: Arc<Blocks>,
+    maps: Mutex<ChangedMaps>,
+    speed: Speed,
+    /// The last known [`Engine::backlog`](crate::Engine::backlog).
+    backlog: Share,
+    /// How much of the last round is written.
+    progress: Share,
+    is_writing_maps: AtomicBool,
+}
+
+/// The parts of maps that the next checkpoint has to write.
+#[derive(Default)]
+struct ChangedMaps {
+    /// The live maps, and for `None` the file of the layers.
+    files: BTreeMap<Option<ReplicaId>, ChangedMap>,
+    places: usize,
+}
+
+struct ChangedMap {
+    file: Arc<dyn Map>,
+    /// The numbers of the changed parts, each as large as a slot.
+    places: BTreeSet<u64>,
+}
+
+/// A fraction that threads share.
+#[derive(Default)]
+struct Share(AtomicU64);
+
+impl Share {
+    fn get(&self) -> f64 {
+        f64::from_bits(self.0.load(Relaxed))
+    }
+
+    fn set(&self, share: f64) {
+        self.0.store(share.to_bits(), Relaxed);
+    }
+}
+
+impl WriteBack {
+    pub(crate) fn new(data: Arc<dyn File>) -> Self {
+        Self {
+            blocks: Arc::new(Blocks::new(data)),
+            maps: Mutex::default(),
+            speed: Speed::unknown(),
+            backlog: Share::default(),
+            progress: Share::default(),
+            is_writing_maps: AtomicBool::new(false),
+        }
+    }
+
+    /// Notes that these bytes of a replica's live map have changed, or for `None`, of the layers.
+    pub(crate) fn map_changed(&self, of: Option<ReplicaId>, file: &Arc<dyn Map>, bytes: Range<u64>) {
+        let ChangedMaps { files, places } = &mut *self.maps();
+        let map =
+            files.entry(of).or_insert_with(|| ChangedMap { file: file.clone(), places: BTreeSet::new() });
+        for place in bytes.start / EXTENT_BYTES..bytes.end.div_ceil(EXTENT_BYTES) {
+            *places += usize::from(map.places.insert(place));
+        }
+    }
+
+    /// How many more places may be changed now. None while maps are written: stores to them could wait for the device
+    /// and hold up readers, and the flush at the end would have to write all of them at once.
+    pub(crate) fn room(&self) -> usize {
+        let (places, bytes) = self.waiting();
+        if bytes >= ROUND_BYTES_MAX || self.is_writing_maps.load(Relaxed) {
+            return 0;
+        }
+        self.speed.round_size().saturating_sub(places)
+    }
+
+    /// Whether there is enough for a checkpoint.
+    pub(crate) fn is_much(&self) -> bool {
+        let (places, bytes) = self.waiting();
+        places >= self.speed.round_size() / 2 || bytes >= ROUND_BYTES_MAX / 2
+    }
+
+    fn waiting(&self) -> (usize, u64) {
+        let (slots, bytes) = self.blocks.waiting();
+        (slots + self.maps().places, bytes)
+    }
+
+    /// How much of the last round is written, from 0 to 1.
+    pub(crate) fn progress(&self) -> f64 {
+        self.progress.get()
+    }
+
+    pub(crate) fn set_backlog(&self, backlog: f64) {
+        self.backlog.set(backlog);
+    }
+
+    fn maps(&self) -> MutexGuard<'_, ChangedMaps> {
+        self.maps.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// How much write-back has to hurry, from 0 to 1.
+fn haste(backlog: f64) -> f64 {
+    ((backlog - CALM) / (FULL_HASTE - CALM)).clamp(0.0, 1.0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_device_is_left_to_others_until_the_journal_fills_up() {
+        let hastes = [0.0, 0.4, 0.525, 0.65, 0.9, 2.0].map(|backlog| (10.0 * haste(backlog)).round());
+        assert_eq!(hastes, [0.0, 0.0, 5.0, 10.0, 10.0, 10.0]);
+    }
+}

@@ -1,0 +1,157 @@
+//! Writes everything that one checkpoint covers, group by group: first the maps, then the data.
+
+use super::blocks::{Block, Blocks};
+use super::{ChangedMap, ChangedMaps, WriteBack, haste};
+use crate::format::BLOCK;
+use quoin_disk::{File, Map};
+use quoin_types::{BLOCK_BYTES, EXTENT_BYTES};
+use std::io::{self, IoSlice};
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+/// The most data in a group.
+const GROUP_BYTES: u64 = 1 << 20;
+/// If no more places of a map have changed, its flush writes them.
+const FEW: usize = 8;
+/// Without haste, the device is left to others after each group for this many times as long as that took.
+const REST_MAX: f64 = 3.0;
+
+/// What is left to write. At the end, the maps are durable, and the data file needs a sync.
+pub(crate) struct Round {
+    shared: Arc<WriteBack>,
+    changed: Vec<ChangedMap>,
+    to_flush: Vec<Arc<dyn Map>>,
+    /// Whether somebody waits for the space that the checkpoint frees, or for its end.
+    is_urgent: bool,
+    places: usize,
+    places_written: usize,
+}
+
+impl Round {
+    /// Takes over everything that is applied. `to_flush` are all maps that have changed in any way.
+    pub(crate) fn begin(shared: Arc<WriteBack>, to_flush: Vec<Arc<dyn Map>>, is_urgent: bool) -> Self {
+        let changed = std::mem::take(&mut *shared.maps()).files.into_values();
+        let changed: Vec<ChangedMap> = changed.filter(|map| map.places.len() > FEW).collect();
+        let places =
+            shared.blocks.begin_writing() + changed.iter().map(|map| map.places.len()).sum::<usize>();
+        shared.progress.set(0.0);
+        Self { shared, changed, to_flush, is_urgent, places, places_written: 0 }
+    }
+
+    /// Writes the next group, and returns how long the device took; `None` at the end.
+    pub(crate) fn step(&mut self) -> io::Result<Option<Duration>> {
+        self.shared.is_writing_maps.store(!self.to_flush.is_empty(), Relaxed);
+        if let Some(took) = self.write_part_of_a_map()? {
+            return Ok(Some(took));
+        }
+        flush_all(&std::mem::take(&mut self.to_flush))?;
+        self.shared.is_writing_maps.store(false, Relaxed);
+        self.write_data()
+    }
+
+    /// Leaves the device to others after a step that took this long.
+    pub(crate) fn rest(&self, took: Duration) {
+        self.shared.blocks.file().rest(took.mul_f64(REST_MAX * (1.0 - self.haste())));
+    }
+
+    fn haste(&self) -> f64 {
+        if self.is_urgent { 1.0 } else { haste(self.shared.backlog.get()) }
+    }
+
+    fn write_part_of_a_map(&mut self) -> io::Result<Option<Duration>> {
+        let size = self.shared.speed.group_size(self.haste());
+        self.changed.pop_if(|map| map.places.is_empty());
+        let Some(map) = self.changed.last_mut() else { return Ok(None) };
+        let group: Vec<u64> = (0..size).map_while(|_| map.places.pop_first()).collect();
+        let took =
+            map.file.write_out(group[0] * EXTENT_BYTES..(group[group.len() - 1] + 1) * EXTENT_BYTES)?;
+        self.note(took, group.len());
+        Ok(Some(took))
+    }
+
+    fn write_data(&mut self) -> io::Result<Option<Duration>> {
+        let WriteBack { blocks, speed, .. } = &*self.shared;
+        let mut slots = blocks.next_to_write(speed.group_size(self.haste()), GROUP_BYTES);
+        if speed.favours_long_requests() {
+            fill_gaps(blocks.file(), &mut slots);
+        }
+        let Some(range) = write(blocks, &slots.concat())? else { return Ok(None) };
+        let took = blocks.file().write_out(range)?;
+        self.note(took, slots.len());
+        Ok(Some(took))
+    }
+
+    fn note(&mut self, took: Duration, places: usize) {
+        self.shared.speed.note(took, places);
+        self.places_written += places;
+        self.shared.progress.set(self.places_written as f64 / self.places as f64);
+    }
+}
+
+impl WriteBack {
+    /// Recovery: hands all blocks to the page cache at once, because no client needs the device yet.
+    pub(crate) fn write_all(&self) -> io::Result<()> {
+        self.blocks.begin_writing();
+        *self.maps() = ChangedMaps::default();
+        write(&self.blocks, &self.blocks.next_to_write(usize::MAX, u64::MAX).concat()).map(drop)
+    }
+}
+
+/// Moves the next blocks from memory to the page cache, neighbours together. Returns the range in which they are.
+fn write(blocks: &Blocks, group: &[Block]) -> io::Result<Option<Range<u64>>> {
+    for neighbours in group.chunk_by(|a, b| a.0 + BLOCK_BYTES == b.0) {
+        let slices: Vec<IoSlice<'_>> = neighbours.iter().map(|(_, block)| IoSlice::new(block)).collect();
+        blocks.file().write_vectored_at(&slices, neighbours[0].0)?;
+    }
+    Ok(span(group).inspect(|range| blocks.written_before(range.end)))
+}
+
+fn span(blocks: &[Block]) -> Option<Range<u64>> {
+    Some(blocks.first()?.0..blocks.last()?.0 + BLOCK_BYTES)
+}
+
+/// Adds the unchanged blocks between the changed ones of each slot, so that one request writes them all. They keep
+/// their bytes (E1), and nobody else writes to these slots before the checkpoint ends (E2). If they are not in the page
+/// cache, one read takes the place of the writes that this saves.
+fn fill_gaps(file: &dyn File, slots: &mut [Vec<Block>]) {
+    let mut with_gaps = Vec::new();
+    for blocks in slots {
+        let has_gaps = |span: &Range<u64>| span.end - span.start > blocks.len() as u64 * BLOCK_BYTES;
+        let Some(span) = span(blocks).filter(has_gaps) else { continue };
+        let mut stored = vec![0; (span.end - span.start) as usize];
+        // A miss starts the read, so the device gets those of the whole group at once.
+        let is_read = file.read_cached_at(&mut stored, span.start).unwrap_or(false);
+        with_gaps.push((blocks, span.start, stored, is_read));
+    }
+    for (blocks, start, mut stored, is_read) in with_gaps {
+        // An unreadable gap stays as it is, for a read or a scrub to report.
+        if is_read || file.read_at(&mut stored, start).is_ok() {
+            let mut changed = std::mem::take(blocks).into_iter().peekable();
+            let all = (start..).step_by(BLOCK).zip(stored.chunks(BLOCK));
+            blocks.extend(
+                all.map(|(at, old)| changed.next_if(|new| new.0 == at).unwrap_or_else(|| (at, old.into()))),
+            );
+        }
+    }
+}
+
+/// With more maps than this, several threads flush them. Each flush waits for a commit of the filesystem, and
+/// simultaneous ones share it.
+const MAPS_ALONE_MAX: usize = 16;
+const FLUSH_THREADS: usize = 8;
+
+fn flush_all(maps: &[Arc<dyn Map>]) -> io::Result<()> {
+    if maps.len() <= MAPS_ALONE_MAX {
+        return maps.iter().try_for_each(|map| map.flush());
+    }
+    std::thread::scope(|scope| {
+        let share = maps.len().div_ceil(FLUSH_THREADS);
+        let flush = |maps: &[Arc<dyn Map>]| maps.iter().try_for_each(|map| map.flush());
+        let threads: Vec<_> = maps.chunks(share).map(|maps| scope.spawn(move || flush(maps))).collect();
+        // If a thread panicked, its maps may not be flushed.
+        let joined = threads.into_iter().map(|thread| thread.join());
+        joined.into_iter().try_for_each(|result| result.unwrap_or_else(|_| Err(io::ErrorKind::Other.into())))
+    })
+}

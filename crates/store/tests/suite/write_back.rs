@@ -1,0 +1,121 @@
+//! Checkpoints write small data step by step: what reads and crashes find in between, and how far behind it counts.
+
+use crate::common::*;
+use bytes::Bytes;
+use quoin_disk::{Effect, Fault, FaultyDir, MemDir, Operation};
+use quoin_store::{CheckpointJob, Engine, Error, Options};
+use quoin_types::{BootId, Seq, SnapshotId};
+use std::sync::Arc;
+
+const EXTENTS: u64 = 48;
+
+/// Fills all extents with ones, then writes two blocks with a gap into each, and starts their checkpoint.
+fn scattered(engine: &mut Engine) -> CheckpointJob {
+    for extent in 0..EXTENTS {
+        write(engine, ONE, 1 + extent, extent * 16, &[1; 16]).unwrap();
+    }
+    checkpoint(engine);
+    for extent in 0..EXTENTS {
+        write(engine, ONE, 100 + 2 * extent, extent * 16 + 1, &[2]).unwrap();
+        write(engine, ONE, 101 + 2 * extent, extent * 16 + 4, &[3]).unwrap();
+    }
+    sync(engine);
+    engine.start_checkpoint(false).expect("enough for a checkpoint")
+}
+
+/// A disk with a journal of this size, and a replica as large as half of it.
+fn open_with(dir: Arc<dyn quoin_disk::Dir>, extents: u64, journal_bytes: u64) -> Engine {
+    format(&*dir, 2 * extents);
+    let options = Options { journal_file_bytes: journal_bytes / 4, ..options() };
+    let mut engine = Engine::open(dir, Some(CLUSTER), BootId([1; 16]), options).unwrap().0;
+    engine.create_replica(ONE, extents * EXTENT, Bytes::new()).unwrap();
+    engine
+}
+
+fn assert_all(engine: &mut Engine, expected: [u64; 6]) {
+    for extent in 0..EXTENTS {
+        assert_eq!(read(engine, ONE, extent * 16, 6), expected, "extent {extent}");
+    }
+}
+
+#[test]
+fn reads_and_power_failures_between_the_steps_find_the_newest_data() {
+    let dir = MemDir::new();
+    let mut engine = open_with(Arc::new(dir.clone()), EXTENTS, 1 << 20);
+    let job = scattered(&mut engine);
+    // One of these replaces a block of the checkpoint, and the other lies in a gap that it fills.
+    for extent in 0..EXTENTS {
+        write(&mut engine, ONE, 200 + extent, extent * 16 + 3, &[4, 5]).unwrap();
+    }
+    sync(&mut engine);
+    assert_eq!(engine.unapplied_bytes(), 0);
+    let check = |engine: &mut Engine, seed| {
+        assert_all(engine, [1, 2, 1, 4, 5, 1]);
+        assert_all(&mut try_open(Arc::new(dir.crash(seed)), 2).unwrap().0, [1, 2, 1, 4, 5, 1]);
+    };
+    let mut steps = 0;
+    while job.step().is_some() {
+        steps += 1;
+        check(&mut engine, steps);
+    }
+    assert!(steps >= 3, "{steps} steps");
+    engine.finish_checkpoint(job.run()).unwrap();
+    check(&mut engine, 0);
+    checkpoint(&mut engine);
+    check(&mut engine, 0);
+}
+
+#[test]
+fn the_backlog_falls_with_each_step() {
+    let mut engine = open_with(Arc::new(MemDir::new()), EXTENTS, 1 << 20);
+    let job = scattered(&mut engine);
+    let mut before = engine.backlog();
+    assert!(before > 0.5, "{before}");
+    while job.step().is_some() {
+        let now = engine.backlog();
+        assert!(now < before, "{now} after {before}");
+        before = now;
+    }
+    engine.finish_checkpoint(job.run()).unwrap();
+    assert_eq!((before, engine.backlog()), (0.0, 0.0), "nothing is left for the end");
+}
+
+/// E4: a later write or sync that succeeds does not make up for the failure.
+#[test]
+fn a_failed_step_fails_the_checkpoint() {
+    for operation in [Operation::Write, Operation::Sync] {
+        let dir = MemDir::new();
+        let faulty = FaultyDir::new(Arc::new(dir.clone()));
+        let mut engine = open_with(Arc::new(faulty.clone()), EXTENTS, 1 << 20);
+        let job = scattered(&mut engine);
+        assert!(job.step().is_some());
+        let (name_prefix, effect) = ("data".to_owned(), Effect::InputOutput);
+        faulty.inject(Fault { operation, name_prefix, after: 0, times: 1, effect });
+        assert!(job.step().is_none());
+        assert!(engine.finish_checkpoint(job.run()).is_err());
+        assert!(matches!(engine.commit(), Err(Error::Poisoned { .. })));
+        assert_all(&mut try_open(Arc::new(dir.crash(1)), 2).unwrap().0, [1, 2, 1, 1, 3, 1]);
+    }
+}
+
+/// After a snapshot, each small write copies an extent, so the limit on a restart's work comes before the journal's.
+#[test]
+fn copies_count_as_backlog_long_before_writes_have_to_wait() {
+    const MANY: u64 = 10_000;
+    let mut engine = open_with(Arc::new(MemDir::new()), MANY, 128 << 20);
+    for extent in 0..MANY {
+        write(&mut engine, ONE, 1 + extent, extent * 16, &[1]).unwrap();
+    }
+    engine.create_snapshot(ONE, SnapshotId(1), Seq(MANY + 1)).unwrap();
+    while engine.backlog() > 0.0 {
+        checkpoint(&mut engine);
+    }
+    let mut write_one = |extent: u64| {
+        write(&mut engine, ONE, MANY + 2 + extent, extent * 16 + 1, &[2]).unwrap();
+        (engine.backlog(), engine.must_wait())
+    };
+    let after: Vec<(f64, bool)> = (0..8000).map(&mut write_one).collect();
+    let behind = after.iter().position(|(backlog, _)| *backlog >= 1.0).expect("a full backlog");
+    let waits = after.iter().position(|(_, must_wait)| *must_wait).expect("the limit");
+    assert!(behind + 2000 < waits, "behind after {behind} writes, and no room after {waits}");
+}
