@@ -8,8 +8,9 @@ use std::time::Duration;
 
 /// Up to this backlog ([`quoin_store::Engine::backlog`]), no batch waits.
 const FREE: f64 = 0.7;
-/// How long a batch waits for a journal that is nearly full.
-const PAUSE_MAX: Duration = Duration::from_millis(100);
+/// How long a batch waits for a journal that is nearly full. A hard disk needs that long for 64 random writes, and it is
+/// half the time after which a gateway gives up a copy that is slower than the others.
+const PAUSE_MAX: Duration = Duration::from_millis(500);
 
 /// Decides when the next batch may be written.
 #[derive(Clone, Copy, Debug, Default)]
@@ -46,7 +47,7 @@ impl Pace {
 /// The pause after a batch. It rises slowly at first, because the disk is usually only a little behind.
 fn pause(backlog: f64) -> Duration {
     let over = ((backlog - FREE) / (1.0 - FREE)).clamp(0.0, 1.0);
-    PAUSE_MAX.mul_f64(over.powi(4))
+    PAUSE_MAX.mul_f64(over.powi(6))
 }
 
 #[cfg(test)]
@@ -56,7 +57,14 @@ mod tests {
     #[test]
     fn the_fuller_the_journal_the_longer_the_pause() {
         let pauses = [0.0, 0.7, 0.8, 0.85, 0.9, 0.95, 1.0, 3.0].map(|backlog| pause(backlog).as_millis());
-        assert_eq!(pauses, [0, 0, 1, 6, 19, 48, 100, 100]);
+        assert_eq!(pauses, [0, 0, 0, 7, 43, 167, 500, 500]);
+    }
+
+    /// Otherwise the backlog grows until there is no room, and writes wait for a whole checkpoint.
+    #[test]
+    fn the_pause_slows_many_outstanding_writes_down_to_a_hard_disk() {
+        let writes_per_second = 32.0 / pause(0.99).as_secs_f64();
+        assert!(writes_per_second < 100.0, "{writes_per_second}");
     }
 
     #[test]
@@ -67,10 +75,10 @@ mod tests {
         assert!(pace.allows(false, 0.5, after(1000)));
         assert!(!pace.allows(false, 0.9, after(1010)) && !pace.allows(false, 0.9, after(1011)));
         assert_eq!((pace.due(), pace.held), (Some(after(1000) + pause(0.9)), 1));
-        assert!(pace.allows(false, 0.9, after(1025)) && pace.due().is_none());
-        pace.wrote(after(1025));
-        assert!(!pace.allows(false, 1.0, after(1025)) && pace.allows(false, 0.1, after(1026)));
-        assert!(!pace.allows(true, 0.1, after(1027)) && pace.due().is_none());
+        assert!(pace.allows(false, 0.9, after(1050)) && pace.due().is_none());
+        pace.wrote(after(1050));
+        assert!(!pace.allows(false, 1.0, after(1050)) && pace.allows(false, 0.1, after(1051)));
+        assert!(!pace.allows(true, 0.1, after(1052)) && pace.due().is_none());
         assert_eq!(pace.held, 3);
     }
 }
