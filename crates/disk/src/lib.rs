@@ -160,6 +160,10 @@ pub trait Map: Send + Sync {
     /// Makes every store that has returned durable (`msync`, then `fdatasync` for the file's blocks and length).
     fn flush(&self) -> io::Result<()>;
 
+    /// Asks for all pages of the range to be written with the changed ones, so that the device gets one request instead
+    /// of several. No byte changes.
+    fn fill_gaps(&self, _range: Range<u64>) {}
+
     /// As [`File::write_out`], for the next [`Map::flush`].
     fn write_out(&self, _range: Range<u64>) -> io::Result<Duration> {
         Ok(Duration::ZERO)

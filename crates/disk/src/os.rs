@@ -288,6 +288,15 @@ impl OsMap {
     fn read_guard(&self) -> RwLockReadGuard<'_, Option<Arc<MmapRaw>>> {
         self.map.read().unwrap_or_else(PoisonError::into_inner)
     }
+
+    /// If the kernel refuses the advice, that only costs time.
+    fn advise(&self, advice: Advice, offset: u64, length: u64) {
+        // The kernel may wait for the device, so this must not hold the lock.
+        let map = self.read_guard().clone();
+        if let (Some(map), Ok(offset), Ok(length)) = (map, usize::try_from(offset), usize::try_from(length)) {
+            let _ = map.advise_range(advice, offset, length);
+        }
+    }
 }
 
 /// Whether the range has a page that uses this lock.
@@ -327,12 +336,7 @@ impl Map for OsMap {
     }
 
     fn prefetch(&self, offset: u64, length: u64) {
-        let map = self.read_guard();
-        let range = (usize::try_from(offset), usize::try_from(length));
-        if let (Some(map), (Ok(offset), Ok(length))) = (map.as_ref(), range) {
-            // Best effort: a page that is not read ahead is read when it is accessed.
-            let _ = map.advise_range(Advice::WillNeed, offset, length);
-        }
+        self.advise(Advice::WillNeed, offset, length);
     }
 
     fn store(&self, offset: u64, data: &[u8]) {
@@ -354,6 +358,13 @@ impl Map for OsMap {
             map.flush()?;
         }
         self.file.sync_data()
+    }
+
+    /// Since Linux 5.14. Unlike a store, this cannot undo another thread's, and it fails instead of killing the process.
+    fn fill_gaps(&self, range: Range<u64>) {
+        for advice in [Advice::WillNeed, Advice::PopulateWrite] {
+            self.advise(advice, range.start, range.end - range.start);
+        }
     }
 
     fn write_out(&self, range: Range<u64>) -> io::Result<Duration> {
@@ -381,6 +392,24 @@ impl Map for OsMap {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn filling_gaps_changes_no_byte() {
+        let file = tempfile::tempfile().unwrap();
+        let mut expected: Vec<u8> = (0..16 * PAGE_BYTES).map(|at| (at % 251) as u8).collect();
+        file.write_all_at(&expected, 0).unwrap();
+        let map = OsMap::new(file.try_clone().unwrap()).unwrap();
+        for at in [5000, 60_000] {
+            map.store(at as u64, &[7; 96]);
+            expected[at..at + 96].fill(7);
+        }
+        map.fill_gaps(5000..60_096);
+        map.write_out(5000..60_096).unwrap();
+        map.flush().unwrap();
+        let mut found = vec![0; expected.len()];
+        file.read_exact_at(&mut found, 0).unwrap();
+        assert!(found == expected);
+    }
 
     #[test]
     fn a_range_needs_the_locks_of_its_pages() {

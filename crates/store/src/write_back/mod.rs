@@ -14,7 +14,7 @@ pub(crate) use round::Round;
 use quoin_disk::{File, Map};
 use quoin_types::{EXTENT_BYTES, ReplicaId};
 use speed::Speed;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -48,8 +48,8 @@ struct ChangedMaps {
 
 struct ChangedMap {
     file: Arc<dyn Map>,
-    /// The numbers of the changed parts, each as large as a slot.
-    places: BTreeSet<u64>,
+    /// The changed parts by number, each as large as a slot, with the bytes from their first change to their last.
+    places: BTreeMap<u64, Range<u64>>,
 }
 
 /// A fraction that threads share.
@@ -82,9 +82,13 @@ impl WriteBack {
     pub(crate) fn map_changed(&self, of: Option<ReplicaId>, file: &Arc<dyn Map>, bytes: Range<u64>) {
         let ChangedMaps { files, places } = &mut *self.maps();
         let map =
-            files.entry(of).or_insert_with(|| ChangedMap { file: file.clone(), places: BTreeSet::new() });
+            files.entry(of).or_insert_with(|| ChangedMap { file: file.clone(), places: BTreeMap::new() });
         for place in bytes.start / EXTENT_BYTES..bytes.end.div_ceil(EXTENT_BYTES) {
-            *places += usize::from(map.places.insert(place));
+            let (start, end) =
+                (bytes.start.max(place * EXTENT_BYTES), bytes.end.min((place + 1) * EXTENT_BYTES));
+            *places += usize::from(!map.places.contains_key(&place));
+            let span = map.places.entry(place).or_insert(start..end);
+            *span = span.start.min(start)..span.end.max(end);
         }
     }
 

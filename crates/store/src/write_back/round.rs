@@ -4,7 +4,7 @@ use super::blocks::{Block, Blocks};
 use super::{ChangedMap, ChangedMaps, WriteBack, haste};
 use crate::format::BLOCK;
 use quoin_disk::{File, Map};
-use quoin_types::{BLOCK_BYTES, EXTENT_BYTES};
+use quoin_types::BLOCK_BYTES;
 use std::io::{self, IoSlice};
 use std::ops::Range;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use std::time::Duration;
 
 /// The most data in a group.
 const GROUP_BYTES: u64 = 1 << 20;
-/// If no more places of a map have changed, its flush writes them.
+/// If no more places of a map have changed, its flush writes them, unless the device is slow.
 const FEW: usize = 8;
 /// Without haste, the device is left to others after each group for this many times as long as that took.
 const REST_MAX: f64 = 3.0;
@@ -33,7 +33,8 @@ impl Round {
     /// Takes over everything that is applied. `to_flush` are all maps that have changed in any way.
     pub(crate) fn begin(shared: Arc<WriteBack>, to_flush: Vec<Arc<dyn Map>>, is_urgent: bool) -> Self {
         let changed = std::mem::take(&mut *shared.maps()).files.into_values();
-        let changed: Vec<ChangedMap> = changed.filter(|map| map.places.len() > FEW).collect();
+        let few = if shared.speed.favours_long_requests() { 1 } else { FEW };
+        let changed: Vec<ChangedMap> = changed.filter(|map| map.places.len() > few).collect();
         let places =
             shared.blocks.begin_writing() + changed.iter().map(|map| map.places.len()).sum::<usize>();
         shared.progress.set(0.0);
@@ -64,9 +65,11 @@ impl Round {
         let size = self.shared.speed.group_size(self.haste());
         self.changed.pop_if(|map| map.places.is_empty());
         let Some(map) = self.changed.last_mut() else { return Ok(None) };
-        let group: Vec<u64> = (0..size).map_while(|_| map.places.pop_first()).collect();
-        let took =
-            map.file.write_out(group[0] * EXTENT_BYTES..(group[group.len() - 1] + 1) * EXTENT_BYTES)?;
+        let group: Vec<Range<u64>> = (0..size).map_while(|_| Some(map.places.pop_first()?.1)).collect();
+        if self.shared.speed.favours_long_requests() {
+            group.iter().for_each(|span| map.file.fill_gaps(span.clone()));
+        }
+        let took = map.file.write_out(group[0].start..group[group.len() - 1].end)?;
         self.note(took, group.len());
         Ok(Some(took))
     }
