@@ -52,7 +52,7 @@ struct ChangedMap {
     places: BTreeMap<u64, Range<u64>>,
 }
 
-/// A fraction that threads share.
+/// A fraction that several threads use.
 #[derive(Default)]
 struct Share(AtomicU64);
 

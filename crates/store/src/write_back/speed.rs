@@ -17,7 +17,7 @@ const GROUP_TIME: Duration = Duration::from_millis(4);
 const GROUP_MIN: usize = 4;
 const GROUP_MAX: usize = 128;
 /// The most without any haste. A group also occupies a processor, for about 10 µs a place, while requests wait for it.
-const GROUP_CALM: usize = 8;
+const GROUP_CALM: usize = 16;
 /// In this time, even a slow cloud disk (125 MB/s) transfers the average gap between two blocks of a slot.
 const GAP_TIME: Duration = Duration::from_micros(200);
 
@@ -82,6 +82,6 @@ mod tests {
         let speed = with_each(Duration::from_micros(100));
         assert_eq!((speed.group_size(1.0), speed.favours_long_requests()), (40, false));
         let sizes = [0.0, 0.5, 1.0].map(|haste| with_each(Duration::ZERO).group_size(haste));
-        assert_eq!(sizes, [GROUP_CALM, 68, GROUP_MAX]);
+        assert_eq!(sizes, [GROUP_CALM, 72, GROUP_MAX]);
     }
 }
