@@ -22,8 +22,8 @@ pub(crate) fn bound(setup: &Setup) -> Nanos {
     3 * (2 * delay + disk + held_back(setup)) + 2 * hedge + 50 * MILLISECOND
 }
 
-/// How long a slow disk may delay a write: a storage node holds it back for 100 ms at most, and it may wait for two
-/// syncs, each behind a few writes of a checkpoint.
+/// How long a slow disk may delay a write: with so few clients, a storage node holds it back for 100 ms at most. It may
+/// also wait for two syncs, each behind a few writes of a checkpoint.
 fn held_back(setup: &Setup) -> Nanos {
     let sync = |rate| (1 + WRITES_AHEAD) * SECOND / rate;
     setup.disk_writes_per_second.map_or(0, |rate| 100 * MILLISECOND + 2 * sync(rate))

@@ -452,7 +452,7 @@ impl Node {
         self.end_batch(now)
     }
 
-    /// Durable data was applied in place.
+    /// Durable records were applied.
     ///
     /// # Errors
     /// The disk failed.

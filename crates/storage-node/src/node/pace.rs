@@ -1,4 +1,4 @@
-//! Steady backpressure. Clients may write faster than the disk can apply everything in place, and the journal fills up.
+//! Steady backpressure. Clients may write faster than the disk can write everything in place, and the journal fills up.
 //! When it is rather full, each batch waits a little: the fuller it is, the longer. This slows clients down to what the
 //! disk can keep up with, by some milliseconds for each write. Otherwise a full journal would stop all answers for as
 //! long as a checkpoint takes. While a batch waits, it gathers in memory, and reads and heartbeats go on.

@@ -1,6 +1,6 @@
-//! Decides when to sync writes, and when to apply them in place: at once if a client waits, otherwise when many have
-//! gathered or some time has passed. So one sync serves many writes, one pass over the data file many records, and a
-//! thread is woken once for all of them.
+//! Decides when to sync writes, and when to apply them: at once if a client waits, otherwise when many have gathered or
+//! some time has passed. So one sync serves many writes, one pass applies many records, and a thread is woken once for
+//! all of them.
 
 use quoin_types::Moment;
 use std::time::Duration;
@@ -14,7 +14,7 @@ const REST_FACTOR: u32 = 4;
 const REST_MAX: Duration = Duration::from_millis(50);
 /// This many bytes are synced at once.
 const SYNC_BYTES: u64 = 4 << 20;
-/// Durable data is applied in place within this time. Nobody waits for that: reads find it in memory meanwhile.
+/// Durable data is applied within this time. Nobody waits for that: reads find it in memory meanwhile.
 const APPLY_WITHIN: Duration = Duration::from_millis(10);
 /// This many bytes are applied at once.
 const APPLY_BYTES: u64 = 1 << 20;
@@ -42,7 +42,7 @@ impl Gathered {
     }
 }
 
-/// The data that gathers for the next sync and for the next pass over the data file, and what else they depend on.
+/// The data that gathers for the next sync and for the next pass that applies it, and what else they depend on.
 #[derive(Debug, Default)]
 pub(super) struct SyncPolicy {
     to_sync: Gathered,
@@ -148,7 +148,7 @@ impl SyncPolicy {
         checks
     }
 
-    /// Whether a pass over the data file must begin now.
+    /// Whether a pass must begin now.
     pub(super) fn wants_apply(&self, now: Moment) -> bool {
         let is_due = || self.to_apply.is_due(self.apply_due(), APPLY_BYTES, now);
         !self.applying && (self.checks_space || is_due())
