@@ -21,6 +21,9 @@ use std::time::Duration;
 /// they were written.
 const FREED_MANY: usize = 4096;
 
+/// This backlog is worth a checkpoint, whatever it consists of. Clients must not be slowed down while none runs.
+const BACKLOG_MUCH: f64 = 0.4;
+
 /// How many slots are freed at once: 8 GiB. A checkpoint may free a million after a large trim, which would keep clients
 /// waiting.
 const REAPED_AT_ONCE: usize = 1 << 17;
@@ -127,7 +130,7 @@ impl Engine {
         {
             return None;
         }
-        let journal_is_worth_it = self.journal.used() >= self.checkpoint_after();
+        let is_behind = self.journal.used() >= self.checkpoint_after() || self.backlog() >= BACKLOG_MUCH;
         let is_applied = |lsn: Lsn| lsn <= self.applied;
         let space_is_short = self.slots.free() < self.reserve_slots + self.slots.count() / 16;
         let many_wait = self.freed.get(FREED_MANY - 1).is_some_and(|(lsn, _)| is_applied(*lsn));
@@ -138,7 +141,7 @@ impl Engine {
                 })
         };
         let is_urgent = force || self.redo_work.is_much() || (space_is_short && slots_wait());
-        if !is_urgent && !journal_is_worth_it && !self.write_back.is_much() && !many_wait {
+        if !is_urgent && !is_behind && !self.write_back.is_much() && !many_wait {
             return None;
         }
         match self.begin_checkpoint(is_urgent) {

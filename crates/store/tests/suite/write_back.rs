@@ -98,9 +98,8 @@ fn a_failed_step_fails_the_checkpoint() {
     }
 }
 
-/// After a snapshot, each small write copies an extent, so the limit on a restart's work comes before the journal's.
-#[test]
-fn copies_count_as_backlog_long_before_writes_have_to_wait() {
+/// A snapshot of many extents with one block each, and a function that writes another block to one of them.
+fn after_a_snapshot() -> (Engine, impl Fn(&mut Engine, u64)) {
     const MANY: u64 = 10_000;
     let mut engine = open_with(Arc::new(MemDir::new()), MANY, 128 << 20);
     for extent in 0..MANY {
@@ -110,12 +109,33 @@ fn copies_count_as_backlog_long_before_writes_have_to_wait() {
     while engine.backlog() > 0.0 {
         checkpoint(&mut engine);
     }
-    let mut write_one = |extent: u64| {
-        write(&mut engine, ONE, MANY + 2 + extent, extent * 16 + 1, &[2]).unwrap();
+    (engine, |engine, extent| {
+        write(engine, ONE, MANY + 2 + extent, extent * 16 + 1, &[2]).unwrap();
+    })
+}
+
+/// After a snapshot, each small write copies an extent, so the limit on a restart's work comes before the journal's.
+#[test]
+fn copies_count_as_backlog_long_before_writes_have_to_wait() {
+    let (mut engine, write_to) = after_a_snapshot();
+    let write_one = |extent| {
+        write_to(&mut engine, extent);
         (engine.backlog(), engine.must_wait())
     };
-    let after: Vec<(f64, bool)> = (0..8000).map(&mut write_one).collect();
+    let after: Vec<(f64, bool)> = (0..8000).map(write_one).collect();
     let behind = after.iter().position(|(backlog, _)| *backlog >= 1.0).expect("a full backlog");
     let waits = after.iter().position(|(_, must_wait)| *must_wait).expect("the limit");
     assert!(behind + 2000 < waits, "behind after {behind} writes, and no room after {waits}");
+}
+
+/// Copies of nearly empty extents fill neither the journal nor the memory.
+#[test]
+fn a_checkpoint_begins_before_copies_slow_clients_down() {
+    let (mut engine, write_to) = after_a_snapshot();
+    let mut extents = 0..;
+    while engine.start_checkpoint(false).is_none() {
+        extents.by_ref().take(100).for_each(|extent| write_to(&mut engine, extent));
+        sync(&mut engine);
+    }
+    assert!(engine.backlog() < 0.5, "{}", engine.backlog());
 }
