@@ -460,6 +460,10 @@ impl Engine {
         self.harvest_apply()?;
         while self.begin_apply(false).is_some() {
             self.harvest_apply()?;
+            // Copies can be far larger than their records, so they must not all wait in memory.
+            if self.checkpoint_in_flight.is_none() {
+                self.write_back.write_all().map_err(|error| self.poison(Error::io("writing data")(error)))?;
+            }
         }
         Ok(())
     }

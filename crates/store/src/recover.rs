@@ -10,6 +10,7 @@ use crate::layer::LayerMap;
 use crate::map::ExtentMap;
 use crate::open::read_checkpoint;
 use crate::reader::Reader;
+use crate::redo::Cost;
 use crate::replica::Replica;
 use crate::validate::{check_checkpoint, is_segment};
 use crate::{Error, Opened, tail};
@@ -17,8 +18,8 @@ use quoin_disk::Dir;
 use quoin_types::collections::HashMap;
 use quoin_types::{ExtentIndex, ReplicaId};
 
-/// How much block data is gathered before it is applied. This limits the memory, and neighbours are written together.
-const GROUP_BYTES: usize = 16 << 20;
+/// How much work is gathered before it is applied. This limits the memory, and neighbours are written together.
+const GROUP_BYTES: u64 = 16 << 20;
 
 /// The later of the two checkpoints. If one is not valid, a crash may have torn it, and the other counts. Whether the
 /// journal from there on is still whole is checked in the rest of the ring by [`Engine::recover`].
@@ -73,7 +74,7 @@ impl Engine {
             opened.replayed_records += records.len() as u64;
             for mut record in records {
                 self.prepare_replay(&mut record)?;
-                group_bytes += record.body.data_bytes();
+                group_bytes += Cost::of(&record).bytes;
                 group.push(record);
             }
             if group_bytes >= GROUP_BYTES {

@@ -94,7 +94,7 @@ impl Round {
 }
 
 impl WriteBack {
-    /// Recovery: hands all blocks to the page cache at once, because no client needs the device yet.
+    /// Hands all blocks to the page cache at once, for when no client is served anyway. No round may be under way.
     pub(crate) fn write_all(&self) -> io::Result<()> {
         self.blocks.begin_writing();
         *self.maps() = ChangedMaps::default();
