@@ -334,7 +334,7 @@ fn every_sync_of_a_run_with_snapshots_may_be_the_last() {
             match (step + run) % 6 {
                 0 | 3 => drop(engine.commit().unwrap()),
                 1 => drop(sync(&mut engine)),
-                4 => checkpoint(&mut engine),
+                4 => losses.during_checkpoint(&mut engine),
                 5 => losses.during_sync(&mut engine),
                 _ => {}
             }

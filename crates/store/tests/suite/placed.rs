@@ -270,7 +270,7 @@ fn every_sync_of_a_run_may_be_the_last() {
                 0 | 3 => drop(engine.commit().unwrap()),
                 1 => drop(sync_only(&mut engine)),
                 2 => drop(sync(&mut engine)),
-                4 => checkpoint(&mut engine),
+                4 => losses.during_checkpoint(&mut engine),
                 5 => losses.during_sync(&mut engine),
                 _ => {}
             }

@@ -1,5 +1,6 @@
 //! Losses of power during a run.
 
+use super::{apply, sync};
 use quoin_disk::MemDir;
 use quoin_store::{Engine, Lsn};
 
@@ -32,6 +33,18 @@ impl Losses {
             self.take(engine);
             engine.finish_sync(done).unwrap();
         }
+    }
+
+    /// Makes a checkpoint. The power may fail after each of its steps.
+    pub(crate) fn during_checkpoint(&mut self, engine: &mut Engine) {
+        sync(engine);
+        if let Some(job) = engine.start_checkpoint(true) {
+            while job.step().is_some() {
+                self.now(engine);
+            }
+            engine.finish_checkpoint(job.run()).unwrap();
+        }
+        apply(engine);
     }
 
     fn take(&mut self, engine: &Engine) {
