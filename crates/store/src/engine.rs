@@ -2,8 +2,8 @@
 //!
 //! The order of calls: [`crate::PlaceJob`]s write the data of whole extents. Changes gather in a batch, which
 //! [`Engine::submit`] writes; then they are *accepted*. A [`crate::SyncJob`] makes them *durable*. Then an
-//! [`crate::ApplyJob`] brings them into data file and maps, and a [`crate::CheckpointJob`] makes the journal and freed
-//! slots usable again. Each operation has its own file.
+//! [`crate::ApplyJob`] brings them into the maps, and a [`crate::CheckpointJob`] writes their data and makes the
+//! journal and freed slots usable again. Each operation has its own file.
 
 use crate::apply::Applying;
 use crate::checkpoint::InFlight;

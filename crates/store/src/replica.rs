@@ -316,7 +316,7 @@ impl Replica {
         }
     }
 
-    /// The record is in data file and maps, like everything up to `through`. Returns the chunks that it frees.
+    /// The record is applied, like everything up to `through`. Returns the chunks that it frees.
     pub(crate) fn applied(&mut self, record: &Record, through: Lsn) -> Vec<PoolChunk> {
         self.applied.get_or_insert_default().change(record);
         for change in record.body.changes() {

@@ -116,7 +116,7 @@ impl ScrubJob {
         self.report.bytes += ENTRY_BYTES as u64;
     }
 
-    /// Reads the data from the device, not only from the page cache, and verifies it.
+    /// Verifies the data. What write-back has written is read from the device, not only from the page cache.
     pub fn run(&mut self) {
         for (map, extent, entry) in std::mem::take(&mut self.extents) {
             self.suspects.extend(harm_of(&self.data, extent, &entry).map(|harm| (map, extent, entry, harm)));

@@ -33,7 +33,7 @@ const COUNTERS: [(&str, &str, Read); 19] = [
     ("resync_pulled_bytes", "Bytes pulled from peers", |node| node.counters().pulled_bytes),
     ("resync_served_bytes", "Bytes that peers pulled", |node| node.counters().served_bytes),
     ("journal_bytes", "Bytes written to the journal", |node| node.engine().statistics().journal_bytes),
-    ("data_bytes", "Bytes written in place", |node| node.engine().statistics().data_bytes),
+    ("data_bytes", "Bytes of new data for the data file", |node| node.engine().statistics().data_bytes),
     ("journal_batches", "Batches written to the journal", |node| node.engine().statistics().batches),
     ("syncs", "Syncs of the journal", |node| node.engine().statistics().syncs),
     ("checkpoints", "Checkpoints", |node| node.engine().statistics().checkpoints),

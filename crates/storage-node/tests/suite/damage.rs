@@ -37,8 +37,8 @@ impl Test {
         self.rig.pump();
     }
 
-    /// Waits until everything written is applied in place. Scrub and repair do nothing meanwhile.
-    fn until_in_place(&mut self) {
+    /// Waits until everything written is applied. Scrub and repair do nothing meanwhile.
+    fn until_applied(&mut self) {
         self.rig.now = self.rig.now + Duration::from_millis(10);
         self.rig.end_batch();
     }
@@ -86,13 +86,13 @@ impl Test {
     }
 
     fn rot_entry(&mut self, extent: u64) {
-        self.until_in_place();
+        self.until_applied();
         self.flip("map.1", 4096 + extent * 96 + 11);
     }
 
     /// Damages a block of an extent, whose slot is read from the map file.
     fn rot_block(&mut self, extent: u64, block: u64) {
-        self.until_in_place();
+        self.until_applied();
         let mut slot = [0; 8];
         let map = self.dir.open("map.1", OpenMode::Existing).unwrap();
         map.read_at(&mut slot, 4096 + extent * 96).unwrap();
