@@ -6,7 +6,8 @@ use quoin_e2e::{Dev, program, run, until};
 use quoin_store::{Engine, Options, ReadOutcome, View};
 use quoin_types::{BootId, SnapshotId};
 use serde_json::{Value, json};
-use sha2::{Digest, Sha256};
+use std::fs::File;
+use std::io::Write;
 use std::sync::Arc;
 
 /// The SHA-256 of the volume `second` and of the snapshot `first`, which are the same in both archives.
@@ -15,8 +16,11 @@ const FIRST: &str = "b137b2410ca0297028589298a4c9480afbb4775ae89758a8b444bcfbc12
 
 /// The SHA-256 of a volume's whole content.
 fn sha256(dev: &Dev, volume: &str) -> String {
-    let uri = dev.uri_of(volume);
-    let pipe = format!("set -o pipefail; nbdcopy '{uri}' - | sha256sum");
+    sha256_of_output(&format!("nbdcopy '{}' -", dev.uri_of(volume)))
+}
+
+fn sha256_of_output(command: &str) -> String {
+    let pipe = format!("set -o pipefail; {command} | sha256sum");
     let ran = run(&mut program("bash", &["-c", &pipe]), PATIENCE).ok();
     ran.stdout.split(' ').next().unwrap().to_owned()
 }
@@ -28,14 +32,15 @@ fn snapshot_sha256(dev: &Dev, node: u32) -> String {
     let (mut engine, _) = Engine::open(dir, None, BootId([1; 16]), Options::default()).unwrap();
     let has_snapshot = |id| !engine.snapshots(id).unwrap().is_empty();
     let (id, replica) = engine.replicas().find(|(id, _)| has_snapshot(*id)).expect("a snapshot");
-    let mut hash = Sha256::new();
+    let path = dev.beside("snapshot");
+    let mut copy = File::create(&path).unwrap();
     for piece in 0..replica.segment_bytes.min(256 << 20) / PIECE {
         let mut plan = engine.read(id, View::Snapshot(SnapshotId(1)), piece * PIECE, PIECE).unwrap();
         plan.run();
         let ReadOutcome::Data { data, .. } = engine.finish_read(plan).unwrap() else { panic!("MiB {piece}") };
-        hash.update(data);
+        copy.write_all(&data).unwrap();
     }
-    hex::encode(hash.finalize())
+    sha256_of_output(&format!("cat '{}'", path.display()))
 }
 
 /// What the volume was created with.
