@@ -12,7 +12,7 @@ pub(crate) struct AttachmentReport {
     pub(crate) epoch: Epoch,
     pub(crate) clients: u32,
     /// Boxed, because most volumes have none.
-    pub(crate) iscsi: Option<Box<v1::IscsiUsage>>,
+    pub(crate) iscsi: Option<Box<IscsiUsage>>,
     pub(crate) lossy: bool,
     pub(crate) available: bool,
     /// Whether a steward has shut out all earlier attachments (rule P2).
@@ -31,6 +31,17 @@ pub(crate) struct AttachmentReport {
     segments: BTreeMap<u32, SegmentReport>,
     /// Those taken in this attachment, and durable on a majority of every segment.
     snapshots: BTreeSet<SnapshotId>,
+}
+
+/// Who uses the volume's iSCSI target.
+#[derive(Clone, Debug)]
+pub(crate) struct IscsiUsage {
+    /// Its sessions, and the initiators that are expected.
+    pub(crate) clients: u32,
+    /// The initiator that all clients belong to, if there is one.
+    sole_initiator: Option<String>,
+    /// How many sessions it has ever had.
+    logins: u64,
 }
 
 /// The state of a replica, as its gateway sees it.
@@ -160,7 +171,7 @@ impl From<&v1::AttachmentReport> for AttachmentReport {
         Self {
             epoch: Epoch(message.epoch),
             clients: message.clients,
-            iscsi: message.iscsi.clone().map(Box::new),
+            iscsi: message.iscsi.as_ref().map(|usage| Box::new(usage.into())),
             lossy: message.lossy,
             available: message.available,
             exclusive: message.exclusive,
@@ -185,6 +196,20 @@ impl From<&v1::ReplicaReport> for ReplicaReport {
             resync_bytes_per_second: message.resync_bytes_per_second,
             detail: message.detail.clone(),
         }
+    }
+}
+
+impl From<&v1::IscsiUsage> for IscsiUsage {
+    fn from(message: &v1::IscsiUsage) -> Self {
+        let sole_initiator = Some(message.sole_initiator.clone()).filter(|name| !name.is_empty());
+        Self { clients: message.clients, sole_initiator, logins: message.logins }
+    }
+}
+
+impl From<&IscsiUsage> for v1::IscsiUsage {
+    fn from(usage: &IscsiUsage) -> Self {
+        let sole_initiator = usage.sole_initiator.clone().unwrap_or_default();
+        Self { clients: usage.clients, sole_initiator, logins: usage.logins }
     }
 }
 

@@ -63,12 +63,12 @@ fn send_to(gateway: &GatewayId, volume: &Volume, asker: &GatewayId, cx: &Context
     let is_remote = cx.live.gateways().get(asker).is_some_and(|own| own.host != report.host);
     let usable = report.iscsi_addresses.iter().filter(|address| !(is_remote && is_loopback(address)));
     let has_it = volume.serving().is_some_and(|attachment| attachment.gateway == *gateway);
-    let usage = || cx.live.attachment_report(volume).and_then(|report| report.iscsi.as_deref().cloned());
+    let usage = || cx.live.attachment_report(volume).and_then(|report| report.iscsi.as_deref());
     let redirect = v1::Redirect {
         gateway: gateway.0.clone(),
         iscsi_addresses: usable.cloned().collect(),
         epoch: volume.epoch.0,
-        usage: has_it.then(|| usage().unwrap_or_default()),
+        usage: has_it.then(|| usage().map(v1::IscsiUsage::from).unwrap_or_default()),
         silent_ms: millis(cx.now.since(report.at)),
     };
     (!redirect.iscsi_addresses.is_empty())

@@ -7,7 +7,8 @@ use quoin_cluster::{
     apply, apply_proposal,
 };
 use quoin_types::{
-    Epoch, GatewayId, Generation, NodeId, ReplicaId, ReplicaRole, SegmentId, SnapshotId, VolumeId, joint,
+    Epoch, GatewayId, Generation, NodeId, Purpose, ReplicaId, ReplicaRole, SegmentId, SnapshotId, VolumeId,
+    joint,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -36,7 +37,7 @@ struct History {
 struct Given {
     gateway: GatewayId,
     epoch: Epoch,
-    steward: bool,
+    purpose: Purpose,
     lossy: bool,
 }
 
@@ -128,21 +129,21 @@ impl History {
             };
             let given = self.runs.entry(volume.id).or_default();
             if given.last().is_none_or(|last| last.epoch != now.epoch) {
-                let (gateway, epoch, steward) = (now.gateway.clone(), now.epoch, now.purpose.is_steward());
-                given.push(Given { gateway, epoch, steward, lossy: false });
+                let (gateway, epoch, purpose) = (now.gateway.clone(), now.epoch, now.purpose);
+                given.push(Given { gateway, epoch, purpose, lossy: false });
             }
             given.last_mut().expect("just pushed").lossy = now.lossy;
             let mut unbroken = BTreeSet::new();
             for back in given.iter().rev() {
-                if !back.steward && back.gateway != now.gateway {
+                if !back.purpose.is_steward() && back.gateway != now.gateway {
                     break;
                 }
-                unbroken.extend((!back.steward).then_some(back.epoch));
+                unbroken.extend((!back.purpose.is_steward()).then_some(back.epoch));
                 if back.lossy {
                     break;
                 }
             }
-            let served = given.iter().filter(|given| !given.steward).map(|given| given.epoch);
+            let served = given.iter().filter(|given| !given.purpose.is_steward()).map(|given| given.epoch);
             match volume.unbroken_since() {
                 None => assert!(now.purpose.is_steward()),
                 Some(since) => {
