@@ -293,6 +293,22 @@ impl Map for FaultyMap {
         }
     }
 
+    fn prefetch(&self, offset: u64, length: u64) {
+        self.inner.prefetch(offset, length);
+    }
+
+    fn is_cached(&self, range: Range<u64>) -> bool {
+        self.inner.is_cached(range)
+    }
+
+    fn read_in(&self, range: Range<u64>) {
+        self.inner.read_in(range);
+    }
+
+    fn fill_gaps(&self, range: Range<u64>) {
+        self.inner.fill_gaps(range);
+    }
+
     fn store(&self, offset: u64, data: &[u8]) {
         self.inner.store(offset, data);
     }

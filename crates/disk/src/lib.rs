@@ -14,6 +14,7 @@ mod faulty;
 mod lock;
 mod memory;
 mod os;
+mod resident;
 mod write_out;
 
 pub use faulty::{Effect, Fault, FaultyDir, Operation};
@@ -151,7 +152,13 @@ pub trait Map: Send + Sync {
 
     /// Announces that [`Map::load`] will soon read the range, so that the device can read it in the meantime. Nothing
     /// else is read ahead.
-    fn prefetch(&self, _offset: u64, _length: u64) {}
+    fn prefetch(&self, offset: u64, length: u64);
+
+    /// Whether [`Map::load`] can read the range without waiting for the device; `true` if that is unknown.
+    fn is_cached(&self, range: Range<u64>) -> bool;
+
+    /// Waits until the range is cached. Unlike [`Map::load`], it holds up no other thread meanwhile.
+    fn read_in(&self, range: Range<u64>);
 
     /// Copies bytes in. [`Map::allocate`] must have allocated the range before, because a store into a hole of a full
     /// filesystem kills the process. Panics if the range passes the end of the map.
@@ -162,7 +169,7 @@ pub trait Map: Send + Sync {
 
     /// Asks for all pages of the range to be written with the changed ones, so that the device gets one request instead
     /// of several. No byte changes.
-    fn fill_gaps(&self, _range: Range<u64>) {}
+    fn fill_gaps(&self, range: Range<u64>);
 
     /// As [`File::write_out`], for the next [`Map::flush`].
     fn write_out(&self, _range: Range<u64>) -> io::Result<Duration> {

@@ -10,6 +10,7 @@ use crate::{Dir, File, Lock, Map, OpenMode};
 use quoin_types::random::Random;
 use std::collections::BTreeMap;
 use std::io::{self, IoSlice};
+use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -292,7 +293,7 @@ impl Pages {
 }
 
 /// Calls `each` with (page, offset within it, range of the whole) for every page that `length` bytes at `offset` touch.
-fn for_each_page(offset: u64, length: usize, mut each: impl FnMut(u64, usize, std::ops::Range<usize>)) {
+fn for_each_page(offset: u64, length: usize, mut each: impl FnMut(u64, usize, Range<usize>)) {
     let mut done = 0;
     while done < length {
         let position = offset + done as u64;
@@ -378,6 +379,16 @@ impl Map for MemFile {
     fn load(&self, offset: u64, buffer: &mut [u8]) {
         guard(&self.content).now.read(offset, buffer).expect("an access past the end of a map");
     }
+
+    fn prefetch(&self, _offset: u64, _length: u64) {}
+
+    fn is_cached(&self, _range: Range<u64>) -> bool {
+        true
+    }
+
+    fn read_in(&self, _range: Range<u64>) {}
+
+    fn fill_gaps(&self, _range: Range<u64>) {}
 
     fn store(&self, offset: u64, data: &[u8]) {
         let mut content = guard(&self.content);

@@ -2,6 +2,7 @@
 
 use crate::direct::Direct;
 use crate::lock::{Lock, lock_file};
+use crate::resident::is_resident;
 use crate::write_out::write_out;
 use crate::{Dir, File, Map, OpenMode};
 use memmap2::{Advice, MmapOptions, MmapRaw};
@@ -270,6 +271,8 @@ impl OsMap {
     fn new(file: fs::File) -> io::Result<Self> {
         let length = file.metadata()?.len();
         let map = Self::map(&file, length)?;
+        // For `read_in`, like the advice for the map.
+        let _ = fadvise(&file, 0, None, FileAdvice::Random);
         Ok(Self { file, map: RwLock::new(map), pages: std::array::from_fn(|_| RwLock::new(())) })
     }
 
@@ -337,6 +340,15 @@ impl Map for OsMap {
 
     fn prefetch(&self, offset: u64, length: u64) {
         self.advise(Advice::WillNeed, offset, length);
+    }
+
+    fn is_cached(&self, range: Range<u64>) -> bool {
+        self.read_guard().as_ref().is_none_or(|map| is_resident(map, range))
+    }
+
+    /// A failure is left to the load that follows.
+    fn read_in(&self, range: Range<u64>) {
+        let _ = self.file.read_exact_at(&mut vec![0; (range.end - range.start) as usize], range.start);
     }
 
     fn store(&self, offset: u64, data: &[u8]) {
@@ -409,6 +421,23 @@ mod tests {
         let mut found = vec![0; expected.len()];
         file.read_exact_at(&mut found, 0).unwrap();
         assert!(found == expected);
+    }
+
+    /// The file is beside this program, because a temporary directory may be in memory, where nothing is evicted.
+    #[test]
+    fn a_map_knows_which_pages_are_cached() {
+        const PLACE: u64 = 1 << 20;
+        let file = tempfile::tempfile_in(std::env::current_exe().unwrap().parent().unwrap()).unwrap();
+        file.write_all_at(&vec![7; 3 * PLACE as usize], 0).unwrap();
+        file.sync_all().unwrap();
+        let map = OsMap::new(file.try_clone().unwrap()).unwrap();
+        let cached =
+            || [0, 1, 2].map(|place| map.is_cached(place * PLACE + 5000..(place + 1) * PLACE - 5000));
+        fadvise(&file, 0, None, FileAdvice::DontNeed).unwrap();
+        assert_eq!(cached(), [false; 3]);
+        map.read_in(PLACE..2 * PLACE);
+        assert_eq!(cached(), [false, true, false]);
+        assert!(!map.is_cached(PLACE..2 * PLACE + 1) && !map.is_cached(PLACE - 1..2 * PLACE));
     }
 
     #[test]

@@ -340,6 +340,19 @@ impl Map for SimMap {
         self.inner.load(offset, buffer);
     }
 
+    fn prefetch(&self, _offset: u64, _length: u64) {}
+
+    /// Maps are much smaller than the data, so they miss the cache less often.
+    fn is_cached(&self, _range: Range<u64>) -> bool {
+        self.disk.with(|switches| !switches.random.permille(switches.uncached_permille / 10))
+    }
+
+    fn read_in(&self, _range: Range<u64>) {}
+
+    fn fill_gaps(&self, range: Range<u64>) {
+        self.disk.note_written(&self.name, range.start, range.end - range.start);
+    }
+
     /// Panics on a hole in a full filesystem, where a real store would kill the process at every start.
     fn store(&self, offset: u64, data: &[u8]) {
         let has_blocks = self

@@ -4,10 +4,11 @@ use crate::Error;
 use crate::engine::Engine;
 use crate::format::entry::MapId;
 use crate::pool::CHUNK_ENTRIES;
+use crate::uncached::{MapRead, touched};
 use crate::write::parts;
 use quoin_types::block::{BlockRun, BlockRuns, BlockState};
 use quoin_types::limits::BLOCK_RUNS_MAX;
-use quoin_types::{BLOCK_BYTES, EXTENT_BYTES, ReplicaId, Seq, SnapshotId};
+use quoin_types::{BLOCK_BYTES, EXTENT_BYTES, ExtentIndex, ReplicaId, Seq, SnapshotId};
 
 /// The most entries that one call checks, which takes half a millisecond. Those that it can skip together do not count.
 const LOOKED_AT_MAX: u32 = 8192;
@@ -86,6 +87,28 @@ impl Engine {
             runs.push(BLOCKS_PER_EXTENT, state);
         }
         Ok(runs.into_vec())
+    }
+
+    /// What must be read before [`Engine::block_runs`] or [`Engine::runs_in_place`], as for [`Engine::uncached`].
+    pub fn uncached_for_runs(
+        &self,
+        id: ReplicaId,
+        since: Option<SnapshotId>,
+        offset_bytes: u64,
+        length_bytes: u64,
+    ) -> Option<MapRead> {
+        let since = since.map(|snapshot| self.snapshot_seq(id, snapshot)).transpose().ok()?;
+        let (map, all) = (MapId::live(id), touched(offset_bytes, length_bytes));
+        let (chain, end) = (self.links(map), all.end.min(self.replica_ref(id).ok()?.map.extents()));
+        let is_skipped =
+            |chunk: &u32| !chain.may_exceed(ExtentIndex(chunk * CHUNK_ENTRIES), since.unwrap_or(Seq::ZERO));
+        let mut looked_at =
+            (all.start / CHUNK_ENTRIES..end.div_ceil(CHUNK_ENTRIES)).filter(|chunk| !is_skipped(chunk));
+        let last = looked_at.nth((LOOKED_AT_MAX / CHUNK_ENTRIES) as usize);
+        let end = last.map_or(end, |chunk| end.min((chunk + 1) * CHUNK_ENTRIES));
+        let mut read = MapRead::default();
+        self.add_view(map, &(all.start..end), since, &mut read);
+        read.if_any()
     }
 
     fn snapshot_seq(&self, id: ReplicaId, snapshot: SnapshotId) -> Result<Seq, Error> {

@@ -7,8 +7,9 @@
 
 use crate::format::Salt;
 use crate::format::checkpoint::LayerState;
-use crate::format::entry::{Cell, Layer, MapId};
+use crate::format::entry::{Cell, ENTRY_BYTES, Layer, MapId};
 use crate::pool::{self, CHUNK_ENTRIES, Pool, PoolChunk, bit};
+use crate::uncached::MapRead;
 use crate::{Error, Lsn};
 use quoin_disk::Map;
 use quoin_types::collections::HashMap;
@@ -179,6 +180,31 @@ impl LayerMap {
                 "its checksum is wrong",
             )),
             Some(cell) => Ok(cell),
+        }
+    }
+
+    /// Adds the entries that it keeps for these extents of a chunk, if they are not cached. Returns which it keeps.
+    pub(crate) fn add_uncached(&self, pool: &Pool, number: u32, extents: u128, read: &mut MapRead) -> u128 {
+        let Some(chunk) = self.chunks.get(&number).filter(|chunk| chunk.present & extents != 0) else {
+            return 0;
+        };
+        let kept = chunk.present & extents;
+        let [first, last] =
+            [kept.trailing_zeros(), kept.ilog2()].map(|index| chunk.place.entry_offset(ExtentIndex(index)));
+        read.add(pool.file(), first..last + ENTRY_BYTES as u64);
+        kept
+    }
+
+    /// The same for all that it keeps in so many chunks, from that of this extent on.
+    pub(crate) fn add_uncached_ahead(
+        &self,
+        pool: &Pool,
+        from: ExtentIndex,
+        chunks: usize,
+        read: &mut MapRead,
+    ) {
+        for number in self.chunks_from(from.0 / CHUNK_ENTRIES).take(chunks) {
+            self.add_uncached(pool, number, u128::MAX, read);
         }
     }
 

@@ -33,9 +33,19 @@ impl LayerIndex {
         from: Layer,
         extent: ExtentIndex,
     ) -> impl Iterator<Item = std::ops::Range<Layer>> {
-        let groups = self.chunks.get(&(extent.0 / CHUNK_ENTRIES)).map(Vec::as_slice).unwrap_or_default();
+        self.may_keep_any(from, extent.0 / CHUNK_ENTRIES, bit(extent))
+    }
+
+    /// The same for any of these extents of a chunk.
+    pub(crate) fn may_keep_any(
+        &self,
+        from: Layer,
+        chunk: u32,
+        extents: u128,
+    ) -> impl Iterator<Item = std::ops::Range<Layer>> {
+        let groups = self.chunks.get(&chunk).map(Vec::as_slice).unwrap_or_default();
         let first = groups.partition_point(|(group, _)| *group < from.0 / GROUP_LAYERS);
-        let found = groups[first..].iter().filter(move |(_, mask)| mask & bit(extent) != 0);
+        let found = groups[first..].iter().filter(move |(_, mask)| mask & extents != 0);
         found.map(move |(group, _)| {
             let start = group * GROUP_LAYERS;
             from.max(Layer(start))..Layer(start + GROUP_LAYERS)

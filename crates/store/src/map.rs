@@ -8,6 +8,7 @@ use crate::format::entry::{Cell, ENTRY_BYTES, Entry, EntryBytes, MapId};
 use crate::format::{BLOCK, FORMAT_VERSION, Salt, check_version};
 use crate::pool::empty_chunk;
 use crate::slots::Slot;
+use crate::uncached::MapRead;
 use crate::write_back::WriteBack;
 use quoin_disk::{Dir, File, Map};
 use quoin_types::{EXTENT_BYTES, ExtentIndex, ReplicaId, Seq, Version};
@@ -228,6 +229,20 @@ impl ExtentMap {
         self.chunk_in_use(chunk) && self.version_bounds[chunk as usize] > since
     }
 
+    /// Adds the entries of these extents, which are in one chunk, if they are stored and not cached.
+    pub(crate) fn add_uncached(&self, extents: Range<u32>, read: &mut MapRead) {
+        if self.chunk_in_use(extents.start / CHUNK_ENTRIES) {
+            read.add(&self.file.map, MapFile::bytes_of(extents));
+        }
+    }
+
+    /// The same for the first chunks that a scan from this extent reads.
+    pub(crate) fn add_uncached_ahead(&self, from: ExtentIndex, read: &mut MapRead) {
+        for chunk in self.chunks_to_scan(from, None).take(2 * PREFETCH_CHUNKS) {
+            read.add(&self.file.map, chunk_offset(chunk)..chunk_offset(chunk + 1));
+        }
+    }
+
     /// The chunks that may hold entries of these extents.
     pub(crate) fn chunks_in_use(&self, extents: &Range<u32>) -> Vec<u32> {
         chunks_of(extents).filter(|chunk| self.chunk_in_use(*chunk)).collect()
@@ -327,8 +342,11 @@ impl MapFile {
 
     /// Tells write-back that the entries of these extents have changed.
     pub(crate) fn changed(&self, extents: Range<u32>, write_back: &WriteBack) {
-        let bytes = Self::offset(ExtentIndex(extents.start))..Self::offset(ExtentIndex(extents.end));
-        write_back.map_changed(Some(self.replica), &self.map, bytes);
+        write_back.map_changed(Some(self.replica), &self.map, Self::bytes_of(extents));
+    }
+
+    fn bytes_of(extents: Range<u32>) -> Range<u64> {
+        Self::offset(ExtentIndex(extents.start))..Self::offset(ExtentIndex(extents.end))
     }
 
     fn offset(extent: ExtentIndex) -> u64 {

@@ -206,10 +206,11 @@ impl Engine {
         seq: Seq,
         extents: &[ExtentIndex],
     ) -> Result<Option<Vec<Slot>>, Error> {
-        let may_stay = extents.iter().any(|extent| self.has_place(id, *extent, seq));
         self.reap();
         let count = extents.len() as u64;
-        if count == 0 || (may_stay && !self.has_to_spare(count, self.reserve_slots)) {
+        // The map is consulted only if space is short, because it may not be cached yet.
+        let may_stay = || extents.iter().any(|extent| self.has_place(id, *extent, seq));
+        if count == 0 || (!self.has_to_spare(count, self.reserve_slots) && may_stay()) {
             return Ok(None);
         }
         match self.take_slots(count) {
@@ -243,10 +244,10 @@ impl Engine {
         }
         // An extent that has a slot can use that one again, so the last eighth of the disk, and all that a full
         // filesystem has left, is for extents without one.
-        let has_place = self.has_place(id, extent, version);
-        let left = self.reserve_slots / 2 + if has_place { self.slots.count() / 8 } else { 0 };
         self.reap();
-        if (has_place && self.filesystem_full) || !self.has_to_spare(1, left) {
+        let left = self.reserve_slots / 2;
+        let is_short = self.filesystem_full || !self.has_to_spare(1, left + self.slots.count() / 8);
+        if is_short && (self.has_place(id, extent, version) || !self.has_to_spare(1, left)) {
             return Ok(None);
         }
         let slot = match self.take_slots(1) {

@@ -6,10 +6,14 @@ use crate::engine::Engine;
 use crate::format::BLOCK;
 use crate::format::entry::{Cell, ENTRY_BYTES, Entry, Layer, MapId};
 use crate::pool::CHUNK_ENTRIES;
+use crate::uncached::MapRead;
 use crate::write_back::Blocks;
 use quoin_types::{BlockIndex, EXTENT_BYTES, ExtentIndex, ReplicaId, SnapshotId, Version};
 use std::fmt;
 use std::sync::Arc;
+
+/// How many chunks of a layer are read into the page cache ahead of a step: 768 KiB.
+const LAYER_CHUNKS_AHEAD: usize = 64;
 
 /// The position of a scrub. It keeps hold of nothing, so replicas may come and go.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -18,6 +22,8 @@ pub struct Scrub {
     /// The map that it has reached. The live one comes first.
     layer: Layer,
     next: ExtentIndex,
+    /// Whether the last step has read the entries from here on into the page cache.
+    has_read_ahead: bool,
     laps: u64,
 }
 
@@ -25,6 +31,18 @@ impl Scrub {
     /// How often everything was checked.
     pub fn laps(&self) -> u64 {
         self.laps
+    }
+
+    /// Whether the step must end here, because the next entries are not cached. Its job then reads them.
+    fn waits_for_entries(&mut self, job: &mut ScrubJob, add_uncached: impl FnOnce(&mut MapRead)) -> bool {
+        if std::mem::take(&mut self.has_read_ahead) {
+            return false;
+        }
+        let mut read = MapRead::default();
+        add_uncached(&mut read);
+        job.ahead = read.if_any();
+        self.has_read_ahead = job.ahead.is_some();
+        self.has_read_ahead
     }
 }
 
@@ -36,6 +54,8 @@ pub struct ScrubJob {
     extents: Vec<(MapId, ExtentIndex, Entry)>,
     found: Vec<(MapId, ExtentIndex)>,
     suspects: Vec<(MapId, ExtentIndex, Entry, Harm)>,
+    /// Entries for the next step.
+    ahead: Option<MapRead>,
     report: ScrubReport,
 }
 
@@ -118,6 +138,7 @@ impl ScrubJob {
 
     /// Verifies the data. What write-back has written is read from the device, not only from the page cache.
     pub fn run(&mut self) {
+        self.ahead.take().iter().for_each(MapRead::run);
         for (map, extent, entry) in std::mem::take(&mut self.extents) {
             self.suspects.extend(harm_of(&self.data, extent, &entry).map(|harm| (map, extent, entry, harm)));
         }
@@ -154,6 +175,7 @@ impl Engine {
             extents: Vec::new(),
             found: Vec::new(),
             suspects: Vec::new(),
+            ahead: None,
             report: ScrubReport::default(),
         };
         let mut ids: Vec<ReplicaId> =
@@ -193,6 +215,11 @@ impl Engine {
                 (scrub.layer, scrub.next) = (*layer, ExtentIndex(0));
             }
             let next = scrub.next;
+            if scrub.waits_for_entries(job, |read| {
+                map.add_uncached_ahead(&self.pool, next, LAYER_CHUNKS_AHEAD, read);
+            }) {
+                return false;
+            }
             let extents = map.chunks_from(next.0 / CHUNK_ENTRIES).flat_map(|chunk| map.extents_of(chunk));
             for extent in extents.filter(|extent| *extent >= next) {
                 if job.report.bytes >= budget_bytes {
@@ -213,6 +240,10 @@ impl Engine {
 
     fn scrub_live(&mut self, scrub: &mut Scrub, budget_bytes: u64, job: &mut ScrubJob) -> bool {
         let Some(replica) = self.replicas.get_mut(&scrub.replica) else { return true };
+        let next = scrub.next;
+        if scrub.waits_for_entries(job, |read| replica.map.add_uncached_ahead(next, read)) {
+            return false;
+        }
         let (mut ended, mut damaged) = (true, Vec::new());
         replica.map.scan(scrub.next, None, |extent, entry| {
             if job.report.bytes >= budget_bytes {

@@ -5,6 +5,7 @@ use crate::engine::{Engine, SlotEffects};
 use crate::format::entry::{Cell, Layer, MapId};
 use crate::format::record::{Body, ExtentChange};
 use crate::pool::CHUNK_ENTRIES;
+use crate::uncached::MapRead;
 use crate::validate::LAYER_MAX;
 use crate::view::View;
 use crate::{Error, Lsn};
@@ -100,6 +101,19 @@ impl Engine {
     /// Whether [`Engine::fold`] has something to do.
     pub fn has_folding(&self) -> bool {
         self.next_fold().is_some()
+    }
+
+    /// What must be read before the next [`Engine::fold`], as for [`Engine::uncached`].
+    pub fn uncached_to_fold(&self) -> Option<MapRead> {
+        let (id, layer, _) = self.next_fold()?;
+        let mut read = MapRead::default();
+        self.replica_ref(id).ok()?.layer_maps.get(&layer)?.add_uncached_ahead(
+            &self.pool,
+            ExtentIndex::ZERO,
+            1,
+            &mut read,
+        );
+        read.if_any()
     }
 
     /// A replica that has a deleted layer without clones, its oldest such layer, and the next older layer.

@@ -266,6 +266,11 @@ impl Puller {
         Ok(Some(Stage { delete, since }))
     }
 
+    /// Extents up to this version are known to be the same as the peer's.
+    pub fn since(&self) -> Version {
+        self.since
+    }
+
     /// Begins the stage. `own` are the replica's extents with a version above [`Stage::since`], and its damaged ones.
     pub fn begin_stage(&mut self, own: impl IntoIterator<Item = ExtentIndex>) {
         debug_assert_eq!(self.step, Step::Begin);

@@ -8,7 +8,7 @@ use super::reads::{Inspection, PendingPlan};
 use super::{Fatal, Node, ReadJob};
 use quoin_store::{Error, ExtentOutcome, ExtentPlan, View};
 use quoin_types::collections::HashMap;
-use quoin_types::{EXTENT_BYTES, ExtentIndex, Moment, ReplicaId, Seq, SessionId, Version};
+use quoin_types::{EXTENT_BYTES, ExtentIndex, Moment, ReplicaId, Seq, Version};
 use quoin_wire::{Damaged, Message};
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -256,8 +256,10 @@ impl Node {
     }
 
     fn start_inspection(&mut self, inspection: Inspection, plan: ExtentPlan) -> Result<(), Fatal> {
-        // The read belongs to no session, and no session has this id.
-        self.start_read(ReadJob { session: SessionId(0), plan: PendingPlan::Inspect(inspection, plan) })
+        self.start_read(ReadJob {
+            session: ReadJob::NO_SESSION,
+            plan: PendingPlan::Inspect(inspection, plan),
+        })
     }
 
     /// The inspection of a listed extent has ended.

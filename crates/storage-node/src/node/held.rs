@@ -1,16 +1,18 @@
-//! Messages that wait until their data is in its place on the disk, and those that must not overtake them.
+//! Messages that wait until their data is in its place on the disk, or their map entries are [cached](super::uncached),
+//! and those that must not overtake them.
 //!
 //! A write of whole extents joins the journal only when its data is in its slots. So nothing in the journal waits for
 //! large data, and small writes to other replicas are as quick beside large ones as without. Messages about the same
 //! replica keep their order, and wait as well. Only reads of other data go ahead.
 
 use super::pull::PullId;
+use super::uncached::Ticket;
 use super::{Fatal, Node, refusal_or_fatal};
 use quoin_replication::replica::Take;
 use quoin_store::{Engine, PlaceId};
 use quoin_types::{EXTENT_BYTES, Moment, ReplicaId, Seq, SessionId};
 use quoin_wire::{FetchReply, Message, Refusal};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 
 /// Messages that keep their order.
@@ -29,6 +31,8 @@ struct Waiting {
     message: Message,
     /// Its data that goes straight to new slots, if any.
     place: Option<PlaceId>,
+    /// Its map entries, if they had to be read.
+    entries: Option<Ticket>,
     /// Whether its session has asked for a sync since.
     is_awaited: bool,
 }
@@ -37,6 +41,9 @@ struct Waiting {
 #[derive(Debug, Default)]
 pub(super) struct Held {
     streams: BTreeMap<Stream, VecDeque<Waiting>>,
+    /// The map entries that are being read.
+    reading: BTreeSet<Ticket>,
+    tickets: u64,
 }
 
 impl Held {
@@ -44,15 +51,28 @@ impl Held {
         self.streams.contains_key(&stream)
     }
 
-    fn push(&mut self, stream: Stream, session: Option<SessionId>, message: Message, place: Option<PlaceId>) {
-        let waiting = Waiting { session, message, place, is_awaited: false };
+    fn push(&mut self, stream: Stream, waiting: Waiting) {
         self.streams.entry(stream).or_default().push_back(waiting);
     }
 
-    /// The next message of the stream, unless its data is still on its way.
+    /// A message with the returned ticket waits until [`Held::entries_read`].
+    pub(super) fn await_entries(&mut self) -> Ticket {
+        self.tickets += 1;
+        self.reading.insert(Ticket(self.tickets));
+        Ticket(self.tickets)
+    }
+
+    pub(super) fn entries_read(&mut self, ticket: Ticket) {
+        self.reading.remove(&ticket);
+    }
+
+    /// The next message of the stream, unless its data or its entries are still on their way.
     fn pop(&mut self, stream: Stream, engine: &Engine) -> Option<Waiting> {
         let queue = self.streams.get_mut(&stream)?;
-        let waiting = queue.pop_front_if(|next| next.place.is_none_or(|place| engine.is_placed(place)));
+        let waiting = queue.pop_front_if(|next| {
+            next.place.is_none_or(|place| engine.is_placed(place))
+                && next.entries.is_none_or(|ticket| !self.reading.contains(&ticket))
+        });
         if queue.is_empty() {
             self.streams.remove(&stream);
         }
@@ -150,6 +170,8 @@ impl Node {
             message => message,
         };
         let place = self.place_write(session, &message)?;
+        let entries = self.read_entries_for_gateway(&message);
+        let needs_device = place.is_some() || entries.is_some();
         let waits_for = match &message {
             Message::Read(read) => {
                 let range = read.offset..read.offset + u64::from(read.length);
@@ -157,13 +179,15 @@ impl Node {
             }
             Message::BlockStatus(asked) => {
                 let range = asked.offset..asked.offset.saturating_add(asked.length);
-                self.is_read_held(asked.replica, asked.after, &range).then_some(asked.replica)
+                (needs_device || self.is_read_held(asked.replica, asked.after, &range))
+                    .then_some(asked.replica)
             }
-            message => ordered(message).filter(|id| place.is_some() || self.held.has(Stream::Replica(*id))),
+            message => ordered(message).filter(|id| needs_device || self.held.has(Stream::Replica(*id))),
         };
         match waits_for {
             Some(id) => {
-                self.held.push(Stream::Replica(id), Some(session), message, place);
+                let waiting = Waiting { session: Some(session), message, place, entries, is_awaited: false };
+                self.held.push(Stream::Replica(id), waiting);
                 Ok(())
             }
             None => self.handle_gateway_message(session, message, None, now),
@@ -201,7 +225,7 @@ impl Node {
     pub fn on_peer_message(&mut self, id: PullId, message: Message, now: Moment) -> Result<(), Fatal> {
         let stream = Stream::Pull(id);
         let place = match (&message, self.pulls.resyncs(id)) {
-            (Message::FetchReply(FetchReply { extent, result: Ok(fetched), .. }), Some(replica)) => {
+            (Message::FetchReply(FetchReply { extent, result: Ok(fetched), .. }), Some((replica, _))) => {
                 let placed = self.engine.place_extent(
                     replica,
                     *extent,
@@ -213,19 +237,20 @@ impl Node {
             }
             _ => None,
         };
-        if place.is_some() || self.held.has(stream) {
-            self.held.push(stream, None, message, place);
+        let entries = self.read_entries_for_pull(id, &message);
+        if place.is_some() || entries.is_some() || self.held.has(stream) {
+            self.held.push(stream, Waiting { session: None, message, place, entries, is_awaited: false });
             return Ok(());
         }
         self.handle_peer_message(id, message, None, now)
     }
 
-    /// Handles the messages whose data is in its place by now, and those behind them.
+    /// Handles the messages that no longer wait for the device, and those behind them.
     pub(super) fn release_held(&mut self, now: Moment) -> Result<(), Fatal> {
         let streams: Vec<Stream> = self.held.streams.keys().copied().collect();
         for stream in streams {
             while let Some(waiting) = self.held.pop(stream, &self.engine) {
-                let Waiting { session, message, place, is_awaited } = waiting;
+                let Waiting { session, message, place, is_awaited, .. } = waiting;
                 match (stream, session) {
                     (Stream::Pull(id), _) => self.handle_peer_message(id, message, place, now)?,
                     (Stream::Replica(_), Some(session)) => {

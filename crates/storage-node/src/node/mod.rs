@@ -21,6 +21,7 @@ mod repair;
 mod scrub;
 mod snapshots;
 mod sync_policy;
+mod uncached;
 
 pub use placement::{Assignment, Wanted};
 pub use pull::PullId;
@@ -48,6 +49,7 @@ use quoin_wire::{HelloReply, Message, Refusal, Source, Speaker};
 use scrub::Scrubber;
 use std::time::Duration;
 use sync_policy::SyncPolicy;
+use uncached::Then;
 
 /// A disk that has changed gets a checkpoint after this time even if its journal has room. So trimmed space comes back,
 /// and the next start has little to replay.
@@ -126,6 +128,8 @@ pub struct Counters {
     pub served_bytes: u64,
     /// Damaged extents repaired.
     pub repaired: u64,
+    /// Times that map entries had to be read from the device first.
+    pub map_reads: u64,
 }
 
 /// The limits on background work.
@@ -534,14 +538,25 @@ impl Node {
     /// this needs.
     fn fold(&mut self) -> Result<(), Fatal> {
         for _ in 0..FOLDS_PER_TICK {
-            self.is_folding = false;
-            match self.engine.fold() {
-                Ok(true) => self.is_folding = true,
-                Ok(false) | Err(quoin_store::Error::NoSpace) => break,
-                Err(error) => return Err(error.into()),
+            if let Some(entries) = self.engine.uncached_to_fold() {
+                self.is_folding = true;
+                self.read_entries(ReadJob::NO_SESSION, entries, Then::Fold);
+                break;
+            }
+            if !self.fold_once()? {
+                break;
             }
         }
         Ok(())
+    }
+
+    /// Returns whether anything was folded.
+    fn fold_once(&mut self) -> Result<bool, Fatal> {
+        self.is_folding = match self.engine.fold() {
+            Err(quoin_store::Error::NoSpace) => false,
+            folded => folded?,
+        };
+        Ok(self.is_folding)
     }
 
     fn checkpoint_by_age(&mut self, now: Moment) {

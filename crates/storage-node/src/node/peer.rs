@@ -1,6 +1,7 @@
 //! Answers the requests of peers that resync (rules S1, N4). Fetches are served like reads.
 
 use super::snapshots::view;
+use super::uncached::Then;
 use super::{Fatal, Node, refusal_or_fatal};
 use quoin_types::SessionId;
 use quoin_wire::{List, ListReply, ListSnapshots, Message, Refusal, SnapshotList, SnapshotPoint};
@@ -26,6 +27,16 @@ impl Node {
     }
 
     pub(super) fn on_list(&mut self, session: SessionId, list: &List) -> Result<(), Fatal> {
+        let Some(entries) =
+            self.engine.uncached_changes(list.replica, view(list.view), list.since, list.from)
+        else {
+            return self.answer_list(session, list);
+        };
+        self.read_entries(session, entries, Then::List(*list));
+        Ok(())
+    }
+
+    pub(super) fn answer_list(&mut self, session: SessionId, list: &List) -> Result<(), Fatal> {
         let result = match self.replicas.get(&list.replica) {
             None => Err(Refusal::UnknownReplica),
             Some(replica) => replica

@@ -78,10 +78,11 @@ impl Pulls {
         self.pulls.get_mut(&id)
     }
 
-    /// The replica, if the pull is for a resync.
-    pub(super) fn resyncs(&self, id: PullId) -> Option<ReplicaId> {
+    /// If the pull is for a resync: the replica, and the version up to which it equals the peer's.
+    pub(super) fn resyncs(&self, id: PullId) -> Option<(ReplicaId, Version)> {
         let pull = self.pulls.get(&id)?;
-        matches!(pull.work, Work::Resync(_)).then_some(pull.replica)
+        let Work::Resync(puller) = &pull.work else { return None };
+        Some((pull.replica, puller.since()))
     }
 
     /// What to do with a repair.

@@ -2,8 +2,10 @@
 
 use super::damage::extents;
 use super::snapshots::view;
+use super::uncached::Then;
 use super::{Fatal, Node, Output, refusal_or_fatal};
-use quoin_store::{Error, ExtentOutcome, ExtentPlan, ReadOutcome, ReadPlan, View};
+use quoin_store::{Error, ExtentOutcome, ExtentPlan, MapRead, ReadOutcome, ReadPlan, View};
+use quoin_types::limits::READ_BYTES_MAX;
 use quoin_types::{EXTENT_BYTES, Epoch, ExtentIndex, ReplicaId, Seq, SessionId};
 use quoin_wire::{Fetch, FetchReply, FetchedExtent, Message, Read, ReadReply, ReadResult, Refusal};
 use std::ops::Range;
@@ -22,6 +24,8 @@ pub(super) enum PendingPlan {
     Extent(Fetch, ExtentPlan),
     /// An extent that may be damaged, for the node itself.
     Inspect(Inspection, ExtentPlan),
+    /// Map entries, which something else needs first.
+    Entries(MapRead, Then),
 }
 
 /// The extent to inspect.
@@ -32,11 +36,15 @@ pub(super) struct Inspection {
 }
 
 impl ReadJob {
+    /// For the node's own reads. No session has this id.
+    pub(super) const NO_SESSION: SessionId = SessionId(0);
+
     /// Reads from the disk; may block.
     pub fn run(&mut self) {
         match &mut self.plan {
             PendingPlan::Blocks(_, plan) => plan.run(),
             PendingPlan::Extent(_, plan) | PendingPlan::Inspect(_, plan) => plan.run(),
+            PendingPlan::Entries(entries, _) => entries.run(),
         }
     }
 
@@ -45,12 +53,22 @@ impl ReadJob {
         match &mut self.plan {
             PendingPlan::Blocks(_, plan) => plan.try_cached(),
             PendingPlan::Extent(_, plan) | PendingPlan::Inspect(_, plan) => plan.try_cached(),
+            PendingPlan::Entries(..) => Ok(false),
         }
     }
 }
 
 impl Node {
     pub(super) fn on_read(&mut self, session: SessionId, read: Read) -> Result<(), Fatal> {
+        let length = u64::from(read.length).min(READ_BYTES_MAX);
+        let Some(entries) = self.engine.uncached(read.replica, View::Live, read.offset, length) else {
+            return self.plan_read(session, read);
+        };
+        self.read_entries(session, entries, Then::Read(read));
+        Ok(())
+    }
+
+    pub(super) fn plan_read(&mut self, session: SessionId, read: Read) -> Result<(), Fatal> {
         match self.may_read(&read) {
             Ok(()) => {}
             Err(refusal) => return self.read_refused(session, &read, refusal),
@@ -66,6 +84,16 @@ impl Node {
     }
 
     pub(super) fn on_fetch(&mut self, session: SessionId, fetch: &Fetch) -> Result<(), Fatal> {
+        let offset = fetch.extent.byte_offset();
+        let Some(entries) = self.engine.uncached(fetch.replica, view(fetch.view), offset, EXTENT_BYTES)
+        else {
+            return self.plan_fetch(session, fetch);
+        };
+        self.read_entries(session, entries, Then::Fetch(*fetch));
+        Ok(())
+    }
+
+    pub(super) fn plan_fetch(&mut self, session: SessionId, fetch: &Fetch) -> Result<(), Fatal> {
         if let Err(refusal) = self.may_pull(fetch) {
             return self.fetch_refused(session, fetch, refusal);
         }
@@ -91,6 +119,7 @@ impl Node {
                 let outcome = self.engine.finish_extent(plan);
                 self.inspected(inspection, outcome)
             }
+            PendingPlan::Entries(_, then) => self.entries_read(session, then),
         }
     }
 

@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 type Read = fn(&Node) -> u64;
 
 /// Counters: name, help and value.
-const COUNTERS: [(&str, &str, Read); 19] = [
+const COUNTERS: [(&str, &str, Read); 20] = [
     ("writes", "Writes accepted", |node| node.counters().writes),
     ("write_bytes", "Bytes of volumes written", |node| node.counters().write_bytes),
     ("reads", "Reads served to gateways", |node| node.counters().reads),
@@ -39,6 +39,9 @@ const COUNTERS: [(&str, &str, Read); 19] = [
     ("checkpoints", "Checkpoints", |node| node.engine().statistics().checkpoints),
     ("journal_full", "Times that the node itself had to make room in a full journal", |node| {
         node.engine().statistics().journal_full
+    }),
+    ("map_reads", "Times that a request waited for map entries that were not in the page cache", |node| {
+        node.counters().map_reads
     }),
     ("held_batches", "Batches of writes that waited because the disk does not keep up", Node::held_batches),
 ];

@@ -9,4 +9,5 @@ mod placement;
 mod reports;
 mod snapshots;
 mod support;
+mod uncached;
 mod write_through;

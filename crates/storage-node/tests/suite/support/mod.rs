@@ -1,6 +1,7 @@
 //! A storage node with an empty disk, and the managers' list for it.
 
 mod assignments;
+pub(crate) mod cache;
 pub(crate) mod messages;
 pub(crate) mod rig;
 

@@ -82,20 +82,20 @@ impl Rig {
         }
     }
 
-    fn carry_out(&mut self, output: Output) {
+    pub(crate) fn carry_out(&mut self, output: Output) {
         match output {
             Output::Send(_, message) => self.sent.push(message),
             Output::Close(_, reason) => panic!("{reason}"),
             Output::Place(job) => self.node.on_placed(job.run(), self.now).unwrap(),
             Output::Sync(job) => self.node.on_synced(job.run(), self.now).unwrap(),
-            Output::Apply(job) => self.node.on_applied(job.run(), self.now).unwrap(),
-            Output::Checkpoint(job) => self.node.on_checkpointed(job.run(), self.now).unwrap(),
+            Output::Apply(job) => self.node.on_applied(elsewhere(|| job.run()), self.now).unwrap(),
+            Output::Checkpoint(job) => self.node.on_checkpointed(elsewhere(|| job.run()), self.now).unwrap(),
             Output::Read(mut job) => {
-                job.run();
+                elsewhere(|| job.run());
                 self.node.on_read_done(job).unwrap();
             }
             Output::Scrub(mut job) => {
-                job.run();
+                elsewhere(|| job.run());
                 self.scrub_steps += 1;
                 self.node.on_scrubbed(job).unwrap();
             }
@@ -111,4 +111,9 @@ impl Rig {
             Output::Created(_) | Output::Dropped(_) => {}
         }
     }
+}
+
+/// Runs a job that uses the maps on another thread, so that `cache.rs` can tell it from the node's own work.
+fn elsewhere<T: Send>(job: impl FnOnce() -> T + Send) -> T {
+    std::thread::scope(|scope| scope.spawn(job).join().unwrap())
 }
