@@ -236,7 +236,9 @@ impl Engine {
             return None;
         }
         self.reap();
-        self.begin_apply(true)
+        let (through, mut work) = self.take_durable(self.write_back.room(), self.apply_limit());
+        self.add_space_work(&mut work);
+        self.begin_apply(through, work)
     }
 
     /// Ends a job: removes its overlay entries, and makes its slots available.
@@ -250,16 +252,7 @@ impl Engine {
         }
     }
 
-    fn begin_apply(&mut self, with_space: bool) -> Option<ApplyJob> {
-        // Whoever needs room in the journal now cannot wait for the device.
-        let (through, records) = match with_space {
-            true => self.take_durable(self.write_back.room(), self.apply_limit()),
-            false => self.take_durable(usize::MAX, u64::MAX),
-        };
-        let mut work = self.work_on(Arc::new(records));
-        if with_space {
-            self.add_space_work(&mut work);
-        }
+    fn begin_apply(&mut self, through: (Lsn, u64), work: ApplyWork) -> Option<ApplyJob> {
         let is_idle = work.records.is_empty() && work.allocate.is_none() && work.punch.is_empty();
         if is_idle && work.reclaim.is_empty() {
             return None;
@@ -301,7 +294,7 @@ impl Engine {
     }
 
     /// E1: takes only durable records, in order and in whole batches, up to a limit.
-    fn take_durable(&mut self, places_max: usize, position_max: u64) -> ((Lsn, u64), Vec<Record>) {
+    fn take_durable(&mut self, places_max: usize, position_max: u64) -> ((Lsn, u64), ApplyWork) {
         let (mut through, mut records, mut bytes) = ((self.applied, self.applied_position), Vec::new(), 0);
         let mut places = 0;
         while bytes < APPLY_BYTES_MAX
@@ -316,7 +309,7 @@ impl Engine {
             }));
             through = end;
         }
-        (through, records)
+        (through, self.work_on(Arc::new(records)))
     }
 
     fn work_on(&self, records: Arc<Vec<Record>>) -> ApplyWork {
@@ -458,7 +451,10 @@ impl Engine {
     /// Applies all durable records immediately, even if a job is under way.
     pub(crate) fn apply_now(&mut self) -> Result<(), Error> {
         self.harvest_apply()?;
-        while self.begin_apply(false).is_some() {
+        // Whoever needs room in the journal now cannot wait for write-back, so its limits do not apply.
+        while let (through, work) = self.take_durable(usize::MAX, u64::MAX)
+            && self.begin_apply(through, work).is_some()
+        {
             self.harvest_apply()?;
             // Copies can be far larger than their records, so they must not all wait in memory.
             if self.checkpoint_in_flight.is_none() {

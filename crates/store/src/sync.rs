@@ -10,6 +10,9 @@ use std::sync::Arc;
 
 /// The most block data that may wait in memory to be applied.
 const UNAPPLIED_BYTES_MAX: u64 = 128 << 20;
+/// The journal's span has this many equal parts. One is for the checkpoint under way, the others are for the backlog.
+const SPAN_PARTS: u64 = 3;
+const BACKLOG_PARTS: u64 = SPAN_PARTS - 1;
 
 /// A sync of the journal's files, and of data placed outside of them. Run it on any thread, then pass the result to
 /// [`Engine::finish_sync`]. The engine starts no other sync before.
@@ -107,13 +110,13 @@ impl Engine {
 
     /// How much of the journal is meant to be used. A larger one would fill the memory for unapplied data first.
     pub(crate) fn journal_span(&self) -> u64 {
-        self.journal.ring().bytes().min(self.unapplied_bytes_max() / 2 * 3)
+        self.journal.ring().bytes().min(self.unapplied_bytes_max() / BACKLOG_PARTS * SPAN_PARTS)
     }
 
     /// How far write-back is behind. At 1, there may be no room for more until a checkpoint ends.
     ///
     /// A checkpoint frees its part of the journal all at once. A pace that followed that would alternate between
-    /// bursts and pauses. So the part counts as free as far as it is written back, and a third of the journal is set
+    /// bursts and pauses. So the part counts as free as far as it is written back, and a part of the journal is set
     /// aside for the difference.
     pub fn backlog(&self) -> f64 {
         let used = self.journal.used();
@@ -121,12 +124,15 @@ impl Engine {
             self.checkpoint_in_flight.as_ref().map_or(0, |it| used - (self.journal.head() - it.position));
         let progress = self.write_back.progress();
         let left = used as f64 - covered as f64 * progress;
-        (left / (self.journal_span() / 3 * 2) as f64).max(self.redo_work.backlog(progress))
+        (left / (self.journal_span() / SPAN_PARTS * BACKLOG_PARTS) as f64)
+            .max(self.redo_work.backlog(progress))
     }
 
-    /// Up to which journal position records may be applied, so that the next checkpoint covers only that third.
+    /// Up to which journal position records may be applied, so that the next checkpoint covers only that part.
     pub(crate) fn apply_limit(&self) -> u64 {
-        self.checkpoint_in_flight.as_ref().map_or(u64::MAX, |it| it.position + self.journal_span() / 3)
+        self.checkpoint_in_flight
+            .as_ref()
+            .map_or(u64::MAX, |it| it.position + self.journal_span() / SPAN_PARTS)
     }
 
     /// Whether [`Engine::submit`] would have to wait for the device now, but not after the jobs under way and a
