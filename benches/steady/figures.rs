@@ -1,6 +1,7 @@
 //! What the answers of some minutes say.
 
 use crate::Answered;
+use crate::stolen::Stolen;
 use std::time::Duration;
 
 /// A client notices when nothing is answered for so long.
@@ -17,12 +18,13 @@ pub(crate) struct Figures {
     worst: Duration,
     /// The share of windows without an answer.
     silent: f64,
+    stolen: Stolen,
     /// Answers per second, in each half second.
     pub(crate) over_time: Vec<f64>,
 }
 
 impl Figures {
-    pub(crate) fn of(answered: &[Answered], span: Duration) -> Self {
+    pub(crate) fn of(answered: &[Answered], span: Duration, stolen: Stolen) -> Self {
         let mut took: Vec<u32> = answered.iter().map(|one| one.took_us).collect();
         took.sort_unstable();
         let at = |part: f64| {
@@ -39,6 +41,7 @@ impl Figures {
             p9999: at(0.9999),
             worst: at(1.0),
             silent: silent as f64 / windows.len() as f64,
+            stolen,
             over_time: count(answered, span, half).iter().map(|count| f64::from(*count) * 2.0).collect(),
         }
     }
@@ -48,7 +51,7 @@ impl Figures {
         let times = times.map(|time| format!("{:.2}", time.as_secs_f64() * 1e3));
         let rate = format!("{:.0}/s", self.per_second);
         let silent = format!("{:.2} %", self.silent * 100.0);
-        [rate].into_iter().chain(times).chain([silent]).collect()
+        [rate].into_iter().chain(times).chain([silent, self.stolen.cell()]).collect()
     }
 
     /// The targets that it misses.

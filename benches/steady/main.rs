@@ -10,6 +10,7 @@ mod files;
 mod others;
 mod picture;
 mod slow_disks;
+mod stolen;
 mod workload;
 
 use benches::{Options, print_table};
@@ -21,11 +22,12 @@ use quoin_e2e::{Dev, Nbd};
 use slow_disks::SlowDisks;
 use std::fs;
 use std::time::{Duration, Instant};
+use stolen::Stolen;
 use workload::{Client, Order, VOLUMES, WORKLOADS, Workload};
 
 /// Of each volume and file.
 const BYTES: u64 = 1 << 30;
-const HEADING: [&str; 10] = [
+const HEADING: [&str; 11] = [
     "workload",
     "server",
     "rate",
@@ -35,6 +37,7 @@ const HEADING: [&str; 10] = [
     "99.99 %",
     "worst",
     "100 ms without an answer",
+    "stolen",
     "missed",
 ];
 
@@ -110,12 +113,14 @@ fn measure(workload: &Workload, span: Duration, open: impl Fn(usize) -> Nbd) -> 
     let connections: Vec<(Nbd, Client)> =
         workload.clients.iter().map(|client| (open(client.volume), *client)).collect();
     let begun = now();
-    std::thread::scope(|scope| {
-        let run = |(nbd, client)| scope.spawn(move || client::run(nbd, client, (begun, span)));
-        let threads: Vec<_> = connections.into_iter().map(run).collect();
-        let answers = threads.into_iter().map(|thread| thread.join().expect("a client"));
-        answers.map(|answered| Figures::of(&answered, span)).collect()
-    })
+    let (answers, stolen) = Stolen::during(|| {
+        std::thread::scope(|scope| {
+            let run = |(nbd, client)| scope.spawn(move || client::run(nbd, client, (begun, span)));
+            let threads: Vec<_> = connections.into_iter().map(run).collect();
+            threads.into_iter().map(|thread| thread.join().expect("a client")).collect::<Vec<_>>()
+        })
+    });
+    answers.iter().map(|answered| Figures::of(answered, span, stolen)).collect()
 }
 
 /// A line for each server and client; those of clients that are alike tell the same.

@@ -2,6 +2,7 @@
 
 use crate::figures::Figures;
 use crate::files::Files;
+use crate::stolen::Stolen;
 use crate::workload::{Client, VOLUMES, Workload};
 use crate::{BYTES, fill, measure};
 use benches::Served;
@@ -36,8 +37,8 @@ impl Others {
         let mut measured = vec![("nbdkit", measure(workload, span, |volume| self.open(volume)))];
         if let [client @ Client { reads_of_ten: 0, .. }] = workload.clients {
             rustix::fs::sync();
-            let answered = self.files.run(*client, (now(), span));
-            measured.push(("three files", vec![Figures::of(&answered, span)]));
+            let (answered, stolen) = Stolen::during(|| self.files.run(*client, (now(), span)));
+            measured.push(("three files", vec![Figures::of(&answered, span, stolen)]));
         }
         measured
     }
