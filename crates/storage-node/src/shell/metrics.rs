@@ -40,9 +40,7 @@ const COUNTERS: [(&str, &str, Read); 20] = [
     ("journal_full", "Times that the node itself had to make room in a full journal", |node| {
         node.engine().statistics().journal_full
     }),
-    ("map_reads", "Times that a request waited for map entries that were not in the page cache", |node| {
-        node.counters().map_reads
-    }),
+    ("map_reads", "Reads of map entries that were not in the page cache", |node| node.counters().map_reads),
     ("held_batches", "Batches of writes that waited because the disk does not keep up", Node::held_batches),
 ];
 
