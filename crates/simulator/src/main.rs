@@ -6,6 +6,10 @@ use std::process::ExitCode;
 use std::str::FromStr;
 use std::time::{Duration, Instant};
 
+/// The system's allocator would take a tenth of the time.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 const USAGE: &str = "\
 usage: cargo xtask sim [--seed S] [--seeds N] [--minutes M] [--scenario F] [--trace OUT] [--history OUT.jsonl]
 
