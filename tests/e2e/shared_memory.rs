@@ -13,7 +13,10 @@ const BLOCKS: u64 = MIB / BLOCK as u64;
 const ON_LOAN_MAX: f64 = (64 * MIB) as f64;
 
 fn megabyte(number: u64, version: u64) -> Vec<u8> {
-    (number * BLOCKS..(number + 1) * BLOCKS).flat_map(|block| pattern::block(block, version)).collect()
+    (number * BLOCKS..(number + 1) * BLOCKS)
+        .map(|block| pattern::block(block, version))
+        .collect::<Vec<_>>()
+        .concat()
 }
 
 /// Writes this many megabytes, with up to eight requests under way.

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::BufWriter;
 use std::path::{Path, PathBuf};
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 /// The kernel modules that tests need: for the network card, the random source, XFS and NBD. Their dependencies are
@@ -83,16 +84,29 @@ fn version(name: &str) -> Option<(u32, u32)> {
     Some((numbers.next()??, numbers.next()??))
 }
 
-/// Unpacks the packages, writes the initramfs, and returns the kernel's path.
+/// The directory with the content of both packages. They are unpacked only once, because that takes longer than a boot.
+fn unpacked(packages: &Packages) -> PathBuf {
+    static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
+    let _turn = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
+    let parent = target().join("quoin-guest/unpacked");
+    let dir = parent.join(packages.kernel.file_stem().expect("a package's name"));
+    if !dir.exists() {
+        fs::create_dir_all(&parent).expect("a directory");
+        let new = tempfile::tempdir_in(parent).expect("a directory");
+        for package in [&packages.kernel, &packages.busybox] {
+            run(program("dpkg-deb", &["-x"]).arg(package).arg(new.path()), PATIENCE).ok();
+        }
+        fs::rename(new.keep(), &dir).expect("a new name");
+    }
+    dir
+}
+
+/// Writes the initramfs, and returns the kernel's path.
 ///
 /// # Panics
 /// If something is missing.
 pub(super) fn build(packages: &Packages, client: Client, script: &str, initramfs: &Path) -> PathBuf {
-    let unpacked = initramfs.with_extension("unpacked");
-    for package in [&packages.kernel, &packages.busybox] {
-        let (package, into) = (package.display().to_string(), unpacked.display().to_string());
-        run(&mut program("dpkg-deb", &["-x", &package, &into]), PATIENCE).ok();
-    }
+    let unpacked = unpacked(packages);
     let out = BufWriter::new(File::create(initramfs).expect("an image"));
     let mut archive = Archive::new(out);
     let written = (|| {
@@ -147,11 +161,9 @@ pub(super) fn read(path: &Path) -> Vec<u8> {
 fn modules(root: &Path, name: &str, order: &mut Vec<(String, Vec<u8>)>) {
     let Some(path) = module(root, name) else { return };
     let content = if path.extension().is_some_and(|end| end == "xz") {
-        let path = path.display().to_string();
-        let plain = root.with_file_name("module.ko");
-        let shell = format!("xz -dc '{path}' >'{}'", plain.display());
-        run(&mut program("sh", &["-c", &shell]), PATIENCE).ok();
-        read(&plain)
+        let plain = program("xz", &["-dc"]).arg(&path).output().expect("xz");
+        assert!(plain.status.success(), "{}: {}", path.display(), String::from_utf8_lossy(&plain.stderr));
+        plain.stdout
     } else {
         read(&path)
     };
