@@ -2,33 +2,23 @@
 
 use crate::libtest::{self, Times};
 use crate::outcome::Outcome;
-use crate::{chart, clock, lint, package, released, sim, tools, workspace};
+use crate::{chart, clock, end_to_end, lint, package, released, sim, tools, workspace};
 use std::panic::resume_unwind;
-use std::thread;
+use std::thread::{self, ScopedJoinHandle};
 use std::time::Duration;
-
-/// The end-to-end tests that need the last release.
-const UPGRADES: &str = "upgrade::";
 
 /// Runs all steps, even if one fails, unless the others need it. The last lines show what failed, and how many tests
 /// and checks passed and failed. Returns `true` if none failed.
 pub(crate) fn run() -> bool {
     let begun = clock::now();
-    let mut total = step("tools for the end-to-end tests", || check(tools::run()));
+    let mut total = step("parts of the Rust toolchain", || check(tools::components()));
     if total.has_passed() {
         let formatted = || check(workspace::run(&mut workspace::cargo(&["fmt", "--all", "--check"])));
-        total = total
-            .and(step("lint: the project's own rules", || check(lint::run())))
-            .and(step("format", formatted));
-        let built = step("clippy, and build of the tests", || check(build()));
-        let is_built = built.has_passed();
-        total = total.and(built);
-        if is_built {
-            total = total
-                .and(step("unit and property tests", unit_tests))
-                .and(step("chart", || check(chart::check(&workspace::debug_program()))))
-                .and(end_to_end_and_simulator());
-        }
+        let linted =
+            step("lint: the project's own rules", || check(lint::run())).and(step("format", formatted));
+        let prepared = prepare();
+        let tested = if prepared.has_passed() { test() } else { Outcome::default() };
+        total = total.and(linted).and(prepared).and(tested);
     }
     println!("\n{} in total", minutes(begun.elapsed()));
     if total.ignored > 0 {
@@ -42,6 +32,15 @@ pub(crate) fn run() -> bool {
     }
     println!("{} passed, {} failed", total.passed, total.failures.len());
     total.has_passed()
+}
+
+/// Builds the tests, and downloads their tools meanwhile.
+fn prepare() -> Outcome {
+    thread::scope(|scope| {
+        let tools = scope.spawn(|| tools::run().and_then(|()| package::portable::linker().map(drop)));
+        let built = step("clippy, and build of the tests", || check(build()));
+        built.and(step("tools for the end-to-end tests", || check(join(tools))))
+    })
 }
 
 /// Builds everything that the other steps run, and the benchmarks. If there is a warning, it fails.
@@ -59,44 +58,45 @@ fn unit_tests() -> Outcome {
     libtest::run(&mut tests, Times::Hidden)
 }
 
-/// The end-to-end tests mostly wait, so the simulator runs meanwhile, and the last release is built. These get a
-/// processor only when nothing else wants it, and do not disturb what the tests measure.
-fn end_to_end_and_simulator() -> Outcome {
-    let packaged = step("packages", || check(package::run(package::Build::Debug)));
-    let is_packaged = packaged.has_passed();
+/// Many tests mostly wait, so the simulator runs meanwhile, and the last release is built. These get a processor only
+/// when nothing else wants it, and do not disturb what the tests measure.
+fn test() -> Outcome {
     thread::scope(|scope| {
         let simulator = scope.spawn(sim::check);
         let release = released::is_in_history().then(|| scope.spawn(released::build));
-        let run = |filter: &[&str]| match is_packaged {
-            true => end_to_end(filter),
+        let before = step("unit and property tests", unit_tests)
+            .and(step("chart", || check(chart::check(&workspace::debug_program()))));
+        let packaged = step("packages", || check(package::run(package::Build::Debug)));
+        let is_packaged = packaged.has_passed();
+        let run = |tests: fn() -> Outcome| match is_packaged {
+            true => tests(),
             false => Outcome::failed("not run, as the build failed".to_owned()),
         };
-        let tested = step("end-to-end tests", || run(&["--skip", UPGRADES]));
+        let tested = step("end-to-end tests, side by side", || run(end_to_end::untimed))
+            .and(step("end-to-end tests that measure time", || run(end_to_end::timed)));
         let upgraded = release.map_or_else(without_history, |release| {
             step("upgrade from the last release", || {
-                let built = check(release.join().unwrap_or_else(|panic| resume_unwind(panic)));
-                if built.has_passed() { run(&[UPGRADES]) } else { built }
+                let built = check(join(release));
+                if built.has_passed() { run(end_to_end::upgrades) } else { built }
             })
         });
         let simulated = step("simulator: known and fresh seeds", || {
-            let (output, result) = simulator.join().unwrap_or_else(|panic| resume_unwind(panic));
+            let (output, result) = join(simulator);
             print!("{output}");
             check(result)
         });
-        packaged.and(tested).and(upgraded).and(simulated)
+        before.and(packaged).and(tested).and(upgraded).and(simulated)
     })
+}
+
+fn join<T>(thread: ScopedJoinHandle<'_, T>) -> T {
+    thread.join().unwrap_or_else(|panic| resume_unwind(panic))
 }
 
 fn without_history() -> Outcome {
     let why =
         format!("the upgrade from {}, which this checkout lacks (`git fetch --unshallow`)", released::COMMIT);
     Outcome { not_run: vec![why], ..Outcome::default() }
-}
-
-/// One test at a time, because they measure.
-fn end_to_end(filter: &[&str]) -> Outcome {
-    let arguments = ["--test", "e2e", "--", "--test-threads=1", "--show-output"];
-    libtest::run(workspace::cargo_test(&arguments).args(filter), Times::Shown)
 }
 
 /// Runs a single step.

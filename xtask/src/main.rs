@@ -5,6 +5,7 @@ mod bench;
 mod chart;
 mod checks;
 mod clock;
+mod end_to_end;
 mod guest;
 mod history;
 mod image;

@@ -89,7 +89,7 @@ fn provide(tools: &'static [Tool], who: &str) -> Result<(), String> {
 }
 
 /// Installs the parts of the Rust toolchain that its minimal profile lacks.
-fn components() -> Result<(), String> {
+pub(crate) fn components() -> Result<(), String> {
     for component in ["fmt", "clippy"] {
         let mut version = workspace::cargo(&[component, "--version"]);
         if version.stdout(Stdio::null()).stderr(Stdio::null()).status().is_ok_and(|status| status.success()) {

@@ -28,7 +28,7 @@ pub(crate) fn build(build: Build) -> Result<PathBuf, String> {
 }
 
 /// Provides the linker, which is a script.
-fn linker() -> Result<PathBuf, String> {
+pub(crate) fn linker() -> Result<PathBuf, String> {
     let dir = workspace::target().join("quoin-tools/zig");
     let script = dir.join("linker");
     if !script.exists() {
