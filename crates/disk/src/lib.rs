@@ -154,7 +154,8 @@ pub trait Map: Send + Sync {
     /// else is read ahead.
     fn prefetch(&self, offset: u64, length: u64);
 
-    /// Whether [`Map::load`] can read the range without waiting for the device; `true` if that is unknown.
+    /// Whether [`Map::load`] can read the range without waiting for the device; `true` if that is unknown. The
+    /// answer may be a second old.
     fn is_cached(&self, range: Range<u64>) -> bool;
 
     /// Waits until the range is cached. Unlike [`Map::load`], it holds up no other thread meanwhile.

@@ -2,10 +2,11 @@
 
 use crate::direct::Direct;
 use crate::lock::{Lock, lock_file};
-use crate::resident::is_resident;
+use crate::resident::Resident;
 use crate::write_out::write_out;
 use crate::{Dir, File, Map, OpenMode};
 use memmap2::{Advice, MmapOptions, MmapRaw};
+use quoin_os::clock;
 use quoin_os::landing::Landing;
 use rustix::fs::{Advice as FileAdvice, FallocateFlags, fadvise, fallocate};
 use rustix::io::{Errno, ReadWriteFlags, preadv2, pwritev};
@@ -15,7 +16,7 @@ use std::num::NonZeroU64;
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, OnceLock, PoisonError, RwLock, RwLockReadGuard};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock, RwLockReadGuard};
 use std::time::Duration;
 
 /// The most slices that one `pwritev` takes (Linux `UIO_MAXIOV`).
@@ -265,6 +266,7 @@ struct OsMap {
     /// The pages share these locks: page n uses lock n modulo [`PAGE_LOCKS`]. So a store that waits for its page blocks
     /// only a few loads. Taken in ascending order.
     pages: [RwLock<()>; PAGE_LOCKS],
+    resident: Mutex<Resident>,
 }
 
 impl OsMap {
@@ -273,7 +275,8 @@ impl OsMap {
         let map = Self::map(&file, length)?;
         // For `read_in`, like the advice for the map.
         let _ = fadvise(&file, 0, None, FileAdvice::Random);
-        Ok(Self { file, map: RwLock::new(map), pages: std::array::from_fn(|_| RwLock::new(())) })
+        let pages = std::array::from_fn(|_| RwLock::new(()));
+        Ok(Self { file, map: RwLock::new(map), pages, resident: Mutex::default() })
     }
 
     fn map(file: &fs::File, length: u64) -> io::Result<Option<Arc<MmapRaw>>> {
@@ -343,7 +346,8 @@ impl Map for OsMap {
     }
 
     fn is_cached(&self, range: Range<u64>) -> bool {
-        self.read_guard().as_ref().is_none_or(|map| is_resident(map, range))
+        let mut resident = self.resident.lock().unwrap_or_else(PoisonError::into_inner);
+        self.read_guard().as_ref().is_none_or(|map| resident.has(map, range, clock::now()))
     }
 
     /// A failure is left to the load that follows.
