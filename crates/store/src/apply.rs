@@ -219,7 +219,7 @@ fn read_one_by_one(data: &Blocks, start: u64, buffer: &mut [u8]) {
 }
 
 /// The runs of bits that are set.
-fn runs_of(mask: u16) -> impl Iterator<Item = Range<u32>> {
+pub(crate) fn runs_of(mask: u16) -> impl Iterator<Item = Range<u32>> {
     let is_set = move |block: u32| block < 16 && mask >> block & 1 == 1;
     (0..16).filter(move |block| is_set(*block) && (*block == 0 || !is_set(block - 1))).map(move |first| {
         let end = (first..16).find(|block| !is_set(*block)).unwrap_or(16);

@@ -2,6 +2,7 @@
 //!
 //! It only finds damage. [`Engine::put_extent`] repairs it (rule R3).
 
+use crate::apply::runs_of;
 use crate::engine::Engine;
 use crate::format::BLOCK;
 use crate::format::entry::{Cell, ENTRY_BYTES, Entry, Layer, MapId};
@@ -151,19 +152,19 @@ fn harm_of(data: &Blocks, extent: ExtentIndex, entry: &Entry) -> Option<Harm> {
     harm_of_blocks(data, extent, entry, !entry.zero_mask)
 }
 
-/// The first damage in these blocks of an extent.
+/// The first damage in these blocks of an extent. Neighbours are read together, so that the device gets few requests.
 pub(crate) fn harm_of_blocks(data: &Blocks, extent: ExtentIndex, entry: &Entry, mask: u16) -> Option<Harm> {
     let slot = entry.slot?;
-    let mut buffer = [0; BLOCK];
-    for block in (0..16).filter(|block| mask >> block & 1 == 1) {
-        if data.read_at(&mut buffer, slot.byte_offset() + u64::from(block) * BLOCK as u64).is_err() {
+    runs_of(mask).find_map(|blocks| {
+        let mut buffer = vec![0; blocks.len() * BLOCK];
+        if data.read_at(&mut buffer, slot.byte_offset() + u64::from(blocks.start) * BLOCK as u64).is_err() {
             return Some(Harm::Unreadable);
         }
-        if crc32fast::hash(&buffer) != entry.checksums[block as usize] {
-            return Some(Harm::Block(BlockIndex(extent.first_block().0 + block)));
-        }
-    }
-    None
+        let is_damaged =
+            |(block, bytes): &(u32, &[u8])| crc32fast::hash(bytes) != entry.checksums[*block as usize];
+        let (block, _) = blocks.zip(buffer.chunks(BLOCK)).find(is_damaged)?;
+        Some(Harm::Block(BlockIndex(extent.first_block().0 + block)))
+    })
 }
 
 impl Engine {

@@ -2,9 +2,10 @@
 
 use crate::common::*;
 use bytes::Bytes;
-use quoin_disk::MemDir;
+use quoin_disk::{Effect, Fault, FaultyDir, MemDir, Operation};
 use quoin_store::{Damage, Engine, Harm, Scrub, ScrubReport, View};
 use quoin_types::{BlockIndex, ExtentIndex, ReplicaId, Seq};
+use std::sync::Arc;
 
 const TWO: ReplicaId = ReplicaId(2);
 
@@ -104,4 +105,20 @@ fn extents_written_meanwhile_are_not_damaged() {
     while engine.start_scrub(&mut scrub, 1).is_some() {}
     let (report, _) = lap(&mut engine, &mut scrub, 1 << 40);
     assert_eq!((report.damaged, report.skipped, report.extents), (vec![], 1, 9));
+}
+
+/// With a request for each block, the default rate would use most of what a cloud disk allows.
+#[test]
+fn an_extent_takes_one_read() {
+    let (memory, engine) = two_replicas();
+    engine.shutdown().unwrap();
+    let dir = FaultyDir::new(Arc::new(memory));
+    let mut engine = open(&dir);
+    let extents = used_extents(&engine);
+    for (after, unreadable) in [(extents - 1, 1), (extents, 0)] {
+        let (operation, effect) = (Operation::Read, Effect::InputOutput);
+        dir.inject(Fault { operation, name_prefix: "data".into(), after, times: u64::MAX, effect });
+        assert_eq!(lap(&mut engine, &mut Scrub::default(), 1 << 20).0.damaged.len(), unreadable);
+        dir.heal();
+    }
 }
