@@ -8,14 +8,17 @@ use crate::workspace;
 const UPGRADES: &str = "upgrade::";
 /// Parts of the names of tests that put no tight bound on any time, so that they can share the machine. All other
 /// tests have it to themselves.
-const UNTIMED: [&str; 33] = [
+const UNTIMED: &[&str] = &[
     "attach::a_disk_fails_with_a_reason",
+    "attach::a_disk_survives_the_loss",
     "attach::a_large_disk_is_zeroed",
     "block_status::",
     "clients::",
     "command_line::",
     "copies::a_volume_that_nobody_uses",
     "copies::one_of_two_copies",
+    "crashes::fio_finishes",
+    "crashes::kill_9_of_everything",
     "crashes::processes_of_a_killed_supervisor",
     "csi_controller::a_node_that_is_cut_off",
     "csi_controller::volumes_are_created",
@@ -28,6 +31,7 @@ const UNTIMED: [&str; 33] = [
     "interface::",
     "iscsi::access::",
     "iscsi::data::",
+    "iscsi::failover::a_write_that_waits",
     "iscsi::reservations::",
     "majority::a_gateway_that_stops",
     "majority::writes_wait",
@@ -41,6 +45,8 @@ const UNTIMED: [&str; 33] = [
     "roles::",
     "rot::",
     "segments::",
+    "shared_memory::a_gateway_that_ends",
+    "thin::discarding_empty_space",
     "tls::",
 ];
 /// How many of those run at once. Each keeps less than one processor busy on average.
@@ -52,7 +58,7 @@ pub(crate) fn untimed() -> Outcome {
 }
 
 pub(crate) fn timed() -> Outcome {
-    alone(UNTIMED.into_iter().chain([UPGRADES]).flat_map(|name| ["--skip", name]))
+    alone(UNTIMED.iter().copied().chain([UPGRADES]).flat_map(|name| ["--skip", name]))
 }
 
 pub(crate) fn upgrades() -> Outcome {
