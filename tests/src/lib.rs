@@ -39,13 +39,12 @@ pub use roles::Roles;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// A test that runs a cluster holds this, because two clusters on a small machine would disturb each other's timing.
-pub struct Turn(#[expect(dead_code, reason = "held, not read")] Option<MutexGuard<'static, ()>>);
+pub struct Turn(#[expect(dead_code, reason = "held, not read")] MutexGuard<'static, ()>);
 
 impl Turn {
-    /// Waits until no other cluster runs in this process, unless `E2E_SIDE_BY_SIDE` is set.
+    /// Waits until no other cluster runs in this process.
     pub fn take() -> Self {
         static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
-        let is_alone = std::env::var_os("E2E_SIDE_BY_SIDE").is_none();
-        Self(is_alone.then(|| ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner)))
+        Self(ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }

@@ -3,6 +3,11 @@
 use crate::libtest::{self, Times};
 use crate::outcome::Outcome;
 use crate::workspace;
+use std::panic::resume_unwind;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::{iter, thread};
 
 /// The tests that need the last release.
 const UPGRADES: &str = "upgrade::";
@@ -50,11 +55,29 @@ const UNTIMED: &[&str] = &[
     "tls::",
 ];
 /// How many of those run at once. Each keeps less than one processor busy on average.
-const SIDE_BY_SIDE: &str = "--test-threads=3";
+const SIDE_BY_SIDE: usize = 3;
 
+/// Each test has a network namespace of its own, or it could take a port that another has only freed for a restart.
+/// Where those are not allowed, the tests run one at a time.
 pub(crate) fn untimed() -> Outcome {
-    let mut tests = command(SIDE_BY_SIDE);
-    libtest::run(tests.args(UNTIMED).env("E2E_SIDE_BY_SIDE", "1"), Times::Hidden)
+    if let Err(reason) = workspace::output(&mut with_own_network(Path::new("true"))) {
+        println!("one at a time, for lack of network namespaces: {reason}");
+        return alone(UNTIMED.iter().copied());
+    }
+    let (program, names) = match list_untimed() {
+        Ok(found) => found,
+        Err(reason) => return Outcome::failed(reason),
+    };
+    let next = AtomicUsize::new(0);
+    let take_turns = || {
+        let own = iter::from_fn(|| names.get(next.fetch_add(1, Ordering::Relaxed)));
+        own.map(|name| run_one(&program, name)).fold(Outcome::default(), Outcome::and)
+    };
+    thread::scope(|scope| {
+        let threads = [(); SIDE_BY_SIDE].map(|()| scope.spawn(take_turns));
+        let outcomes = threads.map(|thread| thread.join().unwrap_or_else(|panic| resume_unwind(panic)));
+        outcomes.into_iter().fold(Outcome::default(), Outcome::and)
+    })
 }
 
 pub(crate) fn timed() -> Outcome {
@@ -66,9 +89,46 @@ pub(crate) fn upgrades() -> Outcome {
 }
 
 fn alone(filter: impl IntoIterator<Item = &'static str>) -> Outcome {
-    libtest::run(command("--test-threads=1").args(filter), Times::Shown)
+    let mut tests = workspace::cargo_test(&["--test", "e2e", "--", "--test-threads=1", "--show-output"]);
+    libtest::run(tests.args(filter), Times::Shown)
 }
 
-fn command(threads: &str) -> std::process::Command {
-    workspace::cargo_test(&["--test", "e2e", "--", threads, "--show-output"])
+/// The program that has the tests, and the names of the untimed ones.
+fn list_untimed() -> Result<(PathBuf, Vec<String>), String> {
+    let built = workspace::output(&mut workspace::cargo_test(&[
+        "--test",
+        "e2e",
+        "--no-run",
+        "--message-format=json",
+    ]))?;
+    let mut messages = built.lines().filter_map(|line| serde_json::from_str::<serde_json::Value>(line).ok());
+    let message = messages.find(|message| message["target"]["name"] == "e2e").unwrap_or_default();
+    let program = PathBuf::from(message["executable"].as_str().ok_or("cargo has built no end-to-end tests")?);
+    let listed = workspace::output(Command::new(&program).arg("--list").args(UNTIMED))?;
+    let names: Vec<String> =
+        listed.lines().filter_map(|line| line.strip_suffix(": test")).map(str::to_owned).collect();
+    match UNTIMED.iter().find(|part| !names.iter().any(|name| name.contains(*part))) {
+        Some(part) => Err(format!("`{part}` is listed as untimed, but no test has such a name")),
+        None => Ok((program, names)),
+    }
+}
+
+/// Shows the test's output when it has ended, so that it is in one piece.
+fn run_one(program: &Path, name: &str) -> Outcome {
+    let (mut test, mut output) = (with_own_network(program), Vec::new());
+    test.args(["--exact", name, "--show-output"]).current_dir(workspace::root().join("tests"));
+    let outcome = libtest::run_into(&mut test, Times::Shown, &mut output);
+    let output = String::from_utf8_lossy(&output);
+    let is_news =
+        |line: &&str| !line.is_empty() && *line != "running 1 test" && !line.starts_with("test result: ");
+    println!("{}", output.lines().filter(is_news).collect::<Vec<_>>().join("\n"));
+    outcome
+}
+
+fn with_own_network(program: &Path) -> Command {
+    let mut command = Command::new("unshare");
+    command
+        .args(["--net", "sh", "-c", r#"PATH=$PATH:/usr/sbin:/sbin ip link set lo up && exec "$0" "$@""#])
+        .arg(program);
+    command
 }

@@ -16,22 +16,27 @@ pub(crate) enum Times {
 /// Runs `cargo test`, passes its output on, and counts the tests. A run that fails without naming a test counts as one
 /// failure.
 pub(crate) fn run(command: &mut Command, times: Times) -> Outcome {
+    run_into(command, times, &mut std::io::stdout())
+}
+
+/// The same for any program with tests, and another place for its output.
+pub(crate) fn run_into(command: &mut Command, times: Times, shown: &mut impl Write) -> Outcome {
     let mut child = match command.stdout(Stdio::piped()).spawn() {
         Ok(child) => child,
-        Err(error) => return Outcome::failed(format!("cargo cannot be started: {error}")),
+        Err(error) => return Outcome::failed(format!("the tests cannot be started: {error}")),
     };
     let mut reading = Reading::new(times);
     for line in child.stdout.take().into_iter().flat_map(|stdout| BufReader::new(stdout).split(b'\n')) {
         let Ok(line) = line else { break };
-        reading.line(&String::from_utf8_lossy(&line), &mut std::io::stdout());
+        reading.line(&String::from_utf8_lossy(&line), shown);
     }
     let read = reading.outcome;
     match child.wait() {
         // A line that looked like a failure was printed by a test.
         Ok(status) if status.success() => Outcome { failures: Vec::new(), ..read },
         Ok(_) if !read.has_passed() => read,
-        Ok(status) => read.and(Outcome::failed(format!("cargo test: {status}"))),
-        Err(error) => read.and(Outcome::failed(format!("cargo test: {error}"))),
+        Ok(status) => read.and(Outcome::failed(format!("the tests: {status}"))),
+        Err(error) => read.and(Outcome::failed(format!("the tests: {error}"))),
     }
 }
 

@@ -21,7 +21,7 @@ const fn fixed(program: &'static str, package: &'static str) -> Tool {
     Tool { program, package, is_movable: false }
 }
 
-const TOOLS: [Tool; 18] = [
+const TOOLS: [Tool; 19] = [
     movable("qemu-img", "qemu-utils"),
     movable("qemu-storage-daemon", "qemu-utils"),
     movable("nbdcopy", "libnbd-bin"),
@@ -36,6 +36,7 @@ const TOOLS: [Tool; 18] = [
     fixed("blkid", "util-linux"),
     fixed("chrt", "util-linux"),
     fixed("mount", "mount"),
+    fixed("ip", "iproute2"),
     movable("xz", "xz-utils"),
     movable("certtool", "gnutls-bin"),
     movable("psktool", "gnutls-bin"),
