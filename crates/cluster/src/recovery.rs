@@ -11,8 +11,8 @@ use quoin_types::{Epoch, HistoryId, ReplicaId};
 /// More ids and epochs than the survivor can have missed.
 pub(crate) const JUMP: u64 = 1 << 20;
 
-/// How many more volume ids are skipped: a random number below 2^40. Hosts remember a volume by its id even after it is
-/// deleted, when neither the disks nor an old manager show that an earlier recovery has made the same jump.
+/// How many more ids of volumes, replicas and snapshots are skipped: a random number below 2^40. An earlier recovery may
+/// have made the same jump. Neither the disks nor an old manager show that, once what it has created is deleted again.
 fn scatter(history: HistoryId) -> u64 {
     history.0[..5].iter().fold(0, |number, byte| number << 8 | u64::from(*byte))
 }
@@ -32,23 +32,19 @@ impl State {
     /// Makes this the state of a cluster with one manager and a new history. Returns that manager's member id.
     pub fn recover(&mut self, history: HistoryId, survivor: Manager) -> u64 {
         let epochs = self.volumes.values().map(|volume| volume.epoch.0).max().unwrap_or_default();
-        let replicas_after = self.counters.replica;
+        let (replicas_after, far) = (self.counters.replica, JUMP + scatter(history));
         let recovery = Recovery {
             replicas_after,
-            replicas_to: replicas_after + JUMP,
+            replicas_to: replicas_after + far,
             epochs_from: epochs.max(self.first_epoch().0) + JUMP,
         };
         let counters = &mut self.counters;
-        for counter in [
-            &mut counters.volume,
-            &mut counters.replica,
-            &mut counters.node,
-            &mut counters.snapshot,
-            &mut counters.manager,
-        ] {
-            *counter += JUMP;
+        for counter in [&mut counters.volume, &mut counters.replica, &mut counters.snapshot] {
+            *counter += far;
         }
-        counters.volume += scatter(history);
+        // Nodes are also told apart by their disks, and managers by the history.
+        counters.node += JUMP;
+        counters.manager += JUMP;
         self.recoveries.push(recovery);
         // P2, P3: a gateway may have opened the volume since, and clients may have used the filesystem.
         for volume in self.volumes.values_mut() {

@@ -252,9 +252,14 @@ fn volumes_keep_their_iscsi_names() {
     assert_eq!((state.cluster_id(), state.volume_named("db").unwrap().id.0), (Some(ClusterId([9; 16])), 1));
 }
 
-/// Volumes that were created and deleted between two rebuilds leave no trace on the disks.
+/// Volumes, replicas and snapshots that were created and deleted between two rebuilds leave no trace on the disks.
 #[test]
 fn a_second_rebuild_does_not_give_out_the_ids_of_the_first() {
-    let [first, second] = [1, 2].map(|history| recovered(&disks(3, 3), history).counters().volume);
-    assert!(first.abs_diff(second) > 1 << 20, "{first} and {second}");
+    let [first, second] = [1, 2].map(|history| recovered(&disks(3, 3), history));
+    let ids = |state: &State| [state.counters().volume, state.counters().replica, state.counters().snapshot];
+    for (first, second) in ids(&first).into_iter().zip(ids(&second)) {
+        assert!(first.abs_diff(second) > 1 << 20, "{first} and {second}");
+    }
+    let of_the_first = ReplicaId(first.counters().replica + 1);
+    assert_eq!(second.unwanted_on(NodeId(1), DiskId([1; 16]), &[of_the_first]), []);
 }
