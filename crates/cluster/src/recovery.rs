@@ -11,8 +11,8 @@ use quoin_types::{Epoch, HistoryId, ReplicaId};
 /// More ids and epochs than the survivor can have missed.
 pub(crate) const JUMP: u64 = 1 << 20;
 
-/// How many more ids of volumes, replicas and snapshots are skipped: a random number below 2^40. An earlier recovery may
-/// have made the same jump. Neither the disks nor an old manager show that, once what it has created is deleted again.
+/// How many more ids of volumes, replicas and snapshots are skipped: a number below 2^40. It is random because an earlier
+/// recovery may have started from the same state and left no trace on the disks.
 fn scatter(history: HistoryId) -> u64 {
     history.0[..5].iter().fold(0, |number, byte| number << 8 | u64::from(*byte))
 }

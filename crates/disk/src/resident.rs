@@ -8,7 +8,7 @@ use std::time::Duration;
 /// How many pages one call asks about.
 const PAGES_AT_ONCE: usize = 64;
 /// For how long a page that was found is taken to stay. Asking for every request would add 4 % to its cost, and the
-/// kernel does not evict what was just used.
+/// kernel rarely evicts what was just used.
 const TRUSTED_FOR: Duration = Duration::from_secs(1);
 
 /// The pages of one map that were recently found in the cache.
