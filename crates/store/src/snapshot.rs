@@ -103,14 +103,14 @@ impl Engine {
         self.next_fold().is_some()
     }
 
-    /// What must be read before the next [`Engine::fold`], as for [`Engine::uncached`].
-    pub fn uncached_to_fold(&self) -> Option<MapRead> {
+    /// What must be read before so many calls of [`Engine::fold`], as for [`Engine::uncached`].
+    pub fn uncached_to_fold(&self, folds: usize) -> Option<MapRead> {
         let (id, layer, _) = self.next_fold()?;
         let mut read = MapRead::default();
         self.replica_ref(id).ok()?.layer_maps.get(&layer)?.add_uncached_ahead(
             &self.pool,
             ExtentIndex::ZERO,
-            1,
+            folds,
             &mut read,
         );
         read.if_any()

@@ -44,7 +44,7 @@ impl MapRead {
 
 impl Engine {
     /// What must be read before a read or a write of this range. Like the others below, it returns `None` if nothing
-    /// must, or if the operation will fail anyway.
+    /// must, or if there is no such replica or snapshot.
     pub fn uncached(
         &self,
         id: ReplicaId,
@@ -63,10 +63,10 @@ impl Engine {
         let all = all.start..all.end.min(replica.map.extents());
         let mut read = MapRead::default();
         let mut add = |extents: Range<u32>| self.add_view(MapId::live(id), &extents, None, &mut read);
-        if all.len() > 2 && replica.live.layers.is_empty() {
-            [all.start, all.end - 1].into_iter().for_each(|end| add(end..end + 1));
-        } else {
-            add(all);
+        let (first, last) = (all.clone().next()?, all.end - 1);
+        [first, last].into_iter().for_each(|end| add(end..end + 1));
+        if !replica.live.layers.is_empty() {
+            replica.chunks_to_zero(&all).into_iter().for_each(|chunk| add(extents_of(chunk, &all)));
         }
         read.if_any()
     }

@@ -55,7 +55,7 @@ use uncached::Then;
 /// and the next start has little to replay.
 const CHECKPOINT_EVERY: Duration = Duration::from_secs(15);
 /// The most steps that a tick takes to fold deleted snapshots. Each covers at most 128 extents, in about 100 µs.
-const FOLDS_PER_TICK: u32 = 4;
+const FOLDS_PER_TICK: usize = 4;
 
 /// What the shell must do.
 pub enum Output {
@@ -143,6 +143,15 @@ pub struct Limits {
     pub scrub_interval: Duration,
 }
 
+/// How far the last tick got with the layers of deleted snapshots.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Folding {
+    Done,
+    Unfinished,
+    /// The next entries are being read from the device.
+    Reading,
+}
+
 /// One storage node.
 pub struct Node {
     identity: NodeIdentity,
@@ -154,8 +163,7 @@ pub struct Node {
     requests_seen: u64,
     /// Whether there were no requests between the last two ticks.
     is_quiet: bool,
-    /// Whether the last tick left layers to fold.
-    is_folding: bool,
+    folding: Folding,
     next_session: u64,
     /// Replicas to which the batch appends.
     appended: HashSet<ReplicaId>,
@@ -207,7 +215,7 @@ impl Node {
             sessions: HashMap::default(),
             requests_seen: 0,
             is_quiet: false,
-            is_folding: false,
+            folding: Folding::Done,
             // W3: no two processes use the same session ids.
             next_session: opened.start_count << 32,
             appended: HashSet::default(),
@@ -328,7 +336,7 @@ impl Node {
     pub fn is_at_rest(&self) -> bool {
         self.is_quiet
             && self.requests() == self.requests_seen
-            && !self.is_folding
+            && self.folding == Folding::Done
             && self.engine.space().freeing_bytes == 0
             && !self.sessions.values().any(Session::waits_for_space)
     }
@@ -490,7 +498,7 @@ impl Node {
         self.tick_scrub(now);
         self.create_again()?;
         self.tick_credit();
-        self.fold()?;
+        self.tick_fold()?;
         if self.sync_policy.tick(now) {
             self.engine.ask_filesystem();
         }
@@ -534,29 +542,28 @@ impl Node {
         }
     }
 
+    fn tick_fold(&mut self) -> Result<(), Fatal> {
+        if self.folding == Folding::Reading {
+            return Ok(());
+        }
+        let Some(entries) = self.engine.uncached_to_fold(FOLDS_PER_TICK) else { return self.fold() };
+        self.folding = Folding::Reading;
+        self.read_entries(ReadJob::NO_SESSION, entries, Then::Fold);
+        Ok(())
+    }
+
     /// Frees a little of what deleted snapshots kept. A full disk is not an error: a checkpoint may free the space that
     /// this needs.
     fn fold(&mut self) -> Result<(), Fatal> {
         for _ in 0..FOLDS_PER_TICK {
-            if let Some(entries) = self.engine.uncached_to_fold() {
-                self.is_folding = true;
-                self.read_entries(ReadJob::NO_SESSION, entries, Then::Fold);
-                break;
-            }
-            if !self.fold_once()? {
-                break;
+            self.folding = Folding::Done;
+            match self.engine.fold() {
+                Ok(true) => self.folding = Folding::Unfinished,
+                Ok(false) | Err(quoin_store::Error::NoSpace) => break,
+                Err(error) => return Err(error.into()),
             }
         }
         Ok(())
-    }
-
-    /// Returns whether anything was folded.
-    fn fold_once(&mut self) -> Result<bool, Fatal> {
-        self.is_folding = match self.engine.fold() {
-            Err(quoin_store::Error::NoSpace) => false,
-            folded => folded?,
-        };
-        Ok(self.is_folding)
     }
 
     fn checkpoint_by_age(&mut self, now: Moment) {

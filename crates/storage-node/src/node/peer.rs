@@ -3,7 +3,7 @@
 use super::snapshots::view;
 use super::uncached::Then;
 use super::{Fatal, Node, refusal_or_fatal};
-use quoin_types::SessionId;
+use quoin_types::{Seq, SessionId};
 use quoin_wire::{List, ListReply, ListSnapshots, Message, Refusal, SnapshotList, SnapshotPoint};
 
 /// The most extents in one list.
@@ -27,23 +27,25 @@ impl Node {
     }
 
     pub(super) fn on_list(&mut self, session: SessionId, list: &List) -> Result<(), Fatal> {
-        let Some(entries) =
-            self.engine.uncached_changes(list.replica, view(list.view), list.since, list.from)
-        else {
-            return self.answer_list(session, list);
-        };
-        self.read_entries(session, entries, Then::List(*list));
-        Ok(())
+        if self.may_list(list).is_ok()
+            && let Some(entries) =
+                self.engine.uncached_changes(list.replica, view(list.view), list.since, list.from)
+        {
+            self.read_entries(session, entries, Then::List(*list));
+            return Ok(());
+        }
+        self.answer_list(session, list)
+    }
+
+    /// Returns the replica's position.
+    fn may_list(&self, list: &List) -> Result<Seq, Refusal> {
+        let replica = self.replicas.get(&list.replica).ok_or(Refusal::UnknownReplica)?;
+        replica.may_pull(list.epoch, list.last_epoch, list.after, list.allow_mixed)?;
+        Ok(replica.state().seq)
     }
 
     pub(super) fn answer_list(&mut self, session: SessionId, list: &List) -> Result<(), Fatal> {
-        let result = match self.replicas.get(&list.replica) {
-            None => Err(Refusal::UnknownReplica),
-            Some(replica) => replica
-                .may_pull(list.epoch, list.last_epoch, list.after, list.allow_mixed)
-                .map(|()| replica.state().seq),
-        };
-        let result = match result {
+        let result = match self.may_list(list) {
             Ok(position) => {
                 let max = list.max.min(LIST_MAX) as usize;
                 match self.engine.changed_since(list.replica, view(list.view), list.since, list.from, max) {

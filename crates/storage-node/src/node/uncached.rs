@@ -39,7 +39,7 @@ impl Node {
             Then::Read(read) => self.plan_read(session, read),
             Then::Fetch(fetch) => self.plan_fetch(session, &fetch),
             Then::List(list) => self.answer_list(session, &list),
-            Then::Fold => self.fold_once().map(drop),
+            Then::Fold => self.fold(),
         }
     }
 

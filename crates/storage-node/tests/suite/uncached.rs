@@ -212,8 +212,8 @@ fn a_deleted_snapshot_is_folded_without_a_wait() {
     let without = Assignment { wanted: Wanted::Kept, snapshots, ..assignment(ID, 1024) };
     test.rig.node.on_assignments(&[without], test.rig.now).unwrap();
     assert!(test.rig.node.engine().has_folding());
-    (0..=EXTENTS.len()).for_each(|_| test.tick_cold());
-    assert!(!test.rig.node.engine().has_folding());
+    test.tick_cold();
+    assert!(!test.rig.node.engine().has_folding(), "a tick folds as much as if all were cached");
 }
 
 #[test]
