@@ -8,7 +8,6 @@ use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::BufWriter;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 /// The kernel modules that tests need: for the network card, the random source, XFS and NBD. Their dependencies are
@@ -86,8 +85,9 @@ fn version(name: &str) -> Option<(u32, u32)> {
 
 /// The directory with the content of both packages. They are unpacked only once, because that takes longer than a boot.
 fn unpacked(packages: &Packages) -> PathBuf {
-    static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
-    let _turn = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
+    // Tests in other processes may want the same kernel.
+    let turn = File::open(&packages.kernel).expect("a package");
+    turn.lock().expect("a lock");
     let parent = target().join("quoin-guest/unpacked");
     let dir = parent.join(packages.kernel.file_stem().expect("a package's name"));
     if !dir.exists() {
