@@ -2,7 +2,7 @@
 //! fail.
 
 use crate::v1;
-use quoin_types::Durability;
+use quoin_types::{Durability, IscsiUsage};
 
 impl From<Durability> for v1::Durability {
     fn from(durability: Durability) -> Self {
@@ -20,6 +20,18 @@ impl v1::Durability {
             v1::Durability::WriteThrough => Durability::WriteThrough,
             v1::Durability::Flush | v1::Durability::Unspecified => Durability::Flush,
         }
+    }
+}
+
+impl From<IscsiUsage> for v1::IscsiUsage {
+    fn from(IscsiUsage { clients, sole_initiator, logins }: IscsiUsage) -> Self {
+        Self { clients, sole_initiator: sole_initiator.unwrap_or_default(), logins }
+    }
+}
+
+impl From<v1::IscsiUsage> for IscsiUsage {
+    fn from(v1::IscsiUsage { clients, sole_initiator, logins }: v1::IscsiUsage) -> Self {
+        Self { clients, sole_initiator: Some(sole_initiator).filter(|name| !name.is_empty()), logins }
     }
 }
 

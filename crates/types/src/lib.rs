@@ -9,6 +9,7 @@ pub mod durability;
 pub mod hex;
 pub mod id;
 pub mod in_use;
+pub mod iscsi_usage;
 pub mod limits;
 pub mod number;
 pub mod purpose;
@@ -22,6 +23,7 @@ pub use id::{
     BootId, ClusterId, DirectoryId, DiskId, GatewayId, HistoryId, InstanceId, NodeId, ReplicaId, SegmentId,
     SessionId, SnapshotId, StartMark, VolumeId,
 };
+pub use iscsi_usage::IscsiUsage;
 pub use limits::{BLOCK_BYTES, BLOCKS_PER_EXTENT, EXTENT_BYTES};
 pub use number::{BlockIndex, Epoch, ExtentIndex, Generation, Seq, Version};
 pub use purpose::Purpose;

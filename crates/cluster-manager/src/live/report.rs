@@ -3,7 +3,7 @@
 use quoin_api::packed;
 use quoin_api::v1::{self, PackedState};
 use quoin_cluster::{Outline, Replica, ReplicaState, SegmentAt};
-use quoin_types::{Epoch, Generation, ReplicaId, SnapshotId};
+use quoin_types::{Epoch, Generation, IscsiUsage, ReplicaId, SnapshotId};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The last report on a volume.
@@ -31,17 +31,6 @@ pub(crate) struct AttachmentReport {
     segments: BTreeMap<u32, SegmentReport>,
     /// Those taken in this attachment, and durable on a majority of every segment.
     snapshots: BTreeSet<SnapshotId>,
-}
-
-/// Who uses the volume's iSCSI target.
-#[derive(Clone, Debug)]
-pub(crate) struct IscsiUsage {
-    /// Its sessions, and the initiators that are expected.
-    pub(crate) clients: u32,
-    /// The initiator that all clients belong to, if there is one.
-    sole_initiator: Option<String>,
-    /// How many sessions it has ever had.
-    logins: u64,
 }
 
 /// The state of a replica, as its gateway sees it.
@@ -171,7 +160,7 @@ impl From<&v1::AttachmentReport> for AttachmentReport {
         Self {
             epoch: Epoch(message.epoch),
             clients: message.clients,
-            iscsi: message.iscsi.as_ref().map(|usage| Box::new(usage.into())),
+            iscsi: message.iscsi.clone().map(|usage| Box::new(usage.into())),
             lossy: message.lossy,
             available: message.available,
             exclusive: message.exclusive,
@@ -196,20 +185,6 @@ impl From<&v1::ReplicaReport> for ReplicaReport {
             resync_bytes_per_second: message.resync_bytes_per_second,
             detail: message.detail.clone(),
         }
-    }
-}
-
-impl From<&v1::IscsiUsage> for IscsiUsage {
-    fn from(message: &v1::IscsiUsage) -> Self {
-        let sole_initiator = Some(message.sole_initiator.clone()).filter(|name| !name.is_empty());
-        Self { clients: message.clients, sole_initiator, logins: message.logins }
-    }
-}
-
-impl From<&IscsiUsage> for v1::IscsiUsage {
-    fn from(usage: &IscsiUsage) -> Self {
-        let sole_initiator = usage.sole_initiator.clone().unwrap_or_default();
-        Self { clients: usage.clients, sole_initiator, logins: usage.logins }
     }
 }
 

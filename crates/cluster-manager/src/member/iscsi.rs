@@ -68,7 +68,7 @@ fn send_to(gateway: &GatewayId, volume: &Volume, asker: &GatewayId, cx: &Context
         gateway: gateway.0.clone(),
         iscsi_addresses: usable.cloned().collect(),
         epoch: volume.epoch.0,
-        usage: has_it.then(|| usage().map(v1::IscsiUsage::from).unwrap_or_default()),
+        usage: has_it.then(|| usage().cloned().map(v1::IscsiUsage::from).unwrap_or_default()),
         silent_ms: millis(cx.now.since(report.at)),
     };
     (!redirect.iscsi_addresses.is_empty())

@@ -19,5 +19,4 @@ pub use link::{Held, Link, Room};
 pub use member::Entry;
 pub use redirect::{Owner, Redirects, Verdict, nearest};
 pub use target::Target;
-pub use usage::Usage;
 pub use window::first_window;

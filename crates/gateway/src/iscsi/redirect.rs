@@ -4,9 +4,8 @@
 //! Then this gateway takes the volume over, unless others use it there: the volume would bounce between them. Nobody
 //! is sent to an owner that seems gone, because each vain attempt makes an initiator wait longer.
 
-use super::usage::Usage;
 use quoin_api::v1;
-use quoin_types::{Epoch, Moment, VolumeId};
+use quoin_types::{Epoch, IscsiUsage, Moment, VolumeId};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -26,7 +25,7 @@ pub struct Owner {
     /// The volume's last epoch.
     pub epoch: Epoch,
     /// Who uses the volume there; `None` if the gateway does not have it yet.
-    pub usage: Option<Usage>,
+    pub usage: Option<IscsiUsage>,
     /// The time since its last report.
     pub silent: Duration,
     /// Whether its report is overdue, or its portal refuses connections. The managers take longer to give it up.
@@ -37,7 +36,7 @@ impl Owner {
     /// The owner that a redirect names, if gateways report at this interval.
     pub fn new(redirect: &v1::Redirect, heartbeat: Duration) -> Self {
         let (usage, silent) =
-            (redirect.usage.clone().map(Usage::from), Duration::from_millis(redirect.silent_ms));
+            (redirect.usage.clone().map(IscsiUsage::from), Duration::from_millis(redirect.silent_ms));
         Self { epoch: Epoch(redirect.epoch), usage, silent, seems_gone: silent > heartbeat * 3 / 2 }
     }
 }

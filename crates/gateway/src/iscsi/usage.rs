@@ -1,7 +1,6 @@
 //! Who uses a target, for the cluster managers. They give a volume without clients to any gateway that asks.
 
-use quoin_api::v1;
-use quoin_types::Moment;
+use quoin_types::{IscsiUsage, Moment};
 use std::collections::VecDeque;
 use std::time::Duration;
 
@@ -11,31 +10,6 @@ const LINGER: Duration = Duration::from_secs(30);
 const ARRIVAL: Duration = Duration::from_secs(2);
 /// The most initiators that are remembered. Two would be enough to keep the volume.
 const ABSENT_MAX: usize = 64;
-
-/// Who uses a target.
-#[derive(Clone, PartialEq, Eq, Default, Debug)]
-pub struct Usage {
-    /// Its sessions, and the initiators that are expected.
-    pub clients: u32,
-    /// The initiator that all of them belong to, if there is one.
-    pub sole_initiator: Option<String>,
-    /// How many sessions it has ever had. It tells other gateways whether redirected initiators arrive.
-    pub logins: u64,
-}
-
-impl Usage {
-    /// The report on a volume that also has this many clients of other protocols.
-    pub fn report(self, other_clients: u32) -> v1::IscsiUsage {
-        let sole_initiator = self.sole_initiator.filter(|_| other_clients == 0).unwrap_or_default();
-        v1::IscsiUsage { clients: self.clients, sole_initiator, logins: self.logins }
-    }
-}
-
-impl From<v1::IscsiUsage> for Usage {
-    fn from(v1::IscsiUsage { clients, sole_initiator, logins }: v1::IscsiUsage) -> Self {
-        Self { clients, sole_initiator: Some(sole_initiator).filter(|name| !name.is_empty()), logins }
-    }
-}
 
 /// The initiators that are expected to log in, and until when.
 #[derive(Default, Debug)]
@@ -70,10 +44,14 @@ impl Absent {
         present: impl Iterator<Item = &'a str>,
         logins: u64,
         now: Moment,
-    ) -> Usage {
+    ) -> IscsiUsage {
         let expected = self.0.iter().filter(|(_, until)| now < *until).map(|(name, _)| name.as_str());
         let names: Vec<&str> = present.chain(expected).collect();
         let sole = names.first().filter(|first| names.iter().all(|name| name == *first));
-        Usage { clients: names.len() as u32, sole_initiator: sole.map(|name| (*name).to_owned()), logins }
+        IscsiUsage {
+            clients: names.len() as u32,
+            sole_initiator: sole.map(|name| (*name).to_owned()),
+            logins,
+        }
     }
 }

@@ -207,7 +207,7 @@ fn outline(shell: &Shell, reports: &[VolumeReport]) -> Vec<Outline> {
 /// How many clients a volume has, and which of them use iSCSI if this gateway serves that.
 fn clients(shell: &Shell, volume: VolumeId) -> (u32, Option<v1::IscsiUsage>) {
     let (others, usage) = (shell.clients.count(volume), shell.iscsi.usage(volume));
-    (others + usage.clients, (!shell.config.iscsi.advertise.is_empty()).then(|| usage.report(others)))
+    (others + usage.clients, (!shell.config.iscsi.advertise.is_empty()).then(|| usage.beside(others).into()))
 }
 
 fn heartbeat(shell: &Shell, reports: &[VolumeReport]) -> v1::GatewayHeartbeatRequest {

@@ -578,13 +578,16 @@ impl World {
             .portal
             .served
             .as_ref()
-            .map(|served| served.target.usage(process.clock.at(self.now)).report(nbd_clients));
+            .map(|served| served.target.usage(process.clock.at(self.now)).beside(nbd_clients));
         let clients = nbd_clients + usage.as_ref().map_or(0, |usage| usage.clients);
         let reports = running.core.reports();
         let reports = reports.iter().map(|report| {
             let clients = if export == Some(report.volume) { clients } else { 0 };
-            v1::AttachmentReport { iscsi: usage.clone(), ..convert::attachment_report(report, clients) }
-                .packed()
+            v1::AttachmentReport {
+                iscsi: usage.clone().map(Into::into),
+                ..convert::attachment_report(report, clients)
+            }
+            .packed()
         });
         let request = v1::GatewayHeartbeatRequest {
             gateway: process.name.0.clone(),

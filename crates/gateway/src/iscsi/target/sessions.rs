@@ -9,10 +9,9 @@ use super::{Phase, Target};
 use crate::iscsi::action::{Action, Ending, Probe, SessionId};
 use crate::iscsi::link::{Held, Link};
 use crate::iscsi::member::{Entry, Member};
-use crate::iscsi::usage::Usage;
 use quoin_iscsi::Notice;
 use quoin_scsi::InitiatorPort;
-use quoin_types::Moment;
+use quoin_types::{IscsiUsage, Moment};
 use std::time::Duration;
 
 /// How long the commands under way may take once the gateway stops. It leaves time to tell the initiators.
@@ -32,7 +31,7 @@ impl<L: Link> Target<L> {
     }
 
     /// Who uses it.
-    pub fn usage(&self, now: Moment) -> Usage {
+    pub fn usage(&self, now: Moment) -> IscsiUsage {
         self.absent.usage(self.members.values().map(|member| member.port.name.as_str()), self.logins, now)
     }
 

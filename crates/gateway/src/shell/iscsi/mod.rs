@@ -17,12 +17,12 @@ use super::front_end::{Ended, LEAVE_MAX};
 use super::socket::ClientSocket;
 use crate::access::{AccessFile, Rules};
 use crate::convert;
-use crate::iscsi::{Redirects, Target, Usage};
+use crate::iscsi::{Redirects, Target};
 use bytes::BytesMut;
 use login::LoggedIn;
 use quoin_api::v1;
-use quoin_types::VolumeId;
 use quoin_types::collections::HashMap;
+use quoin_types::{IscsiUsage, VolumeId};
 use served::Served;
 use std::cell::{Cell, OnceCell, RefCell};
 use std::net::SocketAddr;
@@ -62,7 +62,7 @@ impl Portal {
     }
 
     /// Who uses a volume through iSCSI.
-    pub(super) fn usage(&self, volume: VolumeId) -> Usage {
+    pub(super) fn usage(&self, volume: VolumeId) -> IscsiUsage {
         self.target(volume).map(|served| served.usage()).unwrap_or_default()
     }
 

@@ -5,7 +5,7 @@ use super::listing;
 use super::wire::Wire;
 use crate::convert;
 use crate::core::{Core, Reply};
-use crate::iscsi::{Action, Commit, Ending, Entry, Probe, SessionId, Target, TaskId, Usage};
+use crate::iscsi::{Action, Commit, Ending, Entry, Probe, SessionId, Target, TaskId};
 use crate::shell::front_end::Tag;
 use crate::shell::volumes::Attached;
 use crate::shell::{Shell, manager};
@@ -13,7 +13,7 @@ use quoin_api::v1;
 use quoin_os::clock;
 use quoin_replication::writer::Failure;
 use quoin_scsi::LogicalUnit;
-use quoin_types::{Moment, VolumeId};
+use quoin_types::{IscsiUsage, Moment, VolumeId};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -61,7 +61,7 @@ impl Served {
         Some(served)
     }
 
-    pub(super) fn usage(&self) -> Usage {
+    pub(super) fn usage(&self) -> IscsiUsage {
         self.target.borrow().usage(clock::now())
     }
 

@@ -4,9 +4,9 @@ use super::rig::{NAME, Rig, initiator};
 use quoin_gateway::access::Rules;
 use quoin_gateway::iscsi::Verdict::{Redirect, TakeOver, Wait};
 use quoin_gateway::iscsi::login::{Applicant, Denial};
-use quoin_gateway::iscsi::{Owner, Redirects, Usage, Verdict, nearest};
+use quoin_gateway::iscsi::{Owner, Redirects, Verdict, nearest};
 use quoin_iscsi::{Authentication, Caller, Isid};
-use quoin_types::{Epoch, Moment, VolumeId};
+use quoin_types::{Epoch, IscsiUsage, Moment, VolumeId};
 use std::time::Duration;
 
 fn applicant(host: &str, tsih: u16) -> Applicant {
@@ -43,7 +43,7 @@ fn no_connection_joins_a_session() {
 }
 
 fn owner(user: &str, logins: u64) -> Owner {
-    let usage = Usage { clients: 1, sole_initiator: Some(user.into()), logins };
+    let usage = IscsiUsage { clients: 1, sole_initiator: Some(user.into()), logins };
     Owner { epoch: Epoch(3), usage: Some(usage), silent: Duration::from_millis(300), seems_gone: false }
 }
 

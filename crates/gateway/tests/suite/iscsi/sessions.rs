@@ -1,9 +1,10 @@
 //! Initiators that leave and come back, and gateways that stop or give a volume away.
 
 use super::rig::*;
-use quoin_gateway::iscsi::{Ending, SessionId, Target, Usage};
+use quoin_gateway::iscsi::{Ending, SessionId, Target};
 use quoin_iscsi::initiator::Request;
 use quoin_iscsi::pdu::{field, opcode};
+use quoin_types::IscsiUsage;
 
 fn async_event(rig: &mut Rig, id: SessionId) -> Option<u32> {
     let last = rig.heard(id).pop().filter(|pdu| pdu.header.opcode() == opcode::ASYNC_MESSAGE);
@@ -97,11 +98,11 @@ fn a_broken_session_counts_for_30_seconds_or_until_it_is_back() {
     rig.event(|target, now| sessions.map(|id| target.on_broken(id, now)));
     rig.ready("a");
     rig.pass_ms(29_999);
-    assert_eq!(rig.target.usage(rig.now), Usage { clients: 2, sole_initiator: None, logins: 3 });
+    assert_eq!(rig.target.usage(rig.now), IscsiUsage { clients: 2, sole_initiator: None, logins: 3 });
     rig.pass_ms(1);
     let usage = rig.target.usage(rig.now);
-    assert_eq!(usage, Usage { clients: 1, sole_initiator: Some(initiator("a")), logins: 3 });
-    assert_eq!(Usage::from(usage.report(1)).sole_initiator, None, "an NBD client is somebody else");
+    assert_eq!(usage, IscsiUsage { clients: 1, sole_initiator: Some(initiator("a")), logins: 3 });
+    assert_eq!(usage.beside(1).sole_initiator, None, "an NBD client is somebody else");
 }
 
 #[test]

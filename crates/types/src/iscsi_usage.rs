@@ -1,0 +1,19 @@
+//! Who uses a volume's iSCSI target. Gateways report it, and cluster managers decide by it who gets the volume.
+
+/// Who uses a target.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub struct IscsiUsage {
+    /// Its sessions, and the initiators that are expected.
+    pub clients: u32,
+    /// The initiator that all of the volume's clients belong to, if there is one.
+    pub sole_initiator: Option<String>,
+    /// How many sessions it has ever had. It tells other gateways whether redirected initiators arrive.
+    pub logins: u64,
+}
+
+impl IscsiUsage {
+    /// The usage of a volume that also has this many clients of other protocols.
+    pub fn beside(self, other_clients: u32) -> Self {
+        Self { sole_initiator: self.sole_initiator.filter(|_| other_clients == 0), ..self }
+    }
+}
