@@ -3,20 +3,29 @@
 use super::snapshots::view;
 use super::uncached::Then;
 use super::{Fatal, Node, refusal_or_fatal};
-use quoin_types::{Seq, SessionId};
+use quoin_types::{Epoch, ReplicaId, Seq, SessionId};
 use quoin_wire::{List, ListReply, ListSnapshots, Message, Refusal, SnapshotList, SnapshotPoint};
 
 /// The most extents in one list.
 const LIST_MAX: u32 = 8192;
 
 impl Node {
+    /// Whether a peer may pull from the replica. Returns the replica's position.
+    pub(super) fn may_pull(
+        &self,
+        id: ReplicaId,
+        epoch: Epoch,
+        last_epoch: Epoch,
+        after: Seq,
+        allow_mixed: bool,
+    ) -> Result<Seq, Refusal> {
+        let replica = self.replicas.get(&id).ok_or(Refusal::UnknownReplica)?;
+        replica.may_pull(epoch, last_epoch, after, allow_mixed)?;
+        Ok(replica.state().seq)
+    }
+
     pub(super) fn on_list_snapshots(&mut self, session: SessionId, list: &ListSnapshots) {
-        let result = match self.replicas.get(&list.replica) {
-            None => Err(Refusal::UnknownReplica),
-            Some(replica) => replica
-                .may_pull(list.epoch, list.last_epoch, list.after, list.allow_mixed)
-                .map(|()| replica.state().seq),
-        };
+        let result = self.may_pull(list.replica, list.epoch, list.last_epoch, list.after, list.allow_mixed);
         // N4: snapshots of a mixed replica beyond its state belong to no valid history.
         let of_the_state = |position| {
             let snapshots = self.snapshots_of(list.replica);
@@ -37,11 +46,8 @@ impl Node {
         self.answer_list(session, list)
     }
 
-    /// Returns the replica's position.
     fn may_list(&self, list: &List) -> Result<Seq, Refusal> {
-        let replica = self.replicas.get(&list.replica).ok_or(Refusal::UnknownReplica)?;
-        replica.may_pull(list.epoch, list.last_epoch, list.after, list.allow_mixed)?;
-        Ok(replica.state().seq)
+        self.may_pull(list.replica, list.epoch, list.last_epoch, list.after, list.allow_mixed)
     }
 
     pub(super) fn answer_list(&mut self, session: SessionId, list: &List) -> Result<(), Fatal> {

@@ -61,11 +61,13 @@ impl ReadJob {
 impl Node {
     pub(super) fn on_read(&mut self, session: SessionId, read: Read) -> Result<(), Fatal> {
         let length = u64::from(read.length).min(READ_BYTES_MAX);
-        let Some(entries) = self.engine.uncached(read.replica, View::Live, read.offset, length) else {
-            return self.plan_read(session, read);
-        };
-        self.read_entries(session, entries, Then::Read(read));
-        Ok(())
+        if let Some(entries) = self.engine.uncached(read.replica, View::Live, read.offset, length)
+            && self.may_read(&read).is_ok()
+        {
+            self.read_entries(session, entries, Then::Read(read));
+            return Ok(());
+        }
+        self.plan_read(session, read)
     }
 
     pub(super) fn plan_read(&mut self, session: SessionId, read: Read) -> Result<(), Fatal> {
@@ -85,16 +87,17 @@ impl Node {
 
     pub(super) fn on_fetch(&mut self, session: SessionId, fetch: &Fetch) -> Result<(), Fatal> {
         let offset = fetch.extent.byte_offset();
-        let Some(entries) = self.engine.uncached(fetch.replica, view(fetch.view), offset, EXTENT_BYTES)
-        else {
-            return self.plan_fetch(session, fetch);
-        };
-        self.read_entries(session, entries, Then::Fetch(*fetch));
-        Ok(())
+        if let Some(entries) = self.engine.uncached(fetch.replica, view(fetch.view), offset, EXTENT_BYTES)
+            && self.may_fetch(fetch).is_ok()
+        {
+            self.read_entries(session, entries, Then::Fetch(*fetch));
+            return Ok(());
+        }
+        self.plan_fetch(session, fetch)
     }
 
     pub(super) fn plan_fetch(&mut self, session: SessionId, fetch: &Fetch) -> Result<(), Fatal> {
-        if let Err(refusal) = self.may_pull(fetch) {
+        if let Err(refusal) = self.may_fetch(fetch) {
             return self.fetch_refused(session, fetch, refusal);
         }
         match self.engine.read_extent(fetch.replica, view(fetch.view), fetch.extent) {
@@ -186,11 +189,10 @@ impl Node {
     }
 
     fn finish_extent(&mut self, session: SessionId, fetch: Fetch, plan: ExtentPlan) -> Result<(), Fatal> {
-        if let Err(refusal) = self.may_pull(&fetch) {
-            return self.fetch_refused(session, &fetch, refusal);
-        }
-        let position =
-            self.replicas.get(&fetch.replica).map(|replica| replica.state().seq).unwrap_or_default();
+        let position = match self.may_fetch(&fetch) {
+            Ok(position) => position,
+            Err(refusal) => return self.fetch_refused(session, &fetch, refusal),
+        };
         let result = match self.engine.finish_extent(plan) {
             Ok(ExtentOutcome::Data(content)) => {
                 self.counters.served_bytes += content.data.len() as u64;
@@ -264,9 +266,8 @@ impl Node {
         replica.may_read(epoch, after)
     }
 
-    fn may_pull(&self, fetch: &Fetch) -> Result<(), Refusal> {
-        let replica = self.replicas.get(&fetch.replica).ok_or(Refusal::UnknownReplica)?;
-        replica.may_pull(fetch.epoch, fetch.last_epoch, fetch.after, fetch.allow_mixed)
+    fn may_fetch(&self, fetch: &Fetch) -> Result<Seq, Refusal> {
+        self.may_pull(fetch.replica, fetch.epoch, fetch.last_epoch, fetch.after, fetch.allow_mixed)
     }
 
     fn read_refused(&mut self, session: SessionId, read: &Read, refusal: Refusal) -> Result<(), Fatal> {
