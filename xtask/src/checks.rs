@@ -2,9 +2,9 @@
 
 use crate::libtest::{self, Times};
 use crate::outcome::Outcome;
+use crate::threads::join;
 use crate::{chart, clock, end_to_end, lint, package, released, sim, tools, workspace};
-use std::panic::resume_unwind;
-use std::thread::{self, ScopedJoinHandle};
+use std::thread;
 use std::time::Duration;
 
 /// Runs all steps, even if one fails, unless the others need it. The last lines show what failed, and how many tests
@@ -37,7 +37,7 @@ pub(crate) fn run() -> bool {
 /// Builds the tests, and downloads their tools meanwhile.
 fn prepare() -> Outcome {
     thread::scope(|scope| {
-        let tools = scope.spawn(|| tools::run().and_then(|()| package::portable::linker().map(drop)));
+        let tools = scope.spawn(|| tools::programs().and_then(|()| package::portable::linker().map(drop)));
         let built = step("clippy, and build of the tests", || check(build()));
         built.and(step("tools for the end-to-end tests", || check(join(tools))))
     })
@@ -87,10 +87,6 @@ fn test() -> Outcome {
         });
         before.and(packaged).and(tested).and(upgraded).and(simulated)
     })
-}
-
-fn join<T>(thread: ScopedJoinHandle<'_, T>) -> T {
-    thread.join().unwrap_or_else(|panic| resume_unwind(panic))
 }
 
 fn without_history() -> Outcome {

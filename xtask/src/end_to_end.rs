@@ -2,12 +2,9 @@
 
 use crate::libtest::{self, Times};
 use crate::outcome::Outcome;
-use crate::workspace;
-use std::panic::resume_unwind;
+use crate::{threads, workspace};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::{iter, thread};
 
 /// The tests that need the last release.
 const UPGRADES: &str = "upgrade::";
@@ -54,7 +51,7 @@ const UNTIMED: &[&str] = &[
     "thin::discarding_empty_space",
     "tls::",
 ];
-/// How many of those run at once. Each keeps less than one processor busy on average.
+/// How many of those run at once. They wait a lot, so it takes three to keep two processors busy.
 const SIDE_BY_SIDE: usize = 3;
 
 /// Each test has a network namespace of its own, or it could take a port that another has only freed for a restart.
@@ -68,16 +65,8 @@ pub(crate) fn untimed() -> Outcome {
         Ok(found) => found,
         Err(reason) => return Outcome::failed(reason),
     };
-    let next = AtomicUsize::new(0);
-    let take_turns = || {
-        let own = iter::from_fn(|| names.get(next.fetch_add(1, Ordering::Relaxed)));
-        own.map(|name| run_one(&program, name)).fold(Outcome::default(), Outcome::and)
-    };
-    thread::scope(|scope| {
-        let threads = [(); SIDE_BY_SIDE].map(|()| scope.spawn(take_turns));
-        let outcomes = threads.map(|thread| thread.join().unwrap_or_else(|panic| resume_unwind(panic)));
-        outcomes.into_iter().fold(Outcome::default(), Outcome::and)
-    })
+    let outcomes = threads::map(&names, SIDE_BY_SIDE, |name| run_one(&program, name));
+    outcomes.into_iter().fold(Outcome::default(), Outcome::and)
 }
 
 pub(crate) fn timed() -> Outcome {

@@ -1,10 +1,13 @@
-//! Runs `cargo test`, passes its output on, counts the tests, and collects the names of those that failed.
+//! Runs `cargo test`, passes its output on, counts the tests, and collects which failed and why.
 
 use crate::clock;
 use crate::outcome::Outcome;
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Command, Stdio};
 use std::time::Instant;
+
+/// How much of a panic's message is kept with the name of its test: lines, and characters in each.
+const REASON_MAX: (usize, usize) = (4, 600);
 
 /// Whether to show how long each test took.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -49,11 +52,20 @@ struct Reading {
     headed: bool,
     /// Whether this is in a list of tests, whose results were already shown.
     in_list: bool,
+    /// The failure whose output this is, until its reason is complete.
+    explains: Option<usize>,
 }
 
 impl Reading {
     fn new(times: Times) -> Reading {
-        Reading { times, outcome: Outcome::default(), last: clock::now(), headed: false, in_list: false }
+        Reading {
+            times,
+            outcome: Outcome::default(),
+            last: clock::now(),
+            headed: false,
+            in_list: false,
+            explains: None,
+        }
     }
 
     fn line(&mut self, line: &str, shown: &mut impl Write) {
@@ -63,10 +75,27 @@ impl Reading {
         if let Some(name) = failure(line) {
             self.outcome.failures.push(name.to_owned());
         }
+        self.note_reason(line);
         if self.is_news(line) {
             self.show(line, shown);
         }
         self.last = clock::now();
+    }
+
+    /// Adds the first panic of a failed test to its name, because the end of a long log is what people see.
+    fn note_reason(&mut self, line: &str) {
+        let failures = &mut self.outcome.failures;
+        if let Some(name) = line.strip_prefix("---- ").and_then(|rest| rest.strip_suffix(" stdout ----")) {
+            self.explains = failures.iter().position(|failed| failed == name);
+            return;
+        }
+        let Some(failure) = self.explains.map(|index| &mut failures[index]) else { return };
+        let (kept, (lines, characters)) = (failure.lines().count() - 1, REASON_MAX);
+        if kept == lines || (kept > 0 && line.is_empty()) {
+            self.explains = None;
+        } else if kept > 0 || line.contains(" panicked at ") {
+            failure.extend("\n  ".chars().chain(line.chars().take(characters)));
+        }
     }
 
     /// Whether a line has anything that was not shown yet.
@@ -147,10 +176,11 @@ test result: FAILED. 1 passed; 2 failed; 4 ignored; 0 measured; 0 filtered out; 
 ";
 
     #[test]
-    fn tests_are_counted_and_failed_ones_named_and_lists_are_left_out() {
+    fn tests_are_counted_and_failed_ones_explained_and_lists_are_left_out() {
         let (mut reading, mut shown) = (Reading::new(Times::Hidden), Vec::new());
         RUN.lines().for_each(|line| reading.line(line, &mut shown));
-        let failures = ["bad::two", "bad::three - should panic"].map(str::to_owned).to_vec();
+        let two = "bad::two\n  thread 'bad::two' panicked at tests/bad.rs:3:5:\n  the answer is 42";
+        let failures = [two, "bad::three - should panic"].map(str::to_owned).to_vec();
         assert_eq!(reading.outcome, Outcome { passed: 1, ignored: 4, failures, not_run: Vec::new() });
         let shown = String::from_utf8(shown).unwrap();
         assert!(shown.contains("\n12 k/s\n") && shown.contains("\nthe answer is 42\n"), "{shown}");

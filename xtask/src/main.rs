@@ -18,6 +18,7 @@ mod package;
 mod released;
 mod sim;
 mod soak;
+mod threads;
 mod tools;
 mod unpacked;
 mod workspace;

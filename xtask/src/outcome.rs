@@ -8,7 +8,7 @@ pub(crate) struct Outcome {
     pub(crate) ignored: u64,
     /// Checks that cannot be made here, and why.
     pub(crate) not_run: Vec<String>,
-    /// The names of failed tests, or other reasons.
+    /// The names of failed tests with their panics, or other reasons.
     pub(crate) failures: Vec<String>,
 }
 

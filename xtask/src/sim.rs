@@ -1,9 +1,8 @@
 //! `cargo xtask sim`: runs the simulator in an optimized build. Also runs the seeds for `cargo xtask test`.
 
-use crate::workspace;
+use crate::{threads, workspace};
 use std::num::NonZero;
 use std::process::Command;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread;
 
 /// How many fresh seeds of each scenario `cargo xtask test` runs.
@@ -48,33 +47,15 @@ pub(crate) fn check() -> (String, Result<(), String>) {
         let from = from.iter().flat_map(|seed| ["--from", seed]);
         runs.push(["--scenario", scenario, "--seeds", seeds].into_iter().chain(from).collect());
     }
-    let (runs, done) = (Mutex::new(runs.into_iter()), Mutex::new((String::new(), 0)));
-    thread::scope(|scope| {
-        for _ in 0..thread::available_parallelism().map_or(1, NonZero::get) {
-            scope.spawn(|| {
-                while let Some(arguments) = next(&runs) {
-                    let (output, has_passed) = simulate(&arguments);
-                    let mut done = lock(&done);
-                    done.0.push_str(&output);
-                    done.1 += usize::from(!has_passed);
-                }
-            });
-        }
-    });
-    let (output, failed) = done.into_inner().unwrap_or_else(PoisonError::into_inner);
+    let processors = thread::available_parallelism().map_or(1, NonZero::get);
+    let done = threads::map(&runs, processors, |arguments| simulate(arguments));
+    let failed = done.iter().filter(|(_, has_passed)| !has_passed).count();
+    let output = done.into_iter().map(|(output, _)| output).collect();
     let result = match failed {
         0 => Ok(()),
         failed => Err(format!("{failed} runs failed: see above for the seeds and how to repeat them")),
     };
     (output, result)
-}
-
-fn next<T>(of: &Mutex<impl Iterator<Item = T>>) -> Option<T> {
-    lock(of).next()
-}
-
-fn lock<T>(of: &Mutex<T>) -> MutexGuard<'_, T> {
-    of.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Runs the simulator that was built. Returns its output, and whether nothing failed.

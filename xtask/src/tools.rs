@@ -51,9 +51,14 @@ const CHART_TOOLS: [Tool; 3] =
 const BENCH_TOOLS: [Tool; 3] =
     [movable("fio", "fio"), fixed("nbdkit", "nbdkit"), movable("qemu-nbd", "qemu-utils")];
 
-/// Checks that all programs for the tests are there, and installs missing ones if possible.
+/// Checks that everything for the tests is there, and installs what is missing if possible.
 pub(crate) fn run() -> Result<(), String> {
     components()?;
+    programs()
+}
+
+/// The part of [`run`] that building does not need.
+pub(crate) fn programs() -> Result<(), String> {
     provide(&TOOLS, "the end-to-end tests need")?;
     run_for_chart()?;
     iscsi::provide()?;
