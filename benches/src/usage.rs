@@ -72,13 +72,27 @@ fn ticks(stat: &str) -> f64 {
     fields.into_iter().flatten().skip(11).take(2).filter_map(|field| field.parse::<f64>().ok()).sum()
 }
 
+/// The seconds that each processor has spent since the boot: user, nice, system, idle, I/O wait, hard and soft
+/// interrupts, and stolen.
+fn processor_seconds() -> Vec<[f64; 8]> {
+    let seconds = |line: &str| {
+        let mut ticks = line.split_whitespace().skip(1).filter_map(|field| field.parse::<f64>().ok());
+        [(); 8].map(|()| ticks.next().unwrap_or(0.0) / TICKS_PER_SECOND)
+    };
+    read("/proc/stat").lines().skip(1).take_while(|line| line.starts_with("cpu")).map(seconds).collect()
+}
+
 /// The processor time that the whole machine has used, including interrupts and what the hypervisor took.
 pub fn machine_seconds() -> f64 {
-    const IDLE: [usize; 2] = [3, 4];
-    let stat = read("/proc/stat");
-    let all = stat.lines().next().and_then(|line| line.strip_prefix("cpu ")).unwrap_or_default();
-    let fields = all.split_whitespace().take(8).enumerate().filter(|(field, _)| !IDLE.contains(field));
-    fields.filter_map(|(_, ticks)| ticks.parse::<f64>().ok()).sum::<f64>() / TICKS_PER_SECOND
+    let busy = |[user, nice, system, _, _, hard, soft, stolen]: [f64; 8]| {
+        user + nice + system + hard + soft + stolen
+    };
+    processor_seconds().into_iter().map(busy).sum()
+}
+
+/// What the hypervisor has taken from each processor.
+pub fn stolen_seconds() -> Vec<f64> {
+    processor_seconds().into_iter().map(|[.., stolen]| stolen).collect()
 }
 
 /// The load average of the last minute.

@@ -1,13 +1,10 @@
-//! How long the host of a virtual machine has kept its processors from running. No server can answer meanwhile.
+//! How long the host of a virtual machine has kept its processors from running. A thread on such a processor stands still.
 
+use benches::usage::stolen_seconds;
 use std::sync::mpsc::{RecvTimeoutError, channel};
+use std::thread;
 use std::time::Duration;
-use std::{fs, thread};
 
-/// The unit of `/proc/stat`.
-const TICK: Duration = Duration::from_millis(10);
-/// The position of `steal` in a processor's line, after its name.
-const STEAL_FIELD: usize = 8;
 const SAMPLE_EVERY: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Copy, Default)]
@@ -15,7 +12,7 @@ pub(crate) struct Stolen {
     /// The share of all processors' time.
     share: f64,
     /// The most that one processor has lost between two samples.
-    worst: Duration,
+    worst_seconds: f64,
 }
 
 impl Stolen {
@@ -23,16 +20,15 @@ impl Stolen {
     pub(crate) fn during<T>(work: impl FnOnce() -> T) -> (T, Self) {
         let (working, ended) = channel::<()>();
         let watcher = thread::spawn(move || {
-            let (begun, first) = (quoin_e2e::clock::now(), ticks());
-            let (mut last, mut worst) = (first.clone(), 0);
+            let (begun, first) = (quoin_e2e::clock::now(), stolen_seconds());
+            let (mut last, mut worst) = (first.clone(), 0.0);
             while ended.recv_timeout(SAMPLE_EVERY) == Err(RecvTimeoutError::Timeout) {
-                let now = ticks();
-                worst = now.iter().zip(&last).map(|(now, last)| now - last).fold(worst, u64::max);
+                let now = stolen_seconds();
+                worst = now.iter().zip(&last).map(|(now, last)| now - last).fold(worst, f64::max);
                 last = now;
             }
-            let all = TICK.mul_f64((last.iter().sum::<u64>() - first.iter().sum::<u64>()) as f64);
-            let share = all.div_duration_f64(begun.elapsed()) / first.len() as f64;
-            Self { share, worst: TICK.mul_f64(worst as f64) }
+            let all = last.iter().sum::<f64>() - first.iter().sum::<f64>();
+            Self { share: all / begun.elapsed().as_secs_f64() / first.len() as f64, worst_seconds: worst }
         });
         let outcome = work();
         drop(working);
@@ -40,13 +36,6 @@ impl Stolen {
     }
 
     pub(crate) fn cell(self) -> String {
-        format!("{:.0} %, {} ms", self.share * 100.0, self.worst.as_millis())
+        format!("{:.0} %, {:.0} ms", self.share * 100.0, self.worst_seconds * 1e3)
     }
-}
-
-/// What each processor has lost since the boot.
-fn ticks() -> Vec<u64> {
-    let stat = fs::read_to_string("/proc/stat").expect("/proc/stat");
-    let processors = stat.lines().skip(1).take_while(|line| line.starts_with("cpu"));
-    processors.filter_map(|line| line.split_whitespace().nth(STEAL_FIELD)?.parse().ok()).collect()
 }
