@@ -161,9 +161,11 @@ pub(super) fn read(path: &Path) -> Vec<u8> {
 fn modules(root: &Path, name: &str, order: &mut Vec<(String, Vec<u8>)>) {
     let Some(path) = module(root, name) else { return };
     let content = if path.extension().is_some_and(|end| end == "xz") {
-        let plain = program("xz", &["-dc"]).arg(&path).output().expect("xz");
-        assert!(plain.status.success(), "{}: {}", path.display(), String::from_utf8_lossy(&plain.stderr));
-        plain.stdout
+        let dir = tempfile::tempdir().expect("a directory");
+        let packed = dir.path().join("module.xz");
+        fs::copy(&path, &packed).expect("a copy");
+        run(program("xz", &["--decompress"]).arg(&packed), PATIENCE).ok();
+        read(&packed.with_extension(""))
     } else {
         read(&path)
     };

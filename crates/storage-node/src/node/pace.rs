@@ -74,7 +74,10 @@ mod tests {
         pace.wrote(after(1000));
         assert!(pace.allows(false, 0.5, after(1000)));
         assert!(!pace.allows(false, 0.9, after(1010)) && !pace.allows(false, 0.9, after(1011)));
-        assert_eq!((pace.due().map(|due| due.since(Moment::ZERO).as_millis()), pace.held), (Some(1043), 1));
+        assert_eq!(
+            (pace.due().map(|due| due.since(Moment::ZERO).as_nanos()), pace.held),
+            (Some(1_043_895_748), 1)
+        );
         assert!(pace.allows(false, 0.9, after(1050)) && pace.due().is_none());
         pace.wrote(after(1050));
         assert!(!pace.allows(false, 1.0, after(1050)) && pace.allows(false, 0.1, after(1051)));
