@@ -224,6 +224,13 @@ impl Linux {
         if owner(&self.roles, "vol1") != dies {
             self.roles.quoin(&["volume", "hand-over", "vol1", "--to", dies]).ok();
         }
+        // A hand-over is done with the first session. If the second were still logging in when its gateway dies, Linux
+        // would wait for its login timeout, because QEMU's network does not reset the dead connection.
+        until("both paths to be logged in", PATIENCE, || {
+            let sessions = self.roles.metric(dies, "quoin_gateway_iscsi_sessions")?;
+            if sessions == 2.0 { Ok(()) } else { Err(format!("{dies} has {sessions} sessions")) }
+        });
+        self.until("[ $(grep -l LOGGED_IN /sys/class/iscsi_session/*/state | wc -l) = 2 ]");
         self.write_during("a death, with multipath", LEASE + PAUSE_MAX, |roles| roles.kill_with_socket(dies));
         assert_eq!(owner(&self.roles, "vol1"), stays);
         self.run("umount /mnt && e2fsck -fn /dev/mapper/3$naa");
