@@ -13,9 +13,10 @@ const MEASURED: u64 = 256;
 const ROUND_TIME: Duration = Duration::from_secs(2);
 /// How long one group of places should keep the device busy. Others who need it have to wait that long.
 const GROUP_TIME: Duration = Duration::from_millis(4);
-/// The fewest and the most places in a group.
+/// The fewest places in a group.
 const GROUP_MIN: usize = 4;
-const GROUP_MAX: usize = 128;
+/// The most. A fast device can suddenly turn slow, and others then wait for all of the group that it already has.
+const GROUP_MAX: usize = 32;
 /// The most without any haste. A group also occupies a processor, for about 10 µs a place, while requests wait for it.
 const GROUP_CALM: usize = 16;
 /// In this time, even a slow cloud disk (125 MB/s) transfers the average gap between two blocks of a slot.
@@ -79,9 +80,9 @@ mod tests {
 
     #[test]
     fn a_fast_device_gets_larger_groups() {
-        let speed = with_each(Duration::from_micros(100));
-        assert_eq!((speed.group_size(1.0), speed.favours_long_requests()), (40, false));
+        let speed = with_each(Duration::from_micros(160));
+        assert_eq!((speed.group_size(1.0), speed.favours_long_requests()), (25, false));
         let sizes = [0.0, 0.5, 1.0].map(|haste| with_each(Duration::ZERO).group_size(haste));
-        assert_eq!(sizes, [GROUP_CALM, 72, GROUP_MAX]);
+        assert_eq!(sizes, [16, 24, 32]);
     }
 }
