@@ -10,6 +10,9 @@
 //! sleeps anyway, all replicas want the processors, and what counts is the cost of each request. Reads are an
 //! exception: only one replica answers them, and one look finds all that arrived while others had the processor,
 //! instead of one wake-up for each.
+//!
+//! It also stops while other programs keep the processor busy. Each yield gives them a whole time slice, and a request
+//! cannot end that by waking the thread, because it is not asleep.
 
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::registry::Registry;
@@ -28,6 +31,14 @@ const REQUESTS_MAX: u32 = 4;
 const CHANGES_MAX: u32 = 1;
 /// An average covers about this many samples, and is stored multiplied by it.
 const DEPTH_SCALE: u32 = 8;
+/// A yield that takes this long has gone to a busy thread, and not to one that handles a request.
+const LONG_YIELD: Duration = Duration::from_millis(1);
+/// No yield counts for more, so that a process that was stopped soon polls again.
+const LOSS_MAX: Duration = Duration::from_millis(10);
+/// Long yields may take one part in so many of the time, …
+const LOSS_PARTS: u32 = 20;
+/// … on average over about this span.
+const LOSS_SPAN: Duration = Duration::from_millis(400);
 
 /// How many requests are under way, or arrived at once.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
@@ -48,6 +59,8 @@ struct Pace {
     /// How many requests were under way.
     requests: Depth,
     changes: Depth,
+    /// When enough time will have passed to make up for all long yields.
+    made_up: Moment,
 }
 
 /// An average, multiplied by [`DEPTH_SCALE`].
@@ -67,7 +80,7 @@ impl Depth {
 
 impl Pace {
     fn new(now: Moment) -> Self {
-        Self { last: now, worth: 0, requests: Depth::default(), changes: Depth::default() }
+        Self { last: now, worth: 0, requests: Depth::default(), changes: Depth::default(), made_up: now }
     }
 
     fn work_came(&mut self, now: Moment, window: Duration) {
@@ -84,8 +97,16 @@ impl Pace {
         self.requests.is_within(REQUESTS_MAX)
     }
 
+    fn yielded(&mut self, from: Moment, to: Moment) {
+        let took = to.since(from);
+        if took >= LONG_YIELD {
+            self.made_up = self.made_up.max(from) + took.min(LOSS_MAX) * LOSS_PARTS;
+        }
+    }
+
     fn polling_pays(&self) -> bool {
-        self.worth > 0 && (self.is_calm() || self.changes.is_within(CHANGES_MAX))
+        let is_crowded = self.made_up > self.last + LOSS_SPAN;
+        self.worth > 0 && !is_crowded && (self.is_calm() || self.changes.is_within(CHANGES_MAX))
     }
 }
 
@@ -166,11 +187,13 @@ impl BusyPoll {
 
     async fn poll(&self) {
         while self.pace.get().polling_pays() {
-            if clock::now().since(self.pace.get().last) >= self.window {
+            let now = clock::now();
+            if now.since(self.pace.get().last) >= self.window {
                 self.in_vain.inc();
                 return;
             }
             std::thread::yield_now();
+            self.change(|pace| pace.yielded(now, clock::now()));
             // Lets the runtime check its sockets, without waiting.
             tokio::task::yield_now().await;
         }
@@ -229,6 +252,37 @@ mod tests {
         assert_eq!(load(Load { requests: 32, changes: CHANGES_MAX as usize }), (true, false));
         assert_eq!(load(changes(32)), (false, false));
         assert_eq!(load(changes(REQUESTS_MAX as usize)), (true, true), "it polls again with few requests");
+    }
+
+    /// Handles requests of 50 µs for ten seconds, and returns the share of that time that was lost by polling. Every
+    /// so many polls lose this long.
+    fn lost(pace: &mut Pace, every: u32, loss: Duration) -> f64 {
+        const SPAN: Duration = Duration::from_secs(10);
+        let (end, mut polls, mut lost) = (pace.last + SPAN, 0, Duration::ZERO);
+        while pace.last < end {
+            let mut now = pace.last + Duration::from_micros(50);
+            pace.work_came(now, WINDOW);
+            polls += u32::from(pace.polling_pays());
+            if polls == every {
+                pace.yielded(now, now + loss);
+                (now, polls, lost) = (now + loss, 0, lost + loss);
+            }
+            pace.last = now;
+        }
+        lost.div_duration_f64(SPAN)
+    }
+
+    #[test]
+    fn it_hardly_polls_beside_a_busy_program_and_starts_again_afterwards() {
+        let mut pace = pace([], 1);
+        let share = lost(&mut pace, 1, Duration::from_millis(4));
+        assert!(share < 0.06, "{share}");
+        let share = lost(&mut pace, 1, Duration::from_micros(50));
+        assert!(share > 0.49, "other requests may use the processor between two looks: {share}");
+        let share = lost(&mut pace, 4000, Duration::from_millis(4));
+        assert!(share > 0.019, "a rare long yield does not stop it: {share}");
+        pace.yielded(pace.last, pace.last + Duration::from_secs(3600));
+        assert!(pace.polling_pays(), "nor does a single very long one");
     }
 
     #[tokio::test(flavor = "current_thread")]
