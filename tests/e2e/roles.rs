@@ -1,7 +1,7 @@
 //! Runs each role by itself, as systemd or Kubernetes do.
 
 use crate::PATIENCE;
-use quoin_e2e::{Nbd, Roles, http, quoin, run, until};
+use quoin_e2e::{Nbd, Roles, http, processes, quoin, run, until};
 use std::time::Duration;
 
 #[test]
@@ -32,6 +32,7 @@ fn roles_run_by_their_configuration_files_and_sigterm_ends_them_with_0() {
     roles.quoin(&["volume", "create", "v", "--size", "64MiB"]).ok();
     let mut nbd = Nbd::open(nbd_address, "v").unwrap();
     nbd.write(0, &[1; 4096]).unwrap();
+    assert_eq!(processes::batch_threads(roles.pid("node-1")), ["apply", "checkpoint", "scrub"]);
 
     // A storage node stops in order.
     let ran = roles.terminate("node-3", Duration::from_secs(15)).ok();

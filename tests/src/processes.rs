@@ -62,6 +62,20 @@ pub fn memory(pid: u32) -> (u64, u64) {
     (figure("VmRSS:"), figure("VmHWM:"))
 }
 
+/// The sorted names of a process's threads whose policy is `SCHED_BATCH`.
+pub fn batch_threads(pid: u32) -> Vec<String> {
+    // The policy is field 41, and the name is field 2.
+    let name_if_batch = |stat: String| {
+        let (name, fields) = stat.split_once('(')?.1.rsplit_once(") ")?;
+        (fields.split(' ').nth(41 - 3)? == "3").then(|| name.to_owned())
+    };
+    let threads = fs::read_dir(format!("/proc/{pid}/task")).expect("a process").flatten();
+    let stats = threads.filter_map(|thread| fs::read_to_string(thread.path().join("stat")).ok());
+    let mut names: Vec<String> = stats.filter_map(name_if_batch).collect();
+    names.sort();
+    names
+}
+
 fn command_line(pid: u32) -> Option<Vec<u8>> {
     fs::read(format!("/proc/{pid}/cmdline")).ok()
 }

@@ -1,14 +1,16 @@
 //! What only the operating system can give: the machine's clock, memory that devices and other processes can read,
-//! sockets that outlive a process, what their other ends have read, and read-only mounts. Files are in `quoin_disk`.
+//! sockets that outlive a process, what their other ends have read, read-only mounts, and the scheduling of threads.
+//! Files are in `quoin_disk`.
 
 #![allow(
     unsafe_code,
-    reason = "shared memory, inherited descriptors and requests to sockets need it; outside of this crate and `quoin_disk` it is denied"
+    reason = "shared memory, inherited descriptors and some system calls need it; outside of this crate and `quoin_disk` it is denied"
 )]
 
 pub mod clock;
 pub mod inherited;
 pub mod landing;
 pub mod read_only;
+pub mod scheduling;
 pub mod shared;
 pub mod unread;

@@ -4,6 +4,7 @@ use crate::failure::Failure;
 use crate::options::Logging;
 use crate::options::gateway::check_access_file;
 use quoin_gateway::ListenAddress;
+use quoin_os::scheduling::Urgency;
 use std::error::Error;
 use std::path::Path;
 use tokio::runtime::Builder;
@@ -22,6 +23,7 @@ pub(crate) fn cluster_manager(config: quoin_manager_shell::Config, logging: &Log
 /// Runs a storage node until SIGTERM. One thread owns its state and sockets, and starts those that wait for the disk.
 pub(crate) fn storage_node(config: quoin_storage_node::Config, logging: &Logging) -> Result<(), Failure> {
     prepare("storage-node", &config.name, &config.data_dir, logging)?;
+    Urgency::Prompt.apply();
     run(Builder::new_current_thread(), async |stop| quoin_storage_node::run(config, stop).await)
 }
 
@@ -35,6 +37,7 @@ pub(crate) fn gateway(config: quoin_gateway::Config, logging: &Logging) -> Resul
         tracing::warn!("every iSCSI login is refused: there is no `iscsi_access_file`");
     }
     make_socket_dirs(&config.listen)?;
+    Urgency::Prompt.apply();
     run(Builder::new_current_thread(), async |stop| quoin_gateway::run(config, sockets, stop).await)
 }
 

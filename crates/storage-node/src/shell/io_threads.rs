@@ -3,6 +3,7 @@
 use super::jobs::Jobs;
 use crate::node::{Fatal, Node, PullId, ReadJob};
 use quoin_os::clock;
+use quoin_os::scheduling::Urgency;
 use quoin_store::{
     ApplyDone, ApplyJob, CheckpointDone, CheckpointJob, PlaceDone, PlaceJob, ScrubJob, SyncDone, SyncJob,
 };
@@ -79,16 +80,16 @@ impl IoThreads {
         let places = Jobs::new();
         spawn_several("place", PLACERS, &places, &done, |job: PlaceJob| Done::Place(job.run()))?;
         let (syncs, jobs) = channel::<SyncJob>();
-        spawn("sync", jobs, done.clone(), |job| {
+        spawn("sync", Urgency::Prompt, jobs, done.clone(), |job| {
             let (done, time) = run_sync(job);
             Done::Sync(done, time)
         })?;
         let (applies, jobs) = channel::<ApplyJob>();
-        spawn("apply", jobs, done.clone(), |job| Done::Apply(job.run()))?;
+        spawn("apply", Urgency::Background, jobs, done.clone(), |job| Done::Apply(job.run()))?;
         let (checkpoints, jobs) = channel::<CheckpointJob>();
-        spawn("checkpoint", jobs, done.clone(), |job| Done::Checkpoint(job.run()))?;
+        spawn("checkpoint", Urgency::Background, jobs, done.clone(), |job| Done::Checkpoint(job.run()))?;
         let (scrubs, jobs) = channel::<ScrubJob>();
-        spawn("scrub", jobs, done.clone(), |mut job| {
+        spawn("scrub", Urgency::Background, jobs, done.clone(), |mut job| {
             job.run();
             Done::Scrub(Box::new(job))
         })?;
@@ -166,11 +167,13 @@ pub(super) fn run_sync(job: SyncJob) -> (SyncDone, Duration) {
 
 fn spawn<J: Send + 'static>(
     name: &str,
+    urgency: Urgency,
     jobs: Receiver<J>,
     done: UnboundedSender<Done>,
     run: impl Fn(J) -> Done + Send + 'static,
 ) -> io::Result<()> {
     std::thread::Builder::new().name(name.into()).spawn(move || {
+        urgency.apply();
         for job in jobs {
             if done.send(run(job)).is_err() {
                 return;
