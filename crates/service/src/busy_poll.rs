@@ -11,8 +11,8 @@
 //! exception: only one replica answers them, and one look finds all that arrived while others had the processor,
 //! instead of one wake-up for each.
 //!
-//! It also stops while other programs keep the processor busy. Each yield gives them a whole time slice, and a request
-//! cannot end that by waking the thread, because it is not asleep.
+//! It also pauses while other threads keep the processor busy. Each yield gives them a whole time slice, and a request
+//! cannot end that by waking this thread, because it is not asleep.
 
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::registry::Registry;
@@ -35,7 +35,7 @@ const DEPTH_SCALE: u32 = 8;
 const LONG_YIELD: Duration = Duration::from_millis(1);
 /// No yield counts for more, so that a process that was stopped soon polls again.
 const LOSS_MAX: Duration = Duration::from_millis(10);
-/// Long yields may take one part in so many of the time, …
+/// Long yields may take at most a twentieth of the time, …
 const LOSS_PARTS: u32 = 20;
 /// … on average over about this span.
 const LOSS_SPAN: Duration = Duration::from_millis(400);
@@ -60,7 +60,7 @@ struct Pace {
     requests: Depth,
     changes: Depth,
     /// When enough time will have passed to make up for all long yields.
-    made_up: Moment,
+    repaid_at: Moment,
 }
 
 /// An average, multiplied by [`DEPTH_SCALE`].
@@ -80,7 +80,7 @@ impl Depth {
 
 impl Pace {
     fn new(now: Moment) -> Self {
-        Self { last: now, worth: 0, requests: Depth::default(), changes: Depth::default(), made_up: now }
+        Self { last: now, worth: 0, requests: Depth::default(), changes: Depth::default(), repaid_at: now }
     }
 
     fn work_came(&mut self, now: Moment, window: Duration) {
@@ -100,13 +100,16 @@ impl Pace {
     fn yielded(&mut self, from: Moment, to: Moment) {
         let took = to.since(from);
         if took >= LONG_YIELD {
-            self.made_up = self.made_up.max(from) + took.min(LOSS_MAX) * LOSS_PARTS;
+            self.repaid_at = self.repaid_at.max(from) + took.min(LOSS_MAX) * LOSS_PARTS;
         }
     }
 
+    fn is_crowded(&self) -> bool {
+        self.repaid_at > self.last + LOSS_SPAN
+    }
+
     fn polling_pays(&self) -> bool {
-        let is_crowded = self.made_up > self.last + LOSS_SPAN;
-        self.worth > 0 && !is_crowded && (self.is_calm() || self.changes.is_within(CHANGES_MAX))
+        self.worth > 0 && !self.is_crowded() && (self.is_calm() || self.changes.is_within(CHANGES_MAX))
     }
 }
 
@@ -119,6 +122,8 @@ pub struct BusyPoll {
     begin: Notify,
     found: Counter,
     in_vain: Counter,
+    /// Yields the processor. Tests replace it.
+    give_way: fn(),
 }
 
 impl BusyPoll {
@@ -131,6 +136,7 @@ impl BusyPoll {
             begin: Notify::new(),
             found: Counter::default(),
             in_vain: Counter::default(),
+            give_way: std::thread::yield_now,
         }
     }
 
@@ -192,8 +198,12 @@ impl BusyPoll {
                 self.in_vain.inc();
                 return;
             }
-            std::thread::yield_now();
+            (self.give_way)();
             self.change(|pace| pace.yielded(now, clock::now()));
+            if self.pace.get().is_crowded() {
+                self.in_vain.inc();
+                return;
+            }
             // Lets the runtime check its sockets, without waiting.
             tokio::task::yield_now().await;
         }
@@ -254,8 +264,8 @@ mod tests {
         assert_eq!(load(changes(REQUESTS_MAX as usize)), (true, true), "it polls again with few requests");
     }
 
-    /// Handles requests of 50 µs for ten seconds, and returns the share of that time that was lost by polling. Every
-    /// so many polls lose this long.
+    /// Handles requests of 50 µs for ten seconds, and returns the share of that time that was lost by polling. One poll
+    /// in `every` loses `loss`.
     fn lost(pace: &mut Pace, every: u32, loss: Duration) -> f64 {
         const SPAN: Duration = Duration::from_secs(10);
         let (end, mut polls, mut lost) = (pace.last + SPAN, 0, Duration::ZERO);
@@ -287,7 +297,7 @@ mod tests {
 
     #[tokio::test(flavor = "current_thread")]
     async fn polling_finds_work_and_ends_without_it() {
-        let polling = Rc::new(BusyPoll::new(Duration::from_millis(20)));
+        let polling = Rc::new(BusyPoll { give_way: || {}, ..BusyPoll::new(Duration::from_millis(20)) });
         let work = |polling: &BusyPoll| {
             polling.work_came(clock::now());
             polling.under_way(changes(1));
@@ -310,6 +320,18 @@ mod tests {
                 run.abort();
             })
             .await;
+    }
+
+    #[tokio::test(flavor = "current_thread")]
+    async fn long_yields_end_a_poll_before_its_time() {
+        let give_way = || {
+            let end = clock::now() + LOSS_MAX;
+            while clock::now() < end {}
+        };
+        let polling = BusyPoll { give_way, ..BusyPoll::new(Duration::from_secs(20)) };
+        polling.work_came(clock::now());
+        polling.poll().await;
+        assert!(polling.pace.get().is_crowded() && polling.in_vain.get() == 1);
     }
 
     #[tokio::test(flavor = "current_thread")]
