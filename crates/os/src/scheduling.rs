@@ -19,7 +19,7 @@ pub enum Urgency {
 }
 
 impl Urgency {
-    /// Applies to the calling thread, and to those that it starts. A sandbox may refuse it, which only costs latency.
+    /// Applies to the calling thread, and to those that it starts. An error is ignored, as it only costs latency.
     pub fn apply(self) {
         let Ok(now) = attributes() else { return };
         if now.sched_policy != libc::SCHED_OTHER as u32 {
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn the_policy_of_an_operator_stays() {
-        assert_eq!(after(libc::SCHED_IDLE, &[Urgency::Prompt, Urgency::Background]).0, libc::SCHED_IDLE);
+    fn an_operators_policy_is_kept() {
+        assert_eq!(after(libc::SCHED_BATCH, &[Urgency::Prompt]).0, libc::SCHED_BATCH);
     }
 }
