@@ -161,6 +161,19 @@ fn a_peer_is_served_without_a_wait() {
 }
 
 #[test]
+fn nothing_is_read_for_a_refused_read_or_fetch() {
+    let mut test = Test::new(OFF);
+    let (replica, epoch, after, before) = (ID, Epoch(0), test.seq, test.rig.node.counters().map_reads);
+    let answer = test.say_cold(Message::Read(Read { id: 9, replica, epoch, after, offset: 0, length: 4096 }));
+    assert!(matches!(answer, Some(Message::ReadReply(ReadReply { result: ReadResult::Refused(_), .. }))));
+    let (extent, view) = (ExtentIndex(500), None);
+    let fetch = Fetch { replica, epoch, last_epoch: EPOCH, allow_mixed: false, after, extent, view };
+    let answer = test.ask_cold(Message::Fetch(fetch));
+    assert!(matches!(answer, Some(Message::FetchReply(FetchReply { result: Err(_), .. }))));
+    assert_eq!(test.rig.node.counters().map_reads, before);
+}
+
+#[test]
 fn a_resync_does_not_wait() {
     let mut test = Test::new(OFF);
     let join_at = Seq(9);
