@@ -1,4 +1,4 @@
-//! How long the host of a virtual machine has kept its processors from running. A thread on such a processor stands still.
+//! How long the host of a virtual machine has kept its processors from running.
 
 use benches::usage::stolen_seconds;
 use std::sync::mpsc::{RecvTimeoutError, channel};

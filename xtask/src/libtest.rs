@@ -86,12 +86,14 @@ impl Reading {
     fn note_reason(&mut self, line: &str) {
         let failures = &mut self.outcome.failures;
         if let Some(name) = line.strip_prefix("---- ").and_then(|rest| rest.strip_suffix(" stdout ----")) {
-            self.explains = failures.iter().position(|failed| failed == name);
+            self.explains =
+                failures.iter().position(|failed| failed.trim_end_matches(" - should panic") == name);
             return;
         }
         let Some(failure) = self.explains.map(|index| &mut failures[index]) else { return };
         let (kept, (lines, characters)) = (failure.lines().count() - 1, REASON_MAX);
-        if kept == lines || (kept > 0 && line.is_empty()) {
+        let is_after_message = line.is_empty() || line.starts_with("note: ") || line == "stack backtrace:";
+        if kept == lines || (kept > 0 && is_after_message) {
             self.explains = None;
         } else if kept > 0 || line.contains(" panicked at ") {
             failure.extend("\n  ".chars().chain(line.chars().take(characters)));
@@ -167,6 +169,7 @@ failures:
 
 thread 'bad::two' panicked at tests/bad.rs:3:5:
 the answer is 42
+note: run with `RUST_BACKTRACE=1` environment variable to display a backtrace
 
 failures:
     bad::two

@@ -10,7 +10,7 @@ pub(crate) fn join<T>(thread: ScopedJoinHandle<'_, T>) -> T {
     thread.join().unwrap_or_else(|panic| resume_unwind(panic))
 }
 
-/// Does the work for each item, for this many at a time. Both the starts and the results are in the items' order.
+/// Runs `work` on `at_once` items at a time. Items start in order, and results keep that order.
 pub(crate) fn map<T: Sync, R: Send>(items: &[T], at_once: usize, work: impl Fn(&T) -> R + Sync) -> Vec<R> {
     let next = AtomicUsize::new(0);
     let take_turns = || {
@@ -28,13 +28,20 @@ pub(crate) fn map<T: Sync, R: Send>(items: &[T], at_once: usize, work: impl Fn(&
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::sync::Barrier;
+    use std::sync::{Condvar, Mutex};
+    use std::time::Duration;
 
     #[test]
     fn items_are_worked_on_together_and_keep_their_order() {
-        let together = Barrier::new(2);
+        let (begun, changed) = (Mutex::new(0), Condvar::new());
         let doubled = map(&[1, 2, 3, 4], 2, |item| {
-            together.wait();
+            let mut begun = begun.lock().unwrap();
+            *begun += 1;
+            changed.notify_all();
+            let is_alone = |begun: &mut i32| *begun < (item + 1) / 2 * 2;
+            assert!(
+                !changed.wait_timeout_while(begun, Duration::from_secs(60), is_alone).unwrap().1.timed_out()
+            );
             item * 2
         });
         assert_eq!(doubled, [2, 4, 6, 8]);

@@ -1,4 +1,4 @@
-//! Who uses a volume's iSCSI target. Gateways report it, and cluster managers decide by it who gets the volume.
+//! Who uses a volume's iSCSI target. Gateways report it, and cluster managers use it to decide who gets the volume.
 
 /// Who uses a target.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]

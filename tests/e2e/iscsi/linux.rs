@@ -224,8 +224,8 @@ impl Linux {
         if owner(&self.roles, "vol1") != dies {
             self.roles.quoin(&["volume", "hand-over", "vol1", "--to", dies]).ok();
         }
-        // A hand-over is done with the first session. If the second were still logging in when its gateway dies, Linux
-        // would wait for its login timeout, because QEMU's network does not reset the dead connection.
+        // A hand-over completes as soon as the first session has logged in. If the gateway died during the second
+        // login, Linux would wait for its login timeout.
         until("both paths to be logged in", PATIENCE, || {
             let sessions = self.roles.metric(dies, "quoin_gateway_iscsi_sessions")?;
             if sessions == 2.0 { Ok(()) } else { Err(format!("{dies} has {sessions} sessions")) }

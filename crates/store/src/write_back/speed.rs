@@ -15,7 +15,7 @@ const ROUND_TIME: Duration = Duration::from_secs(2);
 const GROUP_TIME: Duration = Duration::from_millis(4);
 /// The fewest places in a group.
 const GROUP_MIN: usize = 4;
-/// The most. A fast device can suddenly turn slow, and others then wait for all of the group that it already has.
+/// The most places in a group. If a fast device suddenly slows down, others wait for the whole group.
 const GROUP_MAX: usize = 32;
 /// The most without any haste. A group also occupies a processor, for about 10 µs a place, while requests wait for it.
 const GROUP_CALM: usize = 16;
