@@ -11,7 +11,14 @@ pub(crate) const DIRECTORY: &str = "/run/quoin/attach";
 
 /// Held by the process that serves a volume.
 #[derive(Debug)]
-pub(crate) struct Lock(#[expect(dead_code, reason = "held, not read")] File);
+pub(crate) struct Lock(File);
+
+impl Drop for Lock {
+    /// A child that another thread is starting may have a copy of the descriptor, which would keep the lock.
+    fn drop(&mut self) {
+        let _ = self.0.unlock();
+    }
+}
 
 /// Takes the lock of a volume. `None` if another process has it.
 pub(crate) fn take(directory: &Path, volume: &str) -> Result<Option<Lock>, Error> {
@@ -77,6 +84,7 @@ mod tests {
         assert!(take(&at, "vol1").unwrap().is_none());
         assert!(take(&at, "../vol1").unwrap().is_some(), "another volume, and a file in the same directory");
         assert!(at.join("%2e%2e%2fvol1.lock").exists());
+        let _copy_in_a_child = lock.as_ref().unwrap().0.try_clone().unwrap();
         drop(lock);
         assert_eq!(holder(&at, "vol1"), None);
         assert!(take(&at, "vol1").unwrap().is_some());

@@ -19,6 +19,7 @@ impl Lock {
 }
 
 /// A file that this process has locked. The lock ends when this is dropped or the process ends.
+#[derive(Debug)]
 pub struct LockedFile {
     file: File,
 }
@@ -51,6 +52,13 @@ impl LockedFile {
     }
 }
 
+impl Drop for LockedFile {
+    /// Closing is not enough: a child that another thread is starting has a copy of the descriptor until its `exec`.
+    fn drop(&mut self) {
+        let _ = flock(&self.file, FlockOperation::Unlock);
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -65,5 +73,13 @@ mod tests {
         assert_eq!(lock_file(&path).err().unwrap().kind(), io::ErrorKind::WouldBlock);
         drop(first);
         assert_eq!(lock_file(&path).unwrap().read().unwrap(), b"instance 7");
+    }
+
+    #[test]
+    fn a_copy_of_the_descriptor_does_not_keep_the_lock() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("lock");
+        let _copy = lock_file(&path).unwrap().file.try_clone().unwrap();
+        lock_file(&path).unwrap();
     }
 }

@@ -2,8 +2,8 @@
 
 use super::member::Member;
 use crate::failure::Failure;
+use quoin_disk::{LockedFile, lock_file};
 use quoin_gateway::ListenAddress;
-use rustix::fs::{FlockOperation, flock};
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::FileExt;
@@ -108,22 +108,16 @@ impl Layout {
     }
 
     /// Locks the directory for this process, for as long as the file is held.
-    pub(crate) fn take(&self) -> Result<File, Failure> {
+    pub(crate) fn take(&self) -> Result<LockedFile, Failure> {
         let path = self.lock();
-        let lock = File::options()
-            .create(true)
-            .truncate(false)
-            .write(true)
-            .open(&path)
-            .map_err(|error| Failure::io(format_args!("open {}", path.display()), &error))?;
-        match flock(&lock, FlockOperation::NonBlockingLockExclusive) {
-            Ok(()) => Ok(lock),
-            Err(rustix::io::Errno::WOULDBLOCK) => {
+        match lock_file(&path) {
+            Ok(lock) => Ok(lock),
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                 let dir = self.dir.display();
                 Err(Failure::failed(format!("another `quoin dev` is running in {dir}"))
                     .hint("stop it with Ctrl-C, or choose another directory with --dir"))
             }
-            Err(error) => Err(Failure::io(format_args!("lock {}", path.display()), &error.into())),
+            Err(error) => Err(Failure::io(format_args!("lock {}", path.display()), &error)),
         }
     }
 

@@ -7,16 +7,9 @@ use std::io::{BufRead, BufReader};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 const ONE: ReplicaId = ReplicaId(1);
-
-/// Runs one test at a time: a child that another thread starts holds every lock of this process, from its fork until
-/// its exec.
-fn alone() -> MutexGuard<'static, ()> {
-    static ALONE: Mutex<()> = Mutex::new(());
-    ALONE.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 fn quoin(words: &[&str], dir: &Path) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_quoin"));
@@ -98,7 +91,6 @@ fn in_journal(dir: &Path, byte: u8) -> (String, u64) {
 
 #[test]
 fn a_clean_disk_is_code_0_and_left_as_it_was() {
-    let _alone = alone();
     let dir = disk();
     let modified = || std::fs::metadata(dir.path().join("map.1")).unwrap().modified().unwrap();
     let before = modified();
@@ -124,7 +116,6 @@ fn a_clean_disk_is_code_0_and_left_as_it_was() {
 
 #[test]
 fn damage_is_code_5_and_named() {
-    let _alone = alone();
     let (journal, at) = in_journal(disk().path(), 0xb1);
     for (name, at, part, words) in [
         ("superblock", 20, "superblock", "superblock is damaged"),
@@ -155,7 +146,6 @@ fn damage_is_code_5_and_named() {
 
 #[test]
 fn all_damage_is_found_in_one_go() {
-    let _alone = alone();
     let dir = disk();
     engine(dir.path()).shutdown().unwrap();
     rot(dir.path(), "starts", 20);
@@ -180,7 +170,6 @@ fn all_damage_is_found_in_one_go() {
 
 #[test]
 fn a_disk_that_cannot_be_examined_is_named_with_a_hint() {
-    let _alone = alone();
     let dir = disk();
     let path = dir.path().display().to_string();
     for command in ["check", "dump"] {
@@ -208,7 +197,6 @@ fn a_disk_that_cannot_be_examined_is_named_with_a_hint() {
 
 #[test]
 fn a_dump_shows_everything_and_a_reader_may_leave() {
-    let _alone = alone();
     let dir = disk();
     let output = quoin(&["disk", "dump"], dir.path()).output().unwrap();
     let text = String::from_utf8(output.stdout).unwrap();
