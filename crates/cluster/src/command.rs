@@ -3,13 +3,14 @@
 use crate::amendment::Amendment;
 use crate::health::{ClusterTime, HealthChange};
 use crate::labels::{Labels, Placement};
+use crate::managers::Format;
 use crate::node::Mode;
 use crate::segment::Reason;
 use quoin_types::{
     ClusterId, DirectoryId, DiskId, Durability, Epoch, GatewayId, Generation, HistoryId, InstanceId, NodeId,
     ReplicaId, SnapshotId, VolumeId,
 };
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The random id of a request. If it is proposed twice, it is carried out once.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
@@ -74,6 +75,13 @@ pub enum Command {
         history: HistoryId,
         /// Each member's directory. Refused if the members are others by now.
         directories: BTreeMap<u64, DirectoryId>,
+    },
+    /// Switches from format 5 or later to a newer one, which every member knows by now.
+    RaiseFormat {
+        /// The new format.
+        format: Format,
+        /// The members that were asked. Refused if the members are others by now.
+        members: BTreeSet<u64>,
     },
     /// Changes a manager's address.
     RelocateManager {

@@ -17,6 +17,23 @@ pub enum Format {
     V4 = 4,
     /// Managers also have a number and a directory.
     V5 = 5,
+    /// Copies outlive their disks and their votes until others have replaced them.
+    V6 = 6,
+}
+
+impl Format {
+    /// The newest format that this version knows.
+    pub const NEWEST: Self = Self::V6;
+
+    /// The format with this number, if this version knows it. Formats 1 to 3 are read as format 4.
+    pub fn numbered(number: u32) -> Option<Self> {
+        match number {
+            1..=4 => Some(Self::V4),
+            5 => Some(Self::V5),
+            6 => Some(Self::V6),
+            _ => None,
+        }
+    }
 }
 
 /// A cluster manager.
@@ -38,7 +55,8 @@ impl Manager {
 }
 
 impl State {
-    /// The first state of a new cluster. The first managers' member ids are their numbers.
+    /// The first state of a new cluster. The first managers' member ids are their numbers. They may run different
+    /// versions, so the first leader raises the format.
     pub fn found(
         cluster_id: ClusterId,
         history: HistoryId,
@@ -51,6 +69,11 @@ impl State {
         state.counters.manager = managers.keys().max().copied().unwrap_or_default();
         state.managers = managers;
         state
+    }
+
+    /// Whether every manager knows what this format adds.
+    pub fn has_format(&self, format: Format) -> bool {
+        self.format >= format
     }
 
     /// The manager whose data is in this directory, with its member id.

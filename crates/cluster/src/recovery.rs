@@ -53,7 +53,7 @@ impl State {
                 volume.content = Content::Unknown;
             }
         }
-        self.format = Format::V5;
+        self.format = Format::NEWEST;
         self.history = Some(history);
         self.revision += JUMP;
         let id = self.next_manager();

@@ -187,9 +187,18 @@ fn check(point: &Point, cx: &Context<'_>) -> Result<(), Refused> {
 
 /// Older managers do not know some commands, and would stop.
 pub(super) fn check_upgraded(cx: &Context<'_>) -> Result<(), Refused> {
-    if cx.state.format() < Format::V5 as u32 {
-        let older = cx.state.managers().iter().find(|(_, manager)| cx.circle.is_older(&manager.address));
-        let who = older.map_or_else(|| "a manager".to_owned(), |(id, _)| format!("manager {id}"));
+    check_format(cx, Format::V5)
+}
+
+/// Refuses a request whose commands need a format that not every manager knows yet.
+pub(super) fn check_format(cx: &Context<'_>, format: Format) -> Result<(), Refused> {
+    if !cx.state.has_format(format) {
+        let is_older = |manager: &&Manager| {
+            let who = cx.circle.manager_at(&manager.address);
+            cx.circle.is_older(&manager.address) || who.is_some_and(|who| who.format < format as u32)
+        };
+        let older = cx.state.managers().values().find(is_older);
+        let who = older.map_or_else(|| "a manager".to_owned(), |older| format!("manager {}", older.number));
         return Err(Refused::precondition(
             format!("{who} runs an older version"),
             "upgrade all managers first, and start those that are not running",
@@ -227,6 +236,12 @@ fn newcomer(number: u64, address: &str, cx: &mut Context<'_>) -> Result<Option<D
         return Err(Refused::precondition(
             format!("the manager at {address} already belongs to a cluster; nothing was changed"),
             "a new manager must start with an empty data directory",
+        ));
+    }
+    if who.format < cx.state.format() {
+        return Err(Refused::precondition(
+            format!("the manager at {address} runs an older version; nothing was changed"),
+            "upgrade it to the version of the other managers",
         ));
     }
     Ok(Some(who.directory))

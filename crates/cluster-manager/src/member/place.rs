@@ -352,12 +352,20 @@ impl Member {
 
     // The leader's work for the other members.
 
-    /// The next command about the managers: it records their directories, once all know format 5, or a new address.
+    /// The next command about the managers: it records a newer format once all know it, or a new address.
     pub(super) fn manager_duties(&mut self) -> Option<Command> {
         let nobodys = self.random.bytes_16();
         let state = self.shared.state();
         let holder = |id: u64| self.circle.holder(id, &state);
         if state.format() >= Format::V5 as u32 {
+            let knows_newest = |id: &u64| {
+                Some(*id) == self.identity.member
+                    || holder(*id).is_some_and(|(_, who)| who.format >= Format::NEWEST as u32)
+            };
+            if !state.has_format(Format::NEWEST) && state.managers().keys().all(knows_newest) {
+                let members = state.managers().keys().copied().collect();
+                return Some(Command::RaiseFormat { format: Format::NEWEST, members });
+            }
             return state.managers().iter().find_map(|(id, manager)| {
                 let address = if Some(*id) == self.identity.member {
                     self.circle.own_address()
@@ -415,6 +423,7 @@ impl Member {
         let member = |number: u64| state.managers().values().find(|member| member.number == number);
         let newcomer = |(address, who): (&str, &Introduction)| {
             let detail = match member(who.number) {
+                _ if who.format < state.format() => "it runs an older version: upgrade it".to_owned(),
                 None => format!("not a member: `quoin manager add {}={address}` adds it", who.number),
                 Some(member) if member.address == address => "it is being taken in again".to_owned(),
                 Some(member) => format!(
@@ -457,7 +466,9 @@ impl Member {
             let has_lost = |number: u64, address: &str| {
                 state.managers().values().any(|member| member.number == number && member.address == address)
             };
-            let waiting = self.circle.waiting().find(|(address, who)| has_lost(who.number, address));
+            // An older version could not read the state.
+            let mut waiting = self.circle.waiting().filter(|(_, who)| who.format >= state.format());
+            let waiting = waiting.find(|(address, who)| has_lost(who.number, address));
             let emptied = waiting.map(|(address, who)| (who.number, address.to_owned(), who.directory));
             emptied.or_else(|| begun(&state))
         };

@@ -53,6 +53,19 @@ pub(super) fn upgrade(
     Ok(Outcome::Done)
 }
 
+/// Switches to a format after 5. Every member has said that it knows it.
+pub(super) fn raise_format(
+    state: &mut State,
+    format: Format,
+    members: &BTreeSet<u64>,
+) -> Result<Outcome, Refusal> {
+    if state.format < Format::V5 || !state.managers.keys().eq(members) {
+        return Err(Refusal::OtherManagers);
+    }
+    state.format = state.format.max(format);
+    Ok(Outcome::Done)
+}
+
 /// Changes a manager's address.
 pub(super) fn relocate(state: &mut State, id: u64, address: &str) -> Result<Outcome, Refusal> {
     rules::check_text(address, "address")?;

@@ -6,6 +6,7 @@ use super::{
 };
 use crate::command::{Candidate, Command, Proposal, RegisterNode, RequestId};
 use crate::health::{ClusterTime, HealthChange};
+use crate::managers::Format;
 use prost::Message as _;
 use quoin_api::v1;
 use quoin_api::v1::proposal::Command as Message;
@@ -53,6 +54,10 @@ fn to_message(command: &Command) -> Message {
             });
             Message::Upgrade(v1::UpgradeCommand { history: history.0.to_vec(), managers: managers.collect() })
         }
+        Command::RaiseFormat { format, members } => Message::RaiseFormat(v1::RaiseFormatCommand {
+            format: *format as u32,
+            members: members.iter().copied().collect(),
+        }),
         Command::RelocateManager { id, address } => {
             Message::RelocateManager(v1::RelocateManagerCommand { id: *id, address: address.clone() })
         }
@@ -207,6 +212,10 @@ fn from_message(message: Message) -> Result<Command, CodecError> {
                 directories: m.managers.iter().map(of).collect::<Result<_, CodecError>>()?,
             }
         }
+        Message::RaiseFormat(m) => Command::RaiseFormat {
+            format: Format::numbered(m.format).ok_or(CodecError::Unknown("format of the state"))?,
+            members: m.members.into_iter().collect(),
+        },
         Message::RelocateManager(m) => Command::RelocateManager { id: m.id, address: m.address },
         Message::RegisterNode(m) => Command::RegisterNode(register_from_message(m)?),
         Message::RemoveNode(m) => {

@@ -24,10 +24,7 @@ use std::time::Duration;
 pub use super::segment::replica_state;
 
 /// The newest format; snapshots with a higher one are refused. Each is written in its state's own format, 4 or later.
-pub const FORMAT: u32 = Format::V5 as u32;
-/// The oldest format that can be read. In it nodes have no health and count as online. Before 3, volumes had no
-/// snapshots, stewards or changes of replicas; before 4, no runs.
-const FORMAT_MIN: u32 = 1;
+pub const FORMAT: u32 = Format::NEWEST as u32;
 
 pub(crate) fn to_message(state: &State) -> v1::StateSnapshot {
     let managers = state.managers.iter();
@@ -72,12 +69,10 @@ impl Volume {
 
 pub(crate) fn from_bytes(bytes: &[u8]) -> Result<State, CodecError> {
     let message = v1::StateSnapshot::decode(bytes)?;
-    if !(FORMAT_MIN..=FORMAT).contains(&message.format) {
-        return Err(CodecError::Unknown("format of the snapshot"));
-    }
+    let format = Format::numbered(message.format).ok_or(CodecError::Unknown("format of the snapshot"))?;
     let history = if message.history.is_empty() { None } else { Some(history(&message.history)?) };
     let mut state = State {
-        format: if message.format < FORMAT { Format::V4 } else { Format::V5 },
+        format,
         history,
         revision: message.revision,
         cluster_id: if message.cluster_id.is_empty() { None } else { Some(cluster(&message.cluster_id)?) },
@@ -209,7 +204,7 @@ fn node_from_message(m: v1::StateNode) -> Result<Node, CodecError> {
 fn volume_to_message(volume: &Volume, format: Format) -> v1::StateVolume {
     let (segments, packed) = match format {
         Format::V4 => (volume.segments.iter().map(segment::to_message).collect(), None),
-        Format::V5 => (Vec::new(), Some(segment::pack(&volume.segments))),
+        Format::V5 | Format::V6 => (Vec::new(), Some(segment::pack(&volume.segments))),
     };
     v1::StateVolume {
         id: volume.id.0,

@@ -57,7 +57,7 @@ fn new_commands_wait_for_the_last_manager_but_repairs_do_not() {
 
     fleet.managers.older.clear();
     fleet.managers.restart(2);
-    fleet.until(MINUTE, |fleet| fleet.state().format() == 5);
+    fleet.until(MINUTE, |fleet| fleet.state().format() == 6);
     fleet.ask(&quota).unwrap();
     fleet.run(5 * SECOND);
     assert!(fleet.managers.members().iter().all(|member| *member.state() == *fleet.state()));
