@@ -153,6 +153,7 @@ impl Agent {
             filesystem_full: space.filesystem_full,
             disk_is_slow: self.disk_is_slow(node),
             without_lease: node.without_lease(silent, clock::now()),
+            ..NodeHeartbeatRequest::default()
         })
     }
 
