@@ -1,16 +1,16 @@
 # From the repository's root:
 #
-#   docker build -f deploy/Dockerfile -t localhost/quoin:0.1.0 .
+#   docker build -f deploy/Dockerfile -t localhost/quoin:0.3.0 .
 #
 # The image has the same files as that of `cargo xtask image`. The tools come from Debian 12, because newer versions
 # of mkfs turn on features that older kernels cannot mount.
-FROM docker.io/library/rust:1.95-bookworm AS build
+FROM rust:1.95-bookworm AS build
 RUN apt-get update && apt-get install --yes --no-install-recommends python3-pip
 WORKDIR /src
 COPY . .
 # For `quoin --version`.
 ARG QUOIN_COMMIT
-RUN CARGO_BUILD_JOBS=default cargo xtask image
+RUN cargo xtask image
 
 FROM scratch
 COPY --from=build /src/target/image/files/ /

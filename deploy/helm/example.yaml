@@ -19,7 +19,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: example
-          image: docker.io/library/busybox:1.37
+          image: busybox:1.37
           command: [sh, -ec, "date >>/data/starts; sync /data/starts; cat /data/starts; exec sleep 365d"]
           securityContext:
             allowPrivilegeEscalation: false

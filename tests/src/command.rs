@@ -199,8 +199,8 @@ fn without_settings(binary: PathBuf, arguments: &[&str]) -> Command {
     command
 }
 
-/// The binary under test: `QUOIN_BINARY`, or the one in the packages. Benchmarks take the release build, because the
-/// packages may have been made for the tests.
+/// The binary under test: `QUOIN_BINARY`, or the one that was built with the same profile as this program. The full
+/// test run takes the one in the packages.
 ///
 /// # Panics
 /// If it has not been built.
@@ -209,18 +209,22 @@ pub fn binary() -> PathBuf {
         return path.into();
     }
     let (path, command) = match cfg!(debug_assertions) {
-        true => ("package/quoin", "cargo xtask package --debug"),
-        false => ("release/quoin", "cargo build --release --package quoin"),
+        true if profile_dir().ends_with("full") => ("package/quoin", "cargo xtask package --debug"),
+        true => ("debug/quoin", "cargo build"),
+        false => ("release/quoin", "cargo build --release"),
     };
     let path = target().join(path);
     assert!(path.exists(), "{} does not exist: run `{command}`", path.display());
     path
 }
 
-/// The directory where cargo builds, found from this program's path, `<target>/<profile>/deps/e2e-…`. Empty if the
-/// program was moved.
+/// The directory where cargo builds.
 pub fn target() -> PathBuf {
+    profile_dir().parent().map(PathBuf::from).unwrap_or_default()
+}
+
+/// The directory of this program's profile, found from its path, `<target>/<profile>/deps/e2e-…`.
+fn profile_dir() -> PathBuf {
     let own = std::env::current_exe().expect("a program knows its own path");
-    let target = own.ancestors().find(|dir| dir.join("CACHEDIR.TAG").exists());
-    target.map(PathBuf::from).unwrap_or_default()
+    own.ancestors().nth(2).map(PathBuf::from).unwrap_or_default()
 }

@@ -3,22 +3,33 @@
 use crate::libtest::{self, Times};
 use crate::outcome::Outcome;
 use crate::threads::join;
-use crate::{chart, clock, end_to_end, lint, package, released, sim, tools, workspace};
+use crate::{chart, clock, end_to_end, lint, one_crate, package, released, sim, tools, workspace};
 use std::thread;
 use std::time::Duration;
 
-/// Runs all steps, even if one fails, unless the others need it. The last lines show what failed, and how many tests
-/// and checks passed and failed. Returns `true` if none failed.
+/// Runs all steps, even if one fails, unless the others need it. Returns `true` if none failed.
 pub(crate) fn run() -> bool {
-    let begun = clock::now();
-    let mut total = step("parts of the Rust toolchain", || check(tools::components()));
-    if total.has_passed() {
+    summarize(|| {
         let formatted = || check(workspace::run(&mut workspace::cargo(&["fmt", "--all", "--check"])));
         let linted =
             step("lint: the project's own rules", || check(lint::run())).and(step("format", formatted));
         let prepared = prepare();
         let tested = if prepared.has_passed() { test() } else { Outcome::default() };
-        total = total.and(linted).and(prepared).and(tested);
+        linted.and(prepared).and(tested)
+    })
+}
+
+/// The same as [`run`] for one crate, and perhaps only some of its tests.
+pub(crate) fn run_for(name: &str, filter: Option<&str>) -> bool {
+    summarize(|| one_crate::run(name, filter))
+}
+
+/// Runs steps. The last lines show what failed, and how many tests and checks passed and failed.
+fn summarize(steps: impl FnOnce() -> Outcome) -> bool {
+    let begun = clock::now();
+    let mut total = step("parts of the Rust toolchain", || check(tools::components()));
+    if total.has_passed() {
+        total = total.and(steps());
     }
     println!("\n{} in total", minutes(begun.elapsed()));
     if total.ignored > 0 {
@@ -48,14 +59,8 @@ fn build() -> Result<(), String> {
     workspace::run(&mut workspace::cargo_test(&["--all-targets", "--no-run", "--quiet"]))
 }
 
-/// Like the simulator's seeds, the random cases of property tests depend on the commit, so a failure can be repeated.
 fn unit_tests() -> Outcome {
-    let mut tests = workspace::cargo_test(&["--exclude", "quoin-e2e", "--no-fail-fast"]);
-    if let Some(seed) = sim::fresh_seed() {
-        println!("PROPTEST_RNG_SEED={seed}");
-        tests.env("PROPTEST_RNG_SEED", seed.to_string());
-    }
-    libtest::run(&mut tests, Times::Hidden)
+    libtest::run(&mut workspace::cargo_test(&["--exclude", "quoin-e2e", "--no-fail-fast"]), Times::Hidden)
 }
 
 /// Many tests mostly wait, so the simulator runs meanwhile, and the last release is built. These get a processor only
@@ -63,10 +68,11 @@ fn unit_tests() -> Outcome {
 fn test() -> Outcome {
     thread::scope(|scope| {
         let simulator = scope.spawn(sim::check);
-        let release = released::is_in_history().then(|| scope.spawn(released::build));
         let before = step("unit and property tests", unit_tests)
-            .and(step("chart", || check(chart::check(&workspace::debug_program()))));
+            .and(step("chart", || check(chart::check(&workspace::built("quoin")))));
         let packaged = step("packages", || check(package::run(package::Build::Debug)));
+        // Only now are the program's dependencies built as the release needs them.
+        let release = released::is_in_history().then(|| scope.spawn(released::build));
         let is_packaged = packaged.has_passed();
         let run = |tests: fn() -> Outcome| match is_packaged {
             true => tests(),
@@ -80,7 +86,7 @@ fn test() -> Outcome {
                 if built.has_passed() { run(end_to_end::upgrades) } else { built }
             })
         });
-        let simulated = step("simulator: known and fresh seeds", || {
+        let simulated = step("simulator", || {
             let (output, result) = join(simulator);
             print!("{output}");
             check(result)
@@ -100,7 +106,7 @@ pub(crate) fn report(name: &str, run: impl FnOnce() -> Result<(), String>) -> bo
     step(name, || check(run())).has_passed()
 }
 
-fn step(name: &str, run: impl FnOnce() -> Outcome) -> Outcome {
+pub(crate) fn step(name: &str, run: impl FnOnce() -> Outcome) -> Outcome {
     println!("\n==== {name}");
     let begun = clock::now();
     let mut outcome = run();
@@ -112,7 +118,7 @@ fn step(name: &str, run: impl FnOnce() -> Outcome) -> Outcome {
     outcome
 }
 
-fn check(result: Result<(), String>) -> Outcome {
+pub(crate) fn check(result: Result<(), String>) -> Outcome {
     match result {
         Ok(()) => Outcome { passed: 1, ..Outcome::default() },
         Err(reason) => {

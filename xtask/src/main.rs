@@ -13,6 +13,7 @@ mod iscsi;
 mod libtest;
 mod lint;
 mod mutants;
+mod one_crate;
 mod outcome;
 mod package;
 mod released;
@@ -29,7 +30,8 @@ use std::process::ExitCode;
 const USAGE: &str = "\
 usage: cargo xtask <command>
 
-  test    runs all checks: tools, lint, format, clippy, unit tests, chart, simulator, packages, end-to-end tests
+  test    runs all checks: tools, lint, format, clippy, unit tests, chart, simulator, packages, end-to-end tests;
+          `cargo xtask test CRATE [NAME]` checks one crate quickly, and runs its tests or those with NAME in their name
   lint    checks the project's rules that no other tool checks
   tools   installs the programs that the end-to-end tests need, or says what is missing
   package builds a Debian package, and a tarball for other systems, in target/package; with --debug, it does so like the
@@ -44,7 +46,7 @@ usage: cargo xtask <command>
           `cargo xtask bench scale [NODES]` simulates the managers of a large cluster
   history checks what clients saw: `cargo xtask history check FILE`, with one JSON object per operation
   mutants checks that the simulator finds deliberate bugs: `cargo xtask mutants [--only NAME] [--seeds N]`
-  soak    repeats the randomized tests with fresh seeds: `cargo xtask soak [--minutes 60]`
+  soak    repeats the randomized tests and the simulator with fresh seeds: `cargo xtask soak [--minutes 60]`
   sim     runs the simulator: `cargo xtask sim [--seed S] [--seeds N] [--minutes M] [--scenario F]
           [--trace OUT] [--history OUT.jsonl]`
 ";
@@ -57,6 +59,8 @@ fn main() -> ExitCode {
     let words: Vec<&str> = words.iter().map(String::as_str).collect();
     let done = match words[..] {
         ["test"] => checks::run(),
+        ["test", name] if !name.starts_with('-') => checks::run_for(name, None),
+        ["test", name, filter] if !name.starts_with('-') => checks::run_for(name, Some(filter)),
         ["lint"] => checks::report("lint", lint::run),
         ["tools"] => checks::report("tools", tools::run),
         ["package"] => checks::report("packages", || package::run(Build::Release)),

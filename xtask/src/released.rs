@@ -1,12 +1,13 @@
 //! `cargo xtask released`: builds the last release from git's history, for the tests that run it beside this version.
 
-use crate::workspace;
+use crate::workspace::{self, PROFILE, at};
 use std::fs;
 use std::path::Path;
 use std::process::Command;
 
 /// The last release.
-pub(crate) const COMMIT: &str = "e965937";
+pub(crate) const COMMIT: &str = "b35ac35";
+const PROFILES: &str = "\n[profile.";
 
 /// Whether the release's sources are at hand. A shallow clone or an exported tree lacks them.
 pub(crate) fn is_in_history() -> bool {
@@ -17,34 +18,73 @@ pub(crate) fn is_in_history() -> bool {
 pub(crate) fn build() -> Result<(), String> {
     let dir = workspace::target().join("released");
     let (source, built) = (dir.join("source"), dir.join(COMMIT));
-    let failed = |error: std::io::Error| format!("{}: {error}", dir.display());
     if built.exists() {
         return Ok(());
     }
-    fs::create_dir_all(&source).map_err(failed)?;
-    workspace::output(git(&["archive", COMMIT, "--output"]).arg(source.join("source.tar")))?;
-    workspace::output(Command::new("tar").args(["--extract", "--file", "source.tar"]).current_dir(&source))?;
-    remove_profiles(&source.join("Cargo.toml")).map_err(failed)?;
-    let mut cargo = Command::new("chrt");
-    cargo.args(["--idle", "0"]).arg(workspace::cargo(&[]).get_program());
-    cargo.args(["build", "--locked", "--package", "quoin", "--target-dir", "target"]).current_dir(&source);
-    cargo
-        .env("CARGO_PROFILE_DEV_DEBUG", "false")
-        .env("CARGO_INCREMENTAL", "0")
-        .env_remove("CARGO_BUILD_TARGET");
-    workspace::output(&mut cargo)?;
-    fs::rename(source.join("target/debug/quoin"), dir.join("quoin")).map_err(failed)?;
-    fs::remove_dir_all(&source).and_then(|()| fs::write(built, "")).map_err(failed)
+    workspace::empty_dir(&dir)?;
+    extract(&source)?;
+    reuse_dependencies(&source)?;
+    let mut cargo = workspace::cargo(&["build", "--locked", "--package", "quoin", "--profile", PROFILE]);
+    cargo.args(["--target-dir", "target"]).current_dir(&source);
+    workspace::output(&mut workspace::when_idle(
+        cargo.env("QUOIN_COMMIT", COMMIT).env_remove("CARGO_BUILD_TARGET"),
+    ))?;
+    fs::rename(source.join("target").join(PROFILE).join("quoin"), dir.join("quoin"))
+        .and_then(|()| fs::remove_dir_all(&source))
+        .map_err(at(&dir))?;
+    workspace::write(&built, "")
 }
 
-/// The release optimizes some crates for its randomized tests, which would only cost time here.
-fn remove_profiles(manifest: &Path) -> std::io::Result<()> {
-    let text = fs::read_to_string(manifest)?;
-    fs::write(manifest, text.split("\n[profile.").next().unwrap_or(&text))
+fn extract(source: &Path) -> Result<(), String> {
+    workspace::empty_dir(source)?;
+    workspace::output(git(&["archive", COMMIT, "--output"]).arg(source.join("source.tar")))?;
+    // The files get the present time, so that cargo takes nothing that was built from today's sources for theirs.
+    let mut tar = Command::new("tar");
+    workspace::output(tar.args(["--extract", "--touch", "--file", "source.tar"]).current_dir(source))
+        .map(drop)
+}
+
+/// Most of the work is in dependencies that this version has too. With today's profiles and a copy of what has been
+/// built, cargo builds them only once. Sharing the directory itself would lock out the tests that run meanwhile.
+fn reuse_dependencies(source: &Path) -> Result<(), String> {
+    let manifest = source.join("Cargo.toml");
+    let today = workspace::read(&workspace::root().join("Cargo.toml"))?;
+    workspace::write(&manifest, with_profiles(&workspace::read(&manifest)?, &today))?;
+    let (built, copy) = (workspace::target().join(PROFILE), source.join("target"));
+    if built.exists() {
+        workspace::empty_dir(&copy)?;
+        workspace::output(&mut workspace::when_idle(
+            Command::new("cp").arg("--archive").args([built, copy]),
+        ))?;
+    }
+    Ok(())
+}
+
+/// A manifest with the profiles of another, which are its last part. Optimizing our own crates would only cost time.
+fn with_profiles(manifest: &str, other: &str) -> String {
+    let profiles = other.find(PROFILES).map_or("", |start| &other[start..]);
+    let profiles = profiles.split_inclusive('\n').filter(|line| !line.starts_with("quoin-"));
+    manifest.split(PROFILES).take(1).chain(profiles).collect()
 }
 
 fn git(arguments: &[&str]) -> Command {
     let mut command = Command::new("git");
     command.args(arguments).current_dir(workspace::root());
     command
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_release_optimizes_the_same_dependencies_but_no_crate_of_its_own() {
+        let today = workspace::read(&workspace::root().join("Cargo.toml")).unwrap();
+        let manifest = with_profiles("[workspace]\nmembers = []\n\n[profile.dev]\nopt-level = 3\n", &today);
+        let manifest: toml::Table = manifest.parse().unwrap();
+        assert_eq!(manifest["workspace"].as_table().unwrap().len(), 1);
+        assert!(manifest["profile"]["dev"].get("opt-level").is_none());
+        let optimized = manifest["profile"][PROFILE]["package"].as_table().unwrap();
+        assert!(optimized.contains_key("bytes") && !optimized.contains_key("quoin-store"));
+    }
 }

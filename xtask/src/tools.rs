@@ -44,8 +44,7 @@ const TOOLS: [Tool; 19] = [
 ];
 
 /// The programs that fetch what the checks of the chart need.
-const CHART_TOOLS: [Tool; 3] =
-    [movable("curl", "curl"), movable("zstd", "zstd"), fixed("pip3", "python3-pip")];
+const CHART_TOOLS: [Tool; 1] = [fixed("pip3", "python3-pip")];
 
 /// The programs that the benchmarks need.
 const BENCH_TOOLS: [Tool; 3] =

@@ -5,6 +5,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+/// The profile of the full test run. Editing uses `dev`.
+pub(crate) const PROFILE: &str = "full";
+
 /// The workspace's directory: the parent of this package's.
 pub(crate) fn root() -> PathBuf {
     let own = std::env::var_os("CARGO_MANIFEST_DIR").map_or_else(|| PathBuf::from("xtask"), PathBuf::from);
@@ -18,9 +21,9 @@ pub(crate) fn target() -> PathBuf {
     found.map_or_else(|| root().join("target"), Path::to_path_buf)
 }
 
-/// Quoin as the tests build it.
-pub(crate) fn debug_program() -> PathBuf {
-    target().join("debug/quoin")
+/// A program as the full test run builds it.
+pub(crate) fn built(program: &str) -> PathBuf {
+    target().join(PROFILE).join(program)
 }
 
 /// Puts a path before an error.
@@ -68,15 +71,33 @@ pub(crate) fn cargo_test(arguments: &[&str]) -> Command {
     command
 }
 
-/// Cargo with Clippy as the compiler, as `cargo clippy` does it, so that the lints need no build of their own.
+/// Cargo as the full test run uses it: with its profile, and with Clippy as the compiler, as `cargo clippy` does it, so
+/// that the lints need no build of their own.
 pub(crate) fn linted(arguments: &[&str]) -> Command {
     let mut command = cargo(arguments);
     command
+        .args(["--profile", PROFILE])
         .env("RUSTC_WORKSPACE_WRAPPER", "clippy-driver")
         .env("CLIPPY_ARGS", "-Dwarnings__CLIPPY_HACKERY__");
-    // The programs must be in `target/debug`.
+    // The programs must be where `built` looks for them.
     command.env_remove("CARGO_BUILD_TARGET");
     command
+}
+
+/// The same command, on processors that have nothing else to do.
+pub(crate) fn when_idle(command: &Command) -> Command {
+    let mut idle = Command::new("chrt");
+    idle.args(["--idle", "0"]).arg(command.get_program()).args(command.get_args());
+    if let Some(dir) = command.get_current_dir() {
+        idle.current_dir(dir);
+    }
+    for (variable, value) in command.get_envs() {
+        match value {
+            Some(value) => idle.env(variable, value),
+            None => idle.env_remove(variable),
+        };
+    }
+    idle
 }
 
 /// Runs a command with its output shown. `Err` says how it failed.

@@ -24,7 +24,7 @@ pub(crate) fn run() -> Result<(), String> {
         return check(Path::new(&program));
     }
     workspace::run(&mut workspace::linted(&["build"]))?;
-    check(&workspace::debug_program())
+    check(&workspace::built("quoin"))
 }
 
 /// Checks the chart, and its command lines with this program. `Err` lists what is wrong.

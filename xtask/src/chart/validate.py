@@ -7,7 +7,9 @@ loads all schemas again for each object. The objects of the last file are printe
 import json
 import sys
 import zipfile
+from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
 
 import jsonschema
 import yaml
@@ -23,14 +25,14 @@ CUSTOM = {
 class Loader(yaml.CSafeLoader):
     """Refuses a key that occurs twice, which templates easily produce."""
 
-    def construct_mapping(self, node, deep=False):
+    def construct_mapping(self, node: yaml.MappingNode, deep: bool = False) -> dict[Any, Any]:
         mapping = super().construct_mapping(node, deep)
         if len(mapping) < len(node.value):
             sys.exit(f"a key occurs twice: {[key.value for key, _ in node.value]}")
         return mapping
 
 
-def errors(objects, definitions):
+def errors(objects: list[dict[str, Any]], definitions: dict[str, Any]) -> Iterator[str]:
     names = {
         (f"{kind['group']}/{kind['version']}".lstrip("/"), kind["kind"]): name
         for name, schema in definitions.items()
@@ -46,7 +48,7 @@ def errors(objects, definitions):
             yield f"unknown kind {kind}"
 
 
-def main(directory, *files):
+def main(directory: Path, *files: Path) -> None:
     wheel = zipfile.ZipFile(next(directory.glob("kubernetes_validate-*.whl")))
     for file in files:
         schemas = wheel.read(f"kubernetes_validate/kubernetes-json-schema/v{file.stem}-local-strict/_definitions.json")

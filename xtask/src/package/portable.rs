@@ -20,11 +20,13 @@ pub(crate) fn build(build: Build) -> Result<PathBuf, String> {
     let linker = linker()?;
     let program = ["--package", "quoin", "--bin", "quoin"];
     let (mut cargo, path) = match build {
-        Build::Release => (workspace::cargo(&["rustc", "--release"]), "release/quoin"),
-        Build::Debug => (workspace::linted(&["rustc"]), "debug/quoin"),
+        Build::Release => {
+            (workspace::cargo(&["rustc", "--release"]), workspace::target().join("release/quoin"))
+        }
+        Build::Debug => (workspace::linted(&["rustc"]), workspace::built("quoin")),
     };
     workspace::run(cargo.args(program).args(["--", "-C"]).arg(format!("linker={}", linker.display())))?;
-    Ok(workspace::target().join(path))
+    Ok(path)
 }
 
 /// Provides the linker, which is a script.
