@@ -4,6 +4,7 @@
 
 pub mod convert;
 mod difference;
+mod history;
 pub mod packed;
 
 /// Package `quoin.v1`.

@@ -6,6 +6,7 @@
 use crate::access::Content;
 use crate::managers::{Format, Manager};
 use crate::state::State;
+use quoin_api::v1;
 use quoin_types::{Epoch, HistoryId, ReplicaId};
 
 /// More ids and epochs than the survivor can have missed.
@@ -26,17 +27,22 @@ pub(crate) struct Recovery {
     pub(crate) replicas_to: u64,
     /// No attachment before the recovery can have had this epoch or a later one.
     pub(crate) epochs_from: u64,
+    /// The rank of the history that began here; 0 if an older version made the recovery.
+    pub(crate) rank: u64,
 }
 
 impl State {
     /// Makes this the state of a cluster with one manager and a new history. Returns that manager's member id.
-    pub fn recover(&mut self, history: HistoryId, survivor: Manager) -> u64 {
+    pub fn recover(&mut self, history: HistoryId, survivor: Manager, unix_ms: u64) -> u64 {
         let epochs = self.volumes.values().map(|volume| volume.epoch.0).max().unwrap_or_default();
         let (replicas_after, far) = (self.counters.replica, JUMP + scatter(history));
         let recovery = Recovery {
             replicas_after,
             replicas_to: replicas_after + far,
             epochs_from: epochs.max(self.first_epoch().0) + JUMP,
+            // C7: counting is not enough, because this state may not know of an earlier recovery from another manager's
+            // directory. The clock is not enough, because it may be wrong.
+            rank: unix_ms.max(self.history_rank().saturating_add(1)),
         };
         let counters = &mut self.counters;
         for counter in [&mut counters.volume, &mut counters.replica, &mut counters.snapshot] {
@@ -60,6 +66,16 @@ impl State {
         self.counters.manager = id;
         self.managers = [(id, survivor)].into();
         id
+    }
+
+    /// This state's history, in the form in which histories are compared (rule C7); `None` outside of a cluster.
+    pub fn ranked_history(&self) -> Option<v1::History> {
+        let id = self.history.map(|id| id.0.to_vec()).unwrap_or_default();
+        Some(v1::History { cluster_id: self.cluster_id?.0.to_vec(), id, rank: self.history_rank() })
+    }
+
+    fn history_rank(&self) -> u64 {
+        self.recoveries.last().map_or(0, |last| last.rank.max(self.recoveries.len() as u64))
     }
 
     /// The lowest epoch that a new attachment may get.

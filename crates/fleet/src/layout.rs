@@ -63,7 +63,7 @@ impl Layout {
     pub fn write(&self, directory: &dyn Dir) {
         let state = self.fill(State::found(CLUSTER, HistoryId(id(1)), BTreeMap::new(), Default::default()));
         Survivor::with_state(directory, state)
-            .and_then(|first| first.recover(1, [id(1), id(2)]))
+            .and_then(|first| first.recover(1, [id(1), id(2)], 0))
             .expect("an empty directory");
     }
 

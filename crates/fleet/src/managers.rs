@@ -105,7 +105,7 @@ impl Managers {
         self.directories.truncate(1);
         self.count += 2;
         Survivor::read(&*self.directories[0])
-            .and_then(|first| first.recover(1, [id(self.count - 1), id(self.count)]))
+            .and_then(|first| first.recover(1, [id(self.count - 1), id(self.count)], 0))
             .expect("a good directory");
         self.open(0);
     }

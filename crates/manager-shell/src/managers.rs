@@ -106,6 +106,7 @@ impl Api {
             behind: applied - applied_index,
             replaces: former.map(|(_, former)| directory(former)).unwrap_or_default(),
             detail: if lacks_room { FULL.to_owned() } else { String::new() },
+            version: String::new(),
         }
     }
 }

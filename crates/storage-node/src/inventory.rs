@@ -28,6 +28,7 @@ pub fn take(dir: &Arc<dyn Dir>, unix_ms: u64) -> Result<Inventory, Error> {
         capacity_bytes: identity.capacity_bytes,
         catalog,
         unix_ms,
+        history_rank: 0,
         replicas: replicas.iter().map(found).collect::<Result<_, _>>()?,
     })
 }

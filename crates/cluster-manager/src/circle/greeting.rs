@@ -100,6 +100,8 @@ pub(super) fn write(who: &Introduction) -> v1::Greeting {
         known_start: None,
         seat: None,
         let_go: false,
+        newest_history: None,
+        version: String::new(),
     }
 }
 

@@ -76,12 +76,12 @@ impl Survivor {
     ///
     /// # Errors
     /// The disk failed, and nothing was changed.
-    pub fn recover(mut self, number: u64, ids: [[u8; 16]; 2]) -> Result<(), MemberError> {
+    pub fn recover(mut self, number: u64, ids: [[u8; 16]; 2], unix_ms: u64) -> Result<(), MemberError> {
         let (directory, history) = (DirectoryId(ids[0]), HistoryId(ids[1]));
         let address = self.managers.iter().find(|(known, _)| *known == number);
         let address = address.map(|(_, address)| address.clone()).unwrap_or_default();
         let manager = Manager { number, address, directory: Some(directory) };
-        let member = self.state.recover(history, manager);
+        let member = self.state.recover(history, manager, unix_ms);
         let mut identity = Identity::new(directory, number);
         identity.starts = self.identity.map_or(0, |known| known.starts);
         (identity.member, identity.history) = (Some(member), Some(history));

@@ -142,12 +142,13 @@ fn recovery_to_message(recovery: &Recovery) -> v1::StateRecovery {
         replicas_after: recovery.replicas_after,
         replicas_to: recovery.replicas_to,
         epochs_from: recovery.epochs_from,
+        rank: recovery.rank,
     }
 }
 
 fn recovery_from_message(m: &v1::StateRecovery) -> Recovery {
-    let v1::StateRecovery { replicas_after, replicas_to, epochs_from } = *m;
-    Recovery { replicas_after, replicas_to, epochs_from }
+    let v1::StateRecovery { replicas_after, replicas_to, epochs_from, rank } = *m;
+    Recovery { replicas_after, replicas_to, epochs_from, rank }
 }
 
 fn node_to_message(node: &Node) -> v1::StateNode {

@@ -136,6 +136,7 @@ fn first_state(inventories: &[Inventory], catalogs: &[&Catalog]) -> State {
         replicas_after: 0,
         replicas_to: counters.replica,
         epochs_from: highest(|replica| replica.promised_epoch),
+        rank: inventories.iter().map(|disk| disk.history_rank).max().unwrap_or(0),
     };
     let revision = catalogs.last().map_or(0, |catalog| catalog.revision).saturating_add(REVISION_JUMP);
     State { format: Format::V5, revision, counters, recoveries: vec![unknown], ..State::default() }

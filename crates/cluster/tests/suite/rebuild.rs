@@ -236,7 +236,11 @@ fn a_snapshot_that_some_copies_have_deleted_does_not_come_back() {
 
 fn recovered(disks: &[Inventory], history: u8) -> State {
     let mut state = rebuild(disks, 0).unwrap().state;
-    state.recover(HistoryId([history; 16]), Manager { number: 1, address: String::new(), directory: None });
+    state.recover(
+        HistoryId([history; 16]),
+        Manager { number: 1, address: String::new(), directory: None },
+        0,
+    );
     State::decode(&state.encode()).unwrap()
 }
 
@@ -262,4 +266,29 @@ fn a_second_rebuild_does_not_give_out_the_ids_of_the_first() {
     }
     let of_the_first = ReplicaId(first.counters().replica + 1);
     assert_eq!(second.unwanted_on(NodeId(1), DiskId([1; 16]), &[of_the_first]), []);
+}
+
+#[test]
+fn each_recovery_supersedes_all_that_came_before() {
+    let again = |state: &State, history: u8, unix_ms: u64| {
+        let (mut state, manager) =
+            (state.clone(), Manager { number: 1, address: String::new(), directory: None });
+        state.recover(HistoryId([history; 16]), manager, unix_ms);
+        State::decode(&state.encode()).unwrap()
+    };
+    let history = |state: &State| state.ranked_history().unwrap();
+    let mut disks = disks(3, 3);
+    let first = recovered(&disks, 9);
+    let second = again(&first, 8, 5000);
+    let with_a_slow_clock = again(&second, 7, 10);
+    let from_an_abandoned_directory = again(&first, 6, 6000);
+    disks[1].history_rank = history(&from_an_abandoned_directory).rank;
+    let rebuilt = recovered(&disks, 5);
+    let all =
+        [first, second, with_a_slow_clock, from_an_abandoned_directory, rebuilt].map(|state| history(&state));
+    for (at, one) in all.iter().enumerate() {
+        for (other_at, other) in all.iter().enumerate() {
+            assert_eq!(one.supersedes(other), at > other_at, "{at} and {other_at}");
+        }
+    }
 }

@@ -140,6 +140,6 @@ fn write(args: &RebuildArgs, state: State) -> Result<(), Failure> {
     let directory = fs::create_dir_all(path).and_then(|()| OsDir::open(path));
     let directory = directory.map_err(|error| Failure::io(format!("open {}", path.display()), &error))?;
     Survivor::with_state(&directory, state)
-        .and_then(|first| first.recover(args.id, ids))
+        .and_then(|first| first.recover(args.id, ids, quoin_os::clock::unix_ms()))
         .map_err(|error| refusal(path, &error))
 }

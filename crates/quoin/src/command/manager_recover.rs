@@ -70,7 +70,9 @@ pub(crate) async fn run(args: RecoverArgs) -> Result<Report, Failure> {
         );
         return Ok(Report::new(text, json));
     }
-    survivor.recover(number, [random()?, random()?]).map_err(|error| refusal(&args.data_dir, &error))?;
+    survivor
+        .recover(number, [random()?, random()?], quoin_os::clock::unix_ms())
+        .map_err(|error| refusal(&args.data_dir, &error))?;
     text.push_str(
         "it is the only manager now: start it. Start the others with empty data directories, and add them with `quoin manager add`.\n",
     );

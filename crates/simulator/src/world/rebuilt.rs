@@ -49,7 +49,7 @@ impl World {
             return Err(format!("all disks are there, but they have {:?}", rebuilt.volumes).into());
         }
         let ids = [self.id_random.bytes_16(), self.id_random.bytes_16()];
-        Ok(Survivor::with_state(&self.managers.members[0].directory, rebuilt.state)?.recover(1, ids)?)
+        Ok(Survivor::with_state(&self.managers.members[0].directory, rebuilt.state)?.recover(1, ids, 0)?)
     }
 
     /// Lets the operator add the other managers, one after the other.
