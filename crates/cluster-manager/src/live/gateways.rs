@@ -36,6 +36,8 @@ pub(crate) enum InUse {
     Clients { gateway: GatewayId, clients: u32 },
     /// The gateway got the volume, or this leader began to lead, so recently that there is no report on the volume yet.
     NotKnownYet { gateway: GatewayId },
+    /// The gateway no longer reports, but may still serve clients.
+    Silent { gateway: GatewayId },
 }
 
 impl Live {
@@ -128,7 +130,25 @@ impl Live {
         })
     }
 
+    /// Whether a volume may have clients, for requests that cannot be undone. Only its gateway can say that it has none,
+    /// and only in a report after `asked`, because one may have connected since the last.
+    pub(crate) fn may_be_in_use(&self, volume: &Volume, asked: Moment, now: Moment) -> Option<InUse> {
+        let attachment = volume.serving()?;
+        let gateway = attachment.gateway.clone();
+        let own = self.gateways.get(&gateway).filter(|report| report.instance == attachment.instance);
+        if own.is_some_and(|report| report.left) {
+            return None;
+        }
+        if self.gateway_presence(&gateway, now) == Presence::Unreachable {
+            return Some(InUse::Silent { gateway });
+        }
+        let is_current = own.is_some_and(|report| report.at > asked);
+        self.in_use(volume, None, now).or((!is_current).then_some(InUse::NotKnownYet { gateway }))
+    }
+
     /// Whether taking a volume away would hurt clients: another gateway that is alive has some. A steward has none.
+    ///
+    /// A silent gateway is no obstacle here, or nothing could fail over. That loses no data: the next epoch fences it.
     pub(crate) fn in_use(
         &self,
         volume: &Volume,

@@ -4,7 +4,7 @@ use super::amendments::{amend, referred_to};
 use super::managers::check_upgraded;
 use super::request::Refused;
 use super::step::{Context, Point, Step, Until};
-use super::volumes::{show, volume_in_use, volume_of};
+use super::volumes::{show, until_unused, volume_of};
 use crate::live::{InUse, Presence};
 use crate::view::millis;
 use quoin_api::v1;
@@ -26,7 +26,7 @@ pub(super) fn redirect(volume: &Volume, asker: &GatewayId, cx: &Context<'_>) -> 
         Some(InUse::Clients { gateway, .. }) if meant != Some(asker) => send_to(&gateway, volume, asker, cx),
         // A successor waits until the other gateway has ended its sessions.
         Some(InUse::Clients { .. } | InUse::NotKnownYet { .. }) => Some(Step::Wait(Until::Decidable)),
-        None => {
+        Some(InUse::Silent { .. }) | None => {
             let owner = &volume.serving()?.gateway;
             let is_awaited = owner != asker && cx.live.arriving_at(volume, cx.now) == Some(owner);
             (is_awaited && meant != Some(asker)).then(|| send_to(owner, volume, asker, cx))?
@@ -139,20 +139,21 @@ pub(super) fn clear_reservations(
     point: Point,
     cx: &Context<'_>,
 ) -> Result<Step, Refused> {
-    match cx.unless_repeated(point) {
+    let point = match cx.unless_repeated(point) {
         Point::Begun => return Ok(Step::Read),
         Point::Applied(result) => return show(volume_of(result?)?, cx),
-        Point::Current | Point::Look(_) => {}
-    }
+        point @ (Point::Current | Point::Look(_)) => point,
+    };
     let volume = referred_to(cx.state, asked.volume.as_ref())?;
     if !volume.has_registrations() {
         return show(volume.id, cx);
     }
     let hint =
         "they may rely on the reservations; --force clears them anyway, and makes the clients reconnect";
-    match cx.live.in_use(volume, None, cx.now).filter(|_| !asked.force) {
-        Some(InUse::NotKnownYet { .. }) => Ok(Step::Wait(Until::Decidable)),
-        Some(in_use) => Err(volume_in_use(&volume.name, &in_use, hint)),
-        None => amend(asked.volume.as_ref(), Amendment::ClearReservations, cx),
+    if !asked.force
+        && let Some(wait) = until_unused(volume, &point, hint, cx)?
+    {
+        return Ok(wait);
     }
+    amend(asked.volume.as_ref(), Amendment::ClearReservations, cx)
 }

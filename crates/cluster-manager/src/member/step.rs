@@ -57,6 +57,8 @@ pub(super) enum Step {
 pub(super) enum Until {
     /// Enough is known to decide.
     Decidable,
+    /// A volume's gateway has reported after this moment.
+    Reported(Moment),
     /// A volume's replicas exist.
     Made(VolumeId),
     /// A volume has grown.

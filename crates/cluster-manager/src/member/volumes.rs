@@ -12,9 +12,10 @@ use super::step::{Context, Point, Step, Until, other_request};
 use crate::excluded;
 use crate::live::{Candidates, InUse};
 use quoin_api::v1;
+use quoin_cluster::apply::check_unpublished;
 use quoin_cluster::codec::placement;
 use quoin_cluster::{
-    Amendment, Candidate, Command, Outcome, Placement, Refusal, RefusalKind, VolumeStage, rules,
+    Amendment, Candidate, Command, Outcome, Placement, Refusal, RefusalKind, Volume, VolumeStage, rules,
 };
 use quoin_types::VolumeId;
 use quoin_types::limits::SEGMENT_BYTES_DEFAULT;
@@ -112,15 +113,30 @@ pub(super) fn delete(
         }
         // Only looks at the present attachment: if there is another one by then, the command is refused.
         Point::Begun => Ok(Step::Read),
-        Point::Current | Point::Look(_) => {
-            let volume = cx.state.volume_named(&name);
-            let in_use = volume.and_then(|volume| cx.live.in_use(volume, None, cx.now));
-            if let Some(in_use) = in_use {
-                return Err(volume_in_use(&name, &in_use, "disconnect them, or delete with --force"));
-            }
-            let expected_epoch = volume.map(|volume| volume.epoch);
-            Ok(Step::Propose(Command::DeleteVolume { name, expected_epoch }))
+        point @ (Point::Current | Point::Look(_)) => {
+            let volume = cx.state.volume_named(&name).ok_or_else(|| Refusal::VolumeUnknown(name.clone()))?;
+            check_unpublished(volume)?;
+            let wait = until_unused(volume, &point, "disconnect them, or delete with --force", cx)?;
+            Ok(wait
+                .unwrap_or(Step::Propose(Command::DeleteVolume { name, expected_epoch: Some(volume.epoch) })))
         }
+    }
+}
+
+/// Lets a request that cannot be undone wait until the volume is known to have no clients; `None` once it is.
+pub(super) fn until_unused(
+    volume: &Volume,
+    point: &Point,
+    hint: &str,
+    cx: &Context<'_>,
+) -> Result<Option<Step>, Refused> {
+    let asked = if let Point::Look(Until::Reported(asked)) = point { *asked } else { cx.now };
+    match cx.live.may_be_in_use(volume, asked, cx.now) {
+        None => Ok(None),
+        Some(InUse::NotKnownYet { .. }) if cx.has_time_for(TIME_TO_ANSWER) => {
+            Ok(Some(Step::Wait(Until::Reported(asked))))
+        }
+        Some(in_use) => Err(volume_in_use(&volume.name, &in_use, hint)),
     }
 }
 
@@ -201,6 +217,12 @@ pub(super) fn volume_in_use(name: &str, in_use: &InUse, hint: &str) -> Refused {
                 "volume `{name}` is attached to gateway {gateway}, and it is not known yet whether clients use it"
             ),
             "try again in a few seconds",
+        ),
+        InUse::Silent { gateway } => Refused::precondition(
+            format!(
+                "volume `{name}` is attached to gateway {gateway}, which no longer reports but may still serve clients"
+            ),
+            "bring the gateway back; if it is gone for good, use --force",
         ),
     }
 }

@@ -18,7 +18,7 @@ mod volumes;
 
 pub use managers::{keep_managers, put_manager};
 pub use nodes::{check_next_start, check_unformatted_disk};
-pub use publications::check_admitted;
+pub use publications::{check_admitted, check_unpublished};
 
 use crate::amendment::Amendment;
 use crate::command::{Command, Outcome, Proposal};

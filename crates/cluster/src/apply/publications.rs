@@ -6,7 +6,8 @@ use crate::amendment::Publish;
 use crate::{Refusal, State, Volume, rules};
 use quoin_types::{Epoch, GatewayId, VolumeId};
 
-pub(super) fn check_unpublished(volume: &Volume) -> Result<(), Refusal> {
+/// Checks that no gateway has a publication of a volume.
+pub fn check_unpublished(volume: &Volume) -> Result<(), Refusal> {
     let Some(known) = volume.access.publication() else { return Ok(()) };
     let (name, gateway) = (volume.name.clone(), known.gateway.clone());
     Err(match known.stage {

@@ -173,6 +173,10 @@ fn clearing_reservations_makes_the_gateway_attach_again() {
     fleet.ask(&clear(true)).unwrap();
     assert_eq!(reserve(&mut fleet, first, 1, 11), Ok(()), "there was nothing to clear");
     assert!(fleet.ask(&clear(false)).unwrap_err().hint.contains("--force"));
+    fleet.gateways[0].life = Life::CutOff;
+    fleet.run(5 * SECOND);
+    assert!(fleet.ask(&clear(false)).unwrap_err().message.contains("may still serve clients"));
+    fleet.gateways[0].life = Life::Running;
     fleet.ask(&clear(true)).unwrap();
     assert_eq!(reserve(&mut fleet, first, 3, 12), Err(RefusalKind::Precondition));
     let cleared = v1::Reservations { version: 2, generation: 8, ..Default::default() };

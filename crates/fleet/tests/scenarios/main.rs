@@ -2,6 +2,7 @@
 
 mod answers;
 mod balance;
+mod deletion;
 mod iscsi;
 mod managers;
 mod nodes;

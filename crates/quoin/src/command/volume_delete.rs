@@ -17,7 +17,7 @@ pub(crate) struct DeleteArgs {
     /// Do not ask for confirmation
     #[arg(long)]
     yes: bool,
-    /// Delete it even while clients use it
+    /// Delete it even while clients use it, or its gateway is silent
     #[arg(long)]
     force: bool,
 }
