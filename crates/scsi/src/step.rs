@@ -107,7 +107,7 @@ pub enum Operation {
         /// Whether it must be durable before it ends.
         durable: bool,
     },
-    /// Makes every byte read as zero, also in parts of physical blocks, and gives space back where it can.
+    /// Makes every byte read as zero, also in parts of physical blocks.
     Zero {
         /// The first byte.
         offset: u64,
@@ -115,6 +115,8 @@ pub enum Operation {
         length: u64,
         /// Whether it must be durable before it ends.
         durable: bool,
+        /// Whether the blocks are mapped afterwards. If not, they give their space back where they can.
+        allocate: bool,
     },
     /// Reads, and throws the data away.
     Cache {

@@ -15,6 +15,7 @@ fn qemu_and_libiscsi_use_the_thin_disk_of_a_dev_cluster() {
     both_protocols_see_the_same_data(&dev, &disk);
     writes_of_any_size_leave_their_neighbours(&disk);
     discarded_space_is_a_hole(&disk);
+    whole_units_are_mapped_and_zeros_keep_their_space(&disk);
     a_session_learns_that_the_disk_has_grown(&dev, &disk);
 }
 
@@ -88,6 +89,20 @@ fn discarded_space_is_a_hole(disk: &Disk) {
         let data = data.map(|extent| ["start", "length"].map(|key| extent[key].as_u64().unwrap()));
         if data.eq([[0, MIB], [2 * MIB, MIB], [4 * MIB, MIB]]) { Ok(()) } else { Err(map.to_string()) }
     });
+}
+
+fn whole_units_are_mapped_and_zeros_keep_their_space(disk: &Disk) {
+    const EMPTY: u32 = 32 * 2048;
+    let mut session = Connection::session(disk, INITIATOR);
+    session.send_write(EMPTY + 8, 8, &[5; 4096]);
+    assert_eq!(session.sense(), None);
+    assert_eq!(session.lba_status(EMPTY.into()), (128, true));
+    session.send_zeros(EMPTY, 512, false);
+    assert_eq!(session.sense(), None);
+    assert_eq!(session.lba_status(EMPTY.into()), (512, true));
+    session.send_zeros(EMPTY, 512, true);
+    assert_eq!(session.sense(), None);
+    assert_eq!(session.lba_status(EMPTY.into()), (EMPTY, false));
 }
 
 fn a_session_learns_that_the_disk_has_grown(dev: &Dev, disk: &Disk) {

@@ -213,6 +213,27 @@ impl Connection {
         self.receive().filter(|answer| answer.opcode() == opcode::DATA_IN).expect("the page").data
     }
 
+    /// Sends WRITE SAME (10) with zeros.
+    pub fn send_zeros(&mut self, block: u32, blocks: u16, unmap: bool) {
+        let mut cdb = cdb_10(0x41, block, blocks);
+        cdb[1] = u8::from(unmap) << 3;
+        self.command(&cdb, flag::WRITE, 512, &[0; 512]);
+    }
+
+    /// The first descriptor of GET LBA STATUS: its number of blocks, and whether they are mapped.
+    #[track_caller]
+    pub fn lba_status(&mut self, block: u64) -> (u32, bool) {
+        self.command(
+            &[&[0x9e, 0x12][..], &block.to_be_bytes(), &[0, 0, 0, 24]].concat(),
+            flag::READ,
+            24,
+            &[],
+        );
+        let data = self.receive().filter(|answer| answer.opcode() == opcode::DATA_IN).expect("a status").data;
+        assert_eq!(data[8..16], block.to_be_bytes());
+        (u32::from_be_bytes([data[16], data[17], data[18], data[19]]), data[20] == 0)
+    }
+
     /// Sends TEST UNIT READY, and returns its sense.
     #[track_caller]
     pub fn test_unit_ready(&mut self) -> Option<[u8; 3]> {

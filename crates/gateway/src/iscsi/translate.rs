@@ -14,8 +14,8 @@ pub(super) fn operation(operation: Operation) -> ClientOperation {
     match operation {
         Operation::Read { offset, length } => ClientOperation::Read { offset, length },
         Operation::Write { offset, data, durable } => ClientOperation::Write { offset, data, durable },
-        Operation::Zero { offset, length, durable } => {
-            ClientOperation::Zero { offset, length, durable, allocate: false }
+        Operation::Zero { offset, length, durable, allocate } => {
+            ClientOperation::Zero { offset, length, durable, allocate }
         }
         Operation::Cache { offset, length } => ClientOperation::Cache { offset, length },
         Operation::Flush => ClientOperation::Flush,
@@ -43,6 +43,7 @@ pub(super) fn outcome(reply: Result<Reply, Failure>) -> Option<Result<Outcome, q
     })
 }
 
+/// Zeros that take space are mapped: a write to them cannot run out of it.
 fn extent(extent: StatusExtent) -> Extent {
-    Extent { length: extent.length, mapped: !matches!(extent.state, BlockState::Hole | BlockState::Zero) }
+    Extent { length: extent.length, mapped: extent.state != BlockState::Hole }
 }

@@ -13,7 +13,7 @@ pub(crate) enum WithData {
     Write { offset: u64, durable: bool },
     WriteAndVerify { offset: u64, compare: bool },
     Compare { span: Span, flush: bool },
-    WriteSame { span: Span, durable: bool },
+    WriteSame { span: Span, unmap: bool, durable: bool },
     CompareAndWrite { offset: u64 },
     Unmap { durable: bool },
     Format,
@@ -38,12 +38,14 @@ impl WithData {
             Self::Compare { span, flush } => {
                 Work::Compare(Comparison::new(span, data)).start_flushed(flush, transfer)
             }
-            Self::WriteSame { span, durable } => Work::write_same(span, &data, durable).start(transfer),
+            Self::WriteSame { span, unmap, durable } => {
+                Work::write_same(span, &data, unmap, durable).start(transfer)
+            }
             Self::CompareAndWrite { offset } => {
                 let expected = data.split_to(data.len() / 2);
                 Work::Nothing.after(Operation::CompareAndWrite { offset, expected, data }, transfer)
             }
-            Self::Unmap { durable } => Work::zero(unmap_list(&data, capacity)?, durable).start(transfer),
+            Self::Unmap { durable } => Work::unmap(unmap_list(&data, capacity)?, durable).start(transfer),
             Self::Format => {
                 check_format_header(&data)?;
                 Work::format(capacity).start(transfer)

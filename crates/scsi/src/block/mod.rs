@@ -1,6 +1,8 @@
-//! The commands of SBC-3. This file checks their CDBs, `data` uses the initiator's data, and `task` takes the steps.
+//! The commands of SBC-3. This file checks their CDBs, `data` uses the initiator's data, `task` takes the steps,
+//! and `status` answers GET LBA STATUS.
 
 mod data;
+mod status;
 mod task;
 
 pub(crate) use data::WithData;
@@ -9,12 +11,13 @@ pub use task::Task;
 use crate::cdb::{Cdb, Field};
 use crate::limits::{
     BLOCK_BYTES, COMPARE_AND_WRITE_BLOCKS_MAX, PHYSICAL_EXPONENT, STATUS_BYTES_MAX, TRANSFER_BLOCKS_MAX,
-    WRITE_SAME_BLOCKS_MAX,
+    UNMAP_GRANULARITY_BYTES, WRITE_SAME_BLOCKS_MAX,
 };
 use crate::step::Purpose;
 use crate::unit::Disk;
 use crate::{Awaited, Operation, Sense, Status, Step, Transfer, WriteCache};
 use bytes::BufMut;
+use status::StatusQuery;
 use task::Work;
 
 /// RDPROTECT, WRPROTECT or VRPROTECT. The disk has no protection information (SBC-3 4.22.2).
@@ -101,9 +104,10 @@ impl Command<'_> {
         Ok(self.receive_blocks(span, WithData::WriteAndVerify { offset: span.offset, compare }))
     }
 
-    /// SBC-3 5.43. The UNMAP bit makes no difference: a pattern must be written, and zeros may always be unmapped.
+    /// SBC-3 5.43. Only zeros with the UNMAP bit are unmapped. Everything else is written, and takes space.
     pub(crate) fn write_same(self) -> Result<Step, Sense> {
         const ANCHOR: Field = Field::bit(1, 4);
+        const UNMAP: Field = Field::bit(1, 3);
         const PBDATA: Field = Field::bit(1, 2);
         const LBDATA: Field = Field::bit(1, 1);
         const NDOB: Field = Field::bit(1, 0);
@@ -112,17 +116,19 @@ impl Command<'_> {
         if cdb.length() == 10 {
             cdb.forbid(NDOB)?;
         }
-        let (span, durable) = (self.span(cdb.count())?, !self.is_cached());
+        let (span, unmap, durable) = (self.span(cdb.count())?, cdb.has(UNMAP), !self.is_cached());
         if !(1..=WRITE_SAME_BLOCKS_MAX).contains(&cdb.count()) {
             return Err(Sense::invalid_in_cdb(cdb.count_field()));
         }
         match (cdb.has(NDOB), self.offered_bytes) {
-            (true, 0) => Ok(Work::zero(vec![span], durable).start(Transfer::None)),
+            (true, 0) => {
+                Ok(Work::write_same(span, &[0; BLOCK_BYTES as usize], unmap, durable).start(Transfer::None))
+            }
             (true, _) => Err(Sense::invalid_in_cdb(NDOB)),
             (false, _) => Ok(self.receive_exactly(
                 BLOCK_BYTES,
                 cdb.count_field(),
-                WithData::WriteSame { span, durable },
+                WithData::WriteSame { span, unmap, durable },
             )),
         }
     }
@@ -158,10 +164,15 @@ impl Command<'_> {
 
     /// SBC-3 5.4.
     pub(crate) fn get_lba_status(self) -> Result<Step, Sense> {
-        let offset = self.span(1)?.offset;
+        let asked = self.span(1)?.offset;
+        let offset = asked - asked % UNMAP_GRANULARITY_BYTES;
         let length = (self.disk.blocks * u64::from(BLOCK_BYTES) - offset)
             .min(STATUS_BYTES_MAX - offset % STATUS_BYTES_MAX);
-        Ok(Task::status(Span { offset, length }, self.cdb.count()))
+        Ok(Task::status(StatusQuery {
+            asked,
+            span: Span { offset, length },
+            allocation_bytes: self.cdb.count(),
+        }))
     }
 
     /// SBC-3 5.8. GOOD says that the blocks did not fit into a cache.

@@ -1,9 +1,9 @@
 //! Takes a valid command through its operations, one at a time, so that a long one holds little memory.
 
-use super::Span;
+use super::{Span, StatusQuery};
 use crate::limits::{BLOCK_BYTES, STEP_BYTES_MAX, UNMAP_BYTES_MAX};
-use crate::{Answer, Extent, Failure, Operation, Outcome, Sense, Status, Step, Transfer};
-use bytes::{BufMut, Bytes};
+use crate::{Answer, Failure, Operation, Outcome, Sense, Status, Step, Transfer};
+use bytes::Bytes;
 
 /// A command that waits for the outcome of an operation.
 #[derive(Debug)]
@@ -18,7 +18,7 @@ enum Awaits {
     Done { then: Work },
     DataToSend { length: u32 },
     DataToCompare { length: u32, comparison: Comparison },
-    Status { lba: u64, allocation_bytes: u32 },
+    Status(StatusQuery),
 }
 
 impl Task {
@@ -41,19 +41,17 @@ impl Task {
                     Err(sense) => Step::end(sense, transfer),
                 }
             }
-            (Awaits::Status { lba, allocation_bytes }, Ok(Outcome::Status(extents)))
-                if !extents.is_empty() =>
-            {
-                Step::reply(lba_status(lba, &extents, allocation_bytes), allocation_bytes)
+            (Awaits::Status(query), Ok(Outcome::Status(extents))) if !extents.is_empty() => {
+                query.answer(&extents)
             }
             // An outcome that does not fit its operation must not pass for success.
             (_, Ok(_)) => Step::end(Sense::INTERNAL_FAILURE, transfer),
         }
     }
 
-    pub(super) fn status(Span { offset, length }: Span, allocation_bytes: u32) -> Step {
-        let awaits = Awaits::Status { lba: offset / u64::from(BLOCK_BYTES), allocation_bytes };
-        Self::run(Operation::Status { offset, length }, awaits, Transfer::None)
+    pub(super) fn status(query: StatusQuery) -> Step {
+        let Span { offset, length } = query.span;
+        Self::run(Operation::Status { offset, length }, Awaits::Status(query), Transfer::None)
     }
 
     fn run(operation: Operation, awaits: Awaits, transfer: Transfer) -> Step {
@@ -77,19 +75,20 @@ pub(super) enum Work {
     /// The last span is next, and none is empty.
     Zero {
         spans: Vec<Span>,
+        allocate: bool,
         durability: Durability,
     },
 }
 
 impl Work {
-    pub(super) fn zero(mut spans: Vec<Span>, durable: bool) -> Self {
+    pub(super) fn unmap(mut spans: Vec<Span>, durable: bool) -> Self {
         spans.retain(|span| span.length > 0);
-        Self::Zero { spans, durability: Durability::new(durable) }
+        Self::Zero { spans, allocate: false, durability: Durability::new(durable) }
     }
 
-    pub(super) fn write_same(span: Span, block: &[u8], durable: bool) -> Self {
+    pub(super) fn write_same(span: Span, block: &[u8], unmap: bool, durable: bool) -> Self {
         if block.iter().all(|byte| *byte == 0) {
-            return Self::zero(vec![span], durable);
+            return Self::Zero { spans: vec![span], allocate: !unmap, durability: Durability::new(durable) };
         }
         let step_bytes = span.length.min(STEP_BYTES_MAX.into()) as usize;
         let pattern = block.repeat(step_bytes / block.len()).into();
@@ -97,7 +96,7 @@ impl Work {
     }
 
     pub(super) fn format(blocks: u64) -> Self {
-        Self::zero(vec![Span { offset: 0, length: blocks * u64::from(BLOCK_BYTES) }], true)
+        Self::unmap(vec![Span { offset: 0, length: blocks * u64::from(BLOCK_BYTES) }], true)
     }
 
     /// Carries out `operation` first.
@@ -137,12 +136,13 @@ impl Work {
                     .after(Operation::Write { offset, data, durable }, transfer)
             }
             Self::Fill { durability, .. } => durability.finish(transfer),
-            Self::Zero { mut spans, mut durability } => {
+            Self::Zero { mut spans, allocate, mut durability } => {
                 let Some(span) = spans.last_mut() else { return durability.finish(transfer) };
                 let Span { offset, length } = span.take(UNMAP_BYTES_MAX);
                 spans.pop_if(|span| span.length == 0);
                 let durable = durability.step(spans.is_empty());
-                Self::Zero { spans, durability }.after(Operation::Zero { offset, length, durable }, transfer)
+                Self::Zero { spans, allocate, durability }
+                    .after(Operation::Zero { offset, length, durable, allocate }, transfer)
             }
             _ => Step::end(Status::Good, transfer),
         }
@@ -202,24 +202,4 @@ impl Comparison {
         }
         Ok(())
     }
-}
-
-/// The data of GET LBA STATUS (SBC-3 5.4.2). The first descriptor begins at `lba`, even inside a physical block.
-fn lba_status(mut lba: u64, extents: &[Extent], allocation_bytes: u32) -> Vec<u8> {
-    const HEADER_BYTES: usize = 8;
-    const DESCRIPTOR_BYTES: usize = 16;
-    const MAPPED: u8 = 0;
-    const DEALLOCATED: u8 = 1;
-    let room = (allocation_bytes as usize).saturating_sub(HEADER_BYTES) / DESCRIPTOR_BYTES;
-    let mut out = vec![0; HEADER_BYTES];
-    for run in extents.chunk_by(|a, b| a.mapped == b.mapped).take(room.max(1)) {
-        let blocks = run.iter().map(|extent| extent.length).sum::<u64>() / u64::from(BLOCK_BYTES);
-        out.put_u64(lba);
-        out.put_u32(blocks as u32);
-        out.extend([if run[0].mapped { MAPPED } else { DEALLOCATED }, 0, 0, 0]);
-        lba += blocks;
-    }
-    let length = out.len() as u32 - 4;
-    out[..4].copy_from_slice(&length.to_be_bytes());
-    out
 }

@@ -1,6 +1,7 @@
 //! Which operations the commands of SBC-3 become, and where their limits are.
 
 use crate::rig::*;
+use bytes::Buf;
 use quoin_scsi::{Access, Failure, Outcome, Transfer, WriteCache};
 
 /// READ, WRITE, WRITE AND VERIFY and VERIFY.
@@ -100,8 +101,8 @@ fn only_a_write_cache_makes_anything_volatile() {
     check(&cdb(0x2e, 0x00, 3, 1), "01*512", &["write 3+1", "cache 3+1"], &["write 3+1", "cache 3+1"]);
     check(&cdb(0x2e, 0x02, 3, 1), "01*512", &["write 3+1", "read 3+1"], &["write 3+1", "read 3+1"]);
     check(&cdb(0x41, 0x08, 3, 2), "01*512", &["write 3+2"], &["write 3+2 volatile"]);
-    check(&cdb(0x41, 0x00, 3, 2), "00*512", &["zero 3+2"], &["zero 3+2 volatile"]);
-    check(&cdb(0x93, 0x01, 3, 2), "", &["zero 3+2"], &["zero 3+2 volatile"]);
+    check(&cdb(0x41, 0x08, 3, 2), "00*512", &["zero 3+2"], &["zero 3+2 volatile"]);
+    check(&cdb(0x93, 0x09, 3, 2), "", &["zero 3+2"], &["zero 3+2 volatile"]);
     check("42 00*7 18", "0016 0010 00*15 01 00*4", &["zero 0+1"], &["zero 0+1 volatile"]);
     check("35", "", &["flush"], &["flush"]);
     check("1b 00 0000 00", "", &[], &["flush"]);
@@ -174,12 +175,45 @@ fn format_unit_takes_only_an_empty_list() {
 }
 
 #[test]
-fn lba_status_begins_where_it_is_asked() {
-    let mut rig = Rig::new(32);
+fn write_same_of_zeros_keeps_the_space_unless_it_may_unmap() {
+    let mut rig = Rig::new(256);
+    for (opcode, flags, data) in [(0x41, 0x00, "00*512"), (0x93, 0x00, "00*512"), (0x93, 0x01, "")] {
+        rig.does(&cdb(opcode, flags, 0, 128), data, &["allocate 0+128"]);
+        assert_eq!(lba_status(&mut rig, 0, 4096), [(0, 128, MAPPED), (128, 128, DEALLOCATED)]);
+        rig.does(&cdb(opcode, flags | 0x08, 0, 128), data, &["zero 0+128"]);
+        assert_eq!(lba_status(&mut rig, 0, 4096), [(0, 256, DEALLOCATED)]);
+    }
+}
+
+const MAPPED: u8 = 0;
+const DEALLOCATED: u8 = 1;
+
+/// The first block, the number of blocks and the state of each descriptor.
+fn lba_status(rig: &mut Rig, lba: u64, allocation_bytes: u32) -> Vec<(u64, u32, u8)> {
+    let data = rig.data(&cdb(0x9e, 0x12, lba, allocation_bytes));
+    assert_eq!(data[..4], (data.len() as u32 - 4).to_be_bytes());
+    let descriptors = data[8..].chunks(16);
+    descriptors.map(|mut bytes| (bytes.get_u64(), bytes.get_u32(), bytes.get_u8())).collect()
+}
+
+#[test]
+fn lba_status_describes_whole_units_from_where_it_is_asked() {
+    let mut rig = Rig::new(400);
     rig.expect(&cdb(0x2a, 0, 8, 8), "01*4096", GOOD);
-    let all = "00000034 00*4  00*7 03 00000005 01000000  00*7 08 00000008 00*4  00*7 10 00000010 01000000";
-    rig.answers(&cdb(0x9e, 0x12, 3, 4096), all);
-    rig.answers(&cdb(0x9e, 0x12, 15, 24), "00000014 00*4  00*7 0f 00000001 00*4");
+    assert_eq!(lba_status(&mut rig, 0, 4096), [(0, 128, MAPPED), (128, 272, DEALLOCATED)]);
+    assert_eq!(lba_status(&mut rig, 100, 24), [(100, 28, MAPPED)], "the data lies before the LBA");
+    rig.expect(&cdb(0x2a, 0, 399, 1), "01*512", GOOD);
+    assert_eq!(lba_status(&mut rig, 131, 4096), [(131, 253, DEALLOCATED), (384, 16, MAPPED)]);
+    rig.expect(&cdb(0x2a, 0, 255, 2), "01*1024", GOOD);
+    assert_eq!(lba_status(&mut rig, 3, 4096), [(3, 397, MAPPED)]);
+}
+
+/// The rig tells of at most 600 blocks.
+#[test]
+fn a_unit_that_is_only_partly_known_is_not_called_deallocated() {
+    let mut rig = Rig::new(1024);
+    rig.expect(&cdb(0x2a, 0, 630, 1), "01*512", GOOD);
+    assert_eq!(lba_status(&mut rig, 0, 4096), [(0, 512, DEALLOCATED), (512, 128, MAPPED)]);
 }
 
 #[test]

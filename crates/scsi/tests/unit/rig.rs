@@ -181,7 +181,9 @@ impl Rig {
             Operation::Flush => return self.operations.push("flush".into()),
             Operation::Read { offset, length } => ("read", offset, length.into(), true),
             Operation::Write { offset, ref data, durable } => ("write", offset, data.len() as u64, durable),
-            Operation::Zero { offset, length, durable } => ("zero", offset, length, durable),
+            Operation::Zero { offset, length, durable, allocate } => {
+                (if allocate { "allocate" } else { "zero" }, offset, length, durable)
+            }
             Operation::Cache { offset, length } => ("cache", offset, length, true),
             Operation::Status { offset, length } => ("status", offset, length, true),
             Operation::CompareAndWrite { offset, ref data, .. } => ("swap", offset, data.len() as u64, true),
@@ -206,14 +208,18 @@ impl Rig {
             Operation::Status { offset, length } => {
                 let extent = |at| Extent { length: 512, mapped: self.blocks.contains_key(&at) };
                 return Outcome::Status(
-                    (offset..offset + length).step_by(512).take(256).map(extent).collect(),
+                    (offset..offset + length).step_by(512).take(600).map(extent).collect(),
                 );
             }
             Operation::Write { offset, data, .. } => {
                 self.blocks
                     .extend((offset..).step_by(512).zip(data.chunks(512).map(|block| data.slice_ref(block))));
             }
-            Operation::Zero { offset, length, .. } => {
+            Operation::Zero { offset, length, allocate: true, .. } => {
+                let zeros = Bytes::from_static(&[0; 512]);
+                self.blocks.extend((offset..offset + length).step_by(512).map(|at| (at, zeros.clone())));
+            }
+            Operation::Zero { offset, length, allocate: false, .. } => {
                 self.blocks.retain(|at, _| !(offset..offset + length).contains(at));
             }
             Operation::CompareAndWrite { offset, expected, data } => {

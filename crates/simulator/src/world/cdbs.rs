@@ -16,6 +16,7 @@ const SYNCHRONIZE_CACHE_16: u8 = 0x91;
 const WRITE_SAME_16: u8 = 0x93;
 /// The second byte of a CDB.
 const FUA: u8 = 0x08;
+const MAY_UNMAP: u8 = 0x08;
 const READ_KEYS: u8 = 0x00;
 const REGISTER_AND_IGNORE_EXISTING_KEY: u8 = 0x06;
 
@@ -32,7 +33,7 @@ pub(super) fn block(command: Command, fua: bool, range: (u64, u32), data: &[u8])
         Command::Read => Scsi { data_in_bytes: range.1, ..on_range(READ_16, 0, range, &[]) },
         Command::Write => on_range(WRITE_16, if fua { FUA } else { 0 }, range, data),
         Command::Flush => on_range(SYNCHRONIZE_CACHE_16, 0, range, &[]),
-        Command::WriteZeroes => on_range(WRITE_SAME_16, 0, range, &[0; SECTOR_BYTES as usize]),
+        Command::WriteZeroes => on_range(WRITE_SAME_16, MAY_UNMAP, range, &[0; SECTOR_BYTES as usize]),
         // The header has the lengths of the rest, and of the descriptors.
         Command::Trim => {
             with_list(UNMAP, 0, [&[0, 22, 0, 16, 0, 0, 0, 0][..], &sectors(range), &[0; 4]].concat())
