@@ -12,6 +12,7 @@
 mod direct;
 mod faulty;
 mod lock;
+mod map_file;
 mod memory;
 mod os;
 mod resident;
@@ -30,6 +31,11 @@ use std::time::Duration;
 /// Whether an operation failed for lack of space: the filesystem is full, or a quota is used up.
 pub fn is_lack_of_space(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
+}
+
+/// Whether an operation failed because the process or the machine may have no more open files, maps or memory.
+pub fn is_lack_of_resources(error: &io::Error) -> bool {
+    matches!(error.raw_os_error(), Some(libc::EMFILE | libc::ENFILE | libc::ENOMEM))
 }
 
 /// The unit of offsets and lengths in [`File::write_direct_at`].

@@ -2,7 +2,8 @@
 
 use crate::direct::Direct;
 use crate::lock::{Lock, lock_file};
-use crate::resident::Resident;
+use crate::map_file::MapFile;
+use crate::resident::{Resident, is_missing};
 use crate::write_out::write_out;
 use crate::{Dir, File, Map, OpenMode};
 use memmap2::{Advice, MmapOptions, MmapRaw};
@@ -16,6 +17,7 @@ use std::num::NonZeroU64;
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock, RwLockReadGuard};
 use std::time::Duration;
 
@@ -30,6 +32,8 @@ const PAGE_LOCKS: usize = 16;
 pub struct OsDir {
     path: PathBuf,
     landing: Arc<Landing>,
+    /// How many more maps may keep their file open.
+    map_files_left: Arc<AtomicUsize>,
 }
 
 impl OsDir {
@@ -42,7 +46,13 @@ impl OsDir {
                 format!("{} is not a directory", path.display()),
             ));
         }
-        Ok(Self { path, landing: Arc::default() })
+        Ok(Self { path, landing: Arc::default(), map_files_left: Arc::new(usize::MAX.into()) })
+    }
+
+    /// Lets only so many maps keep their file open. The others open it for each use, which is slower.
+    #[must_use]
+    pub fn with_map_files_max(self, files: usize) -> Self {
+        Self { map_files_left: Arc::new(files.into()), ..self }
     }
 
     /// Its path.
@@ -73,7 +83,14 @@ impl Dir for OsDir {
     }
 
     fn open_map(&self, name: &str) -> io::Result<Arc<dyn Map>> {
-        Ok(Arc::new(OsMap::new(self.open_file(name, OpenMode::OpenOrCreate)?)?))
+        let file = self.open_file(name, OpenMode::OpenOrCreate)?;
+        let map = OsMap::map(&file, file.metadata()?.len())?;
+        Ok(Arc::new(OsMap {
+            file: MapFile::new(file, self.path.join(name), &self.map_files_left),
+            map: RwLock::new(map),
+            pages: std::array::from_fn(|_| RwLock::new(())),
+            resident: Mutex::default(),
+        }))
     }
 
     fn list(&self) -> io::Result<Vec<String>> {
@@ -260,7 +277,7 @@ fn allocate(file: &fs::File, offset: u64, length: u64) -> io::Result<()> {
 }
 
 struct OsMap {
-    file: fs::File,
+    file: MapFile,
     /// `None` while the file is empty. `grow` replaces the whole map, so a flush need not hold the lock.
     map: RwLock<Option<Arc<MmapRaw>>>,
     /// The pages share these locks: page n uses lock n modulo [`PAGE_LOCKS`]. So a store that waits for its page blocks
@@ -270,15 +287,6 @@ struct OsMap {
 }
 
 impl OsMap {
-    fn new(file: fs::File) -> io::Result<Self> {
-        let length = file.metadata()?.len();
-        let map = Self::map(&file, length)?;
-        // For `read_in`, like the advice for the map.
-        let _ = fadvise(&file, 0, None, FileAdvice::Random);
-        let pages = std::array::from_fn(|_| RwLock::new(()));
-        Ok(Self { file, map: RwLock::new(map), pages, resident: Mutex::default() })
-    }
-
     fn map(file: &fs::File, length: u64) -> io::Result<Option<Arc<MmapRaw>>> {
         if length == 0 {
             return Ok(None);
@@ -346,13 +354,15 @@ impl Map for OsMap {
     }
 
     fn is_cached(&self, range: Range<u64>) -> bool {
-        let mut resident = self.resident.lock().unwrap_or_else(PoisonError::into_inner);
-        self.read_guard().as_ref().is_none_or(|map| resident.has(map, range, clock::now()))
+        let range = range.start..range.end.min(self.len());
+        let ask = || !self.file.with(|file| Ok(is_missing(file, range.clone()))).unwrap_or(false);
+        self.resident.lock().unwrap_or_else(PoisonError::into_inner).has(&range, clock::now(), ask)
     }
 
     /// A failure is left to the load that follows.
     fn read_in(&self, range: Range<u64>) {
-        let _ = self.file.read_exact_at(&mut vec![0; (range.end - range.start) as usize], range.start);
+        let mut buffer = vec![0; (range.end - range.start) as usize];
+        let _ = self.file.with(|file| file.read_exact_at(&mut buffer, range.start));
     }
 
     fn store(&self, offset: u64, data: &[u8]) {
@@ -373,7 +383,7 @@ impl Map for OsMap {
         if let Some(map) = map {
             map.flush()?;
         }
-        self.file.sync_data()
+        self.file.with(fs::File::sync_data)
     }
 
     /// Since Linux 5.14. Unlike a store, this cannot undo another thread's, and it fails instead of killing the process.
@@ -384,7 +394,7 @@ impl Map for OsMap {
     }
 
     fn write_out(&self, range: Range<u64>) -> io::Result<Duration> {
-        write_out(&self.file, range)
+        self.file.with(|file| write_out(file, range))
     }
 
     fn len(&self) -> u64 {
@@ -394,14 +404,15 @@ impl Map for OsMap {
     fn grow(&self, new_length: u64) -> io::Result<()> {
         let mut map = self.map.write().unwrap_or_else(PoisonError::into_inner);
         if new_length > map.as_ref().map_or(0, |map| map.len() as u64) {
-            self.file.set_len(new_length)?;
-            *map = Self::map(&self.file, new_length)?;
+            let grown =
+                self.file.with(|file| file.set_len(new_length).and_then(|()| Self::map(file, new_length)))?;
+            *map = Some(grown.ok_or(io::ErrorKind::NotFound)?);
         }
         Ok(())
     }
 
     fn allocate(&self, offset: u64, length: u64) -> io::Result<()> {
-        allocate(&self.file, offset, length)
+        self.file.with(|file| allocate(file, offset, length))
     }
 }
 
@@ -409,12 +420,45 @@ impl Map for OsMap {
 mod tests {
     use super::*;
 
+    /// The directory is beside this program, because a temporary one may be in memory, where nothing is evicted.
+    fn dir() -> (tempfile::TempDir, OsDir) {
+        let path = tempfile::tempdir_in(std::env::current_exe().unwrap().parent().unwrap()).unwrap();
+        let dir = OsDir::open(path.path()).unwrap();
+        (path, dir)
+    }
+
+    #[test]
+    fn maps_beyond_the_limit_work_without_keeping_their_files_open() {
+        let (path, dir) = dir();
+        let dir = dir.with_map_files_max(2);
+        let open_files = || {
+            let targets = fs::read_dir("/proc/self/fd").unwrap().flat_map(|fd| fs::read_link(fd?.path()));
+            targets.filter(|target| target.starts_with(path.path())).count()
+        };
+        let maps: Vec<_> = (0..5).map(|number| dir.open_map(&number.to_string()).unwrap()).collect();
+        for (number, map) in (0..).zip(&maps) {
+            map.grow(8192).unwrap();
+            map.allocate(4096, 4096).unwrap();
+            map.store(5000, &[number]);
+            map.write_out(0..8192).unwrap();
+            map.flush().unwrap();
+            assert_eq!(fs::read(path.path().join(number.to_string())).unwrap()[5000], number);
+        }
+        assert_eq!(open_files(), 2);
+        dir.remove("4").unwrap();
+        maps[4].flush().unwrap();
+        drop(maps);
+        let _again = dir.open_map("3").unwrap();
+        assert_eq!(open_files(), 1);
+    }
+
     #[test]
     fn filling_gaps_changes_no_byte() {
-        let file = tempfile::tempfile().unwrap();
+        let (_path, dir) = dir();
+        let file = dir.open_file("map", OpenMode::CreateNew).unwrap();
         let mut expected: Vec<u8> = (0..16 * PAGE_BYTES).map(|at| (at % 251) as u8).collect();
         file.write_all_at(&expected, 0).unwrap();
-        let map = OsMap::new(file.try_clone().unwrap()).unwrap();
+        let map = dir.open_map("map").unwrap();
         for at in [5000, 60_000] {
             map.store(at as u64, &[7; 96]);
             expected[at..at + 96].fill(7);
@@ -427,21 +471,21 @@ mod tests {
         assert!(found == expected);
     }
 
-    /// The file is beside this program, because a temporary directory may be in memory, where nothing is evicted.
+    /// Asking may fetch what is asked about, so each answer is about other pages, and too many to arrive meanwhile.
     #[test]
     fn a_map_knows_which_pages_are_cached() {
-        const PLACE: u64 = 1 << 20;
-        let file = tempfile::tempfile_in(std::env::current_exe().unwrap().parent().unwrap()).unwrap();
+        const PLACE: u64 = 4 << 20;
+        let (_path, dir) = dir();
+        let file = dir.open_file("map", OpenMode::CreateNew).unwrap();
         file.write_all_at(&vec![7; 3 * PLACE as usize], 0).unwrap();
         file.sync_all().unwrap();
-        let map = OsMap::new(file.try_clone().unwrap()).unwrap();
-        let cached =
-            || [0, 1, 2].map(|place| map.is_cached(place * PLACE + 5000..(place + 1) * PLACE - 5000));
+        let map = dir.open_map("map").unwrap();
         fadvise(&file, 0, None, FileAdvice::DontNeed).unwrap();
-        assert_eq!(cached(), [false; 3]);
         map.read_in(PLACE..2 * PLACE);
-        assert_eq!(cached(), [false, true, false]);
-        assert!(!map.is_cached(PLACE..2 * PLACE + 1) && !map.is_cached(PLACE - 1..2 * PLACE));
+        assert!(!map.is_cached(0..PLACE));
+        assert!(map.is_cached(PLACE..2 * PLACE));
+        assert!(!map.is_cached(PLACE..3 * PLACE));
+        assert!(map.is_cached(3 * PLACE..4 * PLACE), "nothing is read past the end");
     }
 
     #[test]
