@@ -9,6 +9,7 @@ mod agent;
 mod channels;
 mod cluster;
 mod config;
+mod connections;
 mod directory;
 mod driver;
 mod failure;

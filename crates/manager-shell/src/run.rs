@@ -5,6 +5,7 @@ use crate::agent::AgentService;
 use crate::channels::Channels;
 use crate::cluster::ClusterService;
 use crate::config::Config;
+use crate::connections::{self, Counted};
 use crate::directory::Directory;
 use crate::driver::{Driver, Handle};
 use crate::figures::Figures;
@@ -13,7 +14,7 @@ use crate::transport::{Carrier, MESSAGE_BYTES_MAX, Post, RaftService};
 use quoin_cluster_manager::member::{Member, MemberConfig, MemberError, StoreError};
 use quoin_cluster_manager::metrics::Metrics;
 use quoin_cluster_manager::shared::Shared;
-use quoin_os::clock;
+use quoin_os::{clock, resources};
 use quoin_rpc::{AgentServer, ClusterServer, REQUEST_BYTES_MAX, RaftServer};
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -22,8 +23,8 @@ use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
+use tonic::service::Routes;
 use tonic::transport::Server;
-use tonic::transport::server::TcpIncoming;
 
 /// How long calls in progress may take once the member stops.
 const DRAIN_MAX: Duration = Duration::from_secs(1);
@@ -197,15 +198,17 @@ async fn serve_grpc(listener: TcpListener, api: &Arc<Api>) -> Result<(), tonic::
     let raft = RaftService { member: api.member.clone(), ended: api.ended.clone() };
     let cluster = ClusterServer::new(ClusterService(api.clone()));
     let agent = AgentServer::new(AgentService(api.clone()));
-    // The server's own option for this is for listeners that it opens itself. Without it, an answer in two pieces is 40
-    // ms late.
-    let incoming = TcpIncoming::from(listener).with_nodelay(Some(true));
+    let routes = Routes::new(cluster.max_decoding_message_size(REQUEST_BYTES_MAX))
+        .add_service(agent.max_decoding_message_size(REQUEST_BYTES_MAX))
+        .add_service(RaftServer::new(raft).max_decoding_message_size(MESSAGE_BYTES_MAX));
+    let incoming = connections::incoming(listener, connections::limits(resources::open_files_max()));
     Server::builder()
         .http2_keepalive_interval(Some(CLIENT_GONE_AFTER))
         .http2_keepalive_timeout(Some(CLIENT_GONE_AFTER))
-        .add_service(cluster.max_decoding_message_size(REQUEST_BYTES_MAX))
-        .add_service(agent.max_decoding_message_size(REQUEST_BYTES_MAX))
-        .add_service(RaftServer::new(raft).max_decoding_message_size(MESSAGE_BYTES_MAX))
-        .serve_with_incoming_shutdown(incoming, api.ended.clone().cancelled_owned())
+        .serve_with_incoming_shutdown(
+            Counted(routes.prepare()),
+            incoming,
+            api.ended.clone().cancelled_owned(),
+        )
         .await
 }

@@ -1,6 +1,6 @@
 //! What only the operating system can give: the machine's clock, memory that devices and other processes can read,
-//! sockets that outlive a process, what their other ends have read, read-only mounts, and the scheduling of threads.
-//! Files are in `quoin_disk`.
+//! sockets that outlive a process, what their other ends have read, read-only mounts, the process's limits, and the
+//! scheduling of threads. Files are in `quoin_disk`.
 
 #![allow(
     unsafe_code,
@@ -11,6 +11,7 @@ pub mod clock;
 pub mod inherited;
 pub mod landing;
 pub mod read_only;
+pub mod resources;
 pub mod scheduling;
 pub mod shared;
 pub mod unread;

@@ -3,25 +3,38 @@
 //! `/healthz` shows that the process runs and answers; `/readyz`, that it can do its work now. Nothing here changes
 //! anything, so a monitoring system may have access to the port.
 
+use crate::admission::{Admission, Limits, Permit};
+use crate::listener::Listener;
 use crate::{exposition, output};
 use axum::Router;
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
+use hyper::server::conn::http1;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::service::TowerToHyperService;
 use prometheus_client::encoding::text::{encode_eof, encode_registry};
 use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::Registry;
+use quoin_os::resources;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 /// How long open requests may take once the role stops, so that a client that sends half a request cannot delay it.
 const DRAIN_MAX: Duration = Duration::from_secs(1);
+/// How long a client may take to send the headers of a request, counted from its last answer.
+const HEADERS_MAX: Duration = Duration::from_secs(10);
+/// The most that is read before the headers are complete.
+const BUFFER_BYTES_MAX: usize = 64 << 10;
+/// The most connections at once.
+const CONNECTIONS_MAX: usize = 256;
 
 /// Whether a role can do its work now; if not, the reason for its operator. Called for each `/readyz`, so it must not
 /// block.
@@ -43,7 +56,7 @@ struct Admin {
 /// To answer `/readyz` while it drains, a role cancels the token only after that.
 ///
 /// # Errors
-/// The address cannot be bound (the error names it), or accepting fails for good.
+/// The address cannot be bound. The error names it.
 pub async fn serve(
     listen: SocketAddr,
     registry: Arc<Registry>,
@@ -53,20 +66,18 @@ pub async fn serve(
     let listener = TcpListener::bind(listen)
         .await
         .map_err(|error| io::Error::new(error.kind(), format!("admin port {listen}: {error}")))?;
-    serve_on(listener, registry, ready, shutdown).await
+    serve_on(listener, registry, ready, shutdown).await;
+    Ok(())
 }
 
 /// Like [`serve`], on a socket that already listens.
-///
-/// # Errors
-/// Accepting fails for good.
 // In a box, so that this crate compiles the code. Otherwise every program that awaits it would.
 pub fn serve_on(
     listener: TcpListener,
     registry: Arc<Registry>,
     ready: Ready,
     shutdown: CancellationToken,
-) -> Pin<Box<dyn Future<Output = io::Result<()>> + Send>> {
+) -> Pin<Box<dyn Future<Output = ()> + Send>> {
     Box::pin(serve_admin(listener, registry, ready, shutdown))
 }
 
@@ -75,21 +86,44 @@ async fn serve_admin(
     registry: Arc<Registry>,
     ready: Ready,
     shutdown: CancellationToken,
-) -> io::Result<()> {
+) {
     let admin = Arc::new(Admin { registry, process: process_metrics(), ready });
     let router = Router::new()
         .route("/healthz", get(async || "ok\n"))
         .route("/readyz", get(readyz))
         .route("/metrics", get(metrics))
         .with_state(admin);
-    let server = axum::serve(listener, router).with_graceful_shutdown(shutdown.clone().cancelled_owned());
-    let drained_late = async {
-        shutdown.cancelled().await;
-        tokio::time::sleep(DRAIN_MAX).await;
-    };
+    let limits = Limits::of(connections_max(resources::open_files_max()));
+    let listener = Listener::new(listener, Admission::new(limits));
+    let mut connections = JoinSet::new();
+    while let Some((stream, permit)) = shutdown.run_until_cancelled(listener.accept()).await {
+        while connections.try_join_next().is_some() {}
+        connections.spawn(serve_connection(stream, permit, router.clone(), shutdown.clone()));
+    }
+    drop(listener);
+    let _ = tokio::time::timeout(DRAIN_MAX, connections.join_all()).await;
+}
+
+/// The most connections to the admin port of a process that may have so many open files.
+pub fn connections_max(open_files: usize) -> usize {
+    (open_files / 16).clamp(1, CONNECTIONS_MAX)
+}
+
+/// Every connection stays a stranger: answers take no time, so the oldest one is the least likely to wait for one.
+async fn serve_connection(stream: TcpStream, permit: Permit, router: Router, shutdown: CancellationToken) {
+    let connection = http1::Builder::new()
+        .timer(TokioTimer::new())
+        .header_read_timeout(HEADERS_MAX)
+        .max_buf_size(BUFFER_BYTES_MAX)
+        .serve_connection(TokioIo::new(stream), TowerToHyperService::new(router));
+    tokio::pin!(connection);
     tokio::select! {
-        result = async { server.await } => result,
-        () = drained_late => Ok(()),
+        _ = &mut connection => {}
+        () = permit.displaced() => {}
+        () = shutdown.cancelled() => {
+            connection.as_mut().graceful_shutdown();
+            let _ = connection.await;
+        }
     }
 }
 
@@ -131,7 +165,6 @@ mod tests {
     use prometheus_client::metrics::counter::Counter;
     use std::sync::atomic::{AtomicBool, Ordering};
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
-    use tokio::net::TcpStream;
 
     async fn ask(address: SocketAddr, path: &str) -> String {
         let mut stream = TcpStream::connect(address).await.unwrap();
@@ -183,7 +216,25 @@ mod tests {
 
         let _half_a_request = TcpStream::connect(address).await.unwrap();
         shutdown.cancel();
-        server.await.unwrap().unwrap();
+        server.await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn silent_connections_are_closed_and_keep_nobody_out() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        tokio::spawn(serve_on(listener, Arc::default(), Arc::new(|| Ok(())), CancellationToken::new()));
+        let mut silent = Vec::new();
+        for _ in 0..connections_max(resources::open_files_max()) {
+            silent.push(TcpStream::connect(address).await.unwrap());
+        }
+        assert!(ask(address, "/healthz").await.starts_with("HTTP/1.1 200"));
+        let closed = async |stream: &mut TcpStream, within| {
+            tokio::time::timeout(within, stream.read_to_end(&mut Vec::new())).await.is_ok()
+        };
+        assert!(closed(&mut silent[0], HEADERS_MAX / 2).await, "the oldest one has made room");
+        silent[1].write_all(b"GET /healthz HTTP/1.1\r\nHo").await.unwrap();
+        assert!(closed(&mut silent[1], 3 * HEADERS_MAX).await);
     }
 
     #[tokio::test]

@@ -1,11 +1,14 @@
-//! What all roles share when they run as a process: admin port, logs, signals, readiness, timers and busy polling.
+//! What all roles share when they run as a process: admin port, limits on connections, logs, signals, readiness, timers
+//! and busy polling.
 //!
 //! Options are not here: the binary hands each role a finished `Config`.
 
 pub mod admin;
+pub mod admission;
 pub mod alarm;
 pub mod busy_poll;
 mod exposition;
+pub mod listener;
 pub mod logging;
 pub mod notify;
 pub mod output;

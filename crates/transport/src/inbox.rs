@@ -11,6 +11,8 @@ use std::sync::Arc;
 
 /// How much to read at once when it is unknown how much will arrive.
 const READ_BYTES: usize = 64 * 1024;
+/// The longest first frame of a connection. A hello has less than 100 bytes, but later versions may add to it.
+const FIRST_BYTES_MAX: usize = 1024;
 const _: () = assert!(DATA_BYTES_MAX <= CHUNK_BYTES_MAX);
 
 /// Why a connection cannot be read any more.
@@ -63,9 +65,13 @@ impl Inbox {
     /// # Errors
     /// [`ReadError`]: the connection has ended.
     pub async fn fill(&mut self, stream: &Stream) -> Result<(), ReadError> {
+        self.fill_by(stream, READ_BYTES).await
+    }
+
+    async fn fill_by(&mut self, stream: &Stream, read_bytes: usize) -> Result<(), ReadError> {
         loop {
             stream.readable().await?;
-            match self.try_fill(stream) {
+            match self.try_fill(stream, read_bytes) {
                 Ok(0) => return Err(ReadError::Closed),
                 Ok(_) => return Ok(()),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
@@ -74,14 +80,14 @@ impl Inbox {
         }
     }
 
-    fn try_fill(&mut self, stream: &Stream) -> io::Result<usize> {
+    fn try_fill(&mut self, stream: &Stream, read_bytes: usize) -> io::Result<usize> {
         if let Some(Arriving { data, .. }) = &mut self.arriving {
             let read = stream.try_read_into(data.unfilled())?;
             data.advance(read);
             return Ok(read);
         }
         let missing = self.decoder.needed().saturating_sub(self.buffer.len());
-        self.buffer.reserve(missing.max(READ_BYTES));
+        self.buffer.reserve(missing.max(read_bytes));
         stream.try_read(&mut self.buffer)
     }
 
@@ -128,6 +134,22 @@ impl Inbox {
                 return Ok(message);
             }
             self.fill(stream).await?;
+        }
+    }
+
+    /// Waits for the first message of an accepted connection. Anybody may have sent it, so it gets hardly any memory.
+    ///
+    /// # Errors
+    /// [`ReadError`]: the connection has ended, or has announced a frame that is too long for a hello.
+    pub async fn receive_first(&mut self, stream: &Stream) -> Result<Message, ReadError> {
+        loop {
+            if let Some(message) = self.next_message()? {
+                return Ok(message);
+            }
+            if self.decoder.needed() > FIRST_BYTES_MAX {
+                return Err(FrameError::TooLarge.into());
+            }
+            self.fill_by(stream, FIRST_BYTES_MAX).await?;
         }
     }
 }
@@ -213,6 +235,16 @@ mod tests {
                 }
             }
         }
+    }
+
+    #[tokio::test]
+    async fn a_long_first_frame_is_refused_by_its_header() {
+        let [(writer, reader), _] = pairs().await;
+        write_all(&writer, &frame(1, 1 << 20)[..HEADER_BYTES]).await;
+        drop(writer);
+        let mut inbox = Inbox::default();
+        assert!(matches!(inbox.receive_first(&reader).await, Err(ReadError::Frame(FrameError::TooLarge))));
+        assert!(inbox.buffer.capacity() <= 2 * FIRST_BYTES_MAX);
     }
 
     #[tokio::test]

@@ -3,7 +3,11 @@
 use crate::{LocalSockets, ReadError, SharedMemory, Side, Stream};
 use std::io;
 use std::rc::Rc;
+use std::time::Duration;
 use tokio::net::TcpStream;
+
+/// How long the other machine may be silent. Without a limit, the connections of one that has lost power stay for ever.
+const SILENCE_MAX: Duration = Duration::from_secs(60);
 
 /// How to reach other processes.
 #[derive(Debug)]
@@ -38,7 +42,7 @@ impl Routes {
             }
         }
         let stream = Stream::from(TcpStream::connect(address).await?);
-        stream.prepare(self.tcp_congestion_control.as_deref())?;
+        self.prepare(&stream)?;
         greet(stream).await
     }
 
@@ -47,8 +51,13 @@ impl Routes {
     /// # Errors
     /// The socket failed, or a peer on this machine did not greet.
     pub async fn welcome(&self, stream: &mut Stream) -> io::Result<()> {
-        stream.prepare(self.tcp_congestion_control.as_deref())?;
+        self.prepare(stream)?;
         stream.share(&self.memory, Side::Accepted).await
+    }
+
+    fn prepare(&self, stream: &Stream) -> io::Result<()> {
+        stream.prepare(self.tcp_congestion_control.as_deref())?;
+        stream.end_when_silent(SILENCE_MAX)
     }
 }
 
@@ -62,6 +71,20 @@ mod tests {
     async fn is_local(routes: &Routes, address: &str) -> bool {
         let is_unix = routes.connect(address, async |stream| Ok(stream.is_unix())).await;
         is_unix.unwrap()
+    }
+
+    #[tokio::test]
+    async fn both_ends_notice_a_machine_that_is_gone() {
+        let tcp = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let memory = SharedMemory::new(Arc::default(), false, Loans::default());
+        let routes = Routes { local_sockets: None, memory, tcp_congestion_control: None };
+        let address = tcp.local_addr().unwrap().to_string();
+        let connected = routes.connect(&address, async |stream| Ok(stream)).await.unwrap();
+        let mut accepted = Stream::from(tcp.accept().await.unwrap().0);
+        routes.welcome(&mut accepted).await.unwrap();
+        for stream in [connected, accepted] {
+            assert!(rustix::net::sockopt::socket_keepalive(&stream).unwrap());
+        }
     }
 
     #[tokio::test]

@@ -1,10 +1,11 @@
 //! Accepts clients on TCP ports and Unix sockets.
 
-use super::admission::{Admission, Permit};
 use super::metrics::TurnedAway;
 use super::socket::{ClientSocket, Peer};
 use super::{RunError, Shell, iscsi, nbd};
 use crate::listen::ListenAddress;
+use quoin_os::resources;
+use quoin_service::admission::{Admission, Limits, Permit, Refused};
 use quoin_transport::{SocketFile, Stream};
 use std::future::poll_fn;
 use std::io;
@@ -22,6 +23,9 @@ const LOOK_FOR_STALLED: Duration = Duration::from_secs(10);
 
 /// How many connections may wait to be accepted.
 const BACKLOG: u32 = 1024;
+
+/// The descriptors that clients cannot take, unless that is more than half of all. Each storage node needs one.
+const FILES_RESERVED: usize = 4096;
 
 /// A socket that accepts clients.
 #[derive(Debug)]
@@ -137,8 +141,10 @@ async fn accept_any(listeners: &[Listener], first: usize) -> io::Result<(ClientS
 
 /// Accepts clients until the gateway stops, then waits until each has its answers.
 pub(super) async fn accept(shell: Rc<Shell>, listeners: Vec<Listener>) {
-    let limits = shell.config.limits;
-    let admission = Admission::new(limits.connections_max, limits.connections_per_address_max);
+    let admission = Admission::new(Limits {
+        per_address_max: shell.config.limits.connections_per_address_max,
+        ..Limits::of(connections_max(shell.config.limits.connections_max, resources::open_files_max()))
+    });
     let mut clients = JoinSet::new();
     let mut look_for_stalled = tokio::time::interval(LOOK_FOR_STALLED);
     for turn in 0.. {
@@ -159,9 +165,14 @@ pub(super) async fn accept(shell: Rc<Shell>, listeners: Vec<Listener>) {
                 Ok(permit) => {
                     let shell = shell.clone();
                     clients.spawn_local(async move { serve(&shell, socket, peer, permit).await });
+                    // Lets a displaced connection close before more come.
+                    tokio::task::yield_now().await;
                 }
                 Err(reason) => {
-                    shell.metrics.turned_away(reason);
+                    shell.metrics.turned_away(match reason {
+                        Refused::Full => TurnedAway::Full,
+                        Refused::AddressFull => TurnedAway::AddressFull,
+                    });
                     tracing::debug!(%peer, ?reason, "a client is refused");
                 }
             },
@@ -174,6 +185,19 @@ pub(super) async fn accept(shell: Rc<Shell>, listeners: Vec<Listener>) {
     }
     drop(listeners);
     while clients.join_next().await.is_some() {}
+}
+
+/// The limit on clients, lowered if they could leave no descriptors for reaching the storage nodes.
+fn connections_max(configured: usize, open_files: usize) -> usize {
+    let possible = open_files - FILES_RESERVED.min(open_files / 2);
+    if possible < configured {
+        tracing::warn!(
+            open_files,
+            clients = possible,
+            "the limit on open files allows fewer clients than `connections_max`; raise it (`LimitNOFILE`, `ulimit -Hn`)"
+        );
+    }
+    configured.min(possible)
 }
 
 async fn serve(shell: &Rc<Shell>, socket: ClientSocket, peer: Peer, permit: Permit) {
@@ -201,6 +225,12 @@ async fn serve(shell: &Rc<Shell>, socket: ClientSocket, peer: Peer, permit: Perm
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn clients_leave_descriptors_for_the_storage_nodes() {
+        assert_eq!([1024, 2048, 65_536].map(|files| connections_max(1024, files)), [512, 1024, 1024]);
+        assert_eq!(connections_max(100_000, 65_536), 61_440);
+    }
 
     #[tokio::test]
     async fn inherited_sockets_are_used_and_unknown_ones_refused() {

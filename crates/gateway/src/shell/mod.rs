@@ -1,7 +1,6 @@
 //! Runs a [`Core`]. One thread owns it, together with all its sockets.
 
 mod account;
-mod admission;
 mod clients;
 mod front_end;
 mod instance_lock;

@@ -82,9 +82,9 @@ pub(super) async fn find(
         ))
     };
     // A client is not displaced while it waits for the gateway.
-    incoming.permit.set_undecided(false);
+    incoming.permit.set_stranger(false);
     let found = timeout(WAIT_MAX, attempts).await;
-    incoming.permit.set_undecided(true);
+    incoming.permit.set_stranger(true);
     found.unwrap_or(Err(Obstacle::NotYet(reason.unwrap_or_else(|| "no cluster manager answers".into()))))
 }
 

@@ -12,7 +12,6 @@ mod wire;
 pub(super) use metrics::Metrics;
 
 use super::Shell;
-use super::admission::Permit;
 use super::front_end::{Ended, LEAVE_MAX};
 use super::socket::ClientSocket;
 use crate::access::{AccessFile, Rules};
@@ -21,6 +20,7 @@ use crate::iscsi::{Redirects, Target};
 use bytes::BytesMut;
 use login::LoggedIn;
 use quoin_api::v1;
+use quoin_service::admission::Permit;
 use quoin_types::collections::HashMap;
 use quoin_types::{IscsiUsage, VolumeId};
 use served::Served;
@@ -175,7 +175,7 @@ pub(super) async fn serve(
             discovery::run(&incoming, &applicant, session, &mut input).await?;
         }
         Some(LoggedIn { applicant, session, admitted: Some(admitted), tsih }) => {
-            incoming.permit.set_undecided(false);
+            incoming.permit.set_stranger(false);
             connection::run(&incoming, applicant, admitted, (tsih, session), &mut input).await?;
         }
         None => {}

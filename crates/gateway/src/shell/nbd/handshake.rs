@@ -2,7 +2,6 @@
 
 use super::{Chosen, HANDSHAKE_READ_BYTES};
 use crate::shell::Shell;
-use crate::shell::admission::Permit;
 use crate::shell::front_end::Ended;
 use crate::shell::socket::ClientSocket;
 use crate::shell::volumes::{self, AttachmentInfo, Refusal, RefusalKind};
@@ -11,6 +10,7 @@ use quoin_nbd::{
     BlockSizes, ExportError, ExportErrorKind, ExportInfo, ExportSnapshot, ExportSummary, Handshake, Limits,
     OpenKind, PAYLOAD_BYTES_MAX, Step, TlsPolicy,
 };
+use quoin_service::admission::Permit;
 use quoin_transport::Outbox;
 use quoin_types::BLOCK_BYTES;
 use std::rc::Rc;
@@ -47,18 +47,18 @@ pub(super) async fn run(
             // A client is not displaced while it waits for the gateway. After that it may be, unless transmission
             // begins.
             Step::ListExports => {
-                permit.set_undecided(false);
+                permit.set_stranger(false);
                 let volumes = volumes::list(shell).await;
-                permit.set_undecided(true);
+                permit.set_stranger(true);
                 let list =
                     volumes.map(|all| all.into_iter().map(|(_, name)| summary(name)).collect::<Vec<_>>());
                 handshake.answer_list(list.as_deref().map_err(ExportError::from));
             }
             Step::MetaContexts { export, with_snapshots } => {
                 let (volume, _) = exported_volume(&export);
-                permit.set_undecided(false);
+                permit.set_stranger(false);
                 let snapshots = volumes::snapshots(shell, volume, with_snapshots).await;
-                permit.set_undecided(true);
+                permit.set_stranger(true);
                 let snapshots = snapshots.map(|all| {
                     all.into_iter().map(|(name, id)| ExportSnapshot { name, key: id.0 }).collect::<Vec<_>>()
                 });
@@ -66,7 +66,7 @@ pub(super) async fn run(
             }
             Step::OpenExport { name, kind } => {
                 let (volume, _) = exported_volume(&name);
-                permit.set_undecided(false);
+                permit.set_stranger(false);
                 let answer = if kind == OpenKind::Info {
                     volumes::look(shell, volume)
                         .await
@@ -79,10 +79,10 @@ pub(super) async fn run(
                     })
                 };
                 handshake.answer_open(answer.map_err(|refusal| ExportError::from(&refusal)));
-                permit.set_undecided(true);
+                permit.set_stranger(true);
             }
             Step::Transmission { export, negotiated } => {
-                permit.set_undecided(false);
+                permit.set_stranger(false);
                 return Ok(attached.map(|volume| Chosen { volume, export, negotiated }));
             }
             Step::Close(_) => return Ok(None),

@@ -4,7 +4,6 @@ mod handshake;
 mod transmission;
 
 use super::Shell;
-use super::admission::Permit;
 use super::clients::Identity;
 use super::front_end::{Caller, Client, Ended, FrontEnd, LEAVE_MAX, Pace, Tag};
 use super::socket::{ClientSocket, TlsStartError};
@@ -14,6 +13,7 @@ use crate::nbd::{ReplyTo, Sink};
 use bytes::{Bytes, BytesMut};
 use quoin_nbd::{ConnectionName, ExportInfo, Limits, Negotiated, ProtocolError, ReplyEncoder, Transmission};
 use quoin_replication::writer::Failure;
+use quoin_service::admission::Permit;
 use quoin_transport::{Outbox, Queue};
 use quoin_types::Moment;
 use slab::Slab;
