@@ -2,6 +2,7 @@
 
 use crate::live::{NodeReport, Presence};
 use crate::view::View;
+use quoin_api::v1::ReplicaLimit;
 use quoin_cluster::{Mode, Node, Placement};
 
 /// How many nodes are named.
@@ -17,9 +18,17 @@ pub(crate) fn why(view: &View<'_>, node: &Node, placement: &Placement) -> Option
         (Mode::Draining, _) => "drained",
         _ if view.live.refusal_of(node).is_some() => "refused",
         (_, Presence::Unreachable) => "unreachable",
-        (_, Presence::Unknown | Presence::Online) => return None,
+        (_, Presence::Unknown | Presence::Online) => return near_limit(view, node, 1),
     };
     Some(format!("is {state}"))
+}
+
+/// A node's limit on replicas, if it cannot hold so many more.
+pub(crate) fn near_limit(view: &View<'_>, node: &Node, more: u64) -> Option<String> {
+    let ReplicaLimit { max, cause } = view.live.node_report(node)?.replica_limit.as_ref()?;
+    let has = view.state.replica_count_on(node.id) as u64;
+    (has + more > u64::from(*max))
+        .then(|| format!("has {has} of the {max} copies that it can hold with {cause}"))
 }
 
 /// Like [`why`], for a copy that is only moved, which needs more room.

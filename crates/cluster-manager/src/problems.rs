@@ -58,6 +58,7 @@ pub(crate) fn find(view: &View<'_>, managers: &[v1::Manager], scope: Scope) -> P
     found.extend(worst(nodes(view), "storage nodes", scope));
     found.extend(disks::slow(view));
     found.extend(disks::filling(view));
+    found.extend(disks::at_limit(view));
     found.extend(managers.iter().filter_map(manager));
     found.extend(worst(gateways(view), "gateways", scope));
     let strangers = view.live.refused_strangers(view.state, view.now).into_iter();

@@ -158,6 +158,7 @@ impl View<'_> {
             machine: node.machine().to_owned(),
             filesystem_full: report.is_some_and(|report| report.filesystem_full),
             disk_is_slow: report.is_some_and(|report| report.disk_is_slow),
+            replica_limit: report.and_then(|report| report.replica_limit.clone()),
             labels: node.labels.clone(),
             mode: mode_to_message(node.mode).into(),
             maintenance_ms: self.maintenance(node).map_or(0, millis),

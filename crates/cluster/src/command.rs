@@ -35,6 +35,8 @@ pub struct Candidate {
     pub node: NodeId,
     /// Its free space.
     pub free_bytes: u64,
+    /// How many replicas it can hold in all; `None` if that is unknown, and before format 6.
+    pub replicas_max: Option<u32>,
 }
 
 /// A segment as the proposer saw it. The command is refused if the configuration has changed since.

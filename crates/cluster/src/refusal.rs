@@ -100,6 +100,9 @@ pub enum Refusal {
         /// Nodes that can take one.
         candidates: usize,
     },
+    /// There are enough nodes, but they are at their limits on the number of replicas.
+    #[error("the storage nodes cannot hold so many copies")]
+    TooManyCopies,
     /// The volumes would be larger than their quota.
     #[error("{}would exceed their quota of {limit} bytes, of which {used} are used", quota_of(prefix))]
     OverQuota {
@@ -322,7 +325,7 @@ impl Refusal {
             Refusal::AttachedMeanwhile(_) | Refusal::ChangedMeanwhile(_) | Refusal::OtherManagers => {
                 RefusalKind::Stale
             }
-            Refusal::TooManyPublished(..) => RefusalKind::Exhausted,
+            Refusal::TooManyPublished(..) | Refusal::TooManyCopies => RefusalKind::Exhausted,
             _ => RefusalKind::Precondition,
         }
     }
@@ -366,6 +369,11 @@ impl Refusal {
             }
             Refusal::TooFewOtherNodes { .. } => {
                 "start more storage nodes, or bring back those that are unreachable or cordoned"
+            }
+            Refusal::TooManyCopies => {
+                "each segment (16 GiB by default) has its own copies, even while it is empty; ask for less, delete \
+                 volumes, add storage nodes, or raise the limit (`LimitNOFILE` or `ulimit -Hn`, `vm.max_map_count`, \
+                 memory) and restart the nodes"
             }
             Refusal::OverQuota { .. } => "delete volumes, or raise the quota with `quoin quota set`",
             Refusal::Overcommitted { .. } => {

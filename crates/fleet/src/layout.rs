@@ -120,6 +120,7 @@ impl Layout {
         let candidate = |node: &NodeId| Candidate {
             node: *node,
             free_bytes: self.capacity_bytes - self.used_bytes(state, *node),
+            replicas_max: None,
         };
         Command::CreateVolume {
             name: format!("volume-{number}"),

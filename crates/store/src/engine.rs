@@ -110,6 +110,8 @@ pub struct Engine {
     pub(crate) read_epoch: Arc<()>,
     pub(crate) landing: Arc<Landing>,
 
+    /// See [`Engine::limit_replicas`].
+    pub(crate) replicas_max: usize,
     /// The first failure of a write or sync. Nothing is accepted after it.
     pub(crate) poisoned: Option<String>,
     pub(crate) statistics: Statistics,
@@ -180,6 +182,12 @@ impl Engine {
         let mut ids: Vec<ReplicaId> = self.replicas.keys().copied().collect();
         ids.sort_unstable();
         ids.into_iter().filter_map(|id| Some((id, self.replica(id)?)))
+    }
+
+    /// Creating a replica fails with [`Error::NoSpace`] while there are so many. Dropped ones count until their maps are
+    /// removed.
+    pub fn limit_replicas(&mut self, replicas_max: usize) {
+        self.replicas_max = replicas_max;
     }
 
     /// One replica.

@@ -187,6 +187,7 @@ impl Engine {
             quarantine: VecDeque::new(),
             read_epoch: Arc::new(()),
             landing: Arc::default(),
+            replicas_max: usize::MAX,
             poisoned: None,
             statistics: Statistics::default(),
             identity,

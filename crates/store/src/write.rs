@@ -68,10 +68,20 @@ impl Engine {
         if self.replicas.contains_key(&id) {
             return Err(Error::ReplicaExists(id));
         }
+        if self.replicas.len() >= self.replicas_max {
+            return Err(Error::NoSpace);
+        }
         let body = Body::Create { segment_bytes, base, meta };
         self.check_record(body.own_bytes())?;
-        let map =
-            self.with_blocks(|engine| ExtentMap::create(&*engine.dir, engine.salt, id, segment_bytes))?;
+        let map = match self
+            .with_blocks(|engine| ExtentMap::create(&*engine.dir, engine.salt, id, segment_bytes))
+        {
+            // The disk is well, and nothing has changed yet.
+            Err(Error::Io { source, .. }) if quoin_disk::is_lack_of_resources(&source) => {
+                return Err(Error::NoSpace);
+            }
+            created => created?,
+        };
         self.names_changed = true;
         self.growth.map_parts += u64::from(map.extents().div_ceil(map::CHUNK_ENTRIES));
         self.replicas.insert(id, Replica::new(id, segment_bytes, base, map));

@@ -7,7 +7,6 @@ use crate::state::Monitor;
 use crate::{Error, Options, Session, State, lock};
 use parking_lot::Mutex;
 use quoin_types::in_use::InUse;
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::collections::BTreeMap;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
@@ -46,9 +45,6 @@ struct Daemon {
 /// Its lock or its socket cannot be made, or the devices cannot be listed.
 pub async fn run(stop: CancellationToken, ready: impl FnOnce()) -> Result<(), Error> {
     let Some(_lock) = stop.run_until_cancelled(succeed()).await.transpose()? else { return Ok(()) };
-    // A device takes about 15 descriptors. If the limit cannot be raised, it still does for a few dozen.
-    let limit = getrlimit(Resource::Nofile);
-    let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
     let daemon = Arc::new(Daemon { stop, ..Daemon::default() });
     let inherited: JoinSet<_> = attached()?.into_iter().map(|one| daemon.clone().inherit(one)).collect();
     inherited.join_all().await;

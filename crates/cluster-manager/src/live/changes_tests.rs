@@ -38,7 +38,7 @@ impl Leader {
             let node = RegisterNode { cluster_id, name, disk, start_count: 1, ..RegisterNode::default() };
             leader.apply(&Command::RegisterNode(node));
         }
-        let node = |number| Candidate { node: NodeId(number), free_bytes: 1 << 40 };
+        let node = |number| Candidate { node: NodeId(number), free_bytes: 1 << 40, replicas_max: None };
         leader.apply(&Command::CreateVolume {
             name: "v".to_owned(),
             size_bytes: 2 * 65536,
@@ -411,7 +411,7 @@ fn a_gateway_is_the_steward_of_a_few_volumes_at_once() {
     leader.hear("gw", 1, 101, None);
     for number in 0..6 {
         let name = format!("w{number}");
-        let node = |number| Candidate { node: NodeId(number), free_bytes: 1 << 40 };
+        let node = |number| Candidate { node: NodeId(number), free_bytes: 1 << 40, replicas_max: None };
         leader.apply(&Command::CreateVolume {
             name: name.clone(),
             size_bytes: 4096,

@@ -96,7 +96,7 @@ fn attach(state: &mut State, name: &str, instance: InstanceId) {
         replicas: 1,
         min_replicas: None,
         durability: Durability::Flush,
-        candidates: vec![Candidate { node: NodeId(1), free_bytes: 1 << 40 }],
+        candidates: vec![Candidate { node: NodeId(1), free_bytes: 1 << 40, replicas_max: None }],
         placement: Default::default(),
         guarded: false,
         labels: Default::default(),

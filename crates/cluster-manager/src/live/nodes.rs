@@ -4,7 +4,8 @@
 //! that. They are kept by start, so that nothing is concluded from an earlier start of a node.
 
 use super::{Live, Presence};
-use quoin_cluster::{Candidate, Cause, Command, HealthChange, Mode, Node, State};
+use quoin_api::v1::ReplicaLimit;
+use quoin_cluster::{Candidate, Cause, Command, Format, HealthChange, Mode, Node, State};
 use quoin_types::{DiskId, InstanceId, Moment};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -32,6 +33,8 @@ pub(crate) struct NodeReport {
     pub(crate) filesystem_full: bool,
     /// The disk cannot keep up with what is written to it.
     pub(crate) disk_is_slow: bool,
+    /// How many replicas it can hold; `None` if it is too old to say.
+    pub(crate) replica_limit: Option<ReplicaLimit>,
     /// This is the last heartbeat: the node is stopping.
     pub(crate) leaving: bool,
     /// Silent gateway processes that hold no lease on this node.
@@ -224,7 +227,10 @@ impl Live {
                 (Presence::Online, Some(report)) => {
                     let free_bytes =
                         if report.is_full() || report.filesystem_full { 0 } else { report.room_bytes() };
-                    candidates.online.push(Candidate { node: node.id, free_bytes });
+                    // Candidates go into the log, and older managers would place copies without the limit.
+                    let limit = report.replica_limit.as_ref().filter(|_| state.has_format(Format::V6));
+                    let replicas_max = limit.map(|limit| limit.max);
+                    candidates.online.push(Candidate { node: node.id, free_bytes, replicas_max });
                 }
                 (Presence::Online | Presence::Unknown, _) => candidates.unknown += 1,
                 (Presence::Unreachable, _) => {}

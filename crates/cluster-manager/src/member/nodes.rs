@@ -93,7 +93,11 @@ fn name_conflict(asked: &v1::RegisterNodeRequest, cx: &mut Context<'_>) -> Resul
 fn registered(asked: &v1::RegisterNodeRequest, id: NodeId, cx: &mut Context<'_>) -> Result<Step, Refused> {
     let Some(this) = cx.state.cluster_id() else { return Ok(Step::TryAgain) };
     cx.live.node_accepted(&asked.name);
-    let report = NodeReport { capacity_bytes: asked.capacity_bytes, ..NodeReport::default() };
+    let report = NodeReport {
+        capacity_bytes: asked.capacity_bytes,
+        replica_limit: asked.replica_limit.clone(),
+        ..NodeReport::default()
+    };
     hear(id, disk_id(&asked.disk)?, asked.start_count, report, cx);
     Ok(Step::Answer(reply(this, id)))
 }
@@ -154,6 +158,7 @@ pub(super) fn heartbeat(
             damaged_extents: asked.damaged_extents,
             filesystem_full: asked.filesystem_full,
             disk_is_slow: asked.disk_is_slow,
+            replica_limit: asked.replica_limit.clone(),
             leaving: asked.leaving,
             without_lease: asked.without_lease.iter().filter_map(|id| InstanceId::from_slice(id)).collect(),
         };

@@ -1,7 +1,7 @@
 //! What is wrong with the disks of storage nodes.
 
 use super::{Problem, Rank};
-use crate::excluded::first_few;
+use crate::excluded::{first_few, near_limit};
 use crate::live::NodeReport;
 use crate::view::View;
 use quoin_api::v1;
@@ -65,6 +65,18 @@ pub(super) fn filling(view: &View<'_>) -> impl Iterator<Item = Problem> {
         let text = format!("{what}: {}; add storage nodes, or delete what is not needed", first_few(&named));
         (!named.is_empty()).then_some((Rank::Notable, text))
     })
+}
+
+/// One line about all nodes that cannot hold another copy, however much space they have.
+pub(super) fn at_limit(view: &View<'_>) -> Option<Problem> {
+    let nodes = view.state.nodes().values();
+    let named: Vec<String> =
+        nodes.filter_map(|node| Some(format!("{} {}", node.name, near_limit(view, node, 1)?))).collect();
+    let text = format!(
+        "storage nodes take no more copies: {}; raise that limit and restart them, add storage nodes, or delete volumes",
+        first_few(&named)
+    );
+    (!named.is_empty()).then_some((Rank::Notable, text))
 }
 
 /// How full a disk is, if that is worth mentioning. A full one is a problem of its own.

@@ -38,7 +38,8 @@ fn places_elsewhere(state: &State, node: &Node) -> Result<BTreeMap<SegmentId, (N
     let volumes: BTreeSet<VolumeId> = state.replicas_on(node.id).map(|(volume, ..)| volume.id).collect();
     let unwritten = volumes.iter().flat_map(|volume| retire::unwritten_on(state, *volume, node.disk));
     // The state does not know how much space is free, so the size of each disk stands in.
-    let candidate = |node: &Node| Candidate { node: node.id, free_bytes: node.capacity_bytes };
+    let candidate =
+        |node: &Node| Candidate { node: node.id, free_bytes: node.capacity_bytes, replicas_max: None };
     let candidates: Vec<Candidate> = state.nodes.values().map(candidate).collect();
     let mut loads = placement::loads(state, &candidates, &Placement::default());
     let mut places = BTreeMap::new();

@@ -199,7 +199,11 @@ fn plan(
     }
     let available = loads.len();
     let place = if machine::may_use(state) { placement::place } else { placement::place_in_format_4 };
-    place(loads, replicas as usize, sizes).ok_or(Refusal::TooFewNodes { replicas, candidates: available })
+    place(loads, replicas as usize, sizes).ok_or(if available >= replicas as usize {
+        Refusal::TooManyCopies
+    } else {
+        Refusal::TooFewNodes { replicas, candidates: available }
+    })
 }
 
 /// Gives ids to planned replicas. The plan names only nodes that exist.

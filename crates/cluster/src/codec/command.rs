@@ -374,13 +374,21 @@ fn change_from_message(m: &v1::NodeHealthChange) -> Result<HealthChange, CodecEr
 fn candidates_to_message(candidates: &[Candidate]) -> Vec<v1::PlacementCandidate> {
     candidates
         .iter()
-        .map(|candidate| v1::PlacementCandidate { node: candidate.node.0, free_bytes: candidate.free_bytes })
+        .map(|candidate| v1::PlacementCandidate {
+            node: candidate.node.0,
+            free_bytes: candidate.free_bytes,
+            replicas_max: candidate.replicas_max,
+        })
         .collect()
 }
 
 fn candidates_from_message(candidates: &[v1::PlacementCandidate]) -> Vec<Candidate> {
     candidates
         .iter()
-        .map(|candidate| Candidate { node: NodeId(candidate.node), free_bytes: candidate.free_bytes })
+        .map(|candidate| Candidate {
+            node: NodeId(candidate.node),
+            free_bytes: candidate.free_bytes,
+            replicas_max: candidate.replicas_max,
+        })
         .collect()
 }

@@ -1,20 +1,23 @@
 //! How large one more volume can be.
 
 use super::placement::NodeLoad;
+use quoin_types::limits::SEGMENT_BYTES_DEFAULT;
 use std::collections::BTreeMap;
 
 /// The most bytes of which this many copies fit on different machines, or on different nodes if there are too few
 /// machines.
 pub fn largest_volume(loads: &[NodeLoad], replicas: usize) -> u64 {
+    let room =
+        |load: &NodeLoad| load.free_bytes.min(load.replicas_left.saturating_mul(SEGMENT_BYTES_DEFAULT));
     let mut machines: BTreeMap<_, u64> = BTreeMap::new();
     for load in loads {
         let free = machines.entry((&load.machine, load.machine.is_empty().then_some(load.node))).or_default();
-        *free = free.saturating_add(load.free_bytes);
+        *free = free.saturating_add(room(load));
     }
     if machines.len() >= replicas {
         shared_out(machines.into_values().collect(), replicas)
     } else {
-        shared_out(loads.iter().map(|load| load.free_bytes).collect(), replicas)
+        shared_out(loads.iter().map(room).collect(), replicas)
     }
 }
 

@@ -112,10 +112,10 @@ pub fn plan_spread(
             let mut apart = nodes.clone();
             apart.retain(|load| !load.is_full && !beside.is_on(&load.machine));
             if let Ok(placed) = place(&mut apart, &beside, 1, volume) {
-                nodes
-                    .iter_mut()
-                    .filter(|load| placed.contains(&load.node))
-                    .for_each(|load| load.replicas += 1);
+                for load in nodes.iter_mut().filter(|load| placed.contains(&load.node)) {
+                    load.replicas += 1;
+                    load.replicas_left -= 1;
+                }
                 change.add.extend(placed);
                 change.remove = leaving_all;
             }
@@ -159,9 +159,10 @@ fn place(
         placement::place_beside(nodes, beside, replicas, volume.segment_bytes.min(volume.size_bytes), |_| {
             true
         });
-    placed.ok_or(Refusal::TooFewOtherNodes {
-        replicas: u32::try_from(replicas).unwrap_or(u32::MAX),
-        candidates,
+    placed.ok_or(if candidates >= replicas {
+        Refusal::TooManyCopies
+    } else {
+        Refusal::TooFewOtherNodes { replicas: u32::try_from(replicas).unwrap_or(u32::MAX), candidates }
     })
 }
 

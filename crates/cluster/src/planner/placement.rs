@@ -1,10 +1,10 @@
 //! Places new segments, and further replicas of existing ones.
 //!
-//! Replicas are placed one by one. The best node has no replica of this segment yet. Of several, these count, in this
-//! order: any free space; the fewest of the segment's replicas on the machine, then in the zone; the most free space;
-//! the fewest replicas in all; the lowest id. Nodes whose free space differs by less than a sixteenth of the greatest
-//! count as equal; otherwise the emptiest node would get every new volume until something is written to it. Planned
-//! replicas count as used space for the segments planned after them.
+//! Replicas are placed one by one. A node must be able to hold another replica, and have none of this segment yet. Of
+//! several, these count, in this order: any free space; the fewest of the segment's replicas on the machine, then in
+//! the zone; the most free space; the fewest replicas in all; the lowest id. Nodes whose free space differs by less
+//! than a sixteenth of the greatest count as equal; otherwise the emptiest node would get every new volume until
+//! something is written to it. Planned replicas count as used space for the segments planned after them.
 //!
 //! Larger clusters have two more rules. Ties are shuffled, so that a node shares its segments with many others, which
 //! all help to rebuild it. And neighbouring segments are placed together, so that a volume does not depend on every node.
@@ -31,10 +31,12 @@ pub struct NodeLoad {
     pub machine: String,
     /// Its free space.
     pub free_bytes: u64,
-    /// Whether it has no free space.
+    /// Whether it has no free space, or could hold no further replica when the plan began.
     pub is_full: bool,
     /// How many replicas it has.
     pub replicas: u64,
+    /// How many more it can hold.
+    pub replicas_left: u64,
     /// Of equal nodes, the one with the lowest number here is chosen, and then the one with the lowest id.
     pub lot: u64,
 }
@@ -56,7 +58,7 @@ const STRETCH_MAX: usize = 16;
 const FREE_STEPS: u128 = 16;
 
 /// Places `replicas` copies of each segment, which is given as the bytes that it will use at most. Returns the nodes of
-/// each segment in the order they were chosen, or `None` if there are fewer nodes than replicas.
+/// each segment in the order they were chosen, or `None` if too few nodes can hold them.
 pub fn place(nodes: Vec<NodeLoad>, replicas: usize, segments: &[u64]) -> Option<Vec<Vec<NodeId>>> {
     // A stretch must be small compared with the disks, or they would fill unevenly.
     let free_max = nodes.iter().map(|load| load.free_bytes).max().unwrap_or(0);
@@ -87,8 +89,20 @@ fn place_stretches(
 ) -> Option<Vec<Vec<NodeId>>> {
     let mut placed = Vec::with_capacity(segments.len());
     for sizes in segments.chunks(stretch) {
-        let chosen = place_beside(&mut nodes, &Beside::default(), replicas, sizes.iter().sum(), |_| true)?;
-        placed.extend(std::iter::repeat_n(chosen, sizes.len()));
+        let more = sizes.len() as u64 - 1;
+        let holds_all = |load: &NodeLoad| load.replicas_left > more;
+        match place_beside(&mut nodes, &Beside::default(), replicas, sizes.iter().sum(), holds_all) {
+            Some(chosen) => {
+                let loads = nodes.iter_mut().filter(|load| chosen.contains(&load.node));
+                loads.for_each(|load| load.replicas_left -= more);
+                placed.extend(std::iter::repeat_n(chosen, sizes.len()));
+            }
+            None => {
+                for bytes in sizes {
+                    placed.push(place_beside(&mut nodes, &Beside::default(), replicas, *bytes, |_| true)?);
+                }
+            }
+        }
     }
     Some(placed)
 }
@@ -104,13 +118,16 @@ pub fn loads(state: &State, candidates: &[Candidate], wanted: &Placement) -> Vec
             |node: &&Node| node.health.is_online() && node.mode == Mode::Open && wanted.allows(node);
         if let Some(node) = known.filter(is_usable) {
             let replicas = state.replica_count_on(node.id) as u64;
+            let replicas_left =
+                candidate.replicas_max.map_or(u64::MAX, |max| u64::from(max).saturating_sub(replicas));
             loads.push(NodeLoad {
                 node: candidate.node,
                 zone: node.zone.clone(),
                 machine: node.machine().to_owned(),
                 free_bytes: candidate.free_bytes,
-                is_full: candidate.free_bytes == 0,
+                is_full: candidate.free_bytes == 0 || replicas_left == 0,
                 replicas,
+                replicas_left,
                 lot: NodeLoad::draw(node.id, replicas, candidates.len()),
             });
         }
@@ -188,13 +205,18 @@ pub fn place_beside(
             (apart, steps_below(load.free_bytes, free_max), load.replicas, load.lot, load.node)
         };
         let is_free = |index: &usize| {
-            !chosen.contains(index) && !beside.nodes.contains(&nodes[*index].node) && allows(&nodes[*index])
+            let load = &nodes[*index];
+            load.replicas_left > 0
+                && !chosen.contains(index)
+                && !beside.nodes.contains(&load.node)
+                && allows(load)
         };
         chosen.push((0..nodes.len()).filter(is_free).min_by_key(|index| rank(*index))?);
     }
     for index in &chosen {
         nodes[*index].free_bytes = nodes[*index].free_bytes.saturating_sub(bytes);
         nodes[*index].replicas += 1;
+        nodes[*index].replicas_left -= 1;
         if nodes[*index].lot != 0 {
             nodes[*index].lot = Random::new(nodes[*index].lot).next();
         }

@@ -4,6 +4,7 @@ mod changes;
 mod events;
 mod health;
 mod invariants;
+mod limits;
 mod machines;
 mod placement;
 mod plans;

@@ -59,6 +59,7 @@ fn node(id: &str, words: &[&str]) -> NodeLoad {
         free_bytes: number(words, "free") << 30,
         is_full: number(words, "free") == 0,
         replicas: number(words, "replicas"),
+        replicas_left: u64::MAX,
         lot: 0,
     }
 }

@@ -27,6 +27,7 @@ fn answer(question: &str) -> String {
                 let candidate = |node: &NodeId| Candidate {
                     node: *node,
                     free_bytes: (1 << 40) / 100 * (100 - used.get(node).unwrap_or(&0)),
+                    replicas_max: None,
                 };
                 let (candidates, failed) =
                     (state.nodes().keys().map(candidate).collect::<Vec<_>>(), BTreeMap::new());

@@ -177,7 +177,7 @@ fn without_room_on_another_machine_nothing_is_rebuilt() {
     }
     let mut state = cluster("abcd", 1, &[1, 2, 3]);
     lose(&mut state, &[3]);
-    let full = [Candidate { node: NodeId(4), free_bytes: (1 << 40) / 25 }];
+    let full = [Candidate { node: NodeId(4), free_bytes: (1 << 40) / 25, replicas_max: None }];
     assert_eq!(plan_after(&state, 10, &full).outlook[&NodeId(3)], Outlook::NoRoom);
     // Another node of a machine that has a copy is no place either.
     let beside = RegisterNode { machine: "machine-1".to_owned(), ..node(4, 4, 2) };
@@ -398,7 +398,10 @@ fn a_new_node_gets_copies_until_it_is_about_as_full_as_the_others() {
     let copies_on = |state: &State, node: u64| state.needed_on(NodeId(node)).count() as u64;
     let free = |state: &State, nodes: &[u64]| -> Vec<Candidate> {
         let free = |node: &u64| (1 << 40) / 100 * (100 - copies_on(state, *node));
-        nodes.iter().map(|node| Candidate { node: NodeId(*node), free_bytes: free(node) }).collect()
+        nodes
+            .iter()
+            .map(|node| Candidate { node: NodeId(*node), free_bytes: free(node), replicas_max: None })
+            .collect()
     };
     let of_three = free(&state, &[1, 2, 3]);
     assert!(!is_uneven(&state, &of_three, false) && is_uneven(&state, &free(&state, &[1, 2, 3, 4]), false));

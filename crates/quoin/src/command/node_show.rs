@@ -74,6 +74,13 @@ pub(crate) async fn get(client: &Client, name: &str) -> Result<Node, Failure> {
     }
 }
 
+fn replicas(node: &Node) -> String {
+    match &node.replica_limit {
+        Some(limit) => format!("{} of at most {} with {}", node.replicas, limit.max, limit.cause),
+        None => node.replicas.to_string(),
+    }
+}
+
 fn damage(extents: u64) -> String {
     match extents {
         0 => "none".to_owned(),
@@ -95,6 +102,7 @@ fn render(client: &Client, node: &Node, volumes: &[Volume]) -> String {
         ("admin address", node.admin_address.clone()),
         ("disk", hex::encode(&node.disk)),
         ("used", format!("{} of {}", Size(node.used_bytes), Size(node.capacity_bytes))),
+        ("replicas", replicas(node)),
         ("damage", damage(node.damaged_extents)),
         ("starts", node.start_count.to_string()),
         ("version", node.version.clone()),

@@ -151,6 +151,7 @@ impl Agent {
             machine: self.registration.machine.clone(),
             reserve_bytes: space.reserve_bytes,
             filesystem_full: space.filesystem_full,
+            replica_limit: self.registration.replica_limit.clone(),
             disk_is_slow: self.disk_is_slow(node),
             without_lease: node.without_lease(silent, clock::now()),
             ..NodeHeartbeatRequest::default()

@@ -1,7 +1,9 @@
 //! The data port: sessions of gateways and peers.
 
 use super::{Link, Shell};
+use quoin_service::admission::{Admission, Limits, Permit};
 use quoin_service::busy_poll::Load;
+use quoin_service::listener::{Listener, admitted};
 use quoin_transport::{Inbox, Outbox, ReadError, SocketFile, Stream};
 use quoin_types::SessionId;
 use quoin_wire::{Hello, Message};
@@ -10,13 +12,10 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::{TcpListener, UnixListener};
-use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 /// How long a new connection may take to identify itself.
 const HELLO_MAX: Duration = Duration::from_secs(5);
-/// The most connections at once.
-const CONNECTIONS_MAX: usize = 4096;
 /// Nothing more is read from a session that has this many bytes of answers to fetch.
 const UNSENT_BYTES_MAX: usize = 64 << 20;
 
@@ -27,63 +26,51 @@ pub(super) struct Listeners {
     pub(super) local: Option<(SocketFile, UnixListener)>,
 }
 
-impl Listeners {
-    async fn accept(&self) -> io::Result<Stream> {
-        match &self.local {
-            None => self.tcp.accept().await.map(|(stream, _)| stream.into()),
-            Some((_, local)) => tokio::select! {
-                accepted = self.tcp.accept() => accepted.map(|(stream, _)| stream.into()),
-                accepted = local.accept() => accepted.map(|(stream, _)| stream.into()),
-            },
-        }
-    }
-}
-
 /// Accepts connections until the node stops.
 pub(super) async fn accept(shell: Rc<Shell>, listeners: Listeners) {
-    let connections = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    let admission = Admission::new(Limits::of(shell.budget.connections_max));
+    let tcp = Listener::new(listeners.tcp, admission.clone());
     loop {
-        let accepted = tokio::select! {
-            accepted = listeners.accept() => accepted,
+        let (stream, permit) = tokio::select! {
+            (stream, permit) = tcp.accept() => (Stream::from(stream), permit),
+            accepted = accept_locally(listeners.local.as_ref(), &admission) => accepted,
             () = shell.stopping.cancelled() => return,
         };
-        match accepted {
-            Ok(stream) => {
-                let peer = stream.peer();
-                let Ok(permit) = connections.clone().try_acquire_owned() else {
-                    tracing::warn!(%peer, "refusing a connection, because there are too many");
-                    continue;
-                };
-                let shell = shell.clone();
-                tokio::task::spawn_local(async move {
-                    if let Err(error) = serve(&shell, stream).await {
-                        tracing::debug!(%peer, %error, "a connection has ended");
-                    }
-                    drop(permit);
-                });
+        let shell = shell.clone();
+        tokio::task::spawn_local(async move {
+            let peer = stream.peer();
+            if let Err(error) = serve(&shell, stream, &permit).await {
+                tracing::debug!(%peer, %error, "a connection has ended");
             }
-            Err(error) => {
-                // Perhaps there are no free descriptors. Connections wait until there are some again.
-                tracing::warn!(%error, "cannot accept a connection");
-                tokio::time::sleep(Duration::from_millis(50)).await;
-            }
-        }
+        });
     }
 }
 
-async fn serve(shell: &Shell, mut stream: Stream) -> Result<(), ReadError> {
+async fn accept_locally(
+    local: Option<&(SocketFile, UnixListener)>,
+    admission: &Arc<Admission>,
+) -> (Stream, Permit) {
+    let Some((_, listener)) = local else { return std::future::pending().await };
+    let (stream, permit) = admitted(admission, || async { Ok(listener.accept().await?.0) }).await;
+    (stream.into(), permit)
+}
+
+async fn serve(shell: &Shell, mut stream: Stream, permit: &Permit) -> Result<(), ReadError> {
     let greet = async {
         shell.routes.welcome(&mut stream).await?;
         let mut inbox = Inbox::new(&stream);
-        let hello = inbox.receive(&stream).await?;
+        let hello = inbox.receive_first(&stream).await?;
         Ok::<_, ReadError>((hello, inbox))
     };
-    let (hello, mut inbox) = tokio::time::timeout(HELLO_MAX, greet)
-        .await
-        .map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
+    let (hello, mut inbox) = tokio::select! {
+        biased;
+        () = permit.displaced() => return Err(io::Error::other("a newer connection needed room").into()),
+        greeted = tokio::time::timeout(HELLO_MAX, greet) => greeted.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??,
+    };
     let stream = Rc::new(stream);
     let Message::Hello(hello) = hello else { return Err(refuse("the first message is not a hello")) };
     check(shell, &hello)?;
+    permit.set_stranger(false);
     // Only connections that have identified themselves get memory for large data.
     inbox.land_in(shell.routes.memory.landing().clone());
     let link = Link { outbox: Outbox::new(stream.clone()), closed: CancellationToken::new() };

@@ -2,7 +2,7 @@
 
 use crate::node::Node;
 use prometheus_client::metrics::counter::Counter;
-use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use prometheus_client::registry::Registry;
 use quoin_service::admin::Ready;
 use quoin_service::busy_poll::BusyPoll;
@@ -67,10 +67,15 @@ pub(super) struct Metrics {
 }
 
 impl Metrics {
-    pub(super) fn new(busy_poll: &BusyPoll, loans: &Loans) -> Self {
+    pub(super) fn new(busy_poll: &BusyPoll, loans: &Loans, replicas_max: u32) -> Self {
         let mut registry = Registry::with_prefix("quoin_storage_node");
         busy_poll.register(&mut registry);
         loans.register(&mut registry);
+        registry.register(
+            "replicas_max",
+            "How many replicas the node can hold",
+            ConstGauge::new(i64::from(replicas_max)),
+        );
         let counters = COUNTERS
             .iter()
             .map(|(name, help, _)| {

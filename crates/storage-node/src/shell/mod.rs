@@ -2,6 +2,7 @@
 
 mod agent;
 mod brief_syncs;
+mod budget;
 mod cataloguer;
 mod connection;
 mod io_threads;
@@ -14,6 +15,7 @@ use crate::config::Config;
 use crate::node::{Fatal, Node, Output, PullId};
 use agent::Reports;
 use brief_syncs::BriefSyncs;
+use budget::{Budget, Resources};
 use connection::Listeners;
 use io_threads::{Done, IoThreads};
 use quoin_os::clock;
@@ -84,7 +86,8 @@ struct Link {
 struct Shell {
     node: RefCell<Option<Node>>,
     sessions: RefCell<HashMap<SessionId, Link>>,
-    peers: RefCell<HashMap<PullId, Link>>,
+    peers: RefCell<HashMap<PullId, peer::Peer>>,
+    budget: Budget,
     threads: IoThreads,
     brief_syncs: BriefSyncs,
     /// The routes to peers. Their memory also takes the large data that arrives on any connection or that the store
@@ -119,7 +122,8 @@ async fn run_local(config: Config, shutdown: CancellationToken) -> Result<(), Ru
     let local = listen_locally(&config, &address);
     let busy_poll = BusyPoll::new(config.busy_poll);
     let loans = Loans::default();
-    let metrics = metrics::Metrics::new(&busy_poll, &loans);
+    let budget = Budget::new(Resources::of_this_process(), config.journal_files);
+    let metrics = metrics::Metrics::new(&busy_poll, &loans, budget.replicas.max);
     let stopping = CancellationToken::new();
     let admin = tokio::task::spawn_local(quoin_service::admin::serve(
         config.admin_listen,
@@ -128,7 +132,7 @@ async fn run_local(config: Config, shutdown: CancellationToken) -> Result<(), Ru
         stopping.clone(),
     ));
     let started = tokio::select! {
-        started = start::start(&config, &address) => started?,
+        started = start::start(&config, &address, &budget) => started?,
         () = shutdown.cancelled() => return Ok(()),
         failed = admin => return Err(admin_failed(failed)),
     };
@@ -144,6 +148,7 @@ async fn run_local(config: Config, shutdown: CancellationToken) -> Result<(), Ru
         node: RefCell::new(Some(started.node)),
         sessions: RefCell::default(),
         peers: RefCell::default(),
+        budget,
         threads,
         brief_syncs: BriefSyncs::new(),
         routes,
@@ -327,15 +332,18 @@ impl Shell {
                 Output::Read(job) => self.threads.read(job),
                 Output::Scrub(job) => self.threads.scrub(job),
                 Output::SendPeer(id, message) => {
-                    if let Some(link) = self.peers.borrow().get(&id) {
-                        link.outbox.push(&message);
+                    if let Some(outbox) = self.peers.borrow().get(&id).and_then(|peer| peer.outbox.as_ref()) {
+                        outbox.push(&message);
                         dirty_peers.insert(id);
                     }
                 }
-                Output::ConnectPeer(id, source) => self.threads.connect_peer(id, source),
+                Output::ConnectPeer(id, source) => {
+                    self.peers.borrow_mut().insert(id, peer::Peer::default());
+                    self.threads.connect_peer(id, source);
+                }
                 Output::ClosePeer(id) => {
-                    if let Some(link) = self.peers.borrow_mut().remove(&id) {
-                        link.closed.cancel();
+                    if let Some(peer) = self.peers.borrow_mut().remove(&id) {
+                        peer.closed.cancel();
                     }
                 }
                 Output::Created(id) => self.reports.created(id),
@@ -346,7 +354,7 @@ impl Shell {
             sessions[&id].outbox.flush();
         }
         let peers = self.peers.borrow();
-        dirty_peers.iter().filter_map(|id| peers.get(id)).for_each(|link| link.outbox.flush());
+        dirty_peers.iter().filter_map(|id| peers.get(id)?.outbox.as_ref()).for_each(Outbox::flush);
         own_sync
     }
 

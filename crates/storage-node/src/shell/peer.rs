@@ -1,12 +1,13 @@
 //! Connections to the peers of pulls.
 
-use super::{Link, Shell};
+use super::Shell;
 use crate::node::PullId;
 use quoin_transport::{Inbox, Outbox, ReadError, Stream};
 use quoin_wire::{Hello, Message, Source, Speaker};
 use std::io;
 use std::rc::Rc;
 use std::time::Duration;
+use tokio::sync::Semaphore;
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio_util::sync::CancellationToken;
 
@@ -15,14 +16,32 @@ const CONNECT_MAX: Duration = Duration::from_secs(2);
 /// How long a peer may be silent while it owes an answer.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 
-/// Makes the connections that pulls ask for.
+/// The peer of a pull, from when the node asks for a connection.
+#[derive(Default)]
+pub(super) struct Peer {
+    /// `None` until it is connected.
+    pub(super) outbox: Option<Outbox>,
+    pub(super) closed: CancellationToken,
+}
+
+/// Makes the connections that pulls ask for. After an absence every replica may want one, so they take turns.
 pub(super) async fn connect_all(shell: Rc<Shell>, mut wanted: UnboundedReceiver<(PullId, Source)>) {
+    let turns = Rc::new(Semaphore::new(shell.budget.pulls_max));
     while let Some((id, source)) = wanted.recv().await {
-        let shell = shell.clone();
+        let Some(closed) = shell.peers.borrow().get(&id).map(|peer| peer.closed.clone()) else { continue };
+        let (shell, turns) = (shell.clone(), turns.clone());
         tokio::task::spawn_local(async move {
-            let closed = CancellationToken::new();
-            if let Err(error) = pull(&shell, id, &source, &closed).await {
-                tracing::debug!(peer = %source.address, %error, "a pull's connection has ended");
+            let in_turn = async {
+                let _turn = turns.acquire().await;
+                pull(&shell, id, &source).await
+            };
+            tokio::select! {
+                biased;
+                () = closed.cancelled() => {}
+                () = shell.stopping.cancelled() => {}
+                ended = in_turn => if let Err(error) = ended {
+                    tracing::debug!(peer = %source.address, %error, "a pull's connection has ended");
+                }
             }
             shell.peers.borrow_mut().remove(&id);
             shell.event(|node, _| {
@@ -33,18 +52,14 @@ pub(super) async fn connect_all(shell: Rc<Shell>, mut wanted: UnboundedReceiver<
     }
 }
 
-async fn pull(
-    shell: &Shell,
-    id: PullId,
-    source: &Source,
-    closed: &CancellationToken,
-) -> Result<(), ReadError> {
+async fn pull(shell: &Shell, id: PullId, source: &Source) -> Result<(), ReadError> {
     let timed_out = |_| io::Error::from(io::ErrorKind::TimedOut);
     let connect = shell.routes.connect(&source.address, async |stream| greet(shell, source, stream).await);
     let (stream, mut inbox) = tokio::time::timeout(CONNECT_MAX, connect).await.map_err(timed_out)??;
     let outbox = Outbox::new(stream.clone());
-    let link = Link { outbox: outbox.clone(), closed: closed.clone() };
-    shell.peers.borrow_mut().insert(id, link);
+    if let Some(peer) = shell.peers.borrow_mut().get_mut(&id) {
+        peer.outbox = Some(outbox.clone());
+    }
     shell.event(|node, now| node.on_peer_connected(id, now));
     let receive = async {
         loop {
@@ -71,8 +86,6 @@ async fn pull(
     tokio::select! {
         result = receive => result,
         result = outbox.run() => result.map_err(ReadError::from),
-        () = closed.cancelled() => Ok(()),
-        () = shell.stopping.cancelled() => Ok(()),
     }
 }
 

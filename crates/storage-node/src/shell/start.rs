@@ -1,6 +1,7 @@
 //! Opens the disk and joins the cluster.
 
 use super::RunError;
+use super::budget::Budget;
 use super::cataloguer::Cataloguer;
 use crate::config::Config;
 use crate::node::{Node, NodeIdentity};
@@ -28,16 +29,17 @@ pub(super) struct Started {
 /// Opens the disk, or formats an empty one, and registers with the cluster managers. Rule C2: nothing is served before
 /// they have accepted the start count, and nothing on the disk changes before they have allowed the start. So the count
 /// of a refused disk does not rise.
-pub(super) async fn start(config: &Config, address: &str) -> Result<Started, RunError> {
+pub(super) async fn start(config: &Config, address: &str, budget: &Budget) -> Result<Started, RunError> {
     let managers = Managers::new(&config.managers)?;
     let boot = clock::boot_id().map_err(RunError::io("cannot read the kernel's boot id"))?;
     std::fs::create_dir_all(&config.data_dir)
         .map_err(RunError::io(format!("cannot create {}", config.data_dir.display())))?;
     let dir = OsDir::open(&config.data_dir)
         .map_err(RunError::io(format!("cannot open {}", config.data_dir.display())))?;
-    let dir: Arc<dyn quoin_disk::Dir> = Arc::new(dir);
+    let dir: Arc<dyn quoin_disk::Dir> = Arc::new(dir.with_map_files_max(budget.map_files_max));
     let instance = InstanceId(random_id()?);
     let mut registration = registration(config, address, instance)?;
+    registration.replica_limit = Some(budget.replicas.clone());
     let unopened = match Engine::look_at(dir.clone(), None) {
         Err(quoin_store::Error::NotFormatted) => {
             format(config, &managers, &registration, dir.as_ref()).await?;
@@ -57,8 +59,9 @@ pub(super) async fn start(config: &Config, address: &str) -> Result<Started, Run
         Some(bytes) => unopened.with_capacity(bytes),
         None => unopened,
     };
-    let (engine, opened) =
+    let (mut engine, opened) =
         unopened.open(boot, options, StartMark::from(instance)).map_err(disk_error(config))?;
+    engine.limit_replicas(budget.replicas_created_max());
     check_capacity(config, &engine, &opened);
     registration.capacity_bytes = engine.identity().capacity_bytes;
     tracing::info!(
@@ -66,6 +69,8 @@ pub(super) async fn start(config: &Config, address: &str) -> Result<Started, Run
         power_was_lost = opened.power_was_lost,
         crashed = opened.crashed,
         replayed = opened.replayed_records,
+        replicas_max = budget.replicas.max,
+        limited_by = budget.replicas.cause,
         "the disk is open"
     );
     registration.asks = false;

@@ -75,7 +75,10 @@ pub(crate) fn settle(state: &mut State) {
 }
 
 pub(crate) fn candidates(nodes: impl IntoIterator<Item = u64>) -> Vec<Candidate> {
-    nodes.into_iter().map(|node| Candidate { node: NodeId(node), free_bytes: 1 << 40 }).collect()
+    nodes
+        .into_iter()
+        .map(|node| Candidate { node: NodeId(node), free_bytes: 1 << 40, replicas_max: None })
+        .collect()
 }
 
 fn name() -> impl Strategy<Value = String> {

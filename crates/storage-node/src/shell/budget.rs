@@ -1,0 +1,97 @@
+//! Divides the process's open files, memory maps and memory between connections and replicas, so that neither can use
+//! up what the other needs.
+
+use quoin_api::v1::ReplicaLimit;
+use quoin_os::resources;
+use quoin_service::admin;
+
+/// The most accepted connections: one for each gateway, and one for each replica that a peer pulls from this node.
+const CONNECTIONS_MAX: usize = 8192;
+/// The most connections to peers. Further pulls wait for their turn.
+const PULLS_MAX: usize = 256;
+/// A connection within the machine has a socket and two pipes.
+const FILES_PER_PULL: usize = 3;
+/// Descriptors for the disk's other files, for connections to the managers, and for the process itself.
+const FILES_RESERVED: usize = 96;
+/// The memory for a replica without snapshots, rounded up. It includes the kernel's records of its file and its map.
+const REPLICA_BYTES: usize = 16 << 10;
+
+/// What the process may have.
+#[derive(Clone, Copy)]
+pub(super) struct Resources {
+    open_files: usize,
+    memory_maps: usize,
+    memory_bytes: usize,
+}
+
+impl Resources {
+    pub(super) fn of_this_process() -> Self {
+        Self {
+            open_files: resources::open_files_max(),
+            memory_maps: resources::memory_maps_max(),
+            memory_bytes: resources::memory_bytes(),
+        }
+    }
+}
+
+/// The limits that follow from [`Resources`].
+pub(super) struct Budget {
+    pub(super) connections_max: usize,
+    pub(super) pulls_max: usize,
+    /// How many maps may keep their file open. Any others open it for each use.
+    pub(super) map_files_max: usize,
+    /// What the cluster managers are told.
+    pub(super) replicas: ReplicaLimit,
+}
+
+impl Budget {
+    pub(super) fn new(resources: Resources, journal_files: u32) -> Self {
+        let Resources { open_files, memory_maps, memory_bytes } = resources;
+        let connections_max = (open_files / 4).min(CONNECTIONS_MAX);
+        let pulls_max = (open_files / 64).clamp(1, PULLS_MAX);
+        let sockets = connections_max + pulls_max * FILES_PER_PULL + admin::connections_max(open_files);
+        // Each journal file is opened a second time for direct writes.
+        let map_files_max = open_files.saturating_sub(sockets + 2 * journal_files as usize + FILES_RESERVED);
+        let limits = [
+            (map_files_max, format!("a limit of {open_files} open files")),
+            (memory_maps / 4 * 3, format!("a limit of {memory_maps} memory maps")),
+            (memory_bytes / 2 / REPLICA_BYTES, format!("{} MiB of memory", memory_bytes >> 20)),
+        ];
+        let (max, cause) = limits.into_iter().min().unwrap_or_default();
+        let replicas = ReplicaLimit { max: u32::try_from(max).unwrap_or(u32::MAX), cause };
+        Self { connections_max, pulls_max, map_files_max, replicas }
+    }
+
+    /// How many replicas the node creates, whatever it is told. This is a little more than the managers give it, so
+    /// that it can still make a copy anew beside a failed one.
+    pub(super) fn replicas_created_max(&self) -> usize {
+        let told = self.replicas.max as usize;
+        told + told.div_ceil(16)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn budget(open_files: usize, memory_maps: usize, memory_bytes: usize) -> Budget {
+        Budget::new(Resources { open_files, memory_maps, memory_bytes }, 4)
+    }
+
+    #[test]
+    fn the_scarcest_resource_limits_the_replicas() {
+        for (budget, max, cause) in [
+            (budget(1024, 65_530, 64 << 30), 552, "a limit of 1024 open files"),
+            (budget(65_536, 65_530, 64 << 30), 49_146, "a limit of 65530 memory maps"),
+            (budget(65_536, 65_530, 512 << 20), 16_384, "512 MiB of memory"),
+            (budget(100, 65_530, 64 << 30), 0, "a limit of 100 open files"),
+        ] {
+            assert_eq!(budget.replicas, ReplicaLimit { max, cause: cause.into() });
+        }
+    }
+
+    #[test]
+    fn the_shipped_unit_has_room_for_a_thousand_gateways_and_as_many_peers() {
+        assert!(budget(65_536, 65_530, 64 << 30).connections_max >= 4 * 2000);
+    }
+}
