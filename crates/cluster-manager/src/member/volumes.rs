@@ -165,10 +165,15 @@ pub(super) fn explained(refusal: Refusal, placement: &Placement, cx: &Context<'_
         refusal,
         Refusal::TooFewNodes { .. } | Refusal::TooFewOtherNodes { .. } | Refusal::NoOtherMachine(_)
     );
+    let is_beyond_limits = refusal == Refusal::TooManyCopies;
     let mut refused = Refused::from(refusal);
-    if lacks_nodes {
+    if lacks_nodes || is_beyond_limits {
         let view = cx.view();
-        refused.message += &excluded::listed(&view, placement, |node| excluded::why(&view, node, placement));
+        refused.message += &excluded::listed(&view, placement, |node| {
+            let near_limit =
+                || excluded::near_limit(&view, node, rules::SEGMENTS_MAX).filter(|_| is_beyond_limits);
+            excluded::why(&view, node, placement).or_else(near_limit)
+        });
         if !placement.on.is_empty() {
             refused.hint += "; `quoin node label` sets labels";
         }
