@@ -2,7 +2,7 @@
 
 use crate::workspace::{self, PROFILE, at};
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// The last release.
@@ -50,14 +50,17 @@ fn reuse_dependencies(source: &Path) -> Result<(), String> {
     let manifest = source.join("Cargo.toml");
     let today = workspace::read(&workspace::root().join("Cargo.toml"))?;
     workspace::write(&manifest, with_profiles(&workspace::read(&manifest)?, &today))?;
-    let (built, copy) = (workspace::target().join(PROFILE), source.join("target"));
-    if built.exists() {
-        workspace::empty_dir(&copy)?;
-        workspace::output(&mut workspace::when_idle(
-            Command::new("cp").arg("--archive").args([built, copy]),
-        ))?;
-    }
-    Ok(())
+    let (built, copy) = (workspace::target().join(PROFILE), source.join("target").join(PROFILE));
+    let Ok(entries) = fs::read_dir(built.join("deps")) else { return Ok(()) };
+    // Programs and our own libraries are most of the bytes, and of no use there.
+    let is_dependency = |name: &str| name.starts_with("lib") && !name.starts_with("libquoin");
+    let libraries = entries.flatten().filter(|entry| entry.file_name().to_str().is_some_and(is_dependency));
+    let copy_into = |dir: &Path, paths: Vec<PathBuf>| {
+        workspace::empty_dir(dir)?;
+        workspace::output(&mut workspace::when_idle(Command::new("cp").arg("--archive").args(paths).arg(dir)))
+    };
+    copy_into(&copy, vec![built.join(".fingerprint"), built.join("build")])?;
+    copy_into(&copy.join("deps"), libraries.map(|entry| entry.path()).collect()).map(drop)
 }
 
 /// A manifest with the profiles of another, which are its last part. Optimizing our own crates would only cost time.
