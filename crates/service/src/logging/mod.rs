@@ -3,13 +3,15 @@
 //! The text format is for people. JSON is for machines: one object per line, with `role` and `name` first, so that the
 //! lines of a whole cluster can be told apart.
 
+mod filter;
+
 use crate::output::Output;
+use filter::Filter;
 use std::fmt;
 use std::io::{self, IsTerminal};
 use std::str::FromStr;
 use std::sync::Arc;
 use tracing::{Event, Subscriber};
-use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::format::{Format, Json, JsonFields, Writer};
 use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
 use tracing_subscriber::registry::LookupSpan;
@@ -36,7 +38,7 @@ impl FromStr for LogFormat {
     type Err = LogFormatError;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        match text {
+        match text.to_ascii_lowercase().as_str() {
             "text" => Ok(LogFormat::Text),
             "json" => Ok(LogFormat::Json),
             _ => Err(LogFormatError),
@@ -65,7 +67,12 @@ pub enum LoggingError {
 /// # Errors
 /// [`LoggingError::Filter`].
 pub fn check_filter(filter: &str) -> Result<(), LoggingError> {
-    parse(filter).map(drop)
+    let read = Filter::new(filter);
+    read.parse(filter)?;
+    read.unknown_level.map_or(Ok(()), |word| {
+        let reason = format!("`{word}` is not one of the levels off, error, warn, info, debug and trace");
+        Err(LoggingError::Filter { filter: filter.to_owned(), reason })
+    })
 }
 
 /// Installs the process's logger, and a panic hook that logs panics in the same format and ends the process.
@@ -76,7 +83,9 @@ pub fn check_filter(filter: &str) -> Result<(), LoggingError> {
 /// The filter is malformed, or there is already a logger.
 pub fn init(role: &str, name: &str, format: LogFormat, filter: Option<&str>) -> Result<(), LoggingError> {
     let from_environment = std::env::var("RUST_LOG").ok().filter(|text| !text.is_empty());
-    let filter = parse(filter.or(from_environment.as_deref()).unwrap_or(FILTER_DEFAULT))?;
+    let given = filter.or(from_environment.as_deref()).unwrap_or(FILTER_DEFAULT);
+    let read = Filter::new(given);
+    let filter = read.parse(given)?;
     // Otherwise an unwritable line would be reported on the same stream, and failing to do that would panic.
     let builder = tracing_subscriber::fmt().with_env_filter(filter).log_internal_errors(false);
     let builder = builder.with_writer(Arc::new(Output::new(io::stderr())));
@@ -94,13 +103,11 @@ pub fn init(role: &str, name: &str, format: LogFormat, filter: Option<&str>) -> 
         LogFormat::Text => tracing::info!(role, name, version, pid, "starting"),
         LogFormat::Json => tracing::info!(version, pid, "starting"),
     }
+    // `RUST_LOG` may be meant for another program, so this is no reason not to start.
+    if let Some(word) = read.unknown_level {
+        tracing::warn!("`{word}` is not a log level, so the level is {FILTER_DEFAULT}");
+    }
     Ok(())
-}
-
-fn parse(filter: &str) -> Result<EnvFilter, LoggingError> {
-    EnvFilter::builder()
-        .parse(filter)
-        .map_err(|error| LoggingError::Filter { filter: filter.to_owned(), reason: error.to_string() })
 }
 
 fn log_panic(panic: &std::panic::PanicHookInfo<'_>) {
@@ -200,6 +207,8 @@ mod tests {
     #[test]
     fn filters_are_checked() {
         assert!(check_filter("info,quoin_store=debug").is_ok());
+        assert!(check_filter("warning").is_ok());
+        assert!(check_filter("wraning").unwrap_err().to_string().contains("not one of the levels"));
         let error = check_filter("quoin_store=loud").unwrap_err();
         assert!(error.to_string().contains("quoin_store=loud"), "{error}");
     }
