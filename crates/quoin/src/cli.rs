@@ -80,7 +80,7 @@ pub(crate) struct ClientArgs {
     /// The output format, also for errors
     #[arg(long, value_enum, default_value_t, global = true)]
     pub(crate) output: Output,
-    /// The cluster managers: HOST:PORT,HOST:PORT,… [default: those of the dev cluster in ./quoin-dev]
+    /// The cluster managers: HOST:PORT,HOST:PORT,… [default: those of the dev cluster in ./quoin-dev, or of the roles in /etc/quoin]
     #[arg(long, env = "QUOIN_MANAGER", value_name = "ADDR", global = true)]
     pub(crate) manager: Option<String>,
 }

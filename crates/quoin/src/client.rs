@@ -3,6 +3,7 @@
 use crate::cli::{ClientArgs, Output};
 use crate::dev::state::State;
 use crate::failure::Failure;
+use crate::installed;
 use crate::options::setting::{HostPort, List, Value};
 use crate::view::Report;
 use crate::view::paint::Paint;
@@ -24,7 +25,7 @@ pub(crate) struct Client {
 impl Client {
     /// Must be called within a tokio runtime.
     pub(crate) fn new(args: &ClientArgs) -> Result<Self, Failure> {
-        let managers = open(&addresses(args.manager.as_deref(), Path::new(DEV_DIR))?)?;
+        let managers = open(&addresses(args.manager.as_deref(), Path::new(DEV_DIR), &installed::dir())?)?;
         Ok(Self { managers, output: args.output, paint: Paint::for_stdout() })
     }
 
@@ -77,8 +78,13 @@ pub(crate) fn open(addresses: &[String]) -> Result<Managers, Failure> {
     Managers::new(addresses).map_err(|error| Failure::bad_usage(error.to_string()))
 }
 
-/// The managers' addresses: those given, or those of the dev cluster in `dev_dir`.
-fn addresses(given: Option<&str>, dev_dir: &Path) -> Result<Vec<String>, Failure> {
+/// The dev cluster in this directory. After `sudo -u`, the working directory is often one that cannot be searched.
+pub(crate) fn dev_cluster(dir: &Path) -> Result<Option<State>, Failure> {
+    if dir.is_dir() { State::load(dir) } else { Ok(None) }
+}
+
+/// The managers' addresses: those given, those of the dev cluster in `dev_dir`, or those of the roles in `config_dir`.
+fn addresses(given: Option<&str>, dev_dir: &Path, config_dir: &Path) -> Result<Vec<String>, Failure> {
     if let Some(text) = given {
         let List(addresses) = List::<HostPort>::read(text).map_err(|reason| {
             Failure::bad_usage(format!("`--manager` (or QUOIN_MANAGER) = \"{text}\": {reason}"))
@@ -86,11 +92,9 @@ fn addresses(given: Option<&str>, dev_dir: &Path) -> Result<Vec<String>, Failure
         })?;
         return Ok(addresses.into_iter().map(|address| address.0).collect());
     }
-    match State::load(dev_dir)? {
+    match dev_cluster(dev_dir)? {
         Some(state) => Ok(state.manager_addresses()),
-        None => Err(Failure::unavailable("no cluster manager is known").hint(
-            "give --manager HOST:PORT, or set QUOIN_MANAGER, or run this in the directory where `quoin dev` was started",
-        )),
+        None => installed::managers(config_dir),
     }
 }
 
@@ -102,10 +106,12 @@ mod tests {
     #[test]
     fn addresses_are_given_or_found() {
         let directory = tempfile::tempdir().unwrap();
-        let none = addresses(None, directory.path()).unwrap_err();
-        assert_eq!(none.kind, Kind::Unavailable);
-        assert_eq!(addresses(Some("a:1, b:2"), directory.path()).unwrap(), ["a:1", "b:2"]);
-        let bad = addresses(Some("a"), directory.path()).unwrap_err();
+        let addresses = |given| addresses(given, directory.path(), directory.path());
+        assert_eq!(addresses(None).unwrap_err().kind, Kind::Unavailable);
+        std::fs::write(directory.path().join("gateway.toml"), "managers = 'c:3'").unwrap();
+        assert_eq!(addresses(None).unwrap(), ["c:3"]);
+        assert_eq!(addresses(Some("a:1, b:2")).unwrap(), ["a:1", "b:2"]);
+        let bad = addresses(Some("a")).unwrap_err();
         assert_eq!(bad.kind, Kind::BadUsage);
         assert!(bad.message.contains("--manager"), "{}", bad.message);
     }

@@ -7,6 +7,9 @@ mod client;
 mod command;
 mod dev;
 mod failure;
+mod installed;
+#[cfg(test)]
+mod manual;
 mod options;
 #[cfg(test)]
 mod released;

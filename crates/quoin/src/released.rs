@@ -1,6 +1,7 @@
-//! Checks that the command line and the settings of the first release are still accepted.
+//! Checks that the command line and the settings of released versions are still accepted.
 
 use crate::cli::{Cli, Command};
+use crate::command::csi::CsiCommand;
 use crate::failure::Failure;
 use crate::options::Settings;
 use clap::{CommandFactory, FromArgMatches, Parser};
@@ -29,7 +30,7 @@ fn reads(words: &[&str], variable: &str) -> bool {
 }
 
 #[test]
-fn the_command_line_of_the_first_release_is_accepted() {
+fn the_command_line_of_released_versions_is_accepted() {
     let mut refused = Vec::new();
     for line in lines(COMMAND_LINE) {
         let program = line.iter().position(|word| *word == "quoin").expect("each line runs quoin");
@@ -61,6 +62,10 @@ fn usual(role: &str) -> &'static [(&'static str, &'static str)] {
             ("tls_key", "/k"),
             ("tls_client_ca", "/a"),
         ],
+        "attach-daemon" => &[],
+        "csi/controller" => &[("endpoint", "/s"), ("managers", "a:1")],
+        "csi/node" => &[("endpoint", "/s"), ("name", "n"), ("managers", "a:1")],
+        "csi/operator" => &[("managers", "a:1")],
         _ => panic!("there is no role {role}"),
     }
 }
@@ -69,16 +74,21 @@ fn usual(role: &str) -> &'static [(&'static str, &'static str)] {
 fn resolve(words: &[&str]) -> Result<(), Failure> {
     let matches = Cli::command().try_get_matches_from(words)?;
     let (_, of_role) = matches.subcommand().expect("a role is a subcommand");
+    let of_role = of_role.subcommand().map_or(of_role, |(_, of_part)| of_part);
     match Cli::from_arg_matches(&matches)?.command {
         Command::ClusterManager(args) => args.load(of_role)?.resolve().map(drop),
         Command::StorageNode(args) => args.load(of_role)?.resolve().map(drop),
         Command::Gateway(args) => args.load(of_role)?.resolve().map(drop),
+        Command::AttachDaemon(args) => args.role.load(of_role)?.resolve().map(drop),
+        Command::Csi(CsiCommand::Controller(args)) => args.load(of_role)?.resolve().map(drop),
+        Command::Csi(CsiCommand::Node(args)) => args.load(of_role)?.resolve().map(drop),
+        Command::Csi(CsiCommand::Operator(args)) => args.load(of_role)?.resolve().map(drop),
         other => panic!("this is not a role: {other:?}"),
     }
 }
 
 #[test]
-fn the_settings_of_the_first_release_are_accepted_as_key_flag_and_variable() {
+fn the_settings_of_released_versions_are_accepted_as_key_flag_and_variable() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("role.toml");
     let file = path.to_str().unwrap();
@@ -93,13 +103,18 @@ fn the_settings_of_the_first_release_are_accepted_as_key_flag_and_variable() {
             // A gateway has either shared keys or a certificate.
             settings.remove("tls_certificate");
         }
+        if key == "iscsi_advertise" {
+            settings.insert("listen", "iscsi://0.0.0.0");
+        }
+        let command: Vec<&str> =
+            ["quoin"].into_iter().chain(role.split('/')).chain(["--config", file]).collect();
         write(&settings);
-        let with_flag = resolve(&["quoin", role, "--config", file, flag, value]);
+        let with_flag = resolve(&[&command[..], &[flag, value]].concat());
         settings.insert(key, value);
         write(&settings);
-        let with_key = resolve(&["quoin", role, "--config", file]);
+        let with_key = resolve(&command);
         refused.extend([with_flag, with_key].into_iter().filter_map(Result::err).map(|error| error.message));
-        if !reads(&[role], variable) {
+        if !reads(&command, variable) {
             refused.push(format!("{variable} of {role}"));
         }
     }

@@ -3,9 +3,10 @@
 use crate::failure::Failure;
 use crate::options::Logging;
 use crate::options::gateway::check_access_file;
-use quoin_gateway::ListenAddress;
+use quoin_gateway::{ListenAddress, RunError};
 use quoin_os::scheduling::Urgency;
 use std::error::Error;
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use tokio::runtime::Builder;
 use tokio_util::sync::CancellationToken;
@@ -37,8 +38,36 @@ pub(crate) fn gateway(config: quoin_gateway::Config, logging: &Logging) -> Resul
         tracing::warn!("every iSCSI login is refused: there is no `iscsi_access_file`");
     }
     make_socket_dirs(&config.listen)?;
+    if !sockets.is_empty() {
+        warn_of_other_modes(&config);
+    }
     Urgency::Prompt.apply();
-    run(Builder::new_current_thread(), async |stop| quoin_gateway::run(config, sockets, stop).await)
+    let mut is_misconfigured = false;
+    let ran = run(Builder::new_current_thread(), async |stop| {
+        let ran = quoin_gateway::run(config, sockets, stop).await;
+        is_misconfigured = matches!(ran, Err(RunError::Uninvited(_)));
+        ran
+    });
+    // With this exit code, systemd does not try again.
+    ran.map_err(|failure| match is_misconfigured {
+        true => Failure::bad_usage(failure.message)
+            .hint("add it to `listen`, or take it out of quoin-gateway.socket with `systemctl edit`"),
+        false => failure,
+    })
+}
+
+/// Whoever has created a socket for the gateway has chosen its mode, too.
+fn warn_of_other_modes(config: &quoin_gateway::Config) {
+    for address in &config.listen {
+        if let ListenAddress::Unix(path) = address
+            && let Ok(mode) = path.metadata().map(|file| file.permissions().mode() & 0o777)
+            && mode != config.socket_mode
+        {
+            tracing::warn!(
+                "{address} has the mode {mode:04o}: `socket_mode` does not override the socket unit's `SocketMode`"
+            );
+        }
+    }
 }
 
 /// Runs the CSI controller plugin until SIGTERM.
@@ -86,7 +115,11 @@ fn start_logging(role: &str, name: &str, logging: &Logging) -> Result<(), Failur
     quoin_service::logging::init(role, name, logging.format, logging.filter.as_deref()).map_err(|error| {
         Failure::bad_usage(format!("option `log` (or RUST_LOG): {error}"))
             .hint("write for example info, or info,quoin_store=debug")
-    })
+    })?;
+    for warning in &logging.warnings {
+        tracing::warn!("{warning}");
+    }
+    Ok(())
 }
 
 /// Sets up logging and the data directory.

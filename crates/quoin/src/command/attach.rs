@@ -1,12 +1,13 @@
 //! `quoin attach`: attaches a volume as a disk of this machine, and runs the process that serves it.
 
 use crate::cli::Output;
-use crate::client::DEV_DIR;
+use crate::client::{DEV_DIR, dev_cluster};
 use crate::command::{attach_background, devices};
-use crate::dev::state::State;
 use crate::failure::Failure;
+use crate::installed;
 use crate::options::setting::{HostPort, Value};
 use crate::units::duration::Period;
+use crate::units::size::Size;
 use crate::view::{Report, attached};
 use clap::Args;
 use quoin_attach::device::{Device, Places};
@@ -42,7 +43,7 @@ pub(crate) struct AttachArgs {
 /// How a volume is attached; the same for `attach` and `mount`.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct HowArgs {
-    /// Where the gateway serves NBD, also as unix:///PATH [default: as in the dev cluster in ./quoin-dev, or 127.0.0.1:10809]
+    /// Where the gateway serves NBD, also as unix:///PATH [default: as in the dev cluster in ./quoin-dev or in /etc/quoin/gateway.toml, or 127.0.0.1:10809]
     #[arg(long, env = "QUOIN_GATEWAY", value_name = "HOST:PORT")]
     gateway: Option<String>,
     /// The disk to use, for example /dev/nbd0 [default: any that is free]
@@ -69,7 +70,10 @@ pub(crate) struct HowArgs {
 }
 
 fn block_bytes(text: &str) -> Result<u32, String> {
-    let number = text.parse().ok().filter(|number| [512, 1024, 2048, 4096].contains(number));
+    let number = text
+        .parse()
+        .ok()
+        .and_then(|Size(bytes)| [512, 1024, 2048, 4096].into_iter().find(|size| u64::from(*size) == bytes));
     number.ok_or_else(|| "the kernel supports block sizes of 512, 1024, 2048 and 4096 bytes".to_owned())
 }
 
@@ -86,7 +90,7 @@ impl HowArgs {
         }
         Ok(Options {
             volume: volume.to_owned(),
-            gateway: gateway(self.gateway.as_deref(), Path::new(DEV_DIR))?,
+            gateway: gateway(self.gateway.as_deref(), Path::new(DEV_DIR), &installed::dir())?,
             device: self.device,
             connections: self.connections,
             read_only: self.read_only,
@@ -130,8 +134,8 @@ impl Value for GatewayAddress {
     }
 }
 
-/// The gateway's address: as given, that of the dev cluster in `dev_dir`, or the default.
-fn gateway(given: Option<&str>, dev_dir: &Path) -> Result<String, Failure> {
+/// The gateway's address: as given, that of the dev cluster in `dev_dir`, that in `config_dir`, or the default.
+fn gateway(given: Option<&str>, dev_dir: &Path, config_dir: &Path) -> Result<String, Failure> {
     if let Some(text) = given {
         let read = GatewayAddress::read(text).map_err(|reason| {
             Failure::bad_usage(format!("`--gateway` (or QUOIN_GATEWAY) = \"{text}\": {reason}"))
@@ -139,9 +143,12 @@ fn gateway(given: Option<&str>, dev_dir: &Path) -> Result<String, Failure> {
         })?;
         return Ok(read.0);
     }
-    let dev = State::load(dev_dir)?;
+    let dev = dev_cluster(dev_dir)?;
     let address = dev.as_ref().and_then(|state| state.uri().strip_prefix("nbd://")?.split('/').next());
-    Ok(address.unwrap_or(GATEWAY_DEFAULT).to_owned())
+    Ok(address
+        .map(str::to_owned)
+        .or_else(|| installed::gateway(config_dir))
+        .unwrap_or_else(|| GATEWAY_DEFAULT.to_owned()))
 }
 
 pub(crate) async fn run(args: AttachArgs) -> Result<(), Failure> {
@@ -269,9 +276,9 @@ mod tests {
     #[test]
     fn the_gateway_is_given_or_the_default() {
         let directory = tempfile::tempdir().unwrap();
-        assert_eq!(gateway(None, directory.path()).unwrap(), GATEWAY_DEFAULT);
-        assert_eq!(gateway(Some("[::1]:1"), directory.path()).unwrap(), "[::1]:1");
-        let bad = gateway(Some("host"), directory.path()).unwrap_err();
+        assert_eq!(gateway(None, directory.path(), directory.path()).unwrap(), GATEWAY_DEFAULT);
+        assert_eq!(gateway(Some("[::1]:1"), directory.path(), directory.path()).unwrap(), "[::1]:1");
+        let bad = gateway(Some("host"), directory.path(), directory.path()).unwrap_err();
         assert_eq!(bad.kind, Kind::BadUsage);
         assert!(bad.message.contains("--gateway"), "{}", bad.message);
     }

@@ -17,7 +17,7 @@ pub(crate) struct AttachDaemonArgs {
     #[arg(long)]
     check: bool,
     #[command(flatten)]
-    role: RoleArgs<AttachDaemonOptions>,
+    pub(crate) role: RoleArgs<AttachDaemonOptions>,
 }
 
 pub(crate) fn run(args: AttachDaemonArgs, matches: &ArgMatches) -> Result<(), Failure> {

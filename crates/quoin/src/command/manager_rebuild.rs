@@ -138,7 +138,12 @@ fn check_losses(args: &RebuildArgs, missing: &[String], volumes: &[Finding]) -> 
 fn write(args: &RebuildArgs, state: State) -> Result<(), Failure> {
     let (path, ids) = (&args.data_dir, [random()?, random()?]);
     let directory = fs::create_dir_all(path).and_then(|()| OsDir::open(path));
-    let directory = directory.map_err(|error| Failure::io(format!("open {}", path.display()), &error))?;
+    let directory = directory.map_err(|error| {
+        let path = path.display();
+        Failure::io(format!("open {path}"), &error).hint(format!(
+            "create it as root for the manager's user: `install -d -m 700 -o quoin -g quoin {path}`"
+        ))
+    })?;
     Survivor::with_state(&directory, state)
         .and_then(|first| first.recover(args.id, ids, quoin_os::clock::unix_ms()))
         .map_err(|error| refusal(path, &error))

@@ -154,6 +154,7 @@ fn run_role<O: Options + Args>(
     let (config, logging) = settings.resolve()?;
     if only_check {
         O::Merged::check(&config)?;
+        logging.warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
         return view::print(&settings.to_string()).map(drop);
     }
     run(config, &logging)

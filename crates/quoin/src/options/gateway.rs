@@ -110,7 +110,8 @@ impl Settings for GatewaySettings {
             busy_poll: busy_poll(&self.busy_poll)?,
             heartbeat_interval: heartbeat(&self.heartbeat_interval)?,
         };
-        Ok((config, Logging::of(&self.log, &self.log_format)?))
+        let warnings = self.without_effect(&config);
+        Ok((config, Logging::of(&self.log, &self.log_format)?.with_warnings(warnings)))
     }
 
     fn check(config: &Config) -> Result<(), Failure> {
@@ -125,6 +126,23 @@ pub(crate) fn check_access_file(path: Option<&Path>) -> Result<(), Failure> {
 }
 
 impl GatewaySettings {
+    /// Warnings about settings that look like protection, but give none.
+    fn without_effect(&self, config: &Config) -> [Option<String>; 5] {
+        let (is_plain, plain) = (config.tls.is_none(), "`tls` is off, so nothing is encrypted");
+        let has_keys = matches!(&config.tls, Some(Tls { credentials: TlsCredentials::Keys(_), .. }));
+        let keys = "with `tls_psk_file`, clients need no certificates";
+        [
+            self.tls_certificate.warning_if(is_plain, plain),
+            self.tls_psk_file.warning_if(is_plain, plain),
+            self.tls_client_ca.warning_if(has_keys, keys),
+            self.tls_client_certificates.warning_if(has_keys, keys),
+            self.iscsi_access_file.warning_if(
+                config.iscsi.advertise.is_empty(),
+                "`listen` has no iscsi:// address, and the rules do not apply to NBD",
+            ),
+        ]
+    }
+
     fn iscsi(&self) -> Result<Iscsi, Failure> {
         let portal = |address| if let ListenAddress::Iscsi(portal) = address { Some(portal) } else { None };
         let portals: Vec<SocketAddr> = self.listen.get()?.0.into_iter().filter_map(portal).collect();

@@ -7,13 +7,14 @@
 pub(crate) mod attach_daemon;
 pub(crate) mod csi_controller;
 pub(crate) mod csi_node;
+pub(crate) mod file;
 pub(crate) mod gateway;
 pub(crate) mod manager;
 pub(crate) mod operator;
 pub(crate) mod setting;
 pub(crate) mod storage_node;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 
 use crate::failure::Failure;
 use crate::units::duration::Period;
@@ -22,7 +23,7 @@ use clap::parser::ValueSource;
 use serde::de::DeserializeOwned;
 use setting::{LogFilter, Setting, Source, Text};
 use std::fmt::Display;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 /// Declares a role's options: a struct for clap and serde (`$raw`), and one with all layers merged (`$merged`).
@@ -120,7 +121,7 @@ impl<O: Options + clap::Args> RoleArgs<O> {
     /// Reads the file, if there is one, and merges the options. `matches` are those of the role's subcommand.
     pub(crate) fn load(self, matches: &ArgMatches) -> Result<O::Merged, Failure> {
         let file = match self.config {
-            Some(path) => Some((read(&path)?, path)),
+            Some(path) => Some((file::read(&path)?, path)),
             None => None,
         };
         Ok(self.options.merge(matches, file))
@@ -132,6 +133,8 @@ impl<O: Options + clap::Args> RoleArgs<O> {
 pub(crate) struct Logging {
     pub(crate) filter: Option<String>,
     pub(crate) format: quoin_service::logging::LogFormat,
+    /// What to say first: settings that are valid, but hardly do what their author wants.
+    pub(crate) warnings: Vec<String>,
 }
 
 impl Logging {
@@ -139,7 +142,15 @@ impl Logging {
         filter: &Setting<LogFilter>,
         format: &Setting<quoin_service::logging::LogFormat>,
     ) -> Result<Self, Failure> {
-        Ok(Self { filter: filter.optional()?.map(|filter| filter.0), format: format.get()? })
+        Ok(Self {
+            filter: filter.optional()?.map(|filter| filter.0),
+            format: format.get()?,
+            warnings: Vec::new(),
+        })
+    }
+
+    fn with_warnings(self, warnings: impl IntoIterator<Item = Option<String>>) -> Self {
+        Self { warnings: warnings.into_iter().flatten().collect(), ..self }
     }
 }
 
@@ -147,34 +158,6 @@ impl Logging {
 fn busy_poll(setting: &Setting<Period>) -> Result<Duration, Failure> {
     let is_good = |period: &Period| period.0 <= Duration::from_millis(10);
     Ok(setting.get_if(is_good, "at most 10ms, or 0s to turn it off")?.0)
-}
-
-fn read<O: Options>(path: &Path) -> Result<O, Failure> {
-    let bytes = std::fs::read(path).map_err(|error| {
-        Failure::bad_usage(format!("option `config`: cannot read {}: {error}", path.display()))
-            .hint("deploy/config has an example for each role")
-    })?;
-    let text = utf8(&bytes).map_err(|reason| {
-        Failure::bad_usage(format!("the file {} is not UTF-8: {reason}", path.display()))
-            .hint("save it as UTF-8: most editors offer a choice of encodings when they save a file")
-    })?;
-    toml::from_str(text).map_err(|error| {
-        Failure::bad_usage(format!("cannot understand the file {}: {error}", path.display()))
-            .hint("`quoin <role> --help` lists the options; in a file, write them with `_` instead of `-`")
-    })
-}
-
-/// The text of a file, without the byte order mark that some editors write; or why it is not UTF-8.
-fn utf8(bytes: &[u8]) -> Result<&str, String> {
-    let bytes = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes);
-    // Without a mark, simple text in UTF-16 looks like UTF-8 with zeros in between.
-    if bytes.starts_with(b"\xff\xfe") || bytes.starts_with(b"\xfe\xff") || bytes.contains(&0) {
-        return Err("it looks like UTF-16".to_owned());
-    }
-    str::from_utf8(bytes).map_err(|error| {
-        let line = 1 + bytes[..error.valid_up_to()].iter().filter(|byte| **byte == b'\n').count();
-        format!("line {line} has a character in another encoding")
-    })
 }
 
 /// What clap found for an option, and whether it came from the command line or the environment.

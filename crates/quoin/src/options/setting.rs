@@ -2,7 +2,9 @@
 
 use crate::failure::Failure;
 use crate::units::duration::Period;
+use crate::units::rate::Rate;
 use crate::units::size::Size;
+use crate::units::whole_number;
 use quoin_gateway::{ClientCertificates, ListenAddress};
 use quoin_service::logging::LogFormat;
 use rustix::net::sockopt::set_tcp_congestion;
@@ -11,7 +13,7 @@ use serde::de::{self, Deserializer, SeqAccess, Visitor};
 use std::convert::Infallible;
 use std::fmt::{self, Display};
 use std::marker::PhantomData;
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::net::{Ipv4Addr, SocketAddr, SocketAddrV6, TcpListener};
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
@@ -136,6 +138,12 @@ impl<T> Setting<T> {
             None => Failure::bad_usage(format!("option `{}`: {reason}", self.key)),
         }
     }
+
+    /// A warning about the value if `applies`, unless it is the default or there is none.
+    pub(crate) fn warning_if(&self, applies: bool, reason: &str) -> Option<String> {
+        let is_chosen = self.given.as_ref().is_some_and(|(_, source)| *source != Source::Default);
+        (applies && is_chosen).then(|| self.refusal(reason).message)
+    }
 }
 
 impl<T: Value> Setting<T> {
@@ -178,28 +186,65 @@ macro_rules! values {
             const HINT: &'static str = $hint;
 
             fn read(text: &str) -> Result<Self, String> {
-                text.parse().map_err(|error: <$kind as FromStr>::Err| error.to_string())
+                text.trim().parse().map_err(|error: <$kind as FromStr>::Err| error.to_string())
             }
         }
     )*};
 }
 
 values! {
-    u64: "write a whole number, for example 3",
-    u32: "write a whole number, for example 3",
-    bool: "write true or false",
     Size: "write for example 4GiB, 512MiB or 4096",
+    Rate: "write for example 200MiB/s or 1Gbit/s",
     Period: "write for example 500ms or 2s",
     SocketAddr: "write an IP address and a port, for example 127.0.0.1:7400 or [::]:7400",
     LogFormat: "write text or json",
     ListenAddress: "write for example tcp://127.0.0.1:10809, unix:///run/quoin/nbd.sock or iscsi://127.0.0.1:3260",
 }
 
-impl Value for PathBuf {
-    const HINT: &'static str = "write a path";
+impl Value for u64 {
+    const HINT: &'static str = "write a whole number, for example 3";
 
     fn read(text: &str) -> Result<Self, String> {
-        if text.is_empty() { Err("the path is empty".to_owned()) } else { Ok(Path::new(text).to_owned()) }
+        whole_number(text).map_err(|error| error.to_string())
+    }
+}
+
+impl Value for u32 {
+    const HINT: &'static str = u64::HINT;
+
+    fn read(text: &str) -> Result<Self, String> {
+        Self::try_from(u64::read(text)?).map_err(|_| format!("it is more than {}", Self::MAX))
+    }
+}
+
+impl Value for bool {
+    const HINT: &'static str = "write true or false";
+
+    fn read(text: &str) -> Result<Self, String> {
+        match word(text).as_str() {
+            "true" | "yes" | "on" | "1" => Ok(true),
+            "false" | "no" | "off" | "0" => Ok(false),
+            _ => Err("it is neither true nor false".to_owned()),
+        }
+    }
+}
+
+/// A word that is chosen from a few, in which case does not matter.
+fn word(text: &str) -> String {
+    text.trim().to_ascii_lowercase()
+}
+
+impl Value for PathBuf {
+    const HINT: &'static str = "write a full path";
+
+    fn read(text: &str) -> Result<Self, String> {
+        let path = Path::new(text);
+        match text.chars().next() {
+            None => Err("the path is empty".to_owned()),
+            // Data may already be in a directory of that very name.
+            Some(sign @ ('~' | '$')) if !path.exists() => Err(format!("only a shell expands `{sign}`")),
+            Some(_) => Ok(path.to_owned()),
+        }
     }
 }
 
@@ -211,8 +256,13 @@ impl Value for FileMode {
     const HINT: &'static str = "write three octal digits, for example 0660";
 
     fn read(text: &str) -> Result<Self, String> {
-        match u32::from_str_radix(text, 8) {
-            Ok(mode) if mode <= 0o777 && !text.starts_with('+') => Ok(Self(mode)),
+        let digits = text.trim().trim_start_matches("0o");
+        match u32::from_str_radix(digits, 8) {
+            // This is what most modes look like that a template has turned into decimal numbers, such as 432 for 0660.
+            Ok(mode) if mode & 0o202 == 0o002 => {
+                Err("this lets everybody write, except the owner".to_owned())
+            }
+            Ok(mode) if mode <= 0o777 && !digits.starts_with('+') => Ok(Self(mode)),
             _ => Err("this is not a file mode".to_owned()),
         }
     }
@@ -230,10 +280,11 @@ impl Value for TlsMode {
     const HINT: &'static str = "write off, available or required";
 
     fn read(text: &str) -> Result<Self, String> {
-        match text {
-            "off" => Ok(Self::Off),
-            "available" => Ok(Self::Available),
+        match word(text).as_str() {
+            "off" | "false" | "no" => Ok(Self::Off),
+            "available" | "optional" => Ok(Self::Available),
             "required" => Ok(Self::Required),
+            "on" | "true" | "yes" => Err("this does not say whether clients may or must use TLS".to_owned()),
             _ => Err("this is not a TLS mode".to_owned()),
         }
     }
@@ -247,8 +298,8 @@ impl Value for ClientCertificatesMode {
     const HINT: &'static str = "write off, optional or required";
 
     fn read(text: &str) -> Result<Self, String> {
-        match text {
-            "off" => Ok(Self(ClientCertificates::Off)),
+        match word(text).as_str() {
+            "off" | "false" | "no" => Ok(Self(ClientCertificates::Off)),
             "optional" => Ok(Self(ClientCertificates::Optional)),
             "required" => Ok(Self(ClientCertificates::Required)),
             _ => Err("there is no such mode".to_owned()),
@@ -325,8 +376,9 @@ impl Value for HostPort {
     const HINT: &'static str = "write a host and a port, for example manager-1.example.net:7400";
 
     fn read(text: &str) -> Result<Self, String> {
+        let text = text.trim();
         let (host, port) = text.rsplit_once(':').ok_or("it has no port")?;
-        let is_v6 = host.starts_with('[') && host.ends_with(']');
+        let is_v6 = format!("{host}:0").parse::<SocketAddrV6>().is_ok();
         let is_host = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '.' | '_');
         if host.is_empty() || !(is_v6 || host.chars().all(is_host)) {
             return Err(format!("`{host}` is not a valid host"));
@@ -383,7 +435,7 @@ mod tests {
         for text in ["a:1", "manager-1.example.net:7400", "10.0.0.1:65535", "[::1]:7400"] {
             assert_eq!(HostPort::read(text), Ok(HostPort(text.to_owned())));
         }
-        for text in ["", "a", ":1", "a:0", "a:65536", "http://a:1", "::1:80", "a b:1"] {
+        for text in ["", "a", ":1", "a:0", "a:65536", "http://a:1", "::1:80", "a b:1", "[a]:1", "[::1]"] {
             assert!(HostPort::read(text).is_err(), "{text}");
         }
     }
@@ -399,8 +451,9 @@ mod tests {
     #[test]
     fn modes_are_octal() {
         assert_eq!(FileMode::read("0660"), Ok(FileMode(0o660)));
+        assert_eq!(FileMode::read("0o660"), Ok(FileMode(0o660)));
         assert_eq!(FileMode::read("600"), Ok(FileMode(0o600)));
-        for text in ["", "0o660", "680", "1777", "-1", "+60", "rw"] {
+        for text in ["", "0o", "432", "0x1b0", "680", "1777", "-1", "+60", "rw"] {
             assert!(FileMode::read(text).is_err(), "{text}");
         }
     }

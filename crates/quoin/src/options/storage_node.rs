@@ -5,6 +5,7 @@ use super::setting::{CongestionControl, HostPort, List, LogFilter, MachineName, 
 use super::{Logging, Settings, busy_poll, options};
 use crate::failure::Failure;
 use crate::units::duration::Period;
+use crate::units::rate::Rate;
 use crate::units::size::Size;
 use quoin_service::logging::LogFormat;
 use quoin_storage_node::Config;
@@ -39,9 +40,9 @@ options! { StorageNodeOptions, StorageNodeSettings {
     /// How many journal files there are
     journal_files: u32 = "QUOIN_JOURNAL_FILES", "N", default "8";
     /// The most that the node fetches in a second to catch up [default: no limit]
-    resync_rate: Size = "QUOIN_RESYNC_RATE", "SIZE";
+    resync_rate: Rate = "QUOIN_RESYNC_RATE", "RATE";
     /// The most that scrub reads in a second, less while clients work; 0 turns it off
-    scrub_rate: Size = "QUOIN_SCRUB_RATE", "SIZE", default "32MiB";
+    scrub_rate: Rate = "QUOIN_SCRUB_RATE", "RATE", default "32MiB";
     /// The least time between the beginnings of two scrubs of the whole disk
     scrub_interval: Period = "QUOIN_SCRUB_INTERVAL", "DURATION", default "24h";
     /// A directory for Unix sockets among the gateways and nodes of this machine, which are used instead of TCP
@@ -97,7 +98,16 @@ impl Settings for StorageNodeSettings {
             busy_poll: busy_poll(&self.busy_poll)?,
             heartbeat_interval: heartbeat(&self.heartbeat_interval)?,
         };
-        Ok((config, Logging::of(&self.log, &self.log_format)?))
+        let is_crawling = config.limits.resync_bytes_per_second.is_some_and(|rate| rate < SCRUB_RATE_MIN);
+        let warnings = [
+            self.resync_rate
+                .warning_if(is_crawling, "this is in bytes per second, so copies will hardly catch up"),
+            self.scrub_interval.warning_if(
+                config.limits.scrub_interval.is_zero() && config.limits.scrub_bytes_per_second.is_some(),
+                "scrubs follow each other without a pause; `scrub_rate = 0` turns them off",
+            ),
+        ];
+        Ok((config, Logging::of(&self.log, &self.log_format)?.with_warnings(warnings)))
     }
 }
 
@@ -108,7 +118,7 @@ impl StorageNodeSettings {
             Some(_) => Some(self.resync_rate.get_if(|rate| rate.0 > 0, "leave it out for no limit")?.0),
             None => None,
         };
-        let is_rate = |rate: &Size| rate.0 == 0 || rate.0 >= SCRUB_RATE_MIN;
+        let is_rate = |rate: &Rate| rate.0 == 0 || rate.0 >= SCRUB_RATE_MIN;
         let scrub_rate = self.scrub_rate.get_if(is_rate, "at least 64KiB, or 0 for no scrub")?.0;
         Ok(Limits {
             resync_bytes_per_second,

@@ -8,7 +8,7 @@ use clap::{Args, Command, FromArgMatches};
 use std::path::PathBuf;
 
 /// A role's settings from a command line and a file. The environment is that of the test, without `QUOIN_…`.
-fn load<O: Options + Args>(file: &str, flags: &[&str]) -> Result<O::Merged, Failure> {
+pub(crate) fn load<O: Options + Args>(file: &str, flags: &[&str]) -> Result<O::Merged, Failure> {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("config.toml");
     std::fs::write(&path, file).unwrap();
@@ -229,5 +229,67 @@ fn the_operator_refuses_directories_that_cannot_hold_local_volumes() {
     for classes in ["a", "=/x", "a=x", "a=/", "a=/.", "a=/x/..", "a=/dev/sdb", "a=/x,a=/y"] {
         let failure = resolve(&["--local-classes", classes]).unwrap_err();
         assert!(failure.message.contains("--local-classes"), "{}", failure.message);
+    }
+}
+
+const MEMBER: &str = "name = 'n'\ndata_dir = '/d'\nmanagers = 'a:1'\n";
+
+#[test]
+fn a_mode_is_octal_however_it_is_written() {
+    let mode = |value: &str| {
+        let settings = load::<GatewayOptions>(&format!("{MEMBER}socket_mode = {value}"), &[])?;
+        let printed = load::<GatewayOptions>(&settings.to_string(), &[])?;
+        Ok::<_, Failure>([settings.resolve()?.0.socket_mode, printed.resolve()?.0.socket_mode])
+    };
+    for value in ["0o660", "660", "'660'", "'0660'", "'0o660'"] {
+        assert_eq!(mode(value), Ok([0o660; 2]), "{value}");
+    }
+    for value in ["432", "0x1b0", "0b110110000", "66.0", "'rw-rw----'"] {
+        assert!(mode(value).unwrap_err().message.contains("`socket_mode`"), "{value}");
+    }
+    assert!(mode("0660").unwrap_err().hint.unwrap().contains(r#"socket_mode = "0660""#));
+}
+
+#[test]
+fn values_mean_what_people_expect() {
+    let more = "resync_rate = '200MiB/s'\nscrub_rate = '1Gbit/s'\nscrub_interval = '7d'\nbusy_poll = 0\nzone = 1.10\n\
+                journal_files = 0x10\ncapacity = 1e12\nlog = 'warning'\nlog_format = 'JSON'";
+    let (config, logging) =
+        load::<StorageNodeOptions>(&format!("{MEMBER}{more}"), &[]).unwrap().resolve().unwrap();
+    assert_eq!(config.limits.resync_bytes_per_second, Some(200 << 20));
+    assert_eq!(config.limits.scrub_bytes_per_second, Some(125_000_000));
+    assert_eq!((config.limits.scrub_interval.as_secs(), config.busy_poll.as_nanos()), (7 * 86_400, 0));
+    assert_eq!((config.zone.as_str(), config.journal_files), ("1.10", 16));
+    assert_eq!(config.capacity_bytes, Some(1_000_000_000_000));
+    assert_eq!(logging.warnings, Vec::<String>::new());
+    for (flag, value, cause) in [
+        ("--data-dir", "~/quoin", "only a shell expands"),
+        ("--log", "wraning", "not one of the levels"),
+        ("--resync-rate", "100Mb/s", "bits or bytes"),
+        ("--scrub-interval", "1M", "months"),
+        ("--scrub-interval", "24", "needs a unit"),
+    ] {
+        let failure = load::<StorageNodeOptions>(MEMBER, &[flag, value]).unwrap().resolve().unwrap_err();
+        assert!(failure.message.contains(cause), "{}", failure.message);
+    }
+}
+
+#[test]
+fn settings_that_hardly_do_what_was_meant_get_a_warning() {
+    fn warnings<O: Options + Args>(more: &str) -> Vec<String> {
+        load::<O>(&format!("{MEMBER}{more}"), &[]).unwrap().resolve().unwrap().1.warnings
+    }
+    assert_eq!(warnings::<GatewayOptions>(""), Vec::<String>::new());
+    for (warnings, cause) in [
+        (warnings::<GatewayOptions>("tls_certificate = '/c'"), "nothing is encrypted"),
+        (
+            warnings::<GatewayOptions>("tls = 'required'\ntls_psk_file = '/p'\ntls_client_ca = '/a'"),
+            "no certificates",
+        ),
+        (warnings::<GatewayOptions>("iscsi_access_file = '/a'"), "do not apply to NBD"),
+        (warnings::<StorageNodeOptions>("resync_rate = 200"), "bytes per second"),
+        (warnings::<StorageNodeOptions>("scrub_interval = 0"), "without a pause"),
+    ] {
+        assert!(warnings.len() == 1 && warnings[0].contains(cause), "{warnings:?}");
     }
 }

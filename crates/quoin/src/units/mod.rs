@@ -1,7 +1,18 @@
-//! Sizes and durations as people write and read them.
+//! Sizes, rates and durations as people write and read them.
 
 pub(crate) mod duration;
+pub(crate) mod rate;
 pub(crate) mod size;
+
+/// A whole number as TOML writes it, so that flags and variables take the same: `1024`, `1_024`, `0x400`.
+pub(crate) fn whole_number(text: &str) -> Result<u64, std::num::ParseIntError> {
+    let digits = text.trim().replace('_', "");
+    let prefixed = [("0x", 16), ("0o", 8), ("0b", 2)].into_iter().find_map(|(prefix, radix)| {
+        Some((digits.strip_prefix(prefix).filter(|rest| !rest.is_empty())?, radix))
+    });
+    let (digits, radix) = prefixed.unwrap_or((&digits, 10));
+    u64::from_str_radix(digits, radix)
+}
 
 /// A number written with an optional fraction, as an exact ratio: `1.5` is 15 / 10. `None` for anything else.
 fn decimal(text: &str) -> Option<(u128, u128)> {

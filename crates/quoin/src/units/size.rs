@@ -21,6 +21,9 @@ impl FromStr for Size {
     /// `K`, `M`, `G`, `T` and `P`, alone or followed by `i` or `iB`, count in 1024s, as in `qemu-img`; `KB`, `MB` and
     /// so on count in 1000s. A fraction of a byte is rounded up.
     fn from_str(text: &str) -> Result<Self, Self::Err> {
+        if let Ok(bytes) = super::whole_number(text) {
+            return Ok(Size(bytes));
+        }
         let (number, unit) = super::split_unit(text);
         let unit: u64 = match unit.to_ascii_lowercase().as_str() {
             "" | "b" | "byte" | "bytes" => return super::scaled(number, 1).map(Size).ok_or(SizeError),
@@ -74,6 +77,9 @@ mod tests {
             ("64 KiB", 65536),
             ("16777215TiB", 16_777_215 << 40),
             ("100B", 100),
+            ("0b", 0),
+            ("1_000_000", 1_000_000),
+            ("0x1000", 4096),
         ] {
             assert_eq!(text.parse(), Ok(Size(bytes)), "{text}");
         }

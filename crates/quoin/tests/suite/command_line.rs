@@ -12,6 +12,8 @@ fn quoin(directory: &Path) -> Command {
             command.env_remove(variable);
         }
     }
+    // A cluster that is installed on this machine must be left alone.
+    command.env("QUOIN_CONFIG_DIR", "/nonexistent");
     command
 }
 

@@ -1,0 +1,157 @@
+//! Checks the manual's commands and configuration files against the program. `tests/e2e/manual.rs` runs some of them.
+
+use crate::cli::Cli;
+use crate::options::gateway::GatewayOptions;
+use crate::options::manager::ManagerOptions;
+use crate::options::storage_node::StorageNodeOptions;
+use crate::options::tests::load;
+use crate::options::{Options, Settings};
+use clap::{Args, CommandFactory, Parser};
+use quoin_gateway::ListenAddress;
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+fn in_repository(path: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(path)
+}
+
+fn read(path: &str) -> String {
+    fs::read_to_string(in_repository(path)).unwrap()
+}
+
+/// The name and the text of each page.
+fn pages() -> Vec<(String, String)> {
+    let listed = ["docs", "docs/operations"].into_iter().flat_map(|dir| {
+        let entries = fs::read_dir(in_repository(dir)).unwrap();
+        entries.map(move |entry| format!("{dir}/{}", entry.unwrap().file_name().display()))
+    });
+    let names = listed.chain(["README.md", "deploy/README.md"].map(str::to_owned));
+    names.filter(|name| name.ends_with(".md")).map(|name| (name.clone(), read(&name))).collect()
+}
+
+/// The examples of a page that are in this language.
+fn examples<'a>(page: &'a str, language: &'a str) -> impl Iterator<Item = &'a str> {
+    page.split("```")
+        .skip(1)
+        .step_by(2)
+        .filter_map(move |example| example.strip_prefix(language)?.strip_prefix('\n'))
+}
+
+/// The words of each command in a page's examples, with the page's name.
+fn shell_commands() -> Vec<(String, Vec<String>)> {
+    let mut commands = Vec::new();
+    for (name, page) in pages() {
+        for line in examples(&page, "sh").collect::<String>().replace("\\\n", "").lines() {
+            let words = line.split_whitespace().take_while(|word| !["#", "|", "&&"].contains(word));
+            commands.push((name.clone(), words.map(str::to_owned).collect()));
+        }
+    }
+    commands
+}
+
+#[test]
+fn every_example_of_the_command_line_is_accepted() {
+    let (mut accepted, mut refused) = (0, Vec::new());
+    for (page, words) in shell_commands() {
+        let words = words.strip_prefix(&["sudo", "-u", "quoin"].map(str::to_owned)).unwrap_or(&words);
+        let mut words = words.iter().skip_while(|word| word.starts_with("QUOIN_")).peekable();
+        if words.peek().is_some_and(|program| *program == "quoin" || program.ends_with("/quoin")) {
+            match Cli::try_parse_from(words) {
+                Err(error) if error.use_stderr() => refused.push(format!("{page}: {error}")),
+                _ => accepted += 1,
+            }
+        }
+    }
+    assert!(refused.is_empty() && accepted > 15, "{accepted} were accepted\n{}", refused.join("\n"));
+}
+
+/// Commands in the text have placeholders, and leave out arguments.
+#[test]
+fn commands_and_flags_in_the_text_exist() {
+    let mut cli = Cli::command();
+    cli.build();
+    let (mut checked, mut unknown) = (0, Vec::new());
+    for (name, page) in pages() {
+        let prose: String = page.split("```").step_by(2).collect();
+        for line in prose.split('`').skip(1).step_by(2).filter_map(|code| code.strip_prefix("quoin ")) {
+            let mut command = &cli;
+            for word in line.split_whitespace().take_while(|word| !word.contains(['|', '…', '<'])) {
+                let flag = word.strip_prefix("--").and_then(|flag| flag.split('=').next());
+                let is_known = match (flag, command.find_subcommand(word)) {
+                    (Some(flag), _) => {
+                        command.get_arguments().any(|argument| argument.get_long() == Some(flag))
+                    }
+                    (None, Some(subcommand)) => {
+                        command = subcommand;
+                        true
+                    }
+                    (None, None) => {
+                        !command.is_subcommand_required_set() || word.starts_with(char::is_uppercase)
+                    }
+                };
+                checked += 1;
+                unknown.extend((!is_known).then(|| format!("{name}: `{word}` in `quoin {line}`")));
+            }
+        }
+    }
+    assert!(unknown.is_empty() && checked > 100, "{checked} words were checked\n{}", unknown.join("\n"));
+}
+
+#[test]
+fn no_example_has_a_pattern_that_the_shell_cannot_expand() {
+    for (page, words) in shell_commands() {
+        let glued = words.iter().find(|word| word.starts_with('-') && word.contains(['*', '~']));
+        assert_eq!(glued, None, "{page}");
+    }
+}
+
+/// The packaged gateway refuses to start if its socket unit has an address that `listen` lacks.
+#[test]
+fn every_example_of_a_gateway_fits_its_socket_unit() {
+    let (base, unit) = (read("deploy/config/gateway.toml"), read("deploy/systemd/quoin-gateway.socket"));
+    let mut cases = vec![("deploy/config".to_owned(), String::new(), String::new())];
+    for (name, page) in pages() {
+        let drop_in: String = examples(&page, "ini").filter(|example| example.contains("[Socket]")).collect();
+        let files = examples(&page, "toml").filter(|example| example.starts_with("# gateway.toml"));
+        cases.extend(files.map(|file| (name.clone(), file.to_owned(), drop_in.clone())));
+    }
+    assert!(cases.len() >= 3);
+    for (name, changes, drop_in) in cases {
+        let mut file: toml::Table = base.parse().unwrap();
+        file.extend(changes.parse::<toml::Table>().unwrap());
+        let (config, logging) = load::<GatewayOptions>(&file.to_string(), &[]).unwrap().resolve().unwrap();
+        assert_eq!(logging.warnings, Vec::<String>::new(), "{name}");
+        let place = |address: &ListenAddress| match address {
+            ListenAddress::Tcp(port) | ListenAddress::Iscsi(port) => port.to_string(),
+            ListenAddress::Unix(path) => path.display().to_string(),
+        };
+        let mut kept_open = BTreeSet::new();
+        for line in unit.lines().chain(drop_in.lines()) {
+            match line.strip_prefix("ListenStream=") {
+                Some("") => kept_open.clear(),
+                address => kept_open.extend(address.map(str::to_owned)),
+            }
+        }
+        assert_eq!(config.listen.iter().map(place).collect::<BTreeSet<_>>(), kept_open, "{name}");
+    }
+}
+
+#[test]
+fn the_settings_in_the_comments_of_the_example_files_are_accepted() {
+    fn check<O: Options + Args>(role: &str, flags: &[&str]) {
+        let text = read(&format!("deploy/config/{role}.toml"));
+        let is_setting = |line: &&str| line.split_once(" = ").is_some_and(|(key, _)| !key.contains(' '));
+        // A gateway has either shared keys or a certificate.
+        let uncommented = |line| {
+            str::strip_prefix(line, "# ").filter(is_setting).filter(|line| !line.starts_with("tls_psk"))
+        };
+        let lines: Vec<&str> = text.lines().map(|line| uncommented(line).unwrap_or(line)).collect();
+        assert_ne!(lines, text.lines().collect::<Vec<_>>());
+        assert_eq!(load::<O>(&lines.join("\n"), flags).unwrap().resolve().map(drop), Ok(()), "{role}");
+    }
+    // The kernel may not allow the example's congestion control.
+    check::<ManagerOptions>("cluster-manager", &[]);
+    check::<StorageNodeOptions>("storage-node", &["--tcp-congestion-control=reno"]);
+    check::<GatewayOptions>("gateway", &["--tcp-congestion-control=reno", "--listen=iscsi://192.0.2.11"]);
+}
