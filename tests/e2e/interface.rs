@@ -1,4 +1,4 @@
-//! Scripts and monitoring that were written for the first release still find everything: JSON, the admin ports, and
+//! Scripts and monitoring that were written for released versions still find everything: JSON, the admin ports, and
 //! text without colours.
 
 use crate::PATIENCE;
@@ -25,25 +25,75 @@ const COMMANDS: [(&str, &str); 13] = [
     ("volume set-replicas", "vol1 4 --no-wait"),
 ];
 
+/// The same for the commands that came with 0.2.0.
+const OPERATIONS: &[(&str, &str)] = &[
+    ("status", "--wait"),
+    ("volume show", "shared"),
+    ("volume set", "vol1 --label a=b"),
+    ("volume publish", "team/locked gateway-1"),
+    ("volume unpublish", "team/locked"),
+    ("volume hand-over", "shared --to gateway-1"),
+    ("volume clear-reservations", "shared --force"),
+    ("volume spread", "--no-wait"),
+    ("node label", "node-4 ssd=true"),
+    ("node cordon", "node-4"),
+    ("node uncordon", "node-4"),
+    ("node maintenance", "node-3 --for 1m --force"),
+    ("node maintenance", "node-3 --end"),
+    ("quota set", "a 1GiB"),
+    ("quota list", ""),
+    ("quota remove", "a"),
+    ("quota overcommit", "none"),
+    ("events", ""),
+    ("manager list", ""),
+    ("manager transfer-leader", "1"),
+    ("node drain", "node-3 --no-wait"),
+    ("disk replace", "node-3"),
+];
+
 #[test]
-fn everything_that_the_first_release_prints_and_serves_is_there() {
+fn everything_that_released_versions_print_and_serve_is_there() {
     let dev = Dev::start(&["--nodes", "4", "--size", "64MiB", "--output", "json"]);
     // While a client is connected, the volume has an attachment.
-    let _client = dev.nbd();
+    let client = dev.nbd();
     let mut json = Json::read("json.txt");
     check_commands(&dev, &mut json);
     check_admin_ports(&dev);
     check_colours(&dev);
     check_dev(&dev, &mut json);
     check_disk(&dev, &mut json);
+    drop((client, dev));
+    check_operations(&mut json);
     json.finish();
 }
 
-fn check_commands(dev: &Dev, json: &mut Json) {
-    for (command, arguments) in COMMANDS {
-        let words: Vec<&str> = command.split(' ').chain(arguments.split_whitespace()).collect();
-        json.check(command, &dev.json(&words));
+/// The cluster that 0.2.0 wrote has everything that these commands can show.
+fn check_operations(json: &mut Json) {
+    let mut dev = Dev::start_with("b35ac35/stopped.tar.zst", &["--size", "256MiB"]);
+    let third = dev.managers().rsplit(',').next().unwrap().to_owned();
+    OPERATIONS.iter().for_each(|(command, arguments)| check(&dev, json, command, arguments));
+    dev.control("stop", "storage-node-3").ok();
+    check(&dev, json, "node remove", "node-3 --yes");
+    check(&dev, json, "manager add", &format!("3={third}"));
+    check(&dev, json, "manager replace", &format!("3 --with {third}"));
+    check(&dev, json, "manager remove", "3");
+    dev.interrupt().ok();
+    let dir = dev.dir().display().to_string();
+    check(&dev, json, "manager recover", &format!("--data-dir {dir}/data/cluster-manager-1"));
+    for node in [1, 2, 4] {
+        check(&dev, json, "disk inventory", &format!("{dir}/data/storage-node-{node} --to {dir}/{node}"));
     }
+    check(&dev, json, "manager rebuild", &format!("{dir}/1 {dir}/2 {dir}/4 --data-dir {dir}/new --id 1"));
+}
+
+#[track_caller]
+fn check(dev: &Dev, json: &mut Json, command: &str, arguments: &str) {
+    let words: Vec<&str> = command.split(' ').chain(arguments.split_whitespace()).collect();
+    json.check(command, &dev.json(&words));
+}
+
+fn check_commands(dev: &Dev, json: &mut Json) {
+    COMMANDS.iter().for_each(|(command, arguments)| check(dev, json, command, arguments));
     let pair = dev.json(&["volume", "show", "pair"]);
     let holder = pair["segments"][0]["replicas"][0]["node"].to_string();
     json.check("node show", &dev.json(&["node", "show", &holder]));

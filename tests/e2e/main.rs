@@ -1,7 +1,7 @@
 //! End-to-end tests of everything that users rely on, with real processes and clients.
 //!
-//! `cargo xtask test` builds what they need and runs them. To run them by hand, use `cargo xtask package` and then
-//! `cargo test -p quoin-e2e -- --nocapture`. `E2E_KEEP=1` keeps the directory of a failed test.
+//! `cargo xtask test` builds what they need and runs them. To run them by hand, use `cargo build` and then
+//! `cargo test -p quoin-e2e NAME -- --nocapture`. `E2E_KEEP=1` keeps the directory of a failed test.
 
 mod admission;
 mod attach;
@@ -23,6 +23,7 @@ mod iscsi;
 mod long_requests;
 mod majority;
 mod managers;
+mod manual;
 mod names;
 mod network;
 mod packages;

@@ -1,7 +1,8 @@
 //! The packages that `cargo xtask package` builds.
 
 use crate::PATIENCE;
-use quoin_e2e::files::{entries, find};
+use quoin_e2e::files::find;
+use quoin_e2e::manual::{example, shell};
 use quoin_e2e::{Dev, program, run, target};
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -26,10 +27,15 @@ fn runs(program: PathBuf) {
 }
 
 #[test]
-fn a_cluster_runs_from_the_unpacked_tarball() {
+fn a_cluster_runs_from_the_tarball_that_is_installed_by_the_manual() {
     let dir = tempfile::tempdir().unwrap();
-    run(program("tar", &["-xzf"]).arg(package("-linux.tar.gz")).arg("-C").arg(dir.path()), PATIENCE).ok();
-    let unpacked = entries(dir.path()).next().unwrap();
+    let (tarball, unpacked) = (package("-linux.tar.gz"), dir.path().join("usr"));
+    std::os::unix::fs::symlink(&tarball, dir.path().join(tarball.file_name().unwrap())).unwrap();
+    let script =
+        example("deploy/README.md", "tar --extract").replace("=/usr ", "=usr ").replace(" /etc/", " etc/");
+    // These two would change this machine.
+    shell(dir.path(), &format!("useradd() {{ :; }}; systemctl() {{ :; }}; mkdir usr\n{script}"), PATIENCE)
+        .ok();
     for file in [
         "share/man/man1/quoin-status.1",
         "share/doc/quoin/README.md",

@@ -2,6 +2,7 @@
 
 use crate::PATIENCE;
 use quoin_disk::OsDir;
+use quoin_e2e::released::{assert_includes, facts};
 use quoin_e2e::{Dev, program, run, until};
 use quoin_store::{Engine, Options, ReadOutcome, View};
 use quoin_types::{BootId, SnapshotId};
@@ -10,7 +11,7 @@ use std::fs::File;
 use std::io::Write;
 use std::sync::Arc;
 
-/// The SHA-256 of the volume `second` and of the snapshot `first`, which are the same in both archives.
+/// The SHA-256 of the volume `second` and of the snapshot `first`, which are the same in both archives of e965937.
 const SECOND: &str = "d2b2a22498ecb8af02d22d56024fe86a0d6679146b5841a285e5102abbb18a56";
 const FIRST: &str = "b137b2410ca0297028589298a4c9480afbb4775ae89758a8b444bcfbc1210bea";
 
@@ -25,17 +26,17 @@ fn sha256_of_output(command: &str) -> String {
     ran.stdout.split(' ').next().unwrap().to_owned()
 }
 
-/// The SHA-256 of the only snapshot on a stopped node's disk. No client can read it, so this asks the disk engine.
-fn snapshot_sha256(dev: &Dev, node: u32) -> String {
+/// The SHA-256 of a snapshot on a stopped node's disk. No client can read it, so this asks the disk engine.
+fn snapshot_sha256(dev: &Dev, node: &str, snapshot: u64, bytes: u64) -> String {
     const PIECE: u64 = 1 << 20;
-    let dir = Arc::new(OsDir::open(dev.dir().join(format!("data/storage-node-{node}"))).unwrap());
+    let dir = Arc::new(OsDir::open(dev.dir().join(format!("data/storage-{node}"))).unwrap());
     let (mut engine, _) = Engine::open(dir, None, BootId([1; 16]), Options::default()).unwrap();
-    let has_snapshot = |id| !engine.snapshots(id).unwrap().is_empty();
-    let (id, replica) = engine.replicas().find(|(id, _)| has_snapshot(*id)).expect("a snapshot");
+    let has_snapshot = |id| engine.snapshots(id).unwrap().iter().any(|own| own.id == SnapshotId(snapshot));
+    let (id, _) = engine.replicas().find(|(id, _)| has_snapshot(*id)).expect("a snapshot");
     let path = dev.beside("snapshot");
     let mut copy = File::create(&path).unwrap();
-    for piece in 0..replica.segment_bytes.min(256 << 20) / PIECE {
-        let mut plan = engine.read(id, View::Snapshot(SnapshotId(1)), piece * PIECE, PIECE).unwrap();
+    for piece in 0..bytes / PIECE {
+        let mut plan = engine.read(id, View::Snapshot(SnapshotId(snapshot)), piece * PIECE, PIECE).unwrap();
         plan.run();
         let ReadOutcome::Data { data, .. } = engine.finish_read(plan).unwrap() else { panic!("MiB {piece}") };
         copy.write_all(&data).unwrap();
@@ -70,8 +71,8 @@ fn opens(archive: &str, vol1: &str) {
     dev.start_again(&[]);
     assert_eq!(dev.nbd().read(4096, 4096).unwrap(), [5; 4096]);
     dev.interrupt().ok();
-    for node in 1..=3 {
-        assert_eq!(snapshot_sha256(&dev, node), FIRST, "node {node}");
+    for node in ["node-1", "node-2", "node-3"] {
+        assert_eq!(snapshot_sha256(&dev, node, 1, 256 << 20), FIRST, "{node}");
     }
 }
 
@@ -83,4 +84,105 @@ fn a_cluster_that_was_stopped_in_order_can_be_opened() {
 #[test]
 fn a_cluster_whose_processes_were_all_killed_can_be_opened() {
     opens("e965937/killed.tar.xz", "b9122e86758b194087510472cb52c89e5c6f91a4b2e6bc0168b5abf82bf2180b");
+}
+
+#[test]
+fn every_fact_about_a_stopped_cluster_of_0_2_holds() {
+    has_its_facts("b35ac35", "stopped");
+}
+
+#[test]
+fn every_fact_about_a_killed_cluster_of_0_2_holds() {
+    has_its_facts("b35ac35", "killed");
+}
+
+fn has_its_facts(release: &str, state: &str) {
+    let facts = facts(release);
+    let mut dev = Dev::start_with(&format!("{release}/{state}.tar.zst"), &["--size", "256MiB"]);
+    check_what_managers_know(&dev, &facts);
+    assert!(dev.try_nbd("team/locked").is_err(), "it is guarded, and not published");
+    assert!(dev.try_nbd("team/image").unwrap().write(0, &[0; 4096]).is_err(), "it is published read-only");
+    dev.quoin(&["volume", "publish", "team/locked", "gateway-1"]).ok();
+    for (volume, expected) in facts[format!("{state}_sha256")].as_object().unwrap() {
+        let found = if volume == "wide" { sha256_of_wide(&dev) } else { sha256(&dev, volume) };
+        assert_eq!(found, *expected, "{volume}");
+    }
+    assert_eq!(extents(&dev, "wide", "base:allocation", 0), facts["wide_data"]);
+    for (snapshot, expected) in facts[format!("{state}_changes")].as_object().unwrap() {
+        assert_eq!(
+            extents(&dev, "vol1", &format!("x-quoin:changed-since:{snapshot}"), 1),
+            *expected,
+            "{snapshot}"
+        );
+    }
+    // The ids of what was deleted are not used again.
+    assert_eq!(dev.json(&["volume", "create", "next", "--size", "1MiB"])["id"], 10);
+    assert_eq!(dev.json(&["snapshot", "create", "next", "next"])["id"], 5);
+    dev.interrupt().ok();
+    check_snapshots(&dev, &facts);
+}
+
+fn list(value: &Value) -> &[Value] {
+    value.as_array().expect("a list")
+}
+
+fn by_id(value: &Value) -> Value {
+    let mut items = list(value).to_vec();
+    items.sort_by_key(|item| item["id"].as_u64());
+    items.into()
+}
+
+fn check_what_managers_know(dev: &Dev, facts: &Value) {
+    let status = dev.json(&["status", "--wait"]);
+    assert_eq!(status["cluster_id"], facts["cluster_id"]);
+    assert!(status["problems"].to_string().contains("node-4 is cordoned"), "{status}");
+    assert_includes(
+        &status["gateways"],
+        &json!([{"id": "gateway-1", "iscsi_addresses": ["127.0.0.1:3260"]}]),
+    );
+    assert_eq!(dev.managers(), facts["managers"]);
+    assert_includes(&by_id(&dev.json(&["node", "list"])["nodes"]), &facts["nodes"]);
+    assert_eq!(list(&dev.json(&["volume", "list"])["volumes"]).len(), list(&facts["volumes"]).len());
+    for volume in list(&facts["volumes"]) {
+        assert_includes(&dev.json(&["volume", "show", volume["name"].as_str().unwrap()]), volume);
+    }
+    assert_includes(&by_id(&dev.json(&["snapshot", "list"])["snapshots"]), &facts["snapshots"]);
+    assert_includes(&dev.json(&["quota", "list"]), &facts["quota"]);
+    let events = dev.json(&["events"]);
+    assert_includes(&list(&events["events"])[..list(&facts["events"]).len()].into(), &facts["events"]);
+}
+
+/// The SHA-256 of the first MiB of `wide`, followed by the 2 MiB around the border of its segments.
+fn sha256_of_wide(dev: &Dev) -> String {
+    let (mut nbd, path) = (dev.try_nbd("wide").unwrap(), dev.beside("wide"));
+    std::fs::write(&path, [0, 16_383, 16_384].map(|mib| nbd.read(mib << 20, 1 << 20).unwrap()).concat())
+        .unwrap();
+    sha256_of_output(&format!("cat '{}'", path.display()))
+}
+
+/// The extents of a volume that have this type in a context, each as `offset+length` in KiB.
+fn extents(dev: &Dev, volume: &str, context: &str, kind: u64) -> String {
+    let map = format!("--map={context}");
+    let found = run(&mut program("nbdinfo", &[&map, "--json", &dev.uri_of(volume)]), PATIENCE).ok().json();
+    let kib = |bytes: &Value| bytes.as_u64().unwrap() >> 10;
+    let wanted = list(&found).iter().filter(|extent| extent["type"] == kind);
+    wanted
+        .map(|extent| format!("{}+{}", kib(&extent["offset"]), kib(&extent["length"])))
+        .collect::<Vec<_>>()
+        .join(" ")
+}
+
+/// Every copy of a volume has its snapshots.
+fn check_snapshots(dev: &Dev, facts: &Value) {
+    let find = |what: &str, key: &str, value: &Value| {
+        list(&facts[what]).iter().find(|one| one[key] == *value).unwrap()
+    };
+    for snapshot in list(&facts["snapshots"]) {
+        let (id, bytes) = (snapshot["id"].as_u64().unwrap(), snapshot["size_bytes"].as_u64().unwrap());
+        let expected = &facts["snapshot_sha256"][snapshot["name"].as_str().unwrap()];
+        for copy in list(&find("volumes", "name", &snapshot["volume"])["segments"][0]["replicas"]) {
+            let node = find("nodes", "id", &copy["node"])["name"].as_str().unwrap();
+            assert_eq!(snapshot_sha256(dev, node, id, bytes), *expected, "{snapshot} on {node}");
+        }
+    }
 }

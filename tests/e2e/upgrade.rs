@@ -9,8 +9,6 @@ use quoin_e2e::{Load, Nbd, Roles, run, until};
 use serde_json::Value;
 
 const PLAN: Plan = Plan { clients: 2, blocks: 1024, reads_of_ten: 5, flush_every: 50 };
-const CREATE_LOCAL: [&str; 6] = ["volume", "create", "near", "--size", "1GiB", "--local"];
-const NOT_UPGRADED: &str = "not all cluster managers are upgraded";
 
 fn restart(roles: &mut Roles, role: &str, name: &str, version: Version) {
     roles.end(name, Signal::TERM);
@@ -23,7 +21,7 @@ fn manager(roles: &mut Roles, number: u64, version: Version) {
     restart(roles, "cluster-manager", &format!("manager-{number}"), version);
 }
 
-/// Restarts leaders until one of this version leads. The release cannot be told to hand over.
+/// Restarts leaders until one of this version leads.
 fn let_lead(roles: &mut Roles, versions: [Version; 3], wanted: Version) {
     until("the right version to lead", PATIENCE, || {
         let status = roles.status();
@@ -52,6 +50,19 @@ fn places(roles: &Roles, volume: &str) -> Vec<String> {
     copies.map(|copy| format!("{} on {}", copy["id"], copy["node"])).collect()
 }
 
+/// Nothing that the release can do has to wait for the end of an upgrade.
+fn use_what_the_release_knows(roles: &Roles) {
+    for command in [
+        "node cordon node-1",
+        "node uncordon node-1",
+        "quota set a 1GiB",
+        "volume create near --size 1GiB --local",
+        "volume delete near --yes",
+    ] {
+        roles.quoin(&command.split(' ').collect::<Vec<_>>()).ok();
+    }
+}
+
 /// Upgrades the storage nodes one by one. Each misses writes, and gets them from the others.
 fn upgrade_nodes(roles: &mut Roles, load: &Load) {
     for node in ["node-1", "node-2", "node-3"] {
@@ -75,11 +86,7 @@ fn a_cluster_is_upgraded_under_load_with_the_managers_first() {
 
     (1..=2).for_each(|number| manager(&mut roles, number, Current));
     let_lead(&mut roles, [Current, Current, Released], Current);
-    assert!(roles.status()["problems"].to_string().contains(NOT_UPGRADED));
-    for command in [&["node", "cordon", "node-1"][..], &["quota", "set", "a", "1GiB"], &CREATE_LOCAL] {
-        let refused = roles.quoin(command).code(1);
-        assert!(refused.stderr.contains("manager 3 runs an older version"), "{refused:?}");
-    }
+    use_what_the_release_knows(&roles);
     roles.quoin(&["volume", "create", "mixed", "--size", "100GiB", "--replicas", "2"]).ok();
     roles.quoin(&["snapshot", "create", "db", "mixed"]).ok();
     let placed = places(&roles, "mixed");
@@ -91,11 +98,6 @@ fn a_cluster_is_upgraded_under_load_with_the_managers_first() {
     roles.quoin(&["volume", "delete", "mixed", "--yes"]).ok();
 
     (2..=3).for_each(|number| manager(&mut roles, number, Current));
-    until("new commands to be allowed", PATIENCE, || {
-        let problems = roles.status()["problems"].to_string();
-        if problems.contains(NOT_UPGRADED) { Err(problems) } else { Ok(()) }
-    });
-    roles.quoin(&["quota", "set", "a", "1GiB"]).ok();
     roles.quoin(&["snapshot", "create", "db", "upgraded"]).ok();
     upgrade_nodes(&mut roles, &load);
     roles.until_healthy();
@@ -104,6 +106,12 @@ fn a_cluster_is_upgraded_under_load_with_the_managers_first() {
     restart(&mut roles, "gateway", "gateway-1", Current);
     work.verify(&mut Nbd::open(nbd, "db").unwrap()).unwrap();
     assert_eq!(released(&roles, &["status"])["volumes"][0]["snapshots"].as_array().map(Vec::len), Some(2));
+
+    // Now that all managers have been upgraded, the release must not take part with what it understands of the state.
+    roles.end("manager-3", Signal::TERM);
+    roles.version = Released;
+    roles.start_again("cluster-manager", "manager-3");
+    roles.finish("manager-3").code(1);
 }
 
 #[test]
@@ -122,10 +130,7 @@ fn gateways_and_storage_nodes_work_with_managers_of_the_last_release() {
         roles.quoin(&["volume", "set-replicas", "db", copies]).ok();
         roles.until_healthy();
     }
-    for command in [&["node", "cordon", "node-1"][..], &CREATE_LOCAL] {
-        let refused = roles.quoin(command).code(1);
-        assert!(refused.stderr.contains("older version"), "{refused:?}");
-    }
+    use_what_the_release_knows(&roles);
     let work = load.stop();
     assert_eq!(work.errors, Vec::<String>::new());
     work.verify(&mut Nbd::open(nbd, "db").unwrap()).unwrap();

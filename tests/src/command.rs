@@ -195,7 +195,8 @@ fn without_settings(binary: PathBuf, arguments: &[&str]) -> Command {
             command.env_remove(variable);
         }
     }
-    command.args(arguments);
+    // A cluster that is installed on this machine must be left alone.
+    command.env("QUOIN_CONFIG_DIR", "/nonexistent").args(arguments);
     command
 }
 

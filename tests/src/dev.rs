@@ -52,7 +52,7 @@ impl Dev {
     pub fn start_with(archive: &str, options: &[&str]) -> Self {
         let mut dev = Self::prepare(binary());
         let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("data/released").join(archive);
-        run(program("tar", &["-xJf"]).arg(archive).arg("-C").arg(dev.parent.path()), PATIENCE).ok();
+        run(program("tar", &["-xf"]).arg(archive).arg("-C").arg(dev.parent.path()), PATIENCE).ok();
         fs::rename(dev.beside("q"), dev.beside("dev")).expect("the archive holds q");
         dev.start_again(options);
         dev

@@ -18,6 +18,7 @@ pub mod http;
 pub mod image;
 pub mod iscsi;
 pub mod load;
+pub mod manual;
 pub mod nbd;
 pub mod network;
 pub mod pattern;

@@ -1,4 +1,4 @@
-//! Reads the lists in `tests/data/released` of what the first release offers, and compares JSON with them.
+//! Reads the lists in `tests/data/released` of what released versions offer, and compares JSON with them.
 
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -69,6 +69,7 @@ impl Json {
         let is_good = match kind {
             "bool" => value.is_boolean(),
             "number" => value.is_number(),
+            "object" => value.is_object(),
             "string" => value.is_string(),
             object => return self.check(object, value),
         };
@@ -84,4 +85,34 @@ impl Json {
         let left: Vec<String> = self.lines.into_iter().filter(|line| !self.found.contains(line)).collect();
         assert!(left.is_empty(), "no output had these: {left:#?}");
     }
+}
+
+/// What is known about the clusters in a release's folder.
+///
+/// # Panics
+/// If the folder has no such file.
+#[track_caller]
+pub fn facts(release: &str) -> Value {
+    serde_json::from_str(&lines(&format!("{release}/facts.json")).concat()).expect("JSON")
+}
+
+/// Checks that some output says what is expected. Its objects may have more fields.
+///
+/// # Panics
+/// If it does not.
+#[track_caller]
+pub fn assert_includes(output: &Value, expected: &Value) {
+    fn includes(output: &Value, expected: &Value) -> bool {
+        match (output, expected) {
+            (Value::Object(output), Value::Object(expected)) if !expected.is_empty() => {
+                expected.iter().all(|(key, value)| output.get(key).is_some_and(|own| includes(own, value)))
+            }
+            (Value::Array(output), Value::Array(expected)) => {
+                output.len() == expected.len()
+                    && output.iter().zip(expected).all(|(own, value)| includes(own, value))
+            }
+            _ => output == expected,
+        }
+    }
+    assert!(includes(output, expected), "expected: {expected}\nfound: {output}");
 }

@@ -250,8 +250,7 @@ impl Roles {
         let log = fs::File::options().create(true).append(true).open(log).expect("a log");
         let mut command = self.command(role, name);
         command.arg("--config").arg(self.dir.path().join(format!("{name}.toml")));
-        if role == "storage-node" && name.starts_with("node-") && self.version == Version::Current {
-            // Not in the file, because the release does not know the setting.
+        if role == "storage-node" && name.starts_with("node-") {
             command.env("QUOIN_MACHINE", name);
         }
         let socket = self.sockets.get(name).map(|socket| socket.try_clone().expect("a descriptor").into());

@@ -38,6 +38,7 @@ const UNTIMED: &[&str] = &[
     "majority::a_gateway_that_stops",
     "majority::writes_wait",
     "managers::",
+    "manual::",
     "packages::",
     "placement::",
     "real_image::",

@@ -21,7 +21,7 @@ const fn fixed(program: &'static str, package: &'static str) -> Tool {
     Tool { program, package, is_movable: false }
 }
 
-const TOOLS: [Tool; 19] = [
+const TOOLS: [Tool; 21] = [
     movable("qemu-img", "qemu-utils"),
     movable("qemu-storage-daemon", "qemu-utils"),
     movable("nbdcopy", "libnbd-bin"),
@@ -38,6 +38,8 @@ const TOOLS: [Tool; 19] = [
     fixed("mount", "mount"),
     fixed("ip", "iproute2"),
     movable("xz", "xz-utils"),
+    movable("zstd", "zstd"),
+    fixed("setpriv", "util-linux"),
     movable("certtool", "gnutls-bin"),
     movable("psktool", "gnutls-bin"),
     fixed("pip3", "python3-pip"),
@@ -123,7 +125,7 @@ fn refusal(who: &str, missing: &[&Tool], reason: &str) -> String {
     format!(
         "{who} programs that are missing: {}\n  {reason}\n  on Debian or Ubuntu: sudo apt-get install {packages}\n  \
          elsewhere: install the packages that have these programs (qemu, libnbd, nbdkit, fio with its nbd \
-         engine, e2fsprogs, xfsprogs, socat, strace, util-linux, xz, GnuTLS's tools)",
+         engine, e2fsprogs, xfsprogs, socat, strace, util-linux, xz, zstd, GnuTLS's tools)",
         names(missing)
     )
 }

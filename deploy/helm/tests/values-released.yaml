@@ -1,0 +1,98 @@
+# Every value of 0.2.0 with its default. Later charts must accept all of them.
+image:
+  repository: localhost/quoin
+  tag: ""
+  pullPolicy: IfNotPresent
+  pullSecrets: []
+dataDir: /var/lib/quoin
+kubeletDir: /var/lib/kubelet
+useControlPlane: auto
+hostNetwork: false
+ipv6: false
+log:
+  filter: info
+  format: text
+manager:
+  replicas: auto
+  volume:
+    storageClass: ""
+    size: 2Gi
+  settings: {}
+  priorityClassName: system-cluster-critical
+  nodeSelector: {}
+  tolerations: []
+  resources:
+    requests: {cpu: 50m, memory: 128Mi}
+storage:
+  replicas: auto
+  volume:
+    storageClass: ""
+    size: 100Gi
+  names: {}
+  zoneLabel: topology.kubernetes.io/zone
+  settings: {}
+  priorityClassName: system-node-critical
+  nodeSelector: {}
+  tolerations: []
+  resources:
+    requests: {cpu: 100m, memory: 512Mi}
+gateway:
+  settings: {}
+  resources:
+    requests: {cpu: 100m, memory: 256Mi}
+attach:
+  deadTimeout: 1h
+  resources:
+    requests: {cpu: 50m, memory: 64Mi}
+node:
+  loadModule: true
+  volumesMax: 0
+  maxUnavailable: 10%
+  priorityClassName: system-node-critical
+  nodeSelector: {}
+  resources:
+    requests: {cpu: 50m, memory: 32Mi}
+controller:
+  replicas: 2
+  priorityClassName: system-cluster-critical
+  nodeSelector: {}
+  tolerations: []
+  resources:
+    requests: {cpu: 50m, memory: 32Mi}
+failover:
+  enabled: true
+  after: 6s
+storageClass:
+  create: true
+  default: false
+  replicas: auto
+  durability: flush
+  fsType: ext4
+snapshots:
+  enabled: auto
+sidecars:
+  registry: registry.example.net/sig-storage
+  tags:
+    csi-attacher: v4.12.0
+    csi-node-driver-registrar: v2.17.0
+    csi-provisioner: v6.3.0
+    csi-resizer: v2.2.1
+    csi-snapshotter: v8.6.0
+  resources:
+    requests: {cpu: 20m, memory: 32Mi}
+networkPolicy:
+  enabled: true
+  metricsFrom: []
+monitoring:
+  serviceMonitor:
+    enabled: false
+    interval: 30s
+    labels: {}
+  rules:
+    enabled: false
+    labels: {}
+  dashboard:
+    enabled: false
+    labels: {grafana_dashboard: "1"}
+openshift:
+  enabled: false
