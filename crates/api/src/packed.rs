@@ -49,9 +49,14 @@ fn state_of(report: &ReplicaReport) -> Option<PackedState> {
     match (report.health(), report.whole) {
         (ReplicaHealth::InSync, true) => Some(PackedState::Whole),
         (ReplicaHealth::InSync, false) => Some(PackedState::InSync),
-        (ReplicaHealth::Missing, false) => Some(PackedState::Missing),
+        // Any other cause has to reach the managers.
+        (ReplicaHealth::Missing, false) if is_unreachable(&report.detail) => Some(PackedState::Missing),
         _ => None,
     }
+}
+
+fn is_unreachable(detail: &str) -> bool {
+    detail.is_empty() || detail.ends_with("cannot be reached by the gateway")
 }
 
 /// The replicas of a packed report, ready to be looked up.
@@ -129,5 +134,18 @@ mod tests {
         );
 
         assert_eq!(packed.clone().packed(), packed);
+    }
+
+    #[test]
+    fn the_cause_of_a_missing_replica_is_kept_unless_it_is_the_usual_one() {
+        let missing = |replica, detail: &str| ReplicaReport {
+            replica,
+            health: ReplicaHealth::Missing.into(),
+            detail: detail.into(),
+            ..ReplicaReport::default()
+        };
+        let hangs = missing(2, "its disk hangs on reads");
+        let replicas = vec![missing(1, "node-1 cannot be reached by the gateway"), hangs.clone()];
+        assert_eq!(AttachmentReport { replicas, ..AttachmentReport::default() }.packed().replicas, [hangs]);
     }
 }

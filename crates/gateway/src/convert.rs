@@ -4,7 +4,9 @@ mod iscsi;
 
 pub use iscsi::{hand_overs, identity, reservations, set_reservations};
 
-use crate::core::{ReplicaStatus, SegmentStatus, View, ViewedVolume, VolumeReport, VolumeSpec};
+use crate::core::{
+    ReplicaStatus, SegmentStatus, SizedSnapshot, View, ViewedVolume, VolumeReport, VolumeSpec,
+};
 use quoin_api::v1;
 use quoin_replication::writer::{VoterConfig, VoterHealth};
 use quoin_types::collections::HashMap;
@@ -45,8 +47,12 @@ pub fn spec(volume: &v1::Volume, nodes: &[v1::NodeAddress]) -> Option<VolumeSpec
         segment_bytes: volume.segment_bytes,
         durability: volume.durability().or_default(),
         segments,
-        has_snapshots: !volume.snapshots.is_empty(),
+        snapshots: volume.snapshots.iter().map(snapshot).collect(),
     })
+}
+
+fn snapshot(snapshot: &v1::Snapshot) -> SizedSnapshot {
+    SizedSnapshot { id: SnapshotId(snapshot.id), size_bytes: snapshot.size_bytes }
 }
 
 /// The epoch since which an attachment is unbroken; its own if the managers do not say.
@@ -104,7 +110,8 @@ pub fn attachment_report(report: &VolumeReport, clients: u32) -> v1::AttachmentR
         detail: report.detail.clone(),
         replicas: report.replicas.iter().map(replica_report).collect(),
         segments: (0..).zip(&report.segments).map(segment_report).collect(),
-        snapshots: report.snapshots.iter().map(|id| id.0).collect(),
+        snapshots: report.snapshots.iter().map(|taken| taken.id.0).collect(),
+        snapshot_bytes: report.snapshots.iter().map(|taken| (taken.id.0, taken.size_bytes)).collect(),
         ..v1::AttachmentReport::default()
     }
 }
@@ -118,14 +125,17 @@ fn replica_report(status: &ReplicaStatus) -> v1::ReplicaReport {
     let mut report = v1::ReplicaReport { replica, whole, ..v1::ReplicaReport::default() };
     match &status.health {
         VoterHealth::InSync => report.set_health(v1::ReplicaHealth::InSync),
-        VoterHealth::CatchingUp { done_bytes, total_bytes, bytes_per_second, lacks_room } => {
+        VoterHealth::CatchingUp { done_bytes, total_bytes, bytes_per_second, obstacle } => {
             report.set_health(v1::ReplicaHealth::CatchingUp);
             report.resync_done_bytes = *done_bytes;
             report.resync_total_bytes = *total_bytes;
             report.resync_bytes_per_second = *bytes_per_second;
-            if *lacks_room {
-                report.detail = "its disk has no room for the rest".to_owned();
-            }
+            report.detail = obstacle.as_ref().map(ToString::to_string).unwrap_or_default();
+        }
+        // Not as failed: it has lost nothing, and a new copy on the same disk would be no better.
+        VoterHealth::Unusable(fault) => {
+            report.set_health(v1::ReplicaHealth::Missing);
+            report.detail = fault.to_string();
         }
         VoterHealth::Missing => {
             report.set_health(v1::ReplicaHealth::Missing);

@@ -1,6 +1,6 @@
 //! Scrub: checks every map entry and every block of all replicas, lap after lap, as fast as the caller asks for it.
 //!
-//! It only finds damage. [`Engine::put_extent`] repairs it (rule R3).
+//! It only finds damage. [`Engine::put_extent`] and [`Engine::repair_snapshot`] repair it (rule R3).
 
 use crate::apply::runs_of;
 use crate::engine::Engine;
@@ -67,6 +67,8 @@ pub struct ScrubReport {
     pub extents: u64,
     /// Bytes of maps and data checked.
     pub bytes: u64,
+    /// How many of those are data.
+    pub data_bytes: u64,
     /// The number of extents skipped because they are being written. The next lap checks them.
     pub skipped: u64,
     /// The damage found.
@@ -116,7 +118,9 @@ impl fmt::Display for Damage {
 impl ScrubJob {
     fn add(&mut self, map: MapId, extent: ExtentIndex, entry: Entry) {
         self.report.extents += 1;
-        self.report.bytes += ENTRY_BYTES as u64 + u64::from(entry.zero_mask.count_zeros()) * BLOCK as u64;
+        let data_bytes = u64::from(entry.zero_mask.count_zeros()) * BLOCK as u64;
+        self.report.bytes += ENTRY_BYTES as u64 + data_bytes;
+        self.report.data_bytes += data_bytes;
         self.extents.push((map, extent, entry));
     }
 

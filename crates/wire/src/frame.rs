@@ -176,6 +176,7 @@ fn put_meta(message: &Message, out: &mut BytesMut) -> (u8, Bytes) {
         Message::HeartbeatReply(reply) => {
             out.put_u64_le(reply.stamp);
             put_held(&reply.granted, out);
+            put_disk_fault(reply.disk_fault, out);
             kind::HEARTBEAT_REPLY
         }
         Message::Release(release) => {
@@ -191,6 +192,7 @@ fn put_meta(message: &Message, out: &mut BytesMut) -> (u8, Bytes) {
             out.put_u32_le(repair.extent.0);
             out.known_version(repair.version);
             out.source(&repair.source);
+            out.view(repair.snapshot);
             kind::REPAIR
         }
         Message::Damaged(damaged) => {
@@ -199,6 +201,7 @@ fn put_meta(message: &Message, out: &mut BytesMut) -> (u8, Bytes) {
             out.put_u32_le(damaged.extent.0);
             out.known_version(damaged.version);
             out.list(&damaged.tried, |out, replica| out.put_u64_le(replica.0));
+            out.view(damaged.snapshot);
             kind::DAMAGED
         }
         Message::ListSnapshots(list) => put_list_snapshots(list, out),
@@ -438,6 +441,15 @@ fn put_resync_report(report: &ResyncReport, out: &mut BytesMut) -> u8 {
     kind::RESYNC_REPORT
 }
 
+fn put_disk_fault(fault: Option<DiskFault>, out: &mut BytesMut) {
+    out.put_u8(match fault {
+        None => 0,
+        Some(DiskFault::ReadsHang) => 1,
+        Some(DiskFault::WritesHang) => 2,
+        Some(DiskFault::ReadsFail) => 3,
+    });
+}
+
 fn put_list_snapshots(list: &ListSnapshots, out: &mut BytesMut) -> u8 {
     out.put_u64_le(list.replica.0);
     out.put_u64_le(list.epoch.0);
@@ -519,9 +531,11 @@ pub(crate) fn get_message(kind: u8, mut fields: Fields, data: Bytes) -> Result<M
             instance: InstanceId(f.id16()?),
             replicas: get_held(f)?,
         }),
-        kind::HEARTBEAT_REPLY => {
-            Message::HeartbeatReply(HeartbeatReply { stamp: f.u64()?, granted: get_held(f)? })
-        }
+        kind::HEARTBEAT_REPLY => Message::HeartbeatReply(HeartbeatReply {
+            stamp: f.u64()?,
+            granted: get_held(f)?,
+            disk_fault: get_disk_fault(f)?,
+        }),
         kind::HELLO => Message::Hello(get_hello(f)?),
         kind::HELLO_REPLY => Message::HelloReply(HelloReply {
             node: NodeId(f.u64()?),
@@ -572,6 +586,7 @@ pub(crate) fn get_message(kind: u8, mut fields: Fields, data: Bytes) -> Result<M
             extent: ExtentIndex(f.u32()?),
             version: f.known_version()?,
             source: f.source()?,
+            snapshot: get_trailing_view(f)?,
         }),
         kind::DAMAGED => Message::Damaged(Damaged {
             replica: f.replica()?,
@@ -579,6 +594,7 @@ pub(crate) fn get_message(kind: u8, mut fields: Fields, data: Bytes) -> Result<M
             extent: ExtentIndex(f.u32()?),
             version: f.known_version()?,
             tried: f.list(8, Fields::replica)?,
+            snapshot: get_trailing_view(f)?,
         }),
         kind::LIST_SNAPSHOTS => Message::ListSnapshots(ListSnapshots {
             replica: f.replica()?,
@@ -773,6 +789,21 @@ fn get_resync(f: &mut Fields) -> Result<Resync, FrameError> {
         source_mixed: f.flag()?,
         source: f.source()?,
     })
+}
+
+/// Storage nodes are upgraded before gateways, so a fault that only a later version knows must not end the session.
+fn get_disk_fault(f: &mut Fields) -> Result<Option<DiskFault>, FrameError> {
+    Ok(match if f.is_empty() { 0 } else { f.u8()? } {
+        1 => Some(DiskFault::ReadsHang),
+        2 => Some(DiskFault::WritesHang),
+        3 => Some(DiskFault::ReadsFail),
+        _ => None,
+    })
+}
+
+/// A view at the end of a message, which older versions do not send.
+fn get_trailing_view(f: &mut Fields) -> Result<Option<SnapshotId>, FrameError> {
+    if f.is_empty() { Ok(None) } else { f.view() }
 }
 
 fn get_resync_report(f: &mut Fields) -> Result<ResyncReport, FrameError> {

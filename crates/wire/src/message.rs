@@ -456,6 +456,29 @@ pub struct HeartbeatReply {
     pub stamp: u64,
     /// The replicas that granted the lease, with the epoch.
     pub granted: Vec<(ReplicaId, Epoch)>,
+    /// What is wrong with the node's disk, if anything. Older nodes never say.
+    pub disk_fault: Option<DiskFault>,
+}
+
+/// Why the replicas on a disk are of no use, although their node answers.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum DiskFault {
+    /// A read has had no answer for a long time.
+    ReadsHang,
+    /// A write or sync has had no answer for a long time.
+    WritesHang,
+    /// Reads fail, and not only in a few places.
+    ReadsFail,
+}
+
+impl std::fmt::Display for DiskFault {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(match self {
+            DiskFault::ReadsHang => "its disk hangs on reads",
+            DiskFault::WritesHang => "its disk hangs on writes",
+            DiskFault::ReadsFail => "its disk fails on reads",
+        })
+    }
 }
 
 /// Gives a lease back (rule R2). The gateway answers no more reads under it.
@@ -516,7 +539,7 @@ pub struct ResyncReport {
     pub replica: ReplicaId,
     /// The epoch of the order.
     pub epoch: Epoch,
-    /// Bytes pulled.
+    /// Bytes pulled, including what the replica still has from earlier pulls of the same resync.
     pub done_bytes: u64,
     /// Bytes to pull, as known so far.
     pub total_bytes: u64,
@@ -550,6 +573,8 @@ pub struct Damaged {
     pub version: Option<Version>,
     /// Replicas that were already asked and have no good copy either.
     pub tried: Vec<ReplicaId>,
+    /// The snapshot that keeps the extent; `None`: the present state. Older gateways ignore this field.
+    pub snapshot: Option<SnapshotId>,
 }
 
 /// Orders a replica to fetch one damaged extent from a peer (rule R3). Applies only while the extent has the given
@@ -566,6 +591,8 @@ pub struct Repair {
     pub version: Option<Version>,
     /// The replica with a good copy.
     pub source: Source,
+    /// The snapshot that [`Damaged`] has named.
+    pub snapshot: Option<SnapshotId>,
 }
 
 /// A snapshot that a replica has.

@@ -4,7 +4,7 @@ use super::Output;
 use quoin_replication::writer::{Credit, Links};
 use quoin_types::collections::HashMap;
 use quoin_types::{Moment, NodeId};
-use quoin_wire::{Message, Positions};
+use quoin_wire::{DiskFault, Message, Positions};
 use std::time::Duration;
 
 /// A node that has been silent for this long is disconnected. It would have to answer requests for leases.
@@ -24,6 +24,8 @@ struct Link {
     address: String,
     up: bool,
     kind: NodeKind,
+    /// What the node last said about its disk. This outlasts the session, which the fault itself may have ended.
+    disk_fault: Option<DiskFault>,
     /// W5: the credit of the current session, and how much of it was spent.
     granted: u64,
     spent: u64,
@@ -85,6 +87,7 @@ impl LinkTable {
             address: std::mem::take(&mut link.address),
             up: true,
             kind,
+            disk_fault: link.disk_fault,
             heard_at: now,
             ..Link::default()
         };
@@ -98,9 +101,19 @@ impl LinkTable {
         self.links.get(&node).is_some_and(|link| link.kind.local)
     }
 
+    pub(super) fn disk_fault(&self, node: NodeId) -> Option<DiskFault> {
+        self.links.get(&node)?.disk_fault
+    }
+
+    /// Returns whether this is news.
+    pub(super) fn set_disk_fault(&mut self, node: NodeId, fault: Option<DiskFault>) -> bool {
+        self.links.get_mut(&node).is_some_and(|link| std::mem::replace(&mut link.disk_fault, fault) != fault)
+    }
+
     pub(super) fn session_down(&mut self, node: NodeId) {
         if let Some(link) = self.links.get_mut(&node) {
-            *link = Link { address: std::mem::take(&mut link.address), ..Link::default() };
+            let (address, disk_fault) = (std::mem::take(&mut link.address), link.disk_fault);
+            *link = Link { address, disk_fault, ..Link::default() };
         }
     }
 

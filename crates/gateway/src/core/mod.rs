@@ -18,6 +18,7 @@ pub use links::NodeKind;
 pub(crate) use reply::ANSWER_BYTES_MIN;
 pub use reply::{ClientOperation, Reply, StatusExtent, Ticket};
 pub use report::{ReplicaStatus, SegmentStatus, VolumeReport};
+pub use snapshots::SizedSnapshot;
 pub use view::{View, ViewedVolume};
 pub use volume::{Attachment, VolumeSpec};
 
@@ -26,7 +27,7 @@ use quoin_replication::Timing;
 use quoin_replication::writer::Failure;
 use quoin_types::collections::HashMap;
 use quoin_types::{Epoch, InstanceId, Moment, NodeId, ReplicaId, SnapshotId, VolumeId};
-use quoin_wire::{Heartbeat, Message};
+use quoin_wire::{DiskFault, Heartbeat, Message};
 use std::time::Duration;
 use volume::Volume;
 
@@ -248,6 +249,7 @@ impl Core {
                 });
             }
             Message::HeartbeatReply(reply) => {
+                self.on_disk_fault(node, reply.disk_fault);
                 let sent_at = Moment::from_nanos(reply.stamp);
                 for (replica, epoch) in reply.granted {
                     if self.epoch_of(replica) == Some(epoch) {
@@ -380,6 +382,17 @@ impl Core {
             let heartbeat = Heartbeat { stamp: now.as_nanos(), instance: self.instance, replicas };
             self.links.push(node, Message::Heartbeat(heartbeat));
         }
+    }
+
+    fn on_disk_fault(&mut self, node: NodeId, fault: Option<DiskFault>) {
+        if !self.links.set_disk_fault(node, fault) {
+            return;
+        }
+        match fault {
+            Some(fault) => tracing::warn!(%node, "the copies on a storage node are not usable: {fault}"),
+            None => tracing::info!(%node, "the disk of a storage node works again"),
+        }
+        self.volumes.values_mut().for_each(|volume| volume.set_disk_fault(node, fault));
     }
 
     fn credit_changed(&mut self, node: NodeId, now: Moment) {

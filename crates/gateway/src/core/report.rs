@@ -1,7 +1,8 @@
 //! Reports on volumes, for the cluster managers and `quoin status`.
 
+use super::SizedSnapshot;
 use quoin_replication::writer::{Statistics, VoterHealth};
-use quoin_types::{Epoch, Generation, ReplicaId, SnapshotId, VolumeId};
+use quoin_types::{Epoch, Generation, ReplicaId, VolumeId};
 
 /// The state of an attached volume.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -22,7 +23,7 @@ pub struct VolumeReport {
     pub segments: Vec<SegmentStatus>,
     /// Snapshots taken in this attachment that are durable on a majority of every segment, unless the managers have
     /// recorded them already.
-    pub snapshots: Vec<SnapshotId>,
+    pub snapshots: Vec<SizedSnapshot>,
     /// Its replicas.
     pub replicas: Vec<ReplicaStatus>,
     /// How many bytes of writes are kept in memory until they are durable on a majority, in all segments (rule W2).

@@ -5,13 +5,24 @@ use quoin_replication::writer::Segment;
 use quoin_types::{Moment, Seq, SnapshotId};
 use std::collections::{BTreeMap, BTreeSet};
 
+/// A snapshot, and the size that its volume had.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct SizedSnapshot {
+    /// The snapshot.
+    pub id: SnapshotId,
+    /// The size, in bytes.
+    pub size_bytes: u64,
+}
+
 /// The requested and the placed snapshots. Ids rise, because the cluster managers assign each one once.
 #[derive(Debug, Default)]
 pub(super) struct Snapshots {
     /// Snapshots to place as soon as every segment is able to.
     due: BTreeSet<SnapshotId>,
-    /// Placed snapshots, each with its seq in every segment that existed then.
-    placed: BTreeMap<SnapshotId, Vec<Seq>>,
+    /// Since when they could have been placed, if they wait for a voter to join (rule N3).
+    delayed_since: Option<Moment>,
+    /// Placed snapshots, each with the volume's size and its seq in every segment that existed then.
+    placed: BTreeMap<SnapshotId, (u64, Vec<Seq>)>,
     /// The last snapshot placed. None up to it is placed again, even if an old view of the managers still asks for it.
     placed_to: SnapshotId,
 }
@@ -29,24 +40,36 @@ impl Snapshots {
     /// Places the due snapshots once all segments are able to. N2: this is one step, in which nothing else happens to
     /// the volume. So a snapshot contains all pieces of every request that was answered before, and none of later ones.
     /// It may contain some pieces of a request under way, as after a crash at this moment. Returns whether it placed any.
-    pub(super) fn place(&mut self, segments: &mut [Segment], now: Moment, links: &mut LinkTable) -> bool {
+    pub(super) fn place(
+        &mut self,
+        segments: &mut [Segment],
+        size_bytes: u64,
+        now: Moment,
+        links: &mut LinkTable,
+    ) -> bool {
+        let since = self.delayed_since.take().unwrap_or(now);
         if self.due.is_empty() || !segments.iter().all(Segment::can_place_snapshot) {
+            return false;
+        }
+        if segments.iter().any(|segment| segment.delays_snapshot(now.since(since))) {
+            self.delayed_since = Some(since);
             return false;
         }
         for id in std::mem::take(&mut self.due) {
             let seqs =
                 segments.iter_mut().filter_map(|segment| segment.place_snapshot(id, now, links)).collect();
-            self.placed.insert(id, seqs);
+            self.placed.insert(id, (size_bytes, seqs));
             self.placed_to = id;
         }
         true
     }
 
     /// Snapshots that are durable on a majority of every segment that existed when they were placed.
-    pub(super) fn durable(&self, segments: &[Segment]) -> Vec<SnapshotId> {
+    pub(super) fn durable(&self, segments: &[Segment]) -> Vec<SizedSnapshot> {
         let is_durable =
             |seqs: &[Seq]| segments.iter().zip(seqs).all(|(segment, seq)| segment.is_durable(*seq));
-        self.placed.iter().filter(|(_, seqs)| is_durable(seqs)).map(|(id, _)| *id).collect()
+        let durable = self.placed.iter().filter(|(_, (_, seqs))| is_durable(seqs));
+        durable.map(|(id, (size_bytes, _))| SizedSnapshot { id: *id, size_bytes: *size_bytes }).collect()
     }
 }
 
@@ -58,25 +81,29 @@ mod tests {
         ids.iter().copied().map(SnapshotId).collect()
     }
 
+    fn durable(snapshots: &Snapshots) -> Vec<SnapshotId> {
+        snapshots.durable(&[]).iter().map(|snapshot| snapshot.id).collect()
+    }
+
     #[test]
     fn no_snapshot_is_placed_twice_and_settled_ones_are_forgotten() {
         let mut snapshots = Snapshots::default();
         let links = &mut LinkTable::default();
         snapshots.want(&ids(&[3, 5]));
-        snapshots.place(&mut [], Moment::ZERO, links);
-        assert_eq!(snapshots.durable(&[]), ids(&[3, 5]));
+        snapshots.place(&mut [], 0, Moment::ZERO, links);
+        assert_eq!(durable(&snapshots), ids(&[3, 5]));
         // An older view lacks new snapshots, or still has settled ones.
         snapshots.want(&ids(&[3]));
         snapshots.want(&[]);
         snapshots.want(&ids(&[2, 3, 5]));
         assert!(snapshots.due.is_empty());
-        assert_eq!(snapshots.durable(&[]), ids(&[3, 5]));
+        assert_eq!(durable(&snapshots), ids(&[3, 5]));
         snapshots.want(&ids(&[5, 6]));
-        assert_eq!(snapshots.durable(&[]), ids(&[5]));
+        assert_eq!(durable(&snapshots), ids(&[5]));
         assert_eq!(snapshots.due.len(), 1);
         // A snapshot that is no longer wanted is not placed.
         snapshots.want(&ids(&[5]));
-        snapshots.place(&mut [], Moment::ZERO, links);
-        assert_eq!(snapshots.durable(&[]), ids(&[5]));
+        snapshots.place(&mut [], 0, Moment::ZERO, links);
+        assert_eq!(durable(&snapshots), ids(&[5]));
     }
 }

@@ -1,8 +1,45 @@
 //! Translates questions about a client's range of bytes into questions about a segment's blocks, and back.
 
 use super::reply::StatusExtent;
-use quoin_types::BLOCK_BYTES;
-use quoin_types::block::BlockRun;
+use quoin_types::block::{BlockRun, BlockState};
+use quoin_types::{BLOCK_BYTES, SnapshotId};
+
+/// What a question is about.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum About {
+    /// What is allocated.
+    Allocation,
+    /// What has changed since a snapshot.
+    ChangesSince(SnapshotId),
+    /// What has changed since the segment was empty, which is what it has allocated.
+    AllChanges,
+}
+
+impl About {
+    /// The snapshot that the segment compares with.
+    pub(super) fn snapshot(self) -> Option<SnapshotId> {
+        match self {
+            About::ChangesSince(snapshot) => Some(snapshot),
+            About::Allocation | About::AllChanges => None,
+        }
+    }
+
+    /// The client's answer, from the segment's.
+    pub(super) fn answer(self, mut extents: Vec<StatusExtent>) -> Vec<StatusExtent> {
+        if self == About::AllChanges {
+            for extent in &mut extents {
+                let is_hole = extent.state == BlockState::Hole;
+                extent.state = if is_hole { BlockState::Unchanged } else { BlockState::Changed };
+            }
+            extents.dedup_by(|next, first| {
+                let is_same = next.state == first.state;
+                first.length += if is_same { next.length } else { 0 };
+                is_same
+            });
+        }
+        extents
+    }
+}
 
 /// A question to one segment about a client's range, which may begin and end within blocks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -51,7 +88,7 @@ mod tests {
     use quoin_types::EXTENT_BYTES;
     use quoin_types::block::BlockState::{Data, Hole};
 
-    fn run(blocks: u32, state: quoin_types::block::BlockState) -> BlockRun {
+    fn run(blocks: u32, state: BlockState) -> BlockRun {
         BlockRun { blocks, state }
     }
 

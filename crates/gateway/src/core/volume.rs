@@ -12,8 +12,8 @@ use super::links::LinkTable;
 use super::pieces::{Piece, cut};
 use super::reply::{ClientOperation, Reply, StatusExtent, Ticket};
 use super::report::{ReplicaStatus, SegmentStatus, VolumeReport};
-use super::snapshots::Snapshots;
-use super::status::Question;
+use super::snapshots::{SizedSnapshot, Snapshots};
+use super::status::{About, Question};
 use bytes::Bytes;
 use quoin_replication::Timing;
 use quoin_replication::writer::{
@@ -27,7 +27,7 @@ use quoin_types::{
     BLOCK_BYTES, Durability, Epoch, Generation, InstanceId, Moment, NodeId, Purpose, ReplicaId, SegmentId,
     SnapshotId, VolumeId,
 };
-use quoin_wire::{LeaseHolder, Message, Release};
+use quoin_wire::{DiskFault, LeaseHolder, Message, Release};
 use std::collections::{BTreeSet, VecDeque};
 use std::ops::Range;
 
@@ -44,14 +44,20 @@ pub struct VolumeSpec {
     pub durability: Durability,
     /// The segments in order, each with the number and the members of its configuration.
     pub segments: Vec<(Generation, Vec<VoterConfig>)>,
-    /// Whether the volume has snapshots.
-    pub has_snapshots: bool,
+    /// Its snapshots.
+    pub snapshots: Vec<SizedSnapshot>,
 }
 
 impl VolumeSpec {
     /// The most bytes that one replicated write trims or zeroes.
     pub(super) fn zero_bytes_max(&self) -> u64 {
-        if self.has_snapshots { ZERO_BYTES_KEPT_MAX } else { ZERO_BYTES_MAX }
+        if self.snapshots.is_empty() { ZERO_BYTES_MAX } else { ZERO_BYTES_KEPT_MAX }
+    }
+
+    /// Whether a segment was added after a snapshot, which therefore exists although the segment lacks it.
+    fn is_newer_than(&self, segment: usize, snapshot: SnapshotId) -> bool {
+        let start = segment as u64 * self.segment_bytes;
+        self.snapshots.iter().any(|known| known.id == snapshot && known.size_bytes <= start)
     }
 }
 
@@ -99,7 +105,7 @@ enum Part {
     /// Piece `index` of a read, and the requested bytes within its blocks.
     Read { request: u64, index: usize, from: u64, length: u64 },
     /// Question `index` of a request for the state of blocks.
-    Status { request: u64, index: usize, question: Question },
+    Status { request: u64, index: usize, question: Question, about: About },
     /// The read of a block that will be changed in part.
     Modify { request: u64, change: PartialChange },
 }
@@ -259,6 +265,10 @@ impl Volume {
         self.segments.iter_mut().for_each(|segment| segment.set_address(node, address));
     }
 
+    pub(super) fn set_disk_fault(&mut self, node: NodeId, fault: Option<DiskFault>) {
+        self.segments.iter_mut().for_each(|segment| segment.set_disk_fault(node, fault));
+    }
+
     /// Applies a new description: a larger size, new segments at the end, or other configurations. If anything has
     /// changed, returns the segments with new members, and the nodes of those.
     pub(super) fn update(
@@ -301,6 +311,7 @@ impl Volume {
     ) {
         if let Some(segment) = self.segments.get_mut(index) {
             segment.set_local(node, local);
+            segment.set_disk_fault(node, links.disk_fault(node));
             segment.session_up(node, now, links);
             self.dirty.insert(index);
         }
@@ -398,7 +409,7 @@ impl Volume {
     /// Places snapshots if possible, and processes completions until there are no more.
     pub(super) fn settle(&mut self, now: Moment, links: &mut LinkTable) {
         self.allow_serving(now, links);
-        if self.snapshots.place(&mut self.segments, now, links) {
+        if self.snapshots.place(&mut self.segments, self.spec.size_bytes, now, links) {
             self.mark_all_dirty();
         }
         self.go_on(now, links);
@@ -556,14 +567,31 @@ impl Volume {
         now: Moment,
         links: &mut LinkTable,
     ) {
-        let Question { segment, offset, blocks_bytes: length, .. } = question;
         for (index, since) in about.iter().copied().enumerate() {
             if let Some(open) = self.requests.get_mut(&request) {
                 open.status.push(Vec::new());
             }
-            let part = Part::Status { request, index, question };
-            self.start(request, part, segment, Request::Status { offset, length, since }, now, links);
+            self.ask(
+                (request, index),
+                question,
+                since.map_or(About::Allocation, About::ChangesSince),
+                now,
+                links,
+            );
         }
+    }
+
+    fn ask(
+        &mut self,
+        (request, index): (u64, usize),
+        question: Question,
+        about: About,
+        now: Moment,
+        links: &mut LinkTable,
+    ) {
+        let Question { segment, offset, blocks_bytes: length, .. } = question;
+        let what = Request::Status { offset, length, since: about.snapshot() };
+        self.start(request, Part::Status { request, index, question, about }, segment, what, now, links);
     }
 
     fn zero(
@@ -683,6 +711,13 @@ impl Volume {
             Completion::Failed(_, failure) => Err(failure),
         };
         match part {
+            Part::Status { request, index, question, about: About::ChangesSince(snapshot) }
+                if outcome == Err(Failure::NoSnapshot)
+                    && self.spec.is_newer_than(question.segment, snapshot) =>
+            {
+                self.ask((request, index), question, About::AllChanges, now, links);
+                self.piece_done(request, Ok(()));
+            }
             Part::Change { request } | Part::Status { request, .. } => {
                 self.piece_done(request, outcome.map(drop));
             }
@@ -697,9 +732,9 @@ impl Volume {
     }
 
     fn status_told(&mut self, part: &Part, runs: &[BlockRun]) {
-        let Part::Status { request, index, question } = part else { return };
+        let Part::Status { request, index, question, about } = part else { return };
         if let Some(open) = self.requests.get_mut(request) {
-            open.status[*index] = question.extents(runs);
+            open.status[*index] = about.answer(question.extents(runs));
         }
         self.piece_done(*request, Ok(()));
     }

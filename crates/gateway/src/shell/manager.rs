@@ -4,13 +4,13 @@
 use super::volumes::Attached;
 use super::{Shell, iscsi};
 use crate::convert;
-use crate::core::{SegmentStatus, VolumeReport};
+use crate::core::{SegmentStatus, SizedSnapshot, VolumeReport};
 use quoin_api::v1;
 use quoin_os::clock;
 use quoin_replication::writer::VoterHealth;
 use quoin_rpc::{AgentClient, is_unreachable};
 use quoin_service::alarm::Alarm;
-use quoin_types::{ClusterId, Epoch, Moment, SnapshotId, VolumeId};
+use quoin_types::{ClusterId, Epoch, Moment, VolumeId};
 use std::mem::Discriminant;
 use std::rc::Rc;
 use std::time::Duration;
@@ -179,7 +179,7 @@ struct Outline {
     lossy: bool,
     clients: (u32, Option<v1::IscsiUsage>),
     segments: Vec<SegmentStatus>,
-    snapshots: Vec<SnapshotId>,
+    snapshots: Vec<SizedSnapshot>,
     replicas: Vec<(Discriminant<VoterHealth>, bool)>,
 }
 

@@ -215,7 +215,9 @@ impl Metrics {
         self.unavailable.set(reports.iter().filter(|report| !report.available).count() as i64);
         self.retained.set(reports.iter().map(|report| report.retained_bytes as i64).sum());
         self.catching_up.set(count(|health| matches!(health, VoterHealth::CatchingUp { .. })));
-        self.missing.set(count(|health| matches!(health, VoterHealth::Missing | VoterHealth::Failed(_))));
+        self.missing.set(count(|health| {
+            matches!(health, VoterHealth::Missing | VoterHealth::Unusable(_) | VoterHealth::Failed(_))
+        }));
         self.hedged.set(sum(|statistics| statistics.hedged_reads));
         self.damaged.set(sum(|statistics| statistics.damaged_reads));
         self.resends.set(sum(|statistics| statistics.resends));

@@ -1,15 +1,20 @@
 //! Snapshots of a volume with several segments: when they count as durable (rule N2). The test plays the storage nodes.
 
 use quoin_gateway::core::{
-    Attachment, ClientOperation, Core, NodeKind, Output, Ticket, View, ViewedVolume, VolumeSpec,
+    Attachment, ClientOperation, Core, NodeKind, Output, Reply, SizedSnapshot, StatusExtent, Ticket, View,
+    ViewedVolume, VolumeSpec,
 };
 use quoin_replication::Timing;
-use quoin_replication::writer::VoterConfig;
+use quoin_replication::writer::{Failure, VoterConfig, VoterHealth};
+use quoin_types::block::{BlockRun, BlockState};
 use quoin_types::{
     Durability, Epoch, Generation, InstanceId, Moment, NodeId, Purpose, ReplicaId, ReplicaRole, Seq,
     SnapshotId, VolumeId,
 };
-use quoin_wire::{Message, OpenReply, Position, Positions, ReplicaReport, StartEpochReply};
+use quoin_wire::{
+    BlockStatusReply, DiskFault, HeartbeatReply, Message, OpenReply, Position, Positions, Refusal,
+    ReplicaReport, StartEpochReply,
+};
 use std::time::Duration;
 
 const VOLUME: VolumeId = VolumeId(1);
@@ -17,6 +22,7 @@ const EPOCH: Epoch = Epoch(1);
 const INSTANCE: InstanceId = InstanceId([1; 16]);
 const NOW: Moment = Moment::from_nanos(1_000_000_000);
 const SEGMENT_BYTES: u64 = 1 << 30;
+const BEFORE_GROWTH: SizedSnapshot = SizedSnapshot { id: SnapshotId(3), size_bytes: SEGMENT_BYTES };
 
 /// A volume with two segments. Replicas 11 to 13 of the first are on nodes 1 to 3, and 24 to 26 of the second on nodes
 /// 4 to 6.
@@ -26,6 +32,7 @@ struct Gateway {
     placed: Vec<(ReplicaId, SnapshotId, Seq)>,
     /// The lengths that the first replica of each segment was told to zero.
     zeroed: Vec<u64>,
+    replies: Vec<Result<Reply, Failure>>,
 }
 
 fn replica(segment: u64, node: u64) -> ReplicaId {
@@ -48,7 +55,7 @@ fn spec(has_snapshots: bool) -> VolumeSpec {
         segment_bytes: SEGMENT_BYTES,
         durability: Durability::Flush,
         segments: (0..2).map(|segment| (Generation(1), voters(segment))).collect(),
-        has_snapshots,
+        snapshots: Vec::from_iter(has_snapshots.then_some(BEFORE_GROWTH)),
     }
 }
 
@@ -62,7 +69,7 @@ impl Gateway {
     }
 
     fn attach(core: Core, spec: VolumeSpec) -> Self {
-        let mut gateway = Self { core, placed: Vec::new(), zeroed: Vec::new() };
+        let mut gateway = Self { core, placed: Vec::new(), zeroed: Vec::new(), replies: Vec::new() };
         let attachment = Attachment {
             epoch: EPOCH,
             unbroken_since: EPOCH,
@@ -86,7 +93,14 @@ impl Gateway {
                 return;
             }
             for output in outputs {
-                let Output::Send(node, message) = output else { continue };
+                let (node, message) = match output {
+                    Output::Send(node, message) => (node, message),
+                    Output::Reply(_, reply) => {
+                        self.replies.push(reply);
+                        continue;
+                    }
+                    _ => continue,
+                };
                 match message {
                     Message::Open(open) => {
                         let report = ReplicaReport {
@@ -109,6 +123,23 @@ impl Gateway {
                         self.zeroed.push(zero.length);
                     }
                     Message::Snapshot(sent) => self.placed.push((sent.replica, sent.snapshot, sent.seq)),
+                    Message::Heartbeat(heartbeat) => {
+                        let reply = HeartbeatReply {
+                            stamp: heartbeat.stamp,
+                            granted: heartbeat.replicas,
+                            disk_fault: None,
+                        };
+                        self.core.on_message(node, Message::HeartbeatReply(reply), NOW);
+                    }
+                    // No replica has any snapshot, and all have the same four blocks.
+                    Message::BlockStatus(asked) => {
+                        let states = [BlockState::Hole, BlockState::Data, BlockState::Zero, BlockState::Hole];
+                        let runs = states.map(|state| BlockRun { blocks: 1, state }).to_vec();
+                        let result =
+                            if asked.since.is_some() { Err(Refusal::LacksSnapshot) } else { Ok(runs) };
+                        let reply = BlockStatusReply { id: asked.id, replica: asked.replica, result };
+                        self.core.on_message(node, Message::BlockStatusReply(reply), NOW);
+                    }
                     _ => {}
                 }
             }
@@ -130,7 +161,7 @@ impl Gateway {
     }
 
     fn durable(&self) -> Vec<SnapshotId> {
-        self.core.reports().into_iter().flat_map(|report| report.snapshots).collect()
+        self.core.reports().into_iter().flat_map(|report| report.snapshots).map(|taken| taken.id).collect()
     }
 }
 
@@ -207,4 +238,61 @@ fn a_long_trim_is_one_write_for_each_segment_unless_there_are_snapshots() {
         gateway.settle();
         assert_eq!(gateway.zeroed, expected);
     }
+}
+
+#[test]
+fn a_snapshot_is_reported_with_the_size_that_the_volume_had_when_it_was_placed() {
+    let sized = |size_bytes| VolumeSpec { size_bytes, ..spec(false) };
+    let mut gateway =
+        Gateway::attach(Core::new(INSTANCE, 1 << 20, Timing::default()), sized(SEGMENT_BYTES + 4096));
+    gateway.core.update(&sized(SEGMENT_BYTES + 8192), NOW);
+    gateway.core.place_snapshots(VOLUME, &[SnapshotId(7)], NOW);
+    gateway.core.update(&sized(2 * SEGMENT_BYTES), NOW);
+    for (segment, node) in [(0, 1), (0, 2), (1, 1), (1, 2)] {
+        gateway.told(segment, node, 1, 1);
+    }
+    let report = quoin_gateway::convert::attachment_report(&gateway.core.reports()[0], 1);
+    assert_eq!(report.snapshot_bytes, [(7, SEGMENT_BYTES + 8192)].into());
+}
+
+#[test]
+fn a_segment_that_is_newer_than_a_snapshot_is_compared_with_its_beginning() {
+    let mut gateway = Gateway::with_snapshots(true);
+    gateway.core.tick(NOW);
+    gateway.settle();
+    let mut changes = |segment: u64, snapshot| {
+        let (offset, about) = (segment * SEGMENT_BYTES, vec![Some(snapshot)]);
+        assert!(gateway.core.submit(
+            VOLUME,
+            Ticket(1),
+            ClientOperation::Status { offset, length: 4 * 4096, about },
+            NOW
+        ));
+        gateway.settle();
+        gateway.replies.pop().expect("an answer")
+    };
+    let expected =
+        [(4096, BlockState::Unchanged), (8192, BlockState::Changed), (4096, BlockState::Unchanged)];
+    let expected = expected.map(|(length, state)| StatusExtent { length, state }).to_vec();
+    assert_eq!(changes(1, BEFORE_GROWTH.id), Ok(Reply::Status(vec![expected])));
+    assert_eq!(changes(0, BEFORE_GROWTH.id), Err(Failure::NoSnapshot), "this one had it, so it was deleted");
+    assert_eq!(changes(1, SnapshotId(2)), Err(Failure::NoSnapshot));
+}
+
+#[test]
+fn a_disk_fault_is_reported_through_new_sessions_until_the_node_takes_it_back() {
+    let mut gateway = Gateway::new();
+    let say = |gateway: &mut Gateway, disk_fault| {
+        let reply = HeartbeatReply { stamp: 0, granted: Vec::new(), disk_fault };
+        gateway.core.on_message(NodeId(3), Message::HeartbeatReply(reply), NOW);
+    };
+    say(&mut gateway, Some(DiskFault::WritesHang));
+    gateway.core.on_session_down(NodeId(3), NOW);
+    gateway.core.on_session_up(NodeId(3), NodeKind::default(), NOW);
+    gateway.settle();
+    let packed = quoin_gateway::convert::attachment_report(&gateway.core.reports()[0], 1).packed();
+    let unusual: Vec<_> = packed.replicas.iter().map(|copy| (copy.replica, copy.detail.as_str())).collect();
+    assert_eq!(unusual, [(replica(0, 3).0, "its disk hangs on writes")]);
+    say(&mut gateway, None);
+    assert_eq!(gateway.core.reports()[0].replicas[2].health, VoterHealth::InSync);
 }

@@ -7,6 +7,7 @@
 //! Begin with [`Replica::create`] or [`Replica::restore`]. Then call [`Replica::open`], and whatever its session asks
 //! for. After each storage operation, call [`Replica::appended`] and [`Replica::made_durable`].
 
+mod extent_set;
 mod lease;
 mod meta;
 mod repair;

@@ -59,7 +59,7 @@ impl Repairer {
             allow_mixed: false,
             after: position,
             extent: self.order.extent,
-            view: None,
+            view: self.order.snapshot,
         })
     }
 
@@ -80,8 +80,11 @@ impl Repairer {
         Ok(())
     }
 
-    /// Notes that a live write or zero was appended.
+    /// Notes that a live write or zero was appended. It changes no snapshot.
     pub fn wrote_live(&mut self, offset: u64, length: u64) {
+        if self.order.snapshot.is_some() {
+            return;
+        }
         let first = u64::from(self.order.extent.first_block().0);
         let within = |byte: u64| (byte / BLOCK_BYTES).saturating_sub(first).min(u64::from(BLOCKS_PER_EXTENT));
         let (start, end) = (within(offset), within(offset.saturating_add(length)));
@@ -132,7 +135,8 @@ mod tests {
     fn repairer(version: Option<u64>) -> Repairer {
         let source = Source { node: NodeId(2), address: String::new(), replica: ReplicaId(2) };
         let (replica, epoch, version) = (ReplicaId(1), Epoch(4), version.map(Seq));
-        let mut repairer = Repairer::new(Repair { replica, epoch, extent: EXTENT, version, source }, epoch);
+        let mut repairer =
+            Repairer::new(Repair { replica, epoch, extent: EXTENT, version, source, snapshot: None }, epoch);
         repairer.request(Seq(10));
         repairer
     }

@@ -5,7 +5,11 @@
 //! state. For this, the peer lists the extents that changed since the point up to which both are equal. The replica
 //! adds those that changed on itself, because a divergent tail has to go. It then fetches each extent whole, a few at a
 //! time. Blocks that live writes have brought since the join win over pulled ones.
+//!
+//! Nothing that was pulled is pulled again unless it has changed. If the snapshot of a stage is deleted, the next stage
+//! takes over the extents that are left, and if the pull ends early, the next pull does (rule S5).
 
+use super::extent_set::ExtentSet;
 use bytes::Bytes;
 use quoin_types::collections::HashMap;
 use quoin_types::{
@@ -66,20 +70,35 @@ pub struct Stage {
     pub since: Version,
 }
 
-/// What a pull that ran out of room leaves for the next one.
+/// What a pull leaves for the next one (rule S5).
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Rest {
     epoch: Epoch,
-    /// All extents but these are as they were on the peer at this point, or newer.
+    /// All extents but those that are `left` are as they were on the peer at this point, or newer.
     through: Seq,
-    without_room: Vec<ExtentIndex>,
+    left: ExtentSet,
+    overdue: ExtentSet,
+    tally: Tally,
 }
 
 impl Rest {
     /// The number of extents for which there was no room.
-    pub fn extents(&self) -> u64 {
-        self.without_room.len() as u64
+    pub fn extents_without_room(&self) -> u64 {
+        self.tally.without_room
     }
+}
+
+/// What is counted over all pulls of a resync.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+struct Tally {
+    /// The last write before the first pull.
+    began_at: Seq,
+    /// Whether snapshots were taken since.
+    meets_snapshots: bool,
+    /// How many extents were stored that count as progress.
+    pulled: u64,
+    /// How many extents had no room when a pull last tried them all.
+    without_room: u64,
 }
 
 /// What a puller is doing.
@@ -105,13 +124,18 @@ pub struct Puller {
     since: Version,
     /// The number of extents in the segment.
     extents: u32,
-    /// The extents that are still to be fetched: one bit for each in the segment.
-    wanted: Vec<u64>,
-    wanted_count: u64,
+    /// Whether the peer has deleted the target. The stage ends when all fetches are answered.
+    target_is_gone: bool,
+    /// The extents that are still to be fetched.
+    wanted: ExtentSet,
+    /// Those that an earlier stage or pull has left over, until they are stored. They come first, and only they count
+    /// as progress. Otherwise, what clients keep changing could hide that one of them never arrives.
+    overdue: ExtentSet,
+    /// Overdue extents below this one were fetched in this stage.
+    overdue_from: ExtentIndex,
     /// Where the next list starts, or `None` when everything is listed.
     list_from: Option<ExtentIndex>,
     list_asked: bool,
-    fetch_from: u32,
     in_flight: HashMap<ExtentIndex, ()>,
     again: Vec<ExtentIndex>,
     /// Extents that were not stored, for lack of room.
@@ -125,8 +149,7 @@ pub struct Puller {
     live_wholes: Vec<u64>,
     /// Whether the live stream has brought anything.
     is_written: bool,
-    pulled: u64,
-    total: u64,
+    tally: Tally,
     behind_in_a_row: u32,
 }
 
@@ -134,17 +157,19 @@ impl Puller {
     /// Begins a resync. `since` comes from [`super::Replica::begin_resync`].
     pub fn new(order: Resync, since: Version, segment_bytes: u64) -> Self {
         let extents = u32::try_from(segment_bytes.div_ceil(EXTENT_BYTES)).unwrap_or(u32::MAX);
+        let tally = Tally { began_at: order.join_at.previous(), ..Tally::default() };
         Self {
             order,
             step: Step::AskSnapshots,
             target: None,
             since,
             extents,
-            wanted: vec![0; (extents as usize).div_ceil(64)],
-            wanted_count: 0,
+            target_is_gone: false,
+            wanted: ExtentSet::default(),
+            overdue: ExtentSet::default(),
+            overdue_from: ExtentIndex::ZERO,
             list_from: None,
             list_asked: false,
-            fetch_from: 0,
             in_flight: HashMap::default(),
             again: Vec::new(),
             without_room: Vec::new(),
@@ -153,18 +178,18 @@ impl Puller {
             live: HashMap::default(),
             live_wholes: vec![0; (extents as usize).div_ceil(64)],
             is_written: false,
-            pulled: 0,
-            total: 0,
+            tally,
             behind_in_a_row: 0,
         }
     }
 
-    /// Goes on where a pull ended that ran out of room, instead of fetching everything again. Only within an epoch that
-    /// has started, because all sources have the same history then.
-    pub fn resume(&mut self, rest: &Rest) {
+    /// S5: goes on where the last pull ended, instead of fetching everything again. Only within an epoch that has
+    /// started, because all sources have the same history then.
+    pub fn resume(&mut self, rest: Rest) {
+        self.tally.without_room = rest.tally.without_room;
         if self.is_in_started_epoch() && rest.epoch == self.order.epoch {
             self.since = self.since.max(rest.through);
-            rest.without_room.iter().for_each(|extent| self.want(*extent));
+            (self.wanted, self.overdue, self.tally) = (rest.left, rest.overdue, rest.tally);
         }
     }
 
@@ -179,7 +204,20 @@ impl Puller {
 
     /// The bytes pulled so far, and all that are known to be needed.
     pub fn progress_bytes(&self) -> (u64, u64) {
-        (self.pulled * EXTENT_BYTES, self.total.max(self.pulled) * EXTENT_BYTES)
+        let left = self.wanted.len() + self.taken().count() as u64;
+        (self.tally.pulled * EXTENT_BYTES, (self.tally.pulled + left) * EXTENT_BYTES)
+    }
+
+    /// The extents that are no longer in `wanted`, but not stored either.
+    fn taken(&self) -> impl Iterator<Item = ExtentIndex> {
+        self.in_flight.keys().chain(&self.again).chain(&self.without_room).copied()
+    }
+
+    /// Whether an extent of this version is pulled in place of the live stream: clients wrote it after the resync
+    /// began, and snapshots keep the replica from joining (rule N3). No limit must slow that down, or the replica could
+    /// never catch up with clients that write faster.
+    pub fn replaces_stream(&self, version: Version) -> bool {
+        self.tally.meets_snapshots && version > self.tally.began_at
     }
 
     /// The next request to the peer, if fewer than `window` fetches are under way. Listing comes first.
@@ -216,7 +254,7 @@ impl Puller {
             };
             return Some(Message::List(list));
         }
-        if self.in_flight.len() >= window {
+        if self.in_flight.len() >= window || self.target_is_gone {
             return None;
         }
         let extent = self.again.pop().or_else(|| self.next_wanted())?;
@@ -260,6 +298,7 @@ impl Puller {
         let since = self.since;
         self.target = theirs.into_iter().find(|snapshot| snapshot.seq > since && is_wanted(snapshot.id));
         if let Some(target) = self.target {
+            self.tally.meets_snapshots |= target.seq > self.tally.began_at;
             self.check_join(target.seq)?;
         }
         self.step = Step::Begin;
@@ -275,7 +314,7 @@ impl Puller {
     pub fn begin_stage(&mut self, own: impl IntoIterator<Item = ExtentIndex>) {
         debug_assert_eq!(self.step, Step::Begin);
         self.step = Step::Extents;
-        (self.list_from, self.fetch_from) = (Some(ExtentIndex::ZERO), 0);
+        (self.list_from, self.overdue_from) = (Some(ExtentIndex::ZERO), ExtentIndex::ZERO);
         own.into_iter().for_each(|extent| self.want(extent));
     }
 
@@ -290,7 +329,19 @@ impl Puller {
         self.step = Step::AskSnapshots;
     }
 
-    /// Takes the peer's list of extents. Returns `false` if the peer is behind: ask again in a little while.
+    /// S5: the peer has deleted the target. Once all fetches are answered, goes on to the next stage without making it.
+    fn skip_target(&mut self) {
+        self.target_is_gone = !self.in_flight.is_empty();
+        if !self.target_is_gone {
+            let Rest { through, left, overdue, .. } = self.leftover();
+            (self.since, self.wanted, self.overdue) = (through, left, overdue);
+            (self.step, self.target) = (Step::AskSnapshots, None);
+            self.again.clear();
+            self.without_room.clear();
+        }
+    }
+
+    /// Takes the peer's list of extents. Returns `false` if the peer cannot give it: ask again in a little while.
     ///
     /// # Errors
     /// The pull cannot go on.
@@ -301,6 +352,10 @@ impl Puller {
         self.list_asked = false;
         let (position, extents) = match reply.result {
             Ok(list) => list,
+            Err(Refusal::LacksSnapshot) if self.target.is_some() => {
+                self.skip_target();
+                return Ok(false);
+            }
             Err(refusal) => return self.not_yet(refusal),
         };
         self.stated(position)?;
@@ -315,24 +370,35 @@ impl Puller {
         Ok(true)
     }
 
-    /// Takes an extent from the peer. Returns `None` if the peer is behind: ask again in a little while.
+    /// Takes an extent from the peer. Store it, and call [`Puller::stored`] or [`Puller::not_stored`]. Returns `None` if
+    /// it is of no use now: ask again in a little while.
     ///
     /// # Errors
     /// The pull cannot go on.
     pub fn on_fetch(&mut self, reply: FetchReply) -> Result<Option<PulledExtent>, PullError> {
-        self.in_flight.remove(&reply.extent).ok_or(PullError::Unexpected)?;
+        let extent = reply.extent;
+        self.in_flight.remove(&extent).ok_or(PullError::Unexpected)?;
+        let pulled = self.check_fetched(reply);
+        if !matches!(pulled, Ok(Some(_))) {
+            self.again.push(extent);
+        }
+        if self.target_is_gone {
+            self.skip_target();
+        }
+        pulled
+    }
+
+    fn check_fetched(&mut self, reply: FetchReply) -> Result<Option<PulledExtent>, PullError> {
+        self.target_is_gone |= self.target.is_some() && reply.result == Err(Refusal::LacksSnapshot);
         let fetched = match reply.result {
+            _ if self.target_is_gone => return Ok(None),
             Ok(fetched) => fetched,
-            Err(refusal) => {
-                self.again.push(reply.extent);
-                return self.not_yet(refusal).map(|_| None);
-            }
+            Err(refusal) => return self.not_yet(refusal).map(|_| None),
         };
         self.stated(fetched.position)?;
         if !data_matches(&fetched) {
             return Err(PullError::Checksum(reply.extent));
         }
-        self.pulled += 1;
         Ok(Some(PulledExtent {
             extent: reply.extent,
             version: fetched.version,
@@ -343,11 +409,24 @@ impl Puller {
         }))
     }
 
-    /// There was no room for an extent that was fetched. Of the others, those that need no room are still pulled: some
-    /// may be trimmed on the peer, and free the space that this one needs.
-    pub fn had_no_room_for(&mut self, extent: ExtentIndex) {
-        self.pulled -= 1;
-        self.without_room.push(extent);
+    /// An extent that was fetched is in the journal.
+    pub fn stored(&mut self, extent: ExtentIndex) {
+        self.tally.pulled += u64::from(self.overdue.is_empty() || self.overdue.remove(extent));
+    }
+
+    /// An extent that was fetched could not be stored. If it only had no room, those that need none are still pulled:
+    /// some may be trimmed on the peer, and free the space that this one needs.
+    ///
+    /// # Errors
+    /// Any other refusal, after which the pull cannot go on.
+    pub fn not_stored(&mut self, extent: ExtentIndex, refusal: Refusal) -> Result<(), Refusal> {
+        if refusal == Refusal::NoSpace {
+            self.without_room.push(extent);
+            Ok(())
+        } else {
+            self.again.push(extent);
+            Err(refusal)
+        }
     }
 
     /// Once there was no room for an extent, leaves out others that need some.
@@ -364,19 +443,36 @@ impl Puller {
         }
     }
 
-    /// What is left, once that is only extents without room. The next pull can use the space that others have freed,
-    /// after a checkpoint.
-    pub fn rest(&self) -> Option<Rest> {
-        if self.without_room.is_empty() || !self.has_asked_for_all() {
-            return None;
-        }
+    /// Whether only extents without room are left. The next pull can use the space that others have freed, after a
+    /// checkpoint.
+    pub fn is_out_of_room(&self) -> bool {
+        !self.without_room.is_empty() && self.has_asked_for_all()
+    }
+
+    /// S5: what the next pull needs to go on from here, however this one ends.
+    pub fn rest(&self) -> Rest {
+        let rest = self.leftover();
+        if self.is_in_started_epoch() { rest } else { Rest { through: Seq::ZERO, ..rest } }
+    }
+
+    fn leftover(&self) -> Rest {
+        let is_listed = self.step == Step::Extents && self.list_from.is_none();
         let through = match self.target {
-            _ if !self.is_in_started_epoch() => Seq::ZERO,
-            // N5: the next pull still has to make the snapshot.
+            _ if !is_listed => self.since,
+            // N5: the snapshot has still to be made.
             Some(target) => target.seq.previous(),
+            // S1: a live write wins over pulled blocks even if these are newer, until the stream has brought those, too.
+            None if self.is_written => self.order.join_at.previous(),
             None => self.snapshots_at,
         };
-        Some(Rest { epoch: self.order.epoch, through, without_room: self.without_room.clone() })
+        let mut left = self.wanted.clone();
+        self.taken().for_each(|extent| left.insert(extent));
+        let overdue = if self.overdue.is_empty() { left.clone() } else { self.overdue.clone() };
+        let mut tally = self.tally;
+        if self.has_asked_for_all() {
+            tally.without_room = self.without_room.len() as u64;
+        }
+        Rest { epoch: self.order.epoch, through: through.max(self.since), left, overdue, tally }
     }
 
     /// A live write was appended: its blocks win over pulled ones (rule S1).
@@ -427,7 +523,7 @@ impl Puller {
             && self.list_from.is_none()
             && self.in_flight.is_empty()
             && self.again.is_empty()
-            && self.wanted_count == 0
+            && self.wanted.is_empty()
     }
 
     /// S2: whether a joining replica at `position` is complete, or whether a round has ended.
@@ -454,26 +550,19 @@ impl Puller {
     }
 
     fn want(&mut self, extent: ExtentIndex) {
-        if extent.0 >= self.extents {
-            return;
-        }
-        let (word, bit) = (extent.0 as usize / 64, 1_u64 << (extent.0 % 64));
-        let word = &mut self.wanted[word];
-        if *word & bit == 0 {
-            *word |= bit;
-            self.wanted_count += 1;
-            self.total += 1;
+        if extent.0 < self.extents {
+            self.wanted.insert(extent);
         }
     }
 
     fn next_wanted(&mut self) -> Option<ExtentIndex> {
-        let start = self.fetch_from as usize / 64;
-        let at = (start..self.wanted.len()).find(|word| self.wanted[*word] != 0)?;
-        let bit = self.wanted[at].trailing_zeros();
-        self.wanted[at] &= !(1 << bit);
-        self.wanted_count -= 1;
-        self.fetch_from = at as u32 * 64;
-        Some(ExtentIndex(at as u32 * 64 + bit))
+        while let Some(extent) = self.overdue.first_from(self.overdue_from) {
+            self.overdue_from = extent.next();
+            if self.wanted.remove(extent) {
+                return Some(extent);
+            }
+        }
+        self.wanted.pop_first()
     }
 
     fn stated(&mut self, position: Seq) -> Result<(), PullError> {

@@ -1,7 +1,7 @@
 //! Attaching and taking over: from promises to a started epoch (rules A1–A3).
 
 use super::voter::{PullKind, Stage, Voter};
-use super::{Links, Phase, Segment};
+use super::{Links, Obstacle, Phase, Segment};
 use crate::history::{end_point, started};
 use quoin_types::{Moment, Seq, joint};
 use quoin_wire::{
@@ -44,6 +44,8 @@ impl Segment {
             return self.voters[index].fail(reason);
         }
         self.voters[index].enter(Stage::Opened(report));
+        let is_over = |obstacle: &mut Obstacle| matches!(obstacle, Obstacle::NotCreated | Obstacle::NoAnswer);
+        self.voters[index].progress.obstacle.take_if(is_over);
         match self.phase {
             Phase::Opening { .. } => self.decide(now, links),
             // Learners wait until the epoch has started.
@@ -137,7 +139,10 @@ impl Segment {
         match refusal {
             Refusal::HigherEpoch(_) | Refusal::OtherInstance => self.fence(),
             // The learner's node may not have heard yet that it must create the replica.
-            Refusal::UnknownReplica if !self.voters[index].role().votes() => self.pause(index, now),
+            Refusal::UnknownReplica if !self.voters[index].role().votes() => {
+                self.voters[index].progress.obstacle = Some(Obstacle::NotCreated);
+                self.pause(index, now);
+            }
             Refusal::UnknownReplica | Refusal::OtherSegment => {
                 self.voters[index].fail("its storage node no longer holds it".into());
             }

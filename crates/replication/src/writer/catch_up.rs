@@ -2,7 +2,7 @@
 
 use super::stream::Stream;
 use super::voter::{CatchUp, Pull, PullKind, Stage, Voter};
-use super::{Links, Phase, Segment};
+use super::{Links, Obstacle, Operation, Phase, Segment};
 use crate::history::common_point;
 use quoin_types::{Moment, ReplicaId, Seq};
 use quoin_wire::{Message, Refusal, Resync, ResyncMode, ResyncReport, ResyncState, Settle};
@@ -21,7 +21,10 @@ impl Segment {
             return;
         };
         let voter = &mut self.voters[index];
-        voter.pulled(now, report.done_bytes, report.total_bytes);
+        // An order that is refused says nothing about what the replica has pulled before.
+        if report.total_bytes > 0 || !matches!(report.state, ResyncState::Failed(_)) {
+            voter.pulled(now, report.done_bytes, report.total_bytes);
+        }
         let Stage::Pulling(pull) = voter.stage() else { return };
         match (report.state, &pull.kind) {
             (ResyncState::Running, _) => {}
@@ -32,6 +35,7 @@ impl Segment {
             }
             (ResyncState::RoundDone, PullKind::Round) => {
                 voter.catch_up = CatchUp::ResendOrJoin;
+                voter.progress.round_ended();
                 self.open(index, now, links);
             }
             (state, _) => {
@@ -50,8 +54,8 @@ impl Segment {
         links: &mut dyn Links,
     ) {
         let source_is_damaged = state == ResyncState::Failed(Refusal::PeerDamaged);
-        if source_is_damaged {
-            self.voters[index].damaged_source = Some(source);
+        if let ResyncState::Failed(refusal) = state {
+            self.note_obstacle(index, source, refusal);
         }
         if state == ResyncState::Failed(Refusal::NoSpace) {
             self.pause_for_room(index, now);
@@ -61,8 +65,25 @@ impl Segment {
         let own_fault = matches!(state, ResyncState::Failed(Refusal::NoSpace | Refusal::Disk));
         // The authority may no longer answer: ask all voters again, and choose among those that do.
         if let Some(authority) = self.authority().filter(|_| !own_fault) {
-            self.voters[authority].unfit |= source_is_damaged;
+            let voter = &mut self.voters[authority];
+            voter.unfit |= source_is_damaged || voter.disk_fault.is_some();
             self.authority_lost(authority, now, links);
+        }
+    }
+
+    /// Remembers why a pull failed, for reports and for the choice of the next source.
+    fn note_obstacle(&mut self, index: usize, source: ReplicaId, refusal: Refusal) {
+        let name = self.voter(source).map(|source| self.voters[source].config.name.clone());
+        let voter = &mut self.voters[index];
+        voter.progress.obstacle = match refusal {
+            Refusal::NoSpace => Some(Obstacle::NoRoom),
+            Refusal::Disk => Some(Obstacle::OwnDamage),
+            Refusal::PeerDamaged => name.map(Obstacle::DamagedSource),
+            Refusal::Behind => name.map(Obstacle::Source),
+            _ => return,
+        };
+        if matches!(refusal, Refusal::PeerDamaged | Refusal::Behind) {
+            voter.failed_source = Some(source);
         }
     }
 
@@ -105,7 +126,10 @@ impl Segment {
             self.statistics.resends += 1;
         }
         let last = self.log.last();
+        let lacking = (position.0 + 1..=last.0).filter_map(|seq| self.log.get(Seq(seq)));
+        let bytes: usize = lacking.map(Operation::memory_bytes).sum();
         let voter = &mut self.voters[index];
+        voter.progress.resends(bytes as u64);
         voter.settle_at = shaken.then_some(last);
         voter.go_live(position, last);
         self.settle(index, links);
@@ -119,8 +143,14 @@ impl Segment {
         self.leave_stream(index, now, links);
     }
 
+    /// W5: takes a voter out of the stream because it has no room for the next write.
+    pub(super) fn leave_stream_for_room(&mut self, index: usize, now: Moment, links: &mut dyn Links) {
+        self.voters[index].progress.obstacle = Some(Obstacle::NoRoom);
+        self.leave_stream(index, now, links);
+    }
+
     /// Takes a lagging voter out of the stream, and begins a round at once.
-    pub(super) fn leave_stream(&mut self, index: usize, now: Moment, links: &mut dyn Links) {
+    fn leave_stream(&mut self, index: usize, now: Moment, links: &mut dyn Links) {
         let voter = &mut self.voters[index];
         voter.lost_session();
         voter.catch_up = CatchUp::Round;
@@ -141,11 +171,11 @@ impl Segment {
         stream.is_starved = starved > limit;
         if is_joining {
             if starved > limit * PATIENCE {
-                self.leave_stream(index, now, links);
+                self.leave_stream_for_room(index, now, links);
             }
         } else if starved > limit {
             if self.can_do_without(index) {
-                self.leave_stream(index, now, links);
+                self.leave_stream_for_room(index, now, links);
             } else if self.voters[index].role().votes() {
                 if let Some(stream) = self.voters[index].stream_mut() {
                     stream.overdraws_to = self.log.last();
@@ -186,13 +216,18 @@ impl Segment {
 
     /// The best live voter for another one to pull from.
     fn source_for(&self, index: usize) -> Option<&Voter> {
-        // Data that only a snapshot keeps is not repaired, so the same source would fail the same way.
-        let damaged = self.voters[index].damaged_source;
+        // The voter may be unable to reach a node that the gateway reaches, and damage takes time to repair.
+        let failed = self.voters[index].failed_source;
         let others =
             self.voters.iter().enumerate().filter(|(other, voter)| *other != index && voter.is_live());
         others.map(|(_, voter)| voter).max_by_key(|voter| {
             // S1: a source answers only when it has everything. Without room, it may never have.
-            (Some(voter.config.replica) != damaged, voter.has_room(), voter.accepted())
+            (
+                voter.disk_fault.is_none(),
+                Some(voter.config.replica) != failed,
+                voter.has_room(),
+                voter.accepted(),
+            )
         })
     }
 
@@ -227,14 +262,16 @@ impl Segment {
             let is_late = self.is_late(index, now);
             let voter = &self.voters[index];
             match voter.stage() {
-                _ if is_late => links.cut(voter.config.node, "it is late with writes that the others have"),
+                _ if is_late => {
+                    self.cut(index, Obstacle::Late, "it is late with writes that the others have", links);
+                }
                 Stage::Live(_) if voter.stopped_granting(now, self.config.timing.lease) => {
                     self.voters[index].lost_session();
                     self.retry_reads_of(index, now, links);
                     self.open(index, now, links);
                 }
                 Stage::Opening | Stage::Starting if now.since(voter.asked_at) > limit * PATIENCE => {
-                    links.cut(voter.config.node, "it does not answer");
+                    self.cut(index, Obstacle::NoAnswer, "it does not answer", links);
                 }
                 Stage::Live(_) | Stage::Pulling(_) => {
                     self.pump(index, now, links);

@@ -13,6 +13,7 @@ mod catch_up;
 mod configure;
 mod lateness;
 mod log;
+mod progress;
 mod read;
 mod room;
 mod snapshot;
@@ -22,6 +23,7 @@ mod voter;
 mod write;
 
 pub use log::Operation;
+pub use progress::Obstacle;
 pub use status::{VoterHealth, VoterStatus};
 pub use voter::VoterConfig;
 
@@ -34,7 +36,7 @@ use quoin_types::collections::HashMap;
 use quoin_types::{
     Durability, Epoch, Generation, InstanceId, Moment, NodeId, ReplicaId, SegmentId, Seq, SnapshotId, joint,
 };
-use quoin_wire::{LeaseHolder, Message, Open, Position, Refusal, Refused};
+use quoin_wire::{DiskFault, LeaseHolder, Message, Open, Position, Refusal, Refused};
 use read::{AwaitingRepair, PendingRead, WaitingRead};
 use room::InPlace;
 use std::collections::{BTreeSet, VecDeque};
@@ -404,6 +406,16 @@ impl Segment {
         }
     }
 
+    /// Sets what a node says about its disk. Data is read from a faulty one only if no other has it.
+    pub fn set_disk_fault(&mut self, node: NodeId, fault: Option<DiskFault>) {
+        for index in self.voters_at(node) {
+            let voter = &mut self.voters[index];
+            if std::mem::replace(&mut voter.disk_fault, fault).is_some() && fault.is_none() {
+                voter.unfit = false;
+            }
+        }
+    }
+
     /// A node has a new address.
     pub fn set_address(&mut self, node: NodeId, address: &str) {
         for index in self.voters_at(node) {
@@ -464,7 +476,7 @@ impl Segment {
             _ if !self.voters[index].is_open() => {}
             Refusal::StaleSession => {}
             Refusal::Disk => self.pull_because_of_damage(index, now, links),
-            Refusal::NoSpace if self.can_do_without(index) => self.leave_stream(index, now, links),
+            Refusal::NoSpace if self.can_do_without(index) => self.leave_stream_for_room(index, now, links),
             Refusal::NoSpace if self.voters[index].waits_for(refused.seq) => {
                 // No majority can take the write without this voter. Reads go on, and the write is sent again.
                 let again_at = now + self.config.timing.retry;
@@ -552,6 +564,12 @@ impl Segment {
                 void: self.config.void,
             }),
         );
+    }
+
+    /// Ends the session with a voter's node.
+    fn cut(&mut self, index: usize, obstacle: Obstacle, reason: &'static str, links: &mut dyn Links) {
+        self.voters[index].progress.obstacle = Some(obstacle);
+        links.cut(self.voters[index].config.node, reason);
     }
 
     /// Leaves a voter alone for a little while, before asking it again what it has.

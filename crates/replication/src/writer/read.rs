@@ -350,12 +350,13 @@ impl Segment {
                 && read.attempts.iter().all(|attempt| attempt.voter != voter.config.replica)
         };
         let candidates = || self.voters.iter().filter(may_serve);
-        // One on this machine, or else the one that answers soonest.
-        let best = candidates().min_by_key(|voter| (!voter.local, voter.expected_latency(now)));
+        // Of those whose disks work, one on this machine, or else the one that answers soonest.
+        let class = |voter: &Voter| (voter.disk_fault.is_some(), !voter.local);
+        let best = candidates().min_by_key(|voter| (class(voter), voter.expected_latency(now)));
         let Some(best) = best else { return false };
         let usual = candidates().find(|voter| {
             Some(voter.config.replica) == self.usual_reader
-                && voter.local == best.local
+                && class(voter) == class(best)
                 && voter.expected_latency(now) <= best.latency * 2 + SLOWER_MIN
         });
         let voter = usual.unwrap_or(best);
@@ -377,13 +378,18 @@ impl Segment {
         let others = self.voters.iter().enumerate().filter(|(other, voter)| {
             *other != index && voter.is_live() && !damaged.tried.contains(&voter.config.replica)
         });
-        let Some((_, source)) = others.max_by_key(|(_, voter)| voter.accepted()) else { return };
+        let Some((_, source)) =
+            others.max_by_key(|(_, voter)| (voter.disk_fault.is_none(), voter.accepted()))
+        else {
+            return;
+        };
         let order = Repair {
             replica: damaged.replica,
             epoch: self.config.epoch,
             extent: damaged.extent,
             version: damaged.version,
             source: source.source(),
+            snapshot: damaged.snapshot,
         };
         links.send(self.voters[index].config.node, Message::Repair(order));
     }

@@ -1,8 +1,10 @@
 //! What a gateway reports about its voters.
 
+use super::progress::Obstacle;
+use super::stream::Stream;
 use super::voter::{Stage, Voter};
-use quoin_types::{Moment, ReplicaId, Seq};
-use std::time::Duration;
+use quoin_types::{ReplicaId, Seq};
+use quoin_wire::DiskFault;
 
 /// The status of a voter, for reports.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -26,47 +28,21 @@ pub enum VoterHealth {
     InSync,
     /// It is catching up.
     CatchingUp {
-        /// The bytes pulled so far.
+        /// The bytes that it has caught up since it was last in sync. They fall if it has to start over.
         done_bytes: u64,
-        /// All bytes to pull, as far as known.
+        /// Those, and what is left as far as known.
         total_bytes: u64,
         /// The recent speed.
         bytes_per_second: u64,
-        /// Whether it waits because its disk has no room for the rest.
-        lacks_room: bool,
+        /// What holds it up, if anything.
+        obstacle: Option<Obstacle>,
     },
+    /// Its node answers, but its disk does not work. It is of no use, even if it takes every write.
+    Unusable(DiskFault),
     /// It cannot be reached.
     Missing,
     /// It lost what it had promised to keep, or cannot serve.
     Failed(String),
-}
-
-/// The progress of a resync.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Progress {
-    done_bytes: u64,
-    total_bytes: u64,
-    bytes_per_second: u64,
-    measured: Option<(Moment, u64)>,
-}
-
-impl Progress {
-    pub(crate) fn update(&mut self, now: Moment, done_bytes: u64, total_bytes: u64) {
-        (self.done_bytes, self.total_bytes) = (done_bytes, total_bytes);
-        match self.measured {
-            Some((then, done_then)) if done_bytes >= done_then => {
-                let elapsed = now.since(then);
-                if elapsed >= Duration::from_millis(500) {
-                    let rate = (done_bytes - done_then) as f64 / elapsed.as_secs_f64();
-                    self.bytes_per_second = rate as u64;
-                    self.measured = Some((now, done_bytes));
-                } else if self.bytes_per_second == 0 && !elapsed.is_zero() {
-                    self.bytes_per_second = ((done_bytes - done_then) as f64 / elapsed.as_secs_f64()) as u64;
-                }
-            }
-            _ => self.measured = Some((now, done_bytes)),
-        }
-    }
 }
 
 impl Voter {
@@ -75,23 +51,25 @@ impl Voter {
             replica: self.config.replica,
             name: self.config.name.clone(),
             health: self.health(),
-            whole: self.is_whole(committed),
+            whole: self.is_whole(committed) && self.disk_fault.is_none(),
             shaken: self.settle_at.is_some(),
         }
     }
 
     fn health(&self) -> VoterHealth {
-        match self.stage() {
-            Stage::Offline => VoterHealth::Missing,
-            Stage::Failed(reason) => VoterHealth::Failed(reason.clone()),
-            Stage::Live(live) if !live.lags() => VoterHealth::InSync,
-            stage => {
-                let lacks_room = self.lacked_room > 0 && matches!(stage, Stage::Paused(_));
+        match (self.stage(), self.disk_fault) {
+            (Stage::Offline, _) => VoterHealth::Missing,
+            (Stage::Failed(reason), _) => VoterHealth::Failed(reason.clone()),
+            (_, Some(fault)) => VoterHealth::Unusable(fault),
+            (Stage::Live(live), None) if !live.lags() => VoterHealth::InSync,
+            (_, None) => {
+                let (done_bytes, total_bytes) = self.progress.bytes();
+                let no_room = self.stream().is_some_and(Stream::lacks_room).then_some(Obstacle::NoRoom);
                 VoterHealth::CatchingUp {
-                    done_bytes: self.progress.done_bytes,
-                    total_bytes: self.progress.total_bytes,
-                    bytes_per_second: if lacks_room { 0 } else { self.progress.bytes_per_second },
-                    lacks_room,
+                    done_bytes,
+                    total_bytes,
+                    bytes_per_second: self.progress.bytes_per_second(),
+                    obstacle: no_room.or_else(|| self.progress.obstacle.clone()),
                 }
             }
         }

@@ -71,13 +71,16 @@ impl Stream {
         self.unanswered_bytes += bytes;
     }
 
-    pub(crate) fn answered(&mut self, accepted: Seq) {
+    /// Returns the size of the writes that this answers, in bytes.
+    pub(crate) fn answered(&mut self, accepted: Seq) -> usize {
+        let before = self.unanswered_bytes;
         // All refusals of earlier writes have arrived before this.
         self.stalled = self.stalled.filter(|stalled| accepted < stalled.refused);
         while self.unanswered.front().is_some_and(|write| write.seq <= accepted) {
             let write = self.unanswered.pop_front().expect("just looked at");
             self.unanswered_bytes -= write.bytes;
         }
+        before - self.unanswered_bytes
     }
 
     /// The age of the oldest write without an answer, by which the voter's speed is judged.

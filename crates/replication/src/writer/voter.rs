@@ -1,10 +1,10 @@
 //! One voter or learner, as its gateway sees it. What is known about it only while it does something is part of its
 //! [`Stage`]; the fields of [`Voter`] are what stays true when that ends.
 
-use super::status::Progress;
+use super::progress::Progress;
 use super::stream::Stream;
 use quoin_types::{Moment, NodeId, ReplicaId, ReplicaRole, Seq};
-use quoin_wire::{ReplicaReport, Source};
+use quoin_wire::{DiskFault, ReplicaReport, Source};
 use std::time::Duration;
 
 /// A member of a segment's configuration.
@@ -104,15 +104,17 @@ pub(crate) struct Voter {
     pub(crate) asked_at: Moment,
     /// Whether it is in the state that the epoch starts from: found there or brought there (attach, step 4).
     pub(crate) in_base_state: bool,
-    /// As the authority of this attach, it could not deliver what the others lack because of damage. So it counts as
+    /// As the authority of this attach, it could not deliver what the others lack because of its disk. So it counts as
     /// not having answered: a majority of the others has everything acknowledged (rule A2).
     pub(crate) unfit: bool,
     pub(crate) catch_up: CatchUp,
-    /// The last replica that failed as its source because of damage.
-    pub(crate) damaged_source: Option<ReplicaId>,
+    /// The last replica that failed as its source.
+    pub(crate) failed_source: Option<ReplicaId>,
+    /// What its node last said about its disk.
+    pub(crate) disk_fault: Option<DiskFault>,
     /// How many pulls in a row ran out of room, up to a bound.
     pub(crate) lacked_room: u32,
-    /// How far its last resync has come.
+    /// How far it has come since it was last in sync.
     pub(super) progress: Progress,
     /// Whether it is on this machine.
     pub(crate) local: bool,
@@ -132,7 +134,8 @@ impl Voter {
             in_base_state: false,
             unfit: false,
             catch_up: CatchUp::ResendOrJoin,
-            damaged_source: None,
+            failed_source: None,
+            disk_fault: None,
             lacked_room: 0,
             progress: Progress::default(),
             local: false,
@@ -261,13 +264,12 @@ impl Voter {
         self.in_base_state = false;
         // It is mixed from now on (rule A3), so it will pull until a resync is complete.
         self.catch_up = self.catch_up.min(CatchUp::ResendOrRound);
-        self.progress = Progress::default();
     }
 
     /// A report about a resync has arrived. It means nothing unless the voter still pulls.
     pub(crate) fn pulled(&mut self, now: Moment, done_bytes: u64, total_bytes: u64) {
         if matches!(self.stage, Stage::Pulling(_)) {
-            self.progress.update(now, done_bytes, total_bytes);
+            self.progress.pulled(now, done_bytes, total_bytes);
         }
     }
 
@@ -279,6 +281,7 @@ impl Voter {
             }
             stage => stage,
         };
+        self.progress = Progress::default();
     }
 
     /// Makes it live at this position, so that its positions count. It lags until it has everything up to
@@ -288,14 +291,20 @@ impl Voter {
         self.enter(Stage::Live(Live { stream, accepted: position, behind_until }));
         self.durable = self.durable.max(position);
         self.catch_up = CatchUp::ResendOrJoin;
+        if position >= behind_until {
+            self.progress = Progress::default();
+        }
     }
 
     /// It has reported a position. Returns whether that counts, which it does not while the voter pulls.
     pub(crate) fn reached(&mut self, accepted: Seq, durable: Seq) -> bool {
-        if let Some(stream) = self.stream_mut() {
-            stream.answered(accepted);
-        }
+        let bytes = self.stream_mut().map_or(0, |stream| stream.answered(accepted));
         let Stage::Live(live) = &mut self.stage else { return false };
+        if accepted < live.behind_until {
+            self.progress.resent(accepted, bytes as u64);
+        } else if live.accepted < live.behind_until {
+            self.progress = Progress::default();
+        }
         live.accepted = live.accepted.max(accepted);
         self.durable = self.durable.max(durable.min(accepted));
         true

@@ -307,7 +307,7 @@ impl Node {
     fn on_heartbeat(&mut self, session: SessionId, heartbeat: &Heartbeat, now: Moment) {
         let mut granted = heartbeat.replicas.clone();
         granted.retain(|(_, epoch)| self.replica.grant_lease(now, session, heartbeat.instance, *epoch));
-        let reply = HeartbeatReply { stamp: heartbeat.stamp, granted };
+        let reply = HeartbeatReply { stamp: heartbeat.stamp, granted, disk_fault: None };
         self.effects.push(Effect::Send(session, Message::HeartbeatReply(reply)));
     }
 

@@ -184,7 +184,11 @@ impl Node {
                 granted.retain(|(_, epoch)| self.replica.grant_lease(now, session, instance, *epoch));
                 out.push((
                     session,
-                    Message::HeartbeatReply(HeartbeatReply { stamp: heartbeat.stamp, granted }),
+                    Message::HeartbeatReply(HeartbeatReply {
+                        stamp: heartbeat.stamp,
+                        granted,
+                        disk_fault: None,
+                    }),
                 ));
             }
             Message::Resync(order) => self.on_resync(session, order, out),

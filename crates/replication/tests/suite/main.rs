@@ -2,6 +2,7 @@
 
 mod any_message;
 mod configuration;
+mod reports;
 mod room;
 mod rules;
 mod snapshots;

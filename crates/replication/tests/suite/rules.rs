@@ -200,7 +200,7 @@ fn r3_a_repair_names_a_live_voter_that_was_not_tried() {
         links.messages.clear();
         let tried = tried.iter().map(|replica| ReplicaId(*replica)).collect();
         let (replica, epoch, version) = (ReplicaId(1), Epoch(epoch), Some(Seq(1)));
-        let damaged = Damaged { replica, epoch, extent: ExtentIndex(7), version, tried };
+        let damaged = Damaged { replica, epoch, extent: ExtentIndex(7), version, tried, snapshot: None };
         segment.on_damaged(&damaged, links);
         links.messages.iter().find_map(|(node, message)| match message {
             Message::Repair(order) if *node == NodeId(1) => Some((order.source.replica.0, order.version)),
@@ -536,13 +536,15 @@ fn an_extent_without_room_does_not_keep_others_from_being_pulled() {
     for extent in [2, 5] {
         let asked = puller.next_request(1);
         assert!(matches!(asked, Some(Message::Fetch(fetch)) if fetch.extent == ExtentIndex(extent)));
-        assert_eq!(puller.rest(), None);
+        assert!(!puller.is_out_of_room());
         assert!(puller.on_fetch(trimmed(extent, 6)).unwrap().is_some());
         if extent == 2 {
-            puller.had_no_room_for(ExtentIndex(extent));
+            puller.not_stored(ExtentIndex(extent), Refusal::NoSpace).unwrap();
+        } else {
+            puller.stored(ExtentIndex(extent));
         }
     }
-    assert!(puller.next_request(1).is_none() && puller.rest().is_some());
+    assert!(puller.next_request(1).is_none() && puller.is_out_of_room());
     assert!(!puller.is_drained() && !puller.is_complete(Seq(9)), "one is missing");
     assert_eq!(puller.progress_bytes(), (EXTENT_BYTES, 2 * EXTENT_BYTES));
 }
@@ -564,20 +566,21 @@ fn a_pull_that_ran_out_of_room_goes_on_where_it_ended() {
     let mut first = puller(resync(1, 3, 6), 3, 10);
     assert_eq!(list(&mut first, &[2, 4, 5, 6, 7]), Seq(3));
     assert_eq!(fetch(&mut first), Some(2));
-    first.had_no_room_for(ExtentIndex(2));
+    first.not_stored(ExtentIndex(2), Refusal::NoSpace).unwrap();
     // Those that need room, too, are not even fetched.
     let fetched = std::iter::from_fn(|| {
         first.leave_out(|extent| extent != ExtentIndex(5));
         fetch(&mut first)
     });
     assert_eq!(fetched.collect::<Vec<_>>(), [5]);
-    let rest = first.rest().unwrap();
-    assert_eq!(rest.extents(), 4);
+    first.stored(ExtentIndex(5));
+    let rest = first.rest();
+    assert_eq!(rest.extents_without_room(), 4);
     assert_eq!(first.progress_bytes(), (EXTENT_BYTES, 5 * EXTENT_BYTES));
 
     let next = |order: Resync| {
         let mut next = Puller::new(order, Seq(3), 10 * EXTENT_BYTES);
-        next.resume(&rest);
+        next.resume(rest.clone());
         let since = begin(&mut next, Seq(9));
         (next, since)
     };
@@ -586,7 +589,7 @@ fn a_pull_that_ran_out_of_room_goes_on_where_it_ended() {
     assert_eq!(list(&mut second, &[8]), Seq(5));
     let fetched: Vec<u32> = std::iter::from_fn(|| fetch(&mut second)).collect();
     assert_eq!(fetched, [2, 4, 6, 7, 8]);
-    assert!(second.rest().is_none() && second.is_drained());
+    assert!(!second.is_out_of_room() && second.is_drained());
 
     // Before an epoch has started, sources may differ.
     let (_, since) = next(resync(2, 3, 10));

@@ -64,7 +64,7 @@ impl Node {
         let promised: u64 = self.sessions.values().map(Session::unused).sum();
         self.engine.promise(promised);
         let space = self.engine.space();
-        let taken = promised + self.without_room.values().map(Rest::extents).sum::<u64>();
+        let taken = promised + self.rests.values().map(Rest::extents_without_room).sum::<u64>();
         let room =
             (space.free_bytes.saturating_sub(space.reserve_bytes) / EXTENT_BYTES).saturating_sub(taken);
         // Only space with blocks is promised, because others may use up what the filesystem has.

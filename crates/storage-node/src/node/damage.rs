@@ -4,12 +4,13 @@
 //! ([`quoin_wire::Damaged`]), and the gateway answers with an order. Without a gateway, or without a good copy in
 //! reach, an extent stays listed, and is later inspected and reported again.
 
-use super::reads::{Inspection, PendingPlan};
+use super::reads::PendingPlan;
+use super::snapshots::view;
 use super::{Fatal, Node, ReadJob};
 use quoin_store::{Error, ExtentOutcome, ExtentPlan, View};
 use quoin_types::collections::HashMap;
-use quoin_types::{EXTENT_BYTES, ExtentIndex, Moment, ReplicaId, Seq, Version};
-use quoin_wire::{Damaged, Message};
+use quoin_types::{EXTENT_BYTES, ExtentIndex, Moment, ReplicaId, Seq, SnapshotId, Version};
+use quoin_wire::{Damaged, Message, Repair};
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::time::Duration;
@@ -25,6 +26,32 @@ const LISTED_MAX: usize = 16_384;
 const DAMAGED: Version = Seq(u64::MAX);
 /// How many versions are looked up at once.
 const LOOKED_UP_AT_ONCE: usize = 1024;
+
+/// An extent of a replica, or of one of its snapshots.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) struct Site {
+    pub(super) replica: ReplicaId,
+    /// `None` for the present state, which is repaired first.
+    pub(super) snapshot: Option<SnapshotId>,
+    pub(super) extent: ExtentIndex,
+}
+
+impl Site {
+    pub(super) fn live(replica: ReplicaId, extent: ExtentIndex) -> Self {
+        Self { replica, snapshot: None, extent }
+    }
+
+    pub(super) fn of(order: &Repair) -> Self {
+        Self { replica: order.replica, snapshot: order.snapshot, extent: order.extent }
+    }
+}
+
+impl Display for Site {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "extent {} of replica {}", self.extent, self.replica)?;
+        self.snapshot.map_or(Ok(()), |snapshot| write!(f, " (kept for snapshot {snapshot})"))
+    }
+}
 
 /// A listed extent.
 #[derive(Debug)]
@@ -50,8 +77,8 @@ enum Step {
 /// All known damage on a disk.
 #[derive(Debug, Default)]
 pub(super) struct Damages {
-    items: BTreeMap<(ReplicaId, ExtentIndex), Item>,
-    steps: HashMap<ReplicaId, (ExtentIndex, Step)>,
+    items: BTreeMap<Site, Item>,
+    steps: HashMap<ReplicaId, (Site, Step)>,
     /// Whether something may be done about one of them now.
     due: bool,
 }
@@ -59,7 +86,12 @@ pub(super) struct Damages {
 impl Damages {
     /// The number of damaged extents that are not repaired.
     pub(super) fn count(&self) -> usize {
-        self.items.values().filter(|item| item.is_certain).count()
+        self.certain().count()
+    }
+
+    /// Those extents.
+    pub(super) fn certain(&self) -> impl Iterator<Item = Site> {
+        self.items.iter().filter(|(_, item)| item.is_certain).map(|(site, _)| *site)
     }
 
     /// Whether something may be done now.
@@ -67,25 +99,33 @@ impl Damages {
         self.due
     }
 
-    /// A replica's listed extents.
-    pub(super) fn of(&self, replica: ReplicaId) -> impl Iterator<Item = ExtentIndex> {
-        let all = (replica, ExtentIndex::ZERO)..=(replica, ExtentIndex(u32::MAX));
-        self.items.range(all).map(|((_, extent), _)| *extent)
+    fn items_of(&self, replica: ReplicaId) -> impl Iterator<Item = (&Site, &Item)> {
+        let from = self.items.range(Site::live(replica, ExtentIndex::ZERO)..);
+        from.take_while(move |(site, _)| site.replica == replica)
     }
 
-    pub(super) fn contains(&self, replica: ReplicaId, extent: ExtentIndex) -> bool {
-        self.items.contains_key(&(replica, extent))
+    /// The listed extents of a replica's present state, or of a snapshot.
+    pub(super) fn of(
+        &self,
+        replica: ReplicaId,
+        snapshot: Option<SnapshotId>,
+    ) -> impl Iterator<Item = ExtentIndex> {
+        self.items_of(replica).filter(move |(site, _)| site.snapshot == snapshot).map(|(site, _)| site.extent)
+    }
+
+    pub(super) fn contains(&self, site: Site) -> bool {
+        self.items.contains_key(&site)
     }
 
     /// The extent is undamaged now. Returns whether it was listed as certainly damaged.
-    pub(super) fn mark_whole(&mut self, replica: ReplicaId, extent: ExtentIndex) -> bool {
+    pub(super) fn mark_whole(&mut self, site: Site) -> bool {
         self.due = true;
-        self.items.remove(&(replica, extent)).is_some_and(|item| item.is_certain)
+        self.items.remove(&site).is_some_and(|item| item.is_certain)
     }
 
     /// The replica is gone.
     pub(super) fn forget(&mut self, replica: ReplicaId) {
-        self.items.retain(|(id, _), _| *id != replica);
+        self.items.retain(|site, _| site.replica != replica);
         self.steps.remove(&replica);
     }
 
@@ -96,17 +136,17 @@ impl Damages {
     }
 
     /// A peer could not deliver the extent.
-    pub(super) fn failed(&mut self, replica: ReplicaId, extent: ExtentIndex, source: ReplicaId) {
+    pub(super) fn failed(&mut self, site: Site, source: ReplicaId) {
         self.due = true;
-        if let Some(item) = self.items.get_mut(&(replica, extent)) {
+        if let Some(item) = self.items.get_mut(&site) {
             item.tried.push(source);
         }
     }
 
     /// The information about the extent may be out of date.
-    pub(super) fn inspect_again(&mut self, replica: ReplicaId, extent: ExtentIndex) {
+    pub(super) fn inspect_again(&mut self, site: Site) {
         self.due = true;
-        if let Some(item) = self.items.get_mut(&(replica, extent)) {
+        if let Some(item) = self.items.get_mut(&site) {
             item.is_fresh = false;
         }
     }
@@ -114,8 +154,8 @@ impl Damages {
     /// Stops waiting for gateways that have not answered.
     fn give_up_waiting(&mut self, now: Moment) {
         let late = |step: &Step| matches!(step, Step::Asked(at) if now.since(*at) >= ANSWER_MAX);
-        for (replica, (extent, _)) in self.steps.extract_if(|_, (_, step)| late(step)) {
-            if let Some(item) = self.items.get_mut(&(replica, extent)) {
+        for (_, (site, _)) in self.steps.extract_if(|_, (_, step)| late(step)) {
+            if let Some(item) = self.items.get_mut(&site) {
                 item.retry_at = now + ASK_AGAIN;
                 item.is_fresh = false;
                 item.tried.clear();
@@ -125,49 +165,51 @@ impl Damages {
 
     /// The damaged replicas for which nothing is being done.
     fn idle_replicas(&self) -> Vec<ReplicaId> {
-        let mut ids: Vec<ReplicaId> = self.items.keys().map(|(replica, _)| *replica).collect();
+        let mut ids: Vec<ReplicaId> = self.items.keys().map(|site| site.replica).collect();
         ids.dedup();
         ids.retain(|id| !self.steps.contains_key(id));
         ids
     }
 
-    fn next_of(&self, replica: ReplicaId, now: Moment) -> Option<(ExtentIndex, &Item)> {
-        let all = (replica, ExtentIndex::ZERO)..=(replica, ExtentIndex(u32::MAX));
-        let due = self.items.range(all).find(|(_, item)| item.retry_at <= now);
-        due.map(|((_, extent), item)| (*extent, item))
+    fn next_of(&self, replica: ReplicaId, now: Moment) -> Option<(Site, &Item)> {
+        self.items_of(replica).find(|(_, item)| item.retry_at <= now).map(|(site, item)| (*site, item))
     }
 }
 
 impl Node {
     /// Lists a damaged extent, and logs it once.
-    pub(super) fn found_damage(
-        &mut self,
-        replica: ReplicaId,
-        extent: ExtentIndex,
-        version: Option<Version>,
-        what: impl Display,
-    ) {
-        let Some(item) = self.listed(replica, extent) else { return };
+    pub(super) fn found_damage(&mut self, site: Site, version: Option<Version>, what: impl Display) {
+        let Some(item) = self.listed(site) else { return };
         (item.version, item.is_fresh) = (version, true);
         if std::mem::replace(&mut item.is_certain, true) {
             return;
         }
         self.counters.damage_found += 1;
-        let segment = self.replicas.get(&replica).map(|state| state.meta().segment).unwrap_or_default();
-        let offset = extent.byte_offset();
+        let segment = self.replicas.get(&site.replica).map(|state| state.meta().segment).unwrap_or_default();
+        let offset = site.extent.byte_offset();
         tracing::error!(volume = %segment.volume, segment = segment.index, offset, ?version, "{what}");
     }
 
     /// Lists an extent that must be inspected.
-    pub(super) fn suspect(&mut self, replica: ReplicaId, extent: ExtentIndex) {
-        if let Some(item) = self.listed(replica, extent) {
+    pub(super) fn suspect(&mut self, site: Site) {
+        if let Some(item) = self.listed(site) {
             item.is_fresh = false;
         }
     }
 
-    fn listed(&mut self, replica: ReplicaId, extent: ExtentIndex) -> Option<&mut Item> {
+    /// The damage is no longer here, because the extent was overwritten or its snapshot deleted. The next older snapshot
+    /// may still have it.
+    pub(super) fn pass_on_damage(&mut self, site: Site) {
+        self.damages.mark_whole(site);
+        let ids = self.snapshots_of(site.replica).into_iter().map(|snapshot| snapshot.id);
+        if let Some(older) = ids.filter(|id| site.snapshot.is_none_or(|own| *id < own)).max() {
+            self.suspect(Site { snapshot: Some(older), ..site });
+        }
+    }
+
+    fn listed(&mut self, site: Site) -> Option<&mut Item> {
         let damages = &mut self.damages;
-        if damages.items.len() >= LISTED_MAX && !damages.contains(replica, extent) {
+        if damages.items.len() >= LISTED_MAX && !damages.contains(site) {
             return None;
         }
         damages.due = true;
@@ -178,7 +220,7 @@ impl Node {
             tried: Vec::new(),
             retry_at: Moment::ZERO,
         };
-        Some(damages.items.entry((replica, extent)).or_insert_with(item))
+        Some(damages.items.entry(site).or_insert_with(item))
     }
 
     /// Lists the extents of a range whose map entry is damaged. Returns the first of them.
@@ -204,19 +246,16 @@ impl Node {
             }
         }
         for extent in &damaged {
-            let what = format!("the map entry of extent {extent} of replica {replica} is damaged");
-            self.found_damage(replica, *extent, None, what);
+            let site = Site::live(replica, *extent);
+            self.found_damage(site, None, format!("the map entry of {site} is damaged"));
         }
         damaged.first().copied()
     }
 
     /// The version of an extent on this disk, or `None` if its map entry is damaged.
-    pub(super) fn own_version(
-        &self,
-        replica: ReplicaId,
-        extent: ExtentIndex,
-    ) -> Result<Option<Version>, UnknownExtent> {
-        let changed = self.engine.changed_since(replica, View::Live, Version::ZERO, extent, 1);
+    pub(super) fn own_version(&self, site: Site) -> Result<Option<Version>, UnknownExtent> {
+        let Site { replica, snapshot, extent } = site;
+        let changed = self.engine.changed_since(replica, view(snapshot), Version::ZERO, extent, 1);
         match changed.map_err(|_| UnknownExtent)?.first() {
             Some((found, DAMAGED)) if *found == extent => Ok(None),
             Some((found, version)) if *found == extent => Ok(Some(*version)),
@@ -234,73 +273,81 @@ impl Node {
             let session = replica.session().filter(|session| self.sessions.contains_key(session));
             let (Some(session), false) = (session, self.pulls.is_pulling(id)) else { continue };
             let epoch = replica.meta().promise.epoch;
-            let Some((extent, item)) = self.damages.next_of(id, now) else { continue };
+            let Some((site, item)) = self.damages.next_of(id, now) else { continue };
             if !item.is_fresh {
-                self.damages.steps.insert(id, (extent, Step::Inspecting));
-                self.inspect(id, extent)?;
+                self.damages.steps.insert(id, (site, Step::Inspecting));
+                self.inspect(site)?;
                 continue;
             }
-            let (version, tried) = (item.version, item.tried.clone());
-            self.damages.steps.insert(id, (extent, Step::Asked(now)));
-            self.send(session, Message::Damaged(Damaged { replica: id, epoch, extent, version, tried }));
+            let (Site { snapshot, extent, .. }, version, tried) = (site, item.version, item.tried.clone());
+            self.damages.steps.insert(id, (site, Step::Asked(now)));
+            let damaged = Damaged { replica: id, epoch, extent, version, tried, snapshot };
+            self.send(session, Message::Damaged(damaged));
         }
         Ok(())
     }
 
-    fn inspect(&mut self, replica: ReplicaId, extent: ExtentIndex) -> Result<(), Fatal> {
-        let inspection = Inspection { replica, extent };
-        match self.engine.read_extent(replica, View::Live, extent) {
-            Ok(plan) => self.start_inspection(inspection, plan),
-            Err(error) => self.inspected(inspection, Err(error)),
+    fn inspect(&mut self, site: Site) -> Result<(), Fatal> {
+        match self.engine.read_extent(site.replica, view(site.snapshot), site.extent) {
+            Ok(plan) => self.start_inspection(site, plan),
+            Err(error) => self.inspected(site, Err(error)),
         }
     }
 
-    fn start_inspection(&mut self, inspection: Inspection, plan: ExtentPlan) -> Result<(), Fatal> {
-        self.start_read(ReadJob {
-            session: ReadJob::NO_SESSION,
-            plan: PendingPlan::Inspect(inspection, plan),
-        })
+    fn start_inspection(&mut self, site: Site, plan: ExtentPlan) -> Result<(), Fatal> {
+        self.start_read(ReadJob::new(ReadJob::NO_SESSION, PendingPlan::Inspect(site, plan)))
     }
 
     /// The inspection of a listed extent has ended.
     pub(super) fn inspected(
         &mut self,
-        inspection: Inspection,
+        site: Site,
         outcome: Result<ExtentOutcome, Error>,
     ) -> Result<(), Fatal> {
-        let Inspection { replica, extent } = inspection;
         match outcome {
-            Ok(ExtentOutcome::Retry(plan)) => return self.start_inspection(inspection, plan),
+            Ok(ExtentOutcome::Retry(plan)) => return self.start_inspection(site, plan),
             Ok(ExtentOutcome::Data(_)) => {
-                if self.damages.mark_whole(replica, extent) {
-                    tracing::info!(%replica, %extent, "a damaged extent was overwritten, and is whole again");
+                if self.damages.mark_whole(site) && site.snapshot.is_none() {
+                    tracing::info!(replica = %site.replica, extent = %site.extent,
+                        "a damaged extent was overwritten, and is whole again");
+                    self.pass_on_damage(site);
                 }
             }
-            Ok(ExtentOutcome::Mismatch { block, version }) => {
-                let what = format!("block {block} (extent {extent}) of replica {replica} is damaged");
-                self.found_damage(replica, extent, Some(version), what);
+            Ok(ExtentOutcome::Mismatch { block, .. }) => {
+                self.confirm(site, |site| format!("block {block} in {site} is damaged"));
             }
             Err(Error::Corrupt { .. }) => {
-                self.find_damaged_entries(replica, extent.byte_offset(), EXTENT_BYTES);
+                self.confirm(site, |site| format!("the map entry of {site} is damaged"));
             }
-            Err(Error::Io { .. }) => match self.own_version(replica, extent) {
-                Ok(version) => {
-                    let what = format!("extent {extent} of replica {replica} cannot be read");
-                    self.found_damage(replica, extent, version, what);
-                }
-                Err(UnknownExtent) => drop(self.damages.mark_whole(replica, extent)),
-            },
-            Err(Error::UnknownReplica(_) | Error::OutOfRange { .. }) => {
-                self.damages.mark_whole(replica, extent);
+            Err(Error::Io { .. }) => {
+                self.disk_watch.read_failed();
+                self.confirm(site, |site| format!("{site} cannot be read"));
+            }
+            Err(Error::UnknownReplica(_) | Error::UnknownSnapshot { .. } | Error::OutOfRange { .. }) => {
+                self.damages.mark_whole(site);
             }
             Err(error) => return Err(error.into()),
         }
-        self.damages.answered(replica);
+        self.damages.answered(site.replica);
         Ok(())
+    }
+
+    /// Lists an extent that an inspection has found damaged.
+    fn confirm(&mut self, site: Site, what: impl Fn(Site) -> String) {
+        let live = Site::live(site.replica, site.extent);
+        match self.own_version(site) {
+            // The snapshot shares the extent with the present state, whose repair mends both.
+            Ok(Some(version)) if site != live && self.own_version(live) == Ok(Some(version)) => {
+                self.damages.mark_whole(site);
+                self.suspect(live);
+            }
+            Ok(version) => self.found_damage(site, version, what(site)),
+            Err(UnknownExtent) => _ = self.damages.mark_whole(site),
+        }
     }
 }
 
-/// The replica, or the extent, is not on this disk.
+/// The replica, the snapshot or the extent is not on this disk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct UnknownExtent;
 

@@ -225,7 +225,8 @@ impl Node {
                 granted.push((*id, *epoch));
             }
         }
-        self.send(session, Message::HeartbeatReply(HeartbeatReply { stamp: heartbeat.stamp, granted }));
+        let reply = HeartbeatReply { stamp: heartbeat.stamp, granted, disk_fault: self.disk_fault() };
+        self.send(session, Message::HeartbeatReply(reply));
     }
 
     pub(super) fn refuse(

@@ -8,6 +8,7 @@ mod accepting;
 mod blocks;
 mod credit;
 mod damage;
+mod disk_watch;
 mod effects;
 mod gateway;
 mod held;
@@ -31,6 +32,7 @@ pub use snapshots::KeptSnapshots;
 use accepting::Accepting;
 use credit::Session;
 use damage::Damages;
+use disk_watch::{DiskWatch, Lane};
 use effects::Effects;
 use held::Held;
 use pace::Pace;
@@ -45,8 +47,9 @@ use quoin_types::collections::{HashMap, HashSet};
 use quoin_types::{
     BootId, ClusterId, DiskId, EXTENT_BYTES, InstanceId, Moment, NodeId, ReplicaId, SessionId,
 };
-use quoin_wire::{HelloReply, Message, Refusal, Source, Speaker};
+use quoin_wire::{DiskFault, HelloReply, Message, Refusal, Source, Speaker};
 use scrub::Scrubber;
+use std::collections::BTreeMap;
 use std::time::Duration;
 use sync_policy::SyncPolicy;
 use uncached::Then;
@@ -56,6 +59,8 @@ use uncached::Then;
 const CHECKPOINT_EVERY: Duration = Duration::from_secs(15);
 /// The most steps that a tick takes to fold deleted snapshots. Each covers at most 128 extents, in about 100 µs.
 const FOLDS_PER_TICK: usize = 4;
+/// The most volumes with damage that one heartbeat names.
+const DAMAGED_VOLUMES_MAX: usize = 256;
 
 /// What the shell must do.
 pub enum Output {
@@ -175,11 +180,12 @@ pub struct Node {
     pulls: Pulls,
     damages: Damages,
     scrubber: Scrubber,
+    disk_watch: DiskWatch,
     /// Which snapshots of each replica the cluster managers want.
     kept: HashMap<ReplicaId, KeptSnapshots>,
-    /// What the last resync of a replica had no room for. That much space is not granted to gateways, or the next
-    /// resync would not find it either.
-    without_room: HashMap<ReplicaId, Rest>,
+    /// What the last pull of each incomplete replica has left for the next (rule S5). The space that it lacked is not
+    /// granted to gateways, or the next pull would not find it either.
+    rests: HashMap<ReplicaId, Rest>,
     /// Replicas that could not be created for lack of space.
     uncreated: Vec<Assignment>,
     sync_policy: SyncPolicy,
@@ -226,8 +232,9 @@ impl Node {
             pulls: Pulls::new(limits.resync_bytes_per_second),
             damages: Damages::default(),
             scrubber: Scrubber::new(limits.scrub_bytes_per_second, limits.scrub_interval, now),
+            disk_watch: DiskWatch::default(),
             kept: HashMap::default(),
-            without_room: HashMap::default(),
+            rests: HashMap::default(),
             uncreated: Vec::new(),
             sync_policy: SyncPolicy::new(),
             pace: Pace::default(),
@@ -306,6 +313,25 @@ impl Node {
         self.damages.count()
     }
 
+    /// The same by the id of the volume, for a limited number of volumes.
+    pub fn damaged_volumes(&self) -> BTreeMap<u64, u64> {
+        let mut volumes = BTreeMap::new();
+        for replica in self.damages.certain().filter_map(|site| self.replicas.get(&site.replica)) {
+            *volumes.entry(replica.meta().segment.volume.0).or_default() += 1;
+        }
+        volumes.into_iter().take(DAMAGED_VOLUMES_MAX).collect()
+    }
+
+    /// Why the replicas on this disk are of no use, if they are not.
+    pub fn disk_fault(&self) -> Option<DiskFault> {
+        self.disk_watch.fault(self.timing.unanswered_max)
+    }
+
+    /// How long the disk has left its oldest request unanswered, without the wait behind other requests.
+    pub fn disk_stuck_for(&self) -> Duration {
+        self.disk_watch.stuck_for()
+    }
+
     /// The number of complete scrubs since the start, and the time since the last one or else since the start.
     pub fn scrub_laps(&self) -> (u64, Duration) {
         (self.scrubber.laps(), self.scrubber.lap_age())
@@ -318,6 +344,16 @@ impl Node {
 
     /// Takes what the shell must do, in order.
     pub fn outputs(&mut self) -> Vec<Output> {
+        for output in &mut self.outputs {
+            match output {
+                Output::Read(job) => job.number = self.disk_watch.begins(Lane::Read),
+                Output::Scrub(_) => _ = self.disk_watch.begins(Lane::Scrub),
+                Output::Place(_) => _ = self.disk_watch.begins(Lane::Place),
+                Output::Sync(_) => _ = self.disk_watch.begins(Lane::Sync),
+                Output::Apply(_) => _ = self.disk_watch.begins(Lane::Apply),
+                _ => {}
+            }
+        }
         std::mem::take(&mut self.outputs)
     }
 
@@ -448,6 +484,7 @@ impl Node {
     /// # Errors
     /// The disk failed (rule E4).
     pub fn on_placed(&mut self, done: PlaceDone, now: Moment) -> Result<(), Fatal> {
+        self.disk_watch.ended(Lane::Place, None);
         self.engine.finish_place(done)?;
         self.end_batch(now)
     }
@@ -457,6 +494,7 @@ impl Node {
     /// # Errors
     /// The disk failed (rule E4).
     pub fn on_synced(&mut self, done: SyncDone, now: Moment) -> Result<(), Fatal> {
+        self.disk_watch.ended(Lane::Sync, None);
         self.sync_policy.synced(now);
         self.engine.finish_sync(done)?;
         self.moved.extend(self.accepting.accepted(self.engine.accepted()));
@@ -469,6 +507,7 @@ impl Node {
     /// # Errors
     /// The disk failed.
     pub fn on_applied(&mut self, done: ApplyDone, now: Moment) -> Result<(), Fatal> {
+        self.disk_watch.ended(Lane::Apply, None);
         self.sync_policy.applied(now);
         self.engine.finish_apply(done)?;
         self.found_blocks();
@@ -493,6 +532,7 @@ impl Node {
     pub fn tick(&mut self, now: Moment) -> Result<(), Fatal> {
         let requests = self.requests();
         self.is_quiet = requests == std::mem::replace(&mut self.requests_seen, requests);
+        self.disk_watch.tick(now);
         self.tick_pulls(now)?;
         self.tick_damage(now)?;
         self.tick_scrub(now);

@@ -129,7 +129,7 @@ impl Node {
         self.replica_released(former);
         self.damages.forget(id);
         self.kept.remove(&id);
-        self.without_room.remove(&id);
+        self.rests.remove(&id);
         let lsn = self.engine.drop_replica(id)?;
         self.effects.at(lsn, Effect::Dropped(id));
         Ok(())

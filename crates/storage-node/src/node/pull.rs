@@ -1,5 +1,6 @@
-//! Pulls extents from a peer for a resync (rules A3, S1–S4, N4, N5), with the parts that repair uses, too.
+//! Pulls extents from a peer for a resync (rules A3, S1–S5, N4, N5), with the parts that repair uses, too.
 
+use super::damage::Site;
 use super::effects::Effect;
 use super::rate::Rate;
 use super::{Fatal, Node, Output, refusal_or_fatal};
@@ -139,8 +140,8 @@ impl Node {
         let source = order.source.clone();
         // The segment may grow meanwhile.
         let mut puller = Box::new(Puller::new(order, since, SEGMENT_BYTES_MAX));
-        if let Some(rest) = self.without_room.get(&id) {
-            puller.resume(rest);
+        if let Some(rest) = self.rests.get(&id) {
+            puller.resume(rest.clone());
         }
         let pull = self.pulls.insert(Pull {
             replica: id,
@@ -191,19 +192,8 @@ impl Node {
         };
         match outcome {
             Ok(Some(Some(extent))) => {
-                let (replica, index) = (pull.replica, extent.extent);
-                if let Err(error) = self.store(replica, extent, place) {
-                    let refusal = refusal_or_fatal(error)?;
-                    match self.pulls.pulls.get_mut(&id).map(|pull| &mut pull.work) {
-                        Some(Work::Resync(puller)) if refusal == Refusal::NoSpace => {
-                            puller.had_no_room_for(index);
-                        }
-                        _ => {
-                            self.fail_pull(id, refusal);
-                            return Ok(());
-                        }
-                    }
-                }
+                let replica = pull.replica;
+                self.store_pulled(id, replica, extent, place)?;
             }
             Ok(Some(None)) => {}
             Ok(None) => pull.resume_at = now + ASK_AGAIN,
@@ -213,6 +203,30 @@ impl Node {
             }
         }
         self.drive(id, now)
+    }
+
+    /// Stores an extent that a resync has fetched.
+    fn store_pulled(
+        &mut self,
+        id: PullId,
+        replica: ReplicaId,
+        pulled: PulledExtent,
+        place: Option<PlaceId>,
+    ) -> Result<(), Fatal> {
+        let (extent, version) = (pulled.extent, pulled.version);
+        let refusal = self.store(replica, pulled, place).err().map(refusal_or_fatal).transpose()?;
+        let Some(Pull { work: Work::Resync(puller), .. }) = self.pulls.pulls.get_mut(&id) else {
+            return Ok(());
+        };
+        if let Some(rate) = self.pulls.rate.as_mut().filter(|_| puller.replaces_stream(version)) {
+            rate.refund(EXTENT_BYTES);
+        }
+        match refusal.map(|refusal| puller.not_stored(extent, refusal)) {
+            None => puller.stored(extent),
+            Some(Ok(())) => {}
+            Some(Err(refusal)) => self.fail_pull(id, refusal),
+        }
+        Ok(())
     }
 
     /// The peer has listed its snapshots. Deletes the replica's that belong to another history, and begins to pull
@@ -245,7 +259,7 @@ impl Node {
             }
         };
         // Known damaged extents are pulled along with the changed ones.
-        changed.extend(self.damages.of(replica));
+        changed.extend(self.damages.of(replica, None));
         if let Some(Pull { work: Work::Resync(puller), .. }) = self.pulls.pulls.get_mut(&id) {
             puller.begin_stage(changed);
         }
@@ -344,8 +358,8 @@ impl Node {
             }
             let (engine, replica) = (&self.engine, pull.replica);
             puller.leave_out(|extent| engine.touched(replica, extent.byte_offset(), EXTENT_BYTES) > 0);
-            if let Some(rest) = puller.rest() {
-                self.without_room.insert(replica, rest);
+            if puller.is_out_of_room() {
+                self.rests.insert(replica, puller.rest());
                 self.take_back_credit();
                 self.fail_pull(id, Refusal::NoSpace);
                 return Ok(());
@@ -365,7 +379,6 @@ impl Node {
         if !puller.is_complete(replica.position()) {
             return Ok(());
         }
-        self.without_room.remove(&replica_id);
         let order = puller.order().clone();
         let (done_bytes, total_bytes) = puller.progress_bytes();
         let (persist, state) = match order.mode {
@@ -379,11 +392,17 @@ impl Node {
         self.effects.at(lsn, Effect::Resynced { session, report });
         tracing::info!(replica = %replica_id, epoch = %order.epoch, ?state, bytes = done_bytes, "resync ends");
         self.end_pull(id);
+        if state == ResyncState::Complete {
+            self.rests.remove(&replica_id);
+        }
         Ok(())
     }
 
     pub(super) fn end_pull(&mut self, id: PullId) -> Option<Pull> {
         let pull = self.pulls.remove(id)?;
+        if let Work::Resync(puller) = &pull.work {
+            self.rests.insert(pull.replica, puller.rest());
+        }
         self.forget_held_for(id);
         self.outputs.push(Output::ClosePeer(id));
         Some(pull)
@@ -406,7 +425,7 @@ impl Node {
         };
         self.counters.pulled_bytes += bytes;
         // Every block of it now comes from a peer or from a later write.
-        self.counters.repaired += u64::from(self.damages.mark_whole(replica, extent));
+        self.counters.repaired += u64::from(self.damages.mark_whole(Site::live(replica, extent)));
         Ok(())
     }
 
@@ -414,7 +433,7 @@ impl Node {
         let Some(pull) = self.end_pull(id) else { return };
         if let Work::Repair(repairer) = &pull.work {
             let order = repairer.order();
-            self.damages.failed(pull.replica, order.extent, order.source.replica);
+            self.damages.failed(Site::of(order), order.source.replica);
         }
         if let Work::Resync(puller) = pull.work {
             if let Some(replica) = self.replicas.get_mut(&pull.replica) {

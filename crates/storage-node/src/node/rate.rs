@@ -28,6 +28,11 @@ impl Rate {
         self.due = self.due.max(began - made_up_for) + self.time_for(bytes);
     }
 
+    /// A piece that was counted turns out not to count.
+    pub(super) fn refund(&mut self, bytes: u64) {
+        self.due = self.due - self.time_for(bytes);
+    }
+
     fn time_for(&self, bytes: u64) -> Duration {
         let nanos = (u128::from(bytes) * 1_000_000_000).div_ceil(u128::from(self.bytes_per_second.max(1)));
         Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))

@@ -1,12 +1,13 @@
 //! Reads: served at once if the page cache has the data, otherwise by an I/O thread. All data is verified.
 
-use super::damage::extents;
+use super::damage::{Site, extents};
+use super::disk_watch::Lane;
 use super::snapshots::view;
 use super::uncached::Then;
 use super::{Fatal, Node, Output, refusal_or_fatal};
 use quoin_store::{Error, ExtentOutcome, ExtentPlan, MapRead, ReadOutcome, ReadPlan, View};
 use quoin_types::limits::READ_BYTES_MAX;
-use quoin_types::{EXTENT_BYTES, Epoch, ExtentIndex, ReplicaId, Seq, SessionId};
+use quoin_types::{EXTENT_BYTES, Epoch, ReplicaId, Seq, SessionId};
 use quoin_wire::{Fetch, FetchReply, FetchedExtent, Message, Read, ReadReply, ReadResult, Refusal};
 use std::ops::Range;
 
@@ -14,6 +15,8 @@ use std::ops::Range;
 pub struct ReadJob {
     pub(super) session: SessionId,
     pub(super) plan: PendingPlan,
+    /// Its number in [`super::disk_watch`], once it goes to an I/O thread.
+    pub(super) number: u64,
 }
 
 /// What to read, and for whom.
@@ -23,21 +26,18 @@ pub(super) enum PendingPlan {
     /// An extent, for a peer.
     Extent(Fetch, ExtentPlan),
     /// An extent that may be damaged, for the node itself.
-    Inspect(Inspection, ExtentPlan),
+    Inspect(Site, ExtentPlan),
     /// Map entries, which something else needs first.
     Entries(MapRead, Then),
-}
-
-/// The extent to inspect.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Inspection {
-    pub(super) replica: ReplicaId,
-    pub(super) extent: ExtentIndex,
 }
 
 impl ReadJob {
     /// For the node's own reads. No session has this id.
     pub(super) const NO_SESSION: SessionId = SessionId(0);
+
+    pub(super) fn new(session: SessionId, plan: PendingPlan) -> Self {
+        Self { session, plan, number: 0 }
+    }
 
     /// Reads from the disk; may block.
     pub fn run(&mut self) {
@@ -76,7 +76,7 @@ impl Node {
             Err(refusal) => return self.read_refused(session, &read, refusal),
         }
         match self.engine.read(read.replica, View::Live, read.offset, u64::from(read.length)) {
-            Ok(plan) => self.start_read(ReadJob { session, plan: PendingPlan::Blocks(read, plan) }),
+            Ok(plan) => self.start_read(ReadJob::new(session, PendingPlan::Blocks(read, plan))),
             Err(error) => {
                 let result = self.read_failed(&read, error)?;
                 self.reply_to_read(session, &read, result);
@@ -101,7 +101,7 @@ impl Node {
             return self.fetch_refused(session, fetch, refusal);
         }
         match self.engine.read_extent(fetch.replica, view(fetch.view), fetch.extent) {
-            Ok(plan) => self.start_read(ReadJob { session, plan: PendingPlan::Extent(*fetch, plan) }),
+            Ok(plan) => self.start_read(ReadJob::new(session, PendingPlan::Extent(*fetch, plan))),
             Err(error) => {
                 let refusal = self.fetch_failed(fetch, error)?;
                 self.fetch_refused(session, fetch, refusal)
@@ -114,13 +114,18 @@ impl Node {
     /// # Errors
     /// The disk failed.
     pub fn on_read_done(&mut self, job: ReadJob) -> Result<(), Fatal> {
+        self.disk_watch.ended(Lane::Read, Some(job.number));
+        self.finish_read(job)
+    }
+
+    fn finish_read(&mut self, job: ReadJob) -> Result<(), Fatal> {
         let session = job.session;
         match job.plan {
             PendingPlan::Blocks(read, plan) => self.finish_blocks(session, read, plan),
             PendingPlan::Extent(fetch, plan) => self.finish_extent(session, fetch, plan),
-            PendingPlan::Inspect(inspection, plan) => {
+            PendingPlan::Inspect(site, plan) => {
                 let outcome = self.engine.finish_extent(plan);
-                self.inspected(inspection, outcome)
+                self.inspected(site, outcome)
             }
             PendingPlan::Entries(_, then) => self.entries_read(session, then),
         }
@@ -129,7 +134,7 @@ impl Node {
     pub(super) fn start_read(&mut self, mut job: ReadJob) -> Result<(), Fatal> {
         match job.try_cached() {
             // Finishing the read returns the error again, and handles it.
-            Ok(true) | Err(_) => self.on_read_done(job),
+            Ok(true) | Err(_) => self.finish_read(job),
             Ok(false) => {
                 self.outputs.push(Output::Read(job));
                 Ok(())
@@ -149,13 +154,13 @@ impl Node {
                 ReadResult::Data { checksums, data }
             }
             Ok(ReadOutcome::Retry(plan)) => {
-                return self.start_read(ReadJob { session, plan: PendingPlan::Blocks(read, plan) });
+                return self.start_read(ReadJob::new(session, PendingPlan::Blocks(read, plan)));
             }
             Ok(ReadOutcome::Mismatch { block, version }) => {
                 self.counters.damaged += 1;
                 let (id, extent, version) = (read.replica, block.extent(), Some(version));
                 let what = format!("block {block} (extent {extent}) of replica {id} is damaged");
-                self.found_damage(id, extent, version, what);
+                self.found_damage(Site::live(id, extent), version, what);
                 ReadResult::Mismatch { extent, version }
             }
             Err(error) => self.read_failed(&read, error)?,
@@ -171,15 +176,16 @@ impl Node {
             Error::Corrupt { .. } => self.find_damaged_entries(id, offset, length),
             Error::Io { .. } => {
                 tracing::error!(replica = %id, offset, length, %error, "the device cannot read data");
+                self.disk_watch.read_failed();
                 // Inspecting each extent will show which ones are damaged.
-                extents(offset, length).for_each(|extent| self.suspect(id, extent));
+                extents(offset, length).for_each(|extent| self.suspect(Site::live(id, extent)));
                 extents(offset, length).next()
             }
             _ => None,
         };
         let Some(extent) = damaged else { return Ok(ReadResult::Refused(refusal_or_fatal(error)?)) };
         self.counters.damaged += 1;
-        let version = self.own_version(id, extent).ok().flatten();
+        let version = self.own_version(Site::live(id, extent)).ok().flatten();
         Ok(ReadResult::Mismatch { extent, version })
     }
 
@@ -205,7 +211,7 @@ impl Node {
                 })
             }
             Ok(ExtentOutcome::Retry(plan)) => {
-                return self.start_read(ReadJob { session, plan: PendingPlan::Extent(fetch, plan) });
+                return self.start_read(ReadJob::new(session, PendingPlan::Extent(fetch, plan)));
             }
             Ok(ExtentOutcome::Mismatch { block, version }) => {
                 self.counters.damaged += 1;
@@ -213,13 +219,10 @@ impl Node {
                 match fetch.view {
                     None => {
                         let what = format!("block {block} (extent {extent}) of replica {id} is damaged");
-                        self.found_damage(id, extent, Some(version), what);
+                        self.found_damage(Site::live(id, extent), Some(version), what);
                     }
-                    Some(snapshot) => {
-                        tracing::error!(replica = %id, %extent, %snapshot, %block, "a snapshot's block is damaged");
-                        // The snapshot may share this block with the replica's present state.
-                        self.suspect(id, extent);
-                    }
+                    // An inspection shows whether the snapshot shares the block with the present state.
+                    snapshot => self.suspect(Site { replica: id, snapshot, extent }),
                 }
                 Err(Refusal::Disk)
             }
@@ -231,16 +234,21 @@ impl Node {
     }
 
     fn fetch_failed(&mut self, fetch: &Fetch, error: Error) -> Result<Refusal, Fatal> {
+        let site = Site { replica: fetch.replica, snapshot: fetch.view, extent: fetch.extent };
         match &error {
             Error::Corrupt { .. } => {
                 self.counters.damaged += 1;
-                self.find_damaged_entries(fetch.replica, fetch.extent.byte_offset(), EXTENT_BYTES);
+                if self.find_damaged_entries(site.replica, site.extent.byte_offset(), EXTENT_BYTES).is_none()
+                {
+                    self.suspect(site);
+                }
             }
             Error::Io { .. } => {
                 self.counters.damaged += 1;
                 tracing::error!(replica = %fetch.replica, extent = %fetch.extent, %error,
                     "the device cannot read data");
-                self.suspect(fetch.replica, fetch.extent);
+                self.disk_watch.read_failed();
+                self.suspect(site);
                 return Ok(Refusal::Disk);
             }
             _ => {}

@@ -1,8 +1,10 @@
 //! Repair: fetches a damaged extent from the peer that the gateway has named (rule R3).
 
+use super::damage::Site;
 use super::pull::{Pull, PullId, Work};
 use super::{Fatal, Node, Output, refusal_or_fatal};
-use quoin_replication::replica::{PullError, Repairer, Verdict};
+use quoin_replication::replica::{PullError, PulledExtent, Repairer, Verdict};
+use quoin_store::{Error, ExtentContent};
 use quoin_types::{Moment, SessionId};
 use quoin_wire::{FetchReply, Refusal, Repair};
 use std::time::Duration;
@@ -14,21 +16,21 @@ const ASK_AGAIN: Duration = Duration::from_millis(5);
 
 impl Node {
     pub(super) fn on_repair(&mut self, session: SessionId, order: Repair, now: Moment) {
-        let (id, extent) = (order.replica, order.extent);
+        let (id, site) = (order.replica, Site::of(&order));
         let Some(replica) = self.replicas.get(&id) else { return };
         // The resync of an incomplete replica repairs it (rule S2). An extent that is not listed is already repaired.
         if replica.check_promise(session, order.epoch).is_err()
             || !replica.counts()
             || self.pulls.is_pulling(id)
-            || !self.damages.contains(id, extent)
+            || !self.damages.contains(site)
         {
             return;
         }
         let last_epoch = replica.state().epoch;
         self.damages.answered(id);
         // R3: the order is only for the version that it names. Another one may be undamaged.
-        if self.own_version(id, extent) != Ok(order.version) {
-            return self.damages.inspect_again(id, extent);
+        if self.own_version(site) != Ok(order.version) {
+            return self.damages.inspect_again(site);
         }
         let source = order.source.clone();
         let work = Work::Repair(Box::new(Repairer::new(order, last_epoch)));
@@ -88,8 +90,9 @@ impl Node {
         let Some(pull) = self.pulls.get_mut(id) else { return Ok(()) };
         let Work::Repair(repairer) = &pull.work else { return Ok(()) };
         let (replica, order) = (pull.replica, repairer.order().clone());
+        let site = Site::of(&order);
         let position = self.replicas.get(&replica).map(|state| state.position()).unwrap_or_default();
-        let verdict = match self.own_version(replica, order.extent) {
+        let verdict = match self.own_version(site) {
             Ok(own) => self.pulls.verdict(id, position, own),
             Err(_) => Verdict::Overwritten,
         };
@@ -97,7 +100,7 @@ impl Node {
             Verdict::NotYet => Ok(()),
             Verdict::Overwritten => {
                 self.end_pull(id);
-                self.damages.inspect_again(replica, order.extent);
+                self.damages.inspect_again(site);
                 Ok(())
             }
             Verdict::Differs => {
@@ -106,11 +109,18 @@ impl Node {
                 self.fail_pull(id, Refusal::WrongState);
                 Ok(())
             }
-            Verdict::Store(extent) => match self.store(replica, extent, None) {
+            Verdict::Store(extent) => match self.mend(site, extent) {
                 Ok(()) => {
                     tracing::warn!(%replica, extent = %order.extent, source = %order.source.address,
-                        "a damaged extent was repaired");
+                        snapshot = site.snapshot.map(|id| id.0), "a damaged extent was repaired");
                     self.end_pull(id);
+                    Ok(())
+                }
+                // The snapshot shares the extent with the present state, which has to be repaired instead.
+                Err(Error::Superseded { .. }) => {
+                    self.end_pull(id);
+                    self.damages.mark_whole(site);
+                    self.suspect(Site::live(replica, site.extent));
                     Ok(())
                 }
                 Err(error) => {
@@ -120,5 +130,15 @@ impl Node {
                 }
             },
         }
+    }
+
+    fn mend(&mut self, site: Site, pulled: PulledExtent) -> Result<(), Error> {
+        let Some(snapshot) = site.snapshot else { return self.store(site.replica, pulled, None) };
+        let PulledExtent { extent, version, checksums, zero_mask, data, .. } = pulled;
+        self.counters.pulled_bytes += data.len() as u64;
+        let content = ExtentContent { extent, version, zero_mask, checksums, data };
+        self.engine.repair_snapshot(site.replica, snapshot, &content)?;
+        self.counters.repaired += u64::from(self.damages.mark_whole(site));
+        Ok(())
     }
 }

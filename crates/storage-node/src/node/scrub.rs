@@ -2,17 +2,27 @@
 //!
 //! A step begins when it is due, runs on a thread of its own, and decides when the next one is due. Missed time is not
 //! made up for, so there are no bursts. While clients work, scrub uses only a part of its rate.
+//!
+//! Between laps, a *probe* reads one extent now and then, so that a disk that stops working is noticed even if nobody
+//! reads from it. After a read has failed, probes come often, and even if scrub is turned off.
 
+use super::damage::Site;
+use super::disk_watch::Lane;
 use super::rate::Rate;
 use super::{Fatal, Node, Output};
-use quoin_store::{Scrub, ScrubJob};
-use quoin_types::{Moment, Seq};
+use quoin_store::{Harm, Scrub, ScrubJob};
+use quoin_types::{BLOCK_BYTES, Moment, Seq};
 use std::time::Duration;
 
 /// The bytes that one step reads. A client's request never waits for more than this.
 const STEP_BYTES: u64 = 256 << 10;
 /// While clients work, scrub uses its rate divided by this.
 const GIVE_WAY: u64 = 4;
+/// The time between probes of a disk that works, and of one that has failed a read.
+const PROBE_EVERY: Duration = Duration::from_secs(10);
+const PROBE_SUSPECT_EVERY: Duration = Duration::from_millis(150);
+/// The budget of a probe. It ends with the first extent that has data.
+const PROBE_BYTES: u64 = BLOCK_BYTES;
 
 /// The scrub of a disk.
 #[derive(Debug)]
@@ -23,6 +33,11 @@ pub(super) struct Scrubber {
     scrub: Scrub,
     /// When the step under way began, and whether clients were working then.
     running: Option<(Moment, bool)>,
+    /// Where the next probe reads, and whether one is under way.
+    probe: Scrub,
+    is_probing: bool,
+    /// When the last step or probe began.
+    stepped: Moment,
     /// When the present lap began. After the end of a lap, when the next one begins.
     lap_begins: Moment,
     /// The end of the last complete lap; before the first one, the start of the process.
@@ -39,6 +54,9 @@ impl Scrubber {
             interval,
             scrub: Scrub::default(),
             running: None,
+            probe: Scrub::default(),
+            is_probing: false,
+            stepped: now,
             lap_begins: now,
             lap_ended: now,
             ticked: now,
@@ -48,7 +66,7 @@ impl Scrubber {
 
     /// When it needs a tick.
     pub(super) fn due(&self) -> Option<Moment> {
-        let rate = self.rate.as_ref().filter(|_| self.running.is_none())?;
+        let rate = self.rate.as_ref().filter(|_| self.running.is_none() && !self.is_probing)?;
         Some(rate.due().max(self.lap_begins))
     }
 
@@ -75,12 +93,12 @@ impl Node {
         let scrubber = &mut self.scrubber;
         scrubber.ticked = now;
         if scrubber.due().is_none_or(|due| due > now) {
-            return;
+            return self.probe(now);
         }
         if let Some(job) = self.engine.start_scrub(&mut scrubber.scrub, STEP_BYTES) {
             let requests = self.counters.reads + self.counters.writes;
             let clients_work = std::mem::replace(&mut scrubber.requests, requests) != requests;
-            scrubber.running = Some((now, clients_work));
+            (scrubber.running, scrubber.stepped) = (Some((now, clients_work)), now);
             self.outputs.push(Output::Scrub(job));
             return;
         }
@@ -90,24 +108,48 @@ impl Node {
         scrubber.lap_begins = now.max(scrubber.lap_begins + scrubber.interval);
     }
 
-    /// A step of the scrub has ended.
+    fn probe(&mut self, now: Moment) {
+        let scrubber = &mut self.scrubber;
+        let every = match scrubber.rate {
+            _ if self.disk_watch.is_suspect() => PROBE_SUSPECT_EVERY,
+            Some(_) => PROBE_EVERY,
+            None => return,
+        };
+        if scrubber.running.is_some() || scrubber.is_probing || now.since(scrubber.stepped) < every {
+            return;
+        }
+        scrubber.stepped = now;
+        // The first call may only find that the probes have been all over the disk.
+        let job = (0..2).find_map(|_| self.engine.start_scrub(&mut scrubber.probe, PROBE_BYTES));
+        scrubber.is_probing = job.is_some();
+        self.outputs.extend(job.map(Output::Scrub));
+    }
+
+    /// A step of the scrub, or a probe, has ended.
     ///
     /// # Errors
     /// The disk failed.
     pub fn on_scrubbed(&mut self, job: ScrubJob) -> Result<(), Fatal> {
         let report = self.engine.finish_scrub(job);
+        self.disk_watch.ended(Lane::Scrub, None);
+        if report.damaged.iter().any(|damage| damage.harm == Harm::Unreadable) {
+            self.disk_watch.scrubbed(false);
+        } else if report.data_bytes > 0 {
+            self.disk_watch.scrubbed(true);
+        }
         self.counters.damaged += report.damaged.len() as u64;
         for damage in report.damaged {
-            if damage.snapshot.is_some() {
-                // Data that only a snapshot keeps is reported, not repaired: it is not the replica's present state.
-                self.counters.damage_found += 1;
-                tracing::error!("{damage}");
+            let site = Site { replica: damage.replica, snapshot: damage.snapshot, extent: damage.extent };
+            if self.own_version(site).is_err() {
+                // Its snapshot is deleted, but not folded yet.
+                self.pass_on_damage(site);
                 continue;
             }
             // The engine may name an unknown version as all ones.
             let version = damage.version.filter(|version| *version != Seq(u64::MAX));
-            self.found_damage(damage.replica, damage.extent, version, damage);
+            self.found_damage(site, version, damage);
         }
+        self.scrubber.is_probing = false;
         self.scrubber.ended(report.bytes);
         Ok(())
     }

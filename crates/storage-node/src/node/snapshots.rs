@@ -1,5 +1,6 @@
 //! Snapshots of replicas, which are taken in the stream and kept as the cluster managers say (rules N1–N3, N6).
 
+use super::damage::Site;
 use super::{Fatal, Node};
 use quoin_store::{Engine, View};
 use quoin_types::{ReplicaId, Seq, SessionId, SnapshotId};
@@ -79,8 +80,13 @@ impl Node {
         id: ReplicaId,
         snapshots: impl IntoIterator<Item = SnapshotId>,
     ) -> Result<(), Fatal> {
-        snapshots
-            .into_iter()
-            .try_for_each(|snapshot| Ok(self.engine.delete_snapshot(id, snapshot).map(drop)?))
+        for snapshot in snapshots {
+            self.engine.delete_snapshot(id, snapshot)?;
+            let snapshot = Some(snapshot);
+            for extent in self.damages.of(id, snapshot).collect::<Vec<_>>() {
+                self.pass_on_damage(Site { replica: id, snapshot, extent });
+            }
+        }
+        Ok(())
     }
 }

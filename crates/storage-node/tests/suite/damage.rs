@@ -1,12 +1,12 @@
 //! Damage on a storage node whose disk is in memory, with the test as its gateway and peer: what is found, what is
 //! reported, and what a repair may store.
 
-use crate::support::OFF;
 use crate::support::messages::start;
-use crate::support::rig::{ID, PEER, Rig};
+use crate::support::rig::{GATEWAY, ID, PEER, Rig};
+use crate::support::{OFF, assignment};
 use bytes::Bytes;
 use quoin_disk::{Dir, Effect, Fault, FaultyDir, MemDir, OpenMode, Operation};
-use quoin_storage_node::node::Limits;
+use quoin_storage_node::node::{Assignment, KeptSnapshots, Limits, Output, Wanted};
 use quoin_types::*;
 use quoin_wire::*;
 use std::sync::Arc;
@@ -110,9 +110,54 @@ impl Test {
     }
 
     fn order(&mut self, extent: u32, version: Option<u64>) {
+        self.order_in(None, extent, version);
+    }
+
+    fn order_in(&mut self, snapshot: Option<SnapshotId>, extent: u32, version: Option<u64>) {
         let source = Source { node: NodeId(2), address: "peer:1".into(), replica: PEER };
         let (extent, version) = (ExtentIndex(extent), version.map(Seq));
-        self.rig.say(Message::Repair(Repair { replica: ID, epoch: EPOCH, extent, version, source }));
+        self.rig.say(Message::Repair(Repair {
+            replica: ID,
+            epoch: EPOCH,
+            extent,
+            version,
+            source,
+            snapshot,
+        }));
+    }
+
+    fn snapshot(&mut self, id: u64) -> Option<SnapshotId> {
+        self.position += 1;
+        let (seq, snapshot) = (Seq(self.position), SnapshotId(id));
+        self.rig.say(Message::Snapshot(Snapshot { replica: ID, epoch: EPOCH, seq, snapshot }));
+        Some(snapshot)
+    }
+
+    /// The first byte of an extent as a peer gets it.
+    fn fetched(&mut self, view: Option<SnapshotId>, extent: u32) -> Result<u8, Refusal> {
+        let peer = self.rig.node.on_session(Speaker::Peer(NodeId(2)));
+        let (epoch, extent) = (EPOCH, ExtentIndex(extent));
+        let fetch =
+            Fetch { replica: ID, epoch, last_epoch: epoch, allow_mixed: false, after: Seq(0), extent, view };
+        self.rig.node.on_message(peer, Message::Fetch(fetch), self.rig.now).unwrap();
+        self.rig.pump();
+        let Some(Message::FetchReply(reply)) = self.rig.sent.pop() else { panic!("no answer") };
+        reply.result.map(|fetched| fetched.data[0])
+    }
+
+    /// Lets time pass, and returns what the node then tells its gateway about its disk.
+    fn fault_after(&mut self, seconds: u32) -> Option<DiskFault> {
+        (0..5 * seconds).for_each(|_| self.tick_after(Duration::from_millis(200)));
+        let heartbeat = Heartbeat { stamp: 0, instance: InstanceId([GATEWAY; 16]), replicas: Vec::new() };
+        self.rig.sent.clear();
+        self.rig.say(Message::Heartbeat(heartbeat));
+        let Some(Message::HeartbeatReply(reply)) = self.rig.sent.first() else { panic!("no answer") };
+        reply.disk_fault
+    }
+
+    fn fail_reads(&self, times: u64) {
+        let (name_prefix, effect) = ("data".into(), Effect::InputOutput);
+        self.faulty.inject(Fault { operation: Operation::Read, name_prefix, after: 0, times, effect });
     }
 
     fn fetch(&mut self) -> Option<Fetch> {
@@ -311,6 +356,127 @@ fn a_read_error_of_the_device_counts_as_damage_and_the_node_goes_on() {
     test.tick();
     assert_eq!(test.damage(), (1, 1, 0));
     assert_eq!(test.told().map(|told| (told.extent, told.version)), Some((ExtentIndex(1), Some(Seq(1)))));
+}
+
+#[test]
+fn a_disk_that_fails_all_reads_is_reported_until_it_reads_again() {
+    let mut test = Test::new(OFF);
+    (0..4).for_each(|extent| test.write(extent * 16, 16, 7));
+    test.until_applied();
+    test.fail_reads(u64::MAX);
+    assert!(matches!(test.read(16, 16), ReadResult::Mismatch { .. }));
+    assert_eq!(test.fault_after(0), None, "it may be one bad sector");
+    assert_eq!(test.fault_after(3), Some(DiskFault::ReadsFail));
+    assert_eq!(test.fault_after(60), Some(DiskFault::ReadsFail), "although nobody reads");
+    test.faulty.heal();
+    assert_eq!(test.fault_after(3), None);
+    let steps = test.rig.scrub_steps;
+    test.fault_after(30);
+    assert_eq!(test.rig.scrub_steps, steps, "scrub is turned off");
+}
+
+#[test]
+fn a_few_failed_reads_do_not_make_a_disk_faulty() {
+    let mut test = Test::new(OFF);
+    (0..4).for_each(|extent| test.write(extent * 16, 16, 7));
+    test.until_applied();
+    test.fail_reads(5);
+    assert!(matches!(test.read(16, 16), ReadResult::Mismatch { .. }));
+    assert!((0..10).all(|_| test.fault_after(1).is_none()));
+}
+
+#[test]
+fn a_disk_that_nobody_reads_from_is_found_to_hang() {
+    let mut test = Test::new(SCRUBS);
+    test.write(0, 16, 7);
+    assert_eq!((test.fault_after(2), test.rig.node.scrub_laps().0), (None, 1));
+    test.rig.hangs = |output| matches!(output, Output::Scrub(_) | Output::Read(_));
+    assert_eq!(test.fault_after(16), Some(DiskFault::ReadsHang));
+    test.write(0, 1, 8);
+    assert_eq!(test.fault_after(30), Some(DiskFault::ReadsHang), "although it takes writes");
+    assert!(test.rig.node.disk_stuck_for() > Duration::from_secs(35));
+    test.rig.stop_hanging();
+    assert_eq!((test.fault_after(0), test.rig.node.disk_stuck_for()), (None, Duration::ZERO));
+}
+
+#[test]
+fn a_sync_that_hangs_is_reported_although_the_write_was_accepted() {
+    let mut test = Test::new(OFF);
+    test.rig.hangs = |output| matches!(output, Output::Sync(_));
+    test.write(0, 1, 7);
+    assert_eq!(test.fault_after(8), None, "it may be slow");
+    assert_eq!(test.fault_after(4), Some(DiskFault::WritesHang));
+    test.rig.stop_hanging();
+    assert_eq!(test.fault_after(0), None);
+}
+
+/// Extent 0 is damaged where only two snapshots keep it, and the scrub has found that.
+fn with_damaged_snapshots() -> (Test, [Option<SnapshotId>; 2]) {
+    let mut test = Test::new(SCRUBS);
+    test.write(0, 16, 7);
+    test.rot_block(0, 3);
+    let snapshots = [test.snapshot(10), test.snapshot(11)];
+    test.write(0, 16, 8);
+    test.until_applied();
+    test.tick();
+    test.tick();
+    (test, snapshots)
+}
+
+#[test]
+fn r3_damage_that_only_snapshots_keep_is_reported_and_replaced() {
+    let (mut test, [older, newer]) = with_damaged_snapshots();
+    assert_eq!((test.damage(), test.rig.node.damaged_volumes()), ((1, 1, 0), [(1, 1)].into()));
+    let told = test.told().expect("the gateway gets a report");
+    assert_eq!((told.snapshot, told.extent, told.version), (newer, ExtentIndex(0), Some(Seq(1))));
+    // An older gateway leaves the snapshot out.
+    test.order(0, Some(1));
+    assert_eq!(test.fetch(), None);
+    test.order_in(newer, 0, Some(1));
+    assert_eq!(test.fetch().map(|fetch| fetch.view), Some(newer));
+    test.write(0, 16, 9);
+    test.give(0, 1, [7; 16]);
+    assert_eq!(test.damage(), (0, 1, 1));
+    assert_eq!([older, newer, None].map(|view| test.fetched(view, 0)), [Ok(7), Ok(7), Ok(9)]);
+}
+
+#[test]
+fn r3_another_version_does_not_mend_a_snapshot() {
+    let (mut test, [_, newer]) = with_damaged_snapshots();
+    test.order_in(newer, 0, Some(1));
+    test.give(0, 4, [8; 16]);
+    assert_eq!((test.damage(), test.fetched(newer, 0)), ((1, 1, 0), Err(Refusal::Disk)));
+}
+
+#[test]
+fn damage_goes_to_the_older_snapshot_and_away_with_the_last() {
+    let (mut test, [older, _]) = with_damaged_snapshots();
+    let keep = |test: &mut Test, ids: &[SnapshotId]| {
+        let snapshots = KeptSnapshots { ids: ids.iter().copied().collect(), up_to: SnapshotId(11) };
+        let kept = Assignment { wanted: Wanted::Kept, snapshots, ..assignment(ID, 1024) };
+        test.rig.node.on_assignments(&[kept], test.rig.now).unwrap();
+        test.rig.sent.clear();
+    };
+    keep(&mut test, older.as_slice());
+    test.tick_after(Duration::from_secs(1));
+    test.tick();
+    assert_eq!((test.told().map(|told| told.snapshot), test.damage().0), (Some(older), 1));
+    keep(&mut test, &[]);
+    assert_eq!(test.damage().0, 0);
+}
+
+#[test]
+fn damage_that_a_snapshot_shares_is_repaired_in_the_present_state() {
+    let mut test = Test::new(OFF);
+    test.write(0, 16, 7);
+    test.rot_block(0, 3);
+    let snapshot = test.snapshot(10);
+    assert_eq!(test.fetched(snapshot, 0), Err(Refusal::Disk));
+    (0..3).for_each(|_| test.tick());
+    assert_eq!((test.told().map(|told| told.snapshot), test.damage()), (Some(None), (1, 1, 0)));
+    test.order(0, Some(1));
+    test.give(0, 1, [7; 16]);
+    assert_eq!(test.fetched(snapshot, 0), Ok(7));
 }
 
 #[test]

@@ -7,6 +7,7 @@ mod held;
 mod orders;
 mod placement;
 mod reports;
+mod resuming;
 mod snapshots;
 mod support;
 mod uncached;

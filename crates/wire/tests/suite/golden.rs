@@ -125,8 +125,14 @@ fn damage() {
         extent: ExtentIndex(0x0506),
         version: None,
         tried: vec![ReplicaId(7)],
+        snapshot: None,
     };
-    expect(&Message::Damaged(damaged), include_str!("golden/damaged.hex"), 0);
+    let of_a_snapshot = Damaged { snapshot: Some(SnapshotId(0x0607)), ..damaged.clone() };
+    expect(&Message::Damaged(of_a_snapshot), include_str!("golden/damaged-snapshot.hex"), 0);
+    // As older storage nodes send it.
+    let older = include_str!("golden/damaged.hex").split_whitespace();
+    let mut older: BytesMut = older.map(|byte| u8::from_str_radix(byte, 16).unwrap()).collect();
+    assert_eq!(Decoder::default().next(&mut older), Ok(Some(Message::Damaged(damaged))));
 }
 
 #[test]

@@ -111,8 +111,10 @@ fn session_messages() -> impl Strategy<Value = Message> {
         (any::<u64>(), any::<[u8; 16]>(), held()).prop_map(|(stamp, instance, replicas)| {
             Message::Heartbeat(Heartbeat { stamp, instance: InstanceId(instance), replicas })
         }),
-        (any::<u64>(), held())
-            .prop_map(|(stamp, granted)| Message::HeartbeatReply(HeartbeatReply { stamp, granted })),
+        (any::<u64>(), held(), 0..4_usize).prop_map(|(stamp, granted, fault)| {
+            let faults = [DiskFault::ReadsHang, DiskFault::WritesHang, DiskFault::ReadsFail];
+            Message::HeartbeatReply(HeartbeatReply { stamp, granted, disk_fault: faults.get(fault).copied() })
+        }),
         (replica(), holder()).prop_map(|(replica, holder)| Message::Release(Release { replica, holder })),
         Just(Message::Sync),
     ]
@@ -234,14 +236,15 @@ fn resync_messages() -> impl Strategy<Value = Message> {
                 state,
             })
         }),
-        (replica(), epoch(), any::<u32>(), known_version(), vec(replica(), 0..4)).prop_map(
-            |(replica, epoch, extent, version, tried)| {
-                Message::Damaged(Damaged { replica, epoch, extent: ExtentIndex(extent), version, tried })
-            }
-        ),
-        (replica(), epoch(), any::<u32>(), known_version(), source()).prop_map(
-            |(replica, epoch, extent, version, source)| {
-                Message::Repair(Repair { replica, epoch, extent: ExtentIndex(extent), version, source })
+        (replica(), epoch(), any::<u32>(), known_version(), vec(replica(), 0..4), any::<Option<u64>>())
+            .prop_map(|(replica, epoch, extent, version, tried, snapshot)| {
+                let (extent, snapshot) = (ExtentIndex(extent), snapshot.map(SnapshotId));
+                Message::Damaged(Damaged { replica, epoch, extent, version, tried, snapshot })
+            }),
+        (replica(), epoch(), any::<u32>(), known_version(), source(), any::<Option<u64>>()).prop_map(
+            |(replica, epoch, extent, version, source, snapshot)| {
+                let (extent, snapshot) = (ExtentIndex(extent), snapshot.map(SnapshotId));
+                Message::Repair(Repair { replica, epoch, extent, version, source, snapshot })
             }
         ),
         question().prop_map(|(replica, epoch, last_epoch, allow_mixed, after)| {
@@ -430,7 +433,13 @@ proptest! {
         let mut bytes = BytesMut::new();
         let data = encode(&message, &mut bytes);
         // A field that a later version added may be missing.
-        let added = usize::from(matches!(message, Message::HelloReply(_) | Message::BlockStatus(_)));
+        let added = match &message {
+            Message::HelloReply(_) | Message::BlockStatus(_) | Message::HeartbeatReply(_) => 1,
+            Message::Damaged(Damaged { snapshot, .. }) | Message::Repair(Repair { snapshot, .. }) => {
+                snapshot.map_or(1, |_| 9)
+            }
+            _ => 0,
+        };
         for length in HEADER_BYTES..bytes.len() - added {
             let mut cut = sealed(bytes[4], &bytes[HEADER_BYTES..length], data.len());
             prop_assert!(Decoder::default().next(&mut cut).is_err());

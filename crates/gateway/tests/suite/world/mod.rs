@@ -124,7 +124,7 @@ impl World {
             segment_bytes,
             durability,
             segments: (0..segments).map(voters).collect(),
-            has_snapshots: false,
+            snapshots: Vec::new(),
         };
         let mut world = Self {
             now: Moment::from_nanos(1_000_000_000),
@@ -204,7 +204,7 @@ impl World {
 
     /// The snapshots that are durable on a majority of every segment.
     pub(crate) fn durable_snapshots(&self) -> Vec<SnapshotId> {
-        self.core.reports()[0].snapshots.clone()
+        self.core.reports()[0].snapshots.iter().map(|snapshot| snapshot.id).collect()
     }
 
     /// Starts a node's process on its disk.

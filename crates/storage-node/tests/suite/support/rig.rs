@@ -26,6 +26,9 @@ pub(crate) struct Rig {
     pub(crate) asked: Vec<Message>,
     pub(crate) pull: Option<PullId>,
     pub(crate) scrub_steps: u64,
+    /// The jobs that do not end until [`Rig::stop_hanging`].
+    pub(crate) hangs: fn(&Output) -> bool,
+    hung: Vec<Output>,
 }
 
 impl Rig {
@@ -35,7 +38,17 @@ impl Rig {
         let mut node = node_on(dir, 4096, OPTIONS, limits, now);
         let session = node.on_session(gateway(GATEWAY));
         let (sent, asked) = (Vec::new(), Vec::new());
-        let mut rig = Self { node, now, session, sent, asked, pull: None, scrub_steps: 0 };
+        let mut rig = Self {
+            node,
+            now,
+            session,
+            sent,
+            asked,
+            pull: None,
+            scrub_steps: 0,
+            hangs: |_| false,
+            hung: Vec::new(),
+        };
         rig.node.on_assignments(&[assignment(ID, 1024)], now).unwrap();
         rig.pump();
         rig.open(Epoch(1));
@@ -82,8 +95,15 @@ impl Rig {
         }
     }
 
+    pub(crate) fn stop_hanging(&mut self) {
+        self.hangs = |_| false;
+        std::mem::take(&mut self.hung).into_iter().for_each(|job| self.carry_out(job));
+        self.end_batch();
+    }
+
     pub(crate) fn carry_out(&mut self, output: Output) {
         match output {
+            job if (self.hangs)(&job) => self.hung.push(job),
             Output::Send(_, message) => self.sent.push(message),
             Output::Close(_, reason) => panic!("{reason}"),
             Output::Place(job) => self.node.on_placed(job.run(), self.now).unwrap(),

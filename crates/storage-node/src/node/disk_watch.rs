@@ -1,0 +1,175 @@
+//! Notices a disk that hangs or cannot be read, while the node itself still answers.
+//!
+//! A gateway cannot tell: it asks another copy when a read is late, and the page cache answers some reads and takes all
+//! writes. So the node tells it with every lease. A disk that is only slow or overloaded has no fault here.
+
+use quoin_types::Moment;
+use quoin_wire::DiskFault;
+use std::collections::VecDeque;
+use std::time::Duration;
+
+/// How long one read, and one write or sync, may take, in units of [`quoin_replication::Timing::unanswered_max`].
+const READ_MAX: u32 = 5;
+const WRITE_MAX: u32 = 10;
+/// Ticks are never further apart than this, unless the process did not run. That is not the disk's fault.
+const TICK_GAP_MAX: Duration = Duration::from_millis(1500);
+/// This many steps of the scrub in a row decide whether the disk can be read. Fewer may be a few bad sectors, or luck.
+const STEPS_IN_A_ROW: u32 = 8;
+
+/// A kind of job. Checkpoints are not watched, because they pause on purpose. If one hangs, the journal fills up, and
+/// gateways get no more answers.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Lane {
+    Read,
+    Scrub,
+    Place,
+    Sync,
+    Apply,
+}
+
+/// The jobs of one kind that are under way.
+#[derive(Debug, Default)]
+struct Queue {
+    /// Their numbers, the oldest first.
+    open: VecDeque<u64>,
+    /// When the oldest one became that. Before, it may have waited for a thread, and not for the disk.
+    first_since: Duration,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct DiskWatch {
+    queues: [Queue; 5],
+    last_number: u64,
+    /// How long the process has run, as of the last tick.
+    ran: Duration,
+    ticked: Option<Moment>,
+    reads_fail: bool,
+    /// How many steps of the scrub in a row could read their data, or could not.
+    readable_steps: u32,
+    unreadable_steps: u32,
+    is_suspect: bool,
+}
+
+impl DiskWatch {
+    pub(super) fn tick(&mut self, now: Moment) {
+        let before = self.ticked.replace(now).unwrap_or(now);
+        self.ran += now.since(before).min(TICK_GAP_MAX);
+    }
+
+    /// A job begins. Returns its number.
+    pub(super) fn begins(&mut self, lane: Lane) -> u64 {
+        let queue = &mut self.queues[lane as usize];
+        if queue.open.is_empty() {
+            queue.first_since = self.ran;
+        }
+        self.last_number += 1;
+        queue.open.push_back(self.last_number);
+        self.last_number
+    }
+
+    /// The job with this number has ended, or without one, the oldest.
+    pub(super) fn ended(&mut self, lane: Lane, number: Option<u64>) {
+        let queue = &mut self.queues[lane as usize];
+        let Ok(at) = number.map_or(Ok(0), |number| queue.open.binary_search(&number)) else { return };
+        queue.open.remove(at);
+        if at == 0 {
+            queue.first_since = self.ran;
+        }
+    }
+
+    /// How long the disk has left its oldest request unanswered.
+    pub(super) fn stuck_for(&self) -> Duration {
+        self.longest(&[Lane::Read, Lane::Scrub, Lane::Place, Lane::Sync, Lane::Apply])
+    }
+
+    fn longest(&self, lanes: &[Lane]) -> Duration {
+        let busy =
+            lanes.iter().map(|lane| &self.queues[*lane as usize]).filter(|queue| !queue.open.is_empty());
+        busy.map(|queue| self.ran.saturating_sub(queue.first_since)).max().unwrap_or_default()
+    }
+
+    /// The device has failed a read. The scrub has to find out whether it fails others, too.
+    pub(super) fn read_failed(&mut self) {
+        (self.is_suspect, self.readable_steps) = (true, 0);
+    }
+
+    /// A step of the scrub has asked the device for data, and got all of it or not.
+    pub(super) fn scrubbed(&mut self, is_readable: bool) {
+        if is_readable {
+            (self.readable_steps, self.unreadable_steps) = (self.readable_steps.saturating_add(1), 0);
+        } else {
+            self.read_failed();
+            self.unreadable_steps = self.unreadable_steps.saturating_add(1);
+        }
+        self.reads_fail |= self.unreadable_steps >= STEPS_IN_A_ROW;
+        if self.readable_steps >= STEPS_IN_A_ROW {
+            (self.reads_fail, self.is_suspect) = (false, false);
+        }
+    }
+
+    /// Whether reads have failed since the disk last proved that it can be read.
+    pub(super) fn is_suspect(&self) -> bool {
+        self.is_suspect
+    }
+
+    pub(super) fn fault(&self, unanswered_max: Duration) -> Option<DiskFault> {
+        if self.longest(&[Lane::Place, Lane::Sync, Lane::Apply]) > unanswered_max * WRITE_MAX {
+            Some(DiskFault::WritesHang)
+        } else if self.longest(&[Lane::Read, Lane::Scrub]) > unanswered_max * READ_MAX {
+            Some(DiskFault::ReadsHang)
+        } else {
+            self.reads_fail.then_some(DiskFault::ReadsFail)
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    fn wait(watch: &mut DiskWatch, seconds: u32) {
+        for _ in 0..seconds {
+            watch.tick(watch.ticked.unwrap_or(Moment::ZERO) + SECOND);
+        }
+    }
+
+    #[test]
+    fn a_long_queue_that_moves_is_no_fault() {
+        let mut watch = DiskWatch::default();
+        let reads: Vec<u64> = (0..100).map(|_| watch.begins(Lane::Read)).collect();
+        for read in reads {
+            wait(&mut watch, 2);
+            assert_eq!(watch.fault(SECOND), None);
+            watch.ended(Lane::Read, Some(read));
+        }
+        assert_eq!(watch.stuck_for(), Duration::ZERO);
+    }
+
+    #[test]
+    fn one_read_that_hangs_is_a_fault_although_others_are_answered() {
+        let mut watch = DiskWatch::default();
+        wait(&mut watch, 1);
+        let hung = watch.begins(Lane::Read);
+        for _ in 0..6 {
+            let read = watch.begins(Lane::Read);
+            wait(&mut watch, 1);
+            watch.ended(Lane::Read, Some(read));
+        }
+        assert_eq!((watch.fault(SECOND), watch.stuck_for()), (Some(DiskFault::ReadsHang), 6 * SECOND));
+        watch.ended(Lane::Read, Some(hung));
+        assert_eq!(watch.fault(SECOND), None);
+    }
+
+    #[test]
+    fn a_pause_of_the_process_is_no_fault() {
+        let mut watch = DiskWatch::default();
+        watch.tick(Moment::ZERO);
+        watch.begins(Lane::Sync);
+        watch.tick(Moment::ZERO + 600 * SECOND);
+        assert_eq!(watch.fault(SECOND), None);
+        wait(&mut watch, 10);
+        assert_eq!(watch.fault(SECOND), Some(DiskFault::WritesHang));
+    }
+}

@@ -1,0 +1,230 @@
+//! A resync keeps what it has pulled, whatever interrupts it (rule S5). The test is the gateway and the peer.
+
+use crate::support::OFF;
+use crate::support::messages::start;
+use crate::support::rig::{ID, PEER, Rig};
+use bytes::Bytes;
+use quoin_disk::MemDir;
+use quoin_storage_node::node::Limits;
+use quoin_types::*;
+use quoin_wire::*;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+const EPOCH: Epoch = Epoch(1);
+const EXTENTS: u32 = 64;
+
+/// The version of each extent, which is also what its first block is filled with.
+type Versions = BTreeMap<u32, u64>;
+
+struct Test {
+    rig: Rig,
+    /// The peer's state.
+    position: u64,
+    live: Versions,
+    snapshots: Vec<(SnapshotPoint, Versions)>,
+    /// An extent that the peer cannot deliver.
+    damaged: Option<u32>,
+    fetches: u32,
+}
+
+fn block(version: u64) -> Bytes {
+    vec![version as u8 | 0x80; BLOCK_BYTES as usize].into()
+}
+
+impl Test {
+    /// The peer has written every extent.
+    fn new(limits: Limits) -> Self {
+        let rig = Rig::new(Arc::new(MemDir::new()), limits);
+        let (live, snapshots) = (Versions::new(), Vec::new());
+        let mut test = Self { rig, position: 0, live, snapshots, damaged: None, fetches: 0 };
+        (0..EXTENTS).for_each(|extent| test.write(extent));
+        test
+    }
+
+    fn write(&mut self, extent: u32) {
+        self.position += 1;
+        self.live.insert(extent, self.position);
+    }
+
+    /// The peer takes a snapshot, and keeps the last two.
+    fn rotate(&mut self) {
+        self.position += 1;
+        let point = SnapshotPoint { id: SnapshotId(self.position), seq: Seq(self.position) };
+        self.snapshots.push((point, self.live.clone()));
+        self.snapshots.drain(..self.snapshots.len().saturating_sub(2));
+    }
+
+    fn order(&mut self, mode: ResyncMode) {
+        self.rig.open(EPOCH);
+        self.rig.asked.clear();
+        self.rig.say(Message::Resync(Resync {
+            replica: ID,
+            epoch: EPOCH,
+            mode,
+            common: Point { epoch: EPOCH, seq: Seq::ZERO },
+            history: start(ID, EPOCH).history,
+            join_at: Seq(self.position + 1),
+            source_mixed: false,
+            source: Source { node: NodeId(2), address: String::new(), replica: PEER },
+        }));
+    }
+
+    fn view(&self, view: Option<SnapshotId>) -> Result<&Versions, Refusal> {
+        let Some(id) = view else { return Ok(&self.live) };
+        let found = self.snapshots.iter().find(|(point, _)| point.id == id);
+        found.map(|(_, versions)| versions).ok_or(Refusal::LacksSnapshot)
+    }
+
+    fn answer_to(&mut self, request: &Message) -> Message {
+        let (replica, position) = (PEER, Seq(self.position));
+        match request {
+            Message::List(list) => {
+                let changed = |versions: &Versions| {
+                    let changed = versions.iter().filter(|(_, version)| **version > list.since.0);
+                    (position, changed.map(|(extent, _)| ExtentIndex(*extent)).collect())
+                };
+                Message::ListReply(ListReply { replica, result: self.view(list.view).map(changed) })
+            }
+            Message::Fetch(fetch) => {
+                let content = |versions: &Versions| {
+                    let version = versions[&fetch.extent.0];
+                    let (data, mut checksums) = (block(version), [0; 16]);
+                    checksums[0] = block_checksum(&data);
+                    FetchedExtent { position, version: Seq(version), zero_mask: !1, checksums, data }
+                };
+                let is_damaged = self.damaged == Some(fetch.extent.0);
+                let result = if is_damaged { Err(Refusal::Disk) } else { self.view(fetch.view).map(content) };
+                self.fetches += u32::from(result.is_ok());
+                Message::FetchReply(FetchReply { replica, extent: fetch.extent, result })
+            }
+            _ => {
+                let points = self.snapshots.iter().map(|(point, _)| *point).collect();
+                Message::SnapshotList(SnapshotList { replica, result: Ok((position, points)) })
+            }
+        }
+    }
+
+    /// The peer answers until it has delivered so many extents, or the pull has ended.
+    fn serve(&mut self, extents: u32) {
+        let enough = self.fetches + extents;
+        while self.fetches < enough && self.rig.pull.is_some() {
+            if self.rig.asked.is_empty() {
+                self.rig.now = self.rig.now + Duration::from_millis(5);
+                self.rig.node.tick(self.rig.now).unwrap();
+                self.rig.pump();
+            } else {
+                let request = self.rig.asked.remove(0);
+                let answer = self.answer_to(&request);
+                self.rig.answer(answer);
+            }
+        }
+    }
+
+    /// The last report to the gateway: its state, and the extents done and in all.
+    fn report(&self) -> (ResyncState, u64, u64) {
+        let last = self.rig.sent.iter().rev().find_map(|message| match message {
+            Message::ResyncReport(report) => Some(*report),
+            _ => None,
+        });
+        let last = last.expect("a report");
+        (last.state, last.done_bytes / EXTENT_BYTES, last.total_bytes / EXTENT_BYTES)
+    }
+
+    /// Completes the resync, and compares all views with the peer's.
+    fn join(&mut self) {
+        self.order(ResyncMode::Join);
+        self.serve(1000);
+        assert_eq!(self.report().0, ResyncState::Complete);
+        let peer = self.rig.node.on_session(Speaker::Peer(NodeId(2)));
+        let views: Vec<_> = self.snapshots.iter().map(|(point, _)| Some(point.id)).chain([None]).collect();
+        for (view, extent) in views.into_iter().flat_map(|view| (0..EXTENTS).map(move |at| (view, at))) {
+            let version = self.view(view).unwrap()[&extent];
+            let (epoch, after, extent) = (EPOCH, Seq::ZERO, ExtentIndex(extent));
+            let fetch =
+                Fetch { replica: ID, epoch, last_epoch: epoch, allow_mixed: false, after, extent, view };
+            self.rig.node.on_message(peer, Message::Fetch(fetch), self.rig.now).unwrap();
+            self.rig.pump();
+            let Some(Message::FetchReply(reply)) = self.rig.sent.pop() else { panic!("no answer") };
+            let own = reply.result.unwrap();
+            assert!((own.version, own.data) == (Seq(version), block(version)), "{extent} of {view:?}");
+        }
+    }
+}
+
+#[test]
+fn s5_a_copy_finishes_although_no_snapshot_lives_long_enough_to_be_copied() {
+    let mut test = Test::new(OFF);
+    test.rotate();
+    test.order(ResyncMode::Round);
+    for turn in 0..40 {
+        test.serve(5);
+        test.write(turn % 3);
+        test.rotate();
+    }
+    assert_eq!(test.report().0, ResyncState::RoundDone);
+    test.join();
+    assert!(test.fetches < EXTENTS + 40, "{} extents were fetched", test.fetches);
+}
+
+#[test]
+fn s5_a_pull_that_is_interrupted_goes_on_where_it_was() {
+    let mut test = Test::new(OFF);
+    for turn in 1..=5 {
+        test.order(ResyncMode::Round);
+        test.serve(10);
+        test.rig.node.on_peer_closed(test.rig.pull.unwrap());
+        test.rig.pump();
+        assert_eq!(test.report(), (ResyncState::Failed(Refusal::Behind), 10 * turn, EXTENTS.into()));
+    }
+    test.join();
+    assert_eq!((test.fetches, test.report().1), (EXTENTS, EXTENTS.into()));
+}
+
+/// The peer is ahead of the live stream, whose older write has replaced the pulled block.
+#[test]
+fn s5_what_a_broken_join_wrote_live_is_pulled_again() {
+    let mut test = Test::new(OFF);
+    test.order(ResyncMode::Join);
+    test.write(0);
+    let (seq, data) = (Seq(test.position), block(test.position));
+    test.write(0);
+    test.serve(5);
+    let checksums = block_checksums(&data);
+    test.rig.say(Message::Write(Write { replica: ID, epoch: EPOCH, seq, offset: 0, checksums, data }));
+    test.join();
+}
+
+#[test]
+fn what_clients_change_is_no_progress_while_an_extent_never_arrives() {
+    let mut test = Test::new(OFF);
+    test.damaged = Some(EXTENTS - 1);
+    for _ in 0..5 {
+        test.order(ResyncMode::Round);
+        test.serve(1000);
+        let (state, done, _) = test.report();
+        assert_eq!((state, done), (ResyncState::Failed(Refusal::PeerDamaged), u64::from(EXTENTS) - 1));
+        (0..8).for_each(|extent| test.write(extent));
+    }
+    test.damaged = None;
+    test.join();
+}
+
+#[test]
+fn only_what_was_there_before_is_held_to_the_rate_once_snapshots_keep_coming() {
+    let mut test = Test::new(Limits { resync_bytes_per_second: Some(32 * EXTENT_BYTES), ..OFF });
+    let timed = |test: &mut Test| {
+        let began = test.rig.now;
+        test.order(ResyncMode::Round);
+        test.serve(1000);
+        test.rig.now.since(began)
+    };
+    assert!(timed(&mut test) > Duration::from_millis(1800));
+    (0..EXTENTS).for_each(|extent| test.write(extent));
+    assert!(timed(&mut test) > Duration::from_millis(1800), "without snapshots, a join will follow");
+    (0..EXTENTS).for_each(|extent| test.write(extent));
+    test.rotate();
+    assert!(timed(&mut test) < Duration::from_millis(200));
+    test.join();
+}
