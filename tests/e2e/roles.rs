@@ -1,6 +1,7 @@
 //! Runs each role by itself, as systemd or Kubernetes do.
 
 use crate::PATIENCE;
+use quoin_e2e::roles::free_address;
 use quoin_e2e::{Nbd, Roles, http, processes, quoin, run, until};
 use std::time::Duration;
 
@@ -106,4 +107,17 @@ fn a_bad_option_is_refused_by_name_with_a_hint() {
     assert!(ran.stderr.contains("capacity") && ran.stderr.contains("QUOIN_CAPACITY"), "{}", ran.stderr);
     let ran = run(&mut quoin(&["gateway", "--name", "g", "--data-dir", &data]), PATIENCE).code(2);
     assert!(ran.stderr.contains("managers"), "{}", ran.stderr);
+}
+
+#[test]
+fn a_gateway_that_does_not_fit_its_socket_unit_ends_with_the_code_that_stops_restarts() {
+    let mut roles = Roles::start();
+    roles.keep_socket("gateway-1", free_address());
+    roles.start_process(
+        "gateway",
+        "gateway-1",
+        &format!("name = 'gateway-1'\nlisten = '{}'", free_address()),
+    );
+    roles.finish("gateway-1").code(2);
+    assert!(roles.log("gateway-1").contains("hint: add it to `listen`"));
 }
