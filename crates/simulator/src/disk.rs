@@ -19,6 +19,8 @@ struct Switches {
     failing: bool,
     /// Only syncs fail.
     syncs_fail: bool,
+    /// Only reads of data fail.
+    reads_fail: bool,
     /// Syncs and durable writes only write: power is lost before the device has everything.
     losing_power: bool,
     filesystem: Filesystem,
@@ -64,6 +66,7 @@ impl SimDisk {
             uncached_permille,
             failing: false,
             syncs_fail: false,
+            reads_fail: false,
             losing_power: false,
             filesystem: Filesystem::new(filesystem_bytes),
             writes_per_second,
@@ -115,6 +118,11 @@ impl SimDisk {
     /// Makes syncs fail, or work again.
     pub(crate) fn set_syncs_fail(&self, fail: bool) {
         self.with(|switches| switches.syncs_fail = fail);
+    }
+
+    /// Makes reads of data fail, or work again.
+    pub(crate) fn set_reads_fail(&self, fail: bool) {
+        self.with(|switches| switches.reads_fail = fail);
     }
 
     /// Lets other users fill the filesystem, or free what they took.
@@ -243,6 +251,9 @@ struct SimFile {
 impl File for SimFile {
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
         self.disk.check(false)?;
+        if self.name == "data" && self.disk.with(|switches| switches.reads_fail) {
+            return Err(input_output());
+        }
         self.inner.read_at(buffer, offset)
     }
 

@@ -111,6 +111,8 @@ pub(crate) enum Fault {
     Managers,
     Drain,
     TurnBack,
+    CrashLoop,
+    Rotation,
 }
 
 impl World {
@@ -395,6 +397,8 @@ impl World {
             Fault::Managers => self.add_managers(),
             Fault::Drain => self.open_node(a),
             Fault::TurnBack => self.turn_back(a, b),
+            Fault::CrashLoop => self.crash_again(a),
+            Fault::Rotation => self.rotate(),
             Fault::Race => {
                 if !self.healed {
                     self.send_clients_to(a);

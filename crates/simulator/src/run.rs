@@ -1,6 +1,6 @@
 //! One run: sets up a cluster from a seed, causes faults, mends everything, and checks what must hold then.
 
-use crate::checker;
+use crate::checker::{self, repairs_end};
 use crate::queue::{MILLISECOND, Nanos, SECOND};
 use crate::scenario::Scenario;
 use crate::setup::Setup;
@@ -15,6 +15,9 @@ const SETUP_MAX: Nanos = 20 * SECOND;
 const FAULTS_MAX: Nanos = 60 * SECOND;
 /// Liveness: how long it may take until everything works again after the last fault.
 const HEALING_MAX: Nanos = 60 * SECOND;
+/// How long the cluster may take to get around lasting defects, and how long it must then leave all copies where they are.
+const REPAIRS_MAX: Nanos = 120 * SECOND;
+const REST_MIN: Nanos = 20 * SECOND;
 /// How often a request may be repeated because an attachment that began before the healing disconnected the client.
 const ATTEMPTS_MAX: u32 = 5;
 /// How long each step of the last round may take.
@@ -79,8 +82,14 @@ fn live(world: &mut World, healed_ns: &mut Nanos) -> Result<(), String> {
         step(world, 20 * MILLISECOND)?;
     }
     checker::never_stalled::nodes_went_on(world)?;
+    if world.setup.has_defects {
+        begin_defects(world)?;
+    }
     world.heal();
     *healed_ns = world.now;
+    if world.setup.has_defects {
+        outlive_defects(world)?;
+    }
     rebuild(world)?;
     world.find_lost_nodes();
     if world.setup.fills {
@@ -93,6 +102,32 @@ fn live(world: &mut World, healed_ns: &mut Nanos) -> Result<(), String> {
         mend(world)?;
     }
     last_round(world)
+}
+
+/// Nodes get their defects once the volume has data, and the other faults go on for a while.
+fn begin_defects(world: &mut World) -> Result<(), String> {
+    world.begin_defects();
+    let end = world.now + world.fault_random.below(6 * SECOND);
+    until(world, FAULTS_MAX, "time does not pass", |world| world.now >= end)
+}
+
+/// Waits until the cluster has repaired itself and stays as it is, and only then mends the defects. In some runs the
+/// clients are idle meanwhile.
+fn outlive_defects(world: &mut World) -> Result<(), String> {
+    world.workload.active = world.fault_random.permille(700);
+    let mut unchanged = (Vec::new(), world.now);
+    until(world, REPAIRS_MAX + REST_MIN, "repairs do not end", |world| {
+        let generations = repairs_end::generations(world);
+        let is_repaired = repairs_end::is_repaired(world);
+        if generations != unchanged.0 || !is_repaired {
+            unchanged = (generations, world.now);
+        }
+        // Further requests would only make the run longer.
+        world.workload.active &= world.now < unchanged.1 + REST_MIN / 10;
+        world.now >= unchanged.1 + REST_MIN && in_sync(world)
+    })?;
+    world.end_defects();
+    Ok(())
 }
 
 /// Waits until the managers have rebuilt the copies of a lost node by themselves, if they do that soon.
@@ -267,7 +302,13 @@ fn describe(world: &World) -> String {
         .iter()
         .map(|node| {
             let space = node.node.as_ref().map(|node| node.engine().space());
-            format!("{} up {} refused {} {space:?}", node.index, node.node.is_some(), node.refused)
+            format!(
+                "{} up {} refused {} {:?} {space:?}",
+                node.index,
+                node.node.is_some(),
+                node.refused,
+                node.defect
+            )
         })
         .collect();
     let clients: Vec<String> = world

@@ -59,7 +59,7 @@ const POWER: [(Kind, u64); 7] = [
 ];
 
 /// Scenarios with one family of faults each.
-const FAMILIES: [(&str, &[Kind]); 27] = [
+const FAMILIES: [(&str, &[Kind]); 28] = [
     ("calm", &[]),
     (SLOW, &[]),
     (
@@ -302,6 +302,7 @@ const FAMILIES: [(&str, &[Kind]); 27] = [
             Kind::BreakConnections,
         ],
     ),
+    (DEFECTS, &[Kind::BreakConnections, Kind::KillManager, Kind::TakeOver, Kind::Leave]),
     ("outages", &[Kind::PowerAllNodes, Kind::PowerAllNodes, Kind::PowerNode, Kind::BreakConnections]),
     ("tails", &[Kind::RotTail, Kind::RotTail, Kind::Snapshot, Kind::SlowDisk]),
     (
@@ -344,6 +345,8 @@ const TRIMS: &str = "trims";
 const FENCES: &str = "fences";
 /// The scenario whose managers rebuild the copies of lost nodes by themselves.
 const REPAIRS: &str = "repairs";
+/// The scenario whose nodes have defects that last until their copies are replaced (`world/defects.rs`).
+const DEFECTS: &str = "defects";
 /// The scenario whose disks are all slower than its clients.
 const SLOW: &str = "slow";
 
@@ -371,7 +374,7 @@ impl Scenario {
             },
         };
         let replicas = match name {
-            "rot" | "tails" | "wipes" | "rollbacks" | "trouble" | REPAIRS => vec![3, 3, 5],
+            "rot" | "tails" | "wipes" | "rollbacks" | "trouble" | REPAIRS | DEFECTS => vec![3, 3, 5],
             "shrink" => vec![2],
             _ => vec![1, 2, 3, 3, 3, 3, 3, 5],
         };
@@ -432,6 +435,11 @@ impl Scenario {
     /// Whether the managers soon rebuild the copies of storage nodes that are away.
     pub(crate) fn repairs(&self) -> bool {
         self.name == REPAIRS
+    }
+
+    /// Whether nodes have defects that last until their copies are replaced.
+    pub(crate) fn has_defects(&self) -> bool {
+        self.name == DEFECTS
     }
 
     /// Whether faults strike one storage node only.

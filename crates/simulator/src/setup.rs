@@ -37,6 +37,8 @@ pub(crate) struct Setup {
     pub(crate) guarded: bool,
     /// Whether faults strike one storage node only, always the same.
     pub(crate) troubles_one: bool,
+    /// Whether nodes have defects that last until their copies are replaced.
+    pub(crate) has_defects: bool,
     /// How long a storage node must be absent before the managers rebuild its copies elsewhere.
     pub(crate) replace_after: Duration,
     pub(crate) resync_bytes_per_second: Option<u64>,
@@ -143,11 +145,32 @@ impl Setup {
             trims: scenario.trims(),
             guarded: scenario.guards(),
             troubles_one: scenario.troubles_one(),
+            has_defects: scenario.has_defects(),
             replace_after: if scenario.repairs() { Duration::from_secs(1) } else { Duration::from_secs(600) },
         };
         let setup = if scenario.fills() { setup.filled(random) } else { setup };
         let setup = if scenario.has_slow_disks() { setup.slowed(random) } else { setup };
+        let setup = if scenario.has_defects() { setup.with_defects(random) } else { setup };
         scenario.bounds.apply(setup, random)
+    }
+
+    /// The same set-up with two spare nodes, and copies that take longer to fill than a rotating snapshot lives.
+    fn with_defects(self, random: &mut Random) -> Self {
+        Self {
+            nodes: self.replicas + 2,
+            local_gateways: false,
+            segments: self.segments.min(2),
+            segment_bytes: 32 * EXTENT_BYTES,
+            capacity_bytes: 128 << 20,
+            hot_blocks: 400,
+            request_gap: 8 * self.request_gap,
+            operations: self.operations / 2,
+            fault_gap: 8 * self.fault_gap,
+            replace_after: Duration::from_secs(2),
+            resync_bytes_per_second: random.pick(&[None, Some(1 << 20), Some(1 << 20)]),
+            scrub_bytes_per_second: Some(256 << 10),
+            ..self
+        }
     }
 
     /// The same set-up with disks that cannot keep up with the clients.

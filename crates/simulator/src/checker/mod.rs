@@ -12,6 +12,7 @@ pub(crate) mod never_stalled;
 mod no_amnesia;
 mod no_space_leak;
 mod registrations_persist;
+pub(crate) mod repairs_end;
 mod replicas_converge;
 pub(crate) mod rolled_back_disks_stay_out;
 mod single_writer;

@@ -490,7 +490,7 @@ impl World {
             return volume.stage() == quoin_cluster::VolumeStage::Ready;
         }
         let nodes = self.state().map_or(0, |state| state.nodes().len());
-        if nodes < self.setup.nodes || self.volume_asked {
+        if nodes < self.nodes.iter().filter(|process| !process.held).count() || self.volume_asked {
             return false;
         }
         self.volume_asked = true;

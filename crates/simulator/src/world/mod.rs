@@ -4,6 +4,7 @@ mod allocated;
 mod cdbs;
 mod client;
 mod deeds;
+mod defects;
 mod frames;
 mod full;
 mod gateway;
@@ -23,6 +24,7 @@ mod rot;
 mod rot_tail;
 
 pub(crate) use client::{Client, Workload, registers};
+pub(crate) use defects::Defect;
 pub(crate) use network::{Machine, Process};
 pub(crate) use node::{NodeProcess, options};
 
@@ -32,6 +34,7 @@ use crate::queue::{Nanos, Queue};
 use crate::setup::Setup;
 use crate::trace::Trace;
 use bytes::Bytes;
+use defects::Rotation;
 use gateway::{Due, GatewayProcess};
 use lost::{LOOK_AGAIN, LostDisks};
 use manager::{MEMBERS, Managers, Told};
@@ -158,6 +161,7 @@ pub(crate) struct World {
     lost_disks: LostDisks,
     pub(crate) plot: Option<Plot>,
     plot_number: u64,
+    rotation: Option<Rotation>,
     /// The storage node that a gateway last asked for data.
     last_reader: Option<NodeId>,
     /// The number of map entries that have rotted.
@@ -198,6 +202,7 @@ impl World {
             lost_disks: LostDisks::default(),
             plot: None,
             plot_number: 0,
+            rotation: None,
             last_reader: None,
             entries_rotted: 0,
             machines: vec![(true, 1); machines],
@@ -230,6 +235,9 @@ impl World {
             let machine = if local { index % self.setup.nodes } else { self.setup.nodes + index };
             self.gateways.push(GatewayProcess::new(index, machine, &mut self.id_random));
             self.queue.push(self.now, Event::GatewayStart { gateway: index, incarnation: 0 });
+        }
+        if self.setup.has_defects {
+            self.prepare_defects();
         }
         self.clients = (0..self.setup.clients)
             .map(|index| Client::new(index, &self.setup, &mut self.id_random))

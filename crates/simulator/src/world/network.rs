@@ -71,6 +71,8 @@ pub(crate) struct Network {
     next: ConnId,
     /// From, to: nothing gets through, and neither side is told.
     blocked: BTreeSet<(Machine, Machine)>,
+    /// The same, but only [`Network::mend_severed`] ends it.
+    severed: BTreeSet<(Machine, Machine)>,
     /// From, to: the additional delay.
     slow: BTreeMap<(Machine, Machine), Nanos>,
     /// The shortest and the longest delay of a message.
@@ -86,6 +88,7 @@ impl Network {
             conns: BTreeMap::new(),
             next: 0,
             blocked: BTreeSet::new(),
+            severed: BTreeSet::new(),
             slow: BTreeMap::new(),
             delay,
             queued_bytes_max: 0,
@@ -106,7 +109,17 @@ impl Network {
     }
 
     pub(crate) fn is_blocked(&self, from: Machine, to: Machine) -> bool {
-        self.blocked.contains(&(from, to))
+        self.blocked.contains(&(from, to)) || self.severed.contains(&(from, to))
+    }
+
+    /// Blocks one direction of a link, whatever other faults begin and end.
+    pub(super) fn sever(&mut self, from: Machine, to: Machine) {
+        self.severed.insert((from, to));
+    }
+
+    /// Turns those into ordinary partitions, which can be ended.
+    pub(super) fn mend_severed(&mut self) {
+        self.blocked.append(&mut self.severed);
     }
 
     pub(crate) fn set_slow(&mut self, from: Machine, to: Machine, by: Nanos) {

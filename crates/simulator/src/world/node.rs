@@ -4,7 +4,7 @@ use super::frames::{Inbox, Outbox, brief, frame};
 use super::manager::{HEARTBEAT, is_refused, reply};
 use super::network::{CALLED, CALLER, ConnId};
 use super::rolled_back::Past;
-use super::{Event, Machine, Process, World};
+use super::{Defect, Event, Machine, Process, World};
 use crate::checker::never_stalled;
 use crate::clock::Clock;
 use crate::disk::SimDisk;
@@ -108,7 +108,8 @@ pub(crate) struct NodeProcess {
     pub(super) past: Past,
     /// Kept beside the disk, so that writing it does not disturb faults that are aimed at the engine.
     pub(super) catalog: v1::Catalog,
-    capacity_bytes: u64,
+    pub(super) capacity_bytes: u64,
+    pub(crate) defect: Option<Defect>,
     clock: Clock,
     pub(crate) node: Option<Node>,
     pub(crate) incarnation: u64,
@@ -146,6 +147,7 @@ impl NodeProcess {
             past: Past::default(),
             catalog: v1::Catalog::default(),
             capacity_bytes: setup.capacity_bytes,
+            defect: None,
             clock: Clock::random(random),
             node: None,
             incarnation: 0,
@@ -269,6 +271,8 @@ impl World {
             capacity_bytes: space.capacity_bytes,
             replicas: node.replica_counts().0 as u32,
             damaged_extents: node.damaged_extents() as u64,
+            damaged_volumes: node.damaged_volumes(),
+            disk_stuck_ms: node.disk_stuck_for().as_millis() as u64,
             reserve_bytes: space.reserve_bytes,
             filesystem_full: space.filesystem_full,
             ..v1::NodeHeartbeatRequest::default()
@@ -728,6 +732,14 @@ impl World {
         }
         if process.hung_until > self.now {
             return self.queue.push(process.hung_until, Event::Job { node: index, incarnation, number });
+        }
+        let never_ends = match process.volatile.jobs.get(&number) {
+            Some(Job::Read(_) | Job::Scrub(_)) => Some(Defect::ReadsHang),
+            Some(Job::Sync(_) | Job::Synced(_)) => Some(Defect::SyncsHang),
+            _ => None,
+        };
+        if never_ends.is_some() && never_ends == process.defect {
+            return;
         }
         // Anything may happen between two steps of a checkpoint.
         if let Some(Job::Checkpoint(job)) = process.volatile.jobs.get(&number)

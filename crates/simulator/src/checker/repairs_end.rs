@@ -1,0 +1,26 @@
+//! Every repair ends, and the cluster comes to rest: while a spare node exists, copies on nodes that report but do not
+//! work are replaced, and then nothing is moved any more. Checked while those defects last.
+
+use crate::world::{Defect, World};
+use quoin_cluster::{Replica, Segment};
+use quoin_types::Generation;
+
+/// Whether every segment has all its copies, none of them on a useless node, and no change is under way.
+pub(crate) fn is_repaired(world: &World) -> bool {
+    let is_useless = |replica: &Replica| {
+        let process = world.nodes.iter().find(|process| process.id() == replica.node);
+        process.and_then(|process| process.defect).is_some_and(Defect::makes_copies_useless)
+    };
+    let is_whole = |segment: &Segment| {
+        segment.change.is_none()
+            && segment.voters().count() == world.setup.replicas
+            && !segment.voters().any(is_useless)
+    };
+    world.managers.volume().is_some_and(|volume| volume.segments.iter().all(is_whole))
+}
+
+/// The numbers of all configurations, which rise with every step of a change.
+pub(crate) fn generations(world: &World) -> Vec<Generation> {
+    let segments = world.managers.volume().into_iter().flat_map(|volume| &volume.segments);
+    segments.map(|segment| segment.generation).collect()
+}
