@@ -21,4 +21,5 @@ mod stopping;
 pub mod view;
 pub mod watch;
 
+pub use problems::advice;
 pub use raft::{MemberError, StoreError, Survivor};

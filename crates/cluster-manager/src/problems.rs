@@ -1,8 +1,10 @@
 //! What is wrong with the cluster, in words, worst first.
 
 mod disks;
+mod losses;
 mod triage;
 
+pub use losses::advice;
 pub(crate) use triage::Triage;
 
 use crate::excluded::first_few;
@@ -113,11 +115,12 @@ fn volumes(view: &View<'_>, scope: Scope) -> (Vec<Problem>, Vec<v1::Volume>) {
 fn of_volume(view: &View<'_>, volume: &Volume, message: &v1::Volume) -> Vec<Problem> {
     let found = [
         missing_replicas(view, message),
+        losses::remedy(message),
         behind(view, volume, message),
         on_one_machine(view, message),
-        too_few(volume),
+        too_few(view, volume),
         unavailable(message),
-        lossy(volume),
+        losses::salvaged(volume).or_else(|| lossy(volume)),
         fencing(view, volume),
         creating(view, volume),
     ];
@@ -250,14 +253,26 @@ fn names(view: &View<'_>, nodes: &BTreeSet<NodeId>) -> String {
 }
 
 /// One line per volume that has fewer copies than it should.
-fn too_few(volume: &Volume) -> Option<Problem> {
+fn too_few(view: &View<'_>, volume: &Volume) -> Option<Problem> {
     let fewest = volume.served_segments().iter().map(quoin_cluster::Segment::copies).min()?;
     let (wanted, name) = (volume.replicas, &volume.name);
     if fewest >= wanted as usize {
         return None;
     }
+    let outdated = volume.segments.iter().flat_map(quoin_cluster::Segment::outdated);
+    let (there, away): (Vec<_>, Vec<_>) = outdated.partition(|copy| view.state.is_there(copy));
+    let there: BTreeSet<NodeId> = there.iter().map(|copy| copy.node).collect();
+    let away = away.iter().filter(|copy| copy.reason == quoin_cluster::Reason::Outdated);
+    let away: BTreeSet<NodeId> = away.map(|copy| copy.node).collect();
     let outlook = if volume.segments.iter().any(|segment| segment.automatic_change().is_some()) {
         "another one is being filled".to_owned()
+    } else if !there.is_empty() {
+        format!("an outdated one on {} has to catch up", names(view, &there))
+    } else if !away.is_empty() {
+        format!(
+            "an outdated one on {} catches up when that is back; after `replace_after`, another one is made if a machine can take it",
+            names(view, &away)
+        )
     } else if volume.may_shrink() || volume.shrunk_segments().next().is_some() {
         "another one is made as soon as a machine can take it".to_owned()
     } else {

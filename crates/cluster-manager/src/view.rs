@@ -1,7 +1,7 @@
 //! The state combined with what was heard recently, as people and tools see it. Time is a parameter.
 
 use crate::drain;
-use crate::live::{AttachmentReport, Live, Presence};
+use crate::live::{AttachmentReport, Live, Presence, Remains};
 use quoin_api::v1;
 use quoin_cluster::codec::node::mode_to_message;
 use quoin_cluster::codec::state::{event_to_message, replica_state};
@@ -46,6 +46,9 @@ impl View<'_> {
             unchecked: volume.dirty && volume.attachment.is_none(),
             ..stored_volume(volume, segments)
         };
+        if !segments.is_empty() {
+            message.set_remedy(Remains::of(self.state, self.live, volume, self.now).remedy());
+        }
         let report = self.live.attachment_report(volume);
         for segment in &mut message.segments {
             for replica in &mut segment.replicas {
@@ -121,7 +124,7 @@ impl View<'_> {
         match self.live.attachment_report(volume) {
             Some(report) if report.available => "its leases have not ended yet".to_owned(),
             Some(report) if !report.detail.is_empty() => report.detail.clone(),
-            _ => "that needs a running gateway and a majority of the copies; if they are lost for good, `quoin volume delete --force` gives the volume up".to_owned(),
+            _ => "that needs a running gateway and a majority of the copies; if they are lost for good, `quoin status` says what can be done".to_owned(),
         }
     }
 
@@ -268,6 +271,8 @@ pub(crate) fn stored_volume(volume: &Volume, segments: &[Segment]) -> v1::Volume
         naming: None,
         cluster_id: Vec::new(),
         unchecked: false,
+        salvaged: volume.salvaged.map(Into::into),
+        remedy: v1::Remedy::Unspecified.into(),
         fewest_voters: 0,
     }
 }

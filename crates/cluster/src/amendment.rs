@@ -1,9 +1,9 @@
 //! The changes that [`Command::AmendVolume`](crate::Command::AmendVolume) makes to a volume.
 
-use crate::{Content, Labels, Reservations};
-use quoin_types::{Durability, Epoch, GatewayId};
+use crate::{Content, Labels, Reservations, SegmentAt};
+use quoin_types::{Durability, Epoch, GatewayId, ReplicaId, SnapshotId};
 
-/// A change of a volume's settings, or of who may use it.
+/// A change of a volume's settings, of who may use it, or of which of its copies count.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Amendment {
     /// Changes settings and labels.
@@ -24,6 +24,13 @@ pub enum Amendment {
     ClearReservations,
     /// Sends the volume's iSCSI initiators to this gateway.
     HandOver(GatewayId),
+    /// Lets outdated copies vote again: the gateway of this epoch has reported that they are in sync. From format 6 on.
+    Readmit(Epoch, Vec<Readmit>),
+    /// Drops the outdated copies of segments: the gateway of this epoch has reported that these are settled, and all
+    /// their voters in sync (rule D1). From format 6 on.
+    DropOutdated(Epoch, Vec<SegmentAt>),
+    /// Continues without the copies that are lost (rule D2). From format 6 on.
+    Salvage(Salvage),
 }
 
 /// New settings and labels.
@@ -52,4 +59,28 @@ pub struct Publish {
     pub volumes_max: u32,
     /// The last epoch when the proposer checked that no clients are in the way.
     pub expected_epoch: Epoch,
+}
+
+/// Outdated copies of a segment that vote again.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Readmit {
+    /// The segment.
+    pub at: SegmentAt,
+    /// The outdated copies.
+    pub add: Vec<ReplicaId>,
+    /// Lost voters whose places they take.
+    pub remove: Vec<ReplicaId>,
+}
+
+/// What is left of a volume that has lost its majority.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Salvage {
+    /// The last epoch when the proposer looked at the copies.
+    pub expected_epoch: Epoch,
+    /// The segments without a majority, each with the copy from which it continues.
+    pub copies: Vec<(SegmentAt, ReplicaId)>,
+    /// The snapshots that one of these copies lacks.
+    pub lost_snapshots: Vec<SnapshotId>,
+    /// Whether acknowledged writes may be missing.
+    pub lossy: bool,
 }

@@ -44,4 +44,4 @@ pub use refusal::{Refusal, RefusalKind};
 pub use reservations::Reservations;
 pub use segment::{Change, ChangeStage, Reason, Replica, ReplicaState, Segment};
 pub use state::State;
-pub use volume::{Attachment, Run, Snapshot, SnapshotState, Volume, VolumeStage};
+pub use volume::{Attachment, Run, Salvaged, Snapshot, SnapshotState, Volume, VolumeStage};

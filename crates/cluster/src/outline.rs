@@ -14,7 +14,7 @@ pub struct Outline {
     pub stage: VolumeStage,
     /// The nodes that have voters, in order.
     pub nodes: Box<[NodeId]>,
-    /// The replicas that are being filled, and their nodes.
+    /// The members without a vote, and their nodes.
     pub learners: Box<[(ReplicaId, NodeId)]>,
     /// How many members the served segments have together.
     pub members: u64,
@@ -47,7 +47,7 @@ impl Outline {
             nodes: voting.into(),
             learners: served
                 .iter()
-                .flat_map(Segment::learners)
+                .flat_map(Segment::non_voters)
                 .map(|replica| (replica.id, replica.node))
                 .collect(),
             members: served.iter().flat_map(Segment::members).count() as u64,

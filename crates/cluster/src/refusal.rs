@@ -264,6 +264,14 @@ pub enum Refusal {
         /// How many are needed.
         replicas: usize,
     },
+    /// The node's disk may have all that is left of a volume (rule D1).
+    #[error("the disk of `{node}` has an outdated copy of volume `{volume}`, whose other copies are missing")]
+    LastResort {
+        /// The node.
+        node: String,
+        /// The volume.
+        volume: String,
+    },
     /// It is not proven that the segment can go on with one voter (rule C3).
     #[error("segment {segment} cannot go on with one replica: {why}")]
     MayNotShrink {
@@ -407,6 +415,9 @@ impl Refusal {
                 "only unreachable nodes can be removed: stop it first, and wait until `quoin node list` says `unreachable`"
             }
             Refusal::NodeHoldsReplicas { .. } => "`quoin node drain` moves them to other nodes",
+            Refusal::LastResort { .. } => {
+                "bring those back; or start the node with that disk and run `quoin volume salvage`; if all are lost, delete the volume"
+            }
             Refusal::NodeNotOnline(_) => "`quoin node list` shows which nodes are online",
             Refusal::LabelMissing { .. } => "choose another node, or label this one with `quoin node label`",
             Refusal::NodeClosed(_) => "choose another node, or open it again with `quoin node uncordon`",

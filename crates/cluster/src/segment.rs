@@ -1,6 +1,7 @@
 //! A slice of a volume: its replicas, their roles in its configuration, and how these change (rule C1).
 
-use quoin_types::{DiskId, Generation, NodeId, ReplicaId, ReplicaRole};
+use quoin_types::{DiskId, Generation, NodeId, ReplicaId, ReplicaRole, joint};
+use std::collections::BTreeSet;
 
 /// How far a replica has come. Only moves forward (rule C2).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -13,7 +14,7 @@ pub enum ReplicaState {
     Dropping,
 }
 
-/// Why a replica was made.
+/// Why a replica was made, or why it is kept without a vote.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Reason {
     /// Managers before format 5 do not record it.
@@ -32,6 +33,13 @@ pub enum Reason {
     Local,
     /// It was on its disk when the managers' state was rebuilt.
     Found,
+    /// Its segment went on without it. It is [outdated](Replica::is_outdated), and its node is expected back.
+    Outdated,
+    /// Its segment was salvaged from another copy, or its change was given up. It is [outdated](Replica::is_outdated),
+    /// and nobody waits for its node.
+    GivenUp,
+    /// Its segment was salvaged from it.
+    Salvaged,
 }
 
 impl Reason {
@@ -54,6 +62,14 @@ pub struct Replica {
     pub state: ReplicaState,
     /// Why it was made.
     pub reason: Reason,
+}
+
+impl Replica {
+    /// Whether it is a learner that belongs to no change. It is kept until it has caught up and votes again, or its
+    /// segment has all its copies without it (rule D1).
+    pub fn is_outdated(&self) -> bool {
+        matches!(self.reason, Reason::Outdated | Reason::GivenUp) && self.state != ReplicaState::Dropping
+    }
 }
 
 /// How far a change has come.
@@ -93,6 +109,9 @@ impl Segment {
         if replica.state == ReplicaState::Dropping {
             return None;
         }
+        if replica.is_outdated() {
+            return Some(ReplicaRole::Learner);
+        }
         let Some(change) = &self.change else { return Some(ReplicaRole::Voter) };
         let (added, removed) = (change.add.contains(&replica.id), change.remove.contains(&replica.id));
         Some(match change.stage {
@@ -116,18 +135,35 @@ impl Segment {
     /// The replicas that vote when the change in progress is done; the present voters if there is none.
     pub fn next_voters(&self) -> impl Iterator<Item = &Replica> {
         let leaves = |id: ReplicaId| self.change.as_ref().is_some_and(|change| change.remove.contains(&id));
-        self.members().map(|(replica, _)| replica).filter(move |replica| !leaves(replica.id))
+        let members = self.members().map(|(replica, _)| replica);
+        members.filter(move |replica| !leaves(replica.id) && !replica.is_outdated())
     }
 
-    /// The replicas that are being filled.
-    pub fn learners(&self) -> impl Iterator<Item = &Replica> {
+    /// The members without a vote: those that the change in progress fills, and the outdated ones.
+    pub fn non_voters(&self) -> impl Iterator<Item = &Replica> {
         self.members().filter(|(_, role)| !role.votes()).map(|(replica, _)| replica)
+    }
+
+    /// The replicas that the change in progress fills.
+    pub fn learners(&self) -> impl Iterator<Item = &Replica> {
+        self.non_voters().filter(|replica| !replica.is_outdated())
+    }
+
+    /// The [outdated](Replica::is_outdated) replicas.
+    pub fn outdated(&self) -> impl Iterator<Item = &Replica> {
+        self.replicas.iter().filter(|replica| replica.is_outdated())
+    }
+
+    /// Whether the voters for which `counts` holds are a majority; of both halves, if the configuration is joint.
+    pub fn is_majority(&self, counts: impl Fn(&Replica) -> bool) -> bool {
+        let members: Vec<_> = self.members().collect();
+        joint::is_majority(&members, |(_, role)| *role, |(replica, _)| counts(replica))
     }
 
     /// The number of voters before the change in progress or after it, whichever is lower.
     pub fn fewest_voters(&self) -> usize {
         let changed = self.change.as_ref().map_or(0, |change| change.add.len().max(change.remove.len()));
-        self.members().count().saturating_sub(changed)
+        (self.members().count() - self.outdated().count()).saturating_sub(changed)
     }
 
     /// Why learners are being filled, if the managers began that by themselves.
@@ -158,11 +194,30 @@ impl Segment {
         leaving.for_each(|replica| replica.state = ReplicaState::Dropping);
     }
 
-    /// Gives up the change if its learners are still being filled.
-    pub(crate) fn abort(&mut self) {
+    pub(crate) fn set_reason(&mut self, ids: &[ReplicaId], reason: Reason) {
+        let meant = self.replicas.iter_mut().filter(|replica| ids.contains(&replica.id));
+        meant.for_each(|replica| replica.reason = reason);
+    }
+
+    /// Gives up the change if its learners are still being filled. Those that are `kept` become outdated copies.
+    pub(crate) fn abort(&mut self, kept: &BTreeSet<ReplicaId>) {
         if let Some(change) = self.change.take_if(|change| change.stage == ChangeStage::Filling) {
-            self.drop_replicas(&change.add);
+            let (kept, dropped): (Vec<_>, Vec<_>) = change.add.iter().partition(|id| kept.contains(id));
+            self.set_reason(&kept, Reason::GivenUp);
+            self.drop_replicas(&dropped);
             self.step(None);
         }
+    }
+
+    /// Takes the members without a vote that were on a lost disk out of the configuration.
+    pub(crate) fn drop_non_voters_on(&mut self, disk: DiskId, kept: &BTreeSet<ReplicaId>) {
+        let lost: Vec<ReplicaId> =
+            self.non_voters().filter(|one| one.disk == disk).map(|one| one.id).collect();
+        if self.learners().any(|learner| learner.disk == disk) {
+            self.abort(kept);
+        } else if !lost.is_empty() {
+            self.generation = self.generation.next();
+        }
+        self.drop_replicas(&lost);
     }
 }

@@ -34,6 +34,15 @@ pub struct Run {
     pub since: Epoch,
 }
 
+/// A salvage that may have lost acknowledged writes (rule D2).
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Salvaged {
+    /// When, in milliseconds since 1970.
+    pub unix_ms: u64,
+    /// The first attachment for clients since. That one is lossy, and so are those of stewards before it.
+    pub reopened_in: Option<Epoch>,
+}
+
 /// How far a snapshot has come.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum SnapshotState {
@@ -116,6 +125,8 @@ pub struct Volume {
     /// Whether the last attachment ended without confirming that every replica is complete, so that a steward has to
     /// check.
     pub dirty: bool,
+    /// Its last salvage that may have lost writes.
+    pub salvaged: Option<Salvaged>,
     /// In order. While the volume grows, they include segments that are not served yet.
     pub segments: Vec<Segment>,
     /// In the order of their ids.
@@ -174,13 +185,16 @@ impl Volume {
         self.replicas > 1 && self.fewest_replicas() == 1
     }
 
-    /// The segments that lack a copy and get none yet: they went on with one of two, or disks were missing when the
-    /// managers' state was rebuilt.
+    /// The segments that lack a copy and get none yet: they went on with one of two, were salvaged, or disks were
+    /// missing when the managers' state was rebuilt.
     pub fn shrunk_segments(&self) -> impl Iterator<Item = (SegmentAt, &Segment)> {
         let is_ready = self.stage() == VolumeStage::Ready;
         self.segments_at().filter(move |(_, segment)| {
             let voters = segment.voters().count();
-            let was_found = || segment.voters().any(|voter| voter.reason == Reason::Found);
+            let was_found = || {
+                segment.voters().any(|voter| matches!(voter.reason, Reason::Found | Reason::Salvaged))
+                    || segment.outdated().next().is_some()
+            };
             is_ready
                 && segment.change.is_none()
                 && voters < self.replicas as usize
@@ -196,6 +210,17 @@ impl Volume {
     /// Whether a segment's voters are being changed.
     pub fn is_changing(&self) -> bool {
         self.segments.iter().any(|segment| segment.change.is_some())
+    }
+
+    /// Whether a segment has an [outdated](Replica::is_outdated) copy.
+    pub fn has_outdated(&self) -> bool {
+        self.segments.iter().any(|segment| segment.outdated().next().is_some())
+    }
+
+    /// Whether a salvage may have lost writes, and the first attachment for clients since has not ended.
+    pub fn is_newly_salvaged(&self) -> bool {
+        let is_present = |epoch| self.serving().is_some_and(|attachment| attachment.epoch == epoch);
+        self.salvaged.is_some_and(|salvaged| salvaged.reopened_in.is_none_or(is_present))
     }
 
     /// Whether a snapshot is being taken or waits for an attachment.
@@ -232,7 +257,7 @@ impl Volume {
         let steward = self.attachment.as_ref().is_some_and(|attachment| attachment.purpose.is_steward());
         let is_shrunk = self.shrunk_segments().next().is_some();
         let has_work = steward || self.dirty || is_shrunk || self.is_awaited() || self.is_changing();
-        !self.deleting && has_work
+        !self.deleting && (has_work || self.has_outdated())
     }
 
     /// The snapshot with this name.

@@ -11,6 +11,8 @@ use quoin_types::NodeId;
 pub struct Node {
     /// Why the managers refused its last start.
     pub refused: Option<String>,
+    /// What it says of each replica that the managers ask about.
+    pub contents: v1::ReplicaContents,
     layout: Layout,
     who: RegisterNode,
     stage: Stage,
@@ -18,6 +20,8 @@ pub struct Node {
     asked: Vec<Ticket>,
     /// The gateways that the managers ask about.
     silent: Vec<Vec<u8>>,
+    /// The replicas that they ask about.
+    inspect: Vec<u64>,
     whole: v1::ReplicaAssignments,
 }
 
@@ -38,6 +42,8 @@ impl Node {
             stage,
             asked: Vec::new(),
             silent: Vec::new(),
+            contents: v1::ReplicaContents { exists: true, ..Default::default() },
+            inspect: Vec::new(),
             whole: Default::default(),
         }
     }
@@ -89,6 +95,11 @@ impl Node {
                 used_bytes: self.layout.used_bytes(&managers.leader().state(), id),
                 capacity_bytes: self.who.capacity_bytes,
                 machine: self.who.machine.clone(),
+                inspected: self
+                    .inspect
+                    .iter()
+                    .map(|id| v1::ReplicaContents { replica: *id, ..self.contents.clone() })
+                    .collect(),
                 without_lease: self.silent.iter().filter(has_none).cloned().collect(),
                 ..Default::default()
             };
@@ -99,7 +110,9 @@ impl Node {
     fn hear(&mut self, answer: Option<Answer>) {
         match answer {
             Some(Answer::Reply(Reply::RegisterNode(reply))) => self.watch_as(NodeId(reply.node)),
-            Some(Answer::Reply(Reply::Heartbeat(reply))) => self.silent = reply.silent,
+            Some(Answer::Reply(Reply::Heartbeat(reply))) => {
+                (self.silent, self.inspect) = (reply.silent, reply.inspect);
+            }
             Some(Answer::Reply(_)) => {}
             Some(Answer::Refused(refused)) => {
                 (self.stage, self.refused) = (Stage::Down, Some(refused.message));

@@ -102,6 +102,13 @@ impl Cluster for ClusterService {
         route!(self, request, clear_reservations)
     }
 
+    async fn salvage_volume(
+        &self,
+        request: Request<v1::SalvageVolumeRequest>,
+    ) -> Result<Response<v1::SalvagePlan>, Status> {
+        route!(self, request, salvage_volume)
+    }
+
     async fn get_capacity(
         &self,
         request: Request<v1::GetCapacityRequest>,
@@ -341,6 +348,14 @@ impl Api {
         asked: v1::ClearReservationsRequest,
     ) -> Result<v1::Volume, Failure> {
         self.ask(call, Asked::ClearReservations(asked)).await
+    }
+
+    async fn salvage_volume(
+        &self,
+        call: Call,
+        asked: v1::SalvageVolumeRequest,
+    ) -> Result<v1::SalvagePlan, Failure> {
+        self.ask(call, Asked::SalvageVolume(asked)).await
     }
 
     async fn get_capacity(&self, call: Call, asked: v1::GetCapacityRequest) -> Result<v1::Capacity, Failure> {

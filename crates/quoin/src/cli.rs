@@ -123,6 +123,8 @@ pub(crate) enum VolumeCommand {
     SetReplicas(command::volume_set_replicas::SetReplicasArgs),
     /// Cancel a move, or a change of the number of copies, while the new copies do not count yet
     AbortChange(command::volume_abort_change::AbortChangeArgs),
+    /// Continue a volume that has lost most of its copies from the best one left; writes may be missing
+    Salvage(command::volume_salvage::SalvageArgs),
 }
 
 #[derive(Debug, Args)]

@@ -4,11 +4,12 @@
 //! Each step is a compare-and-set, so the state refuses one that is late or repeated.
 
 use super::stewards::Slots;
-use super::{AttachmentReport, Live, Presence};
+use super::{AttachmentReport, Live, Presence, outdated};
 use quoin_cluster::{
-    Amendment, Attachment, ChangeStage, Command, Replica, Segment, SegmentAt, SnapshotState, State, Volume,
+    Amendment, Attachment, ChangeStage, Command, Format, Replica, Segment, SegmentAt, SnapshotState, State,
+    Volume,
 };
-use quoin_types::{Moment, VolumeId, quorum};
+use quoin_types::{Moment, ReplicaRole, VolumeId, quorum};
 use std::collections::BTreeMap;
 
 /// The most steps that are returned at once, and the most volumes that are looked at for them. The next call continues.
@@ -50,6 +51,7 @@ impl Live {
             .or_else(|| enter_joint(volume, attachment, report))
             .or_else(|| finish(volume, attachment, report))
             .or_else(|| shrink(state, volume, attachment, report))
+            .or_else(|| outdated::next_step(state, volume, attachment, report))
     }
 
     /// The last report of the process that has the attachment.
@@ -124,8 +126,7 @@ fn shrink(
         return None;
     }
     volume.segments_at().find_map(|(at, segment)| {
-        let is_gone =
-            |replica: &Replica| state.nodes().get(&replica.node).is_some_and(|node| !node.health.is_online());
+        let is_gone = |replica: &Replica| !state.is_there(replica);
         let voters: Vec<&Replica> = segment.voters().collect();
         let &[one, other] = voters.as_slice() else { return None };
         let (gone, left) = match (is_gone(one), is_gone(other)) {
@@ -133,7 +134,8 @@ fn shrink(
             (false, true) => (other, one),
             _ => return None,
         };
-        let may = stage(segment) != Some(ChangeStage::Joint)
+        let votes_in_both = state.has_format(Format::V6) && segment.role(left) == Some(ReplicaRole::Voter);
+        let may = (stage(segment) != Some(ChangeStage::Joint) || votes_in_both)
             && report.is_current(at)
             && report.is_whole(left)
             && !report.in_sync(gone);

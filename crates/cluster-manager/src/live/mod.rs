@@ -10,10 +10,13 @@ mod changes;
 mod changes_tests;
 mod failed;
 mod gateways;
+mod inspections;
 mod names;
 #[cfg(test)]
 mod names_tests;
 mod nodes;
+mod outdated;
+mod remains;
 mod repair;
 #[cfg(test)]
 mod repair_tests;
@@ -25,11 +28,13 @@ mod tests;
 pub(crate) use gateways::{GatewayReport, InUse};
 pub(crate) use names::{Claim, GatewayAsker, NodeAsker};
 pub(crate) use nodes::{Candidates, NodeReport};
+pub(crate) use remains::{NoSalvage, Remains};
 pub(crate) use report::AttachmentReport;
 
 use abandoned::Silent;
 use arrivals::Arrival;
 use failed::Failures;
+use inspections::Inspections;
 use names::Newcomers;
 use nodes::{Heard, Refusals};
 use quoin_cluster::ClusterTime;
@@ -83,6 +88,7 @@ pub struct Live {
     failures: Failures,
     repairs: Repairs,
     silent: Silent,
+    inspections: Inspections,
 }
 
 impl Live {
@@ -105,6 +111,7 @@ impl Live {
             failures: Failures::default(),
             repairs: Repairs::default(),
             silent: Silent::default(),
+            inspections: Inspections::new(),
         }
     }
 

@@ -18,6 +18,8 @@ pub(super) struct GivenUp {
     epoch: Epoch,
     /// The sum over all segments. It rises with every step of any of them.
     generations: u64,
+    /// The number of copies that is wanted.
+    replicas: u32,
     /// The members on nodes that are gone.
     absent: BTreeSet<ReplicaId>,
 }
@@ -28,6 +30,7 @@ impl GivenUp {
         Self {
             epoch: volume.epoch,
             generations: volume.segments.iter().map(|segment| segment.generation.0).sum(),
+            replicas: volume.replicas,
             absent: members.filter(|replica| !state.is_there(replica)).map(|replica| replica.id).collect(),
         }
     }
@@ -173,7 +176,7 @@ impl Live {
     }
 
     fn needs_steward(&self, state: &State, volume: &Volume) -> bool {
-        let has_work = volume.is_changing() || volume.dirty;
+        let has_work = volume.is_changing() || volume.has_outdated() || volume.dirty;
         let in_vain = || self.given_up.get(&volume.id) == Some(&GivenUp::of(state, volume));
         volume.stage() == VolumeStage::Ready
             && !is_hopeless(state, volume)
@@ -230,7 +233,7 @@ fn relieved(state: &State, volume: &Volume, report: &AttachmentReport) -> Option
         return None;
     }
     let in_sync = |segment: &Segment| segment.members().all(|(replica, _)| report.in_sync(replica));
-    Some(!volume.is_changing() && volume.served_segments().iter().all(in_sync))
+    Some(!volume.is_changing() && !volume.has_outdated() && volume.served_segments().iter().all(in_sync))
 }
 
 /// Whether so many nodes are gone that some segment has no majority left. Then no segment is served, and a steward can
@@ -245,7 +248,7 @@ pub(super) fn is_hopeless(state: &State, volume: &Volume) -> bool {
         && volume.served_segments().iter().filter(lacks).any(|segment| {
             let members: Vec<_> = segment.members().collect();
             let there = |member: &(&Replica, _)| state.is_there(member.0);
-            let one_of_two = segment.voters().count() == 2 && members.iter().any(there);
+            let one_of_two = segment.voters().count() == 2 && segment.voters().any(|one| state.is_there(one));
             let goes_on = joint::is_majority(&members, |m| m.1, there);
             let shrinks = may_shrink && one_of_two;
             !goes_on && !shrinks

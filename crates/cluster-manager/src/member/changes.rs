@@ -4,6 +4,8 @@
 use super::request::Refused;
 use super::step::{Context, Point, Step, Until};
 use super::volumes::{candidates, explained, show, volume_of};
+use crate::live::Remains;
+use crate::problems;
 use quoin_api::v1;
 use quoin_cluster::planner::changes::{Move, plan_count, plan_move, plan_spread};
 use quoin_cluster::{ChangeStage, Command, Node, Refusal, RefusalKind, Replica, SegmentAt, State, Volume};
@@ -70,6 +72,16 @@ pub(super) fn set_replicas(
         let Some(candidates) = candidates(asked.replicas, cx)? else { return Ok(Plan::Wait) };
         quoin_cluster::rules::check_replicas(asked.replicas)?;
         let volume = named(cx.state, &asked.volume)?;
+        if asked.replicas < volume.replicas && Remains::of(cx.state, cx.live, volume, cx.now).is_stuck() {
+            let message = format!(
+                "volume `{}` has lost its majority, so no copy is known to have all data",
+                volume.name
+            );
+            return Err(Refused::precondition(
+                message,
+                &problems::advice(&cx.view().volume(volume)).unwrap_or_default(),
+            ));
+        }
         let worth = worth(cx, volume);
         let worth_of = |replica: &Replica| worth.get(&replica.id).copied().unwrap_or(0);
         let segments = plan_count(cx.state, volume, &candidates, asked.replicas, worth_of)
@@ -153,7 +165,7 @@ fn changing(volume: &Volume) -> (Vec<SegmentAt>, Vec<SegmentAt>) {
     (filling, joint)
 }
 
-/// How much each copy would be missed, judging by its present health.
+/// How much each copy would be missed, judging by its present health. Of equals, those on disks with damage go first.
 fn worth(cx: &Context<'_>, volume: &Volume) -> BTreeMap<ReplicaId, u32> {
     let message = cx.view().volume(volume);
     let replicas = message.segments.iter().flat_map(|segment| &segment.replicas);
@@ -163,5 +175,11 @@ fn worth(cx: &Context<'_>, volume: &Volume) -> BTreeMap<ReplicaId, u32> {
         v1::ReplicaHealth::CatchingUp => 1,
         v1::ReplicaHealth::Missing | v1::ReplicaHealth::Failed => 0,
     };
-    replicas.map(|replica| (ReplicaId(replica.id), worth(replica))).collect()
+    let is_intact = |replica: &v1::Replica| {
+        let report = cx.state.nodes().get(&NodeId(replica.node)).and_then(|node| cx.live.node_report(node));
+        report.is_none_or(|report| report.damaged_extents == 0)
+    };
+    replicas
+        .map(|replica| (ReplicaId(replica.id), 2 * worth(replica) + u32::from(is_intact(replica))))
+        .collect()
 }

@@ -16,6 +16,7 @@ pub(super) fn due(state: &State, live: &mut Live, now: Moment, replace_after: Du
     // Each of these names what it was based on, so one that comes too late is refused, and the next check decides
     // again.
     due.extend(live.next_steps(state, now));
+    due.extend(live.end_needless_copies(state, now, replace_after));
     due.extend(live.repair(state, now, replace_after));
     due
 }

@@ -27,6 +27,7 @@ mod place;
 mod quotas;
 mod request;
 mod room;
+mod salvage;
 mod snapshots;
 mod step;
 mod volumes;

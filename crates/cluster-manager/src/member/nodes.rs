@@ -175,7 +175,8 @@ pub(super) fn heartbeat(
         return Ok(Step::Wait(Until::Gone(node, start_count)));
     }
     let silent = cx.live.silent_gateways().map(|instance| instance.0.to_vec()).collect();
-    Ok(Step::Answer(v1::HeartbeatReply { known, silent, ..v1::HeartbeatReply::default() }.into()))
+    let inspect = if known { cx.live.inspected(node, &asked.inspected, cx.now) } else { Vec::new() };
+    Ok(Step::Answer(v1::HeartbeatReply { known, silent, inspect, ..v1::HeartbeatReply::default() }.into()))
 }
 
 /// Records a report if it comes from the start that is registered, and returns whether it does. Any other process must

@@ -51,6 +51,7 @@ pub enum Request {
     SpreadReplicas(v1::SpreadReplicasRequest),
     SetReplicas(v1::SetReplicasRequest),
     AbortChange(v1::AbortChangeRequest),
+    SalvageVolume(v1::SalvageVolumeRequest),
     CreateSnapshot(v1::CreateSnapshotRequest),
     DeleteSnapshot(v1::DeleteSnapshotRequest),
     /// Proposes a command as it is.
@@ -120,6 +121,7 @@ pub enum Reply {
     Volume(Box<v1::Volume>),
     DeleteVolume(v1::DeleteVolumeReply),
     Fence(v1::FenceReply),
+    SalvageVolume(v1::SalvagePlan),
     /// The snapshot was taken, or will be: its state says which.
     Snapshot(v1::Snapshot),
     DeleteSnapshot(v1::DeleteSnapshotReply),
@@ -228,6 +230,7 @@ replies! {
     Volume: v1::Volume, Box::new, |boxed: Box<v1::Volume>| *boxed;
     DeleteVolume: v1::DeleteVolumeReply, std::convert::identity, std::convert::identity;
     Fence: v1::FenceReply, std::convert::identity, std::convert::identity;
+    SalvageVolume: v1::SalvagePlan, std::convert::identity, std::convert::identity;
     Snapshot: v1::Snapshot, std::convert::identity, std::convert::identity;
     DeleteSnapshot: v1::DeleteSnapshotReply, std::convert::identity, std::convert::identity;
     Current: Current, std::convert::identity, std::convert::identity;

@@ -5,7 +5,9 @@
 //! a simulator.
 
 use super::request::{Current, Refused, Reply, Request};
-use super::{amendments, changes, gateways, iscsi, managers, node_care, nodes, quotas, snapshots, volumes};
+use super::{
+    amendments, changes, gateways, iscsi, managers, node_care, nodes, quotas, salvage, snapshots, volumes,
+};
 use crate::circle::Circle;
 use crate::live::Live;
 use crate::raft::{Consensus, MemberChange};
@@ -136,6 +138,7 @@ pub(super) fn step(request: &Request, point: Point, cx: &mut Context<'_>) -> Res
         Request::SpreadReplicas(asked) => changes::spread_replicas(asked, point, cx),
         Request::SetReplicas(asked) => changes::set_replicas(asked, point, cx),
         Request::AbortChange(asked) => changes::abort(asked, point, cx),
+        Request::SalvageVolume(asked) => salvage::salvage(asked, point, cx),
         Request::CreateSnapshot(asked) => snapshots::create(asked, point, cx),
         Request::DeleteSnapshot(asked) => snapshots::delete(asked, point),
         Request::Propose(command) => match point {

@@ -56,7 +56,8 @@ impl<'a> Triage<'a> {
         if may_be_behind || outline.is_weak || outline.stage != VolumeStage::Ready || lacks_nodes() {
             return Some(Rank::Endangered);
         }
-        let is_lossy = volume.attachment.as_ref().is_some_and(|attachment| attachment.lossy);
+        let is_lossy = volume.is_newly_salvaged()
+            || volume.attachment.as_ref().is_some_and(|attachment| attachment.lossy);
         (is_lossy || outline.is_creating || volume.access.fencing().is_some()).then_some(Rank::Notable)
     }
 }

@@ -61,12 +61,15 @@ fn begin_epoch(
         epoch = volume.epoch.next().max(first);
         previous =
             volume.attachment.as_ref().map(|old| Previous { epoch: old.epoch, instance: old.instance });
+        let salvaged = volume.salvaged.as_mut().filter(|salvaged| salvaged.reopened_in.is_none());
+        let lossy = salvaged.is_some();
         if !purpose.is_steward() {
+            salvaged.into_iter().for_each(|salvaged| salvaged.reopened_in = Some(epoch));
             volume.access.note_opened();
             volume.successor = None;
         }
         let gateway = gateway.clone();
-        volume.set_attachment(Some(Attachment { gateway, instance, epoch, lossy: false, purpose }));
+        volume.set_attachment(Some(Attachment { gateway, instance, epoch, lossy, purpose }));
     });
     Outcome::Attached { volume: id, epoch, previous }
 }

@@ -4,16 +4,17 @@
 //! present attachment reported: that the learners are filled, or that the joint configuration is settled. These are
 //! refused once that attachment has ended.
 
-use super::living;
+use super::{living, outdated};
 use crate::command::{Outcome, SegmentAt, SegmentChange};
+use crate::managers::Format;
 use crate::node::Node;
 use crate::refusal::Refusal;
 use crate::rules;
-use crate::segment::{Change, ChangeStage, Replica, ReplicaState, Segment};
+use crate::segment::{Change, ChangeStage, Reason, Replica, ReplicaState, Segment};
 use crate::state::State;
 use crate::volume::Volume;
-use quoin_types::limits::REPLICAS_MAX;
-use quoin_types::{Epoch, NodeId, ReplicaId, SegmentId, VolumeId};
+use quoin_types::limits::{MEMBERS_MAX, REPLICAS_MAX};
+use quoin_types::{Epoch, NodeId, ReplicaId, ReplicaRole, SegmentId, VolumeId};
 use std::collections::BTreeSet;
 
 /// Every change begins by filling, even one that only removes replicas. The leader lets it go on when a majority of the
@@ -80,8 +81,9 @@ fn check_change(state: &State, volume: &Volume, asked: &SegmentChange) -> Result
     for node in &added {
         let known = state.nodes.get(node).ok_or(Refusal::NodeUnknown(*node))?;
         // A replica that is still to be dropped counts, too: until it is gone, its node would have two. One that leaves
-        // in this very change does not: it has failed, and is replaced on the same node.
-        let stays = |replica: &&Replica| !removed.contains(&replica.id);
+        // in this very change does not: it has failed, and is replaced on the same node. Nor does an outdated one,
+        // which may have failed, too.
+        let stays = |replica: &&Replica| !removed.contains(&replica.id) && !replica.is_outdated();
         if segment.replicas.iter().filter(stays).any(|replica| replica.node == *node) {
             return Err(Refusal::NodeHasReplica { segment: id, node: known.name.clone() });
         }
@@ -92,6 +94,9 @@ fn check_change(state: &State, volume: &Volume, asked: &SegmentChange) -> Result
     let next = voters.len() - removed.len() + added.len();
     if next == 0 || next > REPLICAS_MAX || (added.is_empty() && removed.is_empty()) {
         return Err(invalid("a change must add or remove something and leave 1 to 7 replicas"));
+    }
+    if segment.members().count() + added.len() > MEMBERS_MAX {
+        return Err(invalid("a segment cannot have more than 14 replicas, outdated ones included"));
     }
     Ok(())
 }
@@ -204,12 +209,22 @@ pub(super) fn abort(
         }
     }
     check_steps(volume, segments, |_, change| change.stage == ChangeStage::Filling)?;
+    let kept = outdated::learners_to_keep(state, volume);
+    let is_v6 = state.has_format(Format::V6);
     state.change_volume(id, |volume| {
-        let is_automatic = |at: &SegmentAt| volume.segments[at.index as usize].automatic_change().is_some();
-        let keeps_number = !segments.is_empty() && segments.iter().all(is_automatic);
-        segments.iter().for_each(|at| volume.segments[at.index as usize].abort());
-        let counts: BTreeSet<usize> =
-            volume.segments.iter().map(|segment| segment.voters().count()).collect();
+        let keeps_number = |at: &SegmentAt| {
+            let segment = &volume.segments[at.index as usize];
+            // Giving up a move must not make a volume that lacks a copy content with the rest.
+            let is_move = is_v6 && segment.voters().count() == segment.next_voters().count();
+            is_move || segment.automatic_change().is_some()
+        };
+        let keeps_number = !segments.is_empty() && segments.iter().all(keeps_number);
+        let count = |segment: &Segment| {
+            let with_outdated = segment.voters().count() + segment.outdated().count();
+            segment.voters().count().max(with_outdated.min(volume.replicas as usize))
+        };
+        let counts: BTreeSet<usize> = volume.segments.iter().map(count).collect();
+        segments.iter().for_each(|at| volume.segments[at.index as usize].abort(&kept));
         if let (false, Some(count), 1) = (keeps_number || volume.is_changing(), counts.first(), counts.len())
         {
             volume.replicas = u32::try_from(*count).unwrap_or(volume.replicas);
@@ -219,7 +234,7 @@ pub(super) fn abort(
 }
 
 /// Rule C3: needs exactly two voters, the permission of the volume's owner, and that the other voter's node is
-/// unreachable. A change whose learners are being filled continues.
+/// unreachable. That voter becomes an outdated copy (rule D1). A change whose learners are being filled continues.
 pub(super) fn shrink(
     state: &mut State,
     id: VolumeId,
@@ -233,23 +248,32 @@ pub(super) fn shrink(
     if volume.fewest_replicas() > 1 {
         return Err(may_not("its volume requires more"));
     }
+    let is_v6 = state.has_format(Format::V6);
     let joint = segment.change.as_ref().is_some_and(|change| change.stage == ChangeStage::Joint);
+    // In a joint configuration, only a voter of both halves has been part of every majority.
+    let votes_in_both = |(replica, role): (&Replica, _)| replica.id != remove && role == ReplicaRole::Voter;
+    let may_go_on = !joint || (is_v6 && segment.members().any(votes_in_both));
     let voters: Vec<&Replica> = segment.voters().collect();
     let given_up = voters.iter().find(|replica| replica.id == remove);
-    let (Some(given_up), false, 2) = (given_up, joint, voters.len()) else {
+    let (Some(given_up), true, 2) = (given_up, may_go_on, voters.len()) else {
         return Err(may_not("only one of exactly two voters may be given up"));
     };
     if !segment.voters_exist() {
         return Err(may_not("its replicas do not exist yet"));
     }
-    if state.nodes.get(&given_up.node).is_some_and(|node| node.health.is_online()) {
+    if state.is_there(given_up) {
         return Err(may_not("the storage node of the other one is online"));
     }
+    let is_kept = is_v6 && !state.retired_disks.contains_key(&given_up.disk);
     state.change_volume(id, |volume| {
         let segment = &mut volume.segments[at.index as usize];
-        segment.drop_replicas(&[remove]);
+        match is_kept {
+            true => segment.set_reason(&[remove], Reason::Outdated),
+            false => segment.drop_replicas(&[remove]),
+        }
         let mut change = segment.change.take();
         if let Some(change) = &mut change {
+            change.add.retain(|id| *id != remove);
             change.remove.retain(|id| *id != remove);
         }
         segment.step(change.filter(|change| !change.add.is_empty() || !change.remove.is_empty()));
@@ -263,7 +287,7 @@ pub(super) fn shrink(
     Ok(Outcome::Volume(id))
 }
 
-fn invalid(why: &str) -> Refusal {
+pub(super) fn invalid(why: &str) -> Refusal {
     Refusal::Invalid(why.to_owned(), "look at the volume and try again")
 }
 
@@ -272,7 +296,7 @@ fn check_epoch(volume: &Volume, epoch: Epoch) -> Result<(), Refusal> {
 }
 
 /// The volume, if this attachment is the present one.
-fn attached(state: &State, id: VolumeId, epoch: Epoch) -> Result<&Volume, Refusal> {
+pub(super) fn attached(state: &State, id: VolumeId, epoch: Epoch) -> Result<&Volume, Refusal> {
     let volume = living(state, id)?;
     if volume.attachment.as_ref().is_some_and(|attachment| attachment.epoch == epoch) {
         Ok(volume)
@@ -282,7 +306,7 @@ fn attached(state: &State, id: VolumeId, epoch: Epoch) -> Result<&Volume, Refusa
 }
 
 /// The segment, if it still has this configuration. Segments that are not served yet cannot be changed.
-fn seen(volume: &Volume, at: SegmentAt) -> Result<&Segment, Refusal> {
+pub(super) fn seen(volume: &Volume, at: SegmentAt) -> Result<&Segment, Refusal> {
     let id = SegmentId { volume: volume.id, index: at.index };
     let segment = volume.served_segments().get(at.index as usize).ok_or(Refusal::SegmentUnknown(id))?;
     if segment.generation == at.generation { Ok(segment) } else { Err(Refusal::ChangedMeanwhile(id)) }

@@ -8,11 +8,13 @@ mod iscsi;
 mod managers;
 mod node_modes;
 mod nodes;
+mod outdated;
 mod publications;
 mod quotas;
 mod remove_node;
 mod replicas;
 mod retire;
+mod salvage;
 mod snapshots;
 mod volumes;
 
@@ -169,6 +171,9 @@ fn amend(state: &mut State, id: VolumeId, amendment: &Amendment) -> Result<(), R
         Amendment::SetReservations(epoch, next) => iscsi::set_reservations(state, id, *epoch, next),
         Amendment::ClearReservations => iscsi::clear_reservations(state, id),
         Amendment::HandOver(gateway) => iscsi::hand_over(state, id, gateway),
+        Amendment::Readmit(epoch, segments) => outdated::readmit(state, id, *epoch, segments),
+        Amendment::DropOutdated(epoch, segments) => outdated::drop_all(state, id, *epoch, segments),
+        Amendment::Salvage(wanted) => salvage::salvage(state, id, wanted),
     }
 }
 

@@ -1,6 +1,6 @@
 //! Storage nodes and their disks.
 
-use super::retire;
+use super::{outdated, retire};
 use crate::command::{Outcome, RegisterNode};
 use crate::health::{ClusterTime, Health};
 use crate::node::{Absences, Mode, Node};
@@ -134,6 +134,7 @@ fn check_start_is_new(asked: &RegisterNode, node: &Node) -> Result<(), Refusal> 
 }
 
 fn check_old_disk_is_free(state: &State, node: &Node, new_disk: &str) -> Result<(), Refusal> {
+    outdated::check_not_last_resort(state, node)?;
     match state.needed_on(node.id).count() {
         0 => Ok(()),
         replicas => Err(Refusal::DiskReplaced {

@@ -1,6 +1,6 @@
 //! Forgets storage nodes that are gone for good.
 
-use super::retire;
+use super::{outdated, retire};
 use crate::command::{Candidate, Outcome};
 use crate::labels::Placement;
 use crate::node::Node;
@@ -26,6 +26,7 @@ pub(super) fn remove(
     if replicas > 0 {
         return Err(Refusal::NodeHoldsReplicas { node: node.name, replicas });
     }
+    outdated::check_not_last_resort(state, &node)?;
     let places = places_elsewhere(state, &node)?;
     retire::retire_disk(state, &node, |segment| places.get(&segment).copied());
     state.nodes.remove(&id);

@@ -1,9 +1,10 @@
 //! Disks that are gone for good, and what happens to their replicas (rule C2).
 
+use super::outdated;
 use crate::node::Node;
-use crate::segment::{Reason, Replica, Segment};
+use crate::segment::{Reason, Segment};
 use crate::state::State;
-use quoin_types::{DiskId, NodeId, ReplicaId, ReplicaRole, SegmentId, VolumeId};
+use quoin_types::{DiskId, NodeId, ReplicaId, SegmentId, VolumeId};
 use std::collections::BTreeSet;
 
 /// Records that a node's disk is gone: its replicas are removed, and it never comes back under its id. A change that
@@ -19,14 +20,10 @@ pub(super) fn retire_disk(
     let volumes: BTreeSet<VolumeId> = here.map(|(volume, ..)| volume.id).collect();
     for volume in volumes {
         recreate_unwritten(state, volume, node.disk, &new_place);
+        let kept = outdated::learners_to_keep(state, &state.volumes[&volume]);
         state.change_volume(volume, |volume| {
             for segment in &mut volume.segments {
-                let lost = |(replica, role): (&Replica, _)| {
-                    replica.disk == node.disk && role == ReplicaRole::Learner
-                };
-                if segment.members().any(lost) {
-                    segment.abort();
-                }
+                segment.drop_non_voters_on(node.disk, &kept);
                 segment.replicas.retain(|replica| replica.disk != node.disk);
             }
         });

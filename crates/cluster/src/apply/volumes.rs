@@ -67,6 +67,7 @@ pub(super) fn create(
         attachment: None,
         run: None,
         dirty: false,
+        salvaged: None,
         segments,
         snapshots: Vec::new(),
         revision: 0,

@@ -1,5 +1,6 @@
 //! Publications, contents, reservations, and the amendments of volumes.
 
+use super::change::{at_from_message, at_to_message};
 use super::{CodecError, durability};
 use crate::access::{Access, Content, Publication, PublicationStage};
 use crate::amendment::{Amendment, Modify, Publish};
@@ -85,6 +86,15 @@ pub(super) fn amendment_to_message(amendment: Amendment) -> Message {
         }),
         Amendment::ClearReservations => Message::ClearReservations(command::ClearReservations {}),
         Amendment::HandOver(gateway) => Message::HandOverTo(gateway.0),
+        Amendment::Readmit(epoch, segments) => Message::Readmit(command::Readmit {
+            epoch: epoch.0,
+            segments: segments.into_iter().map(Into::into).collect(),
+        }),
+        Amendment::DropOutdated(epoch, segments) => Message::DropOutdated(command::DropOutdated {
+            epoch: epoch.0,
+            segments: segments.into_iter().map(at_to_message).collect(),
+        }),
+        Amendment::Salvage(wanted) => Message::Salvage(wanted.into()),
     }
 }
 
@@ -112,5 +122,13 @@ pub(super) fn amendment_from_message(message: Option<Message>) -> Result<Amendme
         }
         Message::ClearReservations(_) => Amendment::ClearReservations,
         Message::HandOverTo(gateway) => Amendment::HandOver(GatewayId(gateway)),
+        Message::Readmit(m) => Amendment::Readmit(
+            Epoch(m.epoch),
+            m.segments.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?,
+        ),
+        Message::DropOutdated(m) => {
+            Amendment::DropOutdated(Epoch(m.epoch), m.segments.iter().map(at_from_message).collect())
+        }
+        Message::Salvage(m) => Amendment::Salvage(m.try_into()?),
     })
 }

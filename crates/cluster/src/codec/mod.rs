@@ -10,6 +10,7 @@ mod health;
 mod manager;
 pub mod node;
 pub mod placement;
+mod salvage;
 mod segment;
 pub mod snapshot;
 pub mod state;

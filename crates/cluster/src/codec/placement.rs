@@ -27,6 +27,9 @@ pub fn reason_to_message(reason: Reason) -> ReplicaReason {
         Reason::Balance => ReplicaReason::Balance,
         Reason::Local => ReplicaReason::Local,
         Reason::Found => ReplicaReason::Found,
+        Reason::Outdated => ReplicaReason::Outdated,
+        Reason::GivenUp => ReplicaReason::GivenUp,
+        Reason::Salvaged => ReplicaReason::Salvaged,
     }
 }
 
@@ -40,5 +43,8 @@ pub(super) fn reason_from_message(value: i32) -> Result<Reason, CodecError> {
         ReplicaReason::Balance => Reason::Balance,
         ReplicaReason::Local => Reason::Local,
         ReplicaReason::Found => Reason::Found,
+        ReplicaReason::Outdated => Reason::Outdated,
+        ReplicaReason::GivenUp => Reason::GivenUp,
+        ReplicaReason::Salvaged => Reason::Salvaged,
     })
 }

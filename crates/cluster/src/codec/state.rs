@@ -231,6 +231,7 @@ fn volume_to_message(volume: &Volume, format: Format) -> v1::StateVolume {
         revision: volume.revision,
         snapshots: volume.snapshots.iter().map(snapshot::to_message).collect(),
         dirty: volume.dirty,
+        salvaged: volume.salvaged.map(Into::into),
         min_replicas: volume.min_replicas.unwrap_or(0),
         run: volume.run.as_ref().map(snapshot::run_to_message),
     }
@@ -256,6 +257,7 @@ fn volume_from_message(m: v1::StateVolume) -> Result<Volume, CodecError> {
         attachment,
         run,
         dirty: m.dirty,
+        salvaged: m.salvaged.map(Into::into),
         placement: placement::from_message(m.placement),
         labels: m.labels,
         created_unix_ms: m.created_unix_ms,

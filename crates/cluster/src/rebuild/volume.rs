@@ -64,6 +64,7 @@ impl<'a> Remains<'a> {
             attachment: None,
             run: None,
             dirty: true,
+            salvaged: described.and_then(|known| known.salvaged).map(Into::into),
             segments: Vec::new(),
             snapshots: Vec::new(),
             revision: 0,

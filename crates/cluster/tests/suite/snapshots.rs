@@ -143,7 +143,7 @@ fn states_from_before_snapshots_are_read_and_later_formats_are_refused() {
     assert_eq!(bytes[..2], [0x08, 4]);
     bytes[1] = 2;
     assert_eq!(State::decode(&bytes).unwrap(), state);
-    bytes[1] = 6;
+    bytes[1] = quoin_cluster::Format::NEWEST as u8 + 1;
     let refused = State::decode(&bytes).unwrap_err();
     assert!(refused.to_string().contains("later version"), "{refused}");
 }

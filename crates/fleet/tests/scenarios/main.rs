@@ -4,6 +4,7 @@ mod answers;
 mod balance;
 mod deletion;
 mod iscsi;
+mod losses;
 mod managers;
 mod nodes;
 mod placement;

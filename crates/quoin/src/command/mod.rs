@@ -43,6 +43,7 @@ pub(crate) mod volume_list;
 pub(crate) mod volume_move;
 pub(crate) mod volume_publish;
 pub(crate) mod volume_resize;
+pub(crate) mod volume_salvage;
 pub(crate) mod volume_set;
 pub(crate) mod volume_set_replicas;
 pub(crate) mod volume_show;
@@ -85,6 +86,7 @@ pub(crate) fn run(cli: Cli, matches: &ArgMatches) -> Result<(), Failure> {
             VolumeCommand::Spread(args) => volume_spread::run(client, args).await,
             VolumeCommand::SetReplicas(args) => volume_set_replicas::run(client, args).await,
             VolumeCommand::AbortChange(args) => volume_abort_change::run(client, args).await,
+            VolumeCommand::Salvage(args) => volume_salvage::run(client, args).await,
         }),
         Command::Snapshot(args) => answer(&args.client, async |client| match args.command {
             SnapshotCommand::Create(args) => snapshot_create::run(client, args).await,

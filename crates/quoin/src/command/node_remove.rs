@@ -6,7 +6,9 @@ use crate::command::{node_drain, node_show, volume_list};
 use crate::failure::Failure;
 use crate::view::{Report, words};
 use clap::Args;
-use quoin_api::v1::{Node, NodeHealth, RemoveNodeRequest, Replica, ReplicaRole, Segment, Volume};
+use quoin_api::v1::{
+    Node, NodeHealth, Remedy, RemoveNodeRequest, Replica, ReplicaReason, ReplicaRole, Segment, Volume,
+};
 use quoin_types::quorum;
 use std::io::{self, IsTerminal};
 
@@ -27,15 +29,10 @@ pub(crate) async fn run(client: &Client, args: RemoveArgs) -> Result<Report, Fai
         ));
     }
     let holders = holders(client, &node).await?;
-    if let Some(lost) = holders.iter().find(|volume| is_lost_without(volume, node.id)) {
-        return Err(Failure::failed(format!(
-            "too few copies of volume {} are left without {}",
-            lost.name, node.name
-        ))
-        .hint(format!(
-            "bring the node back, or give the data up with `quoin volume delete {} --force`",
-            lost.name
-        )));
+    if let Some((lost, advice)) = holders.iter().find_map(|volume| Some((volume, obstacle(volume, node.id)?)))
+    {
+        let message = format!("too few copies of volume {} are left without {}", lost.name, node.name);
+        return Err(Failure::failed(message).hint(advice));
     }
     if !args.yes && io::stdin().is_terminal() {
         let volumes = words::count(holders.len(), "volume gets a new copy", "volumes get new copies");
@@ -51,13 +48,30 @@ pub(crate) async fn run(client: &Client, args: RemoveArgs) -> Result<Report, Fai
     Ok(Report::new(text, serde_json::json!({ "removed": node.name })))
 }
 
-/// The volumes that have voting copies on the node.
+/// The volumes that have voting or outdated copies on the node.
 async fn holders(client: &Client, node: &Node) -> Result<Vec<Volume>, Failure> {
     let mut volumes = volume_list::on_node(client, node.id).await?;
-    volumes.retain(|volume| {
-        served(volume).any(|segment| voters(segment).any(|replica| replica.node == node.id))
-    });
+    let is_here = |replica: &Replica| {
+        let is_outdated = matches!(replica.reason(), ReplicaReason::Outdated | ReplicaReason::GivenUp);
+        replica.node == node.id && (votes(replica) || (is_outdated && replica.role() == ReplicaRole::Learner))
+    };
+    volumes.retain(|volume| served(volume).any(|segment| segment.replicas.iter().any(is_here)));
     Ok(volumes)
+}
+
+/// What to do first, if a volume cannot do without the node.
+fn obstacle(volume: &Volume, node: u64) -> Option<String> {
+    if volume.remedy() != Remedy::Unspecified {
+        return quoin_cluster_manager::advice(volume);
+    }
+    // Its gateway still reaches the node, or the managers are older and give no advice.
+    let advice = || {
+        let name = &volume.name;
+        format!(
+            "bring the node back; if it is lost for good, see `quoin status`, and `quoin volume salvage {name} --dry-run`"
+        )
+    };
+    is_lost_without(volume, node).then(advice)
 }
 
 /// The segments that somebody may have written to. The managers replace the copies of all others by themselves.
@@ -68,11 +82,12 @@ fn served(volume: &Volume) -> impl Iterator<Item = &Segment> {
     volume.segments.iter().take(served)
 }
 
+fn votes(replica: &Replica) -> bool {
+    matches!(replica.role(), ReplicaRole::Voter | ReplicaRole::Incoming | ReplicaRole::Outgoing)
+}
+
 fn voters(segment: &Segment) -> impl Iterator<Item = &Replica> {
-    let counts = |replica: &&Replica| {
-        matches!(replica.role(), ReplicaRole::Voter | ReplicaRole::Incoming | ReplicaRole::Outgoing)
-    };
-    segment.replicas.iter().filter(counts)
+    segment.replicas.iter().filter(|replica| votes(replica))
 }
 
 /// Whether some segment has no majority left without this node, from which a new copy could be made.

@@ -39,6 +39,8 @@ pub(crate) async fn run(client: &Client, args: ShowArgs) -> Result<Report, Failu
     fields.extend(volume.guarded.then(|| ("published to", publication(&volume))));
     fields.extend(target.iter().flat_map(iscsi::Target::fields));
     fields.extend(words::time(volume.created_unix_ms).map(|time| ("created", time)));
+    let salvaged = volume.salvaged.and_then(|salvaged| words::time(salvaged.unix_ms));
+    fields.extend(salvaged.map(|time| ("salvaged", format!("{time}, lossy: earlier writes may be missing"))));
     fields.extend((!volume.labels.is_empty()).then(|| ("labels", placement::labels(&volume.labels))));
     fields.extend(placement::wishes(&volume, &nodes));
     fields.extend(status::change(&volume).map(|words| ("changing", words)));

@@ -21,6 +21,7 @@ pub(crate) struct Volume {
     local: bool,
     labels: BTreeMap<String, String>,
     created: Option<String>,
+    salvaged: Option<String>,
     csi_handle: Option<String>,
     guarded: bool,
     publication: Option<Publication>,
@@ -124,6 +125,7 @@ impl From<&v1::Volume> for Volume {
             local,
             labels: volume.labels.clone(),
             created: words::time(volume.created_unix_ms),
+            salvaged: volume.salvaged.and_then(|salvaged| words::time(salvaged.unix_ms)),
             csi_handle: (!volume.cluster_id.is_empty())
                 .then(|| VolumeHandle::from(volume.reference()).to_string()),
             guarded: volume.guarded,
@@ -419,6 +421,7 @@ mod tests {
                 "publication",
                 "replicas",
                 "revision",
+                "salvaged",
                 "segment_bytes",
                 "segments",
                 "size_bytes",

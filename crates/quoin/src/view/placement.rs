@@ -80,6 +80,10 @@ fn why(volume: &Volume, copy: &Replica, node: &Node, others: &[&Node]) -> String
         ReplicaReason::Balance => "moved here from a fuller node",
         ReplicaReason::Local => "moved here to be near the clients",
         ReplicaReason::Found => "found here when the managers were rebuilt",
+        ReplicaReason::Outdated | ReplicaReason::GivenUp => {
+            "outdated, and kept until it has caught up or is replaced"
+        }
+        ReplicaReason::Salvaged => "the best copy left when the volume was salvaged",
     };
     let mut parts = vec![origin.to_owned(), apart(node, others)];
     for (key, value) in volume.placement.iter().flat_map(|placement| &placement.on) {

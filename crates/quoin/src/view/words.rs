@@ -93,6 +93,9 @@ pub(crate) const fn replica_reason(reason: ReplicaReason) -> &'static str {
         ReplicaReason::Balance => "balance",
         ReplicaReason::Local => "local",
         ReplicaReason::Found => "found",
+        ReplicaReason::Outdated => "outdated",
+        ReplicaReason::GivenUp => "given_up",
+        ReplicaReason::Salvaged => "salvaged",
     }
 }
 

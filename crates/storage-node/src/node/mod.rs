@@ -12,6 +12,7 @@ mod disk_watch;
 mod effects;
 mod gateway;
 mod held;
+mod inspection;
 mod pace;
 mod peer;
 mod placement;

@@ -6,7 +6,7 @@ use crate::config::Config;
 use crate::convert;
 use crate::node::Node;
 use quoin_api::v1::{
-    NodeHeartbeatRequest, RegisterNodeRequest, ReplicaAssignments, ReportReplicasRequest,
+    HeartbeatReply, NodeHeartbeatRequest, RegisterNodeRequest, ReplicaAssignments, ReportReplicasRequest,
     WatchReplicasRequest,
 };
 use quoin_os::clock;
@@ -102,11 +102,11 @@ pub(super) struct Agent {
 impl Agent {
     async fn heartbeats(&self) {
         let (mut alarm, mut next) = (Alarm::new(), clock::now());
-        let mut silent = Vec::new();
+        let mut last = HeartbeatReply::default();
         loop {
             alarm.until(next).await;
             next = clock::now().next_multiple(self.every);
-            let Some(request) = self.heartbeat(&silent) else { return };
+            let Some(request) = self.heartbeat(&last) else { return };
             let beat = async |mut client: AgentClient<_>| {
                 Ok(client.node_heartbeat(request.clone()).await?.into_inner())
             };
@@ -119,7 +119,7 @@ impl Agent {
                         return;
                     }
                 }
-                Ok(reply) => silent = reply.silent,
+                Ok(reply) => last = reply,
                 Err(status) => tracing::debug!(error = status.message(), "a heartbeat did not arrive"),
             }
         }
@@ -127,7 +127,7 @@ impl Agent {
 
     /// Tells the managers that the node stops, so that nothing new is placed on it. It stops even if nobody answers.
     pub(super) async fn say_goodbye(&self) {
-        let Some(last) = self.heartbeat(&[]) else { return };
+        let Some(last) = self.heartbeat(&HeartbeatReply::default()) else { return };
         let last = NodeHeartbeatRequest { leaving: true, ..last };
         let said = self.managers.agent(async |mut client| client.node_heartbeat(last.clone()).await);
         if !matches!(tokio::time::timeout(GOODBYE_MAX, said).await, Ok(Ok(_))) {
@@ -135,7 +135,8 @@ impl Agent {
         }
     }
 
-    fn heartbeat(&self, silent: &[Vec<u8>]) -> Option<NodeHeartbeatRequest> {
+    /// The next heartbeat, which also answers the questions in the `last` reply.
+    fn heartbeat(&self, last: &HeartbeatReply) -> Option<NodeHeartbeatRequest> {
         let node = self.shell.node.borrow();
         let node = node.as_ref()?;
         let space = node.engine().space();
@@ -153,7 +154,8 @@ impl Agent {
             filesystem_full: space.filesystem_full,
             replica_limit: self.registration.replica_limit.clone(),
             disk_is_slow: self.disk_is_slow(node),
-            without_lease: node.without_lease(silent, clock::now()),
+            inspected: node.contents_of(&last.inspect),
+            without_lease: node.without_lease(&last.silent, clock::now()),
             ..NodeHeartbeatRequest::default()
         })
     }

@@ -8,6 +8,7 @@
 mod balance;
 mod local;
 mod outage;
+mod outdated;
 mod places;
 mod stuck;
 
@@ -211,7 +212,10 @@ fn needs<'a>(state: &'a State, seen: &Seen<'_>, places: &mut Places<'_>, plan: &
             need(&mut needs, *id, if leaves { Why::Lost } else { Why::Failed }, Some(replica));
         }
     }
-    shrunk_segments(state, seen).take(CONSIDERED).for_each(|id| need(&mut needs, id, Why::Shrunk, None));
+    shrunk_segments(state, seen)
+        .filter(|id| !outdated::are_awaited(state, seen, *id))
+        .take(CONSIDERED)
+        .for_each(|id| need(&mut needs, id, Why::Shrunk, None));
     need_all(state, seen, &mut needs, &lost, Why::Lost);
     let is_drained =
         |node: &&Node| node.is_drained() && node.health.is_online() && state.needed_count_on(node.id) > 0;

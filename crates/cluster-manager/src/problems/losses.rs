@@ -1,0 +1,37 @@
+//! What can be done for volumes that have lost their majority, and what has been done.
+
+use super::{Problem, Rank};
+use quoin_api::v1::{self, Remedy};
+use quoin_cluster::Volume;
+
+/// What to do if the missing copies of a volume never come back; `None` if it goes on by itself.
+pub fn advice(volume: &v1::Volume) -> Option<String> {
+    let name = &volume.name;
+    Some(match volume.remedy() {
+        Remedy::Unspecified => return None,
+        Remedy::OneCopy if volume.min_replicas == 1 || volume.replicas == 1 => return None,
+        Remedy::OneCopy => format!(
+            "if the missing copy is lost for good, `quoin volume set-replicas {name} 1` continues with the other one, which has all data"
+        ),
+        Remedy::Salvage => format!(
+            "if the missing copies are lost for good, `quoin volume salvage {name}` says what may be missing, and continues from the best copy left"
+        ),
+        Remedy::None => format!(
+            "start a storage node that has one of its copies; only if all are lost for good, give the data up with `quoin volume delete {name} --force`"
+        ),
+    })
+}
+
+pub(super) fn remedy(volume: &v1::Volume) -> Option<Problem> {
+    Some((Rank::Stalled, format!("volume {}: {}", volume.name, advice(volume)?)))
+}
+
+pub(super) fn salvaged(volume: &Volume) -> Option<Problem> {
+    let text = || {
+        let name = &volume.name;
+        format!(
+            "volume {name} was salvaged, and acknowledged writes may be missing: check what is stored on it"
+        )
+    };
+    volume.is_newly_salvaged().then(|| (Rank::Notable, text()))
+}

@@ -1,0 +1,124 @@
+//! Outdated copies: they have lost their vote, and are kept until the segment has all its copies again (rule D1).
+//!
+//! They are learners that belong to no change, so giving up a change never drops one. They leave a segment only through
+//! the commands here, with their volume, or with their disk.
+
+use super::changes::{attached, invalid, seen};
+use crate::amendment::Readmit;
+use crate::command::SegmentAt;
+use crate::managers::Format;
+use crate::node::Node;
+use crate::refusal::Refusal;
+use crate::segment::{Change, ChangeStage, Reason, Replica, ReplicaState, Segment};
+use crate::state::State;
+use crate::volume::Volume;
+use quoin_types::limits::REPLICAS_MAX;
+use quoin_types::{Epoch, ReplicaId, SegmentId, VolumeId};
+use std::collections::BTreeSet;
+
+/// Gives outdated copies their vote back. They have been filled as learners, so the change begins as joint (rule C1).
+pub(super) fn readmit(
+    state: &mut State,
+    id: VolumeId,
+    epoch: Epoch,
+    asked: &[Readmit],
+) -> Result<(), Refusal> {
+    let volume = attached(state, id, epoch)?;
+    let segments = unchanged(volume, asked.iter().map(|one| one.at))?;
+    if !segments.iter().zip(asked).all(|(segment, one)| may_readmit(segment, one)) {
+        return Err(invalid("only outdated replicas can vote again, each on a node without another voter"));
+    }
+    state.change_volume(id, |volume| {
+        for Readmit { at, add, remove } in asked {
+            let segment = &mut volume.segments[at.index as usize];
+            segment.set_reason(add, Reason::Repair);
+            segment.step(Some(Change {
+                add: add.clone(),
+                remove: remove.clone(),
+                stage: ChangeStage::Joint,
+            }));
+        }
+    });
+    Ok(())
+}
+
+fn may_readmit(segment: &Segment, Readmit { add, remove, .. }: &Readmit) -> bool {
+    let is_added = |replica: &&Replica| replica.state == ReplicaState::Ready && add.contains(&replica.id);
+    let staying = segment.voters().filter(|voter| !remove.contains(&voter.id));
+    let nodes: BTreeSet<_> =
+        staying.chain(segment.outdated().filter(is_added)).map(|next| next.node).collect();
+    let removed = segment.voters().filter(|voter| remove.contains(&voter.id)).count();
+    !add.is_empty()
+        && (removed == remove.len() && removed <= add.len())
+        && nodes.len() + removed == segment.voters().count() + add.len()
+        && nodes.len() <= REPLICAS_MAX
+}
+
+/// Drops the outdated copies of segments that have all their voters.
+pub(super) fn drop_all(
+    state: &mut State,
+    id: VolumeId,
+    epoch: Epoch,
+    asked: &[SegmentAt],
+) -> Result<(), Refusal> {
+    let volume = attached(state, id, epoch)?;
+    for (segment, at) in unchanged(volume, asked.iter().copied())?.into_iter().zip(asked) {
+        let has_all =
+            segment.voters().filter(|voter| state.is_there(voter)).count() >= volume.replicas as usize;
+        if !has_all {
+            return Err(Refusal::NotAtThisStep(SegmentId { volume: id, index: at.index }));
+        }
+    }
+    state.change_volume(id, |volume| {
+        for at in asked {
+            let segment = &mut volume.segments[at.index as usize];
+            let outdated: Vec<ReplicaId> = segment.outdated().map(|replica| replica.id).collect();
+            segment.drop_replicas(&outdated);
+            segment.step(None);
+        }
+    });
+    Ok(())
+}
+
+/// The segments, if each is named once, has the configuration that was seen, and has no change.
+fn unchanged(volume: &Volume, asked: impl Iterator<Item = SegmentAt>) -> Result<Vec<&Segment>, Refusal> {
+    let mut named = BTreeSet::new();
+    let check = |at: SegmentAt| match seen(volume, at)? {
+        segment if segment.change.is_none() && named.insert(at.index) => Ok(segment),
+        _ => Err(Refusal::Changing(SegmentId { volume: volume.id, index: at.index })),
+    };
+    asked.map(check).collect()
+}
+
+/// The learners that become outdated copies if their change is given up, because they may be the best that is left:
+/// their segment has lost its majority, or managers whose state was lost may have made them voters.
+pub(super) fn learners_to_keep(state: &State, volume: &Volume) -> BTreeSet<ReplicaId> {
+    let segments = volume.segments.iter().filter(|_| state.has_format(Format::V6));
+    let recovered = state.recoveries.last().map_or(0, |recovery| recovery.replicas_to);
+    let kept = segments.flat_map(|segment| {
+        let may_be_needed = move |learner: &&Replica| {
+            learner.id.0 <= recovered
+                || (learner.state == ReplicaState::Ready && !state.has_majority(segment))
+        };
+        segment.learners().filter(may_be_needed)
+    });
+    kept.map(|learner| learner.id).collect()
+}
+
+/// A disk is not given up while it has an outdated copy of a segment that has lost its majority.
+pub(super) fn check_not_last_resort(state: &State, node: &Node) -> Result<(), Refusal> {
+    let mut here = state.replicas_on(node.id).filter(|(.., replica)| replica.is_outdated());
+    match here.find(|(volume, id, ..)| !state.has_majority(&volume.segments[id.index as usize])) {
+        Some((volume, ..)) => {
+            Err(Refusal::LastResort { node: node.name.clone(), volume: volume.name.clone() })
+        }
+        None => Ok(()),
+    }
+}
+
+impl State {
+    /// Whether a majority of a segment's voters [is there](State::is_there); of both halves, if it is joint.
+    pub fn has_majority(&self, segment: &Segment) -> bool {
+        segment.is_majority(|replica| self.is_there(replica))
+    }
+}

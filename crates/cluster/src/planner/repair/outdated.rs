@@ -1,0 +1,21 @@
+//! Decides whether a segment that lacks copies waits for its outdated ones, which only have to fetch what has changed.
+
+use super::Seen;
+use crate::segment::{Reason, Replica};
+use crate::state::State;
+use quoin_types::SegmentId;
+
+/// Whether outdated copies will soon make up for all that a segment lacks.
+pub(super) fn are_awaited(state: &State, seen: &Seen<'_>, id: SegmentId) -> bool {
+    let volume = &state.volumes()[&id.volume];
+    let segment = &volume.segments[id.index as usize];
+    let is_awaited = |copy: &&Replica| {
+        let node = &state.nodes()[&copy.node];
+        let will_catch_up = match node.lost_in(seen.replace_after, seen.now) {
+            Some(left) => copy.reason == Reason::Outdated && !left.is_zero(),
+            None => !seen.has_failed(id, copy),
+        };
+        will_catch_up && !node.is_drained() && !node.is_flapping(seen.replace_after, seen.now)
+    };
+    segment.voters().count() + segment.outdated().filter(is_awaited).count() >= volume.replicas as usize
+}

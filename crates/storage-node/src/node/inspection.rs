@@ -1,0 +1,28 @@
+//! Tells the cluster managers what replicas contain, so that a salvage can choose the best one (rule D2).
+
+use super::Node;
+use quoin_api::v1::ReplicaContents;
+use quoin_types::ReplicaId;
+
+impl Node {
+    /// What these replicas contain, one answer for each.
+    pub fn contents_of(&self, asked: &[u64]) -> Vec<ReplicaContents> {
+        let contents = |id: ReplicaId| {
+            let replica = self.replicas.get(&id)?;
+            let point = replica.state();
+            // Those beyond the point are deleted when an epoch starts from it (rule A3).
+            let snapshots = self.snapshots_of(id).into_iter().filter(|snapshot| snapshot.seq <= point.seq);
+            Some(ReplicaContents {
+                replica: id.0,
+                exists: true,
+                epoch: point.epoch.0,
+                seq: point.seq.0,
+                mixed: replica.meta().mixed.is_some(),
+                shaken: replica.meta().shaken,
+                snapshots: snapshots.map(|snapshot| snapshot.id.0).collect(),
+            })
+        };
+        let missing = |replica| ReplicaContents { replica, ..ReplicaContents::default() };
+        asked.iter().map(|id| contents(ReplicaId(*id)).unwrap_or_else(|| missing(*id))).collect()
+    }
+}
