@@ -20,6 +20,7 @@ mod guest;
 mod healthy;
 mod interface;
 mod iscsi;
+mod limits;
 mod long_requests;
 mod majority;
 mod managers;
@@ -42,6 +43,7 @@ mod slow;
 mod takeover;
 mod thin;
 mod tls;
+mod units;
 mod upgrade;
 
 use std::time::Duration;

@@ -35,6 +35,7 @@ const UNTIMED: &[&str] = &[
     "iscsi::data::",
     "iscsi::failover::a_write_that_waits",
     "iscsi::reservations::",
+    "limits::",
     "majority::a_gateway_that_stops",
     "majority::writes_wait",
     "managers::",
@@ -51,6 +52,7 @@ const UNTIMED: &[&str] = &[
     "shared_memory::a_gateway_that_ends",
     "thin::discarding_empty_space",
     "tls::",
+    "units::",
 ];
 /// How many of those run at once. They wait a lot, so it takes three to keep two processors busy.
 const SIDE_BY_SIDE: usize = 3;

@@ -21,7 +21,7 @@ const fn fixed(program: &'static str, package: &'static str) -> Tool {
     Tool { program, package, is_movable: false }
 }
 
-const TOOLS: [Tool; 21] = [
+const TOOLS: [Tool; 22] = [
     movable("qemu-img", "qemu-utils"),
     movable("qemu-storage-daemon", "qemu-utils"),
     movable("nbdcopy", "libnbd-bin"),
@@ -32,6 +32,7 @@ const TOOLS: [Tool; 21] = [
     fixed("mkfs.xfs", "xfsprogs"),
     fixed("socat", "socat"),
     movable("strace", "strace"),
+    movable("systemd-analyze", "systemd"),
     movable("qemu-system-x86_64", "qemu-system-x86"),
     fixed("blkid", "util-linux"),
     fixed("chrt", "util-linux"),
@@ -125,7 +126,7 @@ fn refusal(who: &str, missing: &[&Tool], reason: &str) -> String {
     format!(
         "{who} programs that are missing: {}\n  {reason}\n  on Debian or Ubuntu: sudo apt-get install {packages}\n  \
          elsewhere: install the packages that have these programs (qemu, libnbd, nbdkit, fio with its nbd \
-         engine, e2fsprogs, xfsprogs, socat, strace, util-linux, xz, zstd, GnuTLS's tools)",
+         engine, e2fsprogs, xfsprogs, socat, strace, systemd, util-linux, xz, zstd, GnuTLS's tools)",
         names(missing)
     )
 }

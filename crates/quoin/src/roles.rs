@@ -136,6 +136,7 @@ fn run<E: Error>(
     mut builder: Builder,
     role: impl AsyncFnOnce(CancellationToken) -> Result<(), E>,
 ) -> Result<(), Failure> {
+    quoin_os::resources::raise_open_files_max();
     let runtime = builder.enable_all().build().map_err(|error| Failure::io("start a runtime", &error))?;
     let result = runtime.block_on(async { role(quoin_service::shutdown::on_signal()).await });
     // Tasks that outlive the role (open streams of clients) must not delay the exit.
