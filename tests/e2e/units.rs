@@ -88,7 +88,7 @@ fn the_filters_allow_every_call_that_the_roles_make() {
 
     for (role, unit, usual) in [
         ("cluster-manager", MANAGER, "fdatasync"),
-        ("storage-node", NODE, "preadv2"),
+        ("storage-node", NODE, "msync"),
         ("gateway", GATEWAY, "sched_setattr"),
     ] {
         let is_of_role = |trace: &Path| {

@@ -64,7 +64,7 @@ impl Node {
         if !self.uncreated.is_empty() {
             tracing::warn!(
                 replicas = self.uncreated.len(),
-                "no space to create replicas, trying again later"
+                "no space to create replicas, or the node has as many as it can hold; trying again later"
             );
         }
         let listed: HashSet<ReplicaId> = assignments.iter().map(|assignment| assignment.replica).collect();
