@@ -9,7 +9,7 @@ use crate::common::*;
 use bytes::Bytes;
 use quoin_disk::{Dir, File, Lock, Map, OpenMode, OsDir};
 use quoin_os::clock;
-use quoin_store::{Engine, Identity, Options, Scrub, View};
+use quoin_store::{Engine, Error, Identity, Options, Scrub, View};
 use quoin_types::{BootId, DiskId, Moment, ReplicaId, Seq};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::io::{self, IoSlice};
@@ -188,6 +188,19 @@ fn child_arguments() -> Option<(std::path::PathBuf, u64)> {
 fn allow_open_files() {
     let limit = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit }).unwrap();
+}
+
+#[test]
+fn a_replica_beyond_the_limit_waits_until_the_map_of_another_is_removed() {
+    let (_dir, mut engine) = disk_with(16, EXTENT);
+    engine.limit_replicas(1);
+    let create = |engine: &mut Engine| engine.create_replica(ReplicaId(2), EXTENT, Bytes::new());
+    assert!(matches!(create(&mut engine), Err(Error::NoSpace)));
+    engine.drop_replica(ONE).unwrap();
+    assert!(matches!(create(&mut engine), Err(Error::NoSpace)));
+    sync(&mut engine);
+    checkpoint(&mut engine);
+    create(&mut engine).unwrap();
 }
 
 #[test]
