@@ -1,4 +1,4 @@
-//! Finds the commit that the program is built from, for `quoin --version`.
+//! Finds the commit that the program is built from, for `quoin --version` and `quoin status`.
 
 use std::path::Path;
 use std::process::Command;
@@ -8,6 +8,7 @@ fn main() {
     // Without git, as in an unpacked release, the builder may name the commit.
     let commit = std::env::var("QUOIN_COMMIT").ok().or_else(|| git(&["rev-parse", "--short=10", "HEAD"]));
     let version = std::env::var("CARGO_PKG_VERSION").unwrap_or_default();
+    println!("cargo::rustc-env=QUOIN_BUILT_FROM={}", commit.as_deref().unwrap_or_default());
     match commit {
         Some(commit) => println!("cargo::rustc-env=QUOIN_VERSION={version} ({commit})"),
         None => println!("cargo::rustc-env=QUOIN_VERSION={version}"),

@@ -118,8 +118,11 @@ impl Roles {
             version,
             _turn: turn,
         };
-        let peers: Vec<String> =
-            (1..).zip(&listen).map(|(id, address)| format!("\"{id}={address}\"")).collect();
+        // Nodes and gateways learn these addresses, so they must not lead past the proxies.
+        let peers: Vec<String> = (1..)
+            .zip(roles.manager_proxies.split(','))
+            .map(|(id, address)| format!("\"{id}={address}\""))
+            .collect();
         let peers = peers.join(", ");
         for (id, listen) in (1..).zip(&listen) {
             let config = format!("id = {id}\npeers = [{peers}]\nlisten = \"{listen}\"\n");

@@ -3,12 +3,20 @@
 use crate::live::Live;
 use crate::metrics::Metrics;
 use crate::view::View;
+use quoin_api::v1::History;
 use quoin_cluster::State;
 use quoin_types::{DirectoryId, Moment};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard};
 use std::time::Duration;
 use tokio::sync::watch;
+
+/// What is wrong with a manager whose history is abandoned.
+pub const ABANDONED: &str =
+    "the cluster was recovered or rebuilt without this manager, so its data directory is out of date";
+/// What to do about it.
+pub const ABANDONED_HINT: &str =
+    "start the present managers; `quoin manager add` then makes this one a member again";
 
 /// Who leads, as far as this member knows.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
@@ -83,6 +91,8 @@ pub struct Shared {
     waits_for: Mutex<Option<String>>,
     /// Managers without a place, as the leader knows them.
     newcomers: Mutex<Vec<Newcomer>>,
+    /// The newest history that was heard of, if it superseded the state's at that time.
+    newer_history: Mutex<Option<History>>,
     /// Who leads.
     pub leadership: watch::Sender<Leadership>,
     /// How much of the log is applied.
@@ -99,6 +109,7 @@ impl Shared {
             progress: Mutex::default(),
             waits_for: Mutex::default(),
             newcomers: Mutex::default(),
+            newer_history: Mutex::default(),
             live: Mutex::new(Live::new(heartbeat_interval)),
             leadership: watch::Sender::default(),
             applied: watch::Sender::default(),
@@ -130,6 +141,30 @@ impl Shared {
             }
             *known = reason;
         }
+    }
+
+    /// Notes a history that somebody follows. Returns whether it is newer than all that were known (rule C7).
+    pub fn hear_of(&self, history: History) -> bool {
+        let is_news = self.newest_history().is_some_and(|newest| history.supersedes(&newest));
+        if is_news {
+            *self.newer_history.lock().unwrap_or_else(PoisonError::into_inner) = Some(history);
+        }
+        is_news
+    }
+
+    /// The newest history of this manager's cluster that it knows of.
+    pub(crate) fn newest_history(&self) -> Option<History> {
+        self.superseding_history().or_else(|| self.state().ranked_history())
+    }
+
+    /// Whether a recovery or rebuild has left this manager's state behind.
+    pub fn is_abandoned(&self) -> bool {
+        self.superseding_history().is_some()
+    }
+
+    fn superseding_history(&self) -> Option<History> {
+        let newer = self.newer_history.lock().unwrap_or_else(PoisonError::into_inner).clone()?;
+        newer.supersedes(&self.state().ranked_history()?).then_some(newer)
     }
 
     /// Managers without a place, as the leader knows them.

@@ -12,7 +12,8 @@ use std::time::Duration;
 pub struct Config {
     /// The name that the operator gave it, unique in the cluster.
     pub id: String,
-    /// A directory on the machine's own disk, for the lock that proves former processes gone (rule R2).
+    /// A directory on the machine's own disk, for the lock that proves former processes gone (rule R2), and for
+    /// what is known about the managers (rule C7).
     pub data_dir: PathBuf,
     /// Where NBD and iSCSI are served; not empty.
     pub listen: Vec<ListenAddress>,

@@ -101,11 +101,16 @@ impl Handle {
         let _ = self.events.try_send(Event::Stop);
     }
 
+    /// Has the member look at what it shares with the services.
+    pub(crate) fn wake(&self) {
+        // If there is no room for the event, the task is awake anyway.
+        let _ = self.events.try_send(Event::Wake);
+    }
+
     /// Ends the task where it is, as a crash would.
     pub(crate) fn kill(&self) {
-        // The event only wakes the task; if there is no room for it, the task is awake anyway.
         self.killed.store(true, Ordering::Relaxed);
-        let _ = self.events.try_send(Event::Wake);
+        self.wake();
     }
 }
 

@@ -14,10 +14,12 @@ mod directory;
 mod driver;
 mod failure;
 mod figures;
+mod history;
 mod managers;
 mod route;
 mod run;
 mod transport;
+mod versions;
 mod watch;
 
 pub use config::{Config, Peer};

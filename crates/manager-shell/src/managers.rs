@@ -74,7 +74,10 @@ impl Api {
         let state = self.shared.state();
         let mut managers: Vec<v1::Manager> =
             state.managers().iter().map(|(id, manager)| self.member(&state, *id, manager, now)).collect();
-        managers.extend(self.shared.newcomers().iter().map(waiting));
+        managers.extend(self.shared.newcomers().iter().map(|newcomer| v1::Manager {
+            version: self.versions.at(&newcomer.address),
+            ..waiting(newcomer)
+        }));
         managers.sort_by_key(|manager| manager.id);
         managers
     }
@@ -106,7 +109,11 @@ impl Api {
             behind: applied - applied_index,
             replaces: former.map(|(_, former)| directory(former)).unwrap_or_default(),
             detail: if lacks_room { FULL.to_owned() } else { String::new() },
-            version: String::new(),
+            version: if is_this {
+                quoin_service::build::version()
+            } else {
+                self.versions.at(&manager.address)
+            },
         }
     }
 }

@@ -4,6 +4,7 @@
 use crate::channels::Channels;
 use crate::driver::Handle;
 use crate::failure::{Failure, with_hint};
+use crate::versions::Versions;
 use quoin_cluster::RequestId;
 use quoin_cluster_manager::member::{Answer, Current, OtherReply, Reply, Request as Asked};
 use quoin_cluster_manager::shared::Shared;
@@ -34,6 +35,7 @@ pub(crate) struct Api {
     pub(crate) shared: Arc<Shared>,
     pub(crate) member: Handle,
     pub(crate) channels: Channels,
+    pub(crate) versions: Versions,
     /// The configured addresses of the managers.
     pub(crate) peers: BTreeMap<u64, String>,
     pub(crate) tick: Duration,

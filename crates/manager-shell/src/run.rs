@@ -9,8 +9,10 @@ use crate::connections::{self, Counted};
 use crate::directory::Directory;
 use crate::driver::{Driver, Handle};
 use crate::figures::Figures;
+use crate::history::WithHistory;
 use crate::route::Api;
 use crate::transport::{Carrier, MESSAGE_BYTES_MAX, Post, RaftService};
+use crate::versions::Versions;
 use quoin_cluster_manager::member::{Member, MemberConfig, MemberError, StoreError};
 use quoin_cluster_manager::metrics::Metrics;
 use quoin_cluster_manager::shared::Shared;
@@ -95,12 +97,15 @@ async fn run_manager(config: Config, shutdown: CancellationToken) -> Result<(), 
     let (raft, mut driver_ended) = start_driver(&config, post, &shared)?;
     let _kill = KillOnDrop(raft.clone());
     let channels = Channels::default();
-    let carrier = Carrier { channels: channels.clone(), member: raft.clone(), metrics };
+    let versions = Versions::default();
+    let carrier =
+        Carrier { channels: channels.clone(), versions: versions.clone(), member: raft.clone(), metrics };
     let _carrier = tokio_util::task::AbortOnDropHandle::new(tokio::spawn(carrier.run(messages)));
     let api = Arc::new(Api {
         shared: shared.clone(),
         member: raft.clone(),
         channels,
+        versions,
         peers: config.peers.iter().map(|peer| (peer.id, peer.address.clone())).collect(),
         tick: config.tick,
         ended: ended.clone(),
@@ -198,8 +203,8 @@ async fn serve_grpc(listener: TcpListener, api: &Arc<Api>) -> Result<(), tonic::
     let raft = RaftService { member: api.member.clone(), ended: api.ended.clone() };
     let cluster = ClusterServer::new(ClusterService(api.clone()));
     let agent = AgentServer::new(AgentService(api.clone()));
-    let routes = Routes::new(cluster.max_decoding_message_size(REQUEST_BYTES_MAX))
-        .add_service(agent.max_decoding_message_size(REQUEST_BYTES_MAX))
+    let routes = Routes::new(WithHistory::new(cluster.max_decoding_message_size(REQUEST_BYTES_MAX), api))
+        .add_service(WithHistory::new(agent.max_decoding_message_size(REQUEST_BYTES_MAX), api))
         .add_service(RaftServer::new(raft).max_decoding_message_size(MESSAGE_BYTES_MAX));
     let incoming = connections::incoming(listener, connections::limits(resources::open_files_max()));
     Server::builder()

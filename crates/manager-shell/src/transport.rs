@@ -4,6 +4,7 @@
 
 use crate::channels::Channels;
 use crate::driver::Handle;
+use crate::versions::Versions;
 use quoin_api::v1;
 use quoin_cluster_manager::member::{Greeted, OutboundMessage};
 use quoin_cluster_manager::metrics::Metrics;
@@ -85,6 +86,7 @@ impl Post {
 /// Sends a member's messages to the others.
 pub(crate) struct Carrier {
     pub(crate) channels: Channels,
+    pub(crate) versions: Versions,
     pub(crate) member: Handle,
     pub(crate) metrics: Metrics,
 }
@@ -131,6 +133,7 @@ impl Carrier {
                 }
             }
         };
+        self.versions.note(&address, &greeted);
         self.member.greeted(address, greeted);
     }
 
@@ -270,7 +273,7 @@ impl Raft for RaftService {
     }
 
     async fn greet(&self, request: Request<v1::Greeting>) -> Result<Response<v1::Greeting>, Status> {
-        let answer = self.member.greet(request.into_inner()).await;
-        answer.map(Response::new).map_err(|_| stopping())
+        let answer = self.member.greet(request.into_inner()).await.map_err(|_| stopping())?;
+        Ok(Response::new(v1::Greeting { version: quoin_service::build::version(), ..answer }))
     }
 }

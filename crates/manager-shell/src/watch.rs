@@ -47,6 +47,10 @@ async fn follow<T>(
         // Wait for room before looking, so that what is sent is current.
         let Ok(room) = sender.reserve().await else { return };
         applied.borrow_and_update();
+        // Rule C7: the watcher must find the present managers.
+        if api.shared.is_abandoned() {
+            return;
+        }
         let news = next(&api.shared.state());
         if let Some(projection) = news {
             room.send(Ok(projection));

@@ -27,6 +27,7 @@ use std::process::ExitCode;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
+    quoin_service::build::set_commit(env!("QUOIN_BUILT_FROM"));
     let words: Vec<OsString> = std::env::args_os().collect();
     let as_json = asks_for_json(&words);
     let matches = match cli::Cli::command().try_get_matches_from(&words) {

@@ -1,8 +1,13 @@
 //! The control plane's gRPC services: clients and servers, generated from `/proto`, and [`Managers`], which calls
 //! whichever cluster manager answers. The messages are in `quoin_api`.
 
+pub mod headers;
+mod known;
+pub mod known_file;
 mod managers;
+mod peers;
 mod request_id;
+pub mod sealed;
 
 #[allow(missing_docs, clippy::all, unused_qualifications, unreachable_pub)]
 mod generated {

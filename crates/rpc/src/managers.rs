@@ -1,22 +1,21 @@
 //! Calls to the cluster managers.
 //!
 //! Any manager serves any request (it forwards to the leader), so a client only needs one that is alive. [`Managers`]
-//! remembers the last one that worked, and moves on to the next when a call fails for want of a connection.
+//! remembers the last one that worked, and moves on to the next when a call fails for want of a connection. It learns
+//! the present members from their answers, and treats managers of an abandoned history as unavailable (rule C7).
 
+use crate::headers::Link;
+use crate::peers::{Peer, Peers, Preferred};
 use crate::{AgentClient, ClusterClient, RequestId};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use quoin_api::v1::{HeartbeatReply, ListVolumesRequest, Volume};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use quoin_disk::Dir;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tonic::service::interceptor::InterceptedService;
-use tonic::transport::{Channel, Endpoint};
-use tonic::{Code, Response, Status};
+use tonic::transport::Channel;
+use tonic::{Code, Response, Status, Streaming};
 
-/// How long a connection attempt may take.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long one call may take before another manager is tried. Does not apply to watch streams.
-const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// See [`Managers::call`].
 const ASK_NEXT_AFTER: Duration = Duration::from_millis(500);
 /// The longest reply that is accepted. `quoin status` has the longest: about 0.4 KiB for each volume of three copies,
@@ -39,10 +38,10 @@ pub fn agent_client(channel: Channel) -> AgentClient<Channel> {
 }
 
 /// A client for one attempt of one request. It adds the request's id.
-pub type Attempt = ClusterClient<InterceptedService<Channel, RequestId>>;
+pub type Attempt = ClusterClient<InterceptedService<Link, RequestId>>;
 
 /// The same for the service that storage nodes and gateways use.
-pub type AgentAttempt = AgentClient<InterceptedService<Channel, RequestId>>;
+pub type AgentAttempt = AgentClient<InterceptedService<Link, RequestId>>;
 
 /// A client of all managers of one cluster. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -52,16 +51,14 @@ pub struct Managers {
 
 #[derive(Debug)]
 struct Inner {
-    addresses: Vec<String>,
-    calls: Vec<Channel>,
-    streams: Vec<Channel>,
-    current: AtomicUsize,
-    /// The index of the manager that gets the heartbeats: the leader, once one was answered.
-    heartbeats: AtomicUsize,
+    configured: Vec<String>,
+    peers: Peers,
+    current: Preferred,
+    /// The manager that gets the heartbeats: the leader, once one was answered.
+    heartbeats: Preferred,
     /// The last manager that did not answer a heartbeat in time, and how many more heartbeats avoid it even if it
     /// leads: it may be unreachable from here alone.
-    shunned: AtomicUsize,
-    shunned_for: AtomicUsize,
+    shunned: Mutex<(String, usize)>,
 }
 
 /// The address is not a `host:port`, or no address was given.
@@ -76,31 +73,23 @@ impl Managers {
     /// Prepares connections to the given `host:port` addresses; connects on first use. Must be called within a tokio
     /// runtime.
     pub fn new(addresses: &[String]) -> Result<Self, AddressError> {
-        let mut calls = Vec::with_capacity(addresses.len());
-        let mut streams = Vec::with_capacity(addresses.len());
-        for address in addresses {
-            let endpoint = Endpoint::from_shared(format!("http://{address}"))
-                .map_err(|_| AddressError { address: address.clone() })?
-                .connect_timeout(CONNECT_TIMEOUT)
-                .http2_keep_alive_interval(Duration::from_secs(2))
-                .keep_alive_timeout(Duration::from_secs(2))
-                .keep_alive_while_idle(false)
-                .tcp_nodelay(true);
-            streams.push(endpoint.connect_lazy());
-            calls.push(endpoint.timeout(CALL_TIMEOUT).connect_lazy());
-        }
-        if calls.is_empty() {
-            return Err(AddressError { address: String::new() });
-        }
-        let [current, heartbeats, shunned, shunned_for] = std::array::from_fn(|_| AtomicUsize::new(0));
-        let addresses = addresses.to_vec();
-        let inner = Inner { addresses, calls, streams, current, heartbeats, shunned, shunned_for };
-        Ok(Self { inner: Arc::new(inner) })
+        Self::with(addresses, None)
+    }
+
+    /// Like [`Managers::new`], but what is learned about the managers is kept in a directory, for the next process.
+    pub fn remembered_in(dir: Arc<dyn Dir>, addresses: &[String]) -> Result<Self, AddressError> {
+        Self::with(addresses, Some(dir))
+    }
+
+    fn with(addresses: &[String], dir: Option<Arc<dyn Dir>>) -> Result<Self, AddressError> {
+        let (configured, peers) = (addresses.to_vec(), Peers::new(addresses, dir)?);
+        let (current, heartbeats, shunned) = Default::default();
+        Ok(Self { inner: Arc::new(Inner { configured, peers, current, heartbeats, shunned }) })
     }
 
     /// The addresses, as given.
     pub fn addresses(&self) -> &[String] {
-        &self.inner.addresses
+        &self.inner.configured
     }
 
     /// Tries `call` on each manager, at most once, until one is available. `call` makes one request, which is
@@ -110,7 +99,8 @@ impl Managers {
         F: AsyncFnMut(Attempt) -> Result<T, Status>,
     {
         let id = RequestId::new()?;
-        self.each(&self.inner.current, async |index| call(self.attempt(index, &id)).await).await
+        self.each(&self.inner.current, |peer| &peer.calls, async |_, link| call(attempt(link, &id)).await)
+            .await
     }
 
     /// Like [`Managers::cluster`], for servers: the future can be sent to another thread. If a manager is slow to answer,
@@ -125,20 +115,20 @@ impl Managers {
         F: Future<Output = Result<Response<T>, Status>>,
     {
         let id = RequestId::new()?;
-        let (first, count) = (self.inner.current.load(Ordering::Relaxed), self.inner.calls.len());
-        let (mut unasked, mut attempts) = (first..first + count, FuturesUnordered::new());
+        let Inner { peers, current, .. } = &*self.inner;
+        let (mut unasked, mut attempts) = (peers.starting_at(current).into_iter(), FuturesUnordered::new());
         loop {
-            if let Some(index) = unasked.next().map(|index| index % count) {
-                let attempt = method(self.attempt(index, &id), request.clone());
-                attempts.push(async move { (index, attempt.await) });
+            if let Some(peer) = unasked.next() {
+                let link = peers.link(&peer.calls);
+                let answer = method(attempt(link.clone(), &id), request.clone());
+                attempts.push(async move { (peers.accept(&peer, &link, answer.await).await, peer) });
             }
-            let Ok(Some((index, answer))) = tokio::time::timeout(ASK_NEXT_AFTER, attempts.next()).await
-            else {
+            let Ok(Some((answer, peer))) = tokio::time::timeout(ASK_NEXT_AFTER, attempts.next()).await else {
                 continue;
             };
             match answer {
                 Err(status) if is_unreachable(&status) => {
-                    if unasked.is_empty() && attempts.is_empty() {
+                    if unasked.len() == 0 && attempts.is_empty() {
                         return Err(Status::unavailable(format!(
                             "no cluster manager answers: {}",
                             status.message()
@@ -146,16 +136,11 @@ impl Managers {
                     }
                 }
                 answer => {
-                    self.inner.current.store(index, Ordering::Relaxed);
+                    current.set(&peer.address);
                     return answer.map(Response::into_inner);
                 }
             }
         }
-    }
-
-    fn attempt(&self, index: usize, id: &RequestId) -> Attempt {
-        ClusterClient::with_interceptor(self.inner.calls[index].clone(), id.clone())
-            .max_decoding_message_size(ANSWER_BYTES_MAX)
     }
 
     /// Passes each volume that is asked for to `take`, page by page. Older managers send all volumes, with their
@@ -183,10 +168,17 @@ impl Managers {
         F: AsyncFnMut(AgentAttempt) -> Result<T, Status>,
     {
         let id = RequestId::new()?;
-        self.each(&self.inner.current, async |index| {
-            let client = AgentClient::with_interceptor(self.inner.calls[index].clone(), id.clone());
-            call(client.max_decoding_message_size(ANSWER_BYTES_MAX)).await
-        })
+        self.each(
+            &self.inner.current,
+            |peer| &peer.calls,
+            async |_, link| {
+                call(
+                    AgentClient::with_interceptor(link, id.clone())
+                        .max_decoding_message_size(ANSWER_BYTES_MAX),
+                )
+                .await
+            },
+        )
         .await
     }
 
@@ -195,29 +187,27 @@ impl Managers {
     /// counts as missing.
     pub async fn heartbeat<F>(&self, limit: Duration, mut call: F) -> Result<HeartbeatReply, Status>
     where
-        F: AsyncFnMut(AgentClient<Channel>) -> Result<HeartbeatReply, Status>,
+        F: AsyncFnMut(AgentClient<Link>) -> Result<HeartbeatReply, Status>,
     {
-        let Inner { addresses, heartbeats, shunned, shunned_for, .. } = &*self.inner;
-        let reply = self.each(heartbeats, async |index| {
-            let client = agent_client(self.inner.calls[index].clone());
-            match tokio::time::timeout(limit, call(client)).await {
-                Ok(answer) => answer,
-                Err(_) => {
-                    shunned.store(index, Ordering::Relaxed);
-                    shunned_for.store(SHUNNED_FOR, Ordering::Relaxed);
+        let Inner { peers, heartbeats, shunned, .. } = &*self.inner;
+        let shunned = || shunned.lock().unwrap_or_else(PoisonError::into_inner);
+        let reply = self.each(
+            heartbeats,
+            |peer| &peer.calls,
+            async |peer, link| {
+                tokio::time::timeout(limit, call(agent_over(link))).await.unwrap_or_else(|_| {
+                    *shunned() = (peer.address.clone(), SHUNNED_FOR);
                     Err(Status::deadline_exceeded("the cluster manager did not answer in time"))
-                }
-            }
-        });
+                })
+            },
+        );
         let reply = reply.await?;
-        // If the managers know the leader by another address than this client, heartbeats stay with the manager that
-        // answered.
-        if let Some(leader) = addresses.iter().position(|address| *address == reply.leader) {
-            let left = shunned_for.load(Ordering::Relaxed);
-            if left > 0 && shunned.load(Ordering::Relaxed) == leader {
-                shunned_for.store(left - 1, Ordering::Relaxed);
-            } else {
-                heartbeats.store(leader, Ordering::Relaxed);
+        // The managers may know the leader by an address that does not lead there from here. So unless it is a
+        // configured one, heartbeats stay with the manager that answered.
+        if peers.is_configured(&reply.leader) {
+            match &mut *shunned() {
+                (address, left @ 1..) if *address == reply.leader => *left -= 1,
+                _ => heartbeats.set(&reply.leader),
             }
         }
         Ok(reply)
@@ -226,32 +216,61 @@ impl Managers {
     /// Like [`Managers::agent`], without a time limit: for opening watch streams.
     pub async fn agent_stream<T, F>(&self, mut call: F) -> Result<T, Status>
     where
-        F: AsyncFnMut(AgentClient<Channel>) -> Result<T, Status>,
+        F: AsyncFnMut(AgentClient<Link>) -> Result<T, Status>,
     {
-        let current = &self.inner.current;
-        self.each(current, async |index| call(agent_client(self.inner.streams[index].clone())).await).await
+        self.each(&self.inner.current, |peer| &peer.streams, async |_, link| call(agent_over(link)).await)
+            .await
+    }
+
+    /// Passes each message of a stream that was just opened to `take`. Ends when the stream does, or when its history
+    /// may be abandoned.
+    pub async fn follow<T>(&self, mut stream: Streaming<T>, mut take: impl FnMut(T)) -> Result<(), Status> {
+        let mut history_changes = std::pin::pin!(self.inner.peers.history_changes());
+        loop {
+            tokio::select! {
+                biased;
+                () = &mut history_changes => return Ok(()),
+                message = stream.message() => match message? {
+                    Some(message) => take(message),
+                    None => return Ok(()),
+                },
+            }
+        }
     }
 
     async fn each<T>(
         &self,
-        current: &AtomicUsize,
-        mut call: impl AsyncFnMut(usize) -> Result<T, Status>,
+        preferred: &Preferred,
+        channel: fn(&Peer) -> &Channel,
+        mut call: impl AsyncFnMut(Arc<Peer>, Link) -> Result<T, Status>,
     ) -> Result<T, Status> {
-        let count = self.inner.addresses.len();
+        let peers = &self.inner.peers;
+        let all = peers.starting_at(preferred);
         let mut last = Status::unavailable("no cluster manager answers");
-        for _ in 0..count {
-            let index = current.load(Ordering::Relaxed) % count;
-            match call(index).await {
+        for (index, peer) in all.iter().enumerate() {
+            let link = peers.link(channel(peer));
+            let answer = call(peer.clone(), link.clone()).await;
+            match peers.accept(peer, &link, answer).await {
                 Err(status) if is_unreachable(&status) => {
-                    last = status;
-                    let next = (index + 1) % count;
-                    let _ = current.compare_exchange(index, next, Ordering::Relaxed, Ordering::Relaxed);
+                    // What a manager has said explains more than a connection that failed.
+                    if index == 0 || link.answerer().is_some() {
+                        last = status;
+                    }
+                    preferred.pass(&peer.address, &all[(index + 1) % all.len()].address);
                 }
                 answer => return answer,
             }
         }
         Err(last)
     }
+}
+
+fn attempt(link: Link, id: &RequestId) -> Attempt {
+    ClusterClient::with_interceptor(link, id.clone()).max_decoding_message_size(ANSWER_BYTES_MAX)
+}
+
+fn agent_over(link: Link) -> AgentClient<Link> {
+    AgentClient::new(link).max_decoding_message_size(ANSWER_BYTES_MAX)
 }
 
 /// Calls a method of the managers with [`Managers::call`].

@@ -6,6 +6,7 @@
 pub mod admin;
 pub mod admission;
 pub mod alarm;
+pub mod build;
 pub mod busy_poll;
 mod exposition;
 pub mod listener;

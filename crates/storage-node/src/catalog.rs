@@ -2,16 +2,13 @@
 //!
 //! It is only needed if all cluster managers are lost. It may be behind, so it does not say which replicas count.
 
-use crate::sealed;
 use quoin_api::v1::{Catalog, ReplicaAssignments};
-use quoin_disk::{Dir, OpenMode};
+use quoin_disk::Dir;
+use quoin_rpc::sealed;
 use std::io;
 
 const NAME: &str = "catalog";
-const NEW_NAME: &str = "catalog.new";
 const MAGIC: &[u8; 8] = b"QUOINCAT";
-/// A catalog comes in one answer of the managers, so a longer file is none.
-const BYTES_MAX: u64 = quoin_rpc::ANSWER_BYTES_MAX as u64;
 
 /// Brings a catalog up to date with the managers' whole list, and returns whether it has changed. Older managers send
 /// nothing for it, and one that lags must not set it back.
@@ -33,10 +30,7 @@ pub fn update(catalog: &mut Catalog, list: &ReplicaAssignments) -> bool {
 
 /// Reads a disk's catalog; `None` if it has none, or it cannot be read.
 pub fn load(dir: &dyn Dir) -> Option<Catalog> {
-    let file = dir.open(NAME, OpenMode::Existing).ok()?;
-    let mut bytes = vec![0; file.len().ok().filter(|length| *length <= BYTES_MAX)? as usize];
-    file.read_at(&mut bytes, 0).ok()?;
-    sealed::decode(MAGIC, &bytes).ok()
+    sealed::load(dir, NAME, MAGIC).ok()
 }
 
 /// Replaces a disk's catalog durably.
@@ -44,12 +38,7 @@ pub fn load(dir: &dyn Dir) -> Option<Catalog> {
 /// # Errors
 /// The disk is full or has failed. It then has the former catalog or this one.
 pub fn save(dir: &dyn Dir, catalog: &Catalog) -> io::Result<()> {
-    let file = dir.open(NEW_NAME, OpenMode::OpenOrCreate)?;
-    file.set_len(0)?;
-    file.write_at(&sealed::encode(MAGIC, catalog), 0)?;
-    file.sync()?;
-    dir.rename(NEW_NAME, NAME)?;
-    dir.sync()
+    sealed::save(dir, NAME, MAGIC, catalog)
 }
 
 #[cfg(test)]

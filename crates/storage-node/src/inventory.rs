@@ -1,12 +1,13 @@
 //! Describes the disk of a storage node that is not running, so that the cluster managers can be rebuilt.
 
-pub use crate::sealed::Unreadable;
+pub use quoin_rpc::sealed::Unreadable;
 
-use crate::{catalog, sealed};
+use crate::catalog;
 use quoin_api::v1::{FoundReplica, Inventory};
 use quoin_disk::Dir;
 use quoin_replication::end_point;
 use quoin_replication::replica::ReplicaMeta;
+use quoin_rpc::{known_file, sealed};
 use quoin_store::{Contents, Error, StoredReplica};
 use std::sync::Arc;
 
@@ -20,6 +21,8 @@ pub fn take(dir: &Arc<dyn Dir>, unix_ms: u64) -> Result<Inventory, Error> {
     let Contents { identity, start_count, replicas } = quoin_store::contents(dir)?;
     let (catalog, disk) = (catalog::load(&**dir), identity.disk.0.to_vec());
     let mut nodes = catalog.iter().flat_map(|catalog| &catalog.roster).flat_map(|roster| &roster.nodes);
+    let own =
+        known_file::load(&**dir).histories.into_iter().find(|known| known.cluster_id == identity.cluster.0);
     Ok(Inventory {
         cluster_id: identity.cluster.0.to_vec(),
         name: nodes.find(|node| node.disk == disk).map(|node| node.name.clone()).unwrap_or_default(),
@@ -28,7 +31,7 @@ pub fn take(dir: &Arc<dyn Dir>, unix_ms: u64) -> Result<Inventory, Error> {
         capacity_bytes: identity.capacity_bytes,
         catalog,
         unix_ms,
-        history_rank: 0,
+        history_rank: own.map_or(0, |history| history.rank),
         replicas: replicas.iter().map(found).collect::<Result<_, _>>()?,
     })
 }

@@ -9,7 +9,6 @@ pub mod config;
 pub mod convert;
 pub mod inventory;
 pub mod node;
-mod sealed;
 mod shell;
 
 pub use config::Config;

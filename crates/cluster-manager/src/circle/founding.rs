@@ -64,7 +64,7 @@ impl fmt::Display for Waits {
             ),
             Waits::Lapsed { number } => write!(
                 f,
-                "the data directory of manager {number} was set back to an older state: bring back another manager of its cluster"
+                "the data directory of manager {number} is out of date: bring back another manager of its cluster"
             ),
             Waits::OtherNumber { address, number, found } => write!(
                 f,

@@ -5,7 +5,7 @@ use super::request::{Answer, Asked, Request, Ticket};
 use crate::circle::{Greeted, Introduction, Learned, Seat};
 use crate::identity::Identity;
 use crate::raft::{Log, MemberError, RaftMessage, StoreError};
-use crate::shared::Newcomer;
+use crate::shared::{ABANDONED, ABANDONED_HINT, Newcomer};
 use quoin_api::v1;
 use quoin_cluster::{Command, Format, RequestId, State};
 use quoin_types::random::Random;
@@ -105,12 +105,36 @@ impl Member {
 
     /// Answers a greeting.
     pub fn greet(&mut self, greeting: &v1::Greeting, now: Moment) -> v1::Greeting {
-        self.circle.answer(greeting, &self.identity, &self.shared.state(), now)
+        let answer = self.circle.answer(greeting, &self.identity, &self.shared.state(), now);
+        v1::Greeting { newest_history: self.shared.newest_history(), ..answer }
+    }
+
+    /// C7: learns of a recovery from a manager at the address of a peer or member. One at any other address may be a
+    /// drill with a copy of a directory.
+    fn compare_histories(&self, address: &str, greeted: &Greeted) {
+        let Greeted::Answer(answer) = greeted else { return };
+        let is_trusted = self.circle.peers().values().any(|peer| peer == address)
+            || self.shared.state().managers().values().any(|member| member.address == address);
+        if let Some(history) = answer.newest_history.clone().filter(|_| is_trusted) {
+            self.shared.hear_of(history);
+        }
+    }
+
+    /// C7: an abandoned manager gives up its vote, so that the others of its history cannot go on either. Its data stays
+    /// until an operator adds it again.
+    fn stand_down(&mut self) -> Result<(), MemberError> {
+        self.shared.set_waits_for(Some(format!("{ABANDONED}: {ABANDONED_HINT}")));
+        if self.identity.member.is_none() {
+            return Ok(());
+        }
+        tracing::error!("{ABANDONED}");
+        self.forget()
     }
 
     /// Takes the result of a greeting that this member sent to an address.
     pub fn greeted(&mut self, address: &str, greeted: &Greeted, now: Moment) {
         self.look = true;
+        self.compare_histories(address, greeted);
         let learned = self.circle.found(address, greeted, &self.identity, &self.shared.state(), now);
         let result = match learned {
             Learned::Nothing => Ok(()),
@@ -203,6 +227,9 @@ impl Member {
     /// Gives up a place whose promises are forgotten, founds a cluster if this manager has no place, and records the
     /// history of its cluster.
     pub(super) fn update_place(&mut self, now: Moment) -> Result<(), MemberError> {
+        if self.shared.is_abandoned() {
+            return self.stand_down();
+        }
         if self.consensus.has_forgotten() {
             return self.forget();
         }

@@ -216,7 +216,7 @@ fn heartbeat(shell: &Shell, reports: &[VolumeReport]) -> v1::GatewayHeartbeatReq
         instance: shell.core.borrow().instance().as_bytes().to_vec(),
         nbd_address: shell.nbd_addresses(),
         iscsi_addresses: shell.config.iscsi.advertise.clone(),
-        version: env!("CARGO_PKG_VERSION").into(),
+        version: quoin_service::build::version(),
         attachments: reports
             .iter()
             .map(|report| {
@@ -247,17 +247,17 @@ async fn watch_once(shell: &Rc<Shell>) -> Result<(), Status> {
         instance: shell.core.borrow().instance().as_bytes().to_vec(),
         differences: true,
     };
-    let mut stream = shell
+    let stream = shell
         .managers
         .agent_stream(async |mut client| Ok(client.watch_gateway(request.clone()).await?.into_inner()))
         .await?;
     let mut view = v1::GatewayView::default();
-    while let Some(next) = stream.message().await? {
+    let take = |next| {
         view.update(next);
         shell.cluster.set(ClusterId::from_slice(&view.cluster_id).or(shell.cluster.get()));
         let converted = convert::view(&view);
         shell.event(|core, now| core.on_view(&converted, now));
         iscsi::on_view(shell, &view);
-    }
-    Ok(())
+    };
+    shell.managers.follow(stream, take).await
 }

@@ -140,7 +140,9 @@ async fn run_local(
     let tls = load_tls(&config)?;
     let access = AccessFile::open(config.iscsi.access_file.as_deref())?;
     let listeners = listener::bind(&config.listen, inherited, config.socket_mode)?;
-    let managers = Managers::new(&config.managers)?;
+    let dir = quoin_disk::OsDir::open(&config.data_dir)
+        .map_err(RunError::io(format!("cannot open {}", config.data_dir.display())))?;
+    let managers = Managers::remembered_in(Arc::new(dir), &config.managers)?;
     let busy_poll = BusyPoll::new(config.busy_poll);
     let loans = Loans::default();
     let metrics = metrics::Metrics::new(&busy_poll, &loans);

@@ -98,7 +98,7 @@ pub fn init(role: &str, name: &str, format: LogFormat, filter: Option<&str>) -> 
     };
     installed.map_err(|_| LoggingError::Installed)?;
     std::panic::set_hook(Box::new(log_panic));
-    let (version, pid) = (env!("CARGO_PKG_VERSION"), std::process::id());
+    let (version, pid) = (crate::build::version(), std::process::id());
     match format {
         LogFormat::Text => tracing::info!(role, name, version, pid, "starting"),
         LogFormat::Json => tracing::info!(version, pid, "starting"),

@@ -180,18 +180,18 @@ impl Agent {
         let node = self.shell.node.borrow().as_ref().map(|node| node.identity().node.0);
         let Some(node) = node else { return Ok(()) };
         let request = WatchReplicasRequest { node, disk: self.registration.disk.clone(), differences: true };
-        let mut stream = self
+        let stream = self
             .managers
             .agent_stream(async |mut client| Ok(client.watch_replicas(request.clone()).await?.into_inner()))
             .await?;
         let mut whole = ReplicaAssignments::default();
-        while let Some(next) = stream.message().await? {
+        let take = |next| {
             whole.update(next);
             self.cataloguer.take(&whole);
             let assignments = convert::assignments(&whole);
             self.shell.event(|node, now| node.on_assignments(&assignments, now));
-        }
-        Ok(())
+        };
+        self.managers.follow(stream, take).await
     }
 
     /// Reports which replicas were created and dropped. Tries again until a cluster manager has the report.

@@ -30,13 +30,13 @@ pub(super) struct Started {
 /// they have accepted the start count, and nothing on the disk changes before they have allowed the start. So the count
 /// of a refused disk does not rise.
 pub(super) async fn start(config: &Config, address: &str, budget: &Budget) -> Result<Started, RunError> {
-    let managers = Managers::new(&config.managers)?;
     let boot = clock::boot_id().map_err(RunError::io("cannot read the kernel's boot id"))?;
     std::fs::create_dir_all(&config.data_dir)
         .map_err(RunError::io(format!("cannot create {}", config.data_dir.display())))?;
     let dir = OsDir::open(&config.data_dir)
         .map_err(RunError::io(format!("cannot open {}", config.data_dir.display())))?;
     let dir: Arc<dyn quoin_disk::Dir> = Arc::new(dir.with_map_files_max(budget.map_files_max));
+    let managers = Managers::remembered_in(dir.clone(), &config.managers)?;
     let instance = InstanceId(random_id()?);
     let mut registration = registration(config, address, instance)?;
     registration.replica_limit = Some(budget.replicas.clone());
@@ -166,7 +166,7 @@ fn registration(
         admin_address: admin_address(config.admin_listen, address),
         machine: clock::machine(config.machine.as_deref()),
         zone: config.zone.clone(),
-        version: env!("CARGO_PKG_VERSION").into(),
+        version: quoin_service::build::version(),
         instance: instance.as_bytes().to_vec(),
         ..RegisterNodeRequest::default()
     })

@@ -1,0 +1,78 @@
+//! Names this manager's history in every response, and learns from requests whether it is abandoned (rule C7).
+
+use crate::failure::with_hint;
+use crate::route::Api;
+use quoin_api::v1;
+use quoin_cluster::Format;
+use quoin_cluster_manager::shared::{ABANDONED, ABANDONED_HINT};
+use quoin_rpc::headers::{self, ANSWERER, HISTORY};
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use tonic::Status;
+use tonic::body::Body;
+use tonic::codegen::http::{Request, Response};
+use tonic::codegen::{BoxFuture, Service};
+use tonic::server::NamedService;
+
+/// A service for clients, with the check of histories around each call.
+#[derive(Clone)]
+pub(crate) struct WithHistory<S> {
+    service: S,
+    api: Arc<Api>,
+}
+
+impl<S> WithHistory<S> {
+    pub(crate) fn new(service: S, api: &Arc<Api>) -> Self {
+        Self { service, api: api.clone() }
+    }
+}
+
+impl<S: NamedService> NamedService for WithHistory<S> {
+    const NAME: &'static str = S::NAME;
+}
+
+impl<S> Service<Request<Body>> for WithHistory<S>
+where
+    S: Service<Request<Body>, Response = Response<Body>, Error = Infallible, Future: Send + 'static>,
+{
+    type Response = Response<Body>;
+    type Error = Infallible;
+    type Future = BoxFuture<Response<Body>, Infallible>;
+
+    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        self.service.poll_ready(context)
+    }
+
+    fn call(&mut self, mut request: Request<Body>) -> Self::Future {
+        let api = self.api.clone();
+        if headers::get(request.headers_mut(), HISTORY).is_some_and(|known| api.shared.hear_of(known)) {
+            api.member.wake();
+        }
+        // UNAVAILABLE sends clients of every version on to the next manager.
+        let answer = (!api.shared.is_abandoned()).then(|| self.service.call(request));
+        Box::pin(async move {
+            let mut response = match answer {
+                Some(answer) => answer.await?,
+                None => Status::unavailable(with_hint(ABANDONED, ABANDONED_HINT)).into_http(),
+            };
+            // A forwarded answer has the leader's header.
+            if !response.headers().contains_key(ANSWERER)
+                && let Some(answerer) = answerer(&api)
+            {
+                headers::put(response.headers_mut(), ANSWERER, &answerer);
+            }
+            Ok(response)
+        })
+    }
+}
+
+fn answerer(api: &Api) -> Option<v1::Answerer> {
+    // A follower's list of members may be behind.
+    let leads = api.leads();
+    let state = api.shared.state();
+    let addresses = state.managers().values().map(|manager| &manager.address);
+    let members = addresses.filter(|address| leads && !address.is_empty()).cloned().collect();
+    // Before this format, some managers cannot name their history, so clients must not come to expect it.
+    state.has_format(Format::V6).then(|| v1::Answerer { history: state.ranked_history(), members })
+}

@@ -1,0 +1,183 @@
+//! The managers that a client may call, and the check of every answer (rule C7).
+
+use crate::headers::Link;
+use crate::known::{Known, Untrusted};
+use crate::known_file;
+use crate::managers::{AddressError, is_unreachable};
+use quoin_api::v1::{History, KnownManagers};
+use quoin_disk::Dir;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tokio::sync::watch;
+use tonic::Status;
+use tonic::transport::{Channel, Endpoint};
+
+/// How long a connection attempt may take.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long one call may take before another manager is tried. Does not apply to watch streams.
+const CALL_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long an answer waits until its history is on the disk.
+const SAVE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The channels to one address. They connect on first use.
+#[derive(Debug)]
+pub(crate) struct Peer {
+    pub(crate) address: String,
+    pub(crate) calls: Channel,
+    pub(crate) streams: Channel,
+    /// Whether the log says that this one is abandoned.
+    is_logged: AtomicBool,
+}
+
+impl Peer {
+    fn new(address: &str) -> Result<Arc<Self>, AddressError> {
+        let endpoint = Endpoint::from_shared(format!("http://{address}"))
+            .map_err(|_| AddressError { address: address.to_owned() })?
+            .connect_timeout(CONNECT_TIMEOUT)
+            .http2_keep_alive_interval(Duration::from_secs(2))
+            .keep_alive_timeout(Duration::from_secs(2))
+            .keep_alive_while_idle(false)
+            .tcp_nodelay(true);
+        let (streams, calls) = (endpoint.connect_lazy(), endpoint.timeout(CALL_TIMEOUT).connect_lazy());
+        Ok(Arc::new(Self { address: address.to_owned(), calls, streams, is_logged: AtomicBool::new(false) }))
+    }
+}
+
+/// The address that is tried first.
+#[derive(Default, Debug)]
+pub(crate) struct Preferred(Mutex<String>);
+
+impl Preferred {
+    pub(crate) fn set(&self, address: &str) {
+        address.clone_into(&mut lock(&self.0));
+    }
+
+    /// Moves on from an address that has failed, unless another call has done that already.
+    pub(crate) fn pass(&self, failed: &str, next: &str) {
+        let mut address = lock(&self.0);
+        if *address == failed {
+            next.clone_into(&mut address);
+        }
+    }
+}
+
+/// The configured managers, and those that were learned.
+#[derive(Debug)]
+pub(crate) struct Peers {
+    known: watch::Sender<Known>,
+    /// What is on the disk, for clients that have one.
+    saved: Option<watch::Receiver<KnownManagers>>,
+    peers: Mutex<Vec<Arc<Peer>>>,
+}
+
+impl Peers {
+    pub(crate) fn new(configured: &[String], dir: Option<Arc<dyn Dir>>) -> Result<Self, AddressError> {
+        let peers: Vec<_> = configured.iter().map(|address| Peer::new(address)).collect::<Result<_, _>>()?;
+        if peers.is_empty() {
+            return Err(AddressError { address: String::new() });
+        }
+        let stored = dir.as_deref().map(known_file::load).unwrap_or_default();
+        let known = watch::Sender::new(Known::new(stored.clone(), configured));
+        let saved = dir.map(|dir| {
+            let (sender, saved) = watch::channel(stored.clone());
+            let mut news = known.subscribe();
+            if !stored.histories.is_empty() && stored.configured != configured {
+                news.mark_changed();
+            }
+            tokio::spawn(known_file::keep(dir, news, sender));
+            saved
+        });
+        let all = Self { known, saved, peers: Mutex::new(peers) };
+        all.update_peers();
+        Ok(all)
+    }
+
+    fn update_peers(&self) {
+        let mut peers = lock(&self.peers);
+        let peer = |address: &String| {
+            peers.iter().find(|peer| peer.address == *address).cloned().or_else(|| Peer::new(address).ok())
+        };
+        *peers = self.known.borrow().addresses().filter_map(peer).collect();
+    }
+
+    /// All managers, in the order in which to try them.
+    pub(crate) fn starting_at(&self, preferred: &Preferred) -> Vec<Arc<Peer>> {
+        let (mut peers, mut address) = (lock(&self.peers).clone(), lock(&preferred.0));
+        match peers.iter().position(|peer| peer.address == *address) {
+            Some(first) => peers.rotate_left(first),
+            None => address.clone_from(&peers[0].address),
+        }
+        peers
+    }
+
+    pub(crate) fn is_configured(&self, address: &str) -> bool {
+        self.known.borrow().is_configured(address)
+    }
+
+    pub(crate) fn link(&self, channel: &Channel) -> Link {
+        Link::new(channel.clone(), self.history())
+    }
+
+    fn history(&self) -> Option<History> {
+        self.known.borrow().history().cloned()
+    }
+
+    /// Ends when the client follows another history than it does now.
+    pub(crate) fn history_changes(&self) -> impl Future<Output = ()> + use<> {
+        let (now, mut known) = (self.history(), self.known.subscribe());
+        async move { drop(known.wait_for(|known| known.history() != now.as_ref()).await) }
+    }
+
+    /// Passes on the result of a call if it counts, and learns from it. Otherwise the manager is unavailable.
+    pub(crate) async fn accept<T>(
+        &self,
+        peer: &Peer,
+        link: &Link,
+        result: Result<T, Status>,
+    ) -> Result<T, Status> {
+        let Some(answerer) = link.answerer() else { return result };
+        let history = answerer.history.as_ref();
+        let mut checked = Ok(());
+        let is_news = self.known.send_if_modified(|known| {
+            checked = known.check(&peer.address, history);
+            checked.is_ok() && result.is_ok() && known.learn(answerer.clone())
+        });
+        if is_news {
+            self.update_peers();
+        }
+        if checked.is_ok() && result.is_ok() {
+            self.until_saved(history).await?;
+            // A newer history may have answered meanwhile.
+            checked = self.known.borrow().check(&peer.address, history);
+        }
+        let is_abandoned = checked == Err(Untrusted::Abandoned);
+        if !peer.is_logged.swap(is_abandoned, Ordering::Relaxed) && is_abandoned {
+            tracing::warn!(address = peer.address, "ignoring a cluster manager of an abandoned history");
+        }
+        match (checked, result) {
+            (Err(_), Err(status)) if is_unreachable(&status) => Err(status),
+            (Err(why), _) => Err(Status::unavailable(format!("the manager at {} {why}", peer.address))),
+            (Ok(()), result) => result,
+        }
+    }
+
+    /// Nothing is done for a recovered cluster that a restart could leave to the abandoned managers to judge.
+    async fn until_saved(&self, history: Option<&History>) -> Result<(), Status> {
+        let Some((history, saved)) =
+            history.filter(|named| named.began_with_recovery()).zip(self.saved.as_ref())
+        else {
+            return Ok(());
+        };
+        let mut saved = saved.clone();
+        let is_saved = saved.wait_for(|saved| saved.histories.iter().any(|known| known.id == history.id));
+        match tokio::time::timeout(SAVE_TIMEOUT, is_saved).await {
+            Ok(Ok(_)) => Ok(()),
+            _ => Err(Status::unavailable("cannot write the file `managers` in the data directory")),
+        }
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
