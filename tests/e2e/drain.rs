@@ -93,8 +93,10 @@ fn a_node_without_another_place_for_its_copies_says_so_and_keeps_them() {
     dev.quoin(&["volume", "create", "v", "--size", "64MiB"]).ok();
 
     // In `quoin dev`, each process counts as a machine.
-    let announced = dev.json(&["node", "maintenance", "node-1", "--for", "1h"]);
+    let announced = dev.json(&["node", "maintenance", "node-1", "--for", "1h", "--wait", "20s"]);
     assert_eq!(announced["nodes"][0]["name"], "node-1");
+    let refused = dev.quoin(&["node", "maintenance", "node-3", "--for", "1h", "--wait", "1s"]).code(1);
+    assert!(refused.stderr.contains("node-1 is in maintenance"), "{refused:?}");
     dev.control("stop", "storage-node-1").ok();
     until("the node to be missed", PATIENCE, || {
         let problems = dev.status()["problems"].to_string();
@@ -105,5 +107,6 @@ fn a_node_without_another_place_for_its_copies_says_so_and_keeps_them() {
     let over = dev.json(&["node", "maintenance", "node-1", "--end"]);
     assert_eq!(over["nodes"][0]["maintenance_ms"], 0);
     dev.control("start", "storage-node-1").ok();
+    dev.quoin(&["node", "maintenance", "node-2", "--for", "1h", "--wait", "20s"]).ok();
     dev.until_healthy(PATIENCE);
 }

@@ -1,38 +1,140 @@
-//! What would happen if storage nodes stopped now.
+//! Whether a machine may stop: what would be left without a majority, and why.
+//!
+//! A copy counts only if it is known to be in sync and its machine is not in maintenance. So whoever asks before each
+//! reboot never stops a volume.
 
+use crate::excluded::first_few;
+use crate::live::Presence;
 use crate::problems::{Triage, voters};
 use crate::view::View;
 use quoin_api::v1;
 use quoin_cluster::Volume;
+use quoin_cluster::machine::host_of;
 use quoin_types::{NodeId, VolumeId, quorum};
 use std::collections::BTreeSet;
 
-/// The volumes that work now, and whose clients would have to wait while these nodes of one machine are away.
-pub(crate) fn would_wait(view: &View<'_>, nodes: &BTreeSet<NodeId>) -> Vec<String> {
-    let here = nodes.iter().flat_map(|node| view.state.needed_on(*node));
-    let volumes: BTreeSet<VolumeId> = here.map(|(id, ..)| id.volume).collect();
-    let volumes = volumes.iter().filter_map(|id| view.state.volumes().get(id));
-    let triage = Triage::new(view);
-    let has_spare = |volume: &Volume| volume.replicas >= 3 && !volume.is_changing() && triage.is_well(volume);
-    volumes
-        .filter(|volume| !has_spare(volume) && waits(view, volume, nodes))
-        .map(|volume| volume.name.clone())
-        .collect()
+/// Why a copy cannot be relied on.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+enum Lack {
+    Maintenance,
+    Absent,
+    Unusable,
+    CatchingUp,
+    Unchecked,
 }
 
-fn waits(view: &View<'_>, volume: &Volume, nodes: &BTreeSet<NodeId>) -> bool {
-    let message = view.volume(volume);
-    let mut halves =
-        message.segments.iter().flat_map(|segment| [voters(segment, false), voters(segment, true)]);
-    halves.any(|half| {
-        let needed = if volume.may_shrink() && half.len() == 2 { 1 } else { quorum::majority(half.len()) };
-        let good: Vec<&&v1::Replica> = half.iter().filter(|replica| is_good(replica)).collect();
-        let left = good.iter().filter(|replica| !nodes.contains(&NodeId(replica.node))).count();
-        left < needed && needed <= good.len()
-    })
+impl Lack {
+    fn describe(self, node: &str) -> String {
+        match self {
+            Lack::Maintenance => format!("{node} is in maintenance"),
+            Lack::Absent => format!("{node} does not report"),
+            Lack::Unusable => format!("a copy on {node} cannot be used"),
+            Lack::CatchingUp => format!("{node} is catching up"),
+            Lack::Unchecked => format!("no gateway has confirmed that {node} is in sync"),
+        }
+    }
 }
 
-/// If no gateway has the volume, nothing is known against a copy whose node is there.
-fn is_good(replica: &v1::Replica) -> bool {
-    matches!(replica.health(), v1::ReplicaHealth::InSync | v1::ReplicaHealth::Unknown)
+/// The storage nodes of one machine that is to stop.
+pub(crate) struct Stopping<'a> {
+    view: View<'a>,
+    nodes: &'a BTreeSet<NodeId>,
+    /// The nodes of other machines that may stop at any moment.
+    excused: BTreeSet<NodeId>,
+    /// Whether the machine is away already, so that the question is only about its next stop.
+    is_away: bool,
+}
+
+impl<'a> Stopping<'a> {
+    pub(crate) fn new(view: View<'a>, nodes: &'a BTreeSet<NodeId>) -> Self {
+        let all = view.state.nodes().values();
+        let excused = all.filter(|node| view.maintenance(node).is_some()).map(|node| node.id);
+        let excused =
+            excused.chain(view.live.being_excused(view.now)).filter(|id| !nodes.contains(id)).collect();
+        let is_away = nodes.iter().all(|node| view.presence(*node) == Presence::Unreachable);
+        Self { view, nodes, excused, is_away }
+    }
+
+    /// Which volumes would have no majority, and why, in words.
+    pub(crate) fn stalls_volumes(&self) -> Option<String> {
+        let (state, triage) = (self.view.state, Triage::new(&self.view));
+        let here = self.nodes.iter().flat_map(|node| state.needed_on(*node));
+        let volumes: BTreeSet<VolumeId> = here.map(|(id, ..)| id.volume).collect();
+        let has_spare = |volume: &Volume| {
+            let is_excused = state.outline(volume).nodes.iter().any(|node| self.excused.contains(node));
+            volume.replicas >= 3 && !volume.is_changing() && !is_excused && triage.is_well(volume)
+        };
+        let (mut names, mut lacks) = (Vec::new(), BTreeSet::new());
+        for volume in volumes.iter().map(|id| &state.volumes()[id]).filter(|volume| !has_spare(volume)) {
+            if let Some(found) = self.stalls(volume) {
+                names.push(volume.name.clone());
+                lacks.extend(found);
+            }
+        }
+        let reasons: Vec<String> =
+            lacks.iter().map(|(lack, node)| lack.describe(&self.view.node_name(*node))).collect();
+        let why = if reasons.is_empty() {
+            "the other machines have too few".to_owned()
+        } else {
+            first_few(&reasons)
+        };
+        let names = Some(first_few(&names)).filter(|_| !names.is_empty())?;
+        Some(format!(
+            "too few good copies would be left, and clients would wait, of volumes: {names} ({why})"
+        ))
+    }
+
+    /// What the other machines lack, if the volume would have no majority.
+    fn stalls(&self, volume: &Volume) -> Option<Vec<(Lack, NodeId)>> {
+        let message = self.view.volume_with(volume, volume.served_segments());
+        let mut halves =
+            message.segments.iter().flat_map(|segment| [voters(segment, false), voters(segment, true)]);
+        halves.find_map(|half| {
+            let needed =
+                if volume.may_shrink() && half.len() == 2 { 1 } else { quorum::majority(half.len()) };
+            let others: Vec<_> =
+                half.iter().filter(|copy| !self.nodes.contains(&NodeId(copy.node))).collect();
+            let lacks = others.iter().filter_map(|copy| Some((self.lack(volume, copy)?, NodeId(copy.node))));
+            let lacks: Vec<_> = lacks.collect();
+            let is_affected = others.len() < half.len() && !(self.is_away && lacks.is_empty());
+            (is_affected && others.len() - lacks.len() < needed).then_some(lacks)
+        })
+    }
+
+    fn lack(&self, volume: &Volume, copy: &v1::Replica) -> Option<Lack> {
+        let node = NodeId(copy.node);
+        match copy.health() {
+            _ if self.excused.contains(&node) => Some(Lack::Maintenance),
+            _ if self.view.presence(node) != Presence::Online => Some(Lack::Absent),
+            v1::ReplicaHealth::InSync => None,
+            v1::ReplicaHealth::Missing | v1::ReplicaHealth::Failed => Some(Lack::Unusable),
+            v1::ReplicaHealth::CatchingUp => Some(Lack::CatchingUp),
+            // While the machine is away, its own gateway reports nothing, and no detachment is clean.
+            _ if self.is_away => None,
+            _ => (volume.attachment.is_some() || volume.dirty).then_some(Lack::Unchecked),
+        }
+    }
+
+    /// Why the managers would have no majority, in words. `voters` are their member ids, each with whether it answers.
+    /// Managers that have no majority without this machine anyway are no obstacle, because clients do not wait for them.
+    pub(crate) fn stalls_managers(&self, voters: &[(u64, bool)]) -> Option<String> {
+        let state = self.view.state;
+        let is_on = |nodes: &BTreeSet<NodeId>, address: &str| {
+            let mut nodes = nodes.iter().filter_map(|id| state.nodes().get(id));
+            nodes.any(|node| [host_of(&node.data_address), node.machine()].contains(&host_of(address)))
+        };
+        let managers = voters.iter().filter_map(|(id, answers)| Some((state.managers().get(id)?, *answers)));
+        let others: Vec<_> = managers.filter(|(manager, _)| !is_on(self.nodes, &manager.address)).collect();
+        let lacks = others.iter().filter_map(|(manager, answers)| match answers {
+            _ if is_on(&self.excused, &manager.address) => {
+                Some(format!("manager {} is in maintenance", manager.number))
+            }
+            false => Some(format!("manager {} does not answer", manager.number)),
+            true => None,
+        });
+        let lacks: Vec<String> = lacks.collect();
+        let has_majority = others.len() - lacks.len() >= quorum::majority(voters.len());
+        (others.len() < voters.len() && !lacks.is_empty() && !has_majority)
+            .then(|| format!("the cluster managers would have no majority ({})", first_few(&lacks)))
+    }
 }

@@ -22,7 +22,7 @@ impl Node {
 }
 
 /// The host of a `host:port`.
-fn host_of(address: &str) -> &str {
+pub fn host_of(address: &str) -> &str {
     address.rsplit_once(':').map_or(address, |(host, _)| host)
 }
 

@@ -8,6 +8,7 @@ mod arrivals;
 mod changes;
 #[cfg(test)]
 mod changes_tests;
+mod excuses;
 mod failed;
 mod gateways;
 mod inspections;
@@ -29,7 +30,7 @@ pub(crate) use gateways::{GatewayReport, InUse};
 pub(crate) use names::{Claim, GatewayAsker, NodeAsker};
 pub(crate) use nodes::{Candidates, NodeReport};
 pub(crate) use remains::{NoSalvage, Remains};
-pub(crate) use report::AttachmentReport;
+pub(crate) use report::{AttachmentReport, Health};
 
 use abandoned::Silent;
 use arrivals::Arrival;
@@ -76,6 +77,8 @@ pub struct Live {
     /// When each gateway was about to be given a volume.
     attaching: BTreeMap<(VolumeId, GatewayId), Moment>,
     arrivals: BTreeMap<VolumeId, Arrival>,
+    /// The nodes whose maintenance is proposed, each with its end.
+    excusing: BTreeMap<NodeId, Moment>,
     /// Storage nodes and gateways that were refused.
     refused: Refusals,
     refused_gateways: Refusals,
@@ -103,6 +106,7 @@ impl Live {
             gateways: BTreeMap::new(),
             attaching: BTreeMap::new(),
             arrivals: BTreeMap::new(),
+            excusing: BTreeMap::new(),
             refused: Refusals::default(),
             refused_gateways: Refusals::default(),
             newcomers: Newcomers::new(),

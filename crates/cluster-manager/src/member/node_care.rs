@@ -3,9 +3,9 @@
 use super::changes::node_called;
 use super::managers::check_upgraded;
 use super::request::{Refused, Reply};
-use super::step::{Context, Point, Step, other_request};
-use crate::excluded::first_few;
-use crate::stopping::would_wait;
+use super::step::{Context, Point, Step, Until, other_request};
+use super::volumes::TIME_TO_ANSWER;
+use crate::stopping::Stopping;
 use quoin_api::v1;
 use quoin_cluster::codec::node::mode_from_message;
 use quoin_cluster::{Command, Node, Outcome, rules};
@@ -82,12 +82,14 @@ fn change(
 pub(super) fn announce_maintenance(
     asked: &v1::AnnounceMaintenanceRequest,
     point: Point,
-    cx: &Context<'_>,
+    cx: &mut Context<'_>,
 ) -> Result<Step, Refused> {
     let length = Duration::from_millis(asked.for_ms);
     match point {
         Point::Begun => Ok(Step::Read),
         Point::Applied(result) => {
+            let nodes = of_machine(&asked.name, cx)?;
+            cx.live.excused(&nodes);
             result?;
             show_machine(&asked.name, cx)
         }
@@ -104,9 +106,20 @@ pub(super) fn announce_maintenance(
                     ..Refused::invalid(&message)
                 });
             }
-            if !length.is_zero() && !asked.force {
-                check_nobody_waits(&nodes, cx)?;
+            if !length.is_zero()
+                && !asked.force
+                && let Some(why) = obstacle(&nodes, cx)
+            {
+                // A new leader may just not have heard from everybody yet.
+                if cx.live.gateways_known_for(cx.now) <= cx.live.patience() && cx.has_time_for(TIME_TO_ANSWER)
+                {
+                    return Ok(Step::Wait(Until::Decidable));
+                }
+                let hint = "ask again when the other machines are back and in sync, and their maintenance has ended \
+                            (--wait does that), or use --force";
+                return Err(Refused::precondition(why, hint));
             }
+            cx.live.excusing(&nodes, cx.now + length);
             let at = cx.live.time(cx.now);
             let nodes = nodes.into_iter().collect();
             Ok(Step::Propose(Command::ExcuseNodes { nodes, at, until: at.after(length) }))
@@ -121,14 +134,11 @@ fn of_machine(name: &str, cx: &Context<'_>) -> Result<BTreeSet<NodeId>, Refused>
     Ok(nodes.filter(|other| cx.state.stop_together(node, *other)).collect())
 }
 
-fn check_nobody_waits(nodes: &BTreeSet<NodeId>, cx: &Context<'_>) -> Result<(), Refused> {
-    let waiting = would_wait(&cx.view(), nodes);
-    if waiting.is_empty() {
-        return Ok(());
-    }
-    let names = first_few(&waiting);
-    let message = format!("too few good copies would be left, and clients would wait, of volumes: {names}");
-    Err(Refused::precondition(message, "wait until `quoin status` is healthy, or use --force"))
+/// Why these nodes' machine must not stop now.
+fn obstacle(nodes: &BTreeSet<NodeId>, cx: &Context<'_>) -> Option<String> {
+    let stopping = Stopping::new(cx.view(), nodes);
+    let managers = || stopping.stalls_managers(&cx.consensus.voters_heard(cx.live.patience(), cx.now));
+    stopping.stalls_volumes().or_else(managers)
 }
 
 fn show(id: NodeId, cx: &Context<'_>) -> Result<Step, Refused> {

@@ -14,6 +14,7 @@ use raft::eraftpb::{
     ConfChange, ConfChangeSingle, ConfChangeType, ConfChangeV2, ConfState, Entry, EntryType,
 };
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 /// How many entries a learner may lack when it gets a vote: what a busy second writes.
 const CAUGHT_UP_WITHIN: u64 = 100;
@@ -64,6 +65,13 @@ impl Consensus {
         let is_active =
             |id: &u64| *id == raft.id || raft.prs().get(*id).is_some_and(|known| known.recent_active);
         self.voters().into_iter().filter(is_active).collect()
+    }
+
+    /// The voters, each with whether it was heard from within this time.
+    pub(crate) fn voters_heard(&self, within: Duration, now: Moment) -> Vec<(u64, bool)> {
+        let (voters, progress) = (self.voters(), self.shared.progress());
+        let is_heard = |id| id == self.node.raft.id || progress.heard_within(id, within, now);
+        voters.into_iter().map(|id| (id, is_heard(id))).collect()
     }
 
     /// Whether a change of the members is in progress.

@@ -2,6 +2,7 @@
 
 use quoin_api::v1;
 use quoin_cluster::RequestId;
+use quoin_cluster_manager::Survivor;
 use quoin_cluster_manager::member::{
     Answer, Asked, Greeted, Member, MemberConfig, MemberError, OutboundMessage, Reply, Request, Ticket,
 };
@@ -33,34 +34,39 @@ impl Group {
     /// Starts a member on each disk and waits until one leads.
     fn on(disks: Vec<FaultyDir>) -> Self {
         let disks: BTreeMap<u64, FaultyDir> = (1..).zip(disks).collect();
-        let addresses: BTreeMap<u64, String> = disks.keys().map(|id| (*id, format!("m{id}:1"))).collect();
         let mut group = Self {
             now: Moment::ZERO,
             members: BTreeMap::new(),
-            disks: BTreeMap::new(),
+            disks,
             last_ticket: 0,
             answers: BTreeMap::new(),
         };
-        for (id, disk) in disks {
-            let config = MemberConfig {
-                id,
-                members: addresses.clone(),
-                seed: id,
-                tick: TICK,
-                heartbeat_interval: HEARTBEAT,
-                replace_after: Duration::from_secs(600),
-                naming: quoin_cluster::Naming {
-                    target_prefix: Some(format!("iqn.2001-04.org.example:{id}")),
-                    ieee_company_id: Some(0xac_de48),
-                },
-                wall_clock: || 0,
-            };
-            group.members.insert(id, Member::open(config, &disk as &dyn Dir, group.now).unwrap());
-            group.disks.insert(id, disk);
-        }
+        (1..=group.disks.len() as u64).for_each(|id| group.start(id));
         (0..100).for_each(|_| group.tick());
         assert!(group.members.values().any(Member::leads));
         group
+    }
+
+    /// Starts a member on its disk.
+    fn start(&mut self, id: u64) {
+        let config = MemberConfig {
+            id,
+            members: self.disks.keys().map(|id| (*id, format!("m{id}:1"))).collect(),
+            seed: id + 10 * self.now.since(Moment::ZERO).as_secs(),
+            tick: TICK,
+            heartbeat_interval: HEARTBEAT,
+            replace_after: Duration::from_secs(600),
+            naming: quoin_cluster::Naming {
+                target_prefix: Some(format!("iqn.2001-04.org.example:{id}")),
+                ieee_company_id: Some(0xac_de48),
+            },
+            wall_clock: || 0,
+        };
+        self.members.insert(id, Member::open(config, &self.disks[&id] as &dyn Dir, self.now).unwrap());
+    }
+
+    fn run(&mut self, seconds: u32) {
+        (0..10 * seconds).for_each(|_| self.tick());
     }
 
     fn leader(&self) -> u64 {
@@ -93,7 +99,12 @@ impl Group {
     /// Delivers a message to its address. Returns who is there.
     fn deliver(&mut self, from: u64, message: OutboundMessage) -> u64 {
         let to = message.address().trim_start_matches('m').trim_end_matches(":1").parse().unwrap();
-        let receiver = self.members.get_mut(&to).unwrap();
+        let Some(receiver) = self.members.get_mut(&to) else {
+            if let OutboundMessage::Greeting { address, .. } = message {
+                self.members.get_mut(&from).unwrap().greeted(&address, &Greeted::Silent, self.now);
+            }
+            return to;
+        };
         match message {
             OutboundMessage::Greeting { address, greeting } => {
                 let answer = Greeted::Answer(Box::new(receiver.greet(&greeting, self.now)));
@@ -473,4 +484,121 @@ fn the_founder_chooses_the_naming_for_all_managers_gateways_and_catalogs() {
         assert_eq!(roster.naming.as_ref(), Some(&chosen));
         assert_eq!(member.gateway_view(&GatewayId("gw-a".to_owned())).naming.as_ref(), Some(&chosen));
     }
+}
+
+#[test]
+fn abandoned_managers_stand_down_for_good_and_can_be_added_again() {
+    let mut group = Group::of(3);
+    let recover = |group: &mut Group, id: u64, unix_ms: u8| {
+        group.members.clear();
+        let ids = [[unix_ms; 16], [unix_ms + 1; 16]];
+        Survivor::read(&group.disks[&id]).unwrap().recover(id, ids, unix_ms.into()).unwrap();
+    };
+    let leaders = |group: &Group| -> Vec<u64> {
+        group.members.iter().filter(|(_, member)| member.leads()).map(|(id, _)| *id).collect()
+    };
+    recover(&mut group, 1, 10);
+    (2..=3).for_each(|id| group.start(id));
+    group.run(10);
+    assert_eq!(leaders(&group).len(), 1, "nobody has told them yet");
+    group.start(1);
+    group.run(10);
+    assert_eq!(leaders(&group), [1]);
+    group.members.clear();
+    (2..=3).for_each(|id| group.start(id));
+    group.run(10);
+    assert_eq!(leaders(&group), [0; 0]);
+
+    // They have kept their data, so the operator can still choose one of them instead.
+    recover(&mut group, 2, 20);
+    (1..=3).for_each(|id| group.start(id));
+    group.run(10);
+    assert_eq!(leaders(&group), [2]);
+    for number in [1, 3] {
+        let ticket = group.begin(Request::AddManager { number, address: format!("m{number}:1") });
+        group.run(5);
+        assert!(matches!(group.answers.remove(&ticket), Some(Answer::Reply(_))));
+    }
+    group.members.remove(&2);
+    group.run(10);
+    assert_eq!(leaders(&group).len(), 1);
+}
+
+/// Three managers, each with a storage node on its host.
+fn three_machines() -> Group {
+    let mut group = Group::of(3);
+    let cluster_id = group.members[&1].state().cluster_id().unwrap().0.to_vec();
+    for n in 1..=3 {
+        group.reply(Request::RegisterNode(v1::RegisterNodeRequest {
+            cluster_id: cluster_id.clone(),
+            name: format!("node-{n}"),
+            data_address: format!("m{n}:2"),
+            disk: vec![n; 16],
+            start_count: 1,
+            capacity_bytes: 1 << 40,
+            ..Default::default()
+        }));
+    }
+    group
+}
+
+/// Why maintenance of a node is refused; empty if it is granted.
+fn maintenance(group: &mut Group, node: u64, for_ms: u64) -> String {
+    let request = v1::AnnounceMaintenanceRequest { name: format!("node-{node}"), for_ms, force: false };
+    match group.ask(Request::AnnounceMaintenance(request)).unwrap() {
+        Answer::Refused(refused) => refused.message,
+        _ => String::new(),
+    }
+}
+
+#[test]
+fn maintenance_leaves_the_managers_a_majority() {
+    let mut group = three_machines();
+    assert_eq!(maintenance(&mut group, 1, 60_000), "");
+    assert!(maintenance(&mut group, 2, 60_000).ends_with("no majority (manager 1 is in maintenance)"));
+    assert_eq!(maintenance(&mut group, 1, 0), "");
+    let lost = group.leader() % 3 + 1;
+    group.members.remove(&lost);
+    group.run(3);
+    assert!(
+        maintenance(&mut group, lost % 3 + 1, 60_000).contains(&format!("manager {lost} does not answer"))
+    );
+    assert_eq!(maintenance(&mut group, lost, 60_000), "");
+}
+
+#[test]
+fn maintenance_waits_until_the_last_machine_has_caught_up() {
+    let mut group = three_machines();
+    let create = v1::CreateVolumeRequest { name: "v".to_owned(), size_bytes: 1 << 20, ..Default::default() };
+    group.ask(Request::CreateVolume(create)).unwrap_err();
+    let leader = group.leader();
+    let copies = [1, 2, 3].map(|n: u8| {
+        let replica = group.members[&leader].node_view(NodeId(n.into()), DiskId([n; 16])).replicas[0].replica;
+        let (node, disk, created) = (n.into(), vec![n; 16], vec![replica]);
+        group.reply(Request::ReportReplicas(v1::ReportReplicasRequest {
+            node,
+            disk,
+            created,
+            dropped: Vec::new(),
+        }));
+        replica
+    });
+    group.reply(attach("a"));
+    let mut ask_with = |first: v1::ReplicaHealth| {
+        let mut reports = clients(1, 1);
+        let healths = copies.into_iter().zip([first, v1::ReplicaHealth::InSync, v1::ReplicaHealth::InSync]);
+        reports[0].available = true;
+        reports[0].replicas = healths
+            .map(|(replica, health)| v1::ReplicaReport {
+                replica,
+                health: health.into(),
+                ..Default::default()
+            })
+            .collect();
+        group.reply(report("a", reports));
+        maintenance(&mut group, 2, 60_000)
+    };
+    assert!(ask_with(v1::ReplicaHealth::CatchingUp).ends_with("v (node-1 is catching up)"));
+    assert!(ask_with(v1::ReplicaHealth::Missing).ends_with("v (a copy on node-1 cannot be used)"));
+    assert_eq!(ask_with(v1::ReplicaHealth::InSync), "");
 }

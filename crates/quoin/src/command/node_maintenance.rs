@@ -7,7 +7,13 @@ use crate::units::duration::{Period, human};
 use crate::view::{Report, json};
 use clap::Args;
 use quoin_api::v1::AnnounceMaintenanceRequest;
+use quoin_rpc::is_unreachable;
 use std::time::Duration;
+use tokio::time::Instant;
+use tonic::{Code, Status};
+
+/// How often `--wait` asks.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Args)]
 pub(crate) struct MaintenanceArgs {
@@ -19,9 +25,12 @@ pub(crate) struct MaintenanceArgs {
     /// The maintenance is over
     #[arg(long, conflicts_with = "length")]
     end: bool,
-    /// Announce it even if clients will have to wait
+    /// Announce it even if a volume or the managers will have no majority
     #[arg(long)]
     force: bool,
+    /// If it is refused, keep asking for this long
+    #[arg(long, value_name = "DURATION", conflicts_with_all = ["end", "force"])]
+    wait: Option<Period>,
 }
 
 pub(crate) async fn run(client: &Client, args: MaintenanceArgs) -> Result<Report, Failure> {
@@ -33,9 +42,16 @@ pub(crate) async fn run(client: &Client, args: MaintenanceArgs) -> Result<Report
     let name = node_show::get(client, &args.node).await?.id.to_string();
     let for_ms = u64::try_from(length.as_millis()).unwrap_or(u64::MAX);
     let request = || AnnounceMaintenanceRequest { name: name.clone(), for_ms, force: args.force };
-    let reply = client
-        .ask(async |mut cluster| Ok(cluster.announce_maintenance(request()).await?.into_inner()))
-        .await?;
+    let (begun, patience) = (Instant::now(), args.wait.map_or(Duration::ZERO, |Period(wait)| wait));
+    let reply = loop {
+        match client.ask_raw(async |mut cluster| cluster.announce_maintenance(request()).await).await {
+            Ok(reply) => break reply.into_inner(),
+            Err(status) if may_pass(&status) && begun.elapsed() < patience => {
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+            Err(status) => return Err(client.failure(&status)),
+        }
+    };
     let names: Vec<&str> = reply.nodes.iter().map(|node| node.name.as_str()).collect();
     let names = names.join(", ");
     let text = match args.end {
@@ -44,4 +60,9 @@ pub(crate) async fn run(client: &Client, args: MaintenanceArgs) -> Result<Report
     };
     let nodes: Vec<json::Node> = reply.nodes.iter().map(json::Node::from).collect();
     Ok(Report::new(text, serde_json::json!({ "nodes": nodes })))
+}
+
+/// Whether asking again may get another answer.
+fn may_pass(status: &Status) -> bool {
+    status.code() == Code::FailedPrecondition || is_unreachable(status)
 }
