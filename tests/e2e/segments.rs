@@ -51,3 +51,15 @@ fn requests_cross_from_one_segment_to_the_next() {
     assert!(nbd.read(3 * SEGMENT - 128 * 1024, 64 * 4096).unwrap() == content);
     dev.interrupt().ok();
 }
+
+#[test]
+fn a_resize_succeeds_only_when_the_volume_has_grown() {
+    let dev = Dev::start(&["--size", "64MiB"]);
+    // For three heartbeats, the managers still place copies there.
+    dev.signal("storage-node-3", rustix::process::Signal::STOP);
+    let refused = dev.quoin(&["volume", "resize", "vol1", "--size", "20GiB", "--wait", "1s"]);
+    assert!(refused.code != Some(0) && refused.stderr.contains("node-3"), "{refused:?}");
+    dev.signal("storage-node-3", rustix::process::Signal::CONT);
+    dev.until_healthy(PATIENCE);
+    assert_eq!(dev.json(&["volume", "resize", "vol1", "--size", "20GiB"])["size_bytes"], 20_u64 << 30);
+}

@@ -40,4 +40,9 @@ impl v1::Volume {
     pub fn reference(&self) -> v1::VolumeRef {
         v1::VolumeRef { cluster_id: self.cluster_id.clone(), id: self.id }
     }
+
+    /// The gateway that has the volume for clients, if it does not report. It may not know of recent changes.
+    pub fn silent_gateway(&self) -> Option<&str> {
+        self.attachment.as_ref().filter(|at| at.silent && !at.steward).map(|at| at.gateway.as_str())
+    }
 }

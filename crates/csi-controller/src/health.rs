@@ -55,7 +55,12 @@ fn copies(volume: &api::Volume) -> Option<VolumeHealthEntry> {
     if let Some(stalled) =
         volume.attachment.as_ref().filter(|attachment| !attachment.steward && !attachment.available)
     {
-        return Some(entry(VolumeHealthErrorType::Inaccessible, "GatewayNotServing", stalled.detail.clone()));
+        // A gateway that is only cut off from the managers still serves its clients.
+        let (status, reason) = match stalled.silent {
+            true => (VolumeHealthErrorType::Degraded, "GatewaySilent"),
+            false => (VolumeHealthErrorType::Inaccessible, "GatewayNotServing"),
+        };
+        return Some(entry(status, reason, stalled.detail.clone()));
     }
     (good < volume.replicas as usize)
         .then(|| entry(VolumeHealthErrorType::Degraded, "CopiesMissing", message))

@@ -146,7 +146,7 @@ pub(crate) async fn modify(
     let handle = VolumeHandle::of_request(&asked.volume_id)?;
     let mut volume = handle.get(&managers).await?;
     let wanted = Parameters::read(&Default::default(), &asked.mutable_parameters)?;
-    if let Some(replicas) = wanted.replicas.filter(|replicas| *replicas != volume.replicas) {
+    if let Some(replicas) = wanted.replicas.filter(|replicas| !is_on_its_way(&volume, *replicas)) {
         valid(rules::check_min_replicas(Some(volume.min_replicas).filter(|min| *min > 0), replicas))?;
         if volume.segments.iter().any(|segment| segment.change.is_some()) {
             return Err(Status::aborted(
@@ -171,12 +171,26 @@ pub(crate) async fn modify(
         patience.pause("copies are being added or removed; `quoin volume show` shows the progress").await?;
         volume = handle.get(&managers).await?;
     }
+    while wanted.durability.is_some() && volume.silent_gateway().is_some() {
+        patience.pause("the volume's gateway does not report, and may not know the new durability").await?;
+        volume = handle.get(&managers).await?;
+    }
     Ok(ControllerModifyVolumeResponse {})
+}
+
+/// Whether every segment has so many copies, or will have after its change. A change may have been given up.
+fn is_on_its_way(volume: &api::Volume, replicas: u32) -> bool {
+    let next = |segment: &api::Segment| {
+        let members =
+            segment.replicas.iter().filter(|replica| replica.role() != api::ReplicaRole::Unspecified);
+        members.count().saturating_sub(segment.change.as_ref().map_or(0, |change| change.remove.len()))
+    };
+    volume.replicas == replicas && volume.segments.iter().all(|segment| next(segment) == replicas as usize)
 }
 
 fn has_reached(volume: &api::Volume, replicas: u32) -> bool {
     let mut changes = volume.segments.iter().filter_map(|segment| segment.change.as_ref());
-    volume.replicas == replicas && changes.all(|change| change.add.len() == change.remove.len())
+    is_on_its_way(volume, replicas) && changes.all(|change| change.add.len() == change.remove.len())
 }
 
 pub(crate) async fn validate(

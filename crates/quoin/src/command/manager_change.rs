@@ -86,7 +86,14 @@ pub(crate) async fn replace(client: &Client, args: ReplaceArgs) -> Result<Report
 
 pub(crate) async fn remove(client: &Client, args: RemoveArgs) -> Result<Report, Failure> {
     let id = args.number;
-    let done = format!("removed manager {id}; it can be stopped");
+    // A command that has timed out must be repeatable, so a number that is no member's is no error.
+    let is_it = |manager: &v1::Manager| manager.id == id && manager.role() != v1::ManagerRole::Waiting;
+    let done = match manager_list::all(client).await {
+        Ok(all) if all.detail.is_empty() && !all.managers.iter().any(is_it) => {
+            format!("manager {id} is not a member; nothing was changed")
+        }
+        _ => format!("removed manager {id}; it can be stopped"),
+    };
     carry_out(client, Change::Remove(RemoveManagerRequest { id }), id, &args.wait, &done).await
 }
 

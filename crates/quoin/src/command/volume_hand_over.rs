@@ -43,7 +43,8 @@ pub(crate) async fn run(client: &Client, args: HandOverArgs) -> Result<Report, F
 }
 
 fn has_clients(volume: &Volume) -> bool {
-    volume.attachment.as_ref().is_some_and(|attachment| attachment.clients > 0)
+    volume.silent_gateway().is_some()
+        || volume.attachment.as_ref().is_some_and(|attachment| attachment.clients > 0)
 }
 
 fn outcome(volume: &Volume, to: &str) -> Result<String, Failure> {
@@ -54,6 +55,11 @@ fn outcome(volume: &Volume, to: &str) -> Result<String, Failure> {
             "{name} went to another gateway than {to}"
         ))
         .hint("check that its initiators can reach that gateway, and that its access file allows them")),
+        Some(serving) if serving.silent => Err(Failure::unavailable(format!(
+            "gateway {} does not report, and may still serve {name}",
+            serving.gateway
+        ))
+        .hint("the hand-over goes on; run this again to wait for it")),
         Some(serving) if serving.clients > 0 => {
             Err(Failure::unavailable(format!("gateway {} still serves {name}", serving.gateway))
                 .hint("the hand-over goes on; run this again to wait for it"))
@@ -80,5 +86,7 @@ mod tests {
             [failure("a", 1, "b"), failure("a", 1, "")],
             [Some(Kind::Unavailable), Some(Kind::Failed)]
         );
+        let attachment = Some(Attachment { gateway: "a".into(), silent: true, ..Default::default() });
+        assert!(outcome(&Volume { attachment, successor: "b".into(), ..Default::default() }, "b").is_err());
     }
 }

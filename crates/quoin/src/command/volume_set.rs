@@ -36,5 +36,11 @@ pub(crate) async fn run(client: &Client, args: SetArgs) -> Result<Report, Failur
         volume: Some(volume_show::get(client, &args.name).await?.reference()),
     };
     let volume = client.ask(async |mut cluster| cluster.modify_volume(request.clone()).await).await?;
+    if let Some(gateway) = volume.get_ref().silent_gateway().filter(|_| args.durability.is_some()) {
+        let message = format!(
+            "the change is recorded, but gateway {gateway} does not report, and may still use the former durability"
+        );
+        return Err(Failure::unavailable(message).hint("it follows by itself when it reaches the managers"));
+    }
     Ok(Report::new(format!("changed {}\n", args.name), json::Volume::from(volume.get_ref())))
 }

@@ -18,9 +18,14 @@ pub(crate) struct SpreadArgs {
 }
 
 pub(crate) async fn run(client: &Client, args: SpreadArgs) -> Result<Report, Failure> {
+    let nodes = node_list::all(client).await?;
+    let machines: BTreeMap<u64, String> = nodes.into_iter().map(|node| (node.id, node.machine)).collect();
     let names = match &args.volume {
         Some(name) => vec![name.clone()],
-        None => crowded(client).await?,
+        None => {
+            let crowded = client.volumes(Default::default(), |volume| is_crowded(volume, &machines)).await?;
+            crowded.into_iter().map(|volume| volume.name).collect()
+        }
     };
     let (mut text, mut volumes) = (String::new(), Vec::new());
     // One after the other, because each one keeps the storage nodes busy.
@@ -28,6 +33,10 @@ pub(crate) async fn run(client: &Client, args: SpreadArgs) -> Result<Report, Fai
         let begun = spread(client, name).await?;
         let is_apart = begun.segments.iter().all(|segment| segment.change.is_none());
         let volume = change::wait(client, begun, &args.wait).await?;
+        if !args.wait.no_wait && is_crowded(&volume, &machines) {
+            return Err(Failure::failed(format!("some copies of {name} still share a machine"))
+                .hint("run this again when more machines have room for them"));
+        }
         let words = match (is_apart, args.wait.no_wait) {
             (true, _) => "are on different machines",
             (false, true) => "are moving apart",
@@ -52,17 +61,12 @@ async fn spread(client: &Client, name: &str) -> Result<Volume, Failure> {
     }
 }
 
-/// The volumes with several copies of one segment on one machine.
-async fn crowded(client: &Client) -> Result<Vec<String>, Failure> {
-    let nodes = node_list::all(client).await?;
-    let machines: BTreeMap<u64, String> = nodes.into_iter().map(|node| (node.id, node.machine)).collect();
-    let is_crowded = |volume: &Volume| {
-        volume.segments.iter().any(|segment| {
-            let there = segment.replicas.iter().filter(|replica| replica.state() != ReplicaState::Dropping);
-            let on: Vec<&String> = there.filter_map(|replica| machines.get(&replica.node)).collect();
-            let named: Vec<&&String> = on.iter().filter(|machine| !machine.is_empty()).collect();
-            named.iter().collect::<BTreeSet<_>>().len() < named.len()
-        })
-    };
-    Ok(client.volumes(Default::default(), is_crowded).await?.into_iter().map(|volume| volume.name).collect())
+/// Whether several copies of one segment are on one machine.
+fn is_crowded(volume: &Volume, machines: &BTreeMap<u64, String>) -> bool {
+    volume.segments.iter().any(|segment| {
+        let there = segment.replicas.iter().filter(|replica| replica.state() != ReplicaState::Dropping);
+        let on: Vec<&String> = there.filter_map(|replica| machines.get(&replica.node)).collect();
+        let named: Vec<&&String> = on.iter().filter(|machine| !machine.is_empty()).collect();
+        named.iter().collect::<BTreeSet<_>>().len() < named.len()
+    })
 }
