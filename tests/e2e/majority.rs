@@ -33,6 +33,7 @@ fn writes_wait_while_two_nodes_are_gone_and_the_status_says_why() {
     let worst = problems[0].as_str().unwrap();
     println!("{}", problems.iter().filter_map(|problem| problem.as_str()).collect::<Vec<_>>().join("\n"));
     assert!(worst.contains("vol1") && worst.contains("2 of 3"), "{worst}");
+    assert!(!status["problems"].to_string().contains("node-1"), "the good copy is no problem: {problems:?}");
     let words = dev.quoin(&["status"]).ok().stdout;
     assert!(words.contains(worst), "{words}");
     // For longer than a lease, no request may succeed or fail.

@@ -2,7 +2,7 @@
 //! them.
 
 use crate::PATIENCE;
-use quoin_e2e::{Dev, http, quoin, run, until};
+use quoin_e2e::{Dev, Nbd, Roles, http, quoin, run, until};
 use serde_json::Value;
 use std::fs;
 
@@ -123,4 +123,111 @@ fn a_cluster_is_recovered_from_one_manager_and_takes_in_the_others() {
     assert_eq!(dev.quoin(&["manager", "remove", "3"]).ok().code, Some(0));
     voting(&dev, 2);
     dev.quoin(&["volume", "create", "next", "--size", "16MiB"]).ok();
+}
+
+const NODES: [&str; 3] = ["node-1", "node-2", "node-3"];
+
+fn restart_nodes_and_gateway(roles: &mut Roles, meanwhile: impl FnOnce(&mut Roles)) {
+    NODES.iter().chain(&["gateway-1"]).for_each(|process| roles.kill(process));
+    meanwhile(roles);
+    NODES.iter().for_each(|node| roles.start_again("storage-node", node));
+    roles.start_again("gateway", "gateway-1");
+}
+
+fn until_it_succeeds(roles: &Roles, command: &[&str]) {
+    until("the managers to carry out a command", PATIENCE, || {
+        let ran = roles.quoin(command);
+        if ran.code == Some(0) { Ok(()) } else { Err(ran.stderr) }
+    });
+}
+
+/// Rule C7, in the worst order: the abandoned managers have a majority, nobody has told them, and they have deleted a
+/// volume when the storage nodes start.
+#[test]
+fn abandoned_managers_do_not_take_the_cluster_back() {
+    let mut roles = Roles::start();
+    let address = roles.start_gateway("gateway-1");
+    roles.quoin(&["volume", "create", "old", "--size", "16MiB"]).ok();
+    Nbd::open(address, "old").unwrap().write_fua(0, &[1; 4096]).unwrap();
+    ["manager-2", "manager-3", "manager-1"].iter().for_each(|manager| roles.kill(manager));
+    let directory = roles.beside("data/manager-1").display().to_string();
+    run(&mut quoin(&["manager", "recover", "--data-dir", &directory, "--yes"]), PATIENCE).ok();
+    roles.start_again("cluster-manager", "manager-1");
+    until_it_succeeds(&roles, &["volume", "create", "new", "--size", "16MiB"]);
+    Nbd::open(address, "new").unwrap().write_fua(0, &[2; 4096]).unwrap();
+
+    restart_nodes_and_gateway(&mut roles, |roles| {
+        roles.kill("manager-1");
+        ["manager-2", "manager-3"].iter().for_each(|manager| roles.start_again("cluster-manager", manager));
+        until_it_succeeds(roles, &["volume", "delete", "old", "--force", "--yes"]);
+    });
+    until("everybody to refuse the abandoned managers", PATIENCE, || {
+        let mut all = NODES.iter().chain(&["gateway-1"]);
+        all.find(|name| !roles.log(name).contains("abandoned history"))
+            .map_or(Ok(()), |name| Err(name.to_string()))
+    });
+    let refused = roles.quoin(&["volume", "list"]).code(4);
+    assert!(refused.stderr.contains("recovered or rebuilt without this manager"), "{refused:?}");
+
+    roles.start_again("cluster-manager", "manager-1");
+    until_it_succeeds(&roles, &["volume", "show", "new"]);
+    for (number, address) in (1..).zip(roles.managers.split(',')).skip(1) {
+        roles.quoin(&["manager", "add", &format!("{number}={address}")]).ok();
+    }
+    roles.until_ready();
+    for (volume, byte) in [("old", 1), ("new", 2)] {
+        assert!(Nbd::open(address, volume).unwrap().read(0, 4096).unwrap() == [byte; 4096]);
+    }
+}
+
+#[test]
+fn nodes_and_gateways_find_managers_that_their_settings_do_not_name() {
+    let mut roles = Roles::start();
+    let address = roles.start_gateway("gateway-1");
+    let mut addresses: Vec<String> = roles.managers.split(',').map(str::to_owned).collect();
+    for number in [2, 3] {
+        let (name, new) = (format!("manager-{number}"), quoin_e2e::roles::free_address().to_string());
+        roles.kill(&name);
+        fs::remove_dir_all(roles.beside(&format!("data/{name}"))).unwrap();
+        let config = roles.beside(&format!("{name}.toml"));
+        fs::write(&config, fs::read_to_string(&config).unwrap().replace(&addresses[number - 1], &new))
+            .unwrap();
+        roles.start_again("cluster-manager", &name);
+        until_it_succeeds(&roles, &["manager", "replace", &number.to_string(), "--with", &new]);
+        addresses[number - 1] = new;
+    }
+    roles.managers = addresses.join(",");
+    until("everybody to remember the new managers", PATIENCE, || {
+        let knows = |name: &&&str| {
+            let file = fs::read(roles.beside(&format!("data/{name}/managers"))).unwrap_or_default();
+            addresses.iter().all(|address| String::from_utf8_lossy(&file).contains(address))
+        };
+        NODES
+            .iter()
+            .chain(&["gateway-1"])
+            .find(|name| !knows(name))
+            .map_or(Ok(()), |name| Err(name.to_string()))
+    });
+    // Every role has said what it runs.
+    let (status, built) = (roles.status(), run(&mut quoin(&["--version"]), PATIENCE).ok().stdout);
+    for role in ["managers", "nodes", "gateways"].iter().flat_map(|kind| status[kind].as_array().unwrap()) {
+        let commit = role["commit"].as_str().map(|commit| format!(" ({commit})")).unwrap_or_default();
+        if role["role"] != "waiting" {
+            assert_eq!(format!("quoin {}{commit}\n", role["version"].as_str().unwrap()), built);
+        }
+    }
+
+    restart_nodes_and_gateway(&mut roles, |roles| roles.kill("manager-1"));
+    until("the nodes and the gateway to report", PATIENCE, || {
+        let ran = roles.quoin(&["status", "--output", "json"]);
+        let status = if ran.code == Some(0) { ran.json() } else { return Err(ran.stderr) };
+        let is_back = |index: usize| status["nodes"][index]["start_count"] == 2;
+        if (0..3).all(is_back) && status["gateways"][0]["online"] == true {
+            Ok(())
+        } else {
+            Err(status.to_string())
+        }
+    });
+    until_it_succeeds(&roles, &["volume", "create", "v", "--size", "16MiB"]);
+    Nbd::open(address, "v").unwrap().write_fua(0, &[1; 4096]).unwrap();
 }

@@ -109,6 +109,11 @@ fn attached_volumes_work_while_no_manager_can_be_reached() {
         let missed = nodes.len() == 3 && nodes.iter().all(|node| node["health"] == "unreachable");
         if missed { Ok(()) } else { Err(status["nodes"].to_string()) }
     });
+    until("the status to claim no outage", PATIENCE, || {
+        let problems = roles.status()["problems"].to_string();
+        let claims = ["not available", "writes wait"].iter().any(|claim| problems.contains(claim));
+        if problems.contains("it is not known whether") && !claims { Ok(()) } else { Err(problems) }
+    });
     println!("the managers missed everybody after {:?}", at.elapsed());
     clients.until_after(now(), AROUND);
     clients.until_more(200, PATIENCE);

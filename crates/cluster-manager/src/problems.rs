@@ -56,6 +56,7 @@ const NAMED_MAX: usize = 5;
 pub(crate) fn find(view: &View<'_>, managers: &[v1::Manager], scope: Scope) -> Problems {
     let (mut found, volumes) = volumes(view, scope);
     found.extend(outage(view));
+    found.extend(no_nodes(view));
     found.extend(old_managers(view));
     found.extend(worst(nodes(view), "storage nodes", scope));
     found.extend(disks::slow(view));
@@ -173,6 +174,9 @@ fn missing_replicas(view: &View<'_>, message: &v1::Volume) -> Option<Problem> {
         worst.iter().filter(is_lost).map(|replica| NodeId(replica.node)).collect();
     let reasons = reasons(view, &lost_nodes);
     let (rank, consequence) = match still_needed(worst) {
+        _ if message.silent_gateway().is_some() => {
+            (Rank::Endangered, "that is the last that is known".to_owned())
+        }
         0 => (Rank::Endangered, "reads and writes go on".to_owned()),
         1 => (Rank::Stalled, "writes wait until one is back".to_owned()),
         more => (Rank::Stalled, format!("writes wait until {more} are back")),
@@ -206,6 +210,12 @@ fn behind(view: &View<'_>, volume: &Volume, message: &v1::Volume) -> Option<Prob
         );
         return volume.dirty.then_some((Rank::Endangered, text));
     };
+    if let Some(gateway) = message.silent_gateway() {
+        let text = format!(
+            "volume {name}: it is not known whether clients can use it, because gateway {gateway} no longer reports"
+        );
+        return Some((Rank::Endangered, text));
+    }
     let voters = message.segments.iter().flat_map(|segment| &segment.replicas);
     let voters = voters
         .filter(|replica| !matches!(replica.role(), v1::ReplicaRole::Learner | v1::ReplicaRole::Unspecified));
@@ -221,7 +231,11 @@ fn behind(view: &View<'_>, volume: &Volume, message: &v1::Volume) -> Option<Prob
         let text = format!("volume {name}: its replicas on {} are catching up", names(view, &catching_up));
         return Some((Rank::Endangered, text));
     }
-    let text = format!("volume {name}: gateway {} has not reported on its replicas yet", attachment.gateway);
+    let what = match view.live.attachment_report(volume) {
+        Some(report) if !report.available => "cannot check its replicas without a majority",
+        _ => "has not reported on its replicas yet",
+    };
+    let text = format!("volume {name}: gateway {} {what}", attachment.gateway);
     is_unknown.then_some((Rank::Endangered, text))
 }
 
@@ -298,7 +312,7 @@ fn reasons(view: &View<'_>, nodes: &BTreeSet<NodeId>) -> String {
 fn unavailable(volume: &v1::Volume) -> Option<Problem> {
     let attachment = volume.attachment.as_ref()?;
     // A steward has no clients that could wait.
-    if attachment.available || attachment.steward {
+    if attachment.available || attachment.steward || attachment.silent {
         return None;
     }
     let detail = if attachment.detail.is_empty() { "no reason given" } else { &attachment.detail };
@@ -422,6 +436,12 @@ fn outlook(name: &str, outlook: Option<Outlook>) -> (Rank, String) {
 fn old_managers(view: &View<'_>) -> Option<Problem> {
     let text = "not all cluster managers are upgraded: until then, storage nodes cannot be labelled, cordoned, drained or removed, managers cannot be changed, and there are no iSCSI targets, quotas, events, publications, announced maintenance, `--on` and `--local`";
     (!machine::may_use(view.state)).then(|| (Rank::Notable, text.to_owned()))
+}
+
+/// Without this, a cluster that can store nothing would have nothing wrong with it.
+fn no_nodes(view: &View<'_>) -> Option<Problem> {
+    let has_none = view.state.nodes().keys().all(|node| view.presence(*node) == Presence::Unreachable);
+    has_none.then(|| (Rank::Endangered, "no storage node is online".to_owned()))
 }
 
 /// Nothing is rebuilt while too many machines are silent at once.

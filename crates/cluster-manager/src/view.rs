@@ -1,7 +1,7 @@
 //! The state combined with what was heard recently, as people and tools see it. Time is a parameter.
 
 use crate::drain;
-use crate::live::{AttachmentReport, Live, Presence, Remains};
+use crate::live::{AttachmentReport, Health, Live, Presence, Remains};
 use quoin_api::v1;
 use quoin_cluster::codec::node::mode_to_message;
 use quoin_cluster::codec::state::{event_to_message, replica_state};
@@ -64,15 +64,29 @@ impl View<'_> {
     fn fill_health(&self, replica: &mut v1::Replica, volume: &Volume, report: Option<&AttachmentReport>) {
         let node = NodeId(replica.node);
         let reported = report.and_then(|report| report.replica(ReplicaId(replica.id)));
+        let is_in_sync = reported.is_some_and(|reported| reported.health == Health::InSync);
+        let silent = volume.attachment.as_ref().map(|at| &at.gateway).filter(|at| self.is_silent(at));
+        // A node that is only cut off from the managers still serves gateways, and only they can tell.
+        let may_serve = (is_in_sync || report.is_none())
+            && (volume.serving().is_some() || (is_in_sync && silent.is_none()))
+            && self.state.nodes().get(&node).is_some_and(|node| node.health.cause() != Some(Cause::Left));
+        let awaits_majority = report.is_some_and(|report| !report.available)
+            && reported.is_some_and(|copy| copy.health == Health::CatchingUp && copy.resync_total_bytes == 0);
         if replica.state() == v1::ReplicaState::Dropping {
             replica.set_health(v1::ReplicaHealth::Unknown);
             replica.detail = format!("it is no longer a copy: {} has to drop it", self.node_name(node));
-        } else if self.presence(node) == Presence::Unreachable {
+        } else if self.presence(node) == Presence::Unreachable && !may_serve {
             replica.set_health(v1::ReplicaHealth::Missing);
             replica.detail = format!("{} {}", self.node_name(node), self.absence(node));
         } else if replica.state() == v1::ReplicaState::Creating {
             replica.set_health(v1::ReplicaHealth::Unknown);
             replica.detail = format!("{} has not created it yet", self.node_name(node));
+        } else if let Some(gateway) = silent.filter(|_| is_in_sync || reported.is_none()) {
+            replica.set_health(v1::ReplicaHealth::Unknown);
+            replica.detail = format!("unknown: gateway {gateway} no longer reports");
+        } else if awaits_majority {
+            replica.set_health(v1::ReplicaHealth::Unknown);
+            replica.detail = "it answers, but cannot be checked without a majority".to_owned();
         } else if let Some(reported) = reported {
             replica.set_health(reported.health.into());
             replica.resync_done_bytes = reported.resync_done_bytes;
@@ -91,6 +105,12 @@ impl View<'_> {
         }
     }
 
+    /// Whether a gateway has stopped reporting without saying that it stops. It may still serve clients.
+    pub(crate) fn is_silent(&self, gateway: &GatewayId) -> bool {
+        self.live.gateway_presence(gateway, self.now) == Presence::Unreachable
+            && self.live.gateways().get(gateway).is_none_or(|report| !report.left)
+    }
+
     fn fill_attachment(
         &self,
         message: &mut v1::Attachment,
@@ -103,6 +123,7 @@ impl View<'_> {
         }
         match (self.live.gateway_presence(gateway, self.now), report) {
             (Presence::Unreachable, _) => {
+                message.silent = self.is_silent(gateway);
                 message.detail = format!("gateway {gateway} no longer reports");
             }
             (_, Some(report)) => {

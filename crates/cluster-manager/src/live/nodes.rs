@@ -6,7 +6,7 @@
 use super::{Live, Presence};
 use quoin_api::v1::ReplicaLimit;
 use quoin_cluster::{Candidate, Cause, Command, Format, HealthChange, Mode, Node, State};
-use quoin_types::{DiskId, InstanceId, Moment};
+use quoin_types::{DiskId, InstanceId, Moment, NodeId};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -77,6 +77,8 @@ impl Heard {
 pub(crate) struct RefusedNode {
     pub(crate) at: Moment,
     pub(crate) why: String,
+    /// The node that had the name then. Its removal settles the matter.
+    node: Option<NodeId>,
 }
 
 /// Refusals by name, or by name and address.
@@ -184,8 +186,8 @@ impl Live {
         here.max(absent.unwrap_or_default())
     }
 
-    pub(crate) fn node_refused(&mut self, name: &str, why: String, at: Moment) {
-        note(&mut self.refused, name, why, at);
+    pub(crate) fn node_refused(&mut self, name: &str, node: Option<NodeId>, why: String, at: Moment) {
+        note(&mut self.refused, name, RefusedNode { at, why, node });
     }
 
     /// Why a node's registration was refused, unless the node was accepted since.
@@ -198,13 +200,15 @@ impl Live {
 
     /// A gateway was refused its name.
     pub(crate) fn gateway_refused(&mut self, who: &str, why: String, at: Moment) {
-        note(&mut self.refused_gateways, who, why, at);
+        note(&mut self.refused_gateways, who, RefusedNode { at, why, node: None });
     }
 
     /// Recently refused storage nodes whose names are unknown, and refused gateways, each with the reason.
     pub(crate) fn refused_strangers(&self, state: &State, now: Moment) -> Vec<(String, String)> {
         let lately = |refused: &RefusedNode| now.since(refused.at) <= REFUSAL_SHOWN;
         let nodes = self.refused.iter().filter(|(name, _)| state.node_named(name).is_none());
+        let nodes =
+            nodes.filter(|(_, refused)| refused.node.is_none_or(|id| state.nodes().contains_key(&id)));
         let nodes = nodes.map(|(name, refused)| (format!("storage node {name}"), refused));
         let gateways =
             self.refused_gateways.iter().map(|(name, refused)| (format!("gateway {name}"), refused));
@@ -241,9 +245,9 @@ impl Live {
 }
 
 /// Anybody may ask for any name, so the list is kept short.
-fn note(refusals: &mut Refusals, name: &str, why: String, at: Moment) {
+fn note(refusals: &mut Refusals, name: &str, refused: RefusedNode) {
     if refusals.len() < 1024 || refusals.contains_key(name) {
-        refusals.insert(name.to_owned(), RefusedNode { at, why });
+        refusals.insert(name.to_owned(), refused);
     }
 }
 

@@ -4,7 +4,7 @@
 use super::request::Refused;
 use super::step::{Context, Point, Step, Until};
 use super::volumes::{candidates, explained, show, volume_of};
-use crate::live::Remains;
+use crate::live::{Presence, Remains};
 use crate::problems;
 use quoin_api::v1;
 use quoin_cluster::planner::changes::{Move, plan_count, plan_move, plan_spread};
@@ -175,11 +175,11 @@ fn worth(cx: &Context<'_>, volume: &Volume) -> BTreeMap<ReplicaId, u32> {
         v1::ReplicaHealth::CatchingUp => 1,
         v1::ReplicaHealth::Missing | v1::ReplicaHealth::Failed => 0,
     };
+    let is_there = |replica: &v1::Replica| cx.view().presence(NodeId(replica.node)) != Presence::Unreachable;
     let is_intact = |replica: &v1::Replica| {
         let report = cx.state.nodes().get(&NodeId(replica.node)).and_then(|node| cx.live.node_report(node));
         report.is_none_or(|report| report.damaged_extents == 0)
     };
-    replicas
-        .map(|replica| (ReplicaId(replica.id), 2 * worth(replica) + u32::from(is_intact(replica))))
-        .collect()
+    let total = |copy| 4 * worth(copy) + 2 * u32::from(is_there(copy)) + u32::from(is_intact(copy));
+    replicas.map(|replica| (ReplicaId(replica.id), total(replica))).collect()
 }

@@ -22,7 +22,7 @@ pub(super) fn register(
     {
         let why = refused.message.lines().next().unwrap_or_default().to_owned();
         tracing::warn!(node = asked.name, why, "a storage node is refused");
-        cx.live.node_refused(&asked.name, why, cx.now);
+        cx.live.node_refused(&asked.name, cx.state.node_named(&asked.name).map(|node| node.id), why, cx.now);
     }
     result
 }
@@ -83,7 +83,8 @@ fn name_conflict(asked: &v1::RegisterNodeRequest, cx: &mut Context<'_>) -> Resul
         Claim::NotKnownYet => Ok(Some(Step::Wait(Until::Decidable))),
         Claim::Taken(by) => {
             tracing::warn!(node = name, address, "a storage node is refused: {by}");
-            cx.live.node_refused(&format!("{name} at {address}"), by.clone(), cx.now);
+            let holder = cx.state.node_named(name).map(|node| node.id);
+            cx.live.node_refused(&format!("{name} at {address}"), holder, by.clone(), cx.now);
             let hint = "every storage node has its own `name`, and an address (`advertise`, or else `listen`) that leads to it alone";
             Err(Refused { kind: RefusalKind::AlreadyExists, message: by, hint: hint.to_owned() })
         }

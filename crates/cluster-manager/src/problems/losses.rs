@@ -23,7 +23,9 @@ pub fn advice(volume: &v1::Volume) -> Option<String> {
 }
 
 pub(super) fn remedy(volume: &v1::Volume) -> Option<Problem> {
-    Some((Rank::Stalled, format!("volume {}: {}", volume.name, advice(volume)?)))
+    // Clients of a silent gateway may well be working.
+    let rank = if volume.silent_gateway().is_some() { Rank::Endangered } else { Rank::Stalled };
+    Some((rank, format!("volume {}: {}", volume.name, advice(volume)?)))
 }
 
 pub(super) fn salvaged(volume: &Volume) -> Option<Problem> {

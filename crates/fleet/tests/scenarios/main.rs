@@ -5,11 +5,13 @@ mod balance;
 mod deletion;
 mod iscsi;
 mod losses;
+mod maintenance;
 mod managers;
 mod nodes;
 mod placement;
 mod publications;
 mod repair;
+mod status;
 
 use quoin_api::v1;
 use quoin_cluster::{Reason, Replica, Segment};

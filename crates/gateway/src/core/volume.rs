@@ -829,11 +829,12 @@ impl Volume {
             .iter()
             .filter(|segment| !segment.is_available())
             .flat_map(Segment::status)
-            .filter(|status| status.health != VoterHealth::InSync)
+            .filter(|status| !matches!(status.health, VoterHealth::InSync | VoterHealth::CatchingUp { .. }))
             .map(|status| status.name)
             .collect();
         if missing.is_empty() {
-            return String::new();
+            let is_available = self.segments.iter().all(Segment::is_available);
+            return if is_available { "" } else { "no majority of replicas is in sync yet" }.to_owned();
         }
         let missing: Vec<String> = missing.into_iter().collect();
         format!("no majority of replicas: those on {} are missing", missing.join(", "))

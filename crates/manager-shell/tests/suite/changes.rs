@@ -210,6 +210,15 @@ async fn a_new_copy_counts_as_missing_once_it_votes() {
     assert_eq!(problem(&managers).await, None);
     nodes.retain(|node| node.id != to);
     eventually("its node is unreachable", SOON, async || is_unreachable(&managers, to).await).await;
+    // The node may only be cut off from the managers.
+    let mut report = all_well(&joint);
+    report.segments[0].settled = false;
+    gateway_reports(&managers, "gw-a", vec![report.clone()]).await;
+    assert_eq!(problem(&managers).await, None);
+    let added = &joint.segments[0].change.as_ref().unwrap().add;
+    let copy = report.replicas.iter_mut().find(|copy| added.contains(&copy.replica)).unwrap();
+    copy.set_health(v1::ReplicaHealth::Missing);
+    gateway_reports(&managers, "gw-a", vec![report]).await;
     let told = problem(&managers).await.unwrap();
     assert!(told.contains("1 of 1 replica is missing") && told.contains("writes wait"), "{told}");
 }

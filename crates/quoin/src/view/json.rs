@@ -78,6 +78,7 @@ struct Attachment {
     available: bool,
     detail: String,
     steward: bool,
+    silent: bool,
 }
 
 #[derive(Serialize)]
@@ -158,6 +159,7 @@ impl From<&v1::Attachment> for Attachment {
             available: attachment.available,
             detail: attachment.detail.clone(),
             steward: attachment.steward,
+            silent: attachment.silent,
         }
     }
 }
@@ -210,6 +212,7 @@ pub(crate) struct Node {
     replicas_max: Option<u32>,
     last_heartbeat_age_ms: u64,
     version: String,
+    commit: Option<String>,
     damaged_extents: u64,
     machine: String,
     mode: &'static str,
@@ -249,7 +252,8 @@ impl From<&v1::Node> for Node {
             replicas: node.replicas,
             replicas_max: node.replica_limit.as_ref().map(|limit| limit.max),
             last_heartbeat_age_ms: node.last_heartbeat_age_ms,
-            version: node.version.clone(),
+            version: words::version(&node.version).to_owned(),
+            commit: words::commit(&node.version),
             damaged_extents: node.damaged_extents,
             machine: node.machine.clone(),
             mode: words::node_mode(node.mode()),
@@ -318,6 +322,8 @@ pub(crate) struct Manager {
     behind: u64,
     replaces: Option<String>,
     detail: Option<String>,
+    version: Option<String>,
+    commit: Option<String>,
 }
 
 #[derive(Serialize)]
@@ -330,6 +336,7 @@ struct Gateway {
     attached_volumes: u32,
     clients: u32,
     version: String,
+    commit: Option<String>,
     machine: String,
 }
 
@@ -352,6 +359,8 @@ impl From<&v1::Manager> for Manager {
             behind: manager.behind,
             replaces: some(&manager.replaces),
             detail: some(&manager.detail),
+            version: some(words::version(&manager.version)),
+            commit: words::commit(&manager.version),
         }
     }
 }
@@ -366,7 +375,8 @@ impl From<&v1::Gateway> for Gateway {
             iscsi_addresses: gateway.iscsi_addresses.clone(),
             attached_volumes: gateway.attached_volumes,
             clients: gateway.clients,
-            version: gateway.version.clone(),
+            version: words::version(&gateway.version).to_owned(),
+            commit: words::commit(&gateway.version),
             machine: gateway.machine.clone(),
         }
     }

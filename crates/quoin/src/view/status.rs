@@ -129,10 +129,16 @@ fn managers(status: &ClusterStatus, paint: Paint) -> String {
                 (true, false) => paint.mood(Mood::Good, "follower"),
             };
             let applied = manager.applied_index.to_string();
-            vec![manager.id.to_string(), state, applied, manager.address.clone()]
+            vec![
+                manager.id.to_string(),
+                state,
+                applied,
+                manager.address.clone(),
+                words::build(&manager.version),
+            ]
         })
         .collect();
-    table::table(&["ID", "STATE", "APPLIED", "ADDRESS"], rows, 2, "no manager is known")
+    table::table(&["ID", "STATE", "APPLIED", "ADDRESS", "VERSION"], rows, 2, "no manager is known")
 }
 
 fn gateways(gateways: &[Gateway], paint: Paint) -> String {
@@ -148,11 +154,13 @@ fn gateways(gateways: &[Gateway], paint: Paint) -> String {
             let [volumes, clients] = counts;
             let mut row = vec![gateway.id.clone(), state, volumes, clients, gateway.nbd_address.clone()];
             row.extend(has_iscsi.then(|| gateway.iscsi_addresses.join(", ")));
+            row.push(words::build(&gateway.version));
             row
         })
         .collect();
     let mut heading = vec!["NAME", "STATE", "VOLUMES", "CLIENTS", "NBD"];
     heading.extend(has_iscsi.then_some("ISCSI"));
+    heading.push("VERSION");
     table::table(&heading, rows, 2, "no gateway has registered yet")
 }
 

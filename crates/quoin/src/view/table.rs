@@ -84,11 +84,12 @@ pub(crate) fn nodes(nodes: &[v1::Node], paint: Paint, indent: usize) -> String {
                 used,
                 node.zone.clone(),
                 node.data_address.clone(),
+                words::build(&node.version),
             ]
         })
         .collect();
     table(
-        &["ID", "NAME", "HEALTH", "REPLICAS", "USED", "ZONE", "ADDRESS"],
+        &["ID", "NAME", "HEALTH", "REPLICAS", "USED", "ZONE", "ADDRESS", "VERSION"],
         rows,
         indent,
         "no storage node has registered yet",
@@ -119,9 +120,9 @@ pub(crate) fn managers(managers: &[v1::Manager], paint: Paint, indent: usize) ->
             directory = format!("{directory}: {}", manager.detail);
         }
         let (id, behind) = (manager.id.to_string(), manager.behind.to_string());
-        vec![id, manager.address.clone(), role, heard, behind, directory]
+        vec![id, manager.address.clone(), role, heard, behind, words::build(&manager.version), directory]
     };
-    let heading = ["MANAGER", "ADDRESS", "ROLE", "HEARD", "BEHIND", "DIRECTORY"];
+    let heading = ["MANAGER", "ADDRESS", "ROLE", "HEARD", "BEHIND", "VERSION", "DIRECTORY"];
     table(&heading, managers.iter().map(row).collect(), indent, "no manager is known")
 }
 
@@ -197,6 +198,9 @@ pub(crate) fn attachment(volume: &v1::Volume, paint: Paint) -> String {
     let Some(attachment) = &volume.attachment else { return "-".to_owned() };
     if attachment.steward {
         return format!("{} (steward: repairs it, nobody uses it)", attachment.gateway);
+    }
+    if attachment.silent {
+        return paint.mood(Mood::Watch, &format!("{} (unknown: it does not report)", attachment.gateway));
     }
     let clients = words::count(attachment.clients as usize, "client", "clients");
     let mut text = format!("{} ({clients})", attachment.gateway);

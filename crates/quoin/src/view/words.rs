@@ -77,6 +77,21 @@ pub(crate) const fn node_mode(mode: NodeMode) -> &'static str {
     }
 }
 
+/// The version that a role reports, without the commit.
+pub(crate) fn version(reported: &str) -> &str {
+    reported.split_once('+').map_or(reported, |(version, _)| version)
+}
+
+/// The commit in the version that a role reports.
+pub(crate) fn commit(reported: &str) -> Option<String> {
+    reported.split_once('+').map(|(_, commit)| commit.to_owned())
+}
+
+/// Version and commit as one word, for tables.
+pub(crate) fn build(reported: &str) -> String {
+    if reported.is_empty() { "unknown" } else { reported }.to_owned()
+}
+
 /// `1 copy`, `2 copies`.
 pub(crate) fn count(number: usize, one: &str, many: &str) -> String {
     format!("{number} {}", if number == 1 { one } else { many })

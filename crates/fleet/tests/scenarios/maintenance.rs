@@ -1,0 +1,78 @@
+//! `quoin node maintenance` as the gate before a reboot.
+
+use crate::*;
+use quoin_fleet::Life;
+
+/// The smallest real cluster. Each volume has a copy on each node.
+const THREE: Layout = Layout { nodes: 3, gateways: 1, volumes: 2, attached: 1, ..USUAL };
+
+fn request(node: u64, time: Duration, force: bool) -> Request {
+    let (name, for_ms) = (format!("node-{node}"), time.as_millis() as u64);
+    Request::AnnounceMaintenance(v1::AnnounceMaintenanceRequest { name, for_ms, force })
+}
+
+fn announce(fleet: &mut Fleet, node: u64) -> Result<(), String> {
+    fleet.ask(&request(node, 5 * MINUTE, false)).map(drop).map_err(|refused| refused.message)
+}
+
+#[track_caller]
+fn assert_refused(fleet: &mut Fleet, node: u64, words: &str) {
+    let why = announce(fleet, node).unwrap_err();
+    assert!(why.contains(words), "{why}");
+}
+
+#[test]
+fn one_machine_at_a_time_is_granted_maintenance() {
+    let mut fleet = start(THREE);
+    announce(&mut fleet, 1).unwrap();
+    announce(&mut fleet, 1).expect("it can be extended");
+    assert_refused(&mut fleet, 2, "volume-1, volume-2 (node-1 is in maintenance)");
+    change_leader(&mut fleet);
+    assert_refused(&mut fleet, 3, "node-1 is in maintenance");
+    fleet.ask(&request(1, Duration::ZERO, false)).unwrap();
+    announce(&mut fleet, 2).unwrap();
+    fleet.run(5 * MINUTE);
+    announce(&mut fleet, 3).expect("the other one has expired");
+    fleet.ask(&request(1, MINUTE, true)).expect("it can be forced");
+}
+
+#[test]
+fn of_requests_that_arrive_together_one_is_granted() {
+    let mut fleet = start(THREE);
+    for node in 1..=3 {
+        fleet.managers.request(request(node, 5 * MINUTE, false));
+    }
+    fleet.run(10 * SECOND);
+    assert_eq!(fleet.status(true).nodes.iter().filter(|node| node.maintenance_ms > 0).count(), 1);
+}
+
+#[test]
+fn a_machine_that_is_away_holds_up_the_others_but_not_itself() {
+    let mut fleet = start(THREE);
+    fleet.nodes[0].kill();
+    fleet.run(5 * SECOND);
+    assert_refused(&mut fleet, 2, "node-1 does not report");
+    announce(&mut fleet, 1).unwrap();
+    fleet.nodes[1].kill();
+    fleet.run(5 * SECOND);
+    assert_refused(&mut fleet, 3, "node-1 is in maintenance, node-2 does not report");
+}
+
+#[test]
+fn copies_that_nobody_has_confirmed_do_not_count() {
+    let mut fleet = start(THREE);
+    fleet.gateways[0].life = Life::CutOff;
+    fleet.run(5 * SECOND);
+    assert_refused(&mut fleet, 1, "volume-1 (no gateway has confirmed that node-2 is in sync");
+    fleet.gateways[0].life = Life::Running;
+    fleet.run(2 * SECOND);
+    announce(&mut fleet, 1).unwrap();
+}
+
+#[test]
+fn machines_that_share_no_volume_may_stop_together() {
+    let mut fleet = start(Layout { nodes: 6, volumes: 1, segments: 1, ..THREE });
+    let (used, unused): (Vec<u64>, Vec<u64>) = (1..=6).partition(|node| copies_on(&fleet, *node) > 0);
+    unused.iter().chain(&used[..1]).for_each(|node| announce(&mut fleet, *node).unwrap());
+    assert_refused(&mut fleet, used[1], "is in maintenance");
+}
