@@ -99,6 +99,8 @@ fn one_of_two_copies_goes_on_alone_if_allowed_and_gets_another_one() {
     dev.kill(&format!("storage-node-{lost}"));
     // Both copies are needed for a majority of two, so this waits until the managers let the survivor go on alone.
     nbd.write_fua(4096, &[2; 4096]).unwrap();
+    // Without this, the managers would wait for the node for `replace_after`.
+    dev.quoin(&["node", "drain", &format!("node-{lost}"), "--no-wait"]).ok();
     until("a new second copy", PATIENCE, || {
         let holders = holders_of(&dev, "pair");
         let is_there = holders.len() == 2 && !holders.iter().any(|holder| number(holder) == lost);
@@ -106,6 +108,7 @@ fn one_of_two_copies_goes_on_alone_if_allowed_and_gets_another_one() {
     });
     assert_eq!(nbd.read(0, 4096).unwrap(), [1; 4096]);
     assert_eq!(nbd.read(4096, 4096).unwrap(), [2; 4096]);
+    dev.quoin(&["node", "uncordon", &format!("node-{lost}")]).ok();
     dev.control("start", &format!("storage-node-{lost}")).ok();
     dev.until_healthy(PATIENCE);
 }

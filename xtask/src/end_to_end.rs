@@ -19,6 +19,7 @@ const UNTIMED: &[&str] = &[
     "command_line::",
     "copies::a_volume_that_nobody_uses",
     "copies::one_of_two_copies",
+    "salvage::",
     "crashes::fio_finishes",
     "crashes::kill_9_of_everything",
     "crashes::processes_of_a_killed_supervisor",
