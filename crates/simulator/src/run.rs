@@ -186,7 +186,11 @@ fn nothing_pends(world: &World) -> bool {
     let is_settled = |volume: &quoin_cluster::Volume| {
         let ready = |replica: &quoin_cluster::Replica| replica.state == quoin_cluster::ReplicaState::Ready;
         let all_ready = volume.replicas().all(|(.., replica)| ready(replica));
-        !volume.is_changing() && !volume.is_taking() && all_ready && volume.growing_to_bytes.is_none()
+        !volume.is_changing()
+            && !volume.has_outdated()
+            && !volume.is_taking()
+            && all_ready
+            && volume.growing_to_bytes.is_none()
     };
     world.managers.volume().is_some_and(is_settled)
 }

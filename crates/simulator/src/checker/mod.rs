@@ -11,6 +11,7 @@ mod linearizable;
 pub(crate) mod never_stalled;
 mod no_amnesia;
 mod no_space_leak;
+mod nothing_is_dropped_early;
 mod registrations_persist;
 pub(crate) mod repairs_end;
 mod replicas_converge;
@@ -38,6 +39,7 @@ use fenced_is_shut_out::Fences;
 use flushed_is_durable::Unflushed;
 use given_up_writes_stay_behind::GivenUp;
 use no_amnesia::Memory;
+use nothing_is_dropped_early::Copies;
 use quoin_cluster::Volume;
 use quoin_history::History;
 use quoin_types::Generation;
@@ -109,6 +111,7 @@ pub(crate) struct Acknowledged<'a> {
 pub(crate) struct Observer {
     pub(crate) history: History,
     pub(crate) fences: Fences,
+    pub(crate) copies: Copies,
     pub(crate) given_up: GivenUp,
     pub(crate) swaps: Vec<Swap>,
     pub(crate) registrations: Registrations,
@@ -132,6 +135,7 @@ impl Observer {
         Self {
             history: History::default(),
             fences: Fences::default(),
+            copies: Copies::default(),
             given_up: GivenUp::default(),
             swaps: Vec::new(),
             registrations: Registrations::default(),
@@ -216,6 +220,7 @@ impl Observer {
 
     /// A storage node sends a message.
     pub(crate) fn node_says(&mut self, process: &NodeProcess, message: &Message) {
+        self.copies.node_says(message);
         match message {
             Message::Positions(positions) => {
                 for position in &positions.replicas {
@@ -236,6 +241,12 @@ impl Observer {
         }
     }
 
+    /// A storage node has dropped a replica.
+    pub(crate) fn node_dropped(&mut self, replica: ReplicaId) {
+        let result = self.copies.dropped(replica);
+        self.note(result);
+    }
+
     /// Whether the write of this value was given a seq and sent to a storage node.
     fn was_sent(&self, value: u64) -> bool {
         self.sent.contains_key(&value)
@@ -252,7 +263,9 @@ impl Observer {
     }
 
     /// The managers' state of the volume has changed.
-    pub(crate) fn volume_is(&mut self, volume: &Volume, now: Nanos) {
+    pub(crate) fn volume_is(&mut self, volume: &Volume, keep_outdated: bool, now: Nanos) {
+        let result = self.copies.volume_is(volume, keep_outdated);
+        self.note(result);
         self.stewards.volume_is(volume);
         self.fences.volume_is(volume, now);
         // Only a loss that users can learn of excuses a missing write, whether a steward found it or a client's gateway.
@@ -310,6 +323,8 @@ impl Observer {
             self.unflushed.flushed(told, run, &self.positions, &self.sent)
         } else {
             let durable = told.durable || self.durability == Durability::WriteThrough;
+            let sent = told.values.iter().filter(|(register, _)| durable && *register < 1 << 32);
+            sent.filter_map(|(_, value)| self.sent.get(value)).for_each(|sent| self.copies.promised(sent));
             self.positions.acknowledged(told, durable, run, &self.sent)
         };
         self.note(result);

@@ -81,6 +81,8 @@ pub(crate) struct Managers {
     /// The volume in the latest state that any manager has had.
     volume: Option<Volume>,
     volume_revision: u64,
+    /// Whether that state keeps outdated copies.
+    keep_outdated: bool,
 }
 
 impl Managers {
@@ -106,6 +108,7 @@ impl Managers {
             apart_until: 0,
             volume: None,
             volume_revision: 0,
+            keep_outdated: false,
         }
     }
 
@@ -148,6 +151,7 @@ impl Managers {
         let state = member.state();
         if state.revision() > self.volume_revision {
             self.volume_revision = state.revision();
+            self.keep_outdated = state.has_format(quoin_cluster::Format::V6);
             self.volume = state.volumes().values().find(|volume| volume.name == EXPORT).cloned();
         }
     }
@@ -240,7 +244,7 @@ impl World {
         self.look_at_members();
         let Self { managers, observer, now, .. } = self;
         if let Some(volume) = managers.volume() {
-            observer.volume_is(volume, *now);
+            observer.volume_is(volume, managers.keep_outdated, *now);
         }
         self.look_at_configurations();
     }

@@ -484,7 +484,10 @@ impl World {
                     }
                 }
                 storage::Output::Created(id) => self.nodes[index].volatile.created.push(id),
-                storage::Output::Dropped(id) => self.nodes[index].volatile.dropped.push(id),
+                storage::Output::Dropped(id) => {
+                    self.observer.node_dropped(id);
+                    self.nodes[index].volatile.dropped.push(id);
+                }
             }
         }
         for ((conn, side), outbox) in outboxes {

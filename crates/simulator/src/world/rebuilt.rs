@@ -30,6 +30,7 @@ impl World {
             self.managers.members[index].directory = MemDir::new();
         }
         self.managers.begin_anew();
+        self.observer.copies.forget_state();
         if let Err(error) = self.rebuild_first_manager() {
             self.fail(format!("the managers cannot be rebuilt: {error}"));
         }
