@@ -73,6 +73,37 @@ fn a_node_is_drained_under_load_and_gets_another_disk() {
 }
 
 #[test]
+fn three_machines_refill_a_replaced_disk_in_place() {
+    let dev = Dev::start(&["--nodes", "3", "--size", "64MiB"]);
+    dev.quoin(&["volume", "create", "idle", "--size", "64MiB"]).ok();
+    dev.try_nbd("idle").unwrap().write_fua(0, &vec![7; 1 << 20]).unwrap();
+    let plan = Plan { clients: 2, blocks: 4096, reads_of_ten: 5, flush_every: 50 };
+    let load = Load::start(dev.nbd_address(), "vol1", plan);
+    // The first disk is lost, and its node is started before anybody has said so.
+    dev.kill(&process("node-1"));
+    start_with_new_disk(&dev, "node-1");
+    until("the empty disk to be refused", PATIENCE, || {
+        let node = dev.json(&["node", "show", "node-1"]);
+        if node["health"] == "refused" { Ok(()) } else { Err(node.to_string()) }
+    });
+    dev.quoin(&["disk", "replace", "node-1"]).ok();
+    dev.control("start", &process("node-1"));
+    dev.until_healthy(PATIENCE);
+    // The second one is replaced while it still works.
+    let ran = dev.quoin(&["disk", "replace", "node-2"]).ok();
+    assert!(ran.stdout.contains("2 copies of node-2 cannot move"), "{ran:?}");
+    dev.control("stop", &process("node-2")).ok();
+    start_with_new_disk(&dev, "node-2");
+    dev.until_healthy(PATIENCE);
+    // Only the two new disks are left.
+    dev.kill(&process("node-3"));
+    let work = load.stop();
+    assert_eq!(work.errors, Vec::<String>::new());
+    work.verify(&mut dev.nbd()).unwrap();
+    assert!(dev.try_nbd("idle").unwrap().read(0, 1 << 20).unwrap() == vec![7; 1 << 20]);
+}
+
+#[test]
 fn a_node_without_another_place_for_its_copies_says_so_and_keeps_them() {
     let dev = Dev::start(&["--nodes", "3", "--size", "64MiB"]);
     let stuck = dev.quoin(&["node", "drain", "node-2"]).code(1);

@@ -8,6 +8,7 @@ use serde_json::Value;
 use std::collections::BTreeSet;
 use std::fs::OpenOptions;
 use std::io::Write;
+use std::net::TcpListener;
 
 /// Adds a line to a process's configuration, and starts it again.
 fn set(dev: &Dev, process: &str, line: &str) {
@@ -26,6 +27,32 @@ fn holders(dev: &Dev) -> BTreeSet<(String, String)> {
     let text = |node: &Value, key: &str| node[key].as_str().expect("a text").to_owned();
     let node = |replica: &Value| dev.json(&["node", "show", &replica["node"].to_string()]);
     voters.map(node).map(|node| (text(&node, "name"), text(&node, "zone"))).collect()
+}
+
+#[test]
+fn a_node_that_reports_from_a_wrong_address_loses_its_copies_and_gets_no_new_ones() {
+    let dev = Dev::start(&["--nodes", "4", "--size", "64MiB"]);
+    (1..=3).for_each(|n| set(&dev, &format!("cluster-manager-{n}"), "replace_after = \"3s\""));
+    dev.quoin(&["volume", "create", "db", "--size", "64MiB"]).ok();
+    dev.try_nbd("db").unwrap().write_fua(0, &vec![7; 1 << 20]).unwrap();
+    let first = dev.json(&["volume", "show", "db"])["segments"][0]["replicas"][0]["node"].to_string();
+    let wrong = dev.json(&["node", "show", &first])["name"].as_str().expect("a name").to_owned();
+    // It takes connections, but is no storage node.
+    let stranger = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = stranger.local_addr().unwrap();
+    set(&dev, &wrong.replace("node-", "storage-node-"), &format!("advertise = \"{address}\""));
+    until("its copies to be elsewhere", PATIENCE, || {
+        let node = dev.json(&["node", "show", &wrong]);
+        if node["health"] == "faulty" && node["replicas"] == 0 { Ok(()) } else { Err(node.to_string()) }
+    });
+    dev.quoin(&["volume", "create", "new", "--size", "64MiB"]).ok();
+    assert_eq!(dev.json(&["node", "show", &wrong])["replicas"], 0);
+    let cause = format!("storage node {wrong} reports, but gateways cannot reach it at {address}");
+    for command in ["status", "events"] {
+        let ran = dev.quoin(&[command]);
+        assert!(ran.stdout.contains(&cause), "{ran:?}");
+    }
+    assert!(dev.try_nbd("db").unwrap().read(0, 1 << 20).unwrap() == vec![7; 1 << 20]);
 }
 
 #[test]

@@ -90,6 +90,11 @@ impl Replicas {
         PackedState::try_from(i32::from(*self.states.get(index)?)).ok()
     }
 
+    /// Whether any of them is missing.
+    pub fn has_missing(&self) -> bool {
+        self.states.contains(&(PackedState::Missing as u8))
+    }
+
     /// How many of them are in sync.
     pub fn in_sync(&self) -> u64 {
         match self.states.is_empty() {

@@ -4,7 +4,7 @@ use crate::excluded;
 use crate::view::View;
 use quoin_api::v1;
 use quoin_cluster::planner::repair::Obstacle;
-use quoin_cluster::{Node, Placement};
+use quoin_cluster::{Node, Placement, Replica, Volume};
 use quoin_types::VolumeId;
 
 /// How many copies are left on a node that is drained, and what holds them.
@@ -16,12 +16,26 @@ pub(crate) fn progress(view: &View<'_>, node: &Node) -> v1::NodeDrain {
         held_copies += count;
         reasons.push(reason(view, node, *obstacle, *count, *volume));
     }
+    let not_refillable = why_not_refillable(view, node).filter(|_| copies > 0);
     v1::NodeDrain {
+        refillable: not_refillable.is_none(),
+        not_refillable: not_refillable.unwrap_or_default(),
         copies: u32::try_from(copies).unwrap_or(u32::MAX),
         // The last plan may be older than the state.
         held: u32::try_from(held_copies.min(copies)).unwrap_or(u32::MAX),
         detail: if copies == 0 { String::new() } else { reasons.join("; ") },
     }
+}
+
+/// Why the node must not get an empty disk now.
+fn why_not_refillable(view: &View<'_>, node: &Node) -> Option<String> {
+    if !view.state.awaits_new_disk(node) {
+        return Some("not all cluster managers are upgraded".to_owned());
+    }
+    let is_good = |volume: &Volume, replica: &Replica| {
+        view.live.attachment_report(volume).is_none_or(|report| report.in_sync(replica))
+    };
+    view.state.check_refill(node, is_good).err().map(|refusal| refusal.to_string())
 }
 
 fn reason(view: &View<'_>, node: &Node, obstacle: Obstacle, count: usize, volume: VolumeId) -> String {
@@ -35,6 +49,7 @@ fn reason(view: &View<'_>, node: &Node, obstacle: Obstacle, count: usize, volume
     let why = match obstacle {
         Obstacle::NoRoom => format!("no other machine can take {them}{}", closed(view, node, &placement)),
         Obstacle::NoGateway => format!("no gateway is there to copy {them}"),
+        Obstacle::OnlyCopy => "there is no other copy to make a new one from".to_owned(),
         Obstacle::OthersMissing => "other copies of the same data are missing, and come first".to_owned(),
     };
     format!("{copies}: {why}")

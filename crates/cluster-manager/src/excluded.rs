@@ -18,6 +18,7 @@ pub(crate) fn why(view: &View<'_>, node: &Node, placement: &Placement) -> Option
         (Mode::Draining, _) => "drained",
         _ if view.live.refusal_of(node).is_some() => "refused",
         (_, Presence::Unreachable) => "unreachable",
+        _ if view.live.fault_of(node, view.now).is_some() => "faulty",
         (_, Presence::Unknown | Presence::Online) => return near_limit(view, node, 1),
     };
     Some(format!("is {state}"))
@@ -33,9 +34,8 @@ pub(crate) fn near_limit(view: &View<'_>, node: &Node, more: u64) -> Option<Stri
 
 /// Like [`why`], for a copy that is only moved, which needs more room.
 pub(crate) fn why_not_moved(view: &View<'_>, node: &Node, placement: &Placement) -> Option<String> {
-    let is_nearly_full = |report: &&NodeReport| {
-        report.is_full() || report.filesystem_full || report.room_bytes() < report.capacity_bytes / 10
-    };
+    let is_nearly_full =
+        |report: &&NodeReport| report.has_no_room() || report.room_bytes() < report.capacity_bytes / 10;
     why(view, node, placement)
         .or_else(|| view.live.node_report(node).filter(is_nearly_full).map(|_| "is full".to_owned()))
 }

@@ -3,6 +3,7 @@
 mod disks;
 mod losses;
 mod triage;
+mod useless;
 
 pub use losses::advice;
 pub(crate) use triage::Triage;
@@ -58,7 +59,7 @@ pub(crate) fn find(view: &View<'_>, managers: &[v1::Manager], scope: Scope) -> P
     found.extend(outage(view));
     found.extend(no_nodes(view));
     found.extend(old_managers(view));
-    found.extend(worst(nodes(view), "storage nodes", scope));
+    found.extend(worst([nodes(view), useless::find(view)].concat(), "storage nodes", scope));
     found.extend(disks::slow(view));
     found.extend(disks::filling(view));
     found.extend(disks::at_limit(view));
@@ -353,6 +354,11 @@ fn nodes(view: &View<'_>) -> Vec<Problem> {
                 });
                 found.push((rank, format!("storage node {name} ({address}) {detail}{expected}{outlook}")));
             }
+            v1::NodeHealth::Faulty => {
+                let (rank, outlook) = outlook(&node.name, view.live.outlook(node.id));
+                let outlook = if rank == Rank::Notable { "; no volume needs it" } else { &outlook };
+                found.push((rank, format!("storage node {} {}{outlook}", node.name, message.detail)));
+            }
             v1::NodeHealth::Refused => {
                 found.push((
                     Rank::Endangered,
@@ -427,7 +433,13 @@ fn outlook(name: &str, outlook: Option<Outlook>) -> (Rank, String) {
             format!("its copies will be rebuilt elsewhere in {}", in_words(left))
         }
         Some(Outlook::Rebuilding) => "its copies are being rebuilt elsewhere".to_owned(),
-        Some(Outlook::NoRoom) => "no other machine can take its copies".to_owned(),
+        Some(Outlook::NoGateway) => "no gateway is there to rebuild its copies".to_owned(),
+        Some(Outlook::NoMajority) => {
+            "some of its copies cannot be rebuilt, because too few others work".to_owned()
+        }
+        Some(Outlook::NoRoom) => format!(
+            "no other machine can take its copies; if its disk is lost, `quoin disk replace {name}` refills a new one"
+        ),
     };
     (Rank::Endangered, format!("; {text}"))
 }
@@ -506,7 +518,7 @@ mod tests {
             ..v1::Node::default()
         };
         let drained = |copies, detail: &str| {
-            let drain = v1::NodeDrain { copies, held: 0, detail: detail.into() };
+            let drain = v1::NodeDrain { copies, detail: detail.into(), ..Default::default() };
             closed(&node(v1::NodeMode::Draining, Some(drain))).unwrap()
         };
         assert_eq!(closed(&node(v1::NodeMode::Open, None)), None);

@@ -75,6 +75,9 @@ impl View<'_> {
         if replica.state() == v1::ReplicaState::Dropping {
             replica.set_health(v1::ReplicaHealth::Unknown);
             replica.detail = format!("it is no longer a copy: {} has to drop it", self.node_name(node));
+        } else if self.state.nodes().get(&node).is_some_and(|node| node.disk.0.as_slice() != replica.disk) {
+            replica.set_health(v1::ReplicaHealth::Missing);
+            replica.detail = format!("it was on the disk that {} has replaced", self.node_name(node));
         } else if self.presence(node) == Presence::Unreachable && !may_serve {
             replica.set_health(v1::ReplicaHealth::Missing);
             replica.detail = format!("{} {}", self.node_name(node), self.absence(node));
@@ -156,7 +159,10 @@ impl View<'_> {
         let silence = self.live.node_silence(node, self.now);
         let (health, detail) = match (self.live.refusal_of(node), presence) {
             (Some(why), _) => (v1::NodeHealth::Refused, why.to_owned()),
-            (None, Presence::Online) => (v1::NodeHealth::Online, String::new()),
+            (None, Presence::Online) => match self.live.fault_of(node, self.now) {
+                Some(fault) => (v1::NodeHealth::Faulty, fault.to_string()),
+                None => (v1::NodeHealth::Online, String::new()),
+            },
             (None, Presence::Unknown) if report.is_none() => {
                 (v1::NodeHealth::Online, "not heard from since the managers' leader changed".to_owned())
             }

@@ -85,6 +85,15 @@ pub enum Command {
         /// The members that were asked. Refused if the members are others by now.
         members: BTreeSet<u64>,
     },
+    /// Records an event that only the leader can see, unless it repeats the last one about its subject. From format 6 on.
+    Note {
+        /// What happened, in a word for programs.
+        kind: String,
+        /// The name of the storage node or volume that it happened to.
+        subject: String,
+        /// What happened, in a sentence.
+        text: String,
+    },
     /// Changes a manager's address.
     RelocateManager {
         /// The member.

@@ -4,7 +4,7 @@
 use crate::access::Access;
 use crate::node::Node;
 use crate::outline::Outline;
-use crate::segment::ReplicaState;
+use crate::segment::{Replica, ReplicaState};
 use crate::state::State;
 use crate::volume::{Volume, VolumeStage};
 use quoin_types::{GatewayId, InstanceId, NodeId, VolumeId};
@@ -99,7 +99,9 @@ impl Index {
     }
 
     fn add(&mut self, volume: &Volume, nodes: &BTreeMap<NodeId, Node>, revision: u64) {
-        self.outlines.insert(volume.id, Outline::of(volume, nodes));
+        let outline = Outline::of(volume, nodes);
+        let is_tended = volume.is_tended() || outline.is_wiped;
+        self.outlines.insert(volume.id, outline);
         if let Some(publication) = volume.access.publication() {
             *self.published.entry(publication.gateway.clone()).or_default() += 1;
         }
@@ -107,7 +109,7 @@ impl Index {
             self.deleted.insert(volume.id);
         } else {
             self.names.insert(volume.name.clone(), volume.id);
-            self.tended.extend(volume.is_tended().then_some(volume.id));
+            self.tended.extend(is_tended.then_some(volume.id));
             self.shrinkable.extend(volume.may_shrink().then_some(volume.id));
             self.local.extend(volume.placement.local.then_some(volume.id));
         }
@@ -194,6 +196,11 @@ impl State {
         let Some(mut volume) = self.volumes.remove(&id) else { return };
         let before = volume.clone();
         change(&mut volume);
+        // A disk that is gone cannot confirm that it has dropped anything.
+        let is_gone = |replica: &Replica| {
+            replica.state == ReplicaState::Dropping && self.retired_disks.contains_key(&replica.disk)
+        };
+        volume.segments.iter_mut().for_each(|segment| segment.replicas.retain(|replica| !is_gone(replica)));
         self.index.remove(&before, self.revision);
         self.put_volume(volume, Some(&before));
     }

@@ -22,6 +22,7 @@ mod outline;
 pub mod planner;
 pub mod rebuild;
 mod recovery;
+mod refill;
 pub mod refusal;
 pub mod requests;
 pub mod reservations;

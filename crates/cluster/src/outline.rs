@@ -26,12 +26,19 @@ pub struct Outline {
     pub is_creating: bool,
     /// Whether a segment has too few copies, or several on one machine.
     pub is_weak: bool,
+    /// Whether a voter was on a disk that its node has replaced. The volume is weak then.
+    pub is_wiped: bool,
 }
 
 impl Outline {
     pub(crate) fn of(volume: &Volume, nodes: &BTreeMap<NodeId, Node>) -> Self {
         let (served, mut voting) = (volume.served_segments(), Vec::new());
-        let mut is_weak = served.iter().any(|segment| segment.copies() < volume.replicas as usize);
+        let is_wiped = served
+            .iter()
+            .flat_map(Segment::voters)
+            .any(|voter| nodes.get(&voter.node).is_some_and(|node| node.disk != voter.disk));
+        let mut is_weak =
+            is_wiped || served.iter().any(|segment| segment.copies() < volume.replicas as usize);
         // Neighbours are usually on the same nodes.
         for stretch in volume.segments.chunk_by(|one, next| nodes_of(one).eq(nodes_of(next))) {
             let first = voting.len();
@@ -55,6 +62,7 @@ impl Outline {
             is_changing: volume.is_changing(),
             is_creating: volume.replicas().any(|(.., replica)| replica.state == ReplicaState::Creating),
             is_weak,
+            is_wiped,
         }
     }
 }

@@ -168,6 +168,14 @@ pub enum Refusal {
         /// How many replicas are on the known disk.
         replicas: usize,
     },
+    /// The node's disk was given up, but a volume has no majority without it (rule C2).
+    #[error("volume `{volume}` has no majority of good copies without the old disk of `{name}`")]
+    DiskStillNeeded {
+        /// The node.
+        name: String,
+        /// The volume.
+        volume: String,
+    },
     /// The disk belongs to a node with another name.
     #[error("disk {disk} belongs to node `{owner}`, not to `{name}`")]
     DiskOfOtherNode {
@@ -395,7 +403,10 @@ impl Refusal {
                 "use the original disk as it is; a restored or copied disk must be wiped before it is used"
             }
             Refusal::DiskReplaced { .. } => {
-                "bring the old disk back; if it is lost, run `quoin disk replace` with the node's name, and then start the node again"
+                "mount the old disk; if it is lost, run `quoin disk replace` with the node's name, and start the node again: its copies are then made anew"
+            }
+            Refusal::DiskStillNeeded { .. } => {
+                "start the nodes of its other copies; if those are lost too, or it has no others, `quoin status` says what can be saved"
             }
             Refusal::DiskOfOtherNode { .. } => "start it under its own node's name",
             Refusal::DiskRetired(_) => "wipe the disk to use it again",

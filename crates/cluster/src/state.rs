@@ -238,6 +238,12 @@ impl State {
         node.is_some_and(|node| node.health.is_online() && node.disk == replica.disk)
     }
 
+    /// Whether a replica was on a disk that its node has replaced. It keeps its vote, which it never casts, until a new
+    /// copy has taken its place.
+    pub fn is_wiped(&self, replica: &Replica) -> bool {
+        self.nodes.get(&replica.node).is_some_and(|node| node.disk != replica.disk)
+    }
+
     /// Which of a disk's replicas can be dropped: their ids were given out, and the state does not have them on this
     /// disk. Ids that were not given out yet, or may come from managers whose state was lost, are left out: those
     /// replicas may be needed.

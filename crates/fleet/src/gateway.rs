@@ -1,12 +1,14 @@
-//! A gateway whose copies are in sync whenever their nodes run, and whose new copies take a fixed time to fill.
+//! A gateway whose copies are in sync whenever it reaches their nodes, and whose new copies take a fixed time to fill.
 
 use crate::layout::id;
 use crate::{Layout, Managers};
 use quoin_api::v1::{self, ReplicaHealth, ReplicaRole};
-use quoin_cluster_manager::member::Request;
+use quoin_cluster::State;
+use quoin_cluster_manager::member::{Answer, Reply, Request, Ticket};
 use quoin_cluster_manager::watch::GatewayWatch;
-use quoin_types::{GatewayId, Moment};
+use quoin_types::{GatewayId, Moment, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 /// Whether a gateway runs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -25,14 +27,28 @@ pub struct Gateway {
     pub life: Life,
     /// Whether its volumes have no clients.
     pub is_idle: bool,
+    /// The nodes that it cannot reach, although others can.
+    pub cut_off_from: BTreeSet<u64>,
     layout: Layout,
+    /// The heartbeat of the last step.
+    asked: Option<Ticket>,
     /// Its heartbeat, with the reports that were sent last.
     heartbeat: v1::GatewayHeartbeatRequest,
     watch: GatewayWatch,
     whole: v1::GatewayView,
     volumes: BTreeMap<u64, Served>,
-    /// The nodes that were down when the reports were made.
-    down: BTreeSet<u64>,
+    /// What was in its way when the reports were made.
+    obstacles: Obstacles,
+}
+
+/// What keeps the copies on some nodes from working.
+#[derive(Clone, PartialEq, Eq, Default)]
+pub(crate) struct Obstacles {
+    /// Nodes that take no connections.
+    pub(crate) closed: BTreeSet<u64>,
+    /// Nodes that take connections, but whose disks do not answer.
+    pub(crate) hung: BTreeSet<u64>,
+    pub(crate) cannot_pull: BTreeSet<u64>,
 }
 
 #[derive(Default)]
@@ -41,6 +57,8 @@ struct Served {
     generations: Vec<u64>,
     /// The members of all segments, with their nodes.
     members: Vec<(u64, u64)>,
+    /// The members that were on disks which their nodes have replaced.
+    wiped: BTreeSet<u64>,
     /// When each learner is filled.
     filled: BTreeMap<u64, Moment>,
     /// Kept for as long as nothing changes.
@@ -54,6 +72,8 @@ impl Gateway {
         Self {
             life: Life::Running,
             is_idle: false,
+            cut_off_from: BTreeSet::new(),
+            asked: None,
             layout: *layout,
             watch: GatewayWatch::new(GatewayId(gateway.clone()), true),
             heartbeat: v1::GatewayHeartbeatRequest {
@@ -61,11 +81,12 @@ impl Gateway {
                 instance,
                 machine,
                 knows_publications: true,
+                probes: true,
                 ..Default::default()
             },
             whole: v1::GatewayView::default(),
             volumes: BTreeMap::new(),
-            down: BTreeSet::new(),
+            obstacles: Obstacles::default(),
         }
     }
 
@@ -109,12 +130,21 @@ impl Gateway {
         self.life != Life::Dead && self.heartbeat.instance == process
     }
 
-    pub(crate) fn step(&mut self, managers: &mut Managers, down: &BTreeSet<u64>, is_due: bool) {
+    pub(crate) fn step(&mut self, managers: &mut Managers, obstacles: &Obstacles, is_due: bool) {
         if self.life != Life::Running {
             return;
         }
+        if let Some(Answer::Reply(Reply::Heartbeat(reply))) =
+            self.asked.take().and_then(|asked| managers.answer(asked))
+        {
+            let result = |v1::NodeAddress { node, data_address: address, .. }| {
+                let is_closed = obstacles.closed.contains(&node) || self.cut_off_from.contains(&node);
+                v1::ProbeResult { node, address, error: if is_closed { "no answer" } else { "" }.to_owned() }
+            };
+            self.heartbeat.probed = reply.probe.into_iter().map(result).collect();
+        }
         if let Some(news) = managers.watch(|state| self.watch.next(state)) {
-            self.see(&news, managers.now());
+            self.see(&news, &managers.leader().state(), managers.now());
             if self.layout.checks_watches {
                 self.whole.update(news);
                 assert_eq!(
@@ -124,14 +154,17 @@ impl Gateway {
             }
         }
         if is_due {
-            if self.down != *down {
-                self.down.clone_from(down);
+            let obstacles = Obstacles { closed: &obstacles.closed | &self.cut_off_from, ..obstacles.clone() };
+            if self.obstacles != obstacles {
+                self.obstacles = obstacles;
                 self.volumes.values_mut().for_each(|served| served.report = None);
             }
             self.heartbeat.attachments = self
                 .volumes
                 .iter_mut()
-                .map(|(id, served)| served.report(*id, down, managers.now()))
+                .map(|(id, served)| {
+                    served.report(*id, &self.obstacles, self.layout.copy_time, managers.now())
+                })
                 .collect();
             if self.is_idle {
                 self.heartbeat.attachments.iter_mut().for_each(|report| report.clients = 0);
@@ -141,11 +174,12 @@ impl Gateway {
                     report.iscsi = Some(v1::IscsiUsage { clients: report.clients, ..Default::default() });
                 }
             }
-            managers.heartbeat(&self.heartbeat, Request::GatewayHeartbeat);
+            self.asked = Some(managers.heartbeat(&self.heartbeat, Request::GatewayHeartbeat));
+            self.heartbeat.probed.clear();
         }
     }
 
-    fn see(&mut self, news: &v1::GatewayView, now: Moment) {
+    fn see(&mut self, news: &v1::GatewayView, state: &State, now: Moment) {
         let is_unchanged =
             |id: &u64| news.difference.as_ref().is_some_and(|difference| !difference.volumes.contains(id));
         self.volumes.retain(|id, _| is_unchanged(id) || news.volumes.iter().any(|volume| volume.id == *id));
@@ -154,7 +188,11 @@ impl Gateway {
             let members = || volume.segments.iter().flat_map(|segment| &segment.replicas);
             let learners = members().filter(|replica| replica.role() == ReplicaRole::Learner);
             let filled = |id| served.filled.get(&id).copied().unwrap_or(now + self.layout.copy_time);
+            let is_wiped = |replica: &&v1::Replica| {
+                state.nodes()[&NodeId(replica.node)].disk.0.as_slice() != replica.disk
+            };
             *served = Served {
+                wiped: members().filter(is_wiped).map(|replica| replica.id).collect(),
                 attachment: volume.attachment.clone().expect("it is attached here"),
                 generations: volume.segments.iter().map(|segment| segment.generation).collect(),
                 members: members().map(|replica| (replica.id, replica.node)).collect(),
@@ -166,23 +204,44 @@ impl Gateway {
 }
 
 impl Served {
-    fn report(&mut self, volume: u64, down: &BTreeSet<u64>, now: Moment) -> v1::AttachmentReport {
+    fn report(
+        &mut self,
+        volume: u64,
+        obstacles: &Obstacles,
+        copy_time: Duration,
+        now: Moment,
+    ) -> v1::AttachmentReport {
         if let Some(report) = self.report.as_ref().filter(|_| self.filled.is_empty()) {
             return report.clone();
         }
         let replica = |(replica, node): &(u64, u64)| {
-            let (health, detail) = match self.filled.get(replica) {
-                _ if down.contains(node) => {
-                    (ReplicaHealth::Missing, format!("node-{node} cannot be reached by the gateway"))
+            let total = copy_time.as_millis() as u64;
+            let left = self.filled.get(replica).map_or(0, |filled| {
+                if obstacles.cannot_pull.contains(node) {
+                    total
+                } else {
+                    filled.since(now).as_millis() as u64
                 }
-                Some(filled) if now < *filled => (ReplicaHealth::CatchingUp, String::new()),
-                _ => (ReplicaHealth::InSync, String::new()),
+            });
+            let (health, detail) = if obstacles.closed.contains(node) {
+                (ReplicaHealth::Missing, format!("node-{node} cannot be reached by the gateway"))
+            } else if obstacles.hung.contains(node) {
+                (ReplicaHealth::Missing, "its disk does not answer".to_owned())
+            } else if self.wiped.contains(replica) {
+                (ReplicaHealth::Failed, "it no longer exists".to_owned())
+            } else if left > 0 {
+                (ReplicaHealth::CatchingUp, String::new())
+            } else {
+                (ReplicaHealth::InSync, String::new())
             };
+            let total = if health == ReplicaHealth::CatchingUp { total } else { 0 };
             v1::ReplicaReport {
                 replica: *replica,
                 health: health.into(),
                 whole: health == ReplicaHealth::InSync,
                 detail,
+                resync_done_bytes: total.saturating_sub(left),
+                resync_total_bytes: total,
                 ..Default::default()
             }
         };

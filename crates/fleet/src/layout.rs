@@ -26,7 +26,7 @@ pub struct Layout {
     pub segments: u64,
     /// The size of a disk.
     pub capacity_bytes: u64,
-    /// What one copy of a segment takes of it.
+    /// What one copy of a segment takes of it, unless [`Fleet::set_copy_bytes`](crate::Fleet::set_copy_bytes) says otherwise.
     pub copy_bytes: u64,
     /// How long it takes to fill a new copy.
     pub copy_time: Duration,
@@ -112,7 +112,7 @@ impl Layout {
         state
     }
 
-    pub(crate) fn used_bytes(&self, state: &State, node: NodeId) -> u64 {
+    fn used_bytes(&self, state: &State, node: NodeId) -> u64 {
         self.capacity_bytes.min(state.replica_count_on(node) as u64 * self.copy_bytes)
     }
 

@@ -10,17 +10,20 @@ mod gateway;
 mod layout;
 mod managers;
 mod node;
+mod sizes;
 
 pub use gateway::{Gateway, Life};
 pub use layout::Layout;
 pub use managers::{Managers, Meter};
-pub use node::Node;
+pub use node::{Defect, Node};
 
+use gateway::Obstacles;
 use quoin_api::v1;
 use quoin_cluster::State;
 use quoin_cluster_manager::lists;
 use quoin_cluster_manager::member::{Answer, Refused, Reply, Request};
 use quoin_disk::Dir;
+use sizes::CopyBytes;
 use std::collections::BTreeSet;
 use std::ops::Deref;
 use std::time::Duration;
@@ -40,6 +43,7 @@ pub struct Fleet {
     pub nodes: Vec<Node>,
     /// The gateways. The first one is `gateway-1`, on the machine of `node-1`.
     pub gateways: Vec<Gateway>,
+    sizes: CopyBytes,
     steps: usize,
 }
 
@@ -50,7 +54,7 @@ impl Fleet {
         managers.add(directory);
         let nodes = (1..=layout.nodes).map(|number| Node::new(&layout, number)).collect();
         let gateways = (1..=layout.gateways).map(|number| Gateway::new(&layout, number)).collect();
-        Self { layout, managers, nodes, gateways, steps: 0 }
+        Self { layout, managers, nodes, gateways, sizes: CopyBytes::new(layout.copy_bytes), steps: 0 }
     }
 
     /// Starts another manager in an empty directory, and has it taken in.
@@ -62,10 +66,22 @@ impl Fleet {
 
     /// Starts another storage node.
     pub fn add_node(&mut self) {
+        self.add_node_with(|_| {});
+    }
+
+    /// Starts another storage node that differs from the others.
+    pub fn add_node_with(&mut self, change: impl FnOnce(&mut Node)) {
         let mut node = Node::new(&self.layout, self.nodes.len() as u64 + 1);
+        change(&mut node);
         node.start();
         self.nodes.push(node);
         self.run(STEP * STEPS_PER_HEARTBEAT);
+    }
+
+    /// Sets what each copy of a volume's segments takes.
+    pub fn set_copy_bytes(&mut self, volume: &str, bytes: u64) {
+        let id = self.state().volume_named(volume).expect("a known volume").id;
+        self.sizes.set(id, bytes);
     }
 
     /// The leader's state.
@@ -125,13 +141,19 @@ impl Fleet {
     fn step(&mut self) {
         self.steps += 1;
         let is_due = |index: usize| (index + self.steps).is_multiple_of(STEPS_PER_HEARTBEAT as usize);
-        let down: BTreeSet<u64> =
-            (1..).zip(&self.nodes).filter(|(_, node)| !node.is_up()).map(|(id, _)| id).collect();
+        let nodes = |is_so: fn(&Node) -> bool| -> BTreeSet<u64> {
+            self.nodes.iter().filter(|node| is_so(node)).map(|node| node.last_id.0).collect()
+        };
+        let obstacles = Obstacles {
+            closed: nodes(|node| !node.is_up() || node.defect == Some(Defect::Unreachable)),
+            hung: nodes(|node| node.defect == Some(Defect::DiskHangs)),
+            cannot_pull: nodes(|node| node.defect == Some(Defect::CannotPull)),
+        };
         for (index, node) in self.nodes.iter_mut().enumerate() {
-            node.step(&mut self.managers, &self.gateways, is_due(index));
+            node.step(&mut self.managers, &self.gateways, &self.sizes, is_due(index));
         }
         for (index, gateway) in self.gateways.iter_mut().enumerate() {
-            gateway.step(&mut self.managers, &down, is_due(index));
+            gateway.step(&mut self.managers, &obstacles, is_due(index));
         }
         self.managers.tick();
     }

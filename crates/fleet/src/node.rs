@@ -1,11 +1,13 @@
 //! A storage node that creates and drops whatever it is told to, at once.
 
+use crate::sizes::CopyBytes;
 use crate::{Gateway, Layout, Managers};
 use quoin_api::v1;
 use quoin_cluster::command::RegisterNode;
 use quoin_cluster_manager::member::{Answer, Reply, Request, Ticket};
 use quoin_cluster_manager::watch::NodeWatch;
-use quoin_types::NodeId;
+use quoin_types::limits::COPY_SIZES_MAX;
+use quoin_types::{Moment, NodeId};
 
 /// The model of a storage node.
 pub struct Node {
@@ -13,6 +15,12 @@ pub struct Node {
     pub refused: Option<String>,
     /// What it says of each replica that the managers ask about.
     pub contents: v1::ReplicaContents,
+    /// What is wrong with it although it reports.
+    pub defect: Option<Defect>,
+    /// The id that it has, or had when it last ran.
+    pub(crate) last_id: NodeId,
+    /// Since when it has had that defect.
+    defect_since: Moment,
     layout: Layout,
     who: RegisterNode,
     stage: Stage,
@@ -23,6 +31,17 @@ pub struct Node {
     /// The replicas that they ask about.
     inspect: Vec<u64>,
     whole: v1::ReplicaAssignments,
+}
+
+/// What can be wrong with a node that reports.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Defect {
+    /// Nobody can connect to its data port.
+    Unreachable,
+    /// Its disk does not answer.
+    DiskHangs,
+    /// It serves what it has, but cannot connect to other nodes, so its new copies are never filled.
+    CannotPull,
 }
 
 enum Stage {
@@ -37,6 +56,9 @@ impl Node {
         let stage = Stage::Up(NodeId(number), NodeWatch::new(NodeId(number), who.disk, true));
         Self {
             refused: None,
+            defect: None,
+            last_id: NodeId(number),
+            defect_since: Moment::ZERO,
             layout: *layout,
             who,
             stage,
@@ -73,7 +95,21 @@ impl Node {
         self.who.disk.0[0] += 1;
     }
 
-    pub(crate) fn step(&mut self, managers: &mut Managers, gateways: &[Gateway], is_due: bool) {
+    /// Gives its disk another size for its next start.
+    pub fn set_capacity(&mut self, bytes: u64) {
+        self.who.capacity_bytes = bytes;
+    }
+
+    pub(crate) fn step(
+        &mut self,
+        managers: &mut Managers,
+        gateways: &[Gateway],
+        sizes: &CopyBytes,
+        is_due: bool,
+    ) {
+        if self.defect.is_none() {
+            self.defect_since = managers.now();
+        }
         for ticket in std::mem::take(&mut self.asked) {
             self.hear(managers.answer(ticket));
         }
@@ -88,11 +124,19 @@ impl Node {
         if is_due {
             let has_none =
                 |process: &&Vec<u8>| !gateways.iter().any(|gateway| gateway.holds_leases_as(process));
+            let now = managers.now();
+            let hangs = self.defect == Some(Defect::DiskHangs);
+            let (used_bytes, copy_sizes) = {
+                let state = managers.leader().state();
+                (sizes.used(&state, id), sizes.some(&state, id, now).take(COPY_SIZES_MAX).collect())
+            };
             let heartbeat = v1::NodeHeartbeatRequest {
                 node: id.0,
                 disk: self.who.disk.0.to_vec(),
                 start_count: self.who.start_count,
-                used_bytes: self.layout.used_bytes(&managers.leader().state(), id),
+                used_bytes: used_bytes.min(self.who.capacity_bytes),
+                copy_sizes,
+                disk_stuck_ms: if hangs { now.since(self.defect_since).as_millis() as u64 } else { 0 },
                 capacity_bytes: self.who.capacity_bytes,
                 machine: self.who.machine.clone(),
                 inspected: self
@@ -123,6 +167,7 @@ impl Node {
     }
 
     fn watch_as(&mut self, id: NodeId) {
+        self.last_id = id;
         self.stage = Stage::Up(id, NodeWatch::new(id, self.who.disk, true));
     }
 

@@ -28,6 +28,9 @@ pub const BLOCK_RUNS_MAX: usize = 4096;
 pub const VOLUME_NAME_BYTES_MAX: usize = 128;
 /// The most snapshots that a volume keeps.
 pub const SNAPSHOTS_MAX: usize = 1024;
+/// The most copies whose sizes a storage node reports in one heartbeat.
+pub const COPY_SIZES_MAX: usize = 64;
+
 /// The most copies of a segment.
 pub const REPLICAS_MAX: usize = 7;
 /// The most members of a segment's configuration: while it is joint, it has the voters of both halves.

@@ -51,11 +51,12 @@ impl Live {
             let may_hurry = now.since(since) >= replace_after.min(self.interval * HURRIED_AFTER);
             let must_leave = |node: &Node| match node.lost_in(replace_after, self.time(now)) {
                 Some(left) => (node.is_drained() && may_hurry) || (left.is_zero() && is_overdue),
-                None => node.is_drained() && is_overdue,
+                None => is_overdue && (node.is_drained() || self.fault_of(node, now).is_some()),
             };
             for (volume, attachment) in served_by(state, gateway, process) {
                 let nodes = || state.outline(volume).nodes.iter().filter_map(|id| state.nodes().get(id));
-                if !nodes().any(must_leave) || is_hopeless(state, volume) {
+                let lacks_copy = may_hurry && state.outline(volume).is_wiped;
+                if !(lacks_copy || nodes().any(must_leave)) || is_hopeless(state, volume) {
                     continue;
                 }
                 silent.asked.insert(process);

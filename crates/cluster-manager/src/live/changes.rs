@@ -23,6 +23,8 @@ impl Live {
         self.forget_given_up(state);
         let mut steps: Vec<Command> = self.replaced_attachments(state, now).take(STEPS_MAX / 2).collect();
         let tended = state.tended_volumes().chain(state.volumes_to_shrink());
+        let troubled = self.progress.volumes().filter_map(|id| state.volumes().get(&id));
+        let tended = tended.chain(troubled.filter(|volume| volume.may_shrink()).collect::<Vec<_>>());
         let tended: BTreeMap<VolumeId, &Volume> = tended.map(|volume| (volume.id, volume)).collect();
         if tended.is_empty() {
             return steps;
@@ -50,7 +52,7 @@ impl Live {
             .or_else(|| commit_snapshot(volume, attachment, report))
             .or_else(|| enter_joint(volume, attachment, report))
             .or_else(|| finish(volume, attachment, report))
-            .or_else(|| shrink(state, volume, attachment, report))
+            .or_else(|| shrink(state, volume, attachment, report, |copy| self.is_missed(volume.id, copy.id)))
             .or_else(|| outdated::next_step(state, volume, attachment, report))
     }
 
@@ -121,12 +123,16 @@ fn shrink(
     volume: &Volume,
     attachment: &Attachment,
     report: &AttachmentReport,
+    is_missed: impl Fn(&Replica) -> bool,
 ) -> Option<Command> {
     if volume.fewest_replicas() > 1 {
         return None;
     }
     volume.segments_at().find_map(|(at, segment)| {
-        let is_gone = |replica: &Replica| !state.is_there(replica);
+        let is_gone = |replica: &Replica| {
+            !state.is_there(replica)
+                || (state.has_format(Format::V6) && report.misses(replica) && is_missed(replica))
+        };
         let voters: Vec<&Replica> = segment.voters().collect();
         let &[one, other] = voters.as_slice() else { return None };
         let (gone, left) = match (is_gone(one), is_gone(other)) {

@@ -153,6 +153,7 @@ impl Leader {
             left: false,
             attachments: report.into_iter().map(|report| (id, AttachmentReport::from(&report))).collect(),
             knows_publications: true,
+            probes: false,
         };
         self.live.gateway_heard(gateway(name), report);
     }

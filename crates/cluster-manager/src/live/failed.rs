@@ -7,7 +7,7 @@
 
 use super::report::Health;
 use super::{AttachmentReport, Live};
-use quoin_cluster::{State, Volume, VolumeStage};
+use quoin_cluster::{Replica, State, Volume, VolumeStage};
 use quoin_types::{Moment, ReplicaId, SegmentId, VolumeId, quorum};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -32,6 +32,11 @@ impl Failures {
 }
 
 impl Live {
+    /// Whether a volume's gateway has last reported that a replica has failed.
+    pub(crate) fn has_failed(&self, volume: &Volume, replica: &Replica) -> bool {
+        self.attachment_report(volume).is_some_and(|report| report.has_failed(replica))
+    }
+
     /// The failed replicas whose nodes are there. Only of segments with a majority in sync: new replicas are filled from
     /// that majority, and nobody waits for them in the joint configuration.
     pub(super) fn failed_replicas(

@@ -26,6 +26,8 @@ pub(crate) struct GatewayReport {
     pub(crate) left: bool,
     /// Whether it is new enough to serve publications and to fence.
     pub(crate) knows_publications: bool,
+    /// Whether it is new enough to probe storage nodes.
+    pub(crate) probes: bool,
     pub(crate) attachments: BTreeMap<VolumeId, AttachmentReport>,
 }
 
@@ -70,6 +72,7 @@ impl Live {
         report.alone_since = before.map_or(now, |known| known.alone_since);
         for (volume, attachment) in &report.attachments {
             self.failures.heard(*volume, attachment);
+            self.progress.heard(*volume, attachment);
         }
         self.gateways.insert(gateway, report);
     }

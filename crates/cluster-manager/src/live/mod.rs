@@ -10,13 +10,17 @@ mod changes;
 mod changes_tests;
 mod excuses;
 mod failed;
+mod faults;
 mod gateways;
 mod inspections;
 mod names;
 #[cfg(test)]
 mod names_tests;
 mod nodes;
+mod notes;
 mod outdated;
+mod probes;
+mod progress;
 mod remains;
 mod repair;
 #[cfg(test)]
@@ -29,15 +33,20 @@ mod tests;
 pub(crate) use gateways::{GatewayReport, InUse};
 pub(crate) use names::{Claim, GatewayAsker, NodeAsker};
 pub(crate) use nodes::{Candidates, NodeReport};
+pub(crate) use progress::Trouble;
 pub(crate) use remains::{NoSalvage, Remains};
 pub(crate) use report::{AttachmentReport, Health};
 
 use abandoned::Silent;
 use arrivals::Arrival;
 use failed::Failures;
+use faults::Crashes;
 use inspections::Inspections;
 use names::Newcomers;
 use nodes::{Heard, Refusals};
+use notes::Noted;
+use probes::Probes;
+use progress::Progress;
 use quoin_cluster::ClusterTime;
 use quoin_types::{GatewayId, Moment, NodeId, VolumeId};
 use repair::Repairs;
@@ -89,6 +98,10 @@ pub struct Live {
     /// The volume with which the next search for steps begins.
     next_tended: VolumeId,
     failures: Failures,
+    crashes: BTreeMap<NodeId, Crashes>,
+    probes: Probes,
+    progress: Progress,
+    noted: Noted,
     repairs: Repairs,
     silent: Silent,
     inspections: Inspections,
@@ -113,6 +126,10 @@ impl Live {
             given_up: BTreeMap::new(),
             next_tended: VolumeId(0),
             failures: Failures::default(),
+            crashes: BTreeMap::new(),
+            probes: Probes::default(),
+            progress: Progress::default(),
+            noted: Noted::new(),
             repairs: Repairs::default(),
             silent: Silent::default(),
             inspections: Inspections::new(),

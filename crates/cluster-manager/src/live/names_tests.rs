@@ -128,6 +128,7 @@ fn reports(state: &State, live: &mut Live, number: u8, gone: &[u8], tenths: u32)
             left: false,
             attachments: BTreeMap::new(),
             knows_publications: true,
+            probes: false,
         };
         live.gateway_heard(name, report);
     }

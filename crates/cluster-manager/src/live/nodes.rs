@@ -5,6 +5,7 @@
 
 use super::{Live, Presence};
 use quoin_api::v1::ReplicaLimit;
+use quoin_cluster::planner::sizes::{CopySize, FULL_BELOW};
 use quoin_cluster::{Candidate, Cause, Command, Format, HealthChange, Mode, Node, State};
 use quoin_types::{DiskId, InstanceId, Moment, NodeId};
 use std::collections::BTreeMap;
@@ -13,9 +14,6 @@ use std::time::Duration;
 /// How often cluster time is recorded in the state while a node is unreachable. This bounds how much too short an
 /// absence may look after a change of leaders.
 const RECORD_TIME_EVERY: Duration = Duration::from_secs(60);
-
-/// Below this much free space, a disk holds back writes to new places, or fails them.
-const FULL_BELOW: u64 = 64 << 20;
 
 /// How long the refusal of an unknown node or gateway is shown.
 const REFUSAL_SHOWN: Duration = Duration::from_secs(600);
@@ -35,6 +33,10 @@ pub(crate) struct NodeReport {
     pub(crate) disk_is_slow: bool,
     /// How many replicas it can hold; `None` if it is too old to say.
     pub(crate) replica_limit: Option<ReplicaLimit>,
+    /// How long its oldest request to the disk has gone unanswered.
+    pub(crate) disk_stuck: Duration,
+    /// The sizes of some of its copies, sorted.
+    pub(crate) copy_sizes: Vec<CopySize>,
     /// This is the last heartbeat: the node is stopping.
     pub(crate) leaving: bool,
     /// Silent gateway processes that hold no lease on this node.
@@ -45,6 +47,11 @@ impl NodeReport {
     /// The space that new writes may take.
     pub(crate) fn room_bytes(&self) -> u64 {
         self.capacity_bytes.saturating_sub(self.used_bytes).saturating_sub(self.reserve_bytes)
+    }
+
+    /// Whether the disk or its filesystem is full.
+    pub(crate) fn has_no_room(&self) -> bool {
+        self.is_full() || self.filesystem_full
     }
 
     /// Whether gateways are told that the disk is full. A storage node promises each of them half of its free space,
@@ -63,7 +70,7 @@ pub(super) struct Heard {
     pub(super) at: Moment,
     pub(super) report: Option<NodeReport>,
     /// When this leader first heard from this start.
-    since: Moment,
+    pub(super) since: Moment,
 }
 
 impl Heard {
@@ -100,6 +107,8 @@ pub(crate) struct Candidates {
     pub(crate) online: Vec<Candidate>,
     /// How many others may turn out to be online within three heartbeats.
     pub(crate) unknown: usize,
+    /// How many of the online ones have only just come, and are about to be probed.
+    pub(crate) unprobed: usize,
 }
 
 impl Live {
@@ -111,8 +120,27 @@ impl Live {
             let heard = Heard::new(node, at, Some(report));
             let since =
                 self.heard_of(node).filter(|known| known.report.is_some()).map_or(at, |known| known.since);
-            self.nodes.insert(node.id, Heard { since, ..heard });
+            self.keep_heard(node, Heard { since, ..heard });
         }
+    }
+
+    fn keep_heard(&mut self, node: &Node, mut heard: Heard) {
+        let before = self.nodes.remove(&node.id);
+        if let Some(before) = before.filter(|it| (it.disk, it.start_count) != (node.disk, node.start_count)) {
+            let last = before.report.filter(|_| before.disk == node.disk);
+            self.node_restarted(node.id, last.as_ref().is_some_and(|last| !last.leaving), heard.at);
+            // A registration does not say how full the disk is, which must not make it look empty.
+            if let (Some(last), Some(report)) = (last, &mut heard.report) {
+                report.used_bytes = report.used_bytes.max(last.used_bytes);
+            }
+        }
+        self.nodes.insert(node.id, heard);
+    }
+
+    /// The sizes of copies in a node's last heartbeat, sorted.
+    pub(crate) fn copy_sizes(&self, node: NodeId) -> &[CopySize] {
+        let report = self.nodes.get(&node).and_then(|heard| heard.report.as_ref());
+        report.map_or(&[], |report| &report.copy_sizes)
     }
 
     /// Whether a node has only just begun to report, so that gateways have not checked its replicas yet.
@@ -154,7 +182,7 @@ impl Live {
     pub(crate) fn conclude(&mut self, state: &State, now: Moment) -> Option<Command> {
         for node in state.nodes().values() {
             if self.heard_of(node).is_none() {
-                self.nodes.insert(node.id, Heard::new(node, now, None));
+                self.keep_heard(node, Heard::new(node, now, None));
             }
         }
         let nodes = state.nodes().values();
@@ -225,12 +253,16 @@ impl Live {
     /// counted.
     pub(crate) fn candidates(&self, state: &State, now: Moment) -> Candidates {
         let mut candidates = Candidates::default();
-        let is_open = |node: &&Node| node.mode == Mode::Open && self.refusal_of(node).is_none();
+        let is_open = |node: &&Node| {
+            node.mode == Mode::Open && self.refusal_of(node).is_none() && self.fault_of(node, now).is_none()
+        };
         for node in state.nodes().values().filter(is_open) {
             match (self.node_presence(node, now), self.node_report(node)) {
                 (Presence::Online, Some(report)) => {
-                    let free_bytes =
-                        if report.is_full() || report.filesystem_full { 0 } else { report.room_bytes() };
+                    // Full nodes are the last resort for new volumes, and get no other copies. That suits suspects, too.
+                    let is_suspect = self.progress.is_paused(node.id, now) || self.probes.has_failed(node);
+                    let free_bytes = if report.has_no_room() || is_suspect { 0 } else { report.room_bytes() };
+                    candidates.unprobed += usize::from(self.awaits_probe(node, now));
                     // Candidates go into the log, and older managers would place copies without the limit.
                     let limit = report.replica_limit.as_ref().filter(|_| state.has_format(Format::V6));
                     let replicas_max = limit.map(|limit| limit.max);

@@ -1,11 +1,11 @@
 //! Has copies made anew, or moved off nodes that are drained, without being asked for each.
 
 use super::stewards::is_hopeless;
-use super::{Live, Presence};
+use super::{Live, NodeReport, Presence};
 use quoin_cluster::planner::repair::{self, Held, Outage, Outlook, Plan, Seen};
 use quoin_cluster::{Change, ClusterTime, Command, Reason, Replica, Segment, SegmentAt, State, Volume};
 use quoin_types::{Generation, Moment, NodeId, SegmentId, VolumeId};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// How many heartbeats must pass before copies of a segment are replaced again, if somebody has given that up. An
@@ -52,11 +52,20 @@ impl Live {
         }
         self.repairs.next_at = now + self.interval;
         self.failures.tidy(state);
+        self.plan_probes(state, now);
+        let set_back = self.judge_progress(state, now, replace_after);
+        let faulty = self.faulty_nodes(state, now, replace_after);
         let mut commands = self.keep_wanted(state, now, replace_after);
-        let candidates = self.candidates(state, now);
-        if candidates.unknown > 0 {
+        let mut candidates = self.candidates(state, now);
+        // A new leader hears from all nodes first. Later, one that is late must not hold up all repairs.
+        if candidates.unknown > 0 && now.since(self.since) <= self.patience() * 2 {
             return commands;
         }
+        // Suspects have no room as candidates, and must not look full to balancing.
+        let full =
+            state.nodes().values().filter(|node| self.node_report(node).is_some_and(NodeReport::has_no_room));
+        let full: BTreeSet<NodeId> = full.map(|node| node.id).collect();
+        candidates.online.retain(|candidate| candidate.free_bytes > 0 || full.contains(&candidate.node));
         let is_uneven = repair::is_uneven(state, &candidates.online, self.repairs.uneven_since.is_some());
         let uneven_since = is_uneven.then(|| self.repairs.uneven_since.unwrap_or(now));
         let balances = uneven_since.is_some_and(|since| now.since(since) >= replace_after * BALANCE_AFTER);
@@ -83,7 +92,12 @@ impl Live {
             replace_after,
             grace: self.grace(now, replace_after),
             candidates: &candidates.online,
+            doubted: &self.progress.doubted(),
+            full: &full,
+            faulty: &faulty,
             failed: &failed,
+            useless: &self.progress.useless(),
+            sizes: &|node| self.copy_sizes(node),
             is_tended: &is_tended,
             is_used: &is_used,
             used_on: &used_on,
@@ -110,6 +124,7 @@ impl Live {
         let Repairs { next_at, begun, .. } = std::mem::take(&mut self.repairs);
         self.repairs = Repairs { next_at, begun, uneven_since, outlook, held, lost, outage, outage_at };
         commands.extend(self.end_abandoned(state, now, replace_after));
+        commands.extend(self.notes(state, &set_back, &give_up, now));
         commands.extend(aborted(state, give_up));
         commands.extend(begin.into_iter().filter_map(|(volume, segments)| {
             let epoch = state.volumes().get(&volume)?.epoch;
@@ -137,7 +152,10 @@ impl Live {
                 let is_wanted = |replica: &Replica| {
                     let node = state.nodes().get(&replica.node);
                     let may_stay = node.is_some_and(|node| {
-                        let is_leaving = node.is_drained() || node.is_flapping(replace_after, time);
+                        let is_leaving = node.is_drained()
+                            || node.is_flapping(replace_after, time)
+                            || self.fault_of(node, now).is_some()
+                            || self.progress.is_useless(volume.id, replica.id);
                         !is_leaving && self.node_presence(node, now) == Presence::Online
                     });
                     may_stay && report.is_some_and(|report| report.in_sync(replica))
@@ -153,7 +171,7 @@ impl Live {
         aborted(state, kept).collect()
     }
 
-    /// What happens to the copies on an absent node, if that is known.
+    /// What happens to those copies of a node that are of no use, if that is known.
     pub(crate) fn outlook(&self, node: NodeId) -> Option<Outlook> {
         self.repairs.outlook.get(&node).copied()
     }

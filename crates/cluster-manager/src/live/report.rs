@@ -95,6 +95,11 @@ impl AttachmentReport {
         self.totals == (outline.members, outline.generations) && self.others.keys().all(is_learner)
     }
 
+    /// Whether any replica is not in sync.
+    pub(super) fn has_any_behind(&self) -> bool {
+        self.usual.has_missing() || self.others.values().any(|replica| replica.health != Health::InSync)
+    }
+
     fn segment(&self, at: SegmentAt) -> Option<SegmentReport> {
         if self.settled.get(at.index as usize) == Some(&at.generation.0) {
             return Some(SegmentReport { generation: at.generation, settled: true });
@@ -122,7 +127,7 @@ impl AttachmentReport {
     }
 
     /// Whether a replica is in sync.
-    pub(super) fn in_sync(&self, replica: &Replica) -> bool {
+    pub(crate) fn in_sync(&self, replica: &Replica) -> bool {
         replica.state == ReplicaState::Ready && self.health(replica) == Some(Health::InSync)
     }
 

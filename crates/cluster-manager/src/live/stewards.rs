@@ -20,18 +20,18 @@ pub(super) struct GivenUp {
     generations: u64,
     /// The number of copies that is wanted.
     replicas: u32,
-    /// The members on nodes that are gone.
+    /// The members that are out of reach.
     absent: BTreeSet<ReplicaId>,
 }
 
 impl GivenUp {
-    fn of(state: &State, volume: &Volume) -> Self {
+    fn of(volume: &Volume, is_out_of_reach: impl Fn(&Replica) -> bool) -> Self {
         let members = volume.segments.iter().flat_map(Segment::members).map(|(replica, _)| replica);
         Self {
             epoch: volume.epoch,
             generations: volume.segments.iter().map(|segment| segment.generation.0).sum(),
             replicas: volume.replicas,
-            absent: members.filter(|replica| !state.is_there(replica)).map(|replica| replica.id).collect(),
+            absent: members.filter(|replica| is_out_of_reach(replica)).map(|replica| replica.id).collect(),
         }
     }
 }
@@ -111,19 +111,23 @@ impl Live {
     ) -> Option<Command> {
         let fenced = volume.access.fencing();
         let avoid = match &volume.attachment {
-            None if self.needs_steward(state, volume) => fenced.cloned(),
+            None if self.needs_steward(state, volume, now) => fenced.cloned(),
             Some(attachment) if attachment.purpose.is_steward() => {
                 let report = self.word_of(volume, attachment, now);
-                if fenced.is_some()
-                    && report.is_some_and(|report| self.cannot_fence(state, volume, attachment, report, now))
-                    && let Some(next) = slots.after(&attachment.gateway, |id| self.knows_publications(id))
+                let is_out_of_reach = |replica: &Replica| self.is_out_of_reach(state, volume, replica, now);
+                let is_too_old = fenced.is_some() && !self.knows_publications(&attachment.gateway);
+                if report.is_some_and(|report| {
+                    is_too_old || self.is_cut_off(state, volume, attachment, report, now)
+                }) && let Some(next) = slots.after(&attachment.gateway, |id| self.knows_publications(id))
                 {
                     return Some(self.assign(volume, next, now));
                 }
-                if let Some(relieved) = report.map(|report| relieved(state, volume, report)) {
+                if let Some(relieved) = report.map(|report| relieved(state, volume, report, is_out_of_reach))
+                {
                     let clean = relieved?;
                     if !clean {
-                        self.given_up.insert(volume.id, GivenUp::of(state, volume));
+                        let given_up = GivenUp::of(volume, is_out_of_reach);
+                        self.given_up.insert(volume.id, given_up);
                     }
                     return Some(detach(volume, attachment, clean));
                 }
@@ -156,8 +160,15 @@ impl Live {
         Command::AssignSteward { volume: volume.id, gateway, instance, expected_epoch: volume.epoch }
     }
 
-    /// Whether a steward is too old to fence, or has had enough time and reaches too few of the copies that are online.
-    fn cannot_fence(
+    /// Whether there is no point in waiting for a copy. A steward that did would keep other volumes waiting.
+    fn is_out_of_reach(&self, state: &State, volume: &Volume, replica: &Replica, now: Moment) -> bool {
+        !state.is_there(replica)
+            || self.fault_of(&state.nodes()[&replica.node], now).is_some()
+            || self.progress.is_useless(volume.id, replica.id)
+    }
+
+    /// Whether a steward has had enough time, and reaches too few of the copies that another might reach.
+    fn is_cut_off(
         &self,
         state: &State,
         volume: &Volume,
@@ -167,17 +178,16 @@ impl Live {
     ) -> bool {
         let is_cut_off = |segment: &Segment| {
             let members: Vec<_> = segment.members().collect();
-            joint::is_majority(&members, |m| m.1, |m| state.is_there(m.0))
+            joint::is_majority(&members, |m| m.1, |m| !self.is_out_of_reach(state, volume, m.0, now))
                 && !joint::is_majority(&members, |m| m.1, |m| !report.misses(m.0))
         };
-        !self.knows_publications(&steward.gateway)
-            || (!self.is_new(volume, &steward.gateway, now)
-                && volume.served_segments().iter().any(is_cut_off))
+        !self.is_new(volume, &steward.gateway, now) && volume.served_segments().iter().any(is_cut_off)
     }
 
-    fn needs_steward(&self, state: &State, volume: &Volume) -> bool {
+    fn needs_steward(&self, state: &State, volume: &Volume, now: Moment) -> bool {
         let has_work = volume.is_changing() || volume.has_outdated() || volume.dirty;
-        let in_vain = || self.given_up.get(&volume.id) == Some(&GivenUp::of(state, volume));
+        let as_it_is = || GivenUp::of(volume, |replica| self.is_out_of_reach(state, volume, replica, now));
+        let in_vain = || self.given_up.get(&volume.id) == Some(&as_it_is());
         volume.stage() == VolumeStage::Ready
             && !is_hopeless(state, volume)
             && (volume.is_awaited() || (has_work && !in_vain()))
@@ -225,9 +235,16 @@ pub(super) fn detach(volume: &Volume, attachment: &Attachment, clean: bool) -> C
 }
 
 /// `None` while a steward still has something to do. Otherwise, whether all is well.
-fn relieved(state: &State, volume: &Volume, report: &AttachmentReport) -> Option<bool> {
+fn relieved(
+    state: &State,
+    volume: &Volume,
+    report: &AttachmentReport,
+    is_out_of_reach: impl Fn(&Replica) -> bool + Copy,
+) -> Option<bool> {
     let is_done = || {
-        volume.segments_at().all(|(at, segment)| report.is_current(at) && is_at_rest(state, segment, report))
+        volume
+            .segments_at()
+            .all(|(at, segment)| report.is_current(at) && is_at_rest(segment, report, is_out_of_reach))
     };
     if !is_hopeless(state, volume) && (volume.is_awaited() || !is_done()) {
         return None;
@@ -256,9 +273,13 @@ pub(super) fn is_hopeless(state: &State, volume: &Volume) -> bool {
 }
 
 /// Whether every member of a segment is in sync or out of reach, and nothing more will happen by itself.
-fn is_at_rest(state: &State, segment: &Segment, report: &AttachmentReport) -> bool {
+fn is_at_rest(
+    segment: &Segment,
+    report: &AttachmentReport,
+    is_out_of_reach: impl Fn(&Replica) -> bool,
+) -> bool {
     let is_final =
-        |replica: &Replica| report.in_sync(replica) || report.has_failed(replica) || !state.is_there(replica);
+        |replica: &Replica| report.in_sync(replica) || report.has_failed(replica) || is_out_of_reach(replica);
     let members: Vec<_> = segment.members().collect();
     let is_joint = segment.change.as_ref().is_some_and(|change| change.stage == ChangeStage::Joint);
     // It will be settled soon.

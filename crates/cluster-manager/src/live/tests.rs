@@ -253,6 +253,7 @@ fn gateway_report(second: u32, clients: Option<u32>) -> GatewayReport {
         left: false,
         attachments: clients.map(|clients| (VolumeId(1), report(clients))).into_iter().collect(),
         knows_publications: true,
+        probes: false,
     }
 }
 

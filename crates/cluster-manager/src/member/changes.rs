@@ -8,6 +8,7 @@ use crate::live::{Presence, Remains};
 use crate::problems;
 use quoin_api::v1;
 use quoin_cluster::planner::changes::{Move, plan_count, plan_move, plan_spread};
+use quoin_cluster::planner::sizes::overfilled;
 use quoin_cluster::{ChangeStage, Command, Node, Refusal, RefusalKind, Replica, SegmentAt, State, Volume};
 use quoin_types::{NodeId, ReplicaId, SegmentId, VolumeId};
 use std::collections::BTreeMap;
@@ -133,9 +134,28 @@ fn change(
         Point::Current | Point::Look(_) => match plan(cx)? {
             Plan::Wait => Ok(Step::Wait(Until::Decidable)),
             Plan::Nothing(volume) => show(volume, cx),
-            Plan::Do(command) => Ok(Step::Propose(command)),
+            Plan::Do(command) => check_space(&command, cx).map(|()| Step::Propose(command)),
         },
     }
+}
+
+/// Refuses new copies that would fill their disks, at the cost of the other volumes there.
+fn check_space(command: &Command, cx: &Context<'_>) -> Result<(), Refused> {
+    let Command::BeginChange { volume, segments, .. } = command else { return Ok(()) };
+    let (volume, nodes) = (&cx.state.volumes()[volume], cx.state.nodes());
+    let free_bytes = |node| cx.live.node_report(&nodes[&node]).map_or(0, |report| report.room_bytes());
+    let Some((node, bytes)) = overfilled(&|node| cx.live.copy_sizes(node), volume, segments, free_bytes)
+    else {
+        return Ok(());
+    };
+    let message = format!(
+        "the copies of volume `{}` take {} MiB, which would fill the disk of {} ({} MiB are free)",
+        volume.name,
+        bytes.div_ceil(1 << 20),
+        nodes[&node].name,
+        free_bytes(node) >> 20
+    );
+    Err(Refused::precondition(message, "free some space there, or move them to a larger disk with `--to`"))
 }
 
 fn named<'a>(state: &'a State, name: &str) -> Result<&'a Volume, Refused> {

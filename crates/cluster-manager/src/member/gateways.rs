@@ -170,8 +170,10 @@ pub(super) fn heartbeat(
                 host: asked.host.clone(),
                 left: asked.leaving,
                 knows_publications: asked.knows_publications,
+                probes: asked.probes,
                 attachments: by_volume.collect(),
             };
+            cx.live.probed(&gateway, &asked.probed, cx.now);
             cx.live.gateway_heard(gateway, report);
         }
         Point::Applied(result) => drop(result?),
@@ -185,6 +187,7 @@ pub(super) fn heartbeat(
             v1::HeartbeatReply {
                 known: true,
                 takes_packed: machine::may_use(cx.state),
+                probe: cx.live.take_probes(&GatewayId(asked.gateway.clone())),
                 ..v1::HeartbeatReply::default()
             }
             .into(),

@@ -6,9 +6,12 @@ use crate::live::{Claim, NodeAsker, NodeReport};
 use quoin_api::v1;
 use quoin_cluster::apply::{check_next_start, check_unformatted_disk};
 use quoin_cluster::command::RegisterNode;
+use quoin_cluster::planner::sizes::CopySize;
 use quoin_cluster::rules::check_member_name;
 use quoin_cluster::{Command, Node, Outcome, Refusal, RefusalKind, machine};
-use quoin_types::{ClusterId, DiskId, InstanceId, NodeId, ReplicaId, StartMark};
+use quoin_types::limits::COPY_SIZES_MAX;
+use quoin_types::{ClusterId, DiskId, InstanceId, NodeId, ReplicaId, SegmentId, StartMark, VolumeId};
+use std::time::Duration;
 
 pub(super) fn register(
     asked: &v1::RegisterNodeRequest,
@@ -47,6 +50,11 @@ fn try_register(
     }
     if let Some(next) = name_conflict(asked, cx)? {
         return Ok(next);
+    }
+    let replaced = cx.state.node_named(&asked.name).filter(|known| known.disk.0.as_slice() != asked.disk);
+    if let Some(known) = replaced.filter(|known| cx.state.awaits_new_disk(known)) {
+        // The state machine checks the same, but cannot know which copies have failed.
+        cx.state.check_refill(known, |volume, replica| !cx.live.has_failed(volume, replica))?;
     }
     if asked.disk.is_empty() {
         check_unformatted_disk(cx.state, &asked.name)?;
@@ -160,6 +168,8 @@ pub(super) fn heartbeat(
             filesystem_full: asked.filesystem_full,
             disk_is_slow: asked.disk_is_slow,
             replica_limit: asked.replica_limit.clone(),
+            disk_stuck: Duration::from_millis(asked.disk_stuck_ms),
+            copy_sizes: copy_sizes(&asked.copy_sizes),
             leaving: asked.leaving,
             without_lease: asked.without_lease.iter().filter_map(|id| InstanceId::from_slice(id)).collect(),
         };
@@ -178,6 +188,17 @@ pub(super) fn heartbeat(
     let silent = cx.live.silent_gateways().map(|instance| instance.0.to_vec()).collect();
     let inspect = if known { cx.live.inspected(node, &asked.inspected, cx.now) } else { Vec::new() };
     Ok(Step::Answer(v1::HeartbeatReply { known, silent, inspect, ..v1::HeartbeatReply::default() }.into()))
+}
+
+fn copy_sizes(reported: &[v1::CopySize]) -> Vec<CopySize> {
+    let size = |size: &v1::CopySize| CopySize {
+        segment: SegmentId { volume: VolumeId(size.volume), index: size.segment },
+        replica: ReplicaId(size.replica),
+        bytes: size.bytes,
+    };
+    let mut sizes: Vec<CopySize> = reported.iter().take(COPY_SIZES_MAX).map(size).collect();
+    sizes.sort_unstable();
+    sizes
 }
 
 /// Records a report if it comes from the start that is registered, and returns whether it does. Any other process must

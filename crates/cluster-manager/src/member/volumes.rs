@@ -142,9 +142,12 @@ pub(super) fn until_unused(
 
 /// The nodes that can get copies of a segment; `None` while it is worth waiting to learn more.
 pub(super) fn candidates(replicas: u32, cx: &Context<'_>) -> Result<Option<Vec<Candidate>>, Refused> {
-    let Candidates { online, unknown } = cx.live.candidates(cx.state, cx.now);
+    let Candidates { online, unknown, unprobed, .. } = cx.live.candidates(cx.state, cx.now);
     if unknown == 0 {
-        return Ok(Some(online));
+        // A new node's address may be wrong. That is worth a moment, if there are enough others.
+        let waits =
+            unprobed > 0 && online.len() - unprobed >= replicas as usize && cx.has_time_for(TIME_TO_PLACE);
+        return Ok((!waits).then_some(online));
     }
     if cx.has_time_for(TIME_TO_PLACE) {
         return Ok(None);

@@ -233,8 +233,8 @@ pub(super) fn abort(
     Ok(Outcome::Volume(id))
 }
 
-/// Rule C3: needs exactly two voters, the permission of the volume's owner, and that the other voter's node is
-/// unreachable. That voter becomes an outdated copy (rule D1). A change whose learners are being filled continues.
+/// Rule C3: needs exactly two voters, the permission of the volume's owner, and that the other voter is out of
+/// reach, which from format 6 on only the proposer can tell. That voter becomes an outdated copy (rule D1). A change whose learners are being filled continues.
 pub(super) fn shrink(
     state: &mut State,
     id: VolumeId,
@@ -261,7 +261,7 @@ pub(super) fn shrink(
     if !segment.voters_exist() {
         return Err(may_not("its replicas do not exist yet"));
     }
-    if state.is_there(given_up) {
+    if state.is_there(given_up) && !is_v6 {
         return Err(may_not("the storage node of the other one is online"));
     }
     let is_kept = is_v6 && !state.retired_disks.contains_key(&given_up.disk);

@@ -153,6 +153,10 @@ fn dispatch(state: &mut State, command: &Command) -> Result<Outcome, Refusal> {
         Command::DeleteSnapshot { volume, name } => snapshots::delete(state, volume, name),
         Command::Upgrade { history, directories } => managers::upgrade(state, *history, directories),
         Command::RaiseFormat { format, members } => managers::raise_format(state, *format, members),
+        Command::Note { kind, subject, text } => {
+            state.record_once(kind, subject, text.clone());
+            Ok(Outcome::Done)
+        }
         Command::RelocateManager { id, address } => managers::relocate(state, *id, address),
         Command::SetQuota { prefix, bytes } => quotas::set(state, prefix, *bytes),
         Command::SetOvercommit { percent } => Ok(quotas::set_overcommit(state, *percent)),

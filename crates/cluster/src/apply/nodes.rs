@@ -9,7 +9,7 @@ use crate::rules;
 use crate::state::State;
 use quoin_types::{NodeId, StartMark};
 
-/// Whether a node of this name may start with an unformatted disk: not while its known disk holds replicas (rule C2).
+/// Whether a node of this name may start with an unformatted disk: not while its known disk is needed (rule C2).
 /// Asked before the disk is formatted; the registration that follows decides.
 pub fn check_unformatted_disk(state: &State, name: &str) -> Result<(), Refusal> {
     rules::check_member_name(name, "a node")?;
@@ -49,12 +49,12 @@ pub(super) fn register(state: &mut State, asked: &RegisterNode) -> Result<Outcom
         Some(node) => node.id,
         None => state.next_node(),
     };
+    state.nodes.insert(id, node_of(id, asked, known.as_ref(), state.time));
     if let Some(node) = &known
         && node.disk != asked.disk
     {
         retire::retire_disk(state, node, |_| Some((node.id, asked.disk)));
     }
-    state.nodes.insert(id, node_of(id, asked, known.as_ref(), state.time));
     if let Some(known) = &known {
         state.machine_changed(&known.machine, &asked.machine);
         if known.machine() != state.nodes[&id].machine() {
@@ -97,7 +97,7 @@ fn check_asked(state: &State, asked: &RegisterNode) -> Result<(), Refusal> {
     rules::check_text(&asked.machine, "machine")
 }
 
-/// Rule C2: the disk must be the node's own, at a new start, or a new disk that replaces one without needed replicas.
+/// Rule C2: the disk must be the node's own, at a new start, or a new disk that replaces one that is not needed.
 fn check_disk(state: &State, asked: &RegisterNode, known: Option<&Node>) -> Result<(), Refusal> {
     if state.retired_disks.contains_key(&asked.disk) {
         return Err(Refusal::DiskRetired(asked.disk));
@@ -137,6 +137,7 @@ fn check_old_disk_is_free(state: &State, node: &Node, new_disk: &str) -> Result<
     outdated::check_not_last_resort(state, node)?;
     match state.needed_on(node.id).count() {
         0 => Ok(()),
+        _ if state.awaits_new_disk(node) => state.check_refill(node, |_, _| true),
         replicas => Err(Refusal::DiskReplaced {
             name: node.name.clone(),
             disk: new_disk.to_owned(),

@@ -7,7 +7,8 @@ use crate::state::State;
 use quoin_types::{DiskId, NodeId, ReplicaId, SegmentId, VolumeId};
 use std::collections::BTreeSet;
 
-/// Records that a node's disk is gone: its replicas are removed, and it never comes back under its id. A change that
+/// Records that a node's disk is gone: it never comes back under its id, and its replicas are removed. Voters that clients
+/// may have written to stay until others have replaced them, because a majority is counted with them. A change that
 /// was filling a learner on it is given up, because that replica's id dies with its data. `new_place` says where copies
 /// that nobody has written to are created again.
 pub(super) fn retire_disk(
@@ -20,11 +21,16 @@ pub(super) fn retire_disk(
     let volumes: BTreeSet<VolumeId> = here.map(|(volume, ..)| volume.id).collect();
     for volume in volumes {
         recreate_unwritten(state, volume, node.disk, &new_place);
-        let kept = outdated::learners_to_keep(state, &state.volumes[&volume]);
+        // A deleted volume is gone by now if this disk had its last replicas.
+        let Some(known) = state.volumes.get(&volume) else { continue };
+        let kept = outdated::learners_to_keep(state, known);
         state.change_volume(volume, |volume| {
+            let is_deleted = volume.deleting;
             for segment in &mut volume.segments {
                 segment.drop_non_voters_on(node.disk, &kept);
-                segment.replicas.retain(|replica| replica.disk != node.disk);
+                let staying: Vec<ReplicaId> =
+                    segment.voters().filter(|_| !is_deleted).map(|voter| voter.id).collect();
+                segment.replicas.retain(|replica| replica.disk != node.disk || staying.contains(&replica.id));
             }
         });
     }

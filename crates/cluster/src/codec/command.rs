@@ -58,6 +58,11 @@ fn to_message(command: &Command) -> Message {
             format: *format as u32,
             members: members.iter().copied().collect(),
         }),
+        Command::Note { kind, subject, text } => Message::Note(v1::NoteCommand {
+            kind: kind.clone(),
+            subject: subject.clone(),
+            text: text.clone(),
+        }),
         Command::RelocateManager { id, address } => {
             Message::RelocateManager(v1::RelocateManagerCommand { id: *id, address: address.clone() })
         }
@@ -216,6 +221,7 @@ fn from_message(message: Message) -> Result<Command, CodecError> {
             format: Format::numbered(m.format).ok_or(CodecError::Unknown("format of the state"))?,
             members: m.members.into_iter().collect(),
         },
+        Message::Note(v1::NoteCommand { kind, subject, text }) => Command::Note { kind, subject, text },
         Message::RelocateManager(m) => Command::RelocateManager { id: m.id, address: m.address },
         Message::RegisterNode(m) => Command::RegisterNode(register_from_message(m)?),
         Message::RemoveNode(m) => {

@@ -4,3 +4,4 @@ pub mod capacity;
 pub mod changes;
 pub mod placement;
 pub mod repair;
+pub mod sizes;

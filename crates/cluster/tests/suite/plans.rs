@@ -1,7 +1,7 @@
 //! Golden tests of the planner of repairs and moves. The first case of the file explains its lines.
 
 use crate::placement::compare;
-use crate::repair::{carry_out, cluster, create, lose, seen, set_mode};
+use crate::repair::{carry_out, cluster, create, lose, seen, set_mode, sizes};
 use quoin_cluster::planner::repair::{Plan, Seen, plan};
 use quoin_cluster::{Candidate, Mode, State};
 use quoin_types::NodeId;
@@ -31,10 +31,12 @@ fn answer(question: &str) -> String {
                 };
                 let (candidates, failed) =
                     (state.nodes().keys().map(candidate).collect::<Vec<_>>(), BTreeMap::new());
+                let sizes = sizes(&state, 1 << 16);
                 let planned = plan(
                     &state,
                     &Seen {
                         balances: numbers[0] >= 30,
+                        sizes: &|node| &sizes[&node],
                         ..seen(&state, numbers[0] as u32, &candidates, &failed)
                     },
                 );

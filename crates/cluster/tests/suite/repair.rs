@@ -3,6 +3,7 @@
 use crate::support::{CLUSTER, candidates, gone_or_back, node, settle};
 use quoin_cluster::command::RegisterNode;
 use quoin_cluster::planner::repair::{Obstacle, Outage, Outlook, Plan, Seen, is_uneven, plan};
+use quoin_cluster::planner::sizes::CopySize;
 use quoin_cluster::{Candidate, ClusterTime, Command, Mode, Refusal, SegmentAt, State, apply};
 use quoin_types::{
     DirectoryId, DiskId, Durability, Epoch, GatewayId, HistoryId, InstanceId, NodeId, ReplicaId, SegmentId,
@@ -78,7 +79,12 @@ pub(crate) fn seen<'a>(
         now: state.time().after(MINUTE * minutes),
         replace_after: MINUTE * 10,
         candidates,
+        doubted: const { &BTreeSet::new() },
+        full: const { &BTreeSet::new() },
+        faulty: const { &BTreeMap::new() },
         failed,
+        useless: const { &BTreeMap::new() },
+        sizes: &|_| &[],
         is_tended: &|_| true,
         is_used: &|_, _, _| false,
         grace: Duration::ZERO,
@@ -86,6 +92,17 @@ pub(crate) fn seen<'a>(
         balances: false,
         rests: &|_| false,
     }
+}
+
+/// What the nodes report if all copies have this size.
+pub(crate) fn sizes(state: &State, bytes: u64) -> BTreeMap<NodeId, Vec<CopySize>> {
+    let of_node = |node| {
+        state
+            .replicas_on(node)
+            .map(|(_, segment, _, copy)| CopySize { segment, replica: copy.id, bytes })
+            .collect()
+    };
+    state.nodes().keys().map(|node| (*node, of_node(*node))).collect()
 }
 
 fn plan_after(state: &State, minutes: u32, candidates: &[Candidate]) -> Plan {
@@ -138,9 +155,9 @@ fn a_copy_that_is_used_or_rests_or_that_nobody_can_make_is_not_replaced() {
     let used = Seen { is_used: &|_, _, _| true, ..due };
     let rests = Seen { rests: &|_| true, ..due };
     let untended = Seen { is_tended: &|_| false, ..due };
-    for seen in [used, rests, untended] {
+    for (seen, outlook) in [(used, None), (rests, None), (untended, Some(&Outlook::NoGateway))] {
         let plan = plan(&state, &seen);
-        assert_eq!((begun(&plan), plan.outlook.len(), plan.lost), (vec![], 0, 1));
+        assert_eq!((begun(&plan), plan.outlook.get(&NodeId(3)), plan.lost), (vec![], outlook, 1));
     }
     // If its operator has given the node up, it does not matter who still uses it.
     set_mode(&mut state, 3, Mode::Draining);
@@ -190,7 +207,8 @@ fn a_segment_without_a_majority_waits_for_its_nodes() {
     let mut state = cluster("abcdefgh", 1, &[1, 2, 3]);
     lose(&mut state, &[2, 3]);
     let plan = plan_after(&state, 10, &candidates([1, 4, 5, 6, 7, 8]));
-    assert_eq!((begun(&plan), plan.outlook.len(), plan.lost), (vec![], 0, 2));
+    assert_eq!((begun(&plan), plan.lost), (vec![], 2));
+    assert_eq!(plan.outlook, [2, 3].map(|node| (NodeId(node), Outlook::NoMajority)).into());
 }
 
 #[test]
@@ -410,7 +428,9 @@ fn a_new_node_gets_copies_until_it_is_about_as_full_as_the_others() {
         let candidates = free(&state, &[1, 2, 3, 4, 5]);
         second += 1;
         let now = ClusterTime::from_millis(1000 * second);
-        let balance = Seen { now, balances: true, ..seen(&state, 0, &candidates, &none) };
+        let sizes = sizes(&state, (1 << 40) / 100);
+        let balance =
+            Seen { now, balances: true, sizes: &|node| &sizes[&node], ..seen(&state, 0, &candidates, &none) };
         let plan = plan(&state, &balance);
         if plan.begin.is_empty() {
             break;

@@ -10,8 +10,11 @@ mod managers;
 mod nodes;
 mod placement;
 mod publications;
+mod refill;
 mod repair;
+mod sizes;
 mod status;
+mod useless;
 
 use quoin_api::v1;
 use quoin_cluster::{Reason, Replica, Segment};
@@ -86,8 +89,13 @@ fn made_for(fleet: &Fleet, reason: Reason) -> Vec<Replica> {
         .collect()
 }
 
+/// The id of the node with this number. For nodes that were added later, the two differ.
+fn id_of(fleet: &Fleet, node: u64) -> NodeId {
+    fleet.state().node_named(&format!("node-{node}")).map_or(NodeId(node), |known| known.id)
+}
+
 fn copies_on(fleet: &Fleet, node: u64) -> usize {
-    fleet.state().needed_count_on(NodeId(node))
+    fleet.state().needed_count_on(id_of(fleet, node))
 }
 
 /// Rises with every copy that is begun.

@@ -1,6 +1,7 @@
 //! The exchange with the cluster managers: heartbeats with reports, and the watch of attachments. Never on the I/O
 //! path.
 
+use super::probe::Probes;
 use super::volumes::Attached;
 use super::{Shell, iscsi};
 use crate::convert;
@@ -91,7 +92,7 @@ async fn heartbeats(shell: &Rc<Shell>) {
     let (mut told, mut told_at) = (Vec::new(), None::<Moment>);
     let (mut name, mut packs) = (Name::Asked, false);
     let (mut alarm, mut next) = (Alarm::new(), clock::now());
-    let mut pause_until = next;
+    let (mut pause_until, probes) = (next, Probes::default());
     loop {
         // While nothing is under way, news only comes with ticks, if there are any. So a heartbeat that is nearly due
         // waits for the next tick: one wake-up serves both.
@@ -115,7 +116,7 @@ async fn heartbeats(shell: &Rc<Shell>) {
         (told, told_at) = (news, Some(now));
         shell.routes.memory.reclaim();
         shell.metrics.update(&reports, shell.clients.len(), shell.accounts.held());
-        let mut request = heartbeat(shell, &reports);
+        let mut request = v1::GatewayHeartbeatRequest { probed: probes.take(), ..heartbeat(shell, &reports) };
         if packs {
             request.attachments = request.attachments.into_iter().map(v1::AttachmentReport::packed).collect();
         }
@@ -130,6 +131,7 @@ async fn heartbeats(shell: &Rc<Shell>) {
             Ok(reply) if reply.known => {
                 (name, packs) = (Name::Given, reply.takes_packed);
                 shell.metrics.set_ready();
+                probes.begin(shell, reply.probe);
             }
             Ok(reply) => name = name.refused(reply.refused),
             Err(status) => tracing::debug!(error = status.message(), "a heartbeat failed"),
@@ -228,6 +230,8 @@ fn heartbeat(shell: &Shell, reports: &[VolumeReport]) -> v1::GatewayHeartbeatReq
         host: rustix::system::uname().nodename().to_string_lossy().into_owned(),
         gone: Vec::new(),
         leaving: false,
+        probes: true,
+        probed: Vec::new(),
         knows_publications: true,
     }
 }

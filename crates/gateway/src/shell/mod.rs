@@ -10,6 +10,7 @@ mod manager;
 mod metrics;
 mod nbd;
 mod node;
+mod probe;
 mod socket;
 mod tickets;
 mod tls;

@@ -48,10 +48,23 @@ fn left(node: &Node) -> usize {
 
 /// Waits until a drained node is empty. If the command is interrupted, the managers go on.
 pub(crate) async fn finish(client: &Client, node: Node) -> Result<Node, Failure> {
+    follow(client, node, |_| false, stuck).await
+}
+
+/// Waits until a drained node is empty or `is_done`. If no copy can leave it for a while, `stuck` says why.
+pub(crate) async fn follow(
+    client: &Client,
+    node: Node,
+    mut is_done: impl FnMut(&Node) -> bool,
+    stuck: impl Fn(&Node, &NodeDrain) -> Failure,
+) -> Result<Node, Failure> {
     let mut bar = Bar::new(client, left(&node));
     let mut node = node;
     let mut stuck_since = None;
     let result = loop {
+        if is_done(&node) {
+            break Ok(node);
+        }
         let Some(drain) = &node.drain else {
             break Err(Failure::failed(format!(
                 "{} is no longer drained: somebody opened it again",
@@ -77,8 +90,9 @@ pub(crate) async fn finish(client: &Client, node: Node) -> Result<Node, Failure>
 
 fn stuck(node: &Node, drain: &NodeDrain) -> Failure {
     let name = &node.name;
-    Failure::failed(format!("{name} cannot be drained now: {}", drain.detail))
-        .hint(format!("this goes on by itself when it can; `quoin node uncordon {name}` ends it"))
+    Failure::failed(format!("{name} cannot be drained now: {}", drain.detail)).hint(format!(
+        "the drain continues once that has changed, and `quoin node uncordon {name}` ends it; to give the node another disk, run `quoin disk replace {name}`"
+    ))
 }
 
 /// The bar on stderr, if that is a terminal.

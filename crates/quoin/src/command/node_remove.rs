@@ -23,7 +23,7 @@ pub(crate) struct RemoveArgs {
 
 pub(crate) async fn run(client: &Client, args: RemoveArgs) -> Result<Report, Failure> {
     let node = node_show::get(client, &args.node).await?;
-    if node.health() == NodeHealth::Online {
+    if matches!(node.health(), NodeHealth::Online | NodeHealth::Faulty) {
         return Err(Failure::failed(format!("storage node {} is online", node.name)).hint(
             "only a node that is gone can be removed: move its copies away with `quoin node drain`, then stop it",
         ));

@@ -135,7 +135,9 @@ pub(crate) fn node_health(node: &v1::Node, paint: Paint) -> String {
             let silent = human(Duration::from_millis(node.last_heartbeat_age_ms));
             paint.mood(Mood::Bad, &format!("{word}, silent for {silent}"))
         }
-        v1::NodeHealth::Refused => paint.mood(Mood::Bad, &format!("{word}: {}", node.detail)),
+        v1::NodeHealth::Refused | v1::NodeHealth::Faulty => {
+            paint.mood(Mood::Bad, &format!("{word}: {}", node.detail))
+        }
         v1::NodeHealth::Unspecified => paint.mood(Mood::Watch, word),
     };
     let mode = match (&node.drain, node.mode()) {

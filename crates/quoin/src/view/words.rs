@@ -66,6 +66,7 @@ pub(crate) const fn node_health(health: NodeHealth) -> &'static str {
         NodeHealth::Online => "online",
         NodeHealth::Unreachable => "unreachable",
         NodeHealth::Refused => "refused",
+        NodeHealth::Faulty => "faulty",
     }
 }
 

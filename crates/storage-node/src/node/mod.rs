@@ -21,6 +21,7 @@ mod rate;
 mod reads;
 mod repair;
 mod scrub;
+mod sizes;
 mod snapshots;
 mod sync_policy;
 mod uncached;

@@ -148,6 +148,7 @@ impl Agent {
             capacity_bytes: space.capacity_bytes,
             replicas: node.replica_counts().0 as u32,
             damaged_extents: node.damaged_extents() as u64,
+            copy_sizes: node.copy_sizes(clock::now()),
             leaving: false,
             machine: self.registration.machine.clone(),
             reserve_bytes: space.reserve_bytes,

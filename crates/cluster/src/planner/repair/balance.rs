@@ -1,12 +1,13 @@
 //! Moves copies from full nodes to empty ones, so that new nodes get used.
 //!
-//! How large a copy is, only its node knows. So each node gives or takes one copy at a time, and the next look sees what
-//! that has changed. Copies go only from nodes above the mean to nodes below it, and never lift one above the mean, so
-//! none has to move again.
+//! Each node gives or takes one copy at a time, and the next look sees what that has changed. Copies go only from nodes
+//! above the mean to nodes below it, and never lift one above the mean. Every move lowers the sum of used² ÷ capacity
+//! over all disks, so the moves come to an end.
 
 use super::{Places, Plan, Seen, local};
 use crate::command::{Candidate, SegmentAt, SegmentChange};
-use crate::segment::{Reason, Replica, Segment};
+use crate::planner::sizes::{CopySize, Size};
+use crate::segment::Reason;
 use crate::state::State;
 use quoin_types::random::Random;
 use quoin_types::{NodeId, SegmentId};
@@ -16,8 +17,6 @@ use std::collections::{BTreeMap, BTreeSet};
 const APART: u64 = 100;
 /// … until they differ by no more than this.
 const LEVEL: u64 = 80;
-/// How many copies of a node are considered at once. The next look considers others.
-const CONSIDERED: usize = 256;
 
 /// How many nodes may turn out to have nothing for the others before a plan ends.
 const IN_VAIN_MAX: usize = 8;
@@ -39,6 +38,13 @@ impl Load {
     /// In thousandths, with this many more bytes.
     fn share(&self, more: u64) -> u64 {
         thousandths(self.used.into(), more.into(), self.capacity.into())
+    }
+
+    /// Whether the two disks are more even after this one has given so many bytes to the other: halfway through the move,
+    /// this one is still the fuller.
+    fn gains_by_giving(&self, other: &Self, bytes: u64) -> bool {
+        let left = u128::from(self.used.saturating_sub(bytes / 2)) * u128::from(other.capacity);
+        left > u128::from(other.used.saturating_add(bytes / 2)) * u128::from(self.capacity)
     }
 }
 
@@ -86,15 +92,17 @@ pub(super) fn plan(state: &State, seen: &Seen<'_>, places: &mut Places<'_>, plan
         }
         let mut in_vain = 0;
         for source in sources {
-            let size = source.used / (state.replica_count_on(source.node) as u64).max(1);
-            let is_lower = |load: &&Load| load.share(size) <= mean && source.share(0) > load.share(0) + LEVEL;
             if in_vain == IN_VAIN_MAX || giving.contains(&source.node) {
                 continue;
             }
-            let lower =
-                group.iter().take_while(|load| load.share(0) <= mean).filter(is_lower).map(|load| load.node);
-            let targets: Vec<NodeId> = lower.filter(|node| places.ready(*node).is_some()).collect();
-            if !targets.is_empty() && move_one(state, seen, source.node, &targets, places, plan) {
+            let is_lower = |load: &&Load| load.share(0) <= mean && source.share(0) > load.share(0) + LEVEL;
+            let lower = group.iter().take_while(is_lower);
+            let lower: Vec<&Load> = lower.filter(|load| places.ready(load.node, 0).is_some()).collect();
+            let targets = |bytes| {
+                let takes = |load: &&&Load| load.share(bytes) <= mean && source.gains_by_giving(load, bytes);
+                lower.iter().filter(takes).map(|load| load.node).collect()
+            };
+            if !lower.is_empty() && move_one(state, seen, source.node, targets, places, plan) {
                 giving.insert(source.node);
             } else {
                 in_vain += 1;
@@ -112,23 +120,29 @@ fn giving(state: &State) -> BTreeSet<NodeId> {
     leaving.map(|replica| replica.node).collect()
 }
 
-/// Plans to move a copy to one of these nodes, and returns whether one can go there.
+/// Plans to move a copy to one of the nodes that can take its size, and returns whether one can go there.
 fn move_one(
     state: &State,
     seen: &Seen<'_>,
     source: NodeId,
-    targets: &[NodeId],
+    targets: impl Fn(u64) -> Vec<NodeId>,
     places: &mut Places<'_>,
     plan: &mut Plan,
 ) -> bool {
     let mut tended = BTreeMap::new();
-    for (id, segment, leaving) in considered(state, seen, source) {
-        let (volume, at) =
-            (&state.volumes()[&id.volume], SegmentAt { index: id.index, generation: segment.generation });
+    for size in considered(seen, source) {
+        let (id, Some(volume)) = (size.segment, state.volumes().get(&size.segment.volume)) else { continue };
+        let Some(segment) = volume.usable_segments().get(id.index as usize).filter(|_| !volume.deleting)
+        else {
+            continue;
+        };
+        let Some(leaving) = segment.voters().find(|voter| voter.id == size.replica) else { continue };
+        let at = SegmentAt { index: id.index, generation: segment.generation };
+        let bytes = Size::of_new(seen.sizes, volume, id.index, segment).bytes();
         let may_move = plan.may_move(state, seen, volume, at)
             && !local::is_local(state, seen, volume, leaving)
             && *tended.entry(volume.id).or_insert_with(|| (seen.is_tended)(volume));
-        if may_move && let Some(target) = places.swap(volume, segment, leaving, targets) {
+        if may_move && let Some(target) = places.swap(volume, segment, leaving, &targets(bytes), bytes) {
             let change =
                 SegmentChange { at, add: vec![target], remove: vec![leaving.id], reason: Reason::Balance };
             plan.begin.entry(volume.id).or_default().push(change);
@@ -138,14 +152,11 @@ fn move_one(
     false
 }
 
-/// Some copies of a node, other ones each second.
-fn considered<'a>(
-    state: &'a State,
-    seen: &Seen<'_>,
-    node: NodeId,
-) -> Vec<(SegmentId, &'a Segment, &'a Replica)> {
-    let mut copies: Vec<_> = state.needed_in_turn(node, seen.second()).take(CONSIDERED).collect();
-    copies.sort_by_cached_key(|(id, ..)| order(*id, seen.second()));
+/// The copies of a node whose sizes it has just reported. Moving an empty one would change nothing.
+fn considered(seen: &Seen<'_>, node: NodeId) -> Vec<CopySize> {
+    let mut copies: Vec<CopySize> =
+        (seen.sizes)(node).iter().filter(|size| size.bytes > 0).copied().collect();
+    copies.sort_by_cached_key(|size| order(size.segment, seen.second()));
     copies
 }
 

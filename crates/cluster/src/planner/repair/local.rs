@@ -2,6 +2,7 @@
 
 use super::{Places, Plan, Seen};
 use crate::command::SegmentChange;
+use crate::planner::sizes::Size;
 use crate::segment::{Reason, Replica, Segment};
 use crate::state::State;
 use crate::volume::Volume;
@@ -29,14 +30,15 @@ pub(super) fn plan(state: &State, seen: &Seen<'_>, places: &mut Places<'_>, plan
             continue;
         };
         for (at, segment) in volume.segments_at() {
-            if targets.iter().all(|node| places.ready(*node).is_none()) {
+            if targets.iter().all(|node| places.ready(*node, 0).is_none()) {
                 break;
             }
             let has_one = segment.voters().any(|voter| is_local(state, seen, volume, voter));
             if has_one || !plan.may_move(state, seen, volume, at) {
                 continue;
             }
-            if let Some((leaving, target)) = swap(places, volume, segment, targets) {
+            let bytes = Size::of_new(seen.sizes, volume, at.index, segment).bytes();
+            if let Some((leaving, target)) = swap(places, volume, segment, targets, bytes) {
                 let change =
                     SegmentChange { at, add: vec![target], remove: vec![leaving.id], reason: Reason::Local };
                 plan.begin.entry(volume.id).or_default().push(change);
@@ -51,10 +53,13 @@ fn swap<'a>(
     volume: &Volume,
     segment: &'a Segment,
     targets: &[NodeId],
+    bytes: u64,
 ) -> Option<(&'a Replica, NodeId)> {
     let mut voters: Vec<&Replica> = segment.voters().collect();
     voters.sort_by_key(|voter| voter.reason != Reason::Local);
-    voters.into_iter().find_map(|leaving| Some((leaving, places.swap(volume, segment, leaving, targets)?)))
+    voters
+        .into_iter()
+        .find_map(|leaving| Some((leaving, places.swap(volume, segment, leaving, targets, bytes)?)))
 }
 
 /// The nodes that may get copies, the emptiest of each machine first.

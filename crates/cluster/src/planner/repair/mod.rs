@@ -1,29 +1,32 @@
-//! Plans new copies: in place of those that have failed or whose storage node does not come back, of segments that went
-//! on with one of two, and of what is on nodes that are drained or much fuller than others.
+//! Plans new copies: in place of those that have failed, are of no use or were on a disk that is gone, of segments that
+//! went on with one of two, and of what is on nodes that are drained or much fuller than others.
 //!
-//! A node is *lost* when it has been absent for `replace_after`, or when its operator drains it while it is absent. The
-//! most endangered segments come first, and repairs before moves. What is under way is read from the state, so the next
-//! leader continues within the same limits.
+//! A node is *lost* when it has been absent or has not worked for `replace_after`, or when its operator drains it
+//! meanwhile. The most endangered segments come first, and repairs before moves. What is under way is read from the
+//! state, so the next leader continues within the same limits.
 
 mod balance;
 mod local;
 mod outage;
 mod outdated;
 mod places;
+mod seen;
 mod stuck;
 
 pub use balance::is_uneven;
 pub use outage::Outage;
+pub use seen::{Replicas, Seen};
+pub use stuck::patience_with;
 
 use super::placement::Beside;
-use crate::command::{Candidate, SegmentAt, SegmentChange};
-use crate::health::ClusterTime;
+use super::sizes::Size;
+use crate::command::{SegmentAt, SegmentChange};
 use crate::node::Node;
 use crate::segment::{Reason, Replica, Segment};
 use crate::state::State;
 use crate::volume::Volume;
 use places::Places;
-use quoin_types::{NodeId, ReplicaId, SegmentId, VolumeId, quorum};
+use quoin_types::{NodeId, ReplicaId, SegmentId, VolumeId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -31,54 +34,21 @@ use std::time::Duration;
 /// once, and bounds the time for which the leader does nothing else. The next plan considers others.
 const CONSIDERED: usize = 20_000;
 
-/// What the leader knows besides the state.
-#[derive(Clone, Copy)]
-pub struct Seen<'a> {
-    /// The cluster time.
-    pub now: ClusterTime,
-    /// How long a node must be absent before its copies are replaced.
-    pub replace_after: Duration,
-    /// How much longer machines have to come back after the last outage.
-    pub grace: Duration,
-    /// The nodes that may get copies.
-    pub candidates: &'a [Candidate],
-    /// Failed replicas whose nodes are there, of segments with a majority in sync.
-    pub failed: &'a BTreeMap<SegmentId, BTreeSet<ReplicaId>>,
-    /// Whether somebody makes new copies of a volume: its gateway, or a steward.
-    pub is_tended: &'a dyn Fn(&Volume) -> bool,
-    /// Whether a gateway still uses a copy on an absent node: then the managers are cut off from that node, but clients
-    /// are not.
-    pub is_used: &'a dyn Fn(&Volume, SegmentAt, &Replica) -> bool,
-    /// The machine on which clients use a volume now.
-    pub used_on: &'a dyn Fn(&Volume) -> Option<&'a str>,
-    /// Whether some nodes have been much fuller than others for long enough to move copies.
-    pub balances: bool,
-    /// Whether a segment is left alone for now, because somebody has just given up such a change.
-    pub rests: &'a dyn Fn(SegmentId) -> bool,
-}
-
-impl Seen<'_> {
-    /// What is too much for one plan is spread over several by this number.
-    fn second(&self) -> u64 {
-        self.now.as_millis() / 1000
-    }
-
-    fn has_failed(&self, id: SegmentId, replica: &Replica) -> bool {
-        self.failed.get(&id).is_some_and(|ids| ids.contains(&replica.id))
-    }
-}
-
-/// What happens to the copies on an absent node.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+/// What happens to the copies of a node that are of no use, from good to bad.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Outlook {
-    /// They are rebuilt elsewhere if the node stays away for so much longer.
+    /// The node is lost, and no volume needs it any more.
+    Empty,
+    /// They are rebuilt elsewhere if that lasts for so much longer.
     Waits(Duration),
     /// They are being rebuilt.
     Rebuilding,
+    /// Some cannot be rebuilt, because no gateway is there to copy them.
+    NoGateway,
+    /// Some cannot be rebuilt, because too few of their other copies work.
+    NoMajority,
     /// Some cannot be rebuilt, because no other machine has room for them.
     NoRoom,
-    /// The node is lost, and no volume needs it any more.
-    Empty,
 }
 
 /// Why a copy cannot leave a node that is drained, at the moment.
@@ -90,6 +60,8 @@ pub enum Obstacle {
     NoGateway,
     /// Other copies of its segment are missing, and come first.
     OthersMissing,
+    /// It is the only copy, and cannot be read.
+    OnlyCopy,
 }
 
 /// The copies that cannot leave a node: how many, and one of their volumes.
@@ -102,7 +74,7 @@ pub struct Plan {
     pub begin: BTreeMap<VolumeId, Vec<SegmentChange>>,
     /// Changes to give up, so that the next plan can choose other nodes for the new copies.
     pub give_up: BTreeMap<VolumeId, Vec<SegmentAt>>,
-    /// What happens to the copies on absent nodes.
+    /// What happens to the copies that are of no use, by node.
     pub outlook: BTreeMap<NodeId, Outlook>,
     /// What cannot leave the nodes that are drained.
     pub held: BTreeMap<NodeId, Held>,
@@ -119,7 +91,9 @@ enum Why {
     Shrunk,
     /// Copies have failed on nodes that are there.
     Failed,
-    /// Copies are on lost nodes.
+    /// Copies were on disks that their nodes have replaced.
+    Wiped,
+    /// Copies are on lost nodes, or have been of no use for too long.
     Lost,
     /// Copies are on nodes that are drained.
     Drained,
@@ -144,9 +118,11 @@ struct Task<'a> {
 pub fn plan(state: &State, seen: &Seen<'_>) -> Plan {
     let mut plan = Plan::default();
     let is_quiet = |node: &Node| node.health.is_online() && !node.is_drained();
-    let shrunk = shrunk_segments(state, seen).next().is_some();
+    let lacks_copies = weak_volumes(state, seen).next().is_some();
     let may_move = seen.balances || !state.index.local.is_empty();
-    if !shrunk && !may_move && seen.failed.is_empty() && state.nodes().values().all(is_quiet) {
+    let all_work = seen.failed.is_empty() && seen.useless.is_empty() && seen.faulty.is_empty();
+    let is_changing = state.changing_volumes().next().is_some();
+    if !lacks_copies && !may_move && all_work && !is_changing && state.nodes().values().all(is_quiet) {
         return plan;
     }
     let mut places = Places::new(state, seen);
@@ -161,6 +137,7 @@ pub fn plan(state: &State, seen: &Seen<'_>) -> Plan {
     plan.begin_all(state, seen, moves, &mut places);
     // What cannot be repaired or moved now does not keep others from being moved.
     if !is_busy && plan.begin.is_empty() {
+        places.leave_out(seen.doubted);
         local::plan(state, seen, &mut places, &mut plan);
         if seen.balances {
             balance::plan(state, seen, &mut places, &mut plan);
@@ -174,28 +151,59 @@ fn is_given_up(node: &Node) -> bool {
     node.is_drained() && !node.health.is_online()
 }
 
+/// A steward that has not reported yet is about to begin.
+fn has_steward(volume: &Volume) -> bool {
+    volume.attachment.as_ref().is_some_and(|attachment| attachment.purpose.is_steward())
+}
+
 fn need<'a>(needs: &mut Needs<'a>, id: SegmentId, why: Why, replica: Option<&'a Replica>) {
     let (known, leaving) = needs.entry(id).or_insert_with(|| (why, Vec::new()));
-    if *known == why {
+    if *known == why && !replica.is_some_and(|replica| leaving.contains(&replica)) {
         leaving.extend(replica);
     }
 }
 
 /// Each plan begins with another volume, so that those without a place do not hide the rest.
-fn shrunk_segments<'a>(state: &'a State, seen: &Seen<'_>) -> impl Iterator<Item = SegmentId> + use<'a> {
+fn weak_volumes<'a>(state: &'a State, seen: &Seen<'_>) -> impl Iterator<Item = &'a Volume> + use<'a> {
     let mut weak: Vec<&Volume> =
         state.tended_volumes().filter(|volume| state.outline(volume).is_weak).collect();
     let first = seen.second() as usize % weak.len().max(1);
     weak.rotate_left(first);
-    weak.into_iter().flat_map(|volume| {
-        volume.shrunk_segments().map(|(at, _)| SegmentId { volume: volume.id, index: at.index })
-    })
+    weak.into_iter()
+}
+
+/// The voters among some replicas.
+fn voters_among<'a>(state: &'a State, replicas: &Replicas) -> Vec<(SegmentId, &'a Replica)> {
+    let of_segment = |(id, ids): (&SegmentId, &BTreeSet<ReplicaId>)| {
+        let segment = state.volumes().get(&id.volume)?.segments.get(id.index as usize)?;
+        Some(
+            segment
+                .voters()
+                .filter(|voter| ids.contains(&voter.id))
+                .map(|voter| (*id, voter))
+                .collect::<Vec<_>>(),
+        )
+    };
+    replicas.iter().filter_map(of_segment).flatten().collect()
+}
+
+/// Lists the copies that were on replaced disks. Nothing can bring those back, so there is nothing to wait for.
+fn need_wiped<'a>(state: &'a State, seen: &Seen<'_>, needs: &mut Needs<'a>) {
+    let voters = weak_volumes(state, seen).flat_map(|volume| {
+        volume.segments_at().flat_map(|(at, segment)| {
+            let id = SegmentId { volume: volume.id, index: at.index };
+            segment.voters().map(move |voter| (id, voter))
+        })
+    });
+    let wiped = voters.filter(|(_, voter)| state.is_wiped(voter));
+    wiped.take(CONSIDERED).for_each(|(id, voter)| need(needs, id, Why::Wiped, Some(voter)));
 }
 
 /// Lists the segments that need new copies. Also notes what happens to absent nodes whose turn has not come.
 fn needs<'a>(state: &'a State, seen: &Seen<'_>, places: &mut Places<'_>, plan: &mut Plan) -> Needs<'a> {
     let mut needs = Needs::new();
     let mut lost = lost_nodes(state, seen, places, plan);
+    need_wiped(state, seen, &mut needs);
     if plan.outage.is_some() {
         // Copies that operators have given up are still replaced.
         lost.retain(|node| is_given_up(node));
@@ -203,20 +211,23 @@ fn needs<'a>(state: &'a State, seen: &Seen<'_>, places: &mut Places<'_>, plan: &
         need_all(state, seen, &mut needs, &lost, Why::Lost);
         return needs;
     }
-    for (id, failed) in seen.failed {
-        let segment =
-            state.volumes().get(&id.volume).and_then(|volume| volume.segments.get(id.index as usize));
-        let voters = segment.into_iter().flat_map(Segment::voters);
-        for replica in voters.filter(|replica| failed.contains(&replica.id)) {
-            let leaves = state.nodes().get(&replica.node).is_some_and(Node::is_drained);
-            need(&mut needs, *id, if leaves { Why::Lost } else { Why::Failed }, Some(replica));
-        }
+    for (id, replica) in voters_among(state, seen.failed) {
+        let leaves = state.nodes().get(&replica.node).is_some_and(Node::is_drained);
+        need(&mut needs, id, if leaves { Why::Lost } else { Why::Failed }, Some(replica));
     }
-    shrunk_segments(state, seen)
+    let shrunk = weak_volumes(state, seen).flat_map(|volume| {
+        volume.shrunk_segments().map(|(at, _)| SegmentId { volume: volume.id, index: at.index })
+    });
+    shrunk
         .filter(|id| !outdated::are_awaited(state, seen, *id))
         .take(CONSIDERED)
         .for_each(|id| need(&mut needs, id, Why::Shrunk, None));
     need_all(state, seen, &mut needs, &lost, Why::Lost);
+    if seen.grace.is_zero() {
+        for (id, replica) in voters_among(state, seen.useless) {
+            need(&mut needs, id, Why::Lost, Some(replica));
+        }
+    }
     let is_drained =
         |node: &&Node| node.is_drained() && node.health.is_online() && state.needed_count_on(node.id) > 0;
     let drained: Vec<&Node> = state.nodes().values().filter(is_drained).collect();
@@ -235,7 +246,7 @@ fn need_all<'a>(state: &'a State, seen: &Seen<'_>, needs: &mut Needs<'a>, nodes:
     }
 }
 
-/// The lost nodes that are still needed. Notes the outlook of the other absent ones.
+/// The lost nodes that are still needed. Notes the outlook of the others that are absent or do not work.
 fn lost_nodes<'a>(
     state: &'a State,
     seen: &Seen<'_>,
@@ -244,13 +255,16 @@ fn lost_nodes<'a>(
 ) -> Vec<&'a Node> {
     let mut lost = Vec::new();
     for node in state.nodes().values() {
-        let Some(left) = node.lost_in(seen.replace_after, seen.now) else { continue };
+        let (absent, faulty) =
+            (node.lost_in(seen.replace_after, seen.now), seen.faulty.get(&node.id).copied());
+        let Some(left) = absent.into_iter().chain(faulty).min() else { continue };
         let needed = state.needed_count_on(node.id);
         let left = if plan.outage.is_none() && needed > 0 { left.max(seen.grace) } else { left };
-        if !left.is_zero() && !is_given_up(node) {
+        if !left.is_zero() && !node.is_drained() {
             let Some((id, segment, replica)) = state.needed_on(node.id).next() else { continue };
-            let has_place =
-                places.exist(&state.volumes()[&id.volume], &Beside::of(state, segment, &[replica.id]));
+            let volume = &state.volumes()[&id.volume];
+            let bytes = Size::of_new(seen.sizes, volume, id.index, segment).least();
+            let has_place = places.exist(volume, &Beside::of(state, segment, &[replica.id]), bytes);
             plan.outlook.insert(node.id, if has_place { Outlook::Waits(left) } else { Outlook::NoRoom });
         } else if needed == 0 {
             plan.outlook.insert(node.id, Outlook::Empty);
@@ -273,18 +287,19 @@ fn tasks<'a>(state: &'a State, seen: &Seen<'_>, needs: Needs<'a>, plan: &mut Pla
         let Some(volume) = state.volumes().get(&id.volume) else { continue };
         let segment = &volume.segments[id.index as usize];
         let at = SegmentAt { index: id.index, generation: segment.generation };
-        if segment.change.is_some() {
-            plan.note(state, &leaving, Outlook::Rebuilding);
-            continue;
-        }
-        let is_good = |replica: &&Replica| state.is_there(replica) && !seen.has_failed(id, replica);
-        let (voters, good) = (segment.voters().count(), segment.voters().filter(is_good).count());
         // Without a majority, nobody knows what was written last. Moves can wait until nothing is missing.
-        let needed = if why == Why::Drained { voters } else { quorum::majority(voters) };
-        match good.checked_sub(needed) {
-            None => plan.hold(state, volume, &leaving, Obstacle::OthersMissing),
-            Some(_) if !tended.contains(&volume.id) => {
-                plan.hold(state, volume, &leaving, Obstacle::NoGateway);
+        let is_whole = || seen.working(state, volume, id.index) == segment.voters().count();
+        let may_go_on = why != Why::Drained || segment.change.is_some() || is_whole();
+        match seen.spare(state, volume, id.index).filter(|_| may_go_on) {
+            None if why == Why::Lost && segment.voters().count() == 1 => {
+                plan.hold(state, why, volume, &leaving, Obstacle::OnlyCopy);
+            }
+            None => plan.hold(state, why, volume, &leaving, Obstacle::OthersMissing),
+            Some(_) if !tended.contains(&volume.id) && !has_steward(volume) => {
+                plan.hold(state, why, volume, &leaving, Obstacle::NoGateway);
+            }
+            Some(_) if segment.change.is_some() || !tended.contains(&volume.id) => {
+                plan.note(why, &leaving, Outlook::Rebuilding);
             }
             Some(spare) => tasks.push(Task { why, spare, volume, at, segment, leaving }),
         }
@@ -299,7 +314,7 @@ impl Plan {
         let segment = &volume.segments[at.index as usize];
         let mut planned = self.begin.get(&volume.id).into_iter().flatten();
         segment.change.is_none()
-            && segment.voters().all(|voter| state.is_there(voter))
+            && seen.working(state, volume, at.index) == segment.voters().count()
             && !(seen.rests)(SegmentId { volume: volume.id, index: at.index })
             && !planned.any(|change| change.at == at)
     }
@@ -307,29 +322,31 @@ impl Plan {
     /// Begins as many changes as may be under way at once.
     fn begin_all(&mut self, state: &State, seen: &Seen<'_>, tasks: Vec<Task<'_>>, places: &mut Places<'_>) {
         for Task { why, volume, at, segment, mut leaving, .. } in tasks {
+            let id = SegmentId { volume: volume.id, index: at.index };
             let is_used = |replica: &Replica| {
                 let node = state.nodes().get(&replica.node);
-                !node.is_some_and(is_given_up) && (seen.is_used)(volume, at, replica)
+                let must_leave = node.is_some_and(is_given_up) || seen.is_unreliable(id, replica);
+                !must_leave && (seen.is_used)(volume, at, replica)
             };
             if why == Why::Lost {
                 leaving.retain(|replica| !is_used(replica));
             }
             let has_work = why == Why::Shrunk || !leaving.is_empty();
-            if !has_work || (seen.rests)(SegmentId { volume: volume.id, index: at.index }) {
+            if !has_work || (seen.rests)(id) {
                 continue;
             }
             let ids: Vec<ReplicaId> = leaving.iter().map(|replica| replica.id).collect();
+            let size = Size::of_new(seen.sizes, volume, at.index, segment);
             let chosen = match why {
-                Why::Failed => Some(places.same(segment, &leaving)),
-                Why::Shrunk => places.choose(volume, segment, &ids, 1),
-                Why::Lost | Why::Drained => places.choose(volume, segment, &ids, ids.len()),
+                Why::Failed | Why::Wiped => places.same(volume, segment, &leaving, size),
+                Why::Shrunk => places.choose(volume, segment, &ids, 1, size),
+                Why::Lost | Why::Drained => places.choose(volume, segment, &ids, ids.len(), size),
             };
             let Some(add) = chosen else {
-                self.note(state, &leaving, Outlook::NoRoom);
-                self.hold(state, volume, &leaving, Obstacle::NoRoom);
+                self.hold(state, why, volume, &leaving, Obstacle::NoRoom);
                 continue;
             };
-            self.note(state, &leaving, Outlook::Rebuilding);
+            self.note(why, &leaving, Outlook::Rebuilding);
             if !add.is_empty() {
                 // If there are places for some copies only, the others follow.
                 let remove = ids.into_iter().take(add.len()).collect();
@@ -339,23 +356,27 @@ impl Plan {
         }
     }
 
-    /// Notes what happens to copies on absent nodes. The worst that happens to one of a node's copies is what is said of
-    /// the node.
-    fn note(&mut self, state: &State, leaving: &[&Replica], outlook: Outlook) {
-        for replica in leaving.iter().filter(|replica| !state.is_there(replica)) {
+    /// Notes what happens to copies that are of no use. The worst that happens to one of a node's copies is what is said
+    /// of the node.
+    fn note(&mut self, why: Why, leaving: &[&Replica], outlook: Outlook) {
+        for replica in leaving.iter().filter(|_| why != Why::Drained) {
             let noted = self.outlook.entry(replica.node).or_insert(outlook);
-            if *noted != Outlook::NoRoom {
-                *noted = outlook;
-            }
+            *noted = outlook.max(*noted);
         }
     }
 
-    /// Notes copies that cannot leave nodes which are drained.
-    fn hold(&mut self, state: &State, volume: &Volume, leaving: &[&Replica], why: Obstacle) {
+    /// Notes why copies cannot be replaced now.
+    fn hold(&mut self, state: &State, why: Why, volume: &Volume, leaving: &[&Replica], obstacle: Obstacle) {
+        let outlook = match obstacle {
+            Obstacle::NoRoom => Outlook::NoRoom,
+            Obstacle::NoGateway => Outlook::NoGateway,
+            Obstacle::OthersMissing | Obstacle::OnlyCopy => Outlook::NoMajority,
+        };
+        self.note(why, leaving, outlook);
         let drained = |replica: &&&Replica| state.nodes().get(&replica.node).is_some_and(Node::is_drained);
         for replica in leaving.iter().filter(drained) {
             let held = self.held.entry(replica.node).or_default();
-            held.entry(why).or_insert((0, volume.id)).0 += 1;
+            held.entry(obstacle).or_insert((0, volume.id)).0 += 1;
         }
     }
 }

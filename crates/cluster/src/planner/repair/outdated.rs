@@ -13,9 +13,10 @@ pub(super) fn are_awaited(state: &State, seen: &Seen<'_>, id: SegmentId) -> bool
         let node = &state.nodes()[&copy.node];
         let will_catch_up = match node.lost_in(seen.replace_after, seen.now) {
             Some(left) => copy.reason == Reason::Outdated && !left.is_zero(),
-            None => !seen.has_failed(id, copy),
+            None => !seen.has_failed(id, copy) && !seen.is_useless(id, copy),
         };
-        will_catch_up && !node.is_drained() && !node.is_flapping(seen.replace_after, seen.now)
+        let is_lost = seen.faulty.get(&node.id).is_some_and(|left| left.is_zero());
+        will_catch_up && !is_lost && !node.is_drained() && !node.is_flapping(seen.replace_after, seen.now)
     };
     segment.voters().count() + segment.outdated().filter(is_awaited).count() >= volume.replicas as usize
 }

@@ -1,20 +1,22 @@
 //! Where new copies may go, and how many are made at once.
 
-use super::Seen;
+use super::{Seen, has_steward};
 use crate::labels::{Labels, Placement};
+use crate::node::{Mode, Node};
 use crate::planner::placement::{self, Beside, NodeLoad};
+use crate::planner::sizes::{self, Size};
 use crate::segment::{Replica, Segment};
 use crate::state::State;
 use crate::volume::Volume;
-use quoin_types::{NodeId, ReplicaId};
-use std::collections::BTreeMap;
+use quoin_types::{NodeId, ReplicaId, SegmentId};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The most copies that are made on one node at once.
 const INTO_MAX: usize = 2;
 /// The most segments that are copied at once while one node has one of their other copies. A new copy is read from one
 /// of two or more of them, so about half as many are really read from that node.
 const FROM_MAX: usize = 4;
-/// A disk gets no copies if less than one part in this many is free.
+/// A disk gets no copy that would leave less than one part in this many free.
 const FREE_PARTS: u64 = 20;
 /// After so many searches that found only busy nodes, the other copies wait for the next plan without a search.
 const IN_VAIN_MAX: usize = 256;
@@ -22,8 +24,11 @@ const IN_VAIN_MAX: usize = 256;
 /// Where copies may go, and what is under way.
 pub(super) struct Places<'a> {
     state: &'a State,
-    /// All nodes with room, by id.
+    /// All nodes that are not full, by id. What copies under way will still take does not count as free.
     nodes: Vec<NodeLoad>,
+    free_parts: u64,
+    /// Cordoned nodes that work. They get no new copies, but keep those that they have, even if these must be made again.
+    kept: BTreeSet<NodeId>,
     /// How many copies are made on each node.
     into: BTreeMap<NodeId, usize>,
     /// How many copies may be read from each node.
@@ -40,9 +45,17 @@ impl<'a> Places<'a> {
         let mut nodes = placement::loads(state, seen.candidates, &Placement::default());
         nodes.sort_by_key(|load| load.node);
         let (into, from) = (BTreeMap::new(), BTreeMap::new());
+        let is_kept = |node: &&Node| {
+            let is_bad = seen.doubted.contains(&node.id)
+                || seen.full.contains(&node.id)
+                || seen.faulty.contains_key(&node.id);
+            node.mode == Mode::Cordoned && node.health.is_online() && !is_bad
+        };
         let mut places = Self {
             state,
             nodes,
+            free_parts: FREE_PARTS,
+            kept: state.nodes().values().filter(is_kept).map(|node| node.id).collect(),
             into,
             from,
             into_max: INTO_MAX,
@@ -50,23 +63,24 @@ impl<'a> Places<'a> {
             labelled: BTreeMap::new(),
             in_vain: 0,
         };
-        places.demand_room(FREE_PARTS);
         let is_flapping = |load: &NodeLoad| {
             state.nodes().get(&load.node).is_some_and(|node| node.is_flapping(seen.replace_after, seen.now))
         };
-        places.nodes.retain(|load| !is_flapping(load));
-        // Copies that wait for somebody to make them, or for their node, take nobody's time. A steward that has not
-        // reported yet is about to begin.
-        let has_steward = |volume: &Volume| {
-            volume.attachment.as_ref().is_some_and(|attachment| attachment.purpose.is_steward())
-        };
-        let tended =
-            state.changing_volumes().filter(|volume| has_steward(volume) || (seen.is_tended)(volume));
-        for segment in tended.flat_map(|volume| &volume.segments) {
-            segment
-                .learners()
-                .filter(|replica| state.is_there(replica))
-                .for_each(|replica| places.book(segment, replica.node));
+        places.nodes.retain(|load| !load.is_full && !is_flapping(load));
+        for volume in state.changing_volumes() {
+            let is_tended = has_steward(volume) || (seen.is_tended)(volume);
+            for (at, segment) in volume.segments_at() {
+                let id = SegmentId { volume: volume.id, index: at.index };
+                for learner in segment.learners().filter(|learner| state.is_there(learner)) {
+                    let has = sizes::size_of(seen.sizes, id, learner).unwrap_or(0);
+                    let needs = Size::of_new(seen.sizes, volume, at.index, segment).bytes();
+                    places.take(learner.node, needs.saturating_sub(has));
+                    // Copies that wait for somebody to make them, or for a majority, take nobody's time.
+                    if is_tended && seen.spare(state, volume, at.index).is_some() {
+                        places.book(segment, learner.node);
+                    }
+                }
+            }
         }
         places
     }
@@ -75,13 +89,34 @@ impl<'a> Places<'a> {
     /// half of the last free space.
     pub(super) fn keep_half_for_repairs(&mut self) {
         (self.into_max, self.from_max) = (INTO_MAX / 2, FROM_MAX / 2);
-        self.demand_room(FREE_PARTS / 2);
+        self.free_parts = FREE_PARTS / 2;
     }
 
-    fn demand_room(&mut self, parts: u64) {
+    /// From here on, these nodes get no copies.
+    pub(super) fn leave_out(&mut self, nodes: &BTreeSet<NodeId>) {
         self.labelled.clear();
-        let capacity = |node| self.state.nodes().get(&node).map_or(0, |node| node.capacity_bytes);
-        self.nodes.retain(|load| !load.is_full && load.free_bytes >= capacity(load.node) / parts);
+        self.nodes.retain(|load| !nodes.contains(&load.node));
+    }
+
+    fn index_of(&self, node: NodeId) -> Option<usize> {
+        self.nodes.binary_search_by_key(&node, |load| load.node).ok()
+    }
+
+    /// Counts so many of a node's free bytes as used.
+    fn take(&mut self, node: NodeId, bytes: u64) {
+        if let Some(index) = self.index_of(node) {
+            self.nodes[index].free_bytes = self.nodes[index].free_bytes.saturating_sub(bytes);
+        }
+    }
+
+    fn has_room(state: &State, free_parts: u64, load: &NodeLoad, bytes: u64) -> bool {
+        sizes::fits(load.free_bytes, bytes, state.nodes()[&load.node].capacity_bytes / free_parts)
+    }
+
+    /// Whether a node may get copies, and has room for one of this size.
+    fn fits(&self, node: NodeId, bytes: u64) -> bool {
+        let index = self.index_of(node);
+        index.is_some_and(|index| Self::has_room(self.state, self.free_parts, &self.nodes[index], bytes))
     }
 
     /// Whether a node has the volume's labels, and is on a machine without a copy.
@@ -91,10 +126,10 @@ impl<'a> Places<'a> {
         !beside.nodes.contains(&load.node) && !beside.is_on(&load.machine) && has_labels()
     }
 
-    /// The node, if it has room for a copy and can make it now.
-    pub(super) fn ready(&self, node: NodeId) -> Option<&NodeLoad> {
-        let index = self.nodes.binary_search_by_key(&node, |load| load.node).ok()?;
-        (!self.takes_no_more(node)).then(|| &self.nodes[index])
+    /// The node, if it has room for a copy of this size and can make it now.
+    pub(super) fn ready(&self, node: NodeId, bytes: u64) -> Option<&NodeLoad> {
+        let index = self.index_of(node)?;
+        (!self.takes_no_more(node) && self.fits(node, bytes)).then(|| &self.nodes[index])
     }
 
     /// Counts a copy that is made on this node.
@@ -113,34 +148,41 @@ impl<'a> Places<'a> {
         staying.any(|source| self.from.get(&source.node).is_some_and(|copies| *copies >= self.from_max))
     }
 
-    /// Whether some machine without a copy has room, now or later.
-    pub(super) fn exist(&mut self, volume: &Volume, beside: &Beside<'_>) -> bool {
+    /// Whether some machine without a copy has room for so many bytes, even if it is busy now.
+    pub(super) fn exist(&mut self, volume: &Volume, beside: &Beside<'_>, bytes: u64) -> bool {
         let suits = |index: &usize, beside| Self::suits(self.state, volume, beside, &self.nodes[*index]);
         let nobody = Beside::default();
         let labelled = self.labelled.entry(volume.placement.on.clone());
         let labelled =
             labelled.or_insert_with(|| (0..self.nodes.len()).filter(|index| suits(index, &nobody)).collect());
-        labelled.iter().any(|index| suits(index, beside))
+        let has_room =
+            |index: &usize| Self::has_room(self.state, self.free_parts, &self.nodes[*index], bytes);
+        labelled.iter().any(|index| suits(index, beside) && has_room(index))
     }
 
     /// The fewest copies that a new one has to share its zone with, if it waits for the best node.
-    fn least_in_zone(&self, volume: &Volume, beside: &Beside<'_>) -> Option<usize> {
-        let suitable = || self.nodes.iter().filter(|load| Self::suits(self.state, volume, beside, load));
+    fn least_in_zone(&self, volume: &Volume, beside: &Beside<'_>, bytes: u64) -> Option<usize> {
+        let suits = |load: &&NodeLoad| {
+            Self::suits(self.state, volume, beside, load)
+                && Self::has_room(self.state, self.free_parts, load, bytes)
+        };
+        let suitable = || self.nodes.iter().filter(suits);
         let shared = || suitable().map(|load| beside.in_zone(&load.zone));
         shared().find(|copies| *copies == 0).or_else(|| shared().min())
     }
 
     /// Chooses nodes for so many new copies, on machines without a copy that stays. There may be fewer, or none, because
-    /// others are still being made. `None` if no machine has room, however long one waits.
+    /// others are still being made or the size is not known yet. `None` if no machine has room.
     pub(super) fn choose(
         &mut self,
         volume: &Volume,
         segment: &Segment,
         leaving: &[ReplicaId],
         copies: usize,
+        size: Size,
     ) -> Option<Vec<NodeId>> {
         let mut beside = Beside::of(self.state, segment, leaving);
-        if !self.exist(volume, &beside) {
+        if !self.exist(volume, &beside, size.least()) {
             return None;
         }
         let mut chosen = Vec::new();
@@ -149,15 +191,15 @@ impl<'a> Places<'a> {
         }
         for _ in 0..copies {
             // A copy stays where it is put, so it waits for a busy zone instead of going to a worse one.
-            let least = self.least_in_zone(volume, &beside);
-            let Self { state, nodes, into, into_max, .. } = self;
+            let least = self.least_in_zone(volume, &beside, size.least());
+            let Self { state, nodes, into, into_max, free_parts, .. } = self;
             let allows = |load: &NodeLoad| {
                 Some(beside.in_zone(&load.zone)) == least
                     && into.get(&load.node).is_none_or(|copies| copies < into_max)
                     && Self::suits(state, volume, &beside, load)
+                    && Self::has_room(state, *free_parts, load, size.bytes())
             };
-            let bytes = volume.segment_bytes.min(volume.size_bytes);
-            let placed = placement::place_beside(nodes, &beside, 1, bytes, allows);
+            let placed = placement::place_beside(nodes, &beside, 1, size.bytes(), allows);
             let Some(&[node]) = placed.as_deref() else {
                 self.in_vain += 1;
                 break;
@@ -169,23 +211,39 @@ impl<'a> Places<'a> {
         Some(chosen)
     }
 
-    /// The nodes of these copies, as many as can make them anew now. A node that still has to drop another copy of the
-    /// segment cannot.
-    pub(super) fn same(&mut self, segment: &Segment, failed: &[&Replica]) -> Vec<NodeId> {
+    /// Like [`Places::choose`], but prefers the nodes of the copies that leave, since there may be no others. A node that
+    /// still has to drop another copy of the segment has to wait.
+    pub(super) fn same(
+        &mut self,
+        volume: &Volume,
+        segment: &Segment,
+        failed: &[&Replica],
+        size: Size,
+    ) -> Option<Vec<NodeId>> {
         let leaving: Vec<ReplicaId> = failed.iter().map(|replica| replica.id).collect();
+        let is_kept = |node: NodeId| self.kept.contains(&node);
+        let may_stay = |replica: &&&Replica| is_kept(replica.node) || self.fits(replica.node, size.least());
+        let fitting = failed.iter().take_while(may_stay).count();
+        if fitting == 0 {
+            return self.choose(volume, segment, &leaving, 1, size);
+        }
         let mut chosen = Vec::new();
         if self.gives_no_more(segment, &leaving) {
-            return chosen;
+            return Some(chosen);
         }
-        for node in failed.iter().map(|replica| replica.node) {
+        for node in failed[..fitting].iter().map(|replica| replica.node) {
             let here = segment.replicas.iter().filter(|replica| replica.node == node).count();
-            if here > 1 || self.takes_no_more(node) {
+            if here > 1
+                || self.takes_no_more(node)
+                || !(self.kept.contains(&node) || self.fits(node, size.bytes()))
+            {
                 break;
             }
             self.book(segment, node);
+            self.take(node, size.bytes());
             chosen.push(node);
         }
-        chosen
+        Some(chosen)
     }
 
     /// Chooses one of these nodes for a copy in place of this one. The copies stay on as many machines and zones as
@@ -196,6 +254,7 @@ impl<'a> Places<'a> {
         segment: &Segment,
         leaving: &Replica,
         targets: &[NodeId],
+        bytes: u64,
     ) -> Option<NodeId> {
         if self.gives_no_more(segment, &[leaving.id]) {
             return None;
@@ -205,8 +264,9 @@ impl<'a> Places<'a> {
         let fits = |load: &&NodeLoad| {
             beside.in_zone(&load.zone) <= shared && Self::suits(self.state, volume, &beside, load)
         };
-        let target = targets.iter().filter_map(|node| self.ready(*node)).find(fits)?.node;
+        let target = targets.iter().filter_map(|node| self.ready(*node, bytes)).find(fits)?.node;
         self.book(segment, target);
+        self.take(target, bytes);
         Some(target)
     }
 }

@@ -1,0 +1,60 @@
+//! Copies that are of no use although their storage nodes report.
+
+use super::{Problem, Rank, in_words, outlook};
+use crate::live::Trouble;
+use crate::view::View;
+use quoin_cluster::planner::repair::Outlook;
+use quoin_types::{NodeId, VolumeId};
+use std::collections::BTreeMap;
+
+/// One line for each node with such copies, or with copies of a disk that it has replaced. Nodes with a fault of their
+/// own have their line already.
+pub(super) fn find(view: &View<'_>) -> Vec<Problem> {
+    let mut worst: BTreeMap<NodeId, (usize, &Trouble)> = BTreeMap::new();
+    for trouble in view.live.troubled_copies() {
+        let (count, known) = worst.entry(trouble.node).or_insert((0, trouble));
+        *count += 1;
+        if (!trouble.is_new, trouble.idle) > (!known.is_new, known.idle) {
+            *known = trouble;
+        }
+    }
+    let nodes = view.state.nodes().values();
+    let nodes = nodes.filter(|node| node.health.is_online() && view.live.fault_of(node, view.now).is_none());
+    let of_node = nodes.filter_map(|node| {
+        let (rank, text) = match (worst.get(&node.id), view.live.outlook(node.id)) {
+            (Some((count, trouble)), _) => (Rank::Endangered, troubled(view, &node.name, *count, trouble)),
+            (None, Some(Outlook::Rebuilding)) => (Rank::Endangered, "the copies that it lost are being made again".to_owned()),
+            (None, held @ Some(_)) => (Rank::Endangered, format!("it has lost copies{}", outlook(&node.name, held).1)),
+            (None, None) => {
+                let setback = view.live.setback_of(node.id)?;
+                let text = format!(
+                    "a copy of {} did not work there ({}), so it only gets copies that are needed for now; a restart ends that",
+                    volume(view, setback.volume),
+                    setback.cause
+                );
+                (Rank::Notable, text)
+            }
+        };
+        Some((rank, format!("storage node {}: {text}", node.name)))
+    });
+    of_node.collect()
+}
+
+fn troubled(view: &View<'_>, node: &str, count: usize, trouble: &Trouble) -> String {
+    let (volume, time) = (volume(view, trouble.segment.volume), in_words(trouble.idle));
+    let left = trouble.limit.saturating_sub(trouble.idle);
+    let (what, next) = match (!trouble.is_new, trouble.is_overdue()) {
+        (true, true) => ("copy", outlook(node, view.live.outlook(trouble.node)).1),
+        (true, false) => ("copy", format!("; it will be replaced in {}", in_words(left))),
+        (false, _) => ("new copy", format!("; it will be given up in {}", in_words(left))),
+    };
+    let others = if count > 1 { format!(", like {} more", count - 1) } else { String::new() };
+    format!("its {what} of {volume} has been of no use for {time}{others} ({}){next}", trouble.cause)
+}
+
+fn volume(view: &View<'_>, id: VolumeId) -> String {
+    view.state
+        .volumes()
+        .get(&id)
+        .map_or_else(|| "a deleted volume".to_owned(), |volume| format!("volume {}", volume.name))
+}

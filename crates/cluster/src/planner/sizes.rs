@@ -1,0 +1,89 @@
+//! How much space a new copy will take, and whether a disk has that much.
+//!
+//! Volumes are thin, so only storage nodes know the sizes. Each heartbeat carries some of them: all on most nodes, and a
+//! different part each time on nodes with very many copies.
+
+use crate::command::SegmentChange;
+use crate::segment::{Replica, Segment};
+use crate::volume::Volume;
+use quoin_types::{NodeId, ReplicaId, SegmentId};
+use std::collections::BTreeMap;
+
+/// Below this much free space, a disk holds back writes to new places, or fails them.
+pub const FULL_BELOW: u64 = 64 << 20;
+
+/// What a copy takes of its disk, with its snapshots.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct CopySize {
+    /// Its segment.
+    pub segment: SegmentId,
+    /// The copy.
+    pub replica: ReplicaId,
+    /// Its size.
+    pub bytes: u64,
+}
+
+/// The sizes in each node's last heartbeat, sorted. Nodes of older versions report none.
+pub type Sizes<'a> = &'a dyn Fn(NodeId) -> &'a [CopySize];
+
+/// The size of a new copy.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Size {
+    /// As its other copies have.
+    Known(u64),
+    /// A later heartbeat will tell.
+    AtMost(u64),
+}
+
+impl Size {
+    /// The size of a new copy of a segment. If its nodes are too old to tell, it counts as empty.
+    pub(super) fn of_new(sizes: Sizes<'_>, volume: &Volume, index: u32, segment: &Segment) -> Self {
+        let id = SegmentId { volume: volume.id, index };
+        match segment.voters().filter_map(|voter| size_of(sizes, id, voter)).max() {
+            Some(bytes) => Self::Known(bytes),
+            None if segment.voters().all(|voter| sizes(voter.node).is_empty()) => Self::Known(0),
+            None => {
+                let layers = volume.snapshots.len() as u64 + 1;
+                Self::AtMost(volume.segment_bytes.min(volume.size_bytes).saturating_mul(layers))
+            }
+        }
+    }
+
+    pub(super) fn bytes(self) -> u64 {
+        let (Self::Known(bytes) | Self::AtMost(bytes)) = self;
+        bytes
+    }
+
+    /// What the copy certainly needs.
+    pub(super) fn least(self) -> u64 {
+        if let Self::Known(bytes) = self { bytes } else { 0 }
+    }
+}
+
+/// The first node that lacks room for what these changes put on it, and how many bytes that is at least.
+pub fn overfilled(
+    sizes: Sizes<'_>,
+    volume: &Volume,
+    changes: &[SegmentChange],
+    free_bytes: impl Fn(NodeId) -> u64,
+) -> Option<(NodeId, u64)> {
+    let mut needs: BTreeMap<NodeId, u64> = BTreeMap::new();
+    for SegmentChange { at, add, .. } in changes {
+        let bytes = Size::of_new(sizes, volume, at.index, &volume.segments[at.index as usize]).least();
+        add.iter().for_each(|node| *needs.entry(*node).or_default() += bytes);
+    }
+    needs.into_iter().find(|(node, bytes)| !fits(free_bytes(*node), *bytes, 0))
+}
+
+/// The size of a copy, if its node's last heartbeat had it.
+pub(super) fn size_of(sizes: Sizes<'_>, segment: SegmentId, replica: &Replica) -> Option<u64> {
+    let sizes = sizes(replica.node);
+    let index = sizes.binary_search_by_key(&(segment, replica.id), |size| (size.segment, size.replica));
+    Some(sizes[index.ok()?].bytes)
+}
+
+/// Whether a disk can take so many more bytes, and then still has `spare_bytes` free and is not full.
+pub(super) fn fits(free_bytes: u64, bytes: u64, spare_bytes: u64) -> bool {
+    let spare_bytes = if bytes == 0 { spare_bytes } else { spare_bytes.max(FULL_BELOW) };
+    free_bytes.checked_sub(bytes).is_some_and(|left| left >= spare_bytes)
+}

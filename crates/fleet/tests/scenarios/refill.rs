@@ -1,0 +1,66 @@
+//! Disks that are replaced in a cluster without a spare machine.
+
+use crate::*;
+use v1::NodeMode::Draining;
+
+const THREE: Layout = Layout { nodes: 3, volumes: 4, attached: 2, ..USUAL };
+
+fn start_with_new_disk(fleet: &mut Fleet, index: usize) -> Option<String> {
+    fleet.nodes[index].kill();
+    fleet.nodes[index].swap_disk();
+    fleet.run(5 * SECOND);
+    fleet.nodes[index].start();
+    fleet.run(2 * SECOND);
+    fleet.nodes[index].refused.clone()
+}
+
+fn drain_of(fleet: &Fleet, index: usize) -> v1::NodeDrain {
+    fleet.status(true).nodes[index].drain.clone().unwrap()
+}
+
+#[test]
+fn each_of_three_disks_is_refilled_in_place_but_only_on_an_operators_order() {
+    let mut fleet = start(THREE);
+    for index in 0..3 {
+        assert!(start_with_new_disk(&mut fleet, index).unwrap().contains("came with disk"));
+        set_mode(&mut fleet, index as u64 + 1, Draining);
+        fleet.until(MINUTE, |fleet| drain_of(fleet, index).held == 16);
+        assert!(drain_of(&fleet, index).refillable);
+        assert_eq!(start_with_new_disk(&mut fleet, index), None);
+        assert!(!is_healthy(&fleet));
+        assert_says(&fleet, "the copies that it lost are being made again");
+        fleet.until(5 * MINUTE, is_at_rest);
+        let state = fleet.state();
+        assert!(segments(&fleet).iter().flat_map(|it| &it.replicas).all(|copy| state.is_there(copy)));
+        assert_eq!(copies_on(&fleet, index as u64 + 1), 16);
+    }
+}
+
+#[test]
+fn a_second_disk_is_not_given_up_before_the_first_is_refilled() {
+    let mut fleet = start(Layout { copy_time: MINUTE, ..THREE });
+    set_mode(&mut fleet, 1, Draining);
+    assert_eq!(start_with_new_disk(&mut fleet, 0), None);
+    set_mode(&mut fleet, 2, Draining);
+    assert!(drain_of(&fleet, 1).not_refillable.contains("has no majority"));
+    assert!(start_with_new_disk(&mut fleet, 1).unwrap().contains("has no majority"));
+}
+
+#[test]
+fn the_disk_with_a_volumes_only_copy_is_not_given_up() {
+    let mut fleet = start(THREE);
+    create(&mut fleet, "single", 1, None).unwrap();
+    set_mode(&mut fleet, 1, Draining);
+    fleet.nodes[0].kill();
+    assert!(start_with_new_disk(&mut fleet, 0).unwrap().contains("volume `single`"));
+}
+
+#[test]
+fn a_volume_that_is_deleted_before_it_is_refilled_leaves_nothing_behind() {
+    let mut fleet = start(Layout { copy_time: MINUTE, ..THREE });
+    set_mode(&mut fleet, 1, Draining);
+    assert_eq!(start_with_new_disk(&mut fleet, 0), None);
+    let asked = v1::DeleteVolumeRequest { name: "volume-4".to_owned(), force: true, ..Default::default() };
+    fleet.ask(&Request::DeleteVolume(asked)).unwrap();
+    fleet.until(MINUTE, |fleet| fleet.state().volumes().len() == 3);
+}

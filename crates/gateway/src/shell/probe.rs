@@ -1,0 +1,65 @@
+//! Connects to storage nodes for the cluster managers, which want to know whether the nodes' addresses work.
+
+use super::Shell;
+use quoin_api::v1::{NodeAddress, ProbeResult};
+use quoin_transport::{Inbox, Outbox, ReadError, Stream};
+use quoin_types::{ClusterId, NodeId};
+use quoin_wire::{Hello, Message, Speaker};
+use std::cell::RefCell;
+use std::io;
+use std::rc::Rc;
+use std::time::Duration;
+use tokio::net::TcpStream;
+use tokio::task::JoinSet;
+
+/// How long a node may take to answer.
+const ANSWER_MAX: Duration = Duration::from_secs(2);
+
+/// The results that the next heartbeat carries.
+#[derive(Default)]
+pub(super) struct Probes(Rc<RefCell<Vec<ProbeResult>>>);
+
+impl Probes {
+    /// Probes these nodes in the background. Their results come together, so that the managers can compare them.
+    pub(super) fn begin(&self, shell: &Shell, nodes: Vec<NodeAddress>) {
+        let Some(cluster) = shell.cluster.get().filter(|_| !nodes.is_empty()) else { return };
+        let results = self.0.clone();
+        tokio::task::spawn_local(async move {
+            let mut probes = JoinSet::new();
+            for node in nodes {
+                probes.spawn_local(probe(cluster, node));
+            }
+            let done = probes.join_all().await;
+            results.borrow_mut().extend(done);
+        });
+    }
+
+    pub(super) fn take(&self) -> Vec<ProbeResult> {
+        self.0.take()
+    }
+}
+
+async fn probe(
+    cluster: ClusterId,
+    NodeAddress { node, data_address: address, .. }: NodeAddress,
+) -> ProbeResult {
+    let error = match tokio::time::timeout(ANSWER_MAX, greet(cluster, NodeId(node), &address)).await {
+        Ok(Ok(())) => String::new(),
+        Ok(Err(error)) => error.to_string(),
+        Err(_) => "no answer".to_owned(),
+    };
+    ProbeResult { node, address, error }
+}
+
+/// Always uses the network, as other machines must. It speaks as a peer, because a second session of this gateway would
+/// get credit of its own.
+async fn greet(cluster: ClusterId, node: NodeId, address: &str) -> Result<(), ReadError> {
+    let stream = Rc::new(Stream::from(TcpStream::connect(address).await?));
+    let outbox = Outbox::new(stream.clone());
+    outbox.push(&Message::Hello(Hello { cluster, speaker: Speaker::Peer(NodeId(0)), node }));
+    outbox.drain().await?;
+    match Inbox::new(&stream).receive(&stream).await? {
+        Message::HelloReply(reply) if reply.node == node => Ok(()),
+        _ => Err(io::Error::other("something else answers there").into()),
+    }
+}
