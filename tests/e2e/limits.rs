@@ -47,12 +47,14 @@ fn storage_nodes_refuse_too_many_copies_and_start_with_more_than_they_may_open()
     let mut dev = Dev::start_program(with_open_files(dir.path(), 128, 1024), &[]);
     assert!(nodes(&dev).iter().all(|node| node["replicas_max"] == 552), "the soft limit is raised");
     let refused = dev.quoin(&["volume", "create", "huge", "--size", "17TiB"]).code(1).stderr;
-    for part in ["cannot hold so many copies", "1 of the 552 copies", "1024 open files", "LimitNOFILE"] {
+    for part in
+        ["cannot hold so many copies", "can hold 552 copies with a limit of 1024 open files", "LimitNOFILE"]
+    {
         assert!(refused.contains(part), "{refused}");
     }
     dev.quoin(&["volume", "create", "large", "--size", &(SEGMENTS * SEGMENT_BYTES).to_string()]).ok();
     let refused = dev.quoin(&["volume", "resize", "large", "--size", "17TiB"]).code(1).stderr;
-    assert!(refused.contains("273 of the 552 copies"), "{refused}");
+    assert!(refused.contains("and has 273"), "{refused}");
     dev.interrupt().ok();
 
     // Now there are more copies than open files, and one node has to catch up on all of them.

@@ -26,10 +26,9 @@ pub(crate) fn why(view: &View<'_>, node: &Node, placement: &Placement) -> Option
 
 /// A node's limit on replicas, if it cannot hold so many more.
 pub(crate) fn near_limit(view: &View<'_>, node: &Node, more: u64) -> Option<String> {
-    let ReplicaLimit { max, cause } = view.live.node_report(node)?.replica_limit.as_ref()?;
+    let ReplicaLimit { max, cause, .. } = view.live.node_report(node)?.replica_limit.as_ref()?;
     let has = view.state.replica_count_on(node.id) as u64;
-    (has + more > u64::from(*max))
-        .then(|| format!("has {has} of the {max} copies that it can hold with {cause}"))
+    (has + more > u64::from(*max)).then(|| format!("can hold {max} copies with {cause} and has {has}"))
 }
 
 /// Like [`why`], for a copy that is only moved, which needs more room.

@@ -5,7 +5,8 @@ use super::step::{Context, Point, Step, Until, other_request};
 use super::volumes::TIME_TO_ANSWER;
 use quoin_api::v1;
 use quoin_cluster::codec::snapshot;
-use quoin_cluster::{Command, Outcome, Refusal, SnapshotState};
+use quoin_cluster::planner::capacity::snapshots_with_another;
+use quoin_cluster::{Command, Outcome, Refusal, RefusalKind, SnapshotState};
 use quoin_types::SnapshotId;
 
 /// Answered when the snapshot is ready. If the caller does not want to wait or time runs out, the answer says how far
@@ -15,10 +16,11 @@ pub(super) fn create(
     point: Point,
     cx: &mut Context<'_>,
 ) -> Result<Step, Refused> {
-    let id = match point {
+    let id = match cx.unless_repeated(point) {
         Point::Applied(result) => snapshot_of(result?)?,
         Point::Look(Until::Taken(id)) => id,
         Point::Begun | Point::Current | Point::Look(_) => {
+            check_memory(asked, cx)?;
             let (volume, name) = (asked.volume.clone(), asked.name.clone());
             return Ok(Step::Propose(Command::BeginSnapshot { volume, name }));
         }
@@ -30,6 +32,29 @@ pub(super) fn create(
         return Ok(Step::Wait(Until::Taken(id)));
     }
     Ok(Step::Answer(snapshot::to_message(known).into()))
+}
+
+/// Every snapshot takes memory for each copy of each segment, even if nothing is written afterwards.
+fn check_memory(asked: &v1::CreateSnapshotRequest, cx: &Context<'_>) -> Result<(), Refused> {
+    let volume = cx.state.volume_named(&asked.volume);
+    let Some(volume) = volume.filter(|volume| volume.snapshot_named(&asked.name).is_none()) else {
+        return Ok(());
+    };
+    for node in cx.state.outline(volume).nodes.iter().filter_map(|node| cx.state.nodes().get(node)) {
+        if let Some(limit) = cx.live.node_report(node).and_then(|report| report.replica_limit.as_ref())
+            && snapshots_with_another(cx.state, node.id, volume) > limit.snapshots_max
+        {
+            return Err(Refused {
+                kind: RefusalKind::Exhausted,
+                message: format!(
+                    "storage node {} has memory for {} snapshots of segments, and this would be more",
+                    node.name, limit.snapshots_max
+                ),
+                hint: "delete snapshots, or give the node more memory and restart it".to_owned(),
+            });
+        }
+    }
+    Ok(())
 }
 
 pub(super) fn delete(asked: &v1::DeleteSnapshotRequest, point: Point) -> Result<Step, Refused> {

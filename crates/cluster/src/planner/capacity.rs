@@ -1,6 +1,9 @@
-//! How large one more volume can be.
+//! How large one more volume can be, and how many snapshots a node has.
 
 use super::placement::NodeLoad;
+use crate::state::State;
+use crate::volume::Volume;
+use quoin_types::NodeId;
 use quoin_types::limits::SEGMENT_BYTES_DEFAULT;
 use std::collections::BTreeMap;
 
@@ -19,6 +22,13 @@ pub fn largest_volume(loads: &[NodeLoad], replicas: usize) -> u64 {
     } else {
         shared_out(loads.iter().map(room).collect(), replicas)
     }
+}
+
+/// How many snapshots all replicas on a node have together, once this volume has another one.
+pub fn snapshots_with_another(state: &State, node: NodeId, volume: &Volume) -> u64 {
+    let snapshots = |id| state.volumes().get(id).map_or(0, |other| other.snapshots.len() as u64);
+    let parts = state.parts_on(node);
+    parts.map(|(id, part)| u64::from(part.needed) * (snapshots(id) + u64::from(*id == volume.id))).sum()
 }
 
 /// A place takes at most one copy. So if the k largest take one each, the others must hold the remaining copies.

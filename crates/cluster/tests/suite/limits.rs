@@ -1,7 +1,7 @@
 //! No plan gives a node more replicas than it can hold.
 
 use crate::support::{initialised_with, settle};
-use quoin_cluster::planner::capacity::largest_volume;
+use quoin_cluster::planner::capacity::{largest_volume, snapshots_with_another};
 use quoin_cluster::planner::changes::{Move, plan_count, plan_move};
 use quoin_cluster::planner::placement::{loads, place};
 use quoin_cluster::{Candidate, Command, Placement, Refusal, State, apply};
@@ -73,6 +73,17 @@ fn copies_are_added_and_moved_only_up_to_the_limits() {
             assert_eq!(plan_move(&state, volume, &candidates, wish).map(|changes| changes.len()), expected);
         }
     }
+}
+
+#[test]
+fn a_snapshot_counts_once_for_each_replica() {
+    let mut state = initialised_with(3);
+    create(&mut state, "a", 5, &[9; 3]).unwrap();
+    create(&mut state, "b", 2, &[9; 3]).unwrap();
+    settle(&mut state);
+    apply(&mut state, &Command::BeginSnapshot { volume: "a".into(), name: "first".into() }).unwrap();
+    let with_another = |name| snapshots_with_another(&state, NodeId(1), state.volume_named(name).unwrap());
+    assert_eq!(["a", "b"].map(with_another), [10, 7]);
 }
 
 /// So many nodes get four neighbouring segments at once.

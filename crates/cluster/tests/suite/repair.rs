@@ -203,6 +203,15 @@ fn without_room_on_another_machine_nothing_is_rebuilt() {
 }
 
 #[test]
+fn a_node_gets_only_as_many_copies_as_it_can_hold() {
+    let mut state = cluster("abcd", 2, &[1, 2, 3]);
+    lose(&mut state, &[3]);
+    let holding = |max| [Candidate { node: NodeId(4), free_bytes: 1 << 40, replicas_max: Some(max) }];
+    assert_eq!([0, 1, 2].map(|max| begun(&plan_after(&state, 10, &holding(max))).len()), [0, 1, 2]);
+    assert_eq!(plan_after(&state, 10, &holding(0)).outlook[&NodeId(3)], Outlook::NoRoom);
+}
+
+#[test]
 fn a_segment_without_a_majority_waits_for_its_nodes() {
     let mut state = cluster("abcdefgh", 1, &[1, 2, 3]);
     lose(&mut state, &[2, 3]);

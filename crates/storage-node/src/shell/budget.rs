@@ -14,7 +14,9 @@ const FILES_PER_PULL: usize = 3;
 /// Descriptors for the disk's other files, for connections to the managers, and for the process itself.
 const FILES_RESERVED: usize = 96;
 /// The memory for a replica without snapshots, rounded up. It includes the kernel's records of its file and its map.
-const REPLICA_BYTES: usize = 16 << 10;
+const REPLICA_BYTES: usize = 24 << 10;
+/// The same for each snapshot of a replica. What it keeps of the data is limited by the disk.
+const SNAPSHOT_BYTES: usize = 512;
 
 /// What the process may have.
 #[derive(Clone, Copy)]
@@ -58,7 +60,8 @@ impl Budget {
             (memory_bytes / 2 / REPLICA_BYTES, format!("{} MiB of memory", memory_bytes >> 20)),
         ];
         let (max, cause) = limits.into_iter().min().unwrap_or_default();
-        let replicas = ReplicaLimit { max: u32::try_from(max).unwrap_or(u32::MAX), cause };
+        let snapshots_max = (memory_bytes / 4 / SNAPSHOT_BYTES) as u64;
+        let replicas = ReplicaLimit { max: u32::try_from(max).unwrap_or(u32::MAX), cause, snapshots_max };
         Self { connections_max, pulls_max, map_files_max, replicas }
     }
 
@@ -83,10 +86,10 @@ mod tests {
         for (budget, max, cause) in [
             (budget(1024, 65_530, 64 << 30), 552, "a limit of 1024 open files"),
             (budget(65_536, 65_530, 64 << 30), 49_146, "a limit of 65530 memory maps"),
-            (budget(65_536, 65_530, 512 << 20), 16_384, "512 MiB of memory"),
+            (budget(65_536, 65_530, 512 << 20), 10_922, "512 MiB of memory"),
             (budget(100, 65_530, 64 << 30), 0, "a limit of 100 open files"),
         ] {
-            assert_eq!(budget.replicas, ReplicaLimit { max, cause: cause.into() });
+            assert_eq!((budget.replicas.max, budget.replicas.cause.as_str()), (max, cause));
         }
     }
 
