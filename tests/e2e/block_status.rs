@@ -103,6 +103,21 @@ fn standard_clients_see_what_changed_since_a_snapshot() {
 }
 
 #[test]
+fn what_was_written_to_a_new_segment_has_changed_since_an_older_snapshot() {
+    const GIB: u64 = 1 << 30;
+    let dev = Dev::start(&["--size", "16GiB"]);
+    dev.nbd().write(0, &[1; 4096]).unwrap();
+    dev.quoin(&["snapshot", "create", "vol1", "small"]).ok();
+    dev.quoin(&["volume", "resize", "vol1", "--size", "17GiB"]).ok();
+    quoin_e2e::until("the gateway to serve the new size", PATIENCE, || {
+        dev.nbd().write(16 * GIB + MIB, &[2; 4096]).map_err(|error| error.to_string())
+    });
+    let (before, after) = (16 * GIB + MIB, GIB - MIB - EXTENT);
+    let expected = [(0, before, 0), (before, EXTENT, 1), (before + EXTENT, after, 0)];
+    assert_eq!(map(&dev.uri(), "x-quoin:changed-since:small"), expected);
+}
+
+#[test]
 fn a_read_only_export_refuses_changes() {
     let dev = Dev::start(&["--size", "64MiB"]);
     dev.nbd().write(0, b"kept").unwrap();

@@ -37,6 +37,7 @@ mod repair;
 mod restart;
 mod roles;
 mod rot;
+mod rotation;
 mod salvage;
 mod segments;
 mod shared_memory;

@@ -183,3 +183,35 @@ fn damage_on_every_reachable_copy_is_reported_and_repaired_when_a_good_one_is_ba
     dev.until_healthy(PATIENCE);
     drop(node);
 }
+
+#[test]
+fn damage_that_only_a_snapshot_keeps_is_shown_and_repaired_although_nobody_uses_the_volume() {
+    let dev = Dev::start(&["--size", "64MiB"]);
+    let mut nbd = dev.nbd();
+    nbd.write_fua(0, &[1; EXTENT as usize]).unwrap();
+    let disk = Disk::of(&dev, 1);
+    let slot = until("the extent to be in its place", PATIENCE, || disk.slot(0));
+    dev.quoin(&["snapshot", "create", "vol1", "old"]).ok();
+    nbd.write_fua(0, &[2; EXTENT as usize]).unwrap();
+    drop(nbd);
+    dev.until_healthy(PATIENCE);
+    dev.control("stop", "gateway-1").ok();
+    // After an orderly stop, the journal has nothing that could mend the extent.
+    dev.control("stop", "storage-node-1").ok();
+    Disk::flip(&disk.data, slot * EXTENT + 1234);
+    dev.control("start", "storage-node-1").ok();
+    until("the status to show the damage", PATIENCE, || {
+        let problems = dev.status()["problems"].to_string();
+        if problems.contains("node-1: 1 extent of its disk is damaged") { Ok(()) } else { Err(problems) }
+    });
+
+    dev.control("start", "gateway-1").ok();
+    until_metric(&dev, 1, "repaired_extents_total", |repaired| repaired == 1.0);
+    until("the steward to be relieved", PATIENCE, || {
+        let status = dev.status();
+        let is_over = status["healthy"] == true && status["volumes"][0]["attachment"].is_null();
+        if is_over { Ok(()) } else { Err(status.to_string()) }
+    });
+    dev.control("stop", "storage-node-1").ok();
+    quoin_e2e::run(quoin_e2e::quoin(&["disk", "check"]).arg(&disk.dir), PATIENCE).ok();
+}

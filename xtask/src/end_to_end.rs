@@ -49,6 +49,7 @@ const UNTIMED: &[&str] = &[
     "repair::",
     "roles::",
     "rot::",
+    "rotation::",
     "segments::",
     "shared_memory::a_gateway_that_ends",
     "thin::discarding_empty_space",

@@ -304,6 +304,8 @@ pub enum Command {
         snapshot: SnapshotId,
         /// The attachment that took it. Refused if that has ended.
         epoch: Epoch,
+        /// The volume's size when it was taken, if known. Since format 6.
+        size_bytes: Option<u64>,
     },
     /// Deletes a snapshot, even while it is being taken.
     DeleteSnapshot {

@@ -153,6 +153,11 @@ impl Engine {
         }
     }
 
+    /// How much of the last checkpoint's data is written, from 0 to 1. Its syncs come after that.
+    pub fn checkpoint_progress(&self) -> f64 {
+        self.write_back.progress()
+    }
+
     /// How many bytes in the journal are worth a checkpoint: an eighth to a quarter of its span. So there is little to
     /// sync at once, and the journal has room for new records meanwhile. The number differs between disks and between
     /// checkpoints, so that copies with the same writes do not all sync at the same moment.

@@ -21,8 +21,10 @@ impl Live {
     pub(crate) fn next_steps(&mut self, state: &State, now: Moment) -> Vec<Command> {
         self.forget_old(now);
         self.forget_given_up(state);
+        self.look_at_damage(state, now);
         let mut steps: Vec<Command> = self.replaced_attachments(state, now).take(STEPS_MAX / 2).collect();
-        let tended = state.tended_volumes().chain(state.volumes_to_shrink());
+        let tended =
+            state.tended_volumes().chain(state.volumes_to_shrink()).chain(self.damage.volumes(state));
         let troubled = self.progress.volumes().filter_map(|id| state.volumes().get(&id));
         let tended = tended.chain(troubled.filter(|volume| volume.may_shrink()).collect::<Vec<_>>());
         let tended: BTreeMap<VolumeId, &Volume> = tended.map(|volume| (volume.id, volume)).collect();
@@ -49,7 +51,7 @@ impl Live {
         let attachment = volume.attachment.as_ref()?;
         let report = self.word_of(volume, attachment, now)?;
         end_fence(volume, attachment, report)
-            .or_else(|| commit_snapshot(volume, attachment, report))
+            .or_else(|| commit_snapshot(state, volume, attachment, report))
             .or_else(|| enter_joint(volume, attachment, report))
             .or_else(|| finish(volume, attachment, report))
             .or_else(|| shrink(state, volume, attachment, report, |copy| self.is_missed(volume.id, copy.id)))
@@ -79,12 +81,24 @@ fn end_fence(volume: &Volume, steward: &Attachment, report: &AttachmentReport) -
     is_done.then_some(Command::AmendVolume { volume: volume.id, amendment: Amendment::Fenced(steward.epoch) })
 }
 
-fn commit_snapshot(volume: &Volume, attachment: &Attachment, report: &AttachmentReport) -> Option<Command> {
+fn commit_snapshot(
+    state: &State,
+    volume: &Volume,
+    attachment: &Attachment,
+    report: &AttachmentReport,
+) -> Option<Command> {
     let taken = volume.snapshots.iter().find(|snapshot| {
         let mine = snapshot.state == SnapshotState::Taking && snapshot.epoch == Some(attachment.epoch);
         mine && report.has_taken(snapshot.id)
     })?;
-    Some(Command::CommitSnapshot { volume: volume.id, snapshot: taken.id, epoch: attachment.epoch })
+    // The volume may have grown between the request and the moment of the snapshot.
+    let size_bytes = report.size_of(taken.id).filter(|_| state.has_format(Format::V6));
+    Some(Command::CommitSnapshot {
+        volume: volume.id,
+        snapshot: taken.id,
+        epoch: attachment.epoch,
+        size_bytes,
+    })
 }
 
 /// For segments that are filled: all added replicas are in sync, and so is a majority of the next voters, because

@@ -246,7 +246,10 @@ fn a_snapshot_is_kept_when_its_gateway_says_that_it_is_durable() {
     report.snapshots = vec![1];
     leader.hear("gw", 1, 102, Some(report));
     let (volume, epoch) = (leader.volume().id, Epoch(1));
-    assert_eq!(leader.look(102), [Command::CommitSnapshot { volume, snapshot: SnapshotId(1), epoch }]);
+    assert_eq!(
+        leader.look(102),
+        [Command::CommitSnapshot { volume, snapshot: SnapshotId(1), epoch, size_bytes: None }]
+    );
     assert_eq!(leader.look(102), []);
 }
 
@@ -430,4 +433,63 @@ fn a_gateway_is_the_steward_of_a_few_volumes_at_once() {
     }
     assert_eq!(leader.look(101).len(), stewards::STEWARDED_MAX);
     assert_eq!(leader.look(101).len(), 0);
+}
+
+#[test]
+fn a_snapshot_has_the_size_that_its_volume_had_when_the_gateway_took_it() {
+    let mut leader = Leader::of(3, None);
+    leader.apply(&Command::Upgrade { history: Default::default(), directories: BTreeMap::new() });
+    leader.apply(&Command::RaiseFormat { format: quoin_cluster::Format::V6, members: Default::default() });
+    leader.attach("gw", 1, 100);
+    leader.apply(&Command::BeginSnapshot { volume: "v".to_owned(), name: "s".to_owned() });
+    let candidates = (1..=3)
+        .map(|node| Candidate { node: NodeId(node), free_bytes: 1 << 40, replicas_max: None })
+        .collect();
+    leader.apply(&Command::ResizeVolume { name: "v".to_owned(), size_bytes: 4 * 65536, candidates });
+    leader.settle();
+    let (snapshots, snapshot_bytes) = (vec![1], [(1, 3 * 65536)].into());
+    leader.hear(
+        "gw",
+        1,
+        101,
+        Some(v1::AttachmentReport { snapshots, snapshot_bytes, ..leader.good_report(&[]) }),
+    );
+    leader.look(101);
+    let snapshot = &leader.volume().snapshots[0];
+    assert_eq!((snapshot.state, snapshot.size_bytes), (quoin_cluster::SnapshotState::Ready, 3 * 65536));
+}
+
+impl Leader {
+    /// A second passes in which these nodes and the gateway report, the first node with so many damaged extents.
+    /// Returns whether the volume has a steward then.
+    fn has_steward_with_damage(&mut self, second: u32, nodes: u64, extents: u64) -> bool {
+        for node in self.state.nodes().values().filter(|node| node.id.0 <= nodes) {
+            let damaged = (node.id.0 == 1 && extents > 0).then_some((self.volume().id.0, extents));
+            let report =
+                NodeReport { damaged_volumes: damaged.into_iter().collect(), ..NodeReport::default() };
+            self.live.node_heard(node, report, at(second));
+        }
+        self.hear("gw", 1, second, self.steward().map(|_| self.good_report(&[])));
+        self.look(second);
+        self.steward().is_some()
+    }
+}
+
+#[test]
+fn a_detached_volume_has_a_steward_while_its_damage_gets_less() {
+    let mut leader = Leader::of(3, None);
+    assert!(!leader.has_steward_with_damage(100, 5, 0));
+    assert!((101..300).all(|second| leader.has_steward_with_damage(second, 5, u64::from(320 - second) / 20)));
+    assert!(!leader.has_steward_with_damage(300, 5, 0));
+    assert!(!leader.volume().dirty);
+}
+
+#[test]
+fn damage_beyond_repair_is_tried_again_much_later_or_when_a_node_returns() {
+    let mut leader = Leader::of(3, None);
+    let mut stewarded = |seconds: std::ops::Range<u32>, nodes| {
+        seconds.filter(|second| leader.has_steward_with_damage(*second, nodes, 1)).count()
+    };
+    assert_eq!([stewarded(100..700, 4), stewarded(700..800, 4), stewarded(800..900, 5)], [30, 30, 30]);
+    assert!(!Leader::of(1, None).has_steward_with_damage(100, 5, 1), "there is no other copy");
 }

@@ -8,6 +8,7 @@ mod arrivals;
 mod changes;
 #[cfg(test)]
 mod changes_tests;
+mod damage;
 mod excuses;
 mod failed;
 mod faults;
@@ -39,6 +40,7 @@ pub(crate) use report::{AttachmentReport, Health};
 
 use abandoned::Silent;
 use arrivals::Arrival;
+use damage::Damage;
 use failed::Failures;
 use faults::Crashes;
 use inspections::Inspections;
@@ -97,6 +99,7 @@ pub struct Live {
     given_up: BTreeMap<VolumeId, GivenUp>,
     /// The volume with which the next search for steps begins.
     next_tended: VolumeId,
+    damage: Damage,
     failures: Failures,
     crashes: BTreeMap<NodeId, Crashes>,
     probes: Probes,
@@ -125,6 +128,7 @@ impl Live {
             newcomers: Newcomers::new(),
             given_up: BTreeMap::new(),
             next_tended: VolumeId(0),
+            damage: Damage::default(),
             failures: Failures::default(),
             crashes: BTreeMap::new(),
             probes: Probes::default(),

@@ -27,6 +27,8 @@ pub(crate) struct NodeReport {
     pub(crate) reserve_bytes: u64,
     /// Damaged extents that are not repaired yet.
     pub(crate) damaged_extents: u64,
+    /// The same by the id of the volume.
+    pub(crate) damaged_volumes: BTreeMap<u64, u64>,
     /// Others use the filesystem, too, and have left no room for the rest of the capacity.
     pub(crate) filesystem_full: bool,
     /// The disk cannot keep up with what is written to it.

@@ -4,7 +4,7 @@ use quoin_api::packed;
 use quoin_api::v1::{self, PackedState};
 use quoin_cluster::{Outline, Replica, ReplicaState, SegmentAt};
 use quoin_types::{Epoch, Generation, IscsiUsage, ReplicaId, SnapshotId};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 /// The last report on a volume.
 #[derive(Clone, Debug)]
@@ -30,7 +30,8 @@ pub(crate) struct AttachmentReport {
     /// The other segments, by index.
     segments: BTreeMap<u32, SegmentReport>,
     /// Those taken in this attachment, and durable on a majority of every segment.
-    snapshots: BTreeSet<SnapshotId>,
+    /// Each with the volume's size at that moment, which older gateways do not report.
+    snapshots: BTreeMap<SnapshotId, Option<u64>>,
 }
 
 /// The state of a replica, as its gateway sees it.
@@ -119,7 +120,12 @@ impl AttachmentReport {
     }
 
     pub(super) fn has_taken(&self, snapshot: SnapshotId) -> bool {
-        self.snapshots.contains(&snapshot)
+        self.snapshots.contains_key(&snapshot)
+    }
+
+    /// The size of a snapshot that was taken, in bytes.
+    pub(super) fn size_of(&self, snapshot: SnapshotId) -> Option<u64> {
+        *self.snapshots.get(&snapshot)?
     }
 
     fn health(&self, replica: &Replica) -> Option<Health> {
@@ -175,7 +181,11 @@ impl From<&v1::AttachmentReport> for AttachmentReport {
             totals,
             others: message.replicas.iter().map(replica).collect(),
             segments: message.segments.iter().map(segment).collect(),
-            snapshots: message.snapshots.iter().copied().map(SnapshotId).collect(),
+            snapshots: message
+                .snapshots
+                .iter()
+                .map(|id| (SnapshotId(*id), message.snapshot_bytes.get(id).copied()))
+                .collect(),
         }
     }
 }

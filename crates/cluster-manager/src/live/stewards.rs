@@ -1,6 +1,6 @@
 //! Appoints, relieves and replaces the stewards of volumes that no gateway has (rule C4).
 //!
-//! A detached volume needs a steward for a change, a snapshot or a fence, or if its last attachment ended uncleanly.
+//! A detached volume needs a steward for a change, a snapshot, a fence or damage, or if its last attachment ended uncleanly.
 //! A steward is relieved when all is done, or when it can do nothing more because what is missing is on nodes that are
 //! gone. In that case nobody is appointed until something changes.
 
@@ -124,7 +124,8 @@ impl Live {
                 }
                 if let Some(relieved) = report.map(|report| relieved(state, volume, report, is_out_of_reach))
                 {
-                    let clean = relieved?;
+                    let is_mending = self.damage.needs_gateway(volume.id) && !is_hopeless(state, volume);
+                    let clean = relieved.filter(|_| !is_mending)?;
                     if !clean {
                         let given_up = GivenUp::of(volume, is_out_of_reach);
                         self.given_up.insert(volume.id, given_up);
@@ -190,7 +191,7 @@ impl Live {
         let in_vain = || self.given_up.get(&volume.id) == Some(&as_it_is());
         volume.stage() == VolumeStage::Ready
             && !is_hopeless(state, volume)
-            && (volume.is_awaited() || (has_work && !in_vain()))
+            && (volume.is_awaited() || self.damage.needs_gateway(volume.id) || (has_work && !in_vain()))
     }
 
     /// Whether a steward's process is gone, or has had enough time and still does not report on the volume.

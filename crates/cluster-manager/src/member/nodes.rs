@@ -165,6 +165,7 @@ pub(super) fn heartbeat(
             capacity_bytes: asked.capacity_bytes,
             reserve_bytes: asked.reserve_bytes,
             damaged_extents: asked.damaged_extents,
+            damaged_volumes: asked.damaged_volumes.clone(),
             filesystem_full: asked.filesystem_full,
             disk_is_slow: asked.disk_is_slow,
             replica_limit: asked.replica_limit.clone(),

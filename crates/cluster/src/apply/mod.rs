@@ -147,8 +147,8 @@ fn dispatch(state: &mut State, command: &Command) -> Result<Outcome, Refusal> {
             changes::shrink(state, *volume, *epoch, *segment, *remove)
         }
         Command::BeginSnapshot { volume, name } => snapshots::begin(state, volume, name),
-        Command::CommitSnapshot { volume, snapshot, epoch } => {
-            snapshots::commit(state, *volume, *snapshot, *epoch)
+        Command::CommitSnapshot { volume, snapshot, epoch, size_bytes } => {
+            snapshots::commit(state, *volume, *snapshot, *epoch, *size_bytes)
         }
         Command::DeleteSnapshot { volume, name } => snapshots::delete(state, volume, name),
         Command::Upgrade { history, directories } => managers::upgrade(state, *history, directories),

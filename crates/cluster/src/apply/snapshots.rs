@@ -46,14 +46,19 @@ pub(super) fn commit(
     volume: VolumeId,
     id: SnapshotId,
     epoch: Epoch,
+    size_bytes: Option<u64>,
 ) -> Result<Outcome, Refusal> {
     let found = living(state, volume)?;
     let snapshot = found.snapshots.iter().find(|snapshot| snapshot.id == id);
     let known = snapshot.filter(|snapshot| snapshot.epoch == Some(epoch)).ok_or(Refusal::SnapshotEnded)?;
     if known.state == SnapshotState::Taking {
+        // Volumes only grow, so it was taken at a size between those at its request and now.
+        let size_bytes = size_bytes.unwrap_or_default().min(found.size_bytes).max(known.size_bytes);
         state.change_volume(volume, |volume| {
             let taken = volume.snapshots.iter_mut().filter(|snapshot| snapshot.id == id);
-            taken.for_each(|snapshot| snapshot.state = SnapshotState::Ready);
+            taken.for_each(|snapshot| {
+                (snapshot.state, snapshot.size_bytes) = (SnapshotState::Ready, size_bytes);
+            });
         });
     }
     Ok(Outcome::Snapshot(id))

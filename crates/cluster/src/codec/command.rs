@@ -181,10 +181,11 @@ fn to_message(command: &Command) -> Message {
         Command::BeginSnapshot { volume, name } => {
             Message::BeginSnapshot(v1::BeginSnapshotCommand { volume: volume.clone(), name: name.clone() })
         }
-        Command::CommitSnapshot { volume, snapshot, epoch } => {
+        Command::CommitSnapshot { volume, snapshot, epoch, size_bytes } => {
             Message::CommitSnapshot(v1::CommitSnapshotCommand {
                 volume: volume.0,
                 snapshot: snapshot.0,
+                size_bytes: *size_bytes,
                 epoch: epoch.0,
             })
         }
@@ -312,6 +313,7 @@ fn from_message(message: Message) -> Result<Command, CodecError> {
         Message::CommitSnapshot(m) => Command::CommitSnapshot {
             volume: VolumeId(m.volume),
             snapshot: SnapshotId(m.snapshot),
+            size_bytes: m.size_bytes,
             epoch: Epoch(m.epoch),
         },
         Message::DeleteSnapshot(m) => Command::DeleteSnapshot { volume: m.volume, name: m.name },

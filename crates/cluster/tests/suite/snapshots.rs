@@ -53,7 +53,10 @@ fn snapshot(state: &mut State, name: &str) -> Result<Outcome, Refusal> {
 
 fn commit(state: &mut State, id: u64, epoch: u64) -> Result<Outcome, Refusal> {
     let snapshot = SnapshotId(id);
-    apply(state, &Command::CommitSnapshot { volume: VolumeId(1), snapshot, epoch: Epoch(epoch) })
+    apply(
+        state,
+        &Command::CommitSnapshot { volume: VolumeId(1), snapshot, epoch: Epoch(epoch), size_bytes: None },
+    )
 }
 
 /// Ids, states and epochs.

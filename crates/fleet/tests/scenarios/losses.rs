@@ -242,8 +242,12 @@ fn a_salvage_ends_the_attachment_and_the_snapshots_that_its_copy_lacks() {
         let begin = quoin_cluster::Command::BeginSnapshot { volume: "db".to_owned(), name: name.to_owned() };
         fleet.ask(&Request::Propose(begin)).unwrap();
         let (volume, snapshot) = (db(&fleet), db(&fleet).snapshot_named(name).unwrap().id);
-        let commit =
-            quoin_cluster::Command::CommitSnapshot { volume: volume.id, snapshot, epoch: volume.epoch };
+        let commit = quoin_cluster::Command::CommitSnapshot {
+            volume: volume.id,
+            snapshot,
+            epoch: volume.epoch,
+            size_bytes: None,
+        };
         fleet.ask(&Request::Propose(commit)).unwrap();
     }
     let snapshots = vec![db(&fleet).snapshots[0].id.0];

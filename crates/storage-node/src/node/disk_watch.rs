@@ -8,16 +8,17 @@ use quoin_wire::DiskFault;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// How long one read, and one write or sync, may take, in units of [`quoin_replication::Timing::unanswered_max`].
+/// How long one read, one write or sync, and one step of a checkpoint may take, in units of
+/// [`quoin_replication::Timing::unanswered_max`]. Such a step may sync thousands of maps.
 const READ_MAX: u32 = 5;
 const WRITE_MAX: u32 = 10;
+const CHECKPOINT_STEP_MAX: u32 = 30;
 /// Ticks are never further apart than this, unless the process did not run. That is not the disk's fault.
 const TICK_GAP_MAX: Duration = Duration::from_millis(1500);
 /// This many steps of the scrub in a row decide whether the disk can be read. Fewer may be a few bad sectors, or luck.
 const STEPS_IN_A_ROW: u32 = 8;
 
-/// A kind of job. Checkpoints are not watched, because they pause on purpose. If one hangs, the journal fills up, and
-/// gateways get no more answers.
+/// A kind of job.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Lane {
     Read,
@@ -25,6 +26,7 @@ pub(super) enum Lane {
     Place,
     Sync,
     Apply,
+    Checkpoint,
 }
 
 /// The jobs of one kind that are under way.
@@ -38,11 +40,12 @@ struct Queue {
 
 #[derive(Debug, Default)]
 pub(super) struct DiskWatch {
-    queues: [Queue; 5],
+    queues: [Queue; 6],
     last_number: u64,
     /// How long the process has run, as of the last tick.
     ran: Duration,
     ticked: Option<Moment>,
+    checkpoint_progress: f64,
     reads_fail: bool,
     /// How many steps of the scrub in a row could read their data, or could not.
     readable_steps: u32,
@@ -54,6 +57,13 @@ impl DiskWatch {
     pub(super) fn tick(&mut self, now: Moment) {
         let before = self.ticked.replace(now).unwrap_or(now);
         self.ran += now.since(before).min(TICK_GAP_MAX);
+    }
+
+    /// A checkpoint may take long on purpose, so only the time since it last advanced counts.
+    pub(super) fn checkpoint_is_at(&mut self, progress: f64) {
+        if std::mem::replace(&mut self.checkpoint_progress, progress).total_cmp(&progress).is_ne() {
+            self.queues[Lane::Checkpoint as usize].first_since = self.ran;
+        }
     }
 
     /// A job begins. Returns its number.
@@ -79,7 +89,7 @@ impl DiskWatch {
 
     /// How long the disk has left its oldest request unanswered.
     pub(super) fn stuck_for(&self) -> Duration {
-        self.longest(&[Lane::Read, Lane::Scrub, Lane::Place, Lane::Sync, Lane::Apply])
+        self.longest(&[Lane::Read, Lane::Scrub, Lane::Place, Lane::Sync, Lane::Apply, Lane::Checkpoint])
     }
 
     fn longest(&self, lanes: &[Lane]) -> Duration {
@@ -113,10 +123,13 @@ impl DiskWatch {
     }
 
     pub(super) fn fault(&self, unanswered_max: Duration) -> Option<DiskFault> {
-        if self.longest(&[Lane::Place, Lane::Sync, Lane::Apply]) > unanswered_max * WRITE_MAX {
-            Some(DiskFault::WritesHang)
-        } else if self.longest(&[Lane::Read, Lane::Scrub]) > unanswered_max * READ_MAX {
+        let hangs = |lanes: &[Lane], limit: u32| self.longest(lanes) > unanswered_max * limit;
+        if hangs(&[Lane::Read, Lane::Scrub], READ_MAX) {
             Some(DiskFault::ReadsHang)
+        } else if hangs(&[Lane::Place, Lane::Sync, Lane::Apply], WRITE_MAX)
+            || hangs(&[Lane::Checkpoint], CHECKPOINT_STEP_MAX)
+        {
+            Some(DiskFault::WritesHang)
         } else {
             self.reads_fail.then_some(DiskFault::ReadsFail)
         }
@@ -160,6 +173,20 @@ mod tests {
         assert_eq!((watch.fault(SECOND), watch.stuck_for()), (Some(DiskFault::ReadsHang), 6 * SECOND));
         watch.ended(Lane::Read, Some(hung));
         assert_eq!(watch.fault(SECOND), None);
+    }
+
+    #[test]
+    fn a_checkpoint_may_take_any_time_while_it_advances() {
+        let mut watch = DiskWatch::default();
+        watch.begins(Lane::Checkpoint);
+        for step in 1..=10 {
+            wait(&mut watch, 20);
+            assert_eq!(watch.fault(SECOND), None);
+            watch.checkpoint_is_at(f64::from(step) / 10.0);
+        }
+        wait(&mut watch, 31);
+        watch.checkpoint_is_at(1.0);
+        assert_eq!(watch.fault(SECOND), Some(DiskFault::WritesHang));
     }
 
     #[test]

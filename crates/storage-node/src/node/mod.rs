@@ -353,6 +353,7 @@ impl Node {
                 Output::Place(_) => _ = self.disk_watch.begins(Lane::Place),
                 Output::Sync(_) => _ = self.disk_watch.begins(Lane::Sync),
                 Output::Apply(_) => _ = self.disk_watch.begins(Lane::Apply),
+                Output::Checkpoint(_) => _ = self.disk_watch.begins(Lane::Checkpoint),
                 _ => {}
             }
         }
@@ -521,6 +522,7 @@ impl Node {
     /// # Errors
     /// The disk failed.
     pub fn on_checkpointed(&mut self, done: CheckpointDone, now: Moment) -> Result<(), Fatal> {
+        self.disk_watch.ended(Lane::Checkpoint, None);
         self.checkpointing = false;
         self.engine.finish_checkpoint(done)?;
         self.sync_policy.check_space();
@@ -535,6 +537,7 @@ impl Node {
         let requests = self.requests();
         self.is_quiet = requests == std::mem::replace(&mut self.requests_seen, requests);
         self.disk_watch.tick(now);
+        self.disk_watch.checkpoint_is_at(self.engine.checkpoint_progress());
         self.tick_pulls(now)?;
         self.tick_damage(now)?;
         self.tick_scrub(now);

@@ -148,6 +148,8 @@ impl Agent {
             capacity_bytes: space.capacity_bytes,
             replicas: node.replica_counts().0 as u32,
             damaged_extents: node.damaged_extents() as u64,
+            damaged_volumes: node.damaged_volumes(),
+            disk_stuck_ms: node.disk_stuck_for().as_millis() as u64,
             copy_sizes: node.copy_sizes(clock::now()),
             leaving: false,
             machine: self.registration.machine.clone(),
@@ -157,7 +159,6 @@ impl Agent {
             disk_is_slow: self.disk_is_slow(node),
             inspected: node.contents_of(&last.inspect),
             without_lease: node.without_lease(&last.silent, clock::now()),
-            ..NodeHeartbeatRequest::default()
         })
     }
 

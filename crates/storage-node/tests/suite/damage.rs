@@ -410,6 +410,16 @@ fn a_sync_that_hangs_is_reported_although_the_write_was_accepted() {
     assert_eq!(test.fault_after(0), None);
 }
 
+#[test]
+fn a_checkpoint_that_hangs_is_reported_although_the_journal_works() {
+    let mut test = Test::new(OFF);
+    test.rig.hangs = |output| matches!(output, Output::Checkpoint(_));
+    test.write(0, 1, 7);
+    assert_eq!(test.fault_after(50), Some(DiskFault::WritesHang));
+    test.rig.stop_hanging();
+    assert_eq!(test.fault_after(0), None);
+}
+
 /// Extent 0 is damaged where only two snapshots keep it, and the scrub has found that.
 fn with_damaged_snapshots() -> (Test, [Option<SnapshotId>; 2]) {
     let mut test = Test::new(SCRUBS);

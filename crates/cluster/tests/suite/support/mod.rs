@@ -245,7 +245,7 @@ impl Fitting {
             11 => Command::BeginSnapshot { volume: name, name: format!("s{}", self.node % 8) },
             12 => {
                 let snapshot = snapshot.map_or(SnapshotId(1), |snapshot| snapshot.id);
-                Command::CommitSnapshot { volume: id, snapshot, epoch }
+                Command::CommitSnapshot { volume: id, snapshot, epoch, size_bytes: None }
             }
             13 => {
                 let name = snapshot.map_or("s", |snapshot| &snapshot.name).to_owned();
