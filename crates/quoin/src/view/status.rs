@@ -4,7 +4,9 @@ use super::paint::{Mood, Paint};
 use super::{table, words};
 use crate::units::duration::human;
 use crate::units::size::Size;
-use quoin_api::v1::{ClusterStatus, Gateway, Node, NodeHealth, ReplicaHealth, ReplicaRole, Volume};
+use quoin_api::v1::{
+    ClusterStatus, Gateway, ManagerRole, Node, NodeHealth, ReplicaHealth, ReplicaRole, Volume,
+};
 use quoin_types::hex;
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -110,12 +112,13 @@ fn cluster(status: &ClusterStatus, paint: Paint) -> String {
 }
 
 fn managers_summary(status: &ClusterStatus) -> String {
-    let reachable = status.managers.iter().filter(|manager| manager.reachable).count();
+    let members = || status.managers.iter().filter(|manager| manager.role() != ManagerRole::Waiting);
+    let reachable = members().filter(|manager| manager.reachable).count();
     let leader = match status.managers.iter().find(|manager| manager.leader) {
         Some(manager) => format!("{} leads (term {})", manager.id, status.raft_term),
         None => "nobody leads".to_owned(),
     };
-    format!("{reachable} of {} reachable, {leader}", status.managers.len())
+    format!("{reachable} of {} reachable, {leader}", members().count())
 }
 
 fn managers(status: &ClusterStatus, paint: Paint) -> String {
@@ -124,6 +127,7 @@ fn managers(status: &ClusterStatus, paint: Paint) -> String {
         .iter()
         .map(|manager| {
             let state = match (manager.reachable, manager.leader) {
+                _ if manager.role() == ManagerRole::Waiting => paint.mood(Mood::Watch, "not a member"),
                 (false, _) => paint.mood(Mood::Bad, "unreachable"),
                 (true, true) => paint.mood(Mood::Good, "leader"),
                 (true, false) => paint.mood(Mood::Good, "follower"),
@@ -331,6 +335,17 @@ mod tests {
         assert!(text.contains("copies of vol1"), "{text}");
         let healthy = ClusterStatus { healthy: true, problems: Vec::new(), ..a_status() };
         assert!(render(&healthy, Paint::none()).lines().next().unwrap().ends_with("  healthy"));
+    }
+
+    #[test]
+    fn a_manager_that_waits_for_a_place_is_not_counted() {
+        let mut status = a_status();
+        status.managers[0].version = "0.3.0+abc".to_owned();
+        status.managers[1].set_role(ManagerRole::Waiting);
+        let text = render(&status, Paint::none());
+        for words in ["1 of 1 reachable", "not a member", "0.3.0+abc"] {
+            assert!(text.contains(words), "{text}");
+        }
     }
 
     #[test]
