@@ -80,7 +80,7 @@ fn three_machines_refill_a_replaced_disk_in_place() {
     let plan = Plan { clients: 2, blocks: 4096, reads_of_ten: 5, flush_every: 50 };
     let load = Load::start(dev.nbd_address(), "vol1", plan);
     // The first disk is lost, and its node is started before anybody has said so.
-    dev.kill(&process("node-1"));
+    dev.kill_node(1);
     start_with_new_disk(&dev, "node-1");
     until("the empty disk to be refused", PATIENCE, || {
         let node = dev.json(&["node", "show", "node-1"]);

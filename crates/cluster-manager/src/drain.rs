@@ -33,7 +33,8 @@ fn why_not_refillable(view: &View<'_>, node: &Node) -> Option<String> {
         return Some("not all cluster managers are upgraded".to_owned());
     }
     let is_good = |volume: &Volume, replica: &Replica| {
-        view.live.attachment_report(volume).is_none_or(|report| report.in_sync(replica))
+        view.live.fault_of(&view.state.nodes()[&replica.node], view.now).is_none()
+            && view.live.attachment_report(volume).is_none_or(|report| report.in_sync(replica))
     };
     view.state.check_refill(node, is_good).err().map(|refusal| refusal.to_string())
 }

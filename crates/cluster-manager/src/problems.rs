@@ -13,7 +13,7 @@ use crate::live::{NodeReport, Presence};
 use crate::view::{View, awaited};
 use quoin_api::v1;
 use quoin_cluster::planner::repair::{Outage, Outlook};
-use quoin_cluster::{Volume, VolumeStage, machine};
+use quoin_cluster::{Format, Volume, VolumeStage, machine};
 use quoin_types::{NodeId, quorum};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -447,7 +447,13 @@ fn outlook(name: &str, outlook: Option<Outlook>) -> (Rank, String) {
 /// Some commands are refused until all managers know them.
 fn old_managers(view: &View<'_>) -> Option<Problem> {
     let text = "not all cluster managers are upgraded: until then, storage nodes cannot be labelled, cordoned, drained or removed, managers cannot be changed, and there are no iSCSI targets, quotas, events, publications, announced maintenance, `--on` and `--local`";
-    (!machine::may_use(view.state)).then(|| (Rank::Notable, text.to_owned()))
+    let text = match machine::may_use(view.state) {
+        false => text,
+        true => {
+            "not all cluster managers are upgraded: until then, volumes cannot be salvaged, disks cannot be refilled in place, and outdated copies are not kept"
+        }
+    };
+    (!view.state.has_format(Format::NEWEST)).then(|| (Rank::Notable, text.to_owned()))
 }
 
 /// Without this, a cluster that can store nothing would have nothing wrong with it.

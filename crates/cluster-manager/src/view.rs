@@ -99,6 +99,11 @@ impl View<'_> {
             if replica.health() == v1::ReplicaHealth::Missing && replica.detail.is_empty() {
                 replica.detail = format!("{} cannot be reached by the gateway", self.node_name(node));
             }
+        } else if let Some(fault) =
+            self.live.fault_of(&self.state.nodes()[&node], self.now).filter(|_| !may_serve)
+        {
+            replica.set_health(v1::ReplicaHealth::Missing);
+            replica.detail = format!("{} {fault}", self.node_name(node));
         } else {
             replica.set_health(v1::ReplicaHealth::Unknown);
             replica.detail = match &volume.attachment {

@@ -7,6 +7,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use quoin_cluster::VolumeStage;
 use quoin_cluster_manager::shared::Shared;
+use quoin_cluster_manager::view::View;
 use quoin_os::clock;
 use std::fmt;
 use std::sync::Arc;
@@ -29,7 +30,9 @@ impl fmt::Debug for Figures {
 impl Collector for Figures {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let leading = self.0.leadership.borrow().leading;
-        let lost = if leading { count(self.0.live(clock::now()).lost_copies()) } else { 0 };
+        let counts = |view: View<'_>| (view.live.lost_copies(), view.live.faulty_count(view.state, view.now));
+        let (lost, faulty) = if leading { self.0.view(clock::now(), counts) } else { (0, 0) };
+        let (lost, faulty) = (count(lost), count(faulty));
         let volumes = Family::<StateLabel, Gauge>::default();
         let (nodes, online) = {
             let state = self.0.state();
@@ -50,6 +53,7 @@ impl Collector for Figures {
                 "Registered storage nodes that are online (0 on followers)",
                 if leading { online } else { 0 },
             ),
+            ("nodes_faulty", "Storage nodes that report but do not work (0 on followers)", faulty),
             ("nodes", "Storage nodes that are registered", nodes),
             (
                 "lost_copies",

@@ -217,7 +217,7 @@ pub(crate) struct DiskArgs {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum DiskCommand {
-    /// Get a storage node ready for another disk: have its copies made elsewhere
+    /// Get a storage node ready for another disk: its copies move elsewhere, or are made again on the new disk
     Replace(command::disk_replace::ReplaceArgs),
     /// Verify everything on a disk, without changing it
     Check(command::disk_check::CheckArgs),

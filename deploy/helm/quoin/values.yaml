@@ -53,8 +53,8 @@ storage:
     # Empty: a directory below dataDir, which the size does not limit. The setting `capacity` does.
     storageClass: ""
     size: 100Gi
-  # A storage node is named like its pod. One that replaces a lost disk needs a new name, and keeps it from then on:
-  # for example `quoin-storage-3: quoin-storage-3b`.
+  # A storage node is named like its pod, unless it gets another name here: for example
+  # `quoin-storage-3: quoin-storage-3b`. A node that has one must keep it.
   names: {}
   # The label of a node that names its zone.
   zoneLabel: topology.kubernetes.io/zone

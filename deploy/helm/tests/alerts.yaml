@@ -12,6 +12,8 @@ tests:
       - {series: 'quoin_manager_nodes{pod="good"}', values: 3+0x20}
       - {series: 'quoin_manager_nodes_online{pod="bad"}', values: 2+0x20}
       - {series: 'quoin_manager_nodes_online{pod="good"}', values: 0+0x20}
+      - {series: 'quoin_manager_nodes_faulty{pod="bad"}', values: 1+0x20}
+      - {series: 'quoin_manager_nodes_faulty{pod="good"}', values: 0+0x17 1+0x2}
       - {series: 'quoin_manager_raft_is_leader{pod="bad"}', values: 1+0x20}
       - {series: 'quoin_manager_raft_is_leader{pod="good"}', values: 0+0x20}
       - {series: quoin_manager_raft_has_leader, values: 1+0x20}
@@ -31,6 +33,7 @@ tests:
         exp_samples:
           - {labels: '{alertname="QuoinDiskFilling",pod="bad"}', value: 1}
           - {labels: '{alertname="QuoinStorageNodeAway",pod="bad"}', value: 1}
+          - {labels: '{alertname="QuoinStorageNodeFaulty",pod="bad"}', value: 1}
           - {labels: '{alertname="QuoinMemoryHigh",pod="quoin-bad"}', value: 1}
           - {labels: '{alertname="QuoinWritesWaiting",pod="bad"}', value: 1}
           - {labels: '{alertname="QuoinAttachesFailing",node="bad"}', value: 1}

@@ -53,8 +53,11 @@ fn try_register(
     }
     let replaced = cx.state.node_named(&asked.name).filter(|known| known.disk.0.as_slice() != asked.disk);
     if let Some(known) = replaced.filter(|known| cx.state.awaits_new_disk(known)) {
-        // The state machine checks the same, but cannot know which copies have failed.
-        cx.state.check_refill(known, |volume, replica| !cx.live.has_failed(volume, replica))?;
+        // The state machine checks the same, but cannot know which copies have failed and which nodes do not work.
+        let works = |node: NodeId| cx.live.fault_of(&cx.state.nodes()[&node], cx.now).is_none();
+        cx.state.check_refill(known, |volume, replica| {
+            works(replica.node) && !cx.live.has_failed(volume, replica)
+        })?;
     }
     if asked.disk.is_empty() {
         check_unformatted_disk(cx.state, &asked.name)?;

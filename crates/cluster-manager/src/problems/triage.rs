@@ -18,7 +18,11 @@ pub(crate) struct Triage<'a> {
 
 impl<'a> Triage<'a> {
     pub(crate) fn new(view: &View<'a>) -> Self {
-        let absent = view.state.nodes().values().filter(|node| !node.health.is_online());
+        let absent = view
+            .state
+            .nodes()
+            .values()
+            .filter(|node| !node.health.is_online() || view.live.fault_of(node, view.now).is_some());
         let gateways = view.live.gateways().iter();
         let online = gateways.filter(|(id, _)| view.live.gateway_presence(id, view.now) == Presence::Online);
         Self { absent: absent.map(|node| node.id).collect(), online: online.collect(), view: *view }

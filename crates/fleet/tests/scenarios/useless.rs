@@ -86,6 +86,10 @@ fn a_node_that_reports_but_cannot_serve_loses_attached_and_detached_copies() {
         assert_eq!(copies_begun(&fleet), begun);
         assert_says(&fleet, words);
         assert_eq!(fleet.status(true).nodes[0].health(), v1::NodeHealth::Faulty);
+        let other =
+            v1::AnnounceMaintenanceRequest { name: "node-2".to_owned(), for_ms: 1000, ..Default::default() };
+        let refused = fleet.ask(&Request::AnnounceMaintenance(other)).unwrap_err();
+        assert!(refused.message.contains("a copy on node-1 cannot be used"), "{refused:?}");
         fleet.until(3 * MINUTE, |fleet| copies_on(fleet, 1) == 0 && is_at_rest(fleet));
         fleet.run(10 * MINUTE);
         assert_eq!(copies_begun(&fleet) - begun, had);

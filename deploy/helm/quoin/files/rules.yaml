@@ -26,6 +26,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: A storage node is unreachable. Start it, or remove it if it is gone for good.
+      - alert: QuoinStorageNodeFaulty
+        expr: quoin_manager_nodes_faulty > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: A storage node reports but does not work. `quoin status` names it and the cause.
   - name: quoin-process
     rules:
       - alert: QuoinProcessDown
