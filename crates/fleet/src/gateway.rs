@@ -29,6 +29,8 @@ pub struct Gateway {
     pub is_idle: bool,
     /// The nodes that it cannot reach, although others can.
     pub cut_off_from: BTreeSet<u64>,
+    /// The replicas that it reports as failed, from the next change of their volume on.
+    pub failed: BTreeSet<u64>,
     layout: Layout,
     /// The heartbeat of the last step.
     asked: Option<Ticket>,
@@ -57,7 +59,7 @@ struct Served {
     generations: Vec<u64>,
     /// The members of all segments, with their nodes.
     members: Vec<(u64, u64)>,
-    /// The members that were on disks which their nodes have replaced.
+    /// The members that have failed, or were on disks which their nodes have replaced.
     wiped: BTreeSet<u64>,
     /// When each learner is filled.
     filled: BTreeMap<u64, Moment>,
@@ -73,6 +75,7 @@ impl Gateway {
             life: Life::Running,
             is_idle: false,
             cut_off_from: BTreeSet::new(),
+            failed: BTreeSet::new(),
             asked: None,
             layout: *layout,
             watch: GatewayWatch::new(GatewayId(gateway.clone()), true),
@@ -190,6 +193,7 @@ impl Gateway {
             let filled = |id| served.filled.get(&id).copied().unwrap_or(now + self.layout.copy_time);
             let is_wiped = |replica: &&v1::Replica| {
                 state.nodes()[&NodeId(replica.node)].disk.0.as_slice() != replica.disk
+                    || self.failed.contains(&replica.id)
             };
             *served = Served {
                 wiped: members().filter(is_wiped).map(|replica| replica.id).collect(),

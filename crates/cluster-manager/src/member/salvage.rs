@@ -70,7 +70,7 @@ fn refusal(why: NoSalvage, volume: &Volume, cx: &Context<'_>) -> Refused {
     match why {
         NoSalvage::NotNeeded => Refused::precondition(
             format!("volume `{name}` needs no salvage: every segment has a majority of its copies"),
-            "lost copies are rebuilt automatically; `quoin status` shows what is missing",
+            "lost copies are rebuilt automatically; if storage nodes report but do not work, stop them first",
         ),
         NoSalvage::NotKnown(node) => Refused::precondition(
             format!("storage node {} has not said what it has of volume `{name}`", cx.view().node_name(node)),

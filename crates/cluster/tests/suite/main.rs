@@ -6,6 +6,7 @@ mod health;
 mod invariants;
 mod limits;
 mod machines;
+mod outdated;
 mod placement;
 mod plans;
 mod quotas;

@@ -135,6 +135,19 @@ fn an_outdated_copy_that_catches_up_first_ends_the_rebuild() {
 }
 
 #[test]
+fn an_outdated_copy_that_has_failed_is_made_again_on_its_node() {
+    let mut fleet = with_volume(2, 1, 0);
+    let failed: BTreeSet<u64> =
+        fleet.state().replicas_on(NodeId(1)).map(|(.., replica)| replica.id.0).collect();
+    fleet.gateways[0].failed.clone_from(&failed);
+    lose(&mut fleet, &[1]);
+    bring_back(&mut fleet, 1);
+    fleet.until(2 * MINUTE, is_at_rest);
+    assert_eq!(places(&fleet), (vec![1, 2], vec![]));
+    assert!(segments(&fleet).iter().flat_map(Segment::voters).all(|voter| !failed.contains(&voter.id.0)));
+}
+
+#[test]
 fn operators_can_do_without_an_outdated_copy_while_the_other_one_is_there() {
     let mut fleet = with_volume(2, 1, 1);
     lose(&mut fleet, &[1]);

@@ -6,9 +6,7 @@ use crate::command::{node_drain, node_show, volume_list};
 use crate::failure::Failure;
 use crate::view::{Report, words};
 use clap::Args;
-use quoin_api::v1::{
-    Node, NodeHealth, Remedy, RemoveNodeRequest, Replica, ReplicaReason, ReplicaRole, Segment, Volume,
-};
+use quoin_api::v1::{Node, NodeHealth, Remedy, RemoveNodeRequest, Replica, ReplicaRole, Segment, Volume};
 use quoin_types::quorum;
 use std::io::{self, IsTerminal};
 
@@ -51,10 +49,8 @@ pub(crate) async fn run(client: &Client, args: RemoveArgs) -> Result<Report, Fai
 /// The volumes that have voting or outdated copies on the node.
 async fn holders(client: &Client, node: &Node) -> Result<Vec<Volume>, Failure> {
     let mut volumes = volume_list::on_node(client, node.id).await?;
-    let is_here = |replica: &Replica| {
-        let is_outdated = matches!(replica.reason(), ReplicaReason::Outdated | ReplicaReason::GivenUp);
-        replica.node == node.id && (votes(replica) || (is_outdated && replica.role() == ReplicaRole::Learner))
-    };
+    let is_here =
+        |replica: &Replica| replica.node == node.id && (votes(replica) || words::is_outdated(replica));
     volumes.retain(|volume| served(volume).any(|segment| segment.replicas.iter().any(is_here)));
     Ok(volumes)
 }

@@ -195,9 +195,15 @@ pub(crate) fn change(volume: &Volume) -> Option<String> {
 
 /// One line for each node, role and health, worst first. So a volume of 4,000 segments still fits a screen.
 pub(crate) fn copies(volume: &Volume, names: &BTreeMap<u64, String>, paint: Paint) -> Vec<String> {
-    let mut groups: BTreeMap<(u8, u64, i32, i32), Group> = BTreeMap::new();
+    let mut groups: BTreeMap<(u8, u64, i32, i32, bool), Group> = BTreeMap::new();
     for replica in volume.segments.iter().flat_map(|segment| &segment.replicas) {
-        let key = (severity(replica.health()), replica.node, replica.health, replica.role);
+        let key = (
+            severity(replica.health()),
+            replica.node,
+            replica.health,
+            replica.role,
+            words::is_outdated(replica),
+        );
         let group = groups.entry(key).or_default();
         group.replicas += 1;
         group.done_bytes += replica.resync_done_bytes;
@@ -210,11 +216,12 @@ pub(crate) fn copies(volume: &Volume, names: &BTreeMap<u64, String>, paint: Pain
     let many_segments = volume.segments.len() > 1;
     groups
         .into_iter()
-        .map(|((_, node, health, role), group)| {
+        .map(|((_, node, health, role, is_outdated), group)| {
             let name = names.get(&node).cloned().unwrap_or_else(|| format!("node {node}"));
             let health = ReplicaHealth::try_from(health).unwrap_or(ReplicaHealth::Unknown);
             let (mood, words) = describe(health, &group, volume.attachment.is_some());
             let part = match ReplicaRole::try_from(role) {
+                Ok(ReplicaRole::Learner) if is_outdated => "outdated, ",
                 Ok(ReplicaRole::Learner) => "new, ",
                 Ok(ReplicaRole::Incoming) => "takes over, ",
                 Ok(ReplicaRole::Outgoing) => "leaves, ",
@@ -301,6 +308,12 @@ mod tests {
         let mut volume = a_changing_volume();
         let lines = copies(&volume, &BTreeMap::new(), Paint::none());
         assert_eq!(lines[2], "node 4  new, catching up 25 % (25 MiB of 100 MiB, 19 MiB/s, 4 s left)");
+        let mut outdated = volume.clone();
+        outdated.segments[0].replicas[3].set_reason(quoin_api::v1::ReplicaReason::Outdated);
+        assert!(
+            copies(&outdated, &BTreeMap::new(), Paint::none())[2]
+                .starts_with("node 4  outdated, catching up")
+        );
         assert_eq!(change(&volume).unwrap(), "new copies are being filled (1 segment)");
         volume.segments[0].change.as_mut().unwrap().joint = true;
         volume.segments[0].replicas[2].set_role(ReplicaRole::Outgoing);

@@ -1,7 +1,7 @@
 //! The names of states: in snake_case for JSON, and with spaces instead of underscores for people.
 
 use quoin_api::v1::{
-    ManagerRole, NodeHealth, NodeMode, ReplicaHealth, ReplicaReason, ReplicaRole, ReplicaState,
+    ManagerRole, NodeHealth, NodeMode, Replica, ReplicaHealth, ReplicaReason, ReplicaRole, ReplicaState,
     SnapshotState, VolumeState,
 };
 
@@ -113,6 +113,12 @@ pub(crate) const fn replica_reason(reason: ReplicaReason) -> &'static str {
         ReplicaReason::GivenUp => "given_up",
         ReplicaReason::Salvaged => "salvaged",
     }
+}
+
+/// Whether a replica has lost its vote, and is kept until it has caught up or is replaced.
+pub(crate) fn is_outdated(replica: &Replica) -> bool {
+    matches!(replica.reason(), ReplicaReason::Outdated | ReplicaReason::GivenUp)
+        && replica.role() == ReplicaRole::Learner
 }
 
 /// A time in UTC, to the second, unless it is unknown.

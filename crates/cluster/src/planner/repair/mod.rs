@@ -339,7 +339,7 @@ impl Plan {
             let size = Size::of_new(seen.sizes, volume, at.index, segment);
             let chosen = match why {
                 Why::Failed | Why::Wiped => places.same(volume, segment, &leaving, size),
-                Why::Shrunk => places.choose(volume, segment, &ids, 1, size),
+                Why::Shrunk => places.same(volume, segment, &outdated::failed(seen, id, segment), size),
                 Why::Lost | Why::Drained => places.choose(volume, segment, &ids, ids.len(), size),
             };
             let Some(add) = chosen else {

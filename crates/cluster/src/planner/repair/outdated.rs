@@ -1,7 +1,7 @@
 //! Decides whether a segment that lacks copies waits for its outdated ones, which only have to fetch what has changed.
 
 use super::Seen;
-use crate::segment::{Reason, Replica};
+use crate::segment::{Reason, Replica, Segment};
 use crate::state::State;
 use quoin_types::SegmentId;
 
@@ -19,4 +19,10 @@ pub(super) fn are_awaited(state: &State, seen: &Seen<'_>, id: SegmentId) -> bool
         will_catch_up && !is_lost && !node.is_drained() && !node.is_flapping(seen.replace_after, seen.now)
     };
     segment.voters().count() + segment.outdated().filter(is_awaited).count() >= volume.replicas as usize
+}
+
+/// The outdated copies that will never catch up. A new copy is made beside each, since there may be no other node.
+pub(super) fn failed<'a>(seen: &Seen<'_>, id: SegmentId, segment: &'a Segment) -> Vec<&'a Replica> {
+    let is_alone = |copy: &&Replica| segment.voters().all(|voter| voter.node != copy.node);
+    segment.outdated().filter(|copy| seen.has_failed(id, copy)).filter(is_alone).take(1).collect()
 }
