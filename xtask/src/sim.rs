@@ -27,6 +27,7 @@ pub(crate) const SEEDS: &[(&str, &str)] = &[
     ("full", "30"),
     ("trims", "30"),
     ("trouble", "30"),
+    ("defects", "20"),
     ("slow", "10"),
 ];
 

@@ -1,4 +1,4 @@
-//! Pulls what a replica lacks from a peer (rules S1, S2, S4, N4, N5).
+//! Pulls what a replica lacks from a peer (rules S1, S2, S4, S5, N4, N5).
 //!
 //! Each stage begins with the list of the peer's snapshots. If the replica lacks some, the stage brings it to the state
 //! of the oldest of these, and makes that snapshot. If it lacks none, the last stage brings it to the peer's present

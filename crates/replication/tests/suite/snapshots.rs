@@ -162,7 +162,7 @@ fn n5_a_join_that_lacks_a_snapshot_is_followed_by_a_round() {
     assert_eq!(links.last_resync().map(|order| order.mode), Some(ResyncMode::Round));
 }
 
-/// Data that only a snapshot keeps is not repaired. So a source on which it is damaged is not used twice in a row.
+/// Damage takes time to repair. So a source on which the data is damaged is not used twice in a row.
 #[test]
 fn n5_another_source_is_used_if_a_snapshot_is_damaged() {
     let links = &mut Sent::default();

@@ -45,7 +45,7 @@ const COUNTERS: [(&str, &str, Read); 20] = [
 ];
 
 /// Gauges: name, help and value.
-const GAUGES: [(&str, &str, Read); 7] = [
+const GAUGES: [(&str, &str, Read); 8] = [
     ("capacity_bytes", "The disk's capacity", |node| node.engine().space().capacity_bytes),
     ("used_bytes", "How much of the disk is used", |node| node.engine().space().used_bytes),
     ("filesystem_full", "1 while the filesystem lacks room for the disk's capacity", |node| {
@@ -55,6 +55,9 @@ const GAUGES: [(&str, &str, Read); 7] = [
     ("damaged_extents", "Damaged extents that are not repaired", |node| node.damaged_extents() as u64),
     ("scrub_lap_age_seconds", "Time since the last complete lap of the scrub, or since the start", |node| {
         node.scrub_laps().1.as_secs()
+    }),
+    ("disk_stuck_seconds", "How long the disk has left its oldest request unanswered", |node| {
+        node.disk_stuck_for().as_secs()
     }),
     ("replicas_catching_up", "Replicas that are catching up", |node| node.replica_counts().1 as u64),
 ];
