@@ -9,14 +9,22 @@ use quoin_types::VolumeId;
 
 /// How many copies are left on a node that is drained, and what holds them.
 pub(crate) fn progress(view: &View<'_>, node: &Node) -> v1::NodeDrain {
-    let copies = view.state.needed_count_on(node.id);
+    let last_resorts: Vec<&Volume> = view.state.last_resorts_on(node).collect();
+    let copies = view.state.needed_count_on(node.id) + last_resorts.len();
     let held = view.live.held(node.id).into_iter().flatten();
     let (mut held_copies, mut reasons) = (0, Vec::new());
     for (obstacle, (count, volume)) in held {
         held_copies += count;
         reasons.push(reason(view, node, *obstacle, *count, *volume));
     }
-    let not_refillable = why_not_refillable(view, node).filter(|_| copies > 0);
+    let last_resort = last_resorts
+        .first()
+        .map(|volume| format!("its outdated copy may be all that is left of volume {}", volume.name));
+    held_copies += last_resorts.len();
+    reasons.extend(last_resort.clone());
+    let not_refillable = last_resort
+        .map(|_| "it cannot be made again on a new disk".to_owned())
+        .or_else(|| why_not_refillable(view, node).filter(|_| copies > 0));
     v1::NodeDrain {
         refillable: not_refillable.is_none(),
         not_refillable: not_refillable.unwrap_or_default(),

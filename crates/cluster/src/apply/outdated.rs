@@ -107,16 +107,21 @@ pub(super) fn learners_to_keep(state: &State, volume: &Volume) -> BTreeSet<Repli
 
 /// A disk is not given up while it has an outdated copy of a segment that has lost its majority.
 pub(super) fn check_not_last_resort(state: &State, node: &Node) -> Result<(), Refusal> {
-    let mut here = state.replicas_on(node.id).filter(|(.., replica)| replica.is_outdated());
-    match here.find(|(volume, id, ..)| !state.has_majority(&volume.segments[id.index as usize])) {
-        Some((volume, ..)) => {
-            Err(Refusal::LastResort { node: node.name.clone(), volume: volume.name.clone() })
-        }
+    match state.last_resorts_on(node).next() {
+        Some(volume) => Err(Refusal::LastResort { node: node.name.clone(), volume: volume.name.clone() }),
         None => Ok(()),
     }
 }
 
 impl State {
+    /// The volume of each outdated copy on a node whose segment has lost its majority. It may be all that is left.
+    pub fn last_resorts_on(&self, node: &Node) -> impl Iterator<Item = &Volume> {
+        let outdated = self.replicas_on(node.id).filter(|(.., replica)| replica.is_outdated());
+        let needed =
+            outdated.filter(|(volume, id, ..)| !self.has_majority(&volume.segments[id.index as usize]));
+        needed.map(|(volume, ..)| volume)
+    }
+
     /// Whether a majority of a segment's voters [is there](State::is_there); of both halves, if it is joint.
     pub fn has_majority(&self, segment: &Segment) -> bool {
         segment.is_majority(|replica| self.is_there(replica))

@@ -267,7 +267,8 @@ fn lost_nodes<'a>(
             let has_place = places.exist(volume, &Beside::of(state, segment, &[replica.id]), bytes);
             plan.outlook.insert(node.id, if has_place { Outlook::Waits(left) } else { Outlook::NoRoom });
         } else if needed == 0 {
-            plan.outlook.insert(node.id, Outlook::Empty);
+            let is_last_resort = state.last_resorts_on(node).next().is_some();
+            plan.outlook.insert(node.id, if is_last_resort { Outlook::NoMajority } else { Outlook::Empty });
         } else {
             plan.lost += needed;
             lost.push(node);
