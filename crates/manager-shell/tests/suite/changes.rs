@@ -268,12 +268,13 @@ async fn a_volume_goes_on_with_one_of_two_copies_and_reports_the_other() {
             }
         }
         gateway_reports(&managers, "gw-a", vec![report]).await;
-        (placement(&volume)[0].len() == 1).then_some(())
+        let is_outdated =
+            |replica: &v1::Replica| replica.node == lost && replica.role() == v1::ReplicaRole::Learner;
+        volume.segments[0].replicas.iter().any(is_outdated).then_some(())
     })
     .await;
-    assert!(!placement(&get(&managers, "vol1").await.unwrap())[0].contains(&lost));
     let told = problem(&managers).await.unwrap();
-    assert!(told.contains("1 of 2 replicas; another one is made as soon as"), "{told}");
+    assert!(told.contains("1 of 2 replicas; an outdated one on"), "{told}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
