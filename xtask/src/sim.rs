@@ -28,6 +28,7 @@ pub(crate) const SEEDS: &[(&str, &str)] = &[
     ("trims", "30"),
     ("trouble", "30"),
     ("defects", "20"),
+    ("refills", "20"),
     ("slow", "10"),
 ];
 

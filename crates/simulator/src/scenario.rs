@@ -59,7 +59,7 @@ const POWER: [(Kind, u64); 7] = [
 ];
 
 /// Scenarios with one family of faults each.
-const FAMILIES: [(&str, &[Kind]); 28] = [
+const FAMILIES: [(&str, &[Kind]); 29] = [
     ("calm", &[]),
     (SLOW, &[]),
     (
@@ -302,6 +302,18 @@ const FAMILIES: [(&str, &[Kind]); 28] = [
             Kind::BreakConnections,
         ],
     ),
+    (
+        REFILLS,
+        &[
+            Kind::Wipe,
+            Kind::Wipe,
+            Kind::KillNode,
+            Kind::KillManager,
+            Kind::TakeOver,
+            Kind::Snapshot,
+            Kind::BreakConnections,
+        ],
+    ),
     (DEFECTS, &[Kind::BreakConnections, Kind::KillManager, Kind::TakeOver, Kind::Leave]),
     ("outages", &[Kind::PowerAllNodes, Kind::PowerAllNodes, Kind::PowerNode, Kind::BreakConnections]),
     ("tails", &[Kind::RotTail, Kind::RotTail, Kind::Snapshot, Kind::SlowDisk]),
@@ -347,6 +359,8 @@ const FENCES: &str = "fences";
 const REPAIRS: &str = "repairs";
 /// The scenario whose nodes have defects that last until their copies are replaced (`world/defects.rs`).
 const DEFECTS: &str = "defects";
+/// The scenario without a spare node, in which lost disks are refilled in place.
+const REFILLS: &str = "refills";
 /// The scenario whose disks are all slower than its clients.
 const SLOW: &str = "slow";
 
@@ -374,7 +388,9 @@ impl Scenario {
             },
         };
         let replicas = match name {
-            "rot" | "tails" | "wipes" | "rollbacks" | "trouble" | REPAIRS | DEFECTS => vec![3, 3, 5],
+            "rot" | "tails" | "wipes" | "rollbacks" | "trouble" | REPAIRS | DEFECTS | REFILLS => {
+                vec![3, 3, 5]
+            }
             "shrink" => vec![2],
             _ => vec![1, 2, 3, 3, 3, 3, 3, 5],
         };
@@ -440,6 +456,11 @@ impl Scenario {
     /// Whether nodes have defects that last until their copies are replaced.
     pub(crate) fn has_defects(&self) -> bool {
         self.name == DEFECTS
+    }
+
+    /// Whether lost disks are refilled in place.
+    pub(crate) fn refills(&self) -> bool {
+        self.name == REFILLS
     }
 
     /// Whether faults strike one storage node only.

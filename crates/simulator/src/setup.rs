@@ -39,6 +39,8 @@ pub(crate) struct Setup {
     pub(crate) troubles_one: bool,
     /// Whether nodes have defects that last until their copies are replaced.
     pub(crate) has_defects: bool,
+    /// Whether there is no spare node, so that lost disks are refilled in place.
+    pub(crate) refills: bool,
     /// How long a storage node must be absent before the managers rebuild its copies elsewhere.
     pub(crate) replace_after: Duration,
     pub(crate) resync_bytes_per_second: Option<u64>,
@@ -146,11 +148,17 @@ impl Setup {
             guarded: scenario.guards(),
             troubles_one: scenario.troubles_one(),
             has_defects: scenario.has_defects(),
+            refills: scenario.refills(),
             replace_after: if scenario.repairs() { Duration::from_secs(1) } else { Duration::from_secs(600) },
         };
         let setup = if scenario.fills() { setup.filled(random) } else { setup };
         let setup = if scenario.has_slow_disks() { setup.slowed(random) } else { setup };
         let setup = if scenario.has_defects() { setup.with_defects(random) } else { setup };
+        let setup = if setup.refills {
+            Self { nodes: setup.replicas, capacity_bytes: 128 << 20, ..setup }
+        } else {
+            setup
+        };
         scenario.bounds.apply(setup, random)
     }
 

@@ -1,4 +1,4 @@
-//! Disks that are lost with all their data, and the operator who has their copies rebuilt elsewhere (rule C2).
+//! Disks that are lost with all their data, and the operator who has their copies rebuilt (rule C2).
 
 use super::gateway::EXPORT;
 use super::{Event, Process, World};
@@ -34,6 +34,9 @@ impl World {
     /// Lets the operator move the node's copies elsewhere, segment by segment, until the managers accept its new disk.
     /// Segments that nobody has written to need no operator.
     pub(super) fn replace_lost(&mut self, index: usize) {
+        if self.setup.refills {
+            return self.refill(index);
+        }
         if self.nodes[index].node.is_some() {
             return;
         }
@@ -82,6 +85,22 @@ impl World {
         }
     }
 
+    /// Lets the operator give the lost disk up, as `quoin disk replace` does, and watch until the new one is filled.
+    fn refill(&mut self, index: usize) {
+        let (process, Some(volume)) = (&self.nodes[index], self.managers.volume()) else { return };
+        let is_lost =
+            |replica: &Replica| replica.node == process.id() && self.lost_disks.contains(&replica.disk);
+        let is_up = process.node.is_some();
+        if is_up && !volume.replicas().any(|(.., replica)| is_lost(replica)) {
+            return;
+        }
+        // A request to drain may arrive after the new disk, which would then get no copies.
+        let mode = if is_up { v1::NodeMode::Open } else { v1::NodeMode::Draining };
+        let request = v1::SetNodeModeRequest { name: process.name.clone(), mode: mode.into() };
+        self.queue.push(self.now + LOOK_AGAIN, Event::Replace { node: index });
+        self.operate(Request::SetNodeMode(request));
+    }
+
     /// Lets the operator wipe a disk, as the managers' refusal says.
     fn wipe_refused(&mut self, index: usize, disk: DiskId) {
         self.trace.line(self.now, || format!("the refused disk of node {index} is wiped"));
@@ -113,7 +132,10 @@ impl World {
             });
             spares.count() >= segment.voters().filter(|replica| !is_left(replica)).count()
         };
-        volume.segments.iter().all(|segment| is_recoverable(segment) && has_spares(segment))
+        volume
+            .segments
+            .iter()
+            .all(|segment| is_recoverable(segment) && (self.setup.refills || has_spares(segment)))
     }
 }
 

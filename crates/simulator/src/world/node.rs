@@ -273,6 +273,7 @@ impl World {
             damaged_extents: node.damaged_extents() as u64,
             damaged_volumes: node.damaged_volumes(),
             disk_stuck_ms: node.disk_stuck_for().as_millis() as u64,
+            copy_sizes: node.copy_sizes(self.node_moment(index)),
             reserve_bytes: space.reserve_bytes,
             filesystem_full: space.filesystem_full,
             ..v1::NodeHeartbeatRequest::default()
