@@ -82,7 +82,9 @@ fn library_dirs(root: &Path, dir: &Path, found: &mut BTreeSet<String>) -> io::Re
             continue;
         }
         let name = entry.file_name();
-        if name.to_string_lossy().starts_with("lib") && name.to_string_lossy().contains(".so.") {
+        let name = name.to_string_lossy();
+        // systemd's own libraries have their version before the suffix.
+        if name.starts_with("lib") && (name.contains(".so.") || name.starts_with("libsystemd-")) {
             let from_root = dir.strip_prefix(root).unwrap_or(dir);
             found.insert(from_root.display().to_string());
         }

@@ -482,9 +482,12 @@ mod tests {
         let map = dir.open_map("map").unwrap();
         fadvise(&file, 0, None, FileAdvice::DontNeed).unwrap();
         map.read_in(PLACE..2 * PLACE);
-        assert!(!map.is_cached(0..PLACE));
+        // Where the filesystem does not say, as in some containers, everything counts as cached.
+        let is_silent =
+            preadv2(&file, &mut [IoSliceMut::new(&mut [0])], PLACE, ReadWriteFlags::NOWAIT).is_err();
+        assert_eq!(map.is_cached(0..PLACE), is_silent);
         assert!(map.is_cached(PLACE..2 * PLACE));
-        assert!(!map.is_cached(PLACE..3 * PLACE));
+        assert_eq!(map.is_cached(PLACE..3 * PLACE), is_silent);
         assert!(map.is_cached(3 * PLACE..4 * PLACE), "nothing is read past the end");
     }
 
