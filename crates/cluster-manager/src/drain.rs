@@ -57,6 +57,9 @@ fn reason(view: &View<'_>, node: &Node, obstacle: Obstacle, count: usize, volume
     };
     let why = match obstacle {
         Obstacle::NoRoom => format!("no other machine can take {them}{}", closed(view, node, &placement)),
+        Obstacle::Paused => {
+            "a new copy has not worked, and is tried again later; see `quoin events`".to_owned()
+        }
         Obstacle::NoGateway => format!("no gateway is there to copy {them}"),
         Obstacle::OnlyCopy => "there is no other copy to make a new one from".to_owned(),
         Obstacle::OthersMissing => "other copies of the same data are missing, and come first".to_owned(),

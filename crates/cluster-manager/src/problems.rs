@@ -433,6 +433,9 @@ fn outlook(name: &str, outlook: Option<Outlook>) -> (Rank, String) {
             format!("its copies will be rebuilt elsewhere in {}", in_words(left))
         }
         Some(Outlook::Rebuilding) => "its copies are being rebuilt elsewhere".to_owned(),
+        Some(Outlook::Paused) => {
+            "some new copies have not worked, and are tried again later; `quoin events` says why".to_owned()
+        }
         Some(Outlook::NoGateway) => "no gateway is there to rebuild its copies".to_owned(),
         Some(Outlook::NoMajority) => {
             "some of its copies cannot be rebuilt, because too few others work".to_owned()

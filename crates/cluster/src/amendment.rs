@@ -1,7 +1,8 @@
 //! The changes that [`Command::AmendVolume`](crate::Command::AmendVolume) makes to a volume.
 
 use crate::{Content, Labels, Reservations, SegmentAt};
-use quoin_types::{Durability, Epoch, GatewayId, ReplicaId, SnapshotId};
+use quoin_types::{DiskId, Durability, Epoch, GatewayId, NodeId, ReplicaId, SnapshotId};
+use std::collections::BTreeMap;
 
 /// A change of a volume's settings, of who may use it, or of which of its copies count.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -31,6 +32,17 @@ pub enum Amendment {
     DropOutdated(Epoch, Vec<SegmentAt>),
     /// Continues without the copies that are lost (rule D2). From format 6 on.
     Salvage(Salvage),
+    /// Has copies that nobody has written to created on other nodes. From format 6 on.
+    PlaceAgain(PlaceAgain),
+}
+
+/// Other places for the copies on one disk that nobody has written to, because their volume is being created or grows.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct PlaceAgain {
+    /// The disk.
+    pub disk: DiskId,
+    /// The new node for each segment, by index. Segments that are in use by now stay as they are.
+    pub nodes: BTreeMap<u32, NodeId>,
 }
 
 /// New settings and labels.

@@ -26,7 +26,12 @@ impl Live {
         let tended =
             state.tended_volumes().chain(state.volumes_to_shrink()).chain(self.damage.volumes(state));
         let troubled = self.progress.volumes().filter_map(|id| state.volumes().get(&id));
-        let tended = tended.chain(troubled.filter(|volume| volume.may_shrink()).collect::<Vec<_>>());
+        let faulty =
+            self.lost_nodes().filter(|id| state.nodes().get(id).is_some_and(|node| node.health.is_online()));
+        let on_faulty = faulty.flat_map(|node| state.volumes_on(node)).map(|(id, _)| &state.volumes()[&id]);
+        let pairs: Vec<&Volume> =
+            troubled.chain(on_faulty).filter(|volume| volume.may_shrink() && !volume.deleting).collect();
+        let tended = tended.chain(pairs);
         let tended: BTreeMap<VolumeId, &Volume> = tended.map(|volume| (volume.id, volume)).collect();
         if tended.is_empty() {
             return steps;
@@ -50,11 +55,14 @@ impl Live {
     fn next_step(&self, state: &State, volume: &Volume, now: Moment) -> Option<Command> {
         let attachment = volume.attachment.as_ref()?;
         let report = self.word_of(volume, attachment, now)?;
+        let is_missed = |copy: &Replica| {
+            self.is_missed(volume.id, copy.id) || self.fault_of(&state.nodes()[&copy.node], now).is_some()
+        };
         end_fence(volume, attachment, report)
             .or_else(|| commit_snapshot(state, volume, attachment, report))
             .or_else(|| enter_joint(volume, attachment, report))
             .or_else(|| finish(volume, attachment, report))
-            .or_else(|| shrink(state, volume, attachment, report, |copy| self.is_missed(volume.id, copy.id)))
+            .or_else(|| shrink(state, volume, attachment, report, is_missed))
             .or_else(|| outdated::next_step(state, volume, attachment, report))
     }
 

@@ -97,6 +97,8 @@ pub struct Live {
     newcomers: Newcomers,
     /// Volumes whose steward could do nothing more, and their state at that time.
     given_up: BTreeMap<VolumeId, GivenUp>,
+    /// Volumes whose stewards were replaced because they were cut off: how often in a row, and when last.
+    tried: BTreeMap<VolumeId, (u32, Moment)>,
     /// The volume with which the next search for steps begins.
     next_tended: VolumeId,
     damage: Damage,
@@ -127,6 +129,7 @@ impl Live {
             refused_gateways: Refusals::default(),
             newcomers: Newcomers::new(),
             given_up: BTreeMap::new(),
+            tried: BTreeMap::new(),
             next_tended: VolumeId(0),
             damage: Damage::default(),
             failures: Failures::default(),

@@ -8,7 +8,7 @@ use quoin_api::v1::ReplicaLimit;
 use quoin_cluster::planner::sizes::{CopySize, FULL_BELOW};
 use quoin_cluster::{Candidate, Cause, Command, Format, HealthChange, Mode, Node, State};
 use quoin_types::{DiskId, InstanceId, Moment, NodeId};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// How often cluster time is recorded in the state while a node is unreachable. This bounds how much too short an
@@ -111,6 +111,8 @@ pub(crate) struct Candidates {
     pub(crate) unknown: usize,
     /// How many of the online ones have only just come, and are about to be probed.
     pub(crate) unprobed: usize,
+    /// The online ones on which a copy or a probe has just failed.
+    pub(crate) suspects: BTreeSet<NodeId>,
 }
 
 impl Live {
@@ -261,9 +263,9 @@ impl Live {
         for node in state.nodes().values().filter(is_open) {
             match (self.node_presence(node, now), self.node_report(node)) {
                 (Presence::Online, Some(report)) => {
-                    // Full nodes are the last resort for new volumes, and get no other copies. That suits suspects, too.
-                    let is_suspect = self.progress.is_paused(node.id, now) || self.probes.has_failed(node);
-                    let free_bytes = if report.has_no_room() || is_suspect { 0 } else { report.room_bytes() };
+                    let free_bytes = if report.has_no_room() { 0 } else { report.room_bytes() };
+                    let is_suspect = self.progress.is_suspect(node.id, now) || self.probes.has_failed(node);
+                    candidates.suspects.extend(is_suspect.then_some(node.id));
                     candidates.unprobed += usize::from(self.awaits_probe(node, now));
                     // Candidates go into the log, and older managers would place copies without the limit.
                     let limit = report.replica_limit.as_ref().filter(|_| state.has_format(Format::V6));

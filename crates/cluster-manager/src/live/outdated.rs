@@ -79,12 +79,9 @@ impl Live {
         now: Moment,
         replace_after: Duration,
     ) -> Vec<Command> {
-        let may_stay = |copy: &&Replica| {
-            let node = &state.nodes()[&copy.node];
-            !node.is_drained() && !node.is_flapping(replace_after, self.time(now))
-        };
         let of_volume = |volume: &Volume| {
             let report = self.word_of(volume, volume.attachment.as_ref()?, now)?;
+            let may_stay = |copy: &&Replica| self.may_stay(state, volume, copy, now, replace_after);
             let needless = volume.segments_at().filter(|(at, segment)| {
                 let lacking = (volume.replicas as usize).saturating_sub(segment.voters().count());
                 segment.automatic_change() == Some(Reason::Repair)

@@ -48,6 +48,8 @@ pub(crate) struct Trouble {
     pub(crate) limit: Duration,
     /// Why, in the gateway's words if it has any.
     pub(crate) cause: String,
+    /// The part of that time in which it did not even catch up. Progress does not make up for that.
+    missed: Duration,
     looked: Moment,
     in_sync_since: Option<Moment>,
     /// In which attachment it was caught up how far: the most bytes done, and the fewest left.
@@ -59,9 +61,9 @@ pub(crate) struct Trouble {
 pub(crate) struct Setback {
     pub(crate) volume: VolumeId,
     pub(crate) cause: String,
-    times: u32,
-    /// Until then the node gets no copies at all, and from then on only those that are needed.
-    paused_until: Moment,
+    /// For each volume that had one there: how often, and until when it is not tried there again. Other volumes are not
+    /// kept away, because the cause may be this one's gateway or data.
+    pauses: BTreeMap<VolumeId, (u32, Moment)>,
 }
 
 impl Trouble {
@@ -120,20 +122,32 @@ impl Progress {
         self.setbacks.keys().copied().collect()
     }
 
-    pub(super) fn is_paused(&self, node: NodeId, now: Moment) -> bool {
-        self.setbacks.get(&node).is_some_and(|setback| now < setback.paused_until)
+    /// The volumes that are not tried on a node for now.
+    pub(super) fn paused(&self, now: Moment) -> BTreeSet<(VolumeId, NodeId)> {
+        let pauses =
+            self.setbacks.iter().flat_map(|(node, it)| it.pauses.iter().map(move |pause| (node, pause)));
+        pauses
+            .filter(|(_, (_, (_, until)))| now < *until)
+            .map(|(node, (volume, _))| (*volume, *node))
+            .collect()
     }
 
-    /// Returns whether the setback is news: other copies that fail in the same pause are not.
+    pub(super) fn is_suspect(&self, node: NodeId, now: Moment) -> bool {
+        self.setbacks.get(&node).is_some_and(|setback| setback.pauses.values().any(|(_, until)| now < *until))
+    }
+
+    /// Returns whether the setback is news: other copies of the volume that fail in the same pause are not.
     fn set_back(&mut self, trouble: &Trouble, pause: Duration, now: Moment) -> bool {
-        if self.is_paused(trouble.node, now) {
-            return false;
-        }
-        let times = self.setbacks.get(&trouble.node).map_or(0, |setback| setback.times) + 1;
-        let paused_until = now + pause * (1 << times.min(DOUBLINGS_MAX));
         let (volume, cause) = (trouble.segment.volume, trouble.cause.clone());
-        self.setbacks.insert(trouble.node, Setback { volume, cause, times, paused_until });
-        true
+        let mut pauses = self.setbacks.remove(&trouble.node).map(|it| it.pauses).unwrap_or_default();
+        let (times, until) = pauses.entry(volume).or_insert((0, now));
+        let is_news = now >= *until;
+        if is_news {
+            *times = DOUBLINGS_MAX.min(*times + 1);
+            *until = now + pause * (1 << *times);
+        }
+        self.setbacks.insert(trouble.node, Setback { volume, cause, pauses });
+        is_news
     }
 }
 
@@ -179,8 +193,10 @@ impl Live {
         let a_while = (replace_after / STEADY_PARTS).max(self.interval * PATIENCE_MIN);
         let turn = Turn { state, now, replace_after, a_while };
         let mut progress = std::mem::take(&mut self.progress);
-        let is_remembered = |setback: &Setback| now.since(setback.paused_until) < replace_after * DOUBTED_FOR;
-        progress.setbacks.retain(|node, setback| state.nodes().contains_key(node) && is_remembered(setback));
+        progress.setbacks.retain(|node, setback| {
+            setback.pauses.retain(|_, (_, until)| now.since(*until) < replace_after * DOUBTED_FOR);
+            state.nodes().contains_key(node) && !setback.pauses.is_empty()
+        });
         progress.advanced.retain(|_, at| now.since(*at) < a_while);
         let first = std::mem::take(&mut progress.next);
         let ids = progress.volumes.range(first..).chain(progress.volumes.range(..first)).map(|(id, _)| *id);
@@ -209,6 +225,8 @@ impl Live {
             }
         }
         self.progress = progress;
+        set_back.sort_unstable();
+        set_back.dedup();
         set_back
     }
 
@@ -258,6 +276,7 @@ impl Live {
                     node: replica.node,
                     is_new,
                     idle: Duration::ZERO,
+                    missed: Duration::ZERO,
                     limit,
                     cause: String::new(),
                     looked: now,
@@ -294,12 +313,16 @@ fn update(
     let reported = report.replica(replica.id);
     let catching_up = reported.filter(|reported| reported.health == Health::CatchingUp);
     if catching_up.is_some_and(|reported| trouble.advances(report.epoch, reported)) {
-        trouble.idle = Duration::ZERO;
+        // A new copy is judged by its progress alone: it may take hours, and a slow one is cut off now and then.
+        trouble.idle = if trouble.is_new { Duration::ZERO } else { trouble.missed };
         advanced.insert(trouble.node, now);
     } else if report.has_failed(replica) {
         trouble.idle = trouble.limit;
-    } else if catching_up.is_none_or(|it| it.resync_done_bytes > 0) || !advanced.contains_key(&trouble.node) {
-        // A node fills few copies at once. One that has not begun may only wait for its turn.
+    } else if catching_up.is_none() {
+        trouble.idle += passed;
+        trouble.missed += passed;
+    } else if !advanced.contains_key(&trouble.node) {
+        // A node fills few copies at once. While others get on, this one may only wait for its turn.
         trouble.idle += passed;
     }
     let detail = reported.map(|reported| reported.detail.as_str()).filter(|detail| !detail.is_empty());

@@ -3,7 +3,9 @@
 use super::stewards::is_hopeless;
 use super::{Live, NodeReport, Presence};
 use quoin_cluster::planner::repair::{self, Held, Outage, Outlook, Plan, Seen};
-use quoin_cluster::{Change, ClusterTime, Command, Reason, Replica, Segment, SegmentAt, State, Volume};
+use quoin_cluster::{
+    Amendment, Change, ClusterTime, Command, Reason, Replica, Segment, SegmentAt, State, Volume,
+};
 use quoin_types::{Generation, Moment, NodeId, SegmentId, VolumeId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -56,16 +58,14 @@ impl Live {
         let set_back = self.judge_progress(state, now, replace_after);
         let faulty = self.faulty_nodes(state, now, replace_after);
         let mut commands = self.keep_wanted(state, now, replace_after);
-        let mut candidates = self.candidates(state, now);
+        let candidates = self.candidates(state, now);
         // A new leader hears from all nodes first. Later, one that is late must not hold up all repairs.
         if candidates.unknown > 0 && now.since(self.since) <= self.patience() * 2 {
             return commands;
         }
-        // Suspects have no room as candidates, and must not look full to balancing.
         let full =
             state.nodes().values().filter(|node| self.node_report(node).is_some_and(NodeReport::has_no_room));
         let full: BTreeSet<NodeId> = full.map(|node| node.id).collect();
-        candidates.online.retain(|candidate| candidate.free_bytes > 0 || full.contains(&candidate.node));
         let is_uneven = repair::is_uneven(state, &candidates.online, self.repairs.uneven_since.is_some());
         let uneven_since = is_uneven.then(|| self.repairs.uneven_since.unwrap_or(now));
         let balances = uneven_since.is_some_and(|since| now.since(since) >= replace_after * BALANCE_AFTER);
@@ -92,7 +92,9 @@ impl Live {
             replace_after,
             grace: self.grace(now, replace_after),
             candidates: &candidates.online,
-            doubted: &self.progress.doubted(),
+            doubted: &(&self.progress.doubted() | &candidates.suspects),
+            suspects: &candidates.suspects,
+            paused: &self.progress.paused(now),
             full: &full,
             faulty: &faulty,
             failed: &failed,
@@ -104,7 +106,7 @@ impl Live {
             balances,
             rests: &rests,
         };
-        let Plan { begin, give_up, outlook, held, lost, outage } = repair::plan(state, &seen);
+        let Plan { begin, give_up, place_again, outlook, held, lost, outage } = repair::plan(state, &seen);
         for (volume, changes) in &begin {
             for change in changes {
                 let segment = SegmentId { volume: *volume, index: change.at.index };
@@ -126,6 +128,9 @@ impl Live {
         commands.extend(self.end_abandoned(state, now, replace_after));
         commands.extend(self.notes(state, &set_back, &give_up, now));
         commands.extend(aborted(state, give_up));
+        let amend =
+            |(volume, wanted)| Command::AmendVolume { volume, amendment: Amendment::PlaceAgain(wanted) };
+        commands.extend(place_again.into_iter().map(amend));
         commands.extend(begin.into_iter().filter_map(|(volume, segments)| {
             let epoch = state.volumes().get(&volume)?.epoch;
             Some(Command::BeginChange { volume, epoch, replicas: None, segments })
@@ -137,7 +142,7 @@ impl Live {
     /// one; or the node is no longer drained.
     fn keep_wanted(&mut self, state: &State, now: Moment, replace_after: Duration) -> Vec<Command> {
         let mut kept: BTreeMap<VolumeId, Vec<SegmentAt>> = BTreeMap::new();
-        let (again_after, time) = (self.interval * AGAIN_AFTER, self.time(now));
+        let again_after = self.interval * AGAIN_AFTER;
         self.repairs.begun.retain(|_, begun| now.since(begun.seen) < again_after);
         for volume in state.changing_volumes() {
             for (at, segment) in volume.segments_at() {
@@ -151,14 +156,9 @@ impl Live {
                 let report = report.filter(|report| report.is_current(at));
                 let is_wanted = |replica: &Replica| {
                     let node = state.nodes().get(&replica.node);
-                    let may_stay = node.is_some_and(|node| {
-                        let is_leaving = node.is_drained()
-                            || node.is_flapping(replace_after, time)
-                            || self.fault_of(node, now).is_some()
-                            || self.progress.is_useless(volume.id, replica.id);
-                        !is_leaving && self.node_presence(node, now) == Presence::Online
-                    });
-                    may_stay && report.is_some_and(|report| report.in_sync(replica))
+                    node.is_some_and(|node| self.node_presence(node, now) == Presence::Online)
+                        && self.may_stay(state, volume, replica, now, replace_after)
+                        && report.is_some_and(|report| report.in_sync(replica))
                 };
                 let replaces = matches!(reason, Reason::Repair | Reason::Drain) && !change.remove.is_empty();
                 if replaces
@@ -169,6 +169,31 @@ impl Live {
             }
         }
         aborted(state, kept).collect()
+    }
+
+    /// Whether a copy that works now can be expected to stay, so that nothing has to replace it.
+    pub(super) fn may_stay(
+        &self,
+        state: &State,
+        volume: &Volume,
+        copy: &Replica,
+        now: Moment,
+        replace_after: Duration,
+    ) -> bool {
+        let node = &state.nodes()[&copy.node];
+        !node.is_drained()
+            && !node.is_flapping(replace_after, self.time(now))
+            && self.fault_of(node, now).is_none()
+            && !self.progress.is_useless(volume.id, copy.id)
+    }
+
+    /// The nodes that count as lost, or have copies that do, while these are still needed.
+    pub(super) fn lost_nodes(&self) -> impl Iterator<Item = NodeId> {
+        self.repairs
+            .outlook
+            .iter()
+            .filter(|(_, outlook)| **outlook >= Outlook::Rebuilding)
+            .map(|(node, _)| *node)
     }
 
     /// What happens to those copies of a node that are of no use, if that is known.

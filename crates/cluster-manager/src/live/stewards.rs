@@ -12,6 +12,9 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The most volumes that one gateway is the steward of. Fences go beyond that, because pods wait for them.
 pub(super) const STEWARDED_MAX: usize = 4;
 
+/// The pause between two stewards that are cut off doubles at most so many times.
+const DOUBLINGS_MAX: u32 = 7;
+
 /// The state of a volume when its steward could do nothing more.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct GivenUp {
@@ -116,17 +119,25 @@ impl Live {
                 let report = self.word_of(volume, attachment, now);
                 let is_out_of_reach = |replica: &Replica| self.is_out_of_reach(state, volume, replica, now);
                 let is_too_old = fenced.is_some() && !self.knows_publications(&attachment.gateway);
-                if report.is_some_and(|report| {
-                    is_too_old || self.is_cut_off(state, volume, attachment, report, now)
-                }) && let Some(next) = slots.after(&attachment.gateway, |id| self.knows_publications(id))
+                let is_cut_off = |report| {
+                    (fenced.is_some() || self.may_try_another(volume, now))
+                        && self.is_cut_off(state, volume, attachment, report, now)
+                };
+                if report.is_some_and(|report| is_too_old || is_cut_off(report))
+                    && let Some(next) = slots.after(&attachment.gateway, |id| self.knows_publications(id))
                 {
+                    let tries = self.tried.get(&volume.id).map_or(0, |(tries, _)| *tries);
+                    self.tried.insert(volume.id, (tries.saturating_add(1), now));
                     return Some(self.assign(volume, next, now));
                 }
                 if let Some(relieved) = report.map(|report| relieved(state, volume, report, is_out_of_reach))
                 {
                     let is_mending = self.damage.needs_gateway(volume.id) && !is_hopeless(state, volume);
-                    let clean = relieved.filter(|_| !is_mending)?;
-                    if !clean {
+                    // The planner replaces one of two copies only while it sees that both work.
+                    let has_lost_one = self.has_lost_one_of_two(state, volume);
+                    let awaits_plan = has_lost_one && self.is_new(volume, &attachment.gateway, now);
+                    let clean = relieved.filter(|_| !is_mending && !awaits_plan)?;
+                    if !clean || has_lost_one {
                         let given_up = GivenUp::of(volume, is_out_of_reach);
                         self.given_up.insert(volume.id, given_up);
                     }
@@ -185,8 +196,24 @@ impl Live {
         !self.is_new(volume, &steward.gateway, now) && volume.served_segments().iter().any(is_cut_off)
     }
 
+    /// Whether it is time to try another steward in place of one that is cut off. The fault may be the copies', so the
+    /// pauses double.
+    fn may_try_another(&self, volume: &Volume, now: Moment) -> bool {
+        let pause = |tries: u32| self.patience() * (1 << tries.saturating_sub(1).min(DOUBLINGS_MAX));
+        self.tried.get(&volume.id).is_none_or(|(tries, at)| now.since(*at) >= pause(*tries))
+    }
+
+    /// Whether a volume has to go on with one of two copies before the other can be replaced. That takes a gateway's word
+    /// (rule C3).
+    fn has_lost_one_of_two(&self, state: &State, volume: &Volume) -> bool {
+        volume.may_shrink() && self.lost_nodes().any(|node| state.outline(volume).nodes.contains(&node))
+    }
+
     fn needs_steward(&self, state: &State, volume: &Volume, now: Moment) -> bool {
-        let has_work = volume.is_changing() || volume.has_outdated() || volume.dirty;
+        let has_work = volume.is_changing()
+            || volume.has_outdated()
+            || volume.dirty
+            || self.has_lost_one_of_two(state, volume);
         let as_it_is = || GivenUp::of(volume, |replica| self.is_out_of_reach(state, volume, replica, now));
         let in_vain = || self.given_up.get(&volume.id) == Some(&as_it_is());
         volume.stage() == VolumeStage::Ready
@@ -205,6 +232,7 @@ impl Live {
 
     /// Forgets what was given up if the volume has had another attachment since.
     pub(super) fn forget_given_up(&mut self, state: &State) {
+        self.tried.retain(|id, _| state.volumes().get(id).and_then(steward_of).is_some());
         self.given_up.retain(|id, given_up| {
             state.volumes().get(id).is_some_and(|volume| volume.epoch == given_up.epoch)
         });

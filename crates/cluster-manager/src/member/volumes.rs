@@ -142,7 +142,9 @@ pub(super) fn until_unused(
 
 /// The nodes that can get copies of a segment; `None` while it is worth waiting to learn more.
 pub(super) fn candidates(replicas: u32, cx: &Context<'_>) -> Result<Option<Vec<Candidate>>, Refused> {
-    let Candidates { online, unknown, unprobed, .. } = cx.live.candidates(cx.state, cx.now);
+    let Candidates { mut online, unknown, unprobed, suspects } = cx.live.candidates(cx.state, cx.now);
+    // Full nodes are the last resort, which suits suspects, too.
+    online.iter_mut().filter(|it| suspects.contains(&it.node)).for_each(|it| it.free_bytes = 0);
     if unknown == 0 {
         // A new node's address may be wrong. That is worth a moment, if there are enough others.
         let waits =

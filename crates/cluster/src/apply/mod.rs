@@ -21,6 +21,7 @@ mod volumes;
 pub use managers::{keep_managers, put_manager};
 pub use nodes::{check_next_start, check_unformatted_disk};
 pub use publications::{check_admitted, check_unpublished};
+pub(crate) use retire::unwritten_on;
 
 use crate::amendment::Amendment;
 use crate::command::{Command, Outcome, Proposal};
@@ -177,6 +178,7 @@ fn amend(state: &mut State, id: VolumeId, amendment: &Amendment) -> Result<(), R
         Amendment::HandOver(gateway) => iscsi::hand_over(state, id, gateway),
         Amendment::Readmit(epoch, segments) => outdated::readmit(state, id, *epoch, segments),
         Amendment::DropOutdated(epoch, segments) => outdated::drop_all(state, id, *epoch, segments),
+        Amendment::PlaceAgain(wanted) => retire::place_again(state, id, wanted),
         Amendment::Salvage(wanted) => salvage::salvage(state, id, wanted),
     }
 }

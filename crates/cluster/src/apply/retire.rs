@@ -1,11 +1,13 @@
 //! Disks that are gone for good, and what happens to their replicas (rule C2).
 
-use super::outdated;
+use super::{living, outdated};
+use crate::amendment::PlaceAgain;
 use crate::node::Node;
+use crate::refusal::Refusal;
 use crate::segment::{Reason, Segment};
 use crate::state::State;
 use quoin_types::{DiskId, NodeId, ReplicaId, SegmentId, VolumeId};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Records that a node's disk is gone: it never comes back under its id, and its replicas are removed. Voters that clients
 /// may have written to stay until others have replaced them, because a majority is counted with them. A change that
@@ -37,12 +39,29 @@ pub(super) fn retire_disk(
 }
 
 /// The copies on this disk that nobody has written to yet, because their volume is being created or grows.
-pub(super) fn unwritten_on(state: &State, volume: VolumeId, disk: DiskId) -> Vec<(SegmentId, ReplicaId)> {
+pub(crate) fn unwritten_on(state: &State, volume: VolumeId, disk: DiskId) -> Vec<(SegmentId, ReplicaId)> {
     let Some(known) = state.volumes.get(&volume).filter(|volume| !volume.deleting) else { return Vec::new() };
     let first = known.usable_segments().len();
     let lost = |segment: &Segment| segment.voters().find(|replica| replica.disk == disk).map(|r| r.id);
     let unwritten = (0..).zip(&known.segments).skip(first);
     unwritten.filter_map(|(index, segment)| Some((SegmentId { volume, index }, lost(segment)?))).collect()
+}
+
+/// Moves copies that nobody has written to off a disk that may still come back. It then learns that they are unwanted.
+pub(super) fn place_again(state: &mut State, id: VolumeId, wanted: &PlaceAgain) -> Result<(), Refusal> {
+    let (volume, mut places) = (living(state, id)?, BTreeMap::new());
+    for (index, node) in &wanted.nodes {
+        let segment = SegmentId { volume: id, index: *index };
+        let replicas =
+            &volume.segments.get(*index as usize).ok_or(Refusal::SegmentUnknown(segment))?.replicas;
+        let node = state.nodes.get(node).ok_or(Refusal::NodeUnknown(*node))?;
+        if replicas.iter().any(|replica| replica.node == node.id) {
+            return Err(Refusal::NodeHasReplica { segment, node: node.name.clone() });
+        }
+        places.insert(segment, (node.id, node.disk));
+    }
+    recreate_unwritten(state, id, wanted.disk, |segment| places.get(&segment).copied());
+    Ok(())
 }
 
 /// Creates copies that nobody has written to again on other disks, under new ids. Nothing is lost with the old ones,

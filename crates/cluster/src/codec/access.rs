@@ -3,11 +3,11 @@
 use super::change::{at_from_message, at_to_message};
 use super::{CodecError, durability};
 use crate::access::{Access, Content, Publication, PublicationStage};
-use crate::amendment::{Amendment, Modify, Publish};
+use crate::amendment::{Amendment, Modify, PlaceAgain, Publish};
 use crate::reservations::Reservations;
 use quoin_api::v1;
 use quoin_api::v1::amend_volume_command::{self as command, Amendment as Message};
-use quoin_types::{Epoch, GatewayId};
+use quoin_types::{Epoch, GatewayId, NodeId};
 
 impl From<&Publication> for v1::Publication {
     fn from(known: &Publication) -> Self {
@@ -90,6 +90,10 @@ pub(super) fn amendment_to_message(amendment: Amendment) -> Message {
             epoch: epoch.0,
             segments: segments.into_iter().map(Into::into).collect(),
         }),
+        Amendment::PlaceAgain(PlaceAgain { disk, nodes }) => Message::PlaceAgain(command::PlaceAgain {
+            disk: disk.0.to_vec(),
+            nodes: nodes.into_iter().map(|(index, node)| (index, node.0)).collect(),
+        }),
         Amendment::DropOutdated(epoch, segments) => Message::DropOutdated(command::DropOutdated {
             epoch: epoch.0,
             segments: segments.into_iter().map(at_to_message).collect(),
@@ -126,6 +130,10 @@ pub(super) fn amendment_from_message(message: Option<Message>) -> Result<Amendme
             Epoch(m.epoch),
             m.segments.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?,
         ),
+        Message::PlaceAgain(m) => Amendment::PlaceAgain(PlaceAgain {
+            disk: super::disk(&m.disk)?,
+            nodes: m.nodes.into_iter().map(|(index, node)| (index, NodeId(node))).collect(),
+        }),
         Message::DropOutdated(m) => {
             Amendment::DropOutdated(Epoch(m.epoch), m.segments.iter().map(at_from_message).collect())
         }

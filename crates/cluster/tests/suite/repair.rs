@@ -80,6 +80,8 @@ pub(crate) fn seen<'a>(
         replace_after: MINUTE * 10,
         candidates,
         doubted: const { &BTreeSet::new() },
+        suspects: const { &BTreeSet::new() },
+        paused: const { &BTreeSet::new() },
         full: const { &BTreeSet::new() },
         faulty: const { &BTreeMap::new() },
         failed,

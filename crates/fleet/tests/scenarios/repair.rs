@@ -72,6 +72,23 @@ fn a_node_that_returns_keeps_what_is_not_rebuilt_yet_even_under_another_leader()
 }
 
 #[test]
+fn a_volume_is_created_and_grows_although_the_node_of_its_new_copies_never_returns() {
+    let mut fleet =
+        start(Layout { nodes: 4, zones: 1, volumes: 1, attached: 1, replace_after: MINUTE, ..USUAL });
+    fleet.run(5 * SECOND);
+    // The managers do not know yet, and place new copies there.
+    fleet.nodes[0].kill();
+    let grow = v1::ResizeVolumeRequest { name: "volume-1".to_owned(), size_bytes: 128 << 30 };
+    fleet.managers.request(Request::ResizeVolume(grow));
+    let _ = create(&mut fleet, "new", 3, None);
+    let waiting = |fleet: &Fleet| fleet.state().outlines().filter(|(_, outline)| outline.is_creating).count();
+    assert_eq!(waiting(&fleet), 2);
+    fleet.until(3 * MINUTE, |fleet| waiting(fleet) == 0 && is_at_rest(fleet));
+    assert_eq!(fleet.state().volume_named("volume-1").unwrap().size_bytes, 128 << 30);
+    assert_eq!(copies_on(&fleet, 1), 0);
+}
+
+#[test]
 fn a_node_that_goes_up_and_down_is_replaced_once() {
     let mut fleet = start(USUAL);
     let (begun, had) = (copies_begun(&fleet), copies_on(&fleet, 1));

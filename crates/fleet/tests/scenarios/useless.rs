@@ -225,6 +225,39 @@ fn a_pair_that_may_go_on_alone_does_not_wait_for_a_node_that_only_reports() {
 }
 
 #[test]
+fn a_pair_that_nobody_has_attached_is_repaired_too() {
+    for defect in [None, Some(Defect::Unreachable)] {
+        let mut fleet = start(Layout { volumes: 0, attached: 0, ..SMALL });
+        let (name, size_bytes) = ("pair".to_owned(), 1 << 30);
+        let asked =
+            v1::CreateVolumeRequest { name, size_bytes, replicas: 2, min_replicas: 1, ..Default::default() };
+        fleet.ask(&Request::CreateVolume(asked)).unwrap();
+        match defect {
+            None => fleet.nodes[0].kill(),
+            defect => fleet.nodes[0].defect = defect,
+        }
+        fleet.until(6 * MINUTE, |fleet| copies_on(fleet, 1) == 0 && is_at_rest(fleet));
+        assert_eq!(segments(&fleet)[0].voters().count(), 2);
+    }
+}
+
+#[test]
+fn a_copy_that_cannot_be_filled_does_not_keep_other_volumes_from_the_only_spare_node() {
+    let mut fleet = start(Layout { nodes: 3, attached: 6, ..SMALL });
+    fleet.add_node();
+    let spare = id_of(&fleet, 4).0;
+    fleet.gateways[0].cut_off_from.insert(spare);
+    fleet.nodes[0].kill();
+    // The first gateway has two volumes of two segments.
+    fleet.until(7 * MINUTE, |fleet| copies_on(fleet, 1) == 4);
+    let says_so =
+        |fleet: &Fleet| fleet.status(true).problems.iter().any(|it| it.contains("tried again later"));
+    fleet.until(3 * MINUTE, says_so);
+    fleet.gateways[0].cut_off_from.clear();
+    fleet.until(15 * MINUTE, |fleet| copies_on(fleet, 1) == 0 && is_at_rest(fleet));
+}
+
+#[test]
 fn a_steward_that_cannot_reach_the_copies_is_replaced() {
     let mut fleet = start(Layout { attached: 0, ..SMALL });
     fleet.gateways[0].cut_off_from = (1..=5).collect();

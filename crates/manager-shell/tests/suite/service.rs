@@ -241,7 +241,7 @@ async fn disks_that_lost_or_repeat_their_past_are_refused() {
     drop(nodes);
     let wiped = v1::RegisterNodeRequest { instance: vec![77; 16], ..wiped };
     let refused = register(&managers, &wiped).await.unwrap_err();
-    assert!(refused.message().contains("hint: bring the old disk back"), "{}", refused.message());
+    assert!(refused.message().contains("hint: mount the old disk"), "{}", refused.message());
     let unformatted = v1::RegisterNodeRequest { disk: Vec::new(), ..wiped };
     assert_eq!(register(&managers, &unformatted).await.unwrap_err().code(), Code::FailedPrecondition);
     let stranger = registration(&[5; 16], "node-9", 9, 1);

@@ -12,6 +12,7 @@ mod outdated;
 mod places;
 mod seen;
 mod stuck;
+mod unwritten;
 
 pub use balance::is_uneven;
 pub use outage::Outage;
@@ -20,6 +21,7 @@ pub use stuck::patience_with;
 
 use super::placement::Beside;
 use super::sizes::Size;
+use crate::amendment::PlaceAgain;
 use crate::command::{SegmentAt, SegmentChange};
 use crate::node::Node;
 use crate::segment::{Reason, Replica, Segment};
@@ -43,6 +45,8 @@ pub enum Outlook {
     Waits(Duration),
     /// They are being rebuilt.
     Rebuilding,
+    /// Some have not worked in the only places that there are, and are tried again later.
+    Paused,
     /// Some cannot be rebuilt, because no gateway is there to copy them.
     NoGateway,
     /// Some cannot be rebuilt, because too few of their other copies work.
@@ -56,6 +60,8 @@ pub enum Outlook {
 pub enum Obstacle {
     /// No other machine has room for it.
     NoRoom,
+    /// A new copy has not worked in the only places that there are.
+    Paused,
     /// No gateway can copy it.
     NoGateway,
     /// Other copies of its segment are missing, and come first.
@@ -74,6 +80,8 @@ pub struct Plan {
     pub begin: BTreeMap<VolumeId, Vec<SegmentChange>>,
     /// Changes to give up, so that the next plan can choose other nodes for the new copies.
     pub give_up: BTreeMap<VolumeId, Vec<SegmentAt>>,
+    /// Copies that lost nodes were to create, and where they go instead.
+    pub place_again: BTreeMap<VolumeId, PlaceAgain>,
     /// What happens to the copies that are of no use, by node.
     pub outlook: BTreeMap<NodeId, Outlook>,
     /// What cannot leave the nodes that are drained.
@@ -128,6 +136,7 @@ pub fn plan(state: &State, seen: &Seen<'_>) -> Plan {
     let mut places = Places::new(state, seen);
     plan.outage = Outage::find(state, seen.now);
     let needs = needs(state, seen, &mut places, &mut plan);
+    unwritten::plan(state, seen, &mut places, &mut plan);
     stuck::give_up(state, seen, &needs, &mut plan);
     let is_busy = plan.outage.is_some() || needs.keys().any(|id| stuck::makes_progress(state, seen, *id));
     let (repairs, moves): (Vec<Task<'_>>, _) =
@@ -255,9 +264,7 @@ fn lost_nodes<'a>(
 ) -> Vec<&'a Node> {
     let mut lost = Vec::new();
     for node in state.nodes().values() {
-        let (absent, faulty) =
-            (node.lost_in(seen.replace_after, seen.now), seen.faulty.get(&node.id).copied());
-        let Some(left) = absent.into_iter().chain(faulty).min() else { continue };
+        let Some(left) = seen.lost_in(node) else { continue };
         let needed = state.needed_count_on(node.id);
         let left = if plan.outage.is_none() && needed > 0 { left.max(seen.grace) } else { left };
         if !left.is_zero() && !node.is_drained() {
@@ -343,9 +350,12 @@ impl Plan {
                 Why::Shrunk => places.same(volume, segment, &outdated::failed(seen, id, segment), size),
                 Why::Lost | Why::Drained => places.choose(volume, segment, &ids, ids.len(), size),
             };
-            let Some(add) = chosen else {
-                self.hold(state, why, volume, &leaving, Obstacle::NoRoom);
-                continue;
+            let add = match chosen {
+                Ok(add) => add,
+                Err(obstacle) => {
+                    self.hold(state, why, volume, &leaving, obstacle);
+                    continue;
+                }
             };
             self.note(why, &leaving, Outlook::Rebuilding);
             if !add.is_empty() {
@@ -370,6 +380,7 @@ impl Plan {
     fn hold(&mut self, state: &State, why: Why, volume: &Volume, leaving: &[&Replica], obstacle: Obstacle) {
         let outlook = match obstacle {
             Obstacle::NoRoom => Outlook::NoRoom,
+            Obstacle::Paused => Outlook::Paused,
             Obstacle::NoGateway => Outlook::NoGateway,
             Obstacle::OthersMissing | Obstacle::OnlyCopy => Outlook::NoMajority,
         };

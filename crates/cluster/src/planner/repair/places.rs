@@ -1,6 +1,6 @@
 //! Where new copies may go, and how many are made at once.
 
-use super::{Seen, has_steward};
+use super::{Obstacle, Seen, has_steward};
 use crate::labels::{Labels, Placement};
 use crate::node::{Mode, Node};
 use crate::planner::placement::{self, Beside, NodeLoad};
@@ -8,7 +8,7 @@ use crate::planner::sizes::{self, Size};
 use crate::segment::{Replica, Segment};
 use crate::state::State;
 use crate::volume::Volume;
-use quoin_types::{NodeId, ReplicaId, SegmentId};
+use quoin_types::{NodeId, ReplicaId, SegmentId, VolumeId};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The most copies that are made on one node at once.
@@ -29,6 +29,9 @@ pub(super) struct Places<'a> {
     free_parts: u64,
     /// Cordoned nodes that work. They get no new copies, but keep those that they have, even if these must be made again.
     kept: BTreeSet<NodeId>,
+    /// As in [`Seen`].
+    suspects: BTreeSet<NodeId>,
+    paused: BTreeSet<(VolumeId, NodeId)>,
     /// How many copies are made on each node.
     into: BTreeMap<NodeId, usize>,
     /// How many copies may be read from each node.
@@ -46,15 +49,15 @@ impl<'a> Places<'a> {
         nodes.sort_by_key(|load| load.node);
         let (into, from) = (BTreeMap::new(), BTreeMap::new());
         let is_kept = |node: &&Node| {
-            let is_bad = seen.doubted.contains(&node.id)
-                || seen.full.contains(&node.id)
-                || seen.faulty.contains_key(&node.id);
+            let is_bad = seen.full.contains(&node.id) || seen.faulty.contains_key(&node.id);
             node.mode == Mode::Cordoned && node.health.is_online() && !is_bad
         };
         let mut places = Self {
             state,
             nodes,
             free_parts: FREE_PARTS,
+            suspects: seen.suspects.clone(),
+            paused: seen.paused.clone(),
             kept: state.nodes().values().filter(is_kept).map(|node| node.id).collect(),
             into,
             from,
@@ -160,19 +163,24 @@ impl<'a> Places<'a> {
         labelled.iter().any(|index| suits(index, beside) && has_room(index))
     }
 
-    /// The fewest copies that a new one has to share its zone with, if it waits for the best node.
-    fn least_in_zone(&self, volume: &Volume, beside: &Beside<'_>, bytes: u64) -> Option<usize> {
+    /// How bad a place is: whether its node is suspect, and how many copies its zone has.
+    fn rank(suspects: &BTreeSet<NodeId>, beside: &Beside<'_>, load: &NodeLoad) -> (bool, usize) {
+        (suspects.contains(&load.node), beside.in_zone(&load.zone))
+    }
+
+    /// The rank of the best place for a new copy, even if it has to wait for that.
+    fn best_rank(&self, volume: &Volume, beside: &Beside<'_>, bytes: u64) -> Option<(bool, usize)> {
         let suits = |load: &&NodeLoad| {
             Self::suits(self.state, volume, beside, load)
                 && Self::has_room(self.state, self.free_parts, load, bytes)
+                && !self.paused.contains(&(volume.id, load.node))
         };
-        let suitable = || self.nodes.iter().filter(suits);
-        let shared = || suitable().map(|load| beside.in_zone(&load.zone));
-        shared().find(|copies| *copies == 0).or_else(|| shared().min())
+        let ranks = || self.nodes.iter().filter(suits).map(|load| Self::rank(&self.suspects, beside, load));
+        ranks().find(|rank| *rank == (false, 0)).or_else(|| ranks().min())
     }
 
     /// Chooses nodes for so many new copies, on machines without a copy that stays. There may be fewer, or none, because
-    /// others are still being made or the size is not known yet. `None` if no machine has room.
+    /// others are still being made or the size is not known yet.
     pub(super) fn choose(
         &mut self,
         volume: &Volume,
@@ -180,24 +188,27 @@ impl<'a> Places<'a> {
         leaving: &[ReplicaId],
         copies: usize,
         size: Size,
-    ) -> Option<Vec<NodeId>> {
+    ) -> Result<Vec<NodeId>, Obstacle> {
         let mut beside = Beside::of(self.state, segment, leaving);
         if !self.exist(volume, &beside, size.least()) {
-            return None;
+            return Err(Obstacle::NoRoom);
         }
         let mut chosen = Vec::new();
         if self.in_vain >= IN_VAIN_MAX || self.gives_no_more(segment, leaving) {
-            return Some(chosen);
+            return Ok(chosen);
         }
         for _ in 0..copies {
             // A copy stays where it is put, so it waits for a busy zone instead of going to a worse one.
-            let least = self.least_in_zone(volume, &beside, size.least());
-            let Self { state, nodes, into, into_max, free_parts, .. } = self;
+            let Some(best) = self.best_rank(volume, &beside, size.least()) else {
+                return if chosen.is_empty() { Err(Obstacle::Paused) } else { Ok(chosen) };
+            };
+            let Self { state, nodes, into, into_max, free_parts, suspects, paused, .. } = self;
             let allows = |load: &NodeLoad| {
-                Some(beside.in_zone(&load.zone)) == least
+                Self::rank(suspects, &beside, load) == best
                     && into.get(&load.node).is_none_or(|copies| copies < into_max)
                     && Self::suits(state, volume, &beside, load)
                     && Self::has_room(state, *free_parts, load, size.bytes())
+                    && !paused.contains(&(volume.id, load.node))
             };
             let placed = placement::place_beside(nodes, &beside, 1, size.bytes(), allows);
             let Some(&[node]) = placed.as_deref() else {
@@ -208,7 +219,16 @@ impl<'a> Places<'a> {
             self.book(segment, node);
             chosen.push(node);
         }
-        Some(chosen)
+        Ok(chosen)
+    }
+
+    /// Chooses a node for a copy that stays empty for now, and so takes nobody's time.
+    pub(super) fn for_empty(&mut self, volume: &Volume, beside: &Beside<'_>) -> Option<NodeId> {
+        let Self { state, nodes, free_parts, .. } = self;
+        let allows = |load: &NodeLoad| {
+            Self::suits(state, volume, beside, load) && Self::has_room(state, *free_parts, load, 0)
+        };
+        placement::place_beside(nodes, beside, 1, 0, allows)?.pop()
     }
 
     /// Like [`Places::choose`], but prefers the nodes of the copies that leave, since there may be no others. A node that
@@ -219,17 +239,20 @@ impl<'a> Places<'a> {
         segment: &Segment,
         failed: &[&Replica],
         size: Size,
-    ) -> Option<Vec<NodeId>> {
+    ) -> Result<Vec<NodeId>, Obstacle> {
         let leaving: Vec<ReplicaId> = failed.iter().map(|replica| replica.id).collect();
-        let is_kept = |node: NodeId| self.kept.contains(&node);
-        let may_stay = |replica: &&&Replica| is_kept(replica.node) || self.fits(replica.node, size.least());
-        let fitting = failed.iter().take_while(may_stay).count();
+        let may_stay = |node: NodeId| self.kept.contains(&node) || self.fits(node, size.least());
+        let is_paused = |node: NodeId| self.paused.contains(&(volume.id, node));
+        let fitting =
+            failed.iter().take_while(|replica| may_stay(replica.node) && !is_paused(replica.node)).count();
         if fitting == 0 {
-            return self.choose(volume, segment, &leaving, 1, size);
+            let is_paused = failed.first().is_some_and(|replica| is_paused(replica.node));
+            let elsewhere = self.choose(volume, segment, &leaving, 1, size);
+            return elsewhere.map_err(|obstacle| if is_paused { Obstacle::Paused } else { obstacle });
         }
         let mut chosen = Vec::new();
         if self.gives_no_more(segment, &leaving) {
-            return Some(chosen);
+            return Ok(chosen);
         }
         for node in failed[..fitting].iter().map(|replica| replica.node) {
             let here = segment.replicas.iter().filter(|replica| replica.node == node).count();
@@ -243,7 +266,7 @@ impl<'a> Places<'a> {
             self.take(node, size.bytes());
             chosen.push(node);
         }
-        Some(chosen)
+        Ok(chosen)
     }
 
     /// Chooses one of these nodes for a copy in place of this one. The copies stay on as many machines and zones as

@@ -2,11 +2,12 @@
 
 use crate::command::{Candidate, SegmentAt};
 use crate::health::ClusterTime;
+use crate::node::Node;
 use crate::planner::sizes::Sizes;
 use crate::segment::Replica;
 use crate::state::State;
 use crate::volume::Volume;
-use quoin_types::{NodeId, ReplicaId, SegmentId, quorum};
+use quoin_types::{NodeId, ReplicaId, SegmentId, VolumeId, quorum};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -26,6 +27,10 @@ pub struct Seen<'a> {
     pub candidates: &'a [Candidate],
     /// Candidates on which a copy has failed to work. They only get copies that are needed.
     pub doubted: &'a BTreeSet<NodeId>,
+    /// Those on which that has happened lately. They only get copies that can go nowhere else.
+    pub suspects: &'a BTreeSet<NodeId>,
+    /// The volumes whose copies those were, each with its node. These are not tried there again for now.
+    pub paused: &'a BTreeSet<(VolumeId, NodeId)>,
     /// Nodes whose disks are full.
     pub full: &'a BTreeSet<NodeId>,
     /// Nodes that report but do not work, and in what time they count as lost.
@@ -52,6 +57,12 @@ impl Seen<'_> {
     /// What is too much for one plan is spread over several by this number.
     pub(super) fn second(&self) -> u64 {
         self.now.as_millis() / 1000
+    }
+
+    /// In what time a node counts as lost. Zero if it is lost; `None` if it is there and works.
+    pub(super) fn lost_in(&self, node: &Node) -> Option<Duration> {
+        let faulty = self.faulty.get(&node.id).copied();
+        node.lost_in(self.replace_after, self.now).into_iter().chain(faulty).min()
     }
 
     pub(super) fn has_failed(&self, id: SegmentId, replica: &Replica) -> bool {

@@ -1,0 +1,42 @@
+//! Finds other places for copies that a lost node was to create. Until they exist, their volume cannot be opened or
+//! grow. Nobody has written to them, so there is nothing to copy.
+
+use super::{Places, Plan, Seen};
+use crate::amendment::PlaceAgain;
+use crate::apply::unwritten_on;
+use crate::managers::Format;
+use crate::node::Node;
+use crate::planner::placement::Beside;
+use crate::state::State;
+use quoin_types::{NodeId, SegmentId};
+use std::collections::BTreeMap;
+
+/// The most volumes of one node that a plan considers.
+const VOLUMES_MAX: usize = 64;
+
+pub(super) fn plan(state: &State, seen: &Seen<'_>, places: &mut Places<'_>, plan: &mut Plan) {
+    if !state.has_format(Format::V6) || plan.outage.is_some() {
+        return;
+    }
+    let is_lost = |node: &&Node| seen.lost_in(node).is_some_and(|left| left.is_zero() || node.is_drained());
+    for node in state.nodes().values().filter(is_lost) {
+        let pending = state.parts_on(node.id).filter(|(_, part)| part.is_pending);
+        let volumes =
+            pending.map(|(id, _)| &state.volumes()[id]).filter(|volume| state.outline(volume).is_creating);
+        for volume in volumes.take(VOLUMES_MAX) {
+            let place = |(id, lost): (SegmentId, _)| {
+                let beside = Beside::of(state, &volume.segments[id.index as usize], &[lost]);
+                Some((id.index, places.for_empty(volume, &beside)?))
+            };
+            // Two nodes' copies of one segment must not be given the same place.
+            if plan.place_again.contains_key(&volume.id) {
+                continue;
+            }
+            let nodes: BTreeMap<u32, NodeId> =
+                unwritten_on(state, volume.id, node.disk).into_iter().filter_map(place).collect();
+            if !nodes.is_empty() {
+                plan.place_again.insert(volume.id, PlaceAgain { disk: node.disk, nodes });
+            }
+        }
+    }
+}
