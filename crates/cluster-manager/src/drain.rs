@@ -41,7 +41,10 @@ fn why_not_refillable(view: &View<'_>, node: &Node) -> Option<String> {
         return Some("not all cluster managers are upgraded".to_owned());
     }
     let is_good = |volume: &Volume, replica: &Replica| {
-        view.live.fault_of(&view.state.nodes()[&replica.node], view.now).is_none()
+        // A machine in maintenance may stop at any moment.
+        let other = &view.state.nodes()[&replica.node];
+        view.maintenance(other).is_none()
+            && view.live.fault_of(other, view.now).is_none()
             && view.live.attachment_report(volume).is_none_or(|report| report.in_sync(replica))
     };
     view.state.check_refill(node, is_good).err().map(|refusal| refusal.to_string())

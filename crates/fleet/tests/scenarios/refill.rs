@@ -47,6 +47,16 @@ fn a_second_disk_is_not_given_up_before_the_first_is_refilled() {
 }
 
 #[test]
+fn nobody_is_told_to_pull_a_disk_while_another_machine_is_in_maintenance() {
+    let mut fleet = start(THREE);
+    set_mode(&mut fleet, 1, Draining);
+    assert!(drain_of(&fleet, 0).refillable);
+    let asked = v1::AnnounceMaintenanceRequest { name: "node-2".to_owned(), for_ms: 60_000, force: true };
+    fleet.ask(&Request::AnnounceMaintenance(asked)).unwrap();
+    assert!(!drain_of(&fleet, 0).refillable);
+}
+
+#[test]
 fn the_disk_with_a_volumes_only_copy_is_not_given_up() {
     let mut fleet = start(THREE);
     create(&mut fleet, "single", 1, None).unwrap();
