@@ -139,7 +139,7 @@ fn change(
     }
 }
 
-/// Refuses new copies that would fill their disks, at the cost of the other volumes there.
+/// Refuses new copies that do not fit. They would fill their disks, at the cost of the other volumes there.
 fn check_space(command: &Command, cx: &Context<'_>) -> Result<(), Refused> {
     let Command::BeginChange { volume, segments, .. } = command else { return Ok(()) };
     let (volume, nodes) = (&cx.state.volumes()[volume], cx.state.nodes());
@@ -149,7 +149,7 @@ fn check_space(command: &Command, cx: &Context<'_>) -> Result<(), Refused> {
         return Ok(());
     };
     let message = format!(
-        "the copies of volume `{}` take {} MiB, which would fill the disk of {} ({} MiB are free)",
+        "the copies of volume `{}` take {} MiB, but the disk of {} has only {} MiB free",
         volume.name,
         bytes.div_ceil(1 << 20),
         nodes[&node].name,

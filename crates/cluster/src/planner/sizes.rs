@@ -60,7 +60,8 @@ impl Size {
     }
 }
 
-/// The first node that lacks room for what these changes put on it, and how many bytes that is at least.
+/// The first node that lacks room for what these changes put on it, and how many bytes that is at least. Unlike the
+/// managers, an operator may use the last free space.
 pub fn overfilled(
     sizes: Sizes<'_>,
     volume: &Volume,
@@ -72,7 +73,7 @@ pub fn overfilled(
         let bytes = Size::of_new(sizes, volume, at.index, &volume.segments[at.index as usize]).least();
         add.iter().for_each(|node| *needs.entry(*node).or_default() += bytes);
     }
-    needs.into_iter().find(|(node, bytes)| !fits(free_bytes(*node), *bytes, 0))
+    needs.into_iter().find(|(node, bytes)| *bytes > free_bytes(*node))
 }
 
 /// The size of a copy, if its node's last heartbeat had it.
