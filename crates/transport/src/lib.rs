@@ -5,6 +5,7 @@
 //! flushes them once at the end. The bytes then usually leave with one vectored write in the same task, without waking
 //! another. Only when a socket is full does its writer task send the rest.
 
+mod greeting;
 mod inbox;
 mod outbox;
 mod routes;
@@ -15,6 +16,7 @@ mod stream;
 mod testing;
 mod unix;
 
+pub use greeting::greet;
 pub use inbox::{Inbox, ReadError};
 pub use outbox::{Outbox, Queue};
 pub use routes::Routes;

@@ -4,7 +4,7 @@ use super::Shell;
 use crate::core::NodeKind;
 use quoin_transport::{Inbox, Outbox, ReadError, Stream};
 use quoin_types::NodeId;
-use quoin_wire::{Hello, Message, Speaker};
+use quoin_wire::{Hello, Speaker};
 use std::io;
 use std::rc::Rc;
 use std::time::Duration;
@@ -89,17 +89,11 @@ async fn greet(
     };
     let stream = Rc::new(stream);
     let instance = shell.core.borrow().instance();
-    let outbox = Outbox::new(stream.clone());
-    outbox.push(&Message::Hello(Hello { cluster, speaker: Speaker::Gateway(instance), node: id }));
-    outbox.drain().await?;
-    let mut inbox = Inbox::new(&stream);
-    match inbox.receive(&stream).await? {
-        Message::HelloReply(reply) if reply.node == id => {
-            let kind = NodeKind { local: stream.is_local(), knows_write_zeros: reply.knows_write_zeros };
-            Ok((stream, inbox, kind))
-        }
-        _ => Err(io::Error::new(io::ErrorKind::InvalidData, "another storage node answers there").into()),
-    }
+    let (mut inbox, hello) =
+        (Inbox::new(&stream), Hello { cluster, speaker: Speaker::Gateway(instance), node: id });
+    let reply = quoin_transport::greet(&stream, &mut inbox, hello).await?;
+    let kind = NodeKind { local: stream.is_local(), knows_write_zeros: reply.knows_write_zeros };
+    Ok((stream, inbox, kind))
 }
 
 /// Serves one session until it ends, and returns the reason.

@@ -2,11 +2,10 @@
 
 use super::Shell;
 use quoin_api::v1::{NodeAddress, ProbeResult};
-use quoin_transport::{Inbox, Outbox, ReadError, Stream};
+use quoin_transport::{Inbox, ReadError, Stream};
 use quoin_types::{ClusterId, NodeId};
-use quoin_wire::{Hello, Message, Speaker};
+use quoin_wire::{Hello, Speaker};
 use std::cell::RefCell;
-use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::net::TcpStream;
@@ -55,11 +54,6 @@ async fn probe(
 /// get credit of its own.
 async fn greet(cluster: ClusterId, node: NodeId, address: &str) -> Result<(), ReadError> {
     let stream = Rc::new(Stream::from(TcpStream::connect(address).await?));
-    let outbox = Outbox::new(stream.clone());
-    outbox.push(&Message::Hello(Hello { cluster, speaker: Speaker::Peer(NodeId(0)), node }));
-    outbox.drain().await?;
-    match Inbox::new(&stream).receive(&stream).await? {
-        Message::HelloReply(reply) if reply.node == node => Ok(()),
-        _ => Err(io::Error::other("something else answers there").into()),
-    }
+    let hello = Hello { cluster, speaker: Speaker::Peer(NodeId(0)), node };
+    quoin_transport::greet(&stream, &mut Inbox::new(&stream), hello).await.map(drop)
 }

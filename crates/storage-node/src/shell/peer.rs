@@ -3,7 +3,7 @@
 use super::Shell;
 use crate::node::PullId;
 use quoin_transport::{Inbox, Outbox, ReadError, Stream};
-use quoin_wire::{Hello, Message, Source, Speaker};
+use quoin_wire::{Hello, Source, Speaker};
 use std::io;
 use std::rc::Rc;
 use std::time::Duration;
@@ -94,17 +94,9 @@ async fn greet(shell: &Shell, source: &Source, stream: Stream) -> Result<(Rc<Str
     let own = shell.node.borrow().as_ref().map(|node| *node.identity());
     let Some(own) = own else { return Err(io::Error::other("this storage node is stopping").into()) };
     let stream = Rc::new(stream);
-    let outbox = Outbox::new(stream.clone());
-    outbox.push(&Message::Hello(Hello {
-        cluster: own.cluster,
-        speaker: Speaker::Peer(own.node),
-        node: source.node,
-    }));
-    outbox.drain().await?;
     let mut inbox = Inbox::new(&stream);
     inbox.land_in(shell.routes.memory.landing().clone());
-    match inbox.receive(&stream).await? {
-        Message::HelloReply(reply) if reply.node == source.node => Ok((stream, inbox)),
-        _ => Err(io::Error::new(io::ErrorKind::InvalidData, "another node has the peer's address").into()),
-    }
+    let hello = Hello { cluster: own.cluster, speaker: Speaker::Peer(own.node), node: source.node };
+    quoin_transport::greet(&stream, &mut inbox, hello).await?;
+    Ok((stream, inbox))
 }
