@@ -57,12 +57,10 @@ fn has_bad_place(state: &State, seen: &Seen<'_>, learner: &Replica) -> bool {
 
 /// Whether a change that only removes copies would keep too few that are there. It would wait for ever.
 fn is_left_without_majority(state: &State, segment: &Segment) -> bool {
-    let has_majority = |voters: Vec<&Replica>| {
-        voters.iter().filter(|voter| state.is_there(voter)).count() >= quorum::majority(voters.len())
-    };
+    let there = segment.next_voters().filter(|voter| state.is_there(voter)).count();
     segment.learners().next().is_none()
-        && has_majority(segment.voters().collect())
-        && !has_majority(segment.next_voters().collect())
+        && state.has_majority(segment)
+        && there < quorum::majority(segment.next_voters().count())
 }
 
 /// Whether a segment has a change, and the gateway and the majority that it needs.
