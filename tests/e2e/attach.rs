@@ -287,6 +287,43 @@ fn a_disk_survives_the_loss_of_the_process_that_serves_it() {
     guest.finish(PATIENCE);
 }
 
+/// On two connections, one write times out, and a younger one is left over. The next time-out is far away.
+const LEFT_OVER: &str = r#"
+insmod /modules/nbd.ko
+quoin attach v --connections 2 --timeout 20s
+put() { taskset $1 dd if=/tmp/block of=/dev/nbd0 bs=4k seek=$2 oflag=direct conv=notrunc status=none & writes="$writes $!"; }
+echo "ATTACHED"; hear stalled
+put 1 0; put 8 10; usleep 15000000; put 1 20; put 8 30
+until [ $(grep -c 'giving it a new one' /run/quoin/attach.log) = 2 ]; do usleep 100000; done
+echo "TIMED-OUT"
+for write in $writes; do wait $write; done
+echo "REPEATED $(dmesg | grep -c 'timed out')"
+echo "REFUSED $(dmesg | grep -c -i -e 'reply' -e 'I/O error' || true)"
+"#;
+
+#[test]
+fn a_disk_resumes_at_once_after_an_outage_that_exceeds_the_kernels_time_out() {
+    let mut roles = Roles::start();
+    roles.quoin(&["volume", "create", "v", "--size", "64MiB"]).ok();
+    let gateway = roles.start_gateway("gateway-a");
+    for kernel in [(0, 0), RECENT] {
+        let mut guest = Guest::boot_with(kernel, &script(gateway, LEFT_OVER));
+        guest.line("ATTACHED", PATIENCE);
+        let hung = ["node-1", "node-2"];
+        hung.iter().for_each(|node| roles.signal(node, Signal::STOP));
+        guest.say("stalled");
+        guest.line("TIMED-OUT", PATIENCE);
+        hung.iter().for_each(|node| roles.signal(node, Signal::CONT));
+        assert_eq!(
+            guest.line("REPEATED", PATIENCE),
+            "2",
+            "the younger writes waited for their own time-outs"
+        );
+        assert_eq!(guest.line("REFUSED", PATIENCE), "0");
+        guest.finish(PATIENCE);
+    }
+}
+
 const TAKEN: &str = r#"
 insmod /modules/nbd.ko
 fill() { dd if=/dev/zero bs=4k count=1 status=none | tr '\000' $1 >/tmp/$1; }

@@ -21,6 +21,8 @@ use quoin_nbd::client::{OpenedExport, REPLY_BEGINNING};
 use quoin_os::unread::has_read_all;
 use quoin_transport::Queue;
 use rustix::net::{Shutdown, shutdown, sockopt};
+use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::io::{self, Write};
 use std::os::fd::AsFd;
 use std::os::unix::net::UnixStream as StdUnixStream;
@@ -183,12 +185,14 @@ pub(crate) struct Renewal {
     pub(crate) backend: String,
     /// Held until the kernel reads the new connection.
     one_at_a_time: tokio::sync::Mutex<()>,
+    /// The connections that need a socket.
+    closed: RefCell<BTreeSet<usize>>,
 }
 
 impl Renewal {
     pub(crate) fn new(control: Control, device: Device, backend: String) -> Self {
         let (control, one_at_a_time) = (Arc::new(Mutex::new(control)), tokio::sync::Mutex::default());
-        Self { control, device, backend, one_at_a_time }
+        Self { control, device, backend, one_at_a_time, closed: RefCell::default() }
     }
 
     /// Resizes the device, while this thread goes on serving it.
@@ -202,12 +206,18 @@ impl Renewal {
 }
 
 impl Sockets for Renewal {
-    async fn renew(&self) -> Option<UnixStream> {
-        let _alone = self.one_at_a_time.lock().await;
-        loop {
+    async fn renew(&self, number: usize) -> Option<UnixStream> {
+        self.closed.borrow_mut().insert(number);
+        let renewed = loop {
+            let _alone = self.one_at_a_time.lock().await;
             // The kernel may not have marked its old socket as dead yet, and would then close the new one at once.
             // Hence the pause.
             tokio::time::sleep(LOOK_AGAIN).await;
+            // The kernel puts a new socket in the first closed one's place, and takes an answer only in the place of its
+            // request.
+            if self.closed.borrow().first() != Some(&number) {
+                continue;
+            }
             let (kernel, ours) = match pair() {
                 Ok(pair) => pair,
                 Err(error) => {
@@ -223,15 +233,17 @@ impl Sockets for Renewal {
             match told.await.unwrap_or_else(|panic| std::panic::resume_unwind(panic.into_panic())) {
                 Ok(()) => {
                     are_read(std::slice::from_ref(&ours)).await;
-                    return Some(ours);
+                    break Some(ours);
                 }
                 // The device is detached, or belongs to something else by now.
                 Err(Error::Kernel { error, .. }) if error.kind() == io::ErrorKind::InvalidInput => {
-                    return None;
+                    break None;
                 }
                 Err(error) => tracing::warn!(%error, "the kernel refused a new connection; trying again"),
             }
-        }
+        };
+        self.closed.borrow_mut().remove(&number);
+        renewed
     }
 }
 

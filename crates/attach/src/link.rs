@@ -1,7 +1,8 @@
 //! One connection of a device, between the kernel's end of a socket pair and the gateway.
 //!
 //! If the connection to the gateway breaks, it reconnects, for as long as it takes, and sends the unanswered requests
-//! again. If the kernel closes its end, as it does after its own time-out, it gets a new socket.
+//! again. If the kernel closes its end, as it does after its own time-out, it gets a new socket, on which the requests
+//! that have not timed out yet are answered ([`Relay`]).
 //!
 //! **No stale cache.** A device goes on only if nobody else can have changed the volume meanwhile and no accepted write
 //! was lost ([`Origin`]). Otherwise the kernel's cache would be wrong, and writing it back would overwrite data that
@@ -11,9 +12,10 @@
 //! **No stale write.** After its time-out, the kernel repeats a request, perhaps on another connection, and takes that
 //! answer as final. If the first request were carried out later, it could undo a newer write. So while a change has
 //! been unanswered for half the kernel's time-out, no further changes are passed on, on any connection of the device.
-//! When the kernel repeats the request, the first one is then always answered, or its gateway gone. A gateway may also
-//! have unread requests on a connection that is believed broken here. It is told which connection a new one replaces
-//! ([`ConnectionName`]), and takes nothing more from that.
+//! When the kernel repeats the request, the first one is then always answered, or its gateway gone. Changes that were
+//! held back go on in the order of their arrival, across all connections, so none comes after its own repetition. A
+//! gateway may also have unread requests on a connection that is believed broken here. It is told which connection a
+//! new one replaces ([`ConnectionName`]), and takes nothing more from that.
 //!
 //! **Growth.** NBD tells the size only when an export is opened, so the gateway ends named connections when their
 //! volume grows. A connection that was opened with a smaller size than another one is opened again before it passes on
@@ -50,6 +52,10 @@ pub(crate) const RETRY_MIN: Duration = Duration::from_millis(5);
 pub(crate) const RETRY_MAX: Duration = Duration::from_millis(250);
 /// How often to log that the gateway is still away.
 pub(crate) const LOG_AGAIN: Duration = Duration::from_secs(60);
+/// After this long, the gateway does not just lag, but has stopped taking or answering requests.
+pub(crate) const STALLED: Duration = Duration::from_secs(2);
+/// The most that is allowed for a request to get here from the kernel, and for its answer to get back.
+const TRANSIT_MAX: Duration = Duration::from_secs(1);
 /// The length of a reply's header.
 const REPLY_BYTES: usize = 16;
 
@@ -73,8 +79,8 @@ pub(crate) struct Shared {
     pub(crate) carried_out: RefCell<CarriedOut>,
     /// Notified when there are replies that do not come from the gateway.
     pub(crate) known: Notify,
-    /// Notified when a request was answered or given up.
-    pub(crate) answered: Notify,
+    /// Notified when requests that wait may be able to go on.
+    pub(crate) advanced: Notify,
     pub(crate) monitor: Arc<Monitor>,
     /// This process is about to exit: replies are held back until their connection is quiet.
     pub(crate) leaving: CancellationToken,
@@ -99,17 +105,7 @@ pub(crate) enum Broken {
 
 /// Provides new sockets that are connected to the kernel; `None` if the device no longer exists.
 pub(crate) trait Sockets {
-    async fn renew(&self) -> Option<UnixStream>;
-}
-
-/// Bytes from the kernel that have not been processed yet.
-#[derive(Default)]
-struct Arrived {
-    bytes: BytesMut,
-    /// When the first and the last of these bytes arrived. The kernel's time-out counts from there, not from their
-    /// processing.
-    first: Duration,
-    last: Duration,
+    async fn renew(&self, number: usize) -> Option<UnixStream>;
 }
 
 /// One connection.
@@ -117,7 +113,8 @@ pub(crate) struct Link {
     shared: Rc<Shared>,
     number: usize,
     kernel: UnixStream,
-    from_kernel: Arrived,
+    /// The beginning of a request.
+    from_kernel: BytesMut,
     to_kernel: Outgoing,
     /// How long to wait before connecting to the gateway again.
     pause: Duration,
@@ -127,7 +124,7 @@ pub(crate) struct Link {
 
 impl Link {
     pub(crate) fn new(shared: Rc<Shared>, number: usize, kernel: UnixStream) -> Self {
-        let (from_kernel, to_kernel) = (Arrived::default(), Outgoing::default());
+        let (from_kernel, to_kernel) = (BytesMut::new(), Outgoing::default());
         let (pause, opened_at) = (Duration::ZERO, since_boot());
         Self { shared, number, kernel, from_kernel, to_kernel, pause, opened_at }
     }
@@ -178,10 +175,12 @@ impl Link {
                         connection = self.number,
                         "the kernel closed the connection; giving it a new one"
                     );
-                    self.from_kernel.bytes.clear();
+                    self.from_kernel.clear();
                     self.to_kernel = Outgoing::default();
-                    shared.relays[self.number].borrow_mut().disown();
-                    match sockets.renew().await {
+                    let patience = shared.timeout - TRANSIT_MAX.min(shared.timeout / 4);
+                    shared.relays[self.number].borrow_mut().closed(since_boot(), patience);
+                    shared.advanced.notify_waiters();
+                    match sockets.renew(self.number).await {
                         Some(kernel) => self.kernel = kernel,
                         None => return,
                     }
@@ -205,7 +204,7 @@ impl Link {
                     broken = shared.replies(*number, stream, input, kernel, to_kernel) => return broken,
                     () = shared.until_quiet_and_leaving(*number, kernel) => {}
                 }
-                if from_kernel.bytes.is_empty() {
+                if from_kernel.is_empty() {
                     if let Err(error) = to_kernel.send_last(kernel).await {
                         tracing::warn!(%error, "some replies came too late; the kernel will repeat their requests");
                     }
@@ -230,49 +229,42 @@ impl Link {
     /// kernel's end.
     async fn reconnect(&mut self) -> Result<Upstream, Broken> {
         let Self { shared, kernel, from_kernel, pause, .. } = self;
-        let watch = async { while shared.read(kernel, from_kernel, 0).await.is_ok() {} };
         let open = async {
             tokio::time::sleep(*pause).await;
             shared.open(self.number).await
         };
         let mut upstream = tokio::select! {
             upstream = open => upstream?,
-            () = watch => return Err(Broken::Kernel),
+            broken = shared.collect(self.number, kernel, from_kernel) => return Err(broken),
             () = shared.monitor.fenced.cancelled() => return Err(Broken::Fenced),
         };
         self.opened_at = since_boot();
-        let again = shared.relays[self.number].borrow_mut().resend();
+        let again = shared.relays[self.number].borrow_mut().resend(self.opened_at);
         let requests = again.len();
         again.into_iter().for_each(|request| upstream.unsent.push_payload(request));
         // Disowned requests ended with the old connection. They may have held others back.
-        shared.answered.notify_waiters();
+        shared.advanced.notify_waiters();
         tracing::info!(connection = self.number, again = requests, "reconnected to the gateway");
         Ok(upstream)
     }
 
     /// Answers every request with an error, until the kernel disconnects.
     async fn refuse(&mut self) -> Broken {
+        let relay = &self.shared.relays[self.number];
         loop {
-            let taken = {
-                let mut relay = self.shared.relays[self.number].borrow_mut();
-                // Repeated requests fail, too, even if they were carried out.
-                let none = &mut CarriedOut::default();
-                let taken = relay.take_requests(&mut self.from_kernel.bytes, false, since_boot(), none);
-                self.to_kernel.push(relay.fail_all());
-                taken
-            };
-            let taken = match taken {
-                Ok(taken) => taken,
+            let failed = relay.borrow_mut().fail_all(since_boot());
+            match failed {
+                Ok(replies) => self.to_kernel.push(replies),
                 Err(error) => return kernel_broke(&error),
-            };
+            }
             if self.to_kernel.send_all(&self.kernel).await.is_err() {
                 return Broken::Kernel;
             }
-            if taken.is_leaving {
+            if relay.borrow().is_leaving() {
                 return Broken::Detached;
             }
-            if self.shared.read(&self.kernel, &mut self.from_kernel, taken.missing).await.is_err() {
-                return Broken::Kernel;
+            if let Err(broken) = self.shared.receive(self.number, &self.kernel, &mut self.from_kernel).await {
+                return broken;
             }
         }
     }
@@ -297,7 +289,7 @@ impl Shared {
             relays: (0..connections).map(|_| RefCell::default()).collect(),
             carried_out: RefCell::default(),
             known: Notify::new(),
-            answered: Notify::new(),
+            advanced: Notify::new(),
             monitor: Arc::default(),
             leaving: CancellationToken::new(),
         }
@@ -307,44 +299,57 @@ impl Shared {
         &self,
         number: usize,
         kernel: &UnixStream,
-        input: &mut Arrived,
+        input: &mut BytesMut,
         gateway: &Stream,
         unsent: &mut Queue,
     ) -> Broken {
+        let relay = &self.relays[number];
         loop {
-            let answered = self.answered.notified();
-            tokio::pin!(answered);
-            answered.as_mut().enable();
-            let hold = self.holds_changes();
-            let taken = self.relays[number].borrow_mut().take_requests(
-                &mut input.bytes,
-                hold,
-                input.first,
-                &mut self.carried_out.borrow_mut(),
-            );
-            if !hold {
-                // The rest is part of one request.
-                input.first = input.last;
+            let advanced = self.advanced.notified();
+            tokio::pin!(advanced);
+            advanced.as_mut().enable();
+            if let Err(error) = self.pass_on(number, unsent) {
+                return kernel_broke(&error);
             }
-            let taken = match taken {
-                Ok(taken) => taken,
-                Err(error) => return kernel_broke(&error),
+            // A gateway that only lags slows the kernel down. If it stalls, the kernel's time-outs have to be followed.
+            let stalled = async {
+                tokio::time::sleep(STALLED).await;
+                self.collect(number, kernel, input).await
             };
-            if taken.is_answered {
-                self.known.notify_waiters();
+            tokio::select! {
+                biased;
+                sent = unsent.send_all(gateway) => if let Err(error) = sent { return Broken::Gateway(error) },
+                broken = stalled => return broken,
             }
-            unsent.push_payload(taken.bytes);
-            if let Err(error) = unsent.send_all(gateway).await {
-                return Broken::Gateway(error);
-            }
-            if taken.is_leaving {
+            if relay.borrow().is_leaving() {
                 return Broken::Detached;
             }
+            let is_holding = relay.borrow().waiting_since().is_some();
             tokio::select! {
-                read = self.read(kernel, input, taken.missing) => if read.is_err() { return Broken::Kernel },
-                () = answered, if hold => {}
+                received = self.receive(number, kernel, input) => if let Err(broken) = received { return broken },
+                () = advanced, if is_holding => {}
             }
         }
+    }
+
+    /// Queues those requests for the gateway that need not be held back.
+    fn pass_on(&self, number: usize, unsent: &mut Queue) -> Result<(), RelayError> {
+        let is_stalled = self.has_change_older_than(self.timeout / 2);
+        let others = self.relays.iter().enumerate().filter(|(other, _)| *other != number);
+        let first_elsewhere = others.filter_map(|(_, relay)| relay.borrow().waiting_since()).min();
+        let passed = self.relays[number].borrow_mut().pass_requests(
+            |arrived| !is_stalled && first_elsewhere.is_none_or(|first| arrived <= first),
+            since_boot(),
+            &mut self.carried_out.borrow_mut(),
+            |requests| unsent.push_payload(requests),
+        )?;
+        if passed.is_answered {
+            self.known.notify_waiters();
+        }
+        if passed.has_advanced && first_elsewhere.is_some() {
+            self.advanced.notify_waiters();
+        }
+        Ok(())
     }
 
     async fn replies(
@@ -359,14 +364,17 @@ impl Shared {
             let known = self.known.notified();
             tokio::pin!(known);
             known.as_mut().enable();
-            let taken =
-                self.relays[number].borrow_mut().take_replies(input, &mut self.carried_out.borrow_mut());
+            let taken = self.relays[number].borrow_mut().take_replies(
+                input,
+                since_boot(),
+                &mut self.carried_out.borrow_mut(),
+            );
             let taken = match taken {
                 Ok(taken) => taken,
                 Err(error) => return Broken::Gateway(io::Error::new(io::ErrorKind::InvalidData, error)),
             };
             to_kernel.push(taken.bytes);
-            self.answered.notify_waiters();
+            self.advanced.notify_waiters();
             if !self.leaving.is_cancelled() && to_kernel.send_all(kernel).await.is_err() {
                 return Broken::Kernel;
             }
@@ -398,11 +406,6 @@ impl Shared {
                 return;
             }
         }
-    }
-
-    /// Whether a change has been unanswered for so long that the kernel may soon repeat it.
-    fn holds_changes(&self) -> bool {
-        self.has_change_older_than(self.timeout / 2)
     }
 
     pub(crate) fn has_change_older_than(&self, age: Duration) -> bool {
@@ -440,28 +443,30 @@ impl Shared {
         }
     }
 
-    /// Reads from the kernel. If the kernel has closed its end, only a final disconnect counts. It repeats the other
-    /// requests on another connection.
-    async fn read(&self, kernel: &UnixStream, input: &mut Arrived, missing: usize) -> io::Result<()> {
+    /// Takes the kernel's requests while none can be passed on, until its end breaks.
+    async fn collect(&self, number: usize, kernel: &UnixStream, input: &mut BytesMut) -> Broken {
         loop {
-            let ready = kernel.ready(Interest::READABLE).await?;
-            let is_closed = ready.is_read_closed();
-            let Arrived { bytes, first, last } = &mut *input;
-            let is_between_requests = bytes.is_empty();
-            bytes.reserve(missing.max(READ_BYTES));
-            let read = kernel.try_read_buf(bytes);
-            *last = since_boot();
-            if is_between_requests {
-                *first = *last;
+            if let Err(broken) = self.receive(number, kernel, input).await {
+                return broken;
             }
-            match read {
-                Ok(1..) if is_closed && !(is_between_requests && is_good_bye(bytes)) => {
-                    return Err(io::ErrorKind::UnexpectedEof.into());
+            self.advanced.notify_waiters();
+        }
+    }
+
+    /// Reads from the kernel once. If the kernel has closed its end, only a final disconnect counts. The other requests
+    /// are of unknown age, so it may already have repeated them.
+    async fn receive(&self, number: usize, kernel: &UnixStream, input: &mut BytesMut) -> Result<(), Broken> {
+        loop {
+            let is_closed =
+                kernel.ready(Interest::READABLE).await.map_err(|_| Broken::Kernel)?.is_read_closed();
+            let (mut relay, is_between_requests) = (self.relays[number].borrow_mut(), input.is_empty());
+            input.reserve(relay.missing_bytes().max(READ_BYTES));
+            match kernel.try_read_buf(input) {
+                Ok(1..) if !is_closed || (is_between_requests && is_good_bye(input)) => {
+                    return relay.take_requests(input, since_boot()).map_err(|error| kernel_broke(&error));
                 }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-                Err(error) => return Err(error),
-                Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
-                Ok(_) => return Ok(()),
+                _ => return Err(Broken::Kernel),
             }
         }
     }

@@ -119,7 +119,7 @@ struct Renewals {
 }
 
 impl Sockets for Renewals {
-    async fn renew(&self) -> Option<UnixStream> {
+    async fn renew(&self, _: usize) -> Option<UnixStream> {
         let (kernel, ours) = pair();
         self.kernels.send(kernel).unwrap();
         (!self.is_detached.get()).then_some(ours)
@@ -258,9 +258,73 @@ fn writes_wait_on_all_connections_while_one_is_unanswered_for_too_long() {
         expect(&mut gateway_of_second, &read).await;
         gateway_of_second.write_all(&reply(0, 6, b"x")).await.unwrap();
         expect(&mut second, &reply(0, 6, b"x")).await;
-        assert!(bench.shared.relays[1].borrow().is_empty(), "the write is held back");
+        until_held(&bench, 1).await;
         gateway_of_first.write_all(&reply(0, 1, b"")).await.unwrap();
         expect(&mut gateway_of_second, &again).await;
+    });
+}
+
+/// Waits until the relay has taken a request that it holds back.
+async fn until_held(bench: &Bench, number: usize) {
+    while bench.shared.relays[number].borrow().waiting_since().is_none() {
+        tokio::task::yield_now().await;
+    }
+}
+
+/// The kernel does not repeat the second write until that one's own time-out.
+#[test]
+fn a_write_that_has_not_timed_out_is_answered_on_the_new_socket() {
+    play(async {
+        let bench = Bench::new(1, Duration::from_secs(30)).await;
+        let (mut kernel, mut gateway, _link) = bench.connected(0).await;
+        let (old, young, again) = (request(1, 1, 1, b"a"), request(1, 2, 1, b"b"), request(1, 3, 1, b"a"));
+        while bench.shared.monitor.connected.load(Ordering::Relaxed) == 0 {
+            tokio::task::yield_now().await;
+        }
+        let long_ago = since_boot().saturating_sub(bench.shared.timeout);
+        bench.shared.relays[0].borrow_mut().take_requests(&mut old[..].into(), long_ago).unwrap();
+        bench.shared.pass_on(0, &mut Queue::default()).unwrap();
+        kernel.write_all(&young).await.unwrap();
+        until_held(&bench, 0).await;
+        drop(kernel);
+        let mut kernel = bench.renewed().await;
+        kernel.write_all(&again).await.unwrap();
+        gateway.write_all(&reply(0, 1, b"")).await.unwrap();
+        expect(&mut gateway, &young).await;
+        gateway.write_all(&reply(0, 2, b"")).await.unwrap();
+        expect(&mut gateway, &again).await;
+        gateway.write_all(&reply(0, 3, b"")).await.unwrap();
+        expect(&mut kernel, &[reply(0, 2, b""), reply(0, 3, b"")].concat()).await;
+    });
+}
+
+/// The later one may be its repetition, or a newer write to the same place.
+#[test]
+fn a_write_that_waits_for_its_connection_is_not_overtaken() {
+    play(async {
+        let bench = Bench::new(2, Duration::from_secs(30)).await;
+        let (mut second, mut gateway_of_second, _two) = bench.connected(1).await;
+        let (mut first, _one) = bench.link(0);
+        let (earlier, later) = (request(1, 1, 1, b"a"), request(1, 2, 1, b"b"));
+        first.write_all(&earlier).await.unwrap();
+        until_held(&bench, 0).await;
+        second.write_all(&later).await.unwrap();
+        until_held(&bench, 1).await;
+        expect(&mut bench.gateway.accept().await, &earlier).await;
+        expect(&mut gateway_of_second, &later).await;
+    });
+}
+
+#[test]
+fn the_kernel_gets_a_new_socket_even_while_the_gateway_takes_nothing() {
+    play(async {
+        let bench = Bench::new(1, Duration::from_secs(30)).await;
+        let (mut kernel, mut gateway, _link) = bench.connected(0).await;
+        let write = request(1, 1, 32 << 20, &vec![0; 32 << 20]);
+        kernel.write_all(&write).await.unwrap();
+        expect(&mut gateway, &write[..28]).await;
+        drop(kernel);
+        bench.renewed().await;
     });
 }
 
@@ -305,7 +369,7 @@ fn a_repeated_write_waits_for_the_first_one_however_recent_that_is() {
         expect(&mut gateway_of_second, &read).await;
         gateway_of_second.write_all(&reply(0, 6, b"x")).await.unwrap();
         expect(&mut second, &reply(0, 6, b"x")).await;
-        assert!(bench.shared.relays[1].borrow().is_empty(), "the write is held back");
+        until_held(&bench, 1).await;
         gateway_of_first.write_all(&reply(0, 1, b"")).await.unwrap();
         expect(&mut gateway_of_second, &again).await;
     });

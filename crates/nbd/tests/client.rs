@@ -136,7 +136,7 @@ proptest! {
         garbage: Vec<u8>,
         cut in 1..64_usize,
     ) {
-        let mut relay = Relay::default();
+        let (mut relay, now, none) = (Relay::default(), Duration::ZERO, &mut CarriedOut::default());
         let (mut all, mut answers) = (Vec::new(), Vec::new());
         for (cookie, (kind, fails, len_bytes)) in requests.into_iter().enumerate() {
             let kind = if kind == 2 { 3 } else { kind };
@@ -149,19 +149,20 @@ proptest! {
         let (mut input, mut passed) = (BytesMut::new(), Vec::new());
         for piece in all.chunks(cut) {
             input.extend_from_slice(piece);
-            passed.extend_from_slice(&relay.take_requests(&mut input, false, Duration::ZERO, &mut CarriedOut::default()).unwrap().bytes);
+            relay.take_requests(&mut input, now).unwrap();
+            relay.pass_requests(|_| true, now, none, |requests| passed.extend(requests)).unwrap();
         }
         prop_assert_eq!(&passed, &all);
-        prop_assert_eq!(relay.resend().concat(), all);
+        prop_assert_eq!(relay.resend(now).concat(), all);
         let (mut input, mut passed) = (BytesMut::new(), Vec::new());
         for piece in answers.chunks(cut) {
             input.extend_from_slice(piece);
-            passed.extend_from_slice(&relay.take_replies(&mut input, &mut CarriedOut::default()).unwrap().bytes);
+            passed.extend_from_slice(&relay.take_replies(&mut input, now, none).unwrap().bytes);
         }
         prop_assert_eq!(passed, answers);
         prop_assert!(relay.is_empty());
         // Arbitrary bytes cause an error at worst.
-        let _ = relay.take_requests(&mut BytesMut::from(&garbage[..]), false, Duration::ZERO, &mut CarriedOut::default());
-        let _ = relay.take_replies(&mut BytesMut::from(&garbage[..]), &mut CarriedOut::default());
+        let _ = relay.take_requests(&mut BytesMut::from(&garbage[..]), now);
+        let _ = relay.take_replies(&mut BytesMut::from(&garbage[..]), now, none);
     }
 }

@@ -4,8 +4,10 @@
 //! be sent again if that breaks. Both are pure: bytes in, bytes out. Sockets, time, reconnecting and the kernel's
 //! configuration are not here.
 
+mod carried_out;
 mod handshake;
 mod relay;
 
+pub use carried_out::CarriedOut;
 pub use handshake::{ClientHandshake, ClientStep, OpenError, OpenedExport};
-pub use relay::{CarriedOut, REPLY_BEGINNING, Relay, RelayError, Replies, Requests};
+pub use relay::{Passed, REPLY_BEGINNING, Relay, RelayError, Replies};

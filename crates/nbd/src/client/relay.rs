@@ -4,19 +4,20 @@
 //! connection breaks, all unanswered requests are sent again on the next one, in order. That is safe, because an
 //! unanswered request may or may not have been carried out, as with any disk.
 //!
-//! If the kernel's time-out expires, it closes its end and sends the requests again on another connection. The old
-//! requests are then disowned: they still count as unanswered, because they may yet be carried out, but their answers
-//! are not passed on. Trims and zeroing are an exception, because they may cover terabytes and take longer than any
-//! time-out. If the kernel repeats one that has been carried out meanwhile, it gets the answer at once. Otherwise it
-//! would time out again and again ([`CarriedOut`]).
+//! If a request exceeds the kernel's time-out, the kernel closes its end and repeats that request. The first one is then
+//! disowned: it still counts as unanswered, because it may yet be carried out, but its answer is not passed on. The
+//! kernel does not repeat the connection's younger requests until their own time-outs. Until then, it takes their
+//! answers on the socket that replaces the closed one (`nbd_xmit_timeout` and `nbd_handle_reply` in
+//! `drivers/block/nbd.c`). So they go on here as *leftovers*.
 
+use super::carried_out::CarriedOut;
 use crate::spec::{command, magic};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::time::Duration;
 
-const REQUEST_BYTES: usize = 28;
+pub(super) const REQUEST_BYTES: usize = 28;
 const REPLY_BYTES: usize = 16;
 /// The longest request that is accepted. The kernel's client sends no more than 65,535 sectors and a few.
 const LENGTH_BYTES_MAX: usize = 64 << 20;
@@ -44,17 +45,13 @@ pub enum RelayError {
     CookieUnknown(u64),
 }
 
-/// Requests to pass on to the gateway.
-#[derive(PartialEq, Eq, Debug)]
-pub struct Requests {
-    /// The bytes; may be empty.
-    pub bytes: Bytes,
-    /// Some requests have already been answered: call [`Relay::take_replies`].
+/// What [`Relay::pass_requests`] has done.
+#[derive(PartialEq, Eq, Debug, Default)]
+pub struct Passed {
+    /// Some requests no longer wait.
+    pub has_advanced: bool,
+    /// Some of them have already been answered: call [`Relay::take_replies`].
     pub is_answered: bool,
-    /// The kernel disconnects (`NBD_CMD_DISC`, which is not in `bytes`).
-    pub is_leaving: bool,
-    /// How many more bytes complete the next request, if it has begun.
-    pub missing: usize,
 }
 
 /// Replies to pass on to the kernel.
@@ -70,6 +67,27 @@ pub struct Replies {
     pub missing: usize,
 }
 
+/// When a request arrived, and for how long the kernel takes its answer.
+#[derive(Clone, Copy, Debug)]
+struct Times {
+    arrived: Duration,
+    /// `None` while its socket is open. The kernel repeats a leftover without any sign on this connection.
+    awaited_until: Option<Duration>,
+}
+
+impl Times {
+    fn is_awaited(self, now: Duration) -> bool {
+        self.awaited_until.is_none_or(|until| now < until)
+    }
+}
+
+/// Whole requests that arrived together, and have not been passed on.
+#[derive(Debug)]
+struct Batch {
+    requests: Bytes,
+    times: Times,
+}
+
 #[derive(Debug)]
 struct Unanswered {
     order: u64,
@@ -79,57 +97,23 @@ struct Unanswered {
     changes_data: bool,
     /// A trim or write-zeroes. Carrying it out twice has the same effect as once.
     has_no_data: bool,
-    taken_at: Duration,
-    is_disowned: bool,
+    times: Times,
 }
 
-/// Requests that were carried out after the kernel had stopped waiting. They are shared by all connections of a device,
-/// because the kernel may repeat a request on another one.
-///
-/// A repeated request is the same and has the same tag, which no other request gets before this one is answered. So if
-/// a different request arrives with that tag, the old one is forgotten. With an I/O scheduler, a repeated request may
-/// get another tag, and its entry stays. So a write to its range makes it forgotten, too.
+/// What follows the last whole request from the kernel.
 #[derive(Debug, Default)]
-pub struct CarriedOut(BTreeMap<u32, [u8; REQUEST_BYTES]>);
-
-impl CarriedOut {
-    fn note(&mut self, cookie: u64, request: &[u8]) {
-        if let Some(header) = request.first_chunk() {
-            self.0.insert(tag(cookie), without_cookie(header));
-        }
-    }
-
-    /// Whether this request was already carried out before the kernel repeated it.
-    fn take(&mut self, cookie: u64, header: &[u8; REQUEST_BYTES]) -> bool {
-        if header[6..8] == command::WRITE.to_be_bytes() {
-            let written = range(header);
-            self.0.retain(|_, done| range(done).end <= written.start || written.end <= range(done).start);
-        }
-        self.0.remove(&tag(cookie)) == Some(without_cookie(header))
-    }
-}
-
-/// The part of the cookie that stays the same when the kernel repeats a request (`nbd_cmd_handle` in
-/// `drivers/block/nbd.c`): one half, in the machine's own byte order. The other half is a counter.
-fn tag(cookie: u64) -> u32 {
-    u64::from_ne_bytes(cookie.to_be_bytes()) as u32
-}
-
-fn range(header: &[u8; REQUEST_BYTES]) -> Range<u64> {
-    let mut fields = &header[16..];
-    let offset = fields.get_u64();
-    offset..offset.saturating_add(fields.get_u32().into())
-}
-
-fn without_cookie(header: &[u8; REQUEST_BYTES]) -> [u8; REQUEST_BYTES] {
-    let mut header = *header;
-    header[8..16].fill(0);
-    header
+struct Rest {
+    /// When its first byte arrived.
+    begun: Option<Duration>,
+    missing_bytes: usize,
+    is_leaving: bool,
 }
 
 /// The unanswered requests of one connection. Moments are given as the time since any fixed one.
 #[derive(Debug, Default)]
 pub struct Relay {
+    rest: Rest,
+    waiting: VecDeque<Batch>,
     unanswered: BTreeMap<u64, Unanswered>,
     /// Replies to repeated requests that had already been carried out. Those requests are not sent to the gateway.
     known: BytesMut,
@@ -137,61 +121,113 @@ pub struct Relay {
 }
 
 impl Relay {
-    /// Takes complete requests off the bytes from the kernel. With `hold_changes`, it stops before the first one that
-    /// changes data.
+    /// Takes complete requests off the bytes that have just come from the kernel. They wait until they are
+    /// [passed on](Self::pass_requests).
     ///
     /// # Errors
     ///
     /// [`RelayError`] if the input is not a sequence of requests.
-    pub fn take_requests(
-        &mut self,
-        input: &mut BytesMut,
-        hold_changes: bool,
-        now: Duration,
-        carried_out: &mut CarriedOut,
-    ) -> Result<Requests, RelayError> {
-        let (mut end, mut is_leaving, mut missing) = (0, false, 0);
-        let (mut taken, mut known) = (Vec::new(), Vec::new());
+    pub fn take_requests(&mut self, input: &mut BytesMut, now: Duration) -> Result<(), RelayError> {
+        let (mut end, mut rest) = (0, Rest::default());
         while let Some(header) = input[end..].first_chunk::<REQUEST_BYTES>() {
             let request = Header::read(header)?;
-            if request.kind == command::DISC {
-                is_leaving = true;
+            rest.is_leaving = request.kind == command::DISC;
+            rest.missing_bytes = request.all_bytes().saturating_sub(input.len() - end);
+            if rest.is_leaving || rest.missing_bytes > 0 {
                 break;
             }
-            if hold_changes && request.changes_data() {
+            end += request.all_bytes();
+        }
+        let arrived = self.rest.begun.unwrap_or(now);
+        if end > 0 {
+            let times = Times { arrived, awaited_until: None };
+            self.waiting.push_back(Batch { requests: input.split_to(end).freeze(), times });
+        }
+        rest.begun = (!input.is_empty()).then_some(if end > 0 { now } else { arrived });
+        self.rest = rest;
+        Ok(())
+    }
+
+    /// How many more bytes complete the kernel's next request, if it has begun.
+    pub fn missing_bytes(&self) -> usize {
+        self.rest.missing_bytes
+    }
+
+    /// Whether the kernel disconnects. Its `NBD_CMD_DISC` is not passed on.
+    pub fn is_leaving(&self) -> bool {
+        self.rest.is_leaving
+    }
+
+    /// When the first request arrived that has not been passed on.
+    pub fn waiting_since(&self) -> Option<Duration> {
+        self.waiting.front().map(|batch| batch.times.arrived)
+    }
+
+    /// Gives the waiting requests to `send`, in order. It stops at the first one that changes data, if `may_change`
+    /// refuses the moment of its arrival.
+    ///
+    /// # Errors
+    ///
+    /// [`RelayError::CookieInUse`].
+    pub fn pass_requests(
+        &mut self,
+        may_change: impl Fn(Duration) -> bool,
+        now: Duration,
+        carried_out: &mut CarriedOut,
+        mut send: impl FnMut(Bytes),
+    ) -> Result<Passed, RelayError> {
+        let (mut has_advanced, known_before) = (false, self.known.len());
+        while let Some(mut batch) = self.waiting.pop_front() {
+            let before = batch.requests.len();
+            if batch.times.is_awaited(now) {
+                let may_change = may_change(batch.times.arrived);
+                send(self.pass_batch(&mut batch, may_change, carried_out)?);
+            } else {
+                batch.requests.clear();
+            }
+            has_advanced |= batch.requests.len() < before;
+            if !batch.requests.is_empty() {
+                self.waiting.push_front(batch);
                 break;
             }
-            let all = REQUEST_BYTES + request.data_bytes();
-            if input.len() - end < all {
-                missing = all - (input.len() - end);
+        }
+        Ok(Passed { has_advanced, is_answered: self.known.len() > known_before })
+    }
+
+    /// Takes requests off a batch, and returns those that the gateway has to get.
+    fn pass_batch(
+        &mut self,
+        batch: &mut Batch,
+        may_change: bool,
+        carried_out: &mut CarriedOut,
+    ) -> Result<Bytes, RelayError> {
+        let (mut end, mut known) = (0, Vec::new());
+        while let Some(header) = batch.requests[end..].first_chunk::<REQUEST_BYTES>() {
+            let request = Header::read(header)?;
+            if request.changes_data() && !may_change {
                 break;
             }
+            let range = end..end + request.all_bytes();
+            end = range.end;
             if carried_out.take(request.cookie, header) {
                 put_reply(0, request.cookie, &mut self.known);
-                known.push(end..end + all);
-            } else {
-                taken.push((request, end..end + all));
+                known.push(range);
+                continue;
             }
-            end += all;
-        }
-        let bytes = input.split_to(end).freeze();
-        for (request, range) in taken {
             let unanswered = Unanswered {
                 order: self.next_order,
-                request: bytes.slice(range),
+                request: batch.requests.slice(range),
                 read_bytes: request.read_bytes(),
                 changes_data: request.changes_data(),
                 has_no_data: matches!(request.kind, command::TRIM | command::WRITE_ZEROES),
-                taken_at: now,
-                is_disowned: false,
+                times: batch.times,
             };
             self.next_order += 1;
             if self.unanswered.insert(request.cookie, unanswered).is_some() {
                 return Err(RelayError::CookieInUse(request.cookie));
             }
         }
-        let is_answered = !known.is_empty();
-        Ok(Requests { bytes: without(bytes, &known), is_answered, is_leaving, missing })
+        Ok(without(batch.requests.split_to(end), &known))
     }
 
     /// Takes complete replies off the bytes from the gateway.
@@ -202,6 +238,7 @@ impl Relay {
     pub fn take_replies(
         &mut self,
         input: &mut BytesMut,
+        now: Duration,
         carried_out: &mut CarriedOut,
     ) -> Result<Replies, RelayError> {
         let (mut end, mut is_shut_down, mut missing) = (0, false, 0);
@@ -221,7 +258,7 @@ impl Relay {
                 is_shut_down = true;
                 dropped.push(end..end + all);
             } else if let Some(request) = self.unanswered.remove(&cookie)
-                && request.is_disowned
+                && !request.times.is_awaited(now)
             {
                 if errno == 0 && request.has_no_data {
                     carried_out.note(cookie, &request.request);
@@ -248,43 +285,62 @@ impl Relay {
         Ok((cookie, errno, REPLY_BYTES + if errno == 0 { request.read_bytes } else { 0 }))
     }
 
-    /// The kernel has closed its end, and no longer waits for any answer.
-    pub fn disown(&mut self) {
+    /// The kernel has closed its end. It certainly waits for `patience` before it repeats a request.
+    ///
+    /// There are leftovers only if a request was that old. Otherwise the kernel has closed its end for another reason,
+    /// perhaps because it did not expect the answer to a leftover, and more such answers would close the next socket too.
+    pub fn closed(&mut self, now: Duration, patience: Duration) {
+        let waiting = self.waiting.iter_mut().map(|batch| &mut batch.times);
+        let all: Vec<_> = waiting.chain(self.unanswered.values_mut().map(|one| &mut one.times)).collect();
+        let has_timed_out =
+            all.iter().any(|times| times.awaited_until.is_none() && times.arrived + patience <= now);
+        for times in all {
+            let until = times.awaited_until.unwrap_or(times.arrived + patience);
+            times.awaited_until = Some(if has_timed_out { until } else { Duration::ZERO });
+        }
+        self.waiting.retain(|batch| batch.times.is_awaited(now));
         self.known.clear();
-        self.unanswered.values_mut().for_each(|unanswered| unanswered.is_disowned = true);
+        self.rest = Rest::default();
     }
 
     /// All unanswered requests in their original order, to be sent on a new connection to the gateway. Disowned ones
     /// are forgotten, because they ended with the old connection.
-    pub fn resend(&mut self) -> Vec<Bytes> {
-        self.unanswered.retain(|_, unanswered| !unanswered.is_disowned);
+    pub fn resend(&mut self, now: Duration) -> Vec<Bytes> {
+        self.unanswered.retain(|_, unanswered| unanswered.times.is_awaited(now));
         let mut requests: Vec<_> = self.unanswered.values().collect();
         requests.sort_unstable_by_key(|unanswered| unanswered.order);
         requests.into_iter().map(|unanswered| unanswered.request.clone()).collect()
     }
 
-    /// Answers all unanswered requests with `NBD_ESHUTDOWN`, which the kernel reports to its users as an I/O error.
-    pub fn fail_all(&mut self) -> Bytes {
+    /// Answers all requests with `NBD_ESHUTDOWN`, which the kernel reports to its users as an I/O error. Repeated ones
+    /// fail, too, even if they were carried out.
+    ///
+    /// # Errors
+    ///
+    /// [`RelayError::CookieInUse`].
+    pub fn fail_all(&mut self, now: Duration) -> Result<Bytes, RelayError> {
+        self.pass_requests(|_| true, now, &mut CarriedOut::default(), drop)?;
         let mut out = std::mem::take(&mut self.known);
         for (cookie, unanswered) in std::mem::take(&mut self.unanswered) {
-            if unanswered.is_disowned {
-                continue;
+            if unanswered.times.is_awaited(now) {
+                put_reply(ESHUTDOWN, cookie, &mut out);
             }
-            put_reply(ESHUTDOWN, cookie, &mut out);
         }
-        out.freeze()
+        Ok(out.freeze())
     }
 
     /// Whether everything is answered.
     pub fn is_empty(&self) -> bool {
-        self.unanswered.is_empty()
+        self.unanswered.is_empty() && self.waiting.is_empty()
     }
 
-    /// When the oldest unanswered request that changes data arrived. Zero if one is disowned, because the kernel has
-    /// already repeated it.
+    /// When the oldest change arrived that was passed on and is unanswered. Zero if the socket of one is closed, because
+    /// the kernel may already have repeated it.
     pub fn oldest_change(&self) -> Option<Duration> {
         let changes = self.unanswered.values().filter(|unanswered| unanswered.changes_data);
-        changes.map(|change| if change.is_disowned { Duration::ZERO } else { change.taken_at }).min()
+        changes
+            .map(|change| change.times.awaited_until.map_or(change.times.arrived, |_| Duration::ZERO))
+            .min()
     }
 }
 
@@ -330,6 +386,10 @@ impl Header {
         Ok(header)
     }
 
+    fn all_bytes(&self) -> usize {
+        REQUEST_BYTES + self.data_bytes()
+    }
+
     fn data_bytes(&self) -> usize {
         if self.kind == command::WRITE { self.len_bytes } else { 0 }
     }
@@ -344,193 +404,5 @@ impl Header {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn request(kind: u16, cookie: u64, len_bytes: u32, data: &[u8]) -> Vec<u8> {
-        let (magic, flags) = (0x2560_9513_u32.to_be_bytes(), [0, 0]);
-        let (kind, cookie, offset) = (kind.to_be_bytes(), cookie.to_be_bytes(), [0; 8]);
-        [&magic[..], &flags, &kind, &cookie, &offset, &len_bytes.to_be_bytes(), data].concat()
-    }
-
-    fn reply(errno: u32, cookie: u64, data: &[u8]) -> Vec<u8> {
-        let magic = 0x6744_6698_u32.to_be_bytes();
-        [&magic[..], &errno.to_be_bytes(), &cookie.to_be_bytes(), data].concat()
-    }
-
-    fn replies(relay: &mut Relay, input: &mut BytesMut) -> Result<Replies, RelayError> {
-        relay.take_replies(input, &mut CarriedOut::default())
-    }
-
-    fn take(relay: &mut Relay, bytes: &[u8]) -> Result<Requests, RelayError> {
-        relay.take_requests(&mut BytesMut::from(bytes), false, Duration::ZERO, &mut CarriedOut::default())
-    }
-
-    #[test]
-    fn zeroing_no_longer_counts_as_done_after_a_write_to_its_range() {
-        let header = |kind: u16, offset: u8| {
-            let mut header = [0; REQUEST_BYTES];
-            (header[7], header[23], header[27]) = (kind as u8, offset, 8);
-            header
-        };
-        for (offset, is_done) in [(0, true), (1, false), (15, false), (16, true)] {
-            let (mut carried_out, zeroing) = (CarriedOut::default(), header(command::WRITE_ZEROES, 8));
-            carried_out.note(0, &zeroing);
-            assert!(!carried_out.take(u64::MAX, &header(command::WRITE, offset)));
-            assert_eq!(carried_out.take(0, &zeroing), is_done, "{offset}");
-        }
-    }
-
-    #[test]
-    fn unanswered_requests_are_sent_again_in_order() {
-        let mut relay = Relay::default();
-        let (write, read, flush) = (request(1, 9, 4, b"data"), request(0, 3, 2, b""), request(3, 7, 0, b""));
-        let all = [&write[..], &read, &flush].concat();
-        let mut input = BytesMut::from(&all[..all.len() - 1]);
-        let taken =
-            relay.take_requests(&mut input, false, Duration::ZERO, &mut CarriedOut::default()).unwrap();
-        assert_eq!((taken.bytes.to_vec(), taken.is_leaving), ([&write[..], &read].concat(), false));
-        input.extend_from_slice(&all[all.len() - 1..]);
-        assert_eq!(
-            relay.take_requests(&mut input, false, Duration::ZERO, &mut CarriedOut::default()).unwrap().bytes
-                [..],
-            flush[..]
-        );
-        assert_eq!(relay.resend().concat(), all);
-
-        let answers = [reply(0, 3, b"ab"), reply(0, 9, b"")].concat();
-        let mut input = BytesMut::from(&answers[..17]);
-        let cut = replies(&mut relay, &mut input).unwrap();
-        assert_eq!((cut.bytes.len(), cut.missing), (0, 1), "an incomplete reply is not passed on");
-        input.extend_from_slice(&answers[17..]);
-        assert_eq!(replies(&mut relay, &mut input).unwrap().bytes[..], answers[..]);
-        assert_eq!(relay.resend().concat(), flush);
-    }
-
-    #[test]
-    fn an_incomplete_write_states_the_missing_bytes_and_an_error_has_no_data() {
-        let mut relay = Relay::default();
-        let taken = take(&mut relay, &request(1, 1, 1 << 20, b"ab")).unwrap();
-        assert_eq!((taken.bytes.len(), taken.missing), (0, (1 << 20) - 2));
-        take(&mut relay, &request(0, 1, 4096, b"")).unwrap();
-        let mut input = BytesMut::from(&reply(5, 1, b"")[..]);
-        assert_eq!(replies(&mut relay, &mut input).unwrap().bytes[..], reply(5, 1, b"")[..]);
-        assert!(relay.is_empty());
-    }
-
-    #[test]
-    fn changes_are_held_back_and_reads_before_them_are_not() {
-        let mut relay = Relay::default();
-        let (read, write) = (request(0, 1, 512, b""), request(1, 2, 1, b"x"));
-        let mut input = BytesMut::from(&[&read[..], &write, &read].concat()[..]);
-        let moment = Duration::from_secs(7);
-        let taken = relay.take_requests(&mut input, true, moment, &mut CarriedOut::default()).unwrap();
-        assert_eq!((&taken.bytes[..], relay.oldest_change()), (&read[..], None));
-        input.truncate(write.len());
-        let taken = relay.take_requests(&mut input, false, moment, &mut CarriedOut::default()).unwrap();
-        assert_eq!((&taken.bytes[..], relay.oldest_change()), (&write[..], Some(moment)));
-    }
-
-    #[test]
-    fn answers_to_disowned_requests_are_dropped() {
-        let mut relay = Relay::default();
-        take(&mut relay, &[request(0, 1, 2, b""), request(1, 2, 1, b"x"), request(3, 3, 0, b"")].concat())
-            .unwrap();
-        let mut input = BytesMut::from(&reply(0, 3, b"")[..]);
-        assert_eq!(replies(&mut relay, &mut input).unwrap().bytes.len(), REPLY_BYTES);
-        relay.disown();
-        take(&mut relay, &request(0, 4, 2, b"")).unwrap();
-        assert!(relay.oldest_change().is_some(), "a disowned write may yet happen");
-        let answers = [reply(0, 1, b"no"), reply(0, 4, b"ab"), reply(5, 2, b"")].concat();
-        let passed_on = replies(&mut relay, &mut BytesMut::from(&answers[..])).unwrap();
-        assert_eq!(passed_on.bytes[..], reply(0, 4, b"ab")[..]);
-        take(&mut relay, &request(3, 5, 0, b"")).unwrap();
-        relay.disown();
-        assert!(relay.resend().is_empty() && relay.is_empty(), "they end with the gateway's connection");
-    }
-
-    /// The kernel does this when a request exceeds its time-out: it repeats it on any connection, with the same tag and
-    /// another count.
-    #[test]
-    fn a_slow_request_is_not_repeated_once_it_was_carried_out() {
-        let cookie = |count: u32, tag: u32| {
-            u64::from_be_bytes((u64::from(count) << 32 | u64::from(tag)).to_ne_bytes())
-        };
-        let (mut slow, mut other, mut done) = (Relay::default(), Relay::default(), CarriedOut::default());
-        let take = |relay: &mut Relay, bytes: &[u8], done: &mut CarriedOut| {
-            relay.take_requests(&mut BytesMut::from(bytes), false, Duration::ZERO, done).unwrap()
-        };
-        let first = [
-            request(6, cookie(1, 7), u32::MAX, b""),
-            request(4, cookie(1, 8), u32::MAX, b""),
-            request(6, cookie(1, 9), u32::MAX, b""),
-            request(1, cookie(1, 10), 1, b"x"),
-        ];
-        take(&mut slow, &first.concat(), &mut done);
-        slow.disown();
-        let answers = [(0, 7), (0, 8), (5, 9), (0, 10)].map(|(errno, tag)| reply(errno, cookie(1, tag), b""));
-        let passed_on = slow.take_replies(&mut BytesMut::from(&answers.concat()[..]), &mut done).unwrap();
-        assert!(passed_on.bytes.is_empty());
-
-        let zeroing = request(6, cookie(2, 7), u32::MAX, b"");
-        let others = [
-            request(4, cookie(2, 8), 4096, b""),
-            request(6, cookie(2, 9), u32::MAX, b""),
-            request(1, cookie(2, 10), 1, b"x"),
-        ];
-        let again = take(&mut other, &[&zeroing[..], &others.concat()].concat(), &mut done);
-        assert_eq!((&again.bytes[..], again.is_answered), (&others.concat()[..], true));
-        let told = other.take_replies(&mut BytesMut::new(), &mut done).unwrap();
-        assert_eq!(told.bytes[..], reply(0, cookie(2, 7), b"")[..]);
-        // Only once: the next request with that tag is another one.
-        let next = request(6, cookie(3, 7), u32::MAX, b"");
-        let next = take(&mut other, &next, &mut done);
-        assert_eq!((next.bytes.len(), next.is_answered), (REQUEST_BYTES, false));
-        assert!(done.0.is_empty());
-    }
-
-    #[test]
-    fn disconnects_and_shutdowns_are_noticed() {
-        let mut relay = Relay::default();
-        let taken = take(&mut relay, &[request(3, 1, 0, b""), request(2, 0, 0, b"")].concat()).unwrap();
-        assert_eq!((taken.bytes.len(), taken.is_leaving), (REQUEST_BYTES, true));
-        take(&mut relay, &request(3, 2, 0, b"")).unwrap();
-        let mut input = BytesMut::from(&reply(108, 1, b"")[..]);
-        assert!(replies(&mut relay, &mut input).unwrap().is_shut_down);
-        assert_eq!(relay.fail_all()[..], [reply(108, 1, b""), reply(108, 2, b"")].concat());
-        assert!(relay.is_empty());
-    }
-
-    #[test]
-    fn requests_answered_with_eshutdown_stay_unanswered() {
-        let mut relay = Relay::default();
-        let (write, read, flush) = (request(1, 1, 1, b"x"), request(0, 2, 2, b""), request(3, 3, 0, b""));
-        take(&mut relay, &[&write[..], &read, &flush].concat()).unwrap();
-        let said = [reply(108, 1, b""), reply(0, 3, b""), reply(108, 2, b"")].concat();
-        let replies = replies(&mut relay, &mut BytesMut::from(&said[..])).unwrap();
-        assert_eq!((&replies.bytes[..], replies.is_shut_down), (&reply(0, 3, b"")[..], true));
-        assert_eq!(relay.resend().concat(), [&write[..], &read].concat());
-    }
-
-    #[test]
-    fn invalid_messages_are_refused() {
-        let mut relay = Relay::default();
-        assert_eq!(take(&mut relay, &[0; 28]), Err(RelayError::RequestMagic(0)));
-        let long = request(1, 1, u32::MAX, b"");
-        assert_eq!(take(&mut relay, &long), Err(RelayError::RequestTooLong(u32::MAX as usize)));
-        take(&mut relay, &request(3, 1, 0, b"")).unwrap();
-        assert_eq!(take(&mut relay, &request(3, 1, 0, b"")), Err(RelayError::CookieInUse(1)));
-        let unknown = &reply(0, 5, b"")[..];
-        assert_eq!(replies(&mut relay, &mut unknown.into()), Err(RelayError::CookieUnknown(5)));
-        assert_eq!(replies(&mut relay, &mut (&[0; 16][..]).into()), Err(RelayError::ReplyMagic(0)));
-        let mut late = BytesMut::from(&[&reply(0, 1, b"")[..], &[0; 16]].concat()[..]);
-        assert_eq!(
-            replies(&mut relay, &mut late).unwrap().bytes[..],
-            reply(0, 1, b"")[..],
-            "the valid reply is passed on"
-        );
-        assert_eq!(replies(&mut relay, &mut late), Err(RelayError::ReplyMagic(0)));
-        // A trim may be longer than any payload.
-        assert!(take(&mut relay, &request(4, 8, u32::MAX, b"")).is_ok());
-    }
-}
+#[path = "relay_tests.rs"]
+mod tests;
