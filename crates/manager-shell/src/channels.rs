@@ -1,6 +1,5 @@
 //! Connections to other managers, one for each address.
 
-use hyper_util::client::legacy::connect::HttpConnector;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -10,7 +9,7 @@ use tonic::transport::{Channel, Endpoint};
 /// growing intervals, and so is late when the network works again.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
 
-/// All channels. Names are looked up again on every connection.
+/// All channels.
 #[derive(Clone, Default)]
 pub(crate) struct Channels(Arc<Mutex<BTreeMap<String, Channel>>>);
 
@@ -33,8 +32,7 @@ impl Channels {
 fn channel(address: &str) -> Result<Channel, tonic::transport::Error> {
     let endpoint =
         Endpoint::from_shared(format!("http://{address}"))?.connect_timeout(Duration::from_millis(500));
-    let mut connector = HttpConnector::new();
-    connector.set_nodelay(true);
+    let mut connector = quoin_rpc::names::connector(address);
     connector.set_tcp_user_timeout(Some(SILENCE_MAX));
     connector.set_keepalive(Some(SILENCE_MAX / 3));
     connector.set_keepalive_interval(Some(SILENCE_MAX / 3));

@@ -5,6 +5,7 @@ pub mod headers;
 mod known;
 pub mod known_file;
 mod managers;
+pub mod names;
 mod peers;
 mod request_id;
 pub mod sealed;

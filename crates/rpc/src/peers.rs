@@ -2,8 +2,8 @@
 
 use crate::headers::Link;
 use crate::known::{Known, Untrusted};
-use crate::known_file;
 use crate::managers::{AddressError, is_unreachable};
+use crate::{known_file, names};
 use quoin_api::v1::{History, KnownManagers};
 use quoin_disk::Dir;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -37,9 +37,10 @@ impl Peer {
             .connect_timeout(CONNECT_TIMEOUT)
             .http2_keep_alive_interval(Duration::from_secs(2))
             .keep_alive_timeout(Duration::from_secs(2))
-            .keep_alive_while_idle(false)
-            .tcp_nodelay(true);
-        let (streams, calls) = (endpoint.connect_lazy(), endpoint.timeout(CALL_TIMEOUT).connect_lazy());
+            .keep_alive_while_idle(false);
+        let connector = names::connector(address);
+        let streams = endpoint.connect_with_connector_lazy(connector.clone());
+        let calls = endpoint.timeout(CALL_TIMEOUT).connect_with_connector_lazy(connector);
         Ok(Arc::new(Self { address: address.to_owned(), calls, streams, is_logged: AtomicBool::new(false) }))
     }
 }
