@@ -3,6 +3,7 @@
 use crate::PATIENCE;
 use quoin_csi::v1::volume_capability::access_mode::Mode;
 use quoin_csi::v1::*;
+use quoin_csi::{TOPOLOGY_ATTACH, VolumeHandle};
 use quoin_e2e::csi::{Controller, at_least, call, capability};
 use quoin_e2e::network::Link;
 use quoin_e2e::processes::Signal;
@@ -62,8 +63,7 @@ fn volumes_are_created_changed_and_deleted_and_wrong_requests_leave_nothing_behi
     wrong_volumes(&roles, &plugin);
     assert_eq!(listed(&plugin), [(id.clone(), vec![])].into());
 
-    assert_eq!(plugin.expand(&id, (17 << 30) - 1).unwrap(), 17 << 30);
-    assert_eq!(plugin.expand(&id, SIZE).unwrap(), 17 << 30);
+    growth(&roles, &plugin, &id);
     let modify = |pairs| {
         call(plugin.client().controller_modify_volume(ControllerModifyVolumeRequest {
             volume_id: id.clone(),
@@ -71,6 +71,7 @@ fn volumes_are_created_changed_and_deleted_and_wrong_requests_leave_nothing_behi
         }))
     };
     refused(modify(&[("replicas", "9")]), Code::InvalidArgument, "1 to 7");
+    refused(modify(&[("replicas", "5")]), Code::InvalidArgument, "too few");
     modify(&[("replicas", "2"), ("durability", "write-through")]).unwrap();
     refused(plugin.create("pvc-1", SIZE, &block()), Code::AlreadyExists, "different settings");
     let shown = roles.quoin(&["volume", "set", "pvc-1", "--label", "team=a", "--output", "json"]).ok().json();
@@ -116,6 +117,7 @@ fn volumes_are_created_changed_and_deleted_and_wrong_requests_leave_nothing_behi
 
 fn wrong_volumes(roles: &Roles, plugin: &Controller) {
     refused(plugin.create("pvc-1", 2 * SIZE, &block()), Code::AlreadyExists, "different size");
+    refused(plugin.create("pvc-2", 60 << 40, &block()), Code::ResourceExhausted, "60Ti does not fit");
     refused(plugin.create("", SIZE, &block()), Code::InvalidArgument, "name");
     refused(plugin.create("pvc-2", 65 << 40, &block()), Code::OutOfRange, "64 TiB");
     refused(
@@ -130,6 +132,7 @@ fn wrong_volumes(roles: &Roles, plugin: &Controller) {
     );
     for (parameter, code, words) in [
         (("copies", "3"), Code::InvalidArgument, "takes replicas"),
+        (("replicas", "5"), Code::ResourceExhausted, "too few storage nodes for 5"),
         (("on", "ssd=true"), Code::ResourceExhausted, "node-1 lacks the label"),
     ] {
         let asked = CreateVolumeRequest {
@@ -146,6 +149,11 @@ fn wrong_volumes(roles: &Roles, plugin: &Controller) {
         call(plugin.client().get_capacity(asked)).unwrap().available_capacity
     };
     assert!(capacity("4") == 0 && capacity("3") > SIZE && capacity("1") > 2 * capacity("3"));
+    for (segments, fits) in [(&[(TOPOLOGY_ATTACH, "true")][..], true), (&[], false)] {
+        let accessible_topology = Some(Topology { segments: map(segments) });
+        let asked = GetCapacityRequest { accessible_topology, ..Default::default() };
+        assert_eq!(call(plugin.client().get_capacity(asked)).unwrap().available_capacity > 0, fits);
+    }
     roles.quoin(&["quota", "set", "pvc-", "65MiB"]).ok();
     assert_eq!(capacity("3"), 1 << 20);
     refused(plugin.create("pvc-2", SIZE, &block()), Code::ResourceExhausted, "quota");
@@ -159,6 +167,32 @@ fn wrong_volumes(roles: &Roles, plugin: &Controller) {
         Code::Aborted,
         "starting_token",
     );
+}
+
+/// A refusal has the one code with which the resizer accepts a lower size afterwards.
+fn growth(roles: &Roles, plugin: &Controller, id: &str) {
+    refused(plugin.expand(id, 60 << 40), Code::OutOfRange, "60Ti does not fit");
+    roles.quoin(&["quota", "set", "pvc-", "128MiB"]).ok();
+    refused(plugin.expand(id, 3 * SIZE), Code::OutOfRange, "only 128Mi: a quota");
+    assert_eq!(plugin.expand(id, 2 * SIZE - 1).unwrap(), 2 * SIZE);
+    assert_eq!(plugin.expand(id, SIZE).unwrap(), 2 * SIZE);
+    roles.quoin(&["quota", "remove", "pvc-"]).ok();
+
+    // With segments of the usual size, growing by one would take a large disk.
+    let (name, bytes) = ("segments".to_owned(), SIZE.cast_unsigned());
+    let asked = quoin_api::v1::CreateVolumeRequest {
+        name,
+        size_bytes: bytes,
+        segment_bytes: bytes,
+        ..Default::default()
+    };
+    let addresses: Vec<_> = roles.managers.split(',').map(str::to_owned).collect();
+    let managers = async || quoin_rpc::Managers::new(&addresses).unwrap();
+    let volume =
+        call(async { managers().await.cluster(async |mut to| to.create_volume(asked.clone()).await).await });
+    let id = VolumeHandle::from(volume.unwrap().reference()).to_string();
+    assert_eq!(plugin.expand(&id, 3 * SIZE).unwrap(), 3 * SIZE);
+    plugin.delete(&id).unwrap();
 }
 
 fn snapshots(plugin: &Controller, id: &str, other: &str) {
@@ -213,6 +247,9 @@ fn health(roles: &mut Roles, plugin: &Controller, id: &str) {
             others => Err(format!("{others:?}")),
         });
         assert!(roles.quoin(&["node", "show", node, "--in-sync"]).stderr.contains("not online"));
+        if reason == "CopiesMissing" {
+            assert_eq!(plugin.expand(id, 2 * SIZE).unwrap(), 2 * SIZE, "it grows without a copy");
+        }
     }
     (1..=3).for_each(|number| roles.kill(&format!("manager-{number}")));
     refused(plugin.delete(id), Code::Unavailable, "no cluster manager");

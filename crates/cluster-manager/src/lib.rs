@@ -6,6 +6,7 @@
 //! publishes in [`shared`], people through [`lists`], and storage nodes and gateways through [`watch`].
 //! `quoin_manager_shell` runs it.
 
+pub mod capacity;
 mod circle;
 mod drain;
 mod excluded;

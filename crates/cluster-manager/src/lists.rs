@@ -1,14 +1,12 @@
 //! Answers about all volumes. The leader does nothing else while it makes one, so each is bounded.
 
-use crate::member::{Refused, replicas_or_default};
+use crate::member::Refused;
 use crate::problems::{self, Scope};
 use crate::view::{View, cluster_id};
 use quoin_api::v1;
-use quoin_cluster::codec::{self, snapshot};
-use quoin_cluster::planner::{capacity, placement};
-use quoin_cluster::{State, Volume, rules};
-use quoin_types::limits::VOLUME_BYTES_MAX;
-use quoin_types::{BLOCK_BYTES, NodeId, VolumeId};
+use quoin_cluster::codec::snapshot;
+use quoin_cluster::{State, Volume};
+use quoin_types::{NodeId, VolumeId};
 
 /// The most copies that one answer describes.
 const ANSWER_COPIES_MAX: usize = 250_000;
@@ -75,22 +73,6 @@ pub fn snapshots(state: &State, asked: &v1::ListSnapshotsRequest) -> v1::ListSna
         snapshots: listed.collect(),
         next: found.get(size).map_or(0, |(_, one)| one.id.0 - 1),
     }
-}
-
-/// How large one more volume can be; `None` while a new leader has not heard from all storage nodes.
-///
-/// # Errors
-/// No volume can have so many copies.
-pub fn capacity(view: &View<'_>, asked: v1::GetCapacityRequest) -> Result<Option<v1::Capacity>, Refused> {
-    let replicas = replicas_or_default(asked.replicas);
-    rules::check_replicas(replicas)?;
-    let candidates = view.live.candidates(view.state, view.now);
-    let loads =
-        placement::loads(view.state, &candidates.online, &codec::placement::from_message(asked.placement));
-    let room = capacity::largest_volume(&loads, replicas as usize);
-    let bytes = room.min(view.state.allowance(&asked.name, replicas)).min(VOLUME_BYTES_MAX);
-    let full = room == 0 && loads.len() >= replicas as usize;
-    Ok((candidates.unknown == 0).then_some(v1::Capacity { bytes: bytes - bytes % BLOCK_BYTES, full }))
 }
 
 /// The status of the cluster, except for raft's term.

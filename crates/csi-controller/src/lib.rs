@@ -1,8 +1,19 @@
 //! The CSI controller plugin: translates the calls of Kubernetes' sidecars into requests to the cluster managers.
 //!
-//! It keeps no state, so it may restart at any time, and several may run at once. The sidecars take every error but
-//! `UNAVAILABLE`, `ABORTED` and a timeout to mean that nothing is left behind, so unfinished work only gives those.
+//! It keeps no state, so it may restart at any time, and several may run at once.
+//!
+//! Unfinished work gives only `UNAVAILABLE` or `ABORTED`, which all sidecars take to mean that it may go on. A refusal
+//! needs the code that its own sidecar takes as final, or users cannot take their request back:
+//!
+//! | call | refusal | with `RESOURCE_EXHAUSTED` |
+//! |---|---|---|
+//! | create | `RESOURCE_EXHAUSTED` | the pod is scheduled again |
+//! | publish | `RESOURCE_EXHAUSTED` at the node's limit | kubelet asks for that limit again |
+//! | expand | `OUT_OF_RANGE` | the resizer would ignore a lowered size |
+//! | modify | `INVALID_ARGUMENT` | the resizer would ignore another class, or none |
+//! | snapshot | `FAILED_PRECONDITION` | the snapshotter would never let the snapshot be deleted |
 
+mod capacity;
 mod health;
 mod lists;
 mod names;
@@ -11,6 +22,8 @@ mod publications;
 mod service;
 mod snapshots;
 mod volumes;
+
+pub use capacity::claim_obstacle;
 
 use quoin_csi::Calls;
 use quoin_csi::v1::controller_server::ControllerServer;
@@ -88,10 +101,10 @@ fn if_found<T>(result: Result<T>) -> Result<Option<T>> {
     }
 }
 
-/// The managers refuse to create something for lack of nodes, quota or room.
-fn exhausted(status: Status) -> Status {
-    match status.code() {
-        Code::FailedPrecondition => Status::resource_exhausted(status.message()),
+/// Gives this code to a refusal for lack of nodes, quota or room.
+fn refused_with(code: Code) -> impl Fn(Status) -> Status {
+    move |status| match status.code() {
+        Code::FailedPrecondition | Code::ResourceExhausted => Status::new(code, status.message()),
         _ => status,
     }
 }

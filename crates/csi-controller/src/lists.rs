@@ -1,10 +1,9 @@
-//! Describes and lists volumes, and says how large the next one can be.
+//! Describes and lists volumes.
 
 use crate::ask;
-use crate::parameters::Parameters;
 use quoin_api::v1 as api;
 use quoin_csi::v1::*;
-use quoin_csi::{Access, TOPOLOGY_ATTACH, VolumeHandle};
+use quoin_csi::{TOPOLOGY_ATTACH, VolumeHandle};
 use quoin_rpc::Managers;
 use tonic::{Result, Status};
 
@@ -77,8 +76,10 @@ pub(crate) fn described(volume: &api::Volume) -> Volume {
     }
 }
 
+/// A node without `nbd` has an empty topology, and capacity that is published for that one applies to all nodes.
 pub(crate) fn can_attach(topology: &Topology) -> bool {
-    topology.segments.get(TOPOLOGY_ATTACH).is_none_or(|value| value == "true")
+    let segments = &topology.segments;
+    !segments.is_empty() && segments.get(TOPOLOGY_ATTACH).is_none_or(|value| value == "true")
 }
 
 /// From the managers' state, whether or not the node answers: the attacher attaches again what is not listed.
@@ -104,29 +105,4 @@ pub(crate) async fn volume(
     let volume = VolumeHandle::of_request(&asked.volume_id)?.get(managers).await?;
     let status = controller_get_volume_response::VolumeStatus { published_node_ids: published_to(&volume) };
     Ok(ControllerGetVolumeResponse { volume: Some(described(&volume)), status: Some(status) })
-}
-
-pub(crate) async fn capacity(managers: &Managers, asked: GetCapacityRequest) -> Result<GetCapacityResponse> {
-    // With no capacity for a wrong class, its pods would never be scheduled, and nobody would see what CreateVolume
-    // has to say about it.
-    let wanted = Parameters::read(&asked.parameters, &Default::default()).unwrap_or_default();
-    // The provisioner asks with a capability that has no mode.
-    let mut named =
-        asked.volume_capabilities.iter().filter(|one| one.access_mode.is_some_and(|access| access.mode != 0));
-    if named.any(|one| Access::of(Some(one)).is_err())
-        || !asked.accessible_topology.as_ref().is_none_or(can_attach)
-    {
-        return Ok(GetCapacityResponse::default());
-    }
-    let like = api::GetCapacityRequest {
-        replicas: wanted.replicas.unwrap_or_default(),
-        placement: wanted.placement,
-        name: "pvc-".to_owned(),
-    };
-    let bytes = ask!(managers, get_capacity, like).await?.bytes.cast_signed();
-    Ok(GetCapacityResponse {
-        available_capacity: bytes,
-        maximum_volume_size: Some(bytes),
-        minimum_volume_size: None,
-    })
 }

@@ -1,7 +1,7 @@
 //! The gRPC service. Calls with the same key take turns. Growing and modifying have keys of their own, because they can
 //! take long, and a failover must not wait for them.
 
-use crate::{health, lists, publications, snapshots, volumes};
+use crate::{capacity, health, lists, publications, snapshots, volumes};
 use quoin_csi::Calls;
 use quoin_csi::v1::controller_service_capability::{self as capability, rpc::Type};
 use quoin_csi::v1::*;
@@ -140,7 +140,7 @@ impl controller_server::Controller for Service {
         &self,
         request: Request<GetCapacityRequest>,
     ) -> Result<Response<GetCapacityResponse>> {
-        self.calls.answer("GetCapacity", lists::capacity(&self.managers, request.into_inner()).await)
+        self.calls.answer("GetCapacity", capacity::get(&self.managers, request.into_inner()).await)
     }
 
     async fn controller_get_volume_health(

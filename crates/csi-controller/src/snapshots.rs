@@ -2,7 +2,7 @@
 
 use crate::lists::Page;
 use crate::parameters::check_keys;
-use crate::{Patience, ask, exhausted, if_found, names};
+use crate::{Patience, ask, if_found, names, refused_with};
 use quoin_api::v1 as api;
 use quoin_cluster::rules;
 use quoin_csi::v1::*;
@@ -41,7 +41,9 @@ pub(crate) async fn create(
 
 async fn begin(managers: &Managers, volume: String, name: String) -> Result<()> {
     match ask!(managers, create_snapshot, api::CreateSnapshotRequest { volume, name, no_wait: true }).await {
-        Err(status) if status.code() != Code::AlreadyExists => Err(exhausted(status)),
+        Err(status) if status.code() != Code::AlreadyExists => {
+            Err(refused_with(Code::FailedPrecondition)(status))
+        }
         _ => Ok(()),
     }
 }

@@ -1,7 +1,7 @@
 //! Creates, grows, modifies and deletes volumes.
 
 use crate::parameters::{Parameters, sizes, valid};
-use crate::{Patience, ask, exhausted, if_found, lists, names};
+use crate::{Patience, ask, capacity, if_found, lists, names, refused_with};
 use quoin_api::v1 as api;
 use quoin_cluster::rules;
 use quoin_csi::v1::*;
@@ -93,15 +93,14 @@ async fn find_or_create(managers: &Managers, wanted: api::CreateVolumeRequest) -
         replicas: wanted.replicas,
         placement: wanted.placement.clone(),
         name: wanted.name.clone(),
+        volume: None,
     };
-    if ask!(managers, get_capacity, like).await?.full {
-        return Err(Status::resource_exhausted(
-            "too few of Quoin's storage nodes have free space: add disks, or delete data",
-        ));
+    if let Some(why) = capacity::obstacle(managers, like, wanted.size_bytes).await? {
+        return Err(Status::resource_exhausted(why));
     }
     match ask!(managers, create_volume, wanted).await {
         Err(status) if status.code() == Code::AlreadyExists => ask!(managers, get_volume, named).await,
-        created => created.map_err(exhausted),
+        created => created.map_err(refused_with(Code::ResourceExhausted)),
     }
 }
 
@@ -123,9 +122,14 @@ pub(crate) async fn expand(
     let (handle, size_bytes) = (VolumeHandle::of_request(&asked.volume_id)?, *sizes(range)?.start());
     let mut volume = handle.get(&managers).await?;
     if volume.size_bytes < size_bytes {
-        let resize = api::ResizeVolumeRequest { name: volume.name, size_bytes };
-        // To the resizer, FAILED_PRECONDITION would mean that the volume can only grow while no pod uses it.
-        volume = ask!(managers, resize_volume, resize).await.map_err(exhausted)?;
+        let api::Volume { name, replicas, placement, .. } = volume;
+        let like =
+            api::GetCapacityRequest { replicas, placement, name: name.clone(), volume: Some(handle.into()) };
+        if let Some(why) = capacity::obstacle(&managers, like, size_bytes).await? {
+            return Err(Status::out_of_range(why));
+        }
+        let resized = ask!(managers, resize_volume, api::ResizeVolumeRequest { name, size_bytes }).await;
+        volume = resized.map_err(refused_with(Code::OutOfRange))?;
     }
     let patience = Patience::new();
     while volume.size_bytes < size_bytes {
@@ -153,8 +157,9 @@ pub(crate) async fn modify(
                 "copies of the volume are being moved or rebuilt, which has to end first",
             ));
         }
-        volume =
-            ask!(managers, set_replicas, api::SetReplicasRequest { volume: volume.name, replicas }).await?;
+        let set =
+            ask!(managers, set_replicas, api::SetReplicasRequest { volume: volume.name, replicas }).await;
+        volume = set.map_err(refused_with(Code::InvalidArgument))?;
     }
     if let Some(durability) =
         wanted.durability.map(api::Durability::from).filter(|new| *new != volume.durability())

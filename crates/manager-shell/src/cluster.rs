@@ -4,9 +4,9 @@ use crate::failure::Failure;
 use crate::route::{Api, Call};
 use quoin_api::v1;
 use quoin_cluster::Refusal;
-use quoin_cluster_manager::lists;
 use quoin_cluster_manager::member::{Request as Asked, node_called, referred_to};
 use quoin_cluster_manager::view::{View, events, quotas, with_reservations};
+use quoin_cluster_manager::{capacity, lists};
 use quoin_os::clock;
 use quoin_rpc::{Cluster, cluster_client};
 use std::sync::Arc;
@@ -360,7 +360,7 @@ impl Api {
 
     async fn get_capacity(&self, call: Call, asked: v1::GetCapacityRequest) -> Result<v1::Capacity, Failure> {
         self.read_barrier(call).await?;
-        self.view(|view| lists::capacity(&view, asked))?.ok_or(Failure::TryAgain)
+        self.view(|view| capacity::find(&view, asked))?.ok_or(Failure::TryAgain)
     }
 
     async fn list_snapshots(

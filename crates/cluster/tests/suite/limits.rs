@@ -1,9 +1,10 @@
 //! No plan gives a node more replicas than it can hold.
 
 use crate::support::{initialised_with, settle};
-use quoin_cluster::planner::capacity::{largest_volume, snapshots_with_another};
+use quoin_cluster::planner::capacity::{largest_growth, largest_volume, snapshots_with_another};
 use quoin_cluster::planner::changes::{Move, plan_count, plan_move};
 use quoin_cluster::planner::placement::{loads, place};
+use quoin_cluster::planner::sizes::CopySize;
 use quoin_cluster::{Candidate, Command, Placement, Refusal, State, apply};
 use quoin_types::limits::SEGMENT_BYTES_DEFAULT as SEGMENT;
 use quoin_types::{Durability, NodeId};
@@ -57,6 +58,30 @@ fn volumes_are_created_and_grown_up_to_the_limits() {
         .map(drop)
     };
     assert_eq!([12, 10].map(&mut resize), [Err(Refusal::TooManyCopies), Ok(())]);
+}
+
+#[test]
+fn a_volume_can_grow_into_the_free_space_and_what_it_takes_itself() {
+    let mut state = initialised_with(3);
+    create(&mut state, "a", 2, &[9; 3]).unwrap();
+    settle(&mut state);
+    let volume = state.volume_named("a").unwrap();
+    let loads = |nodes| {
+        let candidates = holding(&[9; 3]).into_iter().map(|it| Candidate { free_bytes: SEGMENT, ..it });
+        loads(&state, &candidates.take(nodes).collect::<Vec<_>>(), &Placement::default())
+    };
+    let mut sizes: Vec<_> = volume
+        .replicas()
+        .map(|(segment, _, copy)| CopySize { segment, replica: copy.id, bytes: 500 })
+        .collect();
+    sizes.sort();
+    let growths = [3, 2, 0].map(|nodes| largest_growth(loads(nodes), volume, &|_| &sizes));
+    assert_eq!(growths, [SEGMENT + 1000, SEGMENT + 1000, 0]);
+    assert_eq!(
+        largest_growth(loads(3), volume, &|_| &[]),
+        3 * SEGMENT,
+        "copies of unknown size count as full"
+    );
 }
 
 #[test]

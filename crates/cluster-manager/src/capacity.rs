@@ -1,0 +1,49 @@
+//! How large a volume can be, new or grown, and what keeps it from being larger.
+
+use crate::excluded;
+use crate::member::{Refused, referred_to, replicas_or_default};
+use crate::view::View;
+use quoin_api::v1;
+use quoin_cluster::planner::{capacity, placement};
+use quoin_cluster::{Refusal, codec, rules};
+use quoin_types::BLOCK_BYTES;
+use quoin_types::limits::VOLUME_BYTES_MAX;
+
+/// `None` while a new leader has not heard from all storage nodes.
+///
+/// # Errors
+/// No volume can have so many copies, or the one that is to grow does not exist.
+pub fn find(view: &View<'_>, asked: v1::GetCapacityRequest) -> Result<Option<v1::Capacity>, Refused> {
+    let replicas = replicas_or_default(asked.replicas);
+    rules::check_replicas(replicas)?;
+    let grown = asked.volume.as_ref().map(|volume| referred_to(view.state, Some(volume))).transpose()?;
+    let (wanted, candidates) =
+        (codec::placement::from_message(asked.placement), view.live.candidates(view.state, view.now));
+    if candidates.unknown > 0 {
+        return Ok(None);
+    }
+    let loads = placement::loads(view.state, &candidates.online, &wanted);
+    let nodes = loads.len();
+    let room = match grown {
+        Some(volume) => capacity::largest_growth(loads, volume, &|node| view.live.copy_sizes(node)),
+        None => capacity::largest_volume(&loads, replicas as usize),
+    };
+    let has = grown.map_or(0, |volume| volume.growing_to_bytes.unwrap_or(volume.size_bytes));
+    let allowed = view.state.allowance(&asked.name, replicas).saturating_add(has);
+    let left_out = excluded::listed(view, &wanted, |node| excluded::why(view, node, &wanted));
+    let limit = if room == 0 && nodes < replicas as usize {
+        let refusal = Refusal::TooFewNodes { replicas, candidates: nodes };
+        let labels = if wanted.on.is_empty() { "" } else { "; `quoin node label` sets labels" };
+        format!("{refusal}{left_out}: {}{labels}", refusal.hint())
+    } else if allowed < room {
+        "a quota or the limit on overcommitment allows no more: see `quoin quota list`".to_owned()
+    } else {
+        format!(
+            "the storage nodes have no room for more with replicas={replicas}{left_out}: ask for less, add disks, or \
+             delete data"
+        )
+    };
+    let bytes = room.min(allowed).max(has).min(VOLUME_BYTES_MAX);
+    let full = room == 0 && nodes >= replicas as usize;
+    Ok(Some(v1::Capacity { bytes: bytes - bytes % BLOCK_BYTES, full, limit }))
+}

@@ -1,0 +1,84 @@
+//! What fits. The scheduler, new volumes and growth all get the same limit from the managers.
+
+use crate::parameters::Parameters;
+use crate::{ask, lists};
+use quoin_api::v1 as api;
+use quoin_csi::Access;
+use quoin_csi::v1::*;
+use quoin_rpc::Managers;
+use std::collections::BTreeMap;
+use tonic::Result;
+
+/// How the names begin that the provisioner gives to volumes. Quotas apply by name.
+const NAME_PREFIX: &str = "pvc-";
+
+pub(crate) async fn get(managers: &Managers, asked: GetCapacityRequest) -> Result<GetCapacityResponse> {
+    // The provisioner asks with a capability that has no mode.
+    let mut named =
+        asked.volume_capabilities.iter().filter(|one| one.access_mode.is_some_and(|access| access.mode != 0));
+    if named.any(|one| Access::of(Some(one)).is_err())
+        || !asked.accessible_topology.as_ref().is_none_or(lists::can_attach)
+    {
+        return Ok(GetCapacityResponse::default());
+    }
+    let bytes = ask!(managers, get_capacity, of_class(&asked.parameters)).await?.bytes.cast_signed();
+    Ok(GetCapacityResponse {
+        available_capacity: bytes,
+        maximum_volume_size: Some(bytes),
+        minimum_volume_size: None,
+    })
+}
+
+/// Why the scheduler finds no room for a claim of this size, whose class has these parameters.
+///
+/// # Errors
+/// The managers do not answer.
+pub async fn claim_obstacle(
+    managers: &Managers,
+    parameters: &BTreeMap<String, String>,
+    bytes: u64,
+) -> Result<Option<String>> {
+    obstacle(managers, of_class(parameters), bytes).await
+}
+
+/// With no capacity for a wrong class, its pods would never be scheduled, and nobody would see what `CreateVolume` has
+/// to say about it.
+fn of_class(parameters: &BTreeMap<String, String>) -> api::GetCapacityRequest {
+    let wanted = Parameters::read(parameters, &BTreeMap::new()).unwrap_or_default();
+    let (replicas, placement) = (wanted.replicas.unwrap_or_default(), wanted.placement);
+    api::GetCapacityRequest { replicas, placement, name: NAME_PREFIX.to_owned(), volume: None }
+}
+
+/// Why such a volume cannot have this size.
+pub(crate) async fn obstacle(
+    managers: &Managers,
+    like: api::GetCapacityRequest,
+    bytes: u64,
+) -> Result<Option<String>> {
+    let capacity = ask!(managers, get_capacity, like).await?;
+    // Older managers give no reason.
+    let limit = if capacity.limit.is_empty() { "see `quoin status`" } else { &capacity.limit };
+    Ok((bytes > capacity.bytes).then(|| match capacity.bytes {
+        0 => limit.to_owned(),
+        most => format!("{} does not fit, only {}: {limit}", quantity(bytes), quantity(most)),
+    }))
+}
+
+/// A size as it is written in a claim, rounded down.
+fn quantity(bytes: u64) -> String {
+    let is_suitable = |unit: u64| bytes >= unit && (bytes.is_multiple_of(unit) || bytes >= 100 * unit);
+    let mut units = [(1 << 40, "Ti"), (1 << 30, "Gi"), (1 << 20, "Mi"), (1 << 10, "Ki")].into_iter();
+    let (unit, suffix) = units.find(|(unit, _)| is_suitable(*unit)).unwrap_or((1, ""));
+    format!("{}{suffix}", bytes / unit)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sizes_can_be_copied_into_a_claim() {
+        let sizes = [10 << 40, (9 << 29) + 4096, (200 << 30) - 4096, 4096, 5];
+        assert_eq!(sizes.map(quantity), ["10Ti", "4608Mi", "199Gi", "4Ki", "5"]);
+    }
+}
