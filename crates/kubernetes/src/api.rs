@@ -4,12 +4,14 @@
 //! of pods, and no decision rests on a watch that has silently died with its server.
 
 use crate::{Error, Result};
-use k8s_openapi::api::core::v1::{Event, EventSource, Node, ObjectReference, Pod};
+use k8s_openapi::api::core::v1::{Event, EventSource, Node, ObjectReference, Pod, Volume};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::{ClusterResourceScope, NamespaceResourceScope};
 use kube::api::{DeleteParams, ObjectMeta, Patch, PatchParams, PostParams, Preconditions};
 use kube::{Api, Client, Resource, ResourceExt};
+use serde::de::DeserializeOwned;
 use serde_json::Value;
+use std::fmt::Debug;
 use std::time::Duration;
 use tokio::sync::Semaphore;
 
@@ -19,6 +21,10 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 const READ_TIMEOUT: Duration = Duration::from_secs(3);
 const ATTEMPTS: usize = 4;
 const REQUESTS_AT_ONCE: usize = 16;
+/// Kubernetes forgets events after an hour.
+pub(crate) const REPEAT_EVENT_AFTER: Duration = Duration::from_secs(50 * 60);
+/// The annotation of a claim that names the node which the scheduler has chosen for its pod.
+pub(crate) const SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";
 
 /// A client of the API server.
 pub struct Kubernetes {
@@ -98,6 +104,16 @@ impl Kubernetes {
         }
     }
 
+    /// Applies a merge patch, as a [change](Self::change).
+    pub(crate) async fn patch<K: Clone + DeserializeOwned + Debug>(
+        &self,
+        objects: &Api<K>,
+        name: &str,
+        patch: Value,
+    ) -> Result<bool> {
+        self.change(async || objects.patch(name, &PatchParams::default(), &Patch::Merge(&patch)).await).await
+    }
+
     pub(crate) async fn node(&self, name: &str) -> Result<Node> {
         self.ask(async || self.global().get(name).await).await
     }
@@ -123,6 +139,14 @@ impl Kubernetes {
         }
     }
 
+    /// Applies a merge patch to the status of this pod. `false` if it has changed or is gone.
+    pub(crate) async fn patch_pod_status(&self, pod: &Pod, mut patch: Value) -> Result<bool> {
+        patch["metadata"]["resourceVersion"] = pod.resource_version().into();
+        let (pods, params) =
+            (self.within::<Pod>(&pod.namespace().unwrap_or_default()), PatchParams::default());
+        self.change(async || pods.patch_status(&pod.name_any(), &params, &Patch::Merge(&patch)).await).await
+    }
+
     /// Deletes this pod, and never its successor of the same name. `false` if it is gone already.
     pub(crate) async fn delete_pod(&self, pod: &Pod, grace_period_seconds: Option<u32>) -> Result<bool> {
         let preconditions = Some(Preconditions { uid: pod.uid(), resource_version: None });
@@ -138,8 +162,7 @@ impl Kubernetes {
             Reason::Warning(reason) => ("Warning", reason),
         };
         tracing::info!(kind = object.kind, object = object.name, reason, "{message}");
-        let now =
-            jiff::Timestamp::from_millisecond(quoin_os::clock::unix_ms().cast_signed()).unwrap_or_default();
+        let Time(now) = now();
         // Operators that see the same thing in the same minute choose the same name, so it is recorded once.
         let name = format!(
             "{}.{}.{:x}",
@@ -170,4 +193,17 @@ impl Kubernetes {
 pub(crate) fn node_ref(name: &str) -> ObjectReference {
     let [kind, api_version, uid, name] = ["Node", "v1", name, name].map(|text| Some(text.to_owned()));
     ObjectReference { kind, api_version, uid, name, ..Default::default() }
+}
+
+/// The time of day.
+pub(crate) fn now() -> Time {
+    Time(jiff::Timestamp::from_millisecond(quoin_os::clock::unix_ms().cast_signed()).unwrap_or_default())
+}
+
+/// The claim behind one of a pod's volumes.
+pub(crate) fn claim_name(pod: &Pod, volume: &Volume) -> Option<String> {
+    match &volume.persistent_volume_claim {
+        Some(source) => Some(source.claim_name.clone()),
+        None => volume.ephemeral.as_ref().map(|_| format!("{}-{}", pod.name_any(), volume.name)),
+    }
 }

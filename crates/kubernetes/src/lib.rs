@@ -1,5 +1,5 @@
-//! The operator: everything in Quoin that talks to the Kubernetes API server. It moves pods off dead machines, and
-//! makes the local volumes on which the managers and storage nodes themselves run.
+//! The operator: everything in Quoin that talks to the Kubernetes API server. It moves pods off dead machines,
+//! makes the local volumes on which the managers and storage nodes themselves run, and says why pods find no node.
 //!
 //! Any number of operators may run at once. An election would cost seconds just when the elected one has died, so
 //! every step can be repeated instead, and every change has a precondition.
@@ -10,6 +10,7 @@ mod local_volumes;
 mod metrics;
 mod missing_nbd;
 mod storage;
+mod waiting_claims;
 
 pub use api::Kubernetes;
 pub use local_volumes::is_local_path;
@@ -116,7 +117,8 @@ pub fn operate<'a>(
         tokio::join!(
             OptionFuture::from(failover),
             local_volumes::run(&operator),
-            missing_nbd::run(kubernetes)
+            missing_nbd::run(&operator),
+            waiting_claims::run(&operator)
         );
     })
 }

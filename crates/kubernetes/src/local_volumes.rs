@@ -3,7 +3,7 @@
 //! The scheduler chooses the machine. Nothing here touches a directory, deletes a volume or needs a manager. Claims of
 //! other namespaces are ignored, because they would get the directories with everybody's data.
 
-use crate::api::Reason;
+use crate::api::{Reason, SELECTED_NODE};
 use crate::metrics::LOCAL_VOLUMES;
 use crate::{Operator, Result};
 use k8s_openapi::api::core::v1::{
@@ -12,7 +12,7 @@ use k8s_openapi::api::core::v1::{
 use k8s_openapi::api::core::v1::{
     PersistentVolume, PersistentVolumeClaim, PersistentVolumeSpec, VolumeNodeAffinity,
 };
-use kube::api::{ListParams, ObjectMeta, Patch, PatchParams, PostParams};
+use kube::api::{ListParams, ObjectMeta, PostParams};
 use kube::{Resource, ResourceExt};
 use serde_json::json;
 use std::time::Duration;
@@ -21,7 +21,6 @@ use std::time::Duration;
 const LOCAL: &str = "csi.quoin.io/local";
 /// With the name of a class, a node's annotation that replaces the class's directory.
 const PATH_PREFIX: &str = "local.csi.quoin.io/";
-const SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";
 const HOSTNAME: &str = "kubernetes.io/hostname";
 /// The pause between two lists grows with their length, so that a large cluster costs no more than a small one.
 const PAUSE_MIN: Duration = Duration::from_secs(2);
@@ -130,17 +129,16 @@ impl Order<'_> {
         if volume.spec.as_ref().and_then(|spec| spec.claim_ref.as_ref()?.uid.clone()) == self.claim.uid() {
             return Ok(());
         }
-        let patch = Patch::Merge(json!({
+        let patch = json!({
             "metadata": { "resourceVersion": volume.resource_version() },
             "spec": {
                 "claimRef": { "uid": self.claim.uid(), "resourceVersion": null },
                 // A directory has no size, but Kubernetes does not bind a volume that says less than its claim.
                 "capacity": self.claim.spec.as_ref().and_then(|spec| spec.resources.as_ref()?.requests.as_ref()),
             },
-        }));
+        });
         let (kubernetes, name) = (self.operator.kubernetes, volume.name_any());
-        let volumes = kubernetes.global::<PersistentVolume>();
-        if kubernetes.change(async || volumes.patch(&name, &PatchParams::default(), &patch).await).await? {
+        if kubernetes.patch(&kubernetes.global::<PersistentVolume>(), &name, patch).await? {
             self.tell(
                 Reason::Normal("VolumeReused"),
                 &format!("Found its earlier data in the volume {name}"),

@@ -11,6 +11,8 @@ type Label = [(&'static str, &'static str); 1];
 /// The values of the label `task`.
 pub(crate) const FAILOVER: &str = "failover";
 pub(crate) const LOCAL_VOLUMES: &str = "local_volumes";
+pub(crate) const CLAIMS: &str = "claims";
+pub(crate) const NODE_LABELS: &str = "node_labels";
 
 #[derive(Default)]
 pub(crate) struct Metrics {
@@ -41,7 +43,7 @@ impl Metrics {
             "Steps that failed and are retried",
             metrics.errors.clone(),
         );
-        for task in [FAILOVER, LOCAL_VOLUMES] {
+        for task in [FAILOVER, LOCAL_VOLUMES, CLAIMS, NODE_LABELS] {
             metrics.errors.get_or_create(&[("task", task)]).inc_by(0);
         }
         metrics

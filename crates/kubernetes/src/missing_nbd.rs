@@ -1,42 +1,65 @@
-//! Says on a Node why it gets no pods with Quoin volumes. The node plugin cannot, because it has no rights in the API.
+//! Keeps pods with Quoin volumes off nodes without `nbd`, and says why on the Node. The node plugin cannot, because it
+//! has no rights in the API.
+//!
+//! Kubelet labels a node whose plugin can attach volumes, but never takes the label away, for example after a boot
+//! into a kernel without the module. So the label is made to follow what the plugin has last registered.
 
-use crate::Kubernetes;
 use crate::api::{Reason, node_ref};
+use crate::metrics::NODE_LABELS;
+use crate::{Kubernetes, Operator, Result};
 use k8s_openapi::api::core::v1::Node;
+use k8s_openapi::api::storage::v1::CSINode;
 use kube::ResourceExt;
 use kube::api::ListParams;
 use quoin_csi::{DRIVER, TOPOLOGY_ATTACH};
 use quoin_os::clock;
-use serde_json::Value;
-use std::collections::BTreeMap;
+use quoin_types::Moment;
+use serde_json::json;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Kubelet's annotation with the drivers that have registered, as a JSON object.
-const REGISTERED: &str = "csi.volume.kubernetes.io/nodeid";
-const PAUSE: Duration = Duration::from_secs(60);
-/// Kubernetes forgets events after an hour.
-const REPEAT_AFTER: Duration = Duration::from_secs(50 * 60);
+const PAUSE_MIN: Duration = Duration::from_secs(10);
+const PAUSE_PER_NODE: Duration = Duration::from_millis(100);
 const REMEDY: &str =
     "Quoin cannot attach volumes here. Load the kernel module nbd, then delete this node's quoin-node pod";
 
 /// Never returns.
-pub(crate) async fn run(kubernetes: &Kubernetes) {
-    let unlabelled = ListParams::default().match_any().labels(&format!("!{TOPOLOGY_ATTACH}"));
+pub(crate) async fn run(operator: &Operator<'_>) {
     let mut told = BTreeMap::new();
     loop {
-        told.retain(|_, at| clock::now().since(*at) < REPEAT_AFTER);
-        let nodes =
-            kubernetes.ask(async || kubernetes.global::<Node>().list_metadata(&unlabelled).await).await;
-        let nodes = nodes.inspect_err(|error| tracing::warn!(%error, "cannot look for nodes without nbd"));
-        for node in nodes.into_iter().flatten() {
-            let drivers = node.annotations().get(REGISTERED).and_then(|text| text.parse::<Value>().ok());
-            if drivers.is_some_and(|drivers| drivers.get(DRIVER).is_some())
-                && !told.contains_key(&node.name_any())
-            {
-                told.insert(node.name_any(), clock::now());
-                kubernetes.event(node_ref(&node.name_any()), Reason::Warning("NbdMissing"), REMEDY).await;
-            }
-        }
-        tokio::time::sleep(PAUSE).await;
+        told.retain(|_, at| clock::now().since(*at) < crate::api::REPEAT_EVENT_AFTER);
+        let nodes = check_all(operator.kubernetes, &mut told).await.unwrap_or_else(|error| {
+            operator.metrics.failed(NODE_LABELS, "look for nodes without nbd", &error);
+            0
+        });
+        tokio::time::sleep(PAUSE_MIN.max(PAUSE_PER_NODE * nodes as u32)).await;
     }
+}
+
+/// The nodes to which the scheduler may send pods with Quoin volumes.
+pub(crate) async fn labelled(kubernetes: &Kubernetes) -> Result<BTreeSet<String>> {
+    let params = ListParams::default().match_any().labels(&format!("{TOPOLOGY_ATTACH}=true"));
+    let nodes = kubernetes.ask(async || kubernetes.global::<Node>().list_metadata(&params).await).await?;
+    Ok(nodes.iter().map(ResourceExt::name_any).collect())
+}
+
+/// Returns the number of nodes.
+async fn check_all(kubernetes: &Kubernetes, told: &mut BTreeMap<String, Moment>) -> Result<usize> {
+    let labelled = labelled(kubernetes).await?;
+    let cached = ListParams::default().match_any();
+    let nodes = kubernetes.ask(async || kubernetes.global::<CSINode>().list(&cached).await).await?.items;
+    for node in &nodes {
+        let Some(driver) = node.spec.drivers.iter().find(|driver| driver.name == DRIVER) else { continue };
+        let (name, attaches) =
+            (node.name_any(), driver.topology_keys.iter().flatten().any(|key| key == TOPOLOGY_ATTACH));
+        if attaches != labelled.contains(&name) {
+            let patch = json!({ "metadata": { "labels": { TOPOLOGY_ATTACH: attaches.then_some("true") } } });
+            kubernetes.patch(&kubernetes.global::<Node>(), &name, patch).await?;
+        }
+        if !attaches && !told.contains_key(&name) {
+            kubernetes.event(node_ref(&name), Reason::Warning("NbdMissing"), REMEDY).await;
+            told.insert(name, clock::now());
+        }
+    }
+    Ok(nodes.len())
 }

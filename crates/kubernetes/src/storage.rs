@@ -1,11 +1,12 @@
-//! What failover asks of the cluster managers.
+//! What the operator asks of the cluster managers.
 
 use quoin_api::v1::{FenceReply, FenceRequest, ListGatewaysReply, ListGatewaysRequest, Publication};
 use quoin_csi::VolumeHandle;
 use quoin_rpc::Managers;
+use std::collections::BTreeMap;
 use tonic::{Code, Result};
 
-/// The cluster managers, as far as failover needs them.
+/// The cluster managers, as far as the operator needs them.
 #[tonic::async_trait(?Send)]
 pub trait Storage {
     /// How long each gateway has been silent.
@@ -16,6 +17,13 @@ pub trait Storage {
 
     /// The gateway that may open a volume. `None` also if there is no such volume.
     async fn publication(&self, volume: VolumeHandle) -> Result<Option<Publication>>;
+
+    /// Why a claim of this size does not fit, if its class has these parameters.
+    async fn claim_obstacle(
+        &self,
+        parameters: &BTreeMap<String, String>,
+        bytes: u64,
+    ) -> Result<Option<String>>;
 }
 
 #[tonic::async_trait(?Send)]
@@ -33,5 +41,13 @@ impl Storage for Managers {
             Err(status) if status.code() == Code::NotFound => Ok(None),
             found => Ok(found?.publication),
         }
+    }
+
+    async fn claim_obstacle(
+        &self,
+        parameters: &BTreeMap<String, String>,
+        bytes: u64,
+    ) -> Result<Option<String>> {
+        quoin_csi_controller::claim_obstacle(self, parameters, bytes).await
     }
 }

@@ -1,8 +1,8 @@
 //! Follows one node from the silence of its gateway until it is back in service, or deleted.
 
-use super::probe::Prober;
 use super::roll::{Roll, Silence, Standing};
 use super::verdict::{Judge, Timing, Verdict};
+use super::{marks, probe};
 use crate::api::{Reason, node_ref};
 use crate::metrics::FAILOVER;
 use crate::{Operator, Result};
@@ -40,10 +40,11 @@ impl State {
 /// What is known about the present silence.
 #[derive(Default)]
 struct Inquiry {
-    prober: Prober,
     judge: Judge,
     /// A verdict holds for a while, so that the rounds of one failover do not each wait for probes.
     dead_until: Option<Moment>,
+    /// Since when every look has found the machine alive.
+    alive_since: Option<Moment>,
 }
 
 pub(super) struct Case<'a> {
@@ -56,6 +57,8 @@ pub(super) struct Case<'a> {
     pub(super) clean_since: Option<Moment>,
     roll: watch::Receiver<Roll>,
     inquiry: Inquiry,
+    /// It is one of many silent nodes, but Kubernetes has lost it too, and hears from the others.
+    is_confirmed: bool,
     state: State,
     rounds_in_state: u32,
     last_event: Option<Reason>,
@@ -77,6 +80,7 @@ impl<'a> Case<'a> {
             clean_since: None,
             roll,
             inquiry,
+            is_confirmed: false,
             state: State::Suspect,
             rounds_in_state: 0,
             last_event: None,
@@ -105,6 +109,7 @@ impl<'a> Case<'a> {
 
     /// Returns the pause before the next round, if there is one.
     async fn round(&mut self) -> Result<Option<Duration>> {
+        self.is_confirmed = self.kubernetes_confirms().await?;
         let standing = self.standing();
         self.clean_since.take_if(|_| standing != Standing::Reporting);
         Ok(match standing {
@@ -115,17 +120,38 @@ impl<'a> Case<'a> {
                 self.enter(State::Returning);
                 (!self.readmit().await?).then(|| self.back_off(self.timing.probe()))
             }
-            Standing::AmongMany { silent, all } => {
+            Standing::AmongMany { silent, all, .. } => {
                 self.inquiry = Inquiry::default();
-                self.hold(&format!("{silent} of {all} nodes are silent at once")).await;
+                self.hold(&format!("{silent} of {all} nodes are silent at once")).await?;
                 Some(self.back_off(self.timing.probe()))
             }
             Standing::Silent(silence) => Some(self.attend(silence).await?),
         })
     }
 
+    /// Many silent nodes suggest a fault of the managers or their network, but a zone that is lost looks the same.
+    /// Kubernetes is a second observer, with its own connections.
+    async fn kubernetes_confirms(&self) -> Result<bool> {
+        let standing = self.roll.borrow().standing(&self.name, clock::now());
+        let kubernetes = self.operator.kubernetes;
+        if !matches!(standing, Standing::AmongMany { silent, all, .. } if silent < all)
+            || !marks::is_given_up(&kubernetes.node(&self.name).await?)
+        {
+            return Ok(false);
+        }
+        let witnesses = self.witnesses();
+        let ready = probe::nodes(kubernetes, &witnesses).await.into_iter().filter(marks::is_ready).count();
+        Ok(2 * ready > witnesses.len())
+    }
+
+    fn witnesses(&self) -> Vec<String> {
+        self.roll.borrow().witnesses(self.operator.duties.node.as_deref())
+    }
+
     async fn attend(&mut self, silence: Silence) -> Result<Duration> {
-        match self.verdict(silence).await? {
+        let verdict = self.verdict(silence).await?;
+        self.inquiry.alive_since.take_if(|_| verdict != Some(Verdict::Alive));
+        match verdict {
             Some(Verdict::Dead) => {
                 self.enter(State::Dead);
                 // Rounds go on after a failover, because pods can still be assigned to the node.
@@ -135,12 +161,15 @@ impl<'a> Case<'a> {
             }
             Some(Verdict::Alive) => {
                 self.enter(State::Suspect);
-                let message =
-                    "Quoin's gateway is silent, but the machine is alive. I/O waits for the gateway";
-                self.tell(Reason::Warning("GatewaySilent"), message).await;
+                // On a machine that boots, kubelet answers before the gateway does.
+                if clock::now()
+                    >= *self.inquiry.alive_since.get_or_insert_with(clock::now) + self.timing.in_doubt()
+                {
+                    self.warn("GatewaySilent", "the machine is alive. I/O waits for the gateway").await?;
+                }
             }
             Some(Verdict::Undecidable) => {
-                self.hold("the operator cannot reach kubelet on healthy nodes either").await;
+                self.hold("the operator cannot reach kubelet on healthy nodes either").await?;
             }
             None => {}
         }
@@ -152,9 +181,9 @@ impl<'a> Case<'a> {
         if self.inquiry.dead_until.is_some_and(|until| clock::now() < until) {
             return Ok(Some(Verdict::Dead));
         }
-        let witnesses = self.roll.borrow().witnesses(self.operator.duties.node.as_deref());
+        let witnesses = self.witnesses();
         let findings = tokio::select! {
-            findings = self.inquiry.prober.look(self.operator, self.timing, &self.name, &witnesses) => findings?,
+            findings = probe::look(self.operator, self.timing, (&self.name, silence), &witnesses) => findings?,
             _ = self.roll.wait_for(|roll| roll.is_reporting(&self.name)) => return Ok(None),
         };
         // The judge must learn of a sign of life even if this verdict is not used.
@@ -166,14 +195,27 @@ impl<'a> Case<'a> {
         Ok(Some(verdict))
     }
 
-    async fn hold(&mut self, why: &str) {
+    async fn hold(&mut self, why: &str) -> Result<()> {
         self.enter(State::Held);
-        let message = format!("Quoin's gateway is silent, but no pods are moved: {why}. Check the network");
-        self.tell(Reason::Warning("FailoverHeld"), &message).await;
+        self.warn("FailoverHeld", &format!("no pods are moved: {why}. Check the network")).await
+    }
+
+    /// Reports a silent gateway, unless the node has no volume that needs it, as when it is new.
+    async fn warn(&mut self, reason: &'static str, rest: &str) -> Result<()> {
+        let reason = Reason::Warning(reason);
+        if self.last_event != Some(reason)
+            && marks::volumes(&self.operator.kubernetes.node(&self.name).await?).next().is_some()
+        {
+            self.tell(reason, &format!("Quoin's gateway is silent, but {rest}")).await;
+        }
+        Ok(())
     }
 
     pub(super) fn standing(&self) -> Standing {
-        self.roll.borrow().standing(&self.name, clock::now())
+        match self.roll.borrow().standing(&self.name, clock::now()) {
+            Standing::AmongMany { silence, .. } if self.is_confirmed => Standing::Silent(silence),
+            standing => standing,
+        }
     }
 
     /// Records an event on the node, unless the last one had the same reason.

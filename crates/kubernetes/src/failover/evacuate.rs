@@ -2,6 +2,7 @@
 //! from what Kubernetes shows, so any operator can continue after any step.
 
 use super::case::Case;
+use super::disruption::{self, Stop};
 use super::plan::Plan;
 use super::roll::Standing;
 use super::{marks, survey};
@@ -91,27 +92,25 @@ impl Case<'_> {
     }
 
     async fn move_on(&self, plan: &Plan<'_>, fenced: &BTreeSet<&str>) -> Result<()> {
-        let (kubernetes, taint) = (self.operator.kubernetes, plan.taint(fenced));
+        let kubernetes = self.operator.kubernetes;
         // The taint comes first, or the scheduler could put the new pods on the same node.
-        kubernetes.edit_node(&self.name, &|node| marks::taint(node, taint)).await?;
-        let deletions =
-            join_all(plan.deletable(fenced).into_iter().map(|pod| self.delete(pod, Some(0)))).await;
-        if taint != marks::OUT_OF_SERVICE {
-            kubernetes.edit_node(&self.name, &|node| marks::release(node, fenced)).await?;
-        }
+        kubernetes.edit_node(&self.name, &marks::taint).await?;
+        let deletions = join_all(plan.deletable(fenced).map(|pod| self.delete(pod, Stop::Forced))).await;
+        kubernetes.edit_node(&self.name, &|node| marks::release(node, fenced)).await?;
         // A pod that a webhook protects must not hold up the others, so its error comes last.
         deletions.into_iter().collect()
     }
 
-    pub(super) async fn delete(&self, pod: &Pod, grace_period_seconds: Option<u32>) -> Result<()> {
-        if self.operator.kubernetes.delete_pod(pod, grace_period_seconds).await? {
+    /// Leaves a pod that has changed meanwhile to the next round.
+    pub(super) async fn delete(&self, pod: &Pod, stop: Stop) -> Result<()> {
+        let kubernetes = self.operator.kubernetes;
+        let message =
+            format!("Deleted, because node {} stopped answering and lost its Quoin volumes", self.name);
+        if kubernetes.patch_pod_status(pod, disruption::patch(pod, stop, &message)).await? {
+            // Its controller may delete a failed pod first.
+            kubernetes.delete_pod(pod, (stop == Stop::Forced).then_some(0)).await?;
             self.operator.metrics.pods_deleted.inc();
-            let message =
-                format!("Deleted, because node {} stopped answering and lost its Quoin volumes", self.name);
-            self.operator
-                .kubernetes
-                .event(pod.object_ref(&()), Reason::Warning("FailedOver"), &message)
-                .await;
+            kubernetes.event(pod.object_ref(&()), Reason::Warning("FailedOver"), &message).await;
         }
         Ok(())
     }

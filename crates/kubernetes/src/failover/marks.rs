@@ -12,10 +12,11 @@ use std::collections::BTreeSet;
 const MARK: &str = "csi.quoin.io/failed-over";
 /// The annotation that exempts a pod or a node if it is `false`.
 const FAILOVER: &str = "csi.quoin.io/failover";
-/// Makes Kubernetes detach the volumes of *all* drivers without waiting for kubelet.
-pub(super) const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 /// Only keeps new pods away, since the node looks ready to the scheduler for most of a minute.
-pub(super) const FAILED: &str = "csi.quoin.io/failed";
+const FAILED: &str = "csi.quoin.io/failed";
+/// Older operators set this. It makes Kubernetes delete every terminating pod by force, including those with volumes
+/// that nobody has fenced.
+const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 /// The value that tells our taints from an administrator's.
 const OURS: &str = "quoin";
 
@@ -36,17 +37,25 @@ pub(super) fn marked_pods(node: &Node) -> BTreeSet<String> {
         .collect()
 }
 
-/// The status of the condition `Ready`.
-pub(super) fn readiness(node: &Node) -> Option<&str> {
+pub(super) fn is_ready(node: &Node) -> bool {
+    readiness(node) == Some("True")
+}
+
+/// Whether Kubernetes has stopped hearing from kubelet, which takes it most of a minute.
+pub(super) fn is_given_up(node: &Node) -> bool {
+    readiness(node) == Some("Unknown")
+}
+
+fn readiness(node: &Node) -> Option<&str> {
     let conditions = node.status.as_ref()?.conditions.as_ref()?;
     Some(&conditions.iter().find(|condition| condition.type_ == "Ready")?.status)
 }
 
-/// The handles of the volumes that are attached or mounted there, with `None` for those of other drivers.
-pub(super) fn volumes(node: &Node) -> impl Iterator<Item = Option<&str>> {
+/// The handles of the Quoin volumes that are attached or mounted there.
+pub(super) fn volumes(node: &Node) -> impl Iterator<Item = &str> {
     node.status.iter().flat_map(|status| {
         let attached = status.volumes_attached.iter().flatten().map(|volume| &volume.name);
-        attached.chain(status.volumes_in_use.iter().flatten()).map(|name| handle(name))
+        attached.chain(status.volumes_in_use.iter().flatten()).filter_map(|name| handle(name))
     })
 }
 
@@ -56,16 +65,16 @@ pub(super) fn mark(node: &Node, pods: &BTreeSet<String>) -> Option<Value> {
     (!is_done).then(|| json!({ "metadata": { "annotations": { MARK: uids.join(" ") } } }))
 }
 
-/// Makes `key` our only taint. Its effect evicts nobody: the plan says which pods go.
-pub(super) fn taint(node: &Node, key: &str) -> Option<Value> {
+/// Its effect evicts nobody: the plan says which pods go.
+pub(super) fn taint(node: &Node) -> Option<Value> {
     let (ours, mut all) = taints(node);
-    if all.iter().any(|taint| taint.key == key && taint.effect != "PreferNoSchedule")
-        || ours.iter().any(|taint| taint.key == key)
+    if all.iter().any(|taint| taint.key == FAILED && taint.effect != "PreferNoSchedule")
+        || ours.iter().any(|taint| taint.key == FAILED)
     {
         return None;
     }
     all.push(Taint {
-        key: key.to_owned(),
+        key: FAILED.to_owned(),
         value: Some(OURS.to_owned()),
         effect: "NoSchedule".to_owned(),
         time_added: None,

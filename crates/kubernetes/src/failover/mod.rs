@@ -1,9 +1,10 @@
 //! Moves pods off dead machines, as `docs/operations/failover.md` describes.
 //!
-//! `roll`, `verdict`, `plan` and `marks` decide, without I/O. `probe` and `survey` collect their facts, and a `case`
-//! carries them out for one node. This module asks who is silent, and opens the cases.
+//! `roll`, `verdict`, `plan`, `marks` and `disruption` decide, without I/O. `probe` and `survey` collect their facts,
+//! and a `case` carries them out for one node. This module asks who is silent, and opens the cases.
 
 mod case;
+mod disruption;
 mod evacuate;
 mod marks;
 mod plan;

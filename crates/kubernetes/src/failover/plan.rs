@@ -1,4 +1,4 @@
-//! Which pods leave a dead node, which volumes are fenced for that, and whether it may be declared out of service.
+//! Which pods leave a dead node, and which volumes are fenced for that.
 
 use super::marks;
 use k8s_openapi::api::core::v1::{Node, PersistentVolumeSpec, Pod, Volume};
@@ -80,7 +80,6 @@ pub(super) struct Plan<'a> {
     /// Pods with Quoin volumes that stay, and why. Their volumes are not fenced, so they go on if the machine does.
     pub(super) staying: Vec<(&'a Tenant, &'static str)>,
     pub(super) fence: BTreeSet<&'a str>,
-    has_foreign_disks: bool,
 }
 
 impl<'a> Plan<'a> {
@@ -101,26 +100,15 @@ impl<'a> Plan<'a> {
             staying.push((leaving.remove(index), reason));
         }
         // The node's own list also has the volumes whose pods are gone already.
-        let all = tenants.iter().flat_map(Tenant::volumes).chain(marks::volumes(node).flatten());
+        let all = tenants.iter().flat_map(Tenant::volumes).chain(marks::volumes(node));
         let fence = all.filter(|volume| !kept.contains(volume) && !marks::is_exempt(node)).collect();
-        let has_foreign_disks = marks::volumes(node).any(|volume| volume.is_none())
-            || tenants.iter().any(|tenant| tenant.disks.contains(&Disk::Foreign));
-        Self { leaving, staying, fence, has_foreign_disks }
+        Self { leaving, staying, fence }
     }
 
-    /// The node's taint once these volumes are fenced. Out of service, Kubernetes would in time also remove the pods
-    /// that stay, and tear off disks that the machine may still write to.
-    pub(super) fn taint(&self, fenced: &BTreeSet<&str>) -> &'static str {
-        let is_shut_out = self.staying.is_empty() && !self.has_foreign_disks && self.fence.is_subset(fenced);
-        if is_shut_out { marks::OUT_OF_SERVICE } else { marks::FAILED }
-    }
-
-    /// The pods to delete once these volumes are fenced, without those that only wait for a finalizer.
-    pub(super) fn deletable(&self, fenced: &BTreeSet<&str>) -> Vec<&'a Pod> {
+    /// The pods to delete once these volumes are fenced.
+    pub(super) fn deletable(&self, fenced: &BTreeSet<&str>) -> impl Iterator<Item = &'a Pod> {
         let free =
             self.leaving.iter().filter(|tenant| tenant.volumes().all(|volume| fenced.contains(volume)));
         free.map(|tenant| &tenant.pod)
-            .filter(|pod| pod.metadata.deletion_grace_period_seconds != Some(0))
-            .collect()
     }
 }

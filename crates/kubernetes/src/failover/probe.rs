@@ -1,13 +1,15 @@
 //! Looks for signs of life from a machine: at kubelet's port, at the node plugin's port, and in kubelet's lease.
 
-use super::verdict::{Echo, Findings, Timing};
+use super::roll::Silence;
+use super::verdict::{Echo, Findings, Renewal, Timing};
 use super::{marks, survey};
-use crate::{Operator, Result};
+use crate::{Kubernetes, Operator, Result, api};
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
-use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
+use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{Node, Pod};
+use quoin_os::clock;
 use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -18,62 +20,56 @@ use tokio::time::{interval, sleep, timeout};
 const PLUGIN_PORT: &str = "csi-node-admin";
 const READY_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Looks at one machine during one silence.
-#[derive(Default)]
-pub(super) struct Prober {
-    /// The lease is compared with itself, because the clocks of two machines need not agree.
-    lease: Option<LeaseSpec>,
-    /// See [`Findings::renewed`]. It is kept here, so that it outlasts a look that fails.
-    renewed: Option<Duration>,
+/// Looks at a machine whose gateway has been silent for so long. Unless it answers, that takes [`Timing::probe`], or
+/// until kubelet is due to renew its lease.
+pub(super) async fn look(
+    operator: &Operator<'_>,
+    timing: Timing,
+    (name, silence): (&str, Silence),
+    witnesses: &[String],
+) -> Result<Findings> {
+    let kubernetes = operator.kubernetes;
+    let (node, mut ports, before, witnesses) =
+        tokio::try_join!(kubernetes.node(name), plugins(operator, name), lease(kubernetes, name), async {
+            Ok(nodes(kubernetes, witnesses).await)
+        })?;
+    ports.extend(kubelet(&node));
+    let witnesses: Vec<_> = witnesses.iter().flat_map(kubelet).collect();
+    let given_up = marks::is_given_up(&node);
+    let renewal = async {
+        if let Some(before) = before.filter(|_| !given_up) {
+            let due = clock::now() + before.due_in(api::now().0, silence);
+            while clock::now() < due && !lease(kubernetes, name).await.is_ok_and(|now| now != Some(before)) {
+                sleep(timing.probe().min(due.since(clock::now()))).await;
+            }
+        }
+    };
+    let echo = echo(timing, &ports, &witnesses, renewal).await;
+    let after = lease(kubernetes, name).await?;
+    Ok(Findings { echo, renewed: after.filter(|_| after != before).map(Renewal::credit), given_up })
 }
 
-impl Prober {
-    /// Takes [`Timing::probe`], unless the machine answers.
-    pub(super) async fn look(
-        &mut self,
-        operator: &Operator<'_>,
-        timing: Timing,
-        name: &str,
-        witnesses: &[String],
-    ) -> Result<Findings> {
-        let kubernetes = operator.kubernetes;
-        let witnesses = async { Ok(join_all(witnesses.iter().map(|name| kubernetes.node(name))).await) };
-        let (node, mut ports, (), witnesses) = tokio::try_join!(
-            kubernetes.node(name),
-            plugins(operator, name),
-            self.read_lease(operator, name),
-            witnesses
-        )?;
-        ports.extend(kubelet(&node));
-        let witnesses: Vec<_> = witnesses.iter().flatten().flat_map(kubelet).collect();
-        let echo = echo(timing, &ports, &witnesses).await;
-        self.read_lease(operator, name).await?;
-        Ok(Findings {
-            echo,
-            renewed: self.renewed.take(),
-            given_up: marks::readiness(&node) == Some("Unknown"),
-        })
-    }
+/// Those of the nodes that can be read.
+pub(super) async fn nodes(kubernetes: &Kubernetes, names: &[String]) -> Vec<Node> {
+    join_all(names.iter().map(|name| kubernetes.node(name))).await.into_iter().flatten().collect()
+}
 
-    async fn read_lease(&mut self, operator: &Operator<'_>, name: &str) -> Result<()> {
-        let leases = operator.kubernetes.within::<Lease>("kube-node-lease");
-        let lease = operator.kubernetes.ask(async || leases.get_opt(name).await).await?;
-        let Some(lease) = lease.and_then(|lease| lease.spec) else { return Ok(()) };
-        // Kubelet renews after a quarter of the duration.
-        let next = Duration::from_secs(lease.lease_duration_seconds.unwrap_or(0).unsigned_abs().into()) / 3;
-        if self.lease.replace(lease.clone()).is_some_and(|before| before.renew_time != lease.renew_time) {
-            self.renewed = Some(next);
-        }
-        Ok(())
-    }
+async fn lease(kubernetes: &Kubernetes, node: &str) -> Result<Option<Renewal>> {
+    let leases = kubernetes.within::<Lease>("kube-node-lease");
+    let lease = kubernetes.ask(async || leases.get_opt(node).await).await?.and_then(|lease| lease.spec);
+    Ok(lease.and_then(|lease| {
+        let duration = Duration::from_secs(lease.lease_duration_seconds?.unsigned_abs().into());
+        Some(Renewal { at: lease.renew_time?.0, duration })
+    }))
 }
 
 /// No answer only means something if a witness answers three times as fast, both at the beginning and at the end.
-/// Otherwise the network is slow, a firewall is in the way, or the operator itself is cut off.
-async fn echo(timing: Timing, ports: &[SocketAddr], witnesses: &[SocketAddr]) -> Echo {
+/// Otherwise the network is slow, a firewall is in the way, or the operator itself is cut off. The probes go on at
+/// least `until` that ends.
+async fn echo(timing: Timing, ports: &[SocketAddr], witnesses: &[SocketAddr], until: impl Future) -> Echo {
     let witness_answers = async || timeout(timing.probe() / 3, knock(timing, witnesses)).await.is_ok();
     let is_conclusive = async {
-        let (at_first, ()) = tokio::join!(witness_answers(), sleep(timing.probe()));
+        let (at_first, ..) = tokio::join!(witness_answers(), sleep(timing.probe()), until);
         at_first && !ports.is_empty() && witness_answers().await
     };
     tokio::select! {

@@ -1,6 +1,7 @@
 //! Puts a node whose gateway reports again back into service, once nothing of the failover is left on it.
 
 use super::case::Case;
+use super::disruption::Stop;
 use super::plan::Tenant;
 use super::{marks, probe, survey};
 use crate::Result;
@@ -46,9 +47,9 @@ impl Case<'_> {
         let needed: BTreeSet<_> = tenants.iter().flat_map(Tenant::volumes).collect();
         Ok(if self.restart_stranded(node, &tenants).await? {
             Some("pods that have lost their volumes are still stopping")
-        } else if marks::readiness(node) != Some("True") {
+        } else if !marks::is_ready(node) {
             Some("its Node is not ready")
-        } else if marks::volumes(node).flatten().any(|volume| !needed.contains(volume)) {
+        } else if marks::volumes(node).any(|volume| !needed.contains(volume)) {
             Some("the volumes that were moved are not unmounted and detached yet")
         } else {
             let plugins = probe::plugins(self.operator, &self.name).await?;
@@ -69,11 +70,8 @@ impl Case<'_> {
             if tenant.pod.metadata.deletion_timestamp.is_some() {
                 found = true;
             } else if self.has_lost_a_volume(tenant).await? {
-                self.operator
-                    .kubernetes
-                    .edit_node(&self.name, &|node| marks::taint(node, marks::FAILED))
-                    .await?;
-                self.delete(&tenant.pod, None).await?;
+                self.operator.kubernetes.edit_node(&self.name, &marks::taint).await?;
+                self.delete(&tenant.pod, Stop::Graceful).await?;
                 found = true;
             }
         }

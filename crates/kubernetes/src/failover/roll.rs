@@ -29,6 +29,7 @@ pub(super) enum Standing {
     Silent(Silence),
     /// It is one of so many that the network or the managers are the likelier cause.
     AmongMany {
+        silence: Silence,
         silent: usize,
         all: usize,
     },
@@ -129,7 +130,7 @@ impl Roll {
         };
         let (silent, all) = (peers().filter(is_alike).count(), peers().count());
         if silent == all || (silent > 1 && 3 * silent >= all) {
-            return Standing::AmongMany { silent, all };
+            return Standing::AmongMany { silence: member.silence, silent, all };
         }
         Standing::Silent(member.silence)
     }

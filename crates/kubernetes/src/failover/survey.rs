@@ -1,7 +1,9 @@
 //! Finds the pods of one node and their volumes. The API server indexes pods by node, so the cluster's size does not
 //! matter.
 
+use super::disruption;
 use super::plan::{Disk, Tenant};
+use crate::api::claim_name;
 use crate::{Kubernetes, Result};
 use futures_util::future::try_join_all;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod, Volume};
@@ -12,12 +14,7 @@ use kube::{Api, ResourceExt};
 pub(super) async fn pods_on(kubernetes: &Kubernetes, pods: Api<Pod>, node: &str) -> Result<Vec<Pod>> {
     let there = ListParams::default().fields(&format!("spec.nodeName={node}"));
     let mut pods = kubernetes.ask(async || pods.list(&there).await).await?.items;
-    pods.retain(|pod| {
-        !matches!(
-            pod.status.as_ref().and_then(|status| status.phase.as_deref()),
-            Some("Succeeded" | "Failed")
-        )
-    });
+    pods.retain(|pod| !disruption::has_finished(pod));
     Ok(pods)
 }
 
@@ -32,11 +29,7 @@ pub(super) async fn tenants(kubernetes: &Kubernetes, node: &str) -> Result<Vec<T
 }
 
 async fn disk(kubernetes: &Kubernetes, pod: &Pod, volume: &Volume) -> Result<Disk> {
-    let name = match &volume.persistent_volume_claim {
-        Some(source) => source.claim_name.clone(),
-        None if volume.ephemeral.is_some() => format!("{}-{}", pod.name_any(), volume.name),
-        None => return Ok(Disk::inline(volume)),
-    };
+    let Some(name) = claim_name(pod, volume) else { return Ok(Disk::inline(volume)) };
     let claims = kubernetes.within::<PersistentVolumeClaim>(&pod.namespace().unwrap_or_default());
     let claim = kubernetes.ask(async || claims.get_opt(&name).await).await?;
     // A claim or volume that was removed by force may have been anything.

@@ -1,6 +1,7 @@
 //! Whether the machine of a silent gateway is dead. Thanks to the fence, a wrong verdict costs restarts but no data.
 
 use super::roll::Silence;
+use jiff::Timestamp;
 use quoin_types::Moment;
 use std::time::Duration;
 
@@ -27,13 +28,38 @@ impl Timing {
     }
 
     /// 30 s: the silence that is needed when something speaks against a death.
-    fn in_doubt(self) -> Duration {
+    pub(super) fn in_doubt(self) -> Duration {
         self.after * 5
     }
 
     /// How long this silence must get. A machine can die after its gateway's goodbye, or be shut down for good.
     pub(super) fn fatal(self, silence: Silence) -> Duration {
         if silence.said_goodbye { self.in_doubt() } else { self.after }
+    }
+}
+
+/// When kubelet has last renewed its lease, by its own clock.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) struct Renewal {
+    pub(super) at: Timestamp,
+    pub(super) duration: Duration,
+}
+
+impl Renewal {
+    /// How much longer a living kubelet can take to renew it. It does so after a quarter of the duration, plus up to
+    /// 4 % of that and the time for the request.
+    ///
+    /// A lease that is from the future, or was overdue before the gateway fell silent, means that the clocks disagree.
+    /// Then it may have been renewed just now.
+    pub(super) fn due_in(self, now: Timestamp, silence: Silence) -> Duration {
+        let period = self.duration / 4 * 11 / 10;
+        let age = Duration::try_from(now.duration_since(self.at)).ok();
+        period.saturating_sub(age.filter(|age| *age <= period + silence.length).unwrap_or_default())
+    }
+
+    /// For how long a new renewal counts as a sign of life.
+    pub(super) fn credit(self) -> Duration {
+        self.duration / 3
     }
 }
 
@@ -51,7 +77,7 @@ pub(super) enum Echo {
 #[derive(Clone, Copy)]
 pub(super) struct Findings {
     pub(super) echo: Echo,
-    /// If kubelet has renewed its lease since the last look: how long the next renewal may take.
+    /// If kubelet has renewed its lease during the look: how long the next renewal may take.
     pub(super) renewed: Option<Duration>,
     /// Kubernetes has stopped hearing from kubelet, which takes it most of a minute.
     pub(super) given_up: bool,
@@ -123,6 +149,15 @@ mod tests {
         );
         let renewed = Findings { renewed: Some(Duration::from_secs(13)), ..NOTHING };
         assert_eq!(verdicts([(6, renewed), (17, NOTHING), (21, NOTHING)]), expected);
+    }
+
+    #[test]
+    fn a_look_lasts_until_the_lease_is_due_even_if_the_clocks_disagree() {
+        let renewal = Renewal { at: Timestamp::from_second(100).unwrap(), duration: Duration::from_secs(40) };
+        let silence = Silence { length: Duration::from_secs(3), said_goodbye: false };
+        let due_in = |now| renewal.due_in(Timestamp::from_second(now).unwrap(), silence).as_secs();
+        assert_eq!([103, 110, 114].map(due_in), [8, 1, 0]);
+        assert_eq!([99, 115].map(due_in), [11, 11]);
     }
 
     #[test]

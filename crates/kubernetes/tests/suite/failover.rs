@@ -1,6 +1,6 @@
 //! What happens to the pods and volumes of a dead machine.
 
-use crate::support::{FAILED, OUT_OF_SERVICE, World, owned_by, unique_name};
+use crate::support::{FAILED, World, owned_by, unique_name};
 use serde_json::json;
 
 async fn fail_over(world: &World) {
@@ -21,8 +21,8 @@ async fn only_running_pods_with_our_volumes_on_the_dead_node_are_deleted() {
     world.set_in_use(&[unique_name(1), unique_name(5)]);
     fail_over(&world).await;
     assert_eq!(world.pods(), ["elsewhere", "finished", "web"]);
-    assert_eq!(world.fenced(), [1, 4, 5]);
-    assert_eq!(world.taints(), [OUT_OF_SERVICE]);
+    assert_eq!((world.fenced(), world.in_use()), (vec![1, 4, 5], vec![]));
+    assert_eq!(world.taints(), [FAILED]);
     assert!(world.event("db", "FailedOver").is_some());
     assert_eq!(world.metric("quoin_failovers_total"), 1);
     assert_eq!(world.metric("quoin_failover_pods_deleted_total"), 2);
@@ -46,7 +46,35 @@ async fn each_pod_waits_for_its_own_fences_and_a_new_operator_continues() {
     world.managers.stuck.take();
     fail_over(&world).await;
     assert!(world.pods().is_empty());
-    assert_eq!(world.taints(), [OUT_OF_SERVICE]);
+    assert_eq!(world.taints(), [FAILED]);
+}
+
+/// A Job's finalizer keeps its pod, and with a `podFailurePolicy` the Job waits for that pod to fail.
+#[tokio::test]
+async fn pods_fail_with_a_disruption_before_they_are_deleted() {
+    let world = World::new().await;
+    world.pod("deleted-by-hand", &[2]);
+    let deleted = json!({ "deletionTimestamp": "2000-01-01T00:00:00Z", "deletionGracePeriodSeconds": 0 });
+    world.apply("pods/app/deleted-by-hand", json!({ "metadata": deleted }));
+    let pods = ["pods/app/db", "pods/app/deleted-by-hand"];
+    let status = json!({ "phase": "Running", "conditions": [{ "type": "Ready", "status": "True" }] });
+    for pod in pods {
+        world.apply(pod, json!({ "metadata": { "finalizers": ["job-tracking"] }, "status": status }));
+    }
+    // The first operator ends between the two steps.
+    world.api.lock().forbidden = Some("DELETE");
+    world.kill("a");
+    world.operating(world.until("both deletions to be tried", || world.requests("DELETE") >= 2)).await;
+    world.api.lock().forbidden = None;
+    world.operating(world.until_event("db", "FailedOver")).await;
+    for pod in pods.map(|pod| world.get(pod)) {
+        let conditions = pod["status"]["conditions"].as_array().unwrap().iter().map(|one| &one["type"]);
+        assert_eq!(conditions.collect::<Vec<_>>(), ["Ready", "DisruptionTarget"]);
+        assert_eq!(
+            (&pod["status"]["phase"], &pod["metadata"]["deletionGracePeriodSeconds"]),
+            (&json!("Failed"), &json!(0))
+        );
+    }
 }
 
 #[tokio::test]
@@ -60,7 +88,7 @@ async fn disks_of_other_drivers_are_not_torn_off() {
 }
 
 #[tokio::test]
-async fn local_and_shared_volumes_do_not_prevent_the_taint() {
+async fn a_shared_volume_does_not_keep_a_pod() {
     let world = World::new().await;
     world.pod("storage", &[2]);
     world.pod("wiki", &[3, 4]);
@@ -72,7 +100,7 @@ async fn local_and_shared_volumes_do_not_prevent_the_taint() {
     world.set_in_use(&[]);
     fail_over(&world).await;
     assert_eq!(world.pods(), ["storage"]);
-    assert_eq!(world.taints(), [OUT_OF_SERVICE]);
+    assert_eq!(world.taints(), [FAILED]);
 }
 
 #[tokio::test]
@@ -121,7 +149,7 @@ async fn two_operators_spare_the_successor_of_a_pod_and_the_taints_of_others() {
     });
     world.operating(fail_over(&world)).await;
     assert_eq!(world.pods(), ["db"]);
-    assert_eq!(world.taints(), ["theirs", OUT_OF_SERVICE]);
+    assert_eq!(world.taints(), ["theirs", FAILED]);
 }
 
 #[tokio::test]
@@ -144,7 +172,7 @@ async fn the_requests_do_not_grow_with_the_cluster() {
     let world = World::new().await;
     (0..1000).for_each(|n| world.node(&format!("n{n}")));
     world.operating(world.give_it_time()).await;
-    assert_eq!(world.requests("GET nodes/") + world.requests("GET pods"), 0);
+    assert_eq!(world.requests("GET nodes/") + world.requests("GET pods/"), 0);
     fail_over(&world).await;
     assert!(world.requests("") < 200, "{:?}", world.api.lock().requests);
 }

@@ -6,3 +6,4 @@ mod node_labels;
 mod restraint;
 mod returning;
 mod support;
+mod waiting_claims;

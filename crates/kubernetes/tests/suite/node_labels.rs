@@ -1,7 +1,8 @@
 //! What is read from the labels of nodes.
 
 use crate::support::World;
-use serde_json::json;
+use quoin_csi::{DRIVER, TOPOLOGY_ATTACH};
+use serde_json::{Value, json};
 
 #[tokio::test]
 async fn a_missing_label_is_no_zone_but_a_missing_node_is_an_error() {
@@ -13,12 +14,23 @@ async fn a_missing_label_is_no_zone_but_a_missing_node_is_an_error() {
 }
 
 #[tokio::test]
-async fn only_a_node_whose_plugin_cannot_attach_is_told_to_load_nbd() {
+async fn the_label_follows_what_the_plugin_has_registered() {
     let world = World::new().await;
-    for (node, driver) in [("a", quoin_csi::DRIVER), ("d", "disks.example"), ("e", quoin_csi::DRIVER)] {
-        let annotations = json!({ "csi.volume.kubernetes.io/nodeid": json!({ driver: node }).to_string() });
-        world.apply(&format!("nodes/{node}"), json!({ "metadata": { "annotations": annotations } }));
+    let (with, without) = (json!([TOPOLOGY_ATTACH]), Value::Null);
+    for (node, driver, keys) in [
+        ("a", DRIVER, &with),
+        ("b", "disks.example", &without),
+        ("d", DRIVER, &with),
+        ("e", DRIVER, &without),
+    ] {
+        let drivers = json!([{ "name": driver, "nodeID": node, "topologyKeys": keys }]);
+        world.apply(&format!("csinodes/{node}"), json!({ "spec": { "drivers": drivers } }));
     }
+    world.apply("nodes/d", json!({}));
+    world.node("e");
     world.operating(world.until_event("e", "NbdMissing")).await;
-    assert_eq!(world.requests("POST events"), 1);
+    let is_labelled =
+        |node| world.get(&format!("nodes/{node}"))["metadata"]["labels"][TOPOLOGY_ATTACH] == "true";
+    assert_eq!(["a", "b", "d", "e"].map(is_labelled), [true, true, true, false]);
+    assert_eq!((world.requests("POST events"), world.requests("PATCH")), (1, 2));
 }

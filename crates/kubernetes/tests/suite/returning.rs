@@ -11,13 +11,14 @@ async fn the_taint_stays_until_kubelet_and_the_plugin_have_cleaned_up() {
     world.operating(world.until_event("a", "FailedOver")).await;
     world.node("a");
     world.plugin(true);
+    world.set_in_use(&[unique_name(1)]);
     let script = async {
         world.until_event("a", "AwaitingCleanup").await;
         world.give_it_time().await;
         *world.readyz.lock() = StatusCode::SERVICE_UNAVAILABLE;
         world.set_in_use(&[]);
         world.give_it_time().await;
-        assert_eq!(world.taints(), [OUT_OF_SERVICE]);
+        assert_eq!(world.taints(), [FAILED]);
         *world.readyz.lock() = StatusCode::OK;
         world.until_event("a", "BackInService").await;
         assert!(world.taints().is_empty());
@@ -32,18 +33,18 @@ async fn the_taint_stays_until_kubelet_and_the_plugin_have_cleaned_up() {
 }
 
 #[tokio::test]
-async fn the_same_taint_from_an_administrator_stays() {
-    let world = World::new().await;
-    let spec =
-        json!({ "taints": [{ "key": OUT_OF_SERVICE, "value": "nodeshutdown", "effect": "NoSchedule" }] });
-    world.apply("nodes/a", json!({ "spec": spec }));
-    world.kill("a");
-    world.operating(world.until_event("a", "FailedOver")).await;
-    assert_eq!(world.get("nodes/a")["spec"], spec);
-    world.node("a");
-    world.set_in_use(&[]);
-    world.operating(world.until_event("a", "BackInService")).await;
-    assert_eq!(world.get("nodes/a")["spec"], spec);
+async fn the_taint_of_an_older_operator_goes_and_an_administrators_stays() {
+    for (value, staying) in [("quoin", &[][..]), ("nodeshutdown", &[OUT_OF_SERVICE])] {
+        let world = World::new().await;
+        let taint = json!({ "key": OUT_OF_SERVICE, "value": value, "effect": "NoSchedule" });
+        world.apply("nodes/a", json!({ "spec": { "taints": [taint] } }));
+        world.kill("a");
+        world.operating(world.until_event("a", "FailedOver")).await;
+        assert_eq!(world.taints(), [staying, &[FAILED]].concat());
+        world.node("a");
+        world.operating(world.until_event("a", "BackInService")).await;
+        assert_eq!(world.taints(), staying);
+    }
 }
 
 #[tokio::test]
@@ -65,6 +66,8 @@ async fn a_return_just_after_the_fence_restarts_the_pods_that_lost_their_volumes
     world.pod("new", &[2]);
     world.operating(world.until_event("a", "AwaitingCleanup")).await;
     assert_eq!(world.get("pods/app/db")["metadata"]["deletionGracePeriodSeconds"], 30);
+    let status = &world.get("pods/app/db")["status"];
+    assert!(status["conditions"][0]["type"] == "DisruptionTarget" && status["phase"].is_null(), "{status}");
     assert_eq!(world.taints(), [FAILED]);
     world.api.lock().remove("pods/app/db");
     world.set_in_use(&[unique_name(2)]);

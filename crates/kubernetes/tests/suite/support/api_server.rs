@@ -138,14 +138,14 @@ fn merge(target: &mut Value, patch: Value) {
 }
 
 fn is_selected(object: &Value, query: &str) -> bool {
-    let query = query.replace("%3D", "=").replace("%2F", "/");
-    query.split('&').all(|parameter| match parameter.split('=').collect::<Vec<_>>()[..] {
-        ["labelSelector", label, value] => object["metadata"]["labels"][label] == value,
-        ["fieldSelector", field, value] => field.split('.').fold(object, |at, name| &at[name]) == value,
-        ["labelSelector", absent] => {
-            object["metadata"]["labels"][absent.strip_prefix("%21").unwrap()].is_null()
-        }
-        _ => true,
+    let query = query.replace("%3D", "=").replace("%2F", "/").replace("%2C", ",");
+    let field = |path: &str| path.split('.').fold(object, |at, name| &at[name]).as_str().unwrap_or_default();
+    query.split('&').filter_map(|parameter| parameter.split_once('=')).all(|(kind, terms)| {
+        terms.split(',').filter_map(|term| term.split_once('=')).all(|(key, value)| match kind {
+            "labelSelector" => object["metadata"]["labels"][key] == value,
+            "fieldSelector" => field(key) == value,
+            _ => true,
+        })
     })
 }
 

@@ -57,4 +57,13 @@ impl Storage for Managers {
         let withdrawn = self.withdrawn.borrow().contains(&volume.volume.0);
         Ok(Some(Publication { gateway: "a".to_owned(), opened: true, withdrawn, read_only: false }))
     }
+
+    async fn claim_obstacle(
+        &self,
+        parameters: &BTreeMap<String, String>,
+        bytes: u64,
+    ) -> Result<Option<String>> {
+        Ok((bytes > 1 << 30)
+            .then(|| format!("{bytes} bytes do not fit with replicas={}", parameters["replicas"])))
+    }
 }

@@ -122,6 +122,13 @@ impl World {
         if answers { self.open_port } else { self.closed.local_addr().unwrap().port() }
     }
 
+    /// Kubernetes has not heard from the node for long.
+    pub(crate) fn give_up(&self, node: &str) {
+        let status = json!({ "conditions": [{ "type": "Ready", "status": "Unknown" }] });
+        self.apply(&format!("nodes/{node}"), json!({ "status": status }));
+        self.managers.hear(node, 5 * AFTER_MS, false);
+    }
+
     pub(crate) fn kill(&self, node: &str) {
         self.kubelet(node, false);
         self.managers.hear(node, AFTER_MS, false);

@@ -1,0 +1,158 @@
+//! Says on a claim why its pod is not scheduled. The scheduler knows only one number for each class, so it calls every
+//! mistake a lack of free storage, and the provisioner is never asked.
+//!
+//! Claims cannot be listed by their state, so they are found through the pods that wait for a node.
+
+use crate::api::{REPEAT_EVENT_AFTER, Reason, SELECTED_NODE, claim_name};
+use crate::metrics::CLAIMS;
+use crate::{Operator, Result, missing_nbd};
+use k8s_openapi::api::core::v1::PersistentVolumeClaim;
+use k8s_openapi::api::storage::v1::StorageClass;
+use kube::api::ListParams;
+use kube::{Resource, ResourceExt};
+use quoin_csi::DRIVER;
+use quoin_os::clock;
+use quoin_types::Moment;
+use serde_json::json;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// The pause grows with the number of waiting pods, so that a long queue costs no more than a short one.
+const PAUSE_MIN: Duration = Duration::from_secs(5);
+const PAUSE_PER_POD: Duration = Duration::from_millis(100);
+const PAGE_PODS: u32 = 200;
+/// An object gets only one event of a kind in a minute.
+const UPDATE_AFTER: Duration = Duration::from_secs(60);
+const NO_NBD: &str = "Quoin cannot create this volume: no node can attach it. Load the kernel module nbd on some, then \
+                      delete their quoin-node pods";
+const ELSEWHERE: &str = "There is room for this volume, but its pod needs a node with the kernel module nbd. Those have \
+                         the label csi.quoin.io/attach";
+/// What the scheduler says about a node for which no capacity is published.
+const LACKS_STORAGE: &str = "enough free storage";
+
+/// The last message for each claim, by its UID.
+type Told = BTreeMap<String, (String, Moment)>;
+
+/// The namespaces and names of claims, and whether the scheduler blames storage on some node.
+type Claims = BTreeMap<(String, String), bool>;
+
+/// Never returns.
+pub(crate) async fn run(operator: &Operator<'_>) {
+    let mut told = Told::new();
+    loop {
+        told.retain(|_, (_, at)| clock::now().since(*at) < REPEAT_EVENT_AFTER);
+        let pods = explain_all(operator, &mut told).await.unwrap_or_else(|error| {
+            operator.metrics.failed(CLAIMS, "find out why claims wait", &error);
+            0
+        });
+        tokio::time::sleep(PAUSE_MIN.max(PAUSE_PER_POD * pods as u32)).await;
+    }
+}
+
+/// Returns the number of pods that wait.
+async fn explain_all(operator: &Operator<'_>, told: &mut Told) -> Result<usize> {
+    let kubernetes = operator.kubernetes;
+    let (pods, claims) = waiting(operator).await?;
+    if claims.is_empty() {
+        return Ok(pods);
+    }
+    let cached = ListParams::default().match_any();
+    let mut classes =
+        kubernetes.ask(async || kubernetes.global::<StorageClass>().list(&cached).await).await?.items;
+    classes.retain(|class| class.provisioner == DRIVER);
+    let nodes = missing_nbd::labelled(kubernetes).await?;
+    for ((namespace, name), lacks_storage) in claims {
+        let claims = kubernetes.within::<PersistentVolumeClaim>(&namespace);
+        let Some(claim) = kubernetes.ask(async || claims.get_opt(&name).await).await? else { continue };
+        let Some((class, bytes)) = request(&claim, &classes) else { continue };
+        let why = match claim.annotations().get(SELECTED_NODE) {
+            // From here on, the provisioner says what is wrong.
+            Some(node) if nodes.contains(node) => None,
+            // It would try this node for ever. Without the annotation, the scheduler chooses again.
+            Some(_) => {
+                let annotations = json!({ SELECTED_NODE: null });
+                let metadata =
+                    json!({ "resourceVersion": claim.resource_version(), "annotations": annotations });
+                kubernetes.patch(&claims, &name, json!({ "metadata": metadata })).await?;
+                None
+            }
+            None if nodes.is_empty() => Some(NO_NBD.to_owned()),
+            None => {
+                let parameters = class.parameters.clone().unwrap_or_default();
+                let obstacle = operator.storage.claim_obstacle(&parameters, bytes).await?;
+                let message = obstacle.map(|why| format!("Quoin cannot create this volume: {why}"));
+                message.or_else(|| lacks_storage.then(|| ELSEWHERE.to_owned()))
+            }
+        };
+        let Some(why) = why else { continue };
+        let uid = claim.uid().unwrap_or_default();
+        if told.get(&uid).is_none_or(|(last, at)| *last != why && clock::now().since(*at) >= UPDATE_AFTER) {
+            kubernetes.event(claim.object_ref(&()), Reason::Warning("ProvisioningFailed"), &why).await;
+            told.insert(uid, (why, clock::now()));
+        }
+    }
+    Ok(pods)
+}
+
+/// The number of pods without a node, and their claims.
+async fn waiting(operator: &Operator<'_>) -> Result<(usize, Claims)> {
+    let kubernetes = operator.kubernetes;
+    let mut params = ListParams::default().fields("spec.nodeName=,status.phase=Pending").limit(PAGE_PODS);
+    let (mut pods, mut claims) = (0, Claims::new());
+    loop {
+        let page = kubernetes.ask(async || kubernetes.all_pods().list(&params).await).await?;
+        pods += page.items.len();
+        for pod in &page.items {
+            let volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
+            let names = volumes.filter_map(|volume| claim_name(pod, volume));
+            let conditions = pod.status.iter().flat_map(|status| status.conditions.iter().flatten());
+            let lacks_storage =
+                conditions.flat_map(|one| &one.message).any(|text| text.contains(LACKS_STORAGE));
+            claims.extend(names.map(|name| ((pod.namespace().unwrap_or_default(), name), lacks_storage)));
+        }
+        match page.metadata.continue_.filter(|token| !token.is_empty()) {
+            Some(token) => params = params.continue_token(&token),
+            None => return Ok((pods, claims)),
+        }
+    }
+}
+
+/// The class and the size of a claim that has no volume yet, if the class is one of these and waits for the scheduler.
+fn request<'a>(
+    claim: &PersistentVolumeClaim,
+    classes: &'a [StorageClass],
+) -> Option<(&'a StorageClass, u64)> {
+    let spec = claim.spec.as_ref().filter(|spec| spec.volume_name.is_none())?;
+    let class = classes.iter().find(|class| class.metadata.name == spec.storage_class_name)?;
+    let bytes = bytes(&spec.resources.as_ref()?.requests.as_ref()?.get("storage")?.0)?;
+    (class.volume_binding_mode.as_deref() == Some("WaitForFirstConsumer")).then_some((class, bytes))
+}
+
+/// Reads a quantity as the API server writes it: a whole number, and perhaps a suffix or an exponent.
+fn bytes(quantity: &str) -> Option<u64> {
+    let (number, suffix) =
+        quantity.split_at(quantity.find(|c: char| !c.is_ascii_digit()).unwrap_or(quantity.len()));
+    let number: u64 = number.parse().ok()?;
+    let power =
+        |names: [&str; 6]| names.iter().position(|name| *name == suffix).map(|index| index as u32 + 1);
+    let unit = match suffix {
+        "" => 1,
+        "m" => return Some(number.div_ceil(1000)),
+        _ => (power(["Ki", "Mi", "Gi", "Ti", "Pi", "Ei"]).map(|power| 1024_u64.pow(power)))
+            .or_else(|| power(["k", "M", "G", "T", "P", "E"]).map(|power| 1000_u64.pow(power)))
+            .or_else(|| Some(10_u64.saturating_pow(suffix.strip_prefix(['e', 'E'])?.parse().ok()?)))?,
+    };
+    Some(number.saturating_mul(unit))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn quantities_are_read() {
+        let read = ["10Ti", "1536Mi", "5G", "12e6", "4096", "1181116006400m", "99E", "1x"].map(bytes);
+        let expected = [10 << 40, 3 << 29, 5_000_000_000, 12_000_000, 4096, 1_181_116_007, u64::MAX];
+        assert_eq!((&read[..7], read[7]), (&expected.map(Some)[..], None));
+    }
+}
