@@ -19,6 +19,7 @@ mod lock;
 pub mod mounts;
 pub mod netlink;
 mod origin;
+mod selinux;
 mod session;
 mod state;
 mod tools;

@@ -5,7 +5,7 @@
 //! that file also lets them finish when nobody is left to read it.
 
 use crate::filesystem::{Kind, system};
-use crate::{Error, lock};
+use crate::{Error, lock, selinux};
 use std::fs::{self, File, TryLockError};
 use std::io;
 use std::os::unix::fs::MetadataExt;
@@ -92,8 +92,9 @@ impl Tools {
         options.extend((filesystem == "xfs").then_some("nouuid"));
         options.extend(flags.iter().map(String::as_str));
         options.extend(read_only.then_some("ro"));
-        let mut mount = system("mount");
-        mount.args(["-t", filesystem, "-o", &options.join(",")]).arg(device).arg(directory);
+        let (mut mount, options) = (system("mount"), options.join(","));
+        selinux::prepare(&options)?;
+        mount.args(["-t", filesystem, "-o", &options]).arg(device).arg(directory);
         self.run(&mut mount, &format!("mount {} on {}", device.display(), directory.display()), 0)
     }
 

@@ -121,3 +121,13 @@ pub(crate) fn remove_point(path: &Path) -> Result<()> {
         removed => removed.map_err(cannot("remove", path)),
     }
 }
+
+/// Replaces a former mount point by a new directory, which unmounts it in all other mount namespaces. A pod that has
+/// mounted a parent directory without propagation, as log collectors do, would otherwise keep its copy for ever.
+pub(crate) fn renew_point(path: &Path) -> Result<()> {
+    // If it is not empty or something else is mounted there, detaching says that the device is in use.
+    match fs::remove_dir(path) {
+        Ok(()) => make_point(path, false),
+        Err(_) => Ok(()),
+    }
+}

@@ -36,7 +36,7 @@ pub(crate) fn unstage(node: &Node, asked: &NodeUnstageVolumeRequest) -> Result<N
     if let Some(disk) = Disk::find(node, handle)? {
         let staged = disk.staged(&path);
         match (staged, disk.target(staged)) {
-            (_, None) => remove(&disk.attached, staged, false)?,
+            (_, None) => remove(&disk.attached, Some(&path), staged, false)?,
             // It is staged elsewhere.
             (None, Some(other)) if other.point != path => {}
             (_, Some(target)) => {
@@ -62,8 +62,14 @@ pub(crate) fn clear_point(node: &Node, path: &Path) -> Result<()> {
     disk::remove_point(path)
 }
 
-/// Unmounts and detaches a device that has no targets. Only one that cannot write any more is forced.
-pub(crate) fn remove(attached: &Attached, staged: Option<&Mount>, is_stale: bool) -> Result<()> {
+/// Unmounts and detaches a device that has no targets, and is or was staged on `path`. Only one that cannot write any
+/// more is forced.
+pub(crate) fn remove(
+    attached: &Attached,
+    path: Option<&Path>,
+    staged: Option<&Mount>,
+    is_stale: bool,
+) -> Result<()> {
     if is_stale {
         patiently(|| wait(daemon::fail(&attached.backend)).map_err(refused))?;
     }
@@ -74,6 +80,9 @@ pub(crate) fn remove(attached: &Attached, staged: Option<&Mount>, is_stale: bool
         if mount.bound_device().is_some() {
             disk::remove_point(&mount.point)?;
         }
+    }
+    if let (Some(path), Ok(false)) = (path, attached.device.is_free()) {
+        disk::renew_point(path)?;
     }
     let detach = |force| wait(daemon::detach(&attached.backend, force)).map_err(refused);
     patiently(|| match detach(is_dead()?) {
@@ -120,7 +129,9 @@ impl Staging<'_> {
                 "the volume is not staged on {}, but mounted on {target}",
                 self.path.display()
             ))),
-            None if is_broken => remove(&disk.attached, staged.as_ref(), is_dead).map(|()| None),
+            None if is_broken => {
+                remove(&disk.attached, Some(self.path), staged.as_ref(), is_dead).map(|()| None)
+            }
             _ => Ok(staged.map(|mount| (disk, mount))),
         }
     }
@@ -142,7 +153,7 @@ impl Staging<'_> {
     fn anew(&self) -> Result<(Disk, Mount)> {
         let attached = patiently(|| self.attach())?;
         if let Err(status) = self.mount(&attached) {
-            if let Err(second) = remove(&attached, None, false) {
+            if let Err(second) = remove(&attached, None, None, false) {
                 tracing::warn!(device = %attached.device, error = second.message(), "the device stays attached");
             }
             return Err(status);

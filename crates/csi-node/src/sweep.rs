@@ -93,7 +93,7 @@ fn clean(node: &Node, handle: VolumeHandle, stale: &Attached) -> Result<()> {
     // A volume is not unstaged while it has targets, so its only mount is the staged one.
     let staged = disk.mounts().next();
     if disk.target(staged).is_none() {
-        stage::remove(&disk.attached, staged, true)?;
+        stage::remove(&disk.attached, staged.map(|mount| &*mount.point), staged, true)?;
         tracing::info!(device = %stale.device, volume = stale.backend.volume, "removed a stale device");
     }
     Ok(())

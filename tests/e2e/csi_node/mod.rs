@@ -52,6 +52,7 @@ fn volumes_follow_a_csi_client_through_the_life_of_a_node() {
         processes_are_replaced_under_load,
         volumes_grow,
         a_broken_filesystem_is_staged_anew,
+        a_private_copy_of_the_mount_does_not_prevent_unstaging,
         fenced_volumes_fail_and_are_cleaned_up,
         data_survives_a_reboot,
         a_deleted_volume_does_not_hold_up_a_new_daemon,
@@ -252,6 +253,19 @@ fn a_broken_filesystem_is_staged_anew(World { node, ext4, .. }: &mut World) {
         "0",
         "it was checked"
     );
+}
+
+/// A log collector has one, if it starts after the volume was staged.
+fn a_private_copy_of_the_mount_does_not_prevent_unstaging(World { node, ext4, .. }: &mut World) {
+    node.plugin.unpublish(ext4, "ext4").unwrap();
+    node.sh("/usr/sbin/unshare -m --propagation private sh -c 'touch /tmp/copied; exec sleep 1000' & collector=$!");
+    node.until("[ -e /tmp/copied ]");
+    node.plugin.unstage(ext4).unwrap();
+    assert_eq!(
+        node.sh("kill $collector && wait $collector 2>/dev/null; [ -d '/mnt/staged ext4' ] && disks"),
+        "2"
+    );
+    node.plugin.publish(ext4, "ext4", false).unwrap();
 }
 
 fn fenced_volumes_fail_and_are_cleaned_up(World { node, controller, ext4, xfs, block, .. }: &mut World) {

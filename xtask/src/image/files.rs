@@ -26,7 +26,7 @@ const PROGRAMS: [(&str, &[&str]); 7] = [
 const LOADED_LIBRARIES: [&str; 2] = ["liblzma.so.5", "libzstd.so.1"];
 /// Where copyright files say that the texts of licenses are.
 const LICENSES: &str = "usr/share/common-licenses";
-const DIRS: [&str; 8] = ["dev", "etc", "proc", "run", "sys", "tmp", "usr/bin", "usr/lib"];
+const DIRS: [&str; 8] = ["dev", "etc/selinux", "proc", "run", "sys", "tmp", "usr/bin", "usr/lib"];
 const LINKS: [(&str, &str); 10] = [
     ("bin", "usr/bin"),
     ("sbin", "usr/bin"),
@@ -60,6 +60,8 @@ pub(super) fn write(root: &Path, program: &Path, scratch: &Path) -> Result<(), S
     )?;
     workspace::write(&root.join("etc/group"), "root:x:0:\n")?;
     workspace::write(&root.join("etc/nsswitch.conf"), "hosts: files dns\n")?;
+    // Without this file, `mount` believes that SELinux is off, and drops the option `context`.
+    workspace::write(&root.join("etc/selinux/config"), "")?;
     // The modes do not depend on the builder's umask, and nothing is set-user-ID.
     workspace::run(Command::new("chmod").args(["-R", "u=rwX,go=rX,a-s"]).arg(root))?;
     workspace::run(Command::new("chmod").arg("1777").arg(root.join("tmp")))
