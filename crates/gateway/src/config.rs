@@ -43,6 +43,8 @@ pub struct Config {
     pub busy_poll: Duration,
     /// How often to report to the managers.
     pub heartbeat_interval: Duration,
+    /// How long clients are still served when the machine shuts down.
+    pub shutdown_wait: Duration,
 }
 
 /// The settings for iSCSI.

@@ -53,7 +53,7 @@ pub(crate) enum Command {
     /// Run a storage node
     StorageNode(RoleArgs<StorageNodeOptions>),
     /// Run a gateway
-    Gateway(RoleArgs<GatewayOptions>),
+    Gateway(Box<RoleArgs<GatewayOptions>>),
     /// Run the parts of the driver for Kubernetes
     #[command(subcommand)]
     Csi(command::csi::CsiCommand),

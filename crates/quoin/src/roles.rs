@@ -5,6 +5,7 @@ use crate::options::Logging;
 use crate::options::gateway::check_access_file;
 use quoin_gateway::{ListenAddress, RunError};
 use quoin_os::scheduling::Urgency;
+use quoin_service::shutdown::Replacement;
 use std::error::Error;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
@@ -83,10 +84,17 @@ pub(crate) fn csi_node(config: quoin_csi_node::Config, logging: &Logging) -> Res
 }
 
 /// Serves the disks of this machine until SIGTERM.
-pub(crate) fn attach_daemon(logging: &Logging) -> Result<(), Failure> {
+pub(crate) fn attach_daemon(config: quoin_attach::daemon::Config, logging: &Logging) -> Result<(), Failure> {
     start_logging("attach-daemon", &rustix::system::uname().nodename().to_string_lossy(), logging)?;
     let ready = quoin_service::notify::ready;
-    run(Builder::new_current_thread(), async |stop| quoin_attach::daemon::run(stop, ready).await)
+    run(Builder::new_current_thread(), async |stop| {
+        let replacement = Replacement::listen();
+        let is_announced = async move {
+            stop.cancelled().await;
+            replacement.is_announced()
+        };
+        quoin_attach::daemon::run(config, is_announced, ready).await
+    })
 }
 
 /// Runs the Kubernetes operator until SIGTERM.

@@ -1,5 +1,6 @@
 //! The signals that end a role.
 
+use std::task::{Context, Waker};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
@@ -27,6 +28,26 @@ pub fn on_signal() -> CancellationToken {
         std::process::exit(EXIT_IMPATIENT);
     });
     token
+}
+
+/// Tells the replacement of a process from the shutdown of its machine, since both send SIGTERM. Whoever replaces it
+/// sends SIGUSR1 first, as kubelet can with a `preStop` hook.
+#[derive(Debug)]
+pub struct Replacement(Signal);
+
+impl Replacement {
+    /// Must be called within a tokio runtime.
+    ///
+    /// # Panics
+    /// Like [`on_signal`].
+    pub fn listen() -> Self {
+        Self(signal(SignalKind::user_defined1()).expect("a handler for SIGUSR1 can be installed"))
+    }
+
+    /// Whether SIGUSR1 has come.
+    pub fn is_announced(mut self) -> bool {
+        self.0.poll_recv(&mut Context::from_waker(Waker::noop())).is_ready()
+    }
 }
 
 async fn next(terminate: &mut Signal, interrupt: &mut Signal) -> &'static str {

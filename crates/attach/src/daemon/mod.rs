@@ -1,11 +1,12 @@
 //! One process that serves all disks of a machine, and the way to ask it.
 //!
-//! A connection to its Unix socket carries one request and one answer, each a line of JSON. Upgrades leave the daemon
-//! running, so it may be older than its clients: requests and fields are only ever added.
+//! A connection to its Unix socket carries one request and one answer, each a line of JSON. The daemon is upgraded by
+//! itself, so it may be older than its clients: requests and fields are only ever added.
 //!
 //! The daemon alone talks netlink, which before Linux 6.4 works only in the host's network namespace.
 
 mod client;
+mod leaving;
 mod server;
 
 pub use client::{attach, detach, fail, states, take_over};
@@ -16,12 +17,22 @@ use quoin_nbd::client::OpenError;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::io;
+use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::UnixStream;
 
 /// Where the daemon listens, once it has taken over all devices.
 pub const SOCKET: &str = "/run/quoin/attach.sock";
 const LINE_BYTES_MAX: u64 = 4 << 20;
+
+/// The settings of the daemon.
+#[derive(Clone, Copy, Debug)]
+pub struct Config {
+    /// How long the disks are still served when the machine shuts down. With zero, every stop is a replacement.
+    pub shutdown_wait: Duration,
+    /// How long the requests of inherited disks wait without a daemon; `None` to leave that as it is.
+    pub dead_timeout: Option<Duration>,
+}
 
 /// Devices are named by their backend identifiers, because a number may belong to another volume by the time that a
 /// request arrives.

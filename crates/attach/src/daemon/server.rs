@@ -1,6 +1,6 @@
 //! The daemon. Each device has a thread of its own, so that none waits for another, and busy ones use all processors.
 
-use super::{Cause, Refusal, Request, SOCKET, receive, send};
+use super::{Cause, Config, Refusal, Request, SOCKET, leaving, receive, send};
 use crate::device::{Attached, Device, Places};
 use crate::kernel::LOOK_AGAIN;
 use crate::state::Monitor;
@@ -10,6 +10,7 @@ use quoin_types::in_use::InUse;
 use std::collections::BTreeMap;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
+use std::pin::pin;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use std::{fs, io};
@@ -38,29 +39,42 @@ struct Daemon {
 }
 
 /// Waits until a former daemon has ended, takes over all devices that no process serves, calls `ready`, and serves
-/// until `stop`. Then it leaves all devices to the next daemon.
+/// until `stop`, which says whether a replacement was announced. Then it leaves all devices to the next daemon.
 ///
 /// # Errors
 ///
 /// Its lock or its socket cannot be made, or the devices cannot be listed.
-pub async fn run(stop: CancellationToken, ready: impl FnOnce()) -> Result<(), Error> {
-    let Some(_lock) = stop.run_until_cancelled(succeed()).await.transpose()? else { return Ok(()) };
-    let daemon = Arc::new(Daemon { stop, ..Daemon::default() });
+pub async fn run(
+    config: Config,
+    stop: impl Future<Output = bool>,
+    ready: impl FnOnce(),
+) -> Result<(), Error> {
+    let mut stop = pin!(stop);
+    let _lock = tokio::select! {
+        lock = succeed() => lock?,
+        _ = &mut stop => return Ok(()),
+    };
+    let daemon = Arc::<Daemon>::default();
     let inherited: JoinSet<_> = attached()?.into_iter().map(|one| daemon.clone().inherit(one)).collect();
     inherited.join_all().await;
+    if let Some(after) = config.dead_timeout {
+        leaving::set_dead_timeouts(daemon.disks(), after).await;
+    }
     let listener = listen().map_err(Error::io(format!("listen on {SOCKET}")))?;
     tracing::info!(devices = daemon.states().len(), "ready");
     ready();
-    while let Some(accepted) = daemon.stop.run_until_cancelled(listener.accept()).await {
-        match accepted {
-            Ok((stream, _)) => drop(tokio::spawn(daemon.clone().answer(stream))),
-            Err(error) => {
-                tracing::warn!(%error, "cannot accept a connection");
-                sleep(TRY_AGAIN).await;
-            }
+    let leave = async {
+        if stop.await || config.shutdown_wait.is_zero() {
+            leaving::before_replacement(|| daemon.states().into_values().collect()).await;
+        } else {
+            leaving::before_shutdown(config.shutdown_wait, || daemon.disks()).await;
         }
+    };
+    tokio::select! {
+        () = leave => {}
+        () = daemon.accept(listener) => {}
     }
-    drop(listener);
+    daemon.stop.cancel();
     daemon.threads.close();
     // The kernel repeats whatever stays unanswered.
     let _ = timeout(LEAVE_MAX, daemon.threads.wait()).await;
@@ -112,6 +126,18 @@ impl Daemon {
         }
     }
 
+    async fn accept(self: &Arc<Self>, listener: UnixListener) {
+        loop {
+            match listener.accept().await {
+                Ok((stream, _)) => drop(tokio::spawn(self.clone().answer(stream))),
+                Err(error) => {
+                    tracing::warn!(%error, "cannot accept a connection");
+                    sleep(TRY_AGAIN).await;
+                }
+            }
+        }
+    }
+
     async fn answer(self: Arc<Self>, mut stream: UnixStream) -> io::Result<()> {
         let stream = &mut stream;
         match receive(stream).await {
@@ -134,6 +160,12 @@ impl Daemon {
     fn states(&self) -> BTreeMap<String, State> {
         let monitors = self.monitors.lock();
         monitors.iter().filter_map(|(backend, one)| Some((backend.clone(), one.upgrade()?.state()))).collect()
+    }
+
+    /// The devices that are served here.
+    fn disks(&self) -> Vec<Attached> {
+        let all = attached().unwrap_or_default().into_iter();
+        all.filter(|one| self.monitor(&one.backend.to_string()).is_some()).collect()
     }
 
     fn monitor(&self, backend: &str) -> Option<Arc<Monitor>> {

@@ -101,6 +101,13 @@ impl Message {
         Self::new(command::RECONFIGURE, vec![number_32(attribute::INDEX, index), backend, size])
     }
 
+    /// `NBD_CMD_RECONFIGURE`: changes how long requests wait without any connection.
+    pub fn dead_timeout(index: u32, backend: &str, seconds: u64) -> Self {
+        let timeout = number_64(attribute::DEAD_CONN_TIMEOUT, seconds);
+        let backend = text(attribute::BACKEND_IDENTIFIER, backend);
+        Self::new(command::RECONFIGURE, vec![number_32(attribute::INDEX, index), backend, timeout])
+    }
+
     /// `NBD_CMD_DISCONNECT`.
     pub fn disconnect(index: u32) -> Self {
         Self::new(command::DISCONNECT, vec![number_32(attribute::INDEX, index)])

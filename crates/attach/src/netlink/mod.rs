@@ -107,6 +107,16 @@ impl Control {
             .map_err(refused("resize the device"))
     }
 
+    /// Changes how long requests wait without any connection. Those that already wait keep their time.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`Control::reconnect`].
+    pub fn set_dead_timeout(&mut self, device: Device, backend: &str, seconds: u64) -> Result<(), Error> {
+        let message = Message::dead_timeout(device.0, backend, seconds);
+        self.ask_nbd(message).map(drop).map_err(refused("change the device's dead time-out"))
+    }
+
     /// Detaches a device, even if it is in use.
     ///
     /// # Errors

@@ -26,6 +26,7 @@ use quoin_replication::Timing;
 use quoin_rpc::Managers;
 use quoin_service::alarm::Alarm;
 use quoin_service::busy_poll::BusyPoll;
+use quoin_service::shutdown::Replacement;
 use quoin_transport::{Loans, Outbox, Routes, SharedMemory};
 use quoin_types::collections::{HashMap, HashSet};
 use quoin_types::{ClusterId, InstanceId, Moment, NodeId, VolumeId};
@@ -43,6 +44,7 @@ use volumes::{Attached, Volumes};
 
 /// How long requests under way may take once the gateway stops.
 const DRAIN_MAX: Duration = Duration::from_secs(5);
+const LOOK_AGAIN: Duration = Duration::from_millis(100);
 
 /// The gateway could not start, or had to end.
 #[derive(Debug, thiserror::Error)]
@@ -134,8 +136,9 @@ fn load_tls(config: &Config) -> Result<Option<tls::Credentials>, RunError> {
 async fn run_local(
     config: Config,
     inherited: Vec<OwnedFd>,
-    shutdown: CancellationToken,
+    asked_to_stop: CancellationToken,
 ) -> Result<(), RunError> {
+    let replacement = Replacement::listen();
     let instance = new_instance()?;
     let instance_lock = instance_lock::InstanceLock::take(&config.data_dir, instance)?;
     let tls = load_tls(&config)?;
@@ -169,7 +172,7 @@ async fn run_local(
         tls,
         busy: Notify::new(),
         awake: Notify::new(),
-        shutdown,
+        shutdown: CancellationToken::new(),
         stopping,
         config,
     });
@@ -188,7 +191,7 @@ async fn run_local(
     let polling = shell.clone();
     tokio::task::spawn_local(async move { polling.busy_poll.run().await });
     tokio::select! {
-        () = shell.shutdown.cancelled() => {}
+        () = asked_to_stop.cancelled() => {}
         failed = admin => {
             let source = match failed {
                 Ok(Err(error)) => error,
@@ -197,6 +200,10 @@ async fn run_local(
             return Err(RunError::io("the admin port")(source));
         }
     }
+    if !replacement.is_announced() {
+        shell.outlast_clients().await;
+    }
+    shell.shutdown.cancel();
     tracing::info!("answering the requests under way");
     if tokio::time::timeout(DRAIN_MAX, clients).await.is_err() {
         tracing::warn!(
@@ -322,6 +329,14 @@ impl Shell {
             }
         }
         self.clients.flush(&dirty_clients);
+    }
+
+    /// At a shutdown, the machine's filesystems still have to be written back through this gateway.
+    async fn outlast_clients(&self) {
+        let deadline = clock::now() + self.config.shutdown_wait;
+        while self.clients.len() > 0 && clock::now() < deadline {
+            tokio::time::sleep(LOOK_AGAIN).await;
+        }
     }
 
     /// Gives leases and attachments back. Unanswered requests stay unanswered, and their connections break when the

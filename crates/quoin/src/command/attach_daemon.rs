@@ -21,11 +21,9 @@ pub(crate) struct AttachDaemonArgs {
 }
 
 pub(crate) fn run(args: AttachDaemonArgs, matches: &ArgMatches) -> Result<(), Failure> {
-    run_role(
-        args.role,
-        matches,
-        |(), logging| if args.check { block_on(check()) } else { roles::attach_daemon(logging) },
-    )
+    run_role(args.role, matches, |config, logging| {
+        if args.check { block_on(check()) } else { roles::attach_daemon(config, logging) }
+    })
 }
 
 async fn check() -> Result<(), Failure> {

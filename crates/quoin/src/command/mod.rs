@@ -66,7 +66,7 @@ pub(crate) fn run(cli: Cli, matches: &ArgMatches) -> Result<(), Failure> {
     match cli.command {
         Command::ClusterManager(args) => run_role(args, role_matches, roles::cluster_manager),
         Command::StorageNode(args) => run_role(args, role_matches, roles::storage_node),
-        Command::Gateway(args) => run_role(args, role_matches, roles::gateway),
+        Command::Gateway(args) => run_role(*args, role_matches, roles::gateway),
         Command::Csi(command) => csi::run(command, role_matches),
         Command::Completions(args) => completions::run(&args),
         Command::ManPages(args) => man_pages::run(&args),

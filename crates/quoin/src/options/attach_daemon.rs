@@ -1,11 +1,17 @@
 //! The options of `quoin attach-daemon`. Those of a disk come with the request to attach it.
 
 use super::setting::LogFilter;
-use super::{Logging, Settings, options};
+use super::{Logging, Settings, options, shutdown_wait};
 use crate::failure::Failure;
+use crate::units::duration::Period;
+use quoin_attach::daemon::Config;
 use quoin_service::logging::LogFormat;
 
 options! { AttachDaemonOptions, AttachDaemonSettings {
+    /// How long to go on serving the disks after SIGTERM, unless SIGUSR1 has announced a replacement. Requests then wait only this long
+    shutdown_wait: Period = "QUOIN_SHUTDOWN_WAIT", "DURATION", default "0s";
+    /// For the disks that it takes over: how long requests wait without a daemon [default: unchanged]
+    dead_timeout: Period = "QUOIN_DEAD_TIMEOUT", "DURATION";
     /// What is logged, for example warn [default: RUST_LOG, or info]
     log: LogFilter = "QUOIN_LOG", "FILTER";
     /// The format of log lines: text or json
@@ -13,9 +19,20 @@ options! { AttachDaemonOptions, AttachDaemonSettings {
 } }
 
 impl Settings for AttachDaemonSettings {
-    type Config = ();
+    type Config = Config;
 
-    fn resolve(&self) -> Result<((), Logging), Failure> {
-        Ok(((), Logging::of(&self.log, &self.log_format)?))
+    fn resolve(&self) -> Result<(Config, Logging), Failure> {
+        let dead_timeout = self.dead_timeout.optional()?.map(|period| period.0);
+        if dead_timeout.is_some_and(|timeout| timeout.as_secs() == 0) {
+            return Err(self.dead_timeout.refusal("out of range").hint("it is at least 1s"));
+        }
+        let config = Config { shutdown_wait: shutdown_wait(&self.shutdown_wait)?, dead_timeout };
+        if !config.shutdown_wait.is_zero() && dead_timeout.is_none() {
+            return Err(self
+                .shutdown_wait
+                .refusal("it shortens the disks' time-out, which the next daemon has to restore")
+                .hint("give `dead_timeout` too"));
+        }
+        Ok((config, Logging::of(&self.log, &self.log_format)?))
     }
 }

@@ -5,7 +5,7 @@ use super::setting::{
     ClientCertificatesMode, CongestionControl, FileMode, HostPort, List, LogFilter, MachineName, Name,
     Setting, TlsMode, names_no_machine,
 };
-use super::{Logging, Settings, busy_poll, options};
+use super::{Logging, Settings, busy_poll, options, shutdown_wait};
 use crate::failure::Failure;
 use crate::units::duration::Period;
 use crate::units::size::Size;
@@ -74,6 +74,8 @@ options! { GatewayOptions, GatewaySettings {
     busy_poll: Period = "QUOIN_BUSY_POLL", "DURATION", default "400us";
     /// How often to report to the managers; must be the same for all roles
     heartbeat_interval: Period = "QUOIN_HEARTBEAT_INTERVAL", "DURATION", default "1s";
+    /// How long to go on serving connected clients after SIGTERM, unless SIGUSR1 has announced a replacement
+    shutdown_wait: Period = "QUOIN_SHUTDOWN_WAIT", "DURATION", default "0s";
     /// What is logged, for example info,quoin_gateway=debug [default: RUST_LOG, or info]
     log: LogFilter = "QUOIN_LOG", "FILTER";
     /// The format of log lines: text or json
@@ -109,6 +111,7 @@ impl Settings for GatewaySettings {
             tcp_congestion_control: self.tcp_congestion_control.optional()?.map(|name| name.0),
             busy_poll: busy_poll(&self.busy_poll)?,
             heartbeat_interval: heartbeat(&self.heartbeat_interval)?,
+            shutdown_wait: shutdown_wait(&self.shutdown_wait)?,
         };
         let warnings = self.without_effect(&config);
         Ok((config, Logging::of(&self.log, &self.log_format)?.with_warnings(warnings)))

@@ -160,6 +160,10 @@ fn busy_poll(setting: &Setting<Period>) -> Result<Duration, Failure> {
     Ok(setting.get_if(is_good, "at most 10ms, or 0s to turn it off")?.0)
 }
 
+fn shutdown_wait(setting: &Setting<Period>) -> Result<Duration, Failure> {
+    Ok(setting.get_if(|period| period.0 <= Duration::from_secs(3600), "at most 1h")?.0)
+}
+
 /// What clap found for an option, and whether it came from the command line or the environment.
 fn given(
     matches: &ArgMatches,

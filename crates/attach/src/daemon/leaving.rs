@@ -1,0 +1,61 @@
+//! What the daemon does between the order to stop and leaving its disks, while it still serves them.
+//!
+//! At a machine's shutdown, all containers are told to stop at once, and no daemon follows. Unmounting a volume would
+//! then wait for its dead time-out. Nothing here fails a request, so a daemon that does follow finds all disks intact.
+
+use crate::State;
+use crate::device::Attached;
+use crate::netlink::Control;
+use std::time::Duration;
+use tokio::task::spawn_blocking;
+use tokio::time::{sleep, timeout};
+
+/// How long a replacement waits for the gateway, which is often being replaced, too.
+const GATEWAY_MAX: Duration = Duration::from_secs(15);
+/// How long the kernel may take to write filesystems back, or to change a setting.
+const KERNEL_MAX: Duration = Duration::from_secs(5);
+const LOOK_AGAIN: Duration = Duration::from_millis(100);
+
+/// Requests that this daemon has taken but cannot answer would wait for the kernel's time-out.
+pub(super) async fn before_replacement(states: impl Fn() -> Vec<State>) {
+    wait(GATEWAY_MAX, || !states().contains(&State::Waiting)).await;
+}
+
+/// Gives the programs on the disks time to stop, and then keeps the disks from holding up the shutdown.
+pub(super) async fn before_shutdown(most: Duration, disks: impl Fn() -> Vec<Attached>) {
+    tracing::info!("no replacement was announced, so the machine is probably shutting down");
+    if wait(most, || disks().is_empty()).await {
+        return;
+    }
+    if timeout(KERNEL_MAX, spawn_blocking(rustix::fs::sync)).await.is_err() {
+        tracing::warn!("not everything was written back; filesystems will replay their journals");
+    }
+    set_dead_timeouts(disks(), most).await;
+}
+
+/// A failure is only logged, because the disks work either way.
+pub(super) async fn set_dead_timeouts(disks: Vec<Attached>, after: Duration) {
+    let set = move || {
+        for Attached { device, backend, .. } in disks {
+            let (backend, seconds) = (backend.to_string(), after.as_secs().max(1));
+            let set =
+                Control::open().and_then(|mut control| control.set_dead_timeout(device, &backend, seconds));
+            if let Err(error) = set {
+                tracing::warn!(%device, %error, "the disk keeps its dead time-out");
+            }
+        }
+    };
+    if timeout(KERNEL_MAX, spawn_blocking(set)).await.is_err() {
+        tracing::warn!("the kernel is slow to change the disks' dead time-outs");
+    }
+}
+
+/// Returns whether it came true in time.
+async fn wait(most: Duration, is_done: impl Fn() -> bool) -> bool {
+    let done = async {
+        while !is_done() {
+            sleep(LOOK_AGAIN).await;
+        }
+    };
+    timeout(most, done).await.is_ok()
+}
