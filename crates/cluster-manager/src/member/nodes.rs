@@ -23,7 +23,11 @@ pub(super) fn register(
         && refused.kind == RefusalKind::Precondition
         && check_member_name(&asked.name, "a node").is_ok()
     {
-        let why = refused.message.lines().next().unwrap_or_default().to_owned();
+        let mut why = refused.message.lines().next().unwrap_or_default().to_owned();
+        // The node's own log is often harder to reach than `quoin status`.
+        if !refused.hint.is_empty() {
+            why = format!("{why}; {}", refused.hint);
+        }
         tracing::warn!(node = asked.name, why, "a storage node is refused");
         cx.live.node_refused(&asked.name, cx.state.node_named(&asked.name).map(|node| node.id), why, cx.now);
     }
