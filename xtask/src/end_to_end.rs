@@ -12,6 +12,7 @@ const UPGRADES: &str = "upgrade::";
 /// tests have it to themselves.
 const UNTIMED: &[&str] = &[
     "attach::a_disk_fails_with_a_reason",
+    "attach::a_disk_resumes_at_once",
     "attach::a_disk_survives_the_loss",
     "attach::a_large_disk_is_zeroed",
     "block_status::",
@@ -36,6 +37,7 @@ const UNTIMED: &[&str] = &[
     "iscsi::data::",
     "iscsi::failover::a_write_that_waits",
     "iscsi::reservations::",
+    "kubectl::",
     "limits::",
     "majority::a_gateway_that_stops",
     "majority::writes_wait",
@@ -52,6 +54,7 @@ const UNTIMED: &[&str] = &[
     "rotation::",
     "segments::",
     "shared_memory::a_gateway_that_ends",
+    "shutdown::",
     "thin::discarding_empty_space",
     "tls::",
     "units::",

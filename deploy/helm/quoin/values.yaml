@@ -23,6 +23,8 @@ useControlPlane: auto
 hostNetwork: false
 # Set this if the pods' primary addresses are IPv6.
 ipv6: false
+# A ResourceQuota that allows the critical priority classes in this namespace, as GKE requires. It limits nothing.
+priorityQuota: true
 
 log:
   # For example info,quoin_gateway=debug.
@@ -76,6 +78,8 @@ gateway:
 attach:
   # How long requests wait while a machine has no attach pod, before they fail. It has to cover pulling an image.
   deadTimeout: 1h
+  # With OnDelete, its pods keep their version until you delete them, and Helm 4 cannot wait for an upgrade.
+  updateStrategy: RollingUpdate
   resources:
     requests: {cpu: 50m, memory: 64Mi}
 
@@ -85,6 +89,7 @@ node:
   loadModule: true
   # The most volumes on one machine. 0: what its memory allows.
   volumesMax: 0
+  # On how many machines at a time an upgrade replaces these pods, and those of attach.
   maxUnavailable: 10%
   priorityClassName: system-node-critical
   # Must include the machines of managers and storage nodes, because these pods create the directories below dataDir.
@@ -119,6 +124,8 @@ storageClass:
 snapshots:
   # auto: if the cluster has the VolumeSnapshot API now.
   enabled: auto
+  # Makes the VolumeSnapshotClass quoin the default for Quoin's volumes.
+  default: false
 
 sidecars:
   registry: registry.k8s.io/sig-storage

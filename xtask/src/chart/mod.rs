@@ -74,6 +74,9 @@ fn check_values_file(file: &Path, program: &Path, scratch: &Path) -> Result<(), 
         pods::check(workload).map_err(named)?;
         accepted += commands::check(workload, program).map_err(named)?;
     }
+    if file.ends_with("values.yaml") {
+        pods::check_defaults(&objects)?;
+    }
     let name = file.file_name().unwrap_or_default().display();
     println!("{name}: {} objects fit {}; {accepted} command lines", objects.len(), VERSIONS.join(", "));
     ensure(accepted > 0, "no container runs Quoin")

@@ -18,9 +18,11 @@ pub(super) fn check(workload: &Value) -> Result<(), String> {
     ensure(selects, "the selector differs from the pods' labels")?;
     let immutable = format!("{}{}", spec["selector"], spec["volumeClaimTemplates"]);
     ensure(!immutable.contains(env!("CARGO_PKG_VERSION")), "an immutable field contains the version")?;
-    if workload["metadata"]["name"] == "quoin-attach" {
-        ensure(spec["updateStrategy"]["type"] == "OnDelete", "upgrades replace its pods")?;
+    let strategy = &spec["updateStrategy"];
+    if workload["metadata"]["name"] == "quoin-attach" && strategy["type"] != "OnDelete" {
+        ensure(strategy["rollingUpdate"]["maxUnavailable"] == 0, "its disks wait for a new pod's image")?;
     }
+    containers(workload).try_for_each(check_reactions)?;
     if workload["kind"] == "DaemonSet" {
         return ensure(pod["tolerations"] == json!([{"operator": "Exists"}]), "a taint can evict its pods");
     }
@@ -32,6 +34,20 @@ pub(super) fn check(workload: &Value) -> Result<(), String> {
                 && security["capabilities"] == json!({"drop": ["ALL"]})
         });
     ensure(is_restricted, "only DaemonSets may need more than the security level `restricted`")
+}
+
+/// Whether a container copes with the end of its own machine, and of the API server's.
+fn check_reactions(container: &Value) -> Result<(), String> {
+    let has_argument = |start| items(&container["args"]).any(|argument| text(argument).starts_with(start));
+    let announces = container["lifecycle"]["preStop"].to_string().contains("USR1");
+    let serves_disks = has_argument("attach-daemon") || has_argument("gateway");
+    ensure(
+        !serves_disks || has_argument("--shutdown-wait"),
+        "a shutdown stops it before its disks are unmounted",
+    )?;
+    ensure(!serves_disks || announces, "it takes its replacement for a shutdown")?;
+    let pings = items(&container["env"]).filter(|variable| text(&variable["name"]).starts_with("HTTP2_"));
+    ensure(!has_argument("--leader-election") || pings.count() == 2, "it waits for a dead API server")
 }
 
 fn check_references(spec: &Value, container: &Value) -> Result<(), String> {
@@ -48,6 +64,22 @@ fn check_references(spec: &Value, container: &Value) -> Result<(), String> {
         let mut arguments = items(&container["args"]).map(text);
         let listens = arguments.any(|argument| argument.contains("listen=") && argument.ends_with(&port));
         ensure(listens, &format!("nothing listens on {port}"))?;
+    }
+    Ok(())
+}
+
+/// What must work without any values: `helm upgrade --wait`, and GKE's admission of critical pods.
+pub(super) fn check_defaults(objects: &[Value]) -> Result<(), String> {
+    let quotas = objects.iter().filter(|object| object["kind"] == "ResourceQuota");
+    let scopes = quotas.flat_map(|quota| items(&quota["spec"]["scopeSelector"]["matchExpressions"]));
+    let allowed: Vec<_> = scopes.flat_map(|scope| items(&scope["values"])).collect();
+    for spec in objects.iter().map(|object| &object["spec"]) {
+        ensure(
+            spec["updateStrategy"]["type"] != "OnDelete",
+            "Helm 4 waits for ever for pods that are not replaced",
+        )?;
+        let class = &spec["template"]["spec"]["priorityClassName"];
+        ensure(class.is_null() || allowed.contains(&class), &format!("no quota admits the class {class}"))?;
     }
     Ok(())
 }

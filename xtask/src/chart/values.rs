@@ -4,7 +4,7 @@ use super::{VERSIONS, cases, chart, ensure, helm, tools};
 use crate::workspace;
 use std::path::Path;
 
-const MISTAKES: [&str; 14] = [
+const MISTAKES: [&str; 15] = [
     "kubeletdir=/var/lib/k0s/kubelet",
     "dataDir=var/lib/quoin",
     "dataDir=/",
@@ -16,6 +16,7 @@ const MISTAKES: [&str; 14] = [
     "storage.volume.size=100GiB",
     "storage.volume.storageClass=quoin",
     "gateway.resources.request.cpu=1",
+    "attach.updateStrategy=Recreate",
     "failover.after=6",
     "storageClass.durability=writethrough",
     "monitoring.rules.enable=true",

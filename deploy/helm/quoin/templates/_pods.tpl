@@ -94,6 +94,14 @@ env:
   - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
 {{- end -}}
 
+{{/* Kubelet runs this hook, and a machine that shuts down does not. So a process can tell whether another follows. */}}
+{{- define "quoin.announceStop" -}}
+lifecycle:
+  preStop:
+    exec:
+      command: [sh, -c, kill -USR1 1]
+{{- end -}}
+
 {{/* Takes the root and the sidecar's name. More arguments may follow. */}}
 {{- define "quoin.sidecar" -}}
 {{- $sidecars := (first .).Values.sidecars -}}
@@ -102,6 +110,12 @@ env:
   terminationMessagePolicy: FallbackToLogsOnError
   resources: {{ $sidecars.resources | default dict | toJson }}
   {{- include "quoin.confined" . | nindent 2 }}
+  env:
+    {{- /* By default, it takes 45 s to notice that the API server has died with its machine. */}}
+    - {name: HTTP2_READ_IDLE_TIMEOUT_SECONDS, value: "2"}
+    - {name: HTTP2_PING_TIMEOUT_SECONDS, value: "2"}
+    - {name: NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
+    - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
   args:
     - --csi-address=/csi/csi.sock
 {{- end -}}

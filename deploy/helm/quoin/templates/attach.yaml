@@ -4,7 +4,13 @@ kind: DaemonSet
 metadata:
   {{- include "quoin.metadata" (list . "attach") | nindent 2 }}
 spec:
-  updateStrategy: {type: OnDelete}
+  updateStrategy:
+    type: {{ .Values.attach.updateStrategy | default "RollingUpdate" }}
+    {{- if ne (toString .Values.attach.updateStrategy) "OnDelete" }}
+    # The old daemon is stopped only when the new one runs and waits for its disks, so no image pull stalls them.
+    rollingUpdate: {maxSurge: {{ toJson .Values.node.maxUnavailable }}, maxUnavailable: 0}
+    {{- end }}
+  minReadySeconds: 5
   selector:
     matchLabels: {{ include "quoin.selector" "attach" }}
   template:
@@ -19,8 +25,10 @@ spec:
       containers:
         - name: attach
           {{- include "quoin.container" (list . .Values.attach) | nindent 10 }}
-          args: [attach-daemon]
-          # There is no liveness probe: a false alarm would stall every disk of the machine.
+          args: [attach-daemon, --dead-timeout={{ .Values.attach.deadTimeout }}, --shutdown-wait=20s]
+          {{- include "quoin.announceStop" . | nindent 10 }}
+          # There is no liveness probe: a false alarm would stall every disk of the machine. A daemon that waits for
+          # its predecessor is ready, because that one answers.
           readinessProbe:
             exec:
               command: [quoin, attach-daemon, --check]

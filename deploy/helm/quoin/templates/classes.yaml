@@ -26,6 +26,10 @@ apiVersion: snapshot.storage.k8s.io/v1
 kind: VolumeSnapshotClass
 metadata:
   {{- include "quoin.clusterMetadata" (list . "quoin") | nindent 2 }}
+  {{- if .Values.snapshots.default }}
+  annotations:
+    snapshot.storage.kubernetes.io/is-default-class: "true"
+  {{- end }}
 driver: csi.quoin.io
 deletionPolicy: Delete
 {{- end }}

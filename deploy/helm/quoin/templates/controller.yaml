@@ -91,9 +91,6 @@ spec:
             - --retry-interval-max=30s
             - --kube-api-qps=200
             - --kube-api-burst=400
-          env:
-            - {name: NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
-            - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
           volumeMounts: [{name: csi, mountPath: /csi}]
         {{- include "quoin.sidecar" (list . "csi-resizer") | nindent 8 }}
             - --timeout=60s

@@ -32,8 +32,9 @@ spec:
         - name: manager
           {{- include "quoin.container" (list . .Values.manager) | nindent 10 }}
             - {name: POD_INDEX, valueFrom: {fieldRef: {fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']"}}}
-            # For commands in `kubectl exec`.
-            - {name: QUOIN_MANAGER, value: {{ include "quoin.managers" . | quote }}}
+            # For commands in `kubectl exec`. The first address needs no DNS.
+            - name: QUOIN_MANAGER
+              value: "{{ ternary "[::1]" "127.0.0.1" .Values.ipv6 }}:7400,{{ include "quoin.managers" . }}"
           args:
             - cluster-manager
             - --id=$(POD_INDEX)

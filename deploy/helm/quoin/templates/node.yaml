@@ -53,7 +53,10 @@ spec:
             - --listen=unix:///run/quoin/nbd.sock
             - --socket-mode=0600
             - --admin-listen={{ $any }}:7421
+            # Longer than the attach daemon needs at a shutdown.
+            - --shutdown-wait=30s
             {{- include "quoin.settings" .Values.gateway.settings | indent 12 }}
+          {{- include "quoin.announceStop" . | nindent 10 }}
           ports: [{name: admin, containerPort: 7421}]
           {{- include "quoin.probes" "admin" | nindent 10 }}
           {{- include "quoin.confined" . | nindent 10 }}
