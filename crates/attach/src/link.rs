@@ -52,10 +52,6 @@ pub(crate) const RETRY_MIN: Duration = Duration::from_millis(5);
 pub(crate) const RETRY_MAX: Duration = Duration::from_millis(250);
 /// How often to log that the gateway is still away.
 pub(crate) const LOG_AGAIN: Duration = Duration::from_secs(60);
-/// After this long, the gateway does not just lag, but has stopped taking or answering requests.
-pub(crate) const STALLED: Duration = Duration::from_secs(2);
-/// The most that is allowed for a request to get here from the kernel, and for its answer to get back.
-const TRANSIT_MAX: Duration = Duration::from_secs(1);
 /// The length of a reply's header.
 const REPLY_BYTES: usize = 16;
 
@@ -177,7 +173,7 @@ impl Link {
                     );
                     self.from_kernel.clear();
                     self.to_kernel = Outgoing::default();
-                    let patience = shared.timeout - TRANSIT_MAX.min(shared.timeout / 4);
+                    let patience = shared.timeout - shared.transit_max();
                     shared.relays[self.number].borrow_mut().closed(since_boot(), patience);
                     shared.advanced.notify_waiters();
                     match sockets.renew(self.number).await {
@@ -311,9 +307,10 @@ impl Shared {
             if let Err(error) = self.pass_on(number, unsent) {
                 return kernel_broke(&error);
             }
-            // A gateway that only lags slows the kernel down. If it stalls, the kernel's time-outs have to be followed.
+            // A gateway that only lags slows the kernel down. If it stalls, requests must still be taken as they come,
+            // because their time-outs are reckoned from their arrival.
             let stalled = async {
-                tokio::time::sleep(STALLED).await;
+                tokio::time::sleep(self.transit_max() / 4).await;
                 self.collect(number, kernel, input).await
             };
             tokio::select! {
@@ -406,6 +403,11 @@ impl Shared {
                 return;
             }
         }
+    }
+
+    /// The most that is allowed for a request to get here from the kernel, and for its answer to get back.
+    fn transit_max(&self) -> Duration {
+        (self.timeout / 4).min(Duration::from_secs(1))
     }
 
     pub(crate) fn has_change_older_than(&self, age: Duration) -> bool {

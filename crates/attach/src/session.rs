@@ -3,7 +3,7 @@
 use crate::Error;
 use crate::device::{Attached, Backend, Device, Places};
 use crate::kernel::{self, Connected, LOOK_AGAIN, Renewal};
-use crate::link::{LOG_AGAIN, Link, RETRY_MAX, RETRY_MIN, STALLED, Shared, since_boot};
+use crate::link::{LOG_AGAIN, Link, RETRY_MAX, RETRY_MIN, Shared, since_boot};
 use crate::lock::{self, Lock};
 use crate::netlink::Control;
 use crate::origin::Origin;
@@ -25,6 +25,8 @@ use tokio_util::sync::CancellationToken;
 const CONNECTIONS_DEFAULT: u32 = 4;
 /// How long to wait for answers before leaving a device to the next session.
 const DRAIN_MAX: Duration = Duration::from_secs(5);
+/// A device counts as stalled while a change is unanswered for this long.
+const STALLED: Duration = Duration::from_secs(2);
 
 /// What to attach, and how.
 #[derive(Clone, Debug, Serialize, Deserialize)]
