@@ -15,7 +15,7 @@ use quoin_csi::{DRIVER, TOPOLOGY_ATTACH};
 use quoin_os::clock;
 use quoin_types::Moment;
 use serde_json::json;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 const PAUSE_MIN: Duration = Duration::from_secs(10);
@@ -36,23 +36,27 @@ pub(crate) async fn run(operator: &Operator<'_>) {
     }
 }
 
-/// The nodes to which the scheduler may send pods with Quoin volumes.
-pub(crate) async fn labelled(kubernetes: &Kubernetes) -> Result<BTreeSet<String>> {
-    let params = ListParams::default().match_any().labels(&format!("{TOPOLOGY_ATTACH}=true"));
-    let nodes = kubernetes.ask(async || kubernetes.global::<Node>().list_metadata(&params).await).await?;
-    Ok(nodes.iter().map(ResourceExt::name_any).collect())
+/// All nodes, and whether the scheduler may send pods with Quoin volumes there.
+pub(crate) async fn labels(kubernetes: &Kubernetes) -> Result<BTreeMap<String, bool>> {
+    let cached = ListParams::default().match_any();
+    let nodes = kubernetes.ask(async || kubernetes.global::<Node>().list_metadata(&cached).await).await?;
+    let is_true = |value: &String| value == "true";
+    Ok(nodes
+        .iter()
+        .map(|node| (node.name_any(), node.labels().get(TOPOLOGY_ATTACH).is_some_and(is_true)))
+        .collect())
 }
 
 /// Returns the number of nodes.
 async fn check_all(kubernetes: &Kubernetes, told: &mut BTreeMap<String, Moment>) -> Result<usize> {
-    let labelled = labelled(kubernetes).await?;
+    let labels = labels(kubernetes).await?;
     let cached = ListParams::default().match_any();
     let nodes = kubernetes.ask(async || kubernetes.global::<CSINode>().list(&cached).await).await?.items;
     for node in &nodes {
         let Some(driver) = node.spec.drivers.iter().find(|driver| driver.name == DRIVER) else { continue };
         let (name, attaches) =
             (node.name_any(), driver.topology_keys.iter().flatten().any(|key| key == TOPOLOGY_ATTACH));
-        if attaches != labelled.contains(&name) {
+        if labels.get(&name) == Some(&!attaches) {
             let patch = json!({ "metadata": { "labels": { TOPOLOGY_ATTACH: attaches.then_some("true") } } });
             kubernetes.patch(&kubernetes.global::<Node>(), &name, patch).await?;
         }

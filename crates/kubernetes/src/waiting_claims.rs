@@ -17,9 +17,9 @@ use serde_json::json;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The pause grows with the number of waiting pods, so that a long queue costs no more than a short one.
+/// The pause grows with the number of listed pods and nodes, so that a large cluster costs no more than a small one.
 const PAUSE_MIN: Duration = Duration::from_secs(5);
-const PAUSE_PER_POD: Duration = Duration::from_millis(100);
+const PAUSE_PER_OBJECT: Duration = Duration::from_millis(100);
 const PAGE_PODS: u32 = 200;
 /// An object gets only one event of a kind in a minute.
 const UPDATE_AFTER: Duration = Duration::from_secs(60);
@@ -33,7 +33,7 @@ const LACKS_STORAGE: &str = "enough free storage";
 /// The last message for each claim, by its UID.
 type Told = BTreeMap<String, (String, Moment)>;
 
-/// The namespaces and names of claims, and whether the scheduler blames storage on some node.
+/// The namespaces and names of claims, and whether the scheduler says of this very claim that some node has no room.
 type Claims = BTreeMap<(String, String), bool>;
 
 /// Never returns.
@@ -41,15 +41,15 @@ pub(crate) async fn run(operator: &Operator<'_>) {
     let mut told = Told::new();
     loop {
         told.retain(|_, (_, at)| clock::now().since(*at) < REPEAT_EVENT_AFTER);
-        let pods = explain_all(operator, &mut told).await.unwrap_or_else(|error| {
+        let listed = explain_all(operator, &mut told).await.unwrap_or_else(|error| {
             operator.metrics.failed(CLAIMS, "find out why claims wait", &error);
             0
         });
-        tokio::time::sleep(PAUSE_MIN.max(PAUSE_PER_POD * pods as u32)).await;
+        tokio::time::sleep(PAUSE_MIN.max(PAUSE_PER_OBJECT * listed as u32)).await;
     }
 }
 
-/// Returns the number of pods that wait.
+/// Returns how many pods and nodes it has listed.
 async fn explain_all(operator: &Operator<'_>, told: &mut Told) -> Result<usize> {
     let kubernetes = operator.kubernetes;
     let (pods, claims) = waiting(operator).await?;
@@ -60,14 +60,17 @@ async fn explain_all(operator: &Operator<'_>, told: &mut Told) -> Result<usize> 
     let mut classes =
         kubernetes.ask(async || kubernetes.global::<StorageClass>().list(&cached).await).await?.items;
     classes.retain(|class| class.provisioner == DRIVER);
-    let nodes = missing_nbd::labelled(kubernetes).await?;
-    for ((namespace, name), lacks_storage) in claims {
+    let mut nodes = BTreeMap::new();
+    for ((namespace, name), is_blamed) in claims {
         let claims = kubernetes.within::<PersistentVolumeClaim>(&namespace);
         let Some(claim) = kubernetes.ask(async || claims.get_opt(&name).await).await? else { continue };
         let Some((class, bytes)) = request(&claim, &classes) else { continue };
+        if nodes.is_empty() {
+            nodes = missing_nbd::labels(kubernetes).await?;
+        }
         let why = match claim.annotations().get(SELECTED_NODE) {
             // From here on, the provisioner says what is wrong.
-            Some(node) if nodes.contains(node) => None,
+            Some(node) if nodes.get(node) != Some(&false) => None,
             // It would try this node for ever. Without the annotation, the scheduler chooses again.
             Some(_) => {
                 let annotations = json!({ SELECTED_NODE: null });
@@ -76,12 +79,13 @@ async fn explain_all(operator: &Operator<'_>, told: &mut Told) -> Result<usize> 
                 kubernetes.patch(&claims, &name, json!({ "metadata": metadata })).await?;
                 None
             }
-            None if nodes.is_empty() => Some(NO_NBD.to_owned()),
+            None if !nodes.values().any(|attaches| *attaches) => Some(NO_NBD.to_owned()),
             None => {
                 let parameters = class.parameters.clone().unwrap_or_default();
                 let obstacle = operator.storage.claim_obstacle(&parameters, bytes).await?;
+                let is_kept_off = is_blamed && nodes.values().any(|attaches| !attaches);
                 let message = obstacle.map(|why| format!("Quoin cannot create this volume: {why}"));
-                message.or_else(|| lacks_storage.then(|| ELSEWHERE.to_owned()))
+                message.or_else(|| is_kept_off.then(|| ELSEWHERE.to_owned()))
             }
         };
         let Some(why) = why else { continue };
@@ -91,7 +95,7 @@ async fn explain_all(operator: &Operator<'_>, told: &mut Told) -> Result<usize> 
             told.insert(uid, (why, clock::now()));
         }
     }
-    Ok(pods)
+    Ok(pods + nodes.len())
 }
 
 /// The number of pods without a node, and their claims.
@@ -104,11 +108,14 @@ async fn waiting(operator: &Operator<'_>) -> Result<(usize, Claims)> {
         pods += page.items.len();
         for pod in &page.items {
             let volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
-            let names = volumes.filter_map(|volume| claim_name(pod, volume));
+            let names: Vec<_> = volumes.filter_map(|volume| claim_name(pod, volume)).collect();
             let conditions = pod.status.iter().flat_map(|status| status.conditions.iter().flatten());
             let lacks_storage =
                 conditions.flat_map(|one| &one.message).any(|text| text.contains(LACKS_STORAGE));
-            claims.extend(names.map(|name| ((pod.namespace().unwrap_or_default(), name), lacks_storage)));
+            let is_blamed = lacks_storage && names.len() == 1;
+            claims.extend(
+                names.into_iter().map(|name| ((pod.namespace().unwrap_or_default(), name), is_blamed)),
+            );
         }
         match page.metadata.continue_.filter(|token| !token.is_empty()) {
             Some(token) => params = params.continue_token(&token),

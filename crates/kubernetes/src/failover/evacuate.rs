@@ -106,9 +106,12 @@ impl Case<'_> {
         let kubernetes = self.operator.kubernetes;
         let message =
             format!("Deleted, because node {} stopped answering and lost its Quoin volumes", self.name);
-        if kubernetes.patch_pod_status(pod, disruption::patch(pod, stop, &message)).await? {
-            // Its controller may delete a failed pod first.
+        let patched = kubernetes.patch_pod_status(pod, disruption::patch(pod, stop, &message)).await;
+        if !matches!(patched, Ok(false)) {
+            // Its volumes are gone, so it goes even if its status cannot be set. Its controller may delete it first.
             kubernetes.delete_pod(pod, (stop == Stop::Forced).then_some(0)).await?;
+        }
+        if patched? {
             self.operator.metrics.pods_deleted.inc();
             kubernetes.event(pod.object_ref(&()), Reason::Warning("FailedOver"), &message).await;
         }

@@ -39,6 +39,8 @@ pub(super) enum Standing {
 pub(super) struct Silence {
     /// As the present leader has witnessed it.
     pub(super) length: Duration,
+    /// Unlike the length, this goes on under a new leader.
+    pub(super) absent: Duration,
     pub(super) said_goodbye: bool,
 }
 
@@ -48,8 +50,6 @@ struct Member {
     marked: bool,
     reporting: bool,
     silence: Silence,
-    /// Unlike the silence, this goes on under a new leader.
-    absent: Duration,
 }
 
 pub(super) struct Roll {
@@ -94,9 +94,9 @@ impl Roll {
                 Duration::from_millis(gateway.map_or(reply.others_silent_ms, |gateway| gateway.silent_ms));
             let said_goodbye = gateway.map_or(member.silence.said_goodbye, |gateway| gateway.stopped);
             member.has_gateway |= gateway.is_some();
-            member.silence = Silence { length, said_goodbye };
+            let absent = if gateway.is_some() { length } else { length.max(member.silence.absent + passed) };
+            member.silence = Silence { length, absent, said_goodbye };
             member.reporting = gateway.is_some() && !said_goodbye && length < self.timing.probe();
-            member.absent = if gateway.is_some() { length } else { length.max(member.absent + passed) };
         }
     }
 
@@ -122,7 +122,7 @@ impl Roll {
         let peers = || {
             self.with_gateway()
                 .map(|(_, other)| other)
-                .filter(|other| other.absent <= member.absent + AT_ONCE)
+                .filter(|other| other.silence.absent <= member.silence.absent + AT_ONCE)
         };
         // Gateways that are being upgraded say nothing about the network of one that has vanished.
         let is_alike = |other: &&Member| {

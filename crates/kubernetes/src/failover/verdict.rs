@@ -54,7 +54,7 @@ impl Renewal {
     pub(super) fn due_in(self, now: Timestamp, silence: Silence) -> Duration {
         let period = self.duration / 4 * 11 / 10;
         let age = Duration::try_from(now.duration_since(self.at)).ok();
-        period.saturating_sub(age.filter(|age| *age <= period + silence.length).unwrap_or_default())
+        period.saturating_sub(age.filter(|age| *age <= period + silence.absent).unwrap_or_default())
     }
 
     /// For how long a new renewal counts as a sign of life.
@@ -133,7 +133,7 @@ mod tests {
             let length = Duration::from_secs(seconds);
             judge.judge(
                 timing,
-                Silence { length, said_goodbye: false },
+                Silence { length, ..Silence::default() },
                 findings,
                 Moment::from_nanos(0) + length,
             )
@@ -154,7 +154,7 @@ mod tests {
     #[test]
     fn a_look_lasts_until_the_lease_is_due_even_if_the_clocks_disagree() {
         let renewal = Renewal { at: Timestamp::from_second(100).unwrap(), duration: Duration::from_secs(40) };
-        let silence = Silence { length: Duration::from_secs(3), said_goodbye: false };
+        let silence = Silence { absent: Duration::from_secs(3), ..Silence::default() };
         let due_in = |now| renewal.due_in(Timestamp::from_second(now).unwrap(), silence).as_secs();
         assert_eq!([103, 110, 114].map(due_in), [8, 1, 0]);
         assert_eq!([99, 115].map(due_in), [11, 11]);

@@ -54,9 +54,12 @@ async fn each_pod_waits_for_its_own_fences_and_a_new_operator_continues() {
 async fn pods_fail_with_a_disruption_before_they_are_deleted() {
     let world = World::new().await;
     world.pod("deleted-by-hand", &[2]);
-    let deleted = json!({ "deletionTimestamp": "2000-01-01T00:00:00Z", "deletionGracePeriodSeconds": 0 });
-    world.apply("pods/app/deleted-by-hand", json!({ "metadata": deleted }));
     let pods = ["pods/app/db", "pods/app/deleted-by-hand"];
+    for (pod, grace) in pods.into_iter().zip([30, 0]) {
+        let deleted =
+            json!({ "deletionTimestamp": "2000-01-01T00:00:00Z", "deletionGracePeriodSeconds": grace });
+        world.apply(pod, json!({ "metadata": deleted }));
+    }
     let status = json!({ "phase": "Running", "conditions": [{ "type": "Ready", "status": "True" }] });
     for pod in pods {
         world.apply(pod, json!({ "metadata": { "finalizers": ["job-tracking"] }, "status": status }));
@@ -75,6 +78,14 @@ async fn pods_fail_with_a_disruption_before_they_are_deleted() {
             (&json!("Failed"), &json!(0))
         );
     }
+}
+
+#[tokio::test]
+async fn a_pod_whose_status_cannot_be_set_is_deleted_anyway() {
+    let world = World::new().await;
+    world.api.lock().forbidden = Some("PATCH pods");
+    fail_over(&world).await;
+    assert!(world.pods().is_empty());
 }
 
 #[tokio::test]

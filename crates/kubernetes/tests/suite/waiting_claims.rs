@@ -28,6 +28,7 @@ async fn a_claim_that_does_not_fit_is_told_why() {
     claim(&world, "fits", DRIVER, "1Gi", None);
     claim(&world, "foreign", "disks.example", "2Gi", None);
     claim(&world, "given-a-node", DRIVER, "2Gi", Some("a"));
+    world.apply("nodes/without-nbd", json!({}));
     claim(&world, "pinned", DRIVER, "1Gi", None);
     let condition =
         json!({ "type": "PodScheduled", "message": "1 node(s) did not have enough free storage" });
