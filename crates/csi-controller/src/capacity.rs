@@ -55,12 +55,16 @@ pub(crate) async fn obstacle(
     like: api::GetCapacityRequest,
     bytes: u64,
 ) -> Result<Option<String>> {
-    let capacity = ask!(managers, get_capacity, like).await?;
-    // Older managers give no reason.
-    let limit = if capacity.limit.is_empty() { "see `quoin status`" } else { &capacity.limit };
-    Ok((bytes > capacity.bytes).then(|| match capacity.bytes {
-        0 => limit.to_owned(),
-        most => format!("{} does not fit, only {}: {limit}", quantity(bytes), quantity(most)),
+    let is_new = like.volume.is_none();
+    let api::Capacity { bytes: most, full, limit } = ask!(managers, get_capacity, like).await?;
+    if limit.is_empty() {
+        // Older managers answer for a new volume even if asked about growth, and give no reason.
+        return Ok((is_new && full)
+            .then(|| "too few storage nodes have free space: add disks, or delete data".to_owned()));
+    }
+    Ok((bytes > most).then(|| match most {
+        0 => limit,
+        _ => format!("{} does not fit, only {}: {limit}", quantity(bytes), quantity(most)),
     }))
 }
 
