@@ -135,11 +135,16 @@ impl Roles {
 
     /// Starts the storage node `node-N`, on a machine and in a zone of its own. Does not wait until it is ready.
     pub fn start_node(&mut self, n: u32) {
+        self.start_node_with(n, "");
+    }
+
+    /// The same, with more lines in its configuration.
+    pub fn start_node_with(&mut self, n: u32, more: &str) {
         let (name, listen, managers) = (format!("node-{n}"), free_address(), &self.manager_proxies);
         let journal = "journal_file_size = \"16MiB\"\njournal_files = 4\n";
         let advertise = self.network.as_ref().map_or(listen, |network| network.proxy(&name, listen));
         let config = format!(
-            "name = \"{name}\"\nlisten = \"{listen}\"\nadvertise = \"{advertise}\"\nmanagers = \"{managers}\"\nzone = \"zone-{n}\"\n{journal}"
+            "name = \"{name}\"\nlisten = \"{listen}\"\nadvertise = \"{advertise}\"\nmanagers = \"{managers}\"\nzone = \"zone-{n}\"\n{journal}{more}"
         );
         self.spawn("storage-node", &name, &config);
     }

@@ -83,7 +83,10 @@ fn test() -> Outcome {
         let upgraded = release.map_or_else(without_history, |release| {
             step("upgrade from the last release", || {
                 let built = check(join(release));
-                if built.has_passed() { run(end_to_end::upgrades) } else { built }
+                if !built.has_passed() {
+                    return built;
+                }
+                run(end_to_end::upgrades).and(check(chart::check_older(&released::program())))
             })
         });
         let simulated = step("simulator", || {

@@ -14,7 +14,12 @@ pub(crate) fn is_in_history() -> bool {
     workspace::output(&mut git(&["cat-file", "-e", &format!("{COMMIT}^{{commit}}")])).is_ok()
 }
 
-/// Provides `target/released/quoin`. It is built once, on processors that have nothing else to do.
+/// Where [`build`] leaves the release's program.
+pub(crate) fn program() -> PathBuf {
+    workspace::target().join("released/quoin")
+}
+
+/// Provides the [`program`]. It is built once, on processors that have nothing else to do.
 pub(crate) fn build() -> Result<(), String> {
     let dir = workspace::target().join("released");
     let (source, built) = (dir.join("source"), dir.join(COMMIT));
@@ -29,7 +34,7 @@ pub(crate) fn build() -> Result<(), String> {
     workspace::output(&mut workspace::when_idle(
         cargo.env("QUOIN_COMMIT", COMMIT).env_remove("CARGO_BUILD_TARGET"),
     ))?;
-    fs::rename(source.join("target").join(PROFILE).join("quoin"), dir.join("quoin"))
+    fs::rename(source.join("target").join(PROFILE).join("quoin"), program())
         .and_then(|()| fs::remove_dir_all(&source))
         .map_err(at(&dir))?;
     workspace::write(&built, "")

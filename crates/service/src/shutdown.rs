@@ -1,11 +1,14 @@
 //! The signals that end a role.
 
+use quoin_os::clock;
 use std::task::{Context, Waker};
+use std::time::Duration;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
 /// The exit code after a second signal, when the role had no time to drain.
 const EXIT_IMPATIENT: i32 = 1;
+const LOOK_AGAIN: Duration = Duration::from_millis(100);
 
 /// Returns a token that is cancelled at the first SIGTERM or SIGINT. The second one ends the process at once with code
 /// 1.
@@ -47,6 +50,16 @@ impl Replacement {
     /// Whether SIGUSR1 has come.
     pub fn is_announced(mut self) -> bool {
         self.0.poll_recv(&mut Context::from_waker(Waker::noop())).is_ready()
+    }
+
+    /// Returns when a role should end. That is at `stop`, but if the machine shuts down, only once the role has no more
+    /// clients or `wait` is over: the machine's filesystems may still have to be written back through it.
+    pub async fn until_end(self, stop: &CancellationToken, wait: Duration, has_clients: impl Fn() -> bool) {
+        stop.cancelled().await;
+        let deadline = clock::now() + if self.is_announced() { Duration::ZERO } else { wait };
+        while has_clients() && clock::now() < deadline {
+            tokio::time::sleep(LOOK_AGAIN).await;
+        }
     }
 }
 

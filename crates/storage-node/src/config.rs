@@ -41,4 +41,6 @@ pub struct Config {
     pub busy_poll: Duration,
     /// How often to report to the managers.
     pub heartbeat_interval: Duration,
+    /// How long gateways are still served when the machine shuts down.
+    pub shutdown_wait: Duration,
 }

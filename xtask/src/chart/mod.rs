@@ -39,6 +39,11 @@ pub(crate) fn check(program: &Path) -> Result<(), String> {
     ensure(failures.is_empty(), &failures.join("\n"))
 }
 
+/// Checks that an older program accepts the chart's command lines, since an upgrade keeps a user's `image.tag`.
+pub(crate) fn check_older(program: &Path) -> Result<(), String> {
+    check_values_file(&chart().join("values.yaml"), program, &workspace::target().join("chart"))
+}
+
 fn values_files() -> Result<Vec<PathBuf>, String> {
     let mut files = Vec::new();
     for dir in [chart(), cases()] {

@@ -18,10 +18,8 @@ pub(super) fn check(workload: &Value) -> Result<(), String> {
     ensure(selects, "the selector differs from the pods' labels")?;
     let immutable = format!("{}{}", spec["selector"], spec["volumeClaimTemplates"]);
     ensure(!immutable.contains(env!("CARGO_PKG_VERSION")), "an immutable field contains the version")?;
-    let strategy = &spec["updateStrategy"];
-    if workload["metadata"]["name"] == "quoin-attach" && strategy["type"] != "OnDelete" {
-        ensure(strategy["rollingUpdate"]["maxUnavailable"] == 0, "its disks wait for a new pod's image")?;
-    }
+    let surge = &spec["updateStrategy"]["rollingUpdate"]["maxSurge"];
+    ensure(surge.is_null(), "an upgrade goes on before a new pod has shown that it works")?;
     containers(workload).try_for_each(check_reactions)?;
     if workload["kind"] == "DaemonSet" {
         return ensure(pod["tolerations"] == json!([{"operator": "Exists"}]), "a taint can evict its pods");
@@ -39,15 +37,17 @@ pub(super) fn check(workload: &Value) -> Result<(), String> {
 /// Whether a container copes with the end of its own machine, and of the API server's.
 fn check_reactions(container: &Value) -> Result<(), String> {
     let has_argument = |start| items(&container["args"]).any(|argument| text(argument).starts_with(start));
-    let announces = container["lifecycle"]["preStop"].to_string().contains("USR1");
-    let serves_disks = has_argument("attach-daemon") || has_argument("gateway");
-    ensure(
-        !serves_disks || has_argument("--shutdown-wait"),
-        "a shutdown stops it before its disks are unmounted",
-    )?;
-    ensure(!serves_disks || announces, "it takes its replacement for a shutdown")?;
-    let pings = items(&container["env"]).filter(|variable| text(&variable["name"]).starts_with("HTTP2_"));
-    ensure(!has_argument("--leader-election") || pings.count() == 2, "it waits for a dead API server")
+    let variables =
+        |start| items(&container["env"]).filter(|one| text(&one["name"]).starts_with(start)).count();
+    if ["attach-daemon", "gateway", "storage-node"].into_iter().any(has_argument) {
+        ensure(
+            variables("QUOIN_SHUTDOWN_WAIT") == 1,
+            "a shutdown stops it before the disks are written back",
+        )?;
+        let announces = container["lifecycle"]["preStop"].to_string().contains("USR1");
+        ensure(announces, "it takes its replacement for a shutdown")?;
+    }
+    ensure(!has_argument("--leader-election") || variables("HTTP2_") == 2, "it waits for a dead API server")
 }
 
 fn check_references(spec: &Value, container: &Value) -> Result<(), String> {

@@ -44,7 +44,6 @@ use volumes::{Attached, Volumes};
 
 /// How long requests under way may take once the gateway stops.
 const DRAIN_MAX: Duration = Duration::from_secs(5);
-const LOOK_AGAIN: Duration = Duration::from_millis(100);
 
 /// The gateway could not start, or had to end.
 #[derive(Debug, thiserror::Error)]
@@ -191,7 +190,7 @@ async fn run_local(
     let polling = shell.clone();
     tokio::task::spawn_local(async move { polling.busy_poll.run().await });
     tokio::select! {
-        () = asked_to_stop.cancelled() => {}
+        () = replacement.until_end(&asked_to_stop, shell.config.shutdown_wait, || shell.clients.len() > 0) => {}
         failed = admin => {
             let source = match failed {
                 Ok(Err(error)) => error,
@@ -199,9 +198,6 @@ async fn run_local(
             };
             return Err(RunError::io("the admin port")(source));
         }
-    }
-    if !replacement.is_announced() {
-        shell.outlast_clients().await;
     }
     shell.shutdown.cancel();
     tracing::info!("answering the requests under way");
@@ -329,14 +325,6 @@ impl Shell {
             }
         }
         self.clients.flush(&dirty_clients);
-    }
-
-    /// At a shutdown, the machine's filesystems still have to be written back through this gateway.
-    async fn outlast_clients(&self) {
-        let deadline = clock::now() + self.config.shutdown_wait;
-        while self.clients.len() > 0 && clock::now() < deadline {
-            tokio::time::sleep(LOOK_AGAIN).await;
-        }
     }
 
     /// Gives leases and attachments back. Unanswered requests stay unanswered, and their connections break when the

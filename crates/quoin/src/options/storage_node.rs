@@ -2,7 +2,7 @@
 
 use super::manager::heartbeat;
 use super::setting::{CongestionControl, HostPort, List, LogFilter, MachineName, Name, names_no_machine};
-use super::{Logging, Settings, busy_poll, options};
+use super::{Logging, Settings, busy_poll, options, shutdown_wait};
 use crate::failure::Failure;
 use crate::units::duration::Period;
 use crate::units::rate::Rate;
@@ -53,6 +53,8 @@ options! { StorageNodeOptions, StorageNodeSettings {
     busy_poll: Period = "QUOIN_BUSY_POLL", "DURATION", default "400us";
     /// How often to report to the managers; must be the same for all roles
     heartbeat_interval: Period = "QUOIN_HEARTBEAT_INTERVAL", "DURATION", default "1s";
+    /// How long to go on serving connected gateways after SIGTERM, unless SIGUSR1 has announced a replacement
+    shutdown_wait: Period = "QUOIN_SHUTDOWN_WAIT", "DURATION", default "0s";
     /// What is logged, for example info,quoin_store=debug [default: RUST_LOG, or info]
     log: LogFilter = "QUOIN_LOG", "FILTER";
     /// The format of log lines: text or json
@@ -97,6 +99,7 @@ impl Settings for StorageNodeSettings {
             tcp_congestion_control: self.tcp_congestion_control.optional()?.map(|name| name.0),
             busy_poll: busy_poll(&self.busy_poll)?,
             heartbeat_interval: heartbeat(&self.heartbeat_interval)?,
+            shutdown_wait: shutdown_wait(&self.shutdown_wait)?,
         };
         let is_crawling = config.limits.resync_bytes_per_second.is_some_and(|rate| rate < SCRUB_RATE_MIN);
         let warnings = [

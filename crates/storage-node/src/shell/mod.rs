@@ -21,13 +21,14 @@ use io_threads::{Done, IoThreads};
 use quoin_os::clock;
 use quoin_service::alarm::Alarm;
 use quoin_service::busy_poll::BusyPoll;
+use quoin_service::shutdown::Replacement;
 use quoin_store::SyncJob;
 use quoin_transport::{Loans, Outbox, Routes, SharedMemory, SocketFile};
 use quoin_types::collections::{HashMap, HashSet};
 use quoin_types::{Moment, SessionId};
 use std::cell::{Cell, RefCell};
 use std::io;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::net::{TcpListener, UnixListener};
@@ -114,7 +115,8 @@ pub fn run(
     Box::pin(async { LocalSet::new().run_until(run_local(config, shutdown)).await })
 }
 
-async fn run_local(config: Config, shutdown: CancellationToken) -> Result<(), RunError> {
+async fn run_local(config: Config, asked_to_stop: CancellationToken) -> Result<(), RunError> {
+    let replacement = Replacement::listen();
     let listener = TcpListener::bind(config.listen)
         .await
         .map_err(RunError::io(format!("cannot serve the data plane on {}", config.listen)))?;
@@ -133,7 +135,7 @@ async fn run_local(config: Config, shutdown: CancellationToken) -> Result<(), Ru
     ));
     let started = tokio::select! {
         started = start::start(&config, &address, &budget) => started?,
-        () = shutdown.cancelled() => return Ok(()),
+        () = asked_to_stop.cancelled() => return Ok(()),
         failed = admin => return Err(admin_failed(failed)),
     };
     metrics.set_ready();
@@ -156,7 +158,7 @@ async fn run_local(config: Config, shutdown: CancellationToken) -> Result<(), Ru
         busy_poll,
         fatal: Cell::new(None),
         busy: Notify::new(),
-        shutdown,
+        shutdown: CancellationToken::new(),
         stopping: stopping.clone(),
     });
     let agent =
@@ -166,8 +168,11 @@ async fn run_local(config: Config, shutdown: CancellationToken) -> Result<(), Ru
     let polling = shell.clone();
     tokio::task::spawn_local(async move { polling.busy_poll.run().await });
     shell.event(|_, _| Ok(()));
+    let has_clients = || !shell.sessions.borrow().is_empty();
+    let mut end = pin!(replacement.until_end(&asked_to_stop, config.shutdown_wait, has_clients));
     loop {
         tokio::select! {
+            () = &mut end => break,
             () = shell.shutdown.cancelled() => break,
             Some(done) = done.recv() => shell.done(done),
         }

@@ -94,8 +94,13 @@ env:
   - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
 {{- end -}}
 
-{{/* Kubelet runs this hook, and a machine that shuts down does not. So a process can tell whether another follows. */}}
-{{- define "quoin.announceStop" -}}
+{{/*
+Follows a container's variables. Takes how long it goes on serving when its machine shuts down: gateways and storage
+nodes must outlast the attach daemon. Only kubelet runs the hook, so the process can tell a replacement from that. An
+older image ignores a variable, but would refuse a flag.
+*/}}
+{{- define "quoin.shutdown" }}
+  - {name: QUOIN_SHUTDOWN_WAIT, value: {{ . }}}
 lifecycle:
   preStop:
     exec:

@@ -7,8 +7,8 @@ spec:
   updateStrategy:
     type: {{ .Values.attach.updateStrategy | default "RollingUpdate" }}
     {{- if ne (toString .Values.attach.updateStrategy) "OnDelete" }}
-    # The old daemon is stopped only when the new one runs and waits for its disks, so no image pull stalls them.
-    rollingUpdate: {maxSurge: {{ toJson .Values.node.maxUnavailable }}, maxUnavailable: 0}
+    # No surge: a new daemon shows that it works only once the old one is gone, and a broken one must stop the upgrade.
+    rollingUpdate: {maxUnavailable: {{ toJson .Values.node.maxUnavailable }}}
     {{- end }}
   minReadySeconds: 5
   selector:
@@ -25,10 +25,10 @@ spec:
       containers:
         - name: attach
           {{- include "quoin.container" (list . .Values.attach) | nindent 10 }}
-          args: [attach-daemon, --dead-timeout={{ .Values.attach.deadTimeout }}, --shutdown-wait=20s]
-          {{- include "quoin.announceStop" . | nindent 10 }}
-          # There is no liveness probe: a false alarm would stall every disk of the machine. A daemon that waits for
-          # its predecessor is ready, because that one answers.
+            - {name: QUOIN_DEAD_TIMEOUT, value: {{ .Values.attach.deadTimeout }}}
+          {{- include "quoin.shutdown" "20s" | nindent 10 }}
+          args: [attach-daemon]
+          # There is no liveness probe: a false alarm would stall every disk of the machine.
           readinessProbe:
             exec:
               command: [quoin, attach-daemon, --check]

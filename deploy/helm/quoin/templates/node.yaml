@@ -43,6 +43,7 @@ spec:
       containers:
         - name: gateway
           {{- include "quoin.container" (list . .Values.gateway) | nindent 10 }}
+          {{- include "quoin.shutdown" "30s" | nindent 10 }}
           args:
             - gateway
             - --name=$(NODE_NAME)
@@ -53,10 +54,7 @@ spec:
             - --listen=unix:///run/quoin/nbd.sock
             - --socket-mode=0600
             - --admin-listen={{ $any }}:7421
-            # Longer than the attach daemon needs at a shutdown.
-            - --shutdown-wait=30s
             {{- include "quoin.settings" .Values.gateway.settings | indent 12 }}
-          {{- include "quoin.announceStop" . | nindent 10 }}
           ports: [{name: admin, containerPort: 7421}]
           {{- include "quoin.probes" "admin" | nindent 10 }}
           {{- include "quoin.confined" . | nindent 10 }}

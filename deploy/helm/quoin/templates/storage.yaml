@@ -65,6 +65,7 @@ spec:
           {{- include "quoin.container" (list . .Values.storage) | nindent 10 }}
             - {name: POD_IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
             - {name: QUOIN_MANAGER, value: {{ include "quoin.managers" . | quote }}}
+          {{- include "quoin.shutdown" "30s" | nindent 10 }}
           args:
             - storage-node
             - --config=/config/storage-node.toml
