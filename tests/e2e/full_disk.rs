@@ -130,7 +130,7 @@ fn a_full_filesystem_stops_no_reads_or_overwrites_and_free_space_is_used_again()
     assert!(written.len() > 64 && written.len() < VOLUME_MIB as usize, "{}", written.len());
     until_status(&dev, true);
     let plugin = Controller::start(&dev.managers(), &dev.beside("csi.sock"), &[]);
-    let create = || plugin.create("more", 1 << 30, &capability(None, Mode::SingleNodeWriter));
+    let create = || plugin.create("more", 64 << 20, &capability(None, Mode::SingleNodeWriter));
     let refused = create().unwrap_err();
     assert!(
         refused.code() == tonic::Code::ResourceExhausted && refused.message().contains("free space"),

@@ -213,8 +213,8 @@ impl Sockets for Renewal {
             // The kernel may not have marked its old socket as dead yet, and would then close the new one at once.
             // Hence the pause.
             tokio::time::sleep(LOOK_AGAIN).await;
-            // The kernel puts a new socket in the first closed one's place, and takes an answer only in the place of its
-            // request.
+            // The kernel puts a new socket in the first closed one's place, and takes an answer only in the place of
+            // its request.
             if self.closed.borrow().first() != Some(&number) {
                 continue;
             }

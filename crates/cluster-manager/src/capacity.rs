@@ -39,8 +39,8 @@ pub fn find(view: &View<'_>, asked: v1::GetCapacityRequest) -> Result<Option<v1:
         "a quota or the limit on overcommitment allows no more: see `quoin quota list`".to_owned()
     } else {
         format!(
-            "the storage nodes have no room for more with replicas={replicas}{left_out}: ask for less, add disks, or \
-             delete data"
+            "the storage nodes have too little free space with replicas={replicas}{left_out}: ask for less, add \
+             disks, or delete data"
         )
     };
     let bytes = room.min(allowed).max(has).min(VOLUME_BYTES_MAX);

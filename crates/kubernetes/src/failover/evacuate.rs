@@ -8,6 +8,7 @@ use super::roll::Standing;
 use super::{marks, survey};
 use crate::Result;
 use crate::api::Reason;
+use crate::metrics::FAILOVER;
 use futures_util::future::join_all;
 use k8s_openapi::api::core::v1::Pod;
 use kube::{Resource, ResourceExt};
@@ -107,11 +108,18 @@ impl Case<'_> {
         let message =
             format!("Deleted, because node {} stopped answering and lost its Quoin volumes", self.name);
         let patched = kubernetes.patch_pod_status(pod, disruption::patch(pod, stop, &message)).await;
-        if !matches!(patched, Ok(false)) {
-            // Its volumes are gone, so it goes even if its status cannot be set. Its controller may delete it first.
+        // Its volumes are gone, so it goes even if its status cannot be set.
+        let is_unchanged = patched.unwrap_or_else(|error| {
+            self.operator.metrics.failed(
+                FAILOVER,
+                &format!("set the status of pod {}", pod.name_any()),
+                &error,
+            );
+            true
+        });
+        if is_unchanged {
+            // Its controller may delete a failed pod first, which is just as good.
             kubernetes.delete_pod(pod, (stop == Stop::Forced).then_some(0)).await?;
-        }
-        if patched? {
             self.operator.metrics.pods_deleted.inc();
             kubernetes.event(pod.object_ref(&()), Reason::Warning("FailedOver"), &message).await;
         }

@@ -4,9 +4,9 @@
 //! connection breaks, all unanswered requests are sent again on the next one, in order. That is safe, because an
 //! unanswered request may or may not have been carried out, as with any disk.
 //!
-//! If a request exceeds the kernel's time-out, the kernel closes its end and repeats that request. The first one is then
-//! disowned: it still counts as unanswered, because it may yet be carried out, but its answer is not passed on. The
-//! kernel does not repeat the connection's younger requests until their own time-outs. Until then, it takes their
+//! If a request exceeds the kernel's time-out, the kernel closes its end and repeats that request. The first one is
+//! then disowned: it still counts as unanswered, because it may yet be carried out, but its answer is not passed on.
+//! The kernel does not repeat the connection's younger requests until their own time-outs. Until then, it takes their
 //! answers on the socket that replaces the closed one (`nbd_xmit_timeout` and `nbd_handle_reply` in
 //! `drivers/block/nbd.c`). So they go on here as *leftovers*.
 
@@ -288,7 +288,8 @@ impl Relay {
     /// The kernel has closed its end. It certainly waits for `patience` before it repeats a request.
     ///
     /// There are leftovers only if a request was that old. Otherwise the kernel has closed its end for another reason,
-    /// perhaps because it did not expect the answer to a leftover, and more such answers would close the next socket too.
+    /// perhaps because it did not expect the answer to a leftover, and more such answers would close the next socket
+    /// too.
     pub fn closed(&mut self, now: Duration, patience: Duration) {
         let waiting = self.waiting.iter_mut().map(|batch| &mut batch.times);
         let all: Vec<_> = waiting.chain(self.unanswered.values_mut().map(|one| &mut one.times)).collect();
@@ -334,8 +335,8 @@ impl Relay {
         self.unanswered.is_empty() && self.waiting.is_empty()
     }
 
-    /// When the oldest change arrived that was passed on and is unanswered. Zero if the socket of one is closed, because
-    /// the kernel may already have repeated it.
+    /// When the oldest change arrived that was passed on and is unanswered. Zero if the socket of one is closed,
+    /// because the kernel may already have repeated it.
     pub fn oldest_change(&self) -> Option<Duration> {
         let changes = self.unanswered.values().filter(|unanswered| unanswered.changes_data);
         changes
