@@ -35,7 +35,7 @@ fn filesystems_are_written_back_and_do_not_hold_up_a_shutdown() {
     sh("kill -USR1 $daemon; kill $daemon; wait $daemon; daemon 1s");
     for (role, name) in SERVERS {
         roles.signal(name, Signal::USR1);
-        roles.terminate(name, PATIENCE).ok();
+        roles.end(name, Signal::TERM);
         roles.start_again(role, name);
     }
 
@@ -48,8 +48,11 @@ fn filesystems_are_written_back_and_do_not_hold_up_a_shutdown() {
 
     SERVERS.iter().for_each(|(_, name)| roles.signal(name, Signal::TERM));
     sh("echo written-but-not-synced >/mnt/v/file; kill $daemon; wait $daemon; umount /mnt/v");
-    SERVERS.iter().for_each(|(_, name)| drop(roles.finish(name).ok()));
+    // This signal does nothing: they end because their clients are gone.
+    SERVERS.iter().for_each(|(_, name)| roles.end(name, Signal::CONT));
     SERVERS.iter().for_each(|(role, name)| roles.start_again(role, name));
-    let content = Nbd::open(gateway, "v").unwrap().read(0, 32 << 20).unwrap();
+    let mut nbd =
+        until("the gateway", PATIENCE, || Nbd::open(gateway, "v").map_err(|error| error.to_string()));
+    let content = nbd.read(0, 32 << 20).unwrap();
     assert!(content.chunks(512).any(|sector| sector.starts_with(b"written-but-not-synced")));
 }

@@ -144,7 +144,7 @@ impl Roles {
         let journal = "journal_file_size = \"16MiB\"\njournal_files = 4\n";
         let advertise = self.network.as_ref().map_or(listen, |network| network.proxy(&name, listen));
         let config = format!(
-            "name = \"{name}\"\nlisten = \"{listen}\"\nadvertise = \"{advertise}\"\nmanagers = \"{managers}\"\nzone = \"zone-{n}\"\n{journal}{more}"
+            "name = \"{name}\"\nlisten = \"{listen}\"\nadvertise = \"{advertise}\"\nmanagers = \"{managers}\"\nzone = \"zone-{n}\"\n{journal}{more}\n"
         );
         self.spawn("storage-node", &name, &config);
     }

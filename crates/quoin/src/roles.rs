@@ -91,7 +91,7 @@ pub(crate) fn attach_daemon(config: quoin_attach::daemon::Config, logging: &Logg
         let replacement = Replacement::listen();
         let is_announced = async move {
             stop.cancelled().await;
-            replacement.is_announced()
+            replacement.is_announced().await
         };
         quoin_attach::daemon::run(config, is_announced, ready).await
     })

@@ -1,7 +1,6 @@
 //! The signals that end a role.
 
 use quoin_os::clock;
-use std::task::{Context, Waker};
 use std::time::Duration;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio_util::sync::CancellationToken;
@@ -47,16 +46,19 @@ impl Replacement {
         Self(signal(SignalKind::user_defined1()).expect("a handler for SIGUSR1 can be installed"))
     }
 
-    /// Whether SIGUSR1 has come.
-    pub fn is_announced(mut self) -> bool {
-        self.0.poll_recv(&mut Context::from_waker(Waker::noop())).is_ready()
+    /// Whether SIGUSR1 has come. It waits a moment, because another thread may still be handling that signal.
+    pub async fn is_announced(mut self) -> bool {
+        tokio::time::timeout(LOOK_AGAIN, self.0.recv()).await.is_ok()
     }
 
     /// Returns when a role should end. That is at `stop`, but if the machine shuts down, only once the role has no more
     /// clients or `wait` is over: the machine's filesystems may still have to be written back through it.
     pub async fn until_end(self, stop: &CancellationToken, wait: Duration, has_clients: impl Fn() -> bool) {
         stop.cancelled().await;
-        let deadline = clock::now() + if self.is_announced() { Duration::ZERO } else { wait };
+        let deadline = clock::now() + wait;
+        if wait.is_zero() || self.is_announced().await {
+            return;
+        }
         while has_clients() && clock::now() < deadline {
             tokio::time::sleep(LOOK_AGAIN).await;
         }
