@@ -17,26 +17,26 @@ pub(crate) fn progress(view: &View<'_>, node: &Node) -> v1::NodeDrain {
         held_copies += count;
         reasons.push(reason(view, node, *obstacle, *count, *volume));
     }
-    let last_resort = last_resorts
-        .first()
-        .map(|volume| format!("its outdated copy may be all that is left of volume {}", volume.name));
     held_copies += last_resorts.len();
-    reasons.extend(last_resort.clone());
-    let not_refillable = last_resort
-        .map(|_| "it cannot be made again on a new disk".to_owned())
-        .or_else(|| why_not_refillable(view, node).filter(|_| copies > 0));
+    reasons.extend(
+        last_resorts
+            .first()
+            .map(|volume| format!("its outdated copy may be all that is left of volume {}", volume.name)),
+    );
     v1::NodeDrain {
-        refillable: not_refillable.is_none(),
-        not_refillable: not_refillable.unwrap_or_default(),
         copies: u32::try_from(copies).unwrap_or(u32::MAX),
         // The last plan may be older than the state.
         held: u32::try_from(held_copies.min(copies)).unwrap_or(u32::MAX),
         detail: if copies == 0 { String::new() } else { reasons.join("; ") },
+        ..Default::default()
     }
 }
 
-/// Why the node must not get an empty disk now.
-fn why_not_refillable(view: &View<'_>, node: &Node) -> Option<String> {
+/// Why the node must not get an empty disk now. This looks at each of its copies, which is too slow for lists of nodes.
+pub(crate) fn why_not_refillable(view: &View<'_>, node: &Node) -> Option<String> {
+    if view.state.last_resorts_on(node).next().is_some() {
+        return Some("it cannot be made again on a new disk".to_owned());
+    }
     if !view.state.awaits_new_disk(node) {
         return Some("not all cluster managers are upgraded".to_owned());
     }

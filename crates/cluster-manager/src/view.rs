@@ -201,6 +201,16 @@ impl View<'_> {
         }
     }
 
+    /// Like [`View::node`], for an answer about this node alone, which also says whether it can be refilled.
+    pub fn single_node(&self, node: &Node) -> v1::Node {
+        let mut message = self.node(node);
+        if let Some(drain) = &mut message.drain {
+            let why = (drain.copies > 0).then(|| drain::why_not_refillable(self, node)).flatten();
+            (drain.refillable, drain.not_refillable) = (why.is_none(), why.unwrap_or_default());
+        }
+        message
+    }
+
     /// How much longer a node's announced maintenance takes.
     pub(crate) fn maintenance(&self, node: &Node) -> Option<Duration> {
         Some(node.excused_until.since(self.live.time(self.now))).filter(|left| !left.is_zero())

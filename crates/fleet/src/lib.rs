@@ -96,6 +96,11 @@ impl Fleet {
         })
     }
 
+    /// What the leader answers to `quoin node show`.
+    pub fn single_node(&self, id: quoin_types::NodeId) -> v1::Node {
+        self.managers.leader().view(self.managers.now(), |view| view.single_node(&view.state.nodes()[&id]))
+    }
+
     /// Asks as an operator would, and lets time pass until the answer is there.
     ///
     /// # Errors

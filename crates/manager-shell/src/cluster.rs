@@ -474,7 +474,7 @@ impl Api {
 
     async fn get_node(&self, call: Call, asked: v1::GetNodeRequest) -> Result<v1::Node, Failure> {
         self.read_barrier(call).await?;
-        Ok(self.view(|view| node_called(view.state, &asked.name).map(|node| view.node(node)))?)
+        Ok(self.view(|view| node_called(view.state, &asked.name).map(|node| view.single_node(node)))?)
     }
 
     async fn get_status(

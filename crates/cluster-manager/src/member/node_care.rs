@@ -145,7 +145,7 @@ fn show(id: NodeId, cx: &Context<'_>) -> Result<Step, Refused> {
     let node = cx.state.nodes().get(&id).ok_or_else(|| {
         Refused::precondition("the storage node was removed in the meantime".to_owned(), "")
     })?;
-    Ok(Step::Answer(cx.view().node(node).into()))
+    Ok(Step::Answer(cx.view().single_node(node).into()))
 }
 
 fn show_machine(name: &str, cx: &Context<'_>) -> Result<Step, Refused> {

@@ -116,7 +116,11 @@ pub(super) fn check_not_last_resort(state: &State, node: &Node) -> Result<(), Re
 impl State {
     /// The volume of each outdated copy on a node whose segment has lost its majority. It may be all that is left.
     pub fn last_resorts_on(&self, node: &Node) -> impl Iterator<Item = &Volume> {
-        let outdated = self.replicas_on(node.id).filter(|(.., replica)| replica.is_outdated());
+        // An outdated copy has no vote, so the outlines spare a look at the segments of nearly all volumes.
+        let lacks_votes =
+            move |id| self.outline(&self.volumes[id]).learners.iter().any(|(_, on)| *on == node.id);
+        let parts = self.parts_on(node.id).filter(move |(id, _)| lacks_votes(*id));
+        let outdated = self.replicas_in(node.id, parts).filter(|(.., replica)| replica.is_outdated());
         let needed =
             outdated.filter(|(volume, id, ..)| !self.has_majority(&volume.segments[id.index as usize]));
         needed.map(|(volume, ..)| volume)

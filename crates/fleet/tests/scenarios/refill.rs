@@ -15,7 +15,7 @@ fn start_with_new_disk(fleet: &mut Fleet, index: usize) -> Option<String> {
 }
 
 fn drain_of(fleet: &Fleet, index: usize) -> v1::NodeDrain {
-    fleet.status(true).nodes[index].drain.clone().unwrap()
+    fleet.single_node(NodeId(fleet.status(true).nodes[index].id)).drain.unwrap()
 }
 
 #[test]
@@ -26,6 +26,7 @@ fn each_of_three_disks_is_refilled_in_place_but_only_on_an_operators_order() {
         set_mode(&mut fleet, index as u64 + 1, Draining);
         fleet.until(MINUTE, |fleet| drain_of(fleet, index).held == 16);
         assert!(drain_of(&fleet, index).refillable);
+        assert!(!fleet.status(true).nodes[index].drain.as_ref().unwrap().refillable, "a list does not look");
         assert_eq!(start_with_new_disk(&mut fleet, index), None);
         assert!(!is_healthy(&fleet));
         assert_says(&fleet, "the copies that it lost are being made again");

@@ -227,18 +227,11 @@ struct Drain {
     copies: u32,
     held: u32,
     detail: String,
-    /// Whether the node may get an empty disk now.
-    refillable: bool,
 }
 
 impl From<&v1::NodeDrain> for Drain {
     fn from(drain: &v1::NodeDrain) -> Self {
-        Self {
-            copies: drain.copies,
-            held: drain.held,
-            detail: drain.detail.clone(),
-            refillable: drain.refillable,
-        }
+        Self { copies: drain.copies, held: drain.held, detail: drain.detail.clone() }
     }
 }
 
