@@ -290,10 +290,14 @@ fn a_disk_survives_the_loss_of_the_process_that_serves_it() {
 /// On two connections, one write times out, and a younger one is left over. The next time-out is far away.
 const LEFT_OVER: &str = r#"
 insmod /modules/nbd.ko
-quoin attach v --connections 2 --timeout 20s
+quoin attach v --connections 2 --timeout 30s
 put() { taskset $1 dd if=/tmp/block of=/dev/nbd0 bs=4k seek=$2 oflag=direct conv=notrunc status=none & writes="$writes $!"; }
+# The first open reads the partition table, and all others would wait for that.
+put 1 0; wait $writes; writes=
 echo "ATTACHED"; hear stalled
 put 1 0; put 8 10; usleep 15000000; put 1 20; put 8 30
+until read -r _ count </sys/block/nbd0/inflight && [ $count = 4 ]; do usleep 100000; done
+echo "EARLY $(dmesg | grep -c 'timed out' || true)"
 until [ $(grep -c 'giving it a new one' /run/quoin/attach.log) = 2 ]; do usleep 100000; done
 echo "TIMED-OUT"
 for write in $writes; do wait $write; done
@@ -312,6 +316,7 @@ fn a_disk_resumes_at_once_after_an_outage_that_exceeds_the_kernels_time_out() {
         let hung = ["node-1", "node-2"];
         hung.iter().for_each(|node| roles.signal(node, Signal::STOP));
         guest.say("stalled");
+        assert_eq!(guest.line("EARLY", PATIENCE), "0", "the younger writes came too late to be left over");
         guest.line("TIMED-OUT", PATIENCE);
         hung.iter().for_each(|node| roles.signal(node, Signal::CONT));
         assert_eq!(
