@@ -1,6 +1,6 @@
 //! `cargo xtask lint`: the project's rules that no other tool checks.
 //!
-//! - Only `crates/os` and `crates/disk` contain `unsafe` or allow it.
+//! - Only `crates/base/os` and `crates/base/disk` contain `unsafe` or allow it.
 //! - No file contains a path of the machine on which it was written.
 //! - No file has more than 1,000 lines.
 //! - The simulator's deliberate bugs still fit the sources.
@@ -10,7 +10,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The only places where `unsafe` is allowed.
-const UNSAFE_HOMES: [&str; 2] = ["crates/os/", "crates/disk/"];
+const UNSAFE_HOMES: [&str; 2] = ["crates/base/os/", "crates/base/disk/"];
 const LINES_MAX: usize = 1000;
 /// Directories that do not contain the project's own files.
 const SKIPPED: [&str; 3] = [".git", "target", "quoin-dev"];

@@ -68,7 +68,7 @@ fn packages() -> Result<Vec<String>, String> {
 
 /// The package that is meant by its name, with or without the prefix, or by its directory in `crates`.
 fn find(name: &str, packages: &[String]) -> Result<String, String> {
-    let short = name.trim_start_matches("crates/").trim_end_matches('/');
+    let short = name.trim_end_matches('/').rsplit('/').next().unwrap_or(name);
     let found =
         packages.iter().find(|package| *package == short || package.strip_prefix("quoin-") == Some(short));
     found.cloned().ok_or_else(|| format!("there is no crate `{name}`, only {}", packages.join(", ")))
@@ -81,7 +81,7 @@ mod tests {
     #[test]
     fn a_crate_is_found_by_its_name_or_directory() {
         let packages = packages().unwrap();
-        for name in ["cluster", "quoin-cluster", "crates/cluster/"] {
+        for name in ["cluster", "quoin-cluster", "crates/control/cluster/"] {
             assert_eq!(find(name, &packages).as_deref(), Ok("quoin-cluster"));
         }
         for name in FEWER_CASES.iter().map(|(name, ..)| *name).chain(["quoin", "xtask", END_TO_END]) {

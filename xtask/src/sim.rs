@@ -43,7 +43,7 @@ pub(crate) fn run(arguments: &[&str]) -> Result<(), String> {
 /// run, even if one fails. Returns the output, too. The program is the one that the tests' build has left behind: it is
 /// slower than with [`run`], but that costs less time than another build.
 pub(crate) fn check() -> (String, Result<(), String>) {
-    let mut runs = vec![vec!["--regressions", "crates/simulator/seeds.txt"]];
+    let mut runs = vec![vec!["--regressions", "crates/testing/simulator/seeds.txt"]];
     for (scenario, seeds) in SEEDS {
         runs.push(vec!["--scenario", scenario, "--seed", "0", "--seeds", seeds]);
     }

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 /// Directories that do not contain the project's sources.
 const SKIPPED: [&str; 3] = [".git", "target", "quoin-dev"];
 /// An additional module of the copy, which says which mutant is switched on.
-const SWITCH_FILE: &str = "crates/types/src/mutant.rs";
+const SWITCH_FILE: &str = "crates/base/types/src/mutant.rs";
 const SWITCH: &str = "\
 //! Which deliberate bug is switched on.
 
@@ -22,7 +22,7 @@ pub fn is(name: &str) -> bool {
     NAME.get_or_init(|| std::env::var(\"QUOIN_MUTANT\").unwrap_or_default()) == name
 }
 ";
-const TYPES: &str = "crates/types/src/lib.rs";
+const TYPES: &str = "crates/base/types/src/lib.rs";
 const TYPES_FROM: &str = "pub mod limits;\n";
 /// This makes the switch's path the same in all crates, including its own.
 const TYPES_TO: &str = "extern crate self as quoin_types;\n\npub mod limits;\npub mod mutant;\n";

@@ -1,6 +1,6 @@
 //! `cargo xtask mutants`: checks that the simulator finds deliberate bugs.
 //!
-//! `crates/simulator/mutants/` lists the source text that each bug replaces. All replacements are applied to one copy
+//! `crates/testing/simulator/mutants/` lists the source text that each bug replaces. All replacements are applied to one copy
 //! of the sources, as switches. So the simulator is built only once, and an environment variable says which bug it has.
 //! First it runs without a bug and must find nothing; then it runs with each bug until a seed fails.
 

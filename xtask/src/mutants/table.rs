@@ -6,7 +6,7 @@ use std::fs;
 use std::path::Path;
 
 /// Where the table is.
-const FOLDER: &str = "crates/simulator/mutants";
+const FOLDER: &str = "crates/testing/simulator/mutants";
 /// The files of the table.
 const PARTS: [&str; 7] = ["stream", "attach", "resync", "configuration", "snapshots", "disk", "iscsi"];
 /// Stands in a new text for the condition that the mutant is switched on.

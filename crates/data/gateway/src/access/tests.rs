@@ -154,7 +154,7 @@ fn a_changed_file_is_read_again_and_a_bad_one_leaves_the_old_rules() {
 
 #[test]
 fn the_example_works_once_it_has_secrets() {
-    let example = include_str!("../../../../deploy/config/iscsi-access.toml");
+    let example = include_str!("../../../../../deploy/config/iscsi-access.toml");
     assert!(Rules::parse(example).unwrap_err().to_string().contains("12 to 16"));
     let filled = example.replacen(r#"secret = """#, "secret = 'hush-hush-one'", 1);
     assert!(Rules::parse(&filled).unwrap().grant(who(DB, "192.0.2.1", Some("db")), "db-1").is_some());
