@@ -1,4 +1,4 @@
-//! The command line: a contract, described in docs/operations/cli.md.
+//! The command line: a contract, described in docs/reference/cli.md.
 
 use crate::options::RoleArgs;
 use crate::options::gateway::GatewayOptions;

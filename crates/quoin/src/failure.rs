@@ -1,6 +1,6 @@
 //! Errors as the user sees them: a kind, a message and a hint.
 //!
-//! The kinds and their exit codes are a contract (docs/operations/cli.md). Every exit code is decided here.
+//! The kinds and their exit codes are a contract (docs/reference/cli.md). Every exit code is decided here.
 
 use serde::{Deserialize, Serialize};
 use std::fmt::{self, Write as _};

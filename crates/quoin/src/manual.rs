@@ -22,10 +22,11 @@ fn read(path: &str) -> String {
 
 /// The name and the text of each page.
 fn pages() -> Vec<(String, String)> {
-    let listed = ["docs", "docs/operations"].into_iter().flat_map(|dir| {
-        let entries = fs::read_dir(in_repository(dir)).unwrap();
-        entries.map(move |entry| format!("{dir}/{}", entry.unwrap().file_name().display()))
-    });
+    let listed =
+        ["docs", "docs/operations", "docs/reference", "docs/internals"].into_iter().flat_map(|dir| {
+            let entries = fs::read_dir(in_repository(dir)).unwrap();
+            entries.map(move |entry| format!("{dir}/{}", entry.unwrap().file_name().display()))
+        });
     let names = listed.chain(["README.md", "deploy/README.md"].map(str::to_owned));
     names.filter(|name| name.ends_with(".md")).map(|name| (name.clone(), read(&name))).collect()
 }

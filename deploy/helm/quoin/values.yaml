@@ -39,7 +39,7 @@ manager:
     # Empty: a directory below dataDir, which the size does not limit.
     storageClass: ""
     size: 2Gi
-  # From docs/operations/settings.md, for example `replace_after: 30m`.
+  # From docs/reference/settings.md, for example `replace_after: 30m`.
   settings: {}
   priorityClassName: system-cluster-critical
   nodeSelector: {}

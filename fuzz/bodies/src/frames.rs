@@ -6,7 +6,7 @@ use quoin_wire::{
     Decoder, Frame, FrameError, HEADER_BYTES, Head, Message, encode, encode_lending, encode_returned,
 };
 
-/// More than any frame may have (`docs/wire-format.md`): 2 MiB of meta and 1 MiB of data.
+/// More than any frame may have (`docs/internals/wire-format.md`): 2 MiB of meta and 1 MiB of data.
 const FRAME_BYTES_MAX: usize = HEADER_BYTES + (3 << 20);
 
 /// Decodes any bytes as a stream of frames, or as the meta of frames with correct headers, which reaches the messages

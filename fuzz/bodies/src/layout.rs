@@ -1,4 +1,4 @@
-//! The parts of `docs/disk-format.md` that a fuzzer needs: where structures begin, and how to correct their checksums
+//! The parts of `docs/internals/disk-format.md` that a fuzzer needs: where structures begin, and how to correct their checksums
 //! after an edit. This does not depend on the code under test, and is the only file here that knows the format.
 //!
 //! Lengths come from the structures' own headers, so this need not change when a record's own part grows.

@@ -2,7 +2,7 @@
 //! with the corpus and some thousand random inputs.
 //!
 //! Each takes any bytes, panics if a promise is broken, and uses no disk, clock or network. To get past a checksum, a
-//! target computes it from the tables in `docs/disk-format.md` (`layout`). So the code under test needs no hooks, and
+//! target computes it from the tables in `docs/internals/disk-format.md` (`layout`). So the code under test needs no hooks, and
 //! the document is checked against it.
 
 mod disk;

@@ -17,12 +17,12 @@ pub(super) fn check(scratch: &Path) -> Result<(), String> {
     workspace::run(tools::program("promtool").args(["test", "rules"]).arg(cases().join("alerts.yaml")))?;
 
     let queries = workspace::read(&rules)? + &workspace::read(&dashboard)?;
-    let manual = workspace::read(&workspace::root().join("docs/operations/metrics.md"))?;
+    let manual = workspace::read(&workspace::root().join("docs/reference/metrics.md"))?;
     let (used, documented, source) = (metrics(&queries), metrics(&manual), source()?);
     for name in &used {
         ensure(registers(&source, name), &format!("no crate registers the metric {name}"))?;
         let is_documented = documented.contains(name) || documented.contains(registered_name(name));
-        ensure(is_documented, &format!("docs/operations/metrics.md lacks {name}"))?;
+        ensure(is_documented, &format!("docs/reference/metrics.md lacks {name}"))?;
     }
     println!("alerts and dashboard use {} of Quoin's metrics", used.len());
     Ok(())

@@ -2,7 +2,7 @@
 //!
 //! A [`Server`] is created once, from certificates or pre-shared keys, and creates a [`Session`] for each connection.
 //! rustls handles certificates. It does not support external pre-shared keys, so s2n-tls handles those. Both use aws-lc
-//! for cryptography; see `docs/design.md`, "TLS".
+//! for cryptography; see `docs/internals/design.md`, "TLS".
 //!
 //! This crate uses no sockets or files. Its user moves the bytes, limits how long a handshake may take, and notices
 //! when a file has changed.

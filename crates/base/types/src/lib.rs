@@ -1,6 +1,6 @@
 //! The types that all crates share: identifiers, numbers of the replication protocol, units and limits.
 //!
-//! This crate has no behaviour beyond arithmetic: no I/O, clock or source of randomness. `docs/glossary.md` explains the
+//! This crate has no behaviour beyond arithmetic: no I/O, clock or source of randomness. `docs/reference/glossary.md` explains the
 //! terms.
 
 pub mod block;

@@ -5,7 +5,7 @@
 //! what a replica may promise, accept and serve. Neither uses a socket, disk, clock, thread or random source. They take
 //! the time as a parameter, and return messages and storage operations.
 //!
-//! `docs/replication.md` states the rules and why they hold. Comments here cite them by number, such as W1.
+//! `docs/internals/replication.md` states the rules and why they hold. Comments here cite them by number, such as W1.
 
 pub mod history;
 pub mod replica;

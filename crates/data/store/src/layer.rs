@@ -3,7 +3,7 @@
 //!
 //! For each extent, a snapshot uses the entry in its own layer, or else that in the next newer layer that has one, or
 //! else the live one. So making a snapshot changes nothing, and reading the live replica costs the same with any number
-//! of snapshots. (`docs/disk-format.md`, "layers")
+//! of snapshots. (`docs/internals/disk-format.md`, "layers")
 
 use crate::format::Salt;
 use crate::format::checkpoint::LayerState;

@@ -6,7 +6,7 @@
 //! everything else. The engine knows nothing of epochs, sessions or peers: a replica's replication state is opaque to
 //! it (`meta`).
 //!
-//! The rules E1–E4 of `docs/replication.md` are cited at the fields and the code that keep them. `docs/disk-format.md`
+//! The rules E1–E4 of `docs/internals/replication.md` are cited at the fields and the code that keep them. `docs/internals/disk-format.md`
 //! describes the bytes on the disk.
 
 mod apply;

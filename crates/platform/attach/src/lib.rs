@@ -3,7 +3,7 @@
 //!
 //! The kernel gets one end of a socket pair for each connection. A [`Session`] relays requests between the other end
 //! and the gateway, and remembers the unanswered ones. When the gateway goes away, the session reconnects and sends
-//! them again, and the kernel notices only a pause. `docs/design.md`, "Attaching disks", explains why the kernel does
+//! them again, and the kernel notices only a pause. `docs/internals/design.md`, "Attaching disks", explains why the kernel does
 //! not get the gateway's sockets.
 //!
 //! `quoin_nbd::client`, [`netlink`]'s messages and the decisions of [`filesystem`] are pure; the rest adds sockets and

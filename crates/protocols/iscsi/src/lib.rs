@@ -2,7 +2,7 @@
 //!
 //! It follows RFC 7143, and a bare number in a comment is a section of it. A connection is a [`Login`] followed by a
 //! [`Session`]; each documents the order of calls on its type. A session has one connection, and error recovery level
-//! 0. `docs/iscsi.md` lists the answer to each key and PDU.
+//! 0. `docs/reference/iscsi-protocol.md` lists the answer to each key and PDU.
 //!
 //! This crate uses no socket, thread, clock or random source. It knows no volumes and no SCSI commands. Its caller
 //! moves bytes, decides who may log in where, looks up secrets, carries out commands, grants memory for their data, and

@@ -10,7 +10,7 @@
 //!
 //! The shell also provides TLS itself. The session only negotiates it, and says when to start ([`Step::StartTls`]).
 //!
-//! Oldstyle negotiation and resizing are not supported; a resize is answered with `NBD_EINVAL`. `docs/nbd.md` lists
+//! Oldstyle negotiation and resizing are not supported; a resize is answered with `NBD_EINVAL`. `docs/reference/nbd.md` lists
 //! everything that is supported.
 //!
 //! ```

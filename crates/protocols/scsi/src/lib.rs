@@ -1,7 +1,7 @@
 //! The commands of a thinly provisioned SCSI disk: a CDB in; an answer, or what to do before it, out.
 //!
 //! It follows SAM-5, SPC-4 and SBC-3, and comments name the section that a rule comes from. [`LogicalUnit`] documents
-//! the order of calls, and `docs/scsi.md` lists the answer to each command.
+//! the order of calls, and `docs/reference/scsi.md` lists the answer to each command.
 //!
 //! This crate uses no socket, thread, clock or random source, and knows no PDUs. The gateway moves data, carries out
 //! operations, aborts commands, and has the cluster managers store the [`Reservations`].

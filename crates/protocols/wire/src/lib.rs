@@ -3,7 +3,7 @@
 //! A frame is a 32-byte header, then *meta* (the message's own fields, little-endian), then *data* (blocks of volumes).
 //! The header has a checksum of itself and meta. Data is covered by the block checksums in meta, which are also stored
 //! on disk and verified by the reader. Data is not copied: it is sent from and received into shared buffers.
-//! `docs/wire-format.md` has the byte tables.
+//! `docs/internals/wire-format.md` has the byte tables.
 //!
 //! Between processes that share memory, data may stay where it is. The header then says where, and the receiver gives
 //! it back after use.

@@ -1,6 +1,6 @@
 //! The messages between a gateway and a storage node, and between storage nodes during resync.
 //!
-//! Rules (W1, R0, A3 …) are explained in `docs/replication.md`.
+//! Rules (W1, R0, A3 …) are explained in `docs/internals/replication.md`.
 
 use crate::ZERO_BLOCK_CHECKSUM;
 use bytes::Bytes;

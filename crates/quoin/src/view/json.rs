@@ -1,4 +1,4 @@
-//! The JSON of `--output json`: a contract, described in docs/operations/cli.md. Fields are added, never changed.
+//! The JSON of `--output json`: a contract, described in docs/reference/cli.md. Fields are added, never changed.
 
 use super::{iscsi, words};
 use quoin_api::v1;

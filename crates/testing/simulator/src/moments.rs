@@ -132,7 +132,7 @@ pub(crate) struct Plan {
 
 const MS: Nanos = MILLISECOND;
 
-/// Prepared plans, each with the rule that it tests (`docs/replication.md`).
+/// Prepared plans, each with the rule that it tests (`docs/internals/replication.md`).
 const PLANS: [Plan; 11] = [
     // S2: a node has writes that no other has, and misses the beginning of an epoch, so it must pull. Now the source
     // gets writes that no other node has, gives them to the joining node, and is lost together with the gateway.

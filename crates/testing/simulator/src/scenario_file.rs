@@ -1,4 +1,4 @@
-//! Scenarios from files: weights of the kinds of faults, and the set-ups that runs may have. `docs/simulator.md`
+//! Scenarios from files: weights of the kinds of faults, and the set-ups that runs may have. `docs/internals/simulator.md`
 //! describes the format, and `scenarios/` has an example.
 
 use crate::faults::Kind;

@@ -1,7 +1,7 @@
 //! Repairs a damaged extent on a replica that goes on taking writes (rule R3).
 //!
 //! Unlike in a resync, the replica stays complete all the time. So the extent must be stored exactly as it is at the
-//! replica's own position: not older, and not newer, because a takeover might undo newer writes. `docs/replication.md`
+//! replica's own position: not older, and not newer, because a takeover might undo newer writes. `docs/internals/replication.md`
 //! has the full argument.
 
 use super::resync::{PullError, PulledExtent, data_matches};

@@ -1,5 +1,5 @@
 //! The bytes on the disk: each structure's layout, how it is written, and how untrusted bytes are read. No I/O happens
-//! here. `docs/disk-format.md` has the same tables, with the reasons.
+//! here. `docs/internals/disk-format.md` has the same tables, with the reasons.
 //!
 //! All numbers are little-endian. All structures have a checksum (CRC-32) that begins with the disk's random id. So
 //! bytes of another disk, or bytes written by a client of a volume, never look like a structure of this one.
