@@ -1,7 +1,7 @@
 //! The types that all crates share: identifiers, numbers of the replication protocol, units and limits.
 //!
-//! This crate has no behaviour beyond arithmetic: no I/O, clock or source of randomness. `docs/reference/glossary.md` explains the
-//! terms.
+//! This crate has no behaviour beyond arithmetic: no I/O, clock or source of randomness. The terms are explained in
+//! `docs/reference/glossary.md`.
 
 pub mod block;
 pub mod collections;
@@ -11,6 +11,7 @@ pub mod id;
 pub mod in_use;
 pub mod iscsi_usage;
 pub mod limits;
+pub mod mark;
 pub mod number;
 pub mod purpose;
 pub mod quorum;
