@@ -2,6 +2,7 @@
 //!
 //! The kinds and their exit codes are a contract (docs/reference/cli.md). Every exit code is decided here.
 
+use quoin_rpc::Refusal;
 use serde::{Deserialize, Serialize};
 use std::fmt::{self, Write as _};
 use std::process::ExitCode;
@@ -89,11 +90,8 @@ impl Failure {
 
     /// A manager's refusal, or that none answered.
     pub(crate) fn status(status: &Status, managers: &[String]) -> Self {
-        // A manager's hint is on a line of its own.
-        let (message, advice) = match status.message().split_once("\nhint: ") {
-            Some((message, advice)) => (message, Some(advice)),
-            None => (status.message(), None),
-        };
+        let Refusal { message, hint, .. } = status.into();
+        let advice = Some(hint.as_str()).filter(|hint| !hint.is_empty());
         if quoin_rpc::is_unreachable(status) {
             let asked = managers.join(", ");
             let advice =

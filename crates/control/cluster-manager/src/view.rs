@@ -206,7 +206,7 @@ impl View<'_> {
         let mut message = self.node(node);
         if let Some(drain) = &mut message.drain {
             let why = (drain.copies > 0).then(|| drain::why_not_refillable(self, node)).flatten();
-            (drain.refillable, drain.not_refillable) = (why.is_none(), why.unwrap_or_default());
+            (drain.refillable, drain.not_refillable) = (Some(why.is_none()), why.unwrap_or_default());
         }
         message
     }
@@ -235,6 +235,7 @@ impl View<'_> {
             machine: report.machine.clone(),
             silent_ms: millis(self.now.since(report.at)),
             stopped: report.left,
+            host: report.host.clone(),
         };
         v1::ListGatewaysReply {
             gateways: self.live.gateways().iter().map(gateway).collect(),

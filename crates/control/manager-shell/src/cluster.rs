@@ -31,6 +31,27 @@ macro_rules! route {
 
 #[tonic::async_trait]
 impl Cluster for ClusterService {
+    async fn rename_volume(
+        &self,
+        _: Request<v1::RenameVolumeRequest>,
+    ) -> Result<Response<v1::Volume>, Status> {
+        Err(Status::unimplemented(""))
+    }
+
+    async fn detach_volume(
+        &self,
+        _: Request<v1::DetachVolumeRequest>,
+    ) -> Result<Response<v1::Volume>, Status> {
+        Err(Status::unimplemented(""))
+    }
+
+    async fn forget_gateway(
+        &self,
+        _: Request<v1::ForgetGatewayRequest>,
+    ) -> Result<Response<v1::ForgetGatewayReply>, Status> {
+        Err(Status::unimplemented(""))
+    }
+
     async fn create_volume(
         &self,
         request: Request<v1::CreateVolumeRequest>,

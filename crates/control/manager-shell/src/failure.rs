@@ -2,7 +2,7 @@
 
 use quoin_cluster::{Refusal, RefusalKind};
 use quoin_cluster_manager::member::Refused;
-use tonic::Status;
+use tonic::{Code, Status};
 
 /// What went wrong at the leader.
 #[derive(Debug)]
@@ -31,20 +31,19 @@ impl From<Refusal> for Failure {
     }
 }
 
-/// A refusal as a status. Its kind becomes the code, its message the text, with the hint on a line of its own.
+/// A refusal as a status.
 pub(crate) fn to_status(refused: &Refused) -> Status {
-    let text = match refused.hint.as_str() {
-        "" => refused.message.clone(),
-        hint => with_hint(&refused.message, hint),
+    let code = match refused.kind {
+        RefusalKind::Invalid => Code::InvalidArgument,
+        RefusalKind::NotFound => Code::NotFound,
+        RefusalKind::AlreadyExists => Code::AlreadyExists,
+        RefusalKind::Precondition => Code::FailedPrecondition,
+        RefusalKind::Exhausted => Code::ResourceExhausted,
+        RefusalKind::Stale => Code::Aborted,
     };
-    match refused.kind {
-        RefusalKind::Invalid => Status::invalid_argument(text),
-        RefusalKind::NotFound => Status::not_found(text),
-        RefusalKind::AlreadyExists => Status::already_exists(text),
-        RefusalKind::Precondition => Status::failed_precondition(text),
-        RefusalKind::Exhausted => Status::resource_exhausted(text),
-        RefusalKind::Stale => Status::aborted(text),
-    }
+    let name = if refused.message.starts_with("there is no volume") { "volume_unknown" } else { "" };
+    let (message, hint) = (refused.message.clone(), refused.hint.clone());
+    quoin_rpc::Refusal { code: name.to_owned(), message, hint }.into_status(code)
 }
 
 /// A message with a hint, in the form that all errors of this service have.

@@ -46,9 +46,12 @@ impl Page {
     ) -> Result<(Vec<T>, String)> {
         let (mut entries, mut after) = (Vec::new(), self.after);
         loop {
-            let page =
-                ask!(managers, list_volumes, api::ListVolumesRequest { page_size: u32::MAX, after, ..asked })
-                    .await?;
+            let page = ask!(
+                managers,
+                list_volumes,
+                api::ListVolumesRequest { page_size: u32::MAX, after, ..asked.clone() }
+            )
+            .await?;
             for volume in page.volumes.iter().filter(|volume| volume.state() != api::VolumeState::Deleting) {
                 match entry(volume) {
                     Some(_) if entries.len() == self.size => {

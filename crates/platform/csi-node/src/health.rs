@@ -60,7 +60,7 @@ fn of_disk(node: &Node, handle: VolumeHandle, disk: &Disk) -> Option<(&'static s
 
 pub(crate) async fn of_storage(node: &Node) -> NodeGetStorageHealthResponse {
     use StorageHealthErrorType::{StorageDegraded, StorageUnreachable};
-    let listed = quoin_rpc::ask!(node.managers, list_gateways, ListGatewaysRequest {});
+    let listed = quoin_rpc::ask!(node.managers, list_gateways, ListGatewaysRequest::default());
     let (listed, states) = tokio::join!(glance(listed), node::states());
     let name = &node.config.name;
     let is_silent =

@@ -29,7 +29,7 @@ pub trait Storage {
 #[tonic::async_trait(?Send)]
 impl Storage for Managers {
     async fn gateways(&self) -> Result<ListGatewaysReply> {
-        quoin_rpc::ask!(self, list_gateways, ListGatewaysRequest {}).await
+        quoin_rpc::ask!(self, list_gateways, ListGatewaysRequest::default()).await
     }
 
     async fn fence(&self, request: FenceRequest) -> Result<FenceReply> {

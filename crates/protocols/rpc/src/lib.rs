@@ -7,6 +7,7 @@ pub mod known_file;
 mod managers;
 pub mod names;
 mod peers;
+mod refusal;
 mod request_id;
 pub mod sealed;
 
@@ -25,4 +26,5 @@ pub use managers::{ANSWER_BYTES_MAX, REQUEST_BYTES_MAX};
 pub use managers::{
     AddressError, AgentAttempt, Attempt, Managers, agent_client, cluster_client, is_unreachable,
 };
+pub use refusal::Refusal;
 pub use request_id::{REQUEST_ID, RequestId};

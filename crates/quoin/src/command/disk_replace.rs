@@ -41,7 +41,7 @@ pub(crate) async fn run(client: &Client, args: ReplaceArgs) -> Result<Report, Fa
 }
 
 fn awaits_refill(drain: &NodeDrain) -> bool {
-    drain.refillable && drain.held == drain.copies
+    drain.refillable() && drain.held == drain.copies
 }
 
 fn stuck(node: &Node, drain: &NodeDrain) -> Failure {

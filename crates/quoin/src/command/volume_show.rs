@@ -7,6 +7,7 @@ use crate::units::size::Size;
 use crate::view::{Report, iscsi, json, placement, status, table, words};
 use clap::Args;
 use quoin_api::v1::{GetVolumeRequest, ListVolumesRequest, Volume};
+use quoin_rpc::Refusal;
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use tonic::{Code, Status};
@@ -85,8 +86,7 @@ pub(crate) async fn get(client: &Client, name: &str) -> Result<Volume, Failure> 
 
 /// What a refusal means, if the volume's name may be misspelt.
 pub(crate) async fn refused(client: &Client, name: &str, status: &Status) -> Failure {
-    let is_unknown = status.code() == Code::NotFound
-        && status.message().starts_with(&format!("there is no volume `{name}`"));
+    let is_unknown = Refusal::from(status).code == "volume_unknown";
     if is_unknown { not_found(client, name).await } else { client.failure(status) }
 }
 
@@ -94,11 +94,11 @@ pub(crate) async fn refused(client: &Client, name: &str, status: &Status) -> Fai
 pub(crate) async fn not_found(client: &Client, name: &str) -> Failure {
     let failure = Failure::not_found(format!("volume {name} does not exist"));
     let first = ListVolumesRequest { page_size: 8, without_segments: true, ..Default::default() };
-    let names: Vec<String> = match client.ask_raw(async |mut cluster| cluster.list_volumes(first).await).await
-    {
-        Ok(page) => page.into_inner().volumes.into_iter().map(|volume| volume.name).take(8).collect(),
-        Err(_) => Vec::new(),
-    };
+    let names: Vec<String> =
+        match client.ask_raw(async |mut cluster| cluster.list_volumes(first.clone()).await).await {
+            Ok(page) => page.into_inner().volumes.into_iter().map(|volume| volume.name).take(8).collect(),
+            Err(_) => Vec::new(),
+        };
     match names.is_empty() {
         true => failure.hint("`quoin volume list` shows the volumes that exist"),
         false => failure.hint(format!("the volumes include {}; see `quoin volume list`", names.join(", "))),

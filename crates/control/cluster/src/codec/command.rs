@@ -81,11 +81,13 @@ fn to_message(command: &Command) -> Message {
             set: set.clone(),
             remove: remove.clone(),
         }),
-        Command::ExcuseNodes { nodes, at, until } => Message::ExcuseNodes(v1::ExcuseNodesCommand {
-            nodes: nodes.iter().map(|node| node.0).collect(),
-            cluster_time_ms: at.as_millis(),
-            until_ms: until.as_millis(),
-        }),
+        Command::ExcuseNodes { nodes, at, until } => {
+            Message::AnnounceMaintenance(v1::AnnounceMaintenanceCommand {
+                nodes: nodes.iter().map(|node| node.0).collect(),
+                cluster_time_ms: at.as_millis(),
+                until_ms: until.as_millis(),
+            })
+        }
         Command::ReportReplicas { node, disk, created, dropped } => {
             Message::ReportReplicas(v1::ReportReplicasCommand {
                 node: node.0,
@@ -232,7 +234,7 @@ fn from_message(message: Message) -> Result<Command, CodecError> {
             Command::SetNodeMode { node: NodeId(m.node), mode: node::mode_from_message(m.mode)? }
         }
         Message::LabelNode(m) => Command::LabelNode { node: NodeId(m.node), set: m.set, remove: m.remove },
-        Message::ExcuseNodes(m) => Command::ExcuseNodes {
+        Message::AnnounceMaintenance(m) => Command::ExcuseNodes {
             nodes: m.nodes.into_iter().map(NodeId).collect(),
             at: ClusterTime::from_millis(m.cluster_time_ms),
             until: ClusterTime::from_millis(m.until_ms),
@@ -318,6 +320,7 @@ fn from_message(message: Message) -> Result<Command, CodecError> {
         },
         Message::DeleteSnapshot(m) => Command::DeleteSnapshot { volume: m.volume, name: m.name },
         Message::MarkLossy(m) => Command::MarkLossy { volume: VolumeId(m.volume), epoch: Epoch(m.epoch) },
+        Message::ForceDetach(_) | Message::RenameVolume(_) => return Err(CodecError::Unknown("command")),
         Message::SetQuota(m) => Command::SetQuota { prefix: m.prefix, bytes: m.bytes },
         Message::SetOvercommit(m) => Command::SetOvercommit { percent: m.percent },
         Message::ChangeHealth(m) => Command::ChangeHealth {

@@ -181,7 +181,7 @@ fn the_last_copy_outlives_whatever_is_tried_and_is_salvaged() {
     set_mode(&mut fleet, 1, v1::NodeMode::Draining);
     fleet.run(30 * MINUTE);
     let drain = fleet.single_node(NodeId(1)).drain.unwrap();
-    assert!(drain.held == 4 && !drain.refillable && drain.detail.contains("all that is left"), "{drain:?}");
+    assert!(drain.held == 4 && !drain.refillable() && drain.detail.contains("all that is left"), "{drain:?}");
     set_mode(&mut fleet, 1, v1::NodeMode::Open);
     assert_eq!(places(&fleet), (vec![2], vec![1]));
     assert_says(&fleet, "`quoin volume salvage db`");

@@ -25,8 +25,11 @@ fn each_of_three_disks_is_refilled_in_place_but_only_on_an_operators_order() {
         assert!(start_with_new_disk(&mut fleet, index).unwrap().contains("came with disk"));
         set_mode(&mut fleet, index as u64 + 1, Draining);
         fleet.until(MINUTE, |fleet| drain_of(fleet, index).held == 16);
-        assert!(drain_of(&fleet, index).refillable);
-        assert!(!fleet.status(true).nodes[index].drain.as_ref().unwrap().refillable, "a list does not look");
+        assert!(drain_of(&fleet, index).refillable());
+        assert!(
+            fleet.status(true).nodes[index].drain.as_ref().unwrap().refillable.is_none(),
+            "a list does not look"
+        );
         assert_eq!(start_with_new_disk(&mut fleet, index), None);
         assert!(!is_healthy(&fleet));
         assert_says(&fleet, "the copies that it lost are being made again");
@@ -51,10 +54,10 @@ fn a_second_disk_is_not_given_up_before_the_first_is_refilled() {
 fn nobody_is_told_to_pull_a_disk_while_another_machine_is_in_maintenance() {
     let mut fleet = start(THREE);
     set_mode(&mut fleet, 1, Draining);
-    assert!(drain_of(&fleet, 0).refillable);
+    assert!(drain_of(&fleet, 0).refillable());
     let asked = v1::AnnounceMaintenanceRequest { name: "node-2".to_owned(), for_ms: 60_000, force: true };
     fleet.ask(&Request::AnnounceMaintenance(asked)).unwrap();
-    assert!(!drain_of(&fleet, 0).refillable);
+    assert!(!drain_of(&fleet, 0).refillable());
 }
 
 #[test]
