@@ -4,7 +4,7 @@ use crate::failure::Failure;
 use crate::options::file;
 use crate::options::manager::PeerAddress;
 use crate::options::setting::{HostPort, List, Text, TlsMode, Value};
-use quoin_gateway::ListenAddress;
+use quoin_gateway_shell::ListenAddress;
 use serde::Deserialize;
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};

@@ -7,7 +7,7 @@ use crate::options::storage_node::StorageNodeOptions;
 use crate::options::tests::load;
 use crate::options::{Options, Settings};
 use clap::{Args, CommandFactory, Parser};
-use quoin_gateway::ListenAddress;
+use quoin_gateway_shell::ListenAddress;
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -3,7 +3,7 @@
 use crate::failure::Failure;
 use crate::options::Logging;
 use crate::options::gateway::check_access_file;
-use quoin_gateway::{ListenAddress, RunError};
+use quoin_gateway_shell::{ListenAddress, RunError};
 use quoin_os::scheduling::Urgency;
 use quoin_service::shutdown::Replacement;
 use std::error::Error;
@@ -23,14 +23,17 @@ pub(crate) fn cluster_manager(config: quoin_manager_shell::Config, logging: &Log
 }
 
 /// Runs a storage node until SIGTERM. One thread owns its state and sockets, and starts those that wait for the disk.
-pub(crate) fn storage_node(config: quoin_storage_node::Config, logging: &Logging) -> Result<(), Failure> {
+pub(crate) fn storage_node(
+    config: quoin_storage_node_shell::Config,
+    logging: &Logging,
+) -> Result<(), Failure> {
     prepare("storage-node", &config.name, &config.data_dir, logging)?;
     Urgency::Prompt.apply();
-    run(Builder::new_current_thread(), async |stop| quoin_storage_node::run(config, stop).await)
+    run(Builder::new_current_thread(), async |stop| quoin_storage_node_shell::run(config, stop).await)
 }
 
 /// Runs a gateway until SIGTERM, on one thread.
-pub(crate) fn gateway(config: quoin_gateway::Config, logging: &Logging) -> Result<(), Failure> {
+pub(crate) fn gateway(config: quoin_gateway_shell::Config, logging: &Logging) -> Result<(), Failure> {
     let sockets = quoin_os::inherited::listening_sockets()
         .map_err(|error| Failure::io("take the sockets that the gateway was started with", &error))?;
     check_access_file(config.iscsi.access_file.as_deref())?;
@@ -45,7 +48,7 @@ pub(crate) fn gateway(config: quoin_gateway::Config, logging: &Logging) -> Resul
     Urgency::Prompt.apply();
     let mut is_misconfigured = false;
     let ran = run(Builder::new_current_thread(), async |stop| {
-        let ran = quoin_gateway::run(config, sockets, stop).await;
+        let ran = quoin_gateway_shell::run(config, sockets, stop).await;
         is_misconfigured = matches!(ran, Err(RunError::Uninvited(_)));
         ran
     });
@@ -58,7 +61,7 @@ pub(crate) fn gateway(config: quoin_gateway::Config, logging: &Logging) -> Resul
 }
 
 /// Whoever has created a socket for the gateway has chosen its mode, too.
-fn warn_of_other_modes(config: &quoin_gateway::Config) {
+fn warn_of_other_modes(config: &quoin_gateway_shell::Config) {
     for address in &config.listen {
         if let ListenAddress::Unix(path) = address
             && let Ok(mode) = path.metadata().map(|file| file.permissions().mode() & 0o777)

@@ -1,19 +1,11 @@
-//! The gateway: serves volumes as block devices and replicates them.
+//! The gateway's decisions: it serves volumes as block devices and replicates them. This crate uses no socket, clock
+//! or thread. `quoin_gateway_shell` runs it, and so does the simulator.
 //!
-//! [`core`] combines volumes and replication without sockets, clocks or threads. The shell runs it. [`nbd`]
-//! translates between the core and the NBD session, [`convert`] between the core and the cluster managers. [`iscsi`]
-//! makes a volume an iSCSI target.
+//! [`core`] combines volumes and replication. [`nbd`] translates between the core and an NBD session, and [`convert`]
+//! between the core and the cluster managers. [`iscsi`] makes a volume an iSCSI target.
 
 pub mod access;
-pub mod config;
 pub mod convert;
 pub mod core;
 pub mod iscsi;
-mod listen;
 pub mod nbd;
-mod shell;
-
-pub use config::{ClientLimits, Config, Iscsi, Tls, TlsCredentials};
-pub use listen::{ListenAddress, ListenAddressError};
-pub use quoin_tls::ClientCertificates;
-pub use shell::{RunError, check_tls, run};

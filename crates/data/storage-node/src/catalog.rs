@@ -1,14 +1,8 @@
-//! The file `catalog`: the names and settings of the volumes on this disk, and the list of all storage nodes.
+//! A disk's catalog: the names and settings of the volumes on this disk, and the list of all storage nodes.
 //!
 //! It is only needed if all cluster managers are lost. It may be behind, so it does not say which replicas count.
 
 use quoin_api::v1::{Catalog, ReplicaAssignments};
-use quoin_disk::Dir;
-use quoin_rpc::sealed;
-use std::io;
-
-const NAME: &str = "catalog";
-const MAGIC: &[u8; 8] = b"QUOINCAT";
 
 /// Brings a catalog up to date with the managers' whole list, and returns whether it has changed. Older managers send
 /// nothing for it, and one that lags must not set it back.
@@ -28,27 +22,13 @@ pub fn update(catalog: &mut Catalog, list: &ReplicaAssignments) -> bool {
     is_news
 }
 
-/// Reads a disk's catalog; `None` if it has none, or it cannot be read.
-pub fn load(dir: &dyn Dir) -> Option<Catalog> {
-    sealed::load(dir, NAME, MAGIC).ok()
-}
-
-/// Replaces a disk's catalog durably.
-///
-/// # Errors
-/// The disk is full or has failed. It then has the former catalog or this one.
-pub fn save(dir: &dyn Dir, catalog: &Catalog) -> io::Result<()> {
-    sealed::save(dir, NAME, MAGIC, catalog)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use quoin_api::v1::Roster;
-    use quoin_disk::MemDir;
 
     #[test]
-    fn only_news_is_saved_and_it_survives_a_loss_of_power() {
+    fn only_newer_lists_that_differ_change_it() {
         let list = |revision, deleted| ReplicaAssignments {
             revision,
             roster: Some(Roster::default()),
@@ -64,9 +44,5 @@ mod tests {
             list(8, 4),
         ];
         assert_eq!(lists.map(|list| update(&mut catalog, &list)), [true, false, false, false, true]);
-        let dir = MemDir::new();
-        assert_eq!(load(&dir), None);
-        save(&dir, &catalog).unwrap();
-        (0..16).for_each(|seed| assert_eq!(load(&dir.crash(seed)).as_ref(), Some(&catalog)));
     }
 }

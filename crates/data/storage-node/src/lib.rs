@@ -1,15 +1,10 @@
-//! The storage node: one process for one disk.
+//! The decisions of a storage node, which is one process for one disk. This crate uses no socket, clock or thread.
+//! `quoin_storage_node_shell` runs it, and so does the simulator.
 //!
-//! [`node`] combines the disk engine with the replicas on it, without sockets, clocks or threads. The shell runs it.
-//! [`convert`] translates the cluster managers' list of replicas. [`catalog`] and [`inventory`] are what the managers'
-//! state can be rebuilt from.
+//! [`node`] combines the disk engine with the replicas on it. [`convert`] translates the cluster managers' list of
+//! replicas. The managers' state can be rebuilt from [`catalog`] and [`inventory`].
 
 pub mod catalog;
-pub mod config;
 pub mod convert;
 pub mod inventory;
 pub mod node;
-mod shell;
-
-pub use config::Config;
-pub use shell::{RunError, run};

@@ -12,7 +12,7 @@ use crate::view::{Report, attached};
 use clap::Args;
 use quoin_attach::device::{Device, Places};
 use quoin_attach::{Ended, Error, Options, Session};
-use quoin_gateway::ListenAddress;
+use quoin_gateway_shell::ListenAddress;
 use quoin_nbd::client::OpenError;
 use quoin_service::logging::{self, LogFormat};
 use std::path::Path;

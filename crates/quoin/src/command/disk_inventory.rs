@@ -5,7 +5,7 @@ use crate::failure::Failure;
 use crate::view::{Report, words};
 use clap::Args;
 use quoin_cluster::rules::check_member_name;
-use quoin_storage_node::inventory;
+use quoin_storage_node_shell::inventory;
 use std::fs::File;
 use std::io::Write as _;
 use std::path::PathBuf;

@@ -10,7 +10,7 @@ use quoin_cluster::State;
 use quoin_cluster::rebuild::{Condition, Finding, Rebuilt, Unfit, rebuild};
 use quoin_cluster_manager::Survivor;
 use quoin_disk::OsDir;
-use quoin_storage_node::inventory;
+use quoin_storage_node_shell::inventory;
 use serde_json::json;
 use std::fs::{self, File};
 use std::io::Read as _;

@@ -124,7 +124,8 @@ fn listen(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quoin_gateway::access::{AccessFile, Initiator};
+    use quoin_gateway::access::Initiator;
+    use quoin_gateway_shell::AccessFile;
 
     fn at(address: SocketAddr) -> IscsiArgs {
         IscsiArgs { iscsi_listen: Some(address), ..IscsiArgs::default() }

@@ -3,7 +3,7 @@
 use super::member::Member;
 use crate::failure::Failure;
 use quoin_disk::{LockedFile, lock_file};
-use quoin_gateway::ListenAddress;
+use quoin_gateway_shell::ListenAddress;
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::FileExt;

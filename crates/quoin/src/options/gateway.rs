@@ -9,8 +9,10 @@ use super::{Logging, Settings, busy_poll, options, shutdown_wait};
 use crate::failure::Failure;
 use crate::units::duration::Period;
 use crate::units::size::Size;
-use quoin_gateway::access::AccessFile;
-use quoin_gateway::{ClientCertificates, ClientLimits, Config, Iscsi, ListenAddress, Tls, TlsCredentials};
+use quoin_gateway_shell::AccessFile;
+use quoin_gateway_shell::{
+    ClientCertificates, ClientLimits, Config, Iscsi, ListenAddress, Tls, TlsCredentials,
+};
 use quoin_service::logging::LogFormat;
 use quoin_transport::LocalSockets;
 use std::net::SocketAddr;
@@ -119,7 +121,7 @@ impl Settings for GatewaySettings {
 
     fn check(config: &Config) -> Result<(), Failure> {
         check_access_file(config.iscsi.access_file.as_deref())?;
-        quoin_gateway::check_tls(config).map_err(|error| Failure::bad_usage(error.to_string()))
+        quoin_gateway_shell::check_tls(config).map_err(|error| Failure::bad_usage(error.to_string()))
     }
 }
 

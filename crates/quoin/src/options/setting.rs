@@ -5,7 +5,7 @@ use crate::units::duration::Period;
 use crate::units::rate::Rate;
 use crate::units::size::Size;
 use crate::units::whole_number;
-use quoin_gateway::{ClientCertificates, ListenAddress};
+use quoin_gateway_shell::{ClientCertificates, ListenAddress};
 use quoin_service::logging::LogFormat;
 use rustix::net::sockopt::set_tcp_congestion;
 use serde::Deserialize;

@@ -191,7 +191,7 @@ fn a_clusters_naming_is_never_guessed() {
 
 #[test]
 fn tls_has_one_kind_of_credentials_and_a_ca_means_that_it_is_used() {
-    use quoin_gateway::{ClientCertificates, TlsCredentials};
+    use quoin_gateway_shell::{ClientCertificates, TlsCredentials};
     let file = "name = 'g'\ndata_dir = '/d'\nmanagers = 'a:1'\n";
     let read = |more: &str| {
         load::<GatewayOptions>(&format!("{file}{more}"), &[]).unwrap().resolve().map(|(config, _)| config.tls)

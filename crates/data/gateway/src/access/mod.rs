@@ -1,13 +1,11 @@
 //! Which iSCSI initiators may use which volumes. Nothing is allowed without a rule.
 //!
-//! [`Rules`] are pure, and [`AccessFile`] keeps them up to date. CHAP itself is in `quoin_iscsi`.
+//! The shell reads the [`Rules`] from a file and keeps them up to date. CHAP itself is in `quoin_iscsi`.
 
-mod file;
 mod parse;
 #[cfg(test)]
 mod tests;
 
-pub use file::{AccessError, AccessFile};
 pub use parse::Mistake;
 
 use ipnet::IpNet;

@@ -1,7 +1,5 @@
 use super::*;
 use quoin_iscsi::Secret;
-use std::fs::{self, Permissions};
-use std::os::unix::fs::PermissionsExt;
 
 const FILE: &str = r#"write_back = ["db-tmp"]
 [[user]]
@@ -57,7 +55,7 @@ fn empty_files_and_lists_allow_nothing() {
     for text in [String::new(), empty("users"), empty("networks"), empty("initiators")] {
         assert_eq!(Rules::parse(&text).unwrap().grant(who(DB, "127.0.0.1", None), "vol1"), None, "{text}");
     }
-    assert_eq!(AccessFile::open(None).unwrap().rules().login(who(DB, "127.0.0.1", None)), None);
+    assert_eq!(Rules::default().login(who(DB, "127.0.0.1", None)), None);
 }
 
 #[test]
@@ -127,29 +125,6 @@ fn a_mistake_has_its_line_and_quotes_nothing() {
         let said = Rules::parse(&lines.join("\n")).unwrap_err().to_string();
         assert!(said.starts_with(expected) && !said.contains("hush") && !said.contains("777"), "{said}");
     }
-}
-
-#[test]
-fn a_changed_file_is_read_again_and_a_bad_one_leaves_the_old_rules() {
-    let directory = tempfile::tempdir().unwrap();
-    let (path, draft) = (directory.path().join("access.toml"), directory.path().join("draft"));
-    let write = |text: &str, mode| {
-        fs::write(&draft, text).unwrap();
-        fs::set_permissions(&draft, Permissions::from_mode(mode)).unwrap();
-        fs::rename(&draft, &path).unwrap();
-    };
-    write(FILE, 0o640);
-    assert!(AccessFile::open(Some(&path)).unwrap_err().to_string().contains("mode 0640"));
-    write(&format!("\u{feff}{}", FILE.replace('\n', "\r\n")), 0o400);
-    let file = AccessFile::open(Some(&path)).unwrap();
-    let refreshed = || (file.refresh(), file.refresh(), file.rules().credentials("bob").is_some());
-    assert_eq!(refreshed(), (None, None, true));
-    write("[[", 0o600);
-    assert_eq!(refreshed(), (Some(false), None, true));
-    fs::remove_file(&path).unwrap();
-    assert_eq!(refreshed(), (Some(false), None, true));
-    write("", 0o600);
-    assert_eq!(refreshed(), (Some(true), None, false));
 }
 
 #[test]

@@ -15,8 +15,7 @@ mod view;
 mod volume;
 
 pub use links::NodeKind;
-pub(crate) use reply::ANSWER_BYTES_MIN;
-pub use reply::{ClientOperation, Reply, StatusExtent, Ticket};
+pub use reply::{ANSWER_BYTES_MIN, ClientOperation, Reply, StatusExtent, Ticket};
 pub use report::{ReplicaStatus, SegmentStatus, VolumeReport};
 pub use snapshots::SizedSnapshot;
 pub use view::{View, ViewedVolume};

@@ -7,7 +7,7 @@ use quoin_types::block::BlockState;
 use quoin_types::limits::{BLOCK_RUNS_MAX, READ_BYTES_MAX, WRITE_BYTES_MAX};
 
 /// Roughly the memory for an answer without data.
-pub(crate) const ANSWER_BYTES_MIN: usize = 64;
+pub const ANSWER_BYTES_MIN: usize = 64;
 /// The most memory for the answer to one question about blocks.
 const STATUS_BYTES: usize = BLOCK_RUNS_MAX * size_of::<StatusExtent>();
 

@@ -1,0 +1,159 @@
+//! The file with the rules and secrets, which is read again when it has changed.
+
+use quoin_gateway::access::{Mistake, Rules};
+use std::cell::{Cell, RefCell};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+use std::{fs, io};
+
+/// Enough for thousands of rules. Clients wait while the file is read.
+const FILE_BYTES_MAX: u64 = 4 << 20;
+/// The permissions of the group and of others.
+const NOT_THE_OWNER: u32 = 0o077;
+
+/// An access file cannot be used.
+#[derive(Debug, thiserror::Error)]
+#[error("the iSCSI access file {path}: {cause}")]
+pub struct AccessError {
+    path: PathBuf,
+    cause: Cause,
+}
+
+#[derive(Debug, thiserror::Error)]
+enum Cause {
+    #[error(transparent)]
+    Unreadable(#[from] io::Error),
+    #[error("it is not a plain file of at most 4 MiB")]
+    NoFile,
+    #[error("its mode {0:04o} opens it to other users")]
+    Exposed(u32),
+    #[error("it is not UTF-8")]
+    Encoding,
+    #[error(transparent)]
+    Mistake(#[from] Mistake),
+}
+
+impl AccessError {
+    /// What to do about it.
+    pub fn hint(&self) -> &'static str {
+        match &self.cause {
+            Cause::Unreadable(_) | Cause::NoFile => {
+                "the gateway's user must own it; deploy/config/iscsi-access.toml is an example"
+            }
+            Cause::Exposed(_) => "run `chmod 600` on it",
+            Cause::Encoding => "save it as UTF-8",
+            Cause::Mistake(mistake) => mistake.hint,
+        }
+    }
+}
+
+/// Identifies a file's state: device, inode, size, and when its content or permissions last changed.
+type Stamp = Option<(u64, u64, u64, i64, i64)>;
+
+/// The rules in use, and where they come from.
+#[derive(Debug)]
+pub struct AccessFile {
+    path: Option<PathBuf>,
+    rules: RefCell<Rc<Rules>>,
+    /// Taken before the last reading, so that a change in between is noticed the next time.
+    stamp: Cell<Stamp>,
+    /// The last reading failed for a reason that may pass, such as a lack of file descriptors.
+    is_unread: Cell<bool>,
+}
+
+impl AccessFile {
+    /// Reads the file. Without one, nothing is allowed.
+    ///
+    /// # Errors
+    /// It cannot be read, is open to other users, or has a mistake.
+    pub fn open(path: Option<&Path>) -> Result<Self, AccessError> {
+        let stamp = Cell::new(path.and_then(stamp));
+        let rules = RefCell::new(Rc::new(path.map(load).transpose()?.unwrap_or_default()));
+        Ok(Self { path: path.map(Path::to_owned), rules, stamp, is_unread: Cell::new(false) })
+    }
+
+    /// The last valid rules.
+    pub fn rules(&self) -> Rc<Rules> {
+        self.rules.borrow().clone()
+    }
+
+    /// Reads the file again if it has changed, and then says whether it could be used. If not, the old rules stay: a
+    /// typing error must not take every host's disks away.
+    pub fn refresh(&self) -> Option<bool> {
+        let path = self.path.as_deref()?;
+        let has_changed = self.stamp.replace(stamp(path)) != self.stamp.get();
+        if !self.is_unread.take() && !has_changed {
+            return None;
+        }
+        match load(path) {
+            Ok(rules) => {
+                self.rules.replace(Rc::new(rules));
+                tracing::info!("the iSCSI access file has changed; its new rules are in use");
+                Some(true)
+            }
+            Err(error) => {
+                self.is_unread.set(matches!(error.cause, Cause::Unreadable(_)));
+                if has_changed {
+                    tracing::warn!(%error, hint = error.hint(), "the old iSCSI access rules stay in use");
+                }
+                has_changed.then_some(false)
+            }
+        }
+    }
+}
+
+fn stamp(path: &Path) -> Stamp {
+    let file = fs::metadata(path).ok()?;
+    Some((file.dev(), file.ino(), file.size(), file.ctime(), file.ctime_nsec()))
+}
+
+fn load(path: &Path) -> Result<Rules, AccessError> {
+    read(path).map_err(|cause| AccessError { path: path.to_owned(), cause })
+}
+
+fn read(path: &Path) -> Result<Rules, Cause> {
+    let file = fs::metadata(path)?;
+    if !file.is_file() || file.size() > FILE_BYTES_MAX {
+        return Err(Cause::NoFile);
+    }
+    if file.mode() & NOT_THE_OWNER != 0 {
+        return Err(Cause::Exposed(file.mode() & 0o777));
+    }
+    // Without a byte order mark, simple text in UTF-16 looks like UTF-8 with zeros in between.
+    let text = String::from_utf8(fs::read(path)?).ok().filter(|text| !text.contains('\0'));
+    Ok(Rules::parse(&text.ok_or(Cause::Encoding)?)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::fs::Permissions;
+    use std::os::unix::fs::PermissionsExt;
+
+    const FILE: &str =
+        "[[user]]\nname = 'bob'\nsecret = 'hush-hush-three'\n[[allow]]\nvolumes = ['*']\nusers = ['bob']\n";
+
+    #[test]
+    fn a_changed_file_is_read_again_and_a_bad_one_leaves_the_old_rules() {
+        let directory = tempfile::tempdir().unwrap();
+        let (path, draft) = (directory.path().join("access.toml"), directory.path().join("draft"));
+        let write = |text: &str, mode| {
+            fs::write(&draft, text).unwrap();
+            fs::set_permissions(&draft, Permissions::from_mode(mode)).unwrap();
+            fs::rename(&draft, &path).unwrap();
+        };
+        write(FILE, 0o640);
+        assert!(AccessFile::open(Some(&path)).unwrap_err().to_string().contains("mode 0640"));
+        write(&format!("\u{feff}{}", FILE.replace('\n', "\r\n")), 0o400);
+        let file = AccessFile::open(Some(&path)).unwrap();
+        let refreshed = || (file.refresh(), file.refresh(), file.rules().credentials("bob").is_some());
+        assert_eq!(refreshed(), (None, None, true));
+        write("[[", 0o600);
+        assert_eq!(refreshed(), (Some(false), None, true));
+        fs::remove_file(&path).unwrap();
+        assert_eq!(refreshed(), (Some(false), None, true));
+        write("", 0o600);
+        assert_eq!(refreshed(), (Some(true), None, false));
+    }
+}

@@ -1,0 +1,259 @@
+//! The clients that have a volume open. Brings them the core's answers, and the news about their volumes.
+
+use super::account::Account;
+use super::front_end::{FrontEnd, Pace};
+use super::metrics::Metrics;
+use super::socket::ClientSocket;
+use super::tickets::{Tickets, Waiting};
+use quoin_gateway::core::{ClientOperation, Core, Reply, Ticket};
+use quoin_os::clock;
+use quoin_replication::writer::Failure;
+use quoin_service::busy_poll::Load;
+use quoin_transport::Outbox;
+use quoin_types::VolumeId;
+use quoin_types::collections::HashMap;
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use tokio_util::sync::CancellationToken;
+
+/// The number of a client that has a volume open.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub(super) struct ClientId(u64);
+
+/// All clients, and their requests under way.
+#[derive(Default)]
+pub(super) struct Clients {
+    links: RefCell<HashMap<ClientId, Rc<Link>>>,
+    tickets: RefCell<Tickets>,
+    last: Cell<u64>,
+}
+
+/// The way to one client.
+pub(super) struct Link {
+    pub(super) volume: VolumeId,
+    pub(super) identity: Option<Identity>,
+    /// Whether the client was told that the attachment continues an earlier one, and may rely on that.
+    pub(super) goes_on: bool,
+    pub(super) pace: Pace,
+    pub(super) front_end: Rc<dyn FrontEnd>,
+    pub(super) outbox: Outbox<ClientSocket>,
+    pub(super) account: Account,
+    /// Cancelled when the client must be disconnected.
+    pub(super) closed: CancellationToken,
+}
+
+/// Which client it is, if its protocol tells.
+///
+/// A client that believes its connection broken connects again, and repeats what was unanswered. Former connections of
+/// the same client must end before that: what they still have to say would undo newer writes.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) struct Identity {
+    /// The client, together with the name under which it opened the volume.
+    pub(super) client: Vec<u8>,
+    /// The client's process. A new one replaces all connections of the former one.
+    pub(super) process: u64,
+    /// The number of the connection within the process.
+    pub(super) connection: u32,
+}
+
+impl Identity {
+    /// Whether this new connection replaces `former`.
+    fn replaces(&self, former: &Self) -> bool {
+        self.client == former.client
+            && (self.process != former.process || self.connection == former.connection)
+    }
+}
+
+impl Link {
+    /// Sends as much of the queue as the socket takes.
+    pub(super) fn flush(&self) {
+        self.outbox.flush();
+        self.account.unsent(self.outbox.len());
+    }
+}
+
+impl Clients {
+    /// Adds a client, and disconnects those that it replaces.
+    pub(super) fn add(&self, link: Rc<Link>) -> ClientId {
+        let id = ClientId(self.last.get() + 1);
+        self.last.set(id.0);
+        let mut links = self.links.borrow_mut();
+        if let Some(identity) = &link.identity {
+            let replaced =
+                |former: &&Rc<Link>| former.identity.as_ref().is_some_and(|one| identity.replaces(one));
+            links.values().filter(replaced).for_each(|former| former.closed.cancel());
+        }
+        links.insert(id, link);
+        id
+    }
+
+    pub(super) fn remove(&self, id: ClientId) {
+        self.links.borrow_mut().remove(&id);
+    }
+
+    /// Forgets all clients. Their requests stay unanswered.
+    pub(super) fn clear(&self) {
+        self.links.borrow_mut().clear();
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.links.borrow().len()
+    }
+
+    /// How many clients have this volume open, other than those with a command window: their target counts them.
+    pub(super) fn count(&self, volume: VolumeId) -> u32 {
+        self.links.borrow().values().filter(|link| link.volume == volume && link.pace == Pace::Socket).count()
+            as u32
+    }
+
+    /// How many requests are under way.
+    pub(super) fn load(&self) -> Load {
+        self.tickets.borrow().load()
+    }
+
+    /// Passes a request to the core. `false` if the volume is no longer attached.
+    pub(super) fn submit(
+        &self,
+        core: &mut Core,
+        volume: VolumeId,
+        waiting: Waiting,
+        operation: ClientOperation,
+    ) -> bool {
+        let now = waiting.begun;
+        let ticket = self.tickets.borrow_mut().insert(waiting);
+        let taken = core.submit(volume, ticket, operation, now);
+        if !taken {
+            self.tickets.borrow_mut().remove(ticket);
+        }
+        taken
+    }
+
+    /// Withdraws requests from the core. The newest go first, so that none begins because an older one has gone.
+    pub(super) fn withdraw(&self, core: &mut Core, volume: VolumeId, is_meant: impl Fn(&Waiting) -> bool) {
+        let now = clock::now();
+        for ticket in self.tickets.borrow().select(is_meant) {
+            core.withdraw(volume, ticket, now);
+        }
+    }
+
+    /// Queues the answer to a request. Returns the client, if it is still connected.
+    pub(super) fn answer(
+        &self,
+        ticket: Ticket,
+        reply: Result<Reply, Failure>,
+        metrics: &Metrics,
+    ) -> Option<ClientId> {
+        let waiting = self.tickets.borrow_mut().remove(ticket)?;
+        let links = self.links.borrow();
+        let link = links.get(&waiting.client)?;
+        let now = clock::now();
+        metrics.answered(waiting.is_read, now.since(waiting.begun), reply.is_ok());
+        link.front_end.answer(waiting.tag, reply, &link.outbox, now);
+        link.account.answered(waiting.answer_bytes, link.outbox.len());
+        Some(waiting.client)
+    }
+
+    /// Sends the queued answers of these clients.
+    pub(super) fn flush<'a>(&self, ids: impl IntoIterator<Item = &'a ClientId>) {
+        let links = self.links.borrow();
+        ids.into_iter().filter_map(|id| links.get(id)).for_each(|link| link.flush());
+    }
+
+    /// Tells the clients of a volume that it has grown. NBD only states a size at the start, so those that name their
+    /// connections are disconnected: they come back at once and repeat their requests.
+    pub(super) fn resized(&self, volume: VolumeId) {
+        for link in self.links.borrow().values().filter(|link| link.volume == volume) {
+            if link.identity.is_some() {
+                link.closed.cancel();
+            }
+        }
+    }
+
+    /// Disconnects the clients of a volume that was given to another gateway.
+    pub(super) fn fenced(&self, volume: VolumeId) {
+        let links = self.links.borrow();
+        links.values().filter(|link| link.volume == volume).for_each(|link| link.closed.cancel());
+    }
+
+    /// Disconnects the clients that rely on an earlier attachment, because writes that it had accepted may be lost.
+    pub(super) fn lossy(&self, volume: VolumeId) {
+        // They are removed first, so that no later answer reaches them.
+        self.links.borrow_mut().retain(|_, link| {
+            let ends = link.volume == volume && link.goes_on;
+            if ends {
+                link.closed.cancel();
+            }
+            !ends
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::account::tests::accounts;
+    use crate::front_end::Tag;
+    use quoin_transport::Stream;
+    use quoin_types::Moment;
+    use tokio::net::UnixStream;
+
+    struct Silent;
+
+    impl FrontEnd for Silent {
+        fn answer(&self, _: Tag, _: Result<Reply, Failure>, _: &Outbox<ClientSocket>, _: Moment) {
+            unreachable!("nothing was asked")
+        }
+    }
+
+    fn link(volume: u64, goes_on: bool, identity: Option<Identity>) -> Rc<Link> {
+        let (socket, _) = UnixStream::pair().unwrap();
+        let link = Link {
+            volume: VolumeId(volume),
+            identity,
+            goes_on,
+            pace: Pace::Socket,
+            front_end: Rc::new(Silent),
+            outbox: Outbox::new(Rc::new(ClientSocket::from(Stream::from(socket)))),
+            account: accounts(1000, 1000).open(),
+            closed: CancellationToken::new(),
+        };
+        Rc::new(link)
+    }
+
+    #[tokio::test]
+    async fn news_of_a_volume_reach_its_clients_and_no_others() {
+        let clients = Clients::default();
+        let all = [(1, true), (1, false), (2, true)].map(|(volume, goes_on)| link(volume, goes_on, None));
+        for link in &all {
+            clients.add(link.clone());
+        }
+        let closed = || all.each_ref().map(|link| link.closed.is_cancelled());
+        let named = link(1, false, Some(Identity { client: b"vm".into(), process: 7, connection: 2 }));
+        let id = clients.add(named.clone());
+        clients.resized(VolumeId(2));
+        assert!(!named.closed.is_cancelled());
+        clients.resized(VolumeId(1));
+        assert_eq!((closed(), named.closed.is_cancelled()), ([false; 3], true));
+        clients.remove(id);
+        clients.lossy(VolumeId(1));
+        assert_eq!((closed(), clients.count(VolumeId(1))), ([true, false, false], 1));
+        clients.fenced(VolumeId(1));
+        assert_eq!((closed(), clients.len()), ([true, true, false], 2), "the others leave by themselves");
+    }
+
+    #[tokio::test]
+    async fn a_connection_replaces_its_predecessor_and_a_new_process_replaces_all() {
+        let replaces = |client: &[u8], process, connection| {
+            let clients = Clients::default();
+            let former = link(1, false, Some(Identity { client: b"vm".into(), process: 7, connection: 2 }));
+            clients.add(former.clone());
+            clients.add(link(1, false, Some(Identity { client: client.into(), process, connection })));
+            former.closed.is_cancelled()
+        };
+        assert!(replaces(b"vm", 7, 2));
+        assert!(!replaces(b"vm", 7, 1));
+        assert!(replaces(b"vm", 8, 1));
+        assert!(!replaces(b"another", 7, 2));
+        assert!(!replaces(b"another", 8, 2));
+    }
+}

@@ -1,0 +1,158 @@
+//! Runs a login: answers its questions from the access rules, and from where the volume is.
+
+use super::locate::{self, Admitted, Found, Obstacle};
+use super::metrics::Outcome;
+use super::{Incoming, LOGIN_READ_BYTES, current_rules, wire};
+use crate::front_end::Ended;
+use bytes::{Bytes, BytesMut};
+use quoin_gateway::iscsi::first_window;
+use quoin_gateway::iscsi::login::{Applicant, Denial};
+use quoin_iscsi::{Caller, Login, RANDOM_BYTES, Refusal, Session, Step};
+use quoin_transport::Queue;
+use std::io;
+use std::num::NonZeroU16;
+use std::time::Duration;
+
+/// How long a failed authentication waits for its answer, whatever was wrong.
+const FAILURE_DELAY: Duration = Duration::from_millis(250);
+
+/// A login that has succeeded.
+pub(super) struct LoggedIn {
+    pub(super) applicant: Applicant,
+    pub(super) tsih: NonZeroU16,
+    pub(super) session: Box<Session>,
+    /// `None` for discovery.
+    pub(super) admitted: Option<Admitted>,
+}
+
+struct Attempt<'a> {
+    incoming: &'a Incoming<'a>,
+    login: Login,
+    tsih: NonZeroU16,
+    applicant: Option<Applicant>,
+    /// The CHAP user that the initiator claims to be.
+    user: Option<String>,
+    denial: Option<Denial>,
+    admitted: Option<Admitted>,
+}
+
+/// `None` if the login ends without a session.
+pub(super) async fn run(incoming: &Incoming<'_>, input: &mut BytesMut) -> Result<Option<LoggedIn>, Ended> {
+    let mut attempt = Attempt::new(incoming)?;
+    loop {
+        match attempt.login.advance(input)? {
+            Step::NeedMore => {
+                if incoming.socket.fill(input, LOGIN_READ_BYTES).await? == 0 {
+                    attempt.abandoned();
+                    return Ok(None);
+                }
+            }
+            Step::Send(bytes) => attempt.send(bytes).await?,
+            Step::Introduced(caller) => {
+                match attempt.meet(caller).authentication(&current_rules(incoming.shell)) {
+                    Ok(authentication) => attempt.login.require(authentication),
+                    Err(denial) => attempt.deny(denial),
+                }
+            }
+            Step::Credentials { user } => {
+                attempt.login.credentials(incoming.shell.iscsi.access.rules().credentials(&user));
+                attempt.user = Some(user);
+            }
+            Step::Open(caller) => match attempt.open(caller).await {
+                Ok(()) => {}
+                Err(Obstacle::Denied(denial)) => attempt.deny(denial),
+                // Without an answer: ESXi takes "not available" for a permanent loss of the disk.
+                Err(Obstacle::NotYet(reason)) => {
+                    attempt.failed(Outcome::Unavailable, &reason);
+                    return Ok(None);
+                }
+            },
+            Step::FullFeature(session) => {
+                let Attempt { applicant, tsih, admitted, .. } = attempt;
+                incoming.shell.metrics.iscsi.login(if admitted.is_some() {
+                    Outcome::Accepted
+                } else {
+                    Outcome::Discovery
+                });
+                return Ok(applicant.map(|applicant| LoggedIn { applicant, tsih, session, admitted }));
+            }
+            Step::Close(_) => return Ok(None),
+        }
+    }
+}
+
+impl<'a> Attempt<'a> {
+    fn new(incoming: &'a Incoming<'a>) -> io::Result<Self> {
+        let mut random = [0; RANDOM_BYTES];
+        getrandom::fill(&mut random).map_err(|error| io::Error::other(error.to_string()))?;
+        let login = Login::new(random, first_window(wire::room(incoming.shell)));
+        let tsih = incoming.shell.iscsi.next_tsih();
+        Ok(Self { incoming, login, tsih, applicant: None, user: None, denial: None, admitted: None })
+    }
+
+    fn meet(&mut self, caller: Caller) -> &Applicant {
+        self.applicant.insert(Applicant { caller, address: self.incoming.peer.ip().to_canonical() })
+    }
+
+    async fn open(&mut self, caller: Caller) -> Result<(), Obstacle> {
+        let incoming = self.incoming;
+        let applicant = self.meet(caller);
+        let Some(target) = &applicant.caller.target else {
+            applicant.check_new(|_, _| false)?;
+            self.login.accept(self.tsih);
+            return Ok(());
+        };
+        match locate::find(incoming, applicant, target).await? {
+            Found::Here(admitted) => {
+                self.admitted = Some(admitted);
+                self.login.accept(self.tsih);
+            }
+            Found::Elsewhere(address) => {
+                let (peer, initiator) = (incoming.peer, &applicant.caller.initiator);
+                tracing::info!(%peer, initiator, target_name = target, to = address, "an iSCSI login is redirected");
+                incoming.shell.metrics.iscsi.login(Outcome::Redirected);
+                self.login.redirect(&address);
+            }
+        }
+        Ok(())
+    }
+
+    fn deny(&mut self, denial: Denial) {
+        self.login.refuse(denial.refusal());
+        self.denial = Some(denial);
+    }
+
+    async fn send(&self, bytes: Bytes) -> io::Result<()> {
+        if let Some(refusal) = self.login.refusal() {
+            let reason =
+                self.denial.as_ref().map(Denial::to_string).or(self.login.fault().map(str::to_owned));
+            self.failed(refusal.into(), &reason.unwrap_or_else(|| refusal.to_string()));
+            if refusal == Refusal::AuthenticationFailed {
+                tokio::time::sleep(FAILURE_DELAY).await;
+            }
+        }
+        let mut queue = Queue::default();
+        queue.push_payload(bytes);
+        queue.send_all(&*self.incoming.socket).await
+    }
+
+    /// Connections that say nothing, such as health checks, are not worth a line.
+    fn abandoned(&self) {
+        if self.applicant.is_some() {
+            let reason = match self.user {
+                Some(_) => {
+                    "the initiator has left after CHAP; if that is mutual, check `target_user` and `target_secret`"
+                }
+                None => "the initiator has left in the middle of it",
+            };
+            self.failed(Outcome::Abandoned, reason);
+        }
+    }
+
+    fn failed(&self, outcome: Outcome, reason: &str) {
+        let Incoming { shell, peer, .. } = self.incoming;
+        shell.metrics.iscsi.login(outcome);
+        let caller = self.applicant.as_ref().map(|applicant| &applicant.caller);
+        shell.iscsi.refusals.write(*peer, caller, self.user.as_deref(), reason);
+    }
+}

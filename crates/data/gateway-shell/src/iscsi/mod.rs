@@ -1,0 +1,187 @@
+//! The front end for iSCSI initiators: sockets, timers and calls to the cluster managers around [`quoin_gateway::iscsi`].
+
+mod connection;
+mod discovery;
+mod locate;
+mod login;
+mod metrics;
+mod refusals;
+mod served;
+mod wire;
+
+pub(super) use metrics::Metrics;
+
+use super::Shell;
+use super::front_end::{Ended, LEAVE_MAX};
+use super::socket::ClientSocket;
+use crate::AccessFile;
+use bytes::BytesMut;
+use login::LoggedIn;
+use quoin_api::v1;
+use quoin_gateway::access::Rules;
+use quoin_gateway::convert;
+use quoin_gateway::iscsi::{Redirects, Target};
+use quoin_service::admission::Permit;
+use quoin_types::collections::HashMap;
+use quoin_types::{IscsiUsage, VolumeId};
+use served::Served;
+use std::cell::{Cell, OnceCell, RefCell};
+use std::net::SocketAddr;
+use std::num::NonZeroU16;
+use std::rc::Rc;
+use std::time::Duration;
+
+/// How long a login may take, unless `handshake_timeout` is less. Initiators give up after that.
+const LOGIN_MAX: Duration = Duration::from_secs(15);
+/// How often to look whether the access file has changed. Each login looks, too.
+const REFRESH_RULES: Duration = Duration::from_secs(2);
+/// How much to read at once outside of a target's sessions, where there may be many unknown clients.
+const LOGIN_READ_BYTES: usize = 4 * 1024;
+
+/// What all iSCSI connections of a gateway share.
+pub(super) struct Portal {
+    access: AccessFile,
+    /// Empty until the cluster managers have told it.
+    naming: OnceCell<v1::Naming>,
+    /// A target stays until its volume's attachment ends, because it has the reservations.
+    targets: RefCell<HashMap<VolumeId, Rc<Served>>>,
+    redirects: RefCell<Redirects>,
+    refusals: refusals::Log,
+    last_tsih: Cell<NonZeroU16>,
+}
+
+impl Portal {
+    pub(super) fn new(access: AccessFile) -> Self {
+        Self {
+            access,
+            naming: OnceCell::new(),
+            targets: RefCell::default(),
+            redirects: RefCell::default(),
+            refusals: refusals::Log::default(),
+            last_tsih: Cell::new(NonZeroU16::MAX),
+        }
+    }
+
+    /// Who uses a volume through iSCSI.
+    pub(super) fn usage(&self, volume: VolumeId) -> IscsiUsage {
+        self.target(volume).map(|served| served.usage()).unwrap_or_default()
+    }
+
+    /// A volume has this size now. Its target must know even while it has no sessions.
+    pub(super) fn resized(&self, volume: VolumeId, size_bytes: u64) {
+        if let Some(served) = self.target(volume) {
+            served.target.borrow_mut().resize(size_bytes);
+        }
+    }
+
+    /// A volume's attachment has ended.
+    pub(super) fn fenced(&self, volume: VolumeId) {
+        if let Some(served) = self.targets.borrow_mut().remove(&volume) {
+            served.ended.cancel();
+        }
+    }
+
+    fn target(&self, volume: VolumeId) -> Option<Rc<Served>> {
+        self.targets.borrow().get(&volume).cloned()
+    }
+
+    fn next_tsih(&self) -> NonZeroU16 {
+        self.last_tsih.update(|last| last.checked_add(1).unwrap_or(NonZeroU16::MIN));
+        self.last_tsih.get()
+    }
+}
+
+/// Takes what the cluster managers' view says about iSCSI.
+pub(super) fn on_view(shell: &Rc<Shell>, view: &v1::GatewayView) {
+    if let Some(naming) = &view.naming {
+        shell.iscsi.naming.get_or_init(|| naming.clone());
+    }
+    for (volume, epoch) in convert::hand_overs(view) {
+        if let Some(served) = Served::of(shell, volume).filter(|served| served.volume.epoch == epoch) {
+            served.event(Target::hand_over);
+        }
+    }
+}
+
+/// Applies changes of the access file to the sessions that exist.
+pub(super) async fn watch_rules(shell: Rc<Shell>) {
+    if shell.config.iscsi.access_file.is_none() {
+        return;
+    }
+    loop {
+        tokio::time::sleep(REFRESH_RULES).await;
+        current_rules(&shell);
+    }
+}
+
+fn current_rules(shell: &Shell) -> Rc<Rules> {
+    if let Some(is_good) = shell.iscsi.access.refresh() {
+        shell.metrics.iscsi.rules_reloaded(is_good);
+        let targets: Vec<_> = shell.iscsi.targets.borrow().values().cloned().collect();
+        targets.iter().for_each(Served::enforce_rules);
+    }
+    shell.iscsi.access.rules()
+}
+
+/// A volume's target, as `SendTargets` tells of it.
+fn listing(shell: &Shell, naming: &v1::Naming, volume: VolumeId, name: &str) -> quoin_iscsi::Target {
+    let name = quoin_iscsi::target_name(&naming.target_prefix, volume.0, name);
+    quoin_iscsi::Target { name, addresses: shell.config.iscsi.advertise.clone() }
+}
+
+/// A connection, whatever becomes of it.
+struct Incoming<'a> {
+    shell: &'a Rc<Shell>,
+    socket: Rc<ClientSocket>,
+    peer: SocketAddr,
+    permit: Permit,
+}
+
+impl Incoming<'_> {
+    /// Runs a part of the connection in which it has no volume. `None`: the gateway stops.
+    async fn undecided<T>(
+        &self,
+        limit: Duration,
+        part: impl Future<Output = Result<T, Ended>>,
+    ) -> Result<Option<T>, Ended> {
+        tokio::select! {
+            result = tokio::time::timeout(limit, part) => result.map_err(|_| Ended::Slow)?.map(Some),
+            () = self.permit.displaced() => Err(Ended::Displaced),
+            () = self.shell.shutdown.cancelled() => Ok(None),
+        }
+    }
+}
+
+impl From<quoin_iscsi::ProtocolError> for Ended {
+    fn from(error: quoin_iscsi::ProtocolError) -> Self {
+        Self::Protocol(error.into())
+    }
+}
+
+/// Serves an initiator until its connection ends.
+pub(super) async fn serve(
+    shell: &Rc<Shell>,
+    socket: ClientSocket,
+    peer: SocketAddr,
+    permit: Permit,
+) -> Result<(), Ended> {
+    let limits = shell.config.limits;
+    socket.prepare(limits.peer_timeout, shell.config.tcp_congestion_control.as_deref())?;
+    let incoming = Incoming { shell, socket: Rc::new(socket), peer, permit };
+    let mut input = BytesMut::new();
+    let login =
+        incoming.undecided(limits.handshake_timeout.min(LOGIN_MAX), login::run(&incoming, &mut input));
+    match login.await?.flatten() {
+        Some(LoggedIn { applicant, session, admitted: None, .. }) => {
+            discovery::run(&incoming, &applicant, session, &mut input).await?;
+        }
+        Some(LoggedIn { applicant, session, admitted: Some(admitted), tsih }) => {
+            incoming.permit.set_stranger(false);
+            connection::run(&incoming, applicant, admitted, (tsih, session), &mut input).await?;
+        }
+        None => {}
+    }
+    // An initiator that stays is not waited for.
+    let _ = tokio::time::timeout(LEAVE_MAX, incoming.socket.linger()).await;
+    Ok(())
+}

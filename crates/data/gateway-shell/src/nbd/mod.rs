@@ -1,0 +1,121 @@
+//! The front end for NBD clients.
+
+mod handshake;
+mod transmission;
+
+use super::Shell;
+use super::clients::Identity;
+use super::front_end::{Caller, Client, Ended, FrontEnd, LEAVE_MAX, Pace, Tag};
+use super::socket::{ClientSocket, TlsStartError};
+use super::volumes::Description;
+use bytes::{Bytes, BytesMut};
+use quoin_gateway::core::Reply;
+use quoin_gateway::nbd::{ReplyTo, Sink};
+use quoin_nbd::{ConnectionName, ExportInfo, Limits, Negotiated, ProtocolError, ReplyEncoder, Transmission};
+use quoin_replication::writer::Failure;
+use quoin_service::admission::Permit;
+use quoin_transport::{Outbox, Queue};
+use quoin_types::Moment;
+use slab::Slab;
+use std::cell::RefCell;
+use std::rc::Rc;
+use transmission::Session;
+
+/// How much to read at once during the handshake, when there may be many unknown clients.
+const HANDSHAKE_READ_BYTES: usize = 4 * 1024;
+
+impl From<ProtocolError> for Ended {
+    fn from(error: ProtocolError) -> Self {
+        Self::Protocol(error.into())
+    }
+}
+
+impl From<TlsStartError> for Ended {
+    fn from(error: TlsStartError) -> Self {
+        match error {
+            TlsStartError::Socket(error) => error.into(),
+            TlsStartError::Tls(error) => error.into(),
+        }
+    }
+}
+
+/// An export that a client has chosen.
+struct Chosen {
+    volume: Description,
+    export: ExportInfo,
+    negotiated: Negotiated,
+}
+
+/// Encodes the answers of one client.
+struct Answers {
+    encoder: ReplyEncoder,
+    /// The requests under way, by tag.
+    requests: RefCell<Slab<ReplyTo>>,
+}
+
+impl FrontEnd for Answers {
+    fn answer(&self, Tag(tag): Tag, reply: Result<Reply, Failure>, outbox: &Outbox<ClientSocket>, _: Moment) {
+        let request = self.requests.borrow_mut().remove(tag);
+        outbox.with(|queue| request.answer(self.encoder, reply, &mut QueueSink(queue)));
+    }
+}
+
+struct QueueSink<'a>(&'a mut Queue);
+
+impl Sink for QueueSink<'_> {
+    fn header(&mut self, put: impl FnOnce(&mut BytesMut)) {
+        self.0.append(put);
+    }
+
+    fn data(&mut self, data: Bytes) {
+        self.0.push_payload(data);
+    }
+}
+
+/// Serves a client until its session ends.
+pub(super) async fn serve(shell: &Rc<Shell>, socket: ClientSocket, permit: Permit) -> Result<(), Ended> {
+    let socket = Rc::new(socket);
+    serve_session(shell, &socket, &permit).await?;
+    // Do not wait for a client that has left already, or that stays. After an error nothing announces the end, because
+    // the connection should look broken.
+    let _ = tokio::time::timeout(LEAVE_MAX, socket.end()).await;
+    Ok(())
+}
+
+async fn serve_session(shell: &Rc<Shell>, socket: &Rc<ClientSocket>, permit: &Permit) -> Result<(), Ended> {
+    let limits = shell.config.limits;
+    socket.prepare(limits.peer_timeout, shell.config.tcp_congestion_control.as_deref())?;
+    let mut input = BytesMut::with_capacity(HANDSHAKE_READ_BYTES);
+    let handshake = handshake::run(shell, socket, permit, &mut input);
+    let chosen = tokio::select! {
+        chosen = tokio::time::timeout(limits.handshake_timeout, handshake) => chosen,
+        () = permit.displaced() => return Err(Ended::Displaced),
+        () = shell.shutdown.cancelled() => return Ok(()),
+    };
+    let Some(Chosen { volume, export, negotiated }) = chosen.map_err(|_| Ended::Slow)?? else {
+        return Ok(());
+    };
+    let (identity, keeps_data) =
+        (negotiated.connection.map(|name| identity(name, &export.name)), negotiated.knows_attachment);
+    let transmission = Transmission::new(&export, negotiated, Limits::default());
+    let answers = Rc::new(Answers { encoder: transmission.replies(), requests: RefCell::default() });
+    let caller = Caller {
+        socket: socket.clone(),
+        identity,
+        keeps_data,
+        pace: Pace::Socket,
+        front_end: answers.clone(),
+    };
+    let client = Client::open(shell, &volume, caller)?;
+    let mut session = Session::new(shell, socket, &client, transmission, &answers);
+    tokio::select! {
+        result = session.run(&mut input) => result,
+        ended = client.ended() => Err(ended),
+    }
+}
+
+/// A connection replaces others only if they are to the same export.
+fn identity(name: ConnectionName, export: &str) -> Identity {
+    let client = [&name.client[..], export.as_bytes()].concat();
+    Identity { client, process: name.process, connection: name.number }
+}

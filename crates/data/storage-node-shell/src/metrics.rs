@@ -1,0 +1,128 @@
+//! Prometheus metrics of a storage node.
+
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
+use prometheus_client::registry::Registry;
+use quoin_service::admin::Ready;
+use quoin_service::busy_poll::BusyPoll;
+use quoin_storage_node::node::Node;
+use quoin_transport::Loans;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+type Read = fn(&Node) -> u64;
+
+/// Counters: name, help and value.
+const COUNTERS: [(&str, &str, Read); 20] = [
+    ("writes", "Writes accepted", |node| node.counters().writes),
+    ("write_bytes", "Bytes of volumes written", |node| node.counters().write_bytes),
+    ("reads", "Reads served to gateways", |node| node.counters().reads),
+    ("read_bytes", "Bytes of volumes read by gateways", |node| node.counters().read_bytes),
+    ("damaged_blocks", "Damaged blocks and map entries, counted each time one is met", |node| {
+        node.counters().damaged
+    }),
+    ("damage_found", "Extents found damaged", |node| node.counters().damage_found),
+    ("repaired_extents", "Damaged extents replaced from another copy", |node| node.counters().repaired),
+    ("scrubbed_bytes", "Bytes of maps and data that scrub has read", |node| {
+        node.engine().statistics().scrubbed_bytes
+    }),
+    ("scrub_laps", "Complete laps of the scrub", |node| node.scrub_laps().0),
+    ("refused_requests", "Requests refused: fenced, behind, out of order or out of space", |node| {
+        node.counters().refused
+    }),
+    ("resync_pulled_bytes", "Bytes pulled from peers", |node| node.counters().pulled_bytes),
+    ("resync_served_bytes", "Bytes that peers pulled", |node| node.counters().served_bytes),
+    ("journal_bytes", "Bytes written to the journal", |node| node.engine().statistics().journal_bytes),
+    ("data_bytes", "Bytes of new data for the data file", |node| node.engine().statistics().data_bytes),
+    ("journal_batches", "Batches written to the journal", |node| node.engine().statistics().batches),
+    ("syncs", "Syncs of the journal", |node| node.engine().statistics().syncs),
+    ("checkpoints", "Checkpoints", |node| node.engine().statistics().checkpoints),
+    ("journal_full", "Times that the node itself had to make room in a full journal", |node| {
+        node.engine().statistics().journal_full
+    }),
+    ("map_reads", "Reads of map entries that were not in the page cache", |node| node.counters().map_reads),
+    ("held_batches", "Batches of writes that waited because the disk does not keep up", Node::held_batches),
+];
+
+/// Gauges: name, help and value.
+const GAUGES: [(&str, &str, Read); 8] = [
+    ("capacity_bytes", "The disk's capacity", |node| node.engine().space().capacity_bytes),
+    ("used_bytes", "How much of the disk is used", |node| node.engine().space().used_bytes),
+    ("filesystem_full", "1 while the filesystem lacks room for the disk's capacity", |node| {
+        u64::from(node.engine().space().filesystem_full)
+    }),
+    ("replicas", "Replicas on the disk", |node| node.replica_counts().0 as u64),
+    ("damaged_extents", "Damaged extents that are not repaired", |node| node.damaged_extents() as u64),
+    ("scrub_lap_age_seconds", "Time since the last complete lap of the scrub, or since the start", |node| {
+        node.scrub_laps().1.as_secs()
+    }),
+    ("disk_stuck_seconds", "How long the disk has left its oldest request unanswered", |node| {
+        node.disk_stuck_for().as_secs()
+    }),
+    ("replicas_catching_up", "Replicas that are catching up", |node| node.replica_counts().1 as u64),
+];
+
+pub(super) struct Metrics {
+    registry: Arc<Registry>,
+    counters: Vec<Counter<u64, AtomicU64>>,
+    gauges: Vec<Gauge>,
+    ready: Arc<AtomicBool>,
+}
+
+impl Metrics {
+    pub(super) fn new(busy_poll: &BusyPoll, loans: &Loans, replicas_max: u32) -> Self {
+        let mut registry = Registry::with_prefix("quoin_storage_node");
+        busy_poll.register(&mut registry);
+        loans.register(&mut registry);
+        registry.register(
+            "replicas_max",
+            "How many replicas the node can hold",
+            ConstGauge::new(i64::from(replicas_max)),
+        );
+        let counters = COUNTERS
+            .iter()
+            .map(|(name, help, _)| {
+                let counter = Counter::default();
+                registry.register(*name, *help, counter.clone());
+                counter
+            })
+            .collect();
+        let gauges = GAUGES
+            .iter()
+            .map(|(name, help, _)| {
+                let gauge = Gauge::default();
+                registry.register(*name, *help, gauge.clone());
+                gauge
+            })
+            .collect();
+        Self { registry: Arc::new(registry), counters, gauges, ready: Arc::default() }
+    }
+
+    pub(super) fn registry(&self) -> Arc<Registry> {
+        self.registry.clone()
+    }
+
+    pub(super) fn ready(&self) -> Ready {
+        let ready = self.ready.clone();
+        Arc::new(move || {
+            if ready.load(Ordering::Relaxed) {
+                Ok(())
+            } else {
+                Err("not registered with a cluster manager yet".into())
+            }
+        })
+    }
+
+    pub(super) fn set_ready(&self) {
+        self.ready.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn update(&self, node: &Node) {
+        for (counter, (_, _, read)) in self.counters.iter().zip(COUNTERS) {
+            counter.inner().store(read(node), Ordering::Relaxed);
+        }
+        for (gauge, (_, _, read)) in self.gauges.iter().zip(GAUGES) {
+            gauge.set(i64::try_from(read(node)).unwrap_or(i64::MAX));
+        }
+    }
+}

@@ -1,0 +1,102 @@
+//! Connections to the peers of pulls.
+
+use super::Shell;
+use quoin_storage_node::node::PullId;
+use quoin_transport::{Inbox, Outbox, ReadError, Stream};
+use quoin_wire::{Hello, Source, Speaker};
+use std::io;
+use std::rc::Rc;
+use std::time::Duration;
+use tokio::sync::Semaphore;
+use tokio::sync::mpsc::UnboundedReceiver;
+use tokio_util::sync::CancellationToken;
+
+/// How long it may take to connect and to exchange hellos.
+const CONNECT_MAX: Duration = Duration::from_secs(2);
+/// How long a peer may be silent while it owes an answer.
+const SILENCE_MAX: Duration = Duration::from_secs(10);
+
+/// The peer of a pull, from when the node asks for a connection.
+#[derive(Default)]
+pub(super) struct Peer {
+    /// `None` until it is connected.
+    pub(super) outbox: Option<Outbox>,
+    pub(super) closed: CancellationToken,
+}
+
+/// Makes the connections that pulls ask for. After an absence every replica may want one, so they take turns.
+pub(super) async fn connect_all(shell: Rc<Shell>, mut wanted: UnboundedReceiver<(PullId, Source)>) {
+    let turns = Rc::new(Semaphore::new(shell.budget.pulls_max));
+    while let Some((id, source)) = wanted.recv().await {
+        let Some(closed) = shell.peers.borrow().get(&id).map(|peer| peer.closed.clone()) else { continue };
+        let (shell, turns) = (shell.clone(), turns.clone());
+        tokio::task::spawn_local(async move {
+            let in_turn = async {
+                let _turn = turns.acquire().await;
+                pull(&shell, id, &source).await
+            };
+            tokio::select! {
+                biased;
+                () = closed.cancelled() => {}
+                () = shell.stopping.cancelled() => {}
+                ended = in_turn => if let Err(error) = ended {
+                    tracing::debug!(peer = %source.address, %error, "a pull's connection has ended");
+                }
+            }
+            shell.peers.borrow_mut().remove(&id);
+            shell.event(|node, _| {
+                node.on_peer_closed(id);
+                Ok(())
+            });
+        });
+    }
+}
+
+async fn pull(shell: &Shell, id: PullId, source: &Source) -> Result<(), ReadError> {
+    let timed_out = |_| io::Error::from(io::ErrorKind::TimedOut);
+    let connect = shell.routes.connect(&source.address, async |stream| greet(shell, source, stream).await);
+    let (stream, mut inbox) = tokio::time::timeout(CONNECT_MAX, connect).await.map_err(timed_out)??;
+    let outbox = Outbox::new(stream.clone());
+    if let Some(peer) = shell.peers.borrow_mut().get_mut(&id) {
+        peer.outbox = Some(outbox.clone());
+    }
+    shell.event(|node, now| node.on_peer_connected(id, now));
+    let receive = async {
+        loop {
+            let mut broken = None;
+            shell.brief_syncs.heard(None);
+            shell.event(|node, now| {
+                loop {
+                    match inbox.next_message() {
+                        Ok(Some(message)) => node.on_peer_message(id, message, now)?,
+                        Ok(None) => return Ok(()),
+                        Err(error) => {
+                            broken = Some(error);
+                            return Ok(());
+                        }
+                    }
+                }
+            });
+            if let Some(error) = broken {
+                return Err(ReadError::from(error));
+            }
+            tokio::time::timeout(SILENCE_MAX, inbox.fill(&stream)).await.map_err(timed_out)??;
+        }
+    };
+    tokio::select! {
+        result = receive => result,
+        result = outbox.run() => result.map_err(ReadError::from),
+    }
+}
+
+/// Begins a session with a peer.
+async fn greet(shell: &Shell, source: &Source, stream: Stream) -> Result<(Rc<Stream>, Inbox), ReadError> {
+    let own = shell.node.borrow().as_ref().map(|node| *node.identity());
+    let Some(own) = own else { return Err(io::Error::other("this storage node is stopping").into()) };
+    let stream = Rc::new(stream);
+    let mut inbox = Inbox::new(&stream);
+    inbox.land_in(shell.routes.memory.landing().clone());
+    let hello = Hello { cluster: own.cluster, speaker: Speaker::Peer(own.node), node: source.node };
+    quoin_transport::greet(&stream, &mut inbox, hello).await?;
+    Ok((stream, inbox))
+}

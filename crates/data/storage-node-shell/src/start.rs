@@ -1,0 +1,218 @@
+//! Opens the disk and joins the cluster.
+
+use super::RunError;
+use super::budget::Budget;
+use super::cataloguer::Cataloguer;
+use crate::config::Config;
+use quoin_api::v1::{RegisterNodeReply, RegisterNodeRequest};
+use quoin_disk::OsDir;
+use quoin_os::clock;
+use quoin_replication::Timing;
+use quoin_rpc::{Managers, is_unreachable};
+use quoin_storage_node::node::{Node, NodeIdentity};
+use quoin_store::{Engine, Identity, Opened, Options, Unopened};
+use quoin_types::{ClusterId, DiskId, InstanceId, NodeId, StartMark};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How long to wait before asking again after no cluster manager has answered.
+const ASK_AGAIN: Duration = Duration::from_millis(200);
+
+pub(super) struct Started {
+    pub(super) node: Node,
+    pub(super) managers: Managers,
+    pub(super) registration: RegisterNodeRequest,
+    pub(super) cataloguer: Cataloguer,
+}
+
+/// Opens the disk, or formats an empty one, and registers with the cluster managers. Rule C2: nothing is served before
+/// they have accepted the start count, and nothing on the disk changes before they have allowed the start. So the count
+/// of a refused disk does not rise.
+pub(super) async fn start(config: &Config, address: &str, budget: &Budget) -> Result<Started, RunError> {
+    let boot = clock::boot_id().map_err(RunError::io("cannot read the kernel's boot id"))?;
+    std::fs::create_dir_all(&config.data_dir)
+        .map_err(RunError::io(format!("cannot create {}", config.data_dir.display())))?;
+    let dir = OsDir::open(&config.data_dir)
+        .map_err(RunError::io(format!("cannot open {}", config.data_dir.display())))?;
+    let dir: Arc<dyn quoin_disk::Dir> = Arc::new(dir.with_map_files_max(budget.map_files_max));
+    let managers = Managers::remembered_in(dir.clone(), &config.managers)?;
+    let instance = InstanceId(random_id()?);
+    let mut registration = registration(config, address, instance)?;
+    registration.replica_limit = Some(budget.replicas.clone());
+    let unopened = match Engine::look_at(dir.clone(), None) {
+        Err(quoin_store::Error::NotFormatted) => {
+            format(config, &managers, &registration, dir.as_ref()).await?;
+            Engine::look_at(dir.clone(), None)
+        }
+        looked_at => looked_at,
+    };
+    let unopened = unopened.map_err(disk_error(config))?;
+    describe(&mut registration, &unopened);
+    register(&managers, &registration).await?;
+    let options = Options {
+        journal_file_bytes: config.journal_file_bytes,
+        journal_files: config.journal_files,
+        ..Options::default()
+    };
+    let unopened = match config.capacity_bytes {
+        Some(bytes) => unopened.with_capacity(bytes),
+        None => unopened,
+    };
+    let (mut engine, opened) =
+        unopened.open(boot, options, StartMark::from(instance)).map_err(disk_error(config))?;
+    engine.limit_replicas(budget.replicas_created_max());
+    check_capacity(config, &engine, &opened);
+    registration.capacity_bytes = engine.identity().capacity_bytes;
+    tracing::info!(
+        start = opened.start_count,
+        power_was_lost = opened.power_was_lost,
+        crashed = opened.crashed,
+        replayed = opened.replayed_records,
+        replicas_max = budget.replicas.max,
+        limited_by = budget.replicas.cause,
+        "the disk is open"
+    );
+    registration.asks = false;
+    registration.last_mark.clear();
+    let reply = register(&managers, &registration).await?;
+    let identity = engine.identity();
+    let identity =
+        NodeIdentity { cluster: identity.cluster, node: NodeId(reply.node), disk: identity.disk, boot };
+    tracing::info!(node = %identity.node, cluster = %identity.cluster, "registered");
+    let node = Node::new(identity, engine, &opened, config.limits, Timing::default(), clock::now())?;
+    Ok(Started { node, managers, registration, cataloguer: Cataloguer::start(dir) })
+}
+
+/// Formats an empty directory for the managers' cluster.
+async fn format(
+    config: &Config,
+    managers: &Managers,
+    registration: &RegisterNodeRequest,
+    dir: &dyn quoin_disk::Dir,
+) -> Result<(), RunError> {
+    let reply = register(managers, registration).await?;
+    let cluster = ClusterId::from_slice(&reply.cluster_id)
+        .ok_or_else(|| RunError::Refused("it did not name its cluster".into()))?;
+    let identity = new_identity(config, cluster)?;
+    tracing::info!(%cluster, disk = %identity.disk, capacity = identity.capacity_bytes, "formatting the disk");
+    Engine::format(dir, &identity).map_err(disk_error(config))
+}
+
+/// Describes the disk in the request that asks whether it may make its next start.
+fn describe(registration: &mut RegisterNodeRequest, unopened: &Unopened) {
+    let identity = unopened.identity();
+    registration.cluster_id = identity.cluster.as_bytes().to_vec();
+    registration.disk = identity.disk.as_bytes().to_vec();
+    registration.capacity_bytes = identity.capacity_bytes;
+    registration.start_count = unopened.next_start_count();
+    registration.asks = true;
+    registration.last_mark = unopened.last_start().mark.0.to_vec();
+}
+
+fn disk_error(config: &Config) -> impl Fn(quoin_store::Error) -> RunError {
+    let dir = config.data_dir.display().to_string();
+    move |source| RunError::Disk { dir: dir.clone(), source }
+}
+
+fn new_identity(config: &Config, cluster: ClusterId) -> Result<Identity, RunError> {
+    let disk = random_id()?;
+    let capacity_bytes = match config.capacity_bytes {
+        Some(bytes) => bytes,
+        None => free_bytes(config)?,
+    };
+    Ok(Identity { cluster, disk: DiskId(disk), capacity_bytes })
+}
+
+fn random_id() -> Result<[u8; 16], RunError> {
+    let mut id = [0; 16];
+    getrandom::fill(&mut id)
+        .map_err(|error| RunError::io("the random source")(std::io::Error::other(error.to_string())))?;
+    Ok(id)
+}
+
+/// Logs an error if the configured capacity could not be applied.
+fn check_capacity(config: &Config, engine: &Engine, opened: &Opened) {
+    let capacity = engine.identity().capacity_bytes;
+    if let (Some(least), Some(wanted)) = (opened.capacity_bytes_min, config.capacity_bytes) {
+        tracing::error!(
+            capacity,
+            wanted,
+            least,
+            "`capacity` is too small for the disk's data and was not applied; set at least `least`, or move \
+             replicas away first (`quoin volume move`)"
+        );
+    }
+}
+
+/// The filesystem's free space, less the journal and a tenth that is left for maps and other programs.
+fn free_bytes(config: &Config) -> Result<u64, RunError> {
+    let filesystem = rustix::fs::statvfs(&config.data_dir).map_err(|error| {
+        RunError::io(format!("cannot read the free space of {}", config.data_dir.display()))(error.into())
+    })?;
+    let journal = config.journal_file_bytes * u64::from(config.journal_files);
+    let free = (filesystem.f_bavail * filesystem.f_frsize).saturating_sub(journal);
+    Ok(free - free / 10)
+}
+
+fn registration(
+    config: &Config,
+    address: &str,
+    instance: InstanceId,
+) -> Result<RegisterNodeRequest, RunError> {
+    Ok(RegisterNodeRequest {
+        name: config.name.clone(),
+        data_address: address.to_owned(),
+        admin_address: admin_address(config.admin_listen, address),
+        machine: clock::machine(config.machine.as_deref()),
+        zone: config.zone.clone(),
+        version: quoin_service::build::version(),
+        instance: instance.as_bytes().to_vec(),
+        ..RegisterNodeRequest::default()
+    })
+}
+
+/// The address at which the admin port is reached. If it listens on all interfaces, its host is the data plane's.
+fn admin_address(listen: SocketAddr, data_address: &str) -> String {
+    match data_address.rsplit_once(':') {
+        Some((host, _)) if listen.ip().is_unspecified() => format!("{host}:{}", listen.port()),
+        _ => listen.to_string(),
+    }
+}
+
+/// Registers. Tries again for as long as no cluster manager can be reached.
+pub(super) async fn register(
+    managers: &Managers,
+    request: &RegisterNodeRequest,
+) -> Result<RegisterNodeReply, RunError> {
+    let mut told = false;
+    loop {
+        match managers
+            .agent(async |mut client| Ok(client.register_node(request.clone()).await?.into_inner()))
+            .await
+        {
+            Ok(reply) => return Ok(reply),
+            Err(status) if is_unreachable(&status) => {
+                if !told {
+                    tracing::warn!(error = status.message(), "no cluster manager answers; trying again");
+                    told = true;
+                }
+                tokio::time::sleep(ASK_AGAIN).await;
+            }
+            Err(status) => return Err(RunError::Refused(status.message().into())),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::admin_address;
+
+    #[test]
+    fn an_unspecified_address_is_not_reported() {
+        let at = |listen: &str| admin_address(listen.parse().unwrap(), "host-1.example:7410");
+        assert_eq!(at("0.0.0.0:7411"), "host-1.example:7411");
+        assert_eq!(at("[::]:7411"), "host-1.example:7411");
+        assert_eq!(at("127.0.0.1:7411"), "127.0.0.1:7411");
+    }
+}
