@@ -1,19 +1,21 @@
-//! How commands reach the cluster managers, and what refusals mean.
+//! How commands reach the cluster managers.
 
 use crate::cli::{ClientArgs, Output};
 use crate::dev::state::State;
 use crate::failure::Failure;
 use crate::installed;
 use crate::options::setting::{HostPort, List, Value};
-use crate::view::Report;
 use crate::view::paint::Paint;
 use quoin_api::v1::{ListVolumesRequest, Volume};
-use quoin_rpc::{Attempt, Managers};
+use quoin_rpc::{Managers, Refusal, is_unreachable};
 use std::path::Path;
-use tonic::Status;
+use tonic::{Code, Response, Status};
 
 /// Where a dev cluster is looked for.
 pub(crate) const DEV_DIR: &str = "./quoin-dev";
+
+/// The managers' methods, for [`Client::ask`].
+pub(crate) type Cluster = quoin_rpc::Attempt;
 
 /// A command's connection to the cluster managers.
 pub(crate) struct Client {
@@ -29,47 +31,42 @@ impl Client {
         Ok(Self { managers, output: args.output, paint: Paint::for_stdout() })
     }
 
-    /// Asks whichever manager answers.
-    pub(crate) async fn ask<T, F>(&self, call: F) -> Result<T, Failure>
-    where
-        F: AsyncFnMut(Attempt) -> Result<T, Status>,
-    {
-        self.ask_raw(call).await.map_err(|status| self.failure(&status))
+    /// Calls a method of whichever manager answers: `client.ask(Cluster::get_node, request).await?`.
+    pub(crate) async fn ask<Q: Clone, T>(
+        &self,
+        method: impl AsyncFn(&mut Cluster, Q) -> Result<Response<T>, Status>,
+        request: Q,
+    ) -> Result<T, Status> {
+        let reply = self.managers.cluster(async |mut cluster| method(&mut cluster, request.clone()).await);
+        reply.await.map(Response::into_inner).map_err(|status| self.name_managers(status))
     }
 
-    /// Like [`Client::ask`], but returns the refusal as it came.
-    pub(crate) async fn ask_raw<T, F>(&self, call: F) -> Result<T, Status>
-    where
-        F: AsyncFnMut(Attempt) -> Result<T, Status>,
-    {
-        self.managers.cluster(call).await
-    }
-
-    /// The volumes that are asked for and that `keep` wants, by id.
+    /// The volumes that match the request and that `keep` accepts, by id.
     pub(crate) async fn volumes(
         &self,
-        asked: ListVolumesRequest,
+        request: ListVolumesRequest,
         keep: impl Fn(&Volume) -> bool,
     ) -> Result<Vec<Volume>, Failure> {
         let mut volumes = Vec::new();
         let listed =
-            self.managers.each_volume(asked, |volume| volumes.extend(Some(volume).filter(&keep))).await;
-        listed.map(|()| volumes).map_err(|status| self.failure(&status))
+            self.managers.each_volume(request, |volume| volumes.extend(Some(volume).filter(&keep))).await;
+        listed.map_err(|status| self.name_managers(status))?;
+        Ok(volumes)
     }
 
-    /// Converts a refusal to an error for the user.
-    pub(crate) fn failure(&self, status: &Status) -> Failure {
-        Failure::status(status, self.managers.addresses())
+    /// If no manager has answered, says which ones were tried.
+    fn name_managers(&self, status: Status) -> Status {
+        if !is_unreachable(&status) {
+            return status;
+        }
+        let (refusal, tried) = (Refusal::from(&status), self.managers.addresses().join(", "));
+        let message = format!("no cluster manager could answer ({tried}): {}", refusal.message);
+        Refusal { message, ..refusal }.into_status(Code::Unavailable)
     }
 
     /// Whether to answer in JSON.
     pub(crate) fn is_json(&self) -> bool {
         self.output == Output::Json
-    }
-
-    /// Prints an answer.
-    pub(crate) fn print(&self, report: &Report) -> Result<(), Failure> {
-        report.print(self.is_json())
     }
 }
 

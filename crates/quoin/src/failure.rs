@@ -88,36 +88,6 @@ impl Failure {
         Self::failed(format!("cannot {action}: {error}"))
     }
 
-    /// A manager's refusal, or that none answered.
-    pub(crate) fn status(status: &Status, managers: &[String]) -> Self {
-        let Refusal { message, hint, .. } = status.into();
-        let advice = Some(hint.as_str()).filter(|hint| !hint.is_empty());
-        if quoin_rpc::is_unreachable(status) {
-            let asked = managers.join(", ");
-            let advice =
-                advice.unwrap_or("a majority of the managers must run; for a dev cluster, start `quoin dev`");
-            return Self::unavailable(format!("no cluster manager could answer ({asked}): {message}"))
-                .hint(advice);
-        }
-        let kind = match status.code() {
-            Code::NotFound => Kind::NotFound,
-            Code::InvalidArgument => Kind::BadUsage,
-            _ => Kind::Failed,
-        };
-        let failure = Self::new(kind, message);
-        match (status.code(), advice) {
-            (_, Some(advice)) => failure.hint(advice),
-            (Code::NotFound, None) => {
-                failure.hint("`quoin volume list` and `quoin node list` show what exists")
-            }
-            (Code::Unimplemented, None) => {
-                Self::failed("a cluster manager runs an older version, which does not know this command")
-                    .hint("upgrade all managers first")
-            }
-            _ => failure,
-        }
-    }
-
     pub(crate) fn exit_code(&self) -> ExitCode {
         ExitCode::from(self.kind.code())
     }
@@ -140,6 +110,32 @@ impl Failure {
             "exit_code": self.kind.code(),
         });
         format!("{}\n", serde_json::json!({ "error": error }))
+    }
+}
+
+impl From<Status> for Failure {
+    /// A manager's refusal, or that none answered.
+    fn from(status: Status) -> Self {
+        let Refusal { message, hint, .. } = Refusal::from(&status);
+        let (kind, usual_hint) = match status.code() {
+            _ if quoin_rpc::is_unreachable(&status) => (
+                Kind::Unavailable,
+                Some("a majority of the managers must run; for a dev cluster, start `quoin dev`"),
+            ),
+            Code::Unimplemented if hint.is_empty() => {
+                return Self::failed(
+                    "a cluster manager runs an older version, which does not know this command",
+                )
+                .hint("upgrade all managers first");
+            }
+            Code::NotFound => {
+                (Kind::NotFound, Some("`quoin volume list` and `quoin node list` show what exists"))
+            }
+            Code::InvalidArgument => (Kind::BadUsage, None),
+            _ => (Kind::Failed, None),
+        };
+        let hint = if hint.is_empty() { usual_hint.map(str::to_owned) } else { Some(hint) };
+        Self { kind, message, hint }
     }
 }
 
@@ -177,7 +173,6 @@ mod tests {
 
     #[test]
     fn the_exit_codes_are_the_contract() {
-        let managers = ["m:1".to_owned()];
         for (status, code) in [
             (Status::not_found("x"), 3),
             (Status::unavailable("x"), 4),
@@ -187,11 +182,9 @@ mod tests {
             (Status::already_exists("x"), 1),
             (Status::internal("x"), 1),
         ] {
-            assert_eq!(Failure::status(&status, &managers).kind.code(), code, "{status:?}");
+            assert_eq!(Failure::from(status.clone()).kind.code(), code, "{status:?}");
         }
-        let advised = Failure::status(&Status::failed_precondition("it is in use\nhint: stop it"), &managers);
+        let advised = Failure::from(Status::failed_precondition("it is in use\nhint: stop it"));
         assert_eq!((advised.message.as_str(), advised.hint.as_deref()), ("it is in use", Some("stop it")));
-        let silent = Failure::status(&Status::unavailable("refused"), &managers);
-        assert!(silent.message.contains("m:1") && silent.message.contains("refused"), "{}", silent.message);
     }
 }

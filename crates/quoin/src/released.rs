@@ -1,7 +1,7 @@
 //! Checks that the command line and the settings of released versions are still accepted.
 
 use crate::cli::{Cli, Command};
-use crate::command::csi::CsiCommand;
+use crate::command::{attach, csi};
 use crate::failure::Failure;
 use crate::options::Settings;
 use clap::{CommandFactory, FromArgMatches, Parser};
@@ -79,10 +79,10 @@ fn resolve(words: &[&str]) -> Result<(), Failure> {
         Command::ClusterManager(args) => args.load(of_role)?.resolve().map(drop),
         Command::StorageNode(args) => args.load(of_role)?.resolve().map(drop),
         Command::Gateway(args) => args.load(of_role)?.resolve().map(drop),
-        Command::AttachDaemon(args) => args.role.load(of_role)?.resolve().map(drop),
-        Command::Csi(CsiCommand::Controller(args)) => args.load(of_role)?.resolve().map(drop),
-        Command::Csi(CsiCommand::Node(args)) => args.load(of_role)?.resolve().map(drop),
-        Command::Csi(CsiCommand::Operator(args)) => args.load(of_role)?.resolve().map(drop),
+        Command::Attach(attach::Command::AttachDaemon(args)) => args.role.load(of_role)?.resolve().map(drop),
+        Command::Csi(csi::Command::Controller(args)) => args.load(of_role)?.resolve().map(drop),
+        Command::Csi(csi::Command::Node(args)) => args.load(of_role)?.resolve().map(drop),
+        Command::Csi(csi::Command::Operator(args)) => args.load(of_role)?.resolve().map(drop),
         other => panic!("this is not a role: {other:?}"),
     }
 }

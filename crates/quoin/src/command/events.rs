@@ -1,6 +1,7 @@
 //! `quoin events`.
 
-use crate::client::Client;
+use crate::cli::ClientArgs;
+use crate::client::{Client, Cluster};
 use crate::failure::{Failure, Kind};
 use crate::view;
 use clap::Args;
@@ -15,7 +16,7 @@ const FOLLOW_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Debug, Args)]
 pub(crate) struct EventsArgs {
     #[command(flatten)]
-    pub(crate) client: crate::cli::ClientArgs,
+    client: ClientArgs,
     /// Go on until Ctrl-C, with each event as it happens
     #[arg(long, short)]
     follow: bool,
@@ -47,7 +48,8 @@ fn time(event: &Event) -> String {
     time.map_or_else(|| "unknown".to_owned(), |time| format!("{time:.0}"))
 }
 
-pub(crate) async fn run(client: &Client, args: &EventsArgs) -> Result<(), Failure> {
+pub(crate) async fn run(args: EventsArgs) -> Result<(), Failure> {
+    let client = &Client::new(&args.client)?;
     let mut reply = ask(client, 0, args.last.unwrap_or(0)).await?;
     if args.last == Some(0) {
         reply.events.clear();
@@ -79,8 +81,7 @@ pub(crate) async fn run(client: &Client, args: &EventsArgs) -> Result<(), Failur
 }
 
 async fn ask(client: &Client, after: u64, last: u32) -> Result<ListEventsReply, Failure> {
-    let request = ListEventsRequest { after, last };
-    client.ask(async |mut cluster| Ok(cluster.list_events(request).await?.into_inner())).await
+    Ok(client.ask(Cluster::list_events, ListEventsRequest { after, last }).await?)
 }
 
 fn once(client: &Client, reply: &ListEventsReply) -> String {

@@ -1,6 +1,8 @@
 //! `quoin quota`.
 
-use crate::client::Client;
+use super::answer;
+use crate::cli::WithClient;
+use crate::client::Cluster;
 use crate::failure::Failure;
 use crate::units::size::Size;
 use crate::view::{Report, table};
@@ -8,7 +10,7 @@ use clap::{Args, Subcommand};
 use quoin_api::v1::{GetQuotasRequest, Quota, Quotas, SetOvercommitRequest, SetQuotaRequest};
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum QuotaCommand {
+pub(crate) enum Command {
     /// List all quotas, and what all volumes may take
     List,
     /// Limit the size of all volumes whose names have the same beginning, together
@@ -52,30 +54,20 @@ fn percent(text: &str) -> Result<Limit, String> {
     number.map(|percent| Limit(Some(percent))).map_err(|_| "give a number such as 200%, or none".to_owned())
 }
 
-pub(crate) async fn run(client: &Client, command: QuotaCommand) -> Result<Report, Failure> {
-    let quotas = match command {
-        QuotaCommand::List => {
-            let ask = client.ask(async |mut cluster| cluster.get_quotas(GetQuotasRequest {}).await);
-            ask.await?.into_inner()
-        }
-        QuotaCommand::Set(SetArgs { prefix, size: Size(bytes) }) => {
-            set(client, SetQuotaRequest { prefix, bytes: Some(bytes) }).await?
-        }
-        QuotaCommand::Remove(RemoveArgs { prefix }) => {
-            set(client, SetQuotaRequest { prefix, bytes: None }).await?
-        }
-        QuotaCommand::Overcommit(OvercommitArgs { limit: Limit(percent) }) => {
-            let request = SetOvercommitRequest { percent };
-            let ask = client.ask(async |mut cluster| cluster.set_overcommit(request).await);
-            ask.await?.into_inner()
-        }
-    };
-    Ok(Report::new(render(&quotas), json(&quotas)))
-}
-
-async fn set(client: &Client, request: SetQuotaRequest) -> Result<Quotas, Failure> {
-    let ask = client.ask(async |mut cluster| cluster.set_quota(request.clone()).await);
-    Ok(ask.await?.into_inner())
+pub(super) fn run(args: WithClient<Command>) -> Result<(), Failure> {
+    answer(&args.client, async |client| {
+        let set =
+            async |prefix, bytes| client.ask(Cluster::set_quota, SetQuotaRequest { prefix, bytes }).await;
+        let quotas = match args.command {
+            Command::List => client.ask(Cluster::get_quotas, GetQuotasRequest {}).await?,
+            Command::Set(SetArgs { prefix, size: Size(bytes) }) => set(prefix, Some(bytes)).await?,
+            Command::Remove(RemoveArgs { prefix }) => set(prefix, None).await?,
+            Command::Overcommit(OvercommitArgs { limit: Limit(percent) }) => {
+                client.ask(Cluster::set_overcommit, SetOvercommitRequest { percent }).await?
+            }
+        };
+        Ok(Report::new(render(&quotas), json(&quotas)))
+    })
 }
 
 fn render(quotas: &Quotas) -> String {

@@ -1,9 +1,12 @@
 //! `quoin status`.
 
-use crate::client::Client;
+use super::wait::{Progress, wait_until};
+use crate::cli::ClientArgs;
+use crate::client::{Client, Cluster};
 use crate::failure::{Failure, Kind};
 use crate::units::duration::Period;
 use crate::view::{self, Report, json, status};
+use clap::Args;
 use quoin_api::v1::{ClusterStatus, GetStatusRequest};
 use std::io::IsTerminal;
 use std::time::Duration;
@@ -11,19 +14,36 @@ use tokio::time::MissedTickBehavior;
 
 /// How often `--watch` asks.
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
-/// How often `--wait` asks.
-const WAIT_INTERVAL: Duration = Duration::from_millis(500);
 /// Moves the cursor to the top left and clears everything below it. Clearing before asking would flicker.
 const REDRAW: &str = "\x1b[H\x1b[J";
 
-/// The status now.
-pub(crate) async fn once(client: &Client) -> Result<Report, Failure> {
-    Ok(report(client, &ask(client).await?))
+#[derive(Debug, Args)]
+pub(crate) struct StatusArgs {
+    #[command(flatten)]
+    client: ClientArgs,
+    /// Repeat it every second until Ctrl-C
+    #[arg(long)]
+    watch: bool,
+    /// Wait until the cluster is healthy: any one machine may stop without clients noticing
+    #[arg(long, conflicts_with = "watch")]
+    wait: bool,
+    /// How long to wait [default: as long as it takes]
+    #[arg(long, value_name = "DURATION", requires = "wait")]
+    timeout: Option<Period>,
+}
+
+pub(crate) async fn run(args: StatusArgs) -> Result<(), Failure> {
+    let client = &Client::new(&args.client)?;
+    if args.watch {
+        return watch(client).await;
+    }
+    let status = if args.wait { wait(client, args.timeout).await? } else { ask(client).await? };
+    report(client, &status).print(client.output)
 }
 
 async fn ask(client: &Client) -> Result<ClusterStatus, Failure> {
     let request = GetStatusRequest { brief: !client.is_json() };
-    client.ask(async |mut cluster| Ok(cluster.get_status(request).await?.into_inner())).await
+    Ok(client.ask(Cluster::get_status, request).await?)
 }
 
 fn report(client: &Client, status: &ClusterStatus) -> Report {
@@ -31,29 +51,22 @@ fn report(client: &Client, status: &ClusterStatus) -> Report {
 }
 
 /// Waits until the cluster is healthy. Meanwhile a terminal shows what is wrong.
-pub(crate) async fn wait(client: &Client, timeout: Option<Period>) -> Result<Report, Failure> {
+async fn wait(client: &Client, timeout: Option<Period>) -> Result<ClusterStatus, Failure> {
     let mut last = Failure::unavailable("no cluster manager has answered yet");
-    let asking = async {
-        let tells = std::io::stderr().is_terminal() && !client.is_json();
-        loop {
-            let reason = match ask(client).await {
-                Ok(status) if status.healthy => return Ok(report(client, &status)),
-                Ok(status) => not_healthy(&status),
-                Err(failure) if failure.kind == Kind::Unavailable => failure,
-                Err(failure) => return Err(failure),
-            };
-            if tells && reason.message != last.message {
-                eprintln!("waiting: {}", reason.message);
-            }
-            last = reason;
-            tokio::time::sleep(WAIT_INTERVAL).await;
-        }
-    };
-    let Some(Period(limit)) = timeout else { return asking.await };
-    match tokio::time::timeout(limit, asking).await {
-        Ok(result) => result,
-        Err(_) => Err(last),
-    }
+    let mut spinner = Progress::spinner(client.output);
+    let waiting = wait_until(async |_| {
+        last = match ask(client).await {
+            Ok(status) if status.healthy => return Ok(Some(status)),
+            Ok(status) => not_healthy(&status),
+            Err(failure) if failure.kind == Kind::Unavailable => failure,
+            Err(failure) => return Err(failure),
+        };
+        spinner.say(last.message.clone());
+        Ok(None)
+    });
+    // The timeout also interrupts a call to a manager that hangs.
+    let result = tokio::time::timeout(timeout.map_or(Duration::MAX, |period| period.0), waiting).await;
+    result.unwrap_or(Err(last))
 }
 
 /// Why the cluster is not healthy: the worst problem, and how many more there are.
@@ -69,7 +82,7 @@ fn not_healthy(status: &ClusterStatus) -> Failure {
 
 /// Shows the status again and again, until Ctrl-C or SIGTERM, or until nobody reads it any more. If the cluster does
 /// not answer, that is shown, and it is asked again. In JSON, each answer is one line.
-pub(crate) async fn watch(client: &Client) -> Result<(), Failure> {
+async fn watch(client: &Client) -> Result<(), Failure> {
     let stop = quoin_service::shutdown::on_signal();
     let redraws = std::io::stdout().is_terminal() && !client.is_json();
     let mut ticks = tokio::time::interval(WATCH_INTERVAL);
@@ -81,7 +94,7 @@ pub(crate) async fn watch(client: &Client) -> Result<(), Failure> {
         }
         let answer = tokio::select! {
             () = stop.cancelled() => return Ok(()),
-            answer = once(client) => answer,
+            answer = ask(client) => answer.map(|status| report(client, &status)),
         };
         let text = match answer {
             Ok(report) if client.is_json() => format!("{}\n", report.json),

@@ -20,7 +20,7 @@ mod supervisor;
 
 use crate::cli::Output;
 use crate::client::DEV_DIR;
-use crate::command::volume_create::{size_text, whole_blocks};
+use crate::command::volume::size::{size_text, whole_blocks};
 use crate::failure::Failure;
 use crate::options::gateway::check_access_file;
 use crate::units::size::Size;
@@ -121,7 +121,7 @@ pub(crate) async fn run(args: DevArgs) -> Result<(), Failure> {
     let layout = Layout::existing(&args.dir)?;
     let (message, pid) = control::ask(&layout, &Request { action, member: member.clone() }).await?;
     let json = serde_json::json!({ "process": member, "action": action, "message": message, "pid": pid });
-    Report::new(format!("{message}\n"), json).print(as_json)
+    Report::new(format!("{message}\n"), json).print(args.output)
 }
 
 /// Runs a cluster until a signal.

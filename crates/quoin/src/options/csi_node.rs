@@ -1,8 +1,7 @@
 //! The options of `quoin csi node`.
 
-use super::setting::{Endpoint, HostPort, List, LogFilter, Name};
+use super::setting::{Endpoint, GatewayAddress, HostPort, List, LogFilter, Name};
 use super::{Logging, Settings, options};
-use crate::command::attach::GatewayAddress;
 use crate::failure::Failure;
 use crate::units::duration::Period;
 use quoin_csi_node::Config;

@@ -390,6 +390,21 @@ impl Value for HostPort {
     }
 }
 
+/// Where a gateway serves NBD.
+#[derive(Debug)]
+pub(crate) struct GatewayAddress(pub(crate) String);
+
+impl Value for GatewayAddress {
+    const HINT: &'static str = "write HOST:PORT or unix:///PATH";
+
+    fn read(text: &str) -> Result<Self, String> {
+        match text.starts_with("unix://") {
+            true => ListenAddress::read(text).map(|address| Self(address.to_string())),
+            false => HostPort::read(text).map(|address| Self(address.0)),
+        }
+    }
+}
+
 /// Whether an address means every interface, and so no particular machine.
 pub(super) fn names_no_machine(address: &str) -> bool {
     address.parse::<SocketAddr>().is_ok_and(|address| address.ip().is_unspecified())

@@ -11,6 +11,7 @@ pub(crate) mod status;
 pub(crate) mod table;
 pub(crate) mod words;
 
+use crate::cli::Output;
 use crate::failure::Failure;
 use std::io::{self, Write};
 
@@ -27,10 +28,10 @@ impl Report {
     }
 
     /// Writes it to stdout in the requested format. A reader that has gone (`| head`) is not an error.
-    pub(crate) fn print(&self, as_json: bool) -> Result<(), Failure> {
-        let text = match as_json {
-            true => format!("{}\n", self.json),
-            false => self.text.clone(),
+    pub(crate) fn print(&self, output: Output) -> Result<(), Failure> {
+        let text = match output {
+            Output::Json => format!("{}\n", self.json),
+            Output::Table => self.text.clone(),
         };
         print(&text).map(drop)
     }

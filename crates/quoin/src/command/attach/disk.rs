@@ -1,0 +1,87 @@
+//! `quoin attach`: attaches a volume as a disk of this machine, and runs the process that serves it.
+
+use super::background;
+use super::error::failure;
+use super::options::DiskArgs;
+use crate::cli::Output;
+use crate::failure::Failure;
+use crate::view::{Report, attached};
+use clap::Args;
+use quoin_attach::device::Places;
+use quoin_attach::{Ended, Session};
+use quoin_service::logging::{self, LogFormat};
+
+#[derive(Clone, Debug, Args)]
+pub(crate) struct AttachArgs {
+    /// The output format, also for errors
+    #[arg(long, value_enum, default_value_t)]
+    pub(crate) output: Output,
+    /// The volume's name
+    pub(crate) volume: String,
+    #[command(flatten)]
+    pub(crate) how: DiskArgs,
+    /// Stay in the foreground and serve the disk, for a service manager
+    #[arg(long)]
+    foreground: bool,
+    /// Be the background process of `quoin attach`
+    #[arg(long, hide = true)]
+    background: bool,
+}
+
+pub(crate) async fn run(args: AttachArgs) -> Result<(), Failure> {
+    if args.background {
+        return background::serve(attach(&args)).await;
+    }
+    if !args.foreground {
+        let device = background::start(&args.how, &args.volume).await?;
+        return report(&args.volume, &format!("attached {} as {device}\n", args.volume))?.print(args.output);
+    }
+    let session = attach(&args).await?;
+    let verb = if session.is_new() { "attached" } else { "took over" };
+    let text = format!("{verb} {} as {}; Ctrl-C detaches it\n", args.volume, session.device());
+    // The disk is attached and served, even if nobody reads this.
+    let _ = report(&args.volume, &text).and_then(|report| report.print(args.output));
+    quoin_service::notify::ready();
+    stay(session).await
+}
+
+async fn attach(args: &AttachArgs) -> Result<Session, Failure> {
+    let options = args.how.options(&args.volume)?;
+    let log = || {
+        let begun = logging::init("attach", &args.volume, LogFormat::Text, None);
+        begun.map_err(|error| Failure::bad_usage(format!("RUST_LOG: {error}")))
+    };
+    let attached = if args.how.wait {
+        log()?;
+        Session::attach_when_possible(&options).await
+    } else {
+        Session::attach(&options).await
+    };
+    let session = attached.map_err(|error| failure(&error))?;
+    if !args.how.wait {
+        log()?;
+    }
+    let (device, connections) = (session.device(), session.connections());
+    tracing::info!(volume = args.volume, %device, connections, size_bytes = session.size_bytes(), "attached");
+    Ok(session)
+}
+
+/// Serves the disk until it is detached.
+pub(crate) async fn stay(session: Session) -> Result<(), Failure> {
+    let device = session.device();
+    match session.run(quoin_service::shutdown::on_signal()).await {
+        Ended::Detached => {
+            tracing::info!(%device, "detached");
+            Ok(())
+        }
+        Ended::LeftInUse => Err(Failure::failed(format!("{device} is in use and stays; its requests wait"))
+            .hint("run the same `quoin attach` again to serve them, or `quoin detach --force` to fail them")),
+    }
+}
+
+/// What to print about a volume that is attached now.
+pub(crate) fn report(volume: &str, text: &str) -> Result<Report, Failure> {
+    let found = Places::default().find(volume).map_err(|error| Failure::io("read /sys/block", &error))?;
+    let found = found.ok_or_else(|| Failure::failed(format!("volume {volume} has just been detached")))?;
+    Ok(Report::new(text, attached::Attached::from(&found)))
+}

@@ -1,0 +1,43 @@
+//! The commands that make volumes disks of this machine. They are at the top level of the command line.
+
+mod background;
+mod daemon;
+mod detach;
+mod devices;
+mod disk;
+mod error;
+mod mount;
+mod options;
+mod umount;
+
+use super::block_on;
+use crate::failure::Failure;
+use clap::{ArgMatches, Subcommand};
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    /// Attach a volume as a disk of this machine, through the kernel's NBD client
+    Attach(disk::AttachArgs),
+    /// Detach a volume that is a disk of this machine
+    Detach(detach::DetachArgs),
+    /// List the volumes that are disks of this machine
+    Devices(devices::DevicesArgs),
+    /// Attach a volume and mount it; an empty one gets a filesystem
+    Mount(mount::MountArgs),
+    /// Unmount a volume and detach it
+    Umount(umount::UmountArgs),
+    /// Run one process that serves all disks of this machine
+    AttachDaemon(daemon::AttachDaemonArgs),
+}
+
+/// `matches` are those of the command.
+pub(super) fn run(command: Command, matches: &ArgMatches) -> Result<(), Failure> {
+    match command {
+        Command::Attach(args) => block_on(disk::run(args)),
+        Command::Detach(args) => block_on(detach::run(&args))?.print(args.output),
+        Command::Devices(args) => devices::run()?.print(args.output),
+        Command::Mount(args) => block_on(mount::run(&args))?.print(args.output),
+        Command::Umount(args) => block_on(umount::run(&args))?.print(args.output),
+        Command::AttachDaemon(args) => daemon::run(args, matches),
+    }
+}

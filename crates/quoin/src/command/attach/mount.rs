@@ -1,0 +1,112 @@
+//! `quoin mount`: attaches a volume unless it is attached, makes a filesystem if it is empty, and mounts it.
+
+use super::options::DiskArgs;
+use super::{background, devices, error};
+use crate::cli::Output;
+use crate::failure::Failure;
+use crate::view::Report;
+use clap::Args;
+use quoin_attach::Tools;
+use quoin_attach::device::{Attached, Places};
+use quoin_attach::filesystem::{self, Kind, Plan, Refusal};
+use std::path::{Path, PathBuf};
+
+#[derive(Debug, Args)]
+pub(crate) struct MountArgs {
+    /// The output format, also for errors
+    #[arg(long, value_enum, default_value_t)]
+    pub(crate) output: Output,
+    /// The volume's name
+    volume: String,
+    /// Where to mount it
+    #[arg(value_name = "DIR")]
+    directory: PathBuf,
+    /// The filesystem that an empty volume gets [default: ext4]. If given, any other volume must have it
+    #[arg(long, value_name = "ext4|xfs")]
+    fs: Option<Kind>,
+    #[command(flatten)]
+    how: DiskArgs,
+}
+
+pub(crate) async fn run(args: &MountArgs) -> Result<Report, Failure> {
+    // Mount points are listed by their real paths.
+    let directory = args.directory.canonicalize().ok().filter(|path| path.is_dir()).ok_or_else(|| {
+        Failure::not_found(format!("{} is not a directory", args.directory.display())).hint("create it first")
+    })?;
+    let former = devices::find(&args.volume)?.filter(|attached| attached.backend.volume == args.volume);
+    let is_attended = former.as_ref().is_some_and(|former| former.pid.is_some());
+    if !is_attended {
+        background::start(&args.how, &args.volume).await?;
+    }
+    let attached = devices::named(&args.volume)?;
+    match tokio::task::spawn_blocking({
+        let (attached, directory, wanted) = (attached.clone(), directory.clone(), args.fs);
+        let read_only = args.how.read_only || attached.read_only;
+        move || mount(&attached, &directory, wanted, read_only)
+    })
+    .await
+    .unwrap_or_else(|panic| std::panic::resume_unwind(panic.into_panic()))
+    {
+        Ok((kind, formatted)) => Ok(report(&attached, &directory, &kind, formatted)),
+        Err(failure) => {
+            if former.is_none() {
+                // Report only the first failure.
+                let _ = quoin_attach::detach(attached, false).await;
+            }
+            Err(failure)
+        }
+    }
+}
+
+/// Returns the filesystem, and whether it was created.
+fn mount(
+    attached: &Attached,
+    directory: &Path,
+    wanted: Option<Kind>,
+    read_only: bool,
+) -> Result<(String, bool), Failure> {
+    let device = attached.device.path();
+    let failure = |cause| error::failure(&cause);
+    let tools = Tools::lock(&Places::default().run, &attached.backend.volume).map_err(failure)?;
+    let content = filesystem::look(&device).map_err(failure)?;
+    let plan =
+        filesystem::plan(&content, wanted, read_only).map_err(|refusal| refused(attached, &refusal))?;
+    let (kind, formatted) = match plan {
+        Plan::Mount(kind) => (kind, false),
+        Plan::Format(kind) => {
+            tools.format(&device, kind, false).map_err(failure)?;
+            (kind.to_string(), true)
+        }
+    };
+    tools.mount(&device, &kind, directory, read_only, &[]).map_err(failure)?;
+    Ok((kind, formatted))
+}
+
+fn report(attached: &Attached, directory: &Path, kind: &str, formatted: bool) -> Report {
+    let (volume, device) = (&attached.backend.volume, attached.device);
+    let made = if formatted { "a new " } else { "" };
+    let json = serde_json::json!({
+        "volume": volume,
+        "device": device.to_string(),
+        "directory": directory.display().to_string(),
+        "filesystem": kind,
+        "formatted": formatted,
+    });
+    Report::new(format!("mounted {volume} ({made}{kind} on {device}) on {}\n", directory.display()), json)
+}
+
+fn refused(attached: &Attached, refusal: &Refusal) -> Failure {
+    let (volume, device) = (&attached.backend.volume, attached.device);
+    let failure = Failure::failed(format!("volume {volume} is not mounted: {refusal}"));
+    match refusal {
+        Refusal::OtherKind { found, .. } => failure.hint(format!("mount it as it is, with --fs {found} or without --fs")),
+        Refusal::NotMountable(_) => {
+            failure.hint(format!("`quoin attach {volume}`, then use {device} with the tools it was made with"))
+        }
+        Refusal::Unknown => failure.hint(format!(
+            "a volume that holds data is never formatted; if it may go: `quoin attach {volume}`, then `wipefs -a` and \
+             mkfs, or `blkdiscard`"
+        )),
+        Refusal::EmptyReadOnly => failure.hint("mount it without --read-only once, so that a filesystem can be made"),
+    }
+}

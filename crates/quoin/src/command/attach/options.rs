@@ -1,0 +1,138 @@
+//! The options that `quoin attach` and `quoin mount` share.
+
+use crate::client::{DEV_DIR, dev_cluster};
+use crate::failure::Failure;
+use crate::installed;
+use crate::options::setting::{GatewayAddress, Value};
+use crate::units::duration::Period;
+use crate::units::size::Size;
+use clap::Args;
+use quoin_attach::Options;
+use quoin_attach::device::Device;
+use std::path::Path;
+use std::time::Duration;
+
+/// Where a gateway serves NBD by default.
+const GATEWAY_DEFAULT: &str = "127.0.0.1:10809";
+/// The longest name that NBD allows for an export.
+const NAME_BYTES_MAX: usize = 4096;
+
+/// How a volume is attached; the same for `attach` and `mount`.
+#[derive(Clone, Debug, Args)]
+pub(crate) struct DiskArgs {
+    /// Where the gateway serves NBD, also as unix:///PATH [default: as in the dev cluster in ./quoin-dev or in /etc/quoin/gateway.toml, or 127.0.0.1:10809]
+    #[arg(long, env = "QUOIN_GATEWAY", value_name = "HOST:PORT")]
+    gateway: Option<String>,
+    /// The disk to use, for example /dev/nbd0 [default: any that is free]
+    #[arg(long, value_name = "/dev/nbdN")]
+    device: Option<Device>,
+    /// How many connections to the gateway [default: one per processor, at most 4, if the gateway allows several]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=16))]
+    connections: Option<u32>,
+    /// Refuse writes
+    #[arg(long)]
+    pub(crate) read_only: bool,
+    /// The logical block size: 512, 1024, 2048 or 4096
+    #[arg(long, value_name = "BYTES", default_value = "512", value_parser = block_bytes)]
+    block_size: u32,
+    /// After how long without an answer the kernel repeats a request
+    #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = whole_seconds)]
+    timeout: Period,
+    /// Wait as long as it takes for a gateway, the cluster managers, or another machine that has the volume
+    #[arg(long)]
+    pub(crate) wait: bool,
+    /// How long requests wait before they fail, if the process that serves the disk is gone
+    #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = whole_seconds)]
+    dead_timeout: Period,
+}
+
+fn block_bytes(text: &str) -> Result<u32, String> {
+    let number = text
+        .parse()
+        .ok()
+        .and_then(|Size(bytes)| [512, 1024, 2048, 4096].into_iter().find(|size| u64::from(*size) == bytes));
+    number.ok_or_else(|| "the kernel supports block sizes of 512, 1024, 2048 and 4096 bytes".to_owned())
+}
+
+fn whole_seconds(text: &str) -> Result<Period, String> {
+    let period: Period = text.parse().map_err(|error| format!("{error}"))?;
+    let is_whole = period.0.subsec_nanos() == 0 && !period.0.is_zero();
+    is_whole.then_some(period).ok_or_else(|| "the kernel counts in whole seconds, from 1s".to_owned())
+}
+
+impl DiskArgs {
+    pub(crate) fn options(&self, volume: &str) -> Result<Options, Failure> {
+        if volume.is_empty() || volume.len() > NAME_BYTES_MAX || volume.contains('\n') {
+            return Err(Failure::bad_usage(format!("`{volume}` is not a valid volume name")));
+        }
+        Ok(Options {
+            volume: volume.to_owned(),
+            gateway: gateway(self.gateway.as_deref(), Path::new(DEV_DIR), &installed::dir())?,
+            device: self.device,
+            connections: self.connections,
+            read_only: self.read_only,
+            block_bytes: self.block_size,
+            timeout: self.timeout.0,
+            dead_timeout: self.dead_timeout.0,
+        })
+    }
+
+    /// The same options as arguments, with the gateway's address.
+    pub(crate) fn arguments(&self, volume: &str) -> Result<Vec<String>, Failure> {
+        let options = self.options(volume)?;
+        let seconds = |time: Duration| format!("{}s", time.as_secs());
+        let mut arguments = vec![
+            volume.to_owned(),
+            format!("--gateway={}", options.gateway),
+            format!("--block-size={}", options.block_bytes),
+            format!("--timeout={}", seconds(options.timeout)),
+            format!("--dead-timeout={}", seconds(options.dead_timeout)),
+        ];
+        arguments.extend(options.device.map(|device| format!("--device={device}")));
+        arguments.extend(options.connections.map(|count| format!("--connections={count}")));
+        arguments.extend(options.read_only.then(|| "--read-only".to_owned()));
+        arguments.extend(self.wait.then(|| "--wait".to_owned()));
+        Ok(arguments)
+    }
+}
+
+/// The gateway's address: as given, that of the dev cluster in `dev_dir`, that in `config_dir`, or the default.
+fn gateway(given: Option<&str>, dev_dir: &Path, config_dir: &Path) -> Result<String, Failure> {
+    if let Some(text) = given {
+        let read = GatewayAddress::read(text).map_err(|reason| {
+            Failure::bad_usage(format!("`--gateway` (or QUOIN_GATEWAY) = \"{text}\": {reason}"))
+                .hint(format!("write host and port, for example {GATEWAY_DEFAULT}, or unix:///PATH"))
+        })?;
+        return Ok(read.0);
+    }
+    let dev = dev_cluster(dev_dir)?;
+    let address = dev.as_ref().and_then(|state| state.uri().strip_prefix("nbd://")?.split('/').next());
+    Ok(address
+        .map(str::to_owned)
+        .or_else(|| installed::gateway(config_dir))
+        .unwrap_or_else(|| GATEWAY_DEFAULT.to_owned()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::failure::Kind;
+
+    #[test]
+    fn the_gateway_is_given_or_the_default() {
+        let directory = tempfile::tempdir().unwrap();
+        assert_eq!(gateway(None, directory.path(), directory.path()).unwrap(), GATEWAY_DEFAULT);
+        assert_eq!(gateway(Some("[::1]:1"), directory.path(), directory.path()).unwrap(), "[::1]:1");
+        let bad = gateway(Some("host"), directory.path(), directory.path()).unwrap_err();
+        assert_eq!(bad.kind, Kind::BadUsage);
+        assert!(bad.message.contains("--gateway"), "{}", bad.message);
+    }
+
+    #[test]
+    fn the_kernels_limits_are_checked() {
+        assert_eq!(block_bytes("4096"), Ok(4096));
+        assert!(block_bytes("8192").is_err() && block_bytes("0").is_err());
+        assert_eq!(whole_seconds("2m"), Ok(Period(Duration::from_secs(120))));
+        assert!(whole_seconds("1500ms").is_err() && whole_seconds("0s").is_err());
+    }
+}

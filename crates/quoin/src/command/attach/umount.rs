@@ -1,0 +1,58 @@
+//! `quoin umount`: unmounts a volume and detaches it.
+
+use super::devices::{self, named};
+use super::error::failure;
+use crate::cli::Output;
+use crate::failure::Failure;
+use crate::view::Report;
+use clap::Args;
+use quoin_attach::mounts;
+use std::path::Path;
+use tokio::task::spawn_blocking;
+
+#[derive(Debug, Args)]
+pub(crate) struct UmountArgs {
+    /// The output format, also for errors
+    #[arg(long, value_enum, default_value_t)]
+    pub(crate) output: Output,
+    /// The mount point, the volume, or its device
+    #[arg(value_name = "DIR|VOLUME|/dev/nbdN")]
+    name: String,
+    /// Keep it attached
+    #[arg(long)]
+    keep: bool,
+}
+
+pub(crate) async fn run(args: &UmountArgs) -> Result<Report, Failure> {
+    let attached = match devices::find(&args.name)? {
+        Some(attached) => attached,
+        // The directory may be given by another path than that of its mount point.
+        None => match Path::new(&args.name).canonicalize() {
+            Ok(path) if args.name.contains('/') => named(&path.display().to_string())?,
+            _ => named(&args.name)?,
+        },
+    };
+    let (device, volume) = (attached.device, attached.backend.volume.clone());
+    let points = attached.mounted_at.clone();
+    let unmounted = spawn_blocking(move || {
+        for point in &points {
+            mounts::unmount(point, false).map_err(|error| failure(&error))?;
+        }
+        Ok::<Vec<String>, Failure>(points.iter().map(|point| point.display().to_string()).collect())
+    });
+    let unmounted = unmounted.await.unwrap_or_else(|panic| std::panic::resume_unwind(panic.into_panic()))?;
+    if !args.keep {
+        quoin_attach::detach(attached, false).await.map_err(|error| failure(&error))?;
+    }
+    let text = match args.keep {
+        true => format!("unmounted {volume}; it is still attached as {device}\n"),
+        false => format!("unmounted {volume} and detached it from {device}\n"),
+    };
+    let json = serde_json::json!({
+        "volume": volume,
+        "device": device.to_string(),
+        "unmounted": unmounted,
+        "detached": !args.keep,
+    });
+    Ok(Report::new(text, json))
+}

@@ -1,0 +1,34 @@
+//! `quoin disk`.
+
+mod check;
+mod dump;
+mod inventory;
+mod offline;
+mod replace;
+
+use super::answer;
+use crate::cli::WithClient;
+use crate::failure::Failure;
+use clap::Subcommand;
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    /// Get a storage node ready for another disk: its copies move elsewhere, or are made again on the new disk
+    Replace(replace::ReplaceArgs),
+    /// Verify everything on a disk, without changing it
+    Check(check::CheckArgs),
+    /// Print the contents of a disk as text: its records and the entries of its maps
+    Dump(dump::DumpArgs),
+    /// Write down which copies a disk has, for `quoin manager rebuild`
+    Inventory(inventory::InventoryArgs),
+}
+
+pub(super) fn run(args: WithClient<Command>) -> Result<(), Failure> {
+    let WithClient { client, command } = args;
+    match command {
+        Command::Replace(args) => answer(&client, async |client| replace::run(client, args).await),
+        Command::Check(args) => check::run(&args, client.output),
+        Command::Dump(args) => dump::run(&args),
+        Command::Inventory(args) => inventory::run(&args)?.print(client.output),
+    }
+}

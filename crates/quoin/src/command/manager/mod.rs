@@ -1,0 +1,42 @@
+//! `quoin manager`.
+
+mod change;
+mod list;
+mod rebuild;
+mod recover;
+
+use super::{answer, block_on};
+use crate::cli::WithClient;
+use crate::failure::Failure;
+use clap::Subcommand;
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    /// List the cluster managers, and those waiting to join
+    List,
+    /// Add a manager under a new number
+    Add(change::AddArgs),
+    /// Replace a manager with one on another machine
+    Replace(change::ReplaceArgs),
+    /// Remove a manager
+    Remove(change::RemoveArgs),
+    /// Make another manager the leader
+    TransferLeader(change::TransferArgs),
+    /// Start again from the data of one manager, when a majority of them is lost for good
+    Recover(recover::RecoverArgs),
+    /// Start again from the storage nodes' disks, when all managers are lost for good
+    Rebuild(rebuild::RebuildArgs),
+}
+
+pub(super) fn run(args: WithClient<Command>) -> Result<(), Failure> {
+    let WithClient { client, command } = args;
+    match command {
+        Command::List => answer(&client, list::run),
+        Command::Add(args) => answer(&client, async |client| change::add(client, args).await),
+        Command::Replace(args) => answer(&client, async |client| change::replace(client, args).await),
+        Command::Remove(args) => answer(&client, async |client| change::remove(client, args).await),
+        Command::TransferLeader(args) => answer(&client, async |client| change::transfer(client, args).await),
+        Command::Recover(args) => block_on(recover::run(args))?.print(client.output),
+        Command::Rebuild(args) => rebuild::run(&args)?.print(client.output),
+    }
+}

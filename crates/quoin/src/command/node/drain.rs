@@ -1,0 +1,91 @@
+//! `quoin node drain`, and what other commands need of it.
+
+use super::{lookup, mode};
+use crate::client::Client;
+use crate::command::wait::{NoWaitArgs, Progress, wait_until};
+use crate::failure::Failure;
+use crate::view::{Report, json, words};
+use clap::Args;
+use quoin_api::v1::{Node, NodeDrain, NodeMode};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// If none of the copies that are left can be moved for so long, the command fails.
+const STUCK_MAX: Duration = Duration::from_secs(10);
+
+#[derive(Debug, Args)]
+pub(crate) struct DrainArgs {
+    /// The node's name or number
+    node: String,
+    #[command(flatten)]
+    wait: NoWaitArgs,
+}
+
+pub(crate) async fn run(client: &Client, args: DrainArgs) -> Result<Report, Failure> {
+    let node = begin(client, &args.node).await?;
+    if args.wait.no_wait {
+        let copies = words::count(left(&node), "copy moves", "copies move");
+        let text = format!("{copies} from {} to other nodes\n", node.name);
+        return Ok(Report::new(text, json::Node::from(&node)));
+    }
+    let node = finish(client, node).await?;
+    let text = format!("{} has no copies left, and gets no new ones\n", node.name);
+    Ok(Report::new(text, json::Node::from(&node)))
+}
+
+/// Lets the managers move everything off a node.
+pub(crate) async fn begin(client: &Client, name: &str) -> Result<Node, Failure> {
+    mode::set(client, name, NodeMode::Draining).await
+}
+
+fn left(node: &Node) -> usize {
+    node.drain.as_ref().map_or(0, |drain| drain.copies as usize)
+}
+
+/// Waits until a drained node is empty. If the command is interrupted, the managers go on.
+pub(crate) async fn finish(client: &Client, node: Node) -> Result<Node, Failure> {
+    follow(client, node, |_| false, stuck).await
+}
+
+/// Waits until a drained node is empty or `is_done`. If no copy can leave it for a while, `stuck` says why.
+pub(crate) async fn follow(
+    client: &Client,
+    node: Node,
+    mut is_done: impl FnMut(&Node) -> bool,
+    stuck: impl Fn(&Node, &NodeDrain) -> Failure,
+) -> Result<Node, Failure> {
+    let (id, mut total) = (node.id.to_string(), left(&node) as u64);
+    let mut bar = Progress::new(client.output, "{bar:30} {pos} of {len} copies moved, {elapsed} {msg}");
+    let mut last_movable = Instant::now();
+    wait_until(async |_| {
+        let node = lookup::get(client, &id).await?;
+        let drain = match &node.drain {
+            _ if is_done(&node) => return Ok(Some(node)),
+            Some(drain) if drain.copies == 0 => return Ok(Some(node)),
+            Some(drain) => drain,
+            None => {
+                return Err(Failure::failed(format!(
+                    "{} is no longer drained: somebody opened it again",
+                    node.name
+                )));
+            }
+        };
+        if drain.held < drain.copies {
+            last_movable = Instant::now();
+        } else if last_movable.elapsed() > STUCK_MAX {
+            return Err(stuck(&node, drain));
+        }
+        // New segments may have come while the drain began.
+        total = total.max(drain.copies.into());
+        bar.show(total - u64::from(drain.copies), total, drain.detail.clone());
+        Ok(None)
+    })
+    .await
+}
+
+fn stuck(node: &Node, drain: &NodeDrain) -> Failure {
+    let name = &node.name;
+    Failure::failed(format!("{name} cannot be drained now: {}", drain.detail)).hint(format!(
+        "the drain continues once that has changed, and `quoin node uncordon {name}` ends it; to give the node another disk, run `quoin disk replace {name}`"
+    ))
+}

@@ -1,0 +1,62 @@
+//! `quoin node maintenance`.
+
+use super::lookup;
+use crate::client::{Client, Cluster};
+use crate::command::wait::wait_until;
+use crate::failure::Failure;
+use crate::units::duration::{Period, human};
+use crate::view::{Report, json};
+use clap::Args;
+use quoin_api::v1::AnnounceMaintenanceRequest;
+use quoin_rpc::is_unreachable;
+use std::time::Duration;
+use tonic::{Code, Status};
+
+#[derive(Debug, Args)]
+pub(crate) struct MaintenanceArgs {
+    /// The name or number of a storage node on the machine
+    node: String,
+    /// How long the machine will be away, at most 7 days
+    #[arg(long = "for", value_name = "DURATION", required_unless_present = "end")]
+    length: Option<Period>,
+    /// The maintenance is over
+    #[arg(long, conflicts_with = "length")]
+    end: bool,
+    /// Announce it even if a volume or the managers will have no majority
+    #[arg(long)]
+    force: bool,
+    /// If it is refused, keep asking for this long
+    #[arg(long, value_name = "DURATION", conflicts_with_all = ["end", "force"])]
+    wait: Option<Period>,
+}
+
+pub(crate) async fn run(client: &Client, args: MaintenanceArgs) -> Result<Report, Failure> {
+    let length = args.length.map_or(Duration::ZERO, |Period(length)| length);
+    if length.is_zero() && !args.end {
+        return Err(Failure::bad_usage("maintenance takes some time").hint("--end ends it"));
+    }
+    // A name that is unknown gets an error with the known ones.
+    let name = lookup::get(client, &args.node).await?.id.to_string();
+    let for_ms = u64::try_from(length.as_millis()).unwrap_or(u64::MAX);
+    let request = AnnounceMaintenanceRequest { name, for_ms, force: args.force };
+    let timeout = args.wait.map_or(Duration::ZERO, |Period(wait)| wait);
+    let reply =
+        wait_until(async |start| match client.ask(Cluster::announce_maintenance, request.clone()).await {
+            Err(status) if may_pass(&status) && start.elapsed() < timeout => Ok(None),
+            answer => Ok(Some(answer?)),
+        })
+        .await?;
+    let names: Vec<&str> = reply.nodes.iter().map(|node| node.name.as_str()).collect();
+    let names = names.join(", ");
+    let text = match args.end {
+        true => format!("the maintenance of {names} is over\n"),
+        false => format!("{names} may be away for {}: until then, no copies are rebuilt\n", human(length)),
+    };
+    let nodes: Vec<json::Node> = reply.nodes.iter().map(json::Node::from).collect();
+    Ok(Report::new(text, serde_json::json!({ "nodes": nodes })))
+}
+
+/// Whether asking again may get another answer.
+fn may_pass(status: &Status) -> bool {
+    status.code() == Code::FailedPrecondition || is_unreachable(status)
+}

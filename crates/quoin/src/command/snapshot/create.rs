@@ -1,0 +1,56 @@
+//! `quoin snapshot create`.
+
+use crate::client::{Client, Cluster};
+use crate::command::volume::lookup;
+use crate::command::wait::wait_until;
+use crate::failure::Failure;
+use crate::units::duration::Period;
+use crate::view::{Report, json};
+use clap::Args;
+use quoin_api::v1::{CreateSnapshotRequest, Snapshot, SnapshotState};
+
+#[derive(Debug, Args)]
+pub(crate) struct CreateArgs {
+    /// The volume's name
+    volume: String,
+    /// The snapshot's name, unique within the volume
+    name: String,
+    /// How long to wait until a majority of the copies has it
+    #[arg(long, value_name = "DURATION", default_value = "30s", conflicts_with = "no_wait")]
+    wait: Period,
+    /// Return when the snapshot has begun, not when it is ready
+    #[arg(long)]
+    no_wait: bool,
+}
+
+pub(crate) async fn run(client: &Client, args: CreateArgs) -> Result<Report, Failure> {
+    let request =
+        CreateSnapshotRequest { volume: args.volume.clone(), name: args.name.clone(), no_wait: args.no_wait };
+    let mut snapshot = lookup::ask_about(client, &args.volume, Cluster::create_snapshot, request).await?;
+    if !args.no_wait && snapshot.state() != SnapshotState::Ready {
+        let begun = snapshot;
+        snapshot = wait_until(async |start| match look(client, &args.volume, &begun).await? {
+            snapshot if snapshot.state() == SnapshotState::Ready => Ok(Some(snapshot)),
+            _ if start.elapsed() >= args.wait.0 => Err(still_taking(&args)),
+            _ => Ok(None),
+        })
+        .await?;
+    }
+    let verb = if args.no_wait { "taking" } else { "took" };
+    let text = format!("{verb} snapshot {} of {}\n", snapshot.name, args.volume);
+    Ok(Report::new(text, json::Snapshot::of(&args.volume, &snapshot)))
+}
+
+async fn look(client: &Client, volume: &str, begun: &Snapshot) -> Result<Snapshot, Failure> {
+    let snapshots = lookup::get(client, volume).await?.snapshots;
+    snapshots.into_iter().find(|snapshot| snapshot.id == begun.id).ok_or_else(|| {
+        Failure::failed(format!("snapshot {} was given up because its attachment ended", begun.name))
+            .hint("take it again")
+    })
+}
+
+fn still_taking(args: &CreateArgs) -> Failure {
+    Failure::unavailable(format!("snapshot {} of {} is not ready yet", args.name, args.volume)).hint(
+        "it becomes ready by itself when a gateway is online and a majority of the copies answers: see `quoin status`",
+    )
+}

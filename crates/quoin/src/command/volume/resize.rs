@@ -1,0 +1,65 @@
+//! `quoin volume resize`.
+
+use super::lookup;
+use super::size::{size_text, whole_blocks};
+use crate::client::{Client, Cluster};
+use crate::command::node;
+use crate::command::wait::wait_until;
+use crate::failure::Failure;
+use crate::units::duration::Period;
+use crate::units::size::Size;
+use crate::view::{Report, json};
+use clap::Args;
+use quoin_api::v1::{ReplicaState, ResizeVolumeRequest, Volume};
+use std::collections::BTreeSet;
+
+#[derive(Debug, Args)]
+pub(crate) struct ResizeArgs {
+    /// The volume's name
+    name: String,
+    /// Its new size, at least the present one. It is rounded up to whole blocks of 4 KiB
+    #[arg(long)]
+    size: Size,
+    /// How long to wait until the copies of new segments have been created
+    #[arg(long, value_name = "DURATION", default_value = "30s")]
+    wait: Period,
+}
+
+pub(crate) async fn run(client: &Client, args: ResizeArgs) -> Result<Report, Failure> {
+    let size = whole_blocks(args.size)?;
+    let request = ResizeVolumeRequest { name: args.name.clone(), size_bytes: size.0 };
+    lookup::ask_about(client, &args.name, Cluster::resize_volume, request).await?;
+    let volume = wait_until(async |start| match lookup::get(client, &args.name).await? {
+        volume if volume.size_bytes >= size.0 => Ok(Some(volume)),
+        volume if start.elapsed() >= args.wait.0 => Err(still_growing(client, &volume).await),
+        _ => Ok(None),
+    })
+    .await?;
+    // Somebody else may have made it larger still.
+    let requested = if volume.size_bytes == size.0 { args.size } else { Size(volume.size_bytes) };
+    let mut text = format!("{} has {}\n", volume.name, size_text(requested, Size(volume.size_bytes)));
+    if let Some(gateway) = volume.silent_gateway() {
+        text += &format!("its clients see that when gateway {gateway} reaches the managers again\n");
+    }
+    Ok(Report::new(text, json::Volume::from(&volume)))
+}
+
+async fn still_growing(client: &Client, volume: &Volume) -> Failure {
+    let replicas = volume.segments.iter().flat_map(|segment| &segment.replicas);
+    let awaited: BTreeSet<u64> = replicas
+        .filter(|replica| replica.state() == ReplicaState::Creating)
+        .map(|replica| replica.node)
+        .collect();
+    let nodes = node::lookup::all(client).await.unwrap_or_default();
+    let names: Vec<&str> = nodes
+        .iter()
+        .filter(|node| awaited.contains(&node.id))
+        .map(|node| node.name.as_str())
+        .take(8)
+        .collect();
+    let (name, size) = (&volume.name, Size(volume.size_bytes));
+    let on = if names.is_empty() { String::new() } else { format!(" on {}", names.join(", ")) };
+    Failure::unavailable(format!("volume {name} still has {size}: its new copies{on} do not exist yet")).hint(
+        "it grows by itself when they do: start those storage nodes, or `quoin node remove` them if they are gone for good",
+    )
+}

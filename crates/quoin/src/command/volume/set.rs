@@ -1,0 +1,47 @@
+//! `quoin volume set`.
+
+use super::lookup;
+use crate::client::{Client, Cluster};
+use crate::command::labels;
+use crate::failure::Failure;
+use crate::view::{Report, json};
+use clap::{ArgGroup, Args};
+use quoin_api::v1;
+use quoin_types::Durability;
+
+#[derive(Debug, Args)]
+#[command(group = ArgGroup::new("change").required(true).multiple(true))]
+pub(crate) struct SetArgs {
+    /// The volume's name
+    name: String,
+    /// When a plain write is acknowledged: `flush`, or `write-through`
+    #[arg(long, group = "change")]
+    durability: Option<Durability>,
+    /// Set these labels
+    #[arg(long, value_name = "KEY=VALUE", value_delimiter = ',', group = "change")]
+    label: Vec<String>,
+    /// Remove the labels with these keys
+    #[arg(long, value_name = "KEY", value_delimiter = ',', group = "change")]
+    remove_label: Vec<String>,
+    /// Let any gateway open it again, without `quoin volume publish`
+    #[arg(long, group = "change")]
+    unguarded: bool,
+}
+
+pub(crate) async fn run(client: &Client, args: SetArgs) -> Result<Report, Failure> {
+    let request = v1::ModifyVolumeRequest {
+        set_labels: labels::parse(&args.label)?,
+        remove_labels: args.remove_label,
+        durability: args.durability.map(v1::Durability::from).unwrap_or_default().into(),
+        unguard: args.unguarded,
+        volume: Some(lookup::get(client, &args.name).await?.reference()),
+    };
+    let volume = client.ask(Cluster::modify_volume, request).await?;
+    if let Some(gateway) = volume.silent_gateway().filter(|_| args.durability.is_some()) {
+        let message = format!(
+            "the change is recorded, but gateway {gateway} does not report, and may still use the former durability"
+        );
+        return Err(Failure::unavailable(message).hint("it follows by itself when it reaches the managers"));
+    }
+    Ok(Report::new(format!("changed {}\n", args.name), json::Volume::from(&volume)))
+}

@@ -1,0 +1,31 @@
+//! `quoin volume set-replicas`.
+
+use super::{change, lookup};
+use crate::client::{Client, Cluster};
+use crate::command::wait::NoWaitArgs;
+use crate::failure::Failure;
+use crate::view::{Report, json, words};
+use clap::Args;
+use quoin_api::v1::SetReplicasRequest;
+use quoin_types::limits::REPLICAS_MAX;
+
+#[derive(Debug, Args)]
+pub(crate) struct SetCopiesArgs {
+    /// The volume's name
+    volume: String,
+    /// How many copies it should have, each on another storage node
+    #[arg(value_parser = clap::value_parser!(u32).range(1..=REPLICAS_MAX as i64))]
+    replicas: u32,
+    #[command(flatten)]
+    wait: NoWaitArgs,
+}
+
+pub(crate) async fn run(client: &Client, args: SetCopiesArgs) -> Result<Report, Failure> {
+    let request = SetReplicasRequest { volume: args.volume.clone(), replicas: args.replicas };
+    let begun = lookup::ask_about(client, &args.volume, Cluster::set_replicas, request).await?;
+    let volume = change::wait(client, begun, &args.wait).await?;
+    let verb = if args.wait.no_wait { "will have" } else { "has" };
+    let replicas = words::count(args.replicas as usize, "replica", "replicas");
+    let text = format!("{} {verb} {replicas}\n", volume.name);
+    Ok(Report::new(text, json::Volume::from(&volume)))
+}

@@ -1,0 +1,72 @@
+//! `quoin volume show`.
+
+use super::lookup;
+use crate::client::Client;
+use crate::command::node;
+use crate::failure::Failure;
+use crate::units::size::Size;
+use crate::view::{Report, iscsi, json, placement, status, table, words};
+use clap::Args;
+use quoin_api::v1::Volume;
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+
+#[derive(Debug, Args)]
+pub(crate) struct ShowArgs {
+    /// The volume's name
+    name: String,
+}
+
+pub(crate) async fn run(client: &Client, args: ShowArgs) -> Result<Report, Failure> {
+    let mut volume = lookup::get(client, &args.name).await?;
+    // Here, unlike in lists, a missing table is an empty one.
+    volume.reservations.get_or_insert_default();
+    let target = iscsi::Target::of(&volume);
+    let nodes = node::lookup::all(client).await?;
+    let names: BTreeMap<u64, String> = nodes.iter().map(|node| (node.id, node.name.clone())).collect();
+    let paint = client.paint;
+    let mut fields = vec![
+        ("name", volume.name.clone()),
+        ("id", volume.id.to_string()),
+        ("size", Size(volume.size_bytes).to_string()),
+        ("segments", format!("{} of {} at most", volume.segments.len(), Size(volume.segment_bytes))),
+        ("replicas", volume.replicas.to_string()),
+        ("durability", volume.durability().or_default().to_string()),
+        ("state", table::volume_state(&volume, paint)),
+        ("epoch", volume.epoch.to_string()),
+        ("attached to", table::attachment(&volume, paint)),
+    ];
+    fields.extend(volume.guarded.then(|| ("published to", publication(&volume))));
+    fields.extend(target.iter().flat_map(iscsi::Target::fields));
+    fields.extend(words::time(volume.created_unix_ms).map(|time| ("created", time)));
+    let salvaged = volume.salvaged.and_then(|salvaged| words::time(salvaged.unix_ms));
+    fields.extend(salvaged.map(|time| ("salvaged", format!("{time}, lossy: earlier writes may be missing"))));
+    fields.extend((!volume.labels.is_empty()).then(|| ("labels", placement::labels(&volume.labels))));
+    fields.extend(placement::wishes(&volume, &nodes));
+    fields.extend(status::change(&volume).map(|words| ("changing", words)));
+    let mut text = table::fields(&fields);
+    text.push_str("copies\n");
+    for line in status::copies(&volume, &names, paint) {
+        writeln!(text, "  {line}").expect("writing to a String cannot fail");
+    }
+    text.push_str("placement\n");
+    text.push_str(&placement::explain(&volume, &nodes));
+    if let Some(registrations) = target.and_then(|target| target.registrations()) {
+        text.push_str("registrations\n");
+        text.push_str(&registrations);
+    }
+    if !volume.snapshots.is_empty() {
+        text.push_str("snapshots\n");
+        text.push_str(&table::snapshots(std::slice::from_ref(&volume), paint, 2));
+    }
+    Ok(Report::new(text, json::Volume::from(&volume)))
+}
+
+fn publication(volume: &Volume) -> String {
+    match &volume.publication {
+        None => "no gateway, so none may open it".to_owned(),
+        Some(known) if known.withdrawn => format!("{}, which is being shut out", known.gateway),
+        Some(known) if known.read_only => format!("{}, read-only", known.gateway),
+        Some(known) => known.gateway.clone(),
+    }
+}

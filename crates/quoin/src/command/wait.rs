@@ -1,0 +1,85 @@
+//! Waiting for the cluster, and showing progress meanwhile.
+
+use crate::cli::Output;
+use crate::failure::Failure;
+use clap::Args;
+use indicatif::{ProgressBar, ProgressStyle};
+use std::io::IsTerminal;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// The pause between two checks grows from the first to the second, so that long waits cost the managers little.
+const PAUSE_MIN: Duration = Duration::from_millis(100);
+const PAUSE_MAX: Duration = Duration::from_millis(500);
+/// Commands that finish sooner show no progress.
+const SHOW_PROGRESS_AFTER: Duration = Duration::from_secs(2);
+
+#[derive(Debug, Args)]
+pub(super) struct NoWaitArgs {
+    /// Return when the change has begun, not when it is done
+    #[arg(long)]
+    pub(super) no_wait: bool,
+}
+
+/// Repeats `check` until it returns a value or fails. It is told when the wait began, so that it can fail after a
+/// timeout and say what is still missing.
+pub(super) async fn wait_until<T>(
+    mut check: impl AsyncFnMut(Instant) -> Result<Option<T>, Failure>,
+) -> Result<T, Failure> {
+    let start = Instant::now();
+    loop {
+        if let Some(value) = check(start).await? {
+            return Ok(value);
+        }
+        tokio::time::sleep((start.elapsed() / 10).clamp(PAUSE_MIN, PAUSE_MAX)).await;
+    }
+}
+
+/// A progress line on stderr. It appears only on a terminal and after a while, and is erased when it is dropped.
+pub(super) struct Progress {
+    template: &'static str,
+    is_wanted: bool,
+    start: Instant,
+    bar: Option<ProgressBar>,
+}
+
+impl Progress {
+    /// The template is in the syntax of [`indicatif`].
+    pub(super) fn new(output: Output, template: &'static str) -> Self {
+        let is_wanted = std::io::stderr().is_terminal() && output == Output::Table;
+        Self { template, is_wanted, start: Instant::now(), bar: None }
+    }
+
+    /// For a wait of unknown length.
+    pub(super) fn spinner(output: Output) -> Self {
+        Self::new(output, "{spinner} {msg} ({elapsed})")
+    }
+
+    /// The line, if it is visible by now.
+    pub(super) fn bar(&mut self) -> Option<&ProgressBar> {
+        if self.bar.is_none() && self.is_wanted && self.start.elapsed() >= SHOW_PROGRESS_AFTER {
+            let style =
+                ProgressStyle::with_template(self.template).expect("the template is a valid constant");
+            self.bar = Some(ProgressBar::no_length().with_style(style).with_elapsed(self.start.elapsed()));
+        }
+        self.bar.as_ref()
+    }
+
+    pub(super) fn say(&mut self, message: String) {
+        self.show(0, 0, message);
+    }
+
+    pub(super) fn show(&mut self, done: u64, total: u64, message: String) {
+        if let Some(bar) = self.bar() {
+            bar.set_length(total);
+            bar.set_position(done);
+            bar.set_message(message);
+        }
+    }
+}
+
+impl Drop for Progress {
+    fn drop(&mut self) {
+        self.bar.iter().for_each(ProgressBar::finish_and_clear);
+    }
+}
