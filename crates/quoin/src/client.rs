@@ -4,7 +4,7 @@ use crate::cli::{ClientArgs, Output};
 use crate::dev::state::State;
 use crate::failure::Failure;
 use crate::installed;
-use crate::options::setting::{HostPort, List, Value};
+use crate::options::value::{HostPort, List, Value};
 use crate::view::paint::Paint;
 use quoin_api::v1::{ListVolumesRequest, Volume};
 use quoin_rpc::{Managers, Refusal, is_unreachable};

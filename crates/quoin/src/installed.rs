@@ -3,7 +3,8 @@
 use crate::failure::Failure;
 use crate::options::file;
 use crate::options::manager::PeerAddress;
-use crate::options::setting::{HostPort, List, Text, TlsMode, Value};
+use crate::options::setting::Text;
+use crate::options::value::{HostPort, List, TlsMode, Value};
 use quoin_gateway_shell::ListenAddress;
 use serde::Deserialize;
 use std::collections::BTreeSet;

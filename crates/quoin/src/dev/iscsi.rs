@@ -4,7 +4,7 @@ use super::layout::{Layout, write_atomically};
 use super::ports::Ports;
 use super::state::reachable;
 use crate::failure::Failure;
-use crate::options::setting::{HostPort, Value};
+use crate::options::value::{HostPort, Value};
 use crate::view::iscsi::Target;
 use clap::Args;
 use quoin_api::v1::Volume;

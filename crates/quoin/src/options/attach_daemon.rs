@@ -1,6 +1,6 @@
 //! The options of `quoin attach-daemon`. Those of a disk come with the request to attach it.
 
-use super::setting::LogFilter;
+use super::value::LogFilter;
 use super::{Logging, Settings, options, shutdown_wait};
 use crate::failure::Failure;
 use crate::units::duration::Period;

@@ -1,6 +1,6 @@
 //! The options of `quoin csi controller`.
 
-use super::setting::{Endpoint, HostPort, List, LogFilter};
+use super::value::{Endpoint, HostPort, List, LogFilter};
 use super::{Logging, Settings, options};
 use crate::failure::Failure;
 use quoin_csi_controller::Config;

@@ -1,6 +1,6 @@
 //! The options of `quoin csi node`.
 
-use super::setting::{Endpoint, GatewayAddress, HostPort, List, LogFilter, Name};
+use super::value::{Endpoint, GatewayAddress, HostPort, List, LogFilter, Name};
 use super::{Logging, Settings, options};
 use crate::failure::Failure;
 use crate::units::duration::Period;

@@ -1,9 +1,10 @@
 //! The options of `quoin gateway`.
 
 use super::manager::heartbeat;
-use super::setting::{
+use super::setting::Setting;
+use super::value::{
     ClientCertificatesMode, CongestionControl, FileMode, HostPort, List, LogFilter, MachineName, Name,
-    Setting, TlsMode, names_no_machine,
+    TlsMode, is_wildcard,
 };
 use super::{Logging, Settings, busy_poll, options, shutdown_wait};
 use crate::failure::Failure;
@@ -156,7 +157,7 @@ impl GatewaySettings {
                 let refusal = self.iscsi_advertise.refusal("this gateway does not serve iSCSI");
                 return Err(refusal.hint("add iscsi://IP:PORT to `listen`"));
             }
-            Some(List(given)) if given.iter().any(|address| names_no_machine(&address.0)) => {
+            Some(List(given)) if given.iter().any(|address| is_wildcard(&address.0)) => {
                 let refusal = self.iscsi_advertise.refusal("it names no machine");
                 return Err(refusal.hint("write the HOST:PORT where initiators reach this gateway"));
             }

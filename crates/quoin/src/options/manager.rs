@@ -1,6 +1,7 @@
 //! The options of `quoin cluster-manager`.
 
-use super::setting::{HostPort, List, LogFilter, Setting, Value};
+use super::setting::Setting;
+use super::value::{HostPort, List, LogFilter, Value};
 use super::{Logging, Settings, options};
 use crate::failure::Failure;
 use crate::units::duration::Period;

@@ -15,16 +15,18 @@ pub(crate) mod setting;
 pub(crate) mod storage_node;
 #[cfg(test)]
 pub(crate) mod tests;
+pub(crate) mod value;
 
 use crate::failure::Failure;
 use crate::units::duration::Period;
 use clap::ArgMatches;
 use clap::parser::ValueSource;
 use serde::de::DeserializeOwned;
-use setting::{LogFilter, Setting, Source, Text};
+use setting::{Setting, Source, Text};
 use std::fmt::Display;
 use std::path::PathBuf;
 use std::time::Duration;
+use value::LogFilter;
 
 /// Declares a role's options: a struct for clap and serde (`$raw`), and one with all layers merged (`$merged`).
 macro_rules! options {

@@ -1,6 +1,6 @@
 //! The options of `quoin csi operator`.
 
-use super::setting::{HostPort, List, LogFilter, MachineName, Name, Value};
+use super::value::{HostPort, List, LogFilter, MachineName, Name, Value};
 use super::{Logging, Settings, options};
 use crate::failure::Failure;
 use crate::units::duration::Period;

@@ -1,7 +1,7 @@
 //! The options of `quoin storage-node`.
 
 use super::manager::heartbeat;
-use super::setting::{CongestionControl, HostPort, List, LogFilter, MachineName, Name, names_no_machine};
+use super::value::{CongestionControl, HostPort, List, LogFilter, MachineName, Name, is_wildcard};
 use super::{Logging, Settings, busy_poll, options, shutdown_wait};
 use crate::failure::Failure;
 use crate::units::duration::Period;
@@ -133,7 +133,7 @@ impl StorageNodeSettings {
     /// The address that others are told. One that means "every interface" would be useless to them.
     fn advertised(&self) -> Result<Option<String>, Failure> {
         let advertise = self.advertise.optional()?.map(|address| address.0);
-        if advertise.as_deref().is_some_and(names_no_machine) {
+        if advertise.as_deref().is_some_and(is_wildcard) {
             return Err(self
                 .advertise
                 .refusal("it names no machine, so nobody can reach this node there")

@@ -2,6 +2,8 @@
 
 pub(crate) mod attached;
 pub(crate) mod disk;
+#[cfg(test)]
+pub(crate) mod examples;
 mod fold;
 pub(crate) mod iscsi;
 pub(crate) mod json;

@@ -287,8 +287,8 @@ fn catching_up(group: &Group) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::words::tests::{a_changing_volume, a_status, a_volume};
     use super::*;
+    use crate::view::examples::{a_changing_volume, a_status, a_volume};
 
     #[test]
     fn copies_are_described_worst_first() {

@@ -218,8 +218,8 @@ pub(crate) fn attachment(volume: &v1::Volume, paint: Paint) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::words::tests::{a_node, a_status};
     use super::*;
+    use crate::view::examples::{a_node, a_status};
 
     #[test]
     fn tables_have_a_heading_and_columns_without_borders() {

@@ -3,7 +3,7 @@
 use crate::client::{DEV_DIR, dev_cluster};
 use crate::failure::Failure;
 use crate::installed;
-use crate::options::setting::{GatewayAddress, Value};
+use crate::options::value::{GatewayAddress, Value};
 use crate::units::duration::Period;
 use crate::units::size::Size;
 use clap::Args;

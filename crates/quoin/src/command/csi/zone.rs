@@ -2,7 +2,7 @@
 
 use crate::command::block_on;
 use crate::failure::Failure;
-use crate::options::setting::{MachineName, Value};
+use crate::options::value::{MachineName, Value};
 use quoin_kubernetes::Kubernetes;
 use std::path::PathBuf;
 

@@ -5,7 +5,7 @@ use crate::client::{Client, Cluster};
 use crate::command::wait::{Progress, wait_until};
 use crate::failure::Failure;
 use crate::options::manager::PeerAddress;
-use crate::options::setting::{HostPort, Value};
+use crate::options::value::{HostPort, Value};
 use crate::units::duration::Period;
 use crate::view::Report;
 use clap::Args;

@@ -97,7 +97,7 @@ fn is_lost_without(volume: &Volume, node: u64) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::view::words::tests::a_volume;
+    use crate::view::examples::a_volume;
 
     #[test]
     fn a_node_is_needed_while_no_majority_is_left_without_it() {

@@ -111,7 +111,7 @@ fn progress(volume: &Volume, begun: &[Begun]) -> (u64, String) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::view::words::tests::a_changing_volume;
+    use crate::view::examples::a_changing_volume;
 
     #[test]
     fn the_bar_follows_the_copies_that_are_filled() {

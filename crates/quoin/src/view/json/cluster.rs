@@ -1,0 +1,110 @@
+//! The status of the cluster, its managers and its gateways.
+
+use super::{Node, Volume};
+use crate::view::words;
+use quoin_api::v1;
+use quoin_types::hex;
+use serde::Serialize;
+
+/// The whole cluster, as in `status`.
+#[derive(Serialize)]
+pub(crate) struct Status {
+    cluster_id: String,
+    healthy: bool,
+    problems: Vec<String>,
+    raft_term: u64,
+    managers: Vec<Manager>,
+    nodes: Vec<Node>,
+    gateways: Vec<Gateway>,
+    volumes: Vec<Volume>,
+    volumes_left_out: u64,
+}
+
+#[derive(Serialize)]
+pub(crate) struct Manager {
+    id: u64,
+    address: String,
+    leader: bool,
+    reachable: bool,
+    applied_index: u64,
+    role: &'static str,
+    directory: Option<String>,
+    silent_ms: Option<u64>,
+    behind: u64,
+    replaces: Option<String>,
+    detail: Option<String>,
+    version: Option<String>,
+    commit: Option<String>,
+}
+
+#[derive(Serialize)]
+struct Gateway {
+    id: String,
+    instance: String,
+    online: bool,
+    nbd_address: String,
+    iscsi_addresses: Vec<String>,
+    attached_volumes: u32,
+    clients: u32,
+    version: String,
+    commit: Option<String>,
+    machine: String,
+}
+
+/// An empty text becomes null.
+fn some(text: &str) -> Option<String> {
+    (!text.is_empty()).then(|| text.to_owned())
+}
+
+impl From<&v1::Manager> for Manager {
+    fn from(manager: &v1::Manager) -> Self {
+        Self {
+            id: manager.id,
+            address: manager.address.clone(),
+            leader: manager.leader,
+            reachable: manager.reachable,
+            applied_index: manager.applied_index,
+            role: words::manager_role(manager.role()),
+            directory: some(&manager.directory),
+            silent_ms: Some(manager.silent_ms).filter(|silent| *silent < u64::MAX),
+            behind: manager.behind,
+            replaces: some(&manager.replaces),
+            detail: some(&manager.detail),
+            version: some(words::version(&manager.version)),
+            commit: words::commit(&manager.version),
+        }
+    }
+}
+
+impl From<&v1::Gateway> for Gateway {
+    fn from(gateway: &v1::Gateway) -> Self {
+        Self {
+            id: gateway.id.clone(),
+            instance: hex::encode(&gateway.instance),
+            online: gateway.online,
+            nbd_address: gateway.nbd_address.clone(),
+            iscsi_addresses: gateway.iscsi_addresses.clone(),
+            attached_volumes: gateway.attached_volumes,
+            clients: gateway.clients,
+            version: words::version(&gateway.version).to_owned(),
+            commit: words::commit(&gateway.version),
+            machine: gateway.machine.clone(),
+        }
+    }
+}
+
+impl From<&v1::ClusterStatus> for Status {
+    fn from(status: &v1::ClusterStatus) -> Self {
+        Self {
+            cluster_id: hex::encode(&status.cluster_id),
+            healthy: status.healthy,
+            problems: status.problems.clone(),
+            raft_term: status.raft_term,
+            managers: status.managers.iter().map(Manager::from).collect(),
+            nodes: status.nodes.iter().map(Node::from).collect(),
+            gateways: status.gateways.iter().map(Gateway::from).collect(),
+            volumes: status.volumes.iter().map(Volume::from).collect(),
+            volumes_left_out: status.volumes_left_out,
+        }
+    }
+}

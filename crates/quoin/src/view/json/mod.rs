@@ -1,0 +1,11 @@
+//! The JSON of `--output json`: a contract, described in docs/reference/cli.md. Fields are added, never changed.
+
+mod cluster;
+mod node;
+#[cfg(test)]
+mod tests;
+mod volume;
+
+pub(crate) use cluster::{Manager, Status};
+pub(crate) use node::{Node, NodeDetail, placements};
+pub(crate) use volume::{Snapshot, Volume};

@@ -1,0 +1,116 @@
+
+use super::*;
+use crate::view::examples::{a_changing_volume, a_node, a_status, a_volume};
+use quoin_api::v1;
+
+fn keys(value: &serde_json::Value) -> Vec<&str> {
+    let mut keys: Vec<&str> = value.as_object().unwrap().keys().map(String::as_str).collect();
+    keys.sort_unstable();
+    keys
+}
+
+#[test]
+fn the_shape_of_a_volume() {
+    let json = serde_json::to_value(Volume::from(&a_volume())).unwrap();
+    assert_eq!(
+        keys(&json),
+        [
+            "attachment",
+            "created",
+            "csi_handle",
+            "durability",
+            "epoch",
+            "guarded",
+            "id",
+            "iscsi",
+            "labels",
+            "local",
+            "min_replicas",
+            "name",
+            "on",
+            "publication",
+            "replicas",
+            "revision",
+            "salvaged",
+            "segment_bytes",
+            "segments",
+            "size_bytes",
+            "snapshots",
+            "state"
+        ]
+    );
+    assert_eq!(json["durability"], "write-through");
+    assert_eq!(json["state"], "ready");
+    assert_eq!(json["attachment"]["instance"], "07".repeat(16));
+    let replica = &json["segments"][0]["replicas"][1];
+    assert_eq!(replica["health"], "catching_up");
+    assert_eq!(replica["disk"], "02".repeat(16));
+    assert_eq!(replica["resync_done_bytes"], 43 << 20);
+    assert_eq!(
+        keys(replica),
+        [
+            "detail",
+            "disk",
+            "health",
+            "id",
+            "node",
+            "reason",
+            "resync_bytes_per_second",
+            "resync_done_bytes",
+            "resync_total_bytes",
+            "role",
+            "state"
+        ]
+    );
+    assert_eq!(keys(&json["segments"][0]), ["change", "generation", "index", "replicas"]);
+    assert!(json["segments"][0]["change"].is_null() && json["min_replicas"].is_null());
+    assert_eq!(
+        keys(&json["snapshots"][0]),
+        ["created", "epoch", "id", "name", "size_bytes", "state", "volume"]
+    );
+    assert_eq!((&json["attachment"]["steward"], &replica["role"]), (&false.into(), &"voter".into()));
+    let changing = serde_json::to_value(Volume::from(&a_changing_volume())).unwrap();
+    let change = &changing["segments"][0]["change"];
+    assert_eq!(*change, serde_json::json!({ "add": [14], "remove": [13], "stage": "filling" }));
+    let detached = v1::Volume { attachment: None, ..a_volume() };
+    assert!(serde_json::to_value(Volume::from(&detached)).unwrap()["attachment"].is_null());
+}
+
+#[test]
+fn the_shape_of_a_node_and_its_placements() {
+    let json = serde_json::to_value(NodeDetail {
+        node: Node::from(&a_node(2)),
+        placements: placements(&[a_volume()], 2),
+    })
+    .unwrap();
+    assert_eq!(json["name"], "node-2");
+    assert_eq!(json["health"], "online");
+    assert_eq!(json["disk"], "02".repeat(16));
+    assert_eq!((&json["mode"], &json["drain"]), (&"open".into(), &serde_json::Value::Null));
+    assert_eq!(json["placements"].as_array().unwrap().len(), 1);
+    assert_eq!(json["placements"][0]["volume"], "vol1");
+    assert_eq!(json["placements"][0]["segment"], 0);
+    assert_eq!(json["placements"][0]["id"], 12);
+}
+
+#[test]
+fn the_shape_of_the_status() {
+    let json = serde_json::to_value(Status::from(&a_status())).unwrap();
+    assert_eq!(
+        keys(&json),
+        [
+            "cluster_id",
+            "gateways",
+            "healthy",
+            "managers",
+            "nodes",
+            "problems",
+            "raft_term",
+            "volumes",
+            "volumes_left_out"
+        ]
+    );
+    assert_eq!(json["cluster_id"], "01".repeat(16));
+    assert_eq!(json["managers"][0]["leader"], true);
+    assert_eq!(json["gateways"][0]["id"], "gateway-1");
+}

@@ -1,0 +1,195 @@
+//! Volumes, with their snapshots and copies.
+
+use crate::view::{iscsi, words};
+use quoin_api::v1;
+use quoin_csi::VolumeHandle;
+use quoin_types::hex;
+use serde::Serialize;
+use std::collections::BTreeMap;
+
+/// A volume, as in `volume show`.
+#[derive(Serialize)]
+pub(crate) struct Volume {
+    id: u64,
+    name: String,
+    size_bytes: u64,
+    segment_bytes: u64,
+    replicas: u32,
+    min_replicas: Option<u32>,
+    durability: &'static str,
+    on: BTreeMap<String, String>,
+    local: bool,
+    labels: BTreeMap<String, String>,
+    created: Option<String>,
+    salvaged: Option<String>,
+    csi_handle: Option<String>,
+    guarded: bool,
+    publication: Option<Publication>,
+    iscsi: Option<iscsi::Target>,
+    state: &'static str,
+    epoch: u64,
+    revision: u64,
+    attachment: Option<Attachment>,
+    segments: Vec<Segment>,
+    snapshots: Vec<Snapshot>,
+}
+
+#[derive(Serialize)]
+struct Publication {
+    gateway: String,
+    read_only: bool,
+    withdrawn: bool,
+}
+
+/// A snapshot, as in `snapshot list`.
+#[derive(Serialize)]
+pub(crate) struct Snapshot {
+    id: u64,
+    volume: String,
+    name: String,
+    state: &'static str,
+    epoch: u64,
+    size_bytes: u64,
+    created: Option<String>,
+}
+
+impl Snapshot {
+    /// A snapshot of this volume.
+    pub(crate) fn of(volume: &str, snapshot: &v1::Snapshot) -> Self {
+        Self {
+            id: snapshot.id,
+            volume: volume.to_owned(),
+            name: snapshot.name.clone(),
+            state: words::snapshot_state(snapshot.state()),
+            epoch: snapshot.epoch,
+            size_bytes: snapshot.size_bytes,
+            created: words::time(snapshot.created_unix_ms),
+        }
+    }
+}
+
+#[derive(Serialize)]
+struct Attachment {
+    gateway: String,
+    instance: String,
+    epoch: u64,
+    lossy: bool,
+    clients: u32,
+    available: bool,
+    detail: String,
+    steward: bool,
+    silent: bool,
+}
+
+#[derive(Serialize)]
+struct Segment {
+    index: u32,
+    generation: u64,
+    replicas: Vec<Replica>,
+    change: Option<Change>,
+}
+
+#[derive(Serialize)]
+struct Change {
+    add: Vec<u64>,
+    remove: Vec<u64>,
+    stage: &'static str,
+}
+
+#[derive(Serialize)]
+pub(super) struct Replica {
+    id: u64,
+    node: u64,
+    disk: String,
+    state: &'static str,
+    role: &'static str,
+    reason: &'static str,
+    health: &'static str,
+    resync_done_bytes: u64,
+    resync_total_bytes: u64,
+    resync_bytes_per_second: u64,
+    detail: String,
+}
+
+impl From<&v1::Volume> for Volume {
+    fn from(volume: &v1::Volume) -> Self {
+        let v1::Placement { on, local } = volume.placement.clone().unwrap_or_default();
+        Self {
+            id: volume.id,
+            name: volume.name.clone(),
+            size_bytes: volume.size_bytes,
+            segment_bytes: volume.segment_bytes,
+            replicas: volume.replicas,
+            min_replicas: Some(volume.min_replicas).filter(|min| *min > 0),
+            durability: volume.durability().or_default().name(),
+            on,
+            local,
+            labels: volume.labels.clone(),
+            created: words::time(volume.created_unix_ms),
+            salvaged: volume.salvaged.and_then(|salvaged| words::time(salvaged.unix_ms)),
+            csi_handle: (!volume.cluster_id.is_empty())
+                .then(|| VolumeHandle::from(volume.reference()).to_string()),
+            guarded: volume.guarded,
+            publication: volume.publication.clone().map(
+                |v1::Publication { gateway, read_only, withdrawn, .. }| Publication {
+                    gateway,
+                    read_only,
+                    withdrawn,
+                },
+            ),
+            iscsi: iscsi::Target::of(volume),
+            state: words::volume_state(volume.state()),
+            epoch: volume.epoch,
+            revision: volume.revision,
+            attachment: volume.attachment.as_ref().map(Attachment::from),
+            segments: volume.segments.iter().map(Segment::from).collect(),
+            snapshots: volume.snapshots.iter().map(|s| Snapshot::of(&volume.name, s)).collect(),
+        }
+    }
+}
+
+impl From<&v1::Attachment> for Attachment {
+    fn from(attachment: &v1::Attachment) -> Self {
+        Self {
+            gateway: attachment.gateway.clone(),
+            instance: hex::encode(&attachment.instance),
+            epoch: attachment.epoch,
+            lossy: attachment.lossy,
+            clients: attachment.clients,
+            available: attachment.available,
+            detail: attachment.detail.clone(),
+            steward: attachment.steward,
+            silent: attachment.silent,
+        }
+    }
+}
+
+impl From<&v1::Segment> for Segment {
+    fn from(segment: &v1::Segment) -> Self {
+        let replicas = segment.replicas.iter().map(Replica::from).collect();
+        let change = segment.change.as_ref().map(|change| Change {
+            add: change.add.clone(),
+            remove: change.remove.clone(),
+            stage: if change.joint { "joint" } else { "filling" },
+        });
+        Self { index: segment.index, generation: segment.generation, replicas, change }
+    }
+}
+
+impl From<&v1::Replica> for Replica {
+    fn from(replica: &v1::Replica) -> Self {
+        Self {
+            id: replica.id,
+            node: replica.node,
+            disk: hex::encode(&replica.disk),
+            state: words::replica_state(replica.state()),
+            role: words::replica_role(replica.role()),
+            reason: words::replica_reason(replica.reason()),
+            health: words::replica_health(replica.health()),
+            resync_done_bytes: replica.resync_done_bytes,
+            resync_total_bytes: replica.resync_total_bytes,
+            resync_bytes_per_second: replica.resync_bytes_per_second,
+            detail: replica.detail.clone(),
+        }
+    }
+}
