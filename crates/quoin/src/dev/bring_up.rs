@@ -10,6 +10,7 @@ use crate::units::size::Size;
 use crate::view::words;
 use quoin_api::v1::{self, ClusterStatus, CreateVolumeRequest, GetStatusRequest, GetVolumeRequest};
 use quoin_api::v1::{NodeHealth, Volume, VolumeState};
+use quoin_cluster::rules::REPLICAS_DEFAULT;
 use quoin_rpc::{ClusterClient, Managers};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -148,7 +149,7 @@ impl BringUp {
         let request = CreateVolumeRequest {
             name: self.state.volume.clone(),
             size_bytes: self.size.0,
-            replicas: u32::try_from(nodes.min(3)).unwrap_or(3),
+            replicas: REPLICAS_DEFAULT.min(u32::try_from(nodes).unwrap_or(u32::MAX)),
             durability: v1::Durability::from(self.state.durability()).into(),
             ..CreateVolumeRequest::default()
         };

@@ -1,6 +1,6 @@
 //! The options of `quoin csi node`.
 
-use super::value::{Endpoint, GatewayAddress, HostPort, List, LogFilter, Name};
+use super::value::{Endpoint, GatewayAddress, HostPort, List, LogFilter, MemberName};
 use super::{Logging, Settings, options};
 use crate::failure::Failure;
 use crate::units::duration::Period;
@@ -13,7 +13,7 @@ options! { CsiNodeOptions, CsiNodeSettings {
     /// The socket on which CSI is served: unix:///PATH
     endpoint: Endpoint = "CSI_ENDPOINT", "URI";
     /// This node's id: the name of its gateway, and of the node in Kubernetes
-    name: Name = "QUOIN_NAME", "NAME";
+    name: MemberName = "QUOIN_NAME", "NAME";
     /// The cluster managers: HOST:PORT,HOST:PORT,…
     managers: List<HostPort> = "QUOIN_MANAGERS", "LIST";
     /// Where `quoin attach-daemon` reaches the gateway: unix:///PATH or HOST:PORT

@@ -3,7 +3,7 @@
 use super::manager::heartbeat;
 use super::setting::Setting;
 use super::value::{
-    ClientCertificatesMode, CongestionControl, FileMode, HostPort, List, LogFilter, MachineName, Name,
+    ClientCertificatesMode, CongestionControl, FileMode, HostPort, List, LogFilter, MachineName, MemberName,
     TlsMode, is_wildcard,
 };
 use super::{Logging, Settings, busy_poll, options, shutdown_wait};
@@ -22,7 +22,7 @@ use std::time::Duration;
 
 options! { GatewayOptions, GatewaySettings {
     /// This gateway's name, unique in the cluster
-    name: Name = "QUOIN_NAME", "NAME";
+    name: MemberName = "QUOIN_NAME", "NAME";
     /// A directory on a disk of this machine, for the lock that proves an earlier process gone
     data_dir: PathBuf = "QUOIN_DATA_DIR", "DIR";
     /// Where clients connect: tcp://IP:PORT and unix:///PATH for NBD, iscsi://IP:PORT for iSCSI

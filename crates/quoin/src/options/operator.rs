@@ -43,7 +43,7 @@ impl Value for LocalClass {
         if !is_local_path(dir) {
             return Err(format!("`{dir}` is not the full path of a directory for data"));
         }
-        Ok(Self(Name::read(class)?.0, dir.to_owned()))
+        Ok(Self(<Name>::read(class)?.0, dir.to_owned()))
     }
 }
 

@@ -1,7 +1,9 @@
 //! The options of `quoin storage-node`.
 
 use super::manager::heartbeat;
-use super::value::{CongestionControl, HostPort, List, LogFilter, MachineName, Name, is_wildcard};
+use super::value::{
+    CongestionControl, HostPort, List, LogFilter, MachineName, MemberName, Name, is_wildcard,
+};
 use super::{Logging, Settings, busy_poll, options, shutdown_wait};
 use crate::failure::Failure;
 use crate::units::duration::Period;
@@ -18,7 +20,7 @@ use std::path::PathBuf;
 
 options! { StorageNodeOptions, StorageNodeSettings {
     /// This node's name, unique in the cluster
-    name: Name = "QUOIN_NAME", "NAME";
+    name: MemberName = "QUOIN_NAME", "NAME";
     /// The directory on this node's disk: one filesystem, one node
     data_dir: PathBuf = "QUOIN_DATA_DIR", "DIR";
     /// Where the data plane is served

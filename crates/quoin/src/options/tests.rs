@@ -293,3 +293,16 @@ fn settings_that_hardly_do_what_was_meant_get_a_warning() {
         assert!(warnings.len() == 1 && warnings[0].contains(cause), "{warnings:?}");
     }
 }
+
+#[test]
+fn a_name_that_the_managers_refuse_is_refused_at_once() {
+    for name in [".a", "-a", "a/b", ""] {
+        let flag = format!("--name={name}");
+        let node = load::<StorageNodeOptions>(MEMBER, &[&flag]).unwrap().resolve().map(drop);
+        let gateway = load::<GatewayOptions>(MEMBER, &[&flag]).unwrap().resolve().map(drop);
+        assert!(node.is_err() && gateway.is_err(), "{name}");
+    }
+    // The managers accept these for a zone or a machine, so existing clusters may have them.
+    let flags = ["--zone=.a", "--machine=-a"];
+    assert!(load::<StorageNodeOptions>(MEMBER, &flags).unwrap().resolve().is_ok());
+}

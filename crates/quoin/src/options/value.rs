@@ -4,6 +4,7 @@ use crate::units::duration::Period;
 use crate::units::rate::Rate;
 use crate::units::size::Size;
 use crate::units::whole_number;
+use quoin_cluster::rules;
 use quoin_gateway_shell::{ClientCertificates, ListenAddress};
 use quoin_service::logging::LogFormat;
 use rustix::net::sockopt::set_tcp_congestion;
@@ -160,36 +161,42 @@ impl Value for LogFilter {
     }
 }
 
-/// The name of a storage node, a gateway or a zone.
+/// The name of a storage node or a gateway.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Name(pub(crate) String);
+pub(crate) struct MemberName(pub(crate) String);
 
-impl Value for Name {
-    const HINT: &'static str = "1 to 63 letters, digits, `-`, `.` or `_`, for example node-1";
+impl Value for MemberName {
+    const HINT: &'static str = "write for example node-1";
 
     fn read(text: &str) -> Result<Self, String> {
-        let is_good = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_');
-        if text.is_empty() || text.len() > 63 || !text.bytes().all(is_good) {
-            return Err("this is not a valid name".to_owned());
-        }
-        Ok(Name(text.to_owned()))
+        rules::check_member_name(text, "a node or gateway").map_err(|refusal| refusal.hint().to_owned())?;
+        Ok(Self(text.to_owned()))
     }
 }
 
-/// The name of a machine. It may be as long as that of a host or a Kubernetes node.
+/// A name that was chosen outside Quoin, such as that of a zone, a host or a Kubernetes object. The managers take any
+/// text for these; the limits here catch mistakes such as a variable that was not expanded.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct MachineName(pub(crate) String);
+pub(crate) struct Name<const BYTES_MAX: usize = 63>(pub(crate) String);
 
-impl Value for MachineName {
-    const HINT: &'static str = "1 to 253 letters, digits, `-`, `.` or `_`, for example host-1.example.net";
+/// As long as a host's name may be.
+pub(crate) type MachineName = Name<253>;
+
+impl<const BYTES_MAX: usize> Value for Name<BYTES_MAX> {
+    const HINT: &'static str = "write only letters, digits, `-`, `.` and `_`";
 
     fn read(text: &str) -> Result<Self, String> {
-        let is_good = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_');
-        if text.is_empty() || text.len() > 253 || !text.bytes().all(is_good) {
-            return Err("this is not a valid name for a machine".to_owned());
+        match text.len() {
+            0 => Err("it is empty".to_owned()),
+            length if length > BYTES_MAX => Err(format!("it is longer than {BYTES_MAX} characters")),
+            _ if !text.chars().all(is_in_host_name) => Err("this is not a valid name".to_owned()),
+            _ => Ok(Self(text.to_owned())),
         }
-        Ok(MachineName(text.to_owned()))
     }
+}
+
+fn is_in_host_name(c: char) -> bool {
+    c.is_ascii_alphanumeric() || matches!(c, '-' | '.' | '_')
 }
 
 /// A TCP congestion control that this kernel offers and this process may use.
@@ -219,8 +226,7 @@ impl Value for HostPort {
         let text = text.trim();
         let (host, port) = text.rsplit_once(':').ok_or("it has no port")?;
         let is_v6 = format!("{host}:0").parse::<SocketAddrV6>().is_ok();
-        let is_host = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '.' | '_');
-        if host.is_empty() || !(is_v6 || host.chars().all(is_host)) {
+        if host.is_empty() || !(is_v6 || host.chars().all(is_in_host_name)) {
             return Err(format!("`{host}` is not a valid host"));
         }
         match port.parse::<u16>() {
@@ -315,10 +321,10 @@ mod tests {
 
     #[test]
     fn names_are_checked() {
-        assert!(Name::read("node-1.rack_2").is_ok());
+        assert!(<Name>::read("node-1.rack_2").is_ok());
         for text in ["", "a b", "ä", "a/b"] {
-            assert!(Name::read(text).is_err(), "{text}");
+            assert!(<Name>::read(text).is_err(), "{text}");
         }
-        assert!(Name::read(&"x".repeat(64)).is_err());
+        assert!(<Name>::read(&"x".repeat(64)).is_err());
     }
 }

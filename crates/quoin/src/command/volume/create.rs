@@ -11,6 +11,7 @@ use crate::units::size::Size;
 use crate::view::{Report, json, words};
 use clap::Args;
 use quoin_api::v1::{self, CreateVolumeRequest, ReplicaState, Volume, VolumeState};
+use quoin_cluster::rules::REPLICAS_DEFAULT;
 use quoin_types::Durability;
 use quoin_types::limits::REPLICAS_MAX;
 use tonic::Code;
@@ -23,7 +24,7 @@ pub(crate) struct CreateArgs {
     #[arg(long)]
     size: Size,
     /// How many copies it has, each on another storage node
-    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=REPLICAS_MAX as i64))]
+    #[arg(long, default_value_t = REPLICAS_DEFAULT, value_parser = clap::value_parser!(u32).range(1..=REPLICAS_MAX as i64))]
     replicas: u32,
     /// The fewest copies to go on with; 1 lets a volume with two copies go on with one [default: a majority]
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=REPLICAS_MAX as i64))]

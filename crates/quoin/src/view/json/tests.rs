@@ -1,4 +1,3 @@
-
 use super::*;
 use crate::view::examples::{a_changing_volume, a_node, a_status, a_volume};
 use quoin_api::v1;
