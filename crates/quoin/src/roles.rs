@@ -75,15 +75,15 @@ fn warn_of_other_modes(config: &quoin_gateway_shell::Config) {
 }
 
 /// Runs the CSI controller plugin until SIGTERM.
-pub(crate) fn csi_controller(config: quoin_csi_controller::Config, logging: &Logging) -> Result<(), Failure> {
+pub(crate) fn csi_controller(config: quoin_csi::controller::Config, logging: &Logging) -> Result<(), Failure> {
     start_logging("csi-controller", &rustix::system::uname().nodename().to_string_lossy(), logging)?;
-    run(Builder::new_current_thread(), async |stop| quoin_csi_controller::run(config, stop).await)
+    run(Builder::new_current_thread(), async |stop| quoin_csi::controller::run(config, stop).await)
 }
 
 /// Runs the CSI node plugin until SIGTERM.
-pub(crate) fn csi_node(config: quoin_csi_node::Config, logging: &Logging) -> Result<(), Failure> {
+pub(crate) fn csi_node(config: quoin_csi::node::Config, logging: &Logging) -> Result<(), Failure> {
     start_logging("csi-node", &config.name, logging)?;
-    run(Builder::new_current_thread(), async |stop| quoin_csi_node::run(config, stop).await)
+    run(Builder::new_current_thread(), async |stop| quoin_csi::node::run(config, stop).await)
 }
 
 /// Serves the disks of this machine until SIGTERM.

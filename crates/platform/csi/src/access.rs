@@ -7,20 +7,20 @@ use tonic::Status;
 
 /// A way to use a volume that Quoin supports.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Access {
+pub(crate) struct Access {
     /// `None` for a block device.
-    pub mount: Option<Mount>,
+    pub(crate) mount: Option<Mount>,
     /// One of the modes for a single node.
-    pub mode: Mode,
+    pub(crate) mode: Mode,
 }
 
 /// How a volume is mounted.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Mount {
+pub(crate) struct Mount {
     /// `ext4`, `xfs`, or empty for either.
-    pub filesystem: String,
+    pub(crate) filesystem: String,
     /// Options for `mount`. They may be confidential.
-    pub flags: Vec<String>,
+    pub(crate) flags: Vec<String>,
 }
 
 impl Access {
@@ -28,7 +28,7 @@ impl Access {
     ///
     /// # Errors
     /// `INVALID_ARGUMENT` if it is missing, incomplete or not supported.
-    pub fn of(capability: Option<&VolumeCapability>) -> Result<Self, Status> {
+    pub(crate) fn of(capability: Option<&VolumeCapability>) -> Result<Self, Status> {
         let capability =
             capability.ok_or_else(|| Status::invalid_argument("`volume_capability` is missing"))?;
         let mode = match capability.access_mode.unwrap_or_default().mode() {
@@ -56,7 +56,7 @@ impl Access {
     }
 
     /// Whether the mode forbids writing.
-    pub fn is_read_only(&self) -> bool {
+    pub(crate) fn is_read_only(&self) -> bool {
         self.mode == Mode::SingleNodeReaderOnly
     }
 }

@@ -15,7 +15,7 @@ const TEXT_BYTES_MAX: usize = 4096;
 ///
 /// # Errors
 /// `INVALID_ARGUMENT` if it is empty or too long.
-pub fn required<'a>(value: &'a str, field: &str) -> Result<&'a str> {
+pub(crate) fn required<'a>(value: &'a str, field: &str) -> Result<&'a str> {
     match value.len() {
         0 => Err(Status::invalid_argument(format!("`{field}` is missing"))),
         1..=TEXT_BYTES_MAX => Ok(value),
@@ -31,14 +31,14 @@ struct Queue {
 
 /// The calls of one plugin. Cheap to clone.
 #[derive(Clone, Default)]
-pub struct Calls {
+pub(crate) struct Calls {
     queues: Arc<Mutex<InUse<Queue>>>,
     answered: Family<[(&'static str, String); 2], Counter>,
 }
 
 impl Calls {
     /// Registers `quoin_csi_calls_total{method,code}`.
-    pub fn new(registry: &mut Registry) -> Self {
+    pub(crate) fn new(registry: &mut Registry) -> Self {
         let calls = Self::default();
         registry.register("quoin_csi_calls", "CSI calls that were answered", calls.answered.clone());
         calls
@@ -49,7 +49,7 @@ impl Calls {
     ///
     /// # Errors
     /// Those of `work`, or `ABORTED` while another method runs for this key.
-    pub async fn change<T: Send + 'static>(
+    pub(crate) async fn change<T: Send + 'static>(
         &self,
         method: &'static str,
         key: String,
@@ -76,7 +76,7 @@ impl Calls {
     ///
     /// # Errors
     /// That of `result`, on one line, as Kubernetes shows it in events.
-    pub fn answer<T>(&self, method: &'static str, result: Result<T>) -> Result<Response<T>> {
+    pub(crate) fn answer<T>(&self, method: &'static str, result: Result<T>) -> Result<Response<T>> {
         let code = result.as_ref().map_or_else(Status::code, |_| Code::Ok);
         self.answered.get_or_create(&[("method", method.to_owned()), ("code", format!("{code:?}"))]).inc();
         result.map(Response::new).map_err(|status| {

@@ -29,7 +29,7 @@ impl VolumeHandle {
     ///
     /// # Errors
     /// `INVALID_ARGUMENT` if it is empty, `NOT_FOUND` if Quoin cannot have given it out.
-    pub fn of_request(id: &str) -> Result<Self, Status> {
+    pub(crate) fn of_request(id: &str) -> Result<Self, Status> {
         Self::parse(crate::required(id, "volume_id")?)
             .ok_or_else(|| Status::not_found(format!("{id:?} is not the id of a Quoin volume")))
     }
@@ -67,16 +67,16 @@ impl fmt::Display for VolumeHandle {
 
 /// `CLUSTER.VOLUME.SNAPSHOT`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct SnapshotHandle {
+pub(crate) struct SnapshotHandle {
     /// The volume.
-    pub volume: VolumeHandle,
+    pub(crate) volume: VolumeHandle,
     /// The snapshot's number in the cluster.
-    pub snapshot: SnapshotId,
+    pub(crate) snapshot: SnapshotId,
 }
 
 impl SnapshotHandle {
     /// `None` if Quoin cannot have given out this id.
-    pub fn parse(id: &str) -> Option<Self> {
+    pub(crate) fn parse(id: &str) -> Option<Self> {
         let (volume, snapshot) = id.rsplit_once('.')?;
         Some(Self { volume: VolumeHandle::parse(volume)?, snapshot: SnapshotId(snapshot.parse().ok()?) })
     }

@@ -1,16 +1,22 @@
-//! What the two plugins of the Container Storage Interface share: its messages, the ids of volumes, the meaning of
-//! capabilities, the socket, and how calls are run.
+//! The two plugins of the Container Storage Interface: [`controller`] and [`node`].
+//!
+//! The other modules hold what they share: the ids of volumes, the supported capabilities, the socket, and how calls
+//! are run.
 
 mod access;
 mod calls;
+pub mod controller;
 mod handle;
 mod identity;
+pub mod node;
 mod socket;
 
-pub use access::{Access, Mount};
-pub use calls::{Calls, required};
-pub use handle::{SnapshotHandle, VolumeHandle};
-pub use socket::serve;
+pub use handle::VolumeHandle;
+
+use access::Access;
+use calls::{Calls, required};
+use handle::SnapshotHandle;
+use socket::serve;
 
 /// Package `csi.v1`.
 #[allow(missing_docs, clippy::all, unused_qualifications, unreachable_pub)]

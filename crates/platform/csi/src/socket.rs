@@ -16,7 +16,7 @@ use tonic::transport::Server;
 ///
 /// # Errors
 /// The socket cannot be created.
-pub async fn serve(path: &Path, plugin: Routes, stop: CancellationToken) -> io::Result<()> {
+pub(crate) async fn serve(path: &Path, plugin: Routes, stop: CancellationToken) -> io::Result<()> {
     let listener = listen(path)
         .map_err(|error| io::Error::new(error.kind(), format!("the socket {}: {error}", path.display())))?;
     tracing::info!(socket = %path.display(), "serving CSI");

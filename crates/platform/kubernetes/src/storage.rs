@@ -48,6 +48,6 @@ impl Storage for Managers {
         parameters: &BTreeMap<String, String>,
         bytes: u64,
     ) -> Result<Option<String>> {
-        quoin_csi_controller::claim_obstacle(self, parameters, bytes).await
+        quoin_csi::controller::claim_obstacle(self, parameters, bytes).await
     }
 }

@@ -3,7 +3,7 @@
 use super::value::{Endpoint, HostPort, List, LogFilter};
 use super::{Logging, Settings, options};
 use crate::failure::Failure;
-use quoin_csi_controller::Config;
+use quoin_csi::controller::Config;
 use quoin_service::logging::LogFormat;
 use std::net::SocketAddr;
 

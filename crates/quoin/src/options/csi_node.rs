@@ -4,7 +4,7 @@ use super::value::{Endpoint, GatewayAddress, HostPort, List, LogFilter, MemberNa
 use super::{Logging, Settings, options};
 use crate::failure::Failure;
 use crate::units::duration::Period;
-use quoin_csi_node::Config;
+use quoin_csi::node::Config;
 use quoin_service::logging::LogFormat;
 use std::net::SocketAddr;
 use std::path::PathBuf;

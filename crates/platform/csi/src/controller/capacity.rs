@@ -1,10 +1,10 @@
 //! What fits. The scheduler, new volumes and growth all get the same limit from the managers.
 
-use crate::parameters::Parameters;
-use crate::{ask, lists};
+use super::parameters::Parameters;
+use super::{ask, lists};
+use crate::Access;
+use crate::v1::*;
 use quoin_api::v1 as api;
-use quoin_csi::Access;
-use quoin_csi::v1::*;
 use quoin_rpc::Managers;
 use std::collections::BTreeMap;
 use tonic::Result;
@@ -12,7 +12,7 @@ use tonic::Result;
 /// How the names begin that the provisioner gives to volumes. Quotas apply by name.
 const NAME_PREFIX: &str = "pvc-";
 
-pub(crate) async fn get(managers: &Managers, asked: GetCapacityRequest) -> Result<GetCapacityResponse> {
+pub(super) async fn get(managers: &Managers, asked: GetCapacityRequest) -> Result<GetCapacityResponse> {
     // The provisioner asks with a capability that has no mode.
     let mut named =
         asked.volume_capabilities.iter().filter(|one| one.access_mode.is_some_and(|access| access.mode != 0));
@@ -50,7 +50,7 @@ fn of_class(parameters: &BTreeMap<String, String>) -> api::GetCapacityRequest {
 }
 
 /// Why such a volume cannot have this size.
-pub(crate) async fn obstacle(
+pub(super) async fn obstacle(
     managers: &Managers,
     like: api::GetCapacityRequest,
     bytes: u64,

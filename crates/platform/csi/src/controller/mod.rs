@@ -25,8 +25,8 @@ mod volumes;
 
 pub use capacity::claim_obstacle;
 
-use quoin_csi::Calls;
-use quoin_csi::v1::controller_server::ControllerServer;
+use crate::Calls;
+use crate::v1::controller_server::ControllerServer;
 use quoin_rpc::{Managers, ask};
 use std::io;
 use std::net::SocketAddr;
@@ -71,7 +71,7 @@ pub async fn run(config: Config, stop: CancellationToken) -> io::Result<()> {
         let Some(listen) = config.admin_listen else { return Ok(()) };
         quoin_service::admin::serve(listen, Arc::new(registry), Arc::new(|| Ok(())), stop.clone()).await
     };
-    let csi = quoin_csi::serve(&config.endpoint, Routes::new(ControllerServer::new(service)), stop.clone());
+    let csi = crate::serve(&config.endpoint, Routes::new(ControllerServer::new(service)), stop.clone());
     tokio::try_join!(admin, csi).map(drop)
 }
 

@@ -1,13 +1,13 @@
 //! Gives volumes to nodes, and takes them away.
 
-use crate::{Patience, ask};
+use super::{Patience, ask};
+use crate::v1::*;
+use crate::{Access, VolumeHandle, required};
 use quoin_api::v1 as api;
-use quoin_csi::v1::*;
-use quoin_csi::{Access, VolumeHandle, required};
 use quoin_rpc::Managers;
 use tonic::Result;
 
-pub(crate) async fn publish(
+pub(super) async fn publish(
     managers: Managers,
     asked: ControllerPublishVolumeRequest,
     volumes_max: u32,
@@ -24,7 +24,7 @@ pub(crate) async fn publish(
 }
 
 /// Succeeds only when the node can neither read nor write, whether or not it answers.
-pub(crate) async fn unpublish(
+pub(super) async fn unpublish(
     managers: Managers,
     asked: ControllerUnpublishVolumeRequest,
 ) -> Result<ControllerUnpublishVolumeResponse> {

@@ -1,18 +1,18 @@
 //! Creates, lists and deletes snapshots.
 
-use crate::lists::Page;
-use crate::parameters::check_keys;
-use crate::{Patience, ask, if_found, names, refused_with};
+use super::lists::Page;
+use super::parameters::check_keys;
+use super::{Patience, ask, if_found, names, refused_with};
+use crate::v1::*;
+use crate::{SnapshotHandle, VolumeHandle, required};
 use quoin_api::v1 as api;
 use quoin_cluster::rules;
-use quoin_csi::v1::*;
-use quoin_csi::{SnapshotHandle, VolumeHandle, required};
 use quoin_rpc::Managers;
 use quoin_types::SnapshotId;
 use std::time::{Duration, UNIX_EPOCH};
 use tonic::{Code, Result, Status};
 
-pub(crate) async fn create(
+pub(super) async fn create(
     managers: Managers,
     asked: CreateSnapshotRequest,
 ) -> Result<CreateSnapshotResponse> {
@@ -48,7 +48,7 @@ async fn begin(managers: &Managers, volume: String, name: String) -> Result<()> 
     }
 }
 
-pub(crate) async fn delete(
+pub(super) async fn delete(
     managers: Managers,
     asked: DeleteSnapshotRequest,
 ) -> Result<DeleteSnapshotResponse> {
@@ -65,7 +65,7 @@ pub(crate) async fn delete(
     Ok(DeleteSnapshotResponse {})
 }
 
-pub(crate) async fn get(managers: &Managers, asked: GetSnapshotRequest) -> Result<GetSnapshotResponse> {
+pub(super) async fn get(managers: &Managers, asked: GetSnapshotRequest) -> Result<GetSnapshotResponse> {
     let found = find(managers, &asked.snapshot_id).await?;
     let (volume, snapshot) =
         found.ok_or_else(|| Status::not_found(format!("there is no snapshot {:?}", asked.snapshot_id)))?;
@@ -79,7 +79,7 @@ async fn find(managers: &Managers, id: &str) -> Result<Option<(api::Volume, api:
     Ok(snapshot.map(|snapshot| (volume, snapshot)))
 }
 
-pub(crate) async fn list(managers: &Managers, asked: ListSnapshotsRequest) -> Result<ListSnapshotsResponse> {
+pub(super) async fn list(managers: &Managers, asked: ListSnapshotsRequest) -> Result<ListSnapshotsResponse> {
     let page = Page::read(asked.max_entries, &asked.starting_token)?;
     let (snapshots, next) = match (asked.snapshot_id.as_str(), asked.source_volume_id.as_str()) {
         ("", "") => of_all(managers, page).await?,

@@ -4,25 +4,25 @@
 //! both kinds a mount proves that staging was completed. Every other mount of the volume counts as a target.
 
 use crate::node::{Node, cannot};
+use crate::{VolumeHandle, required};
 use quoin_attach::device::Attached;
 use quoin_attach::mounts::{Mount, Table};
-use quoin_csi::{VolumeHandle, required};
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 use tonic::{Result, Status};
 
 /// The file in the staging directory of a block volume.
-pub(crate) const DEVICE_FILE: &str = "device";
+pub(super) const DEVICE_FILE: &str = "device";
 
 /// An attached volume at one moment.
-pub(crate) struct Disk {
-    pub(crate) attached: Attached,
+pub(super) struct Disk {
+    pub(super) attached: Attached,
     number: String,
     table: Table,
 }
 
 impl Disk {
-    pub(crate) fn find(node: &Node, handle: VolumeHandle) -> Result<Option<Self>> {
+    pub(super) fn find(node: &Node, handle: VolumeHandle) -> Result<Option<Self>> {
         let all = node.places.attached().map_err(cannot("read", &node.places.sys_block))?;
         let Some(attached) = all.into_iter().find(|one| handle_of(one) == Some(handle)) else {
             return Ok(None);
@@ -32,7 +32,7 @@ impl Disk {
     }
 
     /// The disk and its mount, for a `volume_path`: a target or the staging directory.
-    pub(crate) fn at_volume_path(node: &Node, handle: VolumeHandle, path: &str) -> Result<(Self, Mount)> {
+    pub(super) fn at_volume_path(node: &Node, handle: VolumeHandle, path: &str) -> Result<(Self, Mount)> {
         let found = Self::find(node, handle)?.and_then(|disk| {
             let mount = disk.staged(&resolve(path))?.clone();
             Some((disk, mount))
@@ -45,35 +45,35 @@ impl Disk {
     }
 
     /// All its mounts, oldest first.
-    pub(crate) fn mounts(&self) -> impl Iterator<Item = &Mount> {
+    pub(super) fn mounts(&self) -> impl Iterator<Item = &Mount> {
         self.table.iter().filter(|mount| self.owns(mount))
     }
 
     /// Its mount on a path, unless something else covers that.
-    pub(crate) fn at(&self, path: &Path) -> Option<&Mount> {
+    pub(super) fn at(&self, path: &Path) -> Option<&Mount> {
         self.table.at(path).filter(|mount| self.owns(mount))
     }
 
-    pub(crate) fn staged(&self, staging: &Path) -> Option<&Mount> {
+    pub(super) fn staged(&self, staging: &Path) -> Option<&Mount> {
         self.at(staging).or_else(|| self.at(&staging.join(DEVICE_FILE)))
     }
 
     /// One of its mounts other than the staged one.
-    pub(crate) fn target(&self, staged: Option<&Mount>) -> Option<&Mount> {
+    pub(super) fn target(&self, staged: Option<&Mount>) -> Option<&Mount> {
         self.mounts().find(|mount| !staged.is_some_and(|staged| self.table.is_same_place(staged, mount)))
     }
 }
 
-pub(crate) fn table(node: &Node) -> Result<Table> {
+pub(super) fn table(node: &Node) -> Result<Table> {
     Table::read(&node.places.mounts).map_err(cannot("read", &node.places.mounts))
 }
 
-pub(crate) fn handle_of(attached: &Attached) -> Option<VolumeHandle> {
+pub(super) fn handle_of(attached: &Attached) -> Option<VolumeHandle> {
     attached.backend.origin.map(|origin| VolumeHandle { cluster: origin.cluster, volume: origin.volume })
 }
 
 /// A request's path to mount something on.
-pub(crate) fn mount_point(text: &str, field: &str) -> Result<PathBuf> {
+pub(super) fn mount_point(text: &str, field: &str) -> Result<PathBuf> {
     if !required(text, field)?.starts_with('/') || text.contains('\0') {
         return Err(Status::invalid_argument(format!("`{field}` is not an absolute path: {text:?}")));
     }
@@ -81,7 +81,7 @@ pub(crate) fn mount_point(text: &str, field: &str) -> Result<PathBuf> {
 }
 
 /// A path as the kernel lists it, even if its end does not exist. This only reads links, which a mount need not answer.
-pub(crate) fn resolve(text: &str) -> PathBuf {
+pub(super) fn resolve(text: &str) -> PathBuf {
     let path = Path::new(text);
     let resolved = path.ancestors().find_map(|known| {
         let mut resolved = known.canonicalize().ok()?;
@@ -92,7 +92,7 @@ pub(crate) fn resolve(text: &str) -> PathBuf {
 }
 
 /// Fails if anything is mounted on a path.
-pub(crate) fn require_vacant(node: &Node, path: &Path) -> Result<()> {
+pub(super) fn require_vacant(node: &Node, path: &Path) -> Result<()> {
     match table(node)?.at(path) {
         Some(_) => Err(Status::already_exists(format!("something else is mounted on {}", path.display()))),
         None => Ok(()),
@@ -100,7 +100,7 @@ pub(crate) fn require_vacant(node: &Node, path: &Path) -> Result<()> {
 }
 
 /// Creates a file or a directory to mount something on.
-pub(crate) fn make_point(path: &Path, is_file: bool) -> Result<()> {
+pub(super) fn make_point(path: &Path, is_file: bool) -> Result<()> {
     let made = match path.parent().filter(|_| is_file) {
         Some(parent) => fs::create_dir_all(parent)
             .and_then(|()| fs::File::options().create(true).append(true).open(path).map(drop)),
@@ -110,7 +110,7 @@ pub(crate) fn make_point(path: &Path, is_file: bool) -> Result<()> {
 }
 
 /// Removes a former mount point if it is empty. Whatever has content is somebody's data, and stays.
-pub(crate) fn remove_point(path: &Path) -> Result<()> {
+pub(super) fn remove_point(path: &Path) -> Result<()> {
     use io::ErrorKind::{DirectoryNotEmpty, NotADirectory, NotFound};
     let removed = fs::symlink_metadata(path).and_then(|found| match found.is_file() && found.len() == 0 {
         true => fs::remove_file(path),
@@ -124,7 +124,7 @@ pub(crate) fn remove_point(path: &Path) -> Result<()> {
 
 /// Replaces a former mount point by a new directory, which unmounts it in all other mount namespaces. A pod that has
 /// mounted a parent directory without propagation, as log collectors do, would otherwise keep its copy for ever.
-pub(crate) fn renew_point(path: &Path) -> Result<()> {
+pub(super) fn renew_point(path: &Path) -> Result<()> {
     // If it is not empty or something else is mounted there, detaching says that the device is in use.
     match fs::remove_dir(path) {
         Ok(()) => make_point(path, false),

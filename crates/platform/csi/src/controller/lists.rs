@@ -1,9 +1,9 @@
 //! Describes and lists volumes.
 
-use crate::ask;
+use super::ask;
+use crate::v1::*;
+use crate::{TOPOLOGY_ATTACH, VolumeHandle};
 use quoin_api::v1 as api;
-use quoin_csi::v1::*;
-use quoin_csi::{TOPOLOGY_ATTACH, VolumeHandle};
 use quoin_rpc::Managers;
 use tonic::{Result, Status};
 
@@ -13,13 +13,13 @@ const ENTRIES_MAX: usize = 2000;
 
 /// The part of a list that a request asks for. Ids only rise, so a token stays valid whatever is created or deleted.
 #[derive(Clone, Copy)]
-pub(crate) struct Page {
-    pub(crate) after: u64,
-    pub(crate) size: usize,
+pub(super) struct Page {
+    pub(super) after: u64,
+    pub(super) size: usize,
 }
 
 impl Page {
-    pub(crate) fn read(max_entries: i32, token: &str) -> Result<Self> {
+    pub(super) fn read(max_entries: i32, token: &str) -> Result<Self> {
         let size = usize::try_from(max_entries)
             .map_err(|_| Status::invalid_argument("`max_entries` is negative"))?;
         let after = if token.is_empty() {
@@ -33,12 +33,12 @@ impl Page {
     }
 
     /// The token of the page after this id; none for 0.
-    pub(crate) fn token(after: u64) -> String {
+    pub(super) fn token(after: u64) -> String {
         if after == 0 { String::new() } else { format!("{TOKEN_PREFIX}{after}") }
     }
 
     /// The entries that `entry` makes of living volumes, and the next token.
-    pub(crate) async fn of_volumes<T>(
+    pub(super) async fn of_volumes<T>(
         self,
         managers: &Managers,
         asked: api::ListVolumesRequest,
@@ -68,7 +68,7 @@ impl Page {
     }
 }
 
-pub(crate) fn described(volume: &api::Volume) -> Volume {
+pub(super) fn described(volume: &api::Volume) -> Volume {
     Volume {
         volume_id: VolumeHandle::from(volume.reference()).to_string(),
         capacity_bytes: volume.size_bytes.cast_signed(),
@@ -80,7 +80,7 @@ pub(crate) fn described(volume: &api::Volume) -> Volume {
 }
 
 /// A node without `nbd` has an empty topology, and capacity that is published for that one applies to all nodes.
-pub(crate) fn can_attach(topology: &Topology) -> bool {
+pub(super) fn can_attach(topology: &Topology) -> bool {
     let segments = &topology.segments;
     !segments.is_empty() && segments.get(TOPOLOGY_ATTACH).is_none_or(|value| value == "true")
 }
@@ -90,7 +90,7 @@ fn published_to(volume: &api::Volume) -> Vec<String> {
     volume.publication.iter().map(|known| known.gateway.clone()).collect()
 }
 
-pub(crate) async fn volumes(managers: &Managers, asked: ListVolumesRequest) -> Result<ListVolumesResponse> {
+pub(super) async fn volumes(managers: &Managers, asked: ListVolumesRequest) -> Result<ListVolumesResponse> {
     let entry = |volume: &api::Volume| {
         let status = list_volumes_response::VolumeStatus { published_node_ids: published_to(volume) };
         Some(list_volumes_response::Entry { volume: Some(described(volume)), status: Some(status) })
@@ -101,7 +101,7 @@ pub(crate) async fn volumes(managers: &Managers, asked: ListVolumesRequest) -> R
     Ok(ListVolumesResponse { entries, next_token })
 }
 
-pub(crate) async fn volume(
+pub(super) async fn volume(
     managers: &Managers,
     asked: ControllerGetVolumeRequest,
 ) -> Result<ControllerGetVolumeResponse> {

@@ -1,15 +1,15 @@
 //! The health of volumes, as the managers see it.
 
-use crate::lists::Page;
+use super::lists::Page;
+use crate::VolumeHandle;
+use crate::v1::volume_health::VolumeHealthEntry;
+use crate::v1::*;
 use quoin_api::v1::{self as api, ReplicaHealth, ReplicaRole};
-use quoin_csi::VolumeHandle;
-use quoin_csi::v1::volume_health::VolumeHealthEntry;
-use quoin_csi::v1::*;
 use quoin_rpc::Managers;
 use quoin_types::quorum;
 use tonic::Result;
 
-pub(crate) async fn get(
+pub(super) async fn get(
     managers: &Managers,
     asked: ControllerGetVolumeHealthRequest,
 ) -> Result<ControllerGetVolumeHealthResponse> {
@@ -18,7 +18,7 @@ pub(crate) async fn get(
 }
 
 /// Lists only the volumes that have a problem.
-pub(crate) async fn list(
+pub(super) async fn list(
     managers: &Managers,
     asked: ControllerListVolumeHealthRequest,
 ) -> Result<ControllerListVolumeHealthResponse> {

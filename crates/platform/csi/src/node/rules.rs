@@ -1,12 +1,12 @@
 //! The plugin's decisions, without any I/O.
 
+use crate::Access;
+use crate::v1::VolumeCapability;
+use crate::v1::volume_capability::access_mode::Mode;
 use quoin_api::v1::{Content, Volume};
 use quoin_attach::Origin;
 use quoin_attach::filesystem::{self, Content as Found, Kind, Plan};
 use quoin_attach::mounts::Mount;
-use quoin_csi::Access;
-use quoin_csi::v1::VolumeCapability;
-use quoin_csi::v1::volume_capability::access_mode::Mode;
 use tonic::{Result, Status};
 
 /// Options that each mount has for itself, with their opposites. The others cannot be compared with `mountinfo`, where
@@ -19,7 +19,7 @@ const FORBIDDEN: [&str; 7] = ["bind", "rbind", "move", "remount", "loop", "offse
 const VOLUME_MEMORY_BYTES: u64 = 128 << 20;
 
 /// Checks a request's capability.
-pub(crate) fn access(capability: Option<&VolumeCapability>) -> Result<Access> {
+pub(super) fn access(capability: Option<&VolumeCapability>) -> Result<Access> {
     let mode = capability.and_then(|capability| capability.access_mode).unwrap_or_default().mode();
     let access = Access::of(capability).map_err(|status| match mode {
         // "Exceeds capabilities" has another code on the node than on the controller.
@@ -43,12 +43,12 @@ fn asks_for(access: &Access, (on, off): (&str, &str)) -> Option<bool> {
     flags(access).rfind(|flag| [on, off].contains(flag)).map(|flag| flag == on)
 }
 
-pub(crate) fn is_read_only(access: &Access) -> bool {
+pub(super) fn is_read_only(access: &Access) -> bool {
     access.is_read_only() || asks_for(access, ("ro", "rw")) == Some(true)
 }
 
 /// How a mount differs from what is asked for, as the end of "it is mounted …".
-pub(crate) fn difference(mount: &Mount, access: &Access, read_only: bool) -> Option<String> {
+pub(super) fn difference(mount: &Mount, access: &Access, read_only: bool) -> Option<String> {
     match (&access.mount, mount.bound_device()) {
         (Some(_), Some(_)) => Some("as a block device".to_owned()),
         (None, None) => Some("as a filesystem".to_owned()),
@@ -68,7 +68,7 @@ pub(crate) fn difference(mount: &Mount, access: &Access, read_only: bool) -> Opt
 
 /// Whether to format a volume (rule P3). `look` is not asked about an unfinished filesystem, which may look like
 /// anything.
-pub(crate) fn plan(
+pub(super) fn plan(
     volume: &Volume,
     wanted: Option<Kind>,
     read_only: bool,
@@ -85,7 +85,7 @@ pub(crate) fn plan(
     filesystem::plan(&found, wanted, read_only).map_err(|refusal| refuse(&refusal.to_string()))
 }
 
-pub(crate) fn is_published_to(volume: &Volume, gateway: &str) -> bool {
+pub(super) fn is_published_to(volume: &Volume, gateway: &str) -> bool {
     volume
         .publication
         .as_ref()
@@ -93,14 +93,14 @@ pub(crate) fn is_published_to(volume: &Volume, gateway: &str) -> bool {
 }
 
 /// Whether the managers' word proves that a device can never use its volume again.
-pub(crate) fn is_stale(origin: Origin, volume: &Volume, gateway: &str) -> bool {
+pub(super) fn is_stale(origin: Origin, volume: &Volume, gateway: &str) -> bool {
     let is_interrupted = volume.attachment.as_ref().is_some_and(|now| now.unbroken_since > origin.epoch.0);
     // An answer from before the device was made says nothing about it.
     volume.guarded && volume.epoch >= origin.epoch.0 && (is_interrupted || !is_published_to(volume, gateway))
 }
 
 /// How many volumes suit a machine. At four connections each, the most stay below the gateway's default limit.
-pub(crate) fn volumes_max(memory_bytes: u64) -> u32 {
+pub(super) fn volumes_max(memory_bytes: u64) -> u32 {
     (memory_bytes / VOLUME_MEMORY_BYTES).clamp(16, 250) as u32
 }
 
@@ -165,7 +165,8 @@ mod tests {
             ("", "exec", Some("with `noexec`")),
             ("", "nosuid", Some("with `suid`")),
         ] {
-            let mount = Some(quoin_csi::Mount { filesystem: filesystem.into(), flags: vec![flags.into()] });
+            let mount =
+                Some(crate::access::Mount { filesystem: filesystem.into(), flags: vec![flags.into()] });
             let access = Access { mount, mode: Mode::SingleNodeWriter };
             let found = difference(table.iter().next().unwrap(), &access, is_read_only(&access));
             assert_eq!(found.as_deref(), expected);

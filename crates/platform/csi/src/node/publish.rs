@@ -1,17 +1,17 @@
 //! Publishing and unpublishing: makes a staged volume appear at a workload's path.
 
-use crate::disk::{self, Disk};
+use super::disk::{self, Disk};
+use super::rules;
+use super::stage::{self, Staging};
 use crate::node::{self, Node, failed, patiently};
-use crate::rules;
-use crate::stage::{self, Staging};
+use crate::v1::volume_capability::access_mode::Mode;
+use crate::v1::*;
+use crate::{Access, VolumeHandle, required};
 use quoin_attach::mounts::{self, Mount};
 use quoin_attach::{Error, State};
-use quoin_csi::v1::volume_capability::access_mode::Mode;
-use quoin_csi::v1::*;
-use quoin_csi::{Access, VolumeHandle, required};
 use tonic::{Result, Status};
 
-pub(crate) fn publish(node: &Node, asked: &NodePublishVolumeRequest) -> Result<NodePublishVolumeResponse> {
+pub(super) fn publish(node: &Node, asked: &NodePublishVolumeRequest) -> Result<NodePublishVolumeResponse> {
     required(&asked.volume_id, "volume_id")?;
     let target = &disk::mount_point(&asked.target_path, "target_path")?;
     let access = &rules::access(asked.volume_capability.as_ref())?;
@@ -63,7 +63,7 @@ fn obstacle(disk: &Disk, staged: &Mount, access: &Access, read_only: bool) -> Op
 }
 
 /// Does not ask the managers.
-pub(crate) fn unpublish(
+pub(super) fn unpublish(
     node: &Node,
     asked: &NodeUnpublishVolumeRequest,
 ) -> Result<NodeUnpublishVolumeResponse> {

@@ -1,13 +1,13 @@
 //! Growing a volume's filesystem. The device grows by itself, as soon as the gateway knows the new size.
 
-use crate::disk::Disk;
+use super::disk::Disk;
 use crate::node::{self, Node, failed, glance, patiently, wait};
+use crate::v1::*;
+use crate::{Access, VolumeHandle, required};
 use quoin_attach::State;
-use quoin_csi::v1::*;
-use quoin_csi::{Access, VolumeHandle, required};
 use tonic::{Result, Status};
 
-pub(crate) fn expand(node: &Node, asked: &NodeExpandVolumeRequest) -> Result<NodeExpandVolumeResponse> {
+pub(super) fn expand(node: &Node, asked: &NodeExpandVolumeRequest) -> Result<NodeExpandVolumeResponse> {
     let path = required(&asked.volume_path, "volume_path")?;
     let handle = VolumeHandle::of_request(&asked.volume_id)?;
     if asked.volume_capability.is_some() {

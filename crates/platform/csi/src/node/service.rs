@@ -1,10 +1,10 @@
 //! The gRPC service: passes each call to its module.
 
+use super::{expand, health, publish, rules, stage, usage};
 use crate::node::{self, Node};
-use crate::{expand, health, publish, rules, stage, usage};
-use quoin_csi::v1::node_service_capability::{Rpc, Type, rpc};
-use quoin_csi::v1::*;
-use quoin_csi::{Calls, TOPOLOGY_ATTACH};
+use crate::v1::node_service_capability::{Rpc, Type, rpc};
+use crate::v1::*;
+use crate::{Calls, TOPOLOGY_ATTACH};
 use std::sync::Arc;
 use tonic::{Request, Response, Result, Status};
 
@@ -17,9 +17,9 @@ const CAPABILITIES: [rpc::Type; 6] = [
     rpc::Type::GetStorageHealth,
 ];
 
-pub(crate) struct Service {
-    pub(crate) node: Arc<Node>,
-    pub(crate) calls: Calls,
+pub(super) struct Service {
+    pub(super) node: Arc<Node>,
+    pub(super) calls: Calls,
 }
 
 async fn on_thread<Q: Send + 'static, A: Send + 'static>(

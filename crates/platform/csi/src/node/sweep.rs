@@ -4,15 +4,15 @@
 //! restarts would write to the node's own disk, and the number of a block device could pass to another volume while a
 //! pod still has it.
 
-use crate::disk::{self, Disk};
+use super::disk::{self, Disk};
+use super::{rules, stage};
+use crate::VolumeHandle;
 use crate::node::{self, Node, glance, refused};
-use crate::{rules, stage};
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use quoin_attach::device::Attached;
 use quoin_attach::{State, Tools, daemon};
-use quoin_csi::VolumeHandle;
 use quoin_service::admin::Ready;
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,7 +25,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 type Devices = Family<[(&'static str, &'static str); 1], Gauge>;
 
 /// Sweeps for as long as the runtime lasts. The node is ready while it is known to be clean.
-pub(crate) fn start(node: Arc<Node>, registry: &mut Registry) -> Ready {
+pub(super) fn start(node: Arc<Node>, registry: &mut Registry) -> Ready {
     let devices = Devices::default();
     registry.register("quoin_csi_devices", "Volumes that are disks of this node", devices.clone());
     let (verdict, last) = watch::channel(Err("the devices have not been examined yet".to_owned()));

@@ -1,17 +1,17 @@
 //! The health of volumes and of the storage, as this node sees it. The controller plugin reports on the copies.
 
-use crate::disk::{self, Disk};
+use super::disk::{self, Disk};
+use super::usage;
+use crate::VolumeHandle;
 use crate::node::{self, Node, glance, wait};
-use crate::usage;
+use crate::v1::node_get_storage_health_response::StorageBackendHealth;
+use crate::v1::volume_health::VolumeHealthEntry;
+use crate::v1::*;
 use quoin_api::v1::ListGatewaysRequest;
 use quoin_attach::State;
-use quoin_csi::VolumeHandle;
-use quoin_csi::v1::node_get_storage_health_response::StorageBackendHealth;
-use quoin_csi::v1::volume_health::VolumeHealthEntry;
-use quoin_csi::v1::*;
 use tonic::{Code, Result};
 
-pub(crate) fn of_volume(
+pub(super) fn of_volume(
     node: &Node,
     asked: &NodeGetVolumeHealthRequest,
 ) -> Result<NodeGetVolumeHealthResponse> {
@@ -58,7 +58,7 @@ fn of_disk(node: &Node, handle: VolumeHandle, disk: &Disk) -> Option<(&'static s
     Some((reason, format!("{} {words}", disk.attached.device)))
 }
 
-pub(crate) async fn of_storage(node: &Node) -> NodeGetStorageHealthResponse {
+pub(super) async fn of_storage(node: &Node) -> NodeGetStorageHealthResponse {
     use StorageHealthErrorType::{StorageDegraded, StorageUnreachable};
     let listed = quoin_rpc::ask!(node.managers, list_gateways, ListGatewaysRequest::default());
     let (listed, states) = tokio::join!(glance(listed), node::states());

@@ -1,10 +1,10 @@
 //! The gRPC service. Calls with the same key take turns. Growing and modifying have keys of their own, because they can
 //! take long, and a failover must not wait for them.
 
-use crate::{capacity, health, lists, publications, snapshots, volumes};
-use quoin_csi::Calls;
-use quoin_csi::v1::controller_service_capability::{self as capability, rpc::Type};
-use quoin_csi::v1::*;
+use super::{capacity, health, lists, publications, snapshots, volumes};
+use crate::Calls;
+use crate::v1::controller_service_capability::{self as capability, rpc::Type};
+use crate::v1::*;
 use quoin_rpc::Managers;
 use tonic::{Request, Response, Result};
 
@@ -26,10 +26,10 @@ const CAPABILITIES: &[Type] = &[
     Type::ListVolumeHealth,
 ];
 
-pub(crate) struct Service {
-    pub(crate) managers: Managers,
-    pub(crate) calls: Calls,
-    pub(crate) volumes_per_node: u32,
+pub(super) struct Service {
+    pub(super) managers: Managers,
+    pub(super) calls: Calls,
+    pub(super) volumes_per_node: u32,
 }
 
 #[tonic::async_trait]

@@ -7,15 +7,15 @@ use std::collections::BTreeMap;
 use tonic::Result;
 
 /// The name itself if Quoin allows it, as with all that Kubernetes chooses. Otherwise its hash.
-pub(crate) fn name(asked: &str, check: fn(&str) -> Result<(), Refusal>) -> Result<String> {
-    Ok(match check(quoin_csi::required(asked, "name")?) {
+pub(super) fn name(asked: &str, check: fn(&str) -> Result<(), Refusal>) -> Result<String> {
+    Ok(match check(crate::required(asked, "name")?) {
         Ok(()) => asked.to_owned(),
         Err(_) => format!("csi-{}", hex::encode(&digest(&SHA256, asked.as_bytes()).as_ref()[..20])),
     })
 }
 
 /// Labels that tell operators which claim a volume was made for.
-pub(crate) fn labels(parameters: &BTreeMap<String, String>) -> Labels {
+pub(super) fn labels(parameters: &BTreeMap<String, String>) -> Labels {
     let known = [("namespace", "csi.storage.k8s.io/pvc/namespace"), ("claim", "csi.storage.k8s.io/pvc/name")];
     let found =
         known.into_iter().filter_map(|(label, key)| Some((label.to_owned(), parameters.get(key)?.clone())));

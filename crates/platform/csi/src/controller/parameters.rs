@@ -1,8 +1,8 @@
 //! The parameters of StorageClasses and VolumeAttributesClasses, and requested sizes.
 
+use crate::v1::CapacityRange;
 use quoin_api::v1::{Placement, Volume};
 use quoin_cluster::{Labels, Refusal, rules};
-use quoin_csi::v1::CapacityRange;
 use quoin_types::limits::VOLUME_BYTES_MAX;
 use quoin_types::{BLOCK_BYTES, Durability};
 use std::collections::BTreeMap;
@@ -15,16 +15,16 @@ const MUTABLE: [&str; 2] = ["replicas", "durability"];
 
 /// What a class asks for.
 #[derive(Default, PartialEq, Debug)]
-pub(crate) struct Parameters {
-    pub(crate) replicas: Option<u32>,
-    pub(crate) durability: Option<Durability>,
-    pub(crate) min_replicas: Option<u32>,
-    pub(crate) placement: Option<Placement>,
+pub(super) struct Parameters {
+    pub(super) replicas: Option<u32>,
+    pub(super) durability: Option<Durability>,
+    pub(super) min_replicas: Option<u32>,
+    pub(super) placement: Option<Placement>,
 }
 
 impl Parameters {
     /// The mutable ones win.
-    pub(crate) fn read(fixed: &BTreeMap<String, String>, mutable: &BTreeMap<String, String>) -> Result<Self> {
+    pub(super) fn read(fixed: &BTreeMap<String, String>, mutable: &BTreeMap<String, String>) -> Result<Self> {
         check_keys(fixed, &ALL, "a StorageClass")?;
         check_keys(mutable, &MUTABLE, "a VolumeAttributesClass")?;
         let given = |key| mutable.get_key_value(key).or_else(|| fixed.get_key_value(key));
@@ -44,7 +44,7 @@ impl Parameters {
     }
 
     /// Whether a volume is like one that is created with these parameters.
-    pub(crate) fn describe(&self, volume: &Volume) -> bool {
+    pub(super) fn describe(&self, volume: &Volume) -> bool {
         self.replicas.unwrap_or(rules::REPLICAS_DEFAULT) == volume.replicas
             && self.durability.unwrap_or_default() == volume.durability().or_default()
             && self.min_replicas.unwrap_or(0) == volume.min_replicas
@@ -52,7 +52,7 @@ impl Parameters {
     }
 
     /// Whether a volume has everything that was asked for explicitly.
-    pub(crate) fn fit(&self, volume: &Volume) -> bool {
+    pub(super) fn fit(&self, volume: &Volume) -> bool {
         self.replicas.is_none_or(|replicas| replicas == volume.replicas)
             && self.durability.is_none_or(|durability| durability == volume.durability().or_default())
             && self.min_replicas.is_none_or(|min| min == volume.min_replicas)
@@ -61,7 +61,7 @@ impl Parameters {
 }
 
 /// Refuses unknown keys, except those that the sidecars add.
-pub(crate) fn check_keys(given: &BTreeMap<String, String>, known: &[&str], class: &str) -> Result<()> {
+pub(super) fn check_keys(given: &BTreeMap<String, String>, known: &[&str], class: &str) -> Result<()> {
     let is_unknown =
         |key: &&String| !known.contains(&key.as_str()) && !key.starts_with("csi.storage.k8s.io/");
     let Some(key) = given.keys().find(is_unknown) else { return Ok(()) };
@@ -92,12 +92,12 @@ fn labels(text: &str) -> Result<Labels> {
     valid(rules::check_labels(&labels)).map(|()| labels)
 }
 
-pub(crate) fn valid(checked: Result<(), Refusal>) -> Result<()> {
+pub(super) fn valid(checked: Result<(), Refusal>) -> Result<()> {
     checked.map_err(|refusal| Status::invalid_argument(format!("{refusal}: {}", refusal.hint())))
 }
 
 /// The sizes that a volume can have within a requested range. Both ends are whole blocks.
-pub(crate) fn sizes(range: CapacityRange) -> Result<RangeInclusive<u64>> {
+pub(super) fn sizes(range: CapacityRange) -> Result<RangeInclusive<u64>> {
     let (Ok(required), Ok(limit)) = (u64::try_from(range.required_bytes), u64::try_from(range.limit_bytes))
     else {
         return Err(Status::invalid_argument("a size cannot be negative"));

@@ -1,19 +1,19 @@
 //! Staging and unstaging: from a publication to a mount, and back.
 
-use crate::disk::{self, DEVICE_FILE, Disk};
+use super::disk::{self, DEVICE_FILE, Disk};
+use super::{rules, usage};
 use crate::node::{self, Node, cannot, failed, glance, patiently, refused, wait};
-use crate::{rules, usage};
+use crate::v1::*;
+use crate::{Access, VolumeHandle, required};
 use quoin_api::v1::{Content, SetContentRequest, Volume};
 use quoin_attach::device::Attached;
 use quoin_attach::filesystem::{self, Plan};
 use quoin_attach::mounts::{self, Mount};
 use quoin_attach::{Options, State, TIMEOUT_DEFAULT, Tools, daemon};
-use quoin_csi::v1::*;
-use quoin_csi::{Access, VolumeHandle, required};
 use std::path::Path;
 use tonic::{Code, Result, Status};
 
-pub(crate) fn stage(node: &Node, asked: &NodeStageVolumeRequest) -> Result<NodeStageVolumeResponse> {
+pub(super) fn stage(node: &Node, asked: &NodeStageVolumeRequest) -> Result<NodeStageVolumeResponse> {
     let path = &disk::mount_point(&asked.staging_target_path, "staging_target_path")?;
     let access = &rules::access(asked.volume_capability.as_ref())?;
     let handle = VolumeHandle::of_request(&asked.volume_id)?;
@@ -26,7 +26,7 @@ pub(crate) fn stage(node: &Node, asked: &NodeStageVolumeRequest) -> Result<NodeS
 }
 
 /// Does not ask the managers. The staging directory stays, because the caller has made it.
-pub(crate) fn unstage(node: &Node, asked: &NodeUnstageVolumeRequest) -> Result<NodeUnstageVolumeResponse> {
+pub(super) fn unstage(node: &Node, asked: &NodeUnstageVolumeRequest) -> Result<NodeUnstageVolumeResponse> {
     let path = disk::resolve(required(&asked.staging_target_path, "staging_target_path")?);
     let Some(handle) = VolumeHandle::parse(required(&asked.volume_id, "volume_id")?) else {
         return Ok(NodeUnstageVolumeResponse {});
@@ -52,7 +52,7 @@ pub(crate) fn unstage(node: &Node, asked: &NodeUnstageVolumeRequest) -> Result<N
 }
 
 /// Removes a mount point that no volume uses. A device that was detached by hand leaves its file bound there.
-pub(crate) fn clear_point(node: &Node, path: &Path) -> Result<()> {
+pub(super) fn clear_point(node: &Node, path: &Path) -> Result<()> {
     while let Some(mount) = disk::table(node)?.at(path) {
         if mount.bound_device().is_none_or(|device| node.places.backend(device).is_some()) {
             return Ok(());
@@ -64,7 +64,7 @@ pub(crate) fn clear_point(node: &Node, path: &Path) -> Result<()> {
 
 /// Unmounts and detaches a device that has no targets, and is or was staged on `path`. Only one that cannot write any
 /// more is forced.
-pub(crate) fn remove(
+pub(super) fn remove(
     attached: &Attached,
     path: Option<&Path>,
     staged: Option<&Mount>,
@@ -93,17 +93,17 @@ pub(crate) fn remove(
 }
 
 /// A volume that has to be staged.
-pub(crate) struct Staging<'a> {
-    pub(crate) node: &'a Node,
-    pub(crate) tools: &'a Tools,
-    pub(crate) handle: VolumeHandle,
-    pub(crate) path: &'a Path,
-    pub(crate) access: &'a Access,
+pub(super) struct Staging<'a> {
+    pub(super) node: &'a Node,
+    pub(super) tools: &'a Tools,
+    pub(super) handle: VolumeHandle,
+    pub(super) path: &'a Path,
+    pub(super) access: &'a Access,
 }
 
 impl Staging<'_> {
     /// Stages the volume unless it is staged and works. The mount may have other options than those asked for.
-    pub(crate) fn ensure(&self) -> Result<(Disk, Mount)> {
+    pub(super) fn ensure(&self) -> Result<(Disk, Mount)> {
         let staged = self.existing().and_then(|found| found.map_or_else(|| self.anew(), Ok));
         let mut failures = self.node.failures.lock();
         match &staged {

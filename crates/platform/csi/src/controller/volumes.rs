@@ -1,11 +1,11 @@
 //! Creates, grows, modifies and deletes volumes.
 
-use crate::parameters::{Parameters, sizes, valid};
-use crate::{Patience, ask, capacity, if_found, lists, names, refused_with};
+use super::parameters::{Parameters, sizes, valid};
+use super::{Patience, ask, capacity, if_found, lists, names, refused_with};
+use crate::v1::*;
+use crate::{Access, VolumeHandle, required};
 use quoin_api::v1 as api;
 use quoin_cluster::rules;
-use quoin_csi::v1::*;
-use quoin_csi::{Access, VolumeHandle, required};
 use quoin_rpc::Managers;
 use tonic::{Code, Result, Status};
 
@@ -15,7 +15,7 @@ const SIZE_DEFAULT: u64 = 1 << 30;
 const EXT4_BYTES_MIN: u64 = 8 << 20;
 const XFS_BYTES_MIN: u64 = 300 << 20;
 
-pub(crate) async fn create(managers: Managers, asked: CreateVolumeRequest) -> Result<CreateVolumeResponse> {
+pub(super) async fn create(managers: Managers, asked: CreateVolumeRequest) -> Result<CreateVolumeResponse> {
     let parameters = Parameters::read(&asked.parameters, &asked.mutable_parameters)?;
     let wanted = wanted(&asked, &parameters)?;
     let mut volume = find_or_create(&managers, wanted).await?;
@@ -104,7 +104,7 @@ async fn find_or_create(managers: &Managers, wanted: api::CreateVolumeRequest) -
     }
 }
 
-pub(crate) async fn delete(managers: Managers, asked: DeleteVolumeRequest) -> Result<DeleteVolumeResponse> {
+pub(super) async fn delete(managers: Managers, asked: DeleteVolumeRequest) -> Result<DeleteVolumeResponse> {
     if let Some(handle) = VolumeHandle::parse(required(&asked.volume_id, "volume_id")?) {
         let unused = api::DeleteVolumeRequest { unused: Some(handle.into()), ..Default::default() };
         if_found(ask!(managers, delete_volume, unused).await)?;
@@ -112,7 +112,7 @@ pub(crate) async fn delete(managers: Managers, asked: DeleteVolumeRequest) -> Re
     Ok(DeleteVolumeResponse {})
 }
 
-pub(crate) async fn expand(
+pub(super) async fn expand(
     managers: Managers,
     asked: ControllerExpandVolumeRequest,
 ) -> Result<ControllerExpandVolumeResponse> {
@@ -143,7 +143,7 @@ pub(crate) async fn expand(
 }
 
 /// `INVALID_ARGUMENT` promises that nothing was changed, so what can be refused comes first.
-pub(crate) async fn modify(
+pub(super) async fn modify(
     managers: Managers,
     asked: ControllerModifyVolumeRequest,
 ) -> Result<ControllerModifyVolumeResponse> {
@@ -198,7 +198,7 @@ fn has_reached(volume: &api::Volume, replicas: u32) -> bool {
     is_on_its_way(volume, replicas) && changes.all(|change| change.add.len() == change.remove.len())
 }
 
-pub(crate) async fn validate(
+pub(super) async fn validate(
     managers: &Managers,
     asked: ValidateVolumeCapabilitiesRequest,
 ) -> Result<ValidateVolumeCapabilitiesResponse> {

@@ -1,11 +1,11 @@
 //! What only a mounted filesystem can tell: how full it is, and whether it still works.
 
-use crate::disk::Disk;
+use super::disk::Disk;
 use crate::node::{Node, cannot, glance, wait};
+use crate::v1::volume_usage::Unit;
+use crate::v1::*;
+use crate::{VolumeHandle, required};
 use quoin_attach::mounts::Mount;
-use quoin_csi::v1::volume_usage::Unit;
-use quoin_csi::v1::*;
-use quoin_csi::{VolumeHandle, required};
 use rustix::io::Errno;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use tonic::{Result, Status};
 
 const ANSWER_MAX: Duration = Duration::from_secs(10);
 
-pub(crate) async fn get(
+pub(super) async fn get(
     node: &Arc<Node>,
     asked: NodeGetVolumeStatsRequest,
 ) -> Result<NodeGetVolumeStatsResponse> {
@@ -24,7 +24,7 @@ pub(crate) async fn get(
 }
 
 /// Whether a filesystem has stopped writing after an error.
-pub(crate) fn has_stopped(node: &Node, handle: VolumeHandle, disk: &Disk) -> bool {
+pub(super) fn has_stopped(node: &Node, handle: VolumeHandle, disk: &Disk) -> bool {
     let Some(mount) = disk.mounts().find(|mount| mount.bound_device().is_none()) else { return false };
     // XFS does not show this in `mountinfo`, nor does ext4 in some kernels. Both then refuse to look up any attribute.
     let point = mount.point.clone();

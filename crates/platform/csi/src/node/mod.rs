@@ -1,0 +1,182 @@
+//! The CSI node plugin: attaches, formats, mounts and grows the volumes that are published to its machine.
+//!
+//! It serves no disk itself, because it has to be upgraded under load: `quoin attach-daemon` does. It remembers nothing
+//! that a call depends on. The kernel knows what is attached and mounted, and the managers know what may be formatted,
+//! so it may be killed at any moment.
+//!
+//! Calls that change a volume run on threads of their own, because the kernel makes them wait for as long as the volume
+//! has no majority.
+
+mod disk;
+mod expand;
+mod health;
+mod publish;
+mod rules;
+mod service;
+mod stage;
+mod sweep;
+mod usage;
+
+use crate::v1::node_server::NodeServer;
+use crate::{Calls, VolumeHandle};
+use parking_lot::Mutex;
+use quoin_attach::daemon::{self, Cause, Refusal};
+use quoin_attach::device::{Attached, Places};
+use quoin_attach::{Error, State, Tools};
+use quoin_rpc::Managers;
+use quoin_types::in_use::InUse;
+use std::collections::BTreeMap;
+use std::io;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::runtime::Handle;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+use tonic::service::Routes;
+use tonic::{Code, Result, Status};
+
+/// How long a call waits for the daemon or the gateway. Kubelet waits longer, so users see our reason, not a timeout.
+const WAIT_MAX: Duration = Duration::from_secs(20);
+const LOOK_AGAIN: Duration = Duration::from_millis(100);
+/// How long the managers or the daemon may take for an answer that one can do without.
+const GLANCE_MAX: Duration = Duration::from_secs(3);
+
+/// The settings of the plugin.
+#[derive(Clone, Debug)]
+pub struct Config {
+    /// The Unix socket on which CSI is served.
+    pub endpoint: PathBuf,
+    /// The node's id, which is the name of its gateway.
+    pub name: String,
+    /// The cluster managers, as `host:port`.
+    pub managers: Vec<String>,
+    /// Where the daemon reaches the gateway: `host:port` or `unix:///path`.
+    pub gateway: String,
+    /// Kubelet's directory, if the plugin runs under Kubernetes.
+    pub kubelet_dir: Option<PathBuf>,
+    /// The most volumes on this node: 0 for any number, `None` for what suits its memory.
+    pub volumes_per_node: Option<u32>,
+    /// How long requests wait while there is no daemon, before they fail.
+    pub dead_timeout: Duration,
+    /// Where health and metrics are served, if at all.
+    pub admin_listen: Option<SocketAddr>,
+}
+
+/// Runs the plugin until `stop`.
+///
+/// # Errors
+/// Kubelet's directory is wrong, a socket cannot be created, or an address is invalid.
+pub async fn run(config: Config, stop: CancellationToken) -> io::Result<()> {
+    // With a wrong directory everything would seem to work, but kubelet would never call.
+    if let Some(directory) = config.kubelet_dir.as_ref().filter(|directory| !directory.join("pods").is_dir())
+    {
+        return Err(io::Error::other(format!(
+            "{} is not kubelet's directory, because it has no `pods`: set the chart's `kubeletDir` to kubelet's \
+             --root-dir",
+            directory.display()
+        )));
+    }
+    if let Err(status) = require_nbd() {
+        tracing::error!("{}", status.message());
+    }
+    let mut registry = Default::default();
+    let node = Arc::new(Node::new(Managers::new(&config.managers).map_err(io::Error::other)?, config));
+    let service = service::Service { node: node.clone(), calls: Calls::new(&mut registry) };
+    let ready = sweep::start(node.clone(), &mut registry);
+    let admin = async {
+        let Some(listen) = node.config.admin_listen else { return Ok(()) };
+        quoin_service::admin::serve(listen, Arc::new(registry), ready, stop.clone()).await
+    };
+    let csi = crate::serve(&node.config.endpoint, Routes::new(NodeServer::new(service)), stop.clone());
+    tokio::try_join!(admin, csi).map(drop)
+}
+
+/// What all calls share.
+struct Node {
+    config: Config,
+    managers: Managers,
+    places: Places,
+    /// Why volumes could not be staged, by id. Only for reports of health.
+    failures: Mutex<BTreeMap<String, String>>,
+    /// Held while a volume's filesystem is asked something, by id.
+    asking: Mutex<InUse<tokio::sync::Mutex<()>>>,
+}
+
+impl Node {
+    fn new(managers: Managers, config: Config) -> Self {
+        Self {
+            config,
+            managers,
+            places: Places::default(),
+            failures: Mutex::default(),
+            asking: Mutex::default(),
+        }
+    }
+
+    /// Waits for former plugins, and for the programs that they have left running.
+    fn lock(&self, handle: VolumeHandle) -> Result<Tools> {
+        Tools::lock(&self.places.run, &handle.to_string()).map_err(failed)
+    }
+}
+
+fn require_nbd() -> Result<()> {
+    let message = "this node's kernel has no NBD client: run `modprobe nbd` there (Talos: add nbd to \
+                   machine.kernel.modules), then restart its node plugin";
+    if Path::new("/sys/module/nbd").exists() { Ok(()) } else { Err(Status::failed_precondition(message)) }
+}
+
+/// Waits for a future on a call's own thread.
+fn wait<T>(future: impl Future<Output = T>) -> T {
+    Handle::current().block_on(future)
+}
+
+/// Gives up on an answer after a short time.
+async fn glance<T>(answer: impl Future<Output = Result<T>>) -> Result<T> {
+    let answer = tokio::time::timeout(GLANCE_MAX, answer).await;
+    answer.map_err(|_| Status::unavailable(format!("no answer within {} s", GLANCE_MAX.as_secs())))?
+}
+
+/// Repeats an attempt for a while, as long as it is `UNAVAILABLE`. Every error doubles kubelet's pause.
+fn patiently<T>(mut attempt: impl FnMut() -> Result<T>) -> Result<T> {
+    let deadline = Instant::now() + WAIT_MAX;
+    loop {
+        match attempt() {
+            Err(status) if status.code() == Code::Unavailable && Instant::now() < deadline => {
+                wait(tokio::time::sleep(LOOK_AGAIN));
+            }
+            done => return done,
+        }
+    }
+}
+
+/// The state of a device, which is served afterwards unless it has failed.
+fn state(attached: &Attached) -> Result<State> {
+    wait(daemon::take_over(&attached.backend)).map_err(refused)
+}
+
+async fn states() -> Result<BTreeMap<String, State>> {
+    glance(async { daemon::states().await.map_err(refused) }).await
+}
+
+fn refused(refusal: Refusal) -> Status {
+    let code = match refusal.cause {
+        Cause::NoDaemon | Cause::Unavailable | Cause::InUse => Code::Unavailable,
+        Cause::NotFound => Code::NotFound,
+        Cause::Other => Code::Internal,
+    };
+    Status::new(code, refusal.message)
+}
+
+#[expect(clippy::needless_pass_by_value, reason = "for `map_err`")]
+fn failed(error: Error) -> Status {
+    match error {
+        Error::MountInUse(_) | Error::NoProgram { .. } => Status::failed_precondition(error.to_string()),
+        _ => Status::internal(error.to_string()),
+    }
+}
+
+fn cannot(verb: &str, path: &Path) -> impl FnOnce(io::Error) -> Status {
+    move |error| Status::internal(format!("cannot {verb} {}: {error}", path.display()))
+}
