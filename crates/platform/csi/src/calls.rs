@@ -1,5 +1,6 @@
 //! Runs the calls of a plugin, counts them, and logs those that change something or fail.
 
+use crate::v1::CapacityRange;
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -21,6 +22,12 @@ pub(crate) fn required<'a>(value: &'a str, field: &str) -> Result<&'a str> {
         1..=TEXT_BYTES_MAX => Ok(value),
         _ => Err(Status::invalid_argument(format!("`{field}` is longer than {TEXT_BYTES_MAX} bytes"))),
     }
+}
+
+/// The required size and the limit of a range. Each is 0 if it is not given.
+pub(crate) fn bounds(range: CapacityRange) -> Result<(u64, u64)> {
+    let bounds = u64::try_from(range.required_bytes).ok().zip(u64::try_from(range.limit_bytes).ok());
+    bounds.ok_or_else(|| Status::invalid_argument("a size cannot be negative"))
 }
 
 /// The calls of one kind that run or wait for one volume or name.

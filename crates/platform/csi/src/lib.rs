@@ -6,17 +6,18 @@
 mod access;
 mod calls;
 pub mod controller;
+mod deadline;
 mod handle;
 mod identity;
 pub mod node;
-mod socket;
+mod server;
 
 pub use handle::VolumeHandle;
 
 use access::Access;
-use calls::{Calls, required};
+use calls::{Calls, bounds, required};
+use deadline::Deadline;
 use handle::SnapshotHandle;
-use socket::serve;
 
 /// Package `csi.v1`.
 #[allow(missing_docs, clippy::all, unused_qualifications, unreachable_pub)]
@@ -28,3 +29,8 @@ pub mod v1 {
 pub const DRIVER: &str = "csi.quoin.io";
 /// The topology key that is `true` on machines that can attach volumes.
 pub const TOPOLOGY_ATTACH: &str = "csi.quoin.io/attach";
+
+/// The topology of those machines.
+fn attach_topology() -> v1::Topology {
+    v1::Topology { segments: [(TOPOLOGY_ATTACH.to_owned(), "true".to_owned())].into() }
+}

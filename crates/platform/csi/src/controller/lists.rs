@@ -72,9 +72,7 @@ pub(super) fn described(volume: &api::Volume) -> Volume {
     Volume {
         volume_id: VolumeHandle::from(volume.reference()).to_string(),
         capacity_bytes: volume.size_bytes.cast_signed(),
-        accessible_topology: vec![Topology {
-            segments: [(TOPOLOGY_ATTACH.to_owned(), "true".to_owned())].into(),
-        }],
+        accessible_topology: vec![crate::attach_topology()],
         ..Volume::default()
     }
 }

@@ -26,22 +26,16 @@ mod volumes;
 pub use capacity::claim_obstacle;
 
 use crate::Calls;
+use crate::server::{self, Admin};
 use crate::v1::controller_server::ControllerServer;
 use quoin_rpc::{Managers, ask};
 use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
-use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 use tonic::{Code, Result, Status};
-
-/// How long a call waits for work in the cluster. The sidecars wait longer, so that users see our reason instead of a
-/// timeout.
-const WAIT_MAX: Duration = Duration::from_secs(20);
-const LOOK_AGAIN: Duration = Duration::from_millis(100);
 
 /// The settings of the plugin.
 #[derive(Clone, Debug)]
@@ -67,30 +61,8 @@ pub async fn run(config: Config, stop: CancellationToken) -> io::Result<()> {
         calls: Calls::new(&mut registry),
         volumes_per_node: config.volumes_per_node,
     };
-    let admin = async {
-        let Some(listen) = config.admin_listen else { return Ok(()) };
-        quoin_service::admin::serve(listen, Arc::new(registry), Arc::new(|| Ok(())), stop.clone()).await
-    };
-    let csi = crate::serve(&config.endpoint, Routes::new(ControllerServer::new(service)), stop.clone());
-    tokio::try_join!(admin, csi).map(drop)
-}
-
-/// The time that a call may spend waiting.
-struct Patience(Instant);
-
-impl Patience {
-    fn new() -> Self {
-        Self(Instant::now() + WAIT_MAX)
-    }
-
-    /// Pauses before the next look, or tells the sidecar to call again.
-    async fn pause(&self, why: &str) -> Result<()> {
-        if Instant::now() >= self.0 {
-            return Err(Status::aborted(format!("still under way: {why}")));
-        }
-        tokio::time::sleep(LOOK_AGAIN).await;
-        Ok(())
-    }
+    let admin = Admin { listen: config.admin_listen, registry, ready: Arc::new(|| Ok(())) };
+    server::serve(&config.endpoint, Routes::new(ControllerServer::new(service)), admin, stop).await
 }
 
 /// `None` instead of `NOT_FOUND`.

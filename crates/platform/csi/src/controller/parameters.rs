@@ -98,10 +98,7 @@ pub(super) fn valid(checked: Result<(), Refusal>) -> Result<()> {
 
 /// The sizes that a volume can have within a requested range. Both ends are whole blocks.
 pub(super) fn sizes(range: CapacityRange) -> Result<RangeInclusive<u64>> {
-    let (Ok(required), Ok(limit)) = (u64::try_from(range.required_bytes), u64::try_from(range.limit_bytes))
-    else {
-        return Err(Status::invalid_argument("a size cannot be negative"));
-    };
+    let (required, limit) = crate::bounds(range)?;
     let limit = if limit == 0 { VOLUME_BYTES_MAX } else { limit.min(VOLUME_BYTES_MAX) };
     let sizes = required.max(1).next_multiple_of(BLOCK_BYTES)..=limit - limit % BLOCK_BYTES;
     if sizes.is_empty() {

@@ -1,8 +1,8 @@
 //! Gives volumes to nodes, and takes them away.
 
-use super::{Patience, ask};
+use super::ask;
 use crate::v1::*;
-use crate::{Access, VolumeHandle, required};
+use crate::{Access, Deadline, VolumeHandle, required};
 use quoin_api::v1 as api;
 use quoin_rpc::Managers;
 use tonic::Result;
@@ -31,9 +31,9 @@ pub(super) async fn unpublish(
     if let Some(handle) = VolumeHandle::parse(required(&asked.volume_id, "volume_id")?) {
         let fence =
             api::FenceRequest { volume: Some(handle.into()), gateway: asked.node_id, if_silent: false };
-        let patience = Patience::new();
+        let deadline = Deadline::start();
         while let api::FenceReply { done: false, detail } = ask!(managers, fence, fence.clone()).await? {
-            patience.pause(&format!("the node is not shut out yet: {detail}")).await?;
+            deadline.pause(&format!("the node is not shut out yet: {detail}")).await?;
         }
     }
     Ok(ControllerUnpublishVolumeResponse {})

@@ -2,9 +2,9 @@
 
 use super::lists::Page;
 use super::parameters::check_keys;
-use super::{Patience, ask, if_found, names, refused_with};
+use super::{ask, if_found, names, refused_with};
 use crate::v1::*;
-use crate::{SnapshotHandle, VolumeHandle, required};
+use crate::{Deadline, SnapshotHandle, VolumeHandle, required};
 use quoin_api::v1 as api;
 use quoin_cluster::rules;
 use quoin_rpc::Managers;
@@ -24,7 +24,7 @@ pub(super) async fn create(
     if !namesakes.is_empty() && namesakes.iter().all(|known| known.volume != Some(source.into())) {
         return Err(Status::already_exists(format!("another volume has a snapshot named `{name}`")));
     }
-    let patience = Patience::new();
+    let deadline = Deadline::start();
     loop {
         let volume = source.get(&managers).await?;
         match volume.snapshots.iter().find(|known| known.name == name).map(|known| described(source, known)) {
@@ -35,7 +35,7 @@ pub(super) async fn create(
             // Also if it has ended with the attachment that was taking it.
             None => begin(&managers, volume.name, name.clone()).await?,
         }
-        patience.pause("the snapshot needs the volume's gateway and a majority of its copies").await?;
+        deadline.pause("the snapshot needs the volume's gateway and a majority of its copies").await?;
     }
 }
 

@@ -1,9 +1,9 @@
 //! Creates, grows, modifies and deletes volumes.
 
 use super::parameters::{Parameters, sizes, valid};
-use super::{Patience, ask, capacity, if_found, lists, names, refused_with};
+use super::{ask, capacity, if_found, lists, names, refused_with};
 use crate::v1::*;
-use crate::{Access, VolumeHandle, required};
+use crate::{Access, Deadline, VolumeHandle, required};
 use quoin_api::v1 as api;
 use quoin_cluster::rules;
 use quoin_rpc::Managers;
@@ -26,9 +26,9 @@ pub(super) async fn create(managers: Managers, asked: CreateVolumeRequest) -> Re
             volume.name
         )));
     }
-    let patience = Patience::new();
+    let deadline = Deadline::start();
     while volume.state() != api::VolumeState::Ready {
-        patience.pause("storage nodes have not created all copies yet").await?;
+        deadline.pause("storage nodes have not created all copies yet").await?;
         volume = VolumeHandle::from(volume.reference()).get(&managers).await?;
     }
     Ok(CreateVolumeResponse { volume: Some(lists::described(&volume)) })
@@ -131,9 +131,9 @@ pub(super) async fn expand(
         let resized = ask!(managers, resize_volume, api::ResizeVolumeRequest { name, size_bytes }).await;
         volume = resized.map_err(refused_with(Code::OutOfRange))?;
     }
-    let patience = Patience::new();
+    let deadline = Deadline::start();
     while volume.size_bytes < size_bytes {
-        patience.pause("storage nodes have not created all new copies yet").await?;
+        deadline.pause("storage nodes have not created all new copies yet").await?;
         volume = handle.get(&managers).await?;
     }
     Ok(ControllerExpandVolumeResponse {
@@ -171,13 +171,13 @@ pub(super) async fn modify(
         };
         ask!(managers, modify_volume, change).await?;
     }
-    let patience = Patience::new();
+    let deadline = Deadline::start();
     while wanted.replicas.is_some_and(|replicas| !has_reached(&volume, replicas)) {
-        patience.pause("copies are being added or removed; `quoin volume show` shows the progress").await?;
+        deadline.pause("copies are being added or removed; `quoin volume show` shows the progress").await?;
         volume = handle.get(&managers).await?;
     }
     while wanted.durability.is_some() && volume.silent_gateway().is_some() {
-        patience.pause("the volume's gateway does not report, and may not know the new durability").await?;
+        deadline.pause("the volume's gateway does not report, and may not know the new durability").await?;
         volume = handle.get(&managers).await?;
     }
     Ok(ControllerModifyVolumeResponse {})

@@ -38,10 +38,7 @@ pub(super) fn expand(node: &Node, asked: &NodeExpandVolumeRequest) -> Result<Nod
 
 /// The size that the device has to reach.
 fn expected_bytes(node: &Node, handle: VolumeHandle, range: CapacityRange) -> Result<u64> {
-    let (Ok(least), Ok(most)) = (u64::try_from(range.required_bytes), u64::try_from(range.limit_bytes))
-    else {
-        return Err(Status::invalid_argument("`capacity_range` is negative"));
-    };
+    let (least, most) = crate::bounds(range)?;
     match wait(glance(handle.get(&node.managers))).map(|volume| volume.size_bytes) {
         Ok(bytes) if bytes < least || (most > 0 && bytes > most) => Err(Status::out_of_range(format!(
             "the volume has {bytes} bytes, which is not in the range; only ControllerExpandVolume changes that"

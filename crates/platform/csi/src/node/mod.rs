@@ -17,8 +17,9 @@ mod stage;
 mod sweep;
 mod usage;
 
+use crate::server::{self, Admin};
 use crate::v1::node_server::NodeServer;
-use crate::{Calls, VolumeHandle};
+use crate::{Calls, Deadline, VolumeHandle};
 use parking_lot::Mutex;
 use quoin_attach::daemon::{self, Cause, Refusal};
 use quoin_attach::device::{Attached, Places};
@@ -32,14 +33,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Handle;
-use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 use tonic::{Code, Result, Status};
 
-/// How long a call waits for the daemon or the gateway. Kubelet waits longer, so users see our reason, not a timeout.
-const WAIT_MAX: Duration = Duration::from_secs(20);
-const LOOK_AGAIN: Duration = Duration::from_millis(100);
 /// How long the managers or the daemon may take for an answer that one can do without.
 const GLANCE_MAX: Duration = Duration::from_secs(3);
 
@@ -85,12 +82,8 @@ pub async fn run(config: Config, stop: CancellationToken) -> io::Result<()> {
     let node = Arc::new(Node::new(Managers::new(&config.managers).map_err(io::Error::other)?, config));
     let service = service::Service { node: node.clone(), calls: Calls::new(&mut registry) };
     let ready = sweep::start(node.clone(), &mut registry);
-    let admin = async {
-        let Some(listen) = node.config.admin_listen else { return Ok(()) };
-        quoin_service::admin::serve(listen, Arc::new(registry), ready, stop.clone()).await
-    };
-    let csi = crate::serve(&node.config.endpoint, Routes::new(NodeServer::new(service)), stop.clone());
-    tokio::try_join!(admin, csi).map(drop)
+    let admin = Admin { listen: node.config.admin_listen, registry, ready };
+    server::serve(&node.config.endpoint, Routes::new(NodeServer::new(service)), admin, stop).await
 }
 
 /// What all calls share.
@@ -140,11 +133,11 @@ async fn glance<T>(answer: impl Future<Output = Result<T>>) -> Result<T> {
 
 /// Repeats an attempt for a while, as long as it is `UNAVAILABLE`. Every error doubles kubelet's pause.
 fn patiently<T>(mut attempt: impl FnMut() -> Result<T>) -> Result<T> {
-    let deadline = Instant::now() + WAIT_MAX;
+    let deadline = Deadline::start();
     loop {
         match attempt() {
-            Err(status) if status.code() == Code::Unavailable && Instant::now() < deadline => {
-                wait(tokio::time::sleep(LOOK_AGAIN));
+            Err(status) if status.code() == Code::Unavailable => {
+                wait(deadline.pause(status.message())).map_err(|_| status)?;
             }
             done => return done,
         }

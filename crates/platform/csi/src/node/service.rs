@@ -1,10 +1,10 @@
 //! The gRPC service: passes each call to its module.
 
 use super::{expand, health, publish, rules, stage, usage};
+use crate::Calls;
 use crate::node::{self, Node};
 use crate::v1::node_service_capability::{Rpc, Type, rpc};
 use crate::v1::*;
-use crate::{Calls, TOPOLOGY_ATTACH};
 use std::sync::Arc;
 use tonic::{Request, Response, Result, Status};
 
@@ -111,11 +111,11 @@ impl node_server::Node for Service {
         let (config, system) = (&self.node.config, rustix::system::sysinfo());
         let suitable = rules::volumes_max(system.totalram * u64::from(system.mem_unit));
         // Without NBD the key is left out, not `false`: kubelet refuses a plugin that changes a label's value.
-        let segments = [(TOPOLOGY_ATTACH.to_owned(), "true".to_owned())].into();
+        let accessible_topology = node::require_nbd().is_ok().then(crate::attach_topology);
         let info = NodeGetInfoResponse {
             node_id: config.name.clone(),
             max_volumes_per_node: config.volumes_per_node.unwrap_or(suitable).into(),
-            accessible_topology: node::require_nbd().is_ok().then_some(Topology { segments }),
+            accessible_topology,
         };
         self.calls.answer("NodeGetInfo", Ok(info))
     }
