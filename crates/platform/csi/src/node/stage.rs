@@ -36,7 +36,7 @@ pub(super) fn unstage(node: &Node, asked: &NodeUnstageVolumeRequest) -> Result<N
     if let Some(disk) = Disk::find(node, handle)? {
         let staged = disk.staged(&path);
         match (staged, disk.target(staged)) {
-            (_, None) => remove(&disk.attached, Some(&path), staged, false)?,
+            (_, None) => remove(&disk, Some(&path), false)?,
             // It is staged elsewhere.
             (None, Some(other)) if other.point != path => {}
             (_, Some(target)) => {
@@ -62,20 +62,16 @@ pub(super) fn clear_point(node: &Node, path: &Path) -> Result<()> {
     disk::remove_point(path)
 }
 
-/// Unmounts and detaches a device that has no targets, and is or was staged on `path`. Only one that cannot write any
-/// more is forced.
-pub(super) fn remove(
-    attached: &Attached,
-    path: Option<&Path>,
-    staged: Option<&Mount>,
-    is_stale: bool,
-) -> Result<()> {
+/// Unmounts and detaches a disk that has no targets, and is or was staged on `path`. It uses force only if the disk can
+/// no longer write.
+pub(super) fn remove(disk: &Disk, path: Option<&Path>, is_stale: bool) -> Result<()> {
+    let attached = &disk.attached;
     if is_stale {
         patiently(|| wait(daemon::fail(&attached.backend)).map_err(refused))?;
     }
     attached.device.set_read_only(false).map_err(failed)?;
     let is_dead = || Ok(is_stale || node::state(attached)? == State::Failed);
-    if let Some(mount) = staged {
+    if let Some(mount) = path.and_then(|path| disk.staged(path)) {
         mounts::unmount(&mount.point, patiently(is_dead)?).map_err(failed)?;
         if mount.bound_device().is_some() {
             disk::remove_point(&mount.point)?;
@@ -129,9 +125,7 @@ impl Staging<'_> {
                 "the volume is not staged on {}, but mounted on {target}",
                 self.path.display()
             ))),
-            None if is_broken => {
-                remove(&disk.attached, Some(self.path), staged.as_ref(), is_dead).map(|()| None)
-            }
+            None if is_broken => remove(&disk, Some(self.path), is_dead).map(|()| None),
             _ => Ok(staged.map(|mount| (disk, mount))),
         }
     }
@@ -151,10 +145,10 @@ impl Staging<'_> {
     }
 
     fn anew(&self) -> Result<(Disk, Mount)> {
-        let attached = patiently(|| self.attach())?;
-        if let Err(status) = self.mount(&attached) {
-            if let Err(second) = remove(&attached, None, None, false) {
-                tracing::warn!(device = %attached.device, error = second.message(), "the device stays attached");
+        let disk = patiently(|| self.attach())?;
+        if let Err(status) = self.mount(&disk.attached) {
+            if let Err(second) = remove(&disk, None, false) {
+                tracing::warn!(device = %disk.attached.device, error = second.message(), "the device stays attached");
             }
             return Err(status);
         }
@@ -176,7 +170,7 @@ impl Staging<'_> {
         Ok(volume)
     }
 
-    fn attach(&self) -> Result<Attached> {
+    fn attach(&self) -> Result<Disk> {
         let volume = self.published()?;
         node::require_nbd()?;
         if Disk::find(self.node, self.handle)?.is_none() {
@@ -193,15 +187,15 @@ impl Staging<'_> {
             wait(daemon::attach(&options)).map_err(refused)?.set_read_only(false).map_err(failed)?;
         }
         // The gateway knows volumes by name. Finding the device by id proves that it is the right one.
-        let Some(Disk { attached, .. }) = Disk::find(self.node, self.handle)? else {
+        let Some(disk) = Disk::find(self.node, self.handle)? else {
             return Err(Status::unavailable("the gateway has opened another volume of the same name"));
         };
-        match node::state(&attached)? {
+        match node::state(&disk.attached)? {
             State::Failed => Err(Status::unavailable(format!(
                 "a program still has the volume's former disk {} open",
-                attached.device
+                disk.attached.device
             ))),
-            _ => Ok(attached),
+            _ => Ok(disk),
         }
     }
 

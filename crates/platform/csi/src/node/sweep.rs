@@ -91,9 +91,9 @@ fn clean(node: &Node, handle: VolumeHandle, stale: &Attached) -> Result<()> {
         return Ok(());
     };
     // A volume is not unstaged while it has targets, so its only mount is the staged one.
-    let staged = disk.mounts().next();
-    if disk.target(staged).is_none() {
-        stage::remove(&disk.attached, staged.map(|mount| &*mount.point), staged, true)?;
+    let path = disk.mounts().next().map(|mount| &*mount.point);
+    if disk.target(path.and_then(|path| disk.staged(path))).is_none() {
+        stage::remove(&disk, path, true)?;
         tracing::info!(device = %stale.device, volume = stale.backend.volume, "removed a stale device");
     }
     Ok(())
