@@ -40,11 +40,15 @@ pub(super) async fn create(
 }
 
 async fn begin(managers: &Managers, volume: String, name: String) -> Result<()> {
-    match ask!(managers, create_snapshot, api::CreateSnapshotRequest { volume, name, no_wait: true }).await {
-        Err(status) if status.code() != Code::AlreadyExists => {
-            Err(refused_with(Code::FailedPrecondition)(status))
-        }
-        _ => Ok(()),
+    let request = api::CreateSnapshotRequest { volume, name, no_wait: true };
+    ask!(managers, create_snapshot, request).await.map(drop).or_else(not_begun)
+}
+
+/// What the managers' refusal to begin a snapshot means for the sidecar. Another call may have begun it first.
+fn not_begun(status: Status) -> Result<()> {
+    match status.code() {
+        Code::AlreadyExists => Ok(()),
+        _ => Err(refused_with(Code::FailedPrecondition)(status)),
     }
 }
 
@@ -119,5 +123,24 @@ fn described(volume: VolumeHandle, snapshot: &api::Snapshot) -> Snapshot {
         creation_time: Some((UNIX_EPOCH + Duration::from_millis(snapshot.created_unix_ms)).into()),
         ready_to_use: snapshot.state() == api::SnapshotState::Ready,
         ..Snapshot::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// After any other code, the snapshotter assumes that the snapshot may exist, and never lets users delete it.
+    #[test]
+    fn a_limit_on_snapshots_is_final_and_an_outage_is_not() {
+        for (refusal, expected) in [
+            (Status::failed_precondition("the volume has too many snapshots"), Code::FailedPrecondition),
+            (Status::resource_exhausted("a storage node has too little memory"), Code::FailedPrecondition),
+            (Status::unavailable("no cluster manager answers"), Code::Unavailable),
+        ] {
+            let status = not_begun(refusal.clone()).unwrap_err();
+            assert_eq!((status.code(), status.message()), (expected, refusal.message()));
+        }
+        not_begun(Status::already_exists("the snapshot exists")).unwrap();
     }
 }
