@@ -75,7 +75,10 @@ fn warn_of_other_modes(config: &quoin_gateway_shell::Config) {
 }
 
 /// Runs the CSI controller plugin until SIGTERM.
-pub(crate) fn csi_controller(config: quoin_csi::controller::Config, logging: &Logging) -> Result<(), Failure> {
+pub(crate) fn csi_controller(
+    config: quoin_csi::controller::Config,
+    logging: &Logging,
+) -> Result<(), Failure> {
     start_logging("csi-controller", &rustix::system::uname().nodename().to_string_lossy(), logging)?;
     run(Builder::new_current_thread(), async |stop| quoin_csi::controller::run(config, stop).await)
 }

@@ -51,8 +51,9 @@ impl Calls {
         calls
     }
 
-    /// Runs a call that changes the volume or name `key`. Once it has begun, it goes on even if the caller gives up.
-    /// Calls of the same method take turns, because every refusal doubles the pause before a sidecar's next attempt.
+    /// Runs a call that changes the volume or name `key`. Once it has begun, it continues even if the caller
+    /// disconnects. Calls of the same method queue up, because every refusal doubles the pause before a sidecar's next
+    /// attempt.
     ///
     /// # Errors
     /// Those of `work`, or `ABORTED` while another method runs for this key.
@@ -66,7 +67,7 @@ impl Calls {
         if queue.method != method {
             return self.answer(
                 method,
-                Err(Status::aborted(format!("{} is still under way for {key:.200}", queue.method))),
+                Err(Status::aborted(format!("{} is still in progress for {key:.200}", queue.method))),
             );
         }
         let (turn, calls) = (queue.turn.clone().lock_owned().await, self.clone());

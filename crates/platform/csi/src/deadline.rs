@@ -18,7 +18,7 @@ impl Deadline {
     /// Pauses before the next attempt. After the deadline, fails with `ABORTED`, so that the caller tries again.
     pub(crate) async fn pause(&self, reason: &str) -> Result<()> {
         if Instant::now() >= self.0 {
-            return Err(Status::aborted(format!("still under way: {reason}")));
+            return Err(Status::aborted(format!("still in progress: {reason}")));
         }
         tokio::time::sleep(POLL_INTERVAL).await;
         Ok(())

@@ -17,18 +17,18 @@ pub struct VolumeHandle {
 }
 
 impl VolumeHandle {
-    /// `None` if Quoin cannot have given out this id.
+    /// `None` if Quoin cannot have issued this id.
     pub fn parse(id: &str) -> Option<Self> {
         let (cluster, volume) = id.split_once('.')?;
         let handle = Self { cluster: cluster.parse().ok()?, volume: VolumeId(volume.parse().ok()?) };
-        // Calls take turns by id, so a volume must have only one spelling.
+        // Calls are queued by id, so a volume must have only one spelling.
         Some(handle).filter(|handle| handle.to_string() == id)
     }
 
     /// The `volume_id` of a request whose volume has to exist.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT` if it is empty, `NOT_FOUND` if Quoin cannot have given it out.
+    /// `INVALID_ARGUMENT` if it is empty, `NOT_FOUND` if Quoin cannot have issued it.
     pub(crate) fn of_request(id: &str) -> Result<Self, Status> {
         Self::parse(crate::required(id, "volume_id")?)
             .ok_or_else(|| Status::not_found(format!("{id:?} is not the id of a Quoin volume")))
@@ -39,8 +39,8 @@ impl VolumeHandle {
     /// # Errors
     /// `NOT_FOUND`, or `UNAVAILABLE` if no manager answers.
     pub async fn get(self, managers: &Managers) -> Result<Volume, Status> {
-        let asked = GetVolumeRequest { volume: Some(self.into()), ..Default::default() };
-        quoin_rpc::ask!(managers, get_volume, asked).await
+        let request = GetVolumeRequest { volume: Some(self.into()), ..Default::default() };
+        quoin_rpc::ask!(managers, get_volume, request).await
     }
 }
 
@@ -75,7 +75,7 @@ pub(crate) struct SnapshotHandle {
 }
 
 impl SnapshotHandle {
-    /// `None` if Quoin cannot have given out this id.
+    /// `None` if Quoin cannot have issued this id.
     pub(crate) fn parse(id: &str) -> Option<Self> {
         let (volume, snapshot) = id.rsplit_once('.')?;
         Some(Self { volume: VolumeHandle::parse(volume)?, snapshot: SnapshotId(snapshot.parse().ok()?) })

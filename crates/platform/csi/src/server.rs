@@ -36,7 +36,8 @@ pub(crate) async fn serve(
     tokio::try_join!(admin, serve_csi(path, plugin, stop.clone())).map(drop)
 }
 
-/// Replaces the socket of an earlier process. Leaves its own behind, because the path may belong to a successor by then.
+/// Replaces the socket of an earlier process. Leaves its own behind, because the path may belong to a successor by
+/// then.
 async fn serve_csi(path: &Path, plugin: Routes, stop: CancellationToken) -> io::Result<()> {
     let listener = listen(path)
         .map_err(|error| io::Error::new(error.kind(), format!("the socket {}: {error}", path.display())))?;

@@ -1,4 +1,4 @@
-//! What fits. The scheduler, new volumes and growth all get the same limit from the managers.
+//! Free capacity. The scheduler, new volumes and growth all get the same limit from the managers.
 
 use super::parameters::Parameters;
 use super::{ask, lists};
@@ -9,19 +9,21 @@ use quoin_rpc::Managers;
 use std::collections::BTreeMap;
 use tonic::Result;
 
-/// How the names begin that the provisioner gives to volumes. Quotas apply by name.
+/// The provisioner's prefix for volume names. Quotas apply by prefix.
 const NAME_PREFIX: &str = "pvc-";
 
-pub(super) async fn get(managers: &Managers, asked: GetCapacityRequest) -> Result<GetCapacityResponse> {
+pub(super) async fn get(managers: &Managers, request: GetCapacityRequest) -> Result<GetCapacityResponse> {
     // The provisioner asks with a capability that has no mode.
-    let mut named =
-        asked.volume_capabilities.iter().filter(|one| one.access_mode.is_some_and(|access| access.mode != 0));
+    let mut named = request
+        .volume_capabilities
+        .iter()
+        .filter(|one| one.access_mode.is_some_and(|access| access.mode != 0));
     if named.any(|one| Access::of(Some(one)).is_err())
-        || !asked.accessible_topology.as_ref().is_none_or(lists::can_attach)
+        || !request.accessible_topology.as_ref().is_none_or(lists::can_attach)
     {
         return Ok(GetCapacityResponse::default());
     }
-    let bytes = ask!(managers, get_capacity, of_class(&asked.parameters)).await?.bytes.cast_signed();
+    let bytes = ask!(managers, get_capacity, of_class(&request.parameters)).await?.bytes.cast_signed();
     Ok(GetCapacityResponse {
         available_capacity: bytes,
         maximum_volume_size: Some(bytes),
@@ -41,22 +43,22 @@ pub async fn claim_obstacle(
     obstacle(managers, of_class(parameters), bytes).await
 }
 
-/// With no capacity for a wrong class, its pods would never be scheduled, and nobody would see what `CreateVolume` has
-/// to say about it.
+/// Invalid parameters count as the defaults. If such a class had no capacity, its pods would never be scheduled, and
+/// nobody would see the error from `CreateVolume`.
 fn of_class(parameters: &BTreeMap<String, String>) -> api::GetCapacityRequest {
     let wanted = Parameters::read(parameters, &BTreeMap::new()).unwrap_or_default();
     let (replicas, placement) = (wanted.replicas.unwrap_or_default(), wanted.placement);
     api::GetCapacityRequest { replicas, placement, name: NAME_PREFIX.to_owned(), volume: None }
 }
 
-/// Why such a volume cannot have this size.
+/// Why the volume that `query` describes cannot have this size.
 pub(super) async fn obstacle(
     managers: &Managers,
-    like: api::GetCapacityRequest,
+    query: api::GetCapacityRequest,
     bytes: u64,
 ) -> Result<Option<String>> {
-    let is_new = like.volume.is_none();
-    let api::Capacity { bytes: most, full, limit } = ask!(managers, get_capacity, like).await?;
+    let is_new = query.volume.is_none();
+    let api::Capacity { bytes: most, full, limit } = ask!(managers, get_capacity, query).await?;
     if limit.is_empty() {
         // Older managers answer for a new volume even if asked about growth, and give no reason.
         return Ok((is_new && full)

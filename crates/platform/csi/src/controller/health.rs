@@ -11,27 +11,29 @@ use tonic::Result;
 
 pub(super) async fn get(
     managers: &Managers,
-    asked: ControllerGetVolumeHealthRequest,
+    request: ControllerGetVolumeHealthRequest,
 ) -> Result<ControllerGetVolumeHealthResponse> {
-    let volume = VolumeHandle::of_request(&asked.volume_id)?.get(managers).await?;
+    let volume = VolumeHandle::of_request(&request.volume_id)?.get(managers).await?;
     Ok(ControllerGetVolumeHealthResponse { volume_health: Some(health(&volume)) })
 }
 
 /// Lists only the volumes that have a problem.
 pub(super) async fn list(
     managers: &Managers,
-    asked: ControllerListVolumeHealthRequest,
+    request: ControllerListVolumeHealthRequest,
 ) -> Result<ControllerListVolumeHealthResponse> {
-    let ill = |volume: &api::Volume| Some(health(volume)).filter(|health| !health.health_statuses.is_empty());
-    let (entries, next_token) = Page::read(asked.max_entries, &asked.starting_token)?
-        .of_volumes(managers, Default::default(), ill)
+    let unhealthy =
+        |volume: &api::Volume| Some(health(volume)).filter(|health| !health.health_statuses.is_empty());
+    let (entries, next_token) = Page::read(request.max_entries, &request.starting_token)?
+        .of_volumes(managers, Default::default(), unhealthy)
         .await?;
     Ok(ControllerListVolumeHealthResponse { entries, next_token })
 }
 
 fn health(volume: &api::Volume) -> VolumeHealth {
     let lossy = volume.attachment.as_ref().filter(|attachment| attachment.lossy).map(|_| {
-        let message = "most copies lost power at once: writes that were never flushed may be missing";
+        let message =
+            "a majority of the copies lost power at once: writes that were never flushed may be missing";
         entry(VolumeHealthErrorType::DataLoss, "UnflushedWritesLost", message.to_owned())
     });
     VolumeHealth {

@@ -37,11 +37,11 @@ impl Page {
         if after == 0 { String::new() } else { format!("{TOKEN_PREFIX}{after}") }
     }
 
-    /// The entries that `entry` makes of living volumes, and the next token.
+    /// Maps the volumes that are not being deleted with `entry`. Also returns the next token.
     pub(super) async fn of_volumes<T>(
         self,
         managers: &Managers,
-        asked: api::ListVolumesRequest,
+        query: api::ListVolumesRequest,
         entry: impl Fn(&api::Volume) -> Option<T>,
     ) -> Result<(Vec<T>, String)> {
         let (mut entries, mut after) = (Vec::new(), self.after);
@@ -49,7 +49,7 @@ impl Page {
             let page = ask!(
                 managers,
                 list_volumes,
-                api::ListVolumesRequest { page_size: u32::MAX, after, ..asked.clone() }
+                api::ListVolumesRequest { page_size: u32::MAX, after, ..query.clone() }
             )
             .await?;
             for volume in page.volumes.iter().filter(|volume| volume.state() != api::VolumeState::Deleting) {
@@ -68,7 +68,7 @@ impl Page {
     }
 }
 
-pub(super) fn described(volume: &api::Volume) -> Volume {
+pub(super) fn describe(volume: &api::Volume) -> Volume {
     Volume {
         volume_id: VolumeHandle::from(volume.reference()).to_string(),
         capacity_bytes: volume.size_bytes.cast_signed(),
@@ -83,27 +83,27 @@ pub(super) fn can_attach(topology: &Topology) -> bool {
     !segments.is_empty() && segments.get(TOPOLOGY_ATTACH).is_none_or(|value| value == "true")
 }
 
-/// From the managers' state, whether or not the node answers: the attacher attaches again what is not listed.
+/// Includes a node that does not answer, because the attacher would publish an unlisted volume again.
 fn published_to(volume: &api::Volume) -> Vec<String> {
     volume.publication.iter().map(|known| known.gateway.clone()).collect()
 }
 
-pub(super) async fn volumes(managers: &Managers, asked: ListVolumesRequest) -> Result<ListVolumesResponse> {
+pub(super) async fn volumes(managers: &Managers, request: ListVolumesRequest) -> Result<ListVolumesResponse> {
     let entry = |volume: &api::Volume| {
         let status = list_volumes_response::VolumeStatus { published_node_ids: published_to(volume) };
-        Some(list_volumes_response::Entry { volume: Some(described(volume)), status: Some(status) })
+        Some(list_volumes_response::Entry { volume: Some(describe(volume)), status: Some(status) })
     };
     let brief = api::ListVolumesRequest { without_segments: true, ..Default::default() };
     let (entries, next_token) =
-        Page::read(asked.max_entries, &asked.starting_token)?.of_volumes(managers, brief, entry).await?;
+        Page::read(request.max_entries, &request.starting_token)?.of_volumes(managers, brief, entry).await?;
     Ok(ListVolumesResponse { entries, next_token })
 }
 
 pub(super) async fn volume(
     managers: &Managers,
-    asked: ControllerGetVolumeRequest,
+    request: ControllerGetVolumeRequest,
 ) -> Result<ControllerGetVolumeResponse> {
-    let volume = VolumeHandle::of_request(&asked.volume_id)?.get(managers).await?;
+    let volume = VolumeHandle::of_request(&request.volume_id)?.get(managers).await?;
     let status = controller_get_volume_response::VolumeStatus { published_node_ids: published_to(&volume) };
-    Ok(ControllerGetVolumeResponse { volume: Some(described(&volume)), status: Some(status) })
+    Ok(ControllerGetVolumeResponse { volume: Some(describe(&volume)), status: Some(status) })
 }

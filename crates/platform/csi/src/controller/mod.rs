@@ -2,8 +2,8 @@
 //!
 //! It keeps no state, so it may restart at any time, and several may run at once.
 //!
-//! Unfinished work gives only `UNAVAILABLE` or `ABORTED`, which all sidecars take to mean that it may go on. A refusal
-//! needs the code that its own sidecar takes as final, or users cannot take their request back:
+//! Unfinished work returns only `UNAVAILABLE` or `ABORTED`, which all sidecars read as "may still be in progress". A
+//! refusal needs the code that its own sidecar treats as final, or users cannot withdraw their request:
 //!
 //! | call | refusal | with `RESOURCE_EXHAUSTED` |
 //! |---|---|---|
@@ -73,7 +73,7 @@ fn if_found<T>(result: Result<T>) -> Result<Option<T>> {
     }
 }
 
-/// Gives this code to a refusal for lack of nodes, quota or room.
+/// Gives this code to a refusal for lack of nodes, quota or space.
 fn refused_with(code: Code) -> impl Fn(Status) -> Status {
     move |status| match status.code() {
         Code::FailedPrecondition | Code::ResourceExhausted => Status::new(code, status.message()),

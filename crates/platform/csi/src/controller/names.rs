@@ -6,11 +6,11 @@ use quoin_types::hex;
 use std::collections::BTreeMap;
 use tonic::Result;
 
-/// The name itself if Quoin allows it, as with all that Kubernetes chooses. Otherwise its hash.
-pub(super) fn name(asked: &str, check: fn(&str) -> Result<(), Refusal>) -> Result<String> {
-    Ok(match check(crate::required(asked, "name")?) {
-        Ok(()) => asked.to_owned(),
-        Err(_) => format!("csi-{}", hex::encode(&digest(&SHA256, asked.as_bytes()).as_ref()[..20])),
+/// The name itself if it is valid in Quoin, as all that Kubernetes generates are. Otherwise its hash.
+pub(super) fn name(given: &str, check: fn(&str) -> Result<(), Refusal>) -> Result<String> {
+    Ok(match check(crate::required(given, "name")?) {
+        Ok(()) => given.to_owned(),
+        Err(_) => format!("csi-{}", hex::encode(&digest(&SHA256, given.as_bytes()).as_ref()[..20])),
     })
 }
 

@@ -23,7 +23,7 @@ pub(super) struct Parameters {
 }
 
 impl Parameters {
-    /// The mutable ones win.
+    /// Mutable parameters override fixed ones.
     pub(super) fn read(fixed: &BTreeMap<String, String>, mutable: &BTreeMap<String, String>) -> Result<Self> {
         check_keys(fixed, &ALL, "a StorageClass")?;
         check_keys(mutable, &MUTABLE, "a VolumeAttributesClass")?;
@@ -43,16 +43,16 @@ impl Parameters {
         Ok(read)
     }
 
-    /// Whether a volume is like one that is created with these parameters.
-    pub(super) fn describe(&self, volume: &Volume) -> bool {
+    /// Whether a volume has exactly these settings, with the defaults for those that are not given.
+    pub(super) fn match_with_defaults(&self, volume: &Volume) -> bool {
         self.replicas.unwrap_or(rules::REPLICAS_DEFAULT) == volume.replicas
             && self.durability.unwrap_or_default() == volume.durability().or_default()
             && self.min_replicas.unwrap_or(0) == volume.min_replicas
             && self.placement == volume.placement
     }
 
-    /// Whether a volume has everything that was asked for explicitly.
-    pub(super) fn fit(&self, volume: &Volume) -> bool {
+    /// Whether a volume has the settings that are given, whatever its others are.
+    pub(super) fn match_given(&self, volume: &Volume) -> bool {
         self.replicas.is_none_or(|replicas| replicas == volume.replicas)
             && self.durability.is_none_or(|durability| durability == volume.durability().or_default())
             && self.min_replicas.is_none_or(|min| min == volume.min_replicas)

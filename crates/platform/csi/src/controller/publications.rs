@@ -1,4 +1,4 @@
-//! Gives volumes to nodes, and takes them away.
+//! Publishes volumes to nodes, and fences those nodes to unpublish them.
 
 use super::ask;
 use crate::v1::*;
@@ -9,13 +9,13 @@ use tonic::Result;
 
 pub(super) async fn publish(
     managers: Managers,
-    asked: ControllerPublishVolumeRequest,
+    request: ControllerPublishVolumeRequest,
     volumes_max: u32,
 ) -> Result<ControllerPublishVolumeResponse> {
     let publication = api::PublishVolumeRequest {
-        gateway: required(&asked.node_id, "node_id")?.to_owned(),
-        read_only: Access::of(asked.volume_capability.as_ref())?.is_read_only() || asked.readonly,
-        volume: Some(VolumeHandle::of_request(&asked.volume_id)?.into()),
+        gateway: required(&request.node_id, "node_id")?.to_owned(),
+        read_only: Access::of(request.volume_capability.as_ref())?.is_read_only() || request.readonly,
+        volume: Some(VolumeHandle::of_request(&request.volume_id)?.into()),
         sets_content: true,
         volumes_max,
     };
@@ -26,14 +26,14 @@ pub(super) async fn publish(
 /// Succeeds only when the node can neither read nor write, whether or not it answers.
 pub(super) async fn unpublish(
     managers: Managers,
-    asked: ControllerUnpublishVolumeRequest,
+    request: ControllerUnpublishVolumeRequest,
 ) -> Result<ControllerUnpublishVolumeResponse> {
-    if let Some(handle) = VolumeHandle::parse(required(&asked.volume_id, "volume_id")?) {
+    if let Some(handle) = VolumeHandle::parse(required(&request.volume_id, "volume_id")?) {
         let fence =
-            api::FenceRequest { volume: Some(handle.into()), gateway: asked.node_id, if_silent: false };
+            api::FenceRequest { volume: Some(handle.into()), gateway: request.node_id, if_silent: false };
         let deadline = Deadline::start();
         while let api::FenceReply { done: false, detail } = ask!(managers, fence, fence.clone()).await? {
-            deadline.pause(&format!("the node is not shut out yet: {detail}")).await?;
+            deadline.pause(&format!("the node is not fenced yet: {detail}")).await?;
         }
     }
     Ok(ControllerUnpublishVolumeResponse {})

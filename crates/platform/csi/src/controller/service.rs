@@ -1,5 +1,5 @@
-//! The gRPC service. Calls with the same key take turns. Growing and modifying have keys of their own, because they can
-//! take long, and a failover must not wait for them.
+//! The gRPC service. Calls with the same key run one at a time. Growing and modifying have keys of their own, because
+//! they can take long, and a failover must not wait for them.
 
 use super::{capacity, health, lists, publications, snapshots, volumes};
 use crate::Calls;
@@ -38,8 +38,9 @@ impl controller_server::Controller for Service {
         &self,
         request: Request<CreateVolumeRequest>,
     ) -> Result<Response<CreateVolumeResponse>> {
-        let asked = request.into_inner();
-        let (key, work) = (format!("volume {}", asked.name), volumes::create(self.managers.clone(), asked));
+        let request = request.into_inner();
+        let (key, work) =
+            (format!("volume {}", request.name), volumes::create(self.managers.clone(), request));
         self.calls.change("CreateVolume", key, work).await
     }
 
@@ -47,8 +48,8 @@ impl controller_server::Controller for Service {
         &self,
         request: Request<DeleteVolumeRequest>,
     ) -> Result<Response<DeleteVolumeResponse>> {
-        let asked = request.into_inner();
-        let (key, work) = (asked.volume_id.clone(), volumes::delete(self.managers.clone(), asked));
+        let request = request.into_inner();
+        let (key, work) = (request.volume_id.clone(), volumes::delete(self.managers.clone(), request));
         self.calls.change("DeleteVolume", key, work).await
     }
 
@@ -56,10 +57,10 @@ impl controller_server::Controller for Service {
         &self,
         request: Request<ControllerPublishVolumeRequest>,
     ) -> Result<Response<ControllerPublishVolumeResponse>> {
-        let asked = request.into_inner();
+        let request = request.into_inner();
         let (key, work) = (
-            asked.volume_id.clone(),
-            publications::publish(self.managers.clone(), asked, self.volumes_per_node),
+            request.volume_id.clone(),
+            publications::publish(self.managers.clone(), request, self.volumes_per_node),
         );
         self.calls.change("ControllerPublishVolume", key, work).await
     }
@@ -68,8 +69,9 @@ impl controller_server::Controller for Service {
         &self,
         request: Request<ControllerUnpublishVolumeRequest>,
     ) -> Result<Response<ControllerUnpublishVolumeResponse>> {
-        let asked = request.into_inner();
-        let (key, work) = (asked.volume_id.clone(), publications::unpublish(self.managers.clone(), asked));
+        let request = request.into_inner();
+        let (key, work) =
+            (request.volume_id.clone(), publications::unpublish(self.managers.clone(), request));
         self.calls.change("ControllerUnpublishVolume", key, work).await
     }
 
@@ -77,9 +79,9 @@ impl controller_server::Controller for Service {
         &self,
         request: Request<ControllerExpandVolumeRequest>,
     ) -> Result<Response<ControllerExpandVolumeResponse>> {
-        let asked = request.into_inner();
+        let request = request.into_inner();
         let (key, work) =
-            (format!("the size of {}", asked.volume_id), volumes::expand(self.managers.clone(), asked));
+            (format!("the size of {}", request.volume_id), volumes::expand(self.managers.clone(), request));
         self.calls.change("ControllerExpandVolume", key, work).await
     }
 
@@ -87,9 +89,11 @@ impl controller_server::Controller for Service {
         &self,
         request: Request<ControllerModifyVolumeRequest>,
     ) -> Result<Response<ControllerModifyVolumeResponse>> {
-        let asked = request.into_inner();
-        let (key, work) =
-            (format!("the settings of {}", asked.volume_id), volumes::modify(self.managers.clone(), asked));
+        let request = request.into_inner();
+        let (key, work) = (
+            format!("the settings of {}", request.volume_id),
+            volumes::modify(self.managers.clone(), request),
+        );
         self.calls.change("ControllerModifyVolume", key, work).await
     }
 
@@ -97,9 +101,9 @@ impl controller_server::Controller for Service {
         &self,
         request: Request<CreateSnapshotRequest>,
     ) -> Result<Response<CreateSnapshotResponse>> {
-        let asked = request.into_inner();
+        let request = request.into_inner();
         let (key, work) =
-            (format!("snapshot {}", asked.name), snapshots::create(self.managers.clone(), asked));
+            (format!("snapshot {}", request.name), snapshots::create(self.managers.clone(), request));
         self.calls.change("CreateSnapshot", key, work).await
     }
 
@@ -107,8 +111,8 @@ impl controller_server::Controller for Service {
         &self,
         request: Request<DeleteSnapshotRequest>,
     ) -> Result<Response<DeleteSnapshotResponse>> {
-        let asked = request.into_inner();
-        let (key, work) = (asked.snapshot_id.clone(), snapshots::delete(self.managers.clone(), asked));
+        let request = request.into_inner();
+        let (key, work) = (request.snapshot_id.clone(), snapshots::delete(self.managers.clone(), request));
         self.calls.change("DeleteSnapshot", key, work).await
     }
 

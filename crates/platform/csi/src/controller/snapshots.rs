@@ -14,11 +14,11 @@ use tonic::{Code, Result, Status};
 
 pub(super) async fn create(
     managers: Managers,
-    asked: CreateSnapshotRequest,
+    request: CreateSnapshotRequest,
 ) -> Result<CreateSnapshotResponse> {
-    let name = names::name(&asked.name, rules::check_snapshot_name)?;
-    check_keys(&asked.parameters, &[], "a VolumeSnapshotClass")?;
-    let source = VolumeHandle::of_request(&asked.source_volume_id)?;
+    let name = names::name(&request.name, rules::check_snapshot_name)?;
+    check_keys(&request.parameters, &[], "a VolumeSnapshotClass")?;
+    let source = VolumeHandle::of_request(&request.source_volume_id)?;
     let named = api::ListSnapshotsRequest { name: name.clone(), ..Default::default() };
     let namesakes = ask!(managers, list_snapshots, named).await?.snapshots;
     if !namesakes.is_empty() && namesakes.iter().all(|known| known.volume != Some(source.into())) {
@@ -27,12 +27,12 @@ pub(super) async fn create(
     let deadline = Deadline::start();
     loop {
         let volume = source.get(&managers).await?;
-        match volume.snapshots.iter().find(|known| known.name == name).map(|known| described(source, known)) {
+        match volume.snapshots.iter().find(|known| known.name == name).map(|known| describe(source, known)) {
             Some(snapshot) if snapshot.ready_to_use => {
                 return Ok(CreateSnapshotResponse { snapshot: Some(snapshot) });
             }
             Some(_) => {}
-            // Also if it has ended with the attachment that was taking it.
+            // It is new, or it was aborted when the attachment that was taking it ended.
             None => begin(&managers, volume.name, name.clone()).await?,
         }
         deadline.pause("the snapshot needs the volume's gateway and a majority of its copies").await?;
@@ -54,9 +54,9 @@ fn not_begun(status: Status) -> Result<()> {
 
 pub(super) async fn delete(
     managers: Managers,
-    asked: DeleteSnapshotRequest,
+    request: DeleteSnapshotRequest,
 ) -> Result<DeleteSnapshotResponse> {
-    if let Some((volume, snapshot)) = find(&managers, &asked.snapshot_id).await? {
+    if let Some((volume, snapshot)) = find(&managers, &request.snapshot_id).await? {
         if_found(
             ask!(
                 managers,
@@ -69,11 +69,11 @@ pub(super) async fn delete(
     Ok(DeleteSnapshotResponse {})
 }
 
-pub(super) async fn get(managers: &Managers, asked: GetSnapshotRequest) -> Result<GetSnapshotResponse> {
-    let found = find(managers, &asked.snapshot_id).await?;
+pub(super) async fn get(managers: &Managers, request: GetSnapshotRequest) -> Result<GetSnapshotResponse> {
+    let found = find(managers, &request.snapshot_id).await?;
     let (volume, snapshot) =
-        found.ok_or_else(|| Status::not_found(format!("there is no snapshot {:?}", asked.snapshot_id)))?;
-    Ok(GetSnapshotResponse { snapshot: Some(described(volume.reference().into(), &snapshot)) })
+        found.ok_or_else(|| Status::not_found(format!("there is no snapshot {:?}", request.snapshot_id)))?;
+    Ok(GetSnapshotResponse { snapshot: Some(describe(volume.reference().into(), &snapshot)) })
 }
 
 async fn find(managers: &Managers, id: &str) -> Result<Option<(api::Volume, api::Snapshot)>> {
@@ -83,14 +83,17 @@ async fn find(managers: &Managers, id: &str) -> Result<Option<(api::Volume, api:
     Ok(snapshot.map(|snapshot| (volume, snapshot)))
 }
 
-pub(super) async fn list(managers: &Managers, asked: ListSnapshotsRequest) -> Result<ListSnapshotsResponse> {
-    let page = Page::read(asked.max_entries, &asked.starting_token)?;
-    let (snapshots, next) = match (asked.snapshot_id.as_str(), asked.source_volume_id.as_str()) {
+pub(super) async fn list(
+    managers: &Managers,
+    request: ListSnapshotsRequest,
+) -> Result<ListSnapshotsResponse> {
+    let page = Page::read(request.max_entries, &request.starting_token)?;
+    let (snapshots, next) = match (request.snapshot_id.as_str(), request.source_volume_id.as_str()) {
         ("", "") => of_all(managers, page).await?,
         ("", source) => of_volume(managers, source, page).await?,
         (id, source) => {
             let found =
-                find(managers, id).await?.map(|(volume, one)| described(volume.reference().into(), &one));
+                find(managers, id).await?.map(|(volume, one)| describe(volume.reference().into(), &one));
             (found.into_iter().filter(|one| source.is_empty() || one.source_volume_id == source).collect(), 0)
         }
     };
@@ -99,11 +102,11 @@ pub(super) async fn list(managers: &Managers, asked: ListSnapshotsRequest) -> Re
 }
 
 async fn of_all(managers: &Managers, page: Page) -> Result<(Vec<Snapshot>, u64)> {
-    let asked =
+    let query =
         api::ListSnapshotsRequest { name: String::new(), page_size: page.size as u32, after: page.after };
-    let listed = ask!(managers, list_snapshots, asked).await?;
+    let listed = ask!(managers, list_snapshots, query).await?;
     let snapshots =
-        listed.snapshots.into_iter().filter_map(|one| Some(described(one.volume?.into(), &one.snapshot?)));
+        listed.snapshots.into_iter().filter_map(|one| Some(describe(one.volume?.into(), &one.snapshot?)));
     Ok((snapshots.collect(), listed.next))
 }
 
@@ -111,11 +114,11 @@ async fn of_volume(managers: &Managers, source: &str, page: Page) -> Result<(Vec
     let Some(source) = VolumeHandle::parse(source) else { return Ok(Default::default()) };
     let volume = if_found(source.get(managers).await)?.unwrap_or_default();
     let mut rest = volume.snapshots.iter().filter(|one| one.id > page.after);
-    let snapshots = rest.by_ref().take(page.size).map(|one| described(source, one)).collect();
+    let snapshots = rest.by_ref().take(page.size).map(|one| describe(source, one)).collect();
     Ok((snapshots, rest.next().map_or(0, |one| one.id - 1)))
 }
 
-fn described(volume: VolumeHandle, snapshot: &api::Snapshot) -> Snapshot {
+fn describe(volume: VolumeHandle, snapshot: &api::Snapshot) -> Snapshot {
     Snapshot {
         snapshot_id: SnapshotHandle { volume, snapshot: SnapshotId(snapshot.id) }.to_string(),
         source_volume_id: volume.to_string(),

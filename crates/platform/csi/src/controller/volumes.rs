@@ -9,18 +9,18 @@ use quoin_cluster::rules;
 use quoin_rpc::Managers;
 use tonic::{Code, Result, Status};
 
-/// The size of a volume whose request names none.
+/// The size of a volume whose request gives none.
 const SIZE_DEFAULT: u64 = 1 << 30;
 /// The smallest devices on which `mkfs` makes a filesystem with a journal.
 const EXT4_BYTES_MIN: u64 = 8 << 20;
 const XFS_BYTES_MIN: u64 = 300 << 20;
 
-pub(super) async fn create(managers: Managers, asked: CreateVolumeRequest) -> Result<CreateVolumeResponse> {
-    let parameters = Parameters::read(&asked.parameters, &asked.mutable_parameters)?;
-    let wanted = wanted(&asked, &parameters)?;
+pub(super) async fn create(managers: Managers, request: CreateVolumeRequest) -> Result<CreateVolumeResponse> {
+    let parameters = Parameters::read(&request.parameters, &request.mutable_parameters)?;
+    let wanted = wanted(&request, &parameters)?;
     let mut volume = find_or_create(&managers, wanted).await?;
-    let has_size = sizes(asked.capacity_range.unwrap_or_default())?.contains(&volume.size_bytes);
-    if !has_size || !parameters.describe(&volume) || !volume.guarded {
+    let has_size = sizes(request.capacity_range.unwrap_or_default())?.contains(&volume.size_bytes);
+    if !has_size || !parameters.match_with_defaults(&volume) || !volume.guarded {
         return Err(Status::already_exists(format!(
             "volume `{}` already exists, with a different size or different settings",
             volume.name
@@ -31,18 +31,18 @@ pub(super) async fn create(managers: Managers, asked: CreateVolumeRequest) -> Re
         deadline.pause("storage nodes have not created all copies yet").await?;
         volume = VolumeHandle::from(volume.reference()).get(&managers).await?;
     }
-    Ok(CreateVolumeResponse { volume: Some(lists::described(&volume)) })
+    Ok(CreateVolumeResponse { volume: Some(lists::describe(&volume)) })
 }
 
-fn wanted(asked: &CreateVolumeRequest, parameters: &Parameters) -> Result<api::CreateVolumeRequest> {
-    let name = names::name(&asked.name, rules::check_volume_name)?;
-    let size_bytes = size(asked)?;
-    if asked.volume_content_source.is_some() {
+fn wanted(request: &CreateVolumeRequest, parameters: &Parameters) -> Result<api::CreateVolumeRequest> {
+    let name = names::name(&request.name, rules::check_volume_name)?;
+    let size_bytes = size(request)?;
+    if request.volume_content_source.is_some() {
         return Err(Status::invalid_argument(
             "Quoin cannot create a volume from a snapshot or another volume: remove `dataSource`",
         ));
     }
-    let requisite = asked.accessibility_requirements.as_ref().map_or(&[][..], |wanted| &wanted.requisite);
+    let requisite = request.accessibility_requirements.as_ref().map_or(&[][..], |wanted| &wanted.requisite);
     if !requisite.is_empty() && !requisite.iter().any(lists::can_attach) {
         return Err(Status::resource_exhausted(
             "none of the requested nodes can attach volumes: they need the kernel module nbd",
@@ -56,19 +56,19 @@ fn wanted(asked: &CreateVolumeRequest, parameters: &Parameters) -> Result<api::C
         segment_bytes: 0,
         min_replicas: parameters.min_replicas.unwrap_or_default(),
         placement: parameters.placement.clone(),
-        labels: names::labels(&asked.parameters),
+        labels: names::labels(&request.parameters),
         guarded: true,
     })
 }
 
 /// The smallest size that the request and its filesystems allow.
-fn size(asked: &CreateVolumeRequest) -> Result<u64> {
-    let mounts = accesses(&asked.volume_capabilities)?.into_iter().filter_map(|access| access.mount);
+fn size(request: &CreateVolumeRequest) -> Result<u64> {
+    let mounts = accesses(&request.volume_capabilities)?.into_iter().filter_map(|access| access.mount);
     let needed = mounts
         .map(|mount| if mount.filesystem == "xfs" { XFS_BYTES_MIN } else { EXT4_BYTES_MIN })
         .max()
         .unwrap_or(0);
-    let range = asked.capacity_range.unwrap_or_default();
+    let range = request.capacity_range.unwrap_or_default();
     let (least, most) = sizes(range)?.into_inner();
     if needed > most {
         return Err(Status::out_of_range(format!("this filesystem needs at least {} MiB", needed >> 20)));
@@ -83,19 +83,19 @@ fn accesses(capabilities: &[VolumeCapability]) -> Result<Vec<Access>> {
     capabilities.iter().map(|capability| Access::of(Some(capability))).collect()
 }
 
-/// Looks first, so that a retry finds its volume even if the cluster is full by now.
+/// Looks the volume up first, so that a retry finds it even if the cluster is full by now.
 async fn find_or_create(managers: &Managers, wanted: api::CreateVolumeRequest) -> Result<api::Volume> {
     let named = api::GetVolumeRequest { name: wanted.name.clone(), volume: None };
     if let Some(volume) = if_found(ask!(managers, get_volume, named.clone()).await)? {
         return Ok(volume);
     }
-    let like = api::GetCapacityRequest {
+    let query = api::GetCapacityRequest {
         replicas: wanted.replicas,
         placement: wanted.placement.clone(),
         name: wanted.name.clone(),
         volume: None,
     };
-    if let Some(why) = capacity::obstacle(managers, like, wanted.size_bytes).await? {
+    if let Some(why) = capacity::obstacle(managers, query, wanted.size_bytes).await? {
         return Err(Status::resource_exhausted(why));
     }
     match ask!(managers, create_volume, wanted).await {
@@ -104,8 +104,8 @@ async fn find_or_create(managers: &Managers, wanted: api::CreateVolumeRequest) -
     }
 }
 
-pub(super) async fn delete(managers: Managers, asked: DeleteVolumeRequest) -> Result<DeleteVolumeResponse> {
-    if let Some(handle) = VolumeHandle::parse(required(&asked.volume_id, "volume_id")?) {
+pub(super) async fn delete(managers: Managers, request: DeleteVolumeRequest) -> Result<DeleteVolumeResponse> {
+    if let Some(handle) = VolumeHandle::parse(required(&request.volume_id, "volume_id")?) {
         let unused = api::DeleteVolumeRequest { unused: Some(handle.into()), ..Default::default() };
         if_found(ask!(managers, delete_volume, unused).await)?;
     }
@@ -114,18 +114,18 @@ pub(super) async fn delete(managers: Managers, asked: DeleteVolumeRequest) -> Re
 
 pub(super) async fn expand(
     managers: Managers,
-    asked: ControllerExpandVolumeRequest,
+    request: ControllerExpandVolumeRequest,
 ) -> Result<ControllerExpandVolumeResponse> {
     let range =
-        asked.capacity_range.ok_or_else(|| Status::invalid_argument("`capacity_range` is missing"))?;
-    asked.volume_capability.as_ref().map(|capability| Access::of(Some(capability))).transpose()?;
-    let (handle, size_bytes) = (VolumeHandle::of_request(&asked.volume_id)?, *sizes(range)?.start());
+        request.capacity_range.ok_or_else(|| Status::invalid_argument("`capacity_range` is missing"))?;
+    request.volume_capability.as_ref().map(|capability| Access::of(Some(capability))).transpose()?;
+    let (handle, size_bytes) = (VolumeHandle::of_request(&request.volume_id)?, *sizes(range)?.start());
     let mut volume = handle.get(&managers).await?;
     if volume.size_bytes < size_bytes {
         let api::Volume { name, replicas, placement, .. } = volume;
-        let like =
+        let query =
             api::GetCapacityRequest { replicas, placement, name: name.clone(), volume: Some(handle.into()) };
-        if let Some(why) = capacity::obstacle(&managers, like, size_bytes).await? {
+        if let Some(why) = capacity::obstacle(&managers, query, size_bytes).await? {
             return Err(Status::out_of_range(why));
         }
         let resized = ask!(managers, resize_volume, api::ResizeVolumeRequest { name, size_bytes }).await;
@@ -142,19 +142,19 @@ pub(super) async fn expand(
     })
 }
 
-/// `INVALID_ARGUMENT` promises that nothing was changed, so what can be refused comes first.
+/// `INVALID_ARGUMENT` promises that nothing was changed, so the step that can be refused comes first.
 pub(super) async fn modify(
     managers: Managers,
-    asked: ControllerModifyVolumeRequest,
+    request: ControllerModifyVolumeRequest,
 ) -> Result<ControllerModifyVolumeResponse> {
-    let handle = VolumeHandle::of_request(&asked.volume_id)?;
+    let handle = VolumeHandle::of_request(&request.volume_id)?;
     let mut volume = handle.get(&managers).await?;
-    let wanted = Parameters::read(&Default::default(), &asked.mutable_parameters)?;
-    if let Some(replicas) = wanted.replicas.filter(|replicas| !is_on_its_way(&volume, *replicas)) {
+    let wanted = Parameters::read(&Default::default(), &request.mutable_parameters)?;
+    if let Some(replicas) = wanted.replicas.filter(|replicas| !is_heading_for(&volume, *replicas)) {
         valid(rules::check_min_replicas(Some(volume.min_replicas).filter(|min| *min > 0), replicas))?;
         if volume.segments.iter().any(|segment| segment.change.is_some()) {
             return Err(Status::aborted(
-                "copies of the volume are being moved or rebuilt, which has to end first",
+                "the volume's copies are being moved or rebuilt, which has to finish first",
             ));
         }
         let set =
@@ -177,14 +177,16 @@ pub(super) async fn modify(
         volume = handle.get(&managers).await?;
     }
     while wanted.durability.is_some() && volume.silent_gateway().is_some() {
-        deadline.pause("the volume's gateway does not report, and may not know the new durability").await?;
+        deadline
+            .pause("the volume's gateway is not reporting, so it may not know the new durability")
+            .await?;
         volume = handle.get(&managers).await?;
     }
     Ok(ControllerModifyVolumeResponse {})
 }
 
-/// Whether every segment has so many copies, or will have after its change. A change may have been given up.
-fn is_on_its_way(volume: &api::Volume, replicas: u32) -> bool {
+/// Whether every segment has this many replicas, or will after its change. A change may have been cancelled.
+fn is_heading_for(volume: &api::Volume, replicas: u32) -> bool {
     let next = |segment: &api::Segment| {
         let members =
             segment.replicas.iter().filter(|replica| replica.role() != api::ReplicaRole::Unspecified);
@@ -195,12 +197,12 @@ fn is_on_its_way(volume: &api::Volume, replicas: u32) -> bool {
 
 fn has_reached(volume: &api::Volume, replicas: u32) -> bool {
     let mut changes = volume.segments.iter().filter_map(|segment| segment.change.as_ref());
-    is_on_its_way(volume, replicas) && changes.all(|change| change.add.len() == change.remove.len())
+    is_heading_for(volume, replicas) && changes.all(|change| change.add.len() == change.remove.len())
 }
 
 pub(super) async fn validate(
     managers: &Managers,
-    asked: ValidateVolumeCapabilitiesRequest,
+    request: ValidateVolumeCapabilitiesRequest,
 ) -> Result<ValidateVolumeCapabilitiesResponse> {
     let ValidateVolumeCapabilitiesRequest {
         volume_id,
@@ -208,7 +210,7 @@ pub(super) async fn validate(
         volume_capabilities,
         parameters,
         mutable_parameters,
-    } = asked;
+    } = request;
     let is_incomplete = |one: &VolumeCapability| one.access_mode.is_none() || one.access_type.is_none();
     let supported = match accesses(&volume_capabilities) {
         Err(missing) if volume_capabilities.is_empty() || volume_capabilities.iter().any(is_incomplete) => {
@@ -218,8 +220,8 @@ pub(super) async fn validate(
     };
     let volume = VolumeHandle::of_request(&volume_id)?.get(managers).await?;
     let message = match supported {
-        Ok(wanted) if wanted.fit(&volume) => String::new(),
-        Ok(_) => format!("volume `{}` has other settings", volume.name),
+        Ok(wanted) if wanted.match_given(&volume) => String::new(),
+        Ok(_) => format!("volume `{}` has different settings", volume.name),
         Err(status) => status.message().to_owned(),
     };
     let confirmed = validate_volume_capabilities_response::Confirmed {

@@ -80,7 +80,7 @@ pub(super) fn mount_point(text: &str, field: &str) -> Result<PathBuf> {
     Ok(resolve(text))
 }
 
-/// A path as the kernel lists it, even if its end does not exist. This only reads links, which a mount need not answer.
+/// A path as the kernel lists it, even if its end does not exist. It only reads links, so a hung mount cannot block it.
 pub(super) fn resolve(text: &str) -> PathBuf {
     let path = Path::new(text);
     let resolved = path.ancestors().find_map(|known| {
@@ -109,7 +109,7 @@ pub(super) fn make_point(path: &Path, is_file: bool) -> Result<()> {
     made.map_err(cannot("create", path))
 }
 
-/// Removes a former mount point if it is empty. Whatever has content is somebody's data, and stays.
+/// Removes a former mount point if it is empty. One with content stays, because that is somebody's data.
 pub(super) fn remove_point(path: &Path) -> Result<()> {
     use io::ErrorKind::{DirectoryNotEmpty, NotADirectory, NotFound};
     let removed = fs::symlink_metadata(path).and_then(|found| match found.is_file() && found.len() == 0 {

@@ -1,22 +1,22 @@
 //! Growing a volume's filesystem. The device grows by itself, as soon as the gateway knows the new size.
 
 use super::disk::Disk;
-use crate::node::{self, Node, failed, glance, patiently, wait};
+use crate::node::{self, Node, block_on, failed, with_retries, with_timeout};
 use crate::v1::*;
 use crate::{Access, VolumeHandle, required};
 use quoin_attach::State;
 use tonic::{Result, Status};
 
-pub(super) fn expand(node: &Node, asked: &NodeExpandVolumeRequest) -> Result<NodeExpandVolumeResponse> {
-    let path = required(&asked.volume_path, "volume_path")?;
-    let handle = VolumeHandle::of_request(&asked.volume_id)?;
-    if asked.volume_capability.is_some() {
-        Access::of(asked.volume_capability.as_ref())?;
+pub(super) fn expand(node: &Node, request: &NodeExpandVolumeRequest) -> Result<NodeExpandVolumeResponse> {
+    let path = required(&request.volume_path, "volume_path")?;
+    let handle = VolumeHandle::of_request(&request.volume_id)?;
+    if request.volume_capability.is_some() {
+        Access::of(request.volume_capability.as_ref())?;
     }
     let tools = node.lock(handle)?;
     let (_, mount) = Disk::at_volume_path(node, handle, path)?;
-    let size_bytes = expected_bytes(node, handle, asked.capacity_range.unwrap_or_default())?;
-    let disk = patiently(|| {
+    let size_bytes = expected_bytes(node, handle, request.capacity_range.unwrap_or_default())?;
+    let disk = with_retries(|| {
         let (disk, _) = Disk::at_volume_path(node, handle, path)?;
         let (device, now_bytes) = (disk.attached.device, disk.attached.size_bytes);
         match node::state(&disk.attached)? {
@@ -39,7 +39,7 @@ pub(super) fn expand(node: &Node, asked: &NodeExpandVolumeRequest) -> Result<Nod
 /// The size that the device has to reach.
 fn expected_bytes(node: &Node, handle: VolumeHandle, range: CapacityRange) -> Result<u64> {
     let (least, most) = crate::bounds(range)?;
-    match wait(glance(handle.get(&node.managers))).map(|volume| volume.size_bytes) {
+    match block_on(with_timeout(handle.get(&node.managers))).map(|volume| volume.size_bytes) {
         Ok(bytes) if bytes < least || (most > 0 && bytes > most) => Err(Status::out_of_range(format!(
             "the volume has {bytes} bytes, which is not in the range; only ControllerExpandVolume changes that"
         ))),

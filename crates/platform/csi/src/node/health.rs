@@ -3,7 +3,7 @@
 use super::disk::{self, Disk};
 use super::usage;
 use crate::VolumeHandle;
-use crate::node::{self, Node, glance, wait};
+use crate::node::{self, Node, block_on, with_timeout};
 use crate::v1::node_get_storage_health_response::StorageBackendHealth;
 use crate::v1::volume_health::VolumeHealthEntry;
 use crate::v1::*;
@@ -13,32 +13,32 @@ use tonic::{Code, Result};
 
 pub(super) fn of_volume(
     node: &Node,
-    asked: &NodeGetVolumeHealthRequest,
+    request: &NodeGetVolumeHealthRequest,
 ) -> Result<NodeGetVolumeHealthResponse> {
-    let handle = VolumeHandle::of_request(&asked.volume_id)?;
+    let handle = VolumeHandle::of_request(&request.volume_id)?;
     let disk = Disk::find(node, handle)?;
-    let attachment = match wait(glance(handle.get(&node.managers))) {
+    let attachment = match block_on(with_timeout(handle.get(&node.managers))) {
         Err(status) if status.code() == Code::NotFound && disk.is_none() => return Err(status),
         answer => answer.ok().and_then(|volume| volume.attachment),
     };
     let stalled =
         attachment.filter(|now| now.gateway == node.config.name && now.clients > 0 && !now.available);
     let is_mounted = disk.as_ref().is_some_and(|disk| disk.mounts().next().is_some());
-    let failure = node.failures.lock().get(&asked.volume_id).filter(|_| !is_mounted).cloned();
-    let bare = [&asked.staging_target_path, &asked.volume_publish_path].into_iter().find(|path| {
+    let failure = node.failures.lock().get(&request.volume_id).filter(|_| !is_mounted).cloned();
+    let unmounted = [&request.staging_target_path, &request.volume_publish_path].into_iter().find(|path| {
         !path.is_empty() && disk.as_ref().is_none_or(|disk| disk.staged(&disk::resolve(path)).is_none())
     });
     let problem = disk
         .as_ref()
         .and_then(|disk| of_disk(node, handle, disk))
         .or(failure.map(|message| ("StagingFailed", message)))
-        .or(bare.map(|path| ("NotMounted", format!("the volume is not mounted on {path}"))))
+        .or(unmounted.map(|path| ("NotMounted", format!("the volume is not mounted on {path}"))))
         .or(stalled.map(|attachment| ("NoMajority", attachment.detail)));
     let status = VolumeHealthErrorType::Inaccessible.into();
     let entry =
         problem.map(|(reason, message)| VolumeHealthEntry { status, reason: reason.to_owned(), message });
     let health =
-        VolumeHealth { volume_id: asked.volume_id.clone(), health_statuses: entry.into_iter().collect() };
+        VolumeHealth { volume_id: request.volume_id.clone(), health_statuses: entry.into_iter().collect() };
     Ok(NodeGetVolumeHealthResponse { volume_health: Some(health) })
 }
 
@@ -49,7 +49,7 @@ fn of_disk(node: &Node, handle: VolumeHandle, disk: &Disk) -> Option<(&'static s
             "DiskFailed",
             "has failed, because the volume was fenced, deleted or lost writes: delete the pod",
         ),
-        Ok(State::Waiting) => ("GatewayUnreachable", "waits for this node's gateway"),
+        Ok(State::Waiting) => ("GatewayUnreachable", "is waiting for this node's gateway"),
         Ok(State::Serving) if usage::has_stopped(node, handle, disk) => {
             ("FilesystemReadOnly", "has a filesystem that stopped writing after an error: delete the pod")
         }
@@ -61,17 +61,17 @@ fn of_disk(node: &Node, handle: VolumeHandle, disk: &Disk) -> Option<(&'static s
 pub(super) async fn of_storage(node: &Node) -> NodeGetStorageHealthResponse {
     use StorageHealthErrorType::{StorageDegraded, StorageUnreachable};
     let listed = quoin_rpc::ask!(node.managers, list_gateways, ListGatewaysRequest::default());
-    let (listed, states) = tokio::join!(glance(listed), node::states());
+    let (listed, states) = tokio::join!(with_timeout(listed), node::states());
     let name = &node.config.name;
     let is_silent =
         listed.as_ref().is_ok_and(|listed| !listed.gateways.iter().any(|one| one.id == *name && one.online));
-    let silence = format!("the gateway {name} does not report to the cluster managers");
+    let silence = format!("the gateway {name} is not reporting to the cluster managers");
     let words = |status: tonic::Status| status.message().to_owned();
     let problems = [
         (StorageUnreachable, "NoNbdModule", node::require_nbd().err().map(words)),
         (StorageUnreachable, "NoAttachDaemon", states.err().map(words)),
         (StorageUnreachable, "GatewayUnreachable", is_silent.then_some(silence)),
-        // Staged volumes go on without the managers.
+        // Staged volumes keep working without the managers.
         (StorageDegraded, "ManagersUnreachable", listed.err().map(words)),
     ];
     let entries = problems.into_iter().filter_map(|(status, reason, message)| {

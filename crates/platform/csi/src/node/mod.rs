@@ -37,8 +37,8 @@ use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 use tonic::{Code, Result, Status};
 
-/// How long the managers or the daemon may take for an answer that one can do without.
-const GLANCE_MAX: Duration = Duration::from_secs(3);
+/// How long the managers or the daemon may take to answer an optional query.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The settings of the plugin.
 #[derive(Clone, Debug)]
@@ -53,7 +53,7 @@ pub struct Config {
     pub gateway: String,
     /// Kubelet's directory, if the plugin runs under Kubernetes.
     pub kubelet_dir: Option<PathBuf>,
-    /// The most volumes on this node: 0 for any number, `None` for what suits its memory.
+    /// The most volumes on this node: 0 for any number, `None` for a limit that depends on its memory.
     pub volumes_per_node: Option<u32>,
     /// How long requests wait while there is no daemon, before they fail.
     pub dead_timeout: Duration,
@@ -91,10 +91,10 @@ struct Node {
     config: Config,
     managers: Managers,
     places: Places,
-    /// Why volumes could not be staged, by id. Only for reports of health.
+    /// Why volumes could not be staged, by id. Only for health reports.
     failures: Mutex<BTreeMap<String, String>>,
-    /// Held while a volume's filesystem is asked something, by id.
-    asking: Mutex<InUse<tokio::sync::Mutex<()>>>,
+    /// Held while a volume's filesystem is queried, by id.
+    query_locks: Mutex<InUse<tokio::sync::Mutex<()>>>,
 }
 
 impl Node {
@@ -104,11 +104,11 @@ impl Node {
             managers,
             places: Places::default(),
             failures: Mutex::default(),
-            asking: Mutex::default(),
+            query_locks: Mutex::default(),
         }
     }
 
-    /// Waits for former plugins, and for the programs that they have left running.
+    /// Waits for earlier plugin processes, and for the programs that they left running.
     fn lock(&self, handle: VolumeHandle) -> Result<Tools> {
         Tools::lock(&self.places.run, &handle.to_string()).map_err(failed)
     }
@@ -121,36 +121,36 @@ fn require_nbd() -> Result<()> {
 }
 
 /// Waits for a future on a call's own thread.
-fn wait<T>(future: impl Future<Output = T>) -> T {
+fn block_on<T>(future: impl Future<Output = T>) -> T {
     Handle::current().block_on(future)
 }
 
-/// Gives up on an answer after a short time.
-async fn glance<T>(answer: impl Future<Output = Result<T>>) -> Result<T> {
-    let answer = tokio::time::timeout(GLANCE_MAX, answer).await;
-    answer.map_err(|_| Status::unavailable(format!("no answer within {} s", GLANCE_MAX.as_secs())))?
+/// Fails with `UNAVAILABLE` unless the answer comes soon.
+async fn with_timeout<T>(answer: impl Future<Output = Result<T>>) -> Result<T> {
+    let answer = tokio::time::timeout(QUERY_TIMEOUT, answer).await;
+    answer.map_err(|_| Status::unavailable(format!("no answer within {} s", QUERY_TIMEOUT.as_secs())))?
 }
 
-/// Repeats an attempt for a while, as long as it is `UNAVAILABLE`. Every error doubles kubelet's pause.
-fn patiently<T>(mut attempt: impl FnMut() -> Result<T>) -> Result<T> {
+/// Retries until the deadline while the error is `UNAVAILABLE`, because every error doubles kubelet's back-off.
+fn with_retries<T>(mut attempt: impl FnMut() -> Result<T>) -> Result<T> {
     let deadline = Deadline::start();
     loop {
         match attempt() {
             Err(status) if status.code() == Code::Unavailable => {
-                wait(deadline.pause(status.message())).map_err(|_| status)?;
+                block_on(deadline.pause(status.message())).map_err(|_| status)?;
             }
             done => return done,
         }
     }
 }
 
-/// The state of a device, which is served afterwards unless it has failed.
+/// The state of a device. The daemon takes it over if nobody serves it and it has not failed.
 fn state(attached: &Attached) -> Result<State> {
-    wait(daemon::take_over(&attached.backend)).map_err(refused)
+    block_on(daemon::take_over(&attached.backend)).map_err(refused)
 }
 
 async fn states() -> Result<BTreeMap<String, State>> {
-    glance(async { daemon::states().await.map_err(refused) }).await
+    with_timeout(async { daemon::states().await.map_err(refused) }).await
 }
 
 fn refused(refusal: Refusal) -> Status {

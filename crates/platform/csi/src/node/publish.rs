@@ -3,7 +3,7 @@
 use super::disk::{self, Disk};
 use super::rules;
 use super::stage::{self, Staging};
-use crate::node::{self, Node, failed, patiently};
+use crate::node::{self, Node, failed, with_retries};
 use crate::v1::volume_capability::access_mode::Mode;
 use crate::v1::*;
 use crate::{Access, VolumeHandle, required};
@@ -11,23 +11,23 @@ use quoin_attach::mounts::{self, Mount};
 use quoin_attach::{Error, State};
 use tonic::{Result, Status};
 
-pub(super) fn publish(node: &Node, asked: &NodePublishVolumeRequest) -> Result<NodePublishVolumeResponse> {
-    required(&asked.volume_id, "volume_id")?;
-    let target = &disk::mount_point(&asked.target_path, "target_path")?;
-    let access = &rules::access(asked.volume_capability.as_ref())?;
-    if asked.staging_target_path.is_empty() {
+pub(super) fn publish(node: &Node, request: &NodePublishVolumeRequest) -> Result<NodePublishVolumeResponse> {
+    required(&request.volume_id, "volume_id")?;
+    let target = &disk::mount_point(&request.target_path, "target_path")?;
+    let access = &rules::access(request.volume_capability.as_ref())?;
+    if request.staging_target_path.is_empty() {
         return Err(Status::failed_precondition("`staging_target_path` is missing"));
     }
-    let path = &disk::mount_point(&asked.staging_target_path, "staging_target_path")?;
+    let path = &disk::mount_point(&request.staging_target_path, "staging_target_path")?;
     if path.starts_with(target) {
         return Err(Status::invalid_argument("`target_path` would cover `staging_target_path`"));
     }
-    let handle = VolumeHandle::of_request(&asked.volume_id)?;
+    let handle = VolumeHandle::of_request(&request.volume_id)?;
     let tools = &node.lock(handle)?;
     // Kubelet sometimes leaves out staging. Binding the bare directory would let the pod write to the node's own disk.
     let (disk, staged) = Staging { node, tools, handle, path, access }.ensure()?;
     let read_only =
-        asked.readonly || rules::is_read_only(access) || (disk.attached.read_only && staged.has("ro"));
+        request.readonly || rules::is_read_only(access) || (disk.attached.read_only && staged.has("ro"));
     if let Some(mount) = disk.at(target) {
         return match rules::difference(mount, access, read_only) {
             Some(how) => Err(Status::already_exists(format!("the volume is already published there {how}"))),
@@ -40,7 +40,7 @@ pub(super) fn publish(node: &Node, asked: &NodePublishVolumeRequest) -> Result<N
     stage::clear_point(node, target)?;
     disk::require_vacant(node, target)?;
     if let Some(device) = staged.bound_device() {
-        // A read-only mount does not keep anybody from writing to a device file in it.
+        // A read-only mount does not prevent writes to a device file in it.
         device.set_read_only(read_only).map_err(failed)?;
     }
     disk::make_point(target, access.mount.is_none())?;
@@ -65,10 +65,10 @@ fn obstacle(disk: &Disk, staged: &Mount, access: &Access, read_only: bool) -> Op
 /// Does not ask the managers.
 pub(super) fn unpublish(
     node: &Node,
-    asked: &NodeUnpublishVolumeRequest,
+    request: &NodeUnpublishVolumeRequest,
 ) -> Result<NodeUnpublishVolumeResponse> {
-    let target = disk::resolve(required(&asked.target_path, "target_path")?);
-    let Some(handle) = VolumeHandle::parse(required(&asked.volume_id, "volume_id")?) else {
+    let target = disk::resolve(required(&request.target_path, "target_path")?);
+    let Some(handle) = VolumeHandle::parse(required(&request.volume_id, "volume_id")?) else {
         return Ok(NodeUnpublishVolumeResponse {});
     };
     let _tools = node.lock(handle)?;
@@ -76,7 +76,7 @@ pub(super) fn unpublish(
         && disk.mounts().any(|mount| mount.point == target)
     {
         match mounts::unmount(&target, false) {
-            Err(Error::MountInUse(_)) if patiently(|| node::state(&disk.attached))? == State::Failed => {
+            Err(Error::MountInUse(_)) if with_retries(|| node::state(&disk.attached))? == State::Failed => {
                 mounts::unmount(&target, true).map_err(failed)?;
             }
             unmounted => unmounted.map_err(failed)?,

@@ -15,7 +15,7 @@ const COMPARED: [(&str, &str); 4] =
     [("noexec", "exec"), ("nosuid", "suid"), ("nodev", "dev"), ("noatime", "atime")];
 /// Flags with which `mount` would do something other than mount the device.
 const FORBIDDEN: [&str; 7] = ["bind", "rbind", "move", "remount", "loop", "offset", "sizelimit"];
-/// What a busy volume may take in the gateway and the daemon together.
+/// The memory that a busy volume may need in the gateway and the daemon together.
 const VOLUME_MEMORY_BYTES: u64 = 128 << 20;
 
 /// Checks a request's capability.
@@ -38,7 +38,7 @@ fn flags(access: &Access) -> impl DoubleEndedIterator<Item = &str> {
     access.mount.iter().flat_map(|mount| &mount.flags).flat_map(|flag| flag.split(','))
 }
 
-/// Whether the last word on an option turns it on.
+/// Whether the flags turn an option on or off, if they name it. The last flag wins.
 fn asks_for(access: &Access, (on, off): (&str, &str)) -> Option<bool> {
     flags(access).rfind(|flag| [on, off].contains(flag)).map(|flag| flag == on)
 }
@@ -47,12 +47,12 @@ pub(super) fn is_read_only(access: &Access) -> bool {
     access.is_read_only() || asks_for(access, ("ro", "rw")) == Some(true)
 }
 
-/// How a mount differs from what is asked for, as the end of "it is mounted …".
+/// How a mount differs from the request, in words that complete "it is mounted …".
 pub(super) fn difference(mount: &Mount, access: &Access, read_only: bool) -> Option<String> {
     match (&access.mount, mount.bound_device()) {
         (Some(_), Some(_)) => Some("as a block device".to_owned()),
         (None, None) => Some("as a filesystem".to_owned()),
-        (Some(asked), None) if !["", &mount.filesystem].contains(&asked.filesystem.as_str()) => {
+        (Some(wanted), None) if !["", &mount.filesystem].contains(&wanted.filesystem.as_str()) => {
             Some(format!("as {}", mount.filesystem))
         }
         _ if mount.has("ro") != read_only => {
@@ -66,19 +66,19 @@ pub(super) fn difference(mount: &Mount, access: &Access, read_only: bool) -> Opt
     }
 }
 
-/// Whether to format a volume (rule P3). `look` is not asked about an unfinished filesystem, which may look like
+/// Whether to format a volume (rule P3). `probe` is not called for an unfinished filesystem, which may look like
 /// anything.
 pub(super) fn plan(
     volume: &Volume,
     wanted: Option<Kind>,
     read_only: bool,
-    look: impl FnOnce() -> Result<Found>,
+    probe: impl FnOnce() -> Result<Found>,
 ) -> Result<Plan> {
     let refuse =
         |why: &str| Status::failed_precondition(format!("volume {} cannot be mounted: {why}", volume.name));
     // A value from a newer manager must not be read as the default, which allows formatting.
     let content = Content::try_from(volume.content).unwrap_or(Content::HandedOut);
-    let found = if content == Content::Formatting { Found::Empty } else { look()? };
+    let found = if content == Content::Formatting { Found::Empty } else { probe()? };
     if content == Content::HandedOut && found == Found::Empty {
         return Err(refuse("it has no filesystem, but it was in use before, so it is never formatted"));
     }
@@ -92,14 +92,14 @@ pub(super) fn is_published_to(volume: &Volume, gateway: &str) -> bool {
         .is_some_and(|publication| publication.gateway == gateway && !publication.withdrawn)
 }
 
-/// Whether the managers' word proves that a device can never use its volume again.
+/// Whether the managers' answer proves that a device can never use its volume again.
 pub(super) fn is_stale(origin: Origin, volume: &Volume, gateway: &str) -> bool {
     let is_interrupted = volume.attachment.as_ref().is_some_and(|now| now.unbroken_since > origin.epoch.0);
     // An answer from before the device was made says nothing about it.
     volume.guarded && volume.epoch >= origin.epoch.0 && (is_interrupted || !is_published_to(volume, gateway))
 }
 
-/// How many volumes suit a machine. At four connections each, the most stay below the gateway's default limit.
+/// Volumes per node. 250 volumes with four connections each stay below the gateway's default limit of 1,024.
 pub(super) fn volumes_max(memory_bytes: u64) -> u32 {
     (memory_bytes / VOLUME_MEMORY_BYTES).clamp(16, 250) as u32
 }

@@ -24,10 +24,10 @@ pub(super) struct Service {
 
 async fn on_thread<Q: Send + 'static, A: Send + 'static>(
     node: Arc<Node>,
-    asked: Request<Q>,
+    request: Request<Q>,
     work: fn(&Node, &Q) -> Result<A>,
 ) -> Result<A> {
-    let answer = tokio::task::spawn_blocking(move || work(&node, asked.get_ref())).await;
+    let answer = tokio::task::spawn_blocking(move || work(&node, request.get_ref())).await;
     answer.map_err(|error| Status::unavailable(error.to_string()))?
 }
 
@@ -35,60 +35,63 @@ async fn on_thread<Q: Send + 'static, A: Send + 'static>(
 impl node_server::Node for Service {
     async fn node_stage_volume(
         &self,
-        asked: Request<NodeStageVolumeRequest>,
+        request: Request<NodeStageVolumeRequest>,
     ) -> Result<Response<NodeStageVolumeResponse>> {
-        let id = asked.get_ref().volume_id.clone();
-        self.calls.change("NodeStageVolume", id, on_thread(self.node.clone(), asked, stage::stage)).await
+        let id = request.get_ref().volume_id.clone();
+        self.calls.change("NodeStageVolume", id, on_thread(self.node.clone(), request, stage::stage)).await
     }
 
     async fn node_unstage_volume(
         &self,
-        asked: Request<NodeUnstageVolumeRequest>,
+        request: Request<NodeUnstageVolumeRequest>,
     ) -> Result<Response<NodeUnstageVolumeResponse>> {
-        let id = asked.get_ref().volume_id.clone();
-        self.calls.change("NodeUnstageVolume", id, on_thread(self.node.clone(), asked, stage::unstage)).await
+        let id = request.get_ref().volume_id.clone();
+        self.calls
+            .change("NodeUnstageVolume", id, on_thread(self.node.clone(), request, stage::unstage))
+            .await
     }
 
     async fn node_publish_volume(
         &self,
-        asked: Request<NodePublishVolumeRequest>,
+        request: Request<NodePublishVolumeRequest>,
     ) -> Result<Response<NodePublishVolumeResponse>> {
-        let id = asked.get_ref().volume_id.clone();
+        let id = request.get_ref().volume_id.clone();
         self.calls
-            .change("NodePublishVolume", id, on_thread(self.node.clone(), asked, publish::publish))
+            .change("NodePublishVolume", id, on_thread(self.node.clone(), request, publish::publish))
             .await
     }
 
     async fn node_unpublish_volume(
         &self,
-        asked: Request<NodeUnpublishVolumeRequest>,
+        request: Request<NodeUnpublishVolumeRequest>,
     ) -> Result<Response<NodeUnpublishVolumeResponse>> {
-        let id = asked.get_ref().volume_id.clone();
+        let id = request.get_ref().volume_id.clone();
         self.calls
-            .change("NodeUnpublishVolume", id, on_thread(self.node.clone(), asked, publish::unpublish))
+            .change("NodeUnpublishVolume", id, on_thread(self.node.clone(), request, publish::unpublish))
             .await
     }
 
     async fn node_expand_volume(
         &self,
-        asked: Request<NodeExpandVolumeRequest>,
+        request: Request<NodeExpandVolumeRequest>,
     ) -> Result<Response<NodeExpandVolumeResponse>> {
-        let id = asked.get_ref().volume_id.clone();
-        self.calls.change("NodeExpandVolume", id, on_thread(self.node.clone(), asked, expand::expand)).await
+        let id = request.get_ref().volume_id.clone();
+        self.calls.change("NodeExpandVolume", id, on_thread(self.node.clone(), request, expand::expand)).await
     }
 
     async fn node_get_volume_stats(
         &self,
-        asked: Request<NodeGetVolumeStatsRequest>,
+        request: Request<NodeGetVolumeStatsRequest>,
     ) -> Result<Response<NodeGetVolumeStatsResponse>> {
-        self.calls.answer("NodeGetVolumeStats", usage::get(&self.node, asked.into_inner()).await)
+        self.calls.answer("NodeGetVolumeStats", usage::get(&self.node, request.into_inner()).await)
     }
 
     async fn node_get_volume_health(
         &self,
-        asked: Request<NodeGetVolumeHealthRequest>,
+        request: Request<NodeGetVolumeHealthRequest>,
     ) -> Result<Response<NodeGetVolumeHealthResponse>> {
-        self.calls.answer("NodeGetVolumeHealth", on_thread(self.node.clone(), asked, health::of_volume).await)
+        self.calls
+            .answer("NodeGetVolumeHealth", on_thread(self.node.clone(), request, health::of_volume).await)
     }
 
     async fn node_get_storage_health(

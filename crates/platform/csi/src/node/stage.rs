@@ -2,7 +2,7 @@
 
 use super::disk::{self, DEVICE_FILE, Disk};
 use super::{rules, usage};
-use crate::node::{self, Node, cannot, failed, glance, patiently, refused, wait};
+use crate::node::{self, Node, block_on, cannot, failed, refused, with_retries, with_timeout};
 use crate::v1::*;
 use crate::{Access, VolumeHandle, required};
 use quoin_api::v1::{Content, SetContentRequest, Volume};
@@ -13,10 +13,10 @@ use quoin_attach::{Options, State, TIMEOUT_DEFAULT, Tools, daemon};
 use std::path::Path;
 use tonic::{Code, Result, Status};
 
-pub(super) fn stage(node: &Node, asked: &NodeStageVolumeRequest) -> Result<NodeStageVolumeResponse> {
-    let path = &disk::mount_point(&asked.staging_target_path, "staging_target_path")?;
-    let access = &rules::access(asked.volume_capability.as_ref())?;
-    let handle = VolumeHandle::of_request(&asked.volume_id)?;
+pub(super) fn stage(node: &Node, request: &NodeStageVolumeRequest) -> Result<NodeStageVolumeResponse> {
+    let path = &disk::mount_point(&request.staging_target_path, "staging_target_path")?;
+    let access = &rules::access(request.volume_capability.as_ref())?;
+    let handle = VolumeHandle::of_request(&request.volume_id)?;
     let (disk, mount) = Staging { node, tools: &node.lock(handle)?, handle, path, access }.ensure()?;
     let read_only = rules::is_read_only(access) || (disk.attached.read_only && mount.has("ro"));
     match rules::difference(&mount, access, read_only) {
@@ -25,14 +25,14 @@ pub(super) fn stage(node: &Node, asked: &NodeStageVolumeRequest) -> Result<NodeS
     }
 }
 
-/// Does not ask the managers. The staging directory stays, because the caller has made it.
-pub(super) fn unstage(node: &Node, asked: &NodeUnstageVolumeRequest) -> Result<NodeUnstageVolumeResponse> {
-    let path = disk::resolve(required(&asked.staging_target_path, "staging_target_path")?);
-    let Some(handle) = VolumeHandle::parse(required(&asked.volume_id, "volume_id")?) else {
+/// Does not ask the managers. The staging directory stays, because the caller created it.
+pub(super) fn unstage(node: &Node, request: &NodeUnstageVolumeRequest) -> Result<NodeUnstageVolumeResponse> {
+    let path = disk::resolve(required(&request.staging_target_path, "staging_target_path")?);
+    let Some(handle) = VolumeHandle::parse(required(&request.volume_id, "volume_id")?) else {
         return Ok(NodeUnstageVolumeResponse {});
     };
     let _tools = node.lock(handle)?;
-    node.failures.lock().remove(&asked.volume_id);
+    node.failures.lock().remove(&request.volume_id);
     if let Some(disk) = Disk::find(node, handle)? {
         let staged = disk.staged(&path);
         match (staged, disk.target(staged)) {
@@ -67,12 +67,12 @@ pub(super) fn clear_point(node: &Node, path: &Path) -> Result<()> {
 pub(super) fn remove(disk: &Disk, path: Option<&Path>, is_stale: bool) -> Result<()> {
     let attached = &disk.attached;
     if is_stale {
-        patiently(|| wait(daemon::fail(&attached.backend)).map_err(refused))?;
+        with_retries(|| block_on(daemon::fail(&attached.backend)).map_err(refused))?;
     }
     attached.device.set_read_only(false).map_err(failed)?;
     let is_dead = || Ok(is_stale || node::state(attached)? == State::Failed);
     if let Some(mount) = path.and_then(|path| disk.staged(path)) {
-        mounts::unmount(&mount.point, patiently(is_dead)?).map_err(failed)?;
+        mounts::unmount(&mount.point, with_retries(is_dead)?).map_err(failed)?;
         if mount.bound_device().is_some() {
             disk::remove_point(&mount.point)?;
         }
@@ -80,8 +80,8 @@ pub(super) fn remove(disk: &Disk, path: Option<&Path>, is_stale: bool) -> Result
     if let (Some(path), Ok(false)) = (path, attached.device.is_free()) {
         disk::renew_point(path)?;
     }
-    let detach = |force| wait(daemon::detach(&attached.backend, force)).map_err(refused);
-    patiently(|| match detach(is_dead()?) {
+    let detach = |force| block_on(daemon::detach(&attached.backend, force)).map_err(refused);
+    with_retries(|| match detach(is_dead()?) {
         // It has failed while its cache was being written.
         Err(_) if is_dead()? => detach(true),
         detached => detached,
@@ -98,9 +98,9 @@ pub(super) struct Staging<'a> {
 }
 
 impl Staging<'_> {
-    /// Stages the volume unless it is staged and works. The mount may have other options than those asked for.
+    /// Stages the volume unless it is staged and works. The mount may have other options than the requested ones.
     pub(super) fn ensure(&self) -> Result<(Disk, Mount)> {
-        let staged = self.existing().and_then(|found| found.map_or_else(|| self.anew(), Ok));
+        let staged = self.existing().and_then(|found| found.map_or_else(|| self.stage_new(), Ok));
         let mut failures = self.node.failures.lock();
         match &staged {
             Err(status) if status.code() != Code::NotFound => {
@@ -111,15 +111,15 @@ impl Staging<'_> {
         staged
     }
 
-    /// The mount that is there and works. Removes a device that does not.
+    /// The staged mount, if there is one and it works. Removes a broken device.
     fn existing(&self) -> Result<Option<(Disk, Mount)>> {
         let Some(disk) = Disk::find(self.node, self.handle)? else { return Ok(None) };
-        let is_dead = patiently(|| self.is_dead(&disk.attached))?;
+        let is_dead = with_retries(|| self.is_dead(&disk.attached))?;
         let is_broken = is_dead || usage::has_stopped(self.node, self.handle, &disk);
         let staged = disk.staged(self.path).cloned();
         match disk.target(staged.as_ref()).map(|target| target.point.display()) {
             Some(target) if is_broken => Err(Status::failed_precondition(format!(
-                "the volume's disk on this node has failed, and is replaced once the pod that uses it on {target} is gone"
+                "the volume's disk on this node has failed; it will be replaced once the pod that uses {target} is gone"
             ))),
             Some(target) if staged.is_none() => Err(Status::failed_precondition(format!(
                 "the volume is not staged on {}, but mounted on {target}",
@@ -132,7 +132,8 @@ impl Staging<'_> {
 
     fn is_dead(&self, attached: &Attached) -> Result<bool> {
         // The managers may know it before the gateway does. But a staged volume stays usable without them.
-        let known = wait(glance(self.handle.get(&self.node.managers))).ok().zip(attached.backend.origin);
+        let known =
+            block_on(with_timeout(self.handle.get(&self.node.managers))).ok().zip(attached.backend.origin);
         let is_stale =
             known.is_some_and(|(volume, origin)| rules::is_stale(origin, &volume, &self.node.config.name));
         match node::state(attached)? {
@@ -144,11 +145,11 @@ impl Staging<'_> {
         }
     }
 
-    fn anew(&self) -> Result<(Disk, Mount)> {
-        let disk = patiently(|| self.attach())?;
+    fn stage_new(&self) -> Result<(Disk, Mount)> {
+        let disk = with_retries(|| self.attach())?;
         if let Err(status) = self.mount(&disk.attached) {
             if let Err(second) = remove(&disk, None, false) {
-                tracing::warn!(device = %disk.attached.device, error = second.message(), "the device stays attached");
+                tracing::warn!(device = %disk.attached.device, error = second.message(), "cannot detach the device");
             }
             return Err(status);
         }
@@ -160,7 +161,7 @@ impl Staging<'_> {
 
     /// The volume, if it is published to this node.
     fn published(&self) -> Result<Volume> {
-        let (volume, name) = (wait(self.handle.get(&self.node.managers))?, &self.node.config.name);
+        let (volume, name) = (block_on(self.handle.get(&self.node.managers))?, &self.node.config.name);
         if !rules::is_published_to(&volume, name) {
             return Err(Status::failed_precondition(format!(
                 "volume {} is not published to node {name}",
@@ -184,7 +185,7 @@ impl Staging<'_> {
                 timeout: TIMEOUT_DEFAULT,
                 dead_timeout: self.node.config.dead_timeout,
             };
-            wait(daemon::attach(&options)).map_err(refused)?.set_read_only(false).map_err(failed)?;
+            block_on(daemon::attach(&options)).map_err(refused)?.set_read_only(false).map_err(failed)?;
         }
         // The gateway knows volumes by name. Finding the device by id proves that it is the right one.
         let Some(disk) = Disk::find(self.node, self.handle)? else {
@@ -192,7 +193,7 @@ impl Staging<'_> {
         };
         match node::state(&disk.attached)? {
             State::Failed => Err(Status::unavailable(format!(
-                "a program still has the volume's former disk {} open",
+                "a program still has the volume's old disk {} open",
                 disk.attached.device
             ))),
             _ => Ok(disk),
@@ -204,22 +205,22 @@ impl Staging<'_> {
         disk::require_vacant(self.node, self.path)?;
         clear_point(self.node, &file)?;
         disk::require_vacant(self.node, &file)?;
-        // Asked after attaching: if another node gets the volume from now on, this device fails. So the answer holds
+        // Checked after attaching: if another node gets the volume from now on, this device fails. So the answer holds
         // for as long as the device can write.
-        let volume = patiently(|| self.published())?;
+        let volume = with_retries(|| self.published())?;
         let read_only = attached.read_only || rules::is_read_only(self.access);
-        let Some(asked) = &self.access.mount else {
+        let Some(wanted) = &self.access.mount else {
             self.record(&volume, Content::HandedOut)?;
             disk::make_point(&file, true)?;
             return mounts::bind(&device, &file, read_only).map_err(failed);
         };
         disk::make_point(self.path, false)?;
-        let filesystem = self.prepare(&volume, attached, &asked.filesystem)?;
+        let filesystem = self.prepare(&volume, attached, &wanted.filesystem)?;
         self.record(&volume, Content::HandedOut)?;
-        self.tools.mount(&device, &filesystem, self.path, read_only, &asked.flags).map_err(failed)?;
-        // A filesystem that cannot grow is still of use, and `NodeExpandVolume` reports the error.
+        self.tools.mount(&device, &filesystem, self.path, read_only, &wanted.flags).map_err(failed)?;
+        // A filesystem that cannot grow is still usable, and `NodeExpandVolume` reports the error.
         if !read_only && let Err(error) = self.tools.grow(&device, &filesystem, self.path) {
-            tracing::warn!(volume = volume.name, %error, "the filesystem keeps its size");
+            tracing::warn!(volume = volume.name, %error, "cannot grow the filesystem");
         }
         Ok(())
     }
@@ -227,8 +228,8 @@ impl Staging<'_> {
     /// Creates or checks the filesystem, and returns its type.
     fn prepare(&self, volume: &Volume, attached: &Attached, wanted: &str) -> Result<String> {
         let device = attached.device.path();
-        let look = || filesystem::look(&device).map_err(failed);
-        match rules::plan(volume, wanted.parse().ok(), attached.read_only, look)? {
+        let probe = || filesystem::look(&device).map_err(failed);
+        match rules::plan(volume, wanted.parse().ok(), attached.read_only, probe)? {
             Plan::Format(kind) => {
                 self.record(volume, Content::Formatting)?;
                 tracing::info!(volume = volume.name, %kind, "formatting");
@@ -252,8 +253,8 @@ impl Staging<'_> {
             return Ok(());
         }
         let (volume, gateway) = (Some(self.handle.into()), self.node.config.name.clone());
-        let asked = SetContentRequest { volume, gateway, content: content.into() };
-        let set = || quoin_rpc::ask!(self.node.managers, set_content, asked.clone());
-        patiently(|| wait(set())).map(drop)
+        let request = SetContentRequest { volume, gateway, content: content.into() };
+        let set = || quoin_rpc::ask!(self.node.managers, set_content, request.clone());
+        with_retries(|| block_on(set())).map(drop)
     }
 }

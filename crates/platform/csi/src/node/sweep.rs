@@ -1,4 +1,4 @@
-//! Cleans up the devices of volumes that were taken from this node, and says when none is left.
+//! Cleans up the devices of volumes that were taken from this node. The plugin is ready only when none is left.
 //!
 //! Such a device fails at once, but it stays until its targets are unpublished. Without its mount, a container that
 //! restarts would write to the node's own disk, and the number of a block device could pass to another volume while a
@@ -7,7 +7,7 @@
 use super::disk::{self, Disk};
 use super::{rules, stage};
 use crate::VolumeHandle;
-use crate::node::{self, Node, glance, refused};
+use crate::node::{self, Node, refused, with_timeout};
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
@@ -27,7 +27,7 @@ type Devices = Family<[(&'static str, &'static str); 1], Gauge>;
 /// Sweeps for as long as the runtime lasts. The node is ready while it is known to be clean.
 pub(super) fn start(node: Arc<Node>, registry: &mut Registry) -> Ready {
     let devices = Devices::default();
-    registry.register("quoin_csi_devices", "Volumes that are disks of this node", devices.clone());
+    registry.register("quoin_csi_devices", "Volumes attached to this node", devices.clone());
     let (verdict, last) = watch::channel(Err("the devices have not been examined yet".to_owned()));
     tokio::spawn(async move {
         loop {
@@ -65,7 +65,7 @@ async fn examine(node: Arc<Node>, attached: Attached, state: Option<State>) -> O
     let (handle, origin) = (disk::handle_of(&attached)?, attached.backend.origin?);
     let name = format!("{} (volume {})", attached.device, attached.backend.volume);
     let has_failed = state == Some(State::Failed);
-    let is_stale = match glance(handle.get(&node.managers)).await {
+    let is_stale = match with_timeout(handle.get(&node.managers)).await {
         Ok(volume) => (volume.guarded && has_failed) || rules::is_stale(origin, &volume, &node.config.name),
         // The gateway has to agree, because these managers could be those of another cluster.
         Err(status) if status.code() == Code::NotFound => has_failed,
@@ -75,14 +75,14 @@ async fn examine(node: Arc<Node>, attached: Attached, state: Option<State>) -> O
         return None;
     }
     // Not under the volume's lock: a call may hold that while it waits for this very device.
-    if glance(async { daemon::fail(&attached.backend).await.map_err(refused) }).await.is_ok() {
+    if with_timeout(async { daemon::fail(&attached.backend).await.map_err(refused) }).await.is_ok() {
         tokio::task::spawn_blocking(move || {
             if let Err(status) = clean(&node, handle, &attached) {
                 tracing::warn!(device = %attached.device, error = status.message(), "cannot remove the stale device");
             }
         });
     }
-    Some(format!("{name} is stale, and is removed once no pod uses it"))
+    Some(format!("{name} is stale, and will be removed once no pod uses it"))
 }
 
 fn clean(node: &Node, handle: VolumeHandle, stale: &Attached) -> Result<()> {

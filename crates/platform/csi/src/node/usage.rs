@@ -1,7 +1,7 @@
 //! What only a mounted filesystem can tell: how full it is, and whether it still works.
 
 use super::disk::Disk;
-use crate::node::{Node, cannot, glance, wait};
+use crate::node::{Node, block_on, cannot, with_timeout};
 use crate::v1::volume_usage::Unit;
 use crate::v1::*;
 use crate::{VolumeHandle, required};
@@ -11,15 +11,15 @@ use std::sync::Arc;
 use std::time::Duration;
 use tonic::{Result, Status};
 
-const ANSWER_MAX: Duration = Duration::from_secs(10);
+const FILESYSTEM_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) async fn get(
     node: &Arc<Node>,
-    asked: NodeGetVolumeStatsRequest,
+    request: NodeGetVolumeStatsRequest,
 ) -> Result<NodeGetVolumeStatsResponse> {
-    required(&asked.volume_path, "volume_path")?;
-    let (handle, shared) = (VolumeHandle::of_request(&asked.volume_id)?, node.clone());
-    let usage = ask(node, handle, move || measure(&shared, handle, &asked.volume_path)).await??;
+    required(&request.volume_path, "volume_path")?;
+    let (handle, shared) = (VolumeHandle::of_request(&request.volume_id)?, node.clone());
+    let usage = query(node, handle, move || measure(&shared, handle, &request.volume_path)).await??;
     Ok(NodeGetVolumeStatsResponse { usage })
 }
 
@@ -29,26 +29,27 @@ pub(super) fn has_stopped(node: &Node, handle: VolumeHandle, disk: &Disk) -> boo
     // XFS does not show this in `mountinfo`, nor does ext4 in some kernels. Both then refuse to look up any attribute.
     let point = mount.point.clone();
     let refuses = move || rustix::fs::getxattr(&point, "user.quoin", &mut [0_u8; 0]) == Err(Errno::IO);
-    disk.mounts().any(Mount::has_stopped_writing) || wait(glance(ask(node, handle, refuses))).unwrap_or(false)
+    disk.mounts().any(Mount::has_stopped_writing)
+        || block_on(with_timeout(query(node, handle, refuses))).unwrap_or(false)
 }
 
-/// A filesystem may not answer while its volume has no majority. Then one thread waits for it, however often kubelet
-/// asks.
-async fn ask<T: Send + 'static>(
+/// A filesystem may not answer while its volume has no majority. Then only one thread waits for it, however often
+/// kubelet asks.
+async fn query<T: Send + 'static>(
     node: &Node,
     handle: VolumeHandle,
     question: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T> {
-    let turn = node.asking.lock().share(&handle.to_string(), Default::default);
+    let turn = node.query_locks.lock().share(&handle.to_string(), Default::default);
     let answer = async {
         let turn = turn.lock_owned().await;
         tokio::task::spawn_blocking(move || (question(), turn)).await
     };
-    match tokio::time::timeout(ANSWER_MAX, answer).await {
+    match tokio::time::timeout(FILESYSTEM_TIMEOUT, answer).await {
         Ok(Ok((answer, _turn))) => Ok(answer),
-        _ => {
-            Err(Status::unavailable("the filesystem does not answer; `quoin status` shows what it waits for"))
-        }
+        _ => Err(Status::unavailable(
+            "the filesystem does not answer; `quoin status` shows what it is waiting for",
+        )),
     }
 }
 
