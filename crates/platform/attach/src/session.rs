@@ -4,11 +4,12 @@ use crate::Error;
 use crate::device::{Attached, Backend, Device, Places};
 use crate::kernel::{self, Connected, LOOK_AGAIN, Renewal};
 use crate::link::{LOG_AGAIN, Link, RETRY_MAX, RETRY_MIN, Shared, since_boot};
-use crate::lock::{self, Lock};
+use crate::lock;
 use crate::netlink::Control;
 use crate::origin::Origin;
 use crate::state::Monitor;
 use crate::upstream::Upstream;
+use quoin_disk::LockedFile;
 use quoin_nbd::ConnectionName;
 use quoin_nbd::client::OpenedExport;
 use quoin_os::clock;
@@ -65,7 +66,7 @@ pub struct Session {
     shared: Rc<Shared>,
     sockets: Rc<Renewal>,
     links: Vec<(Link, Option<Upstream>)>,
-    _lock: Lock,
+    _lock: LockedFile,
 }
 
 impl Session {
@@ -146,7 +147,7 @@ impl Session {
 
     fn new(
         control: Control,
-        lock: Lock,
+        lock: LockedFile,
         connected: Connected,
         shared: Shared,
         upstreams: Vec<Upstream>,
@@ -223,7 +224,7 @@ impl Session {
     }
 }
 
-fn lock_volume(places: &Places, volume: &str) -> Result<Lock, Error> {
+fn lock_volume(places: &Places, volume: &str) -> Result<LockedFile, Error> {
     lock::take(&places.run, volume)?.ok_or_else(|| Error::AttachedHere {
         volume: volume.to_owned(),
         device: places.find(volume).ok().flatten().map(|attached| attached.device),

@@ -6,6 +6,7 @@ use crate::kernel::LOOK_AGAIN;
 use crate::state::Monitor;
 use crate::{Error, Options, Session, State, lock};
 use parking_lot::Mutex;
+use quoin_disk::LockedFile;
 use quoin_types::in_use::InUse;
 use std::collections::BTreeMap;
 use std::os::unix::fs::PermissionsExt;
@@ -82,7 +83,7 @@ pub async fn run(
 }
 
 /// Waits until this is the machine's only daemon.
-async fn succeed() -> Result<lock::Lock, Error> {
+async fn succeed() -> Result<LockedFile, Error> {
     let directory = Path::new(SOCKET).parent().expect("it is in a directory");
     if let Some(pid) = lock::holder(directory, "attach") {
         tracing::info!(pid, "waiting for the running daemon to end");
