@@ -7,10 +7,14 @@ use crate::{Error, Result};
 use k8s_openapi::api::core::v1::{Event, EventSource, Node, ObjectReference, Pod, Volume};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::{ClusterResourceScope, NamespaceResourceScope};
-use kube::api::{DeleteParams, ObjectMeta, Patch, PatchParams, PostParams, Preconditions};
+use kube::api::{
+    DeleteParams, ListParams, ObjectMeta, PartialObjectMeta, Patch, PatchParams, PostParams, Preconditions,
+};
 use kube::{Api, Client, Resource, ResourceExt};
+use quoin_csi::TOPOLOGY_ATTACH;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::time::Duration;
 use tokio::sync::Semaphore;
@@ -118,6 +122,17 @@ impl Kubernetes {
         self.ask(async || self.global().get(name).await).await
     }
 
+    /// The metadata of all nodes, from the API server's cache.
+    pub(crate) async fn all_nodes(&self) -> Result<Vec<PartialObjectMeta<Node>>> {
+        let cached = ListParams::default().match_any();
+        Ok(self.ask(async || self.global().list_metadata(&cached).await).await?.items)
+    }
+
+    /// The names of all nodes, each with whether it [can attach](can_attach) volumes.
+    pub(crate) async fn attach_labels(&self) -> Result<BTreeMap<String, bool>> {
+        Ok(self.all_nodes().await?.iter().map(|node| (node.name_any(), can_attach(node))).collect())
+    }
+
     /// Applies the merge patch that `edit` makes for the node as it is, if any, and says whether there was one. A patch
     /// changes either the status or the rest.
     pub(crate) async fn edit_node(&self, name: &str, edit: &dyn Fn(&Node) -> Option<Value>) -> Result<bool> {
@@ -193,6 +208,11 @@ impl Kubernetes {
 pub(crate) fn node_ref(name: &str) -> ObjectReference {
     let [kind, api_version, uid, name] = ["Node", "v1", name, name].map(|text| Some(text.to_owned()));
     ObjectReference { kind, api_version, uid, name, ..Default::default() }
+}
+
+/// Whether a node's label lets the scheduler send pods with Quoin volumes there.
+pub(crate) fn can_attach(node: &PartialObjectMeta<Node>) -> bool {
+    node.labels().get(TOPOLOGY_ATTACH).is_some_and(|value| value == "true")
 }
 
 /// The time of day.

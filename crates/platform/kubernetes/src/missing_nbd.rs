@@ -36,20 +36,9 @@ pub(crate) async fn run(operator: &Operator<'_>) {
     }
 }
 
-/// All nodes, and whether the scheduler may send pods with Quoin volumes there.
-pub(crate) async fn labels(kubernetes: &Kubernetes) -> Result<BTreeMap<String, bool>> {
-    let cached = ListParams::default().match_any();
-    let nodes = kubernetes.ask(async || kubernetes.global::<Node>().list_metadata(&cached).await).await?;
-    let is_true = |value: &String| value == "true";
-    Ok(nodes
-        .iter()
-        .map(|node| (node.name_any(), node.labels().get(TOPOLOGY_ATTACH).is_some_and(is_true)))
-        .collect())
-}
-
 /// Returns the number of nodes.
 async fn check_all(kubernetes: &Kubernetes, told: &mut BTreeMap<String, Moment>) -> Result<usize> {
-    let labels = labels(kubernetes).await?;
+    let labels = kubernetes.attach_labels().await?;
     let cached = ListParams::default().match_any();
     let nodes = kubernetes.ask(async || kubernetes.global::<CSINode>().list(&cached).await).await?.items;
     for node in &nodes {

@@ -5,7 +5,7 @@
 
 use crate::api::{REPEAT_EVENT_AFTER, Reason, SELECTED_NODE, claim_name};
 use crate::metrics::CLAIMS;
-use crate::{Operator, Result, missing_nbd};
+use crate::{Operator, Result};
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use k8s_openapi::api::storage::v1::StorageClass;
 use kube::api::ListParams;
@@ -66,7 +66,7 @@ async fn explain_all(operator: &Operator<'_>, told: &mut Told) -> Result<usize> 
         let Some(claim) = kubernetes.ask(async || claims.get_opt(&name).await).await? else { continue };
         let Some((class, bytes)) = request(&claim, &classes) else { continue };
         if nodes.is_empty() {
-            nodes = missing_nbd::labels(kubernetes).await?;
+            nodes = kubernetes.attach_labels().await?;
         }
         let why = match claim.annotations().get(SELECTED_NODE) {
             // From here on, the provisioner says what is wrong.

@@ -15,14 +15,12 @@ mod survey;
 mod verdict;
 
 use crate::Operator;
+use crate::api::can_attach;
 use crate::metrics::FAILOVER;
 use case::{Case, State};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt;
-use kube::api::ListParams;
-use quoin_csi::TOPOLOGY_ATTACH;
 use quoin_os::clock;
 use roll::Roll;
 use std::collections::BTreeSet;
@@ -60,17 +58,16 @@ async fn follow_gateways(operator: &Operator<'_>, timing: Timing, roll: &watch::
     }
 }
 
-/// Lists only the nodes' metadata, from the API server's cache, and more rarely the more there are.
+/// The more nodes there are, the less often it lists them.
 async fn follow_nodes(operator: &Operator<'_>, timing: Timing, roll: &watch::Sender<Roll>) {
-    let (nodes, cached) = (operator.kubernetes.global::<Node>(), ListParams::default().match_any());
     let mut pause = timing.probe();
     loop {
-        match operator.kubernetes.ask(async || nodes.list_metadata(&cached).await).await {
+        match operator.kubernetes.all_nodes().await {
             Ok(list) => {
-                pause = timing.probe() * (1 + list.items.len() as u32 / 50);
+                pause = timing.probe() * (1 + list.len() as u32 / 50);
                 let entries = list.iter().map(|node| roll::Entry {
                     name: node.name_any(),
-                    attaches: node.labels().get(TOPOLOGY_ATTACH).is_some_and(|value| value == "true"),
+                    attaches: can_attach(node),
                     marked: marks::is_marked(&node.metadata),
                 });
                 roll.send_modify(|roll| roll.enrol(entries));
