@@ -198,7 +198,7 @@ impl Places {
         for entry in fs::read_dir(&self.sys_block)? {
             let name = entry?.file_name();
             let device = name.to_str().and_then(|name| name.parse().ok());
-            found.extend(device.and_then(|device| self.look(device, &mounts)));
+            found.extend(device.and_then(|device| self.inspect(device, &mounts)));
         }
         found.sort_unstable_by_key(|attached: &Attached| attached.device);
         Ok(found)
@@ -235,7 +235,7 @@ impl Places {
     }
 
     /// `None` if the device is not a volume, or has just gone away.
-    fn look(&self, device: Device, mounts: &Table) -> Option<Attached> {
+    fn inspect(&self, device: Device, mounts: &Table) -> Option<Attached> {
         let backend: Backend = self.backend(device)?.parse().ok()?;
         let directory = self.directory(device);
         let read = |file: &str| fs::read_to_string(directory.join(file)).ok();

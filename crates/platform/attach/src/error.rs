@@ -38,11 +38,11 @@ pub enum Error {
     },
     /// The gateway has the volume, but the kernel's cache of it may be wrong.
     #[error(
-        "volume {0} was served by another gateway meanwhile, has lost writes, or was replaced: what this \
-         machine has cached of it may be wrong"
+        "volume {0} was served by another gateway meanwhile, has lost writes, or was replaced: this \
+         machine's cache of it may be stale"
     )]
     Interrupted(String),
-    /// The gateway does not say whether the kernel's cache is still valid, because it is older than the one before.
+    /// The gateway does not say whether the kernel's cache is still valid, because it was downgraded.
     #[error("the gateway at {address} is too old to confirm that nobody else used volume {volume}")]
     Untold {
         /// The gateway's address.
@@ -62,8 +62,8 @@ pub enum Error {
     /// Another process serves the volume.
     #[error(
         "volume {volume} is already attached on this machine{}{}",
-        words(" as ", device),
-        words(", by process ", pid)
+        optional(" as ", device),
+        optional(", by process ", pid)
     )]
     AttachedHere {
         /// The volume's name.
@@ -74,20 +74,20 @@ pub enum Error {
         pid: Option<u32>,
     },
     /// The volume is already attached as another device.
-    #[error("volume {volume} is attached as {device}, not as {asked}")]
+    #[error("volume {volume} is attached as {device}, not as {requested}")]
     OtherDevice {
         /// The volume's name.
         volume: String,
-        /// The present device.
+        /// The current device.
         device: Device,
         /// The requested device.
-        asked: Device,
+        requested: Device,
     },
     /// The device is mounted, or used by LVM, swap or the like.
     #[error("{0} is mounted or otherwise in use")]
     Busy(Device),
     /// No process serves the device.
-    #[error("no process serves {0}, so its requests wait")]
+    #[error("no process is serving {0}, so its requests are waiting")]
     Unattended(Device),
     /// The device did not go away.
     #[error("{0} still exists {1} s after the kernel was told to detach it")]
@@ -95,7 +95,7 @@ pub enum Error {
     /// A program uses the mount.
     #[error("cannot unmount {}: it is busy", .0.display())]
     MountInUse(PathBuf),
-    /// A program of the system is missing.
+    /// A system program is missing.
     #[error("cannot {action}: the program {program} is not installed")]
     NoProgram {
         /// What it is needed for.
@@ -103,15 +103,15 @@ pub enum Error {
         /// Its name.
         program: String,
     },
-    /// A program of the system failed.
-    #[error("cannot {action}: {program}: {words} ({status})")]
+    /// A system program failed.
+    #[error("cannot {action}: {program}: {output} ({status})")]
     Program {
         /// What it was run for.
         action: String,
         /// Its name.
         program: String,
         /// Its output, on one line.
-        words: String,
+        output: String,
         /// How it ended.
         status: ExitStatus,
     },
@@ -135,8 +135,8 @@ pub enum Error {
 
 impl Error {
     /// Whether another attempt may succeed without any change on this machine: when a gateway or the cluster managers
-    /// start, or another machine gives the volume back.
-    pub fn may_pass(&self) -> bool {
+    /// start, or another machine releases the volume.
+    pub fn is_transient(&self) -> bool {
         match self {
             Self::NoGateway { .. } | Self::Untold { .. } => true,
             Self::Open { error, .. } => match error {
@@ -166,6 +166,6 @@ impl Error {
     }
 }
 
-fn words(before: &str, what: &Option<impl std::fmt::Display>) -> String {
+fn optional(before: &str, what: &Option<impl std::fmt::Display>) -> String {
     what.as_ref().map(|what| format!("{before}{what}")).unwrap_or_default()
 }

@@ -50,7 +50,7 @@ impl fmt::Display for Kind {
 
 /// The text is not the name of a filesystem that can be created.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("a filesystem is `ext4` or `xfs`")]
+#[error("the filesystem must be `ext4` or `xfs`")]
 pub struct KindError;
 
 impl FromStr for Kind {
@@ -133,7 +133,7 @@ pub fn plan(content: &Content, wanted: Option<Kind>, read_only: bool) -> Result<
 ///
 /// The device cannot be read, `blkid` cannot be run, or its answer is unclear.
 pub fn look(device: &Path) -> Result<Content, Error> {
-    let action = format!("see what is on {}", device.display());
+    let action = format!("probe {}", device.display());
     let output = system("blkid").args(["-p", "-o", "export"]).arg(device).output();
     let output = output.map_err(Error::program("blkid", &action))?;
     match output.status.code() {
@@ -142,8 +142,8 @@ pub fn look(device: &Path) -> Result<Content, Error> {
         Some(2) if is_zero_at_both_ends(device).map_err(Error::io(&action))? => Ok(Content::Empty),
         Some(2) => Ok(Content::Unknown),
         _ => {
-            let words = String::from_utf8_lossy(&output.stderr).trim().to_owned();
-            Err(Error::Program { action, program: "blkid".to_owned(), words, status: output.status })
+            let reason = String::from_utf8_lossy(&output.stderr).trim().to_owned();
+            Err(Error::Program { action, program: "blkid".to_owned(), output: reason, status: output.status })
         }
     }
 }
@@ -177,7 +177,7 @@ fn is_zero_at_both_ends(device: &Path) -> io::Result<bool> {
     Ok(true)
 }
 
-/// A program of the system. It is also found if only root has its directory in PATH.
+/// A system program. It is found even if only root has its directory in PATH.
 pub(crate) fn system(program: &str) -> Command {
     let path = std::env::var("PATH").unwrap_or_default();
     let mut command = Command::new(program);

@@ -6,8 +6,8 @@
 //! and never gets past the first. Requests on the other connections then seem to be unanswered until they time out.
 //!
 //! To find out, each connection begins with the first bytes of a reply. If the kernel does not read them on all
-//! connections of a new device, the device is made again: every attempt leaves the kernel with another thread. For an
-//! existing device, the kernel gets one socket at a time, so that no item waits behind another.
+//! connections of a new device, the device is created again: every attempt leaves the kernel with another thread. For
+//! an existing device, the kernel gets one socket at a time, so that no item waits behind another.
 
 use crate::Error;
 use crate::device::{Attached, Backend, Device, Places};
@@ -33,15 +33,15 @@ use tokio::task::spawn_blocking;
 
 /// How long the kernel may take to begin reading.
 const READ_MAX: Duration = Duration::from_millis(300);
-/// The pause between two looks whether it does.
-const LOOK_OFTEN: Duration = Duration::from_millis(1);
+/// How often to check whether it has.
+const READ_POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// The pause between two checks of a condition with a deadline, and before giving the kernel a socket.
-pub(crate) const LOOK_AGAIN: Duration = Duration::from_millis(10);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// How long a device may take to go away after the kernel was told to detach it.
 const DETACH_MAX: Duration = Duration::from_secs(10);
 /// Room for the replies to a full queue of large reads.
 const LAST_REPLIES_BYTES: usize = 256 << 20;
-/// The kernel's default time-out for a request.
+/// The kernel's default timeout for a request.
 pub const TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
 
 /// A device of the kernel, and our ends of its connections.
@@ -87,7 +87,7 @@ pub(crate) async fn make(
         if are_read(&connections).await || attempt == count {
             return Ok(Connected { device, backend, timeout: options.timeout, connections });
         }
-        tracing::info!(%device, attempt, "the kernel does not read all connections; making the device again");
+        tracing::info!(%device, attempt, "the kernel does not read all connections; creating the device again");
         control.disconnect(device)?;
         until_gone(device, || places.backend(device).as_deref() != Some(&backend)).await?;
         attempt += 1;
@@ -98,11 +98,11 @@ pub(crate) async fn make(
 pub(crate) async fn take_over(
     control: &mut Control,
     places: &Places,
-    former: &Attached,
+    existing: &Attached,
     count: usize,
 ) -> Result<Connected, Error> {
-    let device = former.device;
-    let backend = former.backend.to_string();
+    let device = existing.device;
+    let backend = existing.backend.to_string();
     let mut connections = Vec::new();
     for _ in 0..count {
         let (kernel, ours) = pair().map_err(Error::io("create a socket pair"))?;
@@ -115,11 +115,11 @@ pub(crate) async fn take_over(
     Ok(Connected { device, backend, timeout, connections })
 }
 
-/// Waits until a device is gone that the kernel was told to detach.
+/// Waits for a device to disappear after the kernel was told to detach it.
 pub(crate) async fn until_gone(device: Device, is_gone: impl Fn() -> bool) -> Result<(), Error> {
     let gone = async {
         while !is_gone() {
-            tokio::time::sleep(LOOK_AGAIN).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     };
     let waited = tokio::time::timeout(DETACH_MAX, gone).await;
@@ -139,7 +139,7 @@ pub(crate) fn pair() -> io::Result<(StdUnixStream, UnixStream)> {
 async fn are_read(connections: &[UnixStream]) -> bool {
     let read = async {
         while !connections.iter().all(has_read_all) {
-            tokio::time::sleep(LOOK_OFTEN).await;
+            tokio::time::sleep(READ_POLL_INTERVAL).await;
         }
     };
     tokio::time::timeout(READ_MAX, read).await.is_ok()
@@ -172,7 +172,7 @@ impl Outgoing {
         self.send_all(kernel).await
     }
 
-    /// Sends everything queued. If the caller gives up, the rest stays queued.
+    /// Sends everything queued. If the future is dropped, the rest stays queued.
     pub(crate) async fn send_all(&mut self, kernel: &UnixStream) -> io::Result<()> {
         self.queue.send_all(kernel).await
     }
@@ -195,7 +195,7 @@ impl Renewal {
         Self { control, device, backend, one_at_a_time, closed: RefCell::default() }
     }
 
-    /// Resizes the device, while this thread goes on serving it.
+    /// Resizes the device, while this thread keeps serving it.
     pub(crate) async fn resize(&self, size_bytes: u64) -> Result<(), Error> {
         let (control, device, backend) = (self.control.clone(), self.device, self.backend.clone());
         let told = spawn_blocking(move || {
@@ -212,7 +212,7 @@ impl Sockets for Renewal {
             let _alone = self.one_at_a_time.lock().await;
             // The kernel may not have marked its old socket as dead yet, and would then close the new one at once.
             // Hence the pause.
-            tokio::time::sleep(LOOK_AGAIN).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
             // The kernel puts a new socket in the first closed one's place, and takes an answer only in the place of
             // its request.
             if self.closed.borrow().first() != Some(&number) {

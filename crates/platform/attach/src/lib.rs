@@ -3,10 +3,10 @@
 //!
 //! The kernel gets one end of a socket pair for each connection. A [`Session`] relays requests between the other end
 //! and the gateway, and remembers the unanswered ones. When the gateway goes away, the session reconnects and sends
-//! them again, and the kernel notices only a pause. `docs/internals/design.md`, "Attaching disks", explains why the kernel does
-//! not get the gateway's sockets.
+//! them again, and the kernel notices only a pause. `docs/internals/design.md`, "Attaching disks", explains why the
+//! kernel does not get the gateway's sockets.
 //!
-//! `quoin_nbd::client`, [`netlink`]'s messages and the decisions of [`filesystem`] are pure; the rest adds sockets and
+//! `quoin_nbd::client`, `netlink`'s messages and the decisions of [`filesystem`] are pure; the rest adds sockets and
 //! files. The command line and its hints are in the binary.
 
 pub mod daemon;
@@ -17,7 +17,7 @@ mod kernel;
 mod link;
 mod lock;
 pub mod mounts;
-pub mod netlink;
+mod netlink;
 mod origin;
 mod selinux;
 mod session;

@@ -1,19 +1,20 @@
 //! One connection of a device, between the kernel's end of a socket pair and the gateway.
 //!
 //! If the connection to the gateway breaks, it reconnects, for as long as it takes, and sends the unanswered requests
-//! again. If the kernel closes its end, as it does after its own time-out, it gets a new socket, on which the requests
+//! again. If the kernel closes its end, as it does after its own timeout, it gets a new socket, on which the requests
 //! that have not timed out yet are answered ([`Relay`]).
 //!
-//! **No stale cache.** A device goes on only if nobody else can have changed the volume meanwhile and no accepted write
-//! was lost ([`Origin`]). Otherwise the kernel's cache would be wrong, and writing it back would overwrite data that
-//! the kernel has never seen. So nothing is sent again, and all requests fail. `NBD_ESHUTDOWN` decides nothing, because
-//! a gateway sends it when it stops as well as when it has lost the volume. The connection is opened again to find out.
+//! **No stale cache.** A device continues only if nobody else can have changed the volume meanwhile and no accepted
+//! write was lost ([`Origin`]). Otherwise the kernel's cache would be wrong, and writing it back would overwrite data
+//! that the kernel has never seen. So nothing is sent again, and all requests fail. `NBD_ESHUTDOWN` decides nothing,
+//! because a gateway sends it when it stops as well as when it has lost the volume. The connection is opened again to
+//! find out.
 //!
-//! **No stale write.** After its time-out, the kernel repeats a request, perhaps on another connection, and takes that
+//! **No stale write.** After its timeout, the kernel repeats a request, perhaps on another connection, and takes that
 //! answer as final. If the first request were carried out later, it could undo a newer write. So while a change has
-//! been unanswered for half the kernel's time-out, no further changes are passed on, on any connection of the device.
+//! been unanswered for half the kernel's timeout, no further changes are passed on, on any connection of the device.
 //! When the kernel repeats the request, the first one is then always answered, or its gateway gone. Changes that were
-//! held back go on in the order of their arrival, across all connections, so none comes after its own repetition. A
+//! held back are sent in the order of their arrival, across all connections, so none comes after its own repetition. A
 //! gateway may also have unread requests on a connection that is believed broken here. It is told which connection a
 //! new one replaces ([`ConnectionName`]), and takes nothing more from that.
 //!
@@ -22,12 +23,12 @@
 //! anything more, because the gateway would refuse requests for the new part.
 //!
 //! **Leaving.** A request that the kernel cannot send waits for the next process. One that it has sent, but that is
-//! never answered, waits for the whole time-out. So a process that leaves holds back its replies until the kernel has
+//! never answered, waits for the whole timeout. So a process that leaves holds back its replies until the kernel has
 //! nothing more to send, shuts the connection for requests, and only then answers.
 
 use crate::Error;
 use crate::device::Backend;
-use crate::kernel::{LOOK_AGAIN, Outgoing};
+use crate::kernel::{Outgoing, POLL_INTERVAL};
 use crate::origin::Origin;
 use crate::state::Monitor;
 use crate::upstream::{self, READ_BYTES, Upstream};
@@ -50,8 +51,8 @@ use tokio_util::sync::CancellationToken;
 /// The pauses between attempts to reach the gateway grow between these.
 pub(crate) const RETRY_MIN: Duration = Duration::from_millis(5);
 pub(crate) const RETRY_MAX: Duration = Duration::from_millis(250);
-/// How often to log that the gateway is still away.
-pub(crate) const LOG_AGAIN: Duration = Duration::from_secs(60);
+/// How often to log that the gateway is still unreachable.
+pub(crate) const LOG_INTERVAL: Duration = Duration::from_secs(60);
 /// The length of a reply's header.
 const REPLY_BYTES: usize = 16;
 
@@ -67,7 +68,7 @@ pub(crate) struct Shared {
     pub(crate) name: ConnectionName,
     /// The attachment that the device began with, if the gateway sent it.
     pub(crate) origin: Option<Origin>,
-    /// The kernel's time-out for a request.
+    /// The kernel's timeout for a request.
     pub(crate) timeout: Duration,
     /// The unanswered requests of each connection.
     pub(crate) relays: Vec<RefCell<Relay>>,
@@ -75,7 +76,7 @@ pub(crate) struct Shared {
     pub(crate) carried_out: RefCell<CarriedOut>,
     /// Notified when there are replies that do not come from the gateway.
     pub(crate) known: Notify,
-    /// Notified when requests that wait may be able to go on.
+    /// Notified when requests that wait may be able to proceed.
     pub(crate) advanced: Notify,
     pub(crate) monitor: Arc<Monitor>,
     /// This process is about to exit: replies are held back until their connection is quiet.
@@ -154,7 +155,7 @@ impl Link {
                         connection = self.number,
                         "the gateway is shutting down or has lost the volume; reconnecting to find out"
                     );
-                    // It may answer like that again and again.
+                    // It may keep giving this answer.
                     self.pause = RETRY_MAX;
                     upstream = None;
                 }
@@ -173,8 +174,8 @@ impl Link {
                     );
                     self.from_kernel.clear();
                     self.to_kernel = Outgoing::default();
-                    let patience = shared.timeout - shared.transit_max();
-                    shared.relays[self.number].borrow_mut().closed(since_boot(), patience);
+                    let keep_for = shared.timeout - shared.transit_max();
+                    shared.relays[self.number].borrow_mut().closed(since_boot(), keep_for);
                     shared.advanced.notify_waiters();
                     match sockets.renew(self.number).await {
                         Some(kernel) => self.kernel = kernel,
@@ -187,7 +188,7 @@ impl Link {
         }
     }
 
-    /// Serves both directions until one breaks. Partly sent messages stay in queues, and go on from there.
+    /// Serves both directions until one breaks. Partly sent messages stay in queues, and resume from there.
     async fn pump(&mut self, upstream: &mut Upstream) -> Broken {
         let Self { shared, number, kernel, from_kernel, to_kernel, .. } = self;
         let Upstream { stream, input, unsent, export } = upstream;
@@ -308,7 +309,7 @@ impl Shared {
                 return kernel_broke(&error);
             }
             // A gateway that only lags slows the kernel down. If it stalls, requests must still be taken as they come,
-            // because their time-outs are reckoned from their arrival.
+            // because their timeouts count from their arrival.
             let stalled = async {
                 tokio::time::sleep(self.transit_max() / 4).await;
                 self.collect(number, kernel, input).await
@@ -398,14 +399,14 @@ impl Shared {
     async fn until_quiet_and_leaving(&self, number: usize, kernel: &UnixStream) {
         self.leaving.cancelled().await;
         loop {
-            tokio::time::sleep(LOOK_AGAIN).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
             if self.relays[number].borrow().is_empty() && rustix::io::ioctl_fionread(kernel) == Ok(0) {
                 return;
             }
         }
     }
 
-    /// The most that is allowed for a request to get here from the kernel, and for its answer to get back.
+    /// The time allowed for a request to get here from the kernel, and for its answer to get back.
     fn transit_max(&self) -> Duration {
         (self.timeout / 4).min(Duration::from_secs(1))
     }
@@ -423,11 +424,14 @@ impl Shared {
             let error = match Upstream::open_again(&self.gateway, &self.volume, name, self.origin).await {
                 Ok(upstream) if upstream.export.size_bytes >= self.first_bytes => return Ok(upstream),
                 Ok(_) => {
-                    tracing::error!(volume = self.volume, "it has become smaller, so it is another volume");
+                    tracing::error!(
+                        volume = self.volume,
+                        "the volume is smaller than before, so it must be a different one"
+                    );
                     return Err(Broken::Fenced);
                 }
                 Err(error @ Error::Interrupted(_)) => {
-                    tracing::error!(%error, "going on could overwrite newer data");
+                    tracing::error!(%error, "continuing could overwrite newer data");
                     return Err(Broken::Fenced);
                 }
                 Err(error @ Error::Open { error: OpenError::Unknown(_), .. }) => {
@@ -436,9 +440,9 @@ impl Shared {
                 }
                 Err(error) => error,
             };
-            if since_boot().saturating_sub(logged_at) >= LOG_AGAIN {
+            if since_boot().saturating_sub(logged_at) >= LOG_INTERVAL {
                 logged_at = since_boot();
-                tracing::warn!(%error, "the gateway is still away; requests wait");
+                tracing::warn!(%error, "the gateway is still unreachable; requests are waiting");
             }
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(RETRY_MAX);
@@ -464,7 +468,7 @@ impl Shared {
             let (mut relay, is_between_requests) = (self.relays[number].borrow_mut(), input.is_empty());
             input.reserve(relay.missing_bytes().max(READ_BYTES));
             match kernel.try_read_buf(input) {
-                Ok(1..) if !is_closed || (is_between_requests && is_good_bye(input)) => {
+                Ok(1..) if !is_closed || (is_between_requests && is_disconnect(input)) => {
                     return relay.take_requests(input, since_boot()).map_err(|error| kernel_broke(&error));
                 }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
@@ -475,7 +479,7 @@ impl Shared {
 }
 
 /// Whether this is `NBD_CMD_DISC` and nothing else, which the kernel sends just before it closes a device.
-fn is_good_bye(input: &[u8]) -> bool {
+fn is_disconnect(input: &[u8]) -> bool {
     input.len() == 28 && input[..4] == [0x25, 0x60, 0x95, 0x13] && input[6..8] == [0, 2]
 }
 

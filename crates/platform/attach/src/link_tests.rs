@@ -245,7 +245,7 @@ fn after_its_time_out_the_kernel_gets_a_new_socket_and_no_old_answer() {
 #[test]
 fn writes_wait_on_all_connections_while_one_is_unanswered_for_too_long() {
     play(async {
-        // Half of this time-out is zero, so this applies at once.
+        // Half of this timeout is zero, so this applies at once.
         let bench = Bench::new(2, Duration::ZERO).await;
         let (mut first, mut gateway_of_first, _one) = bench.connected(0).await;
         let (mut second, mut gateway_of_second, _two) = bench.connected(1).await;
@@ -271,7 +271,7 @@ async fn until_held(bench: &Bench, number: usize) {
     }
 }
 
-/// The kernel does not repeat the second write until that one's own time-out.
+/// The kernel does not repeat the second write until that one's own timeout.
 #[test]
 fn a_write_that_has_not_timed_out_is_answered_on_the_new_socket() {
     play(async {
@@ -352,7 +352,7 @@ fn zeroing_that_exceeds_the_kernels_time_out_is_done_once() {
     });
 }
 
-/// The kernel's time-out began when it sent the request, not when that was passed on.
+/// The kernel's timeout began when it sent the request, not when that was passed on.
 #[test]
 fn a_repeated_write_waits_for_the_first_one_however_recent_that_is() {
     play(async {
@@ -426,7 +426,7 @@ fn requests_fail_if_a_restarted_gateway_has_lost_the_volume() {
     });
 }
 
-/// They fail at once. Nobody need wait for the other gateway to give the volume back.
+/// They fail at once. Nobody need wait for the other gateway to release the volume.
 #[test]
 fn requests_fail_if_another_gateway_has_the_volume_and_wait_after_other_refusals() {
     play(async {
@@ -564,7 +564,7 @@ fn a_device_goes_on_through_all_attachments_of_a_run() {
     });
 }
 
-/// The attachment turned out to be lossy after the device had gone on with it. It is not the device's origin.
+/// The attachment turned out to be lossy after the device had continued under it. It is not the device's origin.
 #[test]
 fn requests_fail_once_a_later_attachment_turns_out_to_be_lossy() {
     play(async {

@@ -1,4 +1,4 @@
-//! The attachment that a device began with, and whether the device may go on under a later one.
+//! The attachment that a device began with, and whether the device may continue under a later one.
 
 use quoin_nbd::AttachmentInfo;
 use quoin_types::{ClusterId, Epoch, VolumeId};
@@ -8,8 +8,8 @@ use std::str::FromStr;
 /// The attachment under which a device was created. Everything that the kernel has cached of the volume was read or
 /// written since then.
 ///
-/// It never changes. A later attachment may turn out to be lossy (rule A2) only after the device has gone on with it.
-/// If the origin followed the attachments, that one would then count as the device's own.
+/// It never changes. A later attachment may turn out to be lossy (rule A2) only after the device has continued under
+/// it. If the origin followed the attachments, that one would then count as the device's own.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Origin {
     /// The cluster.
@@ -25,8 +25,8 @@ impl Origin {
     /// for clients since, and nothing was lost (rules A2, C4).
     pub fn is_continued_by(self, now: &AttachmentInfo) -> bool {
         let is_same = now.cluster == self.cluster.0 && now.volume == self.volume.0;
-        // If the managers give lower numbers than before, they were set back to a backup and do not know what happened
-        // since.
+        // If the managers issue lower numbers than before, they were restored from a backup and do not know what has
+        // happened since.
         is_same && (now.unbroken_since..=now.epoch).contains(&self.epoch.0)
     }
 }
@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_device_only_goes_on_within_an_unbroken_run() {
+    fn a_device_only_continues_within_an_unbroken_run() {
         let now =
             |unbroken_since, epoch| AttachmentInfo { cluster: [1; 16], volume: 7, epoch, unbroken_since };
         let origin = Origin::from(now(2, 5));

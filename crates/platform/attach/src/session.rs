@@ -2,8 +2,8 @@
 
 use crate::Error;
 use crate::device::{Attached, Backend, Device, Places};
-use crate::kernel::{self, Connected, LOOK_AGAIN, Renewal};
-use crate::link::{LOG_AGAIN, Link, RETRY_MAX, RETRY_MIN, Shared, since_boot};
+use crate::kernel::{self, Connected, POLL_INTERVAL, Renewal};
+use crate::link::{LOG_INTERVAL, Link, RETRY_MAX, RETRY_MIN, Shared, since_boot};
 use crate::lock;
 use crate::netlink::Control;
 use crate::origin::Origin;
@@ -70,7 +70,7 @@ pub struct Session {
 }
 
 impl Session {
-    /// Like [`Session::attach`], but tries again while the error may pass by itself ([`Error::may_pass`]).
+    /// Like [`Session::attach`], but tries again while the error may be temporary ([`Error::is_transient`]).
     ///
     /// # Errors
     ///
@@ -79,11 +79,11 @@ impl Session {
         let (mut pause, mut logged_at) = (RETRY_MIN, None);
         loop {
             let error = match Self::attach(options).await {
-                Err(error) if error.may_pass() => error,
+                Err(error) if error.is_transient() => error,
                 done => return done,
             };
             let now = since_boot();
-            if logged_at.is_none_or(|at| now.saturating_sub(at) >= LOG_AGAIN) {
+            if logged_at.is_none_or(|at| now.saturating_sub(at) >= LOG_INTERVAL) {
                 logged_at = Some(now);
                 tracing::warn!(%error, "the volume cannot be attached yet; trying again");
             }
@@ -101,47 +101,48 @@ impl Session {
         let places = Places::default();
         let mut control = Control::open()?;
         let lock = lock_volume(&places, &options.volume)?;
-        let former = places.find(&options.volume).map_err(Error::io("read /sys/block"))?;
-        if let (Some(&Attached { device, .. }), Some(asked)) = (former.as_ref(), options.device)
-            && asked != device
+        let existing = places.find(&options.volume).map_err(Error::io("read /sys/block"))?;
+        if let (Some(&Attached { device, .. }), Some(requested)) = (existing.as_ref(), options.device)
+            && requested != device
         {
-            return Err(Error::OtherDevice { volume: options.volume.clone(), device, asked });
+            return Err(Error::OtherDevice { volume: options.volume.clone(), device, requested });
         }
         // If the device exists, the kernel has kept its origin.
-        let kept = former.as_ref().and_then(|former| former.backend.origin);
+        let kept = existing.as_ref().and_then(|existing| existing.backend.origin);
         let name = connection_name()?;
         let first = Upstream::open_again(&options.gateway, &options.volume, name, kept).await?;
         let origin = kept.or(first.export.attachment.map(Origin::from));
-        let connections = connections(options, former.as_ref(), first.export)?;
+        let connections = connections(options, existing.as_ref(), first.export)?;
         let mut upstreams = vec![first];
         for number in 1..connections {
             let name = ConnectionName { number, ..name };
             upstreams.push(Upstream::open_again(&options.gateway, &options.volume, name, origin).await?);
         }
-        let least_bytes = former.as_ref().map_or(0, |former| former.size_bytes);
+        let least_bytes = existing.as_ref().map_or(0, |existing| existing.size_bytes);
         if upstreams.iter().any(|upstream| upstream.export.size_bytes < least_bytes) {
             return Err(Error::Interrupted(options.volume.clone()));
         }
         let export = upstreams[0].export;
         let count = upstreams.len();
-        let connected = match &former {
-            Some(former) => kernel::take_over(&mut control, &places, former, count).await?,
+        let connected = match &existing {
+            Some(existing) => kernel::take_over(&mut control, &places, existing, count).await?,
             None => kernel::make(&mut control, &places, options, (export, origin), count).await?,
         };
         let backend = Backend { gateway: options.gateway.clone(), volume: options.volume.clone(), origin };
-        let size_bytes = former.as_ref().map_or(export.size_bytes, |former| former.size_bytes);
+        let size_bytes = existing.as_ref().map_or(export.size_bytes, |existing| existing.size_bytes);
         let shared = Shared::new(backend, name, size_bytes, connected.timeout, count);
-        Ok(Self { is_new: former.is_none(), ..Self::new(control, lock, connected, shared, upstreams) })
+        Ok(Self { is_new: existing.is_none(), ..Self::new(control, lock, connected, shared, upstreams) })
     }
 
     /// Takes over a device without waiting for its gateway. If the device turns out to have lost its volume, its
     /// requests fail.
-    pub(crate) async fn resume(former: &Attached) -> Result<Self, Error> {
+    pub(crate) async fn resume(existing: &Attached) -> Result<Self, Error> {
         let (places, mut control) = (Places::default(), Control::open()?);
-        let lock = lock_volume(&places, &former.backend.volume)?;
-        let (name, count) = (connection_name()?, former.connections.max(1) as usize);
-        let connected = kernel::take_over(&mut control, &places, former, count).await?;
-        let shared = Shared::new(former.backend.clone(), name, former.size_bytes, connected.timeout, count);
+        let lock = lock_volume(&places, &existing.backend.volume)?;
+        let (name, count) = (connection_name()?, existing.connections.max(1) as usize);
+        let connected = kernel::take_over(&mut control, &places, existing, count).await?;
+        let shared =
+            Shared::new(existing.backend.clone(), name, existing.size_bytes, connected.timeout, count);
         Ok(Self::new(control, lock, connected, shared, Vec::new()))
     }
 
@@ -191,9 +192,9 @@ impl Session {
         let (device, control) = (self.device, self.sockets.control.clone());
         self.run_until(async {
             stop.cancelled().await;
-            match give_up(device, control).await {
+            match detach_if_free(device, control).await {
                 Ok(()) => std::future::pending().await,
-                Err(error) => tracing::warn!(%error, "the device is left to the next session"),
+                Err(error) => tracing::warn!(%error, "leaving the device to the next session"),
             }
         })
         .await
@@ -234,41 +235,43 @@ fn lock_volume(places: &Places, volume: &str) -> Result<LockedFile, Error> {
 
 /// Tells the kernel whenever the volume has grown.
 async fn follow_size(shared: Rc<Shared>, sockets: Rc<Renewal>) {
-    let (mut sizes, mut told_bytes) = (shared.size_bytes.subscribe(), shared.first_bytes);
-    while let Ok(size_bytes) = sizes.wait_for(|bytes| *bytes > told_bytes).await.map(|bytes| *bytes) {
-        // Newer kernels wait for the requests under way, and take no other netlink request for any device meanwhile.
+    let (mut sizes, mut device_bytes) = (shared.size_bytes.subscribe(), shared.first_bytes);
+    while let Ok(size_bytes) = sizes.wait_for(|bytes| *bytes > device_bytes).await.map(|bytes| *bytes) {
+        // Newer kernels wait for the requests in flight, and accept no other netlink request for any device meanwhile.
         while shared.has_change_older_than(STALLED) {
             tokio::time::sleep(RETRY_MAX).await;
         }
         match sockets.resize(size_bytes).await {
             Ok(()) => tracing::info!(size_bytes, "the volume has grown"),
-            Err(error) => tracing::error!(size_bytes, %error, "the volume has grown, but not its device"),
+            Err(error) => {
+                tracing::error!(size_bytes, %error, "the volume has grown, but its device cannot be resized");
+            }
         }
-        told_bytes = size_bytes;
+        device_bytes = size_bytes;
     }
 }
 
 /// When memory is short, the kernel writes back to the device through this process. So this process must neither be
-/// killed for its memory, nor wait for memory that this very writing will free. Without the permission for that, it
-/// goes on unprotected.
+/// killed for its memory, nor wait for memory that only this write-back will free. Without the permission for that, it
+/// continues unprotected.
 fn protect() {
     let killed_last = fs::write("/proc/self/oom_score_adj", "-900");
     let flusher = rustix::process::configure_io_flusher_behavior(true);
     if killed_last.is_err() || flusher.is_err() {
-        tracing::warn!("not protected when memory is short: that needs CAP_SYS_RESOURCE");
+        tracing::warn!("without CAP_SYS_RESOURCE, this process may stall or be killed when memory is short");
     }
 }
 
 /// The name of the device's first connection while this process serves it.
 fn connection_name() -> Result<ConnectionName, Error> {
     let boot = clock::boot_id().map_err(Error::io("read the kernel's boot id"))?;
-    // The time is unique: two processes never serve a volume at once, so none starts at the moment when another did.
+    // The time is unique: two processes never serve a volume at once, so no two start at the same moment.
     Ok(ConnectionName { client: *boot.as_bytes(), process: clock::now().as_nanos(), number: 0 })
 }
 
 /// The number of connections for a device.
-fn connections(options: &Options, former: Option<&Attached>, export: OpenedExport) -> Result<u32, Error> {
-    let wanted = former.map(|former| former.connections.max(1)).or(options.connections);
+fn connections(options: &Options, existing: Option<&Attached>, export: OpenedExport) -> Result<u32, Error> {
+    let wanted = existing.map(|existing| existing.connections.max(1)).or(options.connections);
     match wanted {
         Some(wanted) if wanted > 1 && !export.can_multi_conn() => Err(Error::OneConnectionOnly),
         Some(wanted) => Ok(wanted),
@@ -282,20 +285,20 @@ fn connections(options: &Options, former: Option<&Attached>, export: OpenedExpor
 }
 
 /// Detaches a device that nobody uses, while the session still serves it.
-async fn give_up(device: Device, control: Arc<Mutex<Control>>) -> Result<(), Error> {
+async fn detach_if_free(device: Device, control: Arc<Mutex<Control>>) -> Result<(), Error> {
     let ended = spawn_blocking(move || {
         end(device, &mut control.lock().unwrap_or_else(PoisonError::into_inner), false)
     });
     ended.await.unwrap_or_else(|panic| std::panic::resume_unwind(panic.into_panic()))
 }
 
-/// Waits for a while until all requests are answered.
+/// Waits until all requests are answered, or the time is up.
 async fn drain(shared: &Shared) {
     shared.leaving.cancel();
     let is_idle = || shared.relays.iter().all(|relay| relay.borrow().is_empty());
     let drained = async {
         while !is_idle() || shared.monitor.connected.load(Ordering::Relaxed) > 0 {
-            tokio::time::sleep(LOOK_AGAIN).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     };
     if tokio::time::timeout(DRAIN_MAX, drained).await.is_err() {
@@ -308,7 +311,7 @@ fn end(device: Device, control: &mut Control, force: bool) -> Result<(), Error> 
         if !device.is_free().map_err(Error::io(format!("open {device}")))? {
             return Err(Error::Busy(device));
         }
-        device.sync().map_err(Error::io(format!("write back what is cached of {device}")))?;
+        device.sync().map_err(Error::io(format!("write back the cache of {device}")))?;
     }
     control.disconnect(device)
 }

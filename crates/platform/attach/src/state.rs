@@ -1,10 +1,10 @@
-//! How a device is doing, for other threads and processes.
+//! The state of a device, for other threads and processes.
 
 use serde::{Deserialize, Serialize};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio_util::sync::CancellationToken;
 
-/// What becomes of a device's requests.
+/// What happens to a device's requests.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum State {

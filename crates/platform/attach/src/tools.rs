@@ -1,8 +1,8 @@
 //! Runs the system's programs that format, check, mount and grow a filesystem. It does not decide whether they should.
 //!
-//! A program may outlive the process that started it, and a `mkfs` that went on after the next process had mounted the
-//! volume would destroy it. So the programs inherit a lock: it is on the file that takes their output. Unlike a pipe,
-//! that file also lets them finish when nobody is left to read it.
+//! A program may outlive the process that started it, and a `mkfs` that kept running after the next process had mounted
+//! the volume would destroy it. So the programs inherit a lock: it is on the file that takes their output. Unlike a
+//! pipe, that file also lets them finish when nobody is left to read it.
 
 use crate::filesystem::{Kind, system};
 use crate::{Error, lock, selinux};
@@ -12,7 +12,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-/// The right to work on one volume's filesystem. Take it before finding out what to do.
+/// Exclusive access to one volume's filesystem. Take it before deciding what to do.
 #[derive(Debug)]
 pub struct Tools {
     file: File,
@@ -25,7 +25,7 @@ impl Tools {
     ///
     /// # Errors
     ///
-    /// The lock's file cannot be made.
+    /// The lock's file cannot be created.
     pub fn lock(directory: &Path, volume: &str) -> Result<Self, Error> {
         Self::open(directory, volume, File::lock).map_err(Error::io(format!("lock volume {volume}")))
     }
@@ -41,7 +41,7 @@ impl Tools {
         loop {
             let file = File::options().create(true).append(true).open(&path)?;
             take(&file)?;
-            // The former holder may have removed this file.
+            // The previous holder may have removed this file.
             if file.metadata()?.nlink() > 0 {
                 return Ok(Self { file, path });
             }
@@ -59,7 +59,7 @@ impl Tools {
         File::open(device).and_then(|file| file.sync_all()).map_err(Error::io(action))
     }
 
-    /// Checks an unmounted filesystem, and repairs only what is safe to repair unasked. XFS does that when it is
+    /// Checks an unmounted filesystem, and repairs only what is safe to repair without asking. XFS does that when it is
     /// mounted.
     ///
     /// # Errors
@@ -128,14 +128,14 @@ impl Tools {
         let output = String::from_utf8_lossy(&output);
         // `mkfs.xfs` follows its reason with a page of help.
         let lines = output.lines().map(str::trim).take_while(|line| !line.starts_with("Usage:"));
-        let words = lines.filter(|line| !line.is_empty()).collect::<Vec<_>>().join("; ");
-        Err(Error::Program { action: action.to_owned(), program, words, status })
+        let output = lines.filter(|line| !line.is_empty()).collect::<Vec<_>>().join("; ");
+        Err(Error::Program { action: action.to_owned(), program, output, status })
     }
 }
 
 impl Drop for Tools {
     fn drop(&mut self) {
-        // A file that stays is used again.
+        // If this fails, the file is reused.
         let _ = fs::remove_file(&self.path);
     }
 }
@@ -158,7 +158,7 @@ mod tests {
         // Everything but the superblock.
         disk.write_all_at(&vec![0xff; 15 << 20], 2048).unwrap();
         let error = tools.check(&path, "ext4").unwrap_err();
-        assert!(matches!(&error, Error::Program { words, .. } if !words.is_empty()), "{error}");
+        assert!(matches!(&error, Error::Program { output, .. } if !output.is_empty()), "{error}");
         tools.format(&path, Kind::Ext4, true).unwrap();
         tools.check(&path, "ext4").unwrap();
     }

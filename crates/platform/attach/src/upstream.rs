@@ -10,7 +10,7 @@ use std::io;
 use std::time::Duration;
 use tokio::net::{TcpStream, UnixStream};
 
-/// How the address of a Unix socket begins.
+/// The prefix of a Unix socket's address.
 pub(crate) const UNIX: &str = "unix://";
 /// How much to read at once when it is unknown how much will arrive.
 pub(crate) const READ_BYTES: usize = 128 * 1024;
@@ -38,8 +38,8 @@ impl Upstream {
         let stream = connected.map_err(|late| no_gateway(late.into()))?.map_err(no_gateway)?;
         let opened = tokio::time::timeout(OPEN_MAX, Self::handshake(stream, volume, name)).await;
         opened.map_err(|late| no_gateway(late.into()))?.map_err(|failure| match failure {
-            Failure::Io(error) => no_gateway(error),
-            Failure::Refused(error) => {
+            HandshakeError::Io(error) => no_gateway(error),
+            HandshakeError::Refused(error) => {
                 Error::Open { address: address.to_owned(), volume: volume.to_owned(), error }
             }
         })
@@ -49,7 +49,7 @@ impl Upstream {
     ///
     /// # Errors
     ///
-    /// [`Error::Interrupted`]: the device's requests must not go on anywhere.
+    /// [`Error::Interrupted`]: the device's requests must not continue anywhere.
     pub(crate) async fn open_again(
         address: &str,
         volume: &str,
@@ -57,8 +57,8 @@ impl Upstream {
         origin: Option<Origin>,
     ) -> Result<Self, Error> {
         match (Self::open(address, volume, name).await, origin) {
-            // The other gateway has the volume for its own clients, so the device cannot go on even when it gets it
-            // back.
+            // The other gateway has the volume for its own clients, so the device cannot continue even if its own
+            // gateway gets the volume back.
             (Err(Error::Open { error: OpenError::Elsewhere { message, attachment }, .. }), Some(origin))
                 if !origin.is_continued_by(&attachment) =>
             {
@@ -69,8 +69,8 @@ impl Upstream {
         }
     }
 
-    /// Checks that the requests of a device that began with `origin` may go on here. `address` and `volume` are for the
-    /// error.
+    /// Checks that the requests of a device that began with `origin` may continue here. `address` and `volume` are for
+    /// the error.
     fn continues(self, origin: Option<Origin>, address: &str, volume: &str) -> Result<Self, Error> {
         let Some(origin) = origin else { return Ok(self) };
         match &self.export.attachment {
@@ -80,7 +80,7 @@ impl Upstream {
         }
     }
 
-    async fn handshake(stream: Stream, volume: &str, name: ConnectionName) -> Result<Self, Failure> {
+    async fn handshake(stream: Stream, volume: &str, name: ConnectionName) -> Result<Self, HandshakeError> {
         let mut handshake = ClientHandshake::new(volume).named(name);
         let (mut input, mut unsent) = (BytesMut::new(), Queue::default());
         loop {
@@ -122,7 +122,7 @@ pub(crate) async fn fill(gateway: &Stream, input: &mut BytesMut, missing: usize)
 }
 
 #[derive(Debug, thiserror::Error)]
-enum Failure {
+enum HandshakeError {
     #[error(transparent)]
     Io(#[from] io::Error),
     #[error(transparent)]

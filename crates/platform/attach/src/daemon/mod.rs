@@ -1,13 +1,13 @@
-//! One process that serves all disks of a machine, and the way to ask it.
+//! One process that serves all disks of a machine, and its client.
 //!
-//! A connection to its Unix socket carries one request and one answer, each a line of JSON. The daemon is upgraded by
-//! itself, so it may be older than its clients: requests and fields are only ever added.
+//! A connection to its Unix socket carries one request and one answer, each a line of JSON. The daemon is upgraded
+//! separately, so it may be older than its clients: requests and fields are only ever added.
 //!
 //! The daemon alone talks netlink, which before Linux 6.4 works only in the host's network namespace.
 
 mod client;
-mod leaving;
 mod server;
+mod stopping;
 
 pub use client::{attach, detach, fail, states, take_over};
 pub use server::run;
@@ -46,21 +46,21 @@ enum Request {
     Detach { backend: String, force: bool },
 }
 
-/// Why the daemon did not do what was asked.
+/// Why a request to the daemon failed.
 #[derive(Debug, Serialize, Deserialize, thiserror::Error)]
 #[error("{message}")]
-pub struct Refusal {
+pub struct RequestError {
     /// What a caller can do about it.
     pub cause: Cause,
     /// The reason, for people.
     pub message: String,
 }
 
-/// The kinds of [`Refusal`].
+/// The kinds of [`RequestError`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Cause {
-    /// The daemon does not run, or ended before it answered.
+    /// The daemon is not running, or ended before it answered.
     NoDaemon,
     /// The gateway or the cluster managers do not answer.
     Unavailable,
@@ -73,14 +73,14 @@ pub enum Cause {
     Other,
 }
 
-impl From<Error> for Refusal {
+impl From<Error> for RequestError {
     fn from(error: Error) -> Self {
         let cause = match &error {
             Error::Open { error: OpenError::Unknown(_), .. } | Error::NoDevice(_) => Cause::NotFound,
             Error::Open { error: OpenError::Refused(_) | OpenError::Elsewhere { .. }, .. }
             | Error::AttachedHere { .. }
             | Error::Busy(_) => Cause::InUse,
-            _ if error.may_pass() => Cause::Unavailable,
+            _ if error.is_transient() => Cause::Unavailable,
             _ => Cause::Other,
         };
         Self { cause, message: error.to_string() }

@@ -1,8 +1,8 @@
 //! The daemon. Each device has a thread of its own, so that none waits for another, and busy ones use all processors.
 
-use super::{Cause, Config, Refusal, Request, SOCKET, leaving, receive, send};
+use super::{Cause, Config, Request, RequestError, SOCKET, receive, send, stopping};
 use crate::device::{Attached, Device, Places};
-use crate::kernel::LOOK_AGAIN;
+use crate::kernel::POLL_INTERVAL;
 use crate::state::Monitor;
 use crate::{Error, Options, Session, State, lock};
 use parking_lot::Mutex;
@@ -22,12 +22,12 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// How long a process that was killed may take to let go of its locks.
+/// How long a process that was killed may take to release its locks.
 const EXIT_MAX: Duration = Duration::from_secs(1);
-/// How long the devices may take to answer what is under way.
+/// How long the devices may take to answer the requests in flight.
 const LEAVE_MAX: Duration = Duration::from_secs(8);
 /// The pause before trying again to get the daemon's lock, or to accept a connection.
-const TRY_AGAIN: Duration = Duration::from_millis(50);
+const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 #[derive(Default)]
 struct Daemon {
@@ -39,12 +39,12 @@ struct Daemon {
     stop: CancellationToken,
 }
 
-/// Waits until a former daemon has ended, takes over all devices that no process serves, calls `ready`, and serves
+/// Waits until any previous daemon has ended, takes over all devices that no process serves, calls `ready`, and serves
 /// until `stop`, which says whether a replacement was announced. Then it leaves all devices to the next daemon.
 ///
 /// # Errors
 ///
-/// Its lock or its socket cannot be made, or the devices cannot be listed.
+/// Its lock or its socket cannot be created, or the devices cannot be listed.
 pub async fn run(
     config: Config,
     stop: impl Future<Output = bool>,
@@ -52,23 +52,23 @@ pub async fn run(
 ) -> Result<(), Error> {
     let mut stop = pin!(stop);
     let _lock = tokio::select! {
-        lock = succeed() => lock?,
+        lock = lock_daemon() => lock?,
         _ = &mut stop => return Ok(()),
     };
     let daemon = Arc::<Daemon>::default();
     let inherited: JoinSet<_> = attached()?.into_iter().map(|one| daemon.clone().inherit(one)).collect();
     inherited.join_all().await;
     if let Some(after) = config.dead_timeout {
-        leaving::set_dead_timeouts(daemon.disks(), after).await;
+        stopping::set_dead_timeouts(daemon.disks(), after).await;
     }
     let listener = listen().map_err(Error::io(format!("listen on {SOCKET}")))?;
     tracing::info!(devices = daemon.states().len(), "ready");
     ready();
     let leave = async {
         if stop.await || config.shutdown_wait.is_zero() {
-            leaving::before_replacement(|| daemon.states().into_values().collect()).await;
+            stopping::before_replacement(|| daemon.states().into_values().collect()).await;
         } else {
-            leaving::before_shutdown(config.shutdown_wait, || daemon.disks()).await;
+            stopping::before_shutdown(config.shutdown_wait, || daemon.disks()).await;
         }
     };
     tokio::select! {
@@ -83,7 +83,7 @@ pub async fn run(
 }
 
 /// Waits until this is the machine's only daemon.
-async fn succeed() -> Result<LockedFile, Error> {
+async fn lock_daemon() -> Result<LockedFile, Error> {
     let directory = Path::new(SOCKET).parent().expect("it is in a directory");
     if let Some(pid) = lock::holder(directory, "attach") {
         tracing::info!(pid, "waiting for the running daemon to end");
@@ -91,13 +91,13 @@ async fn succeed() -> Result<LockedFile, Error> {
     loop {
         match lock::take(directory, "attach")? {
             Some(lock) => return Ok(lock),
-            None => sleep(TRY_AGAIN).await,
+            None => sleep(RETRY_PAUSE).await,
         }
     }
 }
 
 fn listen() -> io::Result<UnixListener> {
-    // If a file stays in the way, binding says so.
+    // If the file cannot be removed, binding reports the error.
     let _ = fs::remove_file(SOCKET);
     let socket = UnixSocket::new_stream()?;
     socket.bind(SOCKET)?;
@@ -117,13 +117,13 @@ impl Daemon {
     async fn inherit(self: Arc<Self>, attached: Attached) {
         let released = async {
             while lock::holder(lock::DIRECTORY.as_ref(), &attached.backend.volume).is_some() {
-                sleep(LOOK_AGAIN).await;
+                sleep(POLL_INTERVAL).await;
             }
         };
         if timeout(EXIT_MAX, released).await.is_ok()
             && let Err(error) = self.take_over(&attached.backend.to_string()).await
         {
-            tracing::error!(device = %attached.device, %error, "cannot take the device over");
+            tracing::error!(device = %attached.device, %error, "cannot take over the device");
         }
     }
 
@@ -133,7 +133,7 @@ impl Daemon {
                 Ok((stream, _)) => drop(tokio::spawn(self.clone().answer(stream))),
                 Err(error) => {
                     tracing::warn!(%error, "cannot accept a connection");
-                    sleep(TRY_AGAIN).await;
+                    sleep(RETRY_PAUSE).await;
                 }
             }
         }
@@ -142,18 +142,18 @@ impl Daemon {
     async fn answer(self: Arc<Self>, mut stream: UnixStream) -> io::Result<()> {
         let stream = &mut stream;
         match receive(stream).await {
-            Ok(Request::States) => send(stream, &Ok::<_, Refusal>(self.states())).await,
+            Ok(Request::States) => send(stream, &Ok::<_, RequestError>(self.states())).await,
             Ok(Request::Attach(options)) => send(stream, &self.attach(options).await).await,
             Ok(Request::TakeOver { backend }) => send(stream, &self.take_over(&backend).await).await,
             Ok(Request::Fail { backend }) => {
                 self.fail(&backend);
-                send(stream, &Ok::<_, Refusal>(())).await
+                send(stream, &Ok::<_, RequestError>(())).await
             }
             Ok(Request::Detach { backend, force }) => send(stream, &self.detach(&backend, force).await).await,
             Err(error) => {
                 let message =
-                    format!("`quoin attach-daemon` does not know this request; upgrade it: {error}");
-                send(stream, &Err::<(), _>(Refusal { cause: Cause::Other, message })).await
+                    format!("`quoin attach-daemon` does not support this request; upgrade it: {error}");
+                send(stream, &Err::<(), _>(RequestError { cause: Cause::Other, message })).await
             }
         }
     }
@@ -179,12 +179,12 @@ impl Daemon {
         }
     }
 
-    async fn attach(&self, options: Options) -> Result<Device, Refusal> {
+    async fn attach(&self, options: Options) -> Result<Device, RequestError> {
         let _turn = self.turn(&options.volume).await;
         Ok(self.start(async move || Session::attach(&options).await).await?)
     }
 
-    async fn take_over(&self, backend: &str) -> Result<State, Refusal> {
+    async fn take_over(&self, backend: &str) -> Result<State, RequestError> {
         let Some(attached) = find(backend)? else { return Ok(State::Failed) };
         let _turn = self.turn(&attached.backend.volume).await;
         if let Some(monitor) = self.monitor(backend) {
@@ -201,7 +201,7 @@ impl Daemon {
         }
     }
 
-    async fn detach(&self, backend: &str, force: bool) -> Result<(), Refusal> {
+    async fn detach(&self, backend: &str, force: bool) -> Result<(), RequestError> {
         let Some(attached) = find(backend)? else { return Ok(()) };
         if force {
             self.fail(backend);
@@ -222,17 +222,17 @@ impl Daemon {
         &self,
         open: impl AsyncFnOnce() -> Result<Session, Error> + Send + 'static,
     ) -> Result<Device, Error> {
-        let ((tell, told), stop, running) = (oneshot::channel(), self.stop.clone(), self.threads.token());
+        let ((report, opened), stop, running) = (oneshot::channel(), self.stop.clone(), self.threads.token());
         let serve = async move || {
             let session = match open().await {
                 Ok(session) => session,
-                Err(error) => return drop(tell.send(Err(error))),
+                Err(error) => return drop(report.send(Err(error))),
             };
             let (device, (backend, monitor)) = (session.device(), session.monitor());
             // This thread does nothing else, so the span can stay entered.
             let _span = tracing::info_span!("disk", %device).entered();
             tracing::info!(backend, is_new = session.is_new(), "attached");
-            let _ = tell.send(Ok((device, backend, monitor)));
+            let _ = report.send(Ok((device, backend, monitor)));
             let ended = session.run_and_hand_over(stop).await;
             tracing::info!(?ended, "no longer served");
         };
@@ -245,7 +245,7 @@ impl Daemon {
         });
         thread.map_err(Error::io("start a thread"))?;
         let (device, backend, monitor) =
-            told.await.map_err(io::Error::other).map_err(Error::io("start a thread"))??;
+            opened.await.map_err(io::Error::other).map_err(Error::io("start a thread"))??;
         let mut monitors = self.monitors.lock();
         monitors.retain(|_, monitor| monitor.strong_count() > 0);
         monitors.insert(backend, monitor);

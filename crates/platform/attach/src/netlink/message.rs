@@ -40,26 +40,26 @@ const DEVICE_CONNECTED: u16 = 2;
 
 /// The properties of a device for `NBD_CMD_CONNECT`, except for its sockets.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Connect<'a> {
+pub(crate) struct Connect<'a> {
     /// The N of `/dev/nbdN`; `None` for any free one.
-    pub index: Option<u32>,
+    pub(crate) index: Option<u32>,
     /// The size.
-    pub size_bytes: u64,
+    pub(crate) size_bytes: u64,
     /// The logical block size: a power of two from 512 to the page's size.
-    pub block_bytes: u64,
+    pub(crate) block_bytes: u64,
     /// After how long the kernel repeats an unanswered request on another connection.
-    pub timeout_s: u64,
+    pub(crate) timeout_s: u64,
     /// How long requests wait without any connection before they fail.
-    pub dead_conn_timeout_s: u64,
+    pub(crate) dead_conn_timeout_s: u64,
     /// The transmission flags of the export.
-    pub server_flags: u64,
+    pub(crate) server_flags: u64,
     /// The backend identifier, which is shown in `/sys/block/nbdN/backend`.
-    pub backend: &'a str,
+    pub(crate) backend: &'a str,
 }
 
 /// A message to or from the kernel's NBD client.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Message {
+pub(crate) struct Message {
     command: u8,
     attributes: Vec<DefaultNla>,
     /// The encoded attributes of a received message.
@@ -72,7 +72,7 @@ impl Message {
     }
 
     /// `NBD_CMD_CONNECT`: creates a device with these sockets (descriptors of this process).
-    pub fn connect(connect: &Connect<'_>, sockets: &[u32]) -> Self {
+    pub(crate) fn connect(connect: &Connect<'_>, sockets: &[u32]) -> Self {
         let mut attributes: Vec<_> =
             connect.index.map(|index| number_32(attribute::INDEX, index)).into_iter().collect();
         attributes.extend([
@@ -88,38 +88,38 @@ impl Message {
     }
 
     /// `NBD_CMD_RECONFIGURE`: replaces dead sockets.
-    pub fn reconfigure(index: u32, backend: &str, sockets: &[u32]) -> Self {
+    pub(crate) fn reconfigure(index: u32, backend: &str, sockets: &[u32]) -> Self {
         let backend = text(attribute::BACKEND_IDENTIFIER, backend);
         let attributes = vec![number_32(attribute::INDEX, index), backend, socket_list(sockets)];
         Self::new(command::RECONFIGURE, attributes)
     }
 
     /// `NBD_CMD_RECONFIGURE`: changes the size.
-    pub fn resize(index: u32, backend: &str, size_bytes: u64) -> Self {
+    pub(crate) fn resize(index: u32, backend: &str, size_bytes: u64) -> Self {
         let size = number_64(attribute::SIZE_BYTES, size_bytes);
         let backend = text(attribute::BACKEND_IDENTIFIER, backend);
         Self::new(command::RECONFIGURE, vec![number_32(attribute::INDEX, index), backend, size])
     }
 
     /// `NBD_CMD_RECONFIGURE`: changes how long requests wait without any connection.
-    pub fn dead_timeout(index: u32, backend: &str, seconds: u64) -> Self {
+    pub(crate) fn dead_timeout(index: u32, backend: &str, seconds: u64) -> Self {
         let timeout = number_64(attribute::DEAD_CONN_TIMEOUT, seconds);
         let backend = text(attribute::BACKEND_IDENTIFIER, backend);
         Self::new(command::RECONFIGURE, vec![number_32(attribute::INDEX, index), backend, timeout])
     }
 
     /// `NBD_CMD_DISCONNECT`.
-    pub fn disconnect(index: u32) -> Self {
+    pub(crate) fn disconnect(index: u32) -> Self {
         Self::new(command::DISCONNECT, vec![number_32(attribute::INDEX, index)])
     }
 
     /// `NBD_CMD_STATUS` of one device.
-    pub fn status(index: u32) -> Self {
+    pub(crate) fn status(index: u32) -> Self {
         Self::new(command::STATUS, vec![number_32(attribute::INDEX, index)])
     }
 
     /// `NBD_ATTR_INDEX` of an answer.
-    pub fn index(&self) -> Option<u32> {
+    pub(crate) fn index(&self) -> Option<u32> {
         attributes(&self.received).find_map(|(kind, value)| match kind {
             attribute::INDEX => value.try_into().ok().map(u32::from_ne_bytes),
             _ => None,
@@ -127,7 +127,7 @@ impl Message {
     }
 
     /// `NBD_ATTR_DEVICE_LIST` of an answer: the devices, and whether each is connected.
-    pub fn devices(&self) -> Vec<(u32, bool)> {
+    pub(crate) fn devices(&self) -> Vec<(u32, bool)> {
         let lists = attributes(&self.received).filter(|(kind, _)| *kind == attribute::DEVICE_LIST);
         let items = lists.flat_map(|(_, list)| attributes(list)).filter(|(kind, _)| *kind == ITEM);
         items.filter_map(|(_, item)| device(item)).collect()

@@ -3,7 +3,7 @@
 //! [`message`] encodes the messages. This module sends each request and waits for the kernel's answer, which comes at
 //! once.
 
-pub mod message;
+pub(crate) mod message;
 
 use crate::Error;
 use crate::device::Device;
@@ -22,7 +22,7 @@ use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd};
 
 /// A socket to the kernel's NBD client.
-pub struct Control {
+pub(crate) struct Control {
     socket: Socket,
     family: u16,
     sequence: u32,
@@ -34,14 +34,14 @@ impl Control {
     /// # Errors
     ///
     /// [`Error::NoModule`] if the kernel has no NBD client.
-    pub fn open() -> Result<Self, Error> {
+    pub(crate) fn open() -> Result<Self, Error> {
         let socket = connected().map_err(Error::io("open a netlink socket"))?;
         let mut control = Self { socket, family: 0, sequence: 0 };
         let question = GenlCtrl {
             cmd: GenlCtrlCmd::GetFamily,
             nlas: vec![GenlCtrlAttrs::FamilyName(Message::family_name().to_owned())],
         };
-        let answers = control.ask(GenlMessage::from_payload(question));
+        let answers = control.request(GenlMessage::from_payload(question));
         let answers = answers.map_err(|error| match Errno::from_io_error(&error) {
             Some(Errno::NOENT) => Error::NoModule,
             _ => Error::Kernel { action: "report its NBD client", error },
@@ -63,9 +63,13 @@ impl Control {
     ///
     /// [`Error::DeviceInUse`], [`Error::NoDevice`] if one was named, [`Error::NotPermitted`], or another error of the
     /// kernel.
-    pub fn connect(&mut self, connect: &Connect<'_>, sockets: &[BorrowedFd<'_>]) -> Result<Device, Error> {
+    pub(crate) fn connect(
+        &mut self,
+        connect: &Connect<'_>,
+        sockets: &[BorrowedFd<'_>],
+    ) -> Result<Device, Error> {
         let sockets: Vec<u32> = sockets.iter().map(descriptor).collect();
-        let answers = self.ask_nbd(Message::connect(connect, &sockets)).map_err(|error| {
+        let answers = self.request_nbd(Message::connect(connect, &sockets)).map_err(|error| {
             let named = connect.index.map(Device);
             match (Errno::from_io_error(&error), named) {
                 (Some(Errno::BUSY), Some(device)) => Error::DeviceInUse(device),
@@ -85,7 +89,7 @@ impl Control {
     /// # Errors
     ///
     /// Those of the kernel; `EINVAL` if the device is not attached, or as something else.
-    pub fn reconnect(
+    pub(crate) fn reconnect(
         &mut self,
         device: Device,
         backend: &str,
@@ -93,16 +97,16 @@ impl Control {
     ) -> Result<(), Error> {
         let sockets: Vec<u32> = sockets.iter().map(descriptor).collect();
         let message = Message::reconfigure(device.0, backend, &sockets);
-        self.ask_nbd(message).map(drop).map_err(refused("reconnect the device"))
+        self.request_nbd(message).map(drop).map_err(refused("reconnect the device"))
     }
 
-    /// Resizes a device. The kernel may wait until the requests under way are answered.
+    /// Resizes a device. The kernel may wait until the requests in flight are answered.
     ///
     /// # Errors
     ///
     /// Those of [`Control::reconnect`].
-    pub fn resize(&mut self, device: Device, backend: &str, size_bytes: u64) -> Result<(), Error> {
-        self.ask_nbd(Message::resize(device.0, backend, size_bytes))
+    pub(crate) fn resize(&mut self, device: Device, backend: &str, size_bytes: u64) -> Result<(), Error> {
+        self.request_nbd(Message::resize(device.0, backend, size_bytes))
             .map(drop)
             .map_err(refused("resize the device"))
     }
@@ -112,9 +116,14 @@ impl Control {
     /// # Errors
     ///
     /// Those of [`Control::reconnect`].
-    pub fn set_dead_timeout(&mut self, device: Device, backend: &str, seconds: u64) -> Result<(), Error> {
+    pub(crate) fn set_dead_timeout(
+        &mut self,
+        device: Device,
+        backend: &str,
+        seconds: u64,
+    ) -> Result<(), Error> {
         let message = Message::dead_timeout(device.0, backend, seconds);
-        self.ask_nbd(message).map(drop).map_err(refused("change the device's dead time-out"))
+        self.request_nbd(message).map(drop).map_err(refused("change the device's dead timeout"))
     }
 
     /// Detaches a device, even if it is in use.
@@ -122,8 +131,8 @@ impl Control {
     /// # Errors
     ///
     /// Those of the kernel.
-    pub fn disconnect(&mut self, device: Device) -> Result<(), Error> {
-        self.ask_nbd(Message::disconnect(device.0)).map(drop).map_err(refused("detach the device"))
+    pub(crate) fn disconnect(&mut self, device: Device) -> Result<(), Error> {
+        self.request_nbd(Message::disconnect(device.0)).map(drop).map_err(refused("detach the device"))
     }
 
     /// Whether anybody has attached the device.
@@ -131,19 +140,19 @@ impl Control {
     /// # Errors
     ///
     /// Those of the kernel.
-    pub fn is_connected(&mut self, device: Device) -> Result<bool, Error> {
-        let answers = self.ask_nbd(Message::status(device.0)).map_err(refused("report on the device"))?;
+    pub(crate) fn is_connected(&mut self, device: Device) -> Result<bool, Error> {
+        let answers = self.request_nbd(Message::status(device.0)).map_err(refused("report on the device"))?;
         Ok(answers.iter().flat_map(Message::devices).any(|(index, connected)| index == device.0 && connected))
     }
 
-    fn ask_nbd(&mut self, message: Message) -> io::Result<Vec<Message>> {
+    fn request_nbd(&mut self, message: Message) -> io::Result<Vec<Message>> {
         let mut message = GenlMessage::from_payload(message);
         message.set_resolved_family_id(self.family);
-        self.ask(message)
+        self.request(message)
     }
 
     /// Sends a request, and collects the answers until the acknowledgement.
-    fn ask<F>(&mut self, message: GenlMessage<F>) -> io::Result<Vec<F>>
+    fn request<F>(&mut self, message: GenlMessage<F>) -> io::Result<Vec<F>>
     where
         F: GenlFamily + Emitable + Debug + ParseableParametrized<[u8], GenlHeader>,
     {
@@ -207,15 +216,15 @@ mod tests {
     #[test]
     fn the_kernel_answers() {
         let mut control = Control { socket: connected().unwrap(), family: 0, sequence: 0 };
-        let ask = |name: &str| {
+        let request = |name: &str| {
             let nlas = vec![GenlCtrlAttrs::FamilyName(name.to_owned())];
             GenlMessage::from_payload(GenlCtrl { cmd: GenlCtrlCmd::GetFamily, nlas })
         };
-        let answers = control.ask(ask("nlctrl")).unwrap();
+        let answers = control.request(request("nlctrl")).unwrap();
         assert!(
             answers.iter().flat_map(|answer| &answer.nlas).any(|nla| *nla == GenlCtrlAttrs::FamilyId(16))
         );
-        let error = control.ask(ask("no-such-family")).unwrap_err();
+        let error = control.request(request("no-such-family")).unwrap_err();
         assert_eq!(Errno::from_io_error(&error), Some(Errno::NOENT));
     }
 }

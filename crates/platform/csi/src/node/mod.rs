@@ -21,7 +21,7 @@ use crate::server::{self, Admin};
 use crate::v1::node_server::NodeServer;
 use crate::{Calls, Deadline, VolumeHandle};
 use parking_lot::Mutex;
-use quoin_attach::daemon::{self, Cause, Refusal};
+use quoin_attach::daemon::{self, Cause, RequestError};
 use quoin_attach::device::{Attached, Places};
 use quoin_attach::{Error, State, Tools};
 use quoin_rpc::Managers;
@@ -153,7 +153,7 @@ async fn states() -> Result<BTreeMap<String, State>> {
     with_timeout(async { daemon::states().await.map_err(refused) }).await
 }
 
-fn refused(refusal: Refusal) -> Status {
+fn refused(refusal: RequestError) -> Status {
     let code = match refusal.cause {
         Cause::NoDaemon | Cause::Unavailable | Cause::InUse => Code::Unavailable,
         Cause::NotFound => Code::NotFound,

@@ -1,7 +1,7 @@
-//! What the daemon does between the order to stop and leaving its disks, while it still serves them.
+//! The daemon's last steps after it is told to stop, while it still serves its disks.
 //!
 //! At a machine's shutdown, all containers are told to stop at once, and no daemon follows. Unmounting a volume would
-//! then wait for its dead time-out. Nothing here fails a request, so a daemon that does follow finds all disks intact.
+//! then wait for its dead timeout. Nothing here fails a request, so a daemon that does follow finds all disks intact.
 
 use crate::State;
 use crate::device::Attached;
@@ -14,9 +14,9 @@ use tokio::time::{sleep, timeout};
 const GATEWAY_MAX: Duration = Duration::from_secs(15);
 /// How long the kernel may take to write filesystems back, or to change a setting.
 const KERNEL_MAX: Duration = Duration::from_secs(5);
-const LOOK_AGAIN: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Requests that this daemon has taken but cannot answer would wait for the kernel's time-out.
+/// Requests that this daemon has taken but cannot answer would wait for the kernel's timeout.
 pub(super) async fn before_replacement(states: impl Fn() -> Vec<State>) {
     wait(GATEWAY_MAX, || !states().contains(&State::Waiting)).await;
 }
@@ -41,12 +41,12 @@ pub(super) async fn set_dead_timeouts(disks: Vec<Attached>, after: Duration) {
             let set =
                 Control::open().and_then(|mut control| control.set_dead_timeout(device, &backend, seconds));
             if let Err(error) = set {
-                tracing::warn!(%device, %error, "the disk keeps its dead time-out");
+                tracing::warn!(%device, %error, "cannot change the disk's dead timeout");
             }
         }
     };
     if timeout(KERNEL_MAX, spawn_blocking(set)).await.is_err() {
-        tracing::warn!("the kernel is slow to change the disks' dead time-outs");
+        tracing::warn!("the kernel is slow to change the disks' dead timeouts");
     }
 }
 
@@ -54,7 +54,7 @@ pub(super) async fn set_dead_timeouts(disks: Vec<Attached>, after: Duration) {
 async fn wait(most: Duration, is_done: impl Fn() -> bool) -> bool {
     let done = async {
         while !is_done() {
-            sleep(LOOK_AGAIN).await;
+            sleep(POLL_INTERVAL).await;
         }
     };
     timeout(most, done).await.is_ok()
