@@ -19,7 +19,7 @@ use std::fmt::Debug;
 use std::time::Duration;
 use tokio::sync::Semaphore;
 
-/// The dead machine may have run an API server, to which the Service goes on sending connections for a while. So
+/// The dead machine may have run an API server, to which the Service keeps sending connections for a while. So
 /// attempts are short, and there are several.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 const READ_TIMEOUT: Duration = Duration::from_secs(3);
@@ -33,7 +33,7 @@ pub(crate) const SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";
 /// A client of the API server.
 pub struct Kubernetes {
     client: Client,
-    turns: Semaphore,
+    permits: Semaphore,
 }
 
 /// The type and the reason of an event.
@@ -60,9 +60,9 @@ impl Kubernetes {
         config.connect_timeout = Some(CONNECT_TIMEOUT);
         config.read_timeout = Some(READ_TIMEOUT);
         config.reset_reader_on_write = true;
-        // The library's retries go on for minutes, and would carry out a decision that no longer holds.
+        // The library retries for minutes, and would carry out a decision that no longer holds.
         config.default_retry = false;
-        Ok(Self { client: Client::try_from(config)?, turns: Semaphore::new(REQUESTS_AT_ONCE) })
+        Ok(Self { client: Client::try_from(config)?, permits: Semaphore::new(REQUESTS_AT_ONCE) })
     }
 
     /// The value of a node's label, unless it is missing or empty.
@@ -88,9 +88,9 @@ impl Kubernetes {
         Api::all(self.client.clone())
     }
 
-    /// Makes a request that is safe to repeat.
-    pub(crate) async fn ask<T>(&self, request: impl AsyncFn() -> kube::Result<T>) -> Result<T> {
-        let _turn = self.turns.acquire().await;
+    /// Makes a request that is safe to repeat, and repeats it if no answer comes.
+    pub(crate) async fn retry<T>(&self, request: impl AsyncFn() -> kube::Result<T>) -> Result<T> {
+        let _permit = self.permits.acquire().await;
         let mut attempts = 1;
         loop {
             match Box::pin(request()).await.map_err(Error::from) {
@@ -100,9 +100,9 @@ impl Kubernetes {
         }
     }
 
-    /// Makes a change. `false` if somebody else has made, changed or deleted the object first.
+    /// Makes a change. `false` if somebody else has created, changed or deleted the object first.
     pub(crate) async fn change<T>(&self, request: impl AsyncFn() -> kube::Result<T>) -> Result<bool> {
-        match self.ask(request).await {
+        match self.retry(request).await {
             Err(Error::Refused(status)) if matches!(status.code, 404 | 409) => Ok(false),
             answer => answer.map(|_| true),
         }
@@ -119,13 +119,13 @@ impl Kubernetes {
     }
 
     pub(crate) async fn node(&self, name: &str) -> Result<Node> {
-        self.ask(async || self.global().get(name).await).await
+        self.retry(async || self.global().get(name).await).await
     }
 
     /// The metadata of all nodes, from the API server's cache.
     pub(crate) async fn all_nodes(&self) -> Result<Vec<PartialObjectMeta<Node>>> {
         let cached = ListParams::default().match_any();
-        Ok(self.ask(async || self.global().list_metadata(&cached).await).await?.items)
+        Ok(self.retry(async || self.global().list_metadata(&cached).await).await?.items)
     }
 
     /// The names of all nodes, each with whether it [can attach](can_attach) volumes.
@@ -143,7 +143,7 @@ impl Kubernetes {
             let Some(mut patch) = edit(&node) else { return Ok(false) };
             // A merge patch replaces whole lists, which would drop what others have just added.
             patch["metadata"]["resourceVersion"] = node.resource_version().into();
-            let patched = self.ask(async || match patch.get("status") {
+            let patched = self.retry(async || match patch.get("status") {
                 Some(_) => nodes.patch_status(name, &params, &Patch::Merge(&patch)).await,
                 None => nodes.patch(name, &params, &Patch::Merge(&patch)).await,
             });
@@ -170,7 +170,7 @@ impl Kubernetes {
         self.change(async || pods.delete(&pod.name_any(), &params).await).await
     }
 
-    /// Logs something, and records it for `kubectl describe`. A lost event is no reason to fail.
+    /// Logs something, and records it for `kubectl describe`. A lost event is not an error.
     pub(crate) async fn event(&self, object: ObjectReference, reason: Reason, message: &str) {
         let (kind, reason) = match reason {
             Reason::Normal(reason) => ("Normal", reason),

@@ -1,5 +1,5 @@
 //! The operator: everything in Quoin that talks to the Kubernetes API server. It moves pods off dead machines,
-//! makes the local volumes on which the managers and storage nodes themselves run, and says why pods find no node.
+//! creates the local volumes on which the managers and storage nodes run, and explains why pods are not scheduled.
 //!
 //! Any number of operators may run at once. An election would cost seconds just when the elected one has died, so
 //! every step can be repeated instead, and every change has a precondition.
@@ -26,7 +26,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
-/// What the operator's process is started with.
+/// The operator's settings.
 #[derive(Clone, Debug)]
 pub struct Config {
     /// The cluster managers, as `host:port`.
@@ -46,7 +46,7 @@ pub struct Duties {
     pub node: Option<String>,
     /// How long a machine must be silent before its pods are moved. `None`: they never are.
     pub failover_after: Option<Duration>,
-    /// The directory of each StorageClass for which it makes local volumes.
+    /// The directory of each StorageClass for which it creates local volumes.
     pub local_classes: BTreeMap<String, String>,
 }
 
@@ -59,7 +59,7 @@ pub enum Error {
     )]
     Unconfigured(String),
     /// The API server refuses a request.
-    #[error("the Kubernetes API server says: {}", .0.message)]
+    #[error("the Kubernetes API server refused: {}", .0.message)]
     Refused(Box<kube::core::Status>),
     /// A request has no answer, so it may or may not have been carried out.
     #[error("cannot talk to the Kubernetes API server: {0}")]

@@ -40,7 +40,7 @@ pub(crate) async fn run(operator: &Operator<'_>) {
 async fn serve_all(operator: &Operator<'_>) -> Result<usize> {
     let Operator { kubernetes, duties, .. } = operator;
     let claims = kubernetes.within::<PersistentVolumeClaim>(&duties.namespace);
-    let claims = kubernetes.ask(async || claims.list(&ListParams::default()).await).await?.items;
+    let claims = kubernetes.retry(async || claims.list(&ListParams::default()).await).await?.items;
     let waiting: Vec<_> = claims
         .iter()
         .filter_map(|claim| Some((claim, duties.local_classes.get_key_value(awaited_class(claim)?)?)))
@@ -48,10 +48,10 @@ async fn serve_all(operator: &Operator<'_>) -> Result<usize> {
     if !waiting.is_empty() {
         let ours = ListParams::default().labels(&format!("{LOCAL}={}", duties.namespace));
         let mut volumes: Vec<PersistentVolume> =
-            kubernetes.ask(async || kubernetes.global().list(&ours).await).await?.items;
+            kubernetes.retry(async || kubernetes.global().list(&ours).await).await?.items;
         volumes.sort_by_key(|volume| std::cmp::Reverse(volume.creation_timestamp()));
         for (claim, (class, path)) in waiting {
-            if let Err(error) = (Order { operator, claim, class, path }).serve(&volumes).await {
+            if let Err(error) = (PendingClaim { operator, claim, class, path }).serve(&volumes).await {
                 operator.metrics.failed(
                     LOCAL_VOLUMES,
                     &format!("serve the claim {}", claim.name_any()),
@@ -70,14 +70,14 @@ fn awaited_class(claim: &PersistentVolumeClaim) -> Option<&String> {
 }
 
 /// A claim that waits for a volume.
-struct Order<'a> {
+struct PendingClaim<'a> {
     operator: &'a Operator<'a>,
     claim: &'a PersistentVolumeClaim,
     class: &'a str,
     path: &'a str,
 }
 
-impl Order<'_> {
+impl PendingClaim<'_> {
     /// `volumes` are ours, newest first.
     async fn serve(&self, volumes: &[PersistentVolume]) -> Result<()> {
         let kubernetes = self.operator.kubernetes;
@@ -86,12 +86,12 @@ impl Order<'_> {
         {
             let named = ListParams::default().labels(&format!("{HOSTNAME}={host}"));
             if !kubernetes
-                .ask(async || kubernetes.global::<Node>().list_metadata(&named).await)
+                .retry(async || kubernetes.global::<Node>().list_metadata(&named).await)
                 .await?
                 .items
                 .is_empty()
             {
-                return self.hand_back(volume).await;
+                return self.rebind(volume).await;
             }
         }
         let Some(node) = self.claim.annotations().get(SELECTED_NODE) else { return Ok(()) };
@@ -102,19 +102,19 @@ impl Order<'_> {
                     .await?
                 {
                     self.operator.metrics.local_volumes.inc();
-                    self.tell(
+                    self.record_event(
                         Reason::Normal("ProvisioningSucceeded"),
-                        &format!("Made a local volume on node {node}"),
+                        &format!("Created a local volume on node {node}"),
                     )
                     .await;
                 }
             }
-            Err(problem) => self.tell(Reason::Warning("ProvisioningFailed"), &problem).await,
+            Err(problem) => self.record_event(Reason::Warning("ProvisioningFailed"), &problem).await,
         }
         Ok(())
     }
 
-    /// The host of a volume that was made for a claim of this name and class.
+    /// The host of a volume that was created for a claim of this name and class.
     fn former_host<'v>(&self, volume: &'v PersistentVolume) -> Option<&'v String> {
         let spec = volume.spec.as_ref()?;
         let fits = spec.claim_ref.as_ref()?.name == self.claim.metadata.name
@@ -124,8 +124,8 @@ impl Order<'_> {
         term.match_expressions.as_ref()?.first()?.values.as_ref()?.first().filter(|_| fits)
     }
 
-    /// Gives a claim that was deleted and made again its data back.
-    async fn hand_back(&self, volume: &PersistentVolume) -> Result<()> {
+    /// Binds the volume to a claim that was deleted and created again, so that it gets its data back.
+    async fn rebind(&self, volume: &PersistentVolume) -> Result<()> {
         if volume.spec.as_ref().and_then(|spec| spec.claim_ref.as_ref()?.uid.clone()) == self.claim.uid() {
             return Ok(());
         }
@@ -133,22 +133,22 @@ impl Order<'_> {
             "metadata": { "resourceVersion": volume.resource_version() },
             "spec": {
                 "claimRef": { "uid": self.claim.uid(), "resourceVersion": null },
-                // A directory has no size, but Kubernetes does not bind a volume that says less than its claim.
+                // A directory has no size, but Kubernetes does not bind a volume that is smaller than its claim.
                 "capacity": self.claim.spec.as_ref().and_then(|spec| spec.resources.as_ref()?.requests.as_ref()),
             },
         });
         let (kubernetes, name) = (self.operator.kubernetes, volume.name_any());
         if kubernetes.patch(&kubernetes.global::<PersistentVolume>(), &name, patch).await? {
-            self.tell(
+            self.record_event(
                 Reason::Normal("VolumeReused"),
-                &format!("Found its earlier data in the volume {name}"),
+                &format!("Reusing the claim's earlier data in volume {name}"),
             )
             .await;
         }
         Ok(())
     }
 
-    /// The volume to make, or why there can be none.
+    /// The volume to create, or why there can be none.
     fn volume_on(&self, node: &Node) -> Result<PersistentVolume, String> {
         let (name, key) = (node.name_any(), format!("{PATH_PREFIX}{}", self.class));
         let host =
@@ -182,7 +182,7 @@ impl Order<'_> {
         Ok(PersistentVolume { metadata, spec: Some(spec), status: None })
     }
 
-    async fn tell(&self, reason: Reason, message: &str) {
+    async fn record_event(&self, reason: Reason, message: &str) {
         self.operator.kubernetes.event(self.claim.object_ref(&()), reason, message).await;
     }
 }

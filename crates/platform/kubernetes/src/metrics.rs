@@ -26,18 +26,18 @@ pub(crate) struct Metrics {
 impl Metrics {
     pub(crate) fn new(registry: &mut Registry) -> Self {
         let metrics = Self::default();
-        registry.register("quoin_failover_nodes", "Nodes that failover attends to", metrics.nodes.clone());
+        registry.register(
+            "quoin_failover_nodes",
+            "Nodes that are suspected, held, dead or returning",
+            metrics.nodes.clone(),
+        );
         registry.register("quoin_failovers", "Failovers that this operator began", metrics.failovers.clone());
         registry.register(
             "quoin_failover_pods_deleted",
             "Pods deleted by failover",
             metrics.pods_deleted.clone(),
         );
-        registry.register(
-            "quoin_local_volumes",
-            "Local volumes that were made",
-            metrics.local_volumes.clone(),
-        );
+        registry.register("quoin_local_volumes", "Local volumes created", metrics.local_volumes.clone());
         registry.register(
             "quoin_operator_errors",
             "Steps that failed and are retried",

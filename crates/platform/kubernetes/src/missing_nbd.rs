@@ -2,7 +2,7 @@
 //! has no rights in the API.
 //!
 //! Kubelet labels a node whose plugin can attach volumes, but never takes the label away, for example after a boot
-//! into a kernel without the module. So the label is made to follow what the plugin has last registered.
+//! into a kernel without the module. So this updates the label to what the plugin last registered.
 
 use crate::api::{Reason, node_ref};
 use crate::metrics::NODE_LABELS;
@@ -25,10 +25,10 @@ const REMEDY: &str =
 
 /// Never returns.
 pub(crate) async fn run(operator: &Operator<'_>) {
-    let mut told = BTreeMap::new();
+    let mut reported = BTreeMap::new();
     loop {
-        told.retain(|_, at| clock::now().since(*at) < crate::api::REPEAT_EVENT_AFTER);
-        let nodes = check_all(operator.kubernetes, &mut told).await.unwrap_or_else(|error| {
+        reported.retain(|_, at| clock::now().since(*at) < crate::api::REPEAT_EVENT_AFTER);
+        let nodes = check_all(operator.kubernetes, &mut reported).await.unwrap_or_else(|error| {
             operator.metrics.failed(NODE_LABELS, "look for nodes without nbd", &error);
             0
         });
@@ -37,10 +37,10 @@ pub(crate) async fn run(operator: &Operator<'_>) {
 }
 
 /// Returns the number of nodes.
-async fn check_all(kubernetes: &Kubernetes, told: &mut BTreeMap<String, Moment>) -> Result<usize> {
+async fn check_all(kubernetes: &Kubernetes, reported: &mut BTreeMap<String, Moment>) -> Result<usize> {
     let labels = kubernetes.attach_labels().await?;
     let cached = ListParams::default().match_any();
-    let nodes = kubernetes.ask(async || kubernetes.global::<CSINode>().list(&cached).await).await?.items;
+    let nodes = kubernetes.retry(async || kubernetes.global::<CSINode>().list(&cached).await).await?.items;
     for node in &nodes {
         let Some(driver) = node.spec.drivers.iter().find(|driver| driver.name == DRIVER) else { continue };
         let (name, attaches) =
@@ -49,9 +49,9 @@ async fn check_all(kubernetes: &Kubernetes, told: &mut BTreeMap<String, Moment>)
             let patch = json!({ "metadata": { "labels": { TOPOLOGY_ATTACH: attaches.then_some("true") } } });
             kubernetes.patch(&kubernetes.global::<Node>(), &name, patch).await?;
         }
-        if !attaches && !told.contains_key(&name) {
+        if !attaches && !reported.contains_key(&name) {
             kubernetes.event(node_ref(&name), Reason::Warning("NbdMissing"), REMEDY).await;
-            told.insert(name, clock::now());
+            reported.insert(name, clock::now());
         }
     }
     Ok(nodes.len())

@@ -1,4 +1,4 @@
-//! What the operator asks of the cluster managers.
+//! The operator's requests to the cluster managers.
 
 use quoin_api::v1::{FenceReply, FenceRequest, ListGatewaysReply, ListGatewaysRequest, Publication};
 use quoin_csi::VolumeHandle;
@@ -12,7 +12,7 @@ pub trait Storage {
     /// How long each gateway has been silent.
     async fn gateways(&self) -> Result<ListGatewaysReply>;
 
-    /// Begins or continues to take a volume from a gateway.
+    /// Starts or continues fencing a volume's gateway.
     async fn fence(&self, request: FenceRequest) -> Result<FenceReply>;
 
     /// The gateway that may open a volume. `None` also if there is no such volume.

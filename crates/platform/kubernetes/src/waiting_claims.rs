@@ -1,5 +1,5 @@
-//! Says on a claim why its pod is not scheduled. The scheduler knows only one number for each class, so it calls every
-//! mistake a lack of free storage, and the provisioner is never asked.
+//! Explains in a claim's events why its pod is not scheduled. The scheduler knows only one number for each class, so it
+//! reports every mistake as a lack of free storage, and the provisioner is never asked.
 //!
 //! Claims cannot be listed by their state, so they are found through the pods that wait for a node.
 
@@ -23,26 +23,26 @@ const PAUSE_PER_OBJECT: Duration = Duration::from_millis(100);
 const PAGE_PODS: u32 = 200;
 /// An object gets only one event of a kind in a minute.
 const UPDATE_AFTER: Duration = Duration::from_secs(60);
-const NO_NBD: &str = "Quoin cannot create this volume: no node can attach it. Load the kernel module nbd on some, then \
-                      delete their quoin-node pods";
-const ELSEWHERE: &str = "There is room for this volume, but its pod needs a node with the kernel module nbd. Those have \
-                         the label csi.quoin.io/attach";
+const NO_NBD: &str = "Quoin cannot create this volume: no node can attach it. Load the kernel module nbd on some \
+                      nodes, then delete their quoin-node pods";
+const ELSEWHERE: &str = "There is room for this volume, but its pod needs a node with the kernel module nbd. Such \
+                         nodes have the label csi.quoin.io/attach";
 /// What the scheduler says about a node for which no capacity is published.
 const LACKS_STORAGE: &str = "enough free storage";
 
 /// The last message for each claim, by its UID.
-type Told = BTreeMap<String, (String, Moment)>;
+type Reported = BTreeMap<String, (String, Moment)>;
 
-/// The namespaces and names of claims, and whether the scheduler says of this very claim that some node has no room.
+/// The namespaces and names of claims, and whether the scheduler blames each for a lack of free storage on some node.
 type Claims = BTreeMap<(String, String), bool>;
 
 /// Never returns.
 pub(crate) async fn run(operator: &Operator<'_>) {
-    let mut told = Told::new();
+    let mut reported = Reported::new();
     loop {
-        told.retain(|_, (_, at)| clock::now().since(*at) < REPEAT_EVENT_AFTER);
-        let listed = explain_all(operator, &mut told).await.unwrap_or_else(|error| {
-            operator.metrics.failed(CLAIMS, "find out why claims wait", &error);
+        reported.retain(|_, (_, at)| clock::now().since(*at) < REPEAT_EVENT_AFTER);
+        let listed = explain_all(operator, &mut reported).await.unwrap_or_else(|error| {
+            operator.metrics.failed(CLAIMS, "find out why claims are pending", &error);
             0
         });
         tokio::time::sleep(PAUSE_MIN.max(PAUSE_PER_OBJECT * listed as u32)).await;
@@ -50,7 +50,7 @@ pub(crate) async fn run(operator: &Operator<'_>) {
 }
 
 /// Returns how many pods and nodes it has listed.
-async fn explain_all(operator: &Operator<'_>, told: &mut Told) -> Result<usize> {
+async fn explain_all(operator: &Operator<'_>, reported: &mut Reported) -> Result<usize> {
     let kubernetes = operator.kubernetes;
     let (pods, claims) = waiting(operator).await?;
     if claims.is_empty() {
@@ -58,12 +58,12 @@ async fn explain_all(operator: &Operator<'_>, told: &mut Told) -> Result<usize> 
     }
     let cached = ListParams::default().match_any();
     let mut classes =
-        kubernetes.ask(async || kubernetes.global::<StorageClass>().list(&cached).await).await?.items;
+        kubernetes.retry(async || kubernetes.global::<StorageClass>().list(&cached).await).await?.items;
     classes.retain(|class| class.provisioner == DRIVER);
     let mut nodes = BTreeMap::new();
     for ((namespace, name), is_blamed) in claims {
         let claims = kubernetes.within::<PersistentVolumeClaim>(&namespace);
-        let Some(claim) = kubernetes.ask(async || claims.get_opt(&name).await).await? else { continue };
+        let Some(claim) = kubernetes.retry(async || claims.get_opt(&name).await).await? else { continue };
         let Some((class, bytes)) = request(&claim, &classes) else { continue };
         if nodes.is_empty() {
             nodes = kubernetes.attach_labels().await?;
@@ -90,9 +90,10 @@ async fn explain_all(operator: &Operator<'_>, told: &mut Told) -> Result<usize> 
         };
         let Some(why) = why else { continue };
         let uid = claim.uid().unwrap_or_default();
-        if told.get(&uid).is_none_or(|(last, at)| *last != why && clock::now().since(*at) >= UPDATE_AFTER) {
+        if reported.get(&uid).is_none_or(|(last, at)| *last != why && clock::now().since(*at) >= UPDATE_AFTER)
+        {
             kubernetes.event(claim.object_ref(&()), Reason::Warning("ProvisioningFailed"), &why).await;
-            told.insert(uid, (why, clock::now()));
+            reported.insert(uid, (why, clock::now()));
         }
     }
     Ok(pods + nodes.len())
@@ -104,7 +105,7 @@ async fn waiting(operator: &Operator<'_>) -> Result<(usize, Claims)> {
     let mut params = ListParams::default().fields("spec.nodeName=,status.phase=Pending").limit(PAGE_PODS);
     let (mut pods, mut claims) = (0, Claims::new());
     loop {
-        let page = kubernetes.ask(async || kubernetes.all_pods().list(&params).await).await?;
+        let page = kubernetes.retry(async || kubernetes.all_pods().list(&params).await).await?;
         pods += page.items.len();
         for pod in &page.items {
             let volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());

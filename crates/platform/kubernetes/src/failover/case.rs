@@ -1,7 +1,7 @@
 //! Follows one node from the silence of its gateway until it is back in service, or deleted.
 
-use super::roll::{Roll, Silence, Standing};
-use super::verdict::{Judge, Timing, Verdict};
+use super::liveness::{GatewayStatus, Liveness, Silence};
+use super::verdict::{Detector, Timing, Verdict};
 use super::{marks, probe};
 use crate::api::{Reason, node_ref};
 use crate::metrics::FAILOVER;
@@ -37,13 +37,13 @@ impl State {
     }
 }
 
-/// What is known about the present silence.
+/// What is known about the current silence.
 #[derive(Default)]
-struct Inquiry {
-    judge: Judge,
+struct Evidence {
+    detector: Detector,
     /// A verdict holds for a while, so that the rounds of one failover do not each wait for probes.
     dead_until: Option<Moment>,
-    /// Since when every look has found the machine alive.
+    /// Since when every check has found the machine alive.
     alive_since: Option<Moment>,
 }
 
@@ -51,13 +51,13 @@ pub(super) struct Case<'a> {
     pub(super) operator: &'a Operator<'a>,
     pub(super) timing: Timing,
     pub(super) name: String,
-    /// The UIDs of the pods that have an event about why they stay.
+    /// The UIDs of the pods that already have an event that says why they stay.
     pub(super) explained: BTreeSet<String>,
-    /// Since when every look has found the returned node clean.
+    /// Since when every check has found the returned node clean.
     pub(super) clean_since: Option<Moment>,
-    roll: watch::Receiver<Roll>,
-    inquiry: Inquiry,
-    /// It is one of many silent nodes, but Kubernetes has lost it too, and hears from the others.
+    liveness: watch::Receiver<Liveness>,
+    evidence: Evidence,
+    /// It is one of many silent nodes, but Kubernetes has lost it too, and still hears from the others.
     is_confirmed: bool,
     state: State,
     rounds_in_state: u32,
@@ -68,18 +68,18 @@ impl<'a> Case<'a> {
     pub(super) fn new(
         operator: &'a Operator<'a>,
         timing: Timing,
-        roll: watch::Receiver<Roll>,
+        liveness: watch::Receiver<Liveness>,
         name: String,
     ) -> Self {
-        let (explained, inquiry) = Default::default();
+        let (explained, evidence) = Default::default();
         Self {
             operator,
             timing,
             name,
             explained,
             clean_since: None,
-            roll,
-            inquiry,
+            liveness,
+            evidence,
             is_confirmed: false,
             state: State::Suspect,
             rounds_in_state: 0,
@@ -91,17 +91,20 @@ impl<'a> Case<'a> {
     pub(super) async fn run(mut self) -> String {
         self.state.gauge(self.operator).inc();
         loop {
-            let reported = self.roll.borrow().is_reporting(&self.name);
+            let reported = self.liveness.borrow().is_reporting(&self.name);
             let pause = match self.round().await {
                 Ok(Some(pause)) => pause,
                 Ok(None) => break,
                 Err(error) => {
-                    self.operator.metrics.failed(FAILOVER, &format!("attend to node {}", self.name), &error);
+                    self.operator.metrics.failed(FAILOVER, &format!("handle node {}", self.name), &error);
                     self.back_off(self.timing.probe())
                 }
             };
-            let _ =
-                timeout(pause, self.roll.wait_for(|roll| roll.is_reporting(&self.name) != reported)).await;
+            let _ = timeout(
+                pause,
+                self.liveness.wait_for(|liveness| liveness.is_reporting(&self.name) != reported),
+            )
+            .await;
         }
         self.state.gauge(self.operator).dec();
         self.name
@@ -110,32 +113,32 @@ impl<'a> Case<'a> {
     /// Returns the pause before the next round, if there is one.
     async fn round(&mut self) -> Result<Option<Duration>> {
         self.is_confirmed = self.kubernetes_confirms().await?;
-        let standing = self.standing();
-        self.clean_since.take_if(|_| standing != Standing::Reporting);
-        Ok(match standing {
-            Standing::Gone => None,
-            Standing::Unknown => Some(self.timing.tick()),
-            Standing::Reporting => {
-                self.inquiry = Inquiry::default();
+        let gateway_status = self.gateway_status();
+        self.clean_since.take_if(|_| gateway_status != GatewayStatus::Reporting);
+        Ok(match gateway_status {
+            GatewayStatus::Gone => None,
+            GatewayStatus::Unknown => Some(self.timing.tick()),
+            GatewayStatus::Reporting => {
+                self.evidence = Evidence::default();
                 self.enter(State::Returning);
                 (!self.readmit().await?).then(|| self.back_off(self.timing.probe()))
             }
-            Standing::AmongMany { silent, all, .. } => {
-                self.inquiry = Inquiry::default();
+            GatewayStatus::AmongMany { silent, all, .. } => {
+                self.evidence = Evidence::default();
                 self.hold(&format!("{silent} of {all} nodes are silent at once")).await?;
                 Some(self.back_off(self.timing.probe()))
             }
-            Standing::Silent(silence) => Some(self.attend(silence).await?),
+            GatewayStatus::Silent(silence) => Some(self.handle_silence(silence).await?),
         })
     }
 
     /// Many silent nodes suggest a fault of the managers or their network, but a zone that is lost looks the same.
     /// Kubernetes is a second observer, with its own connections.
     async fn kubernetes_confirms(&self) -> Result<bool> {
-        let standing = self.roll.borrow().standing(&self.name, clock::now());
+        let gateway_status = self.liveness.borrow().gateway_status(&self.name, clock::now());
         let kubernetes = self.operator.kubernetes;
-        if !matches!(standing, Standing::AmongMany { silent, all, .. } if silent < all)
-            || !marks::is_given_up(&kubernetes.node(&self.name).await?)
+        if !matches!(gateway_status, GatewayStatus::AmongMany { silent, all, .. } if silent < all)
+            || !marks::is_unreachable(&kubernetes.node(&self.name).await?)
         {
             return Ok(false);
         }
@@ -145,16 +148,16 @@ impl<'a> Case<'a> {
     }
 
     fn witnesses(&self) -> Vec<String> {
-        self.roll.borrow().witnesses(self.operator.duties.node.as_deref())
+        self.liveness.borrow().witnesses(self.operator.duties.node.as_deref())
     }
 
-    async fn attend(&mut self, silence: Silence) -> Result<Duration> {
+    async fn handle_silence(&mut self, silence: Silence) -> Result<Duration> {
         let verdict = self.verdict(silence).await?;
-        self.inquiry.alive_since.take_if(|_| verdict != Some(Verdict::Alive));
+        self.evidence.alive_since.take_if(|_| verdict != Some(Verdict::Alive));
         match verdict {
             Some(Verdict::Dead) => {
                 self.enter(State::Dead);
-                // Rounds go on after a failover, because pods can still be assigned to the node.
+                // Rounds continue after a failover, because pods can still be assigned to the node.
                 if self.evacuate().await? {
                     return Ok(self.back_off(self.timing.pause_max()));
                 }
@@ -163,9 +166,11 @@ impl<'a> Case<'a> {
                 self.enter(State::Suspect);
                 // On a machine that boots, kubelet answers before the gateway does.
                 if clock::now()
-                    >= *self.inquiry.alive_since.get_or_insert_with(clock::now) + self.timing.in_doubt()
+                    >= *self.evidence.alive_since.get_or_insert_with(clock::now)
+                        + self.timing.after_in_doubt()
                 {
-                    self.warn("GatewaySilent", "the machine is alive. I/O waits for the gateway").await?;
+                    self.warn("GatewaySilent", "the machine is alive. I/O is waiting for the gateway")
+                        .await?;
                 }
             }
             Some(Verdict::Undecidable) => {
@@ -178,20 +183,20 @@ impl<'a> Case<'a> {
 
     /// `None` if the managers' view has changed during the probes.
     async fn verdict(&mut self, silence: Silence) -> Result<Option<Verdict>> {
-        if self.inquiry.dead_until.is_some_and(|until| clock::now() < until) {
+        if self.evidence.dead_until.is_some_and(|until| clock::now() < until) {
             return Ok(Some(Verdict::Dead));
         }
         let witnesses = self.witnesses();
         let findings = tokio::select! {
-            findings = probe::look(self.operator, self.timing, (&self.name, silence), &witnesses) => findings?,
-            _ = self.roll.wait_for(|roll| roll.is_reporting(&self.name)) => return Ok(None),
+            findings = probe::check(self.operator, self.timing, (&self.name, silence), &witnesses) => findings?,
+            _ = self.liveness.wait_for(|liveness| liveness.is_reporting(&self.name)) => return Ok(None),
         };
-        // The judge must learn of a sign of life even if this verdict is not used.
-        let verdict = self.inquiry.judge.judge(self.timing, silence, findings, clock::now());
-        if !matches!(self.standing(), Standing::Silent(_)) {
+        // The detector must learn of a sign of life even if this verdict is not used.
+        let verdict = self.evidence.detector.decide(self.timing, silence, findings, clock::now());
+        if !matches!(self.gateway_status(), GatewayStatus::Silent(_)) {
             return Ok(None);
         }
-        self.inquiry.dead_until = (verdict == Verdict::Dead).then(|| clock::now() + self.timing.after * 2);
+        self.evidence.dead_until = (verdict == Verdict::Dead).then(|| clock::now() + self.timing.after * 2);
         Ok(Some(verdict))
     }
 
@@ -206,20 +211,20 @@ impl<'a> Case<'a> {
         if self.last_event != Some(reason)
             && marks::volumes(&self.operator.kubernetes.node(&self.name).await?).next().is_some()
         {
-            self.tell(reason, &format!("Quoin's gateway is silent, but {rest}")).await;
+            self.record_event(reason, &format!("Quoin's gateway is silent, but {rest}")).await;
         }
         Ok(())
     }
 
-    pub(super) fn standing(&self) -> Standing {
-        match self.roll.borrow().standing(&self.name, clock::now()) {
-            Standing::AmongMany { silence, .. } if self.is_confirmed => Standing::Silent(silence),
-            standing => standing,
+    pub(super) fn gateway_status(&self) -> GatewayStatus {
+        match self.liveness.borrow().gateway_status(&self.name, clock::now()) {
+            GatewayStatus::AmongMany { silence, .. } if self.is_confirmed => GatewayStatus::Silent(silence),
+            gateway_status => gateway_status,
         }
     }
 
     /// Records an event on the node, unless the last one had the same reason.
-    pub(super) async fn tell(&mut self, reason: Reason, message: &str) {
+    pub(super) async fn record_event(&mut self, reason: Reason, message: &str) {
         if self.last_event.replace(reason) != Some(reason) {
             self.operator.kubernetes.event(node_ref(&self.name), reason, message).await;
         }
@@ -233,8 +238,8 @@ impl<'a> Case<'a> {
         }
     }
 
-    fn back_off(&mut self, most: Duration) -> Duration {
+    fn back_off(&mut self, longest: Duration) -> Duration {
         self.rounds_in_state = self.rounds_in_state.saturating_add(1);
-        most.min(self.timing.tick() * self.rounds_in_state)
+        longest.min(self.timing.tick() * self.rounds_in_state)
     }
 }

@@ -37,7 +37,8 @@ pub(super) fn patch(pod: &Pod, stop: Stop, message: &str) -> Value {
     patch
 }
 
-/// Whether nothing is left to do about a pod. One that an operator has failed still has to be deleted by force.
+/// Whether nothing is left to do about a pod. One that an operator has marked as failed still has to be deleted by
+/// force.
 pub(super) fn has_finished(pod: &Pod) -> bool {
     let phase = pod.status.as_ref().and_then(|status| status.phase.as_deref());
     let is_ours = conditions(pod).any(|condition| condition.reason.as_deref() == Some(REASON));

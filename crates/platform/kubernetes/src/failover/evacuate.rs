@@ -3,8 +3,8 @@
 
 use super::case::Case;
 use super::disruption::{self, Stop};
+use super::liveness::GatewayStatus;
 use super::plan::Plan;
-use super::roll::Standing;
 use super::{marks, survey};
 use crate::Result;
 use crate::api::Reason;
@@ -21,21 +21,21 @@ impl Case<'_> {
     /// Returns whether nothing is left to wait for.
     pub(super) async fn evacuate(&mut self) -> Result<bool> {
         let kubernetes = self.operator.kubernetes;
-        let (node, tenants) =
-            tokio::try_join!(kubernetes.node(&self.name), survey::tenants(kubernetes, &self.name))?;
-        let plan = Plan::new(&node, &tenants);
-        for (tenant, why) in &plan.staying {
-            if self.explained.insert(tenant.pod.uid().unwrap_or_default()) {
+        let (node, workloads) =
+            tokio::try_join!(kubernetes.node(&self.name), survey::workloads(kubernetes, &self.name))?;
+        let plan = Plan::new(&node, &workloads);
+        for (workload, why) in &plan.staying {
+            if self.explained.insert(workload.pod.uid().unwrap_or_default()) {
                 let message = format!("Node {} is dead, but Quoin does not move this pod: {why}", self.name);
                 kubernetes
-                    .event(tenant.pod.object_ref(&()), Reason::Warning("FailoverSkipped"), &message)
+                    .event(workload.pod.object_ref(&()), Reason::Warning("FailoverSkipped"), &message)
                     .await;
             }
         }
         if plan.fence.is_empty() {
             return Ok(true);
         }
-        let pods = plan.leaving.iter().filter_map(|tenant| tenant.pod.uid()).collect();
+        let pods = plan.leaving.iter().filter_map(|workload| workload.pod.uid()).collect();
         if kubernetes.edit_node(&self.name, &|node| marks::mark(node, &pods)).await?
             && !marks::is_marked(&node.metadata)
         {
@@ -53,24 +53,24 @@ impl Case<'_> {
             }
         }
         // Pods on a machine that is back must not be deleted by force. `readmit` takes care of them.
-        if !matches!(self.standing(), Standing::Silent(_)) {
+        if !matches!(self.gateway_status(), GatewayStatus::Silent(_)) {
             return Ok(false);
         }
         if !fenced.is_empty() {
-            self.move_on(&plan, &fenced).await?;
+            self.move_pods(&plan, &fenced).await?;
         }
         let done =
             "The machine is dead. Quoin has fenced its volumes, so that their pods can start elsewhere";
         match &obstacle {
-            Some(message) => self.tell(Reason::Warning("FenceWaiting"), message).await,
-            None => self.tell(Reason::Warning("FailedOver"), done).await,
+            Some(message) => self.record_event(Reason::Warning("FenceWaiting"), message).await,
+            None => self.record_event(Reason::Warning("FailedOver"), done).await,
         }
         Ok(obstacle.is_none())
     }
 
-    /// Gives up after a while, with the reason, so that a volume without a majority does not hold up the others.
+    /// Returns the reason if the fence is not done after a while, so that a volume without a majority delays no others.
     async fn fence(&self, volume: &str) -> Result<(), String> {
-        // Quoin cannot have attached a volume whose handle it has not given out.
+        // Quoin cannot have attached a volume whose handle it has not issued.
         let Some(handle) = VolumeHandle::parse(volume) else { return Ok(()) };
         let request =
             FenceRequest { volume: Some(handle.into()), gateway: self.name.clone(), if_silent: true };
@@ -92,7 +92,7 @@ impl Case<'_> {
         }
     }
 
-    async fn move_on(&self, plan: &Plan<'_>, fenced: &BTreeSet<&str>) -> Result<()> {
+    async fn move_pods(&self, plan: &Plan<'_>, fenced: &BTreeSet<&str>) -> Result<()> {
         let kubernetes = self.operator.kubernetes;
         // The taint comes first, or the scheduler could put the new pods on the same node.
         kubernetes.edit_node(&self.name, &marks::taint).await?;
@@ -106,9 +106,9 @@ impl Case<'_> {
     pub(super) async fn delete(&self, pod: &Pod, stop: Stop) -> Result<()> {
         let kubernetes = self.operator.kubernetes;
         let message =
-            format!("Deleted, because node {} stopped answering and lost its Quoin volumes", self.name);
+            format!("Deleted because node {} stopped answering and lost its Quoin volumes", self.name);
         let patched = kubernetes.patch_pod_status(pod, disruption::patch(pod, stop, &message)).await;
-        // Its volumes are gone, so it goes even if its status cannot be set.
+        // Its volumes are gone, so it is deleted even if its status cannot be set.
         let is_unchanged = patched.unwrap_or_else(|error| {
             self.operator.metrics.failed(
                 FAILOVER,

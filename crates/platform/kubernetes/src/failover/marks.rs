@@ -17,7 +17,7 @@ const FAILED: &str = "csi.quoin.io/failed";
 /// Older operators set this. It makes Kubernetes delete every terminating pod by force, including those with volumes
 /// that nobody has fenced.
 const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
-/// The value that tells our taints from an administrator's.
+/// The value that distinguishes our taints from an administrator's.
 const OURS: &str = "quoin";
 
 pub(super) fn is_marked(node: &ObjectMeta) -> bool {
@@ -42,7 +42,7 @@ pub(super) fn is_ready(node: &Node) -> bool {
 }
 
 /// Whether Kubernetes has stopped hearing from kubelet, which takes it most of a minute.
-pub(super) fn is_given_up(node: &Node) -> bool {
+pub(super) fn is_unreachable(node: &Node) -> bool {
     readiness(node) == Some("Unknown")
 }
 
@@ -65,7 +65,7 @@ pub(super) fn mark(node: &Node, pods: &BTreeSet<String>) -> Option<Value> {
     (!is_done).then(|| json!({ "metadata": { "annotations": { MARK: uids.join(" ") } } }))
 }
 
-/// Its effect evicts nobody: the plan says which pods go.
+/// The taint evicts no pod: the plan decides which are deleted.
 pub(super) fn taint(node: &Node) -> Option<Value> {
     let (ours, mut all) = taints(node);
     if all.iter().any(|taint| taint.key == FAILED && taint.effect != "PreferNoSchedule")
@@ -84,7 +84,7 @@ pub(super) fn taint(node: &Node) -> Option<Value> {
     Some(json!({ "metadata": { "annotations": { MARK: mark } }, "spec": { "taints": all } }))
 }
 
-/// Says in kubelet's place that these volumes are unmounted, which is all that a detach waits for.
+/// Reports on kubelet's behalf that these volumes are unmounted, which is all that a detach waits for.
 pub(super) fn release(node: &Node, fenced: &BTreeSet<&str>) -> Option<Value> {
     let before = node.status.as_ref()?.volumes_in_use.as_ref()?;
     let after: Vec<_> =

@@ -1,16 +1,16 @@
 //! Moves pods off dead machines, as `docs/operations/failover.md` describes.
 //!
-//! `roll`, `verdict`, `plan`, `marks` and `disruption` decide, without I/O. `probe` and `survey` collect their facts,
-//! and a `case` carries them out for one node. This module asks who is silent, and opens the cases.
+//! `liveness`, `verdict`, `plan`, `marks` and `disruption` decide, without I/O. `probe` and `survey` collect their
+//! facts, and a `case` carries them out for one node. This module finds the silent nodes, and opens the cases.
 
 mod case;
 mod disruption;
 mod evacuate;
+mod liveness;
 mod marks;
 mod plan;
 mod probe;
 mod readmit;
-mod roll;
 mod survey;
 mod verdict;
 
@@ -21,8 +21,8 @@ use case::{Case, State};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use kube::ResourceExt;
+use liveness::Liveness;
 use quoin_os::clock;
-use roll::Roll;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -31,26 +31,26 @@ use verdict::Timing;
 
 pub(crate) async fn run(operator: &Operator<'_>, after: Duration) {
     let timing = Timing { after };
-    let roll = watch::Sender::new(Roll::new(timing));
+    let liveness = watch::Sender::new(Liveness::new(timing));
     for state in State::ALL {
         state.gauge(operator).set(0);
     }
     tokio::join!(
-        follow_gateways(operator, timing, &roll),
-        follow_nodes(operator, timing, &roll),
-        run_cases(operator, timing, &roll)
+        follow_gateways(operator, timing, &liveness),
+        follow_nodes(operator, timing, &liveness),
+        run_cases(operator, timing, &liveness)
     );
 }
 
-async fn follow_gateways(operator: &Operator<'_>, timing: Timing, roll: &watch::Sender<Roll>) {
-    let mut complained = None;
+async fn follow_gateways(operator: &Operator<'_>, timing: Timing, liveness: &watch::Sender<Liveness>) {
+    let mut logged_at = None;
     loop {
-        let asked = clock::now();
+        let sent_at = clock::now();
         match operator.storage.gateways().await {
-            Ok(reply) => roll.send_modify(|roll| roll.hear(&reply, asked)),
-            Err(_) if complained.is_some_and(|at| asked.since(at) < timing.pause_max()) => {}
+            Ok(reply) => liveness.send_modify(|liveness| liveness.set_gateways(&reply, sent_at)),
+            Err(_) if logged_at.is_some_and(|at| sent_at.since(at) < timing.pause_max()) => {}
             Err(status) => {
-                complained = Some(asked);
+                logged_at = Some(sent_at);
                 operator.metrics.failed(FAILOVER, "list the gateways", &status.into());
             }
         }
@@ -59,18 +59,18 @@ async fn follow_gateways(operator: &Operator<'_>, timing: Timing, roll: &watch::
 }
 
 /// The more nodes there are, the less often it lists them.
-async fn follow_nodes(operator: &Operator<'_>, timing: Timing, roll: &watch::Sender<Roll>) {
+async fn follow_nodes(operator: &Operator<'_>, timing: Timing, liveness: &watch::Sender<Liveness>) {
     let mut pause = timing.probe();
     loop {
         match operator.kubernetes.all_nodes().await {
             Ok(list) => {
                 pause = timing.probe() * (1 + list.len() as u32 / 50);
-                let entries = list.iter().map(|node| roll::Entry {
+                let entries = list.iter().map(|node| liveness::Entry {
                     name: node.name_any(),
                     attaches: can_attach(node),
                     marked: marks::is_marked(&node.metadata),
                 });
-                roll.send_modify(|roll| roll.enrol(entries));
+                liveness.send_modify(|liveness| liveness.set_nodes(entries));
             }
             Err(error) => operator.metrics.failed(FAILOVER, "list the nodes", &error),
         }
@@ -79,19 +79,19 @@ async fn follow_nodes(operator: &Operator<'_>, timing: Timing, roll: &watch::Sen
 }
 
 /// Cases run side by side, so that a fence that waits holds up no other node.
-async fn run_cases(operator: &Operator<'_>, timing: Timing, roll: &watch::Sender<Roll>) {
-    let (mut news, mut open, mut cases) =
-        (roll.subscribe(), BTreeSet::<String>::new(), FuturesUnordered::new());
+async fn run_cases(operator: &Operator<'_>, timing: Timing, liveness: &watch::Sender<Liveness>) {
+    let (mut updates, mut open, mut cases) =
+        (liveness.subscribe(), BTreeSet::<String>::new(), FuturesUnordered::new());
     loop {
         tokio::select! {
-            _ = news.changed() => {
-                for name in roll.borrow().conspicuous().filter(|name| open.insert((*name).clone())) {
-                    cases.push(Case::new(operator, timing, roll.subscribe(), name.clone()).run());
+            _ = updates.changed() => {
+                for name in liveness.borrow().needing_a_case().filter(|name| open.insert((*name).clone())) {
+                    cases.push(Case::new(operator, timing, liveness.subscribe(), name.clone()).run());
                 }
             }
             Some(name) = cases.next() => {
                 open.remove(&name);
-                roll.send_modify(|roll| roll.unmark(&name));
+                liveness.send_modify(|liveness| liveness.unmark(&name));
             }
         }
     }

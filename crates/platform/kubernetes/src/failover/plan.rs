@@ -46,12 +46,12 @@ impl Disk {
 }
 
 /// A pod on the node that has not finished.
-pub(super) struct Tenant {
+pub(super) struct Workload {
     pub(super) pod: Pod,
     pub(super) disks: Vec<Disk>,
 }
 
-impl Tenant {
+impl Workload {
     /// The handles of its Quoin volumes.
     pub(super) fn volumes(&self) -> impl Iterator<Item = &str> {
         self.disks
@@ -70,28 +70,28 @@ impl Tenant {
         } else if self.disks.contains(&Disk::Local) || owner.is_some_and(|owner| owner.kind == "DaemonSet") {
             Some("it can only run on this node")
         } else {
-            owner.is_none().then_some("it has no controller that would create it again")
+            owner.is_none().then_some("it has no controller that would recreate it")
         }
     }
 }
 
 pub(super) struct Plan<'a> {
-    pub(super) leaving: Vec<&'a Tenant>,
-    /// Pods with Quoin volumes that stay, and why. Their volumes are not fenced, so they go on if the machine does.
-    pub(super) staying: Vec<(&'a Tenant, &'static str)>,
+    pub(super) leaving: Vec<&'a Workload>,
+    /// Pods with Quoin volumes that stay, and why. Their volumes are not fenced, so they resume if the machine returns.
+    pub(super) staying: Vec<(&'a Workload, &'static str)>,
     pub(super) fence: BTreeSet<&'a str>,
 }
 
 impl<'a> Plan<'a> {
-    pub(super) fn new(node: &'a Node, tenants: &'a [Tenant]) -> Self {
-        let (mut leaving, mut staying, mut kept) = (Vec::from_iter(tenants), Vec::new(), BTreeSet::new());
-        leaving.retain(|tenant| tenant.volumes().next().is_some());
-        // A pod that stays keeps its volumes, and so the pods that share them, and so their volumes.
-        while let Some((index, reason)) = leaving.iter().enumerate().find_map(|(index, tenant)| {
-            let shares = tenant.volumes().any(|volume| kept.contains(volume));
+    pub(super) fn new(node: &'a Node, workloads: &'a [Workload]) -> Self {
+        let (mut leaving, mut staying, mut kept) = (Vec::from_iter(workloads), Vec::new(), BTreeSet::new());
+        leaving.retain(|workload| workload.volumes().next().is_some());
+        // A pod that stays keeps its volumes. So pods that share one of them stay too, with all their volumes.
+        while let Some((index, reason)) = leaving.iter().enumerate().find_map(|(index, workload)| {
+            let shares = workload.volumes().any(|volume| kept.contains(volume));
             Some((
                 index,
-                tenant
+                workload
                     .reason_to_stay(node)
                     .or(shares.then_some("it shares a volume with a pod that stays"))?,
             ))
@@ -100,7 +100,7 @@ impl<'a> Plan<'a> {
             staying.push((leaving.remove(index), reason));
         }
         // The node's own list also has the volumes whose pods are gone already.
-        let all = tenants.iter().flat_map(Tenant::volumes).chain(marks::volumes(node));
+        let all = workloads.iter().flat_map(Workload::volumes).chain(marks::volumes(node));
         let fence = all.filter(|volume| !kept.contains(volume) && !marks::is_exempt(node)).collect();
         Self { leaving, staying, fence }
     }
@@ -108,7 +108,7 @@ impl<'a> Plan<'a> {
     /// The pods to delete once these volumes are fenced.
     pub(super) fn deletable(&self, fenced: &BTreeSet<&str>) -> impl Iterator<Item = &'a Pod> {
         let free =
-            self.leaving.iter().filter(|tenant| tenant.volumes().all(|volume| fenced.contains(volume)));
-        free.map(|tenant| &tenant.pod)
+            self.leaving.iter().filter(|workload| workload.volumes().all(|volume| fenced.contains(volume)));
+        free.map(|workload| &workload.pod)
     }
 }

@@ -1,7 +1,7 @@
 //! Looks for signs of life from a machine: at kubelet's port, at the node plugin's port, and in kubelet's lease.
 
-use super::roll::Silence;
-use super::verdict::{Echo, Findings, Renewal, Timing};
+use super::liveness::Silence;
+use super::verdict::{Findings, Reachability, Renewal, Timing};
 use super::{marks, survey};
 use crate::{Kubernetes, Operator, Result, api};
 use futures_util::StreamExt;
@@ -20,9 +20,9 @@ use tokio::time::{interval, sleep, timeout};
 const PLUGIN_PORT: &str = "csi-node-admin";
 const READY_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Looks at a machine whose gateway has been silent for so long. Unless it answers, that takes [`Timing::probe`], or
+/// Checks a machine whose gateway is silent. Unless it answers, that takes [`Timing::probe`], or
 /// until kubelet is due to renew its lease.
-pub(super) async fn look(
+pub(super) async fn check(
     operator: &Operator<'_>,
     timing: Timing,
     (name, silence): (&str, Silence),
@@ -35,18 +35,22 @@ pub(super) async fn look(
         })?;
     ports.extend(kubelet(&node));
     let witnesses: Vec<_> = witnesses.iter().flat_map(kubelet).collect();
-    let given_up = marks::is_given_up(&node);
+    let unreachable = marks::is_unreachable(&node);
     let renewal = async {
-        if let Some(before) = before.filter(|_| !given_up) {
+        if let Some(before) = before.filter(|_| !unreachable) {
             let due = clock::now() + before.due_in(api::now().0, silence);
             while clock::now() < due && !lease(kubernetes, name).await.is_ok_and(|now| now != Some(before)) {
                 sleep(timing.probe().min(due.since(clock::now()))).await;
             }
         }
     };
-    let echo = echo(timing, &ports, &witnesses, renewal).await;
+    let reachability = reachability(timing, &ports, &witnesses, renewal).await;
     let after = lease(kubernetes, name).await?;
-    Ok(Findings { echo, renewed: after.filter(|_| after != before).map(Renewal::credit), given_up })
+    Ok(Findings {
+        reachability,
+        renewed: after.filter(|_| after != before).map(Renewal::credit),
+        unreachable,
+    })
 }
 
 /// Those of the nodes that can be read.
@@ -56,7 +60,7 @@ pub(super) async fn nodes(kubernetes: &Kubernetes, names: &[String]) -> Vec<Node
 
 async fn lease(kubernetes: &Kubernetes, node: &str) -> Result<Option<Renewal>> {
     let leases = kubernetes.within::<Lease>("kube-node-lease");
-    let lease = kubernetes.ask(async || leases.get_opt(node).await).await?.and_then(|lease| lease.spec);
+    let lease = kubernetes.retry(async || leases.get_opt(node).await).await?.and_then(|lease| lease.spec);
     Ok(lease.and_then(|lease| {
         let duration = Duration::from_secs(lease.lease_duration_seconds?.unsigned_abs().into());
         Some(Renewal { at: lease.renew_time?.0, duration })
@@ -64,24 +68,29 @@ async fn lease(kubernetes: &Kubernetes, node: &str) -> Result<Option<Renewal>> {
 }
 
 /// No answer only means something if a witness answers three times as fast, both at the beginning and at the end.
-/// Otherwise the network is slow, a firewall is in the way, or the operator itself is cut off. The probes go on at
-/// least `until` that ends.
-async fn echo(timing: Timing, ports: &[SocketAddr], witnesses: &[SocketAddr], until: impl Future) -> Echo {
-    let witness_answers = async || timeout(timing.probe() / 3, knock(timing, witnesses)).await.is_ok();
+/// Otherwise the network is slow, a firewall is in the way, or the operator itself is cut off. The probes last at
+/// least as long as `until`.
+async fn reachability(
+    timing: Timing,
+    ports: &[SocketAddr],
+    witnesses: &[SocketAddr],
+    until: impl Future,
+) -> Reachability {
+    let witness_answers = async || timeout(timing.probe() / 3, connect_any(timing, witnesses)).await.is_ok();
     let is_conclusive = async {
         let (at_first, ..) = tokio::join!(witness_answers(), sleep(timing.probe()), until);
         at_first && !ports.is_empty() && witness_answers().await
     };
     tokio::select! {
         biased;
-        () = knock(timing, ports) => Echo::Answered,
-        is_conclusive = is_conclusive => if is_conclusive { Echo::Missing } else { Echo::Inconclusive },
+        () = connect_any(timing, ports) => Reachability::Answered,
+        is_conclusive = is_conclusive => if is_conclusive { Reachability::Missing } else { Reachability::Inconclusive },
     }
 }
 
 /// Returns once any of the ports accepts a connection. A refusal is no answer: without kubelet, nobody restarts the
 /// gateway.
-async fn knock(timing: Timing, ports: &[SocketAddr]) {
+async fn connect_any(timing: Timing, ports: &[SocketAddr]) {
     let (mut again, mut attempts) = (interval(timing.probe() / 6), FuturesUnordered::new());
     loop {
         tokio::select! {

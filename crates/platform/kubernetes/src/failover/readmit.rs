@@ -2,7 +2,7 @@
 
 use super::case::Case;
 use super::disruption::Stop;
-use super::plan::Tenant;
+use super::plan::Workload;
 use super::{marks, probe, survey};
 use crate::Result;
 use crate::api::Reason;
@@ -23,8 +23,11 @@ impl Case<'_> {
         }
         if let Some(obstacle) = self.obstacle(&node).await? {
             self.clean_since = None;
-            self.tell(Reason::Normal("AwaitingCleanup"), &format!("The machine is back, but {obstacle}"))
-                .await;
+            self.record_event(
+                Reason::Normal("AwaitingCleanup"),
+                &format!("The machine is back, but {obstacle}"),
+            )
+            .await;
             return Ok(false);
         }
         // The node plugin learns of the fence through the gateway, so its first answers may be out of date.
@@ -36,16 +39,19 @@ impl Case<'_> {
             |now: &Node| marks::clear(now).filter(|_| now.resource_version() == node.resource_version());
         let cleared = kubernetes.edit_node(&self.name, &clear).await?;
         if cleared {
-            self.tell(Reason::Normal("BackInService"), "The machine is clean, and Quoin no longer taints it")
-                .await;
+            self.record_event(
+                Reason::Normal("BackInService"),
+                "The machine is clean, and Quoin has removed its taint",
+            )
+            .await;
         }
         Ok(cleared)
     }
 
     async fn obstacle(&self, node: &Node) -> Result<Option<&'static str>> {
-        let tenants = survey::tenants(self.operator.kubernetes, &self.name).await?;
-        let needed: BTreeSet<_> = tenants.iter().flat_map(Tenant::volumes).collect();
-        Ok(if self.restart_stranded(node, &tenants).await? {
+        let workloads = survey::workloads(self.operator.kubernetes, &self.name).await?;
+        let needed: BTreeSet<_> = workloads.iter().flat_map(Workload::volumes).collect();
+        Ok(if self.restart_stranded(node, &workloads).await? {
             Some("pods that have lost their volumes are still stopping")
         } else if !marks::is_ready(node) {
             Some("its Node is not ready")
@@ -62,24 +68,24 @@ impl Case<'_> {
 
     /// A machine that returns between the fence and the deletions has pods whose disks never work again. Kubelet can
     /// stop them in the normal way. Returns whether there are any.
-    async fn restart_stranded(&self, node: &Node, tenants: &[Tenant]) -> Result<bool> {
+    async fn restart_stranded(&self, node: &Node, workloads: &[Workload]) -> Result<bool> {
         let (marked, mut found) = (marks::marked_pods(node), false);
-        for tenant in
-            tenants.iter().filter(|tenant| tenant.pod.uid().is_some_and(|uid| marked.contains(&uid)))
+        for workload in
+            workloads.iter().filter(|workload| workload.pod.uid().is_some_and(|uid| marked.contains(&uid)))
         {
-            if tenant.pod.metadata.deletion_timestamp.is_some() {
+            if workload.pod.metadata.deletion_timestamp.is_some() {
                 found = true;
-            } else if self.has_lost_a_volume(tenant).await? {
+            } else if self.has_lost_a_volume(workload).await? {
                 self.operator.kubernetes.edit_node(&self.name, &marks::taint).await?;
-                self.delete(&tenant.pod, Stop::Graceful).await?;
+                self.delete(&workload.pod, Stop::Graceful).await?;
                 found = true;
             }
         }
         Ok(found)
     }
 
-    async fn has_lost_a_volume(&self, tenant: &Tenant) -> Result<bool> {
-        for volume in tenant.volumes().filter_map(VolumeHandle::parse) {
+    async fn has_lost_a_volume(&self, workload: &Workload) -> Result<bool> {
+        for volume in workload.volumes().filter_map(VolumeHandle::parse) {
             // The attacher may have published a fenced volume here again, but then nobody has opened it.
             let publication = self.operator.storage.publication(volume).await?;
             if !publication.is_some_and(|it| it.gateway == self.name && it.opened && !it.withdrawn) {

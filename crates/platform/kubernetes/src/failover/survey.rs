@@ -2,7 +2,7 @@
 //! matter.
 
 use super::disruption;
-use super::plan::{Disk, Tenant};
+use super::plan::{Disk, Workload};
 use crate::api::claim_name;
 use crate::{Kubernetes, Result};
 use futures_util::future::try_join_all;
@@ -13,17 +13,17 @@ use kube::{Api, ResourceExt};
 /// Those of `pods` that are on the node and have not finished.
 pub(super) async fn pods_on(kubernetes: &Kubernetes, pods: Api<Pod>, node: &str) -> Result<Vec<Pod>> {
     let there = ListParams::default().fields(&format!("spec.nodeName={node}"));
-    let mut pods = kubernetes.ask(async || pods.list(&there).await).await?.items;
+    let mut pods = kubernetes.retry(async || pods.list(&there).await).await?.items;
     pods.retain(|pod| !disruption::has_finished(pod));
     Ok(pods)
 }
 
-pub(super) async fn tenants(kubernetes: &Kubernetes, node: &str) -> Result<Vec<Tenant>> {
+pub(super) async fn workloads(kubernetes: &Kubernetes, node: &str) -> Result<Vec<Workload>> {
     let pods = pods_on(kubernetes, kubernetes.all_pods(), node).await?;
     try_join_all(pods.into_iter().map(async |pod| {
         let volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
         let disks = try_join_all(volumes.map(|volume| disk(kubernetes, &pod, volume))).await?;
-        Ok(Tenant { pod, disks })
+        Ok(Workload { pod, disks })
     }))
     .await
 }
@@ -31,9 +31,10 @@ pub(super) async fn tenants(kubernetes: &Kubernetes, node: &str) -> Result<Vec<T
 async fn disk(kubernetes: &Kubernetes, pod: &Pod, volume: &Volume) -> Result<Disk> {
     let Some(name) = claim_name(pod, volume) else { return Ok(Disk::inline(volume)) };
     let claims = kubernetes.within::<PersistentVolumeClaim>(&pod.namespace().unwrap_or_default());
-    let claim = kubernetes.ask(async || claims.get_opt(&name).await).await?;
+    let claim = kubernetes.retry(async || claims.get_opt(&name).await).await?;
     // A claim or volume that was removed by force may have been anything.
     let Some(name) = claim.and_then(|claim| claim.spec?.volume_name) else { return Ok(Disk::Foreign) };
-    let bound = kubernetes.ask(async || kubernetes.global::<PersistentVolume>().get_opt(&name).await).await?;
+    let bound =
+        kubernetes.retry(async || kubernetes.global::<PersistentVolume>().get_opt(&name).await).await?;
     Ok(bound.and_then(|bound| bound.spec).as_ref().map_or(Disk::Foreign, Disk::persistent))
 }

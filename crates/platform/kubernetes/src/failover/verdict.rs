@@ -1,6 +1,6 @@
 //! Whether the machine of a silent gateway is dead. Thanks to the fence, a wrong verdict costs restarts but no data.
 
-use super::roll::Silence;
+use super::liveness::Silence;
 use jiff::Timestamp;
 use quoin_types::Moment;
 use std::time::Duration;
@@ -12,7 +12,7 @@ pub(super) struct Timing {
 }
 
 impl Timing {
-    /// 0.5 s: between two questions to the managers, and the shortest pause of a case.
+    /// 0.5 s: between two requests to the managers, and the shortest pause of a case.
     pub(super) fn tick(self) -> Duration {
         (self.after / 12).min(Duration::from_secs(1))
     }
@@ -27,18 +27,19 @@ impl Timing {
         self.tick() * 60
     }
 
-    /// 30 s: the silence that is needed when something speaks against a death.
-    pub(super) fn in_doubt(self) -> Duration {
+    /// 30 s: how long a node must be silent if there are signs that it is alive.
+    pub(super) fn after_in_doubt(self) -> Duration {
         self.after * 5
     }
 
-    /// How long this silence must get. A machine can die after its gateway's goodbye, or be shut down for good.
-    pub(super) fn fatal(self, silence: Silence) -> Duration {
-        if silence.said_goodbye { self.in_doubt() } else { self.after }
+    /// How long this silence must last before the node counts as dead. A goodbye only extends that, because a
+    /// machine can die after it, or be shut down for good.
+    pub(super) fn threshold(self, silence: Silence) -> Duration {
+        if silence.said_goodbye { self.after_in_doubt() } else { self.after }
     }
 }
 
-/// When kubelet has last renewed its lease, by its own clock.
+/// When kubelet last renewed its lease, by its own clock.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct Renewal {
     pub(super) at: Timestamp,
@@ -46,7 +47,7 @@ pub(super) struct Renewal {
 }
 
 impl Renewal {
-    /// How much longer a living kubelet can take to renew it. It does so after a quarter of the duration, plus up to
+    /// How much longer a healthy kubelet can take to renew it. It does so after a quarter of the duration, plus up to
     /// 4 % of that and the time for the request.
     ///
     /// A lease that is from the future, or was overdue before the gateway fell silent, means that the clocks disagree.
@@ -65,22 +66,22 @@ impl Renewal {
 
 /// The outcome of probing a machine.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Echo {
+pub(super) enum Reachability {
     Answered,
-    /// It did not answer, while living machines answered promptly.
+    /// It did not answer, while healthy machines answered promptly.
     Missing,
-    /// Living machines do not answer promptly either, or it has no address.
+    /// Healthy machines do not answer promptly either, or it has no address.
     Inconclusive,
 }
 
-/// One look at a machine.
+/// The results of one check of a machine.
 #[derive(Clone, Copy)]
 pub(super) struct Findings {
-    pub(super) echo: Echo,
-    /// If kubelet has renewed its lease during the look: how long the next renewal may take.
+    pub(super) reachability: Reachability,
+    /// If kubelet has renewed its lease during the check: how long the next renewal may take.
     pub(super) renewed: Option<Duration>,
     /// Kubernetes has stopped hearing from kubelet, which takes it most of a minute.
-    pub(super) given_up: bool,
+    pub(super) unreachable: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -90,29 +91,30 @@ pub(super) enum Verdict {
     Dead,
 }
 
-/// Judges one silence of one node.
+/// The failure detector for one silence of one node.
 #[derive(Default)]
-pub(super) struct Judge {
+pub(super) struct Detector {
     /// A sign of life holds for a while, so that a lossy network does not kill a machine with one unlucky probe.
     alive_until: Option<Moment>,
 }
 
-impl Judge {
-    pub(super) fn judge(
+impl Detector {
+    pub(super) fn decide(
         &mut self,
         timing: Timing,
         silence: Silence,
         findings: Findings,
         now: Moment,
     ) -> Verdict {
-        let credit = findings.renewed.max((findings.echo == Echo::Answered).then_some(timing.after));
+        let credit =
+            findings.renewed.max((findings.reachability == Reachability::Answered).then_some(timing.after));
         self.alive_until = self.alive_until.max(credit.map(|credit| now + credit));
         // The kernel of a machine whose programs all hang still accepts connections.
-        if findings.given_up && findings.renewed.is_none() && silence.length >= timing.in_doubt() {
+        if findings.unreachable && findings.renewed.is_none() && silence.length >= timing.after_in_doubt() {
             Verdict::Dead
         } else if self.alive_until.is_some_and(|until| now < until) {
             Verdict::Alive
-        } else if findings.echo == Echo::Missing {
+        } else if findings.reachability == Reachability::Missing {
             Verdict::Dead
         } else {
             Verdict::Undecidable
@@ -124,14 +126,15 @@ impl Judge {
 mod tests {
     use super::*;
 
-    const NOTHING: Findings = Findings { echo: Echo::Missing, renewed: None, given_up: false };
+    const NOTHING: Findings =
+        Findings { reachability: Reachability::Missing, renewed: None, unreachable: false };
 
     /// The verdicts after so many seconds of silence.
-    fn verdicts<const N: usize>(looks: [(u64, Findings); N]) -> [Verdict; N] {
-        let (mut judge, timing) = (Judge::default(), Timing { after: Duration::from_secs(6) });
-        looks.map(|(seconds, findings)| {
+    fn verdicts<const N: usize>(checks: [(u64, Findings); N]) -> [Verdict; N] {
+        let (mut detector, timing) = (Detector::default(), Timing { after: Duration::from_secs(6) });
+        checks.map(|(seconds, findings)| {
             let length = Duration::from_secs(seconds);
-            judge.judge(
+            detector.decide(
                 timing,
                 Silence { length, ..Silence::default() },
                 findings,
@@ -144,7 +147,11 @@ mod tests {
     fn a_sign_of_life_outlasts_an_unlucky_probe() {
         let expected = [Verdict::Alive, Verdict::Alive, Verdict::Dead];
         assert_eq!(
-            verdicts([(3, Findings { echo: Echo::Answered, ..NOTHING }), (7, NOTHING), (11, NOTHING)]),
+            verdicts([
+                (3, Findings { reachability: Reachability::Answered, ..NOTHING }),
+                (7, NOTHING),
+                (11, NOTHING)
+            ]),
             expected
         );
         let renewed = Findings { renewed: Some(Duration::from_secs(13)), ..NOTHING };
@@ -152,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn a_look_lasts_until_the_lease_is_due_even_if_the_clocks_disagree() {
+    fn a_check_lasts_until_the_lease_is_due_even_if_the_clocks_disagree() {
         let renewal = Renewal { at: Timestamp::from_second(100).unwrap(), duration: Duration::from_secs(40) };
         let silence = Silence { absent: Duration::from_secs(3), ..Silence::default() };
         let due_in = |now| renewal.due_in(Timestamp::from_second(now).unwrap(), silence).as_secs();
@@ -162,8 +169,8 @@ mod tests {
 
     #[test]
     fn a_machine_that_hangs_is_dead_once_kubernetes_agrees() {
-        let answers = Findings { echo: Echo::Answered, ..NOTHING };
-        let hangs = Findings { given_up: true, ..answers };
+        let answers = Findings { reachability: Reachability::Answered, ..NOTHING };
+        let hangs = Findings { unreachable: true, ..answers };
         assert_eq!(
             verdicts([(6, hangs), (40, answers), (50, hangs)]),
             [Verdict::Alive, Verdict::Alive, Verdict::Dead]

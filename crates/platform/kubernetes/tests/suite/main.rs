@@ -1,4 +1,4 @@
-//! The operator against a pretended API server, pretended managers, and real sockets for kubelets and node plugins.
+//! The operator against a fake API server, fake managers, and real sockets for kubelets and node plugins.
 
 mod failover;
 mod local_volumes;

@@ -1,4 +1,4 @@
-//! A pretended API server with the real one's selectors, merge patches, status subresource, versions, preconditions and
+//! A fake API server with the real one's selectors, merge patches, status subresource, versions, preconditions and
 //! graceful deletion. It has no controllers, and no watches, which the operator does not use.
 
 use axum::Router;

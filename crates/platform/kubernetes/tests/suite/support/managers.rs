@@ -1,4 +1,4 @@
-//! Pretended managers, whose view of the gateways a test sets.
+//! Fake managers, whose view of the gateways a test sets.
 
 use quoin_api::v1::{FenceReply, FenceRequest, Gateway, ListGatewaysReply, Publication};
 use quoin_csi::VolumeHandle;

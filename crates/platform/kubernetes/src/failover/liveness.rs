@@ -6,7 +6,7 @@ use quoin_types::Moment;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// A node that fell silent this much earlier has its own reason, and must not block all later failovers.
+/// A node that fell silent this much earlier failed for its own reason, and must not block all later failovers.
 const AT_ONCE: Duration = Duration::from_secs(300);
 
 /// A node in Kubernetes' list.
@@ -20,7 +20,7 @@ pub(super) struct Entry {
 
 /// What the managers say about a node's gateway.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Standing {
+pub(super) enum GatewayStatus {
     /// There is no such node.
     Gone,
     /// They have not answered lately, or it is too early to tell.
@@ -37,9 +37,9 @@ pub(super) enum Standing {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) struct Silence {
-    /// As the present leader has witnessed it.
+    /// As the current leader has observed it.
     pub(super) length: Duration,
-    /// Unlike the length, this goes on under a new leader.
+    /// Unlike the length, this keeps counting under a new leader.
     pub(super) absent: Duration,
     pub(super) said_goodbye: bool,
 }
@@ -52,19 +52,19 @@ struct Member {
     silence: Silence,
 }
 
-pub(super) struct Roll {
+pub(super) struct Liveness {
     timing: Timing,
     members: BTreeMap<String, Member>,
-    heard: Option<Moment>,
+    updated_at: Option<Moment>,
 }
 
-impl Roll {
+impl Liveness {
     pub(super) fn new(timing: Timing) -> Self {
-        Self { timing, members: BTreeMap::new(), heard: None }
+        Self { timing, members: BTreeMap::new(), updated_at: None }
     }
 
     /// Takes the list of all nodes.
-    pub(super) fn enrol(&mut self, entries: impl Iterator<Item = Entry>) {
+    pub(super) fn set_nodes(&mut self, entries: impl Iterator<Item = Entry>) {
         let mut before = std::mem::take(&mut self.members);
         for Entry { name, attaches, marked } in entries {
             let known = before.remove(&name).unwrap_or_default();
@@ -79,11 +79,11 @@ impl Roll {
         }
     }
 
-    /// Takes the managers' answer to a question from the moment `asked`.
-    pub(super) fn hear(&mut self, reply: &ListGatewaysReply, asked: Moment) {
-        let passed = self.heard.replace(asked).map_or(Duration::ZERO, |before| asked.since(before));
+    /// Takes the managers' reply to a request that was sent at `sent_at`.
+    pub(super) fn set_gateways(&mut self, reply: &ListGatewaysReply, sent_at: Moment) {
+        let passed = self.updated_at.replace(sent_at).map_or(Duration::ZERO, |before| sent_at.since(before));
         let mut gateways: Vec<_> = reply.gateways.iter().collect();
-        // During an upgrade, two processes may have one name. The better news comes last, and so it counts.
+        // During an upgrade, two processes may have one name. The healthier one is sorted last, so it wins.
         gateways.sort_by_key(|gateway| {
             (gateway.online && !gateway.stopped, std::cmp::Reverse(gateway.silent_ms))
         });
@@ -101,7 +101,7 @@ impl Roll {
     }
 
     /// The nodes that need a case.
-    pub(super) fn conspicuous(&self) -> impl Iterator<Item = &String> {
+    pub(super) fn needing_a_case(&self) -> impl Iterator<Item = &String> {
         self.with_gateway()
             .filter(|(_, member)| member.marked || self.is_overdue(member))
             .map(|(name, _)| name)
@@ -111,13 +111,13 @@ impl Roll {
         self.members.get(name).is_some_and(|member| member.reporting)
     }
 
-    pub(super) fn standing(&self, name: &str, now: Moment) -> Standing {
-        let Some(member) = self.members.get(name) else { return Standing::Gone };
-        if self.heard.is_none_or(|heard| now.since(heard) > self.timing.probe()) {
-            return Standing::Unknown;
+    pub(super) fn gateway_status(&self, name: &str, now: Moment) -> GatewayStatus {
+        let Some(member) = self.members.get(name) else { return GatewayStatus::Gone };
+        if self.updated_at.is_none_or(|updated_at| now.since(updated_at) > self.timing.probe()) {
+            return GatewayStatus::Unknown;
         }
         if !self.is_overdue(member) {
-            return if member.reporting { Standing::Reporting } else { Standing::Unknown };
+            return if member.reporting { GatewayStatus::Reporting } else { GatewayStatus::Unknown };
         }
         let peers = || {
             self.with_gateway()
@@ -130,12 +130,12 @@ impl Roll {
         };
         let (silent, all) = (peers().filter(is_alike).count(), peers().count());
         if silent == all || (silent > 1 && 3 * silent >= all) {
-            return Standing::AmongMany { silence: member.silence, silent, all };
+            return GatewayStatus::AmongMany { silence: member.silence, silent, all };
         }
-        Standing::Silent(member.silence)
+        GatewayStatus::Silent(member.silence)
     }
 
-    /// Living nodes on which to test the probes. The operator's `own` node proves little, so it is the last resort.
+    /// Healthy nodes on which to test the probes. The operator's `own` node proves little, so it is the last resort.
     pub(super) fn witnesses(&self, own: Option<&str>) -> Vec<String> {
         let others =
             self.with_gateway().filter(|(name, member)| member.reporting && Some(name.as_str()) != own);
@@ -149,7 +149,7 @@ impl Roll {
 
     /// Whether it is time to probe, so that the probes end when the silence is long enough.
     fn is_overdue(&self, member: &Member) -> bool {
-        member.silence.length + self.timing.probe() >= self.timing.fatal(member.silence)
+        member.silence.length + self.timing.probe() >= self.timing.threshold(member.silence)
     }
 }
 
@@ -163,23 +163,28 @@ mod tests {
     }
 
     /// Nodes named 0, 1, … whose gateways have been silent for so many seconds.
-    fn roll(silences: &[u64], stopped: &[usize]) -> Roll {
-        let mut roll = Roll::new(Timing { after: Duration::from_secs(6) });
-        roll.enrol((0..silences.len()).map(|n| Entry { name: n.to_string(), attaches: true, marked: false }));
+    fn liveness(silences: &[u64], stopped: &[usize]) -> Liveness {
+        let mut liveness = Liveness::new(Timing { after: Duration::from_secs(6) });
+        liveness.set_nodes((0..silences.len()).map(|n| Entry {
+            name: n.to_string(),
+            attaches: true,
+            marked: false,
+        }));
         let gateways = silences
             .iter()
             .enumerate()
             .map(|(n, silence)| Gateway { stopped: stopped.contains(&n), ..gateway(n, *silence) });
-        roll.hear(&ListGatewaysReply { gateways: gateways.collect(), others_silent_ms: 0 }, at(0));
-        roll
+        liveness
+            .set_gateways(&ListGatewaysReply { gateways: gateways.collect(), others_silent_ms: 0 }, at(0));
+        liveness
     }
 
     fn gateway(n: usize, silence: u64) -> Gateway {
         Gateway { id: n.to_string(), silent_ms: silence * 1000, online: silence < 3, ..Default::default() }
     }
 
-    fn may_fail_over(roll: &Roll) -> bool {
-        matches!(roll.standing("0", at(0)), Standing::Silent(_))
+    fn may_fail_over(liveness: &Liveness) -> bool {
+        matches!(liveness.gateway_status("0", at(0)), GatewayStatus::Silent(_))
     }
 
     #[test]
@@ -187,42 +192,42 @@ mod tests {
         for (all, most) in [(1, 0), (2, 1), (3, 1), (5, 1), (6, 1), (7, 2), (1000, 333)] {
             for silent in [most.max(1), most + 1] {
                 let silences: Vec<_> = (0..all).map(|n| if n < silent { 6 } else { 0 }).collect();
-                assert_eq!(may_fail_over(&roll(&silences, &[])), silent <= most, "{silent} of {all}");
+                assert_eq!(may_fail_over(&liveness(&silences, &[])), silent <= most, "{silent} of {all}");
             }
         }
         assert!(
-            !may_fail_over(&roll(&[6, 3, 0], &[])),
+            !may_fail_over(&liveness(&[6, 3, 0], &[])),
             "a network need not fail everywhere at the same instant"
         );
     }
 
     #[test]
     fn an_upgrade_elsewhere_blocks_nothing_but_a_general_shutdown_does() {
-        assert!(may_fail_over(&roll(&[6, 10, 0], &[1])));
-        assert!(!may_fail_over(&roll(&[40, 10, 0], &[0, 1])));
+        assert!(may_fail_over(&liveness(&[6, 10, 0], &[1])));
+        assert!(!may_fail_over(&liveness(&[40, 10, 0], &[0, 1])));
     }
 
     #[test]
     fn old_deaths_and_goodbyes_are_remembered_under_a_new_leader() {
-        let mut roll = roll(&[0, 9000, 1, 0, 0], &[2]);
-        roll.hear(
+        let mut liveness = liveness(&[0, 9000, 1, 0, 0], &[2]);
+        liveness.set_gateways(
             &ListGatewaysReply { gateways: vec![gateway(3, 0), gateway(4, 0)], others_silent_ms: 6000 },
             at(8),
         );
-        assert!(matches!(roll.standing("0", at(8)), Standing::Silent(_)));
-        assert_eq!(roll.standing("2", at(8)), Standing::Unknown);
+        assert!(matches!(liveness.gateway_status("0", at(8)), GatewayStatus::Silent(_)));
+        assert_eq!(liveness.gateway_status("2", at(8)), GatewayStatus::Unknown);
     }
 
     #[test]
     fn an_old_answer_counts_for_nothing() {
-        assert_eq!(roll(&[6, 0, 0], &[]).standing("0", at(4)), Standing::Unknown);
+        assert_eq!(liveness(&[6, 0, 0], &[]).gateway_status("0", at(4)), GatewayStatus::Unknown);
     }
 
     #[test]
     fn a_successor_outweighs_the_goodbye_of_its_predecessor() {
-        let mut roll = roll(&[0], &[]);
+        let mut liveness = liveness(&[0], &[]);
         let gateways = vec![gateway(0, 1), Gateway { stopped: true, ..gateway(0, 0) }, gateway(0, 50)];
-        roll.hear(&ListGatewaysReply { gateways, others_silent_ms: 0 }, at(1));
-        assert_eq!(roll.standing("0", at(1)), Standing::Reporting);
+        liveness.set_gateways(&ListGatewaysReply { gateways, others_silent_ms: 0 }, at(1));
+        assert_eq!(liveness.gateway_status("0", at(1)), GatewayStatus::Reporting);
     }
 }
