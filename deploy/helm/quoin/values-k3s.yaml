@@ -1,4 +1,4 @@
-# k3s works with the defaults. These two are where guides for other drivers often say otherwise.
+# k3s works with the defaults. These two are listed because guides for other drivers often change them.
 
 # Only very old installations have it below /var/lib/rancher/k3s/agent.
 kubeletDir: /var/lib/kubelet

@@ -12,7 +12,7 @@ image:
   # Names of Secrets in the release's namespace.
   pullSecrets: []
 
-# Where data is kept on each machine. Volumes that exist stay where they are when this changes.
+# Where data is kept on each machine. Existing volumes stay where they are when this changes.
 dataDir: /var/lib/quoin
 # k0s has /var/lib/k0s/kubelet, MicroK8s /var/snap/microk8s/common/var/lib/kubelet.
 kubeletDir: /var/lib/kubelet
@@ -32,7 +32,8 @@ log:
   format: text
 
 manager:
-  # auto: 3, or 1 with fewer than 3 machines. A later change also needs `quoin manager add` or `remove`.
+  # The number of managers. auto: 3, or 1 with fewer than 3 machines.
+  # A later change also needs `quoin manager add` or `remove`.
   replicas: auto
   # Cannot be changed later.
   volume:
@@ -48,17 +49,18 @@ manager:
     requests: {cpu: 50m, memory: 128Mi}
 
 storage:
-  # auto: one for each machine. Drain and remove the storage nodes with the highest numbers before you lower it.
+  # The number of storage nodes. auto: one for each machine.
+  # Drain and remove the storage nodes with the highest numbers before you lower it.
   replicas: auto
   # Cannot be changed later.
   volume:
     # Empty: a directory below dataDir, which the size does not limit. The setting `capacity` does.
     storageClass: ""
     size: 100Gi
-  # A storage node is named like its pod, unless it gets another name here: for example
-  # `quoin-storage-3: quoin-storage-3b`. A node that has one must keep it.
+  # A storage node has its pod's name, unless you give it another here, for example
+  # `quoin-storage-3: quoin-storage-3b`. Keep the entry for as long as that node exists.
   names: {}
-  # The label of a node that names its zone.
+  # The node label that holds the zone.
   zoneLabel: topology.kubernetes.io/zone
   # For example `capacity: 200GiB`.
   settings: {}
@@ -87,9 +89,9 @@ attach:
 node:
   # Loads the kernel module nbd from the machine's /lib/modules.
   loadModule: true
-  # The most volumes on one machine. 0: what its memory allows.
+  # The most volumes on one machine. 0: as many as its memory allows.
   volumesMax: 0
-  # On how many machines at a time an upgrade replaces these pods, and those of attach.
+  # How many of these pods, and of the attach pods, an upgrade replaces at a time.
   maxUnavailable: 10%
   priorityClassName: system-node-critical
   # Must include the machines of managers and storage nodes, because these pods create the directories below dataDir.
@@ -116,7 +118,7 @@ failover:
 storageClass:
   create: true
   default: false
-  # Copies of each volume. auto: 3, or as many as there are storage nodes.
+  # Copies of each volume. auto: 3, or the number of storage nodes if that is lower.
   replicas: auto
   durability: flush
   fsType: ext4
@@ -143,7 +145,7 @@ networkPolicy:
   # NetworkPolicy peers that may read health and metrics. Empty: everybody.
   metricsFrom: []
 
-# The first two need the Prometheus operator. The labels are those by which Prometheus and Grafana select objects.
+# The first two need the Prometheus operator. Prometheus and Grafana select the objects by these labels.
 monitoring:
   serviceMonitor:
     enabled: false

@@ -31,7 +31,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: A storage node reports but does not work. `quoin status` names it and the cause.
+          summary: A storage node is reachable but faulty. `quoin status` names it and the cause.
   - name: quoin-process
     rules:
       - alert: QuoinProcessDown
@@ -65,19 +65,20 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: Volumes on {{ $labels.node }} lack a majority of their copies. `quoin status` says what to start.
+          summary: >-
+            Volumes on {{ $labels.node }} have lost a majority of their copies. `quoin status` says what to start.
       - alert: QuoinDisksNotServed
         expr: quoin_csi_devices{state!="serving"} > 0
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: Disks on {{ $labels.node }} are in the state {{ $labels.state }}. Look at Quoin's pods there.
+          summary: Disks on {{ $labels.node }} are in the state {{ $labels.state }}. Check Quoin's pods there.
       - alert: QuoinCopiesMissing
         expr: quoin_gateway_replicas_missing > 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: Volumes on {{ $labels.node }} lack copies. The next loss may make their writes wait.
+          summary: Volumes on {{ $labels.node }} are missing copies. Another failure may block their writes.
       - alert: QuoinCopiesNotRebuilt
         expr: max(quoin_manager_lost_copies) > 0
         for: 2h
@@ -89,7 +90,7 @@ groups:
         for: 10m
         labels: {severity: critical}
         annotations:
-          summary: Data of {{ $labels.pod }} is damaged, and no good copy is in reach.
+          summary: Data on {{ $labels.pod }} is damaged, and no good copy is reachable.
   - name: quoin-service
     rules:
       - alert: QuoinNoLeader
@@ -124,7 +125,7 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: Snapshots keep failing, so whatever is scheduled to take them is late.
+          summary: Snapshots keep failing, so scheduled snapshots and backups may be late.
       # A backup is a CronJob with that word in its name, in a namespace with Quoin's volumes. It is late if a run is
       # due and does not start, or if none has succeeded since the last start.
       - alert: QuoinBackupLate

@@ -11,7 +11,7 @@ spec:
   clusterIP: None
   publishNotReadyAddresses: true
   selector: {app.kubernetes.io/name: quoin}
-  # Each pod is listed with those of the ports that it has, and with its own numbers for them.
+  # Each pod is listed only with the ports that it has, under its own port numbers.
   ports:
     {{- range $name, $port := $ports }}
     - {name: {{ $name }}, port: {{ $port }}, targetPort: {{ $name }}}
