@@ -14,7 +14,6 @@ mod command {
     pub(super) const CONNECT: u8 = 1;
     pub(super) const DISCONNECT: u8 = 2;
     pub(super) const RECONFIGURE: u8 = 3;
-    pub(super) const STATUS: u8 = 5;
 }
 
 /// `NBD_ATTR_…`.
@@ -26,17 +25,13 @@ mod attribute {
     pub(super) const SERVER_FLAGS: u16 = 5;
     pub(super) const SOCKETS: u16 = 7;
     pub(super) const DEAD_CONN_TIMEOUT: u16 = 8;
-    pub(super) const DEVICE_LIST: u16 = 9;
     pub(super) const BACKEND_IDENTIFIER: u16 = 10;
 }
 
-/// `NBD_SOCK_ITEM` and `NBD_DEVICE_ITEM`: an element of a list.
+/// `NBD_SOCK_ITEM`: an element of a list.
 const ITEM: u16 = 1;
 /// `NBD_SOCK_FD`.
 const SOCK_FD: u16 = 1;
-/// `NBD_DEVICE_INDEX` and `NBD_DEVICE_CONNECTED`.
-const DEVICE_INDEX: u16 = 1;
-const DEVICE_CONNECTED: u16 = 2;
 
 /// The properties of a device for `NBD_CMD_CONNECT`, except for its sockets.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -113,11 +108,6 @@ impl Message {
         Self::new(command::DISCONNECT, vec![number_32(attribute::INDEX, index)])
     }
 
-    /// `NBD_CMD_STATUS` of one device.
-    pub(crate) fn status(index: u32) -> Self {
-        Self::new(command::STATUS, vec![number_32(attribute::INDEX, index)])
-    }
-
     /// `NBD_ATTR_INDEX` of an answer.
     pub(crate) fn index(&self) -> Option<u32> {
         attributes(&self.received).find_map(|(kind, value)| match kind {
@@ -125,19 +115,6 @@ impl Message {
             _ => None,
         })
     }
-
-    /// `NBD_ATTR_DEVICE_LIST` of an answer: the devices, and whether each is connected.
-    pub(crate) fn devices(&self) -> Vec<(u32, bool)> {
-        let lists = attributes(&self.received).filter(|(kind, _)| *kind == attribute::DEVICE_LIST);
-        let items = lists.flat_map(|(_, list)| attributes(list)).filter(|(kind, _)| *kind == ITEM);
-        items.filter_map(|(_, item)| device(item)).collect()
-    }
-}
-
-fn device(item: &[u8]) -> Option<(u32, bool)> {
-    let find = |wanted| attributes(item).find_map(|(kind, value)| (kind == wanted).then_some(value));
-    let index = u32::from_ne_bytes(find(DEVICE_INDEX)?.try_into().ok()?);
-    Some((index, find(DEVICE_CONNECTED)? != [0]))
 }
 
 /// The attributes in these bytes, up to the first damaged one.
@@ -252,7 +229,6 @@ mod tests {
     #[test]
     fn other_requests_match_the_kernels_header() {
         assert_eq!(bytes(&Message::disconnect(7)), [8, 0, 1, 0, 7, 0, 0, 0]);
-        assert_eq!(bytes(&Message::status(7)), [8, 0, 1, 0, 7, 0, 0, 0]);
         assert_eq!(bytes(&Message::reconfigure(2, "q", &[5])), [
             8, 0, 1, 0, 2, 0, 0, 0,
             6, 0, 10, 0, b'q', 0, 0, 0,
@@ -267,23 +243,13 @@ mod tests {
         // The netlink header, then NBD_CMD_DISCONNECT of version 1.
         assert_eq!(bytes[..8], [28, 0, 0, 0, 0x1c, 0, 0, 0]);
         assert_eq!(bytes[16..], [2, 1, 0, 0, 8, 0, 1, 0, 7, 0, 0, 0]);
-        let commands = [Message::reconfigure(0, "", &[]), Message::status(0)].map(|message| message.command());
-        assert_eq!(commands, [3, 5]);
+        assert_eq!(Message::reconfigure(0, "", &[]).command(), 3);
     }
 
     #[rustfmt::skip]
     #[test]
     fn decodes_answers() {
         assert_eq!(received(1, &[8, 0, 1, 0, 4, 0, 0, 0]).index(), Some(4));
-        let status = [
-            44, 0, 9, 0x80,                                     // NBD_ATTR_DEVICE_LIST
-            20, 0, 1, 0x80, 8, 0, 1, 0, 0, 0, 0, 0, 5, 0, 2, 0, 1, 0, 0, 0,
-            20, 0, 1, 0, 8, 0, 1, 0, 1, 0, 0, 0, 5, 0, 2, 0, 0, 0, 0, 0,
-        ];
-        assert_eq!(received(5, &status).devices(), [(0, true), (1, false)]);
-        for cut in 0..status.len() {
-            assert!(received(5, &status[..cut]).devices().len() < 2, "cut to {cut}");
-        }
         assert_eq!(received(1, &[6, 0, 1, 0, 4, 0]).index(), None, "too short for an index");
         assert_eq!(received(1, &[0xff; 16]).index(), None);
     }

@@ -135,16 +135,6 @@ impl Control {
         self.request_nbd(Message::disconnect(device.0)).map(drop).map_err(refused("detach the device"))
     }
 
-    /// Whether anybody has attached the device.
-    ///
-    /// # Errors
-    ///
-    /// Those of the kernel.
-    pub(crate) fn is_connected(&mut self, device: Device) -> Result<bool, Error> {
-        let answers = self.request_nbd(Message::status(device.0)).map_err(refused("report on the device"))?;
-        Ok(answers.iter().flat_map(Message::devices).any(|(index, connected)| index == device.0 && connected))
-    }
-
     fn request_nbd(&mut self, message: Message) -> io::Result<Vec<Message>> {
         let mut message = GenlMessage::from_payload(message);
         message.set_resolved_family_id(self.family);
