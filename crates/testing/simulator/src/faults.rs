@@ -72,7 +72,7 @@ pub(crate) enum Kind {
     LoseNode,
     /// A node is drained for a while.
     Drain,
-    /// A plan of faults that strike at certain moments (`moments.rs`).
+    /// A plan of faults that strike at certain moments (`plans.rs`).
     AtMoment,
     /// A node comes back with its disk as it was before an earlier start.
     RollBack,
@@ -126,8 +126,8 @@ impl World {
         if self.healed || self.setup.faults.is_empty() {
             return;
         }
-        if self.plot.is_some() && self.fault_random.permille(800) {
-            // The plot causes its own faults.
+        if self.plan.is_some() && self.fault_random.permille(800) {
+            // The plan causes its own faults.
             return self.arm_fault();
         }
         let kind = self.fault_random.pick(&self.setup.faults);
@@ -172,7 +172,7 @@ impl World {
                     self.block(machine, other);
                     self.block(other, machine);
                 }
-                self.mend_later(Fault::Isolation, machine, 0, time);
+                self.end_later(Fault::Isolation, machine, 0, time);
             }
             Kind::KillNode => self.kill(Process::Node(node), time),
             Kind::KillGateway => self.kill(Process::Gateway(gateway), time),
@@ -202,22 +202,22 @@ impl World {
             Kind::HangDisk => self.nodes[node].hung_until = self.now + time,
             Kind::SlowDisk => {
                 self.nodes[node].slowness = self.fault_random.pick(&[5, 50]);
-                self.mend_later(Fault::SlowDisk, node, 0, time);
+                self.end_later(Fault::SlowDisk, node, 0, time);
             }
             Kind::FailDisk => {
                 self.nodes[node].disk.set_failing(true);
-                self.mend_later(Fault::Disk, node, 0, time);
+                self.end_later(Fault::Disk, node, 0, time);
             }
             Kind::FailSyncs => {
                 self.nodes[node].disk.set_syncs_fail(true);
-                self.mend_later(Fault::Disk, node, 0, time);
+                self.end_later(Fault::Disk, node, 0, time);
             }
             Kind::TakeOver => self.send_clients_to(gateway),
             Kind::AttachRace => {
                 for client in 0..self.setup.clients {
                     self.workload.targets[client] = self.fault_random.index(self.setup.gateways);
                 }
-                self.mend_later(Fault::Race, gateway, 0, time);
+                self.end_later(Fault::Race, gateway, 0, time);
             }
             Kind::SplitTakeOver => {
                 let restart = self.fault_random.permille(500);
@@ -249,7 +249,7 @@ impl World {
             }
             Kind::LoseNode => self.lose_node(node),
             Kind::Drain => self.drain_node(node, 8 * time),
-            Kind::AtMoment => self.begin_plot(),
+            Kind::AtMoment => self.begin_plan(),
             Kind::RollBack => self.roll_back(node, time),
             Kind::FillFilesystem => self.fill_filesystem(node, time),
             Kind::LeaveUnread => self.leave_unread(2 * time),
@@ -286,17 +286,17 @@ impl World {
             Kind::Partition => {
                 self.block(here, there);
                 self.block(there, here);
-                self.mend_later(Fault::Partition, here, there, time);
+                self.end_later(Fault::Partition, here, there, time);
             }
             Kind::OneWayPartition => {
                 let (from, to) = if self.fault_random.permille(500) { (here, there) } else { (there, here) };
                 self.block(from, to);
-                self.mend_later(Fault::OneWay, from, to, time);
+                self.end_later(Fault::OneWay, from, to, time);
             }
             _ => {
                 let by = self.fault_random.pick(&[5, 50, 200]) * MILLISECOND;
                 self.network.set_slow(here, there, by);
-                self.mend_later(Fault::SlowLinks, here, there, time);
+                self.end_later(Fault::SlowLinks, here, there, time);
             }
         }
     }
@@ -311,14 +311,14 @@ impl World {
         for member in 0..self.managers.members.len() {
             let machine = self.managers.members[member].machine;
             self.block(machine, old_machine);
-            self.mend_later(Fault::OneWay, machine, old_machine, time);
+            self.end_later(Fault::OneWay, machine, old_machine, time);
         }
         for other in 0..self.setup.nodes {
             let machine = self.nodes[other].machine;
             let cut = if kept.contains(&other) { new_machine } else { old_machine };
             self.block(cut, machine);
             self.block(machine, cut);
-            self.mend_later(Fault::Partition, cut, machine, time);
+            self.end_later(Fault::Partition, cut, machine, time);
             if !kept.contains(&other) && restart {
                 self.kill(Process::Node(other), MILLISECOND);
             }
@@ -327,7 +327,7 @@ impl World {
         for client in (0..self.setup.clients).filter(|client| client % 2 == 0) {
             self.workload.targets[client] = new;
         }
-        self.mend_later(Fault::Race, new, 0, time);
+        self.end_later(Fault::Race, new, 0, time);
     }
 
     /// The next gateway gets an epoch but no promises, and the old one does not hear of it.
@@ -338,10 +338,10 @@ impl World {
         let unasked = self.nodes.iter().map(|node| (self.gateways[new].machine, node.machine));
         for (from, to) in unheard.chain(unasked).collect::<Vec<_>>() {
             self.block(from, to);
-            self.mend_later(Fault::OneWay, from, to, 2 * TURN_BACK_AFTER + time);
+            self.end_later(Fault::OneWay, from, to, 2 * TURN_BACK_AFTER + time);
         }
         self.send_clients_to(new);
-        self.mend_later(Fault::TurnBack, old, new, TURN_BACK_AFTER);
+        self.end_later(Fault::TurnBack, old, new, TURN_BACK_AFTER);
     }
 
     /// The new gateway does not learn that its clients have left, until the old one's leases have ended.
@@ -349,7 +349,7 @@ impl World {
         if !self.healed {
             let (machine, lease) = (self.gateways[new].machine, self.setup.timing.lease.as_nanos() as Nanos);
             self.block(self.client_machine, machine);
-            self.mend_later(Fault::OneWay, self.client_machine, machine, 2 * lease + SECOND);
+            self.end_later(Fault::OneWay, self.client_machine, machine, 2 * lease + SECOND);
             self.send_clients_to(old);
         }
     }
@@ -361,7 +361,7 @@ impl World {
             let other = self.managers.members[other].machine;
             self.block(machine, other);
             self.block(other, machine);
-            self.mend_later(Fault::Partition, machine, other, time);
+            self.end_later(Fault::Partition, machine, other, time);
         }
     }
 
@@ -370,8 +370,8 @@ impl World {
         self.workload.targets.iter_mut().for_each(|target| *target = gateway);
     }
 
-    pub(crate) fn mend_later(&mut self, fault: Fault, a: usize, b: usize, time: Nanos) {
-        self.queue.push(self.now + time, Event::Mend(fault, a, b));
+    pub(crate) fn end_later(&mut self, fault: Fault, a: usize, b: usize, time: Nanos) {
+        self.queue.push(self.now + time, Event::FaultEnds(fault, a, b));
     }
 
     pub(crate) fn end_fault(&mut self, fault: Fault, a: usize, b: usize) {
@@ -410,7 +410,7 @@ impl World {
     /// Ends all faults for good, except that lost nodes stay away until [`World::find_lost_nodes`].
     pub(crate) fn heal(&mut self) {
         self.healed = true;
-        self.end_plot();
+        self.end_plan();
         self.unblock_all();
         self.network.no_longer_slow();
         for member in &mut self.managers.members {
@@ -428,8 +428,8 @@ impl World {
             gateway.paused_until = gateway.paused_until.min(self.now);
         }
         if self.setup.faults.contains(&Kind::Drain) {
-            // When no request to drain one is under way any more.
-            (0..self.nodes.len()).for_each(|node| self.mend_later(Fault::Drain, node, 0, 5 * SECOND));
+            // When no request to drain one is in progress any more.
+            (0..self.nodes.len()).for_each(|node| self.end_later(Fault::Drain, node, 0, 5 * SECOND));
         }
         let target = self.fault_random.index(self.setup.gateways);
         self.send_clients_to(target);

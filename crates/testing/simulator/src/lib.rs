@@ -8,7 +8,7 @@ mod clock;
 mod disk;
 mod faults;
 mod filesystem;
-mod moments;
+mod plans;
 mod queue;
 mod run;
 mod scenario;

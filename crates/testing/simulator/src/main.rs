@@ -169,7 +169,7 @@ fn run_all(arguments: &Arguments, scenario: &Scenario) -> std::io::Result<bool> 
             return Ok(false);
         }
         (runs, asked, answered, events) =
-            (runs + 1, asked + run.asked, answered + run.answered, events + run.events);
+            (runs + 1, asked + run.requests, answered + run.answered, events + run.events);
     }
     let seconds = begun.elapsed().as_secs_f64();
     let per_minute = f64::from(runs) * 60.0 / seconds;
@@ -184,7 +184,7 @@ fn describe(seed: u64, run: &Run) {
     println!(
         "seed {seed}: {} of {} requests answered, {} without space, {} events, healed at {:.3} s, ended at {:.3} s, digest {:016x}",
         run.answered,
-        run.asked,
+        run.requests,
         run.refused_for_space,
         run.events,
         run.healed_ns as f64 / 1e9,

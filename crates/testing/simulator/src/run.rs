@@ -32,7 +32,7 @@ pub struct Run {
     /// How many events there were.
     pub events: u64,
     /// How many requests clients made.
-    pub asked: u64,
+    pub requests: u64,
     /// How many requests succeeded.
     pub answered: u64,
     /// How many requests failed for lack of space.
@@ -60,7 +60,7 @@ pub fn run(scenario: &Scenario, seed: u64, trace: Trace) -> Run {
         problem,
         digest: world.trace.digest(),
         events: world.trace.events(),
-        asked: world.workload.asked,
+        requests: world.workload.requests,
         answered: world.workload.answered,
         refused_for_space: world.workload.refused_for_space,
         healed_ns,
@@ -78,10 +78,10 @@ fn live(world: &mut World, healed_ns: &mut Nanos) -> Result<(), String> {
     world.arm_fault();
     let enough = world.setup.operations;
     let end = world.now + FAULTS_MAX;
-    while world.now < end && world.workload.asked < enough {
+    while world.now < end && world.workload.requests < enough {
         step(world, 20 * MILLISECOND)?;
     }
-    checker::never_stalled::nodes_went_on(world)?;
+    checker::never_stalled::nodes_kept_answering(world)?;
     if world.setup.has_defects {
         begin_defects(world)?;
     }
@@ -147,7 +147,7 @@ fn rebuild(world: &mut World) -> Result<(), String> {
 
 fn step(world: &mut World, time: Nanos) -> Result<(), String> {
     world.run_until(world.now + time);
-    world.held = world.held.look(world);
+    world.memory_peak = world.memory_peak.updated(world);
     let problem = world.observer.problem();
     world.problem.take().or(problem).map_or(Ok(()), Err)
 }
@@ -176,13 +176,13 @@ fn is_well(world: &mut World) -> bool {
         && world.managers.are_complete()
 }
 
-/// Whether all storage nodes run, all replicas are in sync, and no change is under way.
+/// Whether all storage nodes run, all replicas are in sync, and no change is in progress.
 pub(crate) fn is_in_order(world: &World) -> bool {
-    world.nodes.iter().all(|node| node.node.is_some()) && in_sync(world) && nothing_pends(world)
+    world.nodes.iter().all(|node| node.node.is_some()) && in_sync(world) && nothing_is_pending(world)
 }
 
 /// Whether no replica is being moved, created or dropped, no snapshot taken, and the volume is not growing.
-fn nothing_pends(world: &World) -> bool {
+fn nothing_is_pending(world: &World) -> bool {
     let is_settled = |volume: &quoin_cluster::Volume| {
         let ready = |replica: &quoin_cluster::Replica| replica.state == quoin_cluster::ReplicaState::Ready;
         let all_ready = volume.replicas().all(|(.., replica)| ready(replica));
@@ -245,10 +245,10 @@ fn insist(
 ) -> Result<(), String> {
     for _ in 0..ATTEMPTS_MAX {
         world.workload.last_open = 0;
-        let before = world.workload.asked;
+        let before = world.workload.requests;
         ask(world);
         until(world, LAST_ROUND_MAX, what, &is_over)?;
-        if world.workload.asked > before && world.workload.last_open == 0 {
+        if world.workload.requests > before && world.workload.last_open == 0 {
             return Ok(());
         }
     }
@@ -273,8 +273,8 @@ fn last_round(world: &mut World) -> Result<(), String> {
     }
     insist(world, "the trims are not answered", World::trim_everything, is_quiet)?;
     // A checkpoint frees the space: the second one from now, if one has just begun.
-    let is_given_back = |world: &mut World| checker::no_space_leak(world).is_ok();
-    until(world, World::TWO_CHECKPOINTS, "", is_given_back).or_else(|_| checker::no_space_leak(world))?;
+    let is_freed = |world: &mut World| checker::no_space_leak(world).is_ok();
+    until(world, World::TWO_CHECKPOINTS, "", is_freed).or_else(|_| checker::no_space_leak(world))?;
     if world.setup.fills {
         insist(world, "writes are not answered although there is room", World::write_again, is_quiet)?;
     }

@@ -62,7 +62,7 @@ pub(crate) struct Setup {
     /// The average time between a client's requests.
     pub(crate) request_gap: Nanos,
     /// How long a client waits for an answer before it tries another gateway.
-    pub(crate) patience: Nanos,
+    pub(crate) client_timeout: Nanos,
     /// Faults go on until clients have made this many requests.
     pub(crate) operations: u64,
     /// The average time between faults.
@@ -137,7 +137,7 @@ impl Setup {
             depth: random.between(1, 6) as usize,
             hot_blocks: random.pick(&[6, 16, 40]),
             request_gap: random.pick(&[1, 3, 8]) * MILLISECOND * scenario.slowness(),
-            patience: random.pick(&[SECOND, 4 * SECOND]),
+            client_timeout: random.pick(&[SECOND, 4 * SECOND]),
             operations: random.between(500, 800),
             fault_gap: random.pick(&[20, 60, 150]) * MILLISECOND,
             fault_time: random.pick(&[10, 60, 300]) * MILLISECOND,

@@ -15,16 +15,16 @@ const LARGEST_WRITE_BYTES: usize = 256 << 10;
 
 /// The most that any process has held so far.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Held {
+pub(crate) struct MemoryPeak {
     /// By a gateway, for one volume.
     retained_bytes: usize,
     /// By a storage node.
     unapplied_bytes: u64,
 }
 
-impl Held {
+impl MemoryPeak {
     /// Updates the maxima from all processes.
-    pub(crate) fn look(self, world: &World) -> Self {
+    pub(crate) fn updated(self, world: &World) -> Self {
         let running = world.gateways.iter().filter_map(|process| process.running.as_ref());
         let retained = running.flat_map(|running| running.core.reports()).map(|report| report.retained_bytes);
         let nodes = world.nodes.iter().filter_map(|process| process.node.as_ref());
@@ -49,9 +49,9 @@ pub(crate) fn check(world: &World) -> Result<(), String> {
     let queued = world.network.queued_bytes_max;
     below("waited to be sent to one storage node", queued, (WINDOW_BYTES + SLACK_BYTES) * segments)?;
     let kept = (world.setup.retained_bytes_max + LARGEST_WRITE_BYTES) * segments;
-    below("of writes were kept by a gateway", world.held.retained_bytes, kept)?;
+    below("of writes were kept by a gateway", world.memory_peak.retained_bytes, kept)?;
     let options = options(&world.setup);
     let journal = (options.journal_file_bytes * u64::from(options.journal_files)) as usize;
     let bound = journal + journal / 2;
-    below("were not applied yet on a storage node", world.held.unapplied_bytes as usize, bound)
+    below("were not applied yet on a storage node", world.memory_peak.unapplied_bytes as usize, bound)
 }

@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 
 /// What a replica has reported to a gateway on the present session.
 #[derive(Clone, Copy, Debug)]
-struct Heard {
+struct Reported {
     node: NodeId,
     epoch: Epoch,
     accepted: Seq,
@@ -19,7 +19,7 @@ struct Heard {
 
 #[derive(Default)]
 pub(super) struct Counted {
-    heard: HashMap<(usize, ReplicaId), Heard>,
+    heard: HashMap<(usize, ReplicaId), Reported>,
     /// Durable positions count even after the session has ended.
     durable: HashMap<(ReplicaId, Epoch), Seq>,
     /// The highest seq that a majority has had at one moment.
@@ -42,7 +42,7 @@ impl Counted {
                 for position in &positions.replicas {
                     let durable = self.durable.entry((position.replica, position.epoch)).or_default();
                     *durable = position.durable.max(*durable);
-                    let heard = Heard { node, epoch: position.epoch, accepted: position.accepted };
+                    let heard = Reported { node, epoch: position.epoch, accepted: position.accepted };
                     risen.push((position.replica, heard));
                 }
             }
@@ -55,7 +55,7 @@ impl Counted {
                 if starts && !report.mixed {
                     let durable = self.durable.entry((reply.replica, reply.epoch)).or_default();
                     *durable = report.last.max(*durable);
-                    risen.push((reply.replica, Heard { node, epoch: reply.epoch, accepted: report.last }));
+                    risen.push((reply.replica, Reported { node, epoch: reply.epoch, accepted: report.last }));
                 }
             }
             _ => return,

@@ -1,12 +1,12 @@
 //! What must hold, with one file for each property. Some are checked while the world runs, from the messages between
 //! processes and the answers to clients; the others when everything is healed and quiet.
 
+mod abandoned_writes_stay_behind;
 mod acknowledged_is_on_a_majority;
 mod bounded_memory;
 mod ended_sessions_do_not_count;
 mod fenced_is_shut_out;
 mod flushed_is_durable;
-mod given_up_writes_stay_behind;
 mod linearizable;
 pub(crate) mod never_stalled;
 mod no_amnesia;
@@ -23,7 +23,7 @@ mod stewards_serve_nobody;
 mod survivors_are_whole;
 mod swaps_are_atomic;
 
-pub(crate) use bounded_memory::{Held, check as bounded_memory};
+pub(crate) use bounded_memory::{MemoryPeak, check as bounded_memory};
 pub(crate) use linearizable::check as linearizable;
 pub(crate) use no_amnesia::Rotten;
 pub(crate) use no_space_leak::check as no_space_leak;
@@ -33,11 +33,11 @@ pub(crate) use swaps_are_atomic::Swap;
 
 use crate::queue::Nanos;
 use crate::world::NodeProcess;
+use abandoned_writes_stay_behind::AbandonedWrites;
 use acknowledged_is_on_a_majority::Positions;
 use ended_sessions_do_not_count::Counted;
 use fenced_is_shut_out::Fences;
 use flushed_is_durable::Unflushed;
-use given_up_writes_stay_behind::GivenUp;
 use no_amnesia::Memory;
 use nothing_is_dropped_early::Copies;
 use quoin_cluster::Volume;
@@ -112,7 +112,7 @@ pub(crate) struct Observer {
     pub(crate) history: History,
     pub(crate) fences: Fences,
     pub(crate) copies: Copies,
-    pub(crate) given_up: GivenUp,
+    pub(crate) abandoned: AbandonedWrites,
     pub(crate) swaps: Vec<Swap>,
     pub(crate) registrations: Registrations,
     durability: Durability,
@@ -136,7 +136,7 @@ impl Observer {
             history: History::default(),
             fences: Fences::default(),
             copies: Copies::default(),
-            given_up: GivenUp::default(),
+            abandoned: AbandonedWrites::default(),
             swaps: Vec::new(),
             registrations: Registrations::default(),
             durability,
@@ -291,7 +291,7 @@ impl Observer {
 
     /// Completes the history with the writes that initiators gave up, and checks what only initiators do.
     pub(crate) fn check_initiators(&mut self) -> Result<(), String> {
-        self.given_up.settle(&mut self.history);
+        self.abandoned.add_to(&mut self.history);
         swaps_are_atomic::check(&self.swaps, &self.history)?;
         self.registrations.check()
     }

@@ -34,7 +34,7 @@ pub(crate) const WRITES_AHEAD: u64 = 4;
 
 /// Checks that a majority of the storage nodes always went on while their slow disks worked. A copy that lags behind the
 /// majority is sent much more than a journal of this size can take, and then has to wait.
-pub(crate) fn nodes_went_on(world: &World) -> Result<(), String> {
+pub(crate) fn nodes_kept_answering(world: &World) -> Result<(), String> {
     let waited = |node: &&crate::world::NodeProcess| {
         let statistics = node.node.as_ref().map(|node| node.engine().statistics());
         statistics.is_some_and(|statistics| statistics.journal_full + statistics.overlay_full > 0)
@@ -57,6 +57,6 @@ pub(crate) fn answered(setup: &Setup, waited: Nanos) -> Result<(), String> {
 }
 
 /// Reports a client that gave up waiting.
-pub(crate) fn gave_up(setup: &Setup, waited: Nanos) -> Result<(), String> {
+pub(crate) fn timed_out(setup: &Setup, waited: Nanos) -> Result<(), String> {
     answered(setup, waited.max(bound(setup) + 1))
 }

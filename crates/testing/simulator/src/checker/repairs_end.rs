@@ -5,7 +5,7 @@ use crate::world::{Defect, World};
 use quoin_cluster::{Replica, Segment};
 use quoin_types::Generation;
 
-/// Whether every segment has all its copies, none of them on a useless node, and no change is under way.
+/// Whether every segment has all its copies, none of them on a useless node, and no change is in progress.
 pub(crate) fn is_repaired(world: &World) -> bool {
     let is_useless = |replica: &Replica| {
         let process = world.nodes.iter().find(|process| process.id() == replica.node);

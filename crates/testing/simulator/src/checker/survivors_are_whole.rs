@@ -12,7 +12,7 @@ const REPORTED_AFTER: Nanos = 200 * MILLISECOND;
 /// The replicas that gateways know to be shaken or mixed, and the last voters of each segment.
 #[derive(Default)]
 pub(super) struct Survivors {
-    unwhole: HashMap<(ReplicaId, Epoch), Nanos>,
+    suspect: HashMap<(ReplicaId, Epoch), Nanos>,
     voters: HashMap<SegmentId, Vec<ReplicaId>>,
 }
 
@@ -21,9 +21,9 @@ impl Survivors {
     pub(super) fn heard_opened(&mut self, reply: &OpenReply, now: Nanos) {
         let Ok(report) = &reply.result else { return };
         if report.shaken || report.mixed {
-            self.unwhole.entry((reply.replica, reply.epoch)).or_insert(now);
+            self.suspect.entry((reply.replica, reply.epoch)).or_insert(now);
         } else {
-            self.unwhole.remove(&(reply.replica, reply.epoch));
+            self.suspect.remove(&(reply.replica, reply.epoch));
         }
     }
 
@@ -35,7 +35,7 @@ impl Survivors {
             Message::Resync(order) => (order.replica, order.epoch),
             _ => return,
         };
-        self.unwhole.remove(&about);
+        self.suspect.remove(&about);
     }
 
     pub(super) fn volume_is(&mut self, volume: &Volume, now: Nanos) -> Result<(), String> {
@@ -44,7 +44,7 @@ impl Survivors {
             let voters: Vec<ReplicaId> = segment.voters().map(|replica| replica.id).collect();
             let before = self.voters.insert(id, voters.clone()).unwrap_or_default();
             let ([survivor], 2) = (voters.as_slice(), before.len()) else { continue };
-            let known = self.unwhole.get(&(*survivor, volume.epoch));
+            let known = self.suspect.get(&(*survivor, volume.epoch));
             if known.is_some_and(|since| now - since > REPORTED_AFTER) {
                 return Err(format!("replica {survivor} goes on alone, but may lack what both had"));
             }

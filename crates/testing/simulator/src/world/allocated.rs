@@ -9,7 +9,7 @@ use std::ops::Range;
 #[derive(Clone, Copy, Debug, Default)]
 struct Extent {
     /// Requests that may have freed the extent: how many there were, and how many may still be carried out.
-    given_back: u64,
+    freed: u64,
     open: u64,
     is_allocated: bool,
 }
@@ -25,7 +25,7 @@ pub(super) struct Before {
     is_allocated: bool,
     /// The number of requests that may have freed these extents, if none of them is still open. If it is the same when
     /// the write is answered, nothing was freed meanwhile.
-    given_back: Option<u64>,
+    freed: Option<u64>,
 }
 
 fn extents(offset: u64, length: u64) -> Range<u64> {
@@ -33,8 +33,8 @@ fn extents(offset: u64, length: u64) -> Range<u64> {
 }
 
 impl Allocated {
-    fn given_back(&self, range: Range<u64>) -> u64 {
-        self.0.range(range).map(|(_, extent)| extent.given_back).sum()
+    fn freed(&self, range: Range<u64>) -> u64 {
+        self.0.range(range).map(|(_, extent)| extent.freed).sum()
     }
 
     fn holds(&self, range: Range<u64>) -> bool {
@@ -49,7 +49,7 @@ impl Allocated {
             Command::Trim | Command::WriteZeroes => {
                 for extent in range {
                     let extent = self.0.entry(extent).or_default();
-                    extent.given_back += 1;
+                    extent.freed += 1;
                     extent.open += 1;
                     extent.is_allocated = false;
                 }
@@ -57,10 +57,7 @@ impl Allocated {
             }
             Command::Write => {
                 let is_calm = self.0.range(range.clone()).all(|(_, extent)| extent.open == 0);
-                Before {
-                    is_allocated: self.holds(range.clone()),
-                    given_back: is_calm.then(|| self.given_back(range)),
-                }
+                Before { is_allocated: self.holds(range.clone()), freed: is_calm.then(|| self.freed(range)) }
             }
             Command::Read | Command::Flush => Before::default(),
         }
@@ -73,7 +70,7 @@ impl Allocated {
             Command::Trim | Command::WriteZeroes => {
                 self.0.range_mut(range).for_each(|(_, extent)| extent.open -= 1);
             }
-            Command::Write if before.given_back == Some(self.given_back(range.clone())) => {
+            Command::Write if before.freed == Some(self.freed(range.clone())) => {
                 range.for_each(|extent| self.0.entry(extent).or_default().is_allocated = true);
             }
             _ => {}
@@ -88,7 +85,7 @@ impl Allocated {
     /// Expects nothing any more: a loss of power may have undone writes that were not flushed.
     pub(super) fn forget(&mut self) {
         self.0.values_mut().for_each(|extent| {
-            extent.given_back += 1;
+            extent.freed += 1;
             extent.is_allocated = false;
         });
     }

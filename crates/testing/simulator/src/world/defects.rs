@@ -120,14 +120,14 @@ impl World {
             let away = self.fault_random.between(20, 200) * MILLISECOND;
             self.kill(Process::Node(index), away);
             let runs = self.fault_random.between(100, 500) * MILLISECOND;
-            self.mend_later(Fault::CrashLoop, index, 0, away + runs);
+            self.end_later(Fault::CrashLoop, index, 0, away + runs);
         }
     }
 
     /// Takes the next snapshot unless the last one is still being taken, and deletes the oldest.
     pub(crate) fn rotate(&mut self) {
         let Some(Rotation { every, taken }) = self.rotation else { return };
-        self.mend_later(Fault::Rotation, 0, 0, every);
+        self.end_later(Fault::Rotation, 0, 0, every);
         let Some(volume) = self.managers.volume().filter(|volume| !volume.is_taking()) else { return };
         let surplus = volume.snapshots.iter().rev().skip(SNAPSHOTS_KEPT - 1);
         for name in surplus.map(|snapshot| snapshot.name.clone()).collect::<Vec<_>>() {
@@ -141,7 +141,7 @@ impl World {
     /// Ends the rotation, and mends and restarts the nodes.
     pub(crate) fn end_defects(&mut self) {
         self.rotation = None;
-        self.network.mend_severed();
+        self.network.end_severed();
         self.unblock_all();
         for index in 0..self.nodes.len() {
             if self.nodes[index].defect.take().is_some() {

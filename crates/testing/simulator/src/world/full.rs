@@ -17,7 +17,7 @@ impl World {
         let all = self.fault_random.permille(400);
         for node in if all { 0..self.nodes.len() } else { node..node + 1 } {
             self.nodes[node].disk.set_full(true);
-            self.mend_later(Fault::FullFilesystem, node, 0, time);
+            self.end_later(Fault::FullFilesystem, node, 0, time);
         }
     }
 
@@ -48,7 +48,7 @@ impl World {
 
     /// Trims every second extent.
     pub(crate) fn trim_half(&mut self) {
-        let (index, size_bytes) = self.widest();
+        let (index, size_bytes) = self.largest_view();
         for offset in (0..size_bytes).step_by(2 * EXTENT_BYTES as usize) {
             let length = EXTENT_BYTES.min(size_bytes - offset);
             self.ask_zero(index, Command::Trim, offset, length, true, true);
@@ -57,7 +57,7 @@ impl World {
 
     /// Writes a block to each segment. Everything was trimmed, so there is room.
     pub(crate) fn write_again(&mut self) {
-        let (index, size_bytes) = self.widest();
+        let (index, size_bytes) = self.largest_view();
         for offset in (0..size_bytes).step_by(self.setup.segment_bytes as usize) {
             self.ask_write(index, offset, BLOCK_BYTES, true, true);
         }

@@ -2,7 +2,7 @@
 //! after a unit attention. It shares the layout of PDUs with the target; the golden conversations check that.
 
 use super::cdbs::{self, Scsi};
-use super::nbd_client::Heard;
+use super::nbd_client::ServerEvent;
 use bytes::{Buf, Bytes, BytesMut};
 use quoin_iscsi::Isid;
 use quoin_iscsi::initiator::{Request, Response, Stage};
@@ -22,9 +22,9 @@ const LOGOUT_TAG: u32 = NO_TAG - 3;
 
 /// What the target has sent.
 #[derive(Debug)]
-pub(super) enum Said {
+pub(super) enum TargetEvent {
     /// The same as an NBD server might.
-    Common(Heard),
+    Common(ServerEvent),
     /// The volume is at the gateway with this index.
     Redirected(usize),
     /// The request with this cookie has ended without an answer.
@@ -103,7 +103,7 @@ impl IscsiClient {
         self.output()
     }
 
-    /// Aborts one command or all, unless an abort is under way.
+    /// Aborts one command or all, unless an abort is in progress.
     pub(super) fn abort(&mut self, random: &mut Random) -> Bytes {
         let index = random.index(self.tasks.len() + 1);
         if !std::mem::replace(&mut self.is_aborting, true) {
@@ -123,23 +123,23 @@ impl IscsiClient {
     ///
     /// # Errors
     /// The target broke the protocol.
-    pub(super) fn take(&mut self, bytes: &[u8]) -> Result<Vec<Said>, String> {
+    pub(super) fn take(&mut self, bytes: &[u8]) -> Result<Vec<TargetEvent>, String> {
         self.input.extend_from_slice(bytes);
-        let mut said = Vec::new();
+        let mut events = Vec::new();
         while let Some(response) = Response::take_with(&mut self.input, self.digests) {
             self.max_cmd_sn = response.header.get(field::MAX_CMD_SN);
-            self.take_pdu(&response, &mut said)
+            self.take_pdu(&response, &mut events)
                 .ok_or_else(|| format!("unexpected {:02x?}", response.header))?;
         }
-        Ok(said)
+        Ok(events)
     }
 
-    fn take_pdu(&mut self, response: &Response, said: &mut Vec<Said>) -> Option<()> {
+    fn take_pdu(&mut self, response: &Response, events: &mut Vec<TargetEvent>) -> Option<()> {
         let (header, tag) = (response.header, response.header.tag());
         let offset = header.get(field::BUFFER_OFFSET) as usize;
         match header.opcode() {
             opcode::LOGIN_RESPONSE if header.get(field::LOGIN_STATUS) == MOVED_TEMPORARILY => {
-                said.push(Said::Redirected(
+                events.push(TargetEvent::Redirected(
                     response.value("TargetAddress")?.split(':').next()?.parse().ok()?,
                 ));
             }
@@ -160,7 +160,7 @@ impl IscsiClient {
             opcode::MANAGEMENT_RESPONSE => {
                 self.is_aborting = false;
                 let aborted = self.tasks.extract_if(.., |_, task| task.is_aborting);
-                said.extend(aborted.map(|(tag, _)| Said::Aborted(tag.into())));
+                events.extend(aborted.map(|(tag, _)| TargetEvent::Aborted(tag.into())));
             }
             opcode::ASYNC_MESSAGE => self.send(&Request::logout(LOGOUT_TAG, self.cmd_sn)),
             opcode::RESPONSE | opcode::NOP_IN | opcode::LOGOUT_RESPONSE => {}
@@ -168,7 +168,7 @@ impl IscsiClient {
         }
         if let Some(status) = response.status() {
             let task = self.tasks.remove(&tag)?;
-            said.extend(self.ended(tag, task, status, response.sense()).map(Said::Common));
+            events.extend(self.ended(tag, task, status, response.sense()).map(TargetEvent::Common));
         }
         Some(())
     }
@@ -184,7 +184,7 @@ impl IscsiClient {
         Some(())
     }
 
-    fn ended(&mut self, tag: u32, mut task: Task, status: u8, sense: Option<[u8; 3]>) -> Option<Heard> {
+    fn ended(&mut self, tag: u32, mut task: Task, status: u8, sense: Option<[u8; 3]>) -> Option<ServerEvent> {
         match (status, sense.unwrap_or_default()) {
             (_, [UNIT_ATTENTION, ..]) if !task.is_aborting => {
                 self.backlog.push_back((tag, task.scsi));
@@ -192,16 +192,16 @@ impl IscsiClient {
             }
             (0, _) if tag == CAPACITY_TAG => {
                 self.is_open = true;
-                Some(Heard::Open((u64::from(task.data_in.get_u32()) + 1) * cdbs::SECTOR_BYTES))
+                Some(ServerEvent::Open((u64::from(task.data_in.get_u32()) + 1) * cdbs::SECTOR_BYTES))
             }
-            (0, _) => Some(Heard::Answer(tag.into(), Ok(task.data_in.freeze()))),
+            (0, _) => Some(ServerEvent::Answer(tag.into(), Ok(task.data_in.freeze()))),
             (_, [UNIT_ATTENTION, ..]) => {
                 // It ends with the abort.
                 self.tasks.insert(tag, task);
                 None
             }
             (_, [key, code, qualifier]) => {
-                Some(Heard::Answer(tag.into(), Err(u32::from_be_bytes([0, key, code, qualifier]))))
+                Some(ServerEvent::Answer(tag.into(), Err(u32::from_be_bytes([0, key, code, qualifier]))))
             }
         }
     }

@@ -56,7 +56,7 @@ impl World {
     /// Has a node drained for a while.
     pub(crate) fn drain_node(&mut self, index: usize, time: Nanos) {
         self.set_mode(index, v1::NodeMode::Draining);
-        self.mend_later(Fault::Drain, index, 0, time);
+        self.end_later(Fault::Drain, index, 0, time);
     }
 
     /// Lets a node get new copies again, and keep those that it has.

@@ -9,7 +9,7 @@ use quoin_cluster_manager::member::Request;
 use quoin_types::{DiskId, ReplicaRole};
 
 /// How often the operator checks on a node whose disk is lost.
-pub(super) const LOOK_AGAIN: Nanos = 300 * MILLISECOND;
+pub(super) const CHECK_AGAIN: Nanos = 300 * MILLISECOND;
 
 impl World {
     /// Restarts a node under its old name with an empty disk, unless a segment could not be recovered then or would
@@ -28,7 +28,7 @@ impl World {
         let process = &mut self.nodes[index];
         process.disk = process.disk.wiped();
         self.lost_disks.extend(process.disk_id.take());
-        self.queue.push(self.now + LOOK_AGAIN, Event::Replace { node: index });
+        self.queue.push(self.now + CHECK_AGAIN, Event::Replace { node: index });
     }
 
     /// Lets the operator move the node's copies elsewhere, segment by segment, until the managers accept its new disk.
@@ -40,7 +40,7 @@ impl World {
         if self.nodes[index].node.is_some() {
             return;
         }
-        self.queue.push(self.now + LOOK_AGAIN, Event::Replace { node: index });
+        self.queue.push(self.now + CHECK_AGAIN, Event::Replace { node: index });
         let Some(volume) = self.managers.volume() else { return };
         // A learner on a lost disk is never filled. Without giving up its change, two such nodes could wait for each
         // other.
@@ -97,14 +97,14 @@ impl World {
         // A request to drain may arrive after the new disk, which would then get no copies.
         let mode = if is_up { v1::NodeMode::Open } else { v1::NodeMode::Draining };
         let request = v1::SetNodeModeRequest { name: process.name.clone(), mode: mode.into() };
-        self.queue.push(self.now + LOOK_AGAIN, Event::Replace { node: index });
+        self.queue.push(self.now + CHECK_AGAIN, Event::Replace { node: index });
         self.operate(Request::SetNodeMode(request));
     }
 
     /// Lets the operator wipe a disk, as the managers' refusal says.
     fn wipe_refused(&mut self, index: usize, disk: DiskId) {
         self.trace.line(self.now, || format!("the refused disk of node {index} is wiped"));
-        self.kill(Process::Node(index), LOOK_AGAIN);
+        self.kill(Process::Node(index), CHECK_AGAIN);
         let process = &mut self.nodes[index];
         process.disk = process.disk.wiped();
         process.disk_id = None;

@@ -44,7 +44,7 @@ pub(crate) struct ManagerProcess {
     pub(crate) paused_until: Nanos,
 }
 
-/// A call under way.
+/// A call in flight.
 struct Call {
     caller: Process,
     incarnation: u64,
@@ -118,7 +118,7 @@ impl Managers {
     }
 
     /// All managers have lost their directories. No member has the id 0, so they are complete once all have places.
-    pub(super) fn begin_anew(&mut self) {
+    pub(super) fn forget_all(&mut self) {
         (self.lost, self.volume_revision) = (Some(0), 0);
     }
 
@@ -128,7 +128,7 @@ impl Managers {
     }
 
     /// The manager with this member id, if there is one.
-    pub(super) fn place_of(&self, id: u64) -> Option<usize> {
+    pub(super) fn index_of(&self, id: u64) -> Option<usize> {
         let is_meant =
             |process: &ManagerProcess| process.member.as_ref().and_then(Member::member_id) == Some(id);
         self.members.iter().position(is_meant)
@@ -241,12 +241,12 @@ impl World {
             return self.fail(format!("manager {index} failed: {error}"));
         }
         self.managers.look(index);
-        self.look_at_members();
+        self.check_readmission();
         let Self { managers, observer, now, .. } = self;
         if let Some(volume) = managers.volume() {
             observer.volume_is(volume, managers.keep_outdated, *now);
         }
-        self.look_at_configurations();
+        self.watch_configurations();
     }
 
     pub(super) fn on_manager_message(&mut self, from: usize, incarnation: u64, message: OutboundMessage) {
@@ -364,7 +364,7 @@ impl World {
             return;
         }
         if let Answer::TryAgain { leader } = *answer {
-            let leader = leader.and_then(|leader| self.managers.place_of(leader));
+            let leader = leader.and_then(|leader| self.managers.index_of(leader));
             return self.try_again(number, leader.filter(|leader| *leader != index));
         }
         self.end_call(number, Some(answer));

@@ -14,17 +14,17 @@ impl Managers {
     }
 
     /// Whether the leader knows every manager by its present member id, and the lost id is gone.
-    fn are_settled(&self) -> bool {
-        let places = self.members.iter().filter_map(|process| process.member.as_ref()?.member_id());
-        let places: std::collections::BTreeSet<u64> = places.collect();
+    fn are_all_admitted(&self) -> bool {
+        let ids = self.members.iter().filter_map(|process| process.member.as_ref()?.member_id());
+        let ids: std::collections::BTreeSet<u64> = ids.collect();
         let leader = self
             .members
             .iter()
             .filter_map(|process| process.member.as_ref())
             .find(|member| member.is_settled());
-        let is_known = |leader: &Member| leader.state().managers().keys().eq(&places);
-        let is_new = self.lost.is_none_or(|lost| !places.contains(&lost));
-        is_new && places.len() == self.members.len() && leader.is_some_and(is_known)
+        let is_known = |leader: &Member| leader.state().managers().keys().eq(&ids);
+        let is_new = self.lost.is_none_or(|lost| !ids.contains(&lost));
+        is_new && ids.len() == self.members.len() && leader.is_some_and(is_known)
     }
 }
 
@@ -71,12 +71,12 @@ impl World {
     }
 
     /// Checks whether a lost manager has been taken in again.
-    pub(super) fn look_at_members(&mut self) {
-        if self.managers.are_complete() || !self.managers.are_settled() {
+    pub(super) fn check_readmission(&mut self) {
+        if self.managers.are_complete() || !self.managers.are_all_admitted() {
             return;
         }
         self.managers.lost = None;
-        self.trace.line(self.now, || "all managers have their places".to_owned());
+        self.trace.line(self.now, || "all managers are members again".to_owned());
         // The critical moment: the leader may take with it what only it knows.
         if !self.healed
             && !self.setup.faults.contains(&Kind::LoseAllManagers)

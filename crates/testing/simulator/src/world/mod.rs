@@ -3,7 +3,6 @@
 mod allocated;
 mod cdbs;
 mod client;
-mod deeds;
 mod defects;
 mod frames;
 mod full;
@@ -16,7 +15,7 @@ mod members;
 mod nbd_client;
 mod network;
 mod node;
-mod plot;
+mod plan;
 mod power;
 mod rebuilt;
 mod rolled_back;
@@ -28,7 +27,7 @@ pub(crate) use defects::Defect;
 pub(crate) use network::{Machine, Process};
 pub(crate) use node::{NodeProcess, options};
 
-use crate::checker::{Held, Observer, Rotten};
+use crate::checker::{MemoryPeak, Observer, Rotten};
 use crate::faults::Fault;
 use crate::queue::{Nanos, Queue};
 use crate::setup::Setup;
@@ -36,10 +35,10 @@ use crate::trace::Trace;
 use bytes::Bytes;
 use defects::Rotation;
 use gateway::{Due, GatewayProcess};
-use lost::{LOOK_AGAIN, LostDisks};
+use lost::{CHECK_AGAIN, LostDisks};
 use manager::{MEMBERS, Managers, Told};
 use network::{ConnId, Network};
-use plot::Plot;
+use plan::ActivePlan;
 use quoin_cluster_manager::member::{Answer, Greeted, OutboundMessage};
 use quoin_types::NodeId;
 use quoin_types::random::Random;
@@ -100,11 +99,11 @@ pub(crate) enum Event {
     /// A fault begins.
     Fault,
     /// A fault ends.
-    Mend(Fault, usize, usize),
-    /// The moment that a plot waits for has come.
-    PlotMoment { number: u64 },
-    /// A step of a plot is due, or its moment did not come in time.
-    PlotTimer { number: u64 },
+    FaultEnds(Fault, usize, usize),
+    /// The moment that a plan waits for has come.
+    PlanMoment { number: u64 },
+    /// A step of a plan is due, or its moment did not come in time.
+    PlanTimer { number: u64 },
 }
 
 impl Event {
@@ -137,9 +136,9 @@ impl Event {
             Event::ClientAct { client, timer } => (16, *client, *timer as usize),
             Event::Replace { node } => (26, *node, 0),
             Event::Fault => (17, 0, 0),
-            Event::Mend(_, a, b) => (18, *a, *b),
-            Event::PlotMoment { number } => (27, *number as usize, 0),
-            Event::PlotTimer { number } => (28, *number as usize, 0),
+            Event::FaultEnds(_, a, b) => (18, *a, *b),
+            Event::PlanMoment { number } => (27, *number as usize, 0),
+            Event::PlanTimer { number } => (28, *number as usize, 0),
         };
         (kind, a as u64, b as u64)
     }
@@ -159,8 +158,8 @@ pub(crate) struct World {
     pub(crate) managers: Managers,
     volume_asked: bool,
     lost_disks: LostDisks,
-    pub(crate) plot: Option<Plot>,
-    plot_number: u64,
+    pub(crate) plan: Option<ActivePlan>,
+    plan_number: u64,
     rotation: Option<Rotation>,
     /// The storage node that a gateway last asked for data.
     last_reader: Option<NodeId>,
@@ -178,7 +177,7 @@ pub(crate) struct World {
     /// Since this time, everything works except for faults.
     pub(crate) steady_since: Option<Nanos>,
     /// The most memory and journal that processes have held for others.
-    pub(crate) held: Held,
+    pub(crate) memory_peak: MemoryPeak,
     /// What went wrong.
     pub(crate) problem: Option<String>,
 }
@@ -200,8 +199,8 @@ impl World {
             managers: Managers::new(machines - 1 - MEMBERS, Random::split(seed, 7)),
             volume_asked: false,
             lost_disks: LostDisks::default(),
-            plot: None,
-            plot_number: 0,
+            plan: None,
+            plan_number: 0,
             rotation: None,
             last_reader: None,
             entries_rotted: 0,
@@ -213,7 +212,7 @@ impl World {
             trace,
             healed: false,
             steady_since: None,
-            held: Held::default(),
+            memory_peak: MemoryPeak::default(),
             problem: None,
             setup,
         };
@@ -311,9 +310,9 @@ impl World {
             Event::ClientAct { client, timer } => self.client_act(client, timer),
             Event::Replace { node } => self.replace_lost(node),
             Event::Fault => self.begin_fault(),
-            Event::Mend(fault, a, b) => self.end_fault(fault, a, b),
-            Event::PlotMoment { number } => self.on_plot_moment(number),
-            Event::PlotTimer { number } => self.on_plot_timer(number),
+            Event::FaultEnds(fault, a, b) => self.end_fault(fault, a, b),
+            Event::PlanMoment { number } => self.on_plan_moment(number),
+            Event::PlanTimer { number } => self.on_plan_timer(number),
         }
     }
 
@@ -336,7 +335,7 @@ impl World {
                 self.managers.at(message.address()).map(Process::Manager)
             }
             Event::ManagerGreeted { manager, .. } => Some(Process::Manager(*manager)),
-            Event::CallArrives { call, .. } => self.managers.asked(*call).map(Process::Manager),
+            Event::CallArrives { call, .. } => self.managers.callee(*call).map(Process::Manager),
             _ => None,
         }
     }

@@ -23,7 +23,7 @@ pub(super) enum Command {
 
 /// What the server has sent.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) enum Heard {
+pub(super) enum ServerEvent {
     /// The export is open and has this size.
     Open(u64),
     /// The export was refused.
@@ -39,7 +39,7 @@ enum Phase {
     Transmission,
 }
 
-/// A read under way, with the data that has arrived so far.
+/// A read in flight, with the data that has arrived so far.
 #[derive(Debug)]
 struct Read {
     offset: u64,
@@ -56,7 +56,7 @@ pub(super) struct NbdClient {
     wants_structured: bool,
     structured: bool,
     size_bytes: u64,
-    /// The reads under way.
+    /// The reads in flight.
     reads: BTreeMap<u64, Read>,
 }
 
@@ -118,17 +118,17 @@ impl NbdClient {
     ///
     /// # Errors
     /// The server broke the protocol.
-    pub(super) fn take(&mut self, bytes: &[u8]) -> Result<Vec<Heard>, String> {
+    pub(super) fn take(&mut self, bytes: &[u8]) -> Result<Vec<ServerEvent>, String> {
         self.input.extend_from_slice(bytes);
-        let mut heard = Vec::new();
+        let mut events = Vec::new();
         loop {
             let step = match self.phase {
                 Phase::Greeting => self.greeting(),
-                Phase::Options => self.option_reply(&mut heard)?,
-                Phase::Transmission => self.reply(&mut heard)?,
+                Phase::Options => self.option_reply(&mut events)?,
+                Phase::Transmission => self.reply(&mut events)?,
             };
             if !step {
-                return Ok(heard);
+                return Ok(events);
             }
         }
     }
@@ -142,7 +142,7 @@ impl NbdClient {
         true
     }
 
-    fn option_reply(&mut self, heard: &mut Vec<Heard>) -> Result<bool, String> {
+    fn option_reply(&mut self, events: &mut Vec<ServerEvent>) -> Result<bool, String> {
         let Some((mut head, length)) = self.head(20, 16) else { return Ok(false) };
         if head.get_u64() != OPTION_REPLY_MAGIC {
             return Err("an option reply begins with a wrong number".into());
@@ -160,9 +160,9 @@ impl NbdClient {
             }
             (OPTION_GO, 1) => {
                 self.phase = Phase::Transmission;
-                heard.push(Heard::Open(self.size_bytes));
+                events.push(ServerEvent::Open(self.size_bytes));
             }
-            (OPTION_GO, kind) if kind >> 31 == 1 => heard.push(Heard::Refused),
+            (OPTION_GO, kind) if kind >> 31 == 1 => events.push(ServerEvent::Refused),
             _ => {}
         }
         Ok(true)
@@ -175,16 +175,16 @@ impl NbdClient {
         Some((head, length))
     }
 
-    fn reply(&mut self, heard: &mut Vec<Heard>) -> Result<bool, String> {
+    fn reply(&mut self, events: &mut Vec<ServerEvent>) -> Result<bool, String> {
         let Some(magic) = self.input.get(..4).map(|mut bytes| bytes.get_u32()) else { return Ok(false) };
         match magic {
-            SIMPLE_MAGIC => self.simple_reply(heard),
-            STRUCTURED_MAGIC if self.structured => self.chunk(heard),
+            SIMPLE_MAGIC => self.simple_reply(events),
+            STRUCTURED_MAGIC if self.structured => self.chunk(events),
             _ => Err(format!("{magic:#x} does not begin a reply")),
         }
     }
 
-    fn simple_reply(&mut self, heard: &mut Vec<Heard>) -> Result<bool, String> {
+    fn simple_reply(&mut self, events: &mut Vec<ServerEvent>) -> Result<bool, String> {
         let Some(head) = self.input.get(..16) else { return Ok(false) };
         let (errno, cookie) = ((&head[4..8]).get_u32(), (&head[8..16]).get_u64());
         let length =
@@ -195,12 +195,12 @@ impl NbdClient {
         self.input.advance(16);
         let data = self.input.split_to(length).freeze();
         self.reads.remove(&cookie);
-        heard.push(Heard::Answer(cookie, if errno == 0 { Ok(data) } else { Err(errno) }));
+        events.push(ServerEvent::Answer(cookie, if errno == 0 { Ok(data) } else { Err(errno) }));
         Ok(true)
     }
 
     /// Takes a chunk of a structured reply. Those of a read come in order.
-    fn chunk(&mut self, heard: &mut Vec<Heard>) -> Result<bool, String> {
+    fn chunk(&mut self, events: &mut Vec<ServerEvent>) -> Result<bool, String> {
         let Some((mut head, length)) = self.head(20, 16) else { return Ok(false) };
         if self.input.len() < 20 + length {
             return Ok(false);
@@ -236,7 +236,7 @@ impl NbdClient {
             }
             (None, read) => Ok(read.map(|read| read.data.freeze()).unwrap_or_default()),
         };
-        heard.push(Heard::Answer(cookie, answer));
+        events.push(ServerEvent::Answer(cookie, answer));
         Ok(true)
     }
 }

@@ -71,7 +71,7 @@ pub(crate) struct Network {
     next: ConnId,
     /// From, to: nothing gets through, and neither side is told.
     blocked: BTreeSet<(Machine, Machine)>,
-    /// The same, but only [`Network::mend_severed`] ends it.
+    /// The same, but only [`Network::end_severed`] ends it.
     severed: BTreeSet<(Machine, Machine)>,
     /// From, to: the additional delay.
     slow: BTreeMap<(Machine, Machine), Nanos>,
@@ -118,7 +118,7 @@ impl Network {
     }
 
     /// Turns those into ordinary partitions, which can be ended.
-    pub(super) fn mend_severed(&mut self) {
+    pub(super) fn end_severed(&mut self) {
         self.blocked.append(&mut self.severed);
     }
 

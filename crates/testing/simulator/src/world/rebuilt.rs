@@ -1,6 +1,6 @@
 //! All managers are lost for good, and an operator rebuilds their state from the disks (rule C6).
 
-use super::lost::LOOK_AGAIN;
+use super::lost::CHECK_AGAIN;
 use super::{NodeProcess, Process, World};
 use crate::faults::Fault;
 use crate::queue::Nanos;
@@ -29,7 +29,7 @@ impl World {
             self.kill(Process::Manager(index), 0);
             self.managers.members[index].directory = MemDir::new();
         }
-        self.managers.begin_anew();
+        self.managers.forget_all();
         self.observer.copies.forget_state();
         if let Err(error) = self.rebuild_first_manager() {
             self.fail(format!("the managers cannot be rebuilt: {error}"));
@@ -60,7 +60,7 @@ impl World {
             numbered.find(|(_, process)| process.member.as_ref().and_then(Member::member_id).is_none());
         if let Some((number, process)) = waiting {
             self.operate(Request::AddManager { number, address: process.machine.to_string() });
-            self.mend_later(Fault::Managers, 0, 0, LOOK_AGAIN);
+            self.end_later(Fault::Managers, 0, 0, CHECK_AGAIN);
         }
     }
 }

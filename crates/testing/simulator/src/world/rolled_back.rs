@@ -1,7 +1,7 @@
 //! Disks that come back in an earlier state, as after restoring an image or rolling back a virtual machine (rule C2).
 //! Images made since the last start are not restored, because nothing tells them from the disk itself.
 
-use super::{Event, LOOK_AGAIN, Process, World};
+use super::{CHECK_AGAIN, Event, Process, World};
 use crate::checker;
 use crate::disk::SimDisk;
 use crate::queue::Nanos;
@@ -60,14 +60,14 @@ impl World {
         process.disk = image.content;
         process.past.restored = last_start(&process.disk);
         self.lost_disks.extend(process.disk_id.take());
-        self.queue.push(self.now + LOOK_AGAIN, Event::Replace { node: index });
+        self.queue.push(self.now + CHECK_AGAIN, Event::Replace { node: index });
     }
 
     /// Lets the operator wipe a rolled-back disk, once none of its copies is needed.
     pub(super) fn wipe_restored(&mut self, index: usize) {
         if self.nodes[index].past.restored.take().is_some() {
             self.trace.line(self.now, || format!("the disk of node {index} is wiped"));
-            self.kill(Process::Node(index), LOOK_AGAIN);
+            self.kill(Process::Node(index), CHECK_AGAIN);
             let process = &mut self.nodes[index];
             process.disk = process.disk.wiped();
         }

@@ -10,8 +10,8 @@ use crate::world::World;
 use crate::world::allocated::Before;
 use crate::world::cdbs;
 use crate::world::gateway::writes_back;
-use crate::world::iscsi_client::{IscsiClient, MISCOMPARE, Said};
-use crate::world::nbd_client::{Command, Heard};
+use crate::world::iscsi_client::{IscsiClient, MISCOMPARE, TargetEvent};
+use crate::world::nbd_client::{Command, ServerEvent};
 use crate::world::network::{CALLED, CALLER, ConnId};
 use bytes::Bytes;
 use quoin_history::{Operation, What};
@@ -121,7 +121,7 @@ impl World {
             before: Before::default(),
         };
         client.pending.insert(client.next_cookie, pending);
-        self.workload.asked += 1;
+        self.workload.requests += 1;
         self.send_on(conn, CALLER, bytes);
     }
 
@@ -147,33 +147,35 @@ impl World {
 
     pub(super) fn initiator_bytes(&mut self, index: usize, conn: ConnId, bytes: &[u8]) {
         let Some(initiator) = self.initiator(index) else { return };
-        let (said, output) = (initiator.connection.take(bytes), initiator.connection.output());
+        let (events, output) = (initiator.connection.take(bytes), initiator.connection.output());
         self.send_on(conn, CALLER, output);
-        match said {
-            Ok(said) => said.into_iter().for_each(|said| self.initiator_hears(index, conn, said)),
+        match events {
+            Ok(events) => events.into_iter().for_each(|event| self.initiator_hears(index, conn, event)),
             Err(reason) => self.fail(format!("client {index} received invalid iSCSI: {reason}")),
         }
         self.repeat_writes(index);
     }
 
-    fn initiator_hears(&mut self, index: usize, conn: ConnId, said: Said) {
-        match said {
-            Said::Redirected(owner) => {
+    fn initiator_hears(&mut self, index: usize, conn: ConnId, event: TargetEvent) {
+        match event {
+            TargetEvent::Redirected(owner) => {
                 self.close(conn, CALLER);
                 self.client_conn_ended(index, conn);
                 let portal = std::mem::replace(&mut self.workload.targets[index], owner);
                 self.initiator(index).expect("it speaks iSCSI").portal = Some(portal);
             }
-            Said::Aborted(cookie) => match self.clients[index].pending.remove(&cookie) {
-                Some(pending) => self.give_up(index, &pending),
+            TargetEvent::Aborted(cookie) => match self.clients[index].pending.remove(&cookie) {
+                Some(pending) => self.abandon(index, &pending),
                 None => self.keys_answered(index, cookie, None),
             },
             // Trouble that passes must never reach an initiator as an error, and there is no other here.
-            Said::Common(Heard::Answer(_, Err(sense))) if sense != MISCOMPARE => {
+            TargetEvent::Common(ServerEvent::Answer(_, Err(sense))) if sense != MISCOMPARE => {
                 self.fail(format!("a command of client {index} fails with sense {sense:06x}"));
             }
-            Said::Common(Heard::Answer(cookie, answer)) => self.command_answered(index, cookie, answer.ok()),
-            Said::Common(heard) => self.client_hears(index, conn, heard),
+            TargetEvent::Common(ServerEvent::Answer(cookie, answer)) => {
+                self.command_answered(index, cookie, answer.ok())
+            }
+            TargetEvent::Common(event) => self.client_hears(index, conn, event),
         }
     }
 
@@ -222,7 +224,7 @@ impl World {
     }
 
     /// A request gets no answer any more. With NBD it may happen at any later time; iSCSI promises more.
-    pub(super) fn give_up(&mut self, index: usize, pending: &Pending) {
+    pub(super) fn abandon(&mut self, index: usize, pending: &Pending) {
         self.workload.failed += 1;
         let client = &mut self.clients[index];
         let (Protocol::Iscsi(initiator), Command::Write) = (&mut client.protocol, pending.command) else {
@@ -240,7 +242,7 @@ impl World {
                 start_ns: pending.start,
                 end_ns: None,
             };
-            self.observer.given_up.push(write, self.now);
+            self.observer.abandoned.push(write, self.now);
         }
     }
 

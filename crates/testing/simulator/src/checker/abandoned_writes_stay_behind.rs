@@ -10,16 +10,16 @@ use quoin_types::collections::HashMap;
 
 /// Writes without an answer, each with the time at which it was given up.
 #[derive(Default)]
-pub(crate) struct GivenUp(Vec<(Operation, Nanos)>);
+pub(crate) struct AbandonedWrites(Vec<(Operation, Nanos)>);
 
-impl GivenUp {
+impl AbandonedWrites {
     pub(crate) fn push(&mut self, write: Operation, now: Nanos) {
         self.0.push((write, now));
     }
 
     /// Moves them into a history that is otherwise complete. One whose value nobody has read may not have happened, so
     /// its outcome stays unknown.
-    pub(super) fn settle(&mut self, history: &mut History) {
+    pub(super) fn add_to(&mut self, history: &mut History) {
         if self.0.is_empty() {
             return;
         }
@@ -29,12 +29,12 @@ impl GivenUp {
                 by_block.entry(block).or_default().push(*operation);
             }
         }
-        for (write, given_up) in self.0.drain(..) {
+        for (write, abandoned_at) in self.0.drain(..) {
             let What::Write { block, value, .. } = write.what else { continue };
             let others = by_block.entry(block).or_default();
             let has_happened = others.iter().any(|other| other.what == What::Read { block, value });
             let later =
-                others.iter().filter(|other| other.client == write.client && other.start_ns >= given_up);
+                others.iter().filter(|other| other.client == write.client && other.start_ns >= abandoned_at);
             let later =
                 later.filter(|other| other.epoch >= write.epoch || matches!(other.what, What::Write { .. }));
             let end_ns = later.filter_map(|other| other.end_ns).min().filter(|_| has_happened);

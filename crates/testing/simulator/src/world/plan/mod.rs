@@ -1,8 +1,10 @@
-//! Carries out a plan (`moments.rs`): watches messages and events for the moment that a step waits for, and does its
-//! deeds then.
+//! Carries out a plan (`plans.rs`): watches messages and events for the moment that a step waits for, and does its
+//! actions then.
+
+mod actions;
 
 use super::{Event, Machine, World};
-use crate::moments::{At, Moment, Step};
+use crate::plans::{At, Moment, Step};
 use crate::queue::{MILLISECOND, Nanos};
 use quoin_cluster::Segment;
 use quoin_types::{BLOCK_BYTES, BLOCKS_PER_EXTENT, NodeId, ReplicaId, ReplicaRole};
@@ -10,12 +12,12 @@ use quoin_wire::{Message, Refusal, ResyncMode, ResyncState};
 use std::collections::VecDeque;
 
 /// How long a step waits for its moment, in addition to leases that may have to end first.
-const PATIENCE: Nanos = 1_000 * MILLISECOND;
+const STEP_TIMEOUT: Nanos = 1_000 * MILLISECOND;
 /// How long cuts last after the last step, on average.
 const HOLD: Nanos = 400 * MILLISECOND;
 
 /// A plan that is being carried out.
-pub(crate) struct Plot {
+pub(crate) struct ActivePlan {
     steps: VecDeque<Step>,
     /// The number of the next step. Timers with another number are out of date.
     number: u64,
@@ -36,7 +38,7 @@ pub(crate) struct Plot {
     pub(super) cuts: Vec<(Machine, Machine)>,
 }
 
-impl Plot {
+impl ActivePlan {
     fn waits_for(&self, moment: Moment) -> bool {
         match self.steps.front().map(|step| step.at) {
             Some(At::Next(awaited) | At::Its(awaited, _)) => awaited == moment,
@@ -47,13 +49,13 @@ impl Plot {
 
 impl World {
     /// Begins a plan, unless one is being carried out.
-    pub(crate) fn begin_plot(&mut self) {
-        if self.plot.is_some() {
+    pub(crate) fn begin_plan(&mut self) {
+        if self.plan.is_some() {
             return;
         }
-        let steps = crate::moments::draw(&mut self.fault_random, &self.setup.faults);
-        self.trace.line(self.now, || format!("plot: {steps:?}"));
-        self.plot = Some(Plot {
+        let steps = crate::plans::draw(&mut self.fault_random, &self.setup.faults);
+        self.trace.line(self.now, || format!("plan: {steps:?}"));
+        self.plan = Some(ActivePlan {
             steps: steps.into(),
             number: 0,
             epoch: 0,
@@ -70,66 +72,66 @@ impl World {
     }
 
     /// Ends the plan, if there is one, and everything that it cut or limited.
-    pub(crate) fn end_plot(&mut self) {
-        self.mend_cuts();
+    pub(crate) fn end_plan(&mut self) {
+        self.reconnect_cuts();
         self.workload.bounds.fill(None);
-        self.plot = None;
+        self.plan = None;
     }
 
     fn arm_step(&mut self) {
         let epoch = self.serving().map_or(0, |(_, epoch)| epoch);
-        let wait = match self.plot.as_ref().and_then(|plot| plot.steps.front()).map(|step| step.at) {
+        let wait = match self.plan.as_ref().and_then(|plan| plan.steps.front()).map(|step| step.at) {
             Some(At::Once) => 0,
             Some(At::After(mean) | At::Its(_, mean)) => self.fault_random.wait(mean),
-            Some(At::Next(_)) => PATIENCE + 2 * self.setup.timing.lease.as_nanos() as Nanos,
-            None => self.fault_random.wait(HOLD).max(self.plot.as_ref().map_or(0, |plot| plot.hold)),
+            Some(At::Next(_)) => STEP_TIMEOUT + 2 * self.setup.timing.lease.as_nanos() as Nanos,
+            None => self.fault_random.wait(HOLD).max(self.plan.as_ref().map_or(0, |plan| plan.hold)),
         };
-        self.plot_number += 1;
-        let number = self.plot_number;
-        if let Some(plot) = &mut self.plot {
-            plot.epoch = epoch;
-            plot.number = number;
+        self.plan_number += 1;
+        let number = self.plan_number;
+        if let Some(plan) = &mut self.plan {
+            plan.epoch = epoch;
+            plan.number = number;
         }
-        self.queue.push(self.now + wait, Event::PlotTimer { number });
+        self.queue.push(self.now + wait, Event::PlanTimer { number });
     }
 
     /// Does a step that is due. If the step still waits for its moment, the plan is given up.
-    pub(super) fn on_plot_timer(&mut self, number: u64) {
-        let Some(plot) = self.plot.as_ref().filter(|plot| plot.number == number) else { return };
-        match plot.steps.front().map(|step| step.at) {
-            None | Some(At::Next(_)) => self.end_plot(),
-            Some(_) => self.strike(),
+    pub(super) fn on_plan_timer(&mut self, number: u64) {
+        let Some(plan) = self.plan.as_ref().filter(|plan| plan.number == number) else { return };
+        match plan.steps.front().map(|step| step.at) {
+            None | Some(At::Next(_)) => self.end_plan(),
+            Some(_) => self.run_step(),
         }
     }
 
     /// Does a step whose moment has come.
-    pub(super) fn on_plot_moment(&mut self, number: u64) {
-        if self.plot.as_ref().is_some_and(|plot| plot.number == number) {
-            self.strike();
+    pub(super) fn on_plan_moment(&mut self, number: u64) {
+        if self.plan.as_ref().is_some_and(|plan| plan.number == number) {
+            self.run_step();
         }
     }
 
     /// Something happens. If the next step waits for it, that step follows right after the current event.
     fn notice(&mut self, moment: Moment, node: Option<usize>, source: Option<usize>, epoch: Option<u64>) {
-        let Some(plot) = &mut self.plot else { return };
-        let is_its = match plot.steps.front().map(|step| step.at) {
-            Some(At::Its(..)) => plot.node.is_none() || plot.node == node,
+        let Some(plan) = &mut self.plan else { return };
+        let is_its = match plan.steps.front().map(|step| step.at) {
+            Some(At::Its(..)) => plan.node.is_none() || plan.node == node,
             _ => true,
         };
-        if !plot.waits_for(moment) || !is_its || epoch.is_some_and(|epoch| epoch <= plot.epoch) {
+        if !plan.waits_for(moment) || !is_its || epoch.is_some_and(|epoch| epoch <= plan.epoch) {
             return;
         }
         if node.is_some() {
-            (plot.node, plot.source) = (node, source.or(plot.source));
+            (plan.node, plan.source) = (node, source.or(plan.source));
         }
-        let number = plot.number;
-        self.trace.line(self.now, || format!("plot: {moment:?}, node {node:?}, source {source:?}"));
-        self.queue.push(self.now, Event::PlotMoment { number });
+        let number = plan.number;
+        self.trace.line(self.now, || format!("plan: {moment:?}, node {node:?}, source {source:?}"));
+        self.queue.push(self.now, Event::PlanMoment { number });
     }
 
     /// A storage node receives a message.
     pub(super) fn node_hears(&mut self, node: usize, message: &Message) {
-        if self.plot.is_none() {
+        if self.plan.is_none() {
             return;
         }
         let (moment, replica, source, extent) = match message {
@@ -142,22 +144,22 @@ impl World {
             }
             _ => return,
         };
-        if !self.plot.as_ref().is_some_and(|plot| plot.waits_for(moment)) {
+        if !self.plan.as_ref().is_some_and(|plan| plan.waits_for(moment)) {
             return;
         }
         if let Some(segment) = self.segment_of(replica) {
-            self.place_plot(segment, extent);
+            self.focus_plan(segment, extent);
         }
         let source = source.address.parse().ok().filter(|source| *source < self.nodes.len());
         self.notice(moment, Some(node), source, None);
     }
 
     /// Notes which segment, or which extent of it, the plan is about.
-    pub(super) fn place_plot(&mut self, segment: usize, extent: Option<u64>) {
+    pub(super) fn focus_plan(&mut self, segment: usize, extent: Option<u64>) {
         let from = segment as u64 * self.setup.segment_bytes / BLOCK_BYTES;
         let blocks = u64::from(BLOCKS_PER_EXTENT);
-        if let Some(plot) = &mut self.plot {
-            plot.place = Some(match extent {
+        if let Some(plan) = &mut self.plan {
+            plan.place = Some(match extent {
                 Some(extent) => (from + extent * blocks, blocks),
                 None => (from, self.setup.segment_bytes / BLOCK_BYTES),
             });
@@ -171,12 +173,12 @@ impl World {
 
     /// A storage node has received an extent from a peer.
     pub(super) fn node_is_fed(&mut self, node: usize) {
-        self.notice(Moment::IsFed, Some(node), None, None);
+        self.notice(Moment::ReceivesExtent, Some(node), None, None);
     }
 
     /// A storage node sends a message.
     pub(super) fn node_speaks(&mut self, node: usize, message: &Message) {
-        if self.plot.is_none() {
+        if self.plan.is_none() {
             return;
         }
         match message {
@@ -200,7 +202,7 @@ impl World {
 
     /// A gateway learns that a session has ended.
     pub(super) fn session_is_over(&mut self, node: NodeId) {
-        if self.plot.is_some() {
+        if self.plan.is_some() {
             let node = self.nodes.iter().position(|process| process.id() == node);
             self.notice(Moment::SessionEnds, node, None, None);
         }
@@ -212,28 +214,28 @@ impl World {
     }
 
     /// The managers may have changed a configuration.
-    pub(super) fn look_at_configurations(&mut self) {
-        let Some(plot) = &self.plot else { return };
+    pub(super) fn watch_configurations(&mut self) {
+        let Some(plan) = &self.plan else { return };
         let Some(volume) = self.managers.volume() else { return };
         let is_joint = |segment: &Segment| {
             segment.members().any(|(_, role)| matches!(role, ReplicaRole::Incoming | ReplicaRole::Outgoing))
         };
-        if plot.waits_for(Moment::IsJoint) {
+        if plan.waits_for(Moment::IsJoint) {
             let Some(segment) = volume.segments.iter().position(is_joint) else { return };
-            if let Some(plot) = &mut self.plot {
-                plot.segment = segment;
+            if let Some(plan) = &mut self.plan {
+                plan.segment = segment;
             }
             self.notice(Moment::IsJoint, None, None, None);
-        } else if !volume.segments.get(plot.segment).is_some_and(is_joint) {
+        } else if !volume.segments.get(plan.segment).is_some_and(is_joint) {
             self.notice(Moment::IsPlain, None, None, None);
         }
     }
 
-    fn strike(&mut self) {
-        let Some(step) = self.plot.as_mut().and_then(|plot| plot.steps.pop_front()) else { return };
-        for deed in step.then {
-            self.trace.line(self.now, || format!("plot: {deed:?}"));
-            self.carry_out_deed(deed);
+    fn run_step(&mut self) {
+        let Some(step) = self.plan.as_mut().and_then(|plan| plan.steps.pop_front()) else { return };
+        for action in step.then {
+            self.trace.line(self.now, || format!("plan: {action:?}"));
+            self.run_action(action);
         }
         self.arm_step();
     }

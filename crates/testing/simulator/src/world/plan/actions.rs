@@ -1,65 +1,65 @@
-//! The deeds of a plan (`moments.rs`).
+//! The actions of a plan (`plans.rs`).
 
-use super::gateway::GatewayProcess;
-use super::{Event, Machine, Process, World};
 use crate::faults::Fault;
-use crate::moments::Deed;
+use crate::plans::Action;
 use crate::queue::{MILLISECOND, Nanos};
+use crate::world::gateway::GatewayProcess;
+use crate::world::{Event, Machine, Process, World};
 use quoin_types::{BLOCK_BYTES, ReplicaRole};
 
 impl World {
-    pub(super) fn carry_out_deed(&mut self, deed: Deed) {
+    pub(super) fn run_action(&mut self, action: Action) {
         let time = self.fault_random.wait(self.setup.fault_time).max(MILLISECOND);
         let some = self.fault_random.index(self.nodes.len());
-        let (node, source) = self.plot.as_ref().map_or((None, None), |plot| (plot.node, plot.source));
+        let (node, source) = self.plan.as_ref().map_or((None, None), |plan| (plan.node, plan.source));
         let (node, source) = (node.unwrap_or(some), source.unwrap_or(some));
         let gateway = self.serving().map_or(0, |(gateway, _)| gateway);
         let (node_machine, gateway_machine) = (self.nodes[node].machine, self.gateways[gateway].machine);
-        match deed {
-            Deed::Fault(kind) => self.carry_out_fault(kind, some, gateway, time),
-            Deed::PickSource => self.pick_source(some),
-            Deed::OnlySourceHears => self.only_source_hears(source, gateway_machine),
-            Deed::SlowPull => self.slow_pull(node, source),
-            Deed::CutNode => self.cut_both(node_machine, gateway_machine),
-            Deed::CutPeers => self.cut_peers(node),
-            Deed::MuteNode => self.cut(node_machine, gateway_machine),
-            Deed::LetSpeak => self.unblock(node_machine, gateway_machine),
-            Deed::BreakSession => self.break_connections(node_machine, gateway_machine),
-            Deed::PowerNode => self.lose_power(node_machine, MILLISECOND),
-            Deed::PowerSource => self.lose_power(self.nodes[source].machine, MILLISECOND),
-            Deed::KillNode => self.kill(Process::Node(node), time),
-            Deed::PauseNode => self.pause(Process::Node(node), time),
-            Deed::HangNode => self.nodes[node].hung_until = self.now + time,
-            Deed::IsolateNode => self.isolate(node),
-            Deed::IsolateSource => self.isolate(source),
-            Deed::IsolateAnother => self.isolate_another([node, source]),
-            Deed::EndGateway => self.end_gateway_somehow(gateway, time),
-            Deed::PauseGateway => self.pause(Process::Gateway(gateway), time),
-            Deed::CutNextVoters => self.cut_next_voters(gateway_machine),
-            Deed::HoldNews => self.hold_news(gateway_machine),
-            Deed::IsolateKept => self.isolate_kept(),
-            Deed::DeafenFormer => self.deafen_former(node, gateway),
-            Deed::SplitSegments => self.split_segments(gateway, time),
-            Deed::RotUnderWrite => self.rot_under_write(),
-            Deed::KeepClientsThere => self.keep_clients_there(),
-            Deed::ReadAcross => self.read_what_was_written(),
-            Deed::AskMuch => self.ask_much(),
-            Deed::ClientsAway => self.send_clients_to(gateway + 1),
-            Deed::SomeClientsAway => {
+        match action {
+            Action::Fault(kind) => self.carry_out_fault(kind, some, gateway, time),
+            Action::PickSource => self.pick_source(some),
+            Action::OnlySourceHears => self.only_source_hears(source, gateway_machine),
+            Action::SlowPull => self.slow_pull(node, source),
+            Action::CutNode => self.cut_both(node_machine, gateway_machine),
+            Action::CutPeers => self.cut_peers(node),
+            Action::MuteNode => self.cut(node_machine, gateway_machine),
+            Action::UnmuteNode => self.unblock(node_machine, gateway_machine),
+            Action::BreakSession => self.break_connections(node_machine, gateway_machine),
+            Action::PowerNode => self.lose_power(node_machine, MILLISECOND),
+            Action::PowerSource => self.lose_power(self.nodes[source].machine, MILLISECOND),
+            Action::KillNode => self.kill(Process::Node(node), time),
+            Action::PauseNode => self.pause(Process::Node(node), time),
+            Action::HangNode => self.nodes[node].hung_until = self.now + time,
+            Action::IsolateNode => self.isolate(node),
+            Action::IsolateSource => self.isolate(source),
+            Action::IsolateAnother => self.isolate_another([node, source]),
+            Action::EndGateway => self.end_gateway_somehow(gateway, time),
+            Action::PauseGateway => self.pause(Process::Gateway(gateway), time),
+            Action::CutNextVoters => self.cut_next_voters(gateway_machine),
+            Action::DelayViews => self.delay_views(gateway_machine),
+            Action::IsolateKept => self.isolate_kept(),
+            Action::DeafenFormer => self.deafen_former(node, gateway),
+            Action::SplitSegments => self.split_segments(gateway, time),
+            Action::RotUnderWrite => self.rot_under_write(),
+            Action::KeepClientsThere => self.keep_clients_there(),
+            Action::ReadAcross => self.read_what_was_written(),
+            Action::FillQueues => self.fill_queues(),
+            Action::ClientsAway => self.send_clients_to(gateway + 1),
+            Action::SomeClientsAway => {
                 let clients = (0..self.setup.clients).filter(|client| client % 2 == 0);
                 clients.for_each(|client| self.send_client(client, gateway + 1));
             }
-            Deed::OneClientAway => {
+            Action::OneClientAway => {
                 let client = self.fault_random.index(self.setup.clients);
                 self.send_client(client, gateway + 1);
             }
-            Deed::Mend => self.mend_cuts(),
+            Action::Reconnect => self.reconnect_cuts(),
         }
     }
 
     fn pick_source(&mut self, source: usize) {
-        if let Some(plot) = &mut self.plot {
-            plot.source = Some(source);
+        if let Some(plan) = &mut self.plan {
+            plan.source = Some(source);
         }
     }
 
@@ -72,7 +72,7 @@ impl World {
     fn slow_pull(&mut self, node: usize, source: usize) {
         let by = self.fault_random.pick(&[2, 8, 20]) * MILLISECOND;
         self.network.set_slow(self.nodes[node].machine, self.nodes[source].machine, by);
-        self.queue.push(self.now + 4 * by, Event::Mend(Fault::SlowLinks, 0, 0));
+        self.queue.push(self.now + 4 * by, Event::FaultEnds(Fault::SlowLinks, 0, 0));
     }
 
     fn cut_peers(&mut self, node: usize) {
@@ -89,7 +89,7 @@ impl World {
     }
 
     fn isolate_kept(&mut self) {
-        let kept = self.plot.as_mut().map(|plot| std::mem::take(&mut plot.kept)).unwrap_or_default();
+        let kept = self.plan.as_mut().map(|plan| std::mem::take(&mut plan.kept)).unwrap_or_default();
         kept.into_iter().for_each(|node| self.isolate(node));
     }
 
@@ -102,12 +102,12 @@ impl World {
         }
     }
 
-    fn hold_news(&mut self, to: Machine) {
+    fn delay_views(&mut self, to: Machine) {
         let wait = self.fault_random.pick(&[20, 60, 200]) * MILLISECOND;
         for member in 0..self.managers.members.len() {
             let from = self.managers.members[member].machine;
             self.block(from, to);
-            self.queue.push(self.now + wait, Event::Mend(Fault::OneWay, from, to));
+            self.queue.push(self.now + wait, Event::FaultEnds(Fault::OneWay, from, to));
         }
     }
 
@@ -116,12 +116,12 @@ impl World {
     }
 
     fn keep_clients_there(&mut self) {
-        let place = self.plot.as_ref().and_then(|plot| plot.place);
+        let place = self.plan.as_ref().and_then(|plan| plan.place);
         self.workload.bounds.fill(place);
     }
 
     fn read_what_was_written(&mut self) {
-        if let Some((segment, extent)) = self.plot.as_ref().and_then(|plot| plot.across) {
+        if let Some((segment, extent)) = self.plan.as_ref().and_then(|plan| plan.across) {
             self.read_across(segment, extent);
         }
     }
@@ -140,8 +140,8 @@ impl World {
 
     fn cut(&mut self, from: Machine, to: Machine) {
         self.block(from, to);
-        if let Some(plot) = &mut self.plot {
-            plot.cuts.push((from, to));
+        if let Some(plan) = &mut self.plan {
+            plan.cuts.push((from, to));
         }
     }
 
@@ -155,8 +155,8 @@ impl World {
         (0..self.client_machine).for_each(|other| self.cut_both(machine, other));
     }
 
-    pub(super) fn mend_cuts(&mut self) {
-        let cuts = self.plot.as_mut().map(|plot| std::mem::take(&mut plot.cuts)).unwrap_or_default();
+    pub(super) fn reconnect_cuts(&mut self) {
+        let cuts = self.plan.as_mut().map(|plan| std::mem::take(&mut plan.cuts)).unwrap_or_default();
         for (from, to) in cuts {
             self.unblock(from, to);
         }
@@ -164,8 +164,8 @@ impl World {
 
     /// C1: lets the gateway's further writes reach a majority of the former voters, and as few of the next as possible.
     fn cut_next_voters(&mut self, gateway_machine: Machine) {
-        let Some(plot) = &self.plot else { return };
-        let Some(segment) = self.managers.volume().and_then(|volume| volume.segments.get(plot.segment))
+        let Some(plan) = &self.plan else { return };
+        let Some(segment) = self.managers.volume().and_then(|volume| volume.segments.get(plan.segment))
         else {
             return;
         };
@@ -182,8 +182,8 @@ impl World {
         for node in cut {
             self.cut_both(self.nodes[node].machine, gateway_machine);
         }
-        if let Some(plot) = &mut self.plot {
-            plot.kept = kept;
+        if let Some(plan) = &mut self.plan {
+            plan.kept = kept;
         }
     }
 
@@ -214,8 +214,8 @@ impl World {
         let lease = self.setup.timing.lease.as_nanos() as Nanos;
         let time = time.max(lease);
         self.split_take_over(&kept, new, time, false);
-        if let Some(plot) = &mut self.plot {
-            plot.hold = 2 * time;
+        if let Some(plan) = &mut self.plan {
+            plan.hold = 2 * time;
         }
         let blocks = self.setup.segment_bytes / BLOCK_BYTES;
         for client in 0..self.setup.clients {
@@ -227,9 +227,9 @@ impl World {
     /// W1: damages a map entry, so that a write to part of its extent is refused, and lets more writes follow.
     fn rot_under_write(&mut self) {
         let Some((segment, extent)) = self.rot_entry() else { return };
-        self.place_plot(segment, Some(extent));
-        if let Some(plot) = &mut self.plot {
-            plot.across = Some((segment, extent));
+        self.focus_plan(segment, Some(extent));
+        if let Some(plan) = &mut self.plan {
+            plan.across = Some((segment, extent));
         }
         self.write_across(segment, extent);
     }

@@ -6,7 +6,7 @@ use super::allocated::{Allocated, Before};
 use super::cdbs;
 use super::full::NO_SPACE;
 use super::gateway::EXPORT;
-use super::nbd_client::{Command, Heard, NbdClient};
+use super::nbd_client::{Command, NbdClient, ServerEvent};
 use super::network::{CALLER, ConnId};
 use super::{Event, Process, World};
 use crate::checker::{Acknowledged, never_stalled};
@@ -49,7 +49,7 @@ pub(crate) struct Workload {
     pub(crate) bounds: Vec<Option<(u64, u64)>>,
     /// Whether new requests are made.
     pub(crate) active: bool,
-    pub(crate) asked: u64,
+    pub(crate) requests: u64,
     pub(crate) answered: u64,
     pub(crate) failed: u64,
     /// Requests that failed for lack of space.
@@ -76,7 +76,7 @@ impl Workload {
             targets,
             bounds: vec![None; setup.clients],
             active: true,
-            asked: 0,
+            requests: 0,
             answered: 0,
             failed: 0,
             refused_for_space: 0,
@@ -87,7 +87,7 @@ impl Workload {
     }
 }
 
-/// A request under way.
+/// A request in flight.
 #[derive(Clone, Debug)]
 pub(super) struct Pending {
     pub(super) command: Command,
@@ -182,14 +182,14 @@ impl World {
         if self.clients[index].timer != timer {
             return;
         }
-        let patience = self.setup.patience;
+        let client_timeout = self.setup.client_timeout;
         let client = &self.clients[index];
         let Some(conn) = client.conn else { return self.open_export(index) };
         let oldest = client.pending.values().map(|pending| pending.start).min();
         let waits_since = if client.is_connected() { oldest } else { Some(client.opened_at) };
-        if waits_since.is_some_and(|since| self.now - since > patience) {
+        if waits_since.is_some_and(|since| self.now - since > client_timeout) {
             if self.is_steady(waits_since.unwrap_or_default()) {
-                self.fail_if(never_stalled::gave_up(&self.setup, patience));
+                self.fail_if(never_stalled::timed_out(&self.setup, client_timeout));
             }
             // Another gateway may answer.
             if !self.healed {
@@ -217,7 +217,7 @@ impl World {
         }
         let gap = if self.workload.active { self.setup.request_gap } else { 100 * MILLISECOND };
         let wait = self.workload.random.wait(gap);
-        self.arm_client(index, wait.min(patience));
+        self.arm_client(index, wait.min(client_timeout));
     }
 
     /// Disconnects all clients until a given time.
@@ -250,7 +250,7 @@ impl World {
             Protocol::Iscsi(initiator) => initiator.log_in(&mut self.workload.random),
         };
         self.send_on(conn, CALLER, hello);
-        self.arm_client(index, self.setup.patience / 2);
+        self.arm_client(index, self.setup.client_timeout / 2);
     }
 
     /// Handles the end of a connection. The outcome of its open requests is unknown.
@@ -261,7 +261,7 @@ impl World {
         }
         client.conn = None;
         let pending = std::mem::take(&mut client.pending);
-        pending.values().for_each(|pending| self.give_up(index, pending));
+        pending.values().for_each(|pending| self.abandon(index, pending));
         self.initiator_conn_ended(index);
         let wait = self.workload.random.between(5, 60) * MILLISECOND;
         self.arm_client(index, wait);
@@ -275,25 +275,25 @@ impl World {
             return self.initiator_bytes(index, conn, bytes);
         };
         match nbd.take(bytes) {
-            Ok(heard) => heard.into_iter().for_each(|heard| self.client_hears(index, conn, heard)),
+            Ok(events) => events.into_iter().for_each(|event| self.client_hears(index, conn, event)),
             Err(reason) => self.fail(format!("client {index} received invalid NBD: {reason}")),
         }
     }
 
-    fn client_hears(&mut self, index: usize, conn: ConnId, heard: Heard) {
-        match heard {
-            Heard::Open(size_bytes) => {
+    fn client_hears(&mut self, index: usize, conn: ConnId, event: ServerEvent) {
+        match event {
+            ServerEvent::Open(size_bytes) => {
                 let gateway = self.clients[index].gateway;
                 let epoch = self.gateways[gateway].export().map_or(0, |export| export.epoch.0);
                 let client = &mut self.clients[index];
                 (client.epoch, client.size_bytes) = (epoch, size_bytes);
                 self.arm_client(index, 0);
             }
-            Heard::Refused => {
+            ServerEvent::Refused => {
                 self.close(conn, CALLER);
                 self.client_conn_ended(index, conn);
             }
-            Heard::Answer(cookie, answer) => self.answered(index, cookie, answer),
+            ServerEvent::Answer(cookie, answer) => self.answered(index, cookie, answer),
         }
     }
 
@@ -478,7 +478,7 @@ impl World {
     }
 
     /// Lets all clients open as many requests as they may.
-    pub(super) fn ask_much(&mut self) {
+    pub(super) fn fill_queues(&mut self) {
         for client in self.connected_clients() {
             let open = self.clients[client].pending.len();
             (open..self.setup.depth.max(3)).for_each(|_| self.ask_something(client));
@@ -539,7 +539,7 @@ impl World {
 
     /// Reads everything, for the last round.
     pub(crate) fn read_everything(&mut self) {
-        let (index, size_bytes) = self.widest();
+        let (index, size_bytes) = self.largest_view();
         for offset in (0..size_bytes).step_by(EXTENT_BYTES as usize) {
             self.ask_read(index, offset, EXTENT_BYTES.min(size_bytes - offset), true);
         }
@@ -547,13 +547,13 @@ impl World {
 
     /// Trims everything, for the last round.
     pub(crate) fn trim_everything(&mut self) {
-        let (index, size_bytes) = self.widest();
+        let (index, size_bytes) = self.largest_view();
         self.ask(index, Command::Trim, (0, size_bytes as u32), true, Vec::new(), &[], true);
     }
 
     /// The client that knows the greatest size of the volume, and that size. The others connected before the volume
     /// grew. No client has written beyond it.
-    pub(super) fn widest(&self) -> (usize, u64) {
+    pub(super) fn largest_view(&self) -> (usize, u64) {
         let sizes = self.clients.iter().map(|client| client.size_bytes).enumerate();
         sizes.max_by_key(|(index, size_bytes)| (*size_bytes, std::cmp::Reverse(*index))).expect("a client")
     }
@@ -588,7 +588,7 @@ impl World {
             cookie,
             Pending { command, fua, offset, length, start, values, expected: None, is_last, before },
         );
-        self.workload.asked += 1;
+        self.workload.requests += 1;
         self.workload.last_open += u64::from(is_last);
         self.send_on(conn, CALLER, bytes);
     }

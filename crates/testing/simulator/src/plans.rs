@@ -1,7 +1,7 @@
 //! Faults that strike at a moment: when a promise is reported, a replica begins to pull, or a configuration becomes
 //! joint. Random faults hardly ever strike twice within the same millisecond, as some bugs require.
 //!
-//! A [`Plan`] is a list of steps, each with a moment to wait for and the deeds done then. `world/plot.rs` carries it
+//! A [`Plan`] is a list of steps, each with a moment to wait for and the actions done then. `world/plan/` carries it
 //! out.
 
 use crate::faults::Kind;
@@ -26,7 +26,7 @@ pub(crate) enum Moment {
     /// A storage node is told to repair an extent from a peer.
     Repairs,
     /// A storage node receives an extent from a peer.
-    IsFed,
+    ReceivesExtent,
     /// A storage node refuses a write because the rest of the extent is damaged.
     Refuses,
     /// A gateway learns that its session with a storage node is over.
@@ -56,7 +56,7 @@ pub(crate) enum At {
 /// What is done. *The gateway* is the one that has the volume; *the former gateway* is the one before it, if it still
 /// runs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Deed {
+pub(crate) enum Action {
     /// An ordinary fault, on a random storage node and the gateway.
     Fault(Kind),
     /// The gateway's messages reach no storage node but the source.
@@ -72,7 +72,7 @@ pub(crate) enum Deed {
     /// The gateway receives nothing from the node.
     MuteNode,
     /// The gateway hears the node again.
-    LetSpeak,
+    UnmuteNode,
     /// The connections between the node and the gateway break.
     BreakSession,
     PowerNode,
@@ -90,7 +90,7 @@ pub(crate) enum Deed {
     /// The gateway is cut off from as many voters of the next configuration as the former majority can do without.
     CutNextVoters,
     /// The gateway receives nothing from the managers for a while.
-    HoldNews,
+    DelayViews,
     /// The voters that `CutNextVoters` left connected are isolated.
     IsolateKept,
     /// The former gateway receives nothing from the managers and from storage nodes other than the node, so they cannot
@@ -105,7 +105,7 @@ pub(crate) enum Deed {
     /// Clients read the block behind the end that was written across.
     ReadAcross,
     /// All clients have as many requests open as they may.
-    AskMuch,
+    FillQueues,
     /// All clients move to another gateway.
     ClientsAway,
     /// Half of the clients do.
@@ -113,21 +113,21 @@ pub(crate) enum Deed {
     /// One client does.
     OneClientAway,
     /// Everything that was cut is connected again.
-    Mend,
+    Reconnect,
 }
 
 /// A step of a plan.
 #[derive(Clone, Debug)]
 pub(crate) struct Step {
     pub(crate) at: At,
-    pub(crate) then: Vec<Deed>,
+    pub(crate) then: Vec<Action>,
 }
 
 /// A prepared plan.
 pub(crate) struct Plan {
     /// The plan is used only in scenarios that have this kind of fault.
     needs: Option<Kind>,
-    steps: &'static [(At, &'static [Deed])],
+    steps: &'static [(At, &'static [Action])],
 }
 
 const MS: Nanos = MILLISECOND;
@@ -139,16 +139,16 @@ const PLANS: [Plan; 11] = [
     Plan {
         needs: None,
         steps: &[
-            (At::Once, &[Deed::PickSource, Deed::OnlySourceHears, Deed::AskMuch]),
-            (At::After(20 * MS), &[Deed::IsolateSource, Deed::ClientsAway]),
-            (At::Next(Moment::IsAcknowledged), &[Deed::Mend]),
+            (At::Once, &[Action::PickSource, Action::OnlySourceHears, Action::FillQueues]),
+            (At::After(20 * MS), &[Action::IsolateSource, Action::ClientsAway]),
+            (At::Next(Moment::IsAcknowledged), &[Action::Reconnect]),
             (
                 At::Next(Moment::Joins),
-                &[Deed::OnlySourceHears, Deed::SlowPull, Deed::KeepClientsThere, Deed::AskMuch],
+                &[Action::OnlySourceHears, Action::SlowPull, Action::KeepClientsThere, Action::FillQueues],
             ),
             (
                 At::Its(Moment::HasJoined, 40 * MS),
-                &[Deed::EndGateway, Deed::IsolateSource, Deed::ClientsAway],
+                &[Action::EndGateway, Action::IsolateSource, Action::ClientsAway],
             ),
         ],
     },
@@ -156,17 +156,17 @@ const PLANS: [Plan; 11] = [
     Plan {
         needs: None,
         steps: &[
-            (At::Once, &[Deed::PickSource, Deed::OnlySourceHears, Deed::AskMuch]),
-            (At::After(20 * MS), &[Deed::IsolateSource, Deed::ClientsAway]),
-            (At::Next(Moment::IsAcknowledged), &[Deed::Mend]),
-            (At::Next(Moment::Joins), &[Deed::BreakSession]),
+            (At::Once, &[Action::PickSource, Action::OnlySourceHears, Action::FillQueues]),
+            (At::After(20 * MS), &[Action::IsolateSource, Action::ClientsAway]),
+            (At::Next(Moment::IsAcknowledged), &[Action::Reconnect]),
+            (At::Next(Moment::Joins), &[Action::BreakSession]),
             (
                 At::Next(Moment::BeginsRound),
-                &[Deed::OnlySourceHears, Deed::SlowPull, Deed::KeepClientsThere, Deed::AskMuch],
+                &[Action::OnlySourceHears, Action::SlowPull, Action::KeepClientsThere, Action::FillQueues],
             ),
             (
                 At::Its(Moment::EndsRound, 60 * MS),
-                &[Deed::EndGateway, Deed::IsolateSource, Deed::ClientsAway],
+                &[Action::EndGateway, Action::IsolateSource, Action::ClientsAway],
             ),
         ],
     },
@@ -176,47 +176,50 @@ const PLANS: [Plan; 11] = [
         steps: &[
             (
                 At::Next(Moment::Repairs),
-                &[Deed::OnlySourceHears, Deed::SlowPull, Deed::KeepClientsThere, Deed::AskMuch],
+                &[Action::OnlySourceHears, Action::SlowPull, Action::KeepClientsThere, Action::FillQueues],
             ),
-            (At::Its(Moment::IsFed, 150 * MS), &[Deed::EndGateway, Deed::IsolateSource, Deed::ClientsAway]),
+            (
+                At::Its(Moment::ReceivesExtent, 150 * MS),
+                &[Action::EndGateway, Action::IsolateSource, Action::ClientsAway],
+            ),
         ],
     },
     // C1: at the last step, the next voters lack what the former ones have.
     Plan {
         needs: Some(Kind::Reconfigure),
         steps: &[
-            (At::Once, &[Deed::Fault(Kind::Reconfigure)]),
-            (At::Next(Moment::IsJoint), &[Deed::CutNextVoters, Deed::HoldNews]),
-            (At::Next(Moment::IsPlain), &[Deed::EndGateway, Deed::IsolateKept, Deed::ClientsAway]),
+            (At::Once, &[Action::Fault(Kind::Reconfigure)]),
+            (At::Next(Moment::IsJoint), &[Action::CutNextVoters, Action::DelayViews]),
+            (At::Next(Moment::IsPlain), &[Action::EndGateway, Action::IsolateKept, Action::ClientsAway]),
         ],
     },
     // Attach, step 6: one segment has moved to the new gateway, another has not.
-    Plan { needs: None, steps: &[(At::Once, &[Deed::SplitSegments])] },
+    Plan { needs: None, steps: &[(At::Once, &[Action::SplitSegments])] },
     // A1: power fails between a promise and its sync, and the former gateway reaches the node again before the new one.
     Plan {
         needs: None,
         steps: &[
-            (At::Once, &[Deed::SomeClientsAway]),
-            (At::Next(Moment::Promises), &[Deed::CutNode, Deed::PowerNode, Deed::DeafenFormer]),
+            (At::Once, &[Action::SomeClientsAway]),
+            (At::Next(Moment::Promises), &[Action::CutNode, Action::PowerNode, Action::DeafenFormer]),
         ],
     },
     // The same for the start of an epoch.
     Plan {
         needs: None,
         steps: &[
-            (At::Once, &[Deed::SomeClientsAway]),
-            (At::Next(Moment::Starts), &[Deed::CutNode, Deed::PowerNode, Deed::DeafenFormer]),
+            (At::Once, &[Action::SomeClientsAway]),
+            (At::Next(Moment::Starts), &[Action::CutNode, Action::PowerNode, Action::DeafenFormer]),
         ],
     },
     // A2: one epoch leaves many unacknowledged writes, the next acknowledges fewer writes, and then a third begins.
     Plan {
         needs: None,
         steps: &[
-            (At::Once, &[Deed::PickSource, Deed::OnlySourceHears, Deed::AskMuch]),
-            (At::After(40 * MS), &[Deed::EndGateway, Deed::IsolateSource, Deed::OneClientAway]),
+            (At::Once, &[Action::PickSource, Action::OnlySourceHears, Action::FillQueues]),
+            (At::After(40 * MS), &[Action::EndGateway, Action::IsolateSource, Action::OneClientAway]),
             (
                 At::Next(Moment::IsAcknowledged),
-                &[Deed::EndGateway, Deed::Mend, Deed::IsolateAnother, Deed::ClientsAway],
+                &[Action::EndGateway, Action::Reconnect, Action::IsolateAnother, Action::ClientsAway],
             ),
         ],
     },
@@ -224,22 +227,22 @@ const PLANS: [Plan; 11] = [
     Plan {
         needs: None,
         steps: &[
-            (At::Once, &[Deed::PickSource, Deed::OnlySourceHears, Deed::AskMuch]),
-            (At::After(10 * MS), &[Deed::PowerSource]),
-            (At::Next(Moment::SessionEnds), &[Deed::Mend]),
+            (At::Once, &[Action::PickSource, Action::OnlySourceHears, Action::FillQueues]),
+            (At::After(10 * MS), &[Action::PowerSource]),
+            (At::Next(Moment::SessionEnds), &[Action::Reconnect]),
         ],
     },
     // W1: a write is refused, and others follow it.
-    Plan { needs: Some(Kind::Rot), steps: &[(At::Once, &[Deed::RotUnderWrite, Deed::KeepClientsThere])] },
+    Plan { needs: Some(Kind::Rot), steps: &[(At::Once, &[Action::RotUnderWrite, Action::KeepClientsThere])] },
     // R0: the same, and what it wrote is read before the gateway learns of the refusal.
     Plan {
         needs: Some(Kind::Rot),
         steps: &[
-            (At::Once, &[Deed::RotUnderWrite, Deed::KeepClientsThere]),
-            (At::Its(Moment::Refuses, 20 * MS), &[Deed::MuteNode]),
+            (At::Once, &[Action::RotUnderWrite, Action::KeepClientsThere]),
+            (At::Its(Moment::Refuses, 20 * MS), &[Action::MuteNode]),
             // Before the gateway asks another voter because this one no longer answers.
-            (At::After(MS / 3), &[Deed::ReadAcross]),
-            (At::After(MS / 2), &[Deed::LetSpeak]),
+            (At::After(MS / 3), &[Action::ReadAcross]),
+            (At::After(MS / 2), &[Action::UnmuteNode]),
         ],
     },
 ];
@@ -253,36 +256,36 @@ const MOMENTS: [Moment; 13] = [
     Moment::BeginsRound,
     Moment::EndsRound,
     Moment::Repairs,
-    Moment::IsFed,
+    Moment::ReceivesExtent,
     Moment::Refuses,
     Moment::SessionEnds,
     Moment::IsJoint,
     Moment::IsPlain,
     Moment::IsAcknowledged,
 ];
-const FIRST_DEEDS: [Deed; 12] = [
-    Deed::OnlySourceHears,
-    Deed::SlowPull,
-    Deed::CutNode,
-    Deed::CutPeers,
-    Deed::BreakSession,
-    Deed::PowerNode,
-    Deed::KillNode,
-    Deed::PauseNode,
-    Deed::HangNode,
-    Deed::IsolateNode,
-    Deed::IsolateSource,
-    Deed::PowerSource,
+const FIRST_ACTIONS: [Action; 12] = [
+    Action::OnlySourceHears,
+    Action::SlowPull,
+    Action::CutNode,
+    Action::CutPeers,
+    Action::BreakSession,
+    Action::PowerNode,
+    Action::KillNode,
+    Action::PauseNode,
+    Action::HangNode,
+    Action::IsolateNode,
+    Action::IsolateSource,
+    Action::PowerSource,
 ];
-const LATER_DEEDS: [Deed; 8] = [
-    Deed::EndGateway,
-    Deed::PauseGateway,
-    Deed::ClientsAway,
-    Deed::SomeClientsAway,
-    Deed::IsolateAnother,
-    Deed::PowerNode,
-    Deed::BreakSession,
-    Deed::Mend,
+const LATER_ACTIONS: [Action; 8] = [
+    Action::EndGateway,
+    Action::PauseGateway,
+    Action::ClientsAway,
+    Action::SomeClientsAway,
+    Action::IsolateAnother,
+    Action::PowerNode,
+    Action::BreakSession,
+    Action::Reconnect,
 ];
 
 /// Draws a prepared plan or a random one.
@@ -299,18 +302,18 @@ pub(crate) fn draw(random: &mut Random, faults: &[Kind]) -> Vec<Step> {
     plan.steps.iter().map(|(at, then)| Step { at: *at, then: then.to_vec() }).collect()
 }
 
-/// Draws a plan with random deeds at a random moment or two.
+/// Draws a plan with random actions at a random moment or two.
 fn draw_random(random: &mut Random) -> Vec<Step> {
     let begin = random.pick(&[
-        Deed::Fault(Kind::KillNode),
-        Deed::Fault(Kind::BreakConnections),
-        Deed::Fault(Kind::IsolateNode),
-        Deed::ClientsAway,
-        Deed::SomeClientsAway,
+        Action::Fault(Kind::KillNode),
+        Action::Fault(Kind::BreakConnections),
+        Action::Fault(Kind::IsolateNode),
+        Action::ClientsAway,
+        Action::SomeClientsAway,
     ]);
     let mut steps = vec![Step { at: At::Once, then: vec![begin] }];
     for _ in 0..random.between(1, 2) {
-        let then = (0..random.between(1, 3)).map(|_| random.pick(&FIRST_DEEDS)).collect();
+        let then = (0..random.between(1, 3)).map(|_| random.pick(&FIRST_ACTIONS)).collect();
         steps.push(Step { at: At::Next(random.pick(&MOMENTS)), then });
     }
     let at = match random.below(3) {
@@ -318,7 +321,7 @@ fn draw_random(random: &mut Random) -> Vec<Step> {
         1 => At::Its(random.pick(&MOMENTS), 50 * MS),
         _ => At::After(random.pick(&[1, 10, 50]) * MS),
     };
-    let then = (0..random.between(1, 3)).map(|_| random.pick(&LATER_DEEDS)).collect();
+    let then = (0..random.between(1, 3)).map(|_| random.pick(&LATER_ACTIONS)).collect();
     steps.push(Step { at, then });
     steps
 }
