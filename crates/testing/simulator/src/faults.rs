@@ -2,6 +2,7 @@
 
 use crate::queue::{MILLISECOND, Nanos, SECOND};
 use crate::world::{Event, Process, World};
+use quoin_types::VolumeId;
 use serde::Deserialize;
 
 /// Time enough for clients to connect and make a few requests.
@@ -37,9 +38,9 @@ pub(crate) enum Kind {
     FailDisk,
     /// Syncs fail, so the node's process ends.
     FailSyncs,
-    /// All clients move to another gateway, even if the present one works.
+    /// All clients of a volume move to another gateway, even if the present one works.
     TakeOver,
-    /// Clients ask several gateways for the volume at once.
+    /// Clients ask several gateways for their volume at once.
     AttachRace,
     /// The old gateway reaches only one storage node, and the new one reaches the others.
     SplitTakeOver,
@@ -58,7 +59,7 @@ pub(crate) enum Kind {
     Reconfigure,
     /// A snapshot is taken or deleted.
     Snapshot,
-    /// The volume grows.
+    /// A volume grows.
     Resize,
     /// A bit flips on a disk.
     Rot,
@@ -66,13 +67,13 @@ pub(crate) enum Kind {
     RotTail,
     /// A node comes back with an empty disk.
     Wipe,
-    /// All clients disconnect for a while, and their gateway is stopped.
+    /// All clients of a volume disconnect for a while, and their gateway is stopped.
     Leave,
     /// A node stays away until everything is healed.
     LoseNode,
     /// A node is drained for a while.
     Drain,
-    /// A plan of faults that strike at certain moments (`plans.rs`).
+    /// A plan of faults that happen at certain moments (`plans.rs`).
     AtMoment,
     /// A node comes back with its disk as it was before an earlier start.
     RollBack,
@@ -84,7 +85,7 @@ pub(crate) enum Kind {
     LoseAllManagers,
     /// An initiator logs in again, while its former connection holds requests that the gateway reads only later.
     LeaveUnread,
-    /// The operator moves the volume and its iSCSI initiators to another gateway.
+    /// The operator moves a volume and its iSCSI initiators to another gateway.
     HandOver,
     /// Clients move to a gateway that reaches no storage node yet, lose it, and return to the one that it replaces.
     TurnBack,
@@ -95,6 +96,28 @@ impl Kind {
     pub(crate) fn loses_disks(self) -> bool {
         matches!(self, Kind::Wipe | Kind::RollBack | Kind::RotTail)
     }
+
+    /// Whether it changes one volume or moves its clients, and leaves machines and links alone.
+    fn is_per_volume(self) -> bool {
+        matches!(
+            self,
+            Kind::TakeOver
+                | Kind::AttachRace
+                | Kind::Reconfigure
+                | Kind::Snapshot
+                | Kind::Resize
+                | Kind::LeaveUnread
+                | Kind::HandOver
+        )
+    }
+}
+
+/// What a fault hits. Each kind uses only some of these.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Victims {
+    pub(crate) volume: VolumeId,
+    pub(crate) node: usize,
+    pub(crate) gateway: usize,
 }
 
 /// A fault that has to be ended after some time.
@@ -106,11 +129,11 @@ pub(crate) enum Fault {
     SlowLinks,
     SlowDisk,
     Disk,
-    Race,
+    Race(VolumeId),
     FullFilesystem,
     Managers,
     Drain,
-    TurnBack,
+    TurnBack(VolumeId),
     CrashLoop,
     Rotation,
 }
@@ -134,8 +157,16 @@ impl World {
         let node = self.fault_random.index(self.setup.nodes);
         let gateway = self.fault_random.index(self.setup.gateways);
         let time = self.fault_random.wait(self.setup.fault_time).max(MILLISECOND);
-        self.trace.line(self.now, || format!("fault {kind:?}: node {node}, gateway {gateway}, {time} ns"));
-        self.carry_out_fault(kind, node, gateway, time);
+        let mut volumes = self.volume_ids();
+        // Otherwise each volume would see fewer changes, the more volumes there are.
+        if !kind.is_per_volume() || self.fault_random.permille(300) {
+            volumes = vec![self.fault_random.pick(&volumes)];
+        }
+        for volume in volumes {
+            let victims = Victims { volume, node, gateway };
+            self.trace.line(self.now, || format!("fault {kind:?}: {victims:?}, {time} ns"));
+            self.carry_out_fault(kind, victims, time);
+        }
         let is_grave = matches!(
             kind,
             Kind::KillAll
@@ -156,7 +187,8 @@ impl World {
         self.arm_fault();
     }
 
-    pub(crate) fn carry_out_fault(&mut self, kind: Kind, node: usize, gateway: usize, time: Nanos) {
+    pub(crate) fn carry_out_fault(&mut self, kind: Kind, victims: Victims, time: Nanos) {
+        let Victims { volume, node, gateway } = victims;
         // Half of the time the leader, otherwise any manager.
         let manager = match self.fault_random.below(2) {
             0 => self.managers.leader(),
@@ -196,7 +228,7 @@ impl World {
             Kind::PauseGateway => {
                 self.pause(Process::Gateway(gateway), time);
                 if self.fault_random.permille(500) {
-                    self.send_clients_to(gateway + 1);
+                    self.send_clients_to(volume, gateway + 1);
                 }
             }
             Kind::HangDisk => self.nodes[node].hung_until = self.now + time,
@@ -212,16 +244,16 @@ impl World {
                 self.nodes[node].disk.set_syncs_fail(true);
                 self.end_later(Fault::Disk, node, 0, time);
             }
-            Kind::TakeOver => self.send_clients_to(gateway),
+            Kind::TakeOver => self.send_clients_to(volume, gateway),
             Kind::AttachRace => {
-                for client in 0..self.setup.clients {
-                    self.workload.targets[client] = self.fault_random.index(self.setup.gateways);
+                for client in self.clients_of(volume) {
+                    self.clients[client].target = self.fault_random.index(self.setup.gateways);
                 }
-                self.end_later(Fault::Race, gateway, 0, time);
+                self.end_later(Fault::Race(volume), gateway, 0, time);
             }
             Kind::SplitTakeOver => {
                 let restart = self.fault_random.permille(500);
-                self.split_take_over(&[node], gateway, time, restart);
+                self.split_take_over(volume, &[node], gateway, time, restart);
             }
             Kind::ManagersAway => {
                 for member in 0..self.managers.members.len() {
@@ -235,32 +267,30 @@ impl World {
             Kind::LoseManager => self.lose_manager(manager, time),
             Kind::LoseAllManagers => self.lose_all_managers(time),
             Kind::SetBackManager => self.set_back_manager(manager, time),
-            Kind::Reconfigure => self.reconfigure(),
-            Kind::Snapshot => self.snapshot(),
-            Kind::Resize => self.resize(),
-            Kind::Rot => {
-                self.rot();
-            }
+            Kind::Reconfigure => self.reconfigure(volume),
+            Kind::Snapshot => self.snapshot(volume),
+            Kind::Resize => self.resize(volume),
+            Kind::Rot => self.rot(volume),
             Kind::RotTail => self.rot_tail(node, time),
             Kind::Wipe => self.wipe(node, time),
             Kind::Leave => {
                 let away = time + self.fault_random.below(2 * SECOND);
-                self.leave_volume(away);
+                self.leave_volume(volume, away);
             }
             Kind::LoseNode => self.lose_node(node),
             Kind::Drain => self.drain_node(node, 8 * time),
-            Kind::AtMoment => self.begin_plan(),
+            Kind::AtMoment => self.begin_plan(volume),
             Kind::RollBack => self.roll_back(node, time),
             Kind::FillFilesystem => self.fill_filesystem(node, time),
-            Kind::LeaveUnread => self.leave_unread(2 * time),
-            Kind::TurnBack => self.stalled_take_over(time),
-            Kind::HandOver => self.hand_over(gateway),
-            Kind::TroubleOne => self.trouble_one(gateway, time),
+            Kind::LeaveUnread => self.leave_unread(volume, 2 * time),
+            Kind::TurnBack => self.stalled_take_over(volume, time),
+            Kind::HandOver => self.hand_over(volume, gateway),
+            Kind::TroubleOne => self.trouble_one(victims, time),
         }
     }
 
     /// Always the first node, so that the others stay healthy.
-    fn trouble_one(&mut self, gateway: usize, time: Nanos) {
+    fn trouble_one(&mut self, victims: Victims, time: Nanos) {
         let kinds = [
             Kind::PauseNode,
             Kind::HangDisk,
@@ -270,7 +300,7 @@ impl World {
             Kind::PowerNode,
         ];
         let kind = self.fault_random.pick(&kinds);
-        self.carry_out_fault(kind, 0, gateway, 2 * time);
+        self.carry_out_fault(kind, Victims { node: 0, ..victims }, 2 * time);
     }
 
     fn between_machines(&mut self, kind: Kind, node: usize, gateway: usize, time: Nanos) {
@@ -303,8 +333,15 @@ impl World {
 
     /// Lets a new gateway take over while the old one still reaches the `kept` nodes, so that only leases limit what it
     /// serves (rule R2). With `restart`, the other nodes restart and must still honour the leases they granted.
-    pub(crate) fn split_take_over(&mut self, kept: &[usize], gateway: usize, time: Nanos, restart: bool) {
-        let old = self.workload.targets[0];
+    pub(crate) fn split_take_over(
+        &mut self,
+        volume: VolumeId,
+        kept: &[usize],
+        gateway: usize,
+        time: Nanos,
+        restart: bool,
+    ) {
+        let old = self.wanted_gateway(volume);
         let new = if gateway == old { (gateway + 1) % self.setup.gateways } else { gateway };
         let (old_machine, new_machine) = (self.gateways[old].machine, self.gateways[new].machine);
         let time = time * 2;
@@ -324,15 +361,15 @@ impl World {
             }
         }
         // Half of the clients stay.
-        for client in (0..self.setup.clients).filter(|client| client % 2 == 0) {
-            self.workload.targets[client] = new;
+        for client in self.clients_of(volume).step_by(2) {
+            self.clients[client].target = new;
         }
-        self.end_later(Fault::Race, new, 0, time);
+        self.end_later(Fault::Race(volume), new, 0, time);
     }
 
     /// The next gateway gets an epoch but no promises, and the old one does not hear of it.
-    fn stalled_take_over(&mut self, time: Nanos) {
-        let old = self.workload.targets[0];
+    fn stalled_take_over(&mut self, volume: VolumeId, time: Nanos) {
+        let old = self.wanted_gateway(volume);
         let new = (old + 1) % self.setup.gateways;
         let unheard = self.managers.members.iter().map(|member| (member.machine, self.gateways[old].machine));
         let unasked = self.nodes.iter().map(|node| (self.gateways[new].machine, node.machine));
@@ -340,17 +377,17 @@ impl World {
             self.block(from, to);
             self.end_later(Fault::OneWay, from, to, 2 * TURN_BACK_AFTER + time);
         }
-        self.send_clients_to(new);
-        self.end_later(Fault::TurnBack, old, new, TURN_BACK_AFTER);
+        self.send_clients_to(volume, new);
+        self.end_later(Fault::TurnBack(volume), old, new, TURN_BACK_AFTER);
     }
 
     /// The new gateway does not learn that its clients have left, until the old one's leases have ended.
-    fn turn_back(&mut self, old: usize, new: usize) {
+    fn turn_back(&mut self, volume: VolumeId, old: usize, new: usize) {
         if !self.healed {
             let (machine, lease) = (self.gateways[new].machine, self.setup.timing.lease.as_nanos() as Nanos);
             self.block(self.client_machine, machine);
             self.end_later(Fault::OneWay, self.client_machine, machine, 2 * lease + SECOND);
-            self.send_clients_to(old);
+            self.send_clients_to(volume, old);
         }
     }
 
@@ -365,9 +402,9 @@ impl World {
         }
     }
 
-    pub(crate) fn send_clients_to(&mut self, gateway: usize) {
+    pub(crate) fn send_clients_to(&mut self, volume: VolumeId, gateway: usize) {
         let gateway = gateway % self.setup.gateways;
-        self.workload.targets.iter_mut().for_each(|target| *target = gateway);
+        self.clients_of(volume).for_each(|client| self.clients[client].target = gateway);
     }
 
     pub(crate) fn end_later(&mut self, fault: Fault, a: usize, b: usize, time: Nanos) {
@@ -396,12 +433,12 @@ impl World {
             Fault::FullFilesystem => self.nodes[a].disk.set_full(false),
             Fault::Managers => self.add_managers(),
             Fault::Drain => self.open_node(a),
-            Fault::TurnBack => self.turn_back(a, b),
+            Fault::TurnBack(volume) => self.turn_back(volume, a, b),
             Fault::CrashLoop => self.crash_again(a),
             Fault::Rotation => self.rotate(),
-            Fault::Race => {
+            Fault::Race(volume) => {
                 if !self.healed {
-                    self.send_clients_to(a);
+                    self.send_clients_to(volume, a);
                 }
             }
         }
@@ -431,7 +468,9 @@ impl World {
             // When no request to drain one is in progress any more.
             (0..self.nodes.len()).for_each(|node| self.end_later(Fault::Drain, node, 0, 5 * SECOND));
         }
-        let target = self.fault_random.index(self.setup.gateways);
-        self.send_clients_to(target);
+        for volume in self.volume_ids() {
+            let target = self.fault_random.index(self.setup.gateways);
+            self.send_clients_to(volume, target);
+        }
     }
 }

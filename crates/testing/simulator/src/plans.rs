@@ -1,5 +1,5 @@
-//! Faults that strike at a moment: when a promise is reported, a replica begins to pull, or a configuration becomes
-//! joint. Random faults hardly ever strike twice within the same millisecond, as some bugs require.
+//! Faults that happen at a moment: when a promise is reported, a replica begins to pull, or a configuration becomes
+//! joint. Random faults hardly ever happen twice within the same millisecond, as some bugs require.
 //!
 //! A [`Plan`] is a list of steps, each with a moment to wait for and the actions done then. `world/plan/` carries it
 //! out.
@@ -53,8 +53,8 @@ pub(crate) enum At {
     Its(Moment, Nanos),
 }
 
-/// What is done. *The gateway* is the one that has the volume; *the former gateway* is the one before it, if it still
-/// runs.
+/// What is done. A plan is about one volume and its clients. *The gateway* is the one that has that volume; *the former
+/// gateway* is the one before it, if it still runs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Action {
     /// An ordinary fault, on a random storage node and the gateway.

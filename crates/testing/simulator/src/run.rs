@@ -1,4 +1,4 @@
-//! One run: sets up a cluster from a seed, causes faults, mends everything, and checks what must hold then.
+//! One run: sets up a cluster from a seed, causes faults, heals everything, and checks what must hold then.
 
 use crate::checker::{self, repairs_end};
 use crate::queue::{MILLISECOND, Nanos, SECOND};
@@ -6,10 +6,15 @@ use crate::scenario::Scenario;
 use crate::setup::Setup;
 use crate::trace::Trace;
 use crate::world::World;
+use quoin_cluster::{Replica, ReplicaState, Segment, Volume};
+use quoin_gateway::core::VolumeReport;
 use quoin_history::History;
 use quoin_replication::writer::VoterHealth;
+use quoin_types::VolumeId;
+use quoin_types::mark::{self, Marks};
+use std::collections::BTreeMap;
 
-/// How long a cluster without faults may take to create its volume, and then to answer a request.
+/// How long a cluster without faults may take to create its volumes, and then to answer a request.
 const SETUP_MAX: Nanos = 20 * SECOND;
 /// Faults end after this time, even if clients have made fewer requests than planned.
 const FAULTS_MAX: Nanos = 60 * SECOND;
@@ -41,8 +46,10 @@ pub struct Run {
     pub healed_ns: u64,
     /// The virtual time at which the run ended.
     pub ended_ns: u64,
-    /// What the clients saw.
-    pub history: History,
+    /// What the clients saw, by the id of their volume.
+    pub histories: BTreeMap<u64, History>,
+    /// The rare paths that the run reached.
+    pub marks: Marks,
     /// The set-up that was drawn from the seed.
     pub setup: String,
 }
@@ -54,7 +61,7 @@ pub fn run(scenario: &Scenario, seed: u64, trace: Trace) -> Run {
     let mut world = World::new(setup, seed, trace);
     world.trace.line(0, || description.clone());
     let mut healed_ns = 0;
-    let result = live(&mut world, &mut healed_ns);
+    let result = play(&mut world, &mut healed_ns);
     let problem = world.problem.take().or(result.err());
     Run {
         problem,
@@ -65,15 +72,14 @@ pub fn run(scenario: &Scenario, seed: u64, trace: Trace) -> Run {
         refused_for_space: world.workload.refused_for_space,
         healed_ns,
         ended_ns: world.now,
-        history: std::mem::take(&mut world.observer.history),
+        histories: world.observer.volumes.into_iter().map(|(id, volume)| (id.0, volume.history)).collect(),
+        marks: mark::take(),
         setup: description,
     }
 }
 
-fn live(world: &mut World, healed_ns: &mut Nanos) -> Result<(), String> {
-    until(world, SETUP_MAX, "the volume is not created", World::prepare_volume)?;
-    world.start_clients();
-    until(world, SETUP_MAX, "nobody can use the volume", |world| world.workload.answered > 0)?;
+fn play(world: &mut World, healed_ns: &mut Nanos) -> Result<(), String> {
+    start_volumes(world)?;
     world.steady_since = Some(world.now);
     world.arm_fault();
     let enough = world.setup.operations;
@@ -99,19 +105,36 @@ fn live(world: &mut World, healed_ns: &mut Nanos) -> Result<(), String> {
     world.workload.active = false;
     until(world, HEALING_MAX, "not everything is quiet", is_quiet)?;
     if world.setup.scrub_bytes_per_second.is_some() {
-        mend(world)?;
+        await_scrub(world)?;
     }
     last_round(world)
 }
 
-/// Nodes get their defects once the volume has data, and the other faults go on for a while.
+/// Creates the volumes, and waits until each has answered a request. The late ones are only scheduled.
+fn start_volumes(world: &mut World) -> Result<(), String> {
+    until(world, SETUP_MAX, "the storage nodes do not register", |world| world.nodes_have_registered())?;
+    let (late, early): (Vec<_>, Vec<_>) =
+        world.setup.volumes.iter().cloned().partition(|volume| volume.is_late);
+    early.into_iter().for_each(|volume| world.create_volume(volume, 0));
+    until(world, SETUP_MAX, "a volume is not created", |world| world.awaited_volumes.is_empty())?;
+    until(world, SETUP_MAX, "nobody can use a volume", |world| {
+        world.volumes.values().all(|volume| volume.has_answered)
+    })?;
+    for volume in late {
+        let wait = world.fault_random.below(100 * world.setup.request_gap);
+        world.create_volume(volume, wait);
+    }
+    Ok(())
+}
+
+/// Nodes get their defects once the volumes have data, and the other faults continue for a while.
 fn begin_defects(world: &mut World) -> Result<(), String> {
     world.begin_defects();
     let end = world.now + world.fault_random.below(6 * SECOND);
     until(world, FAULTS_MAX, "time does not pass", |world| world.now >= end)
 }
 
-/// Waits until the cluster has repaired itself and stays as it is, and only then mends the defects. In some runs the
+/// Waits until the cluster has repaired itself and stays as it is, and only then ends the defects. In some runs the
 /// clients are idle meanwhile.
 fn outlive_defects(world: &mut World) -> Result<(), String> {
     world.workload.active = world.fault_random.permille(700);
@@ -135,11 +158,10 @@ fn rebuild(world: &mut World) -> Result<(), String> {
     let is_awaited = world.setup.replace_after.as_nanos() < HEALING_MAX.into();
     if is_awaited && world.nodes.iter().any(|process| process.held) {
         until(world, HEALING_MAX, "the copies of a lost node are not rebuilt", |world| {
-            let is_lost = |replica: &quoin_cluster::Replica| {
+            let is_lost = |replica: &Replica| {
                 world.nodes.iter().any(|process| process.held && process.id() == replica.node)
             };
-            let volume = world.managers.volume();
-            volume.is_some_and(|volume| volume.segments.iter().all(|segment| !segment.voters().any(is_lost)))
+            !world.managers.segments().flat_map(Segment::voters).any(is_lost)
         })?;
     }
     Ok(())
@@ -169,7 +191,7 @@ fn until(
     Ok(())
 }
 
-/// Whether all clients are connected, all replicas are in sync, and all managers have their places.
+/// Whether all clients are connected, all replicas are in sync, and all managers are members.
 fn is_well(world: &mut World) -> bool {
     world.clients.iter().all(|client| client.is_connected())
         && is_in_order(world)
@@ -181,10 +203,10 @@ pub(crate) fn is_in_order(world: &World) -> bool {
     world.nodes.iter().all(|node| node.node.is_some()) && in_sync(world) && nothing_is_pending(world)
 }
 
-/// Whether no replica is being moved, created or dropped, no snapshot taken, and the volume is not growing.
+/// Whether no replica is being moved, created or dropped, no snapshot taken, and no volume is growing or being created.
 fn nothing_is_pending(world: &World) -> bool {
-    let is_settled = |volume: &quoin_cluster::Volume| {
-        let ready = |replica: &quoin_cluster::Replica| replica.state == quoin_cluster::ReplicaState::Ready;
+    let is_unchanging = |volume: &Volume| {
+        let ready = |replica: &Replica| replica.state == ReplicaState::Ready;
         let all_ready = volume.replicas().all(|(.., replica)| ready(replica));
         !volume.is_changing()
             && !volume.has_outdated()
@@ -192,14 +214,17 @@ fn nothing_is_pending(world: &World) -> bool {
             && all_ready
             && volume.growing_to_bytes.is_none()
     };
-    world.managers.volume().is_some_and(is_settled)
+    world.awaited_volumes.is_empty() && world.managers.volumes().all(is_unchanging)
+}
+
+/// The report on a volume from the gateway that should serve it.
+fn report(world: &World, volume: VolumeId) -> Option<VolumeReport> {
+    let running = world.gateways[world.wanted_gateway(volume)].running.as_ref()?;
+    running.core.reports().into_iter().find(|report| report.volume == volume)
 }
 
 fn in_sync(world: &World) -> bool {
-    let gateway = world.workload.targets[0];
-    let Some(running) = &world.gateways[gateway].running else { return false };
-    let reports = running.core.reports();
-    !reports.is_empty() && reports.iter().all(quoin_gateway::core::VolumeReport::is_clean)
+    world.volumes.keys().all(|volume| report(world, *volume).is_some_and(|report| report.is_clean()))
 }
 
 fn is_quiet(world: &mut World) -> bool {
@@ -207,7 +232,7 @@ fn is_quiet(world: &mut World) -> bool {
 }
 
 /// Waits until every disk has been scrubbed completely and no damage is left.
-fn mend(world: &mut World) -> Result<(), String> {
+fn await_scrub(world: &mut World) -> Result<(), String> {
     let laps = |world: &World| -> Vec<u64> {
         world.nodes.iter().map(|node| node.node.as_ref().map_or(0, |node| node.scrub_laps().0)).collect()
     };
@@ -223,12 +248,11 @@ fn mend(world: &mut World) -> Result<(), String> {
 
 /// Whether all disks are idle and all replicas of each segment are at the same position.
 fn at_rest(world: &mut World) -> bool {
-    let Some(volume) = world.managers.volume() else { return false };
-    let position = |replica: &quoin_cluster::Replica| {
+    let position = |replica: &Replica| {
         let process = world.nodes.iter().find(|process| process.id() == replica.node)?;
         Some(process.node.as_ref()?.engine().replica(replica.id)?.position)
     };
-    let agree = volume.segments.iter().all(|segment| {
+    let agree = world.managers.segments().all(|segment| {
         let positions: Vec<_> = segment.members().map(|(replica, _)| position(replica)).collect();
         positions[0].is_some() && positions.iter().all(|other| *other == positions[0])
     });
@@ -237,16 +261,16 @@ fn at_rest(world: &mut World) -> bool {
 
 /// Repeats requests until all are answered: an attachment that was requested before the healing may still disconnect
 /// the client.
-fn insist(
+fn repeat_until_answered(
     world: &mut World,
     what: &str,
-    ask: impl Fn(&mut World),
+    send: impl Fn(&mut World),
     is_over: impl Fn(&mut World) -> bool,
 ) -> Result<(), String> {
     for _ in 0..ATTEMPTS_MAX {
         world.workload.last_open = 0;
         let before = world.workload.requests;
-        ask(world);
+        send(world);
         until(world, LAST_ROUND_MAX, what, &is_over)?;
         if world.workload.requests > before && world.workload.last_open == 0 {
             return Ok(());
@@ -257,13 +281,9 @@ fn insist(
 
 /// Reads everything, compares the replicas, and frees all space.
 fn last_round(world: &mut World) -> Result<(), String> {
-    insist(world, "the last reads are not answered", World::read_everything, is_quiet)?;
+    repeat_until_answered(world, "the last reads are not answered", World::read_everything, is_quiet)?;
     until(world, LAST_ROUND_MAX, "the storage nodes do not come to rest", at_rest)?;
-    world.observer.check_initiators()?;
-    let shown = checker::replicas_converge(world)?;
-    world.managers.volume().map_or(Ok(()), |volume| world.observer.check_members(volume))?;
-    world.observer.snapshots_show(&shown)?;
-    checker::linearizable(world)?;
+    checker::check_volumes(world)?;
     checker::bounded_memory(world)?;
     until(world, LAST_ROUND_MAX, "the snapshots are not deleted", World::delete_snapshots)?;
     if world.entries_rotted > 0 {
@@ -271,30 +291,33 @@ fn last_round(world: &mut World) -> Result<(), String> {
         world.restart_nodes();
         until(world, HEALING_MAX, "not everything works again after a restart", is_quiet)?;
     }
-    insist(world, "the trims are not answered", World::trim_everything, is_quiet)?;
+    repeat_until_answered(world, "the trims are not answered", World::trim_everything, is_quiet)?;
     // A checkpoint frees the space: the second one from now, if one has just begun.
     let is_freed = |world: &mut World| checker::no_space_leak(world).is_ok();
     until(world, World::TWO_CHECKPOINTS, "", is_freed).or_else(|_| checker::no_space_leak(world))?;
     if world.setup.fills {
-        insist(world, "writes are not answered although there is room", World::write_again, is_quiet)?;
+        repeat_until_answered(
+            world,
+            "writes are not answered although there is room",
+            World::write_again,
+            is_quiet,
+        )?;
     }
     Ok(())
 }
 
-/// Trims half of the volume: on full disks, lagging copies may have no room to catch up, and trims must work all the
+/// Trims half of each volume: on full disks, lagging copies may have no room to catch up, and trims must work all the
 /// same.
 fn make_room(world: &mut World) -> Result<(), String> {
     world.workload.active = false;
     until(world, HEALING_MAX, "the clients' requests are not answered", World::clients_are_idle)?;
-    insist(world, "full disks cannot be trimmed", World::trim_half, World::clients_are_idle)
+    repeat_until_answered(world, "full disks cannot be trimmed", World::trim_half, World::clients_are_idle)
 }
 
 fn describe(world: &World) -> String {
-    let gateway = world.workload.targets[0];
-    let reports = world.gateways[gateway].running.as_ref().map(|running| running.core.reports());
+    let reports: Vec<_> = world.volumes.keys().filter_map(|volume| report(world, *volume)).collect();
     let replicas: Vec<String> = reports
         .iter()
-        .flatten()
         .flat_map(|report| &report.replicas)
         .filter(|replica| replica.health != VoterHealth::InSync || replica.shaken)
         .map(|replica| {
@@ -318,12 +341,24 @@ fn describe(world: &World) -> String {
     let clients: Vec<String> = world
         .clients
         .iter()
-        .map(|client| format!("connected {} idle {}", client.is_connected(), client.is_idle()))
+        .map(|client| {
+            format!(
+                "volume {} at gateway {} connected {} idle {}",
+                client.volume,
+                client.target,
+                client.is_connected(),
+                client.is_idle()
+            )
+        })
         .collect();
     let availability: Vec<String> = reports
         .iter()
-        .flatten()
-        .map(|report| format!("epoch {} available {} {:?}", report.epoch, report.available, report.segments))
+        .map(|report| {
+            format!(
+                "volume {} epoch {} available {} {:?}",
+                report.volume, report.epoch, report.available, report.segments
+            )
+        })
         .collect();
     let positions: Vec<String> = world
         .nodes
@@ -342,6 +377,6 @@ fn describe(world: &World) -> String {
         })
         .collect();
     format!(
-        "gateway {gateway} {availability:?}, positions {positions:?}, replicas {replicas:?}, nodes {nodes:?}, clients {clients:?}"
+        "attachments {availability:?}, positions {positions:?}, replicas {replicas:?}, nodes {nodes:?}, clients {clients:?}"
     )
 }

@@ -11,6 +11,8 @@ pub struct Scenario {
     name: String,
     /// Numbers of replicas, each listed as often as its weight says.
     pub(crate) replicas: Vec<usize>,
+    /// Numbers of volumes, likewise.
+    pub(crate) volumes: Vec<usize>,
     weights: Vec<(Kind, u64)>,
     /// The set-ups that a scenario file allows.
     pub(crate) bounds: Bounds,
@@ -353,7 +355,7 @@ const MOMENTS: &str = "moments";
 const SLOWER: u64 = 6;
 /// The scenario whose clients trim and zero long ranges.
 const TRIMS: &str = "trims";
-/// The scenario whose volume goes from one gateway to the next by fences and publications.
+/// The scenario whose volumes go from one gateway to the next by fences and publications.
 const FENCES: &str = "fences";
 /// The scenario whose managers rebuild the copies of lost nodes by themselves.
 const REPAIRS: &str = "repairs";
@@ -394,7 +396,13 @@ impl Scenario {
             "shrink" => vec![2],
             _ => vec![1, 2, 3, 3, 3, 3, 3, 5],
         };
-        Ok(Self { name: name.into(), replicas, weights, bounds: Bounds::default() })
+        let volumes = match name {
+            // These need all requests of a run in one place: a plan, a rotten extent, or a queue that grows.
+            MOMENTS | SLOW | "rot" | "tails" | "outages" | "iscsi" => vec![1],
+            DEFECTS => vec![1, 1, 1, 2],
+            _ => vec![1, 1, 2, 3],
+        };
+        Ok(Self { name: name.into(), replicas, volumes, weights, bounds: Bounds::default() })
     }
 
     /// The scenario with this name, or the one in this file if the name ends with `.toml`.
@@ -406,13 +414,12 @@ impl Scenario {
         if path.extension().is_none_or(|extension| extension != "toml") {
             return Self::named(name);
         }
-        let ScenarioFile { faults, setup: mut bounds } = ScenarioFile::read(path)?;
-        let replicas = match std::mem::take(&mut bounds.replicas) {
-            none if none.is_empty() => Self::named("calm")?.replicas,
-            some => some,
-        };
+        let ScenarioFile { faults, setup: bounds } = ScenarioFile::read(path)?;
+        let usual = Self::named("calm")?;
+        let or = |given: &[usize], usual| if given.is_empty() { usual } else { given.to_vec() };
+        let (replicas, volumes) = (or(&bounds.replicas, usual.replicas), or(&bounds.volumes, usual.volumes));
         let weights = faults.into_iter().filter(|(_, weight)| *weight > 0).collect();
-        Ok(Self { name: name.into(), replicas, weights, bounds })
+        Ok(Self { name: name.into(), replicas, volumes, weights, bounds })
     }
 
     /// All names.
@@ -433,12 +440,20 @@ impl Scenario {
             .any(|(kind, _)| matches!(kind, Kind::LeaveUnread | Kind::HandOver | Kind::TurnBack))
     }
 
+    /// Whether volumes may be created among the faults. Those that take data or space away for good are only safe for
+    /// volumes that exist.
+    pub(crate) fn has_late_volumes(&self) -> bool {
+        let lasts = |kind: Kind| kind.loses_disks() || matches!(kind, Kind::LoseNode | Kind::LoseAllManagers);
+        let is_special = self.fills() || self.has_defects() || self.troubles_one();
+        !is_special && !self.weights.iter().any(|(kind, _)| lasts(*kind))
+    }
+
     /// Whether many requests trim or zero long ranges.
     pub(crate) fn trims(&self) -> bool {
         self.name == TRIMS
     }
 
-    /// Whether the volume can only be opened under a publication.
+    /// Whether volumes can only be opened under a publication.
     pub(crate) fn guards(&self) -> bool {
         self.name == FENCES
     }
@@ -463,7 +478,7 @@ impl Scenario {
         self.name == REFILLS
     }
 
-    /// Whether faults strike one storage node only.
+    /// Whether faults hit one storage node only.
     pub(crate) fn troubles_one(&self) -> bool {
         self.weights.iter().any(|(kind, _)| *kind == Kind::TroubleOne)
             && self.weights.iter().all(|(kind, _)| matches!(kind, Kind::TroubleOne))
@@ -484,7 +499,7 @@ impl Scenario {
         self.name == "outages"
     }
 
-    /// Whether a volume may go on with one of two copies (rule C3).
+    /// Whether a volume may continue with one of two copies (rule C3).
     pub(crate) fn may_shrink(&self) -> bool {
         self.weights.iter().any(|(kind, _)| *kind == Kind::LoseNode)
     }

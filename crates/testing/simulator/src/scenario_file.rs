@@ -26,6 +26,7 @@ pub(crate) struct ScenarioFile {
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub(crate) struct Bounds {
     pub(crate) replicas: Vec<usize>,
+    pub(crate) volumes: Vec<usize>,
     gateways: Vec<usize>,
     segments: Vec<u32>,
     segment_extents: Vec<u64>,
@@ -73,6 +74,7 @@ fn within<T: Copy + PartialOrd + std::fmt::Display>(
 impl Bounds {
     fn check(&self) -> Result<(), String> {
         within("replicas", &self.replicas, 1..=5)?;
+        within("volumes", &self.volumes, 1..=6)?;
         within("gateways", &self.gateways, 1..=8)?;
         within("segments", &self.segments, 1..=8)?;
         within("segment-extents", &self.segment_extents, 1..=256)?;
@@ -84,8 +86,8 @@ impl Bounds {
         within("fault-time-ms", &self.fault_time_ms, 1..=60_000)
     }
 
-    /// Applies the bounds to a set-up, except for its replicas, which were drawn first because other values depend on
-    /// them.
+    /// Applies the bounds to a set-up, except for the numbers of replicas and volumes, which were drawn first because
+    /// other values depend on them.
     pub(crate) fn apply(&self, mut setup: Setup, random: &mut Random) -> Setup {
         fn pick<T: Copy>(values: &[T], random: &mut Random, into: &mut T) {
             if !values.is_empty() {
@@ -98,19 +100,21 @@ impl Bounds {
             }
         }
         pick(&self.gateways, random, &mut setup.gateways);
-        pick(&self.segments, random, &mut setup.segments);
-        pick(&self.clients, random, &mut setup.clients);
         pick(&self.depth, random, &mut setup.depth);
         pick(&self.operations, random, &mut setup.operations);
         pick_ms(&self.request_gap_ms, random, &mut setup.request_gap);
         pick_ms(&self.fault_gap_ms, random, &mut setup.fault_gap);
         pick_ms(&self.fault_time_ms, random, &mut setup.fault_time);
-        if !self.segment_extents.is_empty() {
-            setup.segment_bytes = random.pick(&self.segment_extents) * EXTENT_BYTES;
-        }
-        if !self.write_through.is_empty() {
-            let write_through = random.pick(&self.write_through);
-            setup.durability = if write_through { Durability::WriteThrough } else { Durability::Flush };
+        for volume in &mut setup.volumes {
+            pick(&self.segments, random, &mut volume.segments);
+            pick(&self.clients, random, &mut volume.clients);
+            if !self.segment_extents.is_empty() {
+                volume.segment_bytes = random.pick(&self.segment_extents) * EXTENT_BYTES;
+            }
+            if !self.write_through.is_empty() {
+                let write_through = random.pick(&self.write_through);
+                volume.durability = if write_through { Durability::WriteThrough } else { Durability::Flush };
+            }
         }
         setup
     }

@@ -11,6 +11,47 @@ use std::time::Duration;
 /// What a disk needs on its filesystem besides data: the journal, twice while it is recreated, and maps.
 const FILESYSTEM_BYTES_MIN: u64 = 2 << 20;
 
+/// One volume of a run.
+#[derive(Clone, Debug)]
+pub(crate) struct VolumeSetup {
+    pub(crate) name: String,
+    pub(crate) replicas: usize,
+    /// The volume's `--min-replicas` (rule C3), or 0.
+    pub(crate) min_replicas: u32,
+    pub(crate) segments: u32,
+    pub(crate) segment_bytes: u64,
+    pub(crate) durability: Durability,
+    pub(crate) clients: usize,
+    /// Whether it is created only when the faults have begun.
+    pub(crate) is_late: bool,
+}
+
+impl VolumeSetup {
+    /// Draws one of `count` volumes. If there are several, each is smaller, so that the run takes no longer.
+    fn draw(scenario: &Scenario, index: usize, count: usize, replicas: usize, random: &mut Random) -> Self {
+        let fewer = random.pick(&scenario.replicas).min(replicas);
+        let replicas = if count > 1 && random.permille(300) { fewer } else { replicas };
+        Self {
+            name: format!("volume-{index}"),
+            replicas,
+            min_replicas: match replicas {
+                2 if scenario.may_shrink() => 1,
+                2 => random.pick(&[0, 1]),
+                _ => 0,
+            },
+            segments: if count == 1 { random.pick(&[1, 1, 2, 3]) } else { random.pick(&[1, 1, 1, 2]) },
+            segment_bytes: EXTENT_BYTES * random.pick(&[2, 4, 8]),
+            durability: if random.permille(300) { Durability::WriteThrough } else { Durability::Flush },
+            clients: random.between(1, if count == 1 { 4 } else { 3 }) as usize,
+            is_late: index > 0 && scenario.has_late_volumes() && random.permille(300),
+        }
+    }
+
+    pub(crate) fn size_bytes(&self) -> u64 {
+        self.segment_bytes * u64::from(self.segments)
+    }
+}
+
 /// The cluster, the load and the faults of one run.
 #[derive(Clone, Debug)]
 pub(crate) struct Setup {
@@ -18,12 +59,9 @@ pub(crate) struct Setup {
     pub(crate) gateways: usize,
     /// Whether gateways run on the machines of storage nodes.
     pub(crate) local_gateways: bool,
+    pub(crate) volumes: Vec<VolumeSetup>,
+    /// No volume is created with more replicas than this.
     pub(crate) replicas: usize,
-    /// The volume's `--min-replicas` (rule C3), or 0.
-    pub(crate) min_replicas: u32,
-    pub(crate) segments: u32,
-    pub(crate) segment_bytes: u64,
-    pub(crate) durability: Durability,
     pub(crate) timing: Timing,
     pub(crate) retained_bytes_max: usize,
     pub(crate) capacity_bytes: u64,
@@ -33,9 +71,9 @@ pub(crate) struct Setup {
     pub(crate) fills: bool,
     /// Whether clients trim and zero long ranges.
     pub(crate) trims: bool,
-    /// Whether the volume can only be opened under a publication.
+    /// Whether volumes can only be opened under a publication.
     pub(crate) guarded: bool,
-    /// Whether faults strike one storage node only, always the same.
+    /// Whether faults hit one storage node only, always the same.
     pub(crate) troubles_one: bool,
     /// Whether nodes have defects that last until their copies are replaced.
     pub(crate) has_defects: bool,
@@ -54,7 +92,6 @@ pub(crate) struct Setup {
     /// How many writes each disk can do in a second, if that is limited.
     pub(crate) disk_writes_per_second: Option<u64>,
     pub(crate) uncached_permille: u64,
-    pub(crate) clients: usize,
     /// Whether clients speak iSCSI.
     pub(crate) iscsi: bool,
     pub(crate) depth: usize,
@@ -63,7 +100,7 @@ pub(crate) struct Setup {
     pub(crate) request_gap: Nanos,
     /// How long a client waits for an answer before it tries another gateway.
     pub(crate) client_timeout: Nanos,
-    /// Faults go on until clients have made this many requests.
+    /// Faults continue until clients have made this many requests.
     pub(crate) operations: u64,
     /// The average time between faults.
     pub(crate) fault_gap: Nanos,
@@ -73,7 +110,7 @@ pub(crate) struct Setup {
     pub(crate) faults: Vec<Kind>,
 }
 
-/// Shorter times than in production, so that leases end, nodes are given up and attachments become lossy within a run.
+/// Shorter times than in production, so that leases end, nodes are disconnected and attachments become lossy within a run.
 fn timing(random: &mut Random) -> Timing {
     let default = Timing::default();
     let faster = random.pick(&[1, 4, 10]);
@@ -95,27 +132,22 @@ impl Setup {
         let random = &mut Random::split(seed, 1);
         let replicas = random.pick(&scenario.replicas);
         let nodes = replicas.max(2) + random.index(2) + scenario.spares();
-        let segments = random.pick(&[1, 1, 2, 3]);
+        let count = random.pick(&scenario.volumes);
         let gateways = 2 + random.index(2);
         let setup = Self {
             nodes,
             gateways: if scenario.has_one_gateway() { 1 } else { gateways },
             local_gateways: random.permille(300) && !scenario.troubles_one(),
+            volumes: (0..count)
+                .map(|index| VolumeSetup::draw(scenario, index, count, replicas, random))
+                .collect(),
             replicas,
-            min_replicas: match replicas {
-                2 if scenario.may_shrink() => 1,
-                2 => random.pick(&[0, 1]),
-                _ => 0,
-            },
-            segments,
-            segment_bytes: EXTENT_BYTES * random.pick(&[2, 4, 8]),
-            durability: if random.permille(300) { Durability::WriteThrough } else { Durability::Flush },
             timing: timing(random),
             retained_bytes_max: random.pick(&[64 << 10, 256 << 10, 4 << 20]),
             capacity_bytes: if scenario.has_snapshots() {
                 128 << 20
             } else {
-                random.pick(&[64 << 20, 64 << 20, 8 << 20])
+                random.pick(&[64 << 20, 64 << 20, (count as u64 * 8) << 20])
             },
             filesystem_bytes: None,
             resync_bytes_per_second: random.pick(&[None, Some(4 << 20)]),
@@ -133,10 +165,10 @@ impl Setup {
             journal_files: 4,
             disk_writes_per_second: None,
             uncached_permille: random.pick(&[0, 100, 500]),
-            clients: random.between(1, 4) as usize,
             depth: random.between(1, 6) as usize,
             hot_blocks: random.pick(&[6, 16, 40]),
-            request_gap: random.pick(&[1, 3, 8]) * MILLISECOND * scenario.slowness(),
+            // More volumes have more clients. They must not use up the requests sooner, or there would be fewer faults.
+            request_gap: random.pick(&[1, 3, 8]) * MILLISECOND * scenario.slowness() * (count as u64 + 1) / 2,
             client_timeout: random.pick(&[SECOND, 4 * SECOND]),
             operations: random.between(500, 800),
             fault_gap: random.pick(&[20, 60, 150]) * MILLISECOND,
@@ -163,12 +195,13 @@ impl Setup {
     }
 
     /// The same set-up with two spare nodes, and copies that take longer to fill than a rotating snapshot lives.
-    fn with_defects(self, random: &mut Random) -> Self {
+    fn with_defects(mut self, random: &mut Random) -> Self {
+        for volume in &mut self.volumes {
+            (volume.segments, volume.segment_bytes) = (volume.segments.min(2), 32 * EXTENT_BYTES);
+        }
         Self {
             nodes: self.replicas + 2,
             local_gateways: false,
-            segments: self.segments.min(2),
-            segment_bytes: 32 * EXTENT_BYTES,
             capacity_bytes: 128 << 20,
             hot_blocks: 400,
             request_gap: 8 * self.request_gap,
@@ -182,12 +215,12 @@ impl Setup {
     }
 
     /// The same set-up with disks that cannot keep up with the clients.
-    fn slowed(self, random: &mut Random) -> Self {
+    fn slowed(mut self, random: &mut Random) -> Self {
+        self.volumes.iter_mut().for_each(|volume| volume.segment_bytes = 64 * EXTENT_BYTES);
         Self {
             journal_files: 16,
             disk_writes_per_second: Some(random.pick(&[100, 300, 1000])),
             timing: Timing::default(),
-            segment_bytes: 64 * EXTENT_BYTES,
             capacity_bytes: 64 << 20,
             hot_blocks: 800,
             request_gap: MILLISECOND,
@@ -198,14 +231,16 @@ impl Setup {
 
     /// The same set-up with disks that hold five to seven eighths of what clients want to write. Half of the time, the
     /// filesystem has no room even for that.
-    fn filled(self, random: &mut Random) -> Self {
-        let (segments, extents) = (random.pick(&[1, 1, 2]), random.pick(&[48, 64]));
-        let wanted = u64::from(segments) * extents * EXTENT_BYTES;
+    fn filled(mut self, random: &mut Random) -> Self {
+        let count = self.volumes.len() as u64;
+        for volume in &mut self.volumes {
+            volume.segments = random.pick(&[1, 1, 2]);
+            volume.segment_bytes = random.pick(&[48, 64]) / count * EXTENT_BYTES;
+        }
+        let wanted: u64 = self.volumes.iter().map(VolumeSetup::size_bytes).sum();
         let capacity_bytes = wanted / 8 * random.between(5, 7);
         let has_room_for = capacity_bytes / 8 * random.pick(&[5, 7, 10, 10]);
         Self {
-            segments,
-            segment_bytes: extents * EXTENT_BYTES,
             capacity_bytes,
             filesystem_bytes: Some(FILESYSTEM_BYTES_MIN + has_room_for),
             fills: true,

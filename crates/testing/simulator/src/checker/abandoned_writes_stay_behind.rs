@@ -8,7 +8,7 @@ use crate::queue::Nanos;
 use quoin_history::{History, Operation, What};
 use quoin_types::collections::HashMap;
 
-/// Writes without an answer, each with the time at which it was given up.
+/// Writes without an answer, each with the time at which it was abandoned.
 #[derive(Default)]
 pub(crate) struct AbandonedWrites(Vec<(Operation, Nanos)>);
 

@@ -34,18 +34,17 @@ impl Positions {
 
     pub(super) fn acknowledged(
         &self,
-        told: &Acknowledged<'_>,
-        durable: bool,
+        ack: &Acknowledged<'_>,
         run: Run<'_>,
         sent: &HashMap<u64, Sent>,
     ) -> Result<(), String> {
         // All zeroes look alike, and a write to a part of a block is sent as a whole block.
-        for (_, value) in told.values.iter().filter(|(register, value)| *value != 0 && *register < 1 << 32) {
+        for (_, value) in ack.values.iter().filter(|(register, value)| *value != 0 && *register < 1 << 32) {
             let Some(sent) = sent.get(value) else {
                 return Err(format!("the write of {value} is acknowledged, but was never sent"));
             };
-            if !self.has_majority(sent, durable, told.start, run) {
-                let what = if durable { "durable on" } else { "accepted by" };
+            if !self.has_majority(sent, ack.durable, ack.start, run) {
+                let what = if ack.durable { "durable on" } else { "accepted by" };
                 return Err(format!("{value} is acknowledged at {sent:?}, but is not {what} a majority"));
             }
         }

@@ -38,7 +38,7 @@ impl MemoryPeak {
 
 /// Checks the maxima of the whole run.
 pub(crate) fn check(world: &World) -> Result<(), String> {
-    let segments = world.managers.volume().map_or(1, |volume| volume.segments.len());
+    let segments = || world.managers.volumes().map(|volume| volume.segments.len());
     let below = |what: &str, most: usize, bound: usize| {
         if most <= bound {
             Ok(())
@@ -47,8 +47,12 @@ pub(crate) fn check(world: &World) -> Result<(), String> {
         }
     };
     let queued = world.network.queued_bytes_max;
-    below("waited to be sent to one storage node", queued, (WINDOW_BYTES + SLACK_BYTES) * segments)?;
-    let kept = (world.setup.retained_bytes_max + LARGEST_WRITE_BYTES) * segments;
+    below(
+        "waited to be sent to one storage node",
+        queued,
+        (WINDOW_BYTES + SLACK_BYTES) * segments().sum::<usize>(),
+    )?;
+    let kept = (world.setup.retained_bytes_max + LARGEST_WRITE_BYTES) * segments().max().unwrap_or(1);
     below("of writes were kept by a gateway", world.memory_peak.retained_bytes, kept)?;
     let options = options(&world.setup);
     let journal = (options.journal_file_bytes * u64::from(options.journal_files)) as usize;

@@ -46,7 +46,7 @@ impl Counted {
                     risen.push((position.replica, heard));
                 }
             }
-            // A replica whose history has this epoch goes on from its last seq.
+            // A replica whose history has this epoch continues from its last seq.
             Message::OpenReply(reply) => {
                 let Ok(report) = &reply.result else { return };
                 // Earlier reports no longer count.

@@ -10,14 +10,14 @@ use quoin_types::collections::HashMap;
 pub(super) struct Unflushed(Vec<(u64, u64, Nanos, Nanos)>);
 
 impl Unflushed {
-    pub(super) fn acknowledged(&mut self, told: &Acknowledged<'_>) {
-        let values = told.values.iter().filter(|(register, value)| *value != 0 && *register < 1 << 32);
-        self.0.extend(values.map(|(_, value)| (told.epoch, *value, told.start, told.end)));
+    pub(super) fn acknowledged(&mut self, ack: &Acknowledged<'_>) {
+        let values = ack.values.iter().filter(|(register, value)| *value != 0 && *register < 1 << 32);
+        self.0.extend(values.map(|(_, value)| (ack.epoch, *value, ack.start, ack.end)));
     }
 
     pub(super) fn flushed(
         &mut self,
-        told: &Acknowledged<'_>,
+        ack: &Acknowledged<'_>,
         run: Run<'_>,
         positions: &Positions,
         sent: &HashMap<u64, Sent>,
@@ -25,7 +25,7 @@ impl Unflushed {
         // Writes of earlier attachments are in the state with which this one began; the linearizability check covers
         // those.
         let covered =
-            |(epoch, _, _, end): &(u64, u64, Nanos, Nanos)| *epoch == told.epoch && *end <= told.start;
+            |(epoch, _, _, end): &(u64, u64, Nanos, Nanos)| *epoch == ack.epoch && *end <= ack.start;
         for (_, value, since, _) in self.0.extract_if(.., |write| covered(write)) {
             let sent = sent.get(&value);
             if !sent.is_some_and(|sent| positions.has_majority(sent, true, since, run)) {

@@ -7,7 +7,6 @@ mod bounded_memory;
 mod ended_sessions_do_not_count;
 mod fenced_is_shut_out;
 mod flushed_is_durable;
-mod linearizable;
 pub(crate) mod never_stalled;
 mod no_amnesia;
 mod no_space_leak;
@@ -22,38 +21,29 @@ pub(crate) mod space_is_decided_early;
 mod stewards_serve_nobody;
 mod survivors_are_whole;
 mod swaps_are_atomic;
+mod volume;
+mod volumes_are_isolated;
 
 pub(crate) use bounded_memory::{MemoryPeak, check as bounded_memory};
-pub(crate) use linearizable::check as linearizable;
 pub(crate) use no_amnesia::Rotten;
 pub(crate) use no_space_leak::check as no_space_leak;
-pub(crate) use replicas_converge::check as replicas_converge;
 pub(crate) use space_is_decided_early::Refused;
 pub(crate) use swaps_are_atomic::Swap;
 
 use crate::queue::Nanos;
-use crate::world::NodeProcess;
-use abandoned_writes_stay_behind::AbandonedWrites;
+use crate::world::{NodeProcess, World};
 use acknowledged_is_on_a_majority::Positions;
 use ended_sessions_do_not_count::Counted;
-use fenced_is_shut_out::Fences;
-use flushed_is_durable::Unflushed;
 use no_amnesia::Memory;
 use nothing_is_dropped_early::Copies;
 use quoin_cluster::Volume;
-use quoin_history::History;
-use quoin_types::Generation;
 use quoin_types::collections::HashMap;
-use quoin_types::{
-    BLOCK_BYTES, Durability, Epoch, NodeId, ReplicaId, ReplicaRole, SegmentId, Seq, SnapshotId,
-};
+use quoin_types::{BLOCK_BYTES, Epoch, Generation, NodeId, ReplicaId, ReplicaRole, SegmentId, Seq, VolumeId};
 use quoin_wire::Message;
-use registrations_persist::Registrations;
-use single_writer::Writers;
-use snapshot_is_a_cut::{Windows, Writes};
 use std::collections::BTreeMap;
-use stewards_serve_nobody::Stewards;
 use survivors_are_whole::Survivors;
+use volume::VolumeObserver;
+use volumes_are_isolated::Values;
 
 /// The place of a write in its segment's stream.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -95,6 +85,7 @@ impl Run<'_> {
 /// An acknowledgement to a client.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Acknowledged<'a> {
+    pub(crate) volume: VolumeId,
     /// The epoch of the client's session.
     pub(crate) epoch: u64,
     /// When the client sent the request.
@@ -103,56 +94,38 @@ pub(crate) struct Acknowledged<'a> {
     pub(crate) end: Nanos,
     /// Registers with the values written to them.
     pub(crate) values: &'a [(u64, u64)],
-    /// Whether the request asked for durability.
+    /// Whether the answer promises durability.
     pub(crate) durable: bool,
 }
 
 /// Sees all messages and answers, and never influences the processes.
+#[derive(Default)]
 pub(crate) struct Observer {
-    pub(crate) history: History,
-    pub(crate) fences: Fences,
+    pub(crate) volumes: BTreeMap<VolumeId, VolumeObserver>,
+    pub(crate) values: Values,
     pub(crate) copies: Copies,
-    pub(crate) abandoned: AbandonedWrites,
-    pub(crate) swaps: Vec<Swap>,
-    pub(crate) registrations: Registrations,
-    durability: Durability,
     segments: HashMap<ReplicaId, SegmentId>,
     configurations: Configurations,
     sent: HashMap<u64, Sent>,
     positions: Positions,
-    unflushed: Unflushed,
     counted: Counted,
-    writers: Writers,
-    stewards: Stewards,
     survivors: Survivors,
     memory: Memory,
-    windows: Windows,
     problem: Option<String>,
 }
 
 impl Observer {
-    pub(crate) fn new(durability: Durability, rotten: Rotten) -> Self {
-        Self {
-            history: History::default(),
-            fences: Fences::default(),
-            copies: Copies::default(),
-            abandoned: AbandonedWrites::default(),
-            swaps: Vec::new(),
-            registrations: Registrations::default(),
-            durability,
-            segments: HashMap::default(),
-            configurations: HashMap::default(),
-            sent: HashMap::default(),
-            positions: Positions::default(),
-            unflushed: Unflushed::default(),
-            counted: Counted::default(),
-            writers: Writers::default(),
-            stewards: Stewards::default(),
-            survivors: Survivors::default(),
-            memory: Memory::new(rotten),
-            windows: Windows::default(),
-            problem: None,
-        }
+    pub(crate) fn new(rotten: Rotten) -> Self {
+        Self { memory: Memory::new(rotten), ..Self::default() }
+    }
+
+    pub(crate) fn of(&mut self, volume: VolumeId) -> &mut VolumeObserver {
+        self.volumes.entry(volume).or_default()
+    }
+
+    /// The segment of a replica that a gateway has opened.
+    pub(crate) fn segment_of(&self, replica: ReplicaId) -> Option<SegmentId> {
+        self.segments.get(&replica).copied()
     }
 
     /// Takes the first problem, if there is one.
@@ -174,22 +147,35 @@ impl Observer {
                 self.segments.insert(open.replica, open.segment);
             }
             Message::Heartbeat(heartbeat) => {
-                let result = self.stewards.asks_for_leases(heartbeat);
-                self.note(result);
+                for (replica, epoch) in &heartbeat.replicas {
+                    let Some(segment) = self.segment_of(*replica) else { continue };
+                    let result = self.of(segment.volume).stewards.asks_for_lease(*replica, *epoch);
+                    self.note(result);
+                }
             }
-            Message::Snapshot(snapshot) => self.windows.placed(snapshot.snapshot, now),
+            Message::Snapshot(snapshot) => {
+                let Some(segment) = self.segment_of(snapshot.replica) else { return };
+                self.of(segment.volume).windows.placed(snapshot.snapshot, now);
+            }
             Message::Write(write) => {
-                let Some(segment) = self.segments.get(&write.replica).copied() else { return };
+                let Some(segment) = self.segment_of(write.replica) else { return };
                 let sent = Sent { segment, epoch: write.epoch, seq: write.seq };
                 for block in write.data.chunks(BLOCK_BYTES as usize) {
                     let value = u64::from_le_bytes(block[..8].try_into().unwrap_or_default());
                     if value != 0 {
                         self.sent.entry(value).or_insert(sent);
+                        self.found_in(segment.volume, value);
                     }
                 }
             }
             _ => {}
         }
+    }
+
+    /// A value is read from a volume, or sent to one of its replicas.
+    pub(crate) fn found_in(&mut self, volume: VolumeId, value: u64) {
+        let result = self.values.found_in(volume, value);
+        self.note(result);
     }
 
     /// A gateway receives a message from a storage node.
@@ -205,12 +191,6 @@ impl Observer {
             }
             _ => {}
         }
-    }
-
-    /// A gateway sends a client the acknowledgement of a write.
-    pub(crate) fn gateway_acknowledges(&mut self, values: &[(u64, u64)]) {
-        let result = self.counted.acknowledged(values, &self.sent);
-        self.note(result);
     }
 
     /// A gateway's session with a storage node has ended.
@@ -254,27 +234,21 @@ impl Observer {
 
     /// A lossy attachment begins to serve clients. A2: the managers must have recorded it, because its replicas no
     /// longer show it afterwards.
-    pub(crate) fn attachment_begins_lossy(&mut self, epoch: Epoch) {
-        if !self.history.lossy().contains(&epoch.0) {
+    pub(crate) fn attachment_begins_lossy(&mut self, volume: VolumeId, epoch: Epoch) {
+        if !self.of(volume).history.lossy().contains(&epoch.0) {
             self.note(Err(format!(
-                "the lossy attachment of epoch {epoch} began before the managers recorded it"
+                "the lossy attachment of volume {volume} in epoch {epoch} began before the managers recorded it"
             )));
         }
     }
 
-    /// The managers' state of the volume has changed.
+    /// The managers' state of a volume may have changed.
     pub(crate) fn volume_is(&mut self, volume: &Volume, keep_outdated: bool, now: Nanos) {
         let result = self.copies.volume_is(volume, keep_outdated);
         self.note(result);
-        self.stewards.volume_is(volume);
-        self.fences.volume_is(volume, now);
-        // Only a loss that users can learn of excuses a missing write, whether a steward found it or a client's gateway.
-        if let Some(lossy) = volume.attachment.as_ref().filter(|attachment| attachment.lossy) {
-            self.history.push_lossy(lossy.epoch.0);
-        }
+        self.of(volume.id).volume_is(volume, now);
         let result = self.survivors.volume_is(volume, now);
         self.note(result);
-        self.windows.volume_is(volume, now);
         for (index, segment) in (0..).zip(&volume.segments) {
             let id = SegmentId { volume: volume.id, index };
             let known = self.configurations.entry(id).or_default();
@@ -289,55 +263,48 @@ impl Observer {
         }
     }
 
-    /// Completes the history with the writes that initiators gave up, and checks what only initiators do.
-    pub(crate) fn check_initiators(&mut self) -> Result<(), String> {
-        self.abandoned.add_to(&mut self.history);
-        swaps_are_atomic::check(&self.swaps, &self.history)?;
-        self.registrations.check()
-    }
-
-    /// Checks the replicas that are members at the end.
-    pub(crate) fn check_members(&self, volume: &Volume) -> Result<(), String> {
-        self.memory.check_members(volume)
-    }
-
-    /// Checks snapshots by the values of their registers.
-    pub(crate) fn snapshots_show(&self, shown: &BTreeMap<SnapshotId, Vec<(u64, u64)>>) -> Result<(), String> {
-        if shown.is_empty() {
-            return Ok(());
-        }
-        let writes = Writes::of(&self.history);
-        shown.iter().try_for_each(|(id, values)| writes.judge(*id, values, &self.windows))
-    }
-
     /// A gateway is about to answer a write, or a flush (which has no values). `ran` lists the generations that it has
     /// used.
     pub(crate) fn answers(
         &mut self,
-        told: &Acknowledged<'_>,
+        ack: &Acknowledged<'_>,
         is_flush: bool,
         ran: &[(Nanos, Vec<Generation>)],
     ) {
         let run = Run { configurations: &self.configurations, ran };
         let result = if is_flush {
-            self.unflushed.flushed(told, run, &self.positions, &self.sent)
+            let unflushed = &mut self.volumes.entry(ack.volume).or_default().unflushed;
+            unflushed.flushed(ack, run, &self.positions, &self.sent)
         } else {
-            let durable = told.durable || self.durability == Durability::WriteThrough;
-            let sent = told.values.iter().filter(|(register, _)| durable && *register < 1 << 32);
+            let sent = ack.values.iter().filter(|(register, _)| ack.durable && *register < 1 << 32);
             sent.filter_map(|(_, value)| self.sent.get(value)).for_each(|sent| self.copies.promised(sent));
-            self.positions.acknowledged(told, durable, run, &self.sent)
+            let on_a_majority = self.positions.acknowledged(ack, run, &self.sent);
+            on_a_majority.and_then(|()| self.counted.acknowledged(ack.values, &self.sent))
         };
         self.note(result);
     }
 
     /// A client has received the answer to a write or a flush.
-    pub(crate) fn acknowledged(&mut self, told: &Acknowledged<'_>, is_flush: bool) {
-        let result = self.stewards.acknowledges(told);
-        self.note(result);
+    pub(crate) fn acknowledged(&mut self, ack: &Acknowledged<'_>, is_flush: bool) {
+        let volume = self.of(ack.volume);
+        let mut result = volume.stewards.acknowledges(ack);
         if !is_flush {
-            let result = self.writers.acknowledged(told);
-            self.note(result);
-            self.unflushed.acknowledged(told);
+            result = result.and(volume.writers.acknowledged(ack));
+            volume.unflushed.acknowledged(ack);
         }
+        self.note(result.map_err(|problem| format!("volume {}: {problem}", ack.volume)));
     }
+}
+
+/// Checks the replicas, snapshots and history of every volume, once everything is quiet.
+pub(crate) fn check_volumes(world: &mut World) -> Result<(), String> {
+    let mut engines = replicas_converge::open_disks(world);
+    for volume in world.managers.volumes().cloned().collect::<Vec<_>>() {
+        let checked = replicas_converge::check(world, &mut engines, &volume).and_then(|snapshots| {
+            world.observer.memory.check_members(&volume)?;
+            world.observer.of(volume.id).check(&snapshots)
+        });
+        checked.map_err(|problem| format!("volume {}: {problem}", volume.id))?;
+    }
+    Ok(())
 }

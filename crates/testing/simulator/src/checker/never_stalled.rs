@@ -2,7 +2,7 @@
 //! a bound that does not depend on how long that copy stays away. Checked in scenarios where faults strike one storage
 //! node only.
 //!
-//! If all disks are slower than the clients, every request waits a little, none for long, and no copy is given up.
+//! If all disks are slower than the clients, every request waits a little, none for long, and no copy is disconnected.
 
 use crate::queue::{MILLISECOND, Nanos, SECOND};
 use crate::setup::Setup;
@@ -32,7 +32,7 @@ fn held_back(setup: &Setup) -> Nanos {
 /// How many writes of a checkpoint are on their way to the disk when a sync begins.
 pub(crate) const WRITES_AHEAD: u64 = 4;
 
-/// Checks that a majority of the storage nodes always went on while their slow disks worked. A copy that lags behind the
+/// Checks that a majority of the storage nodes kept answering while their slow disks worked. A copy that lags behind the
 /// majority is sent much more than a journal of this size can take, and then has to wait.
 pub(crate) fn nodes_kept_answering(world: &World) -> Result<(), String> {
     let waited = |node: &&crate::world::NodeProcess| {
@@ -56,7 +56,7 @@ pub(crate) fn answered(setup: &Setup, waited: Nanos) -> Result<(), String> {
     Err(format!("a client waited for {waited} ns, and at most {bound} ns are allowed"))
 }
 
-/// Reports a client that gave up waiting.
+/// Reports a client that stopped waiting.
 pub(crate) fn timed_out(setup: &Setup, waited: Nanos) -> Result<(), String> {
     answered(setup, waited.max(bound(setup) + 1))
 }

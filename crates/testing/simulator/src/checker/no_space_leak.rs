@@ -8,11 +8,11 @@ use std::collections::BTreeSet;
 
 /// Checks all storage nodes, after the trims.
 pub(crate) fn check(world: &World) -> Result<(), String> {
-    let volume = world.managers.volume();
     for process in &world.nodes {
         let Some(node) = &process.node else { continue };
         let is_here = |replica: &&Replica| replica.node == process.id();
-        let replicas = volume.into_iter().flat_map(|volume| volume.replicas().map(|(.., replica)| replica));
+        let replicas =
+            world.managers.volumes().flat_map(|volume| volume.replicas().map(|(.., replica)| replica));
         let wanted: BTreeSet<ReplicaId> = replicas.filter(is_here).map(|replica| replica.id).collect();
         let is_orphan = |id: &ReplicaId| !wanted.contains(id);
         if let Some(id) = node.engine().replicas().map(|(id, _)| id).find(is_orphan) {

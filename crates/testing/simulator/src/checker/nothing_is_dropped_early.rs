@@ -1,12 +1,12 @@
 //! D1: a copy that has voted is dropped only when its segment has enough others, and a majority of those has every write
-//! that a client was promised to be durable. A storage node drops only what the managers have given up.
+//! that a client was promised to be durable. A storage node drops only what the managers have released.
 //!
-//! Copies that vanish with their disks are not judged: the simulated operator has ordered that.
+//! Copies that vanish with their disks are not checked: the simulated operator has ordered that.
 
 use super::Sent;
 use quoin_cluster::{Replica, ReplicaState, Segment, Volume};
 use quoin_types::collections::{HashMap, HashSet};
-use quoin_types::{Epoch, ReplicaId, SegmentId, Seq};
+use quoin_types::{Epoch, ReplicaId, SegmentId, Seq, VolumeId};
 use quoin_wire::Message;
 
 /// What is durable where, and the managers' last state.
@@ -17,7 +17,7 @@ pub(crate) struct Copies {
     /// The latest state that each replica has called durable.
     durable: HashMap<ReplicaId, (Epoch, Seq)>,
     have_voted: HashSet<ReplicaId>,
-    last: Option<Volume>,
+    last: HashMap<VolumeId, Volume>,
 }
 
 impl Copies {
@@ -50,18 +50,20 @@ impl Copies {
         }
     }
 
-    /// The managers' state was rebuilt from the disks, which is judged by rule C6.
+    /// The managers' state was rebuilt from the disks, which rule C6 covers.
     pub(crate) fn forget_state(&mut self) {
-        self.last = None;
+        self.last.clear();
     }
 
-    /// The managers' state of the volume may have changed. Before format 6 they did not `keep_outdated` copies.
+    /// The managers' state of a volume may have changed. Before format 6 they did not `keep_outdated` copies.
     pub(super) fn volume_is(&mut self, volume: &Volume, keep_outdated: bool) -> Result<(), String> {
-        if self.last.as_ref().is_some_and(|last| last.revision == volume.revision) {
+        if self.last.get(&volume.id).is_some_and(|last| last.revision == volume.revision) {
             return Ok(());
         }
         self.have_voted.extend(volume.segments.iter().flat_map(Segment::voters).map(|voter| voter.id));
-        let Some(last) = self.last.replace(volume.clone()).filter(|_| keep_outdated) else { return Ok(()) };
+        let Some(last) = self.last.insert(volume.id, volume.clone()).filter(|_| keep_outdated) else {
+            return Ok(());
+        };
         let wanted = volume.replicas.min(last.replicas) as usize;
         for (index, (before, now)) in (0..).zip(last.segments.iter().zip(&volume.segments)) {
             let is_dropped = |old: &Replica| {
@@ -98,7 +100,7 @@ impl Copies {
 
     /// A storage node has dropped a replica.
     pub(super) fn dropped(&self, id: ReplicaId) -> Result<(), String> {
-        let mut members = self.last.iter().flat_map(|volume| &volume.segments).flat_map(Segment::members);
+        let mut members = self.last.values().flat_map(|volume| &volume.segments).flat_map(Segment::members);
         match members.any(|(member, _)| member.id == id) {
             true => {
                 Err(format!("replica {id} was dropped by its storage node, but the managers count on it"))

@@ -11,16 +11,18 @@ pub(crate) fn is_repaired(world: &World) -> bool {
         let process = world.nodes.iter().find(|process| process.id() == replica.node);
         process.and_then(|process| process.defect).is_some_and(Defect::makes_copies_useless)
     };
-    let is_whole = |segment: &Segment| {
+    let is_whole = |segment: &Segment, replicas: u32| {
         segment.change.is_none()
-            && segment.voters().count() == world.setup.replicas
+            && segment.voters().count() == replicas as usize
             && !segment.voters().any(is_useless)
     };
-    world.managers.volume().is_some_and(|volume| volume.segments.iter().all(is_whole))
+    world
+        .managers
+        .volumes()
+        .all(|volume| volume.segments.iter().all(|segment| is_whole(segment, volume.replicas)))
 }
 
 /// The numbers of all configurations, which rise with every step of a change.
 pub(crate) fn generations(world: &World) -> Vec<Generation> {
-    let segments = world.managers.volume().into_iter().flat_map(|volume| &volume.segments);
-    segments.map(|segment| segment.generation).collect()
+    world.managers.segments().map(|segment| segment.generation).collect()
 }

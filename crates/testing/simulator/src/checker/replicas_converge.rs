@@ -1,7 +1,7 @@
 //! After the faults, all replicas of a segment are equal, bit for bit, and so are their copies of each snapshot.
 
-use crate::world::{World, registers};
-use quoin_cluster::SnapshotState;
+use crate::world::{NodeProcess, World, options, registers};
+use quoin_cluster::{SnapshotState, Volume};
 use quoin_store::{Engine, ExtentContent, ExtentOutcome, View};
 use quoin_types::{BLOCK_BYTES, BLOCKS_PER_EXTENT, BootId, EXTENT_BYTES, ExtentIndex, ReplicaId, SnapshotId};
 use std::collections::BTreeMap;
@@ -10,18 +10,22 @@ use std::sync::Arc;
 /// The registers of each snapshot, with their values.
 pub(crate) type Shown = BTreeMap<SnapshotId, Vec<(u64, u64)>>;
 
-/// Checks all segments and returns what the snapshots show. Reads the disks as each node would find them at a start.
-pub(crate) fn check(world: &mut World) -> Result<Shown, String> {
+/// Opens each node's disk as the node would find it at a start.
+pub(super) fn open_disks(world: &World) -> Vec<Option<Engine>> {
+    let open = |process: &NodeProcess| {
+        let disk = Arc::new(process.disk.process_crash());
+        Engine::open(disk, None, BootId([0; 16]), options(&world.setup)).ok().map(|(engine, _)| engine)
+    };
+    world.nodes.iter().map(open).collect()
+}
+
+/// Checks all segments of a volume and returns what its snapshots show.
+pub(super) fn check(
+    world: &mut World,
+    engines: &mut [Option<Engine>],
+    volume: &Volume,
+) -> Result<Shown, String> {
     let mut shown = Shown::default();
-    let Some(volume) = world.managers.volume().cloned() else { return Ok(shown) };
-    let mut engines = Vec::new();
-    for process in &world.nodes {
-        let disk = process.disk.process_crash();
-        let options = crate::world::options(&world.setup);
-        engines.push(
-            Engine::open(Arc::new(disk), None, BootId([0; 16]), options).ok().map(|(engine, _)| engine),
-        );
-    }
     for (index, segment) in (0..).zip(&volume.segments) {
         // A snapshot covers only the segments that existed when it was requested.
         let from = index * volume.segment_bytes;
@@ -31,11 +35,10 @@ pub(crate) fn check(world: &mut World) -> Result<Shown, String> {
             .filter(|snapshot| snapshot.state == SnapshotState::Ready && from < snapshot.size_bytes);
         let views = kept.map(|snapshot| View::Snapshot(snapshot.id)).chain([View::Live]);
         for view in views {
-            world.trace.line(world.now, || format!("segment {index}: {view:?} is compared"));
+            world.trace.line(world.now, || format!("{}, segment {index}: {view:?} is compared", volume.name));
             let mut first: Option<(ReplicaId, Vec<ExtentContent>)> = None;
             for (replica, _) in segment.members() {
-                let node = world.nodes.iter().position(|process| process.id() == replica.node);
-                let engine = node.and_then(|node| engines[node].as_mut());
+                let engine = world.node_index(replica.node).and_then(|node| engines[node].as_mut());
                 let engine =
                     engine.ok_or_else(|| format!("the disk of replica {} cannot be opened", replica.id))?;
                 let content = content(engine, replica.id, view, volume.segment_bytes)

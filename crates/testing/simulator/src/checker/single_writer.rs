@@ -10,13 +10,13 @@ use std::collections::BTreeMap;
 pub(super) struct Writers(BTreeMap<u64, Nanos>);
 
 impl Writers {
-    pub(super) fn acknowledged(&mut self, told: &Acknowledged<'_>) -> Result<(), String> {
-        self.0.entry(told.epoch).or_insert(told.end);
-        let later = self.0.range(told.epoch + 1..).find(|(_, served)| **served < told.start);
+    pub(super) fn acknowledged(&mut self, ack: &Acknowledged<'_>) -> Result<(), String> {
+        self.0.entry(ack.epoch).or_insert(ack.end);
+        let later = self.0.range(ack.epoch + 1..).find(|(_, served)| **served < ack.start);
         match later {
             Some((epoch, served)) => Err(format!(
                 "epoch {} acknowledges a write requested at {}, but epoch {epoch} has served since {served}",
-                told.epoch, told.start
+                ack.epoch, ack.start
             )),
             None => Ok(()),
         }

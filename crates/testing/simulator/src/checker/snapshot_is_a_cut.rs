@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 #[derive(Clone, Copy)]
 struct Window {
     /// When the managers knew of it, but no gateway did.
-    asked: Nanos,
+    requested: Nanos,
     /// When its first record was sent: it was placed before.
     placed: Option<Nanos>,
     /// The attachment that took it.
@@ -29,7 +29,7 @@ pub(crate) struct Windows(BTreeMap<SnapshotId, Window>);
 impl Windows {
     pub(super) fn volume_is(&mut self, volume: &Volume, now: Nanos) {
         for snapshot in &volume.snapshots {
-            let new = Window { asked: now, placed: None, epoch: 0 };
+            let new = Window { requested: now, placed: None, epoch: 0 };
             let window = self.0.entry(snapshot.id).or_insert(new);
             window.epoch = snapshot.epoch.map_or(window.epoch, |epoch| epoch.0);
         }
@@ -68,7 +68,7 @@ impl<'a> Writes<'a> {
     }
 
     /// Checks a snapshot by all registers that it shows.
-    pub(crate) fn judge(
+    pub(crate) fn check(
         &self,
         id: SnapshotId,
         shown: &[(u64, u64)],
@@ -81,7 +81,7 @@ impl<'a> Writes<'a> {
             return Err(format!("snapshot {id} is not a cut: it is kept, but was never placed"));
         };
         // The snapshot must have every write that was answered before this time.
-        let mut has_all_before = window.asked;
+        let mut has_all_before = window.requested;
         for (register, value) in shown.iter().copied().filter(|(_, value)| *value != 0) {
             let Some(write) = self.of_value(register, value) else {
                 return Err(format!(

@@ -17,19 +17,19 @@ pub(crate) struct Refused<'a> {
 }
 
 /// Checks such a failure.
-pub(crate) fn refused(told: &Refused<'_>) -> Result<(), String> {
-    if !told.may_take_space {
+pub(crate) fn refused(request: &Refused<'_>) -> Result<(), String> {
+    if !request.may_take_space {
         return Err("lack of space fails a request that takes none".into());
     }
-    if !told.may_lack {
+    if !request.may_lack {
         return Err("lack of space fails a request, but the disks have enough".into());
     }
-    if told.is_in_place {
+    if request.is_in_place {
         return Err("lack of space fails a write to allocated extents".into());
     }
-    let whole = told.values.iter().filter(|(register, value)| *value != 0 && *register < 1 << 32);
+    let whole = request.values.iter().filter(|(register, value)| *value != 0 && *register < 1 << 32);
     for (_, value) in whole {
-        if told.observer.was_sent(*value) {
+        if request.observer.was_sent(*value) {
             return Err(format!("lack of space fails the write of {value}, which had its seq and was sent"));
         }
     }

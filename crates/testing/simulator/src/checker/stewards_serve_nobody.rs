@@ -2,8 +2,7 @@
 
 use super::Acknowledged;
 use quoin_cluster::Volume;
-use quoin_types::Epoch;
-use quoin_wire::Heartbeat;
+use quoin_types::{Epoch, ReplicaId};
 use std::collections::BTreeSet;
 
 /// The epochs that were given to stewards.
@@ -15,18 +14,16 @@ impl Stewards {
         self.0.extend(volume.attachment.iter().filter(|at| at.purpose.is_steward()).map(|at| at.epoch));
     }
 
-    pub(super) fn asks_for_leases(&self, heartbeat: &Heartbeat) -> Result<(), String> {
-        match heartbeat.replicas.iter().find(|(_, epoch)| self.0.contains(epoch)) {
-            Some((replica, epoch)) => {
-                Err(format!("the steward of epoch {epoch} asks replica {replica} for a lease"))
-            }
-            None => Ok(()),
+    pub(super) fn asks_for_lease(&self, replica: ReplicaId, epoch: Epoch) -> Result<(), String> {
+        match self.0.contains(&epoch) {
+            true => Err(format!("the steward of epoch {epoch} asks replica {replica} for a lease")),
+            false => Ok(()),
         }
     }
 
-    pub(super) fn acknowledges(&self, told: &Acknowledged<'_>) -> Result<(), String> {
-        match self.0.contains(&Epoch(told.epoch)) {
-            true => Err(format!("the steward of epoch {} answers a client", told.epoch)),
+    pub(super) fn acknowledges(&self, ack: &Acknowledged<'_>) -> Result<(), String> {
+        match self.0.contains(&Epoch(ack.epoch)) {
+            true => Err(format!("the steward of epoch {} answers a client", ack.epoch)),
             false => Ok(()),
         }
     }

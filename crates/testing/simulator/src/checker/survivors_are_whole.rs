@@ -1,4 +1,4 @@
-//! C3: one of two voters may go on alone only if it is not known to be shaken or mixed.
+//! C3: one of two voters may continue alone only if it is not known to be shaken or mixed.
 
 use crate::queue::{MILLISECOND, Nanos};
 use quoin_cluster::Volume;
@@ -46,7 +46,7 @@ impl Survivors {
             let ([survivor], 2) = (voters.as_slice(), before.len()) else { continue };
             let known = self.suspect.get(&(*survivor, volume.epoch));
             if known.is_some_and(|since| now - since > REPORTED_AFTER) {
-                return Err(format!("replica {survivor} goes on alone, but may lack what both had"));
+                return Err(format!("replica {survivor} continues alone, but may lack what both had"));
             }
         }
         Ok(())

@@ -14,7 +14,7 @@ struct Extent {
     is_allocated: bool,
 }
 
-/// What is known about the volume's extents.
+/// What is known about a volume's extents.
 #[derive(Debug, Default)]
 pub(crate) struct Allocated(BTreeMap<u64, Extent>);
 
@@ -43,7 +43,7 @@ impl Allocated {
     }
 
     /// Notes that a client makes a request.
-    pub(super) fn asked(&mut self, command: Command, offset: u64, length: u64) -> Before {
+    pub(super) fn requested(&mut self, command: Command, offset: u64, length: u64) -> Before {
         let range = extents(offset, length);
         match command {
             Command::Trim | Command::WriteZeroes => {

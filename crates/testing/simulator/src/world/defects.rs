@@ -4,7 +4,6 @@
 //! One node that holds copies gets a defect. The last node joins only then, often with a defect of its own, and is the
 //! most attractive place for new copies because it is empty. A sound spare always exists.
 
-use super::gateway::EXPORT;
 use super::{Machine, Process, World};
 use crate::faults::Fault;
 use crate::queue::{MILLISECOND, Nanos, SECOND};
@@ -61,7 +60,7 @@ impl Defect {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Rotation {
     every: Nanos,
-    taken: u64,
+    round: u64,
 }
 
 impl World {
@@ -77,9 +76,8 @@ impl World {
 
     pub(crate) fn begin_defects(&mut self) {
         let late = self.nodes.len() - 1;
-        let voters = self.managers.volume().into_iter().flat_map(|volume| volume.segments[0].voters());
-        let place = |id| self.nodes.iter().position(|process| process.id() == id);
-        let holders: Vec<usize> = voters.filter_map(|replica| place(replica.node)).collect();
+        let holders: Vec<usize> =
+            self.managers.volumes().flat_map(|volume| self.voter_nodes(volume, 0)).collect();
         let (victim, defect) = (self.fault_random.pick(&holders), self.fault_random.pick(&USELESS));
         self.begin_defect(victim, defect);
         let useless = self.fault_random.pick(&USELESS);
@@ -89,7 +87,7 @@ impl World {
         }
         self.find_lost_nodes();
         if let Some(every) = self.fault_random.pick(&[None, Some(100 * MILLISECOND), Some(SECOND / 2)]) {
-            self.rotation = Some(Rotation { every, taken: 0 });
+            self.rotation = Some(Rotation { every, round: 0 });
             self.rotate();
         }
     }
@@ -124,21 +122,24 @@ impl World {
         }
     }
 
-    /// Takes the next snapshot unless the last one is still being taken, and deletes the oldest.
+    /// Takes the next snapshot of each volume unless its last one is still being taken, and deletes the oldest.
     pub(crate) fn rotate(&mut self) {
-        let Some(Rotation { every, taken }) = self.rotation else { return };
+        let Some(Rotation { every, round }) = self.rotation else { return };
+        self.rotation = Some(Rotation { every, round: round + 1 });
         self.end_later(Fault::Rotation, 0, 0, every);
-        let Some(volume) = self.managers.volume().filter(|volume| !volume.is_taking()) else { return };
-        let surplus = volume.snapshots.iter().rev().skip(SNAPSHOTS_KEPT - 1);
-        for name in surplus.map(|snapshot| snapshot.name.clone()).collect::<Vec<_>>() {
-            self.operate(Request::DeleteSnapshot(v1::DeleteSnapshotRequest { volume: EXPORT.into(), name }));
+        let mut requests = Vec::new();
+        for known in self.managers.volumes().filter(|volume| !volume.is_taking()) {
+            for surplus in known.snapshots.iter().rev().skip(SNAPSHOTS_KEPT - 1) {
+                let (volume, name) = (known.name.clone(), surplus.name.clone());
+                requests.push(Request::DeleteSnapshot(v1::DeleteSnapshotRequest { volume, name }));
+            }
+            let (volume, name) = (known.name.clone(), format!("rotating-{round}"));
+            requests.push(Request::CreateSnapshot(v1::CreateSnapshotRequest { volume, name, no_wait: true }));
         }
-        self.rotation = Some(Rotation { every, taken: taken + 1 });
-        let (volume, name) = (EXPORT.into(), format!("rotating-{taken}"));
-        self.operate(Request::CreateSnapshot(v1::CreateSnapshotRequest { volume, name, no_wait: true }));
+        requests.into_iter().for_each(|request| self.operate(request));
     }
 
-    /// Ends the rotation, and mends and restarts the nodes.
+    /// Ends the rotation, and repairs and restarts the nodes.
     pub(crate) fn end_defects(&mut self) {
         self.rotation = None;
         self.network.end_severed();

@@ -23,15 +23,17 @@ impl World {
 
     /// A client's request failed for lack of space. Returns whether the request was a single write, which then has had
     /// no effect and never will.
-    pub(super) fn told_no_space(&mut self, index: usize, pending: &Pending) -> bool {
+    pub(super) fn on_no_space(&mut self, index: usize, pending: &Pending) -> bool {
         self.workload.refused_for_space += 1;
-        let is_one = pending.command == Command::Write && self.is_in_one_segment(pending);
+        let volume = &self.volumes[&self.clients[index].volume];
+        let is_one =
+            pending.command == Command::Write && is_in_one_segment(pending, volume.setup.segment_bytes);
         let result = checker::space_is_decided_early::refused(&checker::Refused {
             may_take_space: matches!(pending.command, Command::Write | Command::WriteZeroes | Command::Trim),
             may_lack: self.setup.fills,
             is_in_place: pending.command == Command::Write
                 && !self.setup.faults.contains(&Kind::Snapshot)
-                && self.workload.allocated.was_in_place(pending.offset, pending.length, pending.before),
+                && volume.allocated.was_in_place(pending.offset, pending.length, pending.before),
             values: if is_one { &pending.values } else { &[] },
             observer: &self.observer,
         });
@@ -39,27 +41,23 @@ impl World {
         is_one
     }
 
-    /// Whether a request covers whole blocks of one segment, so that the gateway makes at most one write of it.
-    fn is_in_one_segment(&self, pending: &Pending) -> bool {
-        let first = pending.offset / self.setup.segment_bytes;
-        let last = (pending.offset + pending.length.max(1) - 1) / self.setup.segment_bytes;
-        first == last && is_whole_blocks(pending.offset, pending.length)
-    }
-
-    /// Trims every second extent.
+    /// Trims every second extent of each volume.
     pub(crate) fn trim_half(&mut self) {
-        let (index, size_bytes) = self.largest_view();
-        for offset in (0..size_bytes).step_by(2 * EXTENT_BYTES as usize) {
-            let length = EXTENT_BYTES.min(size_bytes - offset);
-            self.ask_zero(index, Command::Trim, offset, length, true, true);
+        for (index, size_bytes) in self.largest_views() {
+            for offset in (0..size_bytes).step_by(2 * EXTENT_BYTES as usize) {
+                let length = EXTENT_BYTES.min(size_bytes - offset);
+                self.ask_zero(index, Command::Trim, offset, length, true, true);
+            }
         }
     }
 
     /// Writes a block to each segment. Everything was trimmed, so there is room.
     pub(crate) fn write_again(&mut self) {
-        let (index, size_bytes) = self.largest_view();
-        for offset in (0..size_bytes).step_by(self.setup.segment_bytes as usize) {
-            self.ask_write(index, offset, BLOCK_BYTES, true, true);
+        for (index, size_bytes) in self.largest_views() {
+            let segment_bytes = self.volumes[&self.clients[index].volume].setup.segment_bytes;
+            for offset in (0..size_bytes).step_by(segment_bytes as usize) {
+                self.ask_write(index, offset, BLOCK_BYTES, true, true);
+            }
         }
     }
 
@@ -67,4 +65,11 @@ impl World {
     pub(crate) fn clients_are_idle(&mut self) -> bool {
         self.clients.iter().all(|client| client.is_connected() && client.is_idle())
     }
+}
+
+/// Whether a request covers whole blocks of one segment, so that the gateway makes at most one write of it.
+fn is_in_one_segment(pending: &Pending, segment_bytes: u64) -> bool {
+    let first = pending.offset / segment_bytes;
+    let last = (pending.offset + pending.length.max(1) - 1) / segment_bytes;
+    first == last && is_whole_blocks(pending.offset, pending.length)
 }

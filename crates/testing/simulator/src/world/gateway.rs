@@ -38,8 +38,8 @@ const RETRY_MIN: Duration = Duration::from_millis(20);
 const RETRY_MAX: Duration = Duration::from_millis(500);
 /// How soon a process that ended is started again.
 const RESTART_AFTER: Nanos = 100 * MILLISECOND;
-/// The name of the only volume.
-pub(super) const EXPORT: &str = "volume";
+/// The name of the only volume that iSCSI serves.
+const EXPORT: &str = "volume-0";
 
 /// A gateway's link to a storage node.
 struct NodeLink {
@@ -69,12 +69,14 @@ enum Stage {
 /// A client's session.
 struct ClientSession {
     stage: Stage,
+    name: String,
     input: BytesMut,
 }
 
 /// Where the answer to a request goes.
 struct Waiting {
     conn: ConnId,
+    volume: VolumeId,
     encoder: ReplyEncoder,
     reply_to: ReplyTo,
 }
@@ -85,34 +87,31 @@ pub(crate) struct Running {
     cluster: Option<ClusterId>,
     links: BTreeMap<NodeId, NodeLink>,
     inboxes: BTreeMap<ConnId, (NodeId, Inbox)>,
-    export: Option<Export>,
-    attaching: bool,
+    exports: BTreeMap<String, Export>,
+    attaching: std::collections::BTreeSet<String>,
     clients: BTreeMap<ConnId, ClientSession>,
     tickets: HashMap<Ticket, Waiting>,
     next_ticket: u64,
     portal: Portal,
     /// The generations that it has used, one for each segment, with the time until which it used them.
-    ran: Vec<(Nanos, Vec<Generation>)>,
+    ran: BTreeMap<VolumeId, Vec<(Nanos, Vec<Generation>)>>,
 }
 
 impl Running {
-    /// The generation of each segment's present configuration.
-    fn generations(&self) -> Vec<Generation> {
-        let reports = self.core.reports();
-        reports.iter().flat_map(|report| &report.segments).map(|segment| segment.generation).collect()
-    }
-
     /// Notes the present generations. A fenced gateway has none, but may still have answers to send: one batch of
     /// messages can bring the last position that an answer waits for, and then the refusal.
     fn note_generations(&mut self, now: Nanos) {
-        let generations = self.generations();
-        if generations.is_empty() || self.ran.last().is_some_and(|(_, last)| *last == generations) {
-            return;
+        for report in self.core.reports() {
+            let generations: Vec<_> = report.segments.iter().map(|segment| segment.generation).collect();
+            let ran = self.ran.entry(report.volume).or_default();
+            if generations.is_empty() || ran.last().is_some_and(|(_, last)| *last == generations) {
+                continue;
+            }
+            if let Some((until, _)) = ran.last_mut() {
+                *until = now;
+            }
+            ran.push((Nanos::MAX, generations));
         }
-        if let Some((until, _)) = self.ran.last_mut() {
-            *until = now;
-        }
-        self.ran.push((Nanos::MAX, generations));
     }
 }
 
@@ -146,8 +145,12 @@ impl GatewayProcess {
     }
 
     /// The volume's attachment, as this process sees it.
-    pub(crate) fn export(&self) -> Option<Export> {
-        self.running.as_ref()?.export
+    pub(crate) fn export(&self, volume: VolumeId) -> Option<Export> {
+        self.exports().find(|export| export.id == volume)
+    }
+
+    pub(crate) fn exports(&self) -> impl Iterator<Item = Export> {
+        self.running.iter().flat_map(|running| running.exports.values().copied())
     }
 }
 
@@ -166,13 +169,13 @@ impl World {
             cluster: None,
             links: BTreeMap::new(),
             inboxes: BTreeMap::new(),
-            export: None,
-            attaching: false,
+            exports: BTreeMap::new(),
+            attaching: Default::default(),
             clients: BTreeMap::new(),
             tickets: HashMap::default(),
             next_ticket: 0,
             portal: Portal::default(),
-            ran: Vec::new(),
+            ran: BTreeMap::new(),
         });
         process.past.push(instance);
         self.watch(Process::Gateway(index));
@@ -220,15 +223,16 @@ impl World {
     /// Tells the observer of a lossy attachment (rule A2) before it serves.
     fn judge_attachment(&mut self, index: usize) {
         let Some(running) = self.gateways[index].running.as_mut() else { return };
-        let Some(export) = running.export.as_mut().filter(|export| !export.judged) else { return };
-        let Some(report) = running.core.reports().into_iter().find(|report| report.volume == export.id)
-        else {
-            return;
-        };
-        // Only an attachment that has begun can have lost anything for good; until then it is checked again.
-        export.judged = report.available;
-        if report.lossy && report.available {
-            self.observer.attachment_begins_lossy(export.epoch);
+        for export in running.exports.values_mut().filter(|export| !export.judged) {
+            let Some(report) = running.core.reports().into_iter().find(|report| report.volume == export.id)
+            else {
+                continue;
+            };
+            // Only an attachment that has begun can have lost anything for good; until then it is checked again.
+            export.judged = report.available;
+            if report.lossy && report.available {
+                self.observer.attachment_begins_lossy(export.id, export.epoch);
+            }
         }
     }
 
@@ -274,7 +278,7 @@ impl World {
                 Output::Reply(ticket, reply) => self.answer_client(index, ticket, reply, &mut answers),
                 Output::Connect(node, address) => self.keep_session(index, node, address),
                 Output::Cut(node, _) => self.cut_later(index, node),
-                Output::Fenced(_) => self.lose_volume(index),
+                Output::Fenced(volume) => self.lose_volume(index, volume),
                 // These clients do not ask which attachment they use, and cache nothing.
                 Output::Lossy(_) => {}
                 // NBD has no word for a new size.
@@ -292,11 +296,14 @@ impl World {
     }
 
     /// Disconnects the clients, because another gateway has the volume now.
-    fn lose_volume(&mut self, index: usize) {
+    fn lose_volume(&mut self, index: usize, volume: VolumeId) {
         let Some(running) = self.gateways[index].running.as_mut() else { return };
-        running.export = None;
-        let clients = std::mem::take(&mut running.clients);
-        running.tickets.clear();
+        let Some((name, _)) = running.exports.extract_if(.., |_, export| export.id == volume).next() else {
+            return;
+        };
+        let clients: BTreeMap<_, _> =
+            running.clients.extract_if(.., |_, client| client.name == name).collect();
+        running.tickets.retain(|_, waiting| !clients.contains_key(&waiting.conn));
         let initiators = running.portal.served.take().into_iter().flat_map(Served::conns);
         for conn in clients.into_keys().chain(initiators) {
             self.close(conn, CALLED);
@@ -317,7 +324,7 @@ impl World {
         };
         if matches!(reply, Ok(Reply::Done)) {
             running.note_generations(self.now);
-            let ran = running.ran.clone();
+            let ran = running.ran.get(&waiting.volume).cloned().unwrap_or_default();
             self.judge_answer(waiting.conn, waiting.reply_to.cookie.number, &ran);
         }
         let out = answers.entry(waiting.conn).or_default();
@@ -479,20 +486,30 @@ impl World {
 
     /// Attaches the volume unless it is attached, and answers the clients that wait for it.
     pub(super) fn gateway_attach(&mut self, index: usize, incarnation: u64) {
-        let process = &mut self.gateways[index];
-        let Some(running) = process.running.as_mut().filter(|_| process.incarnation == incarnation) else {
+        let process = &self.gateways[index];
+        let Some(running) = process.running.as_ref().filter(|_| process.incarnation == incarnation) else {
             return;
         };
-        if running.export.is_some() {
+        let waiting = running.clients.values().filter(|client| matches!(client.stage, Stage::Attaching(_)));
+        let logins = running.portal.has_logins().then(|| EXPORT.to_owned());
+        let names: std::collections::BTreeSet<_> =
+            waiting.map(|client| client.name.clone()).chain(logins).collect();
+        names.iter().for_each(|name| self.attach_named(index, name));
+    }
+
+    fn attach_named(&mut self, index: usize, name: &str) {
+        let process = &mut self.gateways[index];
+        let Some(running) = process.running.as_mut() else { return };
+        if running.exports.contains_key(name) {
             self.answer_logins(index, None);
-            return self.answer_opens(index, true);
+            return self.answer_opens(index, name, true);
         }
-        if std::mem::replace(&mut running.attaching, true) {
+        if !running.attaching.insert(name.into()) {
             return;
         }
         let instance = running.core.instance();
         let request = v1::AttachRequest {
-            volume: EXPORT.into(),
+            volume: name.into(),
             gateway: process.name.0.clone(),
             instance: instance.as_bytes().to_vec(),
             take_over: self.fault_random.permille(700),
@@ -501,9 +518,7 @@ impl World {
         // Some logins take the volume by force, as NBD's clients do here, so that live owners lose it, too.
         let is_polite = running.portal.has_logins() && (self.healed || self.fault_random.permille(700));
         let request = if is_polite { running.portal.request(request) } else { request };
-        if self.workload.targets[0] == index {
-            self.publish_to(index);
-        }
+        self.before_attach(index, name);
         self.call_manager(Process::Gateway(index), Asked::Attach(request));
     }
 
@@ -512,18 +527,16 @@ impl World {
         if let Asked::SetReservations(request) = request {
             return self.reservations_answered(index, request, answer.as_deref());
         }
-        if !matches!(request, Asked::Attach(_)) {
-            return;
-        }
+        let Asked::Attach(request) = request else { return };
         if let Some(running) = self.gateways[index].running.as_mut() {
-            running.attaching = false;
+            running.attaching.remove(&request.volume);
         }
         let (attached, redirect) = match reply(answer) {
             Some(Told::Attach(reply)) => (self.gateway_attached(index, &reply), reply.redirect),
             _ => (None, None),
         };
         self.answer_logins(index, redirect.as_ref());
-        self.answer_opens(index, attached.is_some());
+        self.answer_opens(index, &request.volume, attached.is_some());
     }
 
     fn gateway_attached(&mut self, index: usize, reply: &v1::AttachReply) -> Option<()> {
@@ -538,9 +551,9 @@ impl World {
         let own = running.core.instance();
         let void = previous.filter(|old| process.past.contains(&old.instance) && old.instance != own);
         running.cluster = ClusterId::from_slice(&reply.cluster_id);
-        running.export = Some(Export { id: spec.id, epoch, judged: false });
-        running.portal.served =
-            running.export.filter(|_| self.setup.iscsi).and_then(|export| Served::new(export, reply));
+        let export = Export { id: spec.id, epoch, judged: false };
+        running.exports.insert(volume.name.clone(), export);
+        running.portal.served = self.setup.iscsi.then(|| Served::new(export, reply)).flatten();
         let revision = volume.revision;
         self.gateway_event(index, |core, now| {
             for node in &reply.nodes {
@@ -571,20 +584,21 @@ impl World {
     pub(super) fn gateway_heartbeat(&mut self, index: usize) {
         let process = &self.gateways[index];
         let Some(running) = &process.running else { return };
-        let export = running.export.map(|export| export.id);
-        let in_use = running.clients.values().filter(|client| matches!(client.stage, Stage::Transmission(_)));
-        let nbd_clients = in_use.count() as u32;
-        let usage = running
-            .portal
-            .served
-            .as_ref()
-            .map(|served| served.target.usage(process.clock.at(self.now)).beside(nbd_clients));
-        let clients = nbd_clients + usage.as_ref().map_or(0, |usage| usage.clients);
         let reports = running.core.reports();
         let reports = reports.iter().map(|report| {
-            let clients = if export == Some(report.volume) { clients } else { 0 };
+            let in_use = running.clients.values().filter(|client| {
+                matches!(client.stage, Stage::Transmission(_))
+                    && running.exports.get(&client.name).is_some_and(|export| export.id == report.volume)
+            });
+            let nbd_clients = in_use.count() as u32;
+            let usage = running
+                .portal
+                .served
+                .as_ref()
+                .map(|served| served.target.usage(process.clock.at(self.now)).beside(nbd_clients));
+            let clients = nbd_clients + usage.as_ref().map_or(0, |usage| usage.clients);
             v1::AttachmentReport {
-                iscsi: usage.clone().map(Into::into),
+                iscsi: usage.map(Into::into),
                 ..convert::attachment_report(report, clients)
             }
             .packed()
@@ -606,11 +620,11 @@ impl World {
     }
 
     /// Answers the clients that wait for the volume.
-    fn answer_opens(&mut self, index: usize, attached: bool) {
+    fn answer_opens(&mut self, index: usize, name: &str, attached: bool) {
         let Some(running) = self.gateways[index].running.as_mut() else { return };
-        let size_bytes = running.export.and_then(|export| running.core.size_bytes(export.id));
+        let size_bytes = running.exports.get(name).and_then(|export| running.core.size_bytes(export.id));
         let info = size_bytes.filter(|_| attached).map(|size_bytes| ExportInfo {
-            name: EXPORT.into(),
+            name: name.into(),
             description: String::new(),
             size_bytes,
             read_only: false,
@@ -619,7 +633,7 @@ impl World {
             attachment: None,
         });
         let mut waiting = Vec::new();
-        for (conn, client) in &mut running.clients {
+        for (conn, client) in running.clients.iter_mut().filter(|(_, client)| client.name == name) {
             let stage = std::mem::replace(
                 &mut client.stage,
                 Stage::Handshake(Box::new(Handshake::new(Limits::default()))),
@@ -645,6 +659,7 @@ impl World {
         let Some(running) = self.gateways[index].running.as_mut() else { return };
         let new = || ClientSession {
             stage: Stage::Handshake(Box::new(Handshake::new(Limits::default()))),
+            name: String::new(),
             input: BytesMut::new(),
         };
         let client = running.clients.entry(conn).or_insert_with(new);
@@ -670,7 +685,8 @@ impl World {
                 Ok(Step::StartTls) => unreachable!("this session does not offer TLS"),
                 Ok(Step::ListExports) => handshake.answer_list(Ok(&[])),
                 Ok(Step::MetaContexts { .. }) => handshake.answer_contexts(Ok(&[])),
-                Ok(Step::OpenExport { .. }) => {
+                Ok(Step::OpenExport { name, .. }) => {
+                    client.name = name;
                     let fresh = Box::new(Handshake::new(Limits::default()));
                     if let Stage::Handshake(own) =
                         std::mem::replace(&mut client.stage, Stage::Handshake(fresh))
@@ -719,10 +735,9 @@ impl World {
                     running.next_ticket += 1;
                     let ticket = Ticket(running.next_ticket);
                     let (operation, reply_to) = nbd::begin(request);
-                    let waiting = Waiting { conn, encoder, reply_to };
-                    running.tickets.insert(ticket, waiting);
-                    let volume = running.export.map(|export| export.id);
-                    if !volume.is_some_and(|volume| running.core.submit(volume, ticket, operation, now)) {
+                    let volume = running.exports.get(&client.name).map_or(VolumeId(0), |export| export.id);
+                    running.tickets.insert(ticket, Waiting { conn, volume, encoder, reply_to });
+                    if !running.core.submit(volume, ticket, operation, now) {
                         running.tickets.remove(&ticket);
                         over = true;
                         break;

@@ -60,10 +60,10 @@ pub(super) struct IscsiClient {
 
 impl IscsiClient {
     /// Begins a login with random offers.
-    pub(super) fn new(name: &str, isid: Isid, random: &mut Random) -> Self {
+    pub(super) fn new(name: &str, target: &str, isid: Isid, random: &mut Random) -> Self {
         let offers = [
             ("InitiatorName", name),
-            ("TargetName", super::gateway::EXPORT),
+            ("TargetName", target),
             ("HeaderDigest", random.pick(&["None", "CRC32C"])),
             ("DataDigest", random.pick(&["None", "None", "CRC32C"])),
             ("InitialR2T", random.pick(&["No", "Yes"])),

@@ -1,23 +1,24 @@
 //! A volume without clients for a while, a node that stays away until the end of the faults, and nodes that are drained.
 
-use super::gateway::EXPORT;
 use super::{Process, World};
 use crate::faults::Fault;
 use crate::queue::{MILLISECOND, Nanos};
 use quoin_api::v1;
 use quoin_cluster_manager::member::Request;
+use quoin_types::VolumeId;
 
 /// After this time, a stopped gateway is started again.
 const STARTED_AGAIN: Nanos = 20 * MILLISECOND;
 
 impl World {
-    /// Disconnects all clients for a while and stops their gateway in order, so that a steward has to finish any
-    /// repairs (rule C4).
-    pub(crate) fn leave_volume(&mut self, away: Nanos) {
-        self.send_clients_away(self.now + away);
+    /// Disconnects a volume's clients for a while and stops their gateway in order, so that a steward has to finish any
+    /// repairs (rule C4). The clients of that gateway's other volumes come back at once.
+    pub(crate) fn leave_volume(&mut self, volume: VolumeId, away: Nanos) {
+        self.send_clients_away(volume, self.now + away);
         for index in 0..self.gateways.len() {
-            if self.gateways[index].export().is_some() {
-                self.release_volume(index);
+            if self.gateways[index].export(volume).is_some() {
+                let exports: Vec<_> = self.gateways[index].exports().collect();
+                exports.into_iter().for_each(|export| self.release_volume(index, export.id));
                 self.kill(Process::Gateway(index), STARTED_AGAIN);
             }
         }
@@ -25,15 +26,15 @@ impl World {
 
     /// Ends an attachment as the shell does: the gateway gives its leases back and tells the managers whether all
     /// replicas are in sync.
-    pub(super) fn release_volume(&mut self, index: usize) {
+    pub(super) fn release_volume(&mut self, index: usize, volume: VolumeId) {
         let process = &self.gateways[index];
-        let (Some(export), Some(running)) = (process.export(), &process.running) else { return };
+        let (Some(export), Some(running)) = (process.export(volume), &process.running) else { return };
         let report = running.core.reports().into_iter().find(|report| report.volume == export.id);
         let clean = report.is_some_and(|report| report.is_clean());
         let gateway = process.name.0.clone();
         self.gateway_event(index, |core, now| core.detach(export.id, now));
         self.operate(Request::Detach(v1::DetachRequest {
-            volume: EXPORT.into(),
+            volume: self.volumes[&volume].setup.name.clone(),
             epoch: export.epoch.0,
             gateway,
             clean,
@@ -41,11 +42,12 @@ impl World {
     }
 
     /// Ends a node until everything is healed, so that the managers take it for gone for good. Does this to one node at
-    /// most, and only if its copies can be rebuilt, or the volume may go on with one of two (rule C3).
+    /// most, and only if its copies can be rebuilt, or every volume may continue with one of two (rule C3).
     pub(crate) fn lose_node(&mut self, index: usize) {
         let is_lost = self.nodes.iter().any(|process| process.held);
-        let goes_on = self.setup.min_replicas == 1 || self.may_lose_disk(index);
-        if is_lost || !goes_on {
+        let is_survivable =
+            self.volumes.values().all(|volume| volume.setup.min_replicas == 1) || self.may_lose_disk(index);
+        if is_lost || !is_survivable {
             return;
         }
         self.trace.line(self.now, || format!("node {index} does not come back"));

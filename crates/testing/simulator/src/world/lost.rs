@@ -1,10 +1,9 @@
 //! Disks that are lost with all their data, and the operator who has their copies rebuilt (rule C2).
 
-use super::gateway::EXPORT;
 use super::{Event, Process, World};
 use crate::queue::{MILLISECOND, Nanos};
 use quoin_api::v1;
-use quoin_cluster::{Replica, Segment};
+use quoin_cluster::{Replica, Segment, Volume};
 use quoin_cluster_manager::member::Request;
 use quoin_types::{DiskId, ReplicaRole};
 
@@ -41,57 +40,64 @@ impl World {
             return;
         }
         self.queue.push(self.now + CHECK_AGAIN, Event::Replace { node: index });
-        let Some(volume) = self.managers.volume() else { return };
-        // A learner on a lost disk is never filled. Without giving up its change, two such nodes could wait for each
-        // other.
-        let is_lost = |(replica, role): (&Replica, ReplicaRole)| {
-            role == ReplicaRole::Learner && self.lost_disks.contains(&replica.disk)
-        };
-        if volume.segments.iter().any(|segment| segment.members().any(is_lost)) {
-            return self.operate(Request::AbortChange(v1::AbortChangeRequest { volume: EXPORT.into() }));
+        let requests: Vec<Request> =
+            self.managers.volumes().flat_map(|volume| self.requests_to_replace(volume, index)).collect();
+        let is_aborting = requests.iter().any(|request| matches!(request, Request::AbortChange(_)));
+        requests.into_iter().for_each(|request| self.operate(request));
+        if is_aborting {
+            return;
         }
-        let node = self.nodes[index].id();
-        let is_here = |replica: &Replica| replica.node == node && self.lost_disks.contains(&replica.disk);
-        let lacks = |segment: &Segment| segment.change.is_none() && segment.voters().any(is_here);
-        // Learners do not count: nobody relies on them, and their change is given up with the disk.
-        let is_free = !volume.usable_segments().iter().any(|segment| segment.voters().any(is_here));
-        let lacking: Vec<u32> = (0..)
-            .zip(volume.usable_segments())
-            .filter(|(_, segment)| lacks(segment))
-            .map(|(at, _)| at)
-            .collect();
+        let segments = || self.managers.volumes().flat_map(Volume::usable_segments);
+        // Learners do not count: nobody relies on them, and their change is aborted when the disk is replaced.
+        let is_free = !segments().flat_map(Segment::voters).any(|voter| self.is_lost_on(voter, index));
         // A sound disk may be refused: a late request of the disk before it can look like another replacement.
-        let own = self.nodes[index].disk_id.filter(|_| self.nodes[index].refused);
-        let is_useless = |disk: DiskId| {
-            volume
-                .usable_segments()
-                .iter()
-                .all(|segment| segment.members().all(|(replica, _)| replica.disk != disk))
-        };
-        let useless = own.filter(|disk| is_useless(*disk));
-        for segment in lacking {
-            self.operate(Request::MoveReplica(v1::MoveReplicaRequest {
-                volume: EXPORT.into(),
-                segment: Some(segment),
-                from: self.nodes[index].name.clone(),
-                to: String::new(),
-            }));
-        }
+        let refused = self.nodes[index].disk_id.filter(|_| self.nodes[index].refused);
+        let unused = refused
+            .filter(|disk| segments().flat_map(Segment::members).all(|(replica, _)| replica.disk != *disk));
         if is_free {
             self.wipe_restored(index);
         }
-        if let Some(disk) = useless {
+        if let Some(disk) = unused {
             self.wipe_refused(index, disk);
         }
     }
 
-    /// Lets the operator give the lost disk up, as `quoin disk replace` does, and watch until the new one is filled.
+    /// The next requests that move a volume's copies off the lost disk of a node.
+    fn requests_to_replace(&self, volume: &Volume, index: usize) -> Vec<Request> {
+        // A learner on a lost disk is never filled. Unless its change is aborted, two such nodes could wait for each other.
+        let is_lost = |(replica, role): (&Replica, ReplicaRole)| {
+            role == ReplicaRole::Learner && self.lost_disks.contains(&replica.disk)
+        };
+        if volume.segments.iter().any(|segment| segment.members().any(is_lost)) {
+            return vec![Request::AbortChange(v1::AbortChangeRequest { volume: volume.name.clone() })];
+        }
+        let lacks = |segment: &Segment| {
+            segment.change.is_none() && segment.voters().any(|voter| self.is_lost_on(voter, index))
+        };
+        let lacking = (0..).zip(volume.usable_segments()).filter(|(_, segment)| lacks(segment));
+        let request = |(segment, _)| {
+            Request::MoveReplica(v1::MoveReplicaRequest {
+                volume: volume.name.clone(),
+                segment: Some(segment),
+                from: self.nodes[index].name.clone(),
+                to: String::new(),
+            })
+        };
+        lacking.map(request).collect()
+    }
+
+    /// Whether a replica was on a lost disk of this node.
+    fn is_lost_on(&self, replica: &Replica, index: usize) -> bool {
+        replica.node == self.nodes[index].id() && self.lost_disks.contains(&replica.disk)
+    }
+
+    /// Lets the operator abandon the lost disk, as `quoin disk replace` does, and watch until the new one is filled.
     fn refill(&mut self, index: usize) {
-        let (process, Some(volume)) = (&self.nodes[index], self.managers.volume()) else { return };
-        let is_lost =
-            |replica: &Replica| replica.node == process.id() && self.lost_disks.contains(&replica.disk);
+        let process = &self.nodes[index];
         let is_up = process.node.is_some();
-        if is_up && !volume.replicas().any(|(.., replica)| is_lost(replica)) {
+        let replicas = self.managers.segments().flat_map(|segment| &segment.replicas);
+        let lost = replicas.filter(|replica| self.is_lost_on(replica, index)).count();
+        if is_up && lost == 0 {
             return;
         }
         // A request to drain may arrive after the new disk, which would then get no copies.
@@ -115,9 +121,7 @@ impl World {
     /// Whether every segment can be recovered without this disk and those that are already lost: it has a majority of
     /// its present and its next voters, and enough nodes for new copies.
     pub(super) fn may_lose_disk(&self, index: usize) -> bool {
-        let (Some(volume), Some(disk)) = (self.managers.volume(), self.nodes[index].disk_id) else {
-            return false;
-        };
+        let Some(disk) = self.nodes[index].disk_id else { return false };
         let is_left = |replica: &&Replica| replica.disk != disk && !self.lost_disks.contains(&replica.disk);
         let is_recoverable = |segment: &Segment| {
             let (voters, next) = (segment.voters().count(), segment.next_voters().count());
@@ -132,9 +136,8 @@ impl World {
             });
             spares.count() >= segment.voters().filter(|replica| !is_left(replica)).count()
         };
-        volume
-            .segments
-            .iter()
+        self.managers
+            .segments()
             .all(|segment| is_recoverable(segment) && (self.setup.refills || has_spares(segment)))
     }
 }

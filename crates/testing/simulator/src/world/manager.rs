@@ -1,17 +1,17 @@
 //! The shipped cluster managers, on machines that fail like all others, and the calls that other processes make to
 //! them.
 
-use super::gateway::EXPORT;
 use super::network::Machine;
 use super::{Event, Process, World};
 use crate::clock::Clock;
 use crate::queue::{MILLISECOND, Nanos};
 use quoin_api::v1;
-use quoin_cluster::{RequestId, State, Volume};
+use quoin_cluster::{RequestId, Segment, State, Volume};
 use quoin_cluster_manager::member::{
     Answer, Asked, Greeted, Member, MemberConfig, OutboundMessage, Reply, Request, Ticket,
 };
 use quoin_disk::MemDir;
+use quoin_types::VolumeId;
 use quoin_types::random::Random;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -78,9 +78,9 @@ pub(crate) struct Managers {
     watchers: BTreeMap<Process, Watcher>,
     /// Until then, one manager is cut off from the others.
     pub(crate) apart_until: Nanos,
-    /// The volume in the latest state that any manager has had.
-    volume: Option<Volume>,
-    volume_revision: u64,
+    /// The volumes in the latest state that any manager has had, and its revision.
+    volumes: BTreeMap<VolumeId, Volume>,
+    revision: u64,
     /// Whether that state keeps outdated copies.
     keep_outdated: bool,
 }
@@ -106,24 +106,36 @@ impl Managers {
             lost: None,
             watchers: BTreeMap::new(),
             apart_until: 0,
-            volume: None,
-            volume_revision: 0,
+            volumes: BTreeMap::new(),
+            revision: 0,
             keep_outdated: false,
         }
     }
 
-    /// The one volume, once there is one.
-    pub(crate) fn volume(&self) -> Option<&Volume> {
-        self.volume.as_ref()
+    pub(crate) fn volumes(&self) -> impl Iterator<Item = &Volume> {
+        self.volumes.values()
     }
 
-    /// All managers have lost their directories. No member has the id 0, so they are complete once all have places.
+    pub(crate) fn volume(&self, id: VolumeId) -> Option<&Volume> {
+        self.volumes.get(&id)
+    }
+
+    pub(crate) fn volume_named(&self, name: &str) -> Option<&Volume> {
+        self.volumes().find(|volume| volume.name == name)
+    }
+
+    /// The segments of all volumes.
+    pub(crate) fn segments(&self) -> impl Iterator<Item = &Segment> {
+        self.volumes().flat_map(|volume| &volume.segments)
+    }
+
+    /// All managers have lost their directories. No member has the id 0, so they are complete once all have ids.
     pub(super) fn forget_all(&mut self) {
-        (self.lost, self.volume_revision) = (Some(0), 0);
+        (self.lost, self.revision) = (Some(0), 0);
     }
 
     /// The manager that a call goes to.
-    pub(super) fn asked(&self, call: u64) -> Option<usize> {
+    pub(super) fn callee(&self, call: u64) -> Option<usize> {
         self.calls.get(&call).map(|call| call.member)
     }
 
@@ -146,21 +158,21 @@ impl Managers {
         self.members.iter().position(leads).unwrap_or_default()
     }
 
-    fn look(&mut self, index: usize) {
-        let Some(member) = &self.members[index].member else { return };
-        let state = member.state();
-        if state.revision() > self.volume_revision {
-            self.volume_revision = state.revision();
-            self.keep_outdated = state.has_format(quoin_cluster::Format::V6);
-            self.volume = state.volumes().values().find(|volume| volume.name == EXPORT).cloned();
-        }
+    /// Takes over a manager's state if it is the latest; `true` if it is.
+    fn update_from(&mut self, index: usize) -> bool {
+        let state = self.members[index].member.as_ref().map(Member::state);
+        let Some(state) = state.filter(|state| state.revision() > self.revision) else { return false };
+        self.revision = state.revision();
+        self.keep_outdated = state.has_format(quoin_cluster::Format::V6);
+        self.volumes = state.volumes().clone();
+        true
     }
 }
 
 /// What the managers send a process.
 #[derive(Clone, Debug)]
 pub(crate) enum Told {
-    /// A call with its answer, or with none if the call was given up.
+    /// A call with its answer, or with none if the call was abandoned.
     Answer(Box<Request>, Option<Box<Answer>>),
     NodeView(v1::ReplicaAssignments),
     GatewayView(Box<v1::GatewayView>),
@@ -240,12 +252,13 @@ impl World {
         if let Err(error) = result {
             return self.fail(format!("manager {index} failed: {error}"));
         }
-        self.managers.look(index);
-        self.check_readmission();
-        let Self { managers, observer, now, .. } = self;
-        if let Some(volume) = managers.volume() {
-            observer.volume_is(volume, managers.keep_outdated, *now);
+        if self.managers.update_from(index) {
+            for volume in self.managers.volumes() {
+                self.observer.volume_is(volume, self.managers.keep_outdated, self.now);
+            }
+            self.use_ready_volumes();
         }
+        self.check_readmission();
         self.watch_configurations();
     }
 
@@ -381,7 +394,7 @@ impl World {
         let Some(call) = self.managers.calls.get_mut(&number) else { return };
         let attempts_max = match &call.request {
             Request::NodeHeartbeat(_) | Request::GatewayHeartbeat(_) => 1,
-            Request::RegisterNode(_) | Request::ReportReplicas(_) | Request::CreateVolume(_) => u64::MAX,
+            Request::RegisterNode(_) | Request::ReportReplicas(_) => u64::MAX,
             // Without an open node, lost copies might have no place.
             Request::SetNodeMode(asked) if asked.mode() == v1::NodeMode::Open => u64::MAX,
             _ => ATTEMPTS_MAX,
@@ -478,125 +491,9 @@ impl World {
         }
     }
 
-    // The operator.
-
-    fn state(&self) -> Option<impl std::ops::Deref<Target = State> + '_> {
+    /// The leader's state.
+    pub(super) fn state(&self) -> Option<impl std::ops::Deref<Target = State> + '_> {
         self.managers.members[self.managers.leader()].member.as_ref().map(Member::state)
-    }
-
-    pub(super) fn operate(&mut self, request: Request) {
-        self.call_manager(Process::Operator, request);
-    }
-
-    /// Creates the volume once enough nodes have registered; `true` once it is ready.
-    pub(crate) fn prepare_volume(&mut self) -> bool {
-        if let Some(volume) = self.managers.volume() {
-            return volume.stage() == quoin_cluster::VolumeStage::Ready;
-        }
-        let nodes = self.state().map_or(0, |state| state.nodes().len());
-        if nodes < self.nodes.iter().filter(|process| !process.held).count() || self.volume_asked {
-            return false;
-        }
-        self.volume_asked = true;
-        self.operate(Request::CreateVolume(v1::CreateVolumeRequest {
-            name: EXPORT.into(),
-            size_bytes: self.setup.segment_bytes * u64::from(self.setup.segments),
-            replicas: self.setup.replicas as u32,
-            durability: v1::Durability::from(self.setup.durability).into(),
-            segment_bytes: self.setup.segment_bytes,
-            min_replicas: self.setup.min_replicas,
-            guarded: self.setup.guarded,
-            ..Default::default()
-        }));
-        false
-    }
-
-    /// Takes the next step towards a publication for this gateway, as Kubernetes does for a pod that has moved.
-    pub(super) fn publish_to(&mut self, gateway: usize) {
-        let cluster = self.state().and_then(|state| state.cluster_id());
-        let Some((known, cluster)) = self.managers.volume().zip(cluster) else { return };
-        let (name, volume) = (
-            &self.gateways[gateway].name,
-            Some(v1::VolumeRef { cluster_id: cluster.0.to_vec(), id: known.id.0 }),
-        );
-        self.operate(match known.access.publication() {
-            _ if known.access.admits(name) => return,
-            Some(former) => Request::Fence(v1::FenceRequest {
-                volume,
-                gateway: former.gateway.0.clone(),
-                if_silent: false,
-            }),
-            None => Request::PublishVolume(v1::PublishVolumeRequest {
-                volume,
-                gateway: name.0.clone(),
-                ..Default::default()
-            }),
-        });
-    }
-
-    /// Moves a replica, changes the number of replicas, or aborts such a change.
-    pub(crate) fn reconfigure(&mut self) {
-        let Some(volume) = self.managers.volume().cloned() else { return };
-        let random = &mut self.managers.random;
-        let volume_name = EXPORT.to_owned();
-        // Where disks are lost, a random removal might take the last good copies, so the number of replicas stays.
-        let count_stays = self.setup.faults.iter().any(|kind| kind.loses_disks());
-        let request = match random.below(5) {
-            0 => Request::AbortChange(v1::AbortChangeRequest { volume: volume_name }),
-            1 | 2 if !count_stays => {
-                let most = self.setup.nodes.min(5) as u64;
-                let replicas = random.between(1, most) as u32;
-                Request::SetReplicas(v1::SetReplicasRequest { volume: volume_name, replicas })
-            }
-            _ => {
-                let segment = random.below(volume.segments.len() as u64) as u32;
-                let from = format!("node-{}", random.index(self.setup.nodes));
-                Request::MoveReplica(v1::MoveReplicaRequest {
-                    volume: volume_name,
-                    segment: Some(segment),
-                    from,
-                    to: String::new(),
-                })
-            }
-        };
-        self.operate(request);
-    }
-
-    /// Takes or deletes a snapshot.
-    pub(crate) fn snapshot(&mut self) {
-        let volume = EXPORT.to_owned();
-        let name = format!("snapshot-{}", self.managers.random.below(5));
-        let known = self.managers.volume().is_some_and(|volume| volume.snapshot_named(&name).is_some());
-        self.operate(if known {
-            Request::DeleteSnapshot(v1::DeleteSnapshotRequest { volume, name })
-        } else {
-            Request::CreateSnapshot(v1::CreateSnapshotRequest { volume, name, no_wait: true })
-        });
-    }
-
-    /// Deletes all snapshots, for the last round; `true` once there are none.
-    pub(crate) fn delete_snapshots(&mut self) -> bool {
-        let names: Vec<String> = self
-            .managers
-            .volume()
-            .map(|volume| volume.snapshots.iter().map(|snapshot| snapshot.name.clone()).collect())
-            .unwrap_or_default();
-        let none = names.is_empty();
-        for name in names {
-            self.operate(Request::DeleteSnapshot(v1::DeleteSnapshotRequest { volume: EXPORT.into(), name }));
-        }
-        none
-    }
-
-    /// Grows the volume by half a segment or a whole one.
-    pub(crate) fn resize(&mut self) {
-        let Some(size_bytes) = self.managers.volume().map(|volume| volume.size_bytes) else { return };
-        let more = self.setup.segment_bytes / self.managers.random.pick(&[1, 2]);
-        let most = self.setup.segment_bytes * (u64::from(self.setup.segments) + 2);
-        if size_bytes + more <= most {
-            let size_bytes = size_bytes + more;
-            self.operate(Request::ResizeVolume(v1::ResizeVolumeRequest { name: EXPORT.into(), size_bytes }));
-        }
     }
 }
 

@@ -15,12 +15,14 @@ mod members;
 mod nbd_client;
 mod network;
 mod node;
+mod operator;
 mod plan;
 mod power;
 mod rebuilt;
 mod rolled_back;
 mod rot;
 mod rot_tail;
+mod volumes;
 
 pub(crate) use client::{Client, Workload, registers};
 pub(crate) use defects::Defect;
@@ -30,7 +32,7 @@ pub(crate) use node::{NodeProcess, options};
 use crate::checker::{MemoryPeak, Observer, Rotten};
 use crate::faults::Fault;
 use crate::queue::{Nanos, Queue};
-use crate::setup::Setup;
+use crate::setup::{Setup, VolumeSetup};
 use crate::trace::Trace;
 use bytes::Bytes;
 use defects::Rotation;
@@ -40,8 +42,10 @@ use manager::{MEMBERS, Managers, Told};
 use network::{ConnId, Network};
 use plan::ActivePlan;
 use quoin_cluster_manager::member::{Answer, Greeted, OutboundMessage};
-use quoin_types::NodeId;
 use quoin_types::random::Random;
+use quoin_types::{NodeId, VolumeId};
+use std::collections::BTreeMap;
+use volumes::UsedVolume;
 
 /// Something that happens at a moment of virtual time.
 #[derive(Debug)]
@@ -94,7 +98,9 @@ pub(crate) enum Event {
     Heartbeat { who: Process, incarnation: u64 },
     /// The operator checks on a node whose disk is lost.
     Replace { node: usize },
-    /// A client may connect, ask, or give up waiting.
+    /// The operator asks for a volume, unless it exists.
+    CreateVolume { name: String },
+    /// A client may connect, send a request, or stop waiting.
     ClientAct { client: usize, timer: u64 },
     /// A fault begins.
     Fault,
@@ -135,6 +141,7 @@ impl Event {
             Event::Heartbeat { incarnation, .. } => (25, *incarnation as usize, 0),
             Event::ClientAct { client, timer } => (16, *client, *timer as usize),
             Event::Replace { node } => (26, *node, 0),
+            Event::CreateVolume { .. } => (11, 0, 0),
             Event::Fault => (17, 0, 0),
             Event::FaultEnds(_, a, b) => (18, *a, *b),
             Event::PlanMoment { number } => (27, *number as usize, 0),
@@ -156,7 +163,9 @@ pub(crate) struct World {
     pub(crate) workload: Workload,
     pub(crate) client_machine: Machine,
     pub(crate) managers: Managers,
-    volume_asked: bool,
+    pub(crate) volumes: BTreeMap<VolumeId, UsedVolume>,
+    /// Volumes that are not ready yet.
+    pub(crate) awaited_volumes: Vec<VolumeSetup>,
     lost_disks: LostDisks,
     pub(crate) plan: Option<ActivePlan>,
     plan_number: u64,
@@ -194,10 +203,11 @@ impl World {
             nodes: Vec::new(),
             gateways: Vec::new(),
             clients: Vec::new(),
-            workload: Workload::new(Random::split(seed, 3), &setup),
+            workload: Workload::new(Random::split(seed, 3)),
             client_machine: machines - 1,
             managers: Managers::new(machines - 1 - MEMBERS, Random::split(seed, 7)),
-            volume_asked: false,
+            volumes: BTreeMap::new(),
+            awaited_volumes: Vec::new(),
             lost_disks: LostDisks::default(),
             plan: None,
             plan_number: 0,
@@ -208,7 +218,7 @@ impl World {
             disk_random: Random::split(seed, 4),
             fault_random: Random::split(seed, 5),
             id_random: Random::split(seed, 6),
-            observer: Observer::new(setup.durability, Rotten::of(&setup.faults)),
+            observer: Observer::new(Rotten::of(&setup.faults)),
             trace,
             healed: false,
             steady_since: None,
@@ -238,9 +248,6 @@ impl World {
         if self.setup.has_defects {
             self.prepare_defects();
         }
-        self.clients = (0..self.setup.clients)
-            .map(|index| Client::new(index, &self.setup, &mut self.id_random))
-            .collect();
     }
 
     pub(crate) fn fail(&mut self, problem: impl Into<String>) {
@@ -309,6 +316,7 @@ impl World {
             Event::Heartbeat { who, incarnation } => self.on_heartbeat(who, incarnation),
             Event::ClientAct { client, timer } => self.client_act(client, timer),
             Event::Replace { node } => self.replace_lost(node),
+            Event::CreateVolume { name } => self.on_create_volume(name),
             Event::Fault => self.begin_fault(),
             Event::FaultEnds(fault, a, b) => self.end_fault(fault, a, b),
             Event::PlanMoment { number } => self.on_plan_moment(number),

@@ -52,7 +52,6 @@ struct Read {
 pub(super) struct NbdClient {
     input: BytesMut,
     phase: Phase,
-    export: &'static str,
     wants_structured: bool,
     structured: bool,
     size_bytes: u64,
@@ -61,11 +60,10 @@ pub(super) struct NbdClient {
 }
 
 impl NbdClient {
-    pub(super) fn new(export: &'static str, wants_structured: bool) -> Self {
+    pub(super) fn new(wants_structured: bool) -> Self {
         Self {
             input: BytesMut::new(),
             phase: Phase::Greeting,
-            export,
             wants_structured,
             structured: false,
             size_bytes: 0,
@@ -78,15 +76,15 @@ impl NbdClient {
     }
 
     /// The client's flags and options, which it sends without waiting for the server.
-    pub(super) fn hello(&self) -> Bytes {
+    pub(super) fn hello(&self, export: &str) -> Bytes {
         let mut out = BytesMut::new();
         out.put_u32(3);
         if self.wants_structured {
             option(OPTION_STRUCTURED, &[], &mut out);
         }
         let mut go = BytesMut::new();
-        go.put_u32(self.export.len() as u32);
-        go.put_slice(self.export.as_bytes());
+        go.put_u32(export.len() as u32);
+        go.put_slice(export.as_bytes());
         go.put_u16(0);
         option(OPTION_GO, &go, &mut out);
         out.freeze()
@@ -147,13 +145,13 @@ impl NbdClient {
         if head.get_u64() != OPTION_REPLY_MAGIC {
             return Err("an option reply begins with a wrong number".into());
         }
-        let (asked, kind) = (head.get_u32(), head.get_u32());
+        let (option, kind) = (head.get_u32(), head.get_u32());
         if self.input.len() < 20 + length {
             return Ok(false);
         }
         self.input.advance(20);
         let payload = self.input.split_to(length);
-        match (asked, kind) {
+        match (option, kind) {
             (OPTION_STRUCTURED, 1) => self.structured = true,
             (OPTION_GO, 3) if payload.len() == 12 && payload[..2] == [0, 0] => {
                 self.size_bytes = (&payload[2..10]).get_u64();

@@ -18,7 +18,7 @@ impl World {
             return;
         }
         self.machines[machine].1 += 1;
-        self.workload.allocated.forget();
+        self.volumes.values_mut().for_each(|volume| volume.allocated.forget());
         for process in self.processes_on(machine) {
             match process {
                 Process::Node(index) => self.end_node_by_power(index),

@@ -46,7 +46,8 @@ impl World {
         let inventories: Vec<Inventory> = self.nodes.iter().map(take).collect::<Result<_, _>>()?;
         let rebuilt = rebuild(&inventories, 0)?;
         self.trace.line(self.now, || format!("rebuilt {:?} from {inventories:?}", rebuilt.state.volumes()));
-        if !rebuilt.volumes.iter().map(|found| found.condition).eq([Condition::Whole]) {
+        let whole = rebuilt.volumes.iter().filter(|found| found.condition == Condition::Whole);
+        if !whole.map(|found| &found.name).eq(self.setup.volumes.iter().map(|volume| &volume.name)) {
             return Err(format!("all disks are there, but they have {:?}", rebuilt.volumes).into());
         }
         let ids = [self.id_random.bytes_16(), self.id_random.bytes_16()];

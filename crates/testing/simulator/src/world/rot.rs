@@ -3,6 +3,7 @@
 use super::World;
 use quoin_cluster::Replica;
 use quoin_disk::{Dir, File, OpenMode};
+use quoin_types::VolumeId;
 use std::sync::Arc;
 
 /// The size of a map's entry for an extent. The entries follow the map's header.
@@ -11,32 +12,32 @@ const ENTRIES_FROM: u64 = 4096;
 
 impl World {
     /// Flips a bit of a block on one node's disk. Each extent rots on one node only, so there is always a good copy.
-    pub(crate) fn rot(&mut self) -> bool {
-        let Some(volume) = self.managers.volume() else { return false };
+    pub(crate) fn rot(&mut self, id: VolumeId) {
+        let Some(volume) = self.managers.volume(id) else { return };
         let segment = self.fault_random.index(volume.segments.len());
         let extent = self.fault_random.below(volume.segment_bytes >> 16);
-        let Some((map, data)) = self.files_of(segment, extent) else { return false };
+        let Some((map, data)) = self.files_of(id, segment, extent) else { return };
         let mut entry = [0; ENTRY_BYTES as usize];
         let at = ENTRIES_FROM + extent * ENTRY_BYTES;
         if map.read_at(&mut entry, at).is_err() || entry == [0; ENTRY_BYTES as usize] {
-            return false;
+            return;
         }
         let slot = u64::from_le_bytes(entry[..8].try_into().unwrap_or_default());
         let zeros = u16::from_le_bytes([entry[80], entry[81]]);
         let block = self.fault_random.below(16);
         let is_there = data.len().is_ok_and(|length| slot < length >> 16);
         if !is_there || zeros >> block & 1 == 1 {
-            return false;
+            return;
         }
         let at = (slot << 16) + (block << 12) + self.fault_random.below(4096);
-        self.flip(&*data, at)
+        self.flip(&*data, at);
     }
 
     /// Flips a bit of a node's map entry for any extent but a segment's last, and returns the segment and the extent.
     /// Prefers the node that is being read from.
-    pub(crate) fn rot_entry(&mut self) -> Option<(usize, u64)> {
+    pub(crate) fn rot_entry(&mut self, id: VolumeId) -> Option<(usize, u64)> {
         const TRIES: usize = 8;
-        let volume = self.managers.volume()?;
+        let volume = self.managers.volume(id)?;
         let mut places = (0..TRIES).map(|_| {
             let segment = self.fault_random.index(volume.segments.len());
             (segment, self.fault_random.below((volume.segment_bytes >> 16) - 1))
@@ -47,7 +48,7 @@ impl World {
         };
         let first = places.next()?;
         let (segment, extent) = if is_read(&first) { first } else { places.find(is_read).unwrap_or(first) };
-        let (map, _) = self.files_of(segment, extent)?;
+        let (map, _) = self.files_of(id, segment, extent)?;
         let mut entry = [0; ENTRY_BYTES as usize];
         let at = ENTRIES_FROM + extent * ENTRY_BYTES;
         map.read_at(&mut entry, at).ok().filter(|()| entry != [0; ENTRY_BYTES as usize])?;
@@ -58,8 +59,8 @@ impl World {
     }
 
     /// The map and data files of the one node on which an extent rots.
-    fn files_of(&self, segment: usize, extent: u64) -> Option<(Arc<dyn File>, Arc<dyn File>)> {
-        let replicas = &self.managers.volume()?.segments[segment].replicas;
+    fn files_of(&self, id: VolumeId, segment: usize, extent: u64) -> Option<(Arc<dyn File>, Arc<dyn File>)> {
+        let replicas = &self.managers.volume(id)?.segments[segment].replicas;
         let victim = victim(replicas, segment, extent);
         let process = self.nodes.iter().find(|process| process.id() == victim.node)?;
         let dir = process.disk.files();

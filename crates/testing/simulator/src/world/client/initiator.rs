@@ -1,8 +1,9 @@
 //! What clients do that speak iSCSI, besides what all clients do: they follow redirects, abort commands, repeat the
-//! writes that they gave up, compete for a lock with COMPARE AND WRITE, and register keys.
+//! writes that they abandoned, compete for a lock with COMPARE AND WRITE, and register keys.
 
 use super::{
-    CELL_BYTES, CELLS, CELLS_FROM, INITIATORS_MAX, Pending, Protocol, is_whole_blocks, is_written_in_parts,
+    CELL_BYTES, CELLS, CELLS_FROM, Client, INITIATORS_MAX, Pending, Protocol, is_whole_blocks,
+    is_written_in_parts,
 };
 use crate::checker::Swap;
 use crate::queue::Nanos;
@@ -16,8 +17,8 @@ use crate::world::network::{CALLED, CALLER, ConnId};
 use bytes::Bytes;
 use quoin_history::{Operation, What};
 use quoin_iscsi::Isid;
-use quoin_types::BLOCK_BYTES;
 use quoin_types::random::Random;
+use quoin_types::{BLOCK_BYTES, VolumeId};
 use std::collections::BTreeMap;
 
 /// The lock is the first cell of this block.
@@ -33,7 +34,7 @@ pub(super) struct Initiator {
     own_isid: Option<Isid>,
     /// The gateway that has redirected it, and to which it returns.
     portal: Option<usize>,
-    /// The ranges of the writes that it has given up.
+    /// The ranges of the writes that it has abandoned.
     unsure: Vec<(u64, u64)>,
     /// Its open requests about reservations: when each began, and the key if it registers one.
     reserving: BTreeMap<u64, (Nanos, Option<u64>)>,
@@ -52,9 +53,9 @@ impl Initiator {
         }
     }
 
-    pub(super) fn log_in(&mut self, random: &mut Random) -> Bytes {
+    pub(super) fn log_in(&mut self, target: &str, random: &mut Random) -> Bytes {
         let isid = self.own_isid.unwrap_or_else(|| Isid(std::array::from_fn(|_| random.next() as u8)));
-        self.connection = IscsiClient::new(&self.name, isid, random);
+        self.connection = IscsiClient::new(&self.name, target, isid, random);
         self.connection.output()
     }
 
@@ -74,8 +75,9 @@ impl World {
     }
 
     /// An initiator leaves its connection with requests in it that the gateway does not read for a while.
-    pub(crate) fn leave_unread(&mut self, time: Nanos) {
-        let index = self.fault_random.index(self.clients.len().min(INITIATORS_MAX));
+    pub(crate) fn leave_unread(&mut self, volume: VolumeId, time: Nanos) {
+        let clients = self.clients_of(volume);
+        let index = clients.start + self.fault_random.index(clients.len().min(INITIATORS_MAX));
         let Some(conn) = self.clients[index].conn.filter(|_| self.clients[index].is_connected()) else {
             return;
         };
@@ -95,13 +97,14 @@ impl World {
                 self.send_on(conn, CALLER, bytes);
             }
             4..8 if initiator.reserving.is_empty() => self.ask_about_keys(index, conn),
-            8..16 => (0..self.clients.len()).for_each(|rival| self.ask_for_lock(rival)),
+            8..16 => self.clients_of(self.clients[index].volume).for_each(|rival| self.ask_for_lock(rival)),
             _ => {}
         }
     }
 
     fn ask_for_lock(&mut self, index: usize) {
-        let (expected, value, offset) = (self.workload.lock, self.new_value(), LOCK_BLOCK * BLOCK_BYTES);
+        let expected = self.volumes[&self.clients[index].volume].lock;
+        let (value, offset) = (self.new_value(index), LOCK_BLOCK * BLOCK_BYTES);
         let client = &mut self.clients[index];
         let conn = client.conn.filter(|_| client.is_connected() && client.pending.len() <= self.setup.depth);
         let (Protocol::Iscsi(initiator), Some(conn)) = (&mut client.protocol, conn) else { return };
@@ -129,7 +132,7 @@ impl World {
         let client = &mut self.clients[index];
         let Protocol::Iscsi(initiator) = &mut client.protocol else { return };
         let registers = initiator.own_isid.is_some() && self.workload.random.permille(400);
-        let key = registers.then(|| self.observer.registrations.new_key(index));
+        let key = registers.then(|| self.observer.of(client.volume).registrations.new_key(index));
         client.next_cookie += 1;
         initiator.reserving.insert(client.next_cookie, (self.now, key));
         let bytes = initiator
@@ -161,7 +164,7 @@ impl World {
             TargetEvent::Redirected(owner) => {
                 self.close(conn, CALLER);
                 self.client_conn_ended(index, conn);
-                let portal = std::mem::replace(&mut self.workload.targets[index], owner);
+                let portal = std::mem::replace(&mut self.clients[index].target, owner);
                 self.initiator(index).expect("it speaks iSCSI").portal = Some(portal);
             }
             TargetEvent::Aborted(cookie) => match self.clients[index].pending.remove(&cookie) {
@@ -173,7 +176,7 @@ impl World {
                 self.fail(format!("a command of client {index} fails with sense {sense:06x}"));
             }
             TargetEvent::Common(ServerEvent::Answer(cookie, answer)) => {
-                self.command_answered(index, cookie, answer.ok())
+                self.command_answered(index, cookie, answer.ok());
             }
             TargetEvent::Common(event) => self.client_hears(index, conn, event),
         }
@@ -194,7 +197,7 @@ impl World {
                 start_ns: pending.start,
                 end_ns: Some(self.now),
             };
-            self.observer.swaps.push(Swap { comparison, has_matched: data.is_some() });
+            self.observer.of(client.volume).swaps.push(Swap { comparison, has_matched: data.is_some() });
         }
         match data {
             Some(data) => self.answered(index, cookie, Ok(data)),
@@ -211,9 +214,9 @@ impl World {
         let Some((start, key)) = self.initiator(index).and_then(|it| it.reserving.remove(&cookie)) else {
             return;
         };
-        let is_current =
-            self.managers.volume().is_some_and(|volume| volume.epoch.0 == self.clients[index].epoch);
-        let registrations = &mut self.observer.registrations;
+        let Client { volume, epoch, .. } = self.clients[index];
+        let is_current = self.managers.volume(volume).is_some_and(|volume| volume.epoch.0 == epoch);
+        let registrations = &mut self.observer.of(volume).registrations;
         match (key, data) {
             (Some(key), data) => registrations.registered(key, start, data.map(|_| self.now)),
             (None, Some(data)) if is_current => {
@@ -225,10 +228,9 @@ impl World {
 
     /// A request gets no answer any more. With NBD it may happen at any later time; iSCSI promises more.
     pub(super) fn abandon(&mut self, index: usize, pending: &Pending) {
-        self.workload.failed += 1;
         let client = &mut self.clients[index];
         let (Protocol::Iscsi(initiator), Command::Write) = (&mut client.protocol, pending.command) else {
-            return self.record(index, pending, None, false);
+            return self.record(index, pending, None);
         };
         if is_whole_blocks(pending.offset, pending.length) {
             initiator.unsure.push((pending.offset, pending.length));
@@ -242,11 +244,11 @@ impl World {
                 start_ns: pending.start,
                 end_ns: None,
             };
-            self.observer.abandoned.push(write, self.now);
+            self.observer.of(client.volume).abandoned.push(write, self.now);
         }
     }
 
-    /// Writes new values where writes were given up, so that a late one shows.
+    /// Writes new values where writes were abandoned, so that a late one shows.
     fn repeat_writes(&mut self, index: usize) {
         let may_ask = self.workload.active && self.clients[index].is_connected();
         let unsure = self.initiator(index).filter(|_| may_ask).map(|it| std::mem::take(&mut it.unsure));
@@ -260,8 +262,8 @@ impl World {
         let (portal, cookies): (_, Vec<_>) =
             (initiator.portal.take(), initiator.reserving.keys().copied().collect());
         cookies.into_iter().for_each(|cookie| self.keys_answered(index, cookie, None));
-        if let Some(portal) = portal.filter(|_| self.workload.targets[index] == self.clients[index].gateway) {
-            self.workload.targets[index] = portal;
+        if let Some(portal) = portal.filter(|_| self.clients[index].target == self.clients[index].gateway) {
+            self.clients[index].target = portal;
         }
     }
 }

@@ -63,7 +63,7 @@ impl Portal {
 
 impl Running {
     fn takes_sessions(&self) -> bool {
-        self.export.is_some_and(|export| self.core.is_sole_writer(export.id))
+        self.exports.values().any(|export| self.core.is_sole_writer(export.id))
             && self.portal.served.as_ref().is_some_and(|served| served.target.is_serving())
     }
 }
@@ -124,7 +124,8 @@ impl World {
         caller: &Caller,
         redirect: &'a v1::Redirect,
     ) -> Option<&'a String> {
-        let (volume, now) = (self.managers.volume()?.id, self.gateways[index].clock.at(self.now));
+        let (volume, now) =
+            (self.managers.volume_named(super::EXPORT)?.id, self.gateways[index].clock.at(self.now));
         let mut owner = Owner::new(redirect, HEARTBEAT);
         // The port of a process that has ended refuses connections.
         owner.seems_gone |=

@@ -153,8 +153,8 @@ impl World {
                 self.close(link.conn, CALLED);
             }
             Action::Release => {
-                self.release_volume(index);
-                self.lose_volume(index);
+                self.release_volume(index, volume);
+                self.lose_volume(index, volume);
             }
         }
     }
@@ -185,7 +185,7 @@ impl World {
             return;
         }
         running.note_generations(self.now);
-        let ran = running.ran.clone();
+        let ran = running.ran.values().next().cloned().unwrap_or_default();
         for Wire { conn, digests, mut unsent, .. } in queued {
             self.send_on(conn, CALLED, Bytes::copy_from_slice(&unsent));
             while let Some(response) = Response::take_with(&mut unsent, digests) {
@@ -265,15 +265,6 @@ impl World {
             }
         };
         self.target_event(index, |served, now| served.target.on_committed(outcome, now));
-    }
-
-    /// The operator asks for the volume and its initiators to move to this gateway.
-    pub(crate) fn hand_over(&mut self, index: usize) {
-        let process = &self.gateways[index];
-        let cluster = process.running.as_ref().and_then(|running| running.cluster);
-        let Some((known, cluster)) = self.managers.volume().zip(cluster) else { return };
-        let volume = Some(v1::VolumeRef { cluster_id: cluster.0.to_vec(), id: known.id.0 });
-        self.operate(Request::HandOver(v1::HandOverRequest { volume, gateway: process.name.0.clone() }));
     }
 
     /// Begins to give the volume up if the managers ask for that.

@@ -1,22 +1,22 @@
 //! The actions of a plan (`plans.rs`).
 
-use crate::faults::Fault;
+use crate::faults::{Fault, Victims};
 use crate::plans::Action;
 use crate::queue::{MILLISECOND, Nanos};
 use crate::world::gateway::GatewayProcess;
 use crate::world::{Event, Machine, Process, World};
-use quoin_types::{BLOCK_BYTES, ReplicaRole};
+use quoin_types::{BLOCK_BYTES, ReplicaRole, VolumeId};
 
 impl World {
-    pub(super) fn run_action(&mut self, action: Action) {
+    pub(super) fn run_action(&mut self, volume: VolumeId, action: Action) {
         let time = self.fault_random.wait(self.setup.fault_time).max(MILLISECOND);
         let some = self.fault_random.index(self.nodes.len());
         let (node, source) = self.plan.as_ref().map_or((None, None), |plan| (plan.node, plan.source));
         let (node, source) = (node.unwrap_or(some), source.unwrap_or(some));
-        let gateway = self.serving().map_or(0, |(gateway, _)| gateway);
+        let gateway = self.serving(volume).map_or(0, |(gateway, _)| gateway);
         let (node_machine, gateway_machine) = (self.nodes[node].machine, self.gateways[gateway].machine);
         match action {
-            Action::Fault(kind) => self.carry_out_fault(kind, some, gateway, time),
+            Action::Fault(kind) => self.carry_out_fault(kind, Victims { volume, node: some, gateway }, time),
             Action::PickSource => self.pick_source(some),
             Action::OnlySourceHears => self.only_source_hears(source, gateway_machine),
             Action::SlowPull => self.slow_pull(node, source),
@@ -38,19 +38,19 @@ impl World {
             Action::CutNextVoters => self.cut_next_voters(gateway_machine),
             Action::DelayViews => self.delay_views(gateway_machine),
             Action::IsolateKept => self.isolate_kept(),
-            Action::DeafenFormer => self.deafen_former(node, gateway),
-            Action::SplitSegments => self.split_segments(gateway, time),
-            Action::RotUnderWrite => self.rot_under_write(),
-            Action::KeepClientsThere => self.keep_clients_there(),
-            Action::ReadAcross => self.read_what_was_written(),
-            Action::FillQueues => self.fill_queues(),
-            Action::ClientsAway => self.send_clients_to(gateway + 1),
+            Action::DeafenFormer => self.deafen_former(volume, node, gateway),
+            Action::SplitSegments => self.split_segments(volume, gateway, time),
+            Action::RotUnderWrite => self.rot_under_write(volume),
+            Action::KeepClientsThere => self.keep_clients_there(volume),
+            Action::ReadAcross => self.read_what_was_written(volume),
+            Action::FillQueues => self.fill_queues(volume),
+            Action::ClientsAway => self.send_clients_to(volume, gateway + 1),
             Action::SomeClientsAway => {
-                let clients = (0..self.setup.clients).filter(|client| client % 2 == 0);
-                clients.for_each(|client| self.send_client(client, gateway + 1));
+                self.clients_of(volume).step_by(2).for_each(|client| self.send_client(client, gateway + 1));
             }
             Action::OneClientAway => {
-                let client = self.fault_random.index(self.setup.clients);
+                let clients = self.clients_of(volume);
+                let client = clients.start + self.fault_random.index(clients.len());
                 self.send_client(client, gateway + 1);
             }
             Action::Reconnect => self.reconnect_cuts(),
@@ -112,28 +112,28 @@ impl World {
     }
 
     fn send_client(&mut self, client: usize, gateway: usize) {
-        self.workload.targets[client] = gateway % self.setup.gateways;
+        self.clients[client].target = gateway % self.setup.gateways;
     }
 
-    fn keep_clients_there(&mut self) {
+    fn keep_clients_there(&mut self, volume: VolumeId) {
         let place = self.plan.as_ref().and_then(|plan| plan.place);
-        self.workload.bounds.fill(place);
+        self.clients_of(volume).for_each(|client| self.clients[client].bounds = place);
     }
 
-    fn read_what_was_written(&mut self) {
+    fn read_what_was_written(&mut self, volume: VolumeId) {
         if let Some((segment, extent)) = self.plan.as_ref().and_then(|plan| plan.across) {
-            self.read_across(segment, extent);
+            self.read_across(volume, segment, extent);
         }
     }
 
     /// The gateway that has the volume under the latest epoch, and that epoch.
-    pub(super) fn serving(&self) -> Option<(usize, u64)> {
-        self.exports().max_by_key(|(_, epoch)| *epoch)
+    pub(super) fn serving(&self, volume: VolumeId) -> Option<(usize, u64)> {
+        self.exports(volume).max_by_key(|(_, epoch)| *epoch)
     }
 
-    fn exports(&self) -> impl Iterator<Item = (usize, u64)> {
-        let export = |(index, gateway): (usize, &GatewayProcess)| {
-            gateway.export().map(|export| (index, export.epoch.0))
+    fn exports(&self, volume: VolumeId) -> impl Iterator<Item = (usize, u64)> {
+        let export = move |(index, gateway): (usize, &GatewayProcess)| {
+            gateway.export(volume).map(|export| (index, export.epoch.0))
         };
         self.gateways.iter().enumerate().filter_map(export)
     }
@@ -165,14 +165,14 @@ impl World {
     /// C1: lets the gateway's further writes reach a majority of the former voters, and as few of the next as possible.
     fn cut_next_voters(&mut self, gateway_machine: Machine) {
         let Some(plan) = &self.plan else { return };
-        let Some(segment) = self.managers.volume().and_then(|volume| volume.segments.get(plan.segment))
+        let Some(segment) =
+            self.managers.volume(plan.volume).and_then(|volume| volume.segments.get(plan.segment))
         else {
             return;
         };
-        let place = |id| self.nodes.iter().position(|process| process.id() == id);
         let with = |wanted: ReplicaRole| {
             let members = segment.members().filter(move |(_, role)| *role == wanted);
-            members.filter_map(|(replica, _)| place(replica.node)).collect::<Vec<usize>>()
+            members.filter_map(|(replica, _)| self.node_index(replica.node)).collect::<Vec<usize>>()
         };
         let (mut staying, leaving, mut cut) =
             (with(ReplicaRole::Voter), with(ReplicaRole::Outgoing).len(), with(ReplicaRole::Incoming));
@@ -187,8 +187,9 @@ impl World {
         }
     }
 
-    fn deafen_former(&mut self, node: usize, gateway: usize) {
-        let former = self.exports().filter(|(index, _)| *index != gateway).max_by_key(|(_, epoch)| *epoch);
+    fn deafen_former(&mut self, volume: VolumeId, node: usize, gateway: usize) {
+        let former =
+            self.exports(volume).filter(|(index, _)| *index != gateway).max_by_key(|(_, epoch)| *epoch);
         let Some((former, _)) = former else { return };
         let to = self.gateways[former].machine;
         for other in (0..self.nodes.len()).filter(|other| *other != node) {
@@ -201,36 +202,32 @@ impl World {
 
     /// Attach, step 6: the old gateway keeps a majority of one segment's voters, and its clients use that segment. The
     /// new one gets all other nodes, and its clients use another segment.
-    fn split_segments(&mut self, gateway: usize, time: Nanos) {
-        let Some(volume) = self.managers.volume() else { return };
-        let count = volume.segments.len();
+    fn split_segments(&mut self, volume: VolumeId, gateway: usize, time: Nanos) {
+        let Some(known) = self.managers.volume(volume) else { return };
+        let (count, blocks) = (known.segments.len(), known.segment_bytes / BLOCK_BYTES);
         let at = self.fault_random.index(count);
-        let mut kept: Vec<usize> = volume.segments[at]
-            .voters()
-            .filter_map(|replica| self.nodes.iter().position(|process| process.id() == replica.node))
-            .collect();
+        let mut kept = self.voter_nodes(known, at);
         kept.truncate(kept.len() / 2 + 1);
         let new = (gateway + 1) % self.setup.gateways;
         let lease = self.setup.timing.lease.as_nanos() as Nanos;
         let time = time.max(lease);
-        self.split_take_over(&kept, new, time, false);
+        self.split_take_over(volume, &kept, new, time, false);
         if let Some(plan) = &mut self.plan {
             plan.hold = 2 * time;
         }
-        let blocks = self.setup.segment_bytes / BLOCK_BYTES;
-        for client in 0..self.setup.clients {
-            let segment = if self.workload.targets[client] == new { (at + 1) % count } else { at };
-            self.workload.bounds[client] = Some((segment as u64 * blocks, blocks));
+        for client in self.clients_of(volume) {
+            let segment = if self.clients[client].target == new { (at + 1) % count } else { at };
+            self.clients[client].bounds = Some((segment as u64 * blocks, blocks));
         }
     }
 
     /// W1: damages a map entry, so that a write to part of its extent is refused, and lets more writes follow.
-    fn rot_under_write(&mut self) {
-        let Some((segment, extent)) = self.rot_entry() else { return };
+    fn rot_under_write(&mut self, volume: VolumeId) {
+        let Some((segment, extent)) = self.rot_entry(volume) else { return };
         self.focus_plan(segment, Some(extent));
         if let Some(plan) = &mut self.plan {
             plan.across = Some((segment, extent));
         }
-        self.write_across(segment, extent);
+        self.write_across(volume, segment, extent);
     }
 }

@@ -7,7 +7,7 @@ use super::{Event, Machine, World};
 use crate::plans::{At, Moment, Step};
 use crate::queue::{MILLISECOND, Nanos};
 use quoin_cluster::Segment;
-use quoin_types::{BLOCK_BYTES, BLOCKS_PER_EXTENT, NodeId, ReplicaId, ReplicaRole};
+use quoin_types::{BLOCK_BYTES, BLOCKS_PER_EXTENT, NodeId, ReplicaId, ReplicaRole, VolumeId};
 use quoin_wire::{Message, Refusal, ResyncMode, ResyncState};
 use std::collections::VecDeque;
 
@@ -18,24 +18,25 @@ const HOLD: Nanos = 400 * MILLISECOND;
 
 /// A plan that is being carried out.
 pub(crate) struct ActivePlan {
+    volume: VolumeId,
     steps: VecDeque<Step>,
     /// The number of the next step. Timers with another number are out of date.
     number: u64,
     /// The epoch that served when the next step was armed. *New* epochs are later ones.
     epoch: u64,
-    pub(super) node: Option<usize>,
-    pub(super) source: Option<usize>,
+    node: Option<usize>,
+    source: Option<usize>,
     /// The segment whose configuration changes, and the voters that were not cut off then.
-    pub(super) segment: usize,
-    pub(super) kept: Vec<usize>,
+    segment: usize,
+    kept: Vec<usize>,
     /// The blocks that the plan is about: the first one and a count.
-    pub(super) place: Option<(u64, u64)>,
+    place: Option<(u64, u64)>,
     /// The segment and extent whose end a client has written across.
-    pub(super) across: Option<(usize, u64)>,
+    across: Option<(usize, u64)>,
     /// The shortest time that cuts last after the last step.
-    pub(super) hold: Nanos,
+    hold: Nanos,
     /// From, to: the directions that were cut.
-    pub(super) cuts: Vec<(Machine, Machine)>,
+    cuts: Vec<(Machine, Machine)>,
 }
 
 impl ActivePlan {
@@ -49,13 +50,14 @@ impl ActivePlan {
 
 impl World {
     /// Begins a plan, unless one is being carried out.
-    pub(crate) fn begin_plan(&mut self) {
+    pub(crate) fn begin_plan(&mut self, volume: VolumeId) {
         if self.plan.is_some() {
             return;
         }
         let steps = crate::plans::draw(&mut self.fault_random, &self.setup.faults);
-        self.trace.line(self.now, || format!("plan: {steps:?}"));
+        self.trace.line(self.now, || format!("plan for volume {volume}: {steps:?}"));
         self.plan = Some(ActivePlan {
+            volume,
             steps: steps.into(),
             number: 0,
             epoch: 0,
@@ -74,12 +76,13 @@ impl World {
     /// Ends the plan, if there is one, and everything that it cut or limited.
     pub(crate) fn end_plan(&mut self) {
         self.reconnect_cuts();
-        self.workload.bounds.fill(None);
+        self.clients.iter_mut().for_each(|client| client.bounds = None);
         self.plan = None;
     }
 
     fn arm_step(&mut self) {
-        let epoch = self.serving().map_or(0, |(_, epoch)| epoch);
+        let serving = self.plan.as_ref().and_then(|plan| self.serving(plan.volume));
+        let epoch = serving.map_or(0, |(_, epoch)| epoch);
         let wait = match self.plan.as_ref().and_then(|plan| plan.steps.front()).map(|step| step.at) {
             Some(At::Once) => 0,
             Some(At::After(mean) | At::Its(_, mean)) => self.fault_random.wait(mean),
@@ -95,8 +98,8 @@ impl World {
         self.queue.push(self.now + wait, Event::PlanTimer { number });
     }
 
-    /// Does a step that is due. If the step still waits for its moment, the plan is given up.
-    pub(super) fn on_plan_timer(&mut self, number: u64) {
+    /// Does a step that is due. If the step still waits for its moment, the plan is abandoned.
+    pub(in crate::world) fn on_plan_timer(&mut self, number: u64) {
         let Some(plan) = self.plan.as_ref().filter(|plan| plan.number == number) else { return };
         match plan.steps.front().map(|step| step.at) {
             None | Some(At::Next(_)) => self.end_plan(),
@@ -105,7 +108,7 @@ impl World {
     }
 
     /// Does a step whose moment has come.
-    pub(super) fn on_plan_moment(&mut self, number: u64) {
+    pub(in crate::world) fn on_plan_moment(&mut self, number: u64) {
         if self.plan.as_ref().is_some_and(|plan| plan.number == number) {
             self.run_step();
         }
@@ -130,7 +133,7 @@ impl World {
     }
 
     /// A storage node receives a message.
-    pub(super) fn node_hears(&mut self, node: usize, message: &Message) {
+    pub(in crate::world) fn node_hears(&mut self, node: usize, message: &Message) {
         if self.plan.is_none() {
             return;
         }
@@ -147,76 +150,76 @@ impl World {
         if !self.plan.as_ref().is_some_and(|plan| plan.waits_for(moment)) {
             return;
         }
-        if let Some(segment) = self.segment_of(replica) {
-            self.focus_plan(segment, extent);
-        }
+        let Some(segment) = self.plan_segment_of(replica) else { return };
+        self.focus_plan(segment, extent);
         let source = source.address.parse().ok().filter(|source| *source < self.nodes.len());
         self.notice(moment, Some(node), source, None);
     }
 
     /// Notes which segment, or which extent of it, the plan is about.
-    pub(super) fn focus_plan(&mut self, segment: usize, extent: Option<u64>) {
-        let from = segment as u64 * self.setup.segment_bytes / BLOCK_BYTES;
-        let blocks = u64::from(BLOCKS_PER_EXTENT);
-        if let Some(plan) = &mut self.plan {
-            plan.place = Some(match extent {
-                Some(extent) => (from + extent * blocks, blocks),
-                None => (from, self.setup.segment_bytes / BLOCK_BYTES),
-            });
-        }
+    fn focus_plan(&mut self, segment: usize, extent: Option<u64>) {
+        let Some(plan) = &mut self.plan else { return };
+        let segment_blocks = self.volumes[&plan.volume].setup.segment_bytes / BLOCK_BYTES;
+        let (from, blocks) = (segment as u64 * segment_blocks, u64::from(BLOCKS_PER_EXTENT));
+        plan.place = Some(match extent {
+            Some(extent) => (from + extent * blocks, blocks),
+            None => (from, segment_blocks),
+        });
     }
 
-    fn segment_of(&self, replica: ReplicaId) -> Option<usize> {
-        let holds = |segment: &Segment| segment.replicas.iter().any(|other| other.id == replica);
-        self.managers.volume()?.segments.iter().position(holds)
+    /// The segment of a replica, if it belongs to the plan's volume.
+    fn plan_segment_of(&self, replica: ReplicaId) -> Option<usize> {
+        let volume = self.plan.as_ref()?.volume;
+        let segment = self.observer.segment_of(replica).filter(|segment| segment.volume == volume)?;
+        Some(segment.index as usize)
     }
 
     /// A storage node has received an extent from a peer.
-    pub(super) fn node_is_fed(&mut self, node: usize) {
+    pub(in crate::world) fn node_is_fed(&mut self, node: usize) {
         self.notice(Moment::ReceivesExtent, Some(node), None, None);
     }
 
     /// A storage node sends a message.
-    pub(super) fn node_speaks(&mut self, node: usize, message: &Message) {
+    pub(in crate::world) fn node_speaks(&mut self, node: usize, message: &Message) {
         if self.plan.is_none() {
             return;
         }
-        match message {
+        let (moment, replica, epoch) = match message {
             Message::OpenReply(reply) if reply.result.is_ok() => {
-                self.notice(Moment::Promises, Some(node), None, Some(reply.epoch.0));
+                (Moment::Promises, reply.replica, Some(reply.epoch.0))
             }
-            Message::StartEpochReply(reply) if reply.result.is_ok() => {
-                self.notice(Moment::Starts, Some(node), None, None);
-            }
+            Message::StartEpochReply(reply) if reply.result.is_ok() => (Moment::Starts, reply.replica, None),
             Message::ResyncReport(report) => match report.state {
-                ResyncState::Complete => self.notice(Moment::HasJoined, Some(node), None, None),
-                ResyncState::RoundDone => self.notice(Moment::EndsRound, Some(node), None, None),
-                _ => {}
+                ResyncState::Complete => (Moment::HasJoined, report.replica, None),
+                ResyncState::RoundDone => (Moment::EndsRound, report.replica, None),
+                _ => return,
             },
             Message::Refused(refused) if refused.reason == Refusal::Disk => {
-                self.notice(Moment::Refuses, Some(node), None, None);
+                (Moment::Refuses, refused.replica, None)
             }
-            _ => {}
+            _ => return,
+        };
+        if self.plan_segment_of(replica).is_some() {
+            self.notice(moment, Some(node), None, epoch);
         }
     }
 
     /// A gateway learns that a session has ended.
-    pub(super) fn session_is_over(&mut self, node: NodeId) {
-        if self.plan.is_some() {
-            let node = self.nodes.iter().position(|process| process.id() == node);
-            self.notice(Moment::SessionEnds, node, None, None);
-        }
+    pub(in crate::world) fn session_is_over(&mut self, node: NodeId) {
+        self.notice(Moment::SessionEnds, self.node_index(node), None, None);
     }
 
     /// A client's write is acknowledged.
-    pub(super) fn write_is_acknowledged(&mut self, epoch: u64) {
-        self.notice(Moment::IsAcknowledged, None, None, Some(epoch));
+    pub(in crate::world) fn write_is_acknowledged(&mut self, volume: VolumeId, epoch: u64) {
+        if self.plan.as_ref().is_some_and(|plan| plan.volume == volume) {
+            self.notice(Moment::IsAcknowledged, None, None, Some(epoch));
+        }
     }
 
     /// The managers may have changed a configuration.
-    pub(super) fn watch_configurations(&mut self) {
+    pub(in crate::world) fn watch_configurations(&mut self) {
         let Some(plan) = &self.plan else { return };
-        let Some(volume) = self.managers.volume() else { return };
+        let Some(volume) = self.managers.volume(plan.volume) else { return };
         let is_joint = |segment: &Segment| {
             segment.members().any(|(_, role)| matches!(role, ReplicaRole::Incoming | ReplicaRole::Outgoing))
         };
@@ -232,10 +235,11 @@ impl World {
     }
 
     fn run_step(&mut self) {
-        let Some(step) = self.plan.as_mut().and_then(|plan| plan.steps.pop_front()) else { return };
+        let Some(plan) = &mut self.plan else { return };
+        let (volume, Some(step)) = (plan.volume, plan.steps.pop_front()) else { return };
         for action in step.then {
             self.trace.line(self.now, || format!("plan: {action:?}"));
-            self.run_action(action);
+            self.run_action(volume, action);
         }
         self.arm_step();
     }

@@ -1,0 +1,54 @@
+//! The checks whose state belongs to one volume: blocks, epochs and keys mean nothing outside it.
+
+use super::abandoned_writes_stay_behind::AbandonedWrites;
+use super::fenced_is_shut_out::Fences;
+use super::flushed_is_durable::Unflushed;
+use super::registrations_persist::Registrations;
+use super::replicas_converge::Shown;
+use super::single_writer::Writers;
+use super::snapshot_is_a_cut::{Windows, Writes};
+use super::stewards_serve_nobody::Stewards;
+use super::swaps_are_atomic::{self, Swap};
+use crate::queue::Nanos;
+use quoin_cluster::Volume;
+use quoin_history::History;
+
+/// What the observer knows about one volume.
+#[derive(Default)]
+pub(crate) struct VolumeObserver {
+    pub(crate) history: History,
+    pub(crate) fences: Fences,
+    pub(crate) abandoned: AbandonedWrites,
+    pub(crate) swaps: Vec<Swap>,
+    pub(crate) registrations: Registrations,
+    pub(super) unflushed: Unflushed,
+    pub(super) writers: Writers,
+    pub(super) stewards: Stewards,
+    pub(super) windows: Windows,
+}
+
+impl VolumeObserver {
+    /// The managers' state of the volume may have changed.
+    pub(super) fn volume_is(&mut self, volume: &Volume, now: Nanos) {
+        self.stewards.volume_is(volume);
+        self.fences.volume_is(volume, now);
+        self.windows.volume_is(volume, now);
+        // Only a loss that users can learn of excuses a missing write, whether a steward found it or a client's gateway.
+        if let Some(lossy) = volume.attachment.as_ref().filter(|attachment| attachment.lossy) {
+            self.history.push_lossy(lossy.epoch.0);
+        }
+    }
+
+    /// Checks the complete history, and the snapshots against it. Clients must have seen what a single disk would show
+    /// them, across takeovers and losses of power.
+    pub(super) fn check(&mut self, snapshots: &Shown) -> Result<(), String> {
+        self.abandoned.add_to(&mut self.history);
+        swaps_are_atomic::check(&self.swaps, &self.history)?;
+        self.registrations.check()?;
+        if !snapshots.is_empty() {
+            let writes = Writes::of(&self.history);
+            snapshots.iter().try_for_each(|(id, values)| writes.check(*id, values, &self.windows))?;
+        }
+        quoin_history::check(&self.history).map_err(|violation| violation.to_string())
+    }
+}

@@ -1,0 +1,102 @@
+//! What the operator asks the managers to do with a volume.
+
+use super::{Process, World};
+use quoin_api::v1;
+use quoin_cluster_manager::member::Request;
+use quoin_types::VolumeId;
+
+impl World {
+    pub(super) fn operate(&mut self, request: Request) {
+        self.call_manager(Process::Operator, request);
+    }
+
+    fn volume_ref(&self, volume: VolumeId) -> Option<v1::VolumeRef> {
+        Some(v1::VolumeRef { cluster_id: self.state()?.cluster_id()?.0.to_vec(), id: volume.0 })
+    }
+
+    /// A gateway is about to attach a volume. If the clients want it there, takes the next step towards a publication
+    /// for that gateway, as Kubernetes does for a pod that has moved.
+    pub(super) fn before_attach(&mut self, gateway: usize, name: &str) {
+        let Some(known) = self.managers.volume_named(name) else { return };
+        let is_wanted = self.volumes.contains_key(&known.id) && self.wanted_gateway(known.id) == gateway;
+        let (gateway, volume) = (&self.gateways[gateway].name, self.volume_ref(known.id));
+        if !is_wanted || volume.is_none() || known.access.admits(gateway) {
+            return;
+        }
+        self.operate(match known.access.publication() {
+            Some(former) => Request::Fence(v1::FenceRequest {
+                volume,
+                gateway: former.gateway.0.clone(),
+                if_silent: false,
+            }),
+            None => Request::PublishVolume(v1::PublishVolumeRequest {
+                volume,
+                gateway: gateway.0.clone(),
+                ..Default::default()
+            }),
+        });
+    }
+
+    /// Moves a volume and its iSCSI initiators to this gateway.
+    pub(crate) fn hand_over(&mut self, volume: VolumeId, gateway: usize) {
+        let Some(volume) = self.volume_ref(volume) else { return };
+        let gateway = self.gateways[gateway].name.0.clone();
+        self.operate(Request::HandOver(v1::HandOverRequest { volume: Some(volume), gateway }));
+    }
+
+    /// Moves a replica, changes the number of replicas, or aborts such a change.
+    pub(crate) fn reconfigure(&mut self, id: VolumeId) {
+        let Some(known) = self.managers.volume(id) else { return };
+        let (volume, random) = (known.name.clone(), &mut self.fault_random);
+        // Where disks are lost, a random removal might take the last good copies, so the number of replicas stays.
+        let count_stays = self.setup.faults.iter().any(|kind| kind.loses_disks());
+        let request = match random.below(5) {
+            0 => Request::AbortChange(v1::AbortChangeRequest { volume }),
+            1 | 2 if !count_stays => {
+                let replicas = random.between(1, self.setup.nodes.min(5) as u64) as u32;
+                Request::SetReplicas(v1::SetReplicasRequest { volume, replicas })
+            }
+            _ => {
+                let segment = Some(random.index(known.segments.len()) as u32);
+                let from = self.nodes[random.index(self.setup.nodes)].name.clone();
+                Request::MoveReplica(v1::MoveReplicaRequest { volume, segment, from, to: String::new() })
+            }
+        };
+        self.operate(request);
+    }
+
+    /// Takes or deletes a snapshot. All volumes use the same few names.
+    pub(crate) fn snapshot(&mut self, id: VolumeId) {
+        let Some(known) = self.managers.volume(id) else { return };
+        let (volume, name) = (known.name.clone(), format!("snapshot-{}", self.fault_random.below(5)));
+        self.operate(if known.snapshot_named(&name).is_some() {
+            Request::DeleteSnapshot(v1::DeleteSnapshotRequest { volume, name })
+        } else {
+            Request::CreateSnapshot(v1::CreateSnapshotRequest { volume, name, no_wait: true })
+        });
+    }
+
+    /// Deletes all snapshots, for the last round; `true` once there are none.
+    pub(crate) fn delete_snapshots(&mut self) -> bool {
+        let mut requests = Vec::new();
+        for volume in self.managers.volumes() {
+            requests.extend(volume.snapshots.iter().map(|snapshot| v1::DeleteSnapshotRequest {
+                volume: volume.name.clone(),
+                name: snapshot.name.clone(),
+            }));
+        }
+        let none = requests.is_empty();
+        requests.into_iter().for_each(|request| self.operate(Request::DeleteSnapshot(request)));
+        none
+    }
+
+    /// Grows a volume by half a segment or a whole one, up to two segments beyond its first size.
+    pub(crate) fn resize(&mut self, id: VolumeId) {
+        let Some(known) = self.managers.volume(id) else { return };
+        let size_bytes = known.size_bytes + known.segment_bytes / self.fault_random.pick(&[1, 2]);
+        if size_bytes <= self.volumes[&id].setup.size_bytes() + 2 * known.segment_bytes {
+            let name = known.name.clone();
+            self.operate(Request::ResizeVolume(v1::ResizeVolumeRequest { name, size_bytes }));
+        }
+    }
+}
