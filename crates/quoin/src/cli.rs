@@ -26,9 +26,9 @@ pub(crate) enum Command {
     Snapshot(WithClient<command::snapshot::Command>),
     /// List, show, label, cordon, drain and remove storage nodes
     Node(WithClient<command::node::Command>),
-    /// Limit the size of volumes
+    /// Limit how much storage volumes may use
     Quota(WithClient<command::quota::Command>),
-    /// Show what has happened to storage nodes, volumes and managers
+    /// Show recent events in the cluster
     Events(command::events::EventsArgs),
     /// List, add, replace, remove and recover cluster managers
     Manager(WithClient<command::manager::Command>),
@@ -44,10 +44,10 @@ pub(crate) enum Command {
     StorageNode(RoleArgs<StorageNodeOptions>),
     /// Run a gateway
     Gateway(Box<RoleArgs<GatewayOptions>>),
-    /// Run the parts of the driver for Kubernetes
+    /// Run a component of the Kubernetes CSI driver
     #[command(subcommand)]
     Csi(command::csi::Command),
-    /// Print a script that completes the command line in a shell
+    /// Print a shell completion script
     Completions(command::completions::CompletionsArgs),
     /// Write a manual page for each command
     #[command(hide = true)]
@@ -70,7 +70,7 @@ pub(crate) struct ClientArgs {
     /// The output format, also for errors
     #[arg(long, value_enum, default_value_t, global = true)]
     pub(crate) output: Output,
-    /// The cluster managers: HOST:PORT,HOST:PORT,… [default: those of the dev cluster in ./quoin-dev, or of the roles in /etc/quoin]
+    /// The cluster managers: HOST:PORT,HOST:PORT,… [default: from the dev cluster in ./quoin-dev, or the configuration in /etc/quoin]
     #[arg(long, env = "QUOIN_MANAGER", value_name = "ADDR", global = true)]
     pub(crate) manager: Option<String>,
 }

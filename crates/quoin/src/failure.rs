@@ -120,7 +120,7 @@ impl From<Status> for Failure {
         let (kind, usual_hint) = match status.code() {
             _ if quoin_rpc::is_unreachable(&status) => (
                 Kind::Unavailable,
-                Some("a majority of the managers must run; for a dev cluster, start `quoin dev`"),
+                Some("a majority of the managers must be running; for a dev cluster, start `quoin dev`"),
             ),
             Code::Unimplemented if hint.is_empty() => {
                 return Self::failed(

@@ -116,7 +116,7 @@ fn make_socket_dirs(listen: &[ListenAddress]) -> Result<(), Failure> {
         let Some(dir) = path.parent() else { continue };
         std::fs::create_dir_all(dir).map_err(|error| {
             let dir = dir.display();
-            Failure::io(format_args!("make the directory {dir} for the socket of {address}"), &error).hint(format!(
+            Failure::io(format_args!("create the directory {dir} for the socket of {address}"), &error).hint(format!(
                 "create it as root for the user that runs this role, at each start of the machine if it is below /run \
                  (`install -d -o USER {dir}`), or leave the socket out of `listen`"
             ))
@@ -140,7 +140,7 @@ fn start_logging(role: &str, name: &str, logging: &Logging) -> Result<(), Failur
 fn prepare(role: &str, name: &str, data_dir: &Path, logging: &Logging) -> Result<(), Failure> {
     start_logging(role, name, logging)?;
     std::fs::create_dir_all(data_dir).map_err(|error| {
-        Failure::io(format_args!("make the data directory {}", data_dir.display()), &error)
+        Failure::io(format_args!("create the data directory {}", data_dir.display()), &error)
             .hint("the user that runs this role must own `data_dir`")
     })
 }

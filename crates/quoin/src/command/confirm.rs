@@ -10,9 +10,9 @@ pub(super) fn confirm(question: &str, otherwise: &str) -> Result<(), Failure> {
     let shown = stderr.write_all(question.as_bytes()).and_then(|()| stderr.flush());
     shown
         .and_then(|()| io::stdin().lock().read_line(&mut answer))
-        .map_err(|error| Failure::io("ask", &error))?;
+        .map_err(|error| Failure::io("ask for confirmation", &error))?;
     match answer.trim().to_ascii_lowercase().as_str() {
         "y" | "yes" => Ok(()),
-        _ => Err(Failure::failed(format!("not confirmed, {otherwise}")).hint("--yes does it without asking")),
+        _ => Err(Failure::failed(format!("not confirmed, {otherwise}")).hint("--yes skips the question")),
     }
 }

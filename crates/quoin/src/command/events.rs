@@ -17,10 +17,10 @@ const FOLLOW_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) struct EventsArgs {
     #[command(flatten)]
     client: ClientArgs,
-    /// Go on until Ctrl-C, with each event as it happens
+    /// Keep printing new events until Ctrl-C
     #[arg(long, short)]
     follow: bool,
-    /// Only the last N events
+    /// Show only the last N events
     #[arg(long, short = 'n', value_name = "N")]
     last: Option<u32>,
 }
@@ -58,7 +58,7 @@ pub(crate) async fn run(args: EventsArgs) -> Result<(), Failure> {
         return view::print(&once(client, &reply)).map(drop);
     }
     let stop = quoin_service::shutdown::on_signal();
-    let mut seen = reply.last;
+    let mut newest = reply.last;
     loop {
         if !view::print(&lines(client, &reply.events))? {
             return Ok(());
@@ -67,16 +67,16 @@ pub(crate) async fn run(args: EventsArgs) -> Result<(), Failure> {
             () = stop.cancelled() => return Ok(()),
             () = tokio::time::sleep(FOLLOW_INTERVAL) => {}
         }
-        reply = match ask(client, seen, 0).await {
+        reply = match ask(client, newest, 0).await {
             Ok(reply) => reply,
             // The managers may be back soon.
             Err(failure) if failure.kind == Kind::Unavailable => ListEventsReply::default(),
             Err(failure) => return Err(failure),
         };
-        if let Some(first) = reply.events.first().filter(|first| first.number > seen + 1) {
-            eprintln!("{} events were missed", first.number - seen - 1);
+        if let Some(first) = reply.events.first().filter(|first| first.number > newest + 1) {
+            eprintln!("{} events were missed", first.number - newest - 1);
         }
-        seen = seen.max(reply.last);
+        newest = newest.max(reply.last);
     }
 }
 
@@ -90,7 +90,7 @@ fn once(client: &Client, reply: &ListEventsReply) -> String {
         return format!("{}\n", serde_json::json!({ "events": events }));
     }
     match reply.events.is_empty() {
-        true => "nothing has happened yet\n".to_owned(),
+        true => "no events yet\n".to_owned(),
         false => lines(client, &reply.events),
     }
 }

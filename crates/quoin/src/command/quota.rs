@@ -11,33 +11,33 @@ use quoin_api::v1::{GetQuotasRequest, Quota, Quotas, SetOvercommitRequest, SetQu
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// List all quotas, and what all volumes may take
+    /// List the quotas and the overcommit limit
     List,
-    /// Limit the size of all volumes whose names have the same beginning, together
+    /// Limit the total size of volumes with a name prefix
     Set(SetArgs),
-    /// Remove such a limit
+    /// Remove the quota of a name prefix
     Remove(RemoveArgs),
-    /// Limit what all volumes may take together, with all their copies
+    /// Limit the total size of all volumes, including their copies, relative to the disks' capacity
     Overcommit(OvercommitArgs),
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct SetArgs {
-    /// The beginning of the names, such as `team/`; an empty text for all volumes
+    /// The name prefix, such as `team/`, or "" for all volumes
     prefix: String,
-    /// The most that these volumes may have
+    /// The limit, for example 10TiB
     size: Size,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct RemoveArgs {
-    /// The beginning of the names
+    /// The name prefix
     prefix: String,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct OvercommitArgs {
-    /// In percent of the size of all disks, or `none` for any amount
+    /// A percentage of the total capacity, such as 200%, or `none` for no limit
     #[arg(value_parser = percent)]
     limit: Limit,
 }
@@ -72,18 +72,16 @@ pub(super) fn run(args: WithClient<Command>) -> Result<(), Failure> {
 
 fn render(quotas: &Quotas) -> String {
     let row = |quota: &Quota| {
-        let name = if quota.prefix.is_empty() { "all" } else { &quota.prefix };
+        let name = if quota.prefix.is_empty() { "(all)" } else { &quota.prefix };
         vec![name.to_owned(), Size(quota.used_bytes).to_string(), Size(quota.limit_bytes).to_string()]
     };
     let rows = quotas.quotas.iter().map(row).collect();
     let limit =
-        quotas.overcommit_percent.map_or("no limit".to_owned(), |percent| format!("at most {percent} %"));
+        quotas.overcommit_percent.map_or("no limit".to_owned(), |percent| format!("limit {percent} %"));
     let share = quotas.provisioned_bytes.saturating_mul(100) / quotas.capacity_bytes.max(1);
     let (provisioned, capacity) = (Size(quotas.provisioned_bytes), Size(quotas.capacity_bytes));
-    let table = table::table(&["VOLUMES", "SIZE", "QUOTA"], rows, 0, "there are no quotas");
-    format!(
-        "{table}\nall volumes with their copies may take {provisioned}: {share} % of {capacity}, {limit}\n"
-    )
+    let table = table::table(&["PREFIX", "PROVISIONED", "QUOTA"], rows, 0, "there are no quotas");
+    format!("{table}\nprovisioned, including copies: {provisioned} of {capacity} ({share} %, {limit})\n")
 }
 
 fn json(quotas: &Quotas) -> serde_json::Value {

@@ -21,13 +21,13 @@ const REDRAW: &str = "\x1b[H\x1b[J";
 pub(crate) struct StatusArgs {
     #[command(flatten)]
     client: ClientArgs,
-    /// Repeat it every second until Ctrl-C
+    /// Refresh every second until Ctrl-C
     #[arg(long)]
     watch: bool,
     /// Wait until the cluster is healthy: any one machine may stop without clients noticing
     #[arg(long, conflicts_with = "watch")]
     wait: bool,
-    /// How long to wait [default: as long as it takes]
+    /// How long to wait [default: no limit]
     #[arg(long, value_name = "DURATION", requires = "wait")]
     timeout: Option<Period>,
 }
@@ -71,13 +71,13 @@ async fn wait(client: &Client, timeout: Option<Period>) -> Result<ClusterStatus,
 
 /// Why the cluster is not healthy: the worst problem, and how many more there are.
 fn not_healthy(status: &ClusterStatus) -> Failure {
-    let worst = status.problems.first().map_or("it does not say why", String::as_str);
+    let worst = status.problems.first().map_or("no reason was given", String::as_str);
     let more = match status.problems.len() {
         0 | 1 => String::new(),
         problems => format!(" (and {} more)", problems - 1),
     };
     Failure::unavailable(format!("the cluster is not healthy: {worst}{more}"))
-        .hint("`quoin status` shows everything")
+        .hint("`quoin status` shows the details")
 }
 
 /// Shows the status again and again, until Ctrl-C or SIGTERM, or until nobody reads it any more. If the cluster does

@@ -16,7 +16,7 @@ const SHOW_PROGRESS_AFTER: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Args)]
 pub(super) struct NoWaitArgs {
-    /// Return when the change has begun, not when it is done
+    /// Return as soon as the change has started
     #[arg(long)]
     pub(super) no_wait: bool,
 }

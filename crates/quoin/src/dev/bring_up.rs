@@ -41,7 +41,7 @@ impl BringUp {
     /// Returns when a client can use the volume.
     pub(crate) async fn run(&self) -> Result<Volume, Failure> {
         let leader = self.wait("a leader among the cluster managers", async || self.leader().await).await?;
-        self.say.progress(&format!("cluster managers: {leader} leads"));
+        self.say.progress(&format!("cluster managers: the leader is {leader}"));
         self.wait("the storage nodes", async || self.nodes().await).await?;
         let nodes = self.state.of(Role::StorageNode).count();
         self.say.progress(&format!("storage nodes: {nodes} online"));
@@ -49,11 +49,11 @@ impl BringUp {
         self.wait("the gateway", async || probe::http(gateway.admin, "/readyz").await).await?;
         self.say.progress("gateway: ready");
         let volume = self.wait("the volume", async || self.volume().await).await?;
-        self.tell_volume(&volume);
+        self.announce_volume(&volume);
         let name = &self.state.volume;
         let export = async || probe::nbd(reachable(gateway.listen), name).await;
         self.wait("the volume's NBD export", export).await?;
-        self.wait("a majority of the volume's replicas", async || self.available().await).await?;
+        self.wait("a majority of the volume's copies", async || self.available().await).await?;
         Ok(volume)
     }
 
@@ -71,8 +71,8 @@ impl BringUp {
             };
             let now = Instant::now();
             if now >= self.deadline {
-                return Err(Failure::unavailable(format!("waited too long for {what}: {reason}"))
-                    .hint("the logs in the directory's log/ say more; --reset starts afresh"));
+                return Err(Failure::unavailable(format!("timed out waiting for {what}: {reason}"))
+                    .hint("see the logs in log/ in the cluster's directory; --reset starts afresh"));
             }
             if now >= patience_ends {
                 self.say.progress(&format!("waiting for {what}: {reason}"));
@@ -159,11 +159,11 @@ impl BringUp {
         self.managers.cluster(ask).await.map_err(|status| reason(&status))
     }
 
-    fn tell_volume(&self, volume: &Volume) {
-        let replicas = words::count(volume.replicas as usize, "replica", "replicas");
+    fn announce_volume(&self, volume: &Volume) {
+        let copies = words::count(volume.replicas as usize, "copy", "copies");
         let durability = volume.durability().or_default();
         self.say.progress(&format!(
-            "volume {}: {}, {replicas}, {durability}",
+            "volume {}: {}, {copies}, durability {durability}",
             volume.name,
             Size(volume.size_bytes)
         ));

@@ -24,7 +24,7 @@ volumes = ["*"]
 networks = ["127.0.0.0/8", "::1"]
 "#;
 
-/// Each of these turns iSCSI on.
+/// Each of these options turns iSCSI on.
 #[derive(Clone, PartialEq, Debug, Default, Args)]
 pub(crate) struct IscsiArgs {
     /// Serve iSCSI too, to the initiators of this machine
@@ -33,7 +33,7 @@ pub(crate) struct IscsiArgs {
     /// Where iSCSI is served; port 0 chooses a free one [default: 127.0.0.1:3260, or a free port]
     #[arg(long, value_name = "IP:PORT")]
     iscsi_listen: Option<SocketAddr>,
-    /// Your own rules and CHAP secrets for iSCSI
+    /// A file with your own access rules and CHAP secrets for iSCSI
     #[arg(long, value_name = "FILE")]
     iscsi_access_file: Option<PathBuf>,
     /// Where initiators reach the gateway, if not at --iscsi-listen: HOST:PORT,…

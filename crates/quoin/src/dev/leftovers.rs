@@ -46,11 +46,11 @@ async fn stop_all(layout: &Layout, processes: &[(Member, Pid)], say: &Say) -> Re
         if ends(layout, *member, *pid).await {
             continue;
         }
-        say.progress(&format!("{member} does not stop: killing it"));
+        say.progress(&format!("{member} did not stop in time; killing it"));
         let _ = kill_process(*pid, Signal::KILL);
         if !ends(layout, *member, *pid).await {
             let message = format!("{member}, left by an earlier run, cannot be stopped (pid {pid})");
-            return Err(Failure::failed(message).hint("end it by hand, or choose another --dir"));
+            return Err(Failure::failed(message).hint("stop it by hand, or choose another --dir"));
         }
     }
     Ok(())

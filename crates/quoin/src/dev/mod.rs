@@ -73,7 +73,7 @@ struct RunArgs {
     nbd: Option<SocketAddr>,
     #[command(flatten)]
     iscsi: iscsi::IscsiArgs,
-    /// When a plain write to vol1 is acknowledged: `flush`, or `write-through` [default: flush]
+    /// When writes to vol1 survive a power failure: after the client's next flush (`flush`), or at once (`write-through`) [default: flush]
     #[arg(long)]
     durability: Option<Durability>,
     /// The size of vol1, rounded up to whole blocks of 4 KiB [default: 4GiB]
@@ -82,7 +82,7 @@ struct RunArgs {
     /// Start afresh: remove the directory's data
     #[arg(long)]
     reset: bool,
-    /// Which roles are started again when they die: a list, `all` or `none` [default: gateway,cluster-manager]
+    /// Which roles are restarted when they crash: a list, `all` or `none` [default: gateway,cluster-manager]
     #[arg(long, value_name = "ROLES")]
     respawn: Option<RespawnRoles>,
 }
@@ -126,8 +126,8 @@ pub(crate) async fn run(args: DevArgs) -> Result<(), Failure> {
 
 /// Runs a cluster until a signal.
 async fn supervise(dir: &Path, args: &RunArgs, say: Say) -> Result<(), Failure> {
-    let asked = args.size.unwrap_or(SIZE_DEFAULT);
-    let size = whole_blocks(asked)?;
+    let requested = args.size.unwrap_or(SIZE_DEFAULT);
+    let size = whole_blocks(requested)?;
     let signals = Signals::listen()?;
     let layout = Layout::prepare(dir)?;
     let _lock = layout.take()?;
@@ -137,9 +137,9 @@ async fn supervise(dir: &Path, args: &RunArgs, say: Say) -> Result<(), Failure> 
     let (events, mut received) = mpsc::unbounded_channel();
     control::serve(&layout, events.clone())?;
     let respawn = args.respawn.clone().unwrap_or_else(RespawnRoles::usual);
-    tell_start(&layout, &state, say);
-    if size != asked {
-        say.progress(&format!("--size is {}", size_text(asked, size)));
+    announce_start(&layout, &state, say);
+    if size != requested {
+        say.progress(&format!("--size is {}", size_text(requested, size)));
     }
     let bring_up = BringUp::new(state.clone(), size, args.size.is_some(), say)?;
     let mut supervisor = Supervisor::new(layout, state, respawn, say, events);
@@ -156,7 +156,7 @@ async fn supervise(dir: &Path, args: &RunArgs, say: Say) -> Result<(), Failure> 
         return Err(Failure::failed(format!("{member} could not be stopped")));
     }
     if signals.hurry.is_cancelled() {
-        return Err(Failure::failed("stopped in a hurry: processes were killed"));
+        return Err(Failure::failed("interrupted again, so the remaining processes were killed"));
     }
     say.progress("stopped");
     Ok(())
@@ -179,7 +179,7 @@ async fn serve(
             volume = &mut coming_up, if !is_up => {
                 is_up = true;
                 supervisor.is_up();
-                supervisor.tell_ready(&volume?);
+                supervisor.announce_ready(&volume?);
             }
         }
     }
@@ -205,7 +205,7 @@ fn prepare(layout: &Layout, args: &RunArgs) -> Result<State, Failure> {
     Ok(state)
 }
 
-fn tell_start(layout: &Layout, state: &State, say: Say) {
+fn announce_start(layout: &Layout, state: &State, say: Say) {
     let managers =
         words::count(state.of(Role::ClusterManager).count(), "cluster manager", "cluster managers");
     let nodes = words::count(state.of(Role::StorageNode).count(), "storage node", "storage nodes");
@@ -220,7 +220,7 @@ impl RespawnRoles {
 
 impl Supervisor {
     /// Says that the cluster is ready, and suggests commands to try.
-    fn tell_ready(&self, volume: &Volume) {
+    fn announce_ready(&self, volume: &Volume) {
         let uri = self.state.uri();
         let program = program();
         let is_default = std::fs::canonicalize(DEV_DIR).is_ok_and(|dir| dir == self.layout.dir());

@@ -64,7 +64,7 @@ fn manager(member: Member, former: Option<&State>, ports: &mut Ports) -> Result<
         return Ok(address);
     }
     Err(Failure::failed(format!("{address}, the address of {member}, is in use by another program"))
-        .hint(format!("`ss -ltnp 'sport = :{}'` shows which; end it and start again", address.port())))
+        .hint(format!("`ss -ltnp 'sport = :{}'` shows which; stop it and start again", address.port())))
 }
 
 fn nbd(args: &RunArgs, former: Option<&State>, ports: &mut Ports) -> Result<SocketAddr, Failure> {

@@ -4,7 +4,7 @@ use quoin_service::output::Output;
 use std::io::{Stdout, stdout};
 use std::sync::LazyLock;
 
-/// If nobody reads the output, the message is lost, and the cluster goes on.
+/// If nobody reads the output, the message is lost, and the cluster keeps running.
 static STDOUT: LazyLock<Output<Stdout>> = LazyLock::new(|| Output::new(stdout()));
 
 /// Lines of text for people, or JSON lines for scripts.
@@ -47,7 +47,7 @@ impl Say {
         for (purpose, command) in commands {
             self.line(&format!("  # {purpose}\n  {command}"));
         }
-        self.line("\nCtrl-C stops the cluster; the next start brings the same data back");
+        self.line("\nCtrl-C stops the cluster; its data is kept for the next start");
     }
 
     fn line(self, text: &str) {

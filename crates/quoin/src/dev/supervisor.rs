@@ -100,7 +100,7 @@ impl Supervisor {
             Event::RespawnDue { member, run } if self.is_current(member, run) => self.respawn(member),
             Event::StopOverdue { member, run } if self.is_current(member, run) => {
                 if let Some(process) = &self.slots[&member].process {
-                    self.say.progress(&format!("{member} does not stop: killing it"));
+                    self.say.progress(&format!("{member} did not stop in time; killing it"));
                     process.signal(Signal::KILL);
                 }
             }
@@ -148,7 +148,7 @@ impl Supervisor {
         Ok(())
     }
 
-    /// Says so if a file that describes the cluster could not be written. The cluster goes on: the disk may be full.
+    /// Says so if a file that describes the cluster could not be written. The cluster keeps running, because the disk may be full.
     fn note(&self, written: Result<(), Failure>) {
         if let Err(failure) = written {
             self.say.progress(&failure.message);
@@ -247,7 +247,7 @@ impl Supervisor {
     fn start(&mut self, member: Member, answer: oneshot::Sender<Reply>) {
         if let Some(process) = &self.slot(member).process {
             let failure = Failure::failed(format!("{member} is already running (pid {})", process.pid));
-            let hint = format!("end it first with `quoin dev stop {member}` or `quoin dev kill {member}`");
+            let hint = format!("stop it first with `quoin dev stop {member}` or `quoin dev kill {member}`");
             let _ = answer.send(failure.hint(hint).into());
             return;
         }
@@ -266,7 +266,7 @@ impl Supervisor {
                     Failure::failed(format!("{member} ended while starting; {}", log_tail(&log, log_start))).into()
                 }
                 answer = up(member.role, admin) => match answer {
-                    Ok(gap) => Reply::Done { message: format!("{member} runs (pid {pid}){gap}"), pid: Some(pid) },
+                    Ok(gap) => Reply::Done { message: format!("{member} is running (pid {pid}){gap}"), pid: Some(pid) },
                     Err(reason) => Failure::unavailable(format!("{member} is running but not healthy: {reason}")).into(),
                 },
             };

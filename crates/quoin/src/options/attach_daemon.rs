@@ -8,7 +8,7 @@ use quoin_attach::daemon::Config;
 use quoin_service::logging::LogFormat;
 
 options! { AttachDaemonOptions, AttachDaemonSettings {
-    /// How long to go on serving the disks after SIGTERM, unless SIGUSR1 has announced a replacement. Requests then wait only this long
+    /// How long to keep serving the disks after SIGTERM, unless SIGUSR1 has announced a replacement. After that, requests wait only this long for the next daemon
     shutdown_wait: Period = "QUOIN_SHUTDOWN_WAIT", "DURATION", default "0s";
     /// For the disks that it takes over: how long requests wait without a daemon [default: unchanged]
     dead_timeout: Period = "QUOIN_DEAD_TIMEOUT", "DURATION";
@@ -30,7 +30,7 @@ impl Settings for AttachDaemonSettings {
         if !config.shutdown_wait.is_zero() && dead_timeout.is_none() {
             return Err(self
                 .shutdown_wait
-                .refusal("it shortens the disks' time-out, which the next daemon has to restore")
+                .refusal("it shortens the disks' timeout, which the next daemon has to restore")
                 .hint("give `dead_timeout` too"));
         }
         Ok((config, Logging::of(&self.log, &self.log_format)?))

@@ -23,7 +23,7 @@ use std::time::Duration;
 options! { GatewayOptions, GatewaySettings {
     /// This gateway's name, unique in the cluster
     name: MemberName = "QUOIN_NAME", "NAME";
-    /// A directory on a disk of this machine, for the lock that proves an earlier process gone
+    /// A directory on a local disk, for the lock that shows whether an earlier gateway process has exited
     data_dir: PathBuf = "QUOIN_DATA_DIR", "DIR";
     /// Where clients connect: tcp://IP:PORT and unix:///PATH for NBD, iscsi://IP:PORT for iSCSI
     listen: List<ListenAddress> = "QUOIN_LISTEN", "LIST", default "tcp://127.0.0.1:10809";
@@ -57,27 +57,27 @@ options! { GatewayOptions, GatewaySettings {
     connections_per_address_max: u32 = "QUOIN_CONNECTIONS_PER_ADDRESS_MAX", "N";
     /// How long a client may take to choose an export
     handshake_timeout: Period = "QUOIN_HANDSHAKE_TIMEOUT", "DURATION", default "30s";
-    /// How long a TCP client's machine may be silent, or take none of the data sent, before it counts as gone
+    /// How long a TCP client may be unreachable, or not read its replies, before it is disconnected
     peer_timeout: Period = "QUOIN_PEER_TIMEOUT", "DURATION", default "60s";
-    /// The most memory for one client's answers until it fetches them, and for its incomplete requests
+    /// The memory limit for one client's unread replies and partly received requests
     client_memory_max: Size = "QUOIN_CLIENT_MEMORY_MAX", "SIZE", default "64MiB";
-    /// The same for all clients together
+    /// The same limit for all clients together
     clients_memory_max: Size = "QUOIN_CLIENTS_MEMORY_MAX", "SIZE", default "1GiB";
     /// The most request bytes in flight on one volume before its clients have to wait
     in_flight_max: Size = "QUOIN_IN_FLIGHT_MAX", "SIZE", default "64MiB";
     /// The most requests in flight on one connection before it has to wait
     client_requests_max: u32 = "QUOIN_CLIENT_REQUESTS_MAX", "N", default "1024";
-    /// The most memory per segment for writes that a replica may need again when it comes back
+    /// The most memory per segment for writes that an offline copy will need when it returns
     retained_max: Size = "QUOIN_RETAINED_MAX", "SIZE", default "64MiB";
     /// The directory where storage nodes of this machine put Unix sockets, which are used instead of TCP
     local_sockets: PathBuf = "QUOIN_LOCAL_SOCKETS", "DIR";
     /// TCP's congestion control between machines, for example cubic [default: the kernel's]
     tcp_congestion_control: CongestionControl = "QUOIN_TCP_CONGESTION_CONTROL", "NAME";
-    /// How long to look for more work before sleeping, while requests come one after the other; 0s turns it off
+    /// How long to poll for the next request before sleeping, while requests arrive back to back; 0s turns it off
     busy_poll: Period = "QUOIN_BUSY_POLL", "DURATION", default "400us";
     /// How often to report to the managers; must be the same for all roles
     heartbeat_interval: Period = "QUOIN_HEARTBEAT_INTERVAL", "DURATION", default "1s";
-    /// How long to go on serving connected clients after SIGTERM, unless SIGUSR1 has announced a replacement
+    /// How long to keep serving connected clients after SIGTERM, unless SIGUSR1 has announced a replacement
     shutdown_wait: Period = "QUOIN_SHUTDOWN_WAIT", "DURATION", default "0s";
     /// What is logged, for example info,quoin_gateway=debug [default: RUST_LOG, or info]
     log: LogFilter = "QUOIN_LOG", "FILTER";
@@ -89,7 +89,7 @@ options! { GatewayOptions, GatewaySettings {
 const MEMORY_BYTES_MIN: u64 = 4 << 20;
 /// Twice the largest request that a client may send.
 const CLIENTS_MEMORY_BYTES_MIN: u64 = 128 << 20;
-/// The range of a client's time-outs.
+/// The range of a client's timeouts.
 const TIMEOUT_MIN: Duration = Duration::from_secs(1);
 const TIMEOUT_MAX: Duration = Duration::from_secs(3600);
 
@@ -158,12 +158,12 @@ impl GatewaySettings {
                 return Err(refusal.hint("add iscsi://IP:PORT to `listen`"));
             }
             Some(List(given)) if given.iter().any(|address| is_wildcard(&address.0)) => {
-                let refusal = self.iscsi_advertise.refusal("it names no machine");
+                let refusal = self.iscsi_advertise.refusal("a wildcard address cannot be advertised");
                 return Err(refusal.hint("write the HOST:PORT where initiators reach this gateway"));
             }
             Some(List(given)) => given.into_iter().map(|address| address.0).collect(),
             None if portals.iter().any(|portal| portal.ip().is_unspecified() || portal.port() == 0) => {
-                let refusal = self.listen.refusal("iSCSI initiators cannot be sent to this address");
+                let refusal = self.listen.refusal("iSCSI initiators cannot be redirected to this address");
                 return Err(
                     refusal.hint("give `iscsi_advertise` too: the HOST:PORT where they reach this gateway")
                 );
@@ -182,7 +182,7 @@ impl GatewaySettings {
         let (certificate, keys) = (self.tls_certificate.optional()?, self.tls_psk_file.optional()?);
         let credentials = match (certificate, keys) {
             (Some(_), Some(_)) => {
-                return Err(self.tls_psk_file.refusal("there is `tls_certificate`, too").hint(
+                return Err(self.tls_psk_file.refusal("`tls_certificate` is also set").hint(
                     "a gateway has either a certificate or shared keys; run two gateways to have both",
                 ));
             }
@@ -223,9 +223,9 @@ impl GatewaySettings {
             Some(max) => max,
             None => connections_max,
         };
-        let patience = |setting: &Setting<Period>| {
+        let timeout = |setting: &Setting<Period>| {
             let is_sane = |period: &Period| (TIMEOUT_MIN..=TIMEOUT_MAX).contains(&period.0);
-            setting.get_if(is_sane, "a time-out is 1s to 1h").map(|period| period.0)
+            setting.get_if(is_sane, "a timeout is 1s to 1h").map(|period| period.0)
         };
         let share = memory(&self.client_memory_max)?;
         let is_enough = |size: &Size| size.0 >= CLIENTS_MEMORY_BYTES_MIN;
@@ -238,8 +238,8 @@ impl GatewaySettings {
         Ok(ClientLimits {
             connections_max: count(connections_max),
             connections_per_address_max: count(per_address),
-            handshake_timeout: patience(&self.handshake_timeout)?,
-            peer_timeout: patience(&self.peer_timeout)?,
+            handshake_timeout: timeout(&self.handshake_timeout)?,
+            peer_timeout: timeout(&self.peer_timeout)?,
             client_requests_max: count(requests_max),
             client_memory_bytes_max: share,
             clients_memory_bytes_max: total,

@@ -16,7 +16,7 @@ use std::time::Duration;
 options! { ManagerOptions, ManagerSettings {
     /// This manager's number, from 1; `peers` must contain it
     id: u64 = "QUOIN_ID", "N";
-    /// The directory of the raft log and the state
+    /// The directory of the Raft log and the state
     data_dir: PathBuf = "QUOIN_DATA_DIR", "DIR";
     /// Where the managers' gRPC is served
     listen: SocketAddr = "QUOIN_LISTEN", "IP:PORT", default "127.0.0.1:7400";
@@ -24,15 +24,15 @@ options! { ManagerOptions, ManagerSettings {
     admin_listen: SocketAddr = "QUOIN_ADMIN_LISTEN", "IP:PORT", default "127.0.0.1:7401";
     /// All managers, including this one: 1=HOST:PORT,2=HOST:PORT,…
     peers: List<PeerAddress> = "QUOIN_PEERS", "LIST";
-    /// One tick of raft: a leader is replaced after 10 to 20 ticks of silence
+    /// The length of a Raft tick: a leader is replaced after 10 to 20 ticks of silence
     tick: Period = "QUOIN_TICK", "DURATION", default "100ms";
     /// How often storage nodes and gateways report; three missed reports make them unreachable
     heartbeat_interval: Period = "QUOIN_HEARTBEAT_INTERVAL", "DURATION", default "1s";
-    /// How long a storage node must be away before its copies are rebuilt elsewhere
+    /// How long a storage node must be offline before its copies are rebuilt elsewhere
     replace_after: Period = "QUOIN_REPLACE_AFTER", "DURATION", default "10m";
-    /// How the names of iSCSI targets begin. Counts only at the cluster's first start [default: from the cluster's id]
+    /// The prefix of iSCSI target names. Used only at the cluster's first start [default: from the cluster's id]
     iscsi_target_prefix: TargetPrefix = "QUOIN_ISCSI_TARGET_PREFIX", "IQN";
-    /// Your IEEE company id, for the NAA identifiers of volumes. Counts only at the cluster's first start [default: locally assigned ones]
+    /// Your IEEE company id, for the NAA identifiers of volumes. Used only at the cluster's first start [default: locally assigned ones]
     ieee_company_id: CompanyId = "QUOIN_IEEE_COMPANY_ID", "XX-XX-XX";
     /// What is logged, for example info,quoin_cluster=debug [default: RUST_LOG, or info]
     log: LogFilter = "QUOIN_LOG", "FILTER";

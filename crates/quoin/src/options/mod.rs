@@ -135,7 +135,7 @@ impl<O: Options + clap::Args> RoleArgs<O> {
 pub(crate) struct Logging {
     pub(crate) filter: Option<String>,
     pub(crate) format: quoin_service::logging::LogFormat,
-    /// What to say first: settings that are valid, but hardly do what their author wants.
+    /// Logged first: settings that are valid, but probably not what their author wants.
     pub(crate) warnings: Vec<String>,
 }
 

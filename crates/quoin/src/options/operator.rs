@@ -21,7 +21,7 @@ options! { OperatorOptions, OperatorSettings {
     failover: bool = "QUOIN_FAILOVER", "BOOL", default "true";
     /// How long a machine must be silent to count as dead; at least four heartbeat intervals
     failover_after: Period = "QUOIN_FAILOVER_AFTER", "DURATION", default "6s";
-    /// The StorageClasses for which local volumes are made: CLASS=DIR,CLASS=DIR,…
+    /// The StorageClasses for which local volumes are created: CLASS=DIR,CLASS=DIR,…
     local_classes: List<LocalClass> = "QUOIN_LOCAL_CLASSES", "LIST";
     /// Where /healthz, /readyz and /metrics are served
     admin_listen: SocketAddr = "QUOIN_ADMIN_LISTEN", "IP:PORT", default "127.0.0.1:7451";

@@ -33,7 +33,7 @@ options! { StorageNodeOptions, StorageNodeSettings {
     managers: List<HostPort> = "QUOIN_MANAGERS", "LIST";
     /// The failure domain above the machine: a rack, a room, a site
     zone: Name = "QUOIN_ZONE", "NAME", default "default";
-    /// The machine that this node is on, so that copies go to different ones [default: the id of its running kernel]
+    /// The machine that this node is on, so that copies are placed on different machines [default: the id of its running kernel]
     machine: MachineName = "QUOIN_MACHINE", "NAME";
     /// How much of the disk may be used [default: what is free on its filesystem at the first start]
     capacity: Size = "QUOIN_CAPACITY", "SIZE";
@@ -41,21 +41,21 @@ options! { StorageNodeOptions, StorageNodeSettings {
     journal_file_size: Size = "QUOIN_JOURNAL_FILE_SIZE", "SIZE", default "64MiB";
     /// How many journal files there are
     journal_files: u32 = "QUOIN_JOURNAL_FILES", "N", default "8";
-    /// The most that the node fetches in a second to catch up [default: no limit]
+    /// The rate limit for copies that are catching up [default: no limit]
     resync_rate: Rate = "QUOIN_RESYNC_RATE", "RATE";
-    /// The most that scrub reads in a second, less while clients work; 0 turns it off
+    /// The rate limit for scrubbing, which also slows down while clients are busy; 0 turns it off
     scrub_rate: Rate = "QUOIN_SCRUB_RATE", "RATE", default "32MiB";
-    /// The least time between the beginnings of two scrubs of the whole disk
+    /// The minimum time from the start of one scrub of the disk to the next
     scrub_interval: Period = "QUOIN_SCRUB_INTERVAL", "DURATION", default "24h";
     /// A directory for Unix sockets among the gateways and nodes of this machine, which are used instead of TCP
     local_sockets: PathBuf = "QUOIN_LOCAL_SOCKETS", "DIR";
     /// TCP's congestion control between machines, for example cubic [default: the kernel's]
     tcp_congestion_control: CongestionControl = "QUOIN_TCP_CONGESTION_CONTROL", "NAME";
-    /// How long to look for more work before sleeping, while requests come one after the other; 0s turns it off
+    /// How long to poll for the next request before sleeping, while requests arrive back to back; 0s turns it off
     busy_poll: Period = "QUOIN_BUSY_POLL", "DURATION", default "400us";
     /// How often to report to the managers; must be the same for all roles
     heartbeat_interval: Period = "QUOIN_HEARTBEAT_INTERVAL", "DURATION", default "1s";
-    /// How long to go on serving connected gateways after SIGTERM, unless SIGUSR1 has announced a replacement
+    /// How long to keep serving connected gateways after SIGTERM, unless SIGUSR1 has announced a replacement
     shutdown_wait: Period = "QUOIN_SHUTDOWN_WAIT", "DURATION", default "0s";
     /// What is logged, for example info,quoin_store=debug [default: RUST_LOG, or info]
     log: LogFilter = "QUOIN_LOG", "FILTER";
@@ -105,8 +105,10 @@ impl Settings for StorageNodeSettings {
         };
         let is_crawling = config.limits.resync_bytes_per_second.is_some_and(|rate| rate < SCRUB_RATE_MIN);
         let warnings = [
-            self.resync_rate
-                .warning_if(is_crawling, "this is in bytes per second, so copies will hardly catch up"),
+            self.resync_rate.warning_if(
+                is_crawling,
+                "this is in bytes per second, so copies will take very long to catch up",
+            ),
             self.scrub_interval.warning_if(
                 config.limits.scrub_interval.is_zero() && config.limits.scrub_bytes_per_second.is_some(),
                 "scrubs follow each other without a pause; `scrub_rate = 0` turns them off",
@@ -138,13 +140,13 @@ impl StorageNodeSettings {
         if advertise.as_deref().is_some_and(is_wildcard) {
             return Err(self
                 .advertise
-                .refusal("it names no machine, so nobody can reach this node there")
+                .refusal("a wildcard address cannot be advertised")
                 .hint("write the HOST:PORT where gateways reach this node"));
         }
         if advertise.is_none() && self.listen.get()?.ip().is_unspecified() {
             return Err(self
                 .listen
-                .refusal("it names no machine, so others cannot be told where this node is")
+                .refusal("a wildcard address does not tell others where to reach this node")
                 .hint("give `advertise` too: the HOST:PORT where gateways reach this node"));
         }
         Ok(advertise)

@@ -168,8 +168,8 @@ fn a_gateway_advertises_only_addresses_that_initiators_can_use() {
     assert_eq!(read("listen = '127.0.0.1:1,iscsi://[::1]'").unwrap(), ["[::1]:3260"]);
     assert_eq!(read("listen = 'iscsi://0.0.0.0'\niscsi_advertise = 'g:1'").unwrap(), ["g:1"]);
     for (bad, why) in [
-        ("listen = 'iscsi://0.0.0.0'", "cannot be sent"),
-        ("listen = 'iscsi://[::1]'\niscsi_advertise = '[::]:1'", "names no machine"),
+        ("listen = 'iscsi://0.0.0.0'", "cannot be redirected"),
+        ("listen = 'iscsi://[::1]'\niscsi_advertise = '[::]:1'", "wildcard"),
         ("iscsi_advertise = 'g:1'", "does not serve iSCSI"),
     ] {
         assert!(read(bad).unwrap_err().message.contains(why), "{bad}");
@@ -275,7 +275,7 @@ fn values_mean_what_people_expect() {
 }
 
 #[test]
-fn settings_that_hardly_do_what_was_meant_get_a_warning() {
+fn settings_that_are_probably_mistakes_get_a_warning() {
     fn warnings<O: Options + Args>(more: &str) -> Vec<String> {
         load::<O>(&format!("{MEMBER}{more}"), &[]).unwrap().resolve().unwrap().1.warnings
     }

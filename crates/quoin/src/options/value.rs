@@ -251,7 +251,7 @@ impl Value for GatewayAddress {
     }
 }
 
-/// Whether an address means every interface, and so no particular machine.
+/// Whether an address means every interface.
 pub(super) fn is_wildcard(address: &str) -> bool {
     address.parse::<SocketAddr>().is_ok_and(|address| address.ip().is_unspecified())
 }

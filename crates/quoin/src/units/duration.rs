@@ -76,7 +76,7 @@ fn unit_ns(unit: &str) -> Result<u64, PeriodError> {
     found.map(|(unit_ns, _)| *unit_ns).ok_or(PeriodError::Unknown)
 }
 
-/// A length of time in at most two units: `350 ms`, `12 s`, `2 m 10 s`, `1 h 5 m`, `3 d 4 h`.
+/// A length of time in at most two units: `350 ms`, `12 s`, `2 min 10 s`, `1 h 5 min`, `3 d 4 h`.
 pub(crate) fn human(duration: Duration) -> String {
     let seconds = duration.as_secs();
     let two = |large: u64, large_unit: &str, small: u64, small_unit: &str| match small {
@@ -86,8 +86,8 @@ pub(crate) fn human(duration: Duration) -> String {
     match seconds {
         0 => format!("{} ms", duration.as_millis()),
         1..60 => format!("{seconds} s"),
-        60..3_600 => two(seconds / 60, "m", seconds % 60, "s"),
-        3_600..86_400 => two(seconds / 3_600, "h", seconds % 3_600 / 60, "m"),
+        60..3_600 => two(seconds / 60, "min", seconds % 60, "s"),
+        3_600..86_400 => two(seconds / 3_600, "h", seconds % 3_600 / 60, "min"),
         _ => two(seconds / 86_400, "d", seconds % 86_400 / 3_600, "h"),
     }
 }
@@ -133,7 +133,7 @@ mod tests {
     #[test]
     fn durations_are_shown_in_at_most_two_units() {
         for (seconds, text) in
-            [(59, "59 s"), (60, "1 m"), (130, "2 m 10 s"), (3_900, "1 h 5 m"), (90_000, "1 d 1 h")]
+            [(59, "59 s"), (60, "1 min"), (130, "2 min 10 s"), (3_900, "1 h 5 min"), (90_000, "1 d 1 h")]
         {
             assert_eq!(human(Duration::from_secs(seconds)), text);
             assert_eq!(text.parse(), Ok(Period(Duration::from_secs(seconds))));

@@ -47,14 +47,16 @@ pub(crate) fn table(all: &[device::Attached]) -> String {
                 attached.backend.volume.clone(),
                 Size(attached.size_bytes).to_string(),
                 attached.connections.to_string(),
-                attached.pid.map_or("nobody: its requests wait".to_owned(), |pid| format!("process {pid}")),
+                attached
+                    .pid
+                    .map_or("nobody (requests are blocked)".to_owned(), |pid| format!("process {pid}")),
                 attached.backend.gateway.clone(),
                 points(attached).join(" "),
             ]
         })
         .collect();
     let heading = ["DEVICE", "VOLUME", "SIZE", "CONNECTIONS", "SERVED BY", "GATEWAY", "MOUNTED ON"];
-    table::table(&heading, rows, 0, "no volume is a disk of this machine")
+    table::table(&heading, rows, 0, "no volumes are attached to this machine")
 }
 
 #[cfg(test)]

@@ -59,7 +59,7 @@ impl Target {
         fields.extend(self.successor.clone().map(|gateway| ("next gateway", gateway)));
         if let Some(Reservations { reservation: Some(Reservation { kind, holder }), .. }) = &self.reservations
         {
-            let holder = holder.as_deref().unwrap_or("all of them").escape_debug();
+            let holder = holder.as_deref().unwrap_or("all registrants").escape_debug();
             fields.push(("reservation", format!("{}, held by {holder}", kind.replace('_', " "))));
         }
         fields

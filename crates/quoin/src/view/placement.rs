@@ -10,8 +10,8 @@ pub(crate) fn labels(labels: &BTreeMap<String, String>) -> String {
     if pairs.is_empty() { "none".to_owned() } else { pairs.join(",") }
 }
 
-/// What the volume's owner asked for, as fields of `volume show`.
-pub(crate) fn wishes(volume: &Volume, nodes: &[Node]) -> Vec<(&'static str, String)> {
+/// The volume's placement constraints, as fields of `volume show`.
+pub(crate) fn constraints(volume: &Volume, nodes: &[Node]) -> Vec<(&'static str, String)> {
     let Some(placement) = &volume.placement else { return Vec::new() };
     let on = (!placement.on.is_empty()).then(|| ("only on", labels(&placement.on)));
     on.into_iter().chain(placement.local.then(|| ("local copy", local(volume, nodes)))).collect()
@@ -19,7 +19,7 @@ pub(crate) fn wishes(volume: &Volume, nodes: &[Node]) -> Vec<(&'static str, Stri
 
 fn local(volume: &Volume, nodes: &[Node]) -> String {
     let Some(machine) = used_on(volume) else {
-        return "follows the clients, but there are none now".to_owned();
+        return "will be placed when a client connects".to_owned();
     };
     let here: Vec<u64> = nodes.iter().filter(|node| node.machine == machine).map(|node| node.id).collect();
     if here.is_empty() {
@@ -31,7 +31,7 @@ fn local(volume: &Volume, nodes: &[Node]) -> String {
     match (volume.segments.iter().filter(is_local).count(), volume.segments.len()) {
         (local, all) if local == all => "yes".to_owned(),
         (local, all) => {
-            format!("{local} of {all} segments; the rest follows as storage nodes there can take it")
+            format!("{local} of {all} segments; the rest will follow when storage nodes there have room")
         }
     }
 }

@@ -51,9 +51,9 @@ pub(crate) fn render(status: &ClusterStatus, paint: Paint) -> String {
     for volume in &status.volumes {
         let change = change(volume).map(|words| format!("  {}", paint.mood(Mood::Watch, &words)));
         let heading = paint.heading(&format!("copies of {}", volume.name));
-        writeln!(text, "\n{heading}{}", change.unwrap_or_default()).expect("String");
+        writeln!(text, "\n{heading}{}", change.unwrap_or_default()).expect("writing to a String cannot fail");
         for line in copies(volume, &names, paint) {
-            writeln!(text, "  {line}").expect("String");
+            writeln!(text, "  {line}").expect("writing to a String cannot fail");
         }
     }
     text
@@ -97,7 +97,7 @@ fn cluster(status: &ClusterStatus, paint: Paint) -> String {
     let verdict = match (status.healthy, status.problems.len()) {
         (true, 0) => paint.mood(Mood::Good, "healthy"),
         (true, notes) => {
-            let notes = words::count(notes, "thing to look at", "things to look at");
+            let notes = words::count(notes, "warning", "warnings");
             format!("{}, {notes}", paint.mood(Mood::Good, "healthy"))
         }
         (false, 0) => paint.mood(Mood::Bad, "not healthy"),
@@ -115,8 +115,8 @@ fn managers_summary(status: &ClusterStatus) -> String {
     let members = || status.managers.iter().filter(|manager| manager.role() != ManagerRole::Waiting);
     let reachable = members().filter(|manager| manager.reachable).count();
     let leader = match status.managers.iter().find(|manager| manager.leader) {
-        Some(manager) => format!("{} leads (term {})", manager.id, status.raft_term),
-        None => "nobody leads".to_owned(),
+        Some(manager) => format!("the leader is manager {} (term {})", manager.id, status.raft_term),
+        None => "no leader".to_owned(),
     };
     format!("{reachable} of {} reachable, {leader}", members().count())
 }
@@ -187,9 +187,9 @@ pub(crate) fn change(volume: &Volume) -> Option<String> {
     let segments = |count| words::count(count, "segment", "segments");
     match (filling, joint) {
         (0, 0) => None,
-        (_, 0) => Some(format!("new copies are being filled ({})", segments(filling))),
-        (0, _) => Some(format!("new copies take over ({})", segments(joint))),
-        _ => Some(format!("new copies are being filled ({}) and take over ({joint})", segments(filling))),
+        (_, 0) => Some(format!("copying {}", segments(filling))),
+        (0, _) => Some(format!("switching over {}", segments(joint))),
+        _ => Some(format!("copying {}, switching over {joint}", segments(filling))),
     }
 }
 
@@ -223,8 +223,8 @@ pub(crate) fn copies(volume: &Volume, names: &BTreeMap<u64, String>, paint: Pain
             let part = match ReplicaRole::try_from(role) {
                 Ok(ReplicaRole::Learner) if is_outdated => "outdated, ",
                 Ok(ReplicaRole::Learner) => "new, ",
-                Ok(ReplicaRole::Incoming) => "takes over, ",
-                Ok(ReplicaRole::Outgoing) => "leaves, ",
+                Ok(ReplicaRole::Incoming) => "joining, ",
+                Ok(ReplicaRole::Outgoing) => "leaving, ",
                 Ok(ReplicaRole::Voter | ReplicaRole::Unspecified) | Err(_) => "",
             };
             let count = match many_segments {
@@ -258,7 +258,7 @@ fn describe(health: ReplicaHealth, group: &Group, is_attached: bool) -> (Mood, S
         ReplicaHealth::Failed => (Mood::Bad, because("failed")),
         ReplicaHealth::Unknown | ReplicaHealth::Unspecified => match (group.detail.as_str(), is_attached) {
             ("", true) => (Mood::Watch, "not reported yet".to_owned()),
-            ("", false) => (Mood::Plain, "at rest: no gateway has the volume".to_owned()),
+            ("", false) => (Mood::Plain, "idle: the volume is not attached".to_owned()),
             (detail, true) => (Mood::Watch, detail.to_owned()),
             (detail, false) => (Mood::Plain, detail.to_owned()),
         },
@@ -314,16 +314,16 @@ mod tests {
             copies(&outdated, &BTreeMap::new(), Paint::none())[2]
                 .starts_with("node 4  outdated, catching up")
         );
-        assert_eq!(change(&volume).unwrap(), "new copies are being filled (1 segment)");
+        assert_eq!(change(&volume).unwrap(), "copying 1 segment");
         volume.segments[0].change.as_mut().unwrap().joint = true;
         volume.segments[0].replicas[2].set_role(ReplicaRole::Outgoing);
-        assert_eq!(change(&volume).unwrap(), "new copies take over (1 segment)");
+        assert_eq!(change(&volume).unwrap(), "switching over 1 segment");
         let lines = copies(&volume, &BTreeMap::new(), Paint::none());
-        assert_eq!(lines[0], "node 3  leaves, missing: connection refused");
+        assert_eq!(lines[0], "node 3  leaving, missing: connection refused");
         assert_eq!(change(&a_volume()), None);
         let status = ClusterStatus { volumes: vec![volume], ..a_status() };
         let text = render(&status, Paint::none());
-        assert!(text.contains("copies of vol1  new copies take over (1 segment)"), "{text}");
+        assert!(text.contains("copies of vol1  switching over 1 segment"), "{text}");
     }
 
     #[test]
@@ -343,7 +343,7 @@ mod tests {
         let lines: Vec<&str> = text.lines().collect();
         assert_eq!(lines[0], format!("cluster {}  1 problem", "01".repeat(16)));
         assert_eq!(lines[1], "  ! node-3 is unreachable");
-        assert!(text.contains("managers  2 of 2 reachable, 1 leads (term 4)"), "{text}");
+        assert!(text.contains("managers  2 of 2 reachable, the leader is manager 1 (term 4)"), "{text}");
         assert!(text.contains("storage nodes  2 of 3 online"), "{text}");
         assert!(text.contains("copies of vol1"), "{text}");
         let healthy = ClusterStatus { healthy: true, problems: Vec::new(), ..a_status() };
@@ -351,7 +351,7 @@ mod tests {
     }
 
     #[test]
-    fn a_manager_that_waits_for_a_place_is_not_counted() {
+    fn a_manager_that_waits_to_join_is_not_counted() {
         let mut status = a_status();
         status.managers[0].version = "0.3.0+abc".to_owned();
         status.managers[1].set_role(ManagerRole::Waiting);

@@ -89,7 +89,7 @@ pub(crate) fn nodes(nodes: &[v1::Node], paint: Paint, indent: usize) -> String {
         })
         .collect();
     table(
-        &["ID", "NAME", "HEALTH", "REPLICAS", "USED", "ZONE", "ADDRESS", "VERSION"],
+        &["ID", "NAME", "HEALTH", "COPIES", "USED", "ZONE", "ADDRESS", "VERSION"],
         rows,
         indent,
         "no storage node has registered yet",
@@ -105,24 +105,24 @@ pub(crate) fn managers(managers: &[v1::Manager], paint: Paint, indent: usize) ->
             (true, _) => paint.mood(Mood::Good, "leader"),
             (false, true) if manager.role() == v1::ManagerRole::Voter => paint.mood(Mood::Good, role),
             (false, true) => paint.mood(Mood::Watch, role),
-            (false, false) => paint.mood(Mood::Bad, &format!("{role}, silent")),
+            (false, false) => paint.mood(Mood::Bad, &format!("{role}, unreachable")),
         };
-        let heard = match manager.silent_ms {
+        let last_seen = match manager.silent_ms {
             u64::MAX => "never".to_owned(),
             0..1000 => "now".to_owned(),
             silent => format!("{} ago", human(Duration::from_millis(silent))),
         };
         let mut directory = short(&manager.directory);
         if !manager.replaces.is_empty() {
-            directory = format!("{directory}, for {}", short(&manager.replaces));
+            directory = format!("{directory}, replacing {}", short(&manager.replaces));
         }
         if !manager.detail.is_empty() {
             directory = format!("{directory}: {}", manager.detail);
         }
         let (id, behind) = (manager.id.to_string(), manager.behind.to_string());
-        vec![id, manager.address.clone(), role, heard, behind, words::build(&manager.version), directory]
+        vec![id, manager.address.clone(), role, last_seen, behind, words::build(&manager.version), directory]
     };
-    let heading = ["MANAGER", "ADDRESS", "ROLE", "HEARD", "BEHIND", "VERSION", "DIRECTORY"];
+    let heading = ["MANAGER", "ADDRESS", "ROLE", "LAST SEEN", "BEHIND", "VERSION", "DIRECTORY"];
     table(&heading, managers.iter().map(row).collect(), indent, "no manager is known")
 }
 
@@ -133,7 +133,7 @@ pub(crate) fn node_health(node: &v1::Node, paint: Paint) -> String {
         v1::NodeHealth::Online => paint.mood(Mood::Good, word),
         v1::NodeHealth::Unreachable => {
             let silent = human(Duration::from_millis(node.last_heartbeat_age_ms));
-            paint.mood(Mood::Bad, &format!("{word}, silent for {silent}"))
+            paint.mood(Mood::Bad, &format!("{word} for {silent}"))
         }
         v1::NodeHealth::Refused | v1::NodeHealth::Faulty => {
             paint.mood(Mood::Bad, &format!("{word}: {}", node.detail))
@@ -165,7 +165,7 @@ pub(crate) fn volumes(volumes: &[v1::Volume], paint: Paint, indent: usize) -> St
             ]
         })
         .collect();
-    let heading = ["ID", "NAME", "SIZE", "REPLICAS", "DURABILITY", "STATE", "ATTACHED TO"];
+    let heading = ["ID", "NAME", "SIZE", "COPIES", "DURABILITY", "STATE", "ATTACHED TO"];
     table(&heading, rows, indent, "no volumes: `quoin volume create NAME --size 10GiB` creates one")
 }
 
@@ -199,10 +199,10 @@ pub(crate) fn volume_state(volume: &v1::Volume, paint: Paint) -> String {
 pub(crate) fn attachment(volume: &v1::Volume, paint: Paint) -> String {
     let Some(attachment) = &volume.attachment else { return "-".to_owned() };
     if attachment.steward {
-        return format!("{} (steward: repairs it, nobody uses it)", attachment.gateway);
+        return format!("{} (for repairs only)", attachment.gateway);
     }
     if attachment.silent {
-        return paint.mood(Mood::Watch, &format!("{} (unknown: it does not report)", attachment.gateway));
+        return paint.mood(Mood::Watch, &format!("{} (not reporting)", attachment.gateway));
     }
     let clients = words::count(attachment.clients as usize, "client", "clients");
     let mut text = format!("{} ({clients})", attachment.gateway);
@@ -228,7 +228,7 @@ mod tests {
         assert_eq!(lines.len(), 4);
         assert!(lines[0].starts_with("  ID  NAME"), "{text}");
         assert!(lines[1].contains("node-1") && lines[1].contains("1 GiB of 10 GiB"), "{text}");
-        assert!(lines[3].contains("unreachable, silent for 12 s"), "{text}");
+        assert!(lines[3].contains("unreachable for 12 s"), "{text}");
         assert!(volumes(&[], Paint::none(), 0).contains("no volumes"));
     }
 
@@ -276,7 +276,7 @@ mod tests {
         let text = attachment(volume, Paint::none());
         assert_eq!(text, "gateway-1 (1 client), waiting: node-2 and node-3 are missing");
         volume.attachment.as_mut().unwrap().steward = true;
-        assert_eq!(attachment(volume, Paint::none()), "gateway-1 (steward: repairs it, nobody uses it)");
+        assert_eq!(attachment(volume, Paint::none()), "gateway-1 (for repairs only)");
     }
 
     #[test]

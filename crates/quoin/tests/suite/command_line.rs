@@ -90,7 +90,7 @@ fn every_command_has_a_manual_page_and_is_completed() {
     }
     for shell in ["bash", "zsh", "fish"] {
         let output = quoin(directory.path()).args(["completions", shell]).output().unwrap();
-        assert!(String::from_utf8(output.stdout).unwrap().contains("set-replicas"), "{shell}");
+        assert!(String::from_utf8(output.stdout).unwrap().contains("set-copies"), "{shell}");
     }
 }
 

@@ -111,7 +111,7 @@ fn a_clean_disk_is_code_0_and_left_as_it_was() {
     let output = quoin(&["disk", "check"], dir.path()).output().unwrap();
     let text = String::from_utf8(output.stdout).unwrap();
     assert_eq!(output.status.code(), Some(0), "{text}");
-    assert!(text.contains("all is well") && text.contains("the last shutdown was clean"), "{text}");
+    assert!(text.contains("no problems found") && text.contains("the last shutdown was clean"), "{text}");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Processes whose output nobody reads: roles go on, commands end.
+//! Processes whose output nobody reads: roles keep running, commands end.
 
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs::File;

@@ -51,11 +51,11 @@ pub(crate) async fn start(how: &DiskArgs, volume: &str) -> Result<String, Failur
     BufReader::new(stdout)
         .read_line(&mut line)
         .await
-        .map_err(|error| Failure::io("hear from the process that serves the disk", &error))?;
+        .map_err(|error| Failure::io("read from the process that serves the disk", &error))?;
     match serde_json::from_str(&line) {
         Ok(Outcome::Attached { device }) => Ok(device),
         Ok(Outcome::Failed { kind, message, hint }) => Err(Failure { kind, message, hint }),
-        Err(_) => Err(Failure::failed("the process that serves the disk ended without saying why")
+        Err(_) => Err(Failure::failed("the process that serves the disk exited without reporting an error")
             .hint(format!("its log is {LOG}"))),
     }
 }
@@ -74,7 +74,7 @@ pub(crate) async fn serve(attach: impl Future<Output = Result<Session, Failure>>
         }
     };
     report(&Outcome::Attached { device: session.device().to_string() });
-    disk::stay(session).await
+    disk::serve(session).await
 }
 
 fn report(outcome: &Outcome) {

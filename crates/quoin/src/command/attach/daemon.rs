@@ -28,7 +28,7 @@ pub(crate) fn run(args: AttachDaemonArgs, matches: &ArgMatches) -> Result<(), Fa
 
 async fn check() -> Result<(), Failure> {
     let answer = tokio::time::timeout(ANSWER_MAX, daemon::states()).await;
-    let answer = answer.map_err(|_| Failure::unavailable("the daemon does not answer in time"))?;
+    let answer = answer.map_err(|_| Failure::unavailable("the daemon did not answer in time"))?;
     let disks = answer.map_err(|refusal| Failure::unavailable(refusal.message))?.len();
     view::print(&format!("ready; disks: {disks}\n")).map(drop)
 }

@@ -15,7 +15,7 @@ pub(crate) struct DetachArgs {
     /// The volume, or its device
     #[arg(value_name = "VOLUME|/dev/nbdN")]
     name: String,
-    /// Detach it even if it is in use; cached data that is not written yet is lost
+    /// Detach it even if it is in use; data that has not been written yet is lost
     #[arg(long)]
     force: bool,
 }

@@ -23,7 +23,7 @@ pub(crate) struct AttachArgs {
     /// Stay in the foreground and serve the disk, for a service manager
     #[arg(long)]
     foreground: bool,
-    /// Be the background process of `quoin attach`
+    /// Run as the background process of `quoin attach`
     #[arg(long, hide = true)]
     background: bool,
 }
@@ -42,14 +42,14 @@ pub(crate) async fn run(args: AttachArgs) -> Result<(), Failure> {
     // The disk is attached and served, even if nobody reads this.
     let _ = report(&args.volume, &text).and_then(|report| report.print(args.output));
     quoin_service::notify::ready();
-    stay(session).await
+    serve(session).await
 }
 
 async fn attach(args: &AttachArgs) -> Result<Session, Failure> {
     let options = args.how.options(&args.volume)?;
     let log = || {
-        let begun = logging::init("attach", &args.volume, LogFormat::Text, None);
-        begun.map_err(|error| Failure::bad_usage(format!("RUST_LOG: {error}")))
+        let started = logging::init("attach", &args.volume, LogFormat::Text, None);
+        started.map_err(|error| Failure::bad_usage(format!("RUST_LOG: {error}")))
     };
     let attached = if args.how.wait {
         log()?;
@@ -67,15 +67,17 @@ async fn attach(args: &AttachArgs) -> Result<Session, Failure> {
 }
 
 /// Serves the disk until it is detached.
-pub(crate) async fn stay(session: Session) -> Result<(), Failure> {
+pub(crate) async fn serve(session: Session) -> Result<(), Failure> {
     let device = session.device();
     match session.run(quoin_service::shutdown::on_signal()).await {
         Ended::Detached => {
             tracing::info!(%device, "detached");
             Ok(())
         }
-        Ended::LeftInUse => Err(Failure::failed(format!("{device} is in use and stays; its requests wait"))
-            .hint("run the same `quoin attach` again to serve them, or `quoin detach --force` to fail them")),
+        Ended::LeftInUse => Err(Failure::failed(format!(
+            "{device} is still in use, so it stays attached; its requests are blocked"
+        ))
+        .hint("run the same `quoin attach` again to serve them, or `quoin detach --force` to fail them")),
     }
 }
 

@@ -25,7 +25,7 @@ pub(crate) fn failure(error: &Error) -> Failure {
             OpenError::Protocol(_) => failed.hint("--gateway is the address where a Quoin gateway serves NBD"),
         },
         Error::Interrupted(volume) => failed.hint(format!(
-            "`quoin detach --force {volume}`, which loses what is not written yet, and attach it again"
+            "run `quoin detach --force {volume}`, which discards unwritten data, and attach it again"
         )),
         Error::Untold { .. } => Failure::unavailable(error.to_string())
             .hint("upgrade the gateway; until then, requests wait"),
@@ -38,13 +38,13 @@ pub(crate) fn failure(error: &Error) -> Failure {
             failed.hint(format!("`quoin devices` shows it; `quoin detach {volume}` detaches it"))
         }
         Error::OtherDevice { volume, .. } => {
-            failed.hint(format!("leave --device out, or `quoin detach {volume}` first"))
+            failed.hint(format!("omit --device, or run `quoin detach {volume}` first"))
         }
         Error::Busy(device) => failed.hint(format!(
-            "unmount it first (`quoin umount {device}`), or `quoin detach --force`, which loses what is not written yet"
+            "unmount it first (`quoin umount {device}`), or run `quoin detach --force`, which discards unwritten data"
         )),
         Error::Unattended(_) => Failure::unavailable(error.to_string()).hint(
-            "`quoin attach VOLUME` takes it over; `quoin detach --force` removes it, and loses what is not written yet",
+            "`quoin attach VOLUME` takes it over; `quoin detach --force` removes it and discards unwritten data",
         ),
         Error::Stuck(..) => failed.hint("it is detached as soon as no program has it open"),
         Error::Kernel { .. } => failed.hint("`dmesg` shows the kernel's messages"),

@@ -18,15 +18,15 @@ use clap::{ArgMatches, Subcommand};
 pub(crate) enum Command {
     /// Attach a volume as a disk of this machine, through the kernel's NBD client
     Attach(disk::AttachArgs),
-    /// Detach a volume that is a disk of this machine
+    /// Detach a volume from this machine
     Detach(detach::DetachArgs),
-    /// List the volumes that are disks of this machine
+    /// List the volumes that are attached to this machine
     Devices(devices::DevicesArgs),
-    /// Attach a volume and mount it; an empty one gets a filesystem
+    /// Attach and mount a volume, creating a filesystem if it is empty
     Mount(mount::MountArgs),
     /// Unmount a volume and detach it
     Umount(umount::UmountArgs),
-    /// Run one process that serves all disks of this machine
+    /// Serve all volumes attached to this machine from one process
     AttachDaemon(daemon::AttachDaemonArgs),
 }
 

@@ -21,7 +21,7 @@ pub(crate) struct MountArgs {
     /// Where to mount it
     #[arg(value_name = "DIR")]
     directory: PathBuf,
-    /// The filesystem that an empty volume gets [default: ext4]. If given, any other volume must have it
+    /// The filesystem to create if the volume is empty, and to expect if it is not [default: create ext4, accept any]
     #[arg(long, value_name = "ext4|xfs")]
     fs: Option<Kind>,
     #[command(flatten)]
@@ -97,16 +97,16 @@ fn report(attached: &Attached, directory: &Path, kind: &str, formatted: bool) ->
 
 fn refused(attached: &Attached, refusal: &Refusal) -> Failure {
     let (volume, device) = (&attached.backend.volume, attached.device);
-    let failure = Failure::failed(format!("volume {volume} is not mounted: {refusal}"));
+    let failure = Failure::failed(format!("cannot mount volume {volume}: {refusal}"));
     match refusal {
         Refusal::OtherKind { found, .. } => failure.hint(format!("mount it as it is, with --fs {found} or without --fs")),
         Refusal::NotMountable(_) => {
-            failure.hint(format!("`quoin attach {volume}`, then use {device} with the tools it was made with"))
+            failure.hint(format!("run `quoin attach {volume}`, then use {device} with the tools it was made with"))
         }
         Refusal::Unknown => failure.hint(format!(
-            "a volume that holds data is never formatted; if it may go: `quoin attach {volume}`, then `wipefs -a` and \
+            "a volume that holds data is never formatted; to erase it, run `quoin attach {volume}`, then `wipefs -a` and \
              mkfs, or `blkdiscard`"
         )),
-        Refusal::EmptyReadOnly => failure.hint("mount it without --read-only once, so that a filesystem can be made"),
+        Refusal::EmptyReadOnly => failure.hint("mount it without --read-only once, so that a filesystem can be created"),
     }
 }

@@ -26,7 +26,7 @@ pub(crate) struct DiskArgs {
     /// The disk to use, for example /dev/nbd0 [default: any that is free]
     #[arg(long, value_name = "/dev/nbdN")]
     device: Option<Device>,
-    /// How many connections to the gateway [default: one per processor, at most 4, if the gateway allows several]
+    /// The number of connections to the gateway [default: one per processor, at most 4, if the gateway allows several]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=16))]
     connections: Option<u32>,
     /// Refuse writes
@@ -35,10 +35,10 @@ pub(crate) struct DiskArgs {
     /// The logical block size: 512, 1024, 2048 or 4096
     #[arg(long, value_name = "BYTES", default_value = "512", value_parser = block_bytes)]
     block_size: u32,
-    /// After how long without an answer the kernel repeats a request
+    /// How long the kernel waits for an answer before it retries a request
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = whole_seconds)]
     timeout: Period,
-    /// Wait as long as it takes for a gateway, the cluster managers, or another machine that has the volume
+    /// Keep trying until the gateway and the managers answer and no other machine is using the volume
     #[arg(long)]
     pub(crate) wait: bool,
     /// How long requests wait before they fail, if the process that serves the disk is gone
@@ -57,7 +57,7 @@ fn block_bytes(text: &str) -> Result<u32, String> {
 fn whole_seconds(text: &str) -> Result<Period, String> {
     let period: Period = text.parse().map_err(|error| format!("{error}"))?;
     let is_whole = period.0.subsec_nanos() == 0 && !period.0.is_zero();
-    is_whole.then_some(period).ok_or_else(|| "the kernel counts in whole seconds, from 1s".to_owned())
+    is_whole.then_some(period).ok_or_else(|| "this must be a whole number of seconds, at least 1s".to_owned())
 }
 
 impl DiskArgs {

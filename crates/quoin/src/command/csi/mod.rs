@@ -13,11 +13,11 @@ use clap::{ArgMatches, Subcommand};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Run the controller plugin, which creates volumes and gives them to nodes
+    /// Run the controller plugin, which creates volumes and publishes them to nodes
     Controller(RoleArgs<CsiControllerOptions>),
     /// Run the node plugin, which attaches and mounts volumes; it needs `quoin attach-daemon`
     Node(RoleArgs<CsiNodeOptions>),
-    /// Run the operator, which moves pods off dead machines and makes the local volumes of Quoin's own pods
+    /// Run the operator, which moves pods off dead machines and creates local volumes for Quoin's own pods
     Operator(RoleArgs<OperatorOptions>),
     /// Write the zone of a Kubernetes node into a configuration file for a storage node
     Zone(zone::Args),

@@ -64,24 +64,25 @@ fn render(found: &Found, seconds: f64, paint: Paint) -> String {
             ("capacity", Size(identity.capacity_bytes).to_string()),
             ("starts", format!("{}; {shutdown}", found.starts)),
             ("journal", format!("{} records after the checkpoint at {}", found.records, found.checkpoint)),
-            ("replicas", format!("{}, with {} snapshots", found.replicas, found.snapshots)),
+            ("copies", format!("{}, with {} snapshots", found.replicas, found.snapshots)),
             ("extents", format!("{}, with {} blocks of data", found.extents, found.blocks)),
         ]);
     }
     lines.push(("verified", format!("{} in {seconds:.1} s", rate(found.verified_bytes, seconds))));
     let result = match found.problems.len() {
-        0 => paint.mood(Mood::Good, "all is well"),
+        0 => paint.mood(Mood::Good, "no problems found"),
         count => paint.mood(Mood::Bad, &problems(count)),
     };
     lines.push(("result", result));
     let mut text = table::fields(&lines);
     for problem in found.problems.iter().take(LISTED_MAX) {
         writeln!(text, "  {}: {}", view::disk::part(problem.part), problem.message)
-            .expect("a String takes all");
+            .expect("writing to a String cannot fail");
     }
     if found.problems.len() > LISTED_MAX {
         let more = found.problems.len() - LISTED_MAX;
-        writeln!(text, "  and {more} more; `--output json` lists all").expect("a String takes all");
+        writeln!(text, "  and {more} more; `--output json` lists all")
+            .expect("writing to a String cannot fail");
     }
     text
 }

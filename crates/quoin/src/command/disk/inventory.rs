@@ -36,7 +36,7 @@ pub(crate) fn run(args: &InventoryArgs) -> Result<Report, Failure> {
                 "{} has no catalog that says which storage node it belongs to",
                 path.display()
             ))
-            .hint("give `--name NAME`: the `name` in its configuration"));
+            .hint("add `--name NAME`, with the `name` from its configuration"));
         }
         (Some(name), "") => {
             check_member_name(name, "a node")

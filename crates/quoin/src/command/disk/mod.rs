@@ -13,13 +13,13 @@ use clap::Subcommand;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Get a storage node ready for another disk: its copies move elsewhere, or are made again on the new disk
+    /// Move a node's copies away so that its disk can be replaced; those that cannot move are rebuilt on the new disk
     Replace(replace::ReplaceArgs),
     /// Verify everything on a disk, without changing it
     Check(check::CheckArgs),
     /// Print the contents of a disk as text: its records and the entries of its maps
     Dump(dump::DumpArgs),
-    /// Write down which copies a disk has, for `quoin manager rebuild`
+    /// Save the list of copies on a disk, for `quoin manager rebuild`
     Inventory(inventory::InventoryArgs),
 }
 

@@ -1,4 +1,4 @@
-//! What the commands for a disk's directory share: opening it, and explaining errors. They ask no cluster.
+//! Opens the disk of a stopped storage node, and explains errors.
 
 use crate::failure::{Failure, Kind};
 use quoin_disk::{Dir, OsDir};

@@ -1,4 +1,4 @@
-//! `quoin disk replace`: gets a storage node ready for another disk.
+//! `quoin disk replace`: prepares a storage node for a new disk.
 
 use crate::client::Client;
 use crate::command::node::drain;
@@ -13,7 +13,7 @@ pub(crate) struct ReplaceArgs {
     node: String,
 }
 
-/// Copies go to other machines if they can. Those that cannot are made again on the new disk.
+/// Copies go to other machines if they can. Those that cannot are rebuilt on the new disk.
 pub(crate) async fn run(client: &Client, args: ReplaceArgs) -> Result<Report, Failure> {
     let node = drain::begin(client, &args.node).await?;
     let old_disk = node.disk.clone();
@@ -29,10 +29,10 @@ pub(crate) async fn run(client: &Client, args: ReplaceArgs) -> Result<Report, Fa
     };
     let until = "`quoin status --wait` waits until they are complete";
     let text = match node.drain.as_ref().map(|drain| drain.copies as usize) {
-        None => format!("{name} has its new disk, and its copies are being made again; {until}\n"),
+        None => format!("{name} has its new disk, and its copies are being rebuilt; {until}\n"),
         Some(0) => format!("no volume needs the disk of {name} any more: {next}\n"),
         Some(left) => format!(
-            "{} of {name} cannot move to other machines, and will be made again on the new disk: {next}\n\
+            "{} of {name} cannot move to other machines, and will be rebuilt on the new disk: {next}\n\
              until then their volumes have one copy fewer; {until}\n",
             words::count(left, "copy", "copies")
         ),
@@ -49,6 +49,6 @@ fn stuck(node: &Node, drain: &NodeDrain) -> Failure {
     let why = [drain.detail.as_str(), &drain.not_refillable].into_iter().filter(|why| !why.is_empty());
     let why = why.collect::<Vec<_>>().join("; ");
     Failure::failed(format!("the disk of {name} is still needed: {why}")).hint(format!(
-        "`quoin status` says what those volumes lack; mend that or add a machine, and run this again; `quoin node uncordon {name}` keeps the disk"
+        "fix the problems that `quoin status` shows or add a machine, then run this again; to keep the disk, run `quoin node uncordon {name}`"
     ))
 }

@@ -18,7 +18,7 @@ use tonic::{Response, Status};
 
 #[derive(Debug, Args)]
 pub(crate) struct AddArgs {
-    /// The new manager's number, and the address where it waits with an empty data directory
+    /// The new manager's number and address. It must be running, with an empty data directory
     #[arg(value_name = "N=HOST:PORT", value_parser = PeerAddress::read)]
     newcomer: PeerAddress,
     #[command(flatten)]
@@ -29,7 +29,7 @@ pub(crate) struct AddArgs {
 pub(crate) struct ReplaceArgs {
     /// The manager's number
     number: u64,
-    /// Where the new manager waits, with the same number and an empty data directory
+    /// The new manager's address. It must be running, with the same number and an empty data directory
     #[arg(long = "with", value_name = "HOST:PORT", value_parser = HostPort::read)]
     address: HostPort,
     #[command(flatten)]
@@ -46,13 +46,13 @@ pub(crate) struct RemoveArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct TransferArgs {
-    /// The next leader's number [default: the manager that has most of the log]
+    /// The next leader's number [default: the most up-to-date manager]
     number: Option<u64>,
 }
 
 #[derive(Debug, Args)]
 struct WaitArgs {
-    /// How long to wait until it is done. If repeated, the command continues where it was
+    /// How long to wait. After a timeout, run the command again to resume
     #[arg(long, value_name = "DURATION", default_value = "2m")]
     timeout: Period,
 }
@@ -72,7 +72,7 @@ pub(crate) async fn replace(client: &Client, args: ReplaceArgs) -> Result<Report
 
 pub(crate) async fn remove(client: &Client, args: RemoveArgs) -> Result<Report, Failure> {
     let id = args.number;
-    // A command that has timed out must be repeatable, so a number that is no member's is no error.
+    // A command that has timed out must be repeatable, so removing a manager that is not a member succeeds.
     let is_it = |manager: &v1::Manager| manager.id == id && manager.role() != v1::ManagerRole::Waiting;
     let done = match list::all(client).await {
         Ok(all) if all.detail.is_empty() && !all.managers.iter().any(is_it) => {
@@ -92,7 +92,7 @@ pub(crate) async fn transfer(client: &Client, args: TransferArgs) -> Result<Repo
     let request = TransferLeaderRequest { from: leader().await?, to: args.number.unwrap_or(0) };
     client.ask(Cluster::transfer_leader, request).await?;
     let leader = leader().await?;
-    Ok(Report::new(format!("manager {leader} leads\n"), serde_json::json!({ "leader": leader })))
+    Ok(Report::new(format!("manager {leader} is the leader\n"), serde_json::json!({ "leader": leader })))
 }
 
 /// Repeats a request about manager `id` until it is done.
@@ -121,7 +121,7 @@ async fn carry_out<Q: Clone, T>(
 
 fn progress(managers: &[v1::Manager], id: u64) -> String {
     match managers.iter().find(|manager| manager.id == id && manager.role() == v1::ManagerRole::Joining) {
-        Some(manager) => format!("manager {id} is being filled: {} entries are missing", manager.behind),
+        Some(manager) => format!("manager {id} is catching up: {} log entries behind", manager.behind),
         None => "waiting for the managers".to_owned(),
     }
 }

@@ -22,9 +22,9 @@ pub(crate) enum Command {
     Remove(change::RemoveArgs),
     /// Make another manager the leader
     TransferLeader(change::TransferArgs),
-    /// Start again from the data of one manager, when a majority of them is lost for good
+    /// Recover from one manager's data, after a majority of the managers is lost for good
     Recover(recover::RecoverArgs),
-    /// Start again from the storage nodes' disks, when all managers are lost for good
+    /// Rebuild the managers' data from the storage nodes' disks, after all managers are lost for good
     Rebuild(rebuild::RebuildArgs),
 }
 

@@ -1,6 +1,6 @@
 //! `quoin manager rebuild`: offline, from the inventories of all storage nodes' disks.
 
-use super::recover::{random, refusal};
+use super::recover::{failure, random};
 use crate::failure::Failure;
 use crate::units::size::Size;
 use crate::view::{Report, table, words};
@@ -30,13 +30,13 @@ pub(crate) struct RebuildArgs {
     /// That manager's number: the `id` in its configuration
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     id: u64,
-    /// Storage nodes without an inventory, because their disks are lost, too
+    /// Storage nodes that have no inventory because their disks are lost too
     #[arg(long, value_name = "NODE", value_delimiter = ',')]
     lost: Vec<String>,
-    /// Go on even if volumes are incomplete or may lack their last writes
+    /// Continue even if volumes are incomplete or may lack their last writes
     #[arg(long)]
     accept_loss: bool,
-    /// Do it. Without this, only show what was found
+    /// Rebuild the data. Without this, only show what was found
     #[arg(long)]
     yes: bool,
 }
@@ -46,8 +46,10 @@ pub(crate) fn run(args: &RebuildArgs) -> Result<Report, Failure> {
     let Rebuilt { state, missing, volumes } =
         rebuild(&inventories, quoin_os::clock::unix_ms()).map_err(|unfit| {
             Failure::failed(unfit.to_string()).hint(match unfit {
-                Unfit::Outdated(_) => "take it again; if it is new, compare the clocks of the two machines",
-                _ => "give one file for each disk that was in the cluster at the end",
+                Unfit::Outdated(_) => {
+                    "take that inventory again; if it is recent, compare the clocks of the two machines"
+                }
+                _ => "give one file for each disk that was in the cluster when the managers were lost",
             })
         })?;
     let mut text = findings(inventories.len(), &missing, &volumes);
@@ -78,7 +80,7 @@ fn read(path: &Path) -> Result<Inventory, Failure> {
             .hint("`quoin disk inventory DIR --to FILE` writes one; copy it as a binary file")
     };
     if bytes.len() as u64 > FILE_BYTES_MAX {
-        return Err(unusable("it has more than 256 MiB"));
+        return Err(unusable("it is larger than 256 MiB"));
     }
     inventory::decode(&bytes).map_err(|why| unusable(&why.to_string()))
 }
@@ -120,7 +122,7 @@ fn check_losses(args: &RebuildArgs, missing: &[String], volumes: &[Finding]) -> 
     if missing.iter().any(|name| !args.lost.contains(name)) {
         return Err(Failure::failed(format!("there is no inventory of {}", missing.join(", "))).hint(
             format!(
-                "add what is missing; if the disks are gone for good, give `--lost {}`",
+                "add the missing inventories; if the disks are gone for good, give `--lost {}`",
                 missing.join(",")
             ),
         ));
@@ -130,7 +132,7 @@ fn check_losses(args: &RebuildArgs, missing: &[String], volumes: &[Finding]) -> 
         Some(found) => {
             let (word, meaning) = word(found.condition);
             Err(Failure::failed(format!("volume {} is {word}{meaning}", found.name))
-                .hint("run this without --yes to see all volumes; --accept-loss goes on anyway"))
+                .hint("run this without --yes to see all volumes; --accept-loss continues anyway"))
         }
     }
 }
@@ -146,5 +148,5 @@ fn write(args: &RebuildArgs, state: State) -> Result<(), Failure> {
     })?;
     Survivor::with_state(&directory, state)
         .and_then(|first| first.recover(args.id, ids, quoin_os::clock::unix_ms()))
-        .map_err(|error| refusal(path, &error))
+        .map_err(|error| failure(path, &error))
 }

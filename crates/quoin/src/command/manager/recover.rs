@@ -16,13 +16,13 @@ const ANSWERS_WITHIN: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Args)]
 pub(crate) struct RecoverArgs {
-    /// The data directory of the manager to start again from; it must not be running
+    /// The data directory of the manager to recover from; it must not be running
     #[arg(long, value_name = "DIR")]
     data_dir: PathBuf,
     /// The manager's number, needed if an older version wrote the directory
     #[arg(long, value_name = "N")]
     id: Option<u64>,
-    /// Do it. Without this, only show what the directory has and what may be lost
+    /// Recover. Without this, only show what the directory contains and what may be lost
     #[arg(long)]
     yes: bool,
 }
@@ -31,15 +31,15 @@ pub(crate) async fn run(args: RecoverArgs) -> Result<Report, Failure> {
     let survivor = read(&args.data_dir)?;
     let number = survivor.number.or(args.id).ok_or_else(|| {
         Failure::bad_usage("this directory does not say which manager it belongs to")
-            .hint("give `--id N`: the `id` in its configuration")
+            .hint("add `--id N`, with the `id` from its configuration")
     })?;
     if args.id.is_some_and(|id| id != number) {
         return Err(Failure::bad_usage(format!("this directory belongs to manager {number}")));
     }
     for (other, address) in survivor.managers.iter().filter(|(other, _)| *other != number) {
         if answers(address).await {
-            return Err(Failure::failed(format!("manager {other} answers at {address}"))
-                .hint(format!("start manager {number} instead: with a majority nothing is lost. If there is none, stop manager {other} first")));
+            return Err(Failure::failed(format!("manager {other} is still running at {address}"))
+                .hint(format!("start manager {number} instead: if a majority is running, nothing is lost. If that is not enough for a majority, stop manager {other} first")));
         }
     }
     let (term, index) = survivor.last;
@@ -61,7 +61,7 @@ pub(crate) async fn run(args: RecoverArgs) -> Result<Report, Failure> {
             .collect();
         let _ = write!(
             text,
-            "\nRecovery makes it the only manager. What only the others knew is lost: volumes that were created, deleted or\n\
+            "\nRecovery makes it the only manager. Changes that only the others had are lost: volumes that were created, deleted or\n\
              attached since, and copies that were moved. First run this for the directory of every manager that is left, and\n\
              choose the one with the highest term, and of those the highest entry.\n\n\
              Then run it again there with --yes, start manager {number}, start the others ({}) with empty data\n\
@@ -72,9 +72,9 @@ pub(crate) async fn run(args: RecoverArgs) -> Result<Report, Failure> {
     }
     survivor
         .recover(number, [random()?, random()?], quoin_os::clock::unix_ms())
-        .map_err(|error| refusal(&args.data_dir, &error))?;
+        .map_err(|error| failure(&args.data_dir, &error))?;
     text.push_str(
-        "it is the only manager now: start it. Start the others with empty data directories, and add them with `quoin manager add`.\n",
+        "Recovered. Start this manager, which is now the only one. Start the others with empty data directories, and add them with `quoin manager add`.\n",
     );
     Ok(Report::new(text, json))
 }
@@ -87,10 +87,10 @@ fn read(path: &Path) -> Result<Survivor, Failure> {
     }
     let directory =
         OsDir::open(path).map_err(|error| Failure::io(format!("open {}", path.display()), &error))?;
-    Survivor::read(&directory).map_err(|error| refusal(path, &error))
+    Survivor::read(&directory).map_err(|error| failure(path, &error))
 }
 
-pub(super) fn refusal(path: &Path, error: &MemberError) -> Failure {
+pub(super) fn failure(path: &Path, error: &MemberError) -> Failure {
     let failure = Failure::failed(format!("{}: {error}", path.display()));
     match error {
         MemberError::Store(StoreError::Io(error)) if error.kind() == ErrorKind::WouldBlock => {
@@ -107,6 +107,7 @@ async fn answers(address: &str) -> bool {
 
 pub(super) fn random() -> Result<[u8; 16], Failure> {
     let mut bytes = [0; 16];
-    getrandom::fill(&mut bytes).map_err(|error| Failure::failed(format!("no random bytes: {error}")))?;
+    getrandom::fill(&mut bytes)
+        .map_err(|error| Failure::failed(format!("cannot get random bytes: {error}")))?;
     Ok(bytes)
 }

@@ -1,4 +1,4 @@
-//! `quoin node drain`, and what other commands need of it.
+//! `quoin node drain`. Replacing a disk and removing a node also drain it.
 
 use super::{lookup, mode};
 use crate::client::Client;
@@ -24,12 +24,12 @@ pub(crate) struct DrainArgs {
 pub(crate) async fn run(client: &Client, args: DrainArgs) -> Result<Report, Failure> {
     let node = begin(client, &args.node).await?;
     if args.wait.no_wait {
-        let copies = words::count(left(&node), "copy moves", "copies move");
-        let text = format!("{copies} from {} to other nodes\n", node.name);
+        let copies = words::count(left(&node), "copy", "copies");
+        let text = format!("moving {copies} from {} to other nodes\n", node.name);
         return Ok(Report::new(text, json::Node::from(&node)));
     }
     let node = finish(client, node).await?;
-    let text = format!("{} has no copies left, and gets no new ones\n", node.name);
+    let text = format!("drained {}: it has no copies left and gets no new ones\n", node.name);
     Ok(Report::new(text, json::Node::from(&node)))
 }
 
@@ -42,7 +42,7 @@ fn left(node: &Node) -> usize {
     node.drain.as_ref().map_or(0, |drain| drain.copies as usize)
 }
 
-/// Waits until a drained node is empty. If the command is interrupted, the managers go on.
+/// Waits until a drained node is empty. If the command is interrupted, the managers continue.
 pub(crate) async fn finish(client: &Client, node: Node) -> Result<Node, Failure> {
     follow(client, node, |_| false, stuck).await
 }
@@ -64,10 +64,7 @@ pub(crate) async fn follow(
             Some(drain) if drain.copies == 0 => return Ok(Some(node)),
             Some(drain) => drain,
             None => {
-                return Err(Failure::failed(format!(
-                    "{} is no longer drained: somebody opened it again",
-                    node.name
-                )));
+                return Err(Failure::failed(format!("drain cancelled: {} was uncordoned", node.name)));
             }
         };
         if drain.held < drain.copies {
@@ -75,7 +72,7 @@ pub(crate) async fn follow(
         } else if last_movable.elapsed() > STUCK_MAX {
             return Err(stuck(&node, drain));
         }
-        // New segments may have come while the drain began.
+        // Segments may have been added just as the drain began.
         total = total.max(drain.copies.into());
         bar.show(total - u64::from(drain.copies), total, drain.detail.clone());
         Ok(None)
@@ -86,6 +83,6 @@ pub(crate) async fn follow(
 fn stuck(node: &Node, drain: &NodeDrain) -> Failure {
     let name = &node.name;
     Failure::failed(format!("{name} cannot be drained now: {}", drain.detail)).hint(format!(
-        "the drain continues once that has changed, and `quoin node uncordon {name}` ends it; to give the node another disk, run `quoin disk replace {name}`"
+        "the drain resumes when that is resolved, and `quoin node uncordon {name}` cancels it; to replace the node's disk, run `quoin disk replace {name}`"
     ))
 }

@@ -16,16 +16,16 @@ use tonic::{Code, Status};
 pub(crate) struct MaintenanceArgs {
     /// The name or number of a storage node on the machine
     node: String,
-    /// How long the machine will be away, at most 7 days
+    /// How long the machine will be down, at most 7 days
     #[arg(long = "for", value_name = "DURATION", required_unless_present = "end")]
     length: Option<Period>,
-    /// The maintenance is over
+    /// End the maintenance
     #[arg(long, conflicts_with = "length")]
     end: bool,
-    /// Announce it even if a volume or the managers will have no majority
+    /// Announce it even if a volume or the managers would lose their majority
     #[arg(long)]
     force: bool,
-    /// If it is refused, keep asking for this long
+    /// If it is refused, keep trying for this long
     #[arg(long, value_name = "DURATION", conflicts_with_all = ["end", "force"])]
     wait: Option<Period>,
 }
@@ -33,7 +33,9 @@ pub(crate) struct MaintenanceArgs {
 pub(crate) async fn run(client: &Client, args: MaintenanceArgs) -> Result<Report, Failure> {
     let length = args.length.map_or(Duration::ZERO, |Period(length)| length);
     if length.is_zero() && !args.end {
-        return Err(Failure::bad_usage("maintenance takes some time").hint("--end ends it"));
+        return Err(
+            Failure::bad_usage("--for must be more than zero").hint("to end a maintenance, use --end")
+        );
     }
     // A name that is unknown gets an error with the known ones.
     let name = lookup::get(client, &args.node).await?.id.to_string();
@@ -42,21 +44,24 @@ pub(crate) async fn run(client: &Client, args: MaintenanceArgs) -> Result<Report
     let timeout = args.wait.map_or(Duration::ZERO, |Period(wait)| wait);
     let reply =
         wait_until(async |start| match client.ask(Cluster::announce_maintenance, request.clone()).await {
-            Err(status) if may_pass(&status) && start.elapsed() < timeout => Ok(None),
+            Err(status) if is_temporary(&status) && start.elapsed() < timeout => Ok(None),
             answer => Ok(Some(answer?)),
         })
         .await?;
     let names: Vec<&str> = reply.nodes.iter().map(|node| node.name.as_str()).collect();
     let names = names.join(", ");
     let text = match args.end {
-        true => format!("the maintenance of {names} is over\n"),
-        false => format!("{names} may be away for {}: until then, no copies are rebuilt\n", human(length)),
+        true => format!("ended the maintenance of {names}\n"),
+        false => format!(
+            "{names} in maintenance for {}: copies are not rebuilt elsewhere until then\n",
+            human(length)
+        ),
     };
     let nodes: Vec<json::Node> = reply.nodes.iter().map(json::Node::from).collect();
     Ok(Report::new(text, serde_json::json!({ "nodes": nodes })))
 }
 
 /// Whether asking again may get another answer.
-fn may_pass(status: &Status) -> bool {
+fn is_temporary(status: &Status) -> bool {
     status.code() == Code::FailedPrecondition || is_unreachable(status)
 }

@@ -20,15 +20,15 @@ pub(crate) enum Command {
     List,
     /// Show one storage node and what it holds
     Show(show::ShowArgs),
-    /// Set or remove labels of a storage node, which volumes can ask for
+    /// Set or remove a storage node's labels, which volumes can select with --on
     Label(label::LabelArgs),
-    /// Give a storage node no new copies
+    /// Stop placing new copies on a storage node
     Cordon(mode::ModeArgs),
-    /// Give a storage node new copies again, and move no more off it
+    /// Allow new copies on a storage node again, and cancel its drain
     Uncordon(mode::ModeArgs),
     /// Move all copies off a storage node, even while they are in use
     Drain(drain::DrainArgs),
-    /// Announce that a machine will be away, so that no copies are rebuilt because of that
+    /// Announce a machine's downtime, so that its copies are not rebuilt elsewhere
     Maintenance(maintenance::MaintenanceArgs),
     /// Remove a storage node that is gone for good, after rebuilding its copies elsewhere
     Remove(remove::RemoveArgs),

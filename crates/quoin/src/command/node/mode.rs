@@ -15,13 +15,13 @@ pub(crate) struct ModeArgs {
 
 pub(crate) async fn cordon(client: &Client, args: ModeArgs) -> Result<Report, Failure> {
     let node = set(client, &args.node, NodeMode::Cordoned).await?;
-    let text = format!("{} gets no new copies, and keeps those that it has\n", node.name);
+    let text = format!("cordoned {}: it keeps its copies, but gets no new ones\n", node.name);
     Ok(Report::new(text, json::Node::from(&node)))
 }
 
 pub(crate) async fn uncordon(client: &Client, args: ModeArgs) -> Result<Report, Failure> {
     let node = set(client, &args.node, NodeMode::Open).await?;
-    let text = format!("{} gets new copies again\n", node.name);
+    let text = format!("uncordoned {}: it can get new copies again\n", node.name);
     Ok(Report::new(text, json::Node::from(&node)))
 }
 

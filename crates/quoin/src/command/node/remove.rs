@@ -30,13 +30,15 @@ pub(crate) async fn run(client: &Client, args: RemoveArgs) -> Result<Report, Fai
     let holders = holders(client, &node).await?;
     if let Some((lost, advice)) = holders.iter().find_map(|volume| Some((volume, obstacle(volume, node.id)?)))
     {
-        let message = format!("too few copies of volume {} are left without {}", lost.name, node.name);
+        let message = format!("volume {} would have too few copies without {}", lost.name, node.name);
         return Err(Failure::failed(message).hint(advice));
     }
     if !args.yes && io::stdin().is_terminal() {
         let volumes = words::count(holders.len(), "volume gets a new copy", "volumes get new copies");
-        let question =
-            format!("Remove {}? {volumes} elsewhere, and its disk cannot come back. [y/N] ", node.name);
+        let question = format!(
+            "Remove {}? {volumes} elsewhere, and the node's disk can never rejoin the cluster. [y/N] ",
+            node.name
+        );
         confirm(&question, "nothing was removed")?;
     }
     let drained = drain::begin(client, &node.id.to_string()).await?;

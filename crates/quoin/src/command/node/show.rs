@@ -16,7 +16,7 @@ use std::time::Duration;
 pub(crate) struct ShowArgs {
     /// The node's name or number
     node: String,
-    /// Fail unless the node is online and none of its copies may be behind, as after a restart
+    /// Fail unless the node is online and all its copies are known to be in sync; useful after a restart
     #[arg(long)]
     in_sync: bool,
 }
@@ -51,12 +51,12 @@ fn check_in_sync(node: &Node, volumes: &[Volume]) -> Result<(), Failure> {
         Some(volume) => format!("the copy of volume {} on {} is not in sync yet", volume.name, node.name),
         None => return Ok(()),
     };
-    Err(Failure::unavailable(why).hint("`quoin status` shows what it waits for"))
+    Err(Failure::unavailable(why).hint("`quoin status` shows why"))
 }
 
-fn replicas(node: &Node) -> String {
+fn copies(node: &Node) -> String {
     match &node.replica_limit {
-        Some(limit) => format!("{} of at most {} with {}", node.replicas, limit.max, limit.cause),
+        Some(limit) => format!("{} (at most {}, with {})", node.replicas, limit.max, limit.cause),
         None => node.replicas.to_string(),
     }
 }
@@ -74,7 +74,7 @@ fn render(client: &Client, node: &Node, volumes: &[Volume]) -> String {
         ("name", node.name.clone()),
         ("id", node.id.to_string()),
         ("health", table::node_health(node, client.paint)),
-        ("last heard from", format!("{} ago", human(Duration::from_millis(node.last_heartbeat_age_ms)))),
+        ("last report", format!("{} ago", human(Duration::from_millis(node.last_heartbeat_age_ms)))),
         ("zone", node.zone.clone()),
         ("machine", node.machine.clone()),
         ("labels", placement::labels(&node.labels)),
@@ -82,7 +82,7 @@ fn render(client: &Client, node: &Node, volumes: &[Volume]) -> String {
         ("admin address", node.admin_address.clone()),
         ("disk", hex::encode(&node.disk)),
         ("used", format!("{} of {}", Size(node.used_bytes), Size(node.capacity_bytes))),
-        ("replicas", replicas(node)),
+        ("copies", copies(node)),
         ("damage", damage(node.damaged_extents)),
         ("starts", node.start_count.to_string()),
         ("version", node.version.clone()),
@@ -101,6 +101,6 @@ fn render(client: &Client, node: &Node, volumes: &[Volume]) -> String {
         }
     }
     text.push('\n');
-    text.push_str(&table::table(&["VOLUME", "SEGMENT", "REPLICA", "HEALTH"], rows, 0, "it holds no replica"));
+    text.push_str(&table::table(&["VOLUME", "SEGMENT", "COPY", "HEALTH"], rows, 0, "it holds no copies"));
     text
 }

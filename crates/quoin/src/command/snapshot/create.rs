@@ -18,7 +18,7 @@ pub(crate) struct CreateArgs {
     /// How long to wait until a majority of the copies has it
     #[arg(long, value_name = "DURATION", default_value = "30s", conflicts_with = "no_wait")]
     wait: Period,
-    /// Return when the snapshot has begun, not when it is ready
+    /// Return as soon as the snapshot is started, without waiting until it is ready
     #[arg(long)]
     no_wait: bool,
 }
@@ -29,7 +29,7 @@ pub(crate) async fn run(client: &Client, args: CreateArgs) -> Result<Report, Fai
     let mut snapshot = lookup::ask_about(client, &args.volume, Cluster::create_snapshot, request).await?;
     if !args.no_wait && snapshot.state() != SnapshotState::Ready {
         let begun = snapshot;
-        snapshot = wait_until(async |start| match look(client, &args.volume, &begun).await? {
+        snapshot = wait_until(async |start| match refresh(client, &args.volume, &begun).await? {
             snapshot if snapshot.state() == SnapshotState::Ready => Ok(Some(snapshot)),
             _ if start.elapsed() >= args.wait.0 => Err(still_taking(&args)),
             _ => Ok(None),
@@ -41,16 +41,19 @@ pub(crate) async fn run(client: &Client, args: CreateArgs) -> Result<Report, Fai
     Ok(Report::new(text, json::Snapshot::of(&args.volume, &snapshot)))
 }
 
-async fn look(client: &Client, volume: &str, begun: &Snapshot) -> Result<Snapshot, Failure> {
+async fn refresh(client: &Client, volume: &str, begun: &Snapshot) -> Result<Snapshot, Failure> {
     let snapshots = lookup::get(client, volume).await?.snapshots;
     snapshots.into_iter().find(|snapshot| snapshot.id == begun.id).ok_or_else(|| {
-        Failure::failed(format!("snapshot {} was given up because its attachment ended", begun.name))
-            .hint("take it again")
+        Failure::failed(format!(
+            "snapshot {} was abandoned because its gateway stopped serving the volume",
+            begun.name
+        ))
+        .hint("take it again")
     })
 }
 
 fn still_taking(args: &CreateArgs) -> Failure {
     Failure::unavailable(format!("snapshot {} of {} is not ready yet", args.name, args.volume)).hint(
-        "it becomes ready by itself when a gateway is online and a majority of the copies answers: see `quoin status`",
+        "it will become ready when a gateway is online and a majority of the copies answers: see `quoin status`",
     )
 }

@@ -19,10 +19,10 @@ pub(crate) async fn run(client: &Client, args: AbortChangeArgs) -> Result<Report
     // Changes whose new copies already count cannot be cancelled, and are completed.
     let left = |segment: &&Segment| segment.change.is_some();
     let text = match volume.segments.iter().filter(left).count() {
-        0 => format!("no copies of {} are being changed\n", volume.name),
+        0 => format!("{} has no change in progress now\n", volume.name),
         left => {
             let segments = words::count(left, "segment is", "segments are");
-            format!("cancelled; {segments} past that point and will be completed\n")
+            format!("cancelled, but {segments} already switching over and will finish\n")
         }
     };
     Ok(Report::new(text, json::Volume::from(&volume)))

@@ -21,7 +21,7 @@ struct Begun {
 }
 
 /// Waits until the changes that `answer` shows are done, or have ended otherwise. If the command is interrupted, they
-/// go on.
+/// continue.
 pub(super) async fn wait(client: &Client, answer: Volume, args: &NoWaitArgs) -> Result<Volume, Failure> {
     let begun = begun(&answer);
     if args.no_wait || begun.is_empty() {
@@ -39,7 +39,7 @@ pub(super) async fn wait(client: &Client, answer: Volume, args: &NoWaitArgs) -> 
     if begun.iter().all(|begun| is_done(&volume, begun)) {
         return Ok(volume);
     }
-    Err(Failure::failed(format!("the change of volume {name} was given up"))
+    Err(Failure::failed(format!("the change of volume {name} was cancelled"))
         .hint(format!("see `quoin volume show {name}`; a storage node may have been replaced")))
 }
 

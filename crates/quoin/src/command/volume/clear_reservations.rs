@@ -11,7 +11,7 @@ use quoin_api::v1::ClearReservationsRequest;
 pub(crate) struct ClearArgs {
     /// The volume's name
     name: String,
-    /// Even if it is in use: its clients have to reconnect, and hosts that were fenced can write again
+    /// Clear them even if the volume is in use: its clients have to reconnect, and hosts that were fenced can write again
     #[arg(long)]
     force: bool,
 }
@@ -20,6 +20,6 @@ pub(crate) async fn run(client: &Client, args: ClearArgs) -> Result<Report, Fail
     let volume = Some(lookup::get(client, &args.name).await?.reference());
     let request = ClearReservationsRequest { volume, force: args.force };
     let volume = client.ask(Cluster::clear_reservations, request).await?;
-    let text = format!("{} has no persistent reservation and no registrations now\n", args.name);
+    let text = format!("cleared the persistent reservation and all registrations of {}\n", args.name);
     Ok(Report::new(text, json::Volume::from(&volume)))
 }

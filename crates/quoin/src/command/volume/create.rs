@@ -18,18 +18,18 @@ use tonic::Code;
 
 #[derive(Debug, Args)]
 pub(crate) struct CreateArgs {
-    /// The volume's name, which is also its NBD export
+    /// The volume's name, which is also the name of its NBD export
     name: String,
     /// Its size, for example 10GiB. It is rounded up to whole blocks of 4 KiB
     #[arg(long)]
     size: Size,
-    /// How many copies it has, each on another storage node
-    #[arg(long, default_value_t = REPLICAS_DEFAULT, value_parser = clap::value_parser!(u32).range(1..=REPLICAS_MAX as i64))]
-    replicas: u32,
-    /// The fewest copies to go on with; 1 lets a volume with two copies go on with one [default: a majority]
-    #[arg(long, value_parser = clap::value_parser!(u32).range(1..=REPLICAS_MAX as i64))]
-    min_replicas: Option<u32>,
-    /// When a plain write is acknowledged: `flush`, or `write-through`
+    /// How many copies to keep, each on a different storage node
+    #[arg(long, alias = "replicas", value_name = "N", default_value_t = REPLICAS_DEFAULT, value_parser = clap::value_parser!(u32).range(1..=REPLICAS_MAX as i64))]
+    copies: u32,
+    /// The fewest copies it needs to stay available; 1 lets a volume with two copies survive the loss of one [default: a majority]
+    #[arg(long, alias = "min-replicas", value_name = "N", value_parser = clap::value_parser!(u32).range(1..=REPLICAS_MAX as i64))]
+    min_copies: Option<u32>,
+    /// When writes survive a power failure: after the client's next flush (`flush`), or at once (`write-through`)
     #[arg(long, default_value_t)]
     durability: Durability,
     /// Place copies only on storage nodes with these labels, for example ssd=true
@@ -41,7 +41,7 @@ pub(crate) struct CreateArgs {
     /// Labels of the volume, for example team=search
     #[arg(long, value_name = "KEY=VALUE", value_delimiter = ',')]
     label: Vec<String>,
-    /// Let no gateway open it before `quoin volume publish`
+    /// Keep gateways from opening it until `quoin volume publish` names one
     #[arg(long)]
     guarded: bool,
     /// How long to wait until all copies have been created
@@ -54,7 +54,7 @@ pub(crate) async fn run(client: &Client, args: CreateArgs) -> Result<Report, Fai
     create(client, &args).await?;
     let volume = wait_until(async |start| {
         let volume = lookup::get(client, &args.name).await?;
-        progress.say(format!("waiting until the replicas of {} exist", args.name));
+        progress.say(format!("creating the copies of {}", args.name));
         match volume.state() {
             VolumeState::Ready => Ok(Some(volume)),
             _ if start.elapsed() >= args.wait.0 => Err(still_creating(&volume)),
@@ -63,8 +63,8 @@ pub(crate) async fn run(client: &Client, args: CreateArgs) -> Result<Report, Fai
     })
     .await?;
     let size = size_text(args.size, Size(volume.size_bytes));
-    let replicas = words::count(volume.replicas as usize, "replica", "replicas");
-    let text = format!("created {}: {size}, {replicas}\n", volume.name);
+    let copies = words::count(volume.replicas as usize, "copy", "copies");
+    let text = format!("created {}: {size}, {copies}\n", volume.name);
     Ok(Report::new(text, json::Volume::from(&volume)))
 }
 
@@ -74,10 +74,10 @@ async fn create(client: &Client, args: &CreateArgs) -> Result<(), Failure> {
     let request = CreateVolumeRequest {
         name: args.name.clone(),
         size_bytes: size.0,
-        replicas: args.replicas,
+        replicas: args.copies,
         durability: v1::Durability::from(args.durability).into(),
         segment_bytes: 0,
-        min_replicas: args.min_replicas.unwrap_or(0),
+        min_replicas: args.min_copies.unwrap_or(0),
         placement: Some(placement).filter(|wanted| *wanted != v1::Placement::default()),
         labels: labels::parse(&args.label)?,
         guarded: args.guarded,
@@ -99,7 +99,10 @@ async fn create(client: &Client, args: &CreateArgs) -> Result<(), Failure> {
 fn still_creating(volume: &Volume) -> Failure {
     let replicas = || volume.segments.iter().flat_map(|segment| &segment.replicas);
     let missing = replicas().filter(|replica| replica.state() == ReplicaState::Creating).count();
-    let of_them = words::count(replicas().count(), "replica does", "replicas do");
-    Failure::unavailable(format!("volume {} exists, but {missing} of {of_them} not exist yet", volume.name))
-        .hint("it becomes ready by itself when their storage nodes are online: see `quoin status`")
+    let all = words::count(replicas().count(), "copy", "copies");
+    Failure::unavailable(format!(
+        "volume {} exists, but is still waiting for {missing} of its {all} to be created",
+        volume.name
+    ))
+    .hint("it will become ready when their storage nodes are online: see `quoin status`")
 }

@@ -18,7 +18,7 @@ pub(crate) struct DeleteArgs {
     /// Do not ask for confirmation
     #[arg(long)]
     yes: bool,
-    /// Delete it even while clients use it, or its gateway is silent
+    /// Delete it even while clients use it, or its gateway does not answer
     #[arg(long)]
     force: bool,
 }

@@ -17,10 +17,10 @@ const RETURN_MAX: Duration = Duration::from_secs(10);
 pub(crate) struct HandOverArgs {
     /// The volume's name
     name: String,
-    /// The gateway that is to serve it
+    /// The gateway that should serve it
     #[arg(long, value_name = "GATEWAY")]
     to: String,
-    /// How long to wait until the other gateway has let go
+    /// How long to wait for the current gateway to release it
     #[arg(long, value_name = "DURATION", default_value = "30s")]
     wait: Period,
 }
@@ -50,19 +50,19 @@ fn outcome(volume: &Volume, to: &str) -> Result<String, Failure> {
     match volume.attachment.as_ref().filter(|attachment| !attachment.steward) {
         Some(serving) if serving.gateway == to => Ok(format!("gateway {to} serves {name}\n")),
         _ if volume.successor != to => Err(Failure::failed(format!(
-            "{name} went to another gateway than {to}"
+            "{name} is being served by a gateway other than {to}"
         ))
         .hint("check that its initiators can reach that gateway, and that its access file allows them")),
         Some(serving) if serving.silent => Err(Failure::unavailable(format!(
-            "gateway {} does not report, and may still serve {name}",
+            "gateway {} is not reporting, and may still be serving {name}",
             serving.gateway
         ))
-        .hint("the hand-over goes on; run this again to wait for it")),
+        .hint("the hand-over continues; run this again to wait for it")),
         Some(serving) if serving.clients > 0 => {
             Err(Failure::unavailable(format!("gateway {} still serves {name}", serving.gateway))
-                .hint("the hand-over goes on; run this again to wait for it"))
+                .hint("the hand-over continues; run this again to wait for it"))
         }
-        _ => Ok(format!("nobody uses {name} now; the next initiator is sent to gateway {to}\n")),
+        _ => Ok(format!("{name} is not in use; the next initiator will be redirected to gateway {to}\n")),
     }
 }
 

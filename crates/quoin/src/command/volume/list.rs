@@ -10,7 +10,7 @@ use quoin_api::v1::ListVolumesRequest;
 
 #[derive(Debug, Args)]
 pub(crate) struct ListArgs {
-    /// Only volumes with copies on this storage node
+    /// List only volumes with copies on this storage node
     #[arg(long)]
     node: Option<String>,
     /// Leave `segments` empty in JSON; in a large cluster they take gigabytes

@@ -39,21 +39,22 @@ pub(crate) enum Command {
     Set(set::SetArgs),
     /// Let only one gateway open a volume
     Publish(publish::PublishArgs),
-    /// Take a published volume from its gateway, even one that does not answer; its clients get errors
+    /// Revoke a gateway's access to a published volume, even if it does not answer; its clients get errors
     Unpublish(publish::UnpublishArgs),
-    /// Send a volume's iSCSI initiators to another gateway, even while they use it
+    /// Redirect a volume's iSCSI initiators to another gateway, even while they use it
     HandOver(hand_over::HandOverArgs),
     /// Remove a volume's persistent SCSI reservation and all registrations
     ClearReservations(clear_reservations::ClearArgs),
-    /// Move the copies that a volume has on one storage node to another, even while it is in use
+    /// Move a volume's copies from one storage node to another, even while it is in use
     Move(move_copies::MoveArgs),
-    /// Move copies that share a machine apart, even while the volume is in use
+    /// Move copies that share a machine to different machines, even while the volume is in use
     Spread(spread::SpreadArgs),
     /// Change how many copies a volume has, even while it is in use
-    SetReplicas(set_copies::SetCopiesArgs),
-    /// Cancel a move, or a change of the number of copies, while the new copies do not count yet
+    #[command(alias = "set-replicas")]
+    SetCopies(set_copies::SetCopiesArgs),
+    /// Cancel a move, or a change in the number of copies, that is still copying data
     AbortChange(abort_change::AbortChangeArgs),
-    /// Continue a volume that has lost most of its copies from the best one left; writes may be missing
+    /// Restore a volume that has lost its majority from the best remaining copy; writes may be lost
     Salvage(salvage::SalvageArgs),
 }
 
@@ -71,7 +72,7 @@ pub(super) fn run(args: WithClient<Command>) -> Result<(), Failure> {
         Command::ClearReservations(args) => clear_reservations::run(client, args).await,
         Command::Move(args) => move_copies::run(client, args).await,
         Command::Spread(args) => spread::run(client, args).await,
-        Command::SetReplicas(args) => set_copies::run(client, args).await,
+        Command::SetCopies(args) => set_copies::run(client, args).await,
         Command::AbortChange(args) => abort_change::run(client, args).await,
         Command::Salvage(args) => salvage::run(client, args).await,
     })

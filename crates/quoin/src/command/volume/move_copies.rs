@@ -2,6 +2,7 @@
 
 use super::{change, lookup};
 use crate::client::{Client, Cluster};
+use crate::command::node;
 use crate::command::wait::NoWaitArgs;
 use crate::failure::Failure;
 use crate::view::{Report, json};
@@ -15,10 +16,10 @@ pub(crate) struct MoveArgs {
     /// The storage node to move copies from: a name or a number
     #[arg(long, value_name = "NODE")]
     from: String,
-    /// The storage node to move them to [default: the best one]
+    /// The storage node to move them to [default: chosen by the placement rules]
     #[arg(long, value_name = "NODE")]
     to: Option<String>,
-    /// Only move the copy of this segment, from 0
+    /// Move only the copy of this segment; the first is 0
     #[arg(long, value_name = "N")]
     segment: Option<u32>,
     #[command(flatten)]
@@ -26,6 +27,11 @@ pub(crate) struct MoveArgs {
 }
 
 pub(crate) async fn run(client: &Client, args: MoveArgs) -> Result<Report, Failure> {
+    let from = node::lookup::get(client, &args.from).await?.name;
+    let to = match &args.to {
+        Some(to) => format!("storage node {}", node::lookup::get(client, to).await?.name),
+        None => "other nodes".to_owned(),
+    };
     let request = MoveReplicaRequest {
         volume: args.volume.clone(),
         segment: args.segment,
@@ -35,6 +41,6 @@ pub(crate) async fn run(client: &Client, args: MoveArgs) -> Result<Report, Failu
     let begun = lookup::ask_about(client, &args.volume, Cluster::move_replica, request).await?;
     let volume = change::wait(client, begun, &args.wait).await?;
     let verb = if args.wait.no_wait { "moving" } else { "moved" };
-    let text = format!("{verb} the copies of {} off {}\n", volume.name, args.from);
+    let text = format!("{verb} the copies of volume {} from storage node {from} to {to}\n", volume.name);
     Ok(Report::new(text, json::Volume::from(&volume)))
 }

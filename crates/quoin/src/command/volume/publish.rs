@@ -38,7 +38,7 @@ pub(crate) async fn publish(client: &Client, args: PublishArgs) -> Result<Report
         ..Default::default()
     };
     let volume = client.ask(Cluster::publish_volume, request).await?;
-    let text = format!("only gateway {} may open {}\n", args.gateway, args.name);
+    let text = format!("published {} to {}: no other gateway can open it\n", args.name, args.gateway);
     Ok(Report::new(text, json::Volume::from(&volume)))
 }
 
@@ -57,7 +57,7 @@ pub(crate) async fn unpublish(client: &Client, args: UnpublishArgs) -> Result<Re
     wait_until(async |start| match client.ask(Cluster::fence, request.clone()).await? {
         reply if reply.done => Ok(Some(())),
         reply if start.elapsed() >= args.wait.0 => {
-            Err(Failure::unavailable(format!("gateway {gateway} is not shut out yet: {}", reply.detail))
+            Err(Failure::unavailable(format!("gateway {gateway} is not fenced yet: {}", reply.detail))
                 .hint("the managers keep trying; run this again to wait for them"))
         }
         _ => Ok(None),

@@ -17,7 +17,7 @@ use std::collections::BTreeSet;
 pub(crate) struct ResizeArgs {
     /// The volume's name
     name: String,
-    /// Its new size, at least the present one. It is rounded up to whole blocks of 4 KiB
+    /// The new size; volumes cannot shrink. It is rounded up to whole blocks of 4 KiB
     #[arg(long)]
     size: Size,
     /// How long to wait until the copies of new segments have been created
@@ -37,29 +37,30 @@ pub(crate) async fn run(client: &Client, args: ResizeArgs) -> Result<Report, Fai
     .await?;
     // Somebody else may have made it larger still.
     let requested = if volume.size_bytes == size.0 { args.size } else { Size(volume.size_bytes) };
-    let mut text = format!("{} has {}\n", volume.name, size_text(requested, Size(volume.size_bytes)));
+    let mut text = format!("resized {} to {}\n", volume.name, size_text(requested, Size(volume.size_bytes)));
     if let Some(gateway) = volume.silent_gateway() {
-        text += &format!("its clients see that when gateway {gateway} reaches the managers again\n");
+        text +=
+            &format!("its clients will see the new size when gateway {gateway} reaches the managers again\n");
     }
     Ok(Report::new(text, json::Volume::from(&volume)))
 }
 
 async fn still_growing(client: &Client, volume: &Volume) -> Failure {
     let replicas = volume.segments.iter().flat_map(|segment| &segment.replicas);
-    let awaited: BTreeSet<u64> = replicas
+    let waiting_for: BTreeSet<u64> = replicas
         .filter(|replica| replica.state() == ReplicaState::Creating)
         .map(|replica| replica.node)
         .collect();
     let nodes = node::lookup::all(client).await.unwrap_or_default();
     let names: Vec<&str> = nodes
         .iter()
-        .filter(|node| awaited.contains(&node.id))
+        .filter(|node| waiting_for.contains(&node.id))
         .map(|node| node.name.as_str())
         .take(8)
         .collect();
     let (name, size) = (&volume.name, Size(volume.size_bytes));
     let on = if names.is_empty() { String::new() } else { format!(" on {}", names.join(", ")) };
-    Failure::unavailable(format!("volume {name} still has {size}: its new copies{on} do not exist yet")).hint(
-        "it grows by itself when they do: start those storage nodes, or `quoin node remove` them if they are gone for good",
+    Failure::unavailable(format!("volume {name} is still {size}: its new copies{on} do not exist yet")).hint(
+        "it will grow when they do: start those storage nodes, or `quoin node remove` them if they are gone for good",
     )
 }

@@ -18,10 +18,10 @@ const NAMED_MAX: usize = 8;
 pub(crate) struct SalvageArgs {
     /// The volume's name
     name: String,
-    /// Accept the loss without being asked
+    /// Accept the loss without asking for confirmation
     #[arg(long)]
     yes: bool,
-    /// Only say what may be missing
+    /// Only show what may be lost
     #[arg(long, conflicts_with = "yes")]
     dry_run: bool,
 }
@@ -30,22 +30,22 @@ pub(crate) async fn run(client: &Client, args: SalvageArgs) -> Result<Report, Fa
     let volume = lookup::get(client, &args.name).await?;
     let name = &volume.name;
     let plan = ask(client, &volume, None).await?;
-    let told = in_words(&plan);
+    let summary = in_words(&plan);
     if args.dry_run {
-        return Ok(Report::new(format!("{told}nothing was changed\n"), to_json(&volume, &plan, false)));
+        return Ok(Report::new(format!("{summary}nothing was changed\n"), to_json(&volume, &plan, false)));
     }
     if !args.yes {
         if !io::stdin().is_terminal() {
-            let hint = "--dry-run says what may be missing, and --yes accepts that";
+            let hint = "--dry-run shows what may be lost, and --yes accepts the loss";
             return Err(Failure::failed(format!("not confirmed, volume {name} was not salvaged")).hint(hint));
         }
-        confirm(&format!("{told}Salvage {name}? This cannot be undone. [y/N] "), "nothing was changed")?;
+        confirm(&format!("{summary}Salvage {name}? This cannot be undone. [y/N] "), "nothing was changed")?;
     }
     ask(client, &volume, Some(plan.clone())).await?;
     let check = if is_lossy(&plan) { "; check what is stored on it before you rely on it" } else { "" };
     let text = format!(
-        "{}salvaged {name}: clients can open it again, and it gets new copies{check}\n",
-        if args.yes { told.as_str() } else { "" }
+        "{}salvaged {name}: clients can open it again, and new copies are being made{check}\n",
+        if args.yes { summary.as_str() } else { "" }
     );
     Ok(Report::new(text, to_json(&volume, &plan, true)))
 }
@@ -68,10 +68,10 @@ const fn loss(loss: SalvageLoss) -> (&'static str, &'static str) {
     match loss {
         SalvageLoss::Nothing => ("nothing", "has every acknowledged write"),
         SalvageLoss::LastWrites | SalvageLoss::Unspecified => {
-            ("last_writes", "may lack the last writes, or all since its node was last away")
+            ("last_writes", "may lack the last writes, or all writes since its node was last offline")
         }
         SalvageLoss::Outdated => {
-            ("outdated", "is outdated: it lacks the writes since the volume went on without it")
+            ("outdated", "is outdated: it lacks the writes since the volume continued without it")
         }
         SalvageLoss::Mixed => {
             ("mixed", "was catching up: it lacks writes, and some blocks are older than others")
@@ -100,17 +100,17 @@ fn in_words(plan: &SalvagePlan) -> String {
     missing.sort_unstable();
     missing.dedup();
     lines.push(format!(
-        "the copies on {} are given up, and overwritten if they come back",
+        "the copies on {} are abandoned, and will be overwritten if they come back",
         missing.join(", ")
     ));
     if !plan.lost_snapshots.is_empty() {
         let names: Vec<&str> = plan.lost_snapshots.iter().map(|snapshot| snapshot.name.as_str()).collect();
-        lines.push(format!("these snapshots are incomplete, and are deleted: {}", names.join(", ")));
+        lines.push(format!("these snapshots are incomplete and will be deleted: {}", names.join(", ")));
     }
     lines.push(match plan.silent_gateway.as_str() {
         "" => "any clients are disconnected".to_owned(),
         gateway => format!(
-            "gateway {gateway} has the volume and is silent: if it still runs, stop it, or what its clients write is lost"
+            "gateway {gateway} has the volume but is not reporting: if it is still running, stop it, or its clients' writes will be lost"
         ),
     });
     lines.join("\n") + "\n"
@@ -144,7 +144,7 @@ mod tests {
     use quoin_api::v1::Snapshot;
 
     #[test]
-    fn the_worst_loss_is_named_first_and_every_consequence_is_told() {
+    fn the_worst_loss_is_named_first_and_every_consequence_is_listed() {
         let source = |segment, node: &str, loss: SalvageLoss| SalvageSource {
             segment,
             node: node.to_owned(),
@@ -161,14 +161,14 @@ mod tests {
             lost_snapshots: vec![Snapshot { name: "monday".to_owned(), ..Snapshot::default() }],
             silent_gateway: "gateway-2".to_owned(),
         };
-        let told = in_words(&plan);
-        let lines: Vec<&str> = told.lines().collect();
+        let summary = in_words(&plan);
+        let lines: Vec<&str> = summary.lines().collect();
         assert!(lines[0].starts_with("segment 1 continues from the copy on node-4, which was catching up"));
         assert_eq!(
             lines[1],
             "segments 0, 2 continue from the copy on node-1, which has every acknowledged write"
         );
-        assert!(lines[2].starts_with("the copies on node-2, node-3 are given up"));
-        assert!(lines[3].ends_with("deleted: monday") && lines[4].contains("gateway-2"), "{told}");
+        assert!(lines[2].starts_with("the copies on node-2, node-3 are abandoned"));
+        assert!(lines[3].ends_with("deleted: monday") && lines[4].contains("gateway-2"), "{summary}");
     }
 }

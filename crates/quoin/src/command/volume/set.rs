@@ -14,7 +14,7 @@ use quoin_types::Durability;
 pub(crate) struct SetArgs {
     /// The volume's name
     name: String,
-    /// When a plain write is acknowledged: `flush`, or `write-through`
+    /// When writes survive a power failure: after the client's next flush (`flush`), or at once (`write-through`)
     #[arg(long, group = "change")]
     durability: Option<Durability>,
     /// Set these labels
@@ -39,9 +39,10 @@ pub(crate) async fn run(client: &Client, args: SetArgs) -> Result<Report, Failur
     let volume = client.ask(Cluster::modify_volume, request).await?;
     if let Some(gateway) = volume.silent_gateway().filter(|_| args.durability.is_some()) {
         let message = format!(
-            "the change is recorded, but gateway {gateway} does not report, and may still use the former durability"
+            "the change is recorded, but gateway {gateway} is not reporting, and may still use the previous durability"
         );
-        return Err(Failure::unavailable(message).hint("it follows by itself when it reaches the managers"));
+        return Err(Failure::unavailable(message)
+            .hint("the gateway will apply it when it reaches the managers again"));
     }
     Ok(Report::new(format!("changed {}\n", args.name), json::Volume::from(&volume)))
 }

@@ -1,4 +1,4 @@
-//! `quoin volume set-replicas`.
+//! `quoin volume set-copies`.
 
 use super::{change, lookup};
 use crate::client::{Client, Cluster};
@@ -13,19 +13,19 @@ use quoin_types::limits::REPLICAS_MAX;
 pub(crate) struct SetCopiesArgs {
     /// The volume's name
     volume: String,
-    /// How many copies it should have, each on another storage node
+    /// How many copies it should have, each on a different storage node
     #[arg(value_parser = clap::value_parser!(u32).range(1..=REPLICAS_MAX as i64))]
-    replicas: u32,
+    copies: u32,
     #[command(flatten)]
     wait: NoWaitArgs,
 }
 
 pub(crate) async fn run(client: &Client, args: SetCopiesArgs) -> Result<Report, Failure> {
-    let request = SetReplicasRequest { volume: args.volume.clone(), replicas: args.replicas };
+    let request = SetReplicasRequest { volume: args.volume.clone(), replicas: args.copies };
     let begun = lookup::ask_about(client, &args.volume, Cluster::set_replicas, request).await?;
     let volume = change::wait(client, begun, &args.wait).await?;
-    let verb = if args.wait.no_wait { "will have" } else { "has" };
-    let replicas = words::count(args.replicas as usize, "replica", "replicas");
-    let text = format!("{} {verb} {replicas}\n", volume.name);
+    let verb = if args.wait.no_wait { "will have" } else { "now has" };
+    let copies = words::count(args.copies as usize, "copy", "copies");
+    let text = format!("{} {verb} {copies}\n", volume.name);
     Ok(Report::new(text, json::Volume::from(&volume)))
 }

@@ -29,8 +29,8 @@ pub(crate) async fn run(client: &Client, args: ShowArgs) -> Result<Report, Failu
         ("name", volume.name.clone()),
         ("id", volume.id.to_string()),
         ("size", Size(volume.size_bytes).to_string()),
-        ("segments", format!("{} of {} at most", volume.segments.len(), Size(volume.segment_bytes))),
-        ("replicas", volume.replicas.to_string()),
+        ("segments", format!("{}, of up to {} each", volume.segments.len(), Size(volume.segment_bytes))),
+        ("copies", copies(&volume)),
         ("durability", volume.durability().or_default().to_string()),
         ("state", table::volume_state(&volume, paint)),
         ("epoch", volume.epoch.to_string()),
@@ -42,10 +42,10 @@ pub(crate) async fn run(client: &Client, args: ShowArgs) -> Result<Report, Failu
     let salvaged = volume.salvaged.and_then(|salvaged| words::time(salvaged.unix_ms));
     fields.extend(salvaged.map(|time| ("salvaged", format!("{time}, lossy: earlier writes may be missing"))));
     fields.extend((!volume.labels.is_empty()).then(|| ("labels", placement::labels(&volume.labels))));
-    fields.extend(placement::wishes(&volume, &nodes));
+    fields.extend(placement::constraints(&volume, &nodes));
     fields.extend(status::change(&volume).map(|words| ("changing", words)));
     let mut text = table::fields(&fields);
-    text.push_str("copies\n");
+    text.push_str("health\n");
     for line in status::copies(&volume, &names, paint) {
         writeln!(text, "  {line}").expect("writing to a String cannot fail");
     }
@@ -62,10 +62,17 @@ pub(crate) async fn run(client: &Client, args: ShowArgs) -> Result<Report, Failu
     Ok(Report::new(text, json::Volume::from(&volume)))
 }
 
+fn copies(volume: &Volume) -> String {
+    match volume.min_replicas {
+        0 => volume.replicas.to_string(),
+        min => format!("{} (minimum {min})", volume.replicas),
+    }
+}
+
 fn publication(volume: &Volume) -> String {
     match &volume.publication {
         None => "no gateway, so none may open it".to_owned(),
-        Some(known) if known.withdrawn => format!("{}, which is being shut out", known.gateway),
+        Some(known) if known.withdrawn => format!("{}, which is being fenced", known.gateway),
         Some(known) if known.read_only => format!("{}, read-only", known.gateway),
         Some(known) => known.gateway.clone(),
     }

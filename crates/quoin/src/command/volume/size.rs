@@ -8,8 +8,11 @@ use quoin_types::BLOCK_BYTES;
 pub(crate) fn whole_blocks(requested: Size) -> Result<Size, Failure> {
     let size = requested.0.checked_next_multiple_of(BLOCK_BYTES).filter(|size| *size > 0);
     size.map(Size).ok_or_else(|| {
-        Failure::bad_usage(format!("option `size` = {} bytes: no volume can have that size", requested.0))
-            .hint("write for example 10GiB")
+        Failure::bad_usage(format!(
+            "option `size` = {} bytes: this is not a valid size for a volume",
+            requested.0
+        ))
+        .hint("write for example 10GiB")
     })
 }
 

@@ -42,8 +42,8 @@ pub(crate) async fn run(client: &Client, args: SpreadArgs) -> Result<Report, Fai
         }
         let words = match (is_apart, args.wait.no_wait) {
             (true, _) => "are on different machines",
-            (false, true) => "are moving apart",
-            (false, false) => "have moved apart",
+            (false, true) => "are moving to different machines",
+            (false, false) => "have moved to different machines",
         };
         writeln!(text, "the copies of {name} {words}").expect("writing to a String cannot fail");
         volumes.push(json::Volume::from(&volume));
