@@ -2,7 +2,6 @@
 //! folders of [`command`].
 
 use crate::options::RoleArgs;
-use crate::options::gateway::GatewayOptions;
 use crate::options::manager::ManagerOptions;
 use crate::options::storage_node::StorageNodeOptions;
 use crate::{command, dev};
@@ -42,8 +41,8 @@ pub(crate) enum Command {
     ClusterManager(RoleArgs<ManagerOptions>),
     /// Run a storage node
     StorageNode(RoleArgs<StorageNodeOptions>),
-    /// Run a gateway
-    Gateway(Box<RoleArgs<GatewayOptions>>),
+    /// Run a gateway, or list and forget gateways
+    Gateway(Box<command::gateway::GatewayArgs>),
     /// Run a component of the Kubernetes CSI driver
     #[command(subcommand)]
     Csi(command::csi::Command),

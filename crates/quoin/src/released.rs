@@ -78,7 +78,7 @@ fn resolve(words: &[&str]) -> Result<(), Failure> {
     match Cli::from_arg_matches(&matches)?.command {
         Command::ClusterManager(args) => args.load(of_role)?.resolve().map(drop),
         Command::StorageNode(args) => args.load(of_role)?.resolve().map(drop),
-        Command::Gateway(args) => args.load(of_role)?.resolve().map(drop),
+        Command::Gateway(args) => args.role.load(of_role)?.resolve().map(drop),
         Command::Attach(attach::Command::AttachDaemon(args)) => args.role.load(of_role)?.resolve().map(drop),
         Command::Csi(csi::Command::Controller(args)) => args.load(of_role)?.resolve().map(drop),
         Command::Csi(csi::Command::Node(args)) => args.load(of_role)?.resolve().map(drop),

@@ -7,6 +7,7 @@ mod confirm;
 pub(crate) mod csi;
 pub(crate) mod disk;
 pub(crate) mod events;
+pub(crate) mod gateway;
 mod labels;
 pub(crate) mod man_pages;
 pub(crate) mod manager;
@@ -41,7 +42,7 @@ pub(crate) fn run(cli: Cli, matches: &ArgMatches) -> Result<(), Failure> {
         Command::Attach(command) => attach::run(command, matches),
         Command::ClusterManager(args) => run_role(args, matches, roles::cluster_manager),
         Command::StorageNode(args) => run_role(args, matches, roles::storage_node),
-        Command::Gateway(args) => run_role(*args, matches, roles::gateway),
+        Command::Gateway(args) => gateway::run(*args, matches),
         Command::Csi(command) => csi::run(command, matches),
         Command::Completions(args) => completions::run(&args),
         Command::ManPages(args) => man_pages::run(&args),

@@ -97,7 +97,7 @@ async fn watch(client: &Client) -> Result<(), Failure> {
             answer = ask(client) => answer.map(|status| report(client, &status)),
         };
         let text = match answer {
-            Ok(report) if client.is_json() => format!("{}\n", report.json),
+            Ok(report) if client.is_json() => view::json_line(&report.json),
             Ok(report) => report.text,
             Err(failure) if client.is_json() => failure.to_json(),
             Err(failure) => failure.to_text(),

@@ -32,11 +32,24 @@ impl Report {
     /// Writes it to stdout in the requested format. A reader that has gone (`| head`) is not an error.
     pub(crate) fn print(&self, output: Output) -> Result<(), Failure> {
         let text = match output {
-            Output::Json => format!("{}\n", self.json),
+            Output::Json => json_line(&self.json),
             Output::Table => self.text.clone(),
         };
         print(&text).map(drop)
     }
+}
+
+/// JSON on one line, without control characters. The standard allows DEL and U+0080 to U+009F inside strings, but
+/// terminals act on them.
+pub(crate) fn json_line(json: &serde_json::Value) -> String {
+    let mut line = String::new();
+    for c in json.to_string().chars() {
+        match c.is_control() {
+            true => line.push_str(&format!("\\u{:04x}", u32::from(c))),
+            false => line.push(c),
+        }
+    }
+    line + "\n"
 }
 
 /// Writes to stdout at once. Returns `false` if the reader has gone (`| head`), which is not an error.
@@ -46,5 +59,17 @@ pub(crate) fn print(text: &str) -> Result<bool, Failure> {
         Ok(()) => Ok(true),
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(false),
         Err(error) => Err(Failure::io("write to stdout", &error)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn json_has_no_control_characters_and_means_the_same() {
+        let json = serde_json::json!({ "name": "ä\x1b\x7f\u{9b}" });
+        assert_eq!(json_line(&json), "{\"name\":\"ä\\u001b\\u007f\\u009b\"}\n");
+        assert_eq!(serde_json::from_str::<serde_json::Value>(&json_line(&json)).unwrap(), json);
     }
 }

@@ -4,9 +4,7 @@ use super::paint::{Mood, Paint};
 use super::{table, words};
 use crate::units::duration::human;
 use crate::units::size::Size;
-use quoin_api::v1::{
-    ClusterStatus, Gateway, ManagerRole, Node, NodeHealth, ReplicaHealth, ReplicaRole, Volume,
-};
+use quoin_api::v1::{ClusterStatus, ManagerRole, Node, NodeHealth, ReplicaHealth, ReplicaRole, Volume};
 use quoin_types::hex;
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -31,8 +29,8 @@ pub(crate) fn render(status: &ClusterStatus, paint: Paint) -> String {
     let listed = shortened(
         &status.gateways,
         |gateway| !gateway.online,
-        "quoin status --output json",
-        |some| gateways(some, paint),
+        "quoin gateway list",
+        |some| table::gateways(some, paint, 2),
     );
     push_section(
         &mut text,
@@ -42,7 +40,7 @@ pub(crate) fn render(status: &ClusterStatus, paint: Paint) -> String {
         &listed,
     );
     let volumes = partial(&status.volumes, status.volumes_left_out as usize, "quoin volume list", |some| {
-        table::volumes(some, paint, 2)
+        table::volumes(some, false, paint, 2)
     });
     push_section(&mut text, paint, "volumes", "", &volumes);
     if status.volumes_left_out > 0 {
@@ -143,29 +141,6 @@ fn managers(status: &ClusterStatus, paint: Paint) -> String {
         })
         .collect();
     table::table(&["ID", "STATE", "APPLIED", "ADDRESS", "VERSION"], rows, 2, "no manager is known")
-}
-
-fn gateways(gateways: &[Gateway], paint: Paint) -> String {
-    let has_iscsi = gateways.iter().any(|gateway| !gateway.iscsi_addresses.is_empty());
-    let rows = gateways
-        .iter()
-        .map(|gateway| {
-            let state = match gateway.online {
-                true => paint.mood(Mood::Good, "online"),
-                false => paint.mood(Mood::Bad, "unreachable"),
-            };
-            let counts = [gateway.attached_volumes.to_string(), gateway.clients.to_string()];
-            let [volumes, clients] = counts;
-            let mut row = vec![gateway.id.clone(), state, volumes, clients, gateway.nbd_address.clone()];
-            row.extend(has_iscsi.then(|| gateway.iscsi_addresses.join(", ")));
-            row.push(words::build(&gateway.version));
-            row
-        })
-        .collect();
-    let mut heading = vec!["NAME", "STATE", "VOLUMES", "CLIENTS", "NBD"];
-    heading.extend(has_iscsi.then_some("ISCSI"));
-    heading.push("VERSION");
-    table::table(&heading, rows, 2, "no gateway has registered yet")
 }
 
 /// The copies of one volume on one node that have the same role and health.

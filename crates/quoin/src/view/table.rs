@@ -2,7 +2,7 @@
 
 use super::fold::{fold, longest_word, narrow, visible};
 use super::paint::{Mood, Paint};
-use super::words;
+use super::{placement, words};
 use crate::units::duration::human;
 use crate::units::size::Size;
 use quoin_api::v1;
@@ -107,11 +107,6 @@ pub(crate) fn managers(managers: &[v1::Manager], paint: Paint, indent: usize) ->
             (false, true) => paint.mood(Mood::Watch, role),
             (false, false) => paint.mood(Mood::Bad, &format!("{role}, unreachable")),
         };
-        let last_seen = match manager.silent_ms {
-            u64::MAX => "never".to_owned(),
-            0..1000 => "now".to_owned(),
-            silent => format!("{} ago", human(Duration::from_millis(silent))),
-        };
         let mut directory = short(&manager.directory);
         if !manager.replaces.is_empty() {
             directory = format!("{directory}, replacing {}", short(&manager.replaces));
@@ -120,7 +115,15 @@ pub(crate) fn managers(managers: &[v1::Manager], paint: Paint, indent: usize) ->
             directory = format!("{directory}: {}", manager.detail);
         }
         let (id, behind) = (manager.id.to_string(), manager.behind.to_string());
-        vec![id, manager.address.clone(), role, last_seen, behind, words::build(&manager.version), directory]
+        vec![
+            id,
+            manager.address.clone(),
+            role,
+            last_seen(manager.silent_ms),
+            behind,
+            words::build(&manager.version),
+            directory,
+        ]
     };
     let heading = ["MANAGER", "ADDRESS", "ROLE", "LAST SEEN", "BEHIND", "VERSION", "DIRECTORY"];
     table(&heading, managers.iter().map(row).collect(), indent, "no manager is known")
@@ -150,23 +153,67 @@ pub(crate) fn node_health(node: &v1::Node, paint: Paint) -> String {
 }
 
 /// A table of volumes.
-pub(crate) fn volumes(volumes: &[v1::Volume], paint: Paint, indent: usize) -> String {
-    let rows = volumes
-        .iter()
-        .map(|volume| {
-            vec![
-                volume.id.to_string(),
-                volume.name.clone(),
-                Size(volume.size_bytes).to_string(),
-                volume.replicas.to_string(),
-                volume.durability().or_default().to_string(),
-                volume_state(volume, paint),
-                attachment(volume, paint),
-            ]
-        })
-        .collect();
-    let heading = ["ID", "NAME", "SIZE", "COPIES", "DURABILITY", "STATE", "ATTACHED TO"];
-    table(&heading, rows, indent, "no volumes: `quoin volume create NAME --size 10GiB` creates one")
+pub(crate) fn volumes(volumes: &[v1::Volume], with_labels: bool, paint: Paint, indent: usize) -> String {
+    let row = |volume: &v1::Volume| {
+        let mut row = vec![
+            volume.id.to_string(),
+            volume.name.clone(),
+            Size(volume.size_bytes).to_string(),
+            volume.replicas.to_string(),
+            volume.durability().or_default().to_string(),
+            volume_state(volume, paint),
+            attachment(volume, paint),
+        ];
+        row.extend(with_labels.then(|| placement::labels(&volume.labels)));
+        row
+    };
+    let mut heading = vec!["ID", "NAME", "SIZE", "COPIES", "DURABILITY", "STATE", "ATTACHED TO"];
+    heading.extend(with_labels.then_some("LABELS"));
+    let empty = "no volumes: `quoin volume create NAME --size 10GiB` creates one";
+    table(&heading, volumes.iter().map(row).collect(), indent, empty)
+}
+
+/// A table of a volume's clients. They choose their own names, so these are escaped.
+pub(crate) fn clients(clients: &[v1::Client], indent: usize) -> String {
+    let row = |client: &v1::Client| {
+        let [name, protocol] = [&client.name, &client.protocol].map(|text| text.escape_debug().to_string());
+        vec![name, protocol, client.connections.to_string()]
+    };
+    table(&["NAME", "PROTOCOL", "CONNECTIONS"], clients.iter().map(row).collect(), indent, "none")
+}
+
+/// A table of gateways.
+pub(crate) fn gateways(gateways: &[v1::Gateway], paint: Paint, indent: usize) -> String {
+    let has_iscsi = gateways.iter().any(|gateway| !gateway.iscsi_addresses.is_empty());
+    let reported =
+        |text: &str| if text.is_empty() { "-".to_owned() } else { text.escape_debug().to_string() };
+    let row = |gateway: &v1::Gateway| {
+        let mood = if gateway.online { Mood::Good } else { Mood::Bad };
+        let mut row = vec![
+            gateway.id.clone(),
+            paint.mood(mood, words::gateway_state(gateway)),
+            reported(&gateway.host),
+            gateway.attached_volumes.to_string(),
+            if gateway.online { gateway.clients.to_string() } else { "-".to_owned() },
+            last_seen(gateway.silent_ms),
+            reported(&gateway.nbd_address),
+        ];
+        row.extend(has_iscsi.then(|| reported(&gateway.iscsi_addresses.join(", "))));
+        row.push(reported(&gateway.version));
+        row
+    };
+    let mut heading = vec!["NAME", "STATE", "HOST", "VOLUMES", "CLIENTS", "LAST SEEN", "NBD"];
+    heading.extend(has_iscsi.then_some("ISCSI"));
+    heading.push("VERSION");
+    table(&heading, gateways.iter().map(row).collect(), indent, "no gateways are known")
+}
+
+fn last_seen(silent_ms: u64) -> String {
+    match silent_ms {
+        u64::MAX => "never".to_owned(),
+        0..1000 => "now".to_owned(),
+        silent => format!("{} ago", human(Duration::from_millis(silent))),
+    }
 }
 
 /// A table of the snapshots of these volumes.
@@ -229,7 +276,7 @@ mod tests {
         assert!(lines[0].starts_with("  ID  NAME"), "{text}");
         assert!(lines[1].contains("node-1") && lines[1].contains("1 GiB of 10 GiB"), "{text}");
         assert!(lines[3].contains("unreachable for 12 s"), "{text}");
-        assert!(volumes(&[], Paint::none(), 0).contains("no volumes"));
+        assert!(volumes(&[], false, Paint::none(), 0).contains("no volumes"));
     }
 
     #[test]
@@ -277,6 +324,16 @@ mod tests {
         assert_eq!(text, "gateway-1 (1 client), waiting: node-2 and node-3 are missing");
         volume.attachment.as_mut().unwrap().steward = true;
         assert_eq!(attachment(volume, Paint::none()), "gateway-1 (for repairs only)");
+    }
+
+    #[test]
+    fn names_of_clients_and_hosts_cannot_control_the_terminal() {
+        let name = "a\x1b[2J\nb\u{9b}".to_owned();
+        let client = v1::Client { protocol: "iscsi".to_owned(), name: name.clone(), connections: 2 };
+        let gateway = v1::Gateway { host: name, ..v1::Gateway::default() };
+        for text in [clients(&[client], 0), gateways(&[gateway], Paint::none(), 0)] {
+            assert!(text.contains(r"a\u{1b}[2J\nb\u{9b}") && text.lines().count() == 2, "{text}");
+        }
     }
 
     #[test]

@@ -1,8 +1,8 @@
 //! The names of states: in snake_case for JSON, and with spaces instead of underscores for people.
 
 use quoin_api::v1::{
-    ManagerRole, NodeHealth, NodeMode, Replica, ReplicaHealth, ReplicaReason, ReplicaRole, ReplicaState,
-    SnapshotState, VolumeState,
+    Gateway, ManagerRole, NodeHealth, NodeMode, Replica, ReplicaHealth, ReplicaReason, ReplicaRole,
+    ReplicaState, SnapshotState, VolumeState,
 };
 
 pub(crate) const fn volume_state(state: VolumeState) -> &'static str {
@@ -75,6 +75,14 @@ pub(crate) const fn node_mode(mode: NodeMode) -> &'static str {
         NodeMode::Unspecified | NodeMode::Open => "open",
         NodeMode::Cordoned => "cordoned",
         NodeMode::Draining => "draining",
+    }
+}
+
+pub(crate) const fn gateway_state(gateway: &Gateway) -> &'static str {
+    match (gateway.stopped, gateway.online) {
+        (true, _) => "stopped",
+        (false, true) => "online",
+        (false, false) => "unreachable",
     }
 }
 

@@ -1,18 +1,25 @@
 //! `quoin volume list`.
 
-use super::lookup::{on_node, without_segments};
+use super::lookup;
 use crate::client::Client;
+use crate::command::labels::Selector;
 use crate::command::node;
 use crate::failure::Failure;
 use crate::view::{Report, json, table};
 use clap::Args;
-use quoin_api::v1::ListVolumesRequest;
+use quoin_api::v1::{ListVolumesRequest, Volume};
 
 #[derive(Debug, Args)]
 pub(crate) struct ListArgs {
     /// List only volumes with copies on this storage node
     #[arg(long)]
     node: Option<String>,
+    /// List only volumes with this label, or with any value for this key. With several, all must match
+    #[arg(long, value_name = "KEY=VALUE|KEY", value_delimiter = ',')]
+    label: Vec<Selector>,
+    /// Add a column with the labels, as --label does
+    #[arg(long)]
+    show_labels: bool,
     /// Leave `segments` empty in JSON; in a large cluster they take gigabytes
     #[arg(long)]
     no_segments: bool,
@@ -20,16 +27,30 @@ pub(crate) struct ListArgs {
 
 pub(crate) async fn run(client: &Client, args: ListArgs) -> Result<Report, Failure> {
     let with_segments = client.is_json() && !args.no_segments;
-    let mut volumes = match &args.node {
-        Some(name) => on_node(client, node::lookup::get(client, name).await?.id).await?,
-        None if with_segments => client.volumes(ListVolumesRequest::default(), |_| true).await?,
-        None => without_segments(client).await?,
+    let node = match &args.node {
+        Some(name) => Some(node::lookup::get(client, name).await?.id),
+        None => None,
     };
+    let request = ListVolumesRequest {
+        node: node.unwrap_or(0),
+        without_segments: !with_segments && node.is_none(),
+        labels: args.label.iter().map(ToString::to_string).collect(),
+        ..Default::default()
+    };
+    // Older managers ignore the filters.
+    let matches = |volume: &Volume| {
+        node.is_none_or(|node| lookup::is_on(volume, node))
+            && args.label.iter().all(|selector| selector.matches(&volume.labels))
+    };
+    let mut volumes = client.volumes(request, matches).await?;
     if !with_segments {
         volumes.iter_mut().for_each(|volume| volume.segments.clear());
     }
     volumes.sort_by(|a, b| a.name.cmp(&b.name));
     let shapes: Vec<json::Volume> = volumes.iter().map(json::Volume::from).collect();
-    let text = table::volumes(&volumes, client.paint, 0);
+    let text = match volumes.is_empty() && (node.is_some() || !args.label.is_empty()) {
+        true => "no volumes match\n".to_owned(),
+        false => table::volumes(&volumes, args.show_labels || !args.label.is_empty(), client.paint, 0),
+    };
     Ok(Report::new(text, serde_json::json!({ "volumes": shapes })))
 }

@@ -52,8 +52,9 @@ pub(crate) async fn without_segments(client: &Client) -> Result<Vec<Volume>, Fai
 
 /// The volumes with copies on a node.
 pub(crate) async fn on_node(client: &Client, node: u64) -> Result<Vec<Volume>, Failure> {
-    let is_there = |volume: &Volume| {
-        volume.segments.iter().flat_map(|segment| &segment.replicas).any(|copy| copy.node == node)
-    };
-    client.volumes(ListVolumesRequest { node, ..Default::default() }, is_there).await
+    client.volumes(ListVolumesRequest { node, ..Default::default() }, |volume| is_on(volume, node)).await
+}
+
+pub(super) fn is_on(volume: &Volume, node: u64) -> bool {
+    volume.segments.iter().flat_map(|segment| &segment.replicas).any(|copy| copy.node == node)
 }

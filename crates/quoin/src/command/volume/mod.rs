@@ -5,6 +5,7 @@ mod change;
 mod clear_reservations;
 mod create;
 mod delete;
+mod detach;
 mod hand_over;
 mod list;
 pub(crate) mod lookup;
@@ -27,9 +28,9 @@ use clap::Subcommand;
 pub(crate) enum Command {
     /// Create a volume; it takes space only as it is written
     Create(create::CreateArgs),
-    /// List all volumes
+    /// List all volumes, or those with certain labels
     List(list::ListArgs),
-    /// Show one volume and its copies
+    /// Show one volume, its clients and its copies
     Show(show::ShowArgs),
     /// Delete a volume and all its data
     Delete(delete::DeleteArgs),
@@ -41,6 +42,8 @@ pub(crate) enum Command {
     Publish(publish::PublishArgs),
     /// Revoke a gateway's access to a published volume, even if it does not answer; its clients get errors
     Unpublish(publish::UnpublishArgs),
+    /// Release a volume from a gateway that is gone for good; for a disk of this machine, use `quoin detach`
+    Detach(detach::DetachArgs),
     /// Redirect a volume's iSCSI initiators to another gateway, even while they use it
     HandOver(hand_over::HandOverArgs),
     /// Remove a volume's persistent SCSI reservation and all registrations
@@ -68,6 +71,7 @@ pub(super) fn run(args: WithClient<Command>) -> Result<(), Failure> {
         Command::Set(args) => set::run(client, args).await,
         Command::Publish(args) => publish::publish(client, args).await,
         Command::Unpublish(args) => publish::unpublish(client, args).await,
+        Command::Detach(args) => detach::run(client, args).await,
         Command::HandOver(args) => hand_over::run(client, args).await,
         Command::ClearReservations(args) => clear_reservations::run(client, args).await,
         Command::Move(args) => move_copies::run(client, args).await,

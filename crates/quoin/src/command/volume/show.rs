@@ -45,6 +45,12 @@ pub(crate) async fn run(client: &Client, args: ShowArgs) -> Result<Report, Failu
     fields.extend(placement::constraints(&volume, &nodes));
     fields.extend(status::change(&volume).map(|words| ("changing", words)));
     let mut text = table::fields(&fields);
+    if let Some(attachment) =
+        volume.attachment.as_ref().filter(|attachment| !attachment.client_list.is_empty())
+    {
+        text.push_str("clients\n");
+        text.push_str(&table::clients(&attachment.client_list, 2));
+    }
     text.push_str("health\n");
     for line in status::copies(&volume, &names, paint) {
         writeln!(text, "  {line}").expect("writing to a String cannot fail");

@@ -38,7 +38,7 @@ pub(crate) struct Manager {
 }
 
 #[derive(Serialize)]
-struct Gateway {
+pub(crate) struct Gateway {
     id: String,
     instance: String,
     online: bool,
@@ -49,6 +49,9 @@ struct Gateway {
     version: String,
     commit: Option<String>,
     machine: String,
+    host: Option<String>,
+    state: &'static str,
+    silent_ms: u64,
 }
 
 /// An empty text becomes null.
@@ -89,6 +92,9 @@ impl From<&v1::Gateway> for Gateway {
             version: words::version(&gateway.version).to_owned(),
             commit: words::commit(&gateway.version),
             machine: gateway.machine.clone(),
+            host: some(&gateway.host),
+            state: words::gateway_state(gateway),
+            silent_ms: gateway.silent_ms,
         }
     }
 }

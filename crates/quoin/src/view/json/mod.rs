@@ -6,6 +6,6 @@ mod node;
 mod tests;
 mod volume;
 
-pub(crate) use cluster::{Manager, Status};
+pub(crate) use cluster::{Gateway, Manager, Status};
 pub(crate) use node::{Node, NodeDetail, placements};
 pub(crate) use volume::{Snapshot, Volume};

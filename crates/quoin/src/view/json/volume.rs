@@ -79,6 +79,14 @@ struct Attachment {
     detail: String,
     steward: bool,
     silent: bool,
+    client_list: Vec<Client>,
+}
+
+#[derive(Serialize)]
+struct Client {
+    name: String,
+    protocol: String,
+    connections: u32,
 }
 
 #[derive(Serialize)]
@@ -150,6 +158,7 @@ impl From<&v1::Volume> for Volume {
 
 impl From<&v1::Attachment> for Attachment {
     fn from(attachment: &v1::Attachment) -> Self {
+        let client = |v1::Client { name, protocol, connections }| Client { name, protocol, connections };
         Self {
             gateway: attachment.gateway.clone(),
             instance: hex::encode(&attachment.instance),
@@ -160,6 +169,7 @@ impl From<&v1::Attachment> for Attachment {
             detail: attachment.detail.clone(),
             steward: attachment.steward,
             silent: attachment.silent,
+            client_list: attachment.client_list.iter().cloned().map(client).collect(),
         }
     }
 }
