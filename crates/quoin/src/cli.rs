@@ -67,10 +67,10 @@ pub(crate) enum Output {
 #[derive(Clone, Debug, Args)]
 pub(crate) struct ClientArgs {
     /// The output format, also for errors
-    #[arg(long, value_enum, default_value_t, global = true)]
+    #[arg(long, value_enum, default_value_t, global = true, help_heading = "Common options")]
     pub(crate) output: Output,
     /// The cluster managers: HOST:PORT,HOST:PORT,… [default: from the dev cluster in ./quoin-dev, or the configuration in /etc/quoin]
-    #[arg(long, env = "QUOIN_MANAGER", value_name = "ADDR", global = true)]
+    #[arg(long, env = "QUOIN_MANAGER", value_name = "ADDR", global = true, help_heading = "Common options")]
     pub(crate) manager: Option<String>,
 }
 
