@@ -54,7 +54,7 @@ fn report(client: &Client, status: &ClusterStatus) -> Report {
 async fn wait(client: &Client, timeout: Option<Period>) -> Result<ClusterStatus, Failure> {
     let mut last = Failure::unavailable("no cluster manager has answered yet");
     let mut spinner = Progress::spinner(client.output);
-    let waiting = wait_until(async |_| {
+    let waiting = wait_until(async || {
         last = match ask(client).await {
             Ok(status) if status.healthy => return Ok(Some(status)),
             Ok(status) => not_healthy(&status),

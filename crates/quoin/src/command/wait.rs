@@ -21,14 +21,13 @@ pub(super) struct NoWaitArgs {
     pub(super) no_wait: bool,
 }
 
-/// Repeats `check` until it returns a value or fails. It is told when the wait began, so that it can fail after a
-/// timeout and say what is still missing.
+/// Repeats `check` until it returns a value or fails. Timeouts are left to `check`, which can say what is still missing.
 pub(super) async fn wait_until<T>(
-    mut check: impl AsyncFnMut(Instant) -> Result<Option<T>, Failure>,
+    mut check: impl AsyncFnMut() -> Result<Option<T>, Failure>,
 ) -> Result<T, Failure> {
     let start = Instant::now();
     loop {
-        if let Some(value) = check(start).await? {
+        if let Some(value) = check().await? {
             return Ok(value);
         }
         tokio::time::sleep((start.elapsed() / 10).clamp(PAUSE_MIN, PAUSE_MAX)).await;
@@ -63,6 +62,17 @@ impl Progress {
             self.bar = Some(ProgressBar::no_length().with_style(style).with_elapsed(self.start.elapsed()));
         }
         self.bar.as_ref()
+    }
+
+    /// Shows a message while `work` runs, which may spend a long time in a single call.
+    pub(super) async fn during<T>(mut self, message: String, work: impl Future<Output = T>) -> T {
+        tokio::pin!(work);
+        loop {
+            match tokio::time::timeout(PAUSE_MIN, &mut work).await {
+                Ok(value) => return value,
+                Err(_) => self.say(message.clone()),
+            }
+        }
     }
 
     pub(super) fn say(&mut self, message: String) {

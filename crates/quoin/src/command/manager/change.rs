@@ -14,6 +14,7 @@ use quoin_api::v1::{
 };
 use quoin_manager_shell::Peer;
 use quoin_rpc::is_unreachable;
+use tokio::time::Instant;
 use tonic::{Response, Status};
 
 #[derive(Debug, Args)]
@@ -104,8 +105,9 @@ async fn carry_out<Q: Clone, T>(
     wait: &WaitArgs,
     done: &str,
 ) -> Result<Report, Failure> {
+    let start = Instant::now();
     let mut spinner = Progress::spinner(client.output);
-    wait_until(async |start| match client.ask(&method, request.clone()).await {
+    wait_until(async || match client.ask(&method, request.clone()).await {
         // It takes longer than a call may, or leadership has changed.
         Err(status) if is_unreachable(&status) && start.elapsed() < wait.timeout.0 => {
             if let Some(bar) = spinner.bar() {

@@ -57,7 +57,7 @@ pub(crate) async fn follow(
     let (id, mut total) = (node.id.to_string(), left(&node) as u64);
     let mut bar = Progress::new(client.output, "{bar:30} {pos} of {len} copies moved, {elapsed} {msg}");
     let mut last_movable = Instant::now();
-    wait_until(async |_| {
+    wait_until(async || {
         let node = lookup::get(client, &id).await?;
         let drain = match &node.drain {
             _ if is_done(&node) => return Ok(Some(node)),

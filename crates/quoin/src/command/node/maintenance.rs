@@ -10,6 +10,7 @@ use clap::Args;
 use quoin_api::v1::AnnounceMaintenanceRequest;
 use quoin_rpc::is_unreachable;
 use std::time::Duration;
+use tokio::time::Instant;
 use tonic::{Code, Status};
 
 #[derive(Debug, Args)]
@@ -42,12 +43,12 @@ pub(crate) async fn run(client: &Client, args: MaintenanceArgs) -> Result<Report
     let for_ms = u64::try_from(length.as_millis()).unwrap_or(u64::MAX);
     let request = AnnounceMaintenanceRequest { name, for_ms, force: args.force };
     let timeout = args.wait.map_or(Duration::ZERO, |Period(wait)| wait);
-    let reply =
-        wait_until(async |start| match client.ask(Cluster::announce_maintenance, request.clone()).await {
-            Err(status) if is_temporary(&status) && start.elapsed() < timeout => Ok(None),
-            answer => Ok(Some(answer?)),
-        })
-        .await?;
+    let start = Instant::now();
+    let reply = wait_until(async || match client.ask(Cluster::announce_maintenance, request.clone()).await {
+        Err(status) if is_temporary(&status) && start.elapsed() < timeout => Ok(None),
+        answer => Ok(Some(answer?)),
+    })
+    .await?;
     let names: Vec<&str> = reply.nodes.iter().map(|node| node.name.as_str()).collect();
     let names = names.join(", ");
     let text = match args.end {

@@ -8,6 +8,7 @@ use crate::units::duration::Period;
 use crate::view::{Report, json};
 use clap::Args;
 use quoin_api::v1::{CreateSnapshotRequest, Snapshot, SnapshotState};
+use tokio::time::Instant;
 
 #[derive(Debug, Args)]
 pub(crate) struct CreateArgs {
@@ -24,12 +25,13 @@ pub(crate) struct CreateArgs {
 }
 
 pub(crate) async fn run(client: &Client, args: CreateArgs) -> Result<Report, Failure> {
+    let start = Instant::now();
     let request =
         CreateSnapshotRequest { volume: args.volume.clone(), name: args.name.clone(), no_wait: args.no_wait };
     let mut snapshot = lookup::ask_about(client, &args.volume, Cluster::create_snapshot, request).await?;
     if !args.no_wait && snapshot.state() != SnapshotState::Ready {
         let begun = snapshot;
-        snapshot = wait_until(async |start| match refresh(client, &args.volume, &begun).await? {
+        snapshot = wait_until(async || match refresh(client, &args.volume, &begun).await? {
             snapshot if snapshot.state() == SnapshotState::Ready => Ok(Some(snapshot)),
             _ if start.elapsed() >= args.wait.0 => Err(still_taking(&args)),
             _ => Ok(None),

@@ -29,7 +29,7 @@ pub(super) async fn wait(client: &Client, answer: Volume, args: &NoWaitArgs) -> 
     }
     let name = &answer.name;
     let mut bar = Progress::new(client.output, "{bar:30} {percent:>3} %, {elapsed} {msg}");
-    let volume = wait_until(async |_| {
+    let volume = wait_until(async || {
         let volume = lookup::get(client, name).await?;
         let (steps, words) = progress(&volume, &begun);
         bar.show(steps, STEPS * begun.len() as u64, words);

@@ -14,6 +14,7 @@ use quoin_api::v1::{self, CreateVolumeRequest, ReplicaState, Volume, VolumeState
 use quoin_cluster::rules::REPLICAS_DEFAULT;
 use quoin_types::Durability;
 use quoin_types::limits::REPLICAS_MAX;
+use tokio::time::Instant;
 use tonic::Code;
 
 #[derive(Debug, Args)]
@@ -50,22 +51,23 @@ pub(crate) struct CreateArgs {
 }
 
 pub(crate) async fn run(client: &Client, args: CreateArgs) -> Result<Report, Failure> {
-    let mut progress = Progress::spinner(client.output);
-    create(client, &args).await?;
-    let volume = wait_until(async |start| {
-        let volume = lookup::get(client, &args.name).await?;
-        progress.say(format!("creating the copies of {}", args.name));
-        match volume.state() {
-            VolumeState::Ready => Ok(Some(volume)),
-            _ if start.elapsed() >= args.wait.0 => Err(still_creating(&volume)),
-            _ => Ok(None),
-        }
-    })
-    .await?;
+    let message = format!("creating the copies of {}", args.name);
+    let volume = Progress::spinner(client.output).during(message, create_and_wait(client, &args)).await?;
     let size = size_text(args.size, Size(volume.size_bytes));
     let copies = words::count(volume.replicas as usize, "copy", "copies");
     let text = format!("created {}: {size}, {copies}\n", volume.name);
     Ok(Report::new(text, json::Volume::from(&volume)))
+}
+
+async fn create_and_wait(client: &Client, args: &CreateArgs) -> Result<Volume, Failure> {
+    let start = Instant::now();
+    create(client, args).await?;
+    wait_until(async || match lookup::get(client, &args.name).await? {
+        volume if volume.state() == VolumeState::Ready => Ok(Some(volume)),
+        volume if start.elapsed() >= args.wait.0 => Err(still_creating(&volume)),
+        _ => Ok(None),
+    })
+    .await
 }
 
 async fn create(client: &Client, args: &CreateArgs) -> Result<(), Failure> {

@@ -9,6 +9,7 @@ use crate::view::{Report, json};
 use clap::Args;
 use quoin_api::v1::{HandOverRequest, Volume};
 use std::time::Duration;
+use tokio::time::Instant;
 
 /// How long initiators that have logged out are waited for. Some only come back with their next request.
 const RETURN_MAX: Duration = Duration::from_secs(10);
@@ -27,11 +28,12 @@ pub(crate) struct HandOverArgs {
 
 pub(crate) async fn run(client: &Client, args: HandOverArgs) -> Result<Report, Failure> {
     let HandOverArgs { name, to, wait } = args;
+    let start = Instant::now();
     let request =
         HandOverRequest { volume: Some(lookup::get(client, &name).await?.reference()), gateway: to.clone() };
     let had_clients = has_clients(&client.ask(Cluster::hand_over, request).await?);
     let return_wait = if had_clients { RETURN_MAX.min(wait.0) } else { Duration::ZERO };
-    let volume = wait_until(async |start| {
+    let volume = wait_until(async || {
         let volume = lookup::get(client, &name).await?;
         let timeout = if has_clients(&volume) { wait.0 } else { return_wait };
         Ok((volume.successor != to || start.elapsed() >= timeout).then_some(volume))

@@ -8,6 +8,7 @@ use crate::units::duration::Period;
 use crate::view::{Report, json};
 use clap::Args;
 use quoin_api::v1::{FenceRequest, PublishVolumeRequest};
+use tokio::time::Instant;
 
 #[derive(Debug, Args)]
 pub(crate) struct PublishArgs {
@@ -43,6 +44,7 @@ pub(crate) async fn publish(client: &Client, args: PublishArgs) -> Result<Report
 }
 
 pub(crate) async fn unpublish(client: &Client, args: UnpublishArgs) -> Result<Report, Failure> {
+    let start = Instant::now();
     let name = args.name;
     let volume = lookup::get(client, &name).await?;
     if !volume.guarded {
@@ -54,7 +56,7 @@ pub(crate) async fn unpublish(client: &Client, args: UnpublishArgs) -> Result<Re
     };
     let request =
         FenceRequest { volume: Some(volume.reference()), gateway: gateway.clone(), if_silent: false };
-    wait_until(async |start| match client.ask(Cluster::fence, request.clone()).await? {
+    wait_until(async || match client.ask(Cluster::fence, request.clone()).await? {
         reply if reply.done => Ok(Some(())),
         reply if start.elapsed() >= args.wait.0 => {
             Err(Failure::unavailable(format!("gateway {gateway} is not fenced yet: {}", reply.detail))

@@ -12,6 +12,7 @@ use crate::view::{Report, json};
 use clap::Args;
 use quoin_api::v1::{ReplicaState, ResizeVolumeRequest, Volume};
 use std::collections::BTreeSet;
+use tokio::time::Instant;
 
 #[derive(Debug, Args)]
 pub(crate) struct ResizeArgs {
@@ -27,9 +28,10 @@ pub(crate) struct ResizeArgs {
 
 pub(crate) async fn run(client: &Client, args: ResizeArgs) -> Result<Report, Failure> {
     let size = whole_blocks(args.size)?;
+    let start = Instant::now();
     let request = ResizeVolumeRequest { name: args.name.clone(), size_bytes: size.0 };
     lookup::ask_about(client, &args.name, Cluster::resize_volume, request).await?;
-    let volume = wait_until(async |start| match lookup::get(client, &args.name).await? {
+    let volume = wait_until(async || match lookup::get(client, &args.name).await? {
         volume if volume.size_bytes >= size.0 => Ok(Some(volume)),
         volume if start.elapsed() >= args.wait.0 => Err(still_growing(client, &volume).await),
         _ => Ok(None),
