@@ -1,15 +1,16 @@
 //! `cargo xtask bench`: builds what is to be measured, and then runs the package `benches`.
 
 use crate::checks::report;
+use crate::tools::{self, iscsi};
 use crate::workspace::{cargo, run};
-use crate::{iscsi, tools};
 
 /// Benchmarks of the whole system, which need the binary. `QUOIN_BINARY` may name one that is already built.
 const WITH_BINARY: [&str; 4] = ["iscsi", "kill", "nbd", "steady"];
 
 /// Runs benchmarks with these options; `true` if all succeeded.
 pub(crate) fn run_all(which: &[&str], options: &[&str]) -> bool {
-    if which.iter().any(|which| ["nbd", "steady"].contains(which)) && !report("tools", tools::run_for_bench) {
+    if which.iter().any(|which| ["nbd", "steady"].contains(which)) && !report("tools", tools::for_benchmarks)
+    {
         return false;
     }
     if which.contains(&"iscsi") && !report("iSCSI tools", iscsi::provide) {

@@ -48,7 +48,7 @@ fn summarize(steps: impl FnOnce() -> Outcome) -> bool {
 /// Builds the tests, and downloads their tools meanwhile.
 fn prepare() -> Outcome {
     thread::scope(|scope| {
-        let tools = scope.spawn(|| tools::programs().and_then(|()| package::portable::linker().map(drop)));
+        let tools = scope.spawn(|| tools::all());
         let built = step("clippy, and build of the tests", || check(build()));
         built.and(step("tools for the end-to-end tests", || check(join(tools))))
     })

@@ -1,15 +1,12 @@
 //! `cargo xtask …`: the project's own tools.
 
-mod apt;
 mod bench;
 mod chart;
 mod checks;
 mod clock;
 mod end_to_end;
-mod guest;
 mod history;
 mod image;
-mod iscsi;
 mod libtest;
 mod lint;
 mod mutants;
@@ -21,7 +18,6 @@ mod sim;
 mod soak;
 mod threads;
 mod tools;
-mod unpacked;
 mod workspace;
 
 use package::Build;
@@ -62,7 +58,7 @@ fn main() -> ExitCode {
         ["test", name] if !name.starts_with('-') => checks::run_for(name, None),
         ["test", name, filter] if !name.starts_with('-') => checks::run_for(name, Some(filter)),
         ["lint"] => checks::report("lint", lint::run),
-        ["tools"] => checks::report("tools", tools::run),
+        ["tools"] => checks::report("tools", tools::all),
         ["package"] => checks::report("packages", || package::run(Build::Release)),
         ["package", "--debug"] => checks::report("packages", || package::run(Build::Debug)),
         ["image"] => checks::report("image", || image::run(Build::Release)),

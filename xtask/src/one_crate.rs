@@ -35,7 +35,7 @@ fn test(package: &str, filter: Option<&str>) -> Outcome {
     tests.args(filter);
     let mut not_run = Vec::new();
     if package == END_TO_END {
-        let built = tools::programs().and_then(|()| workspace::run(&mut workspace::cargo(&["build"])));
+        let built = tools::for_end_to_end().and_then(|()| workspace::run(&mut workspace::cargo(&["build"])));
         if let Err(reason) = built {
             return Outcome::failed(reason);
         }

@@ -3,9 +3,9 @@
 mod commands;
 mod monitoring;
 mod pods;
-pub(crate) mod tools;
 mod values;
 
+use crate::tools::{self, conda};
 use crate::workspace::{self, at};
 use serde_json::Value;
 use std::fs;
@@ -19,7 +19,7 @@ const OPTIONAL_APIS: &str = "--api-versions=snapshot.storage.k8s.io/v1,monitorin
 
 /// Builds the program, unless `QUOIN_BINARY` names one, and checks the chart.
 pub(crate) fn run() -> Result<(), String> {
-    crate::tools::run_for_chart()?;
+    tools::chart::provide()?;
     if let Some(program) = std::env::var_os("QUOIN_BINARY") {
         return check(Path::new(&program));
     }
@@ -62,7 +62,7 @@ fn check_values_file(file: &Path, program: &Path, scratch: &Path) -> Result<(), 
     let mut lint = helm("lint", VERSIONS[0]);
     workspace::run(lint.args(["--strict", "--quiet", "--values"]).arg(file))?;
     let example = workspace::read(&chart().with_file_name("example.yaml"))?;
-    let mut validate = tools::validator();
+    let mut validate = tools::chart::validator();
     for version in VERSIONS {
         let mut template = helm("template", version);
         // The oldest version stands for a cluster without additions.
@@ -89,7 +89,7 @@ fn check_values_file(file: &Path, program: &Path, scratch: &Path) -> Result<(), 
 
 /// A command of Helm for the chart and a version of Kubernetes.
 fn helm(command: &str, version: &str) -> Command {
-    let mut helm = tools::program("helm");
+    let mut helm = conda::HELM.command();
     helm.arg(command).arg(chart()).args(["--namespace=quoin-system", "--kube-version", version]);
     helm
 }

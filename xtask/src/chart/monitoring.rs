@@ -1,6 +1,7 @@
 //! The alerts and the dashboard: Prometheus understands them, and Quoin has the metrics that they name.
 
-use super::{cases, chart, ensure, items, tools};
+use super::{cases, chart, ensure, items};
+use crate::tools::chart::promtool;
 use crate::workspace::{self, at};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -13,8 +14,8 @@ const SUFFIXES: [&str; 4] = ["_total", "_bucket", "_count", "_sum"];
 pub(super) fn check(scratch: &Path) -> Result<(), String> {
     let (rules, dashboard) = (chart().join("files/rules.yaml"), scratch.join("dashboard.yaml"));
     workspace::write(&dashboard, dashboard_as_rules()?.to_string())?;
-    workspace::output(tools::program("promtool").args(["check", "rules"]).args([&rules, &dashboard]))?;
-    workspace::run(tools::program("promtool").args(["test", "rules"]).arg(cases().join("alerts.yaml")))?;
+    workspace::output(promtool().args(["check", "rules"]).args([&rules, &dashboard]))?;
+    workspace::run(promtool().args(["test", "rules"]).arg(cases().join("alerts.yaml")))?;
 
     let queries = workspace::read(&rules)? + &workspace::read(&dashboard)?;
     let manual = workspace::read(&workspace::root().join("docs/reference/metrics.md"))?;

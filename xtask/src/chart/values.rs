@@ -1,6 +1,7 @@
 //! What the chart makes of its values: it refuses mistakes, and chooses a layout that fits the cluster.
 
-use super::{VERSIONS, cases, chart, ensure, helm, tools};
+use super::{VERSIONS, cases, chart, ensure, helm};
+use crate::tools::conda;
 use crate::workspace;
 use std::path::Path;
 
@@ -41,6 +42,6 @@ fn check_layouts(dir: &Path) -> Result<(), String> {
         copy(&chart().join(name), name)?;
     }
     copy(&cases().join("layouts.tpl"), "templates/layouts.yaml")?;
-    workspace::output(tools::program("helm").args(["template", "--kube-version", VERSIONS[0]]).arg(dir))
+    workspace::output(conda::HELM.command().args(["template", "--kube-version", VERSIONS[0]]).arg(dir))
         .map(drop)
 }

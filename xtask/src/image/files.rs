@@ -4,8 +4,8 @@
 //! XFS alone brings Python and ICU.
 
 use super::USER;
-use crate::apt::{Apt, Suite};
 use crate::package;
+use crate::tools::apt::{Apt, Suite};
 use crate::workspace::{self, at};
 use std::fs;
 use std::os::unix::fs::symlink;

@@ -1,6 +1,7 @@
 //! The Debian package, from the control files in `deploy/debian`.
 
-use super::{portable, tree};
+use super::tree;
+use crate::tools::linker;
 use crate::workspace;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -24,7 +25,7 @@ pub(crate) fn write(dir: &Path, program: &Path, version: &str) -> Result<PathBuf
         ("@VERSION@", version),
         ("@ARCHITECTURE@", architecture),
         ("@KIBIBYTES@", kibibytes),
-        ("@GLIBC@", portable::GLIBC),
+        ("@GLIBC@", linker::GLIBC),
     ];
     write_control(&root.join("DEBIAN"), &values).map_err(|error| format!("{}: {error}", root.display()))?;
     let file = dir.join(format!("quoin_{version}_{architecture}.deb"));

@@ -1,6 +1,6 @@
 //! `cargo xtask package`: builds a Debian package and a tarball for other systems.
 //!
-//! Both have the same program. It runs with any C library since [`portable::GLIBC`], and is what the end-to-end tests
+//! Both have the same program. It runs with any C library since [`crate::tools::linker::GLIBC`], and is what the end-to-end tests
 //! run. Their own packages share the build of the other tests: that saves a second build of all dependencies, and the
 //! program has assertions.
 

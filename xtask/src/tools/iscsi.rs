@@ -2,7 +2,8 @@
 //! start iscsid, multipathd and tgtd on this machine. QEMU is among them, because it loads only the iSCSI driver of its
 //! own build.
 
-use crate::{unpacked, workspace};
+use super::unpacked;
+use crate::workspace;
 use std::fs;
 
 /// The last four are for the tests' guest.
@@ -33,13 +34,13 @@ const PROGRAMS: [&str; 9] = [
 
 /// Unpacks the programs, unless they are there.
 pub(crate) fn provide() -> Result<(), String> {
-    let place = workspace::target().join("quoin-iscsi");
-    let (list, wanted) = (place.join("contents"), [PACKAGES.join(" "), PROGRAMS.join(" ")].join("\n"));
-    if fs::read_to_string(&list).is_ok_and(|there| there == wanted) {
+    let dir = workspace::target().join("quoin-iscsi");
+    let (list, wanted) = (dir.join("contents"), [PACKAGES.join(" "), PROGRAMS.join(" ")].join("\n"));
+    if fs::read_to_string(&list).is_ok_and(|found| found == wanted) {
         return Ok(());
     }
-    println!("unpacking the iSCSI programs in {}", place.display());
-    unpacked::provide_in(&place, &PACKAGES, &PROGRAMS)
+    println!("unpacking the iSCSI programs in {}", dir.display());
+    unpacked::provide_in(&dir, &PACKAGES, &PROGRAMS)
         .map_err(|reason| format!("the iSCSI tests need Debian's {}: {reason}", PACKAGES.join(", ")))?;
     fs::write(&list, wanted).map_err(|error| format!("{}: {error}", list.display()))
 }

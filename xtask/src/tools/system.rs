@@ -1,11 +1,12 @@
-//! The programs that the end-to-end tests need. A missing one is installed, unpacked, or reported.
+//! Programs from the system's packages. A missing one is installed, unpacked, or reported.
 
-use crate::{chart, guest, iscsi, unpacked, workspace};
+use super::unpacked;
+use crate::workspace;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 /// A program that the tests call, and its Debian package.
-struct Tool {
+pub(super) struct Tool {
     program: &'static str,
     package: &'static str,
     /// Whether it runs from any directory. Others look for their files in a fixed place, or are copied into the tests'
@@ -21,7 +22,7 @@ const fn fixed(program: &'static str, package: &'static str) -> Tool {
     Tool { program, package, is_movable: false }
 }
 
-const TOOLS: [Tool; 22] = [
+pub(super) const FOR_TESTS: &[Tool] = &[
     movable("qemu-img", "qemu-utils"),
     movable("qemu-storage-daemon", "qemu-utils"),
     movable("nbdcopy", "libnbd-bin"),
@@ -43,42 +44,15 @@ const TOOLS: [Tool; 22] = [
     fixed("setpriv", "util-linux"),
     movable("certtool", "gnutls-bin"),
     movable("psktool", "gnutls-bin"),
-    fixed("pip3", "python3-pip"),
 ];
 
-/// The programs that fetch what the checks of the chart need.
-const CHART_TOOLS: [Tool; 1] = [fixed("pip3", "python3-pip")];
+pub(super) const FOR_BENCHMARKS: &[Tool] =
+    &[movable("fio", "fio"), fixed("nbdkit", "nbdkit"), movable("qemu-nbd", "qemu-utils")];
 
-/// The programs that the benchmarks need.
-const BENCH_TOOLS: [Tool; 3] =
-    [movable("fio", "fio"), fixed("nbdkit", "nbdkit"), movable("qemu-nbd", "qemu-utils")];
+pub(super) const PIP: &[Tool] = &[fixed("pip3", "python3-pip")];
 
-/// Checks that everything for the tests is there, and installs what is missing if possible.
-pub(crate) fn run() -> Result<(), String> {
-    components()?;
-    programs()
-}
-
-/// The part of [`run`] that building does not need.
-pub(crate) fn programs() -> Result<(), String> {
-    provide(&TOOLS, "the end-to-end tests need")?;
-    run_for_chart()?;
-    iscsi::provide()?;
-    guest::fetch()
-}
-
-/// The same as [`run`] for `cargo xtask chart`.
-pub(crate) fn run_for_chart() -> Result<(), String> {
-    provide(&CHART_TOOLS, "the checks of the chart need")?;
-    chart::tools::provide()
-}
-
-/// The same as [`run`] for `cargo xtask bench`.
-pub(crate) fn run_for_bench() -> Result<(), String> {
-    provide(&BENCH_TOOLS, "the benchmark needs")
-}
-
-fn provide(tools: &'static [Tool], who: &str) -> Result<(), String> {
+/// `purpose` completes "programs for …" in the error.
+pub(super) fn provide(tools: &'static [Tool], purpose: &str) -> Result<(), String> {
     let missing = missing(tools);
     if missing.is_empty() {
         return Ok(());
@@ -93,22 +67,7 @@ fn provide(tools: &'static [Tool], who: &str) -> Result<(), String> {
         reasons.extend(unpacked::provide(&packages(&movable), &programs).err());
     }
     let still = self::missing(tools);
-    if still.is_empty() { Ok(()) } else { Err(refusal(who, &still, &reasons.join("\n  "))) }
-}
-
-/// Installs the parts of the Rust toolchain that its minimal profile lacks.
-pub(crate) fn components() -> Result<(), String> {
-    for component in ["fmt", "clippy"] {
-        let mut version = workspace::cargo(&[component, "--version"]);
-        if version.stdout(Stdio::null()).stderr(Stdio::null()).status().is_ok_and(|status| status.success()) {
-            continue;
-        }
-        let name = if component == "fmt" { "rustfmt" } else { component };
-        workspace::run(Command::new("rustup").args(["component", "add", name])).map_err(|reason| {
-            format!("cargo {component} is missing: `rustup component add {name}` installs it ({reason})")
-        })?;
-    }
-    Ok(())
+    if still.is_empty() { Ok(()) } else { Err(advice(purpose, &still, &reasons.join("\n  "))) }
 }
 
 fn names(tools: &[&Tool]) -> String {
@@ -121,10 +80,10 @@ fn packages(tools: &[&Tool]) -> Vec<&'static str> {
     packages
 }
 
-fn refusal(who: &str, missing: &[&Tool], reason: &str) -> String {
+fn advice(purpose: &str, missing: &[&Tool], reason: &str) -> String {
     let packages = packages(missing).join(" ");
     format!(
-        "{who} programs that are missing: {}\n  {reason}\n  on Debian or Ubuntu: sudo apt-get install {packages}\n  \
+        "programs for {purpose} are missing: {}\n  {reason}\n  on Debian or Ubuntu: sudo apt-get install {packages}\n  \
          elsewhere: install the packages that have these programs (qemu, libnbd, nbdkit, fio with its nbd \
          engine, e2fsprogs, xfsprogs, socat, strace, systemd, util-linux, xz, zstd, GnuTLS's tools)",
         names(missing)
@@ -132,11 +91,11 @@ fn refusal(who: &str, missing: &[&Tool], reason: &str) -> String {
 }
 
 fn missing(tools: &'static [Tool]) -> Vec<&'static Tool> {
-    tools.iter().filter(|tool| !is_there(tool.program)).collect()
+    tools.iter().filter(|tool| !is_installed(tool.program)).collect()
 }
 
 /// Whether a program is unpacked, in `PATH`, or in a directory that is only in root's, as filesystem tools often are.
-pub(crate) fn is_there(program: &str) -> bool {
+pub(super) fn is_installed(program: &str) -> bool {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let root_dirs = ["/usr/local/sbin", "/usr/sbin", "/sbin"].map(PathBuf::from);
     let mut paths = std::env::split_paths(&path).chain(root_dirs).map(|dir| dir.join(program));
@@ -154,7 +113,7 @@ fn has_nbd_engine(fio: &Path) -> bool {
 /// Installs each package by itself, so that one that conflicts with the system does not stop the others. Removes
 /// nothing.
 fn install(packages: &[&str]) -> Result<(), String> {
-    if !is_there("apt-get") {
+    if !is_installed("apt-get") {
         return Err("this machine has no apt-get".to_owned());
     }
     if !is_root() {
@@ -167,17 +126,17 @@ fn install(packages: &[&str]) -> Result<(), String> {
     };
     // An unreachable source does not matter if the others have the packages.
     let updated = apt_get(&["update"]);
-    let refused: Vec<_> = packages
+    let failed: Vec<_> = packages
         .iter()
         .copied()
         .filter(|package| {
             apt_get(&["install", "-y", "--no-install-recommends", "--no-remove", package]).is_err()
         })
         .collect();
-    match (refused.is_empty(), updated) {
+    match (failed.is_empty(), updated) {
         (true, _) => Ok(()),
-        (false, Ok(_)) => Err(format!("apt cannot install {} on this system", refused.join(", "))),
-        (false, Err(reason)) => Err(format!("apt cannot install {}: {reason}", refused.join(", "))),
+        (false, Ok(_)) => Err(format!("apt cannot install {} on this system", failed.join(", "))),
+        (false, Err(reason)) => Err(format!("apt cannot install {}: {reason}", failed.join(", "))),
     }
 }
 

@@ -1,8 +1,8 @@
 //! Programs that are unpacked in cargo's build directory, because they cannot be installed: without root, or with other
 //! versions of their dependencies on the system. They use their own libraries, except for the system's C library.
 
-use crate::apt::{Apt, Suite};
-use crate::workspace;
+use super::apt::{Apt, Suite};
+use crate::workspace::{self, at};
 use std::collections::BTreeSet;
 use std::fs;
 use std::io;
@@ -18,24 +18,20 @@ const C_LIBRARY: &str = "libc6_";
 const UNUSED: [&str; 4] = ["usr/share/doc", "usr/share/man", "usr/share/locale", "usr/bin/iscsi-test-cu"];
 
 /// The directory with a script for each unpacked program. The end-to-end tests also look here.
-pub(crate) fn programs() -> PathBuf {
-    place().join("bin")
-}
-
-fn place() -> PathBuf {
-    workspace::target().join("quoin-tools")
+pub(super) fn programs() -> PathBuf {
+    super::dir().join("bin")
 }
 
 /// Downloads and unpacks these packages with all their dependencies, and writes scripts for these programs.
-pub(crate) fn provide(packages: &[&str], names: &[&str]) -> Result<(), String> {
-    provide_in(&place(), packages, names)
+pub(super) fn provide(packages: &[&str], names: &[&str]) -> Result<(), String> {
+    provide_in(&super::dir(), packages, names)
 }
 
 /// The same as [`provide`] in another directory, where the programs do not hide the system's.
-pub(crate) fn provide_in(place: &Path, packages: &[&str], names: &[&str]) -> Result<(), String> {
+pub(super) fn provide_in(dir: &Path, packages: &[&str], names: &[&str]) -> Result<(), String> {
     let files = Apt::new(Suite::Release)?.download_all(packages)?;
-    let (root, scripts) = (place.join("root"), place.join("bin"));
-    fs::create_dir_all(&root).map_err(|error| format!("{}: {error}", root.display()))?;
+    let (root, scripts) = (dir.join("root"), dir.join("bin"));
+    fs::create_dir_all(&root).map_err(at(&root))?;
     for file in &files {
         if !file.file_name().is_some_and(|name| name.to_string_lossy().starts_with(C_LIBRARY)) {
             unpack(file, &root)?;
@@ -43,7 +39,7 @@ pub(crate) fn provide_in(place: &Path, packages: &[&str], names: &[&str]) -> Res
         // The file is no longer needed. If it stays, it is only unpacked again.
         let _ = fs::remove_file(file);
     }
-    write_scripts(&root, &scripts, names).map_err(|error| format!("{}: {error}", scripts.display()))
+    write_scripts(&root, &scripts, names).map_err(at(&scripts))
 }
 
 fn unpack(package: &Path, root: &Path) -> Result<String, String> {

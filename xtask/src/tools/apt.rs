@@ -34,7 +34,7 @@ impl Apt {
             Suite::Release => release,
             Suite::Backports => format!("{release}-backports"),
         };
-        let apt = Self::prepare(&workspace::target().join("quoin-tools/apt").join(&name), &site, &name)
+        let apt = Self::prepare(&super::dir().join("apt").join(&name), &site, &name)
             .map_err(|error| format!("cannot prepare apt's lists of {name}: {error}"))?;
         workspace::run(apt.command("apt-get").args(["update", "-qq"]))?;
         Ok(apt)

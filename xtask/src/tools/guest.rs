@@ -1,7 +1,7 @@
 //! Downloads the kernels of the guest in which the end-to-end tests attach volumes. They are Debian packages, and are
 //! not installed.
 
-use crate::apt::{Apt, Suite};
+use super::apt::{Apt, Suite};
 use crate::workspace;
 use std::fs;
 use std::path::Path;
@@ -13,7 +13,7 @@ const BUSYBOX: &str = "busybox-static";
 const RECENT: (u32, u32) = (6, 12);
 
 /// Downloads the packages that are missing.
-pub(crate) fn fetch() -> Result<(), String> {
+pub(super) fn fetch() -> Result<(), String> {
     let dir = workspace::target().join("quoin-guest");
     fetch_into(&dir).map_err(|reason| {
         let (major, minor) = RECENT;
