@@ -1,36 +1,76 @@
 //! `cargo xtask bench`: builds what is to be measured, and then runs the package `benches`.
 
 use crate::checks::report;
-use crate::tools::{self, iscsi};
-use crate::workspace::{cargo, run};
+use crate::workspace::{self, cargo};
+use crate::{PassedOn, tools};
+use clap::Subcommand;
 
-/// Benchmarks of the whole system, which need the binary. `QUOIN_BINARY` may name one that is already built.
-const WITH_BINARY: [&str; 4] = ["iscsi", "kill", "nbd", "steady"];
-
-/// Runs benchmarks with these options; `true` if all succeeded.
-pub(crate) fn run_all(which: &[&str], options: &[&str]) -> bool {
-    if which.iter().any(|which| ["nbd", "steady"].contains(which)) && !report("tools", tools::for_benchmarks)
-    {
-        return false;
-    }
-    if which.contains(&"iscsi") && !report("iSCSI tools", iscsi::provide) {
-        return false;
-    }
-    if which.iter().any(|which| WITH_BINARY.contains(which))
-        && std::env::var_os("QUOIN_BINARY").is_none()
-        && !report("release build", || run(&mut cargo(&["build", "--release", "--package", "quoin"])))
-    {
-        return false;
-    }
-    which.iter().all(|which| {
-        report(which, || {
-            run(cargo(&["bench", "--quiet", "--package", "benches", "--bench", which, "--"]).args(options))
-        })
-    })
+#[derive(Subcommand)]
+pub(crate) enum Benchmark {
+    /// Checksums, frames and single calls of the disk engine
+    Micro,
+    /// The disk engine alone
+    Disk,
+    /// How long clients wait when a process is killed
+    Kill,
+    /// A volume with three copies, over NBD
+    Nbd(PassedOn),
+    /// iSCSI, compared with NBD and tgt
+    Iscsi(PassedOn),
+    /// Sustained writes; takes 100 minutes
+    Steady(PassedOn),
+    /// The managers of a large cluster, simulated
+    Scale {
+        /// How many storage nodes the cluster has
+        #[arg(default_values = ["250", "1000"])]
+        nodes: Vec<u32>,
+    },
 }
 
-/// Simulates the managers of clusters with so many storage nodes.
-pub(crate) fn scale(sizes: &[&str]) -> bool {
-    let command = || cargo(&["run", "--quiet", "--release", "--package", "quoin-fleet", "--"]);
-    report("scale", || sizes.iter().try_for_each(|nodes| run(command().arg(nodes))))
+impl Benchmark {
+    /// Returns `true` if it succeeded.
+    pub(crate) fn run(&self) -> bool {
+        match self {
+            Self::Micro => measure("micro", &[]),
+            Self::Disk => measure("disk", &[]),
+            Self::Kill => build_program() && measure("kill", &[]),
+            Self::Nbd(options) => measure_with_tools("nbd", options),
+            Self::Iscsi(options) => {
+                report("iSCSI tools", tools::iscsi::provide)
+                    && build_program()
+                    && measure("iscsi", &options.words())
+            }
+            Self::Steady(options) => measure_with_tools("steady", options),
+            Self::Scale { nodes } => report("scale", || nodes.iter().copied().try_for_each(scale)),
+        }
+    }
+}
+
+/// Runs the benchmarks that take only minutes, until one fails.
+pub(crate) fn run_all() -> bool {
+    use Benchmark::{Disk, Iscsi, Kill, Micro, Nbd};
+    [Micro, Disk, Kill, Nbd(PassedOn::default()), Iscsi(PassedOn::default())].iter().all(Benchmark::run)
+}
+
+fn measure_with_tools(name: &str, options: &PassedOn) -> bool {
+    report("tools", tools::for_benchmarks) && build_program() && measure(name, &options.words())
+}
+
+/// `QUOIN_BINARY` may name a program that is already built.
+fn build_program() -> bool {
+    std::env::var_os("QUOIN_BINARY").is_some()
+        || report("release build", || {
+            workspace::run(&mut cargo(&["build", "--release", "--package", "quoin"]))
+        })
+}
+
+fn measure(name: &str, options: &[&str]) -> bool {
+    let mut command = cargo(&["bench", "--quiet", "--package", "benches", "--bench", name, "--"]);
+    report(name, || workspace::run(command.args(options)))
+}
+
+fn scale(nodes: u32) -> Result<(), String> {
+    workspace::run(
+        cargo(&["run", "--quiet", "--release", "--package", "quoin-fleet", "--"]).arg(nodes.to_string()),
+    )
 }

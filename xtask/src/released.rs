@@ -9,7 +9,7 @@ use std::process::Command;
 pub(crate) const COMMIT: &str = "b35ac35";
 const PROFILES: &str = "\n[profile.";
 
-/// Whether the release's sources are at hand. A shallow clone or an exported tree lacks them.
+/// Whether the release's sources are available. A shallow clone or an exported tree lacks them.
 pub(crate) fn is_in_history() -> bool {
     workspace::output(&mut git(&["cat-file", "-e", &format!("{COMMIT}^{{commit}}")])).is_ok()
 }
@@ -43,7 +43,7 @@ pub(crate) fn build() -> Result<(), String> {
 fn extract(source: &Path) -> Result<(), String> {
     workspace::empty_dir(source)?;
     workspace::output(git(&["archive", COMMIT, "--output"]).arg(source.join("source.tar")))?;
-    // The files get the present time, so that cargo takes nothing that was built from today's sources for theirs.
+    // The files get the present time, so that cargo does not mistake a build of today's sources for theirs.
     let mut tar = Command::new("tar");
     workspace::output(tar.args(["--extract", "--touch", "--file", "source.tar"]).current_dir(source))
         .map(drop)

@@ -33,14 +33,18 @@ mod tests {
 
     #[test]
     fn items_are_worked_on_together_and_keep_their_order() {
-        let (begun, changed) = (Mutex::new(0), Condvar::new());
+        let (started, changed) = (Mutex::new(0), Condvar::new());
         let doubled = map(&[1, 2, 3, 4], 2, |item| {
-            let mut begun = begun.lock().unwrap();
-            *begun += 1;
+            let mut started = started.lock().unwrap();
+            *started += 1;
             changed.notify_all();
-            let is_alone = |begun: &mut i32| *begun < (item + 1) / 2 * 2;
+            let is_alone = |started: &mut i32| *started < (item + 1) / 2 * 2;
             assert!(
-                !changed.wait_timeout_while(begun, Duration::from_secs(60), is_alone).unwrap().1.timed_out()
+                !changed
+                    .wait_timeout_while(started, Duration::from_secs(60), is_alone)
+                    .unwrap()
+                    .1
+                    .timed_out()
             );
             item * 2
         });

@@ -1,5 +1,6 @@
 //! Finds the workspace, reads and writes files, and runs cargo and other programs in it.
 
+use crate::tools::linker;
 use std::fmt::Display;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -55,8 +56,14 @@ pub(crate) fn sha256(file: &Path) -> Result<String, String> {
 
 /// The cargo that runs xtask, in the workspace's directory.
 pub(crate) fn cargo(arguments: &[&str]) -> Command {
-    let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    command.args(arguments).current_dir(root());
+    let mut command = in_root(Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into())));
+    command.args(arguments);
+    command
+}
+
+/// Makes cargo, or a program that calls it, work on this workspace.
+pub(crate) fn in_root(mut command: Command) -> Command {
+    command.current_dir(root());
     // Cargo has set these for xtask itself; children must find their own.
     for variable in ["CARGO_MANIFEST_DIR", "CARGO_PKG_NAME", "CARGO_PKG_VERSION", "CARGO_MANIFEST_PATH"] {
         command.env_remove(variable);
@@ -64,24 +71,22 @@ pub(crate) fn cargo(arguments: &[&str]) -> Command {
     command
 }
 
-/// `cargo test` for the whole workspace: for `--package`, cargo would build some crates once more, with fewer features.
-pub(crate) fn cargo_test(arguments: &[&str]) -> Command {
-    let mut command = linted(&["test", "--workspace"]);
-    command.args(arguments);
+/// Cargo as the full test run uses it. It selects the whole workspace, because for `--package` cargo would build some
+/// crates once more, with fewer features.
+pub(crate) fn full_build(arguments: &[&str]) -> Command {
+    let mut command = cargo(arguments);
+    with_clippy(&mut command).args(["--workspace", "--profile", PROFILE]);
     command
 }
 
-/// Cargo as the full test run uses it: with its profile, and with Clippy as the compiler, as `cargo clippy` does it, so
-/// that the lints need no build of their own.
-pub(crate) fn linted(arguments: &[&str]) -> Command {
-    let mut command = cargo(arguments);
+/// Makes cargo, or a program that calls it, use the compiler of the full test run.
+pub(crate) fn with_clippy(command: &mut Command) -> &mut Command {
     command
-        .args(["--profile", PROFILE])
-        .env("RUSTC_WORKSPACE_WRAPPER", "clippy-driver")
-        .env("CLIPPY_ARGS", "-Dwarnings__CLIPPY_HACKERY__");
-    // The programs must be where `built` looks for them.
-    command.env_remove("CARGO_BUILD_TARGET");
-    command
+        .env("RUSTC_WORKSPACE_WRAPPER", root().join("xtask/scripts/compile.sh"))
+        .env("CLIPPY_ARGS", "-Dwarnings__CLIPPY_HACKERY__")
+        .env("XTASK_LINKER", linker::path())
+        // The programs must be where `built` looks for them.
+        .env_remove("CARGO_BUILD_TARGET")
 }
 
 /// The same command, on processors that have nothing else to do.
@@ -118,7 +123,7 @@ pub(crate) fn output(command: &mut Command) -> Result<String, String> {
     if output.status.success() {
         return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
     }
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
-    let lines: Vec<&str> = said.lines().collect();
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    let lines: Vec<&str> = stderr.lines().collect();
     Err(format!("{program}: {}\n{}", output.status, lines[lines.len().saturating_sub(LINES)..].join("\n")))
 }

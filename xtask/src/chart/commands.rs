@@ -1,4 +1,4 @@
-//! Has the real program check the command lines and variables of a workload, as kubelet would pass them.
+//! Checks the command lines and variables of a workload with the real program, as kubelet would pass them.
 
 use super::pods::{PROBES, containers};
 use super::{items, text};

@@ -5,6 +5,7 @@ mod monitoring;
 mod pods;
 mod values;
 
+use crate::package::{self, Build};
 use crate::tools::{self, conda};
 use crate::workspace::{self, at};
 use serde_json::Value;
@@ -23,8 +24,7 @@ pub(crate) fn run() -> Result<(), String> {
     if let Some(program) = std::env::var_os("QUOIN_BINARY") {
         return check(Path::new(&program));
     }
-    workspace::run(&mut workspace::linted(&["build"]))?;
-    check(&workspace::built("quoin"))
+    check(&package::program(Build::Debug)?)
 }
 
 /// Checks the chart, and its command lines with this program. `Err` lists what is wrong.
@@ -65,7 +65,7 @@ fn check_values_file(file: &Path, program: &Path, scratch: &Path) -> Result<(), 
     let mut validate = tools::chart::validator();
     for version in VERSIONS {
         let mut template = helm("template", version);
-        // The oldest version stands for a cluster without additions.
+        // The oldest version stands for a cluster without these APIs.
         template.args((version != VERSIONS[0]).then_some(OPTIONAL_APIS)).arg("--values").arg(file);
         let rendered = scratch.join(format!("{version}.yaml"));
         workspace::write(&rendered, format!("{}---\n{example}", workspace::output(&mut template)?))?;
@@ -87,7 +87,7 @@ fn check_values_file(file: &Path, program: &Path, scratch: &Path) -> Result<(), 
     ensure(accepted > 0, "no container runs Quoin")
 }
 
-/// A command of Helm for the chart and a version of Kubernetes.
+/// A Helm command for the chart and a version of Kubernetes.
 fn helm(command: &str, version: &str) -> Command {
     let mut helm = conda::HELM.command();
     helm.arg(command).arg(chart()).args(["--namespace=quoin-system", "--kube-version", version]);

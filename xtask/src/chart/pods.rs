@@ -1,4 +1,4 @@
-//! What schemas cannot say about a workload: its names refer to something, and it can be upgraded safely.
+//! Checks what schemas cannot: that the names in a workload refer to something, and that it can be upgraded safely.
 
 use super::{ensure, items, text};
 use serde_json::{Value, json};
@@ -19,7 +19,7 @@ pub(super) fn check(workload: &Value) -> Result<(), String> {
     let immutable = format!("{}{}", spec["selector"], spec["volumeClaimTemplates"]);
     ensure(!immutable.contains(env!("CARGO_PKG_VERSION")), "an immutable field contains the version")?;
     let surge = &spec["updateStrategy"]["rollingUpdate"]["maxSurge"];
-    ensure(surge.is_null(), "an upgrade goes on before a new pod has shown that it works")?;
+    ensure(surge.is_null(), "an upgrade continues before a new pod has shown that it works")?;
     containers(workload).try_for_each(check_reactions)?;
     if workload["kind"] == "DaemonSet" {
         return ensure(pod["tolerations"] == json!([{"operator": "Exists"}]), "a taint can evict its pods");
@@ -34,7 +34,7 @@ pub(super) fn check(workload: &Value) -> Result<(), String> {
     ensure(is_restricted, "only DaemonSets may need more than the security level `restricted`")
 }
 
-/// Whether a container copes with the end of its own machine, and of the API server's.
+/// Whether a container copes with a shutdown of its own machine, and with the loss of the API server.
 fn check_reactions(container: &Value) -> Result<(), String> {
     let has_argument = |start| items(&container["args"]).any(|argument| text(argument).starts_with(start));
     let variables =
@@ -45,7 +45,7 @@ fn check_reactions(container: &Value) -> Result<(), String> {
             "a shutdown stops it before the disks are written back",
         )?;
         let announces = container["lifecycle"]["preStop"].to_string().contains("USR1");
-        ensure(announces, "it takes its replacement for a shutdown")?;
+        ensure(announces, "it mistakes its replacement for a shutdown")?;
     }
     ensure(!has_argument("--leader-election") || variables("HTTP2_") == 2, "it waits for a dead API server")
 }
@@ -68,7 +68,7 @@ fn check_references(spec: &Value, container: &Value) -> Result<(), String> {
     Ok(())
 }
 
-/// What must work without any values: `helm upgrade --wait`, and GKE's admission of critical pods.
+/// Checks what must work without any values: `helm upgrade --wait`, and GKE's admission of critical pods.
 pub(super) fn check_defaults(objects: &[Value]) -> Result<(), String> {
     let quotas = objects.iter().filter(|object| object["kind"] == "ResourceQuota");
     let scopes = quotas.flat_map(|quota| items(&quota["spec"]["scopeSelector"]["matchExpressions"]));
@@ -76,7 +76,7 @@ pub(super) fn check_defaults(objects: &[Value]) -> Result<(), String> {
     for spec in objects.iter().map(|object| &object["spec"]) {
         ensure(
             spec["updateStrategy"]["type"] != "OnDelete",
-            "Helm 4 waits for ever for pods that are not replaced",
+            "Helm 4 waits forever for pods that are not replaced",
         )?;
         let class = &spec["template"]["spec"]["priorityClassName"];
         ensure(class.is_null() || allowed.contains(&class), &format!("no quota admits the class {class}"))?;

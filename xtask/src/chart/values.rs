@@ -1,4 +1,4 @@
-//! What the chart makes of its values: it refuses mistakes, and chooses a layout that fits the cluster.
+//! Checks that the chart refuses mistakes in its values, and chooses a layout that fits the cluster.
 
 use super::{VERSIONS, cases, chart, ensure, helm};
 use crate::tools::conda;
@@ -26,8 +26,8 @@ const MISTAKES: [&str; 15] = [
 pub(super) fn check(scratch: &Path) -> Result<(), String> {
     for mistake in MISTAKES {
         let output = helm("template", VERSIONS[0]).args(["--set", mistake]).output();
-        let said = output.map_err(|error| format!("helm cannot be started: {error}"))?.stderr;
-        let is_refused = String::from_utf8_lossy(&said).contains("specifications of the schema");
+        let stderr = output.map_err(|error| format!("helm cannot be started: {error}"))?.stderr;
+        let is_refused = String::from_utf8_lossy(&stderr).contains("specifications of the schema");
         ensure(is_refused, &format!("values.schema.json accepts {mistake}"))?;
     }
     println!("{} mistakes in values are refused", MISTAKES.len());

@@ -17,7 +17,7 @@ const ENTRYPOINT: &str = "/usr/bin/quoin";
 
 /// Builds the program and the image.
 pub(crate) fn run(build: Build) -> Result<(), String> {
-    let program = package::portable::build(build)?;
+    let program = package::program(build)?;
     let dir = workspace::target().join("image");
     let (root, scratch) = (dir.join("files"), dir.join("scratch"));
     workspace::empty_dir(&dir)?;

@@ -11,8 +11,8 @@ use std::process::Command;
 /// What runs when the package is installed, upgraded and removed.
 const SCRIPTS: [&str; 3] = ["postinst", "prerm", "postrm"];
 
-/// Writes the package into `dir`.
-pub(crate) fn write(dir: &Path, program: &Path, version: &str) -> Result<PathBuf, String> {
+/// Writes the package into `dir`, with this level of compression.
+pub(crate) fn write(dir: &Path, program: &Path, version: &str, level: u8) -> Result<PathBuf, String> {
     let architecture = super::architecture()?;
     let root = dir.join("debian");
     tree::write(&root.join("usr"), program, "vendor-completions")?;
@@ -29,7 +29,10 @@ pub(crate) fn write(dir: &Path, program: &Path, version: &str) -> Result<PathBuf
     ];
     write_control(&root.join("DEBIAN"), &values).map_err(|error| format!("{}: {error}", root.display()))?;
     let file = dir.join(format!("quoin_{version}_{architecture}.deb"));
-    workspace::output(Command::new("dpkg-deb").args(["--root-owner-group", "--build"]).args([&root, &file]))?;
+    let mut dpkg = Command::new("dpkg-deb");
+    workspace::output(
+        dpkg.arg(format!("-z{level}")).args(["--root-owner-group", "--build"]).args([&root, &file]),
+    )?;
     Ok(file)
 }
 

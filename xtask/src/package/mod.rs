@@ -1,13 +1,12 @@
 //! `cargo xtask package`: builds a Debian package and a tarball for other systems.
 //!
-//! Both have the same program. It runs with any C library since [`crate::tools::linker::GLIBC`], and is what the end-to-end tests
-//! run. Their own packages share the build of the other tests: that saves a second build of all dependencies, and the
-//! program has assertions.
+//! Both have the same program, which runs with any C library since [`linker::GLIBC`]. The end-to-end tests run packages
+//! of their own, whose program comes from the build of the other tests and has assertions.
 
 mod debian;
-pub(crate) mod portable;
 mod tree;
 
+use crate::tools::linker;
 use crate::workspace;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -22,17 +21,36 @@ pub(crate) enum Build {
     Debug,
 }
 
+/// Builds the program for other machines than this one, and returns its path.
+pub(crate) fn program(build: Build) -> Result<PathBuf, String> {
+    linker::provide()?;
+    match build {
+        Build::Release => {
+            let mut cargo = workspace::cargo(&["rustc", "--release", "--package", "quoin", "--bin", "quoin"]);
+            workspace::run(cargo.args(["--", "-C"]).arg(format!("linker={}", linker::path().display())))?;
+            Ok(workspace::target().join("release/quoin"))
+        }
+        Build::Debug => {
+            // With a test among the targets, dependencies have the same features as in the build of all tests.
+            workspace::run(&mut workspace::full_build(&["build", "--bin", "quoin", "--test", "e2e"]))?;
+            Ok(workspace::built("quoin"))
+        }
+    }
+}
+
 /// Builds the program and both packages.
 pub(crate) fn run(build: Build) -> Result<(), String> {
-    let built = portable::build(build)?;
+    let built = program(build)?;
     let dir = workspace::target().join("package");
     workspace::empty_dir(&dir)?;
     let program = stripped(&built, &dir)?;
-    let version = match build {
-        Build::Release => env!("CARGO_PKG_VERSION"),
-        Build::Debug => concat!(env!("CARGO_PKG_VERSION"), "+debug"),
+    // Thorough compression takes half a minute, which is wasted on the tests' packages.
+    let (version, level) = match build {
+        Build::Release => (env!("CARGO_PKG_VERSION"), 6),
+        Build::Debug => (concat!(env!("CARGO_PKG_VERSION"), "+debug"), 1),
     };
-    for package in [debian::write(&dir, &program, version)?, tarball(&dir, &program, version)?] {
+    for package in [debian::write(&dir, &program, version, level)?, tarball(&dir, &program, version, level)?]
+    {
         let bytes = fs::metadata(&package).map_or(0, |file| file.len());
         println!("{} ({} MiB)", package.display(), bytes >> 20);
     }
@@ -48,7 +66,7 @@ pub(crate) fn architecture() -> Result<&'static str, String> {
     }
 }
 
-/// A copy of the program without the tables for debuggers, which are most of it. Backtraces keep the functions' names.
+/// A copy of the program without its debug information, which is most of it. Backtraces keep the functions' names.
 pub(crate) fn stripped(built: &Path, dir: &Path) -> Result<PathBuf, String> {
     let program = dir.join("quoin");
     tree::make_dir(dir)?;
@@ -57,12 +75,13 @@ pub(crate) fn stripped(built: &Path, dir: &Path) -> Result<PathBuf, String> {
 }
 
 /// The tarball: everything in one directory, which may be anywhere.
-fn tarball(dir: &Path, program: &Path, version: &str) -> Result<PathBuf, String> {
+fn tarball(dir: &Path, program: &Path, version: &str, level: u8) -> Result<PathBuf, String> {
     let name = format!("quoin-{version}-{}-linux", std::env::consts::ARCH);
     tree::write(&dir.join(&name), program, "site-functions")?;
     let file = dir.join(format!("{name}.tar.gz"));
     let mut tar = Command::new("tar");
-    tar.args(["--create", "--gzip", "--owner=0", "--group=0", "--sort=name", "--file"]).arg(&file);
+    tar.arg(format!("--use-compress-program=gzip -{level}"));
+    tar.args(["--create", "--owner=0", "--group=0", "--sort=name", "--file"]).arg(&file);
     workspace::run(tar.arg("--directory").arg(dir).arg(&name))?;
     Ok(file)
 }
