@@ -73,6 +73,7 @@ mod tests {
     use std::time::Duration;
 
     const SHORT: Duration = Duration::from_millis(20);
+    const PATIENCE: Duration = Duration::from_secs(60);
 
     #[tokio::test]
     async fn an_alarm_never_rings_early() {
@@ -87,33 +88,39 @@ mod tests {
         alarm.until(clock::now()).await;
     }
 
+    /// Sets the alarm, and stops waiting for it.
+    async fn cancel(alarm: &mut Alarm, at: Moment) {
+        tokio::select! {
+            biased;
+            () = alarm.until(at) => assert!(clock::now() >= at, "it rang too early"),
+            () = tokio::task::yield_now() => {}
+        }
+    }
+
+    async fn until_rung(alarm: &mut Alarm, at: Moment) {
+        tokio::select! {
+            // Otherwise the wake-up for the deadline would hide a timer that never rang.
+            biased;
+            () = tokio::time::sleep(PATIENCE) => panic!("it did not ring"),
+            () = alarm.until(at) => assert!(clock::now() >= at, "it rang too early"),
+        }
+    }
+
     #[tokio::test]
     async fn a_cancelled_wait_can_be_repeated_or_replaced() {
         let mut alarm = Alarm::new();
-        let (sooner, later) = (clock::now() + SHORT, clock::now() + SHORT * 4);
-        for at in [later, sooner, later] {
-            tokio::select! {
-                biased;
-                () = alarm.until(at) => panic!("it rang too early"),
-                () = tokio::task::yield_now() => {}
-            }
+        let (sooner, later, never) = (SHORT, SHORT * 4, PATIENCE * 10);
+        for (cancelled, awaited) in [(never, sooner), (sooner, later), (sooner, sooner)] {
+            let now = clock::now();
+            cancel(&mut alarm, now + cancelled).await;
+            until_rung(&mut alarm, now + awaited).await;
         }
-        alarm.until(sooner).await;
-        assert!(clock::now() < later, "it rang for the later one");
-        alarm.until(later).await;
-        assert!(clock::now() >= later);
         // The same moment again, after the timer has expired while nobody waited.
         let at = clock::now() + SHORT;
-        tokio::select! {
-            biased;
-            () = alarm.until(at) => panic!("it rang too early"),
-            () = tokio::task::yield_now() => {}
-        }
+        cancel(&mut alarm, at).await;
         tokio::time::sleep(SHORT * 2).await;
-        alarm.until(at).await;
-        let at = clock::now() + SHORT;
-        alarm.until(at).await;
-        assert!(clock::now() >= at);
+        until_rung(&mut alarm, at).await;
+        until_rung(&mut alarm, clock::now() + SHORT).await;
     }
 
     #[tokio::test]

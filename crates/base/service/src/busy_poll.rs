@@ -213,8 +213,6 @@ impl BusyPoll {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::rc::Rc;
-    use tokio::task::LocalSet;
 
     const WINDOW: Duration = Duration::from_micros(100);
 
@@ -297,29 +295,33 @@ mod tests {
 
     #[tokio::test(flavor = "current_thread")]
     async fn polling_finds_work_and_ends_without_it() {
-        let polling = Rc::new(BusyPoll { give_way: || {}, ..BusyPoll::new(Duration::from_millis(20)) });
-        let work = |polling: &BusyPoll| {
+        let polling = BusyPoll { give_way: || {}, ..BusyPoll::new(WINDOW) };
+        // While the last work lies in the future, the window cannot end, however long the test is held up.
+        let hold_window_open = || polling.change(|pace| pace.last = clock::now() + Duration::from_secs(3600));
+        let work = || {
+            hold_window_open();
             polling.work_came(clock::now());
             polling.under_way(changes(1));
             polling.work_done();
         };
-        LocalSet::new()
-            .run_until(async {
-                let runs = polling.clone();
-                let run = tokio::task::spawn_local(async move { runs.run().await });
-                work(&polling);
-                while !polling.is_polling.get() {
-                    tokio::task::yield_now().await;
-                }
-                assert_eq!((polling.found.get(), polling.in_vain.get()), (0, 0));
-                work(&polling);
-                while polling.is_polling.get() {
-                    tokio::task::yield_now().await;
-                }
-                assert_eq!((polling.found.get(), polling.in_vain.get()), (1, 1));
-                run.abort();
-            })
-            .await;
+        let until_polling = async |expected: bool| {
+            while polling.is_polling.get() != expected {
+                tokio::task::yield_now().await;
+            }
+        };
+        let script = async {
+            work();
+            hold_window_open();
+            until_polling(true).await;
+            assert_eq!((polling.found.get(), polling.in_vain.get()), (0, 0));
+            work();
+            until_polling(false).await;
+            assert_eq!((polling.found.get(), polling.in_vain.get()), (1, 1));
+        };
+        tokio::select! {
+            () = polling.run() => unreachable!("it never returns"),
+            () = script => {}
+        }
     }
 
     #[tokio::test(flavor = "current_thread")]
