@@ -6,10 +6,7 @@ use crate::support::{
 };
 use quoin_api::v1;
 use quoin_rpc::{ClusterClient, Managers};
-use std::time::Duration;
 use tonic::{Code, Status};
-
-const SOON: Duration = Duration::from_secs(10);
 
 async fn move_replica(managers: &Managers, from: &str, to: &str) -> Result<v1::Volume, Status> {
     let request = v1::MoveReplicaRequest {
@@ -38,8 +35,8 @@ async fn snapshot(managers: &Managers, name: &str) -> Result<v1::Snapshot, Statu
 }
 
 /// The volume, once no change is in progress and the replicas that left are dropped.
-async fn settled(managers: &Managers) -> v1::Volume {
-    eventually("the change is done", SOON, async || {
+async fn without_changes(managers: &Managers) -> v1::Volume {
+    eventually("the change is done", async || {
         let volume = get(managers, "vol1").await.ok()?;
         let mut replicas = volume.segments.iter().flat_map(|segment| &segment.replicas);
         let changing = volume.segments.iter().any(|segment| segment.change.is_some());
@@ -60,14 +57,14 @@ async fn copies_of_an_attached_volume_are_moved_and_added_and_removed() {
     let from = before[0][0];
     let to = nodes.iter().map(|node| node.id).find(|id| !before[0].contains(id)).unwrap();
     move_replica(&managers, &from.to_string(), &format!("node-{to}")).await.unwrap();
-    let after = placement(&settled(&managers).await);
+    let after = placement(&without_changes(&managers).await);
     assert!(after[0].contains(&to) && !after[0].contains(&from) && after[0].len() == 3, "{after:?}");
 
     set_replicas(&managers, 5).await.unwrap();
-    let volume = settled(&managers).await;
+    let volume = without_changes(&managers).await;
     assert_eq!((volume.replicas, placement(&volume)[0].len()), (5, 5));
     set_replicas(&managers, 1).await.unwrap();
-    let volume = settled(&managers).await;
+    let volume = without_changes(&managers).await;
     assert_eq!((volume.replicas, placement(&volume)[0].len()), (1, 1));
     assert_eq!(volume.epoch, attached.epoch, "the attachment has not changed");
     // The volume already has this number of copies.
@@ -93,13 +90,13 @@ async fn a_change_waits_for_its_gateway_and_can_be_cancelled_until_then() {
     let refused = move_replica(&managers, &from, "").await.unwrap_err();
     assert_eq!(refused.code(), Code::FailedPrecondition);
     assert!(refused.message().contains("abort-change"), "{}", refused.message());
-    // Without a gateway's report on the configuration, the change does not go on.
+    // Without a gateway's report on the configuration, the change does not continue.
     let silent = v1::AttachmentReport { volume: volume.id, epoch: 1, available: true, ..Default::default() };
     gateway_reports(&managers, "gw-a", vec![silent]).await;
     abort_change(&managers).await.unwrap();
-    let given_up = settled(&managers).await;
-    assert_eq!((placement(&given_up), given_up.segments[0].generation), (placement(&volume), 3));
-    assert_eq!(abort_change(&managers).await.unwrap().revision, given_up.revision, "nothing to cancel");
+    let cancelled = without_changes(&managers).await;
+    assert_eq!((placement(&cancelled), cancelled.segments[0].generation), (placement(&volume), 3));
+    assert_eq!(abort_change(&managers).await.unwrap().revision, cancelled.revision, "nothing to cancel");
     assert_eq!(move_replica(&managers, "node-9", "").await.unwrap_err().code(), Code::NotFound);
     assert_eq!(set_replicas(&managers, 0).await.unwrap_err().code(), Code::InvalidArgument);
     assert_eq!(set_replicas(&managers, 7).await.unwrap_err().code(), Code::FailedPrecondition);
@@ -134,15 +131,15 @@ async fn a_detached_volume_gets_a_steward_until_the_work_is_done() {
     let volume = create(&managers, "vol1", 3).await.unwrap();
     let from = placement(&volume)[0][0];
     move_replica(&managers, &from.to_string(), "").await.unwrap();
-    let moved = settled(&managers).await;
+    let moved = without_changes(&managers).await;
     assert!(!placement(&moved)[0].contains(&from) && moved.epoch >= 1);
     let detached = async || get(&managers, "vol1").await.ok().filter(|volume| volume.attachment.is_none());
-    eventually("the steward has left", SOON, detached).await;
+    eventually("the steward has left", detached).await;
 
     let taken = snapshot(&managers, "monday").await.unwrap();
     assert_eq!((taken.state(), taken.size_bytes), (v1::SnapshotState::Ready, 1 << 20));
     assert_eq!(snapshot(&managers, "monday").await.unwrap_err().code(), Code::AlreadyExists);
-    eventually("the steward has left", SOON, detached).await;
+    eventually("the steward has left", detached).await;
     let shown = get(&managers, "vol1").await.unwrap();
     assert_eq!(shown.snapshots, [taken]);
     let delete = v1::DeleteSnapshotRequest { volume: "vol1".to_owned(), name: "monday".to_owned() };
@@ -161,7 +158,7 @@ async fn a_steward_yields_to_any_gateway() {
         v1::DetachRequest { volume: "vol1".to_owned(), epoch, gateway: "gw-a".to_owned(), clean: false };
     gateway_reports(&managers, "gw-a", Vec::new()).await;
     managers.agent(async |mut client| client.detach(detach.clone()).await).await.unwrap();
-    let stewarded = eventually("it has a steward", SOON, async || {
+    let stewarded = eventually("it has a steward", async || {
         gateway_reports(&managers, "gw-a", Vec::new()).await;
         let volume = get(&managers, "vol1").await.ok()?;
         volume.attachment.as_ref()?.steward.then_some(volume)
@@ -198,7 +195,7 @@ async fn a_new_copy_counts_as_missing_once_it_votes() {
     attach(&managers, "vol1", "gw-a", false).await.unwrap();
     let begun = move_replica(&managers, &from.to_string(), "").await.unwrap();
     let to = begun.segments[0].replicas.iter().find(|replica| replica.node != from).unwrap().node;
-    let joint = eventually("it votes", SOON, async || {
+    let joint = eventually("it votes", async || {
         let volume = get(&managers, "vol1").await.ok()?;
         let mut report = all_well(&volume);
         report.segments[0].settled = false;
@@ -209,7 +206,7 @@ async fn a_new_copy_counts_as_missing_once_it_votes() {
     assert_eq!(joint.segments[0].generation, 3);
     assert_eq!(problem(&managers).await, None);
     nodes.retain(|node| node.id != to);
-    eventually("its node is unreachable", SOON, async || is_unreachable(&managers, to).await).await;
+    eventually("its node is unreachable", async || is_unreachable(&managers, to).await).await;
     // The node may only be cut off from the managers.
     let mut report = all_well(&joint);
     report.segments[0].settled = false;
@@ -232,19 +229,19 @@ async fn a_new_copy_does_not_count_as_missing_before_it_votes() {
     let from = placement(&volume)[0][0];
     move_replica(&managers, &from.to_string(), "").await.unwrap();
     let to = nodes.iter().map(|node| node.id).find(|id| *id != from).unwrap();
-    eventually("it exists", SOON, async || {
+    eventually("it exists", async || {
         let volume = get(&managers, "vol1").await.ok()?;
         let ready = |replica: &v1::Replica| replica.state() == v1::ReplicaState::Ready;
         volume.segments[0].replicas.iter().all(ready).then_some(())
     })
     .await;
     nodes.retain(|node| node.id == from);
-    eventually("its node is unreachable", SOON, async || is_unreachable(&managers, to).await).await;
+    eventually("its node is unreachable", async || is_unreachable(&managers, to).await).await;
     assert_eq!(problem(&managers).await, None);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_volume_goes_on_with_one_of_two_copies_and_reports_the_other() {
+async fn a_volume_continues_with_one_of_two_copies_and_reports_the_other() {
     let cluster = TestCluster::start(1);
     let managers = cluster.managers();
     let mut nodes = FakeNode::start_all(&managers, 2).await;
@@ -258,7 +255,7 @@ async fn a_volume_goes_on_with_one_of_two_copies_and_reports_the_other() {
     managers.cluster(async |mut client| client.create_volume(request.clone()).await).await.unwrap();
     attach(&managers, "vol1", "gw-a", false).await.unwrap();
     let lost = nodes.remove(0).id;
-    eventually("it goes on with one", SOON, async || {
+    eventually("it continues with one", async || {
         let volume = get(&managers, "vol1").await.ok()?;
         let mut report = all_well(&volume);
         for (replica, told) in volume.segments[0].replicas.iter().zip(&mut report.replicas) {
@@ -322,11 +319,11 @@ async fn copies_that_share_a_machine_are_reported_and_moved_apart() {
     nodes.push(FakeNode::start(&managers, 4).await);
     nodes.push(FakeNode::start(&managers, 5).await);
     spread().await.unwrap();
-    let volume = settled(&managers).await;
+    let volume = without_changes(&managers).await;
     let on_first = placement(&volume)[0].iter().filter(|node| **node <= 3).count();
     assert_eq!((on_first, placement(&volume)[0].len()), (1, 3), "{volume:?}");
     assert_eq!(spread().await.unwrap().revision, volume.revision, "nothing is left to do");
-    eventually("the cluster is healthy", SOON, async || {
+    eventually("the cluster is healthy", async || {
         status(&managers).await.ok().filter(|status| status.healthy)
     })
     .await;

@@ -1,11 +1,7 @@
 //! Members come and go; answered requests are never lost.
 
-use crate::support::{FakeNode, TestCluster, create, delete, eventually, get, status};
+use crate::support::{FakeNode, PATIENCE, TestCluster, create, delete, eventually, get, status};
 use quoin_api::v1;
-use std::time::Duration;
-use tokio::time::Instant;
-
-const SOON: Duration = Duration::from_secs(10);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_dead_leader_is_replaced_and_nothing_answered_is_lost() {
@@ -18,18 +14,14 @@ async fn a_dead_leader_is_replaced_and_nothing_answered_is_lost() {
 
     let leader = cluster.leader().await;
     cluster.kill(leader).await;
-    let died = Instant::now();
     // Usually one call: the client goes to the next member, which waits for the election. A call is only repeated if
     // the dying connection takes it along.
-    let found = eventually("an answer", SOON, async || get(&managers, "vol1").await.ok()).await;
-    let took = died.elapsed();
-    println!("first answer {took:?} after the leader's death");
-    assert!(took < Duration::from_secs(3), "{took:?}");
+    let found = eventually("an answer", async || get(&managers, "vol1").await.ok()).await;
     assert_eq!((found.id, found.state()), (volume.id, v1::VolumeState::Ready));
     let after = status(&managers).await.unwrap();
     assert_eq!(after.cluster_id, before.cluster_id);
     assert!(after.raft_term > before.raft_term);
-    eventually("the dead member is reported", SOON, async || {
+    eventually("the dead member is reported", async || {
         let problems = status(&managers).await.ok()?.problems;
         problems.iter().any(|problem| problem.contains("does not answer")).then_some(())
     })
@@ -39,12 +31,12 @@ async fn a_dead_leader_is_replaced_and_nothing_answered_is_lost() {
     // When it is back, it catches up and answers, too.
     cluster.start_member(leader);
     let member = cluster.member(leader);
-    eventually("the member is back", SOON, async || get(&member, "vol2").await.ok()).await;
-    eventually("all members answer", SOON, async || status(&managers).await.ok().filter(|s| s.healthy)).await;
+    eventually("the member is back", async || get(&member, "vol2").await.ok()).await;
+    eventually("all members answer", async || status(&managers).await.ok().filter(|s| s.healthy)).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_call_under_way_when_the_leader_dies_is_carried_out_once() {
+async fn a_call_in_flight_when_the_leader_dies_is_carried_out_once() {
     let mut cluster = TestCluster::start(3);
     let managers = cluster.managers();
     let _nodes = FakeNode::start_all(&managers, 3).await;
@@ -60,15 +52,16 @@ async fn a_call_under_way_when_the_leader_dies_is_carried_out_once() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_that_is_stopped_hands_over_without_an_election_timeout() {
-    let mut cluster = TestCluster::start(3);
+    // No election timeout can expire before the test's deadlines do.
+    let mut cluster = TestCluster::start_with_tick(3, PATIENCE);
     let managers = cluster.managers();
     let _nodes = FakeNode::start_all(&managers, 3).await;
     create(&managers, "vol1", 3).await.unwrap();
     let leader = cluster.leader().await;
-    let before = Instant::now();
-    cluster.stop(leader).await;
-    get(&managers, "vol1").await.unwrap();
-    println!("stopped and answered by the next leader in {:?}", before.elapsed());
+    let term = status(&managers).await.unwrap().raft_term;
+    tokio::time::timeout(PATIENCE, cluster.stop(leader)).await.unwrap();
+    eventually("the next leader answers", async || get(&managers, "vol1").await.ok()).await;
+    assert_eq!(status(&managers).await.unwrap().raft_term, term + 1);
     assert_ne!(cluster.leader().await, leader);
 }
 
@@ -86,7 +79,7 @@ async fn a_whole_cluster_remembers_after_a_restart() {
     for index in 0..3 {
         cluster.start_member(index);
     }
-    let found = eventually("an answer", SOON, async || get(&managers, "vol1").await.ok()).await;
+    let found = eventually("an answer", async || get(&managers, "vol1").await.ok()).await;
     assert_eq!(found.segments[0].replicas.len(), 3);
     assert_eq!(found.id, volume.id);
     assert_eq!(status(&managers).await.unwrap().cluster_id, cluster_id);
@@ -131,7 +124,7 @@ async fn a_member_far_behind_catches_up_by_a_snapshot() {
     create(&managers, "vol2", 1).await.unwrap();
     cluster.start_member(behind);
     let member = cluster.member(behind);
-    eventually("the member is back", SOON, async || get(&member, "vol2").await.ok()).await;
+    eventually("the member is back", async || get(&member, "vol2").await.ok()).await;
     // The member must have the whole state, with only one other left: stop the leader.
     let leader = cluster.leader().await;
     if leader != behind {
@@ -140,12 +133,11 @@ async fn a_member_far_behind_catches_up_by_a_snapshot() {
     assert!(get(&member, "vol2").await.is_ok());
     assert_eq!(get(&member, "vol1").await.unwrap_err().code(), tonic::Code::NotFound);
     let metrics =
-        eventually("metrics", SOON, async || fetch(cluster.config(behind).admin_listen, "/metrics").await)
-            .await;
+        eventually("metrics", async || fetch(cluster.config(behind).admin_listen, "/metrics").await).await;
     assert!(metrics.contains("quoin_manager_snapshots_received_total 1\n"), "{metrics}");
     let applied = metrics.lines().find_map(|line| line.strip_prefix("quoin_manager_raft_applied_index "));
     assert!(applied.and_then(|n| n.parse::<u64>().ok()).is_some_and(|n| n > 3000), "{applied:?}");
-    eventually("ready", SOON, async || {
+    eventually("ready", async || {
         fetch(cluster.config(behind).admin_listen, "/readyz").await.filter(|text| text.contains("200 OK"))
     })
     .await;

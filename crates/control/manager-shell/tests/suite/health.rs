@@ -1,23 +1,22 @@
 //! Every leader knows who is unreachable, and new replicas go to nodes that are online.
 
 use crate::support::{
-    FakeNode, TestCluster, create, eventually, gateway_reports, get, heartbeat, register, registration,
-    status,
+    FakeNode, PATIENCE, TestCluster, create, eventually, gateway_reports, get, heartbeat, register,
+    registration, status,
 };
 use quoin_api::v1;
 use quoin_rpc::Managers;
+use std::cell::Cell;
 use std::time::Duration;
 use tonic::Code;
 
-const SOON: Duration = Duration::from_secs(10);
-
 async fn node(managers: &Managers, name: &str) -> v1::Node {
-    let nodes = eventually("an answer", SOON, async || Some(status(managers).await.ok()?.nodes)).await;
+    let nodes = eventually("an answer", async || Some(status(managers).await.ok()?.nodes)).await;
     nodes.into_iter().find(|node| node.name == name).unwrap()
 }
 
 async fn until_health(managers: &Managers, name: &str, health: v1::NodeHealth) {
-    eventually(&format!("{name} {health:?}"), SOON, async || {
+    eventually(&format!("{name} {health:?}"), async || {
         (node(managers, name).await.health() == health).then_some(())
     })
     .await;
@@ -91,7 +90,7 @@ async fn a_new_leader_places_nothing_on_a_node_that_died_with_the_old_one() {
     drop(nodes.pop());
     cluster.kill(leader).await;
     // The state says that the node is online, and nobody has missed it yet.
-    let volume = eventually("an answer", SOON, async || match create(&managers, "vol1", 3).await {
+    let volume = eventually("an answer", async || match create(&managers, "vol1", 3).await {
         Err(status) if status.code() != Code::AlreadyExists => None,
         _ => get(&managers, "vol1").await.ok(),
     })
@@ -109,14 +108,17 @@ async fn heartbeats_get_past_a_manager_that_hangs() {
     let hung = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let addresses = [hung.local_addr().unwrap(), cluster.config(0).listen].map(|address| address.to_string());
     let managers = Managers::new(&addresses).unwrap();
-    let began = tokio::time::Instant::now();
-    let beat = || heartbeat(node.id, 1, 1);
-    let sent = managers.heartbeat(Duration::from_millis(500), async |mut client| {
-        Ok(client.node_heartbeat(beat()).await?.into_inner())
-    });
-    assert!(sent.await.unwrap().known);
-    // The call alone would have waited for five seconds.
-    assert!(began.elapsed() < Duration::from_secs(3), "{:?}", began.elapsed());
+    let send = async || {
+        let sent = managers.heartbeat(Duration::from_millis(500), async |mut client| {
+            match client.node_heartbeat(heartbeat(node.id, 1, 1)).await {
+                Ok(reply) => Ok(reply.into_inner()),
+                // The call's own timeouts must not help: only the heartbeat's limit can end this attempt.
+                Err(_) => std::future::pending().await,
+            }
+        });
+        sent.await.ok()
+    };
+    assert!(tokio::time::timeout(PATIENCE, eventually("an answer", send)).await.unwrap().known);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -126,22 +128,21 @@ async fn heartbeats_go_to_the_leader_that_a_reply_has_named() {
     let (leader, follower) = (cluster.leader().await, cluster.follower().await);
     let addresses = [follower, leader].map(|index| cluster.config(index).listen);
     let managers = Managers::new(&addresses.map(|address| address.to_string())).unwrap();
+    let attempts = Cell::new(0);
     let send = async || {
         managers
-            .heartbeat(Duration::from_secs(1), async |mut client| {
+            .heartbeat(PATIENCE, async |mut client| {
+                attempts.set(attempts.get() + 1);
                 Ok(client.node_heartbeat(heartbeat(node.id, 1, 1)).await?.into_inner())
             })
             .await
             .unwrap()
     };
     assert_eq!(send().await.leader, addresses[1].to_string());
-    // The follower would delay the next heartbeat by a second.
     cluster.kill(follower).await;
-    let hung = async || std::net::TcpListener::bind(addresses[0]).ok();
-    let _hung = eventually("the follower's port", SOON, hung).await;
-    let began = tokio::time::Instant::now();
+    attempts.set(0);
     assert!(send().await.known);
-    assert!(began.elapsed() < Duration::from_secs(1), "{:?}", began.elapsed());
+    assert_eq!(attempts.get(), 1, "it tried the follower first");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -153,7 +154,7 @@ async fn a_change_of_health_is_one_entry_and_silence_none() {
     let before = applied(&managers).await;
     drop(only);
     until_health(&managers, "node-1", v1::NodeHealth::Unreachable).await;
-    eventually("more than three intervals to pass", SOON, async || {
+    eventually("more than three intervals to pass", async || {
         (node(&managers, "node-1").await.last_heartbeat_age_ms > 4000).then_some(())
     })
     .await;
@@ -172,7 +173,7 @@ async fn a_cluster_with_a_full_node_or_a_dead_gateway_is_not_healthy() {
     let fourth = register(&managers, &registration(&cluster_id, "node-4", 4, 1)).await.unwrap().node;
     // Lets node-4 report this much room until the status is as expected.
     let room = async |room_bytes: u64, expected: &dyn Fn(&v1::ClusterStatus) -> bool| {
-        eventually("the status is as expected", SOON, async || {
+        eventually("the status is as expected", async || {
             let reserve_bytes = 1 << 28;
             let used_bytes = (1 << 40) - reserve_bytes - room_bytes;
             let beat = v1::NodeHeartbeatRequest { used_bytes, reserve_bytes, ..heartbeat(fourth, 4, 1) };
@@ -205,7 +206,7 @@ async fn a_slow_disk_is_reported_but_the_cluster_is_healthy() {
     let cluster_id = status(&managers).await.unwrap().cluster_id;
     let fourth = register(&managers, &registration(&cluster_id, "node-4", 4, 1)).await.unwrap().node;
     for (disk_is_slow, problems) in [(true, 1), (false, 0)] {
-        eventually("the status is as expected", SOON, async || {
+        eventually("the status is as expected", async || {
             let beat = v1::NodeHeartbeatRequest { disk_is_slow, ..heartbeat(fourth, 4, 1) };
             managers.agent(async |mut client| client.node_heartbeat(beat.clone()).await).await.ok()?;
             let status = status(&managers).await.ok().filter(|status| status.healthy)?;

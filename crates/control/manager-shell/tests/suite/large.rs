@@ -4,7 +4,6 @@ use crate::support::{FakeNode, TestCluster, eventually, gateway_reports, get, st
 use prost::Message as _;
 use quoin_api::v1;
 use quoin_rpc::{Agent, AgentClient, AgentServer, ClusterClient, Managers};
-use std::time::Duration;
 use tokio_stream::wrappers::TcpListenerStream;
 use tonic::{Request, Response, Status};
 
@@ -25,14 +24,14 @@ async fn a_status_and_a_report_may_be_long() {
         let ask = async |mut client: ClusterClient<_>| client.create_volume(request.clone()).await;
         managers.cluster(ask).await.unwrap();
     }
-    eventually("all copies exist", Duration::from_secs(60), async || {
+    eventually("all copies exist", async || {
         get(&managers, "d").await.ok().filter(|volume| volume.state() == v1::VolumeState::Ready)
     })
     .await;
     // It is forwarded by a follower, and then accepted by the client.
     let follower = cluster.member(cluster.follower().await);
-    let told = status(&follower).await.unwrap();
-    assert!(told.encoded_len() > USUAL_MAX && told.volumes.len() == 4, "{} bytes", told.encoded_len());
+    let reply = status(&follower).await.unwrap();
+    assert!(reply.encoded_len() > USUAL_MAX && reply.volumes.len() == 4, "{} bytes", reply.encoded_len());
 
     let replica = |replica| v1::ReplicaReport {
         replica,
@@ -97,6 +96,6 @@ async fn a_storage_node_gets_the_list_of_all_its_copies_however_many() {
     let request = v1::WatchReplicasRequest::default();
     let watch = async |mut client: AgentClient<_>| client.watch_replicas(request.clone()).await;
     let mut stream = managers.agent_stream(watch).await.unwrap().into_inner();
-    let told = stream.message().await.unwrap().unwrap();
-    assert!(told.encoded_len() > USUAL_MAX && told.replicas.len() == 9400, "{} bytes", told.encoded_len());
+    let reply = stream.message().await.unwrap().unwrap();
+    assert!(reply.encoded_len() > USUAL_MAX && reply.replicas.len() == 9400, "{} bytes", reply.encoded_len());
 }

@@ -1,14 +1,11 @@
 //! What the services promise: every member gives the same answers, epochs rise, and refusals say why.
 
 use crate::support::{
-    FakeNode, TestCluster, attach, create, delete, eventually, gateway_reports, get, instance, register,
-    registration, resize, status,
+    FakeNode, PATIENCE, TestCluster, attach, create, delete, eventually, gateway_reports, get, instance,
+    register, registration, resize, status,
 };
 use quoin_api::v1;
-use std::time::Duration;
 use tonic::Code;
-
-const SOON: Duration = Duration::from_secs(10);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_member_answers_and_shows_what_was_written_through_any() {
@@ -62,7 +59,7 @@ async fn a_deleted_volume_is_forgotten_when_its_replicas_are_dropped() {
     let _nodes = FakeNode::start_all(&managers, 3).await;
     create(&managers, "vol1", 3).await.unwrap();
     delete(&managers, "vol1", false).await.unwrap();
-    eventually("the tombstone goes", SOON, async || {
+    eventually("the tombstone goes", async || {
         status(&managers).await.ok().filter(|status| status.volumes.is_empty())
     })
     .await;
@@ -73,12 +70,12 @@ async fn a_request_repeated_under_its_id_is_carried_out_once() {
     let cluster = TestCluster::start(3);
     let _nodes = FakeNode::start_all(&cluster.managers(), 3).await;
     let request = || {
-        let asked = v1::CreateVolumeRequest {
+        let request = v1::CreateVolumeRequest {
             name: "vol1".to_owned(),
             size_bytes: 4096,
             ..v1::CreateVolumeRequest::default()
         };
-        let mut request = tonic::Request::new(asked);
+        let mut request = tonic::Request::new(request);
         request
             .metadata_mut()
             .insert("quoin-request-id", "00112233445566778899aabbccddeeff".parse().unwrap());
@@ -99,11 +96,11 @@ async fn a_repeated_attach_takes_nothing_from_a_later_gateway() {
     let _nodes = FakeNode::start_all(&managers, 3).await;
     create(&managers, "vol1", 3).await.unwrap();
     let (volume, gateway) = ("vol1".to_owned(), "gw-a".to_owned());
-    let asked =
+    let request =
         v1::AttachRequest { volume, gateway, instance: vec![1; 16], take_over: true, ..Default::default() };
     let mut epochs = Vec::new();
     let last = managers.agent::<(), _>(async |mut client| {
-        epochs.push(client.attach(asked.clone()).await?.into_inner().volume.unwrap().epoch);
+        epochs.push(client.attach(request.clone()).await?.into_inner().volume.unwrap().epoch);
         if epochs.len() == 2 {
             attach(&managers, "vol1", "gw-b", true).await?;
         }
@@ -159,9 +156,10 @@ async fn epochs_rise_and_a_volume_in_use_is_kept() {
         vec![v1::AttachmentReport { volume: volume.id, epoch: 3, clients: 1, ..Default::default() }],
     )
     .await;
-    let fourth =
-        eventually("gw-b is given up", SOON, async || attach(&managers, "vol1", "gw-c", false).await.ok())
-            .await;
+    let fourth = eventually("gw-b's attachment is abandoned", async || {
+        attach(&managers, "vol1", "gw-c", false).await.ok()
+    })
+    .await;
     assert_eq!(fourth.volume.unwrap().epoch, 4);
 }
 
@@ -201,10 +199,12 @@ async fn streams_end_when_their_member_stops() {
         .await
         .unwrap();
     stream.message().await.unwrap().unwrap();
-    let stopped = tokio::time::timeout(Duration::from_secs(3), cluster.stop(0));
+    let stopped = tokio::time::timeout(PATIENCE, cluster.stop(0));
     let (stopped, ended) = tokio::join!(stopped, stream.message());
     stopped.unwrap();
-    assert_eq!(ended.unwrap_err().code(), Code::Unavailable);
+    // A stream that merely breaks with its connection has no such message.
+    let ended = ended.unwrap_err();
+    assert!(ended.code() == Code::Unavailable && ended.message().contains("is stopping"), "{ended}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -257,7 +257,7 @@ async fn missing_replicas_are_reported_in_plain_words() {
     let mut nodes = FakeNode::start_all(&managers, 3).await;
     create(&managers, "vol1", 3).await.unwrap();
     nodes.truncate(1);
-    let problems = eventually("two nodes are unreachable", SOON, async || {
+    let problems = eventually("two nodes are unreachable", async || {
         let problems = status(&managers).await.ok()?.problems;
         problems.first()?.contains("writes wait").then_some(problems)
     })

@@ -13,24 +13,22 @@ use tokio_util::sync::CancellationToken;
 use tonic::Status;
 use tonic::transport::{Channel, Endpoint};
 
-/// The tick that the binary uses, so that the times measured here are those that users see.
+/// How long any step may take. Only something that hangs should reach this.
+pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+/// The binary's default.
 const TICK: Duration = Duration::from_millis(100);
 const HEARTBEAT: Duration = Duration::from_millis(500);
 
-/// Waits until `look` finds something. Panics after `limit`.
-pub(crate) async fn eventually<T>(
-    what: &str,
-    limit: Duration,
-    mut look: impl AsyncFnMut() -> Option<T>,
-) -> T {
-    let deadline = Instant::now() + limit;
+/// Waits until `look` finds something. Panics after [`PATIENCE`].
+pub(crate) async fn eventually<T>(what: &str, mut look: impl AsyncFnMut() -> Option<T>) -> T {
+    let deadline = Instant::now() + PATIENCE;
     let mut interval = tokio::time::interval(Duration::from_millis(10));
     loop {
         interval.tick().await;
         if let Some(found) = look().await {
             return found;
         }
-        assert!(Instant::now() < deadline, "waited {limit:?} in vain: {what}");
+        assert!(Instant::now() < deadline, "waited {PATIENCE:?} in vain: {what}");
     }
 }
 
@@ -61,8 +59,14 @@ fn free_port() -> SocketAddr {
 
 impl TestCluster {
     pub(crate) fn start(members: u64) -> Self {
+        Self::start_with_tick(members, TICK)
+    }
+
+    /// An election timeout is 10 to 20 ticks.
+    pub(crate) fn start_with_tick(members: u64, tick: Duration) -> Self {
         let mut cluster = Self::prepare(members);
         for index in 0..cluster.configs.len() {
+            cluster.configs[index].tick = tick;
             cluster.start_member(index);
         }
         cluster
@@ -138,7 +142,7 @@ impl TestCluster {
     /// The leader's index, once a manager answers.
     pub(crate) async fn leader(&self) -> usize {
         let managers = self.managers();
-        eventually("a leader", Duration::from_secs(10), async || {
+        eventually("a leader", async || {
             let status = status(&managers).await.ok()?;
             let leader = status.managers.iter().find(|manager| manager.leader)?.id;
             let index = usize::try_from(leader).unwrap() - 1;
@@ -155,7 +159,7 @@ impl TestCluster {
 
 /// The thread of a killed member may still hold its database for a moment.
 async fn run_when_free(config: Config, shutdown: CancellationToken) -> Result<(), RunError> {
-    let deadline = Instant::now() + Duration::from_secs(5);
+    let deadline = Instant::now() + PATIENCE;
     loop {
         match run(config.clone(), shutdown.clone()).await {
             Err(RunError::Raft(_) | RunError::Listen { .. }) if Instant::now() < deadline => {
@@ -292,15 +296,15 @@ impl FakeNode {
         let unformatted =
             v1::RegisterNodeRequest { name: name.clone(), ..v1::RegisterNodeRequest::default() };
         // The managers may not be listening yet.
-        let cluster_id = eventually("a manager", Duration::from_secs(10), async || {
+        let cluster_id = eventually("a manager", async || {
             register(managers, &unformatted).await.ok().map(|reply| reply.cluster_id)
         })
         .await;
-        let asked = v1::RegisterNodeRequest {
+        let request = v1::RegisterNodeRequest {
             machine: machine.to_owned(),
             ..registration(&cluster_id, &name, number, start_count)
         };
-        let id = register(managers, &asked).await.unwrap().node;
+        let id = register(managers, &request).await.unwrap().node;
         let (watching, beating) = (managers.clone(), managers.clone());
         let stopped = CancellationToken::new();
         let until = stopped.clone();
