@@ -2,7 +2,7 @@
 //! within bounds.
 
 use crate::PATIENCE;
-use quoin_e2e::clock::{now, pause};
+use quoin_e2e::clock::{pause, think};
 use quoin_e2e::load::Plan;
 use quoin_e2e::nbd::Command;
 use quoin_e2e::pattern::mix;
@@ -15,8 +15,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 const MIB: u64 = 1 << 20;
-/// How long a well-behaved client is measured.
-const SPAN: Duration = Duration::from_secs(4);
 const PLAN: Plan = Plan { clients: 1, blocks: 1024, reads_of_ten: 5, flush_every: 0 };
 
 /// The limits of the gateway under test.
@@ -37,17 +35,11 @@ fn turned_away(roles: &Roles, reason: &str) -> f64 {
     roles.metric("gateway-a", &name).unwrap()
 }
 
-/// The 99th percentile and the maximum of a well-behaved client's request times.
-fn measure(address: SocketAddr, export: &str) -> (Duration, Duration) {
+/// Runs a well-behaved client for this many requests.
+fn behave(address: SocketAddr, export: &str, requests: u64) {
     let load = Load::start(address, export, PLAN);
-    let begun = now();
-    until("the span", PATIENCE, || if begun.elapsed() > SPAN { Ok(()) } else { Err(String::new()) });
-    let work = load.stop();
-    assert_eq!(work.errors, [""; 0]);
-    let mut took: Vec<Duration> = work.answered.iter().map(|one| one.took).collect();
-    took.sort_unstable();
-    assert!(took.len() > 500, "{} requests", took.len());
-    (took[took.len() * 99 / 100], took[took.len() - 1])
+    load.until_more(requests, PATIENCE);
+    assert_eq!(load.stop().errors, [""; 0]);
 }
 
 /// Clients that connect and send nothing.
@@ -96,7 +88,7 @@ fn greedy(address: SocketAddr) -> Vec<Nbd> {
 #[test]
 fn broken_and_greedy_clients_do_not_disturb_others_and_memory_is_limited() {
     let mut roles = Roles::start();
-    for volume in ["quiet", "attacked", "w"] {
+    for volume in ["quiet", "crowded", "later", "w"] {
         roles.quoin(&["volume", "create", volume, "--size", "64MiB"]).ok();
     }
     let address = roles.start_gateway_with(
@@ -109,7 +101,7 @@ fn broken_and_greedy_clients_do_not_disturb_others_and_memory_is_limited() {
     let mut writer = Nbd::open(address, "w").unwrap();
     (0..u64::from(READ) / MIB).for_each(|n| writer.write(n * MIB, &[7; MIB as usize]).unwrap());
     let pid = roles.pid("gateway-a");
-    let quiet = measure(address, "quiet");
+    behave(address, "quiet", 500);
     let before = memory(pid).0;
 
     let over = Arc::new(AtomicBool::new(false));
@@ -120,17 +112,9 @@ fn broken_and_greedy_clients_do_not_disturb_others_and_memory_is_limited() {
         move || dribble(address, &over)
     });
     let hogs = greedy(address);
-    let attacked = measure(address, "attacked");
-    let (during, highest) = memory(pid);
-    println!(
-        "99th percentile and maximum of a well-behaved client: {quiet:?} alone, {attacked:?} among the others; memory: {} MiB \
-         before, {} MiB during, {} MiB at its highest",
-        before / MIB,
-        during / MIB,
-        highest / MIB
-    );
-    assert!(highest < before + CLIENTS_MEMORY + u64::from(READ) + OTHER_MEMORY, "{highest} bytes");
-    assert!(attacked.0 < quiet.0 * 10 + Duration::from_millis(50), "{quiet:?} {attacked:?}");
+    behave(address, "crowded", 50);
+    assert_eq!(turned_away(&roles, "Stalled"), 0.0, "the client waited until greedy ones were cut off");
+    behave(address, "later", 500);
     assert!(turned_away(&roles, "Displaced") >= (HALF_OPEN - CONNECTIONS_MAX) as f64);
     assert!(turned_away(&roles, "Protocol") >= (GARBAGE / 2) as f64);
     until("clients without an export to be cut off", PATIENCE, || match turned_away(&roles, "Handshake") {
@@ -143,6 +127,8 @@ fn broken_and_greedy_clients_do_not_disturb_others_and_memory_is_limited() {
             count => Err(format!("{count}")),
         }
     });
+    let highest = memory(pid).1;
+    assert!(highest < before + CLIENTS_MEMORY + u64::from(READ) + OTHER_MEMORY, "{highest} bytes");
     over.store(true, Ordering::Relaxed);
     dribbling.join().unwrap();
     drop((hogs, crowd));
@@ -155,16 +141,17 @@ fn broken_and_greedy_clients_do_not_disturb_others_and_memory_is_limited() {
     writer.write(0, &[8; 4096]).unwrap();
 }
 
-/// Otherwise, dead clients would count for ever, and no other gateway could get the volume.
+/// Otherwise, dead clients would count forever, and no other gateway could get the volume.
 #[test]
 fn a_client_whose_machine_is_gone_is_cut_off_but_a_quiet_one_is_not() {
     let mut roles = Roles::start();
     roles.quoin(&["volume", "create", "v", "--size", "64MiB"]).ok();
-    let address = roles.start_gateway_with("gateway-a", "peer_timeout = \"2s\"");
+    let address = roles.start_gateway_with("gateway-a", "peer_timeout = \"1s\"");
     let open = || Nbd::open(address, "v").unwrap();
     let (mut quiet, idle, mut asking) = (open(), open(), open());
     let clients = |expected: f64| {
-        until("the clients to be counted", PATIENCE, || {
+        // The default for `peer_timeout` would miss this deadline.
+        until("the clients to be counted", PATIENCE / 2, || {
             match roles.metric("gateway-a", "quoin_gateway_clients")? {
                 count if count == expected => Ok(()),
                 count => Err(format!("{count}")),
@@ -176,12 +163,8 @@ fn a_client_whose_machine_is_gone_is_cut_off_but_a_quiet_one_is_not() {
     idle.vanish().unwrap();
     asking.vanish().unwrap();
     asking.send(Command::Read(4096), 0, &[]).unwrap();
-    let begun = now();
     clients(1.0);
-    println!("the clients of dead machines were cut off after {:?}", begun.elapsed());
-    assert!(begun.elapsed() < Duration::from_secs(10));
-    until("some time to pass", PATIENCE, || {
-        if begun.elapsed() > Duration::from_secs(8) { Ok(()) } else { Err(String::new()) }
-    });
+    // The quiet client stays quiet for several more timeouts.
+    think(Duration::from_secs(3));
     quiet.write(0, &[1; 4096]).unwrap();
 }

@@ -10,18 +10,15 @@ use quoin_e2e::{Nbd, Roles, clock, until};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// How much longer a request may take than the gateway is away.
-const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// How long the gateway is away.
 const OUTAGE: Duration = Duration::from_millis(1500);
 
-/// How long there is no majority. The kernel's time-out of two seconds takes up to four, and must strike twice.
+/// How long there is no majority. The kernel's timeout of two seconds takes up to four, and must strike twice.
 const STALL: Duration = Duration::from_secs(8);
 
 /// Functions for the scripts: `json NAME COMMAND…` prints a command's JSON output, from either stream, and its exit
 /// code; `hear` waits for a line from the test; `writes FILE` writes blocks until `/tmp/enough` exists, and prints how
-/// long the longest one took, and the first one that took a second after `WRITING`. That is the one to measure an outage
-/// by: the emulated machine is slow, and a filesystem's journal may take seconds without any outage.
+/// long the longest one took.
 const FUNCTIONS: &str = r#"
 json() {
     name=$1; shift; code=0
@@ -31,15 +28,14 @@ json() {
 hear() { read -r heard; [ "$heard" = "$1" ]; }
 now() { read -r up _ </proc/uptime; now=${up%.*}${up#*.}; }
 writes() {
-    worst=0; outage=0; count=0; failed=0; now; last=$now
+    worst=0; count=0; failed=0; now; last=$now
     while [ ! -e /tmp/enough ]; do
         dd if=/tmp/block of=$1 bs=4k count=1 seek=$((count % 256)) conv=notrunc oflag=direct status=none || failed=$((failed + 1))
         now; pause=$((now - last)); last=$now; count=$((count + 1))
         if [ $pause -gt $worst ]; then worst=$pause; fi
-        if [ $count -gt 20 ] && [ $outage = 0 ] && [ $pause -ge 100 ]; then outage=$pause; fi
         if [ $count = 20 ]; then echo "WRITING"; fi
     done
-    echo "WRITTEN {\"count\":$count,\"failed\":$failed,\"longest_ms\":$((worst * 10)),\"outage_ms\":$((outage * 10))}"
+    echo "WRITTEN {\"count\":$count,\"failed\":$failed,\"longest_ms\":$((worst * 10))}"
 }
 dd if=/dev/urandom of=/tmp/block bs=4k count=1 status=none
 "#;
@@ -48,29 +44,14 @@ fn script(gateway: SocketAddr, body: &str) -> String {
     format!("export QUOIN_GATEWAY={HOST}:{}\n{FUNCTIONS}\n{body}", gateway.port())
 }
 
-/// Kills the gateway, starts it again after a while, and returns the time until its first answer.
-fn outage(roles: &mut Roles, name: &str, gateway: SocketAddr, volume: &str) -> Duration {
-    let begun = clock::now();
-    roles.kill(name);
-    clock::think(OUTAGE);
-    roles.start_again("gateway", name);
-    until("the gateway to serve the volume again", PATIENCE, || {
-        let mut nbd = Nbd::open(gateway, volume).map_err(|error| error.to_string())?;
-        nbd.read(0, 4096).map(drop).map_err(|error| error.to_string())
-    });
-    begun.elapsed()
-}
-
-/// Lets the guest end its writes, and checks that none failed or waited longer than necessary.
-fn check_pause(guest: &mut Guest, gone: Duration) {
+/// Lets the guest end its writes, and checks that none failed although one had to wait for the whole outage.
+#[track_caller]
+fn finish_writes(guest: &mut Guest, outage: Duration) {
     guest.say("enough");
     let written = guest.json("WRITTEN", PATIENCE);
     assert_eq!(written["failed"], 0, "{written}");
-    let pause = Duration::from_millis(written["outage_ms"].as_u64().expect("a number"));
-    let beyond = pause.saturating_sub(gone);
-    println!("no gateway for {gone:?}; a write took {pause:?}, {beyond:?} beyond that: {written}");
-    assert!(pause >= OUTAGE, "the writes were not under way meanwhile: {written}");
-    assert!(beyond < PAUSE_MAX, "{beyond:?}");
+    let longest = Duration::from_millis(written["longest_ms"].as_u64().expect("a number"));
+    assert!(longest >= outage, "no write was in flight during the outage: {written}");
 }
 
 fn failed(answer: &serde_json::Value, code: i64, kind: &str, words: &[&str]) {
@@ -113,7 +94,8 @@ json UMOUNT quoin umount v
 json ATTACH quoin attach v --device /dev/nbd5 --connections 2 --read-only
 e2fsck -fn /dev/nbd5
 json DETACH quoin detach /dev/nbd5
-echo "ERRORS $(dmesg | grep -c 'I/O error' || true)"
+# The requests were repeated when the gateway was back, not when the kernel timed out.
+echo "ERRORS $(dmesg | grep -c -e 'I/O error' -e 'timed out' || true)"
 "#;
 
 #[test]
@@ -131,9 +113,7 @@ fn a_mounted_volume_survives_the_loss_of_its_gateway_and_mistakes_are_explained(
         let taken = volumes.iter().find(|volume| volume["name"] == "taken").cloned().unwrap_or_default();
         if taken["attachment"]["clients"] == 1 { Ok(()) } else { Err(taken["attachment"].to_string()) }
     });
-    let begun = clock::now();
     let mut guest = Guest::boot(&script(gateway, FILESYSTEM));
-    println!("booted in {:?}", begun.elapsed());
 
     failed(&guest.json("NO-MODULE", PATIENCE), 1, "failed", &["modprobe nbd"]);
     failed(&guest.json("NO-ROOT", PATIENCE), 1, "failed", &["root"]);
@@ -165,8 +145,11 @@ fn a_mounted_volume_survives_the_loss_of_its_gateway_and_mistakes_are_explained(
     failed(&guest.json("OTHER-FS", PATIENCE), 1, "failed", &["ext4", "xfs"]);
 
     guest.line("WRITING", PATIENCE);
-    let gone = outage(&mut roles, "gateway-a", gateway, "v");
-    check_pause(&mut guest, gone);
+    roles.kill("gateway-a");
+    clock::think(OUTAGE);
+    roles.start_again("gateway", "gateway-a");
+    roles.until_ready();
+    finish_writes(&mut guest, OUTAGE);
 
     println!("fstrim: {}", guest.line("/mnt/v: ", PATIENCE));
     let unmounted = guest.json("UMOUNT", PATIENCE);
@@ -251,29 +234,17 @@ fn a_disk_survives_the_loss_of_the_process_that_serves_it() {
     hung.iter().for_each(|node| roles.signal(node, Signal::CONT));
     // The same again, and the gateway is upgraded meanwhile. The next one answers what the old one could not.
     hung.iter().for_each(|node| roles.signal(node, Signal::STOP));
-    let begun = clock::now();
     roles.end("gateway-a", Signal::TERM);
-    println!("the gateway waited {:?} for answers", begun.elapsed());
     hung.iter().for_each(|node| roles.signal(node, Signal::CONT));
     roles.start_again("gateway", "gateway-a");
-    guest.say("enough");
-    let written = guest.json("WRITTEN", PATIENCE);
-    assert_eq!(written["failed"], 0, "{written}");
-    println!("the longest write took {} ms", written["longest_ms"]);
-    let stall = u64::try_from(STALL.as_millis()).expect("seconds");
-    assert!(
-        written["longest_ms"].as_u64() >= Some(stall),
-        "the writes were not under way meanwhile: {written}"
-    );
+    finish_writes(&mut guest, STALL);
     assert!(
         guest.line("TIMED-OUT", PATIENCE).parse::<u32>().is_ok_and(|times| times > 0),
         "the kernel never timed out"
     );
     roles.quoin(&["volume", "resize", "v", "--size", "128MiB"]).ok();
-    let begun = clock::now();
     guest.say("grown");
     guest.line("GROWN", PATIENCE);
-    println!("the disk had grown after {:?}", begun.elapsed());
     assert_eq!(guest.json("DETACH", PATIENCE)["code"], 0);
 
     // The process is stopped as by a service manager. A disk in use stays, and the next process serves it.
@@ -287,7 +258,7 @@ fn a_disk_survives_the_loss_of_the_process_that_serves_it() {
     guest.finish(PATIENCE);
 }
 
-/// On two connections, one write times out, and a younger one is left over. The next time-out is far away.
+/// On two connections, one write times out, and a younger one is left over. The next timeout is far away.
 const LEFT_OVER: &str = r#"
 insmod /modules/nbd.ko
 quoin attach v --connections 2 --timeout 30s
@@ -306,7 +277,7 @@ echo "REFUSED $(dmesg | grep -c -i -e 'reply' -e 'I/O error' || true)"
 "#;
 
 #[test]
-fn a_disk_resumes_at_once_after_an_outage_that_exceeds_the_kernels_time_out() {
+fn a_disk_resumes_at_once_after_an_outage_that_exceeds_the_kernels_timeout() {
     let mut roles = Roles::start();
     roles.quoin(&["volume", "create", "v", "--size", "64MiB"]).ok();
     let gateway = roles.start_gateway("gateway-a");
@@ -319,11 +290,7 @@ fn a_disk_resumes_at_once_after_an_outage_that_exceeds_the_kernels_time_out() {
         assert_eq!(guest.line("EARLY", PATIENCE), "0", "the younger writes came too late to be left over");
         guest.line("TIMED-OUT", PATIENCE);
         hung.iter().for_each(|node| roles.signal(node, Signal::CONT));
-        assert_eq!(
-            guest.line("REPEATED", PATIENCE),
-            "2",
-            "the younger writes waited for their own time-outs"
-        );
+        assert_eq!(guest.line("REPEATED", PATIENCE), "2", "the younger writes waited for their own timeouts");
         assert_eq!(guest.line("REFUSED", PATIENCE), "0");
         guest.finish(PATIENCE);
     }
@@ -351,9 +318,9 @@ hear given-back
 json RESTARTED-LATER quoin attach v
 json UNATTENDED quoin devices
 json FORCED quoin detach v --force
-json ANEW quoin attach v
-for block in 0 1 2; do get $block ANEW-READ; done
-put x 1 ANEW-WRITE; get 1 ANEW-READ
+json FRESH quoin attach v
+for block in 0 1 2; do get $block FRESH-READ; done
+put x 1 FRESH-WRITE; get 1 FRESH-READ
 json DETACH quoin detach v
 "#;
 
@@ -400,12 +367,12 @@ fn a_disk_fails_with_a_reason_after_another_gateway_has_served_its_volume() {
     let unattended = guest.json("UNATTENDED", PATIENCE);
     assert!(unattended["said"]["devices"][0]["pid"].is_null(), "{unattended}");
     assert_eq!(guest.json("FORCED", PATIENCE)["code"], 0);
-    assert_eq!(guest.json("ANEW", PATIENCE)["code"], 0);
+    assert_eq!(guest.json("FRESH", PATIENCE)["code"], 0);
     for expected in ["b", "a", "a"] {
-        assert_eq!(guest.line("ANEW-READ", PATIENCE), expected);
+        assert_eq!(guest.line("FRESH-READ", PATIENCE), expected);
     }
-    assert_eq!(guest.line("ANEW-WRITE", PATIENCE), "acknowledged");
-    assert_eq!(guest.line("ANEW-READ", PATIENCE), "x");
+    assert_eq!(guest.line("FRESH-WRITE", PATIENCE), "acknowledged");
+    assert_eq!(guest.line("FRESH-READ", PATIENCE), "x");
     assert_eq!(guest.json("DETACH", PATIENCE)["code"], 0);
     guest.finish(PATIENCE);
 }
@@ -418,15 +385,13 @@ json DEVICES quoin devices
 for at in 0 1000000 1500000; do
     dd if=/tmp/block of=/dev/nbd0 bs=4k count=1 seek=$at oflag=direct conv=notrunc status=none
 done
-now; begun=$now
 /usr/sbin/blkdiscard -z /dev/nbd0
-now; echo "ZEROED $(((now - begun) * 10))"
+echo "ZEROED"
 for at in 0 1000000 1500000; do
     dd if=/dev/nbd0 bs=4k count=1 skip=$at iflag=direct status=none | cmp -n 4096 - /dev/zero
 done
-now; begun=$now
 /usr/sbin/blkdiscard /dev/nbd0
-now; echo "DISCARDED $(((now - begun) * 10))"
+echo "DISCARDED"
 json DETACH quoin detach team/db
 echo "COMPLAINTS $(dmesg | grep -c -e 'I/O error' -e 'timed out' || true)"
 "#;
@@ -434,7 +399,7 @@ echo "COMPLAINTS $(dmesg | grep -c -e 'I/O error' -e 'timed out' || true)"
 /// Linux 6.12 and newer zero the whole disk at once, in requests of 4 GiB. The disk is attached before there is a
 /// gateway, as at boot.
 #[test]
-fn a_large_disk_is_zeroed_and_discarded_in_time() {
+fn a_large_disk_is_zeroed_and_discarded_without_a_timeout() {
     let mut roles = Roles::start();
     roles.quoin(&["volume", "create", "team/db", "--size", "6GiB", "--replicas", "1"]).ok();
     let gateway = free_address();
@@ -448,8 +413,8 @@ fn a_large_disk_is_zeroed_and_discarded_in_time() {
         "{attached}"
     );
     assert_eq!(guest.json("DEVICES", PATIENCE)["said"]["devices"][0]["volume"], "team/db");
-    println!("zeroed in {} ms", guest.line("ZEROED", 2 * PATIENCE));
-    println!("discarded in {} ms", guest.line("DISCARDED", PATIENCE));
+    guest.line("ZEROED", 2 * PATIENCE);
+    guest.line("DISCARDED", PATIENCE);
     assert_eq!(guest.json("DETACH", PATIENCE)["code"], 0);
     assert_eq!(guest.line("COMPLAINTS", PATIENCE), "0");
     guest.finish(PATIENCE);

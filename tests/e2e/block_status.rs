@@ -64,12 +64,15 @@ fn standard_clients_see_what_is_allocated() {
 
     // Zeroes that must take space, and zeroes that need not.
     qemu_io(&uri, &["write -z 200M 64k", "write -z -u 100M 64k"]);
-    let told = map(&uri, "base:allocation");
+    let parts = map(&uri, "base:allocation");
     let holes = |part: &&(u64, u64, u64)| {
         part.0 + part.1 > 200 * MIB && part.0 < 200 * MIB + EXTENT && part.2 & 1 != 0
     };
-    assert_eq!(told.iter().find(holes), None, "written zeroes take space: {told:?}");
-    assert!(!told.iter().any(|part| part.0 == 100 * MIB), "zeroes that may be trimmed are a hole: {told:?}");
+    assert_eq!(parts.iter().find(holes), None, "written zeroes take space: {parts:?}");
+    assert!(
+        !parts.iter().any(|part| part.0 == 100 * MIB),
+        "zeroes that may be trimmed are a hole: {parts:?}"
+    );
 }
 
 #[test]

@@ -111,7 +111,7 @@ fn errors_have_a_kind_a_hint_and_an_exit_code() {
     assert_eq!(node["placements"][0]["volume"], "vol1");
     assert_eq!(dev.json(&["node", "list"])["nodes"].as_array().unwrap().len(), 3);
 
-    // Without a majority of the managers, commands fail as unavailable, but I/O goes on.
+    // Without a majority of the managers, commands fail as unavailable, but I/O continues.
     let mut nbd = dev.nbd();
     for manager in ["cluster-manager-1", "cluster-manager-2"] {
         dev.signal(manager, Signal::STOP);

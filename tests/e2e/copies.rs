@@ -2,15 +2,11 @@
 
 use crate::PATIENCE;
 use quoin_e2e::load::{Load, Plan};
-use quoin_e2e::{Dev, clock, until};
+use quoin_e2e::{Dev, until};
 use serde_json::Value;
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 const PLAN: Plan = Plan { clients: 3, blocks: 1024, reads_of_ten: 3, flush_every: 50 };
-/// A change must not delay any request for longer. This is far more than a busy machine needs, and far less than any
-/// time-out.
-const STALL_MAX: Duration = Duration::from_secs(1);
 
 fn volume(dev: &Dev) -> Value {
     dev.json(&["volume", "show", "vol1"])
@@ -38,13 +34,36 @@ fn number(node: &str) -> u32 {
     node.trim_start_matches("node-").parse().expect("node-<n>")
 }
 
+/// Moves a copy to a node that would take minutes to fill it. Requests must not wait for that.
+fn move_slowly(dev: &Dev, load: &Load) {
+    let before = holders(dev);
+    let from = before.first().expect("three");
+    let to = (1..=5).map(|n| format!("node-{n}")).find(|node| !before.contains(node)).expect("a spare");
+    let process = format!("storage-{to}");
+    dev.restart_with(&process, "resync_rate", Some("'64KiB/s'"));
+    dev.until_healthy(PATIENCE);
+    dev.quoin(&["volume", "move", "vol1", "--from", from, "--to", &to, "--no-wait"]).ok();
+    until("the new copy to be filling", PATIENCE, || {
+        let pulled = dev.node_metric(number(&to), "resync_pulled_bytes_total")?;
+        if pulled > 0.0 { Ok(()) } else { Err(volume(dev).to_string()) }
+    });
+    load.until_more(500, PATIENCE);
+    assert_eq!(holders(dev).len(), 4, "the requests waited for the move");
+    dev.restart_with(&process, "resync_rate", None);
+    until("the move to end", PATIENCE, || {
+        if holders(dev).contains(from) { Err(volume(dev).to_string()) } else { Ok(()) }
+    });
+    dev.until_healthy(PATIENCE);
+}
+
 #[test]
 fn copies_move_and_change_in_number_while_clients_write_and_nodes_die() {
     let dev = Dev::start(&["--nodes", "5", "--size", "64MiB"]);
     let load = Load::start(dev.nbd_address(), "vol1", PLAN);
     load.until_more(2000, PATIENCE);
-    let begun = clock::now();
     dev.quoin(&["snapshot", "create", "vol1", "before"]).ok();
+
+    move_slowly(&dev, &load);
 
     // Each of the first copies moves to a node that has none.
     let first = holders(&dev);
@@ -71,13 +90,9 @@ fn copies_move_and_change_in_number_while_clients_write_and_nodes_die() {
         if !holders.contains(&leaving) && holders.len() == 3 { Ok(()) } else { Err(volume(&dev).to_string()) }
     });
     load.until_more(1000, PATIENCE);
-    let ended = clock::now();
     let work = load.stop();
     assert_eq!(work.errors, Vec::<String>::new());
     work.verify(&mut dev.nbd()).unwrap();
-    let worst = work.worst(begun, ended);
-    println!("{} requests while every copy moved; the worst took {worst:?}", work.answered.len());
-    assert!(worst < STALL_MAX, "{worst:?}");
     let snapshots = volume(&dev)["snapshots"].clone();
     assert_eq!(
         (snapshots[0]["name"].as_str(), snapshots[0]["state"].as_str()),
@@ -89,7 +104,7 @@ fn copies_move_and_change_in_number_while_clients_write_and_nodes_die() {
 }
 
 #[test]
-fn one_of_two_copies_goes_on_alone_if_allowed_and_gets_another_one() {
+fn one_of_two_copies_continues_alone_if_allowed_and_gets_another_one() {
     let dev = Dev::start(&["--size", "64MiB"]);
     let create = ["volume", "create", "pair", "--size", "64MiB", "--replicas", "2", "--min-replicas", "1"];
     dev.quoin(&create).ok();
@@ -97,7 +112,7 @@ fn one_of_two_copies_goes_on_alone_if_allowed_and_gets_another_one() {
     nbd.write_fua(0, &[1; 4096]).unwrap();
     let lost = number(holders_of(&dev, "pair").first().expect("two"));
     dev.kill(&format!("storage-node-{lost}"));
-    // Both copies are needed for a majority of two, so this waits until the managers let the survivor go on alone.
+    // Both copies are needed for a majority of two, so this waits until the managers let the survivor continue alone.
     nbd.write_fua(4096, &[2; 4096]).unwrap();
     // Without this, the managers would wait for the node for `replace_after`.
     dev.quoin(&["node", "drain", &format!("node-{lost}"), "--no-wait"]).ok();

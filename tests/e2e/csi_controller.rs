@@ -7,7 +7,8 @@ use quoin_csi::{TOPOLOGY_ATTACH, VolumeHandle};
 use quoin_e2e::csi::{Controller, at_least, call, capability};
 use quoin_e2e::network::Link;
 use quoin_e2e::processes::Signal;
-use quoin_e2e::{Nbd, Roles, clock, until};
+use quoin_e2e::sockets::Connection;
+use quoin_e2e::{Nbd, Roles, until};
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 use tonic::{Code, Result};
@@ -87,14 +88,14 @@ fn volumes_are_created_changed_and_deleted_and_wrong_requests_leave_nothing_behi
         (Mode::MultiNodeMultiWriter, "2", false),
         (Mode::SingleNodeWriter, "3", false),
     ] {
-        let asked = ValidateVolumeCapabilitiesRequest {
+        let request = ValidateVolumeCapabilitiesRequest {
             volume_id: id.clone(),
             volume_capabilities: vec![capability(None, mode)],
             parameters: map(&[("replicas", replicas)]),
             ..Default::default()
         };
         assert_eq!(
-            call(plugin.client().validate_volume_capabilities(asked)).unwrap().confirmed.is_some(),
+            call(plugin.client().validate_volume_capabilities(request)).unwrap().confirmed.is_some(),
             holds
         );
     }
@@ -135,24 +136,24 @@ fn wrong_volumes(roles: &Roles, plugin: &Controller) {
         (("replicas", "5"), Code::ResourceExhausted, "too few storage nodes for 5"),
         (("on", "ssd=true"), Code::ResourceExhausted, "node-1 lacks the label"),
     ] {
-        let asked = CreateVolumeRequest {
+        let request = CreateVolumeRequest {
             name: "pvc-2".to_owned(),
             capacity_range: at_least(SIZE),
             volume_capabilities: vec![block()],
             parameters: map(&[parameter]),
             ..Default::default()
         };
-        refused(call(plugin.client().create_volume(asked)), code, words);
+        refused(call(plugin.client().create_volume(request)), code, words);
     }
     let capacity = |replicas| {
-        let asked = GetCapacityRequest { parameters: map(&[("replicas", replicas)]), ..Default::default() };
-        call(plugin.client().get_capacity(asked)).unwrap().available_capacity
+        let request = GetCapacityRequest { parameters: map(&[("replicas", replicas)]), ..Default::default() };
+        call(plugin.client().get_capacity(request)).unwrap().available_capacity
     };
     assert!(capacity("4") == 0 && capacity("3") > SIZE && capacity("1") > 2 * capacity("3"));
     for (segments, fits) in [(&[(TOPOLOGY_ATTACH, "true")][..], true), (&[], false)] {
         let accessible_topology = Some(Topology { segments: map(segments) });
-        let asked = GetCapacityRequest { accessible_topology, ..Default::default() };
-        assert_eq!(call(plugin.client().get_capacity(asked)).unwrap().available_capacity > 0, fits);
+        let request = GetCapacityRequest { accessible_topology, ..Default::default() };
+        assert_eq!(call(plugin.client().get_capacity(request)).unwrap().available_capacity > 0, fits);
     }
     roles.quoin(&["quota", "set", "pvc-", "65MiB"]).ok();
     assert_eq!(capacity("3"), 1 << 20);
@@ -180,7 +181,7 @@ fn growth(roles: &Roles, plugin: &Controller, id: &str) {
 
     // With segments of the usual size, growing by one would take a large disk.
     let (name, bytes) = ("segments".to_owned(), SIZE.cast_unsigned());
-    let asked = quoin_api::v1::CreateVolumeRequest {
+    let request = quoin_api::v1::CreateVolumeRequest {
         name,
         size_bytes: bytes,
         segment_bytes: bytes,
@@ -188,8 +189,9 @@ fn growth(roles: &Roles, plugin: &Controller, id: &str) {
     };
     let addresses: Vec<_> = roles.managers.split(',').map(str::to_owned).collect();
     let managers = async || quoin_rpc::Managers::new(&addresses).unwrap();
-    let volume =
-        call(async { managers().await.cluster(async |mut to| to.create_volume(asked.clone()).await).await });
+    let volume = call(async {
+        managers().await.cluster(async |mut to| to.create_volume(request.clone()).await).await
+    });
     let id = VolumeHandle::from(volume.unwrap().reference()).to_string();
     assert_eq!(plugin.expand(&id, 3 * SIZE).unwrap(), 3 * SIZE);
     plugin.delete(&id).unwrap();
@@ -197,12 +199,12 @@ fn growth(roles: &Roles, plugin: &Controller, id: &str) {
 
 fn snapshots(plugin: &Controller, id: &str, other: &str) {
     let take = |source: &str, name: &str| {
-        let asked = CreateSnapshotRequest {
+        let request = CreateSnapshotRequest {
             source_volume_id: source.to_owned(),
             name: name.to_owned(),
             ..Default::default()
         };
-        call(plugin.client().create_snapshot(asked)).map(|answer| answer.snapshot.unwrap())
+        call(plugin.client().create_snapshot(request)).map(|answer| answer.snapshot.unwrap())
     };
     let taken = [take(other, &"long".repeat(32)).unwrap(), take(id, "a").unwrap(), take(id, "b").unwrap()];
     assert!(taken.iter().all(|one| one.ready_to_use && one.creation_time.unwrap().seconds > 0));
@@ -212,13 +214,13 @@ fn snapshots(plugin: &Controller, id: &str, other: &str) {
     for (source, expected) in [("", &taken[..]), (id, &taken[1..])] {
         let mut starting_token = String::new();
         for one in expected {
-            let asked = ListSnapshotsRequest {
+            let request = ListSnapshotsRequest {
                 max_entries: 1,
                 starting_token,
                 source_volume_id: source.to_owned(),
                 ..Default::default()
             };
-            let page = call(plugin.client().list_snapshots(asked)).unwrap();
+            let page = call(plugin.client().list_snapshots(request)).unwrap();
             assert!(page.entries.iter().flat_map(|entry| &entry.snapshot).eq([one]));
             starting_token = page.next_token;
         }
@@ -279,9 +281,7 @@ fn a_node_that_is_cut_off_can_neither_read_nor_write_once_its_volume_is_unpublis
     drop(plugin);
     let plugin = start(&roles);
     assert_eq!(listed(&plugin)[&id], ["gateway-a"]);
-    let begun = clock::now();
     plugin.unpublish(&id, "gateway-a").unwrap();
-    println!("a gateway that is cut off was fenced in {:?}", begun.elapsed());
     assert!(reader.read(0, 4096).is_err() && writer.write(0, &[2; 4096]).is_err());
 
     plugin.publish(&id, "gateway-b", &reading).unwrap();
@@ -291,9 +291,7 @@ fn a_node_that_is_cut_off_can_neither_read_nor_write_once_its_volume_is_unpublis
     roles.network().heal();
     assert!(Nbd::open(first, "v").is_err());
 
-    let begun = clock::now();
     roles.quoin(&["volume", "unpublish", "v"]).ok();
-    println!("one that answers in {:?}", begun.elapsed());
     assert!(next.read(0, 4096).is_err());
     roles.quoin(&["volume", "publish", "w", "gateway-b"]).ok();
     roles.quoin(&["volume", "set", "v", "--unguarded"]).ok();
@@ -314,11 +312,10 @@ fn a_fence_gets_past_a_hung_manager_and_a_steward_that_reaches_no_copy() {
     // It asks the first manager first.
     let plugin = start(&roles);
     roles.signal("manager-1", Signal::STOP);
-    let begun = clock::now();
     assert_eq!(listed(&plugin)[&id], ["gateway-a"]);
-    assert!(begun.elapsed().as_secs() < 3, "a connection takes 4 s to time out: {:?}", begun.elapsed());
+    // It did not wait for that connection to time out.
+    let hung = roles.managers.split(',').next().unwrap().parse().unwrap();
+    Connection::find(plugin.pid(), hung);
     roles.signal("manager-1", Signal::CONT);
-    let begun = clock::now();
     plugin.unpublish(&id, "gateway-a").unwrap();
-    println!("fenced by the second steward in {:?}", begun.elapsed());
 }

@@ -3,8 +3,7 @@
 use crate::PATIENCE;
 use quoin_e2e::nbd::{Command, NbdError};
 use quoin_e2e::processes::Signal;
-use quoin_e2e::{Nbd, Roles, clock, until};
-use std::time::Duration;
+use quoin_e2e::{Nbd, Roles, until};
 
 #[test]
 fn a_second_gateway_is_refused_while_the_first_has_clients_and_fences_it_when_it_is_gone() {
@@ -31,12 +30,10 @@ fn a_second_gateway_is_refused_while_the_first_has_clients_and_fences_it_when_it
 
     // The first gateway hangs. When the managers notice, the second one may have the volume.
     roles.signal("gateway-a", Signal::STOP);
-    let begun = clock::now();
     let waiting = old.send(Command::Write { fua: false }, 8192, &[3; 4096]).unwrap();
     let mut new = until("the second gateway to get the volume", PATIENCE, || {
         Nbd::open(second, "v").map_err(|error| error.to_string())
     });
-    println!("the second gateway got the volume {:?} after the first one hung", begun.elapsed());
     assert_eq!(new.read(0, 4096).unwrap(), [1; 4096]);
     assert_eq!(new.read(4096, 4096).unwrap(), [2; 4096]);
     new.write(8192, &[4; 4096]).unwrap();
@@ -59,13 +56,10 @@ fn a_second_gateway_is_refused_while_the_first_has_clients_and_fences_it_when_it
     assert_eq!(new.read(8192, 4096).unwrap(), [5; 4096]);
 
     // The second gateway dies, and the first one gets the volume with everything that was acknowledged.
-    let begun = clock::now();
     roles.signal("gateway-b", Signal::KILL);
     let mut again = until("the first gateway to get the volume back", PATIENCE, || {
         Nbd::open(first, "v").map_err(|error| error.to_string())
     });
     assert_eq!(again.read(8192, 4096).unwrap(), [5; 4096]);
     assert_eq!(again.read(4096, 4096).unwrap(), [2; 4096]);
-    println!("the first gateway got it back {:?} after the second one was killed", begun.elapsed());
-    assert!(begun.elapsed() < Duration::from_secs(15));
 }

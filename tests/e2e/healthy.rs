@@ -28,8 +28,8 @@ fn waiting_for_healthy_allows_stopping_one_machine_after_the_other() {
         for offset in 0..96 {
             nbd.write(offset << 20, &vec![n; 1 << 20]).unwrap();
         }
-        let told = times_out(&dev);
-        assert!(told.contains(&format!("node-{n}")), "{told}");
+        let error = times_out(&dev);
+        assert!(error.contains(&format!("node-{n}")), "{error}");
         dev.control("start", &node).ok();
         let status = wait(&dev);
         let healths = healths(&status);
@@ -56,8 +56,8 @@ fn removing_a_node_that_is_gone_for_good_makes_the_cluster_healthy_again() {
     wait(&dev);
     let online = dev.quoin(&["node", "remove", "node-1"]).code(1);
     assert!(online.stderr.contains("is online"), "{}", online.stderr);
-    let held = dev.json(&["volume", "show", "vol1"])["segments"][0]["replicas"][0]["node"].to_string();
-    let name = dev.json(&["node", "show", &held])["name"].as_str().expect("a name").to_owned();
+    let holder = dev.json(&["volume", "show", "vol1"])["segments"][0]["replicas"][0]["node"].to_string();
+    let name = dev.json(&["node", "show", &holder])["name"].as_str().expect("a name").to_owned();
     dev.kill(&name.replace("node-", "storage-node-"));
     until("the managers to miss it", PATIENCE, || {
         let health = dev.json(&["node", "show", &name])["health"].clone();

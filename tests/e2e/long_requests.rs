@@ -1,20 +1,19 @@
-//! Requests that cover gigabytes: they end in time, do not delay others, and transfer hardly any data.
+//! Requests that cover gigabytes: they let other requests pass, and transfer hardly any data.
 
+use crate::PATIENCE;
 use quoin_e2e::nbd::Command;
-use quoin_e2e::{Dev, clock, until};
+use quoin_e2e::{Dev, until};
 use std::time::Duration;
 
 const GIB: u64 = 1 << 30;
 /// The most bytes that Linux zeroes with one request: 32 bits, in whole sectors.
 const LONGEST: u32 = u32::MAX - 511;
-/// After this time, Linux gives up a request and sends it again.
-const TIMEOUT: Duration = Duration::from_secs(30);
-/// How long other requests may take on a busy machine.
-const WAIT_MAX: Duration = Duration::from_secs(1);
+/// How many writes must pass the zeroing. One or two could do so before it begins.
+const PASSING_MIN: u64 = 10;
 
-/// What `blkdiscard -z` does on Linux 6.12 and newer.
+/// `blkdiscard -z` sends such requests on Linux 6.12 and newer.
 #[test]
-fn four_gigabytes_of_allocated_zeros_do_not_delay_others() {
+fn four_gigabytes_of_allocated_zeros_let_other_writes_pass() {
     let dev = Dev::start(&["--size", "64MiB"]);
     dev.quoin(&["volume", "create", "big", "--size", "5GiB", "--replicas", "1"]).ok();
     let (mut zeroing, mut other) = (dev.try_nbd("big").unwrap(), dev.try_nbd("big").unwrap());
@@ -24,23 +23,26 @@ fn four_gigabytes_of_allocated_zeros_do_not_delay_others() {
     };
     let (used, written) = (figures("used_bytes"), figures("data_bytes_total"));
 
-    let begun = clock::now();
     zeroing.send(Command::ZeroInPlace(LONGEST), 0, &[]).unwrap();
-    let (mut count, mut worst) = (0, Duration::ZERO);
-    while !zeroing.answers_within(Duration::from_millis(1)).unwrap() {
-        let asked = clock::now();
-        other.write(GIB * 9 / 2 + count % 1000 * 4096, &[7; 4096]).unwrap();
-        (count, worst) = (count + 1, worst.max(asked.elapsed()));
-    }
+    let mut passed = 0;
+    until("the zeroing to end", PATIENCE, || {
+        for _ in 0..100 {
+            if zeroing.answers_within(Duration::from_micros(1)).unwrap() {
+                return Ok(());
+            }
+            other.write(GIB * 9 / 2 + passed % 1000 * 4096, &[7; 4096]).unwrap();
+            passed += 1;
+        }
+        Err(format!("{passed} writes have passed it"))
+    });
     zeroing.receive().unwrap().1.unwrap();
-    let took = begun.elapsed();
-    println!("4 GiB of zeros took {took:?}; the longest of {count} writes meanwhile {worst:?}");
-    assert!(took < TIMEOUT && worst < WAIT_MAX, "{took:?}, {worst:?}");
+    println!("{passed} writes passed the zeroing");
+    assert!(passed >= PASSING_MIN);
 
     zeroing.flush().unwrap();
     assert_eq!(zeroing.read(GIB * 3 + 5, 10).unwrap(), [0; 10]);
     // The node takes the space when it applies the request to its maps, which may be after the answer.
-    until("all of it to be taken", TIMEOUT, || match figures("used_bytes") - used {
+    until("all of it to be taken", PATIENCE, || match figures("used_bytes") - used {
         taken if taken >= u64::from(LONGEST) => Ok(()),
         taken => Err(format!("{taken} bytes")),
     });

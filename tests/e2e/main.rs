@@ -1,5 +1,8 @@
 //! End-to-end tests of everything that users rely on, with real processes and clients.
 //!
+//! They run side by side on a busy machine, so they check the order of events or count them, and never measure. How
+//! long something takes is a question for `cargo xtask bench`.
+//!
 //! `cargo xtask test` builds what they need and runs them. To run them by hand, use `cargo build` and then
 //! `cargo test -p quoin-e2e NAME -- --nocapture`. `E2E_KEEP=1` keeps the directory of a failed test.
 
@@ -52,5 +55,7 @@ mod upgrade;
 
 use std::time::Duration;
 
-/// How long steps may take that are not measured.
+/// How long any step may take. Only something that hangs should reach this.
 const PATIENCE: Duration = Duration::from_secs(60);
+/// How long a lease lasts (rule R2).
+const LEASE: Duration = Duration::from_secs(2);

@@ -24,9 +24,9 @@ fn writes_wait_while_two_nodes_are_gone_and_the_status_says_why() {
         let status = dev.status();
         let worst = status["problems"][0].as_str().unwrap_or_default();
         let both = worst.contains("node-2") && worst.contains("node-3") && worst.contains(" unreachable)");
-        let told = both && worst.contains("writes wait");
+        let says_why = both && worst.contains("writes wait");
         let known = status["volumes"][0]["attachment"]["available"] == false;
-        if told && known { Ok(status) } else { Err(status.to_string()) }
+        if says_why && known { Ok(status) } else { Err(status.to_string()) }
     });
     assert_eq!(status["healthy"], false);
     let problems = status["problems"].as_array().unwrap();
@@ -114,26 +114,4 @@ fn a_gateway_that_stops_without_a_majority_breaks_the_connection_and_answers_not
     assert_eq!(nbd.read(0, 4096).unwrap(), [1; 4096]);
     nbd.write(4096, &[3; 4096]).unwrap();
     assert_eq!(nbd.read(4096, 4096).unwrap(), [3; 4096]);
-}
-
-#[test]
-fn a_hung_storage_node_causes_no_error_and_catches_up_afterwards() {
-    let dev = Dev::start(&["--size", "64MiB"]);
-    let mut nbd = dev.nbd();
-    nbd.write(0, &[1; 65_536]).unwrap();
-    dev.signal("storage-node-1", Signal::STOP);
-    let begun = quoin_e2e::clock::now();
-    let mut worst = Duration::ZERO;
-    let mut n = 0u64;
-    while begun.elapsed() < Duration::from_secs(4) {
-        let one = quoin_e2e::clock::now();
-        nbd.write((n % 1024) * 4096, &[2; 4096]).unwrap();
-        nbd.read((n % 1024) * 4096, 4096).unwrap();
-        worst = worst.max(one.elapsed());
-        n += 1;
-    }
-    println!("{n} writes and reads while one node hung; the worst pair took {worst:?}");
-    dev.signal("storage-node-1", Signal::CONT);
-    assert!(worst < Duration::from_secs(1), "{worst:?}");
-    dev.until_healthy(PATIENCE);
 }

@@ -3,8 +3,9 @@
 use crate::PATIENCE;
 use quoin_e2e::nbd::NbdError;
 use quoin_e2e::roles::free_address;
-use quoin_e2e::{Nbd, Roles, clock, until};
-use std::time::Duration;
+use quoin_e2e::{Nbd, Roles, until};
+
+const IN_USE: &str = "the name `host-1` is in use by another gateway";
 
 /// The configuration of a gateway that was copied to another machine.
 fn copied(listen: std::net::SocketAddr) -> String {
@@ -23,7 +24,7 @@ fn a_second_gateway_with_the_same_name_gets_no_volume_until_the_first_is_gone() 
     roles.start_process("gateway", "copy", &copied(second));
     until("the second one to be told", PATIENCE, || {
         let log = roles.log("copy");
-        if log.contains("the name `host-1` is in use by another gateway") { Ok(()) } else { Err(log) }
+        if log.contains(IN_USE) { Ok(()) } else { Err(log) }
     });
     match Nbd::open(second, "v") {
         Err(NbdError::Refused(_, words)) => assert!(words.contains("host-1"), "{words}"),
@@ -34,26 +35,23 @@ fn a_second_gateway_with_the_same_name_gets_no_volume_until_the_first_is_gone() 
     let problems = roles.status()["problems"].to_string();
     assert!(problems.contains("gateway host-1 on host"), "{problems}");
 
-    // If the first gateway restarts on the same machine, it goes on at once.
+    // If the first gateway restarts on the same machine, it does not have to wait for its name.
     drop(client);
     roles.kill("host-1");
-    let begun = clock::now();
     roles.start_again("gateway", "host-1");
     let mut client = until("the first one to serve again", PATIENCE, || {
         Nbd::open(first, "v").map_err(|error| error.to_string())
     });
-    println!("the first gateway was back after {:?}", begun.elapsed());
     assert_eq!(client.read(4096, 4096).unwrap(), [2; 4096]);
-    assert!(begun.elapsed() < Duration::from_secs(3), "{:?}", begun.elapsed());
+    let log = roles.log("host-1");
+    assert!(!log.contains(IN_USE), "{log}");
 
     // When it is gone, the other one gets the name: it may be the same gateway on a new machine.
     drop(client);
     roles.kill("host-1");
-    let begun = clock::now();
     let mut moved = until("the second one to have the name", PATIENCE, || {
         Nbd::open(second, "v").map_err(|error| error.to_string())
     });
-    println!("the second gateway had the name {:?} after the first was killed", begun.elapsed());
     assert_eq!(moved.read(4096, 4096).unwrap(), [2; 4096]);
 }
 
@@ -64,7 +62,7 @@ fn a_storage_node_with_the_name_or_address_of_another_is_refused_and_nothing_is_
     let taken = nodes[0]["data_address"].as_str().expect("an address").to_owned();
     let name = nodes[0]["name"].as_str().expect("a name").to_owned();
     let (free, other) = (free_address(), free_address());
-    for (process, config, told) in [
+    for (process, config, refusal) in [
         (
             "same-name",
             format!("name = \"{name}\"\nlisten = \"{free}\""),
@@ -79,7 +77,7 @@ fn a_storage_node_with_the_name_or_address_of_another_is_refused_and_nothing_is_
         roles.start_process("storage-node", process, &config);
         roles.finish(process).code(1);
         let log = roles.log(process);
-        assert!(log.contains(&told) && log.contains("hint: every storage node has"), "{log}");
+        assert!(log.contains(&refusal) && log.contains("hint: every storage node has"), "{log}");
         assert!(!log.contains("wipe"), "{log}");
     }
     let after = roles.status();

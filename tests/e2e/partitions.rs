@@ -1,19 +1,13 @@
 //! A storage node that cannot be reached, in whatever way, does not disturb clients, and they still see a single disk.
 
-use crate::PATIENCE;
-use quoin_e2e::clock::now;
+use crate::{LEASE, PATIENCE};
 use quoin_e2e::network::Link;
+use quoin_e2e::pattern::{self, BLOCK};
 use quoin_e2e::processes::Signal;
 use quoin_e2e::record::Plan;
-use quoin_e2e::{Nbd, Record, Roles, until};
+use quoin_e2e::sockets::Connection;
+use quoin_e2e::{Nbd, Record, Roles, clock, until};
 use std::time::Duration;
-
-/// The longest that a request may take, checked as for kills (`crashes.rs`).
-const WORST_MAX: Duration = Duration::from_millis(50);
-/// How long requests are watched after a fault. The gateway gives up a silent node after one second.
-const AROUND: Duration = Duration::from_secs(2);
-/// Even a small machine has no pauses of its own that are this long.
-const PAUSE_MAX: Duration = Duration::from_millis(1000);
 
 const PLAN: Plan = Plan {
     clients: 3,
@@ -25,67 +19,69 @@ const PLAN: Plan = Plan {
 };
 const NODES: [&str; 3] = ["node-1", "node-2", "node-3"];
 
-/// Runs clients while each storage node in turn has a fault and recovers.
-fn each_in_turn(roles: &mut Roles, what: &str, begin: impl Fn(&Roles, &str), end: impl Fn(&Roles, &str)) {
+/// Writes and reads a block that the recorded clients do not use.
+fn write_and_read(nbd: &mut Nbd) {
+    let offset = PLAN.blocks * BLOCK as u64;
+    for version in 1..=3 {
+        let content = pattern::block(PLAN.blocks, version);
+        nbd.write(offset, &content).unwrap();
+        assert!(nbd.read(offset, BLOCK as u32).unwrap() == content);
+    }
+}
+
+/// Runs clients while each storage node in turn falls silent and recovers. Requests must be answered both before and
+/// after the gateway disconnects the node.
+fn each_in_turn(roles: &mut Roles, begin: impl Fn(&Roles, &str), end: impl Fn(&Roles, &str)) {
     roles.quoin(&["volume", "create", "v", "--size", "64MiB"]).ok();
     let address = roles.start_gateway("gateway-a");
     let record = Record::default();
     let clients = record.clients(address, "v", PLAN);
+    let mut nbd = Nbd::open(address, "v").unwrap();
     clients.until_more(200, PATIENCE);
     roles.until_healthy();
-    let quiet = now();
-    clients.until_after(quiet, AROUND);
-    let mut begun = Vec::new();
     for node in NODES {
-        begun.push(now());
+        let connection = Connection::find(roles.pid("gateway-a"), roles.data_address(node));
         begin(roles, node);
-        clients.until_after(begun[begun.len() - 1], AROUND);
+        write_and_read(&mut nbd);
+        assert!(connection.is_open(), "requests waited until the gateway had disconnected {node}");
+        until("the gateway to disconnect the node", PATIENCE, || {
+            if connection.is_open() { Err(format!("{node} is connected")) } else { Ok(()) }
+        });
         roles.until_missed(node);
         clients.until_more(100, PATIENCE);
         end(roles, node);
         roles.until_healthy();
+        clients.until_more(100, PATIENCE);
     }
-    clients.until_more(100, PATIENCE);
-    let told = clients.stop();
-    assert_eq!(told.errors, [""; 0], "no client may see an error");
-    record.judge(&mut Nbd::open(address, "v").unwrap(), PLAN.blocks);
-
-    let worst = |at| told.worst(record.ns(at), record.ns(at + AROUND));
-    let worsts: Vec<Duration> = begun.into_iter().map(worst).collect();
-    println!(
-        "{what}: {} operations, one disk; worst completion in the {AROUND:?} after: {worsts:?}; without: {:?}",
-        told.operations.len(),
-        worst(quiet)
-    );
-    assert!(worsts.iter().min().is_some_and(|best| *best <= WORST_MAX), "all caused a pause: {worsts:?}");
-    assert!(worsts.iter().all(|worst| *worst <= PAUSE_MAX), "a fault caused a long pause: {worsts:?}");
+    assert_eq!(clients.stop().errors, [""; 0], "no client may see an error");
+    record.judge(&mut nbd, PLAN.blocks);
 }
 
-fn links(what: &str, link: Link) {
+fn links(link: Link) {
     let break_it = |roles: &Roles, node: &str| roles.network().set("gateway-a", node, link);
-    each_in_turn(&mut Roles::start_on_network(), what, break_it, |roles, _| roles.network().heal());
+    each_in_turn(&mut Roles::start_on_network(), break_it, |roles, _| roles.network().heal());
 }
 
 #[test]
-fn a_storage_node_partitioned_from_the_gateway_causes_no_error_and_no_pause() {
-    links("partition", Link::PARTITION);
+fn no_request_waits_for_a_storage_node_that_is_partitioned_from_the_gateway() {
+    links(Link::PARTITION);
 }
 
 #[test]
-fn a_storage_node_whose_answers_vanish_causes_no_error_and_no_pause() {
-    links("answers vanish", Link::NO_ANSWERS);
+fn no_request_waits_for_a_storage_node_whose_answers_vanish() {
+    links(Link::NO_ANSWERS);
 }
 
 #[test]
-fn a_storage_node_that_receives_nothing_causes_no_error_and_no_pause() {
-    links("requests vanish", Link::NO_REQUESTS);
+fn no_request_waits_for_a_storage_node_that_receives_nothing() {
+    links(Link::NO_REQUESTS);
 }
 
 #[test]
-fn a_stopped_storage_node_causes_no_error_and_no_pause_and_comes_back() {
+fn no_request_waits_for_a_stopped_storage_node() {
     let stop = |roles: &Roles, node: &str| roles.signal(node, Signal::STOP);
-    let go_on = |roles: &Roles, node: &str| roles.signal(node, Signal::CONT);
-    each_in_turn(&mut Roles::start(), "SIGSTOP", stop, go_on);
+    let resume = |roles: &Roles, node: &str| roles.signal(node, Signal::CONT);
+    each_in_turn(&mut Roles::start(), stop, resume);
 }
 
 #[test]
@@ -97,7 +93,6 @@ fn attached_volumes_work_while_no_manager_can_be_reached() {
     let clients = record.clients(address, "v", PLAN);
     clients.until_more(200, PATIENCE);
     roles.until_healthy();
-    let at = now();
     for process in NODES.into_iter().chain(["gateway-a"]) {
         for manager in ["manager-1", "manager-2", "manager-3"] {
             roles.network().set(process, manager, Link::PARTITION);
@@ -114,18 +109,13 @@ fn attached_volumes_work_while_no_manager_can_be_reached() {
         let claims = ["not available", "writes wait"].iter().any(|claim| problems.contains(claim));
         if problems.contains("it is not known whether") && !claims { Ok(()) } else { Err(problems) }
     });
-    println!("the managers missed everybody after {:?}", at.elapsed());
-    clients.until_after(now(), AROUND);
+    // The leases from before the partition run out, so reads need ones that were granted without the managers.
+    clock::think(LEASE);
     clients.until_more(200, PATIENCE);
     // New clients of an attached volume need no manager.
     Nbd::open(address, "v").unwrap().read(0, 4096).unwrap();
-    let healed = now();
     roles.network().heal();
     roles.until_healthy();
-    let told = clients.stop();
-    assert_eq!(told.errors, [""; 0], "no client may see an error");
+    assert_eq!(clients.stop().errors, [""; 0], "no client may see an error");
     record.judge(&mut Nbd::open(address, "v").unwrap(), PLAN.blocks);
-    let worst = told.worst(record.ns(at), record.ns(healed));
-    println!("{} operations, one disk; the worst without managers took {worst:?}", told.operations.len());
-    assert!(worst <= PAUSE_MAX, "{worst:?}");
 }

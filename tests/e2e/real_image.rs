@@ -5,7 +5,8 @@ use quoin_e2e::dev::healths;
 use quoin_e2e::image::Image;
 use quoin_e2e::{Background, Dev, image, program, run, until};
 use std::fs;
-use std::time::Duration;
+use std::io::{self, Read};
+use std::net::{TcpListener, TcpStream};
 
 const MIB: f64 = 1048576.0;
 
@@ -18,45 +19,58 @@ fn written(dev: &Dev, n: u32) -> f64 {
     dev.node_metric(n, "write_bytes_total").unwrap()
 }
 
+/// Writes the image with qemu-img, through a relay that kills node 2 when a third of the files has passed. Returns
+/// how much node 2 had accepted before, and how much node 1 had afterwards.
+fn write_and_kill(dev: &Dev, image: &Image) -> (f64, f64) {
+    let relay = TcpListener::bind("127.0.0.1:0").unwrap();
+    let (path, uri) =
+        (image.path.display().to_string(), format!("nbd://{}/vol1", relay.local_addr().unwrap()));
+    // The rate is limited, so that no other node falls behind by more than the gateway retains.
+    let convert = ["convert", "-n", "-f", "raw", "-O", "raw", "-r", "32M", &path, &uri];
+    let convert = Background::start(&mut program("qemu-img", &convert));
+    relay.set_nonblocking(true).unwrap();
+    let (client, _) =
+        until("qemu-img to connect", PATIENCE, || relay.accept().map_err(|error| error.to_string()));
+    let gateway = TcpStream::connect(dev.nbd_address()).unwrap();
+    client.set_read_timeout(Some(PATIENCE)).unwrap();
+    [&client, &gateway].iter().for_each(|stream| stream.set_nodelay(true).unwrap());
+    let (mut answers, mut to_client) = (gateway.try_clone().unwrap(), client.try_clone().unwrap());
+    std::thread::spawn(move || io::copy(&mut answers, &mut to_client));
+
+    let third = image.files_bytes / 3;
+    assert_eq!(io::copy(&mut (&client).take(third), &mut &gateway).unwrap(), third);
+    let before_kill = written(dev, 2);
+    dev.kill("storage-node-2");
+    let after_kill = written(dev, 1);
+    io::copy(&mut &client, &mut &gateway).unwrap();
+    convert.finish(PATIENCE).ok();
+    (before_kill, after_kill)
+}
+
 #[test]
 fn an_ext4_image_survives_the_loss_of_any_node_and_a_returning_node_pulls_what_changed() {
     let mut dev = Dev::start(&["--size", "256MiB"]);
     let dir = dev.beside("data");
     fs::create_dir(&dir).unwrap();
     let image = image::ext4(&dir);
-    let (uri, path) = (dev.uri(), image.path.display().to_string());
+    let uri = dev.uri();
     println!("image: {:.0} MiB of files", image.files_bytes as f64 / MIB);
 
     // The gateway gets little memory for what a node misses, so that the node has to pull from a peer.
-    configure(&dev, "gateway-1", "retained_max = \"4MiB\"");
-    dev.control("kill", "gateway-1").ok();
-    until("the gateway to be back", PATIENCE, || dev.try_nbd("vol1").map_err(|error| error.to_string()));
-
-    // The rate is limited, so that the kill surely happens in the middle.
-    let convert = ["convert", "-n", "-f", "raw", "-O", "raw", "-r", "32M", &path, &uri];
-    let mut convert = Background::start(&mut program("qemu-img", &convert));
-    until("a third to be written", PATIENCE, || {
-        let bytes = dev.node_metric(2, "write_bytes_total")?;
-        if bytes > image.files_bytes as f64 / 3.0 { Ok(()) } else { Err(format!("{bytes} bytes")) }
-    });
-    assert!(convert.is_running(), "qemu-img ended before the kill");
-    let before_kill = written(&dev, 1);
-    dev.kill("storage-node-2");
-    let after_kill = written(&dev, 1);
-    convert.finish(PATIENCE).ok();
+    dev.restart_with("gateway-1", "retained_max", Some("'4MiB'"));
+    let (before_kill, after_kill) = write_and_kill(&dev, &image);
     compare(&image, &uri);
     let back = dev.beside("back.ext4");
     run(&mut program("nbdcopy", &[&uri, &back.display().to_string()]), PATIENCE).ok();
     run(&mut program("e2fsck", &["-fn", &back.display().to_string()]), PATIENCE).ok();
 
-    // The node catches up slowly enough to be watched.
     let status = dev.status();
     assert_eq!(status["healthy"], false, "{status}");
-    configure(&dev, "storage-node-2", "resync_rate = \"16MiB\"");
     let total = written(&dev, 1);
     // It may or may not have what was written while it was being killed.
     let (missed_min, missed_max) = (total - after_kill, total - before_kill);
-    dev.control("start", "storage-node-2").ok();
+    // At this rate, the node keeps catching up for as long as it is watched.
+    dev.restart_with("storage-node-2", "resync_rate", Some("'256KiB/s'"));
     let (mut shown, mut said) = (false, false);
     until("the status to show node-2 catching up, in JSON and in words", PATIENCE, || {
         let (seen, words) = (healths(&dev.status()), dev.quoin(&["status"]).ok().stdout);
@@ -64,6 +78,7 @@ fn an_ext4_image_survives_the_loss_of_any_node_and_a_returning_node_pulls_what_c
         said |= words.contains("catching up");
         if shown && said { Ok(()) } else { Err(format!("{seen:?} {words}")) }
     });
+    dev.restart_with("storage-node-2", "resync_rate", None);
     dev.until_healthy(PATIENCE);
     let pulled = dev.node_metric(2, "resync_pulled_bytes_total").unwrap();
     println!(
@@ -114,13 +129,6 @@ fn an_ext4_image_survives_the_loss_of_any_node_and_a_returning_node_pulls_what_c
     dev.interrupt().ok();
 }
 
-/// Adds a line to a process's configuration for its next start. `quoin dev` writes the file only at its own start.
-fn configure(dev: &Dev, process: &str, line: &str) {
-    let path = dev.dir().join(format!("config/{process}.toml"));
-    let config = fs::read_to_string(&path).unwrap();
-    fs::write(&path, format!("{config}{line}\n")).unwrap();
-}
-
 #[test]
 fn one_of_three_nodes_may_be_missing_at_the_start() {
     let mut dev = Dev::start(&["--size", "64MiB", "--respawn", "none"]);
@@ -134,7 +142,7 @@ fn one_of_three_nodes_may_be_missing_at_the_start() {
         None => Ok(()),
     });
     dev.control("start", "gateway-1").ok();
-    let mut nbd = until("an attach with two of three", Duration::from_secs(20), || {
+    let mut nbd = until("an attach with two of three", PATIENCE, || {
         dev.try_nbd("vol1").map_err(|error| error.to_string())
     });
     assert_eq!(nbd.read(0, 4096).unwrap(), [9; 4096]);

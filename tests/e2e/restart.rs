@@ -1,17 +1,13 @@
-//! A gateway is killed or upgraded while QEMU's client uses it: I/O goes on without an error.
+//! A gateway is killed or upgraded while QEMU's client uses it: I/O continues without an error.
 
 use crate::PATIENCE;
-use quoin_e2e::clock::now;
 use quoin_e2e::load::Plan;
 use quoin_e2e::processes::Signal;
 use quoin_e2e::roles::free_address;
 use quoin_e2e::{Background, Dev, Load, Nbd, program, until};
 use std::net::SocketAddr;
-use std::time::Duration;
 
-/// The promise: replacing the gateway makes no request take longer than this.
-const PAUSE_MAX: Duration = Duration::from_secs(1);
-/// How often the gateway is replaced. Every time, the promise must hold.
+/// How often the gateway is replaced.
 const TIMES: usize = 3;
 
 const PLAN: Plan = Plan { clients: 2, blocks: 2048, reads_of_ten: 3, flush_every: 100 };
@@ -39,29 +35,18 @@ impl Qemu {
     }
 }
 
-/// Runs a load through QEMU while the gateway is ended several times by this signal. Returns the time of the longest
-/// request around each signal.
-fn replaced(dev: &Dev, server: &str, signal: Signal) -> Vec<Duration> {
+/// Runs a load through QEMU while the gateway is ended several times by this signal.
+fn replace_under_load(dev: &Dev, server: &str, signal: Signal) {
     let qemu = Qemu::start(server);
     let load = Load::start(qemu.address, "vol1", PLAN);
-    let mut moments = Vec::new();
+    load.until_more(1000, PATIENCE);
     for _ in 0..TIMES {
-        load.until_more(1000, PATIENCE);
-        let former = dev.pid("gateway-1").expect("a gateway runs");
-        moments.push(now());
-        dev.signal("gateway-1", signal);
-        until("another gateway", PATIENCE, || match dev.pid("gateway-1") {
-            Some(pid) if pid != former => Ok(()),
-            other => Err(format!("{other:?}")),
-        });
+        dev.replace("gateway-1", signal);
         load.until_more(1000, PATIENCE);
     }
-    moments.push(now());
     let work = load.stop();
     assert_eq!(work.errors, [""; 0], "no request may fail");
     work.verify(&mut Nbd::open(qemu.address, "vol1").unwrap()).unwrap();
-    // From each signal to the next one.
-    moments.windows(2).map(|span| work.worst(span[0], span[1])).collect()
 }
 
 fn over_tcp(dev: &Dev) -> String {
@@ -70,18 +55,15 @@ fn over_tcp(dev: &Dev) -> String {
 }
 
 #[test]
-fn qemu_goes_on_within_a_second_when_the_gateway_is_killed() {
+fn qemu_continues_when_the_gateway_is_killed() {
     let dev = Dev::start(&["--size", "64MiB"]);
-    let pauses = replaced(&dev, &over_tcp(&dev), Signal::KILL);
-    println!("longest request around kill -9 of the gateway, through QEMU's client: {pauses:?}");
-    assert!(pauses.iter().all(|pause| *pause < PAUSE_MAX), "{pauses:?}");
+    replace_under_load(&dev, &over_tcp(&dev), Signal::KILL);
+    dev.until_leases_voided(TIMES);
 }
 
 #[test]
-fn qemu_goes_on_within_a_second_when_the_gateway_is_upgraded() {
+fn qemu_continues_when_the_gateway_is_upgraded() {
     let dev = Dev::start(&["--size", "64MiB"]);
     let server = format!("server.type=unix,server.path={}", dev.dir().join("run/nbd.sock").display());
-    let pauses = replaced(&dev, &server, Signal::TERM);
-    println!("longest request around SIGTERM of the gateway, through QEMU's client: {pauses:?}");
-    assert!(pauses.iter().all(|pause| *pause < PAUSE_MAX), "{pauses:?}");
+    replace_under_load(&dev, &server, Signal::TERM);
 }

@@ -3,7 +3,6 @@
 use crate::PATIENCE;
 use quoin_e2e::roles::free_address;
 use quoin_e2e::{Nbd, Roles, http, processes, quoin, run, until};
-use std::time::Duration;
 
 #[test]
 fn roles_run_by_their_configuration_files_and_sigterm_ends_them_with_0() {
@@ -36,8 +35,7 @@ fn roles_run_by_their_configuration_files_and_sigterm_ends_them_with_0() {
     assert_eq!(processes::batch_threads(roles.pid("node-1")), ["apply", "checkpoint", "scrub"]);
 
     // A storage node stops in order.
-    let ran = roles.terminate("node-3", Duration::from_secs(15)).ok();
-    println!("a storage node ended {:?} after its start", ran.took);
+    roles.terminate("node-3", PATIENCE).ok();
     nbd.write(4096, &[2; 4096]).unwrap();
     // It said good-bye. If that was lost, the managers notice after three heartbeats.
     until("the managers to miss node-3", PATIENCE, || {
@@ -46,7 +44,7 @@ fn roles_run_by_their_configuration_files_and_sigterm_ends_them_with_0() {
     });
     // If the leader changes, the next one has never heard from the node. It must still know that the node is gone, and
     // give it no copies.
-    roles.terminate("manager-1", Duration::from_secs(15)).ok();
+    roles.terminate("manager-1", PATIENCE).ok();
     let node = roles.quoin(&["node", "show", "node-3", "--output", "json"]).ok().json();
     assert_eq!(node["health"], "unreachable", "{node}");
     let volume = ["volume", "create", "w", "--size", "64MiB", "--replicas", "2", "--output", "json"];
@@ -56,7 +54,7 @@ fn roles_run_by_their_configuration_files_and_sigterm_ends_them_with_0() {
     nbd.flush().unwrap();
     assert_eq!(nbd.read(4096, 4096).unwrap(), [2; 4096]);
     // The gateway still has a client. It answers the open requests and ends.
-    roles.terminate("gateway-a", Duration::from_secs(15)).ok();
+    roles.terminate("gateway-a", PATIENCE).ok();
     until("the volume to be given back", PATIENCE, || {
         let status = roles.status();
         let volume = status["volumes"]
@@ -67,7 +65,7 @@ fn roles_run_by_their_configuration_files_and_sigterm_ends_them_with_0() {
         if attachment.is_null() { Ok(()) } else { Err(attachment.to_string()) }
     });
     for name in ["node-1", "node-2", "manager-2", "manager-3"] {
-        roles.terminate(name, Duration::from_secs(15)).ok();
+        roles.terminate(name, PATIENCE).ok();
     }
     // The logs are JSON.
     let log = std::fs::read_to_string(roles.log_dir().join("node-1.log")).unwrap();

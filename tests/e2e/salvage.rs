@@ -57,7 +57,7 @@ fn an_outdated_copy_catches_up_by_its_changes_and_outlives_the_other_one() {
     let mut nbd = dev.try_nbd("pair").unwrap();
     nbd.write_fua(0, &vec![1; 16 * MIB as usize]).unwrap();
 
-    // A reboot. The write waits until the managers let the other copy go on alone.
+    // A reboot. The write waits until the managers let the other copy continue alone.
     dev.control("stop", &one).ok();
     nbd.write_fua(0, &block(2)).unwrap();
     dev.control("start", &one).ok();

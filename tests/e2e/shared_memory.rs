@@ -19,7 +19,7 @@ fn megabyte(number: u64, version: u64) -> Vec<u8> {
         .concat()
 }
 
-/// Writes this many megabytes, with up to eight requests under way.
+/// Writes this many megabytes, with up to eight requests in flight.
 fn write_all(nbd: &mut Nbd, version: u64, count: u64) {
     for number in 0..count {
         nbd.send(Command::Write { fua: false }, number * MIB, &megabyte(number, version)).unwrap();

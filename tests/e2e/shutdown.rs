@@ -39,7 +39,7 @@ fn filesystems_are_written_back_and_do_not_hold_up_a_shutdown() {
         roles.start_again(role, name);
     }
 
-    // A daemon that follows after all gives the disk its own time-out back.
+    // A daemon that follows after all gives the disk its own timeout back.
     sh(
         "touch /mnt/v/file; sync; kill $daemon; wait $daemon; daemon 1h; kill -USR1 $daemon; kill $daemon; wait $daemon",
     );

@@ -22,14 +22,16 @@ const LATE_BLOCK: u64 = MIXED.blocks;
 /// A value that no recorded client writes.
 const LATE: u64 = 1 << 60;
 
-/// Cuts `gateway-a` off from the managers and the processes in `lost` while it has clients, and lets `gateway-b`, which
-/// never reaches those in `never`, take its volume. Returns how long `gateway-a` still served reads.
-fn take_over(what: &str, lost: &[&str], never: &[&str]) -> Duration {
+/// Cuts `gateway-a` off from everybody while it has clients, and lets `gateway-b` take its volume. The storage node
+/// `kept` is the exception: only `gateway-a` reaches it. Returns how many reads that gateway served after the cut.
+fn take_over(kept: Option<&str>) -> usize {
+    let lost: Vec<&str> =
+        ["node-1", "node-2", "node-3"].into_iter().filter(|node| Some(*node) != kept).collect();
     let mut roles = Roles::start_on_network();
     roles.quoin(&["volume", "create", "v", "--size", "64MiB"]).ok();
     let (old, new) = (roles.start_gateway("gateway-a"), roles.start_gateway("gateway-b"));
-    for process in never {
-        roles.network().set("gateway-b", process, Link::PARTITION);
+    if let Some(node) = kept {
+        roles.network().set("gateway-b", node, Link::PARTITION);
     }
     let record = Record::default();
     let mut late = Nbd::open(old, "v").unwrap();
@@ -39,18 +41,25 @@ fn take_over(what: &str, lost: &[&str], never: &[&str]) -> Duration {
     let (writers, readers) = (record.clients(old, "v", WRITERS), record.clients(old, "v", READERS));
     writers.until_more(200, PATIENCE);
     roles.until_healthy();
+    if kept.is_some() {
+        // Reads go to the fastest node. Those that are on their way to a lost one would outlast the leases.
+        for node in &lost {
+            roles.network().set("gateway-a", node, Link::round_trip(Duration::from_millis(100)));
+        }
+        writers.until_more(10, PATIENCE);
+        readers.until_more(200, PATIENCE);
+    }
 
-    let cut_off = now();
     for process in lost.iter().chain(&["manager-1", "manager-2", "manager-3"]) {
         roles.network().set("gateway-a", process, Link::PARTITION);
     }
+    let cut_off = now();
     let mut nbd = until("the second gateway to get the volume", PATIENCE, || {
         Nbd::open(new, "v").map_err(|error| error.to_string())
     });
     let has_it = now();
     let theirs = record.clients(new, "v", MIXED);
     theirs.until_more(500, PATIENCE);
-    println!("{what}: the second gateway had the volume {:?} after the first was cut off", has_it - cut_off);
 
     // The first gateway does not know that yet, and gets more requests. If it has cut its client off, that is right,
     // too.
@@ -73,53 +82,39 @@ fn take_over(what: &str, lost: &[&str], never: &[&str]) -> Duration {
     roles.until_healthy();
     assert!(Nbd::open(old, "v").is_err(), "the volume is the second gateway's");
     let span = (record.ns(cut_off), record.ns(has_it));
-    judge(&record, &mut nbd, what, span, [writers, readers], theirs)
+    judge(&record, &mut nbd, span, [writers, readers], theirs)
 }
 
 fn judge(
     record: &Record,
     nbd: &mut Nbd,
-    what: &str,
     (cut_off, has_it): (u64, u64),
     ours: [Clients; 2],
     theirs: Clients,
-) -> Duration {
+) -> usize {
     let ours: Vec<Operation> = ours.into_iter().flat_map(|clients| clients.stop().operations).collect();
     let theirs = theirs.stop();
     assert_eq!(theirs.errors, [""; 0], "no client of the second gateway may see an error");
     let is_write = |one: &&Operation| matches!(one.what, What::Write { .. });
     let first_ack = theirs.operations.iter().filter(is_write).filter_map(|write| write.end_ns).min().unwrap();
     let last_read = ours.iter().filter(|one| !is_write(one)).map(|read| read.start_ns).max().unwrap();
-    let served = Duration::from_nanos(last_read.saturating_sub(cut_off));
-    println!(
-        "{what}: {} operations by the first gateway, {} by the second, one disk; the first one served reads for {served:?}, the \
-         second one's first write was acknowledged after {:?}",
-        ours.len(),
-        theirs.operations.len(),
-        Duration::from_nanos(first_ack.saturating_sub(cut_off)),
-    );
     let values = record.judge(nbd, LATE_BLOCK + 1);
     assert!(last_read < first_ack, "R2: a replaced gateway served a read");
     let late = ours.iter().filter(is_write).find(|write| write.start_ns > has_it && write.end_ns.is_some());
     assert_eq!(late, None, "a replaced gateway acknowledged a write");
     assert_eq!(values[LATE_BLOCK as usize], 0, "a write of a replaced gateway is visible");
-    served
+    ours.iter().filter(|one| !is_write(one) && one.start_ns > cut_off).count()
 }
 
 #[test]
 fn a_gateway_that_is_cut_off_from_all_others_is_replaced_safely() {
-    take_over("cut off", &["node-1", "node-2", "node-3"], &[]);
+    take_over(None);
 }
 
 /// The difficult case for reads: the old gateway reaches a storage node that the new one does not, so only its leases
 /// tell it to stop.
 #[test]
 fn a_gateway_that_still_reaches_one_storage_node_stops_reading_from_it_in_time() {
-    // The old gateway has leases for up to two seconds. If a pause of the machine keeps it from using them, the test
-    // proves nothing and is repeated.
-    let uses_its_leases = |_| {
-        let served = take_over("one node left", &["node-2", "node-3"], &["node-1"]);
-        served > Duration::from_millis(500)
-    };
-    assert!((0..3).any(uses_its_leases), "the old gateway never served a read after it was cut off");
+    let reads = take_over(Some("node-1"));
+    assert!(reads > 0, "the old gateway never used its leases, so this proves nothing");
 }

@@ -17,8 +17,8 @@ pub fn pause() {
     std::thread::sleep(LOOK_AGAIN);
 }
 
-/// A client's pause between two requests, so that it does not measure an overloaded machine.
-#[expect(clippy::disallowed_methods, reason = "limits a load's rate; does not wait for anything")]
+/// Lets time pass for its own sake: the length of a fault, or a client's pause between two requests.
+#[expect(clippy::disallowed_methods, reason = "does not wait for anything")]
 pub fn think(time: Duration) {
     std::thread::sleep(time);
 }

@@ -52,7 +52,7 @@ pub fn at_least(required_bytes: i64) -> Option<CapacityRange> {
 /// A running `quoin csi controller`. It is killed when this is dropped.
 pub struct Controller {
     channel: Channel,
-    _process: Background,
+    process: Background,
 }
 
 impl Controller {
@@ -62,7 +62,12 @@ impl Controller {
         let process = Background::start(
             quoin(&["csi", "controller", "--endpoint", &uri, "--managers", managers]).args(options),
         );
-        Self { channel: connect(&uri), _process: process }
+        Self { channel: connect(&uri), process }
+    }
+
+    /// The pid of its process.
+    pub fn pid(&self) -> u32 {
+        self.process.pid()
     }
 
     /// A client, for [`call`].
@@ -72,40 +77,40 @@ impl Controller {
 
     /// Creates a volume, and returns its id.
     pub fn create(&self, name: &str, bytes: i64, capability: &VolumeCapability) -> Result<String> {
-        let asked = CreateVolumeRequest {
+        let request = CreateVolumeRequest {
             name: name.to_owned(),
             capacity_range: at_least(bytes),
             volume_capabilities: vec![capability.clone()],
             ..Default::default()
         };
-        Ok(call(self.client().create_volume(asked))?.volume.expect("a volume").volume_id)
+        Ok(call(self.client().create_volume(request))?.volume.expect("a volume").volume_id)
     }
 
     /// Gives a volume to a node.
     pub fn publish(&self, id: &str, node: &str, capability: &VolumeCapability) -> Result<()> {
-        let asked = ControllerPublishVolumeRequest {
+        let request = ControllerPublishVolumeRequest {
             volume_id: id.to_owned(),
             node_id: node.to_owned(),
             volume_capability: Some(capability.clone()),
             ..Default::default()
         };
-        call(self.client().controller_publish_volume(asked)).map(drop)
+        call(self.client().controller_publish_volume(request)).map(drop)
     }
 
     /// Takes a volume from a node.
     pub fn unpublish(&self, id: &str, node: &str) -> Result<()> {
-        let asked = ControllerUnpublishVolumeRequest { volume_id: id.to_owned(), node_id: node.to_owned() };
-        call(self.client().controller_unpublish_volume(asked)).map(drop)
+        let request = ControllerUnpublishVolumeRequest { volume_id: id.to_owned(), node_id: node.to_owned() };
+        call(self.client().controller_unpublish_volume(request)).map(drop)
     }
 
     /// Grows a volume, and returns its size.
     pub fn expand(&self, id: &str, bytes: i64) -> Result<i64> {
-        let asked = ControllerExpandVolumeRequest {
+        let request = ControllerExpandVolumeRequest {
             volume_id: id.to_owned(),
             capacity_range: at_least(bytes),
             volume_capability: None,
         };
-        Ok(call(self.client().controller_expand_volume(asked))?.capacity_bytes)
+        Ok(call(self.client().controller_expand_volume(request))?.capacity_bytes)
     }
 
     /// Deletes a volume.

@@ -14,7 +14,7 @@ use tempfile::TempDir;
 
 /// How long a start may take.
 pub const START: Duration = Duration::from_secs(60);
-/// How long other steps may take, unless they are measured.
+/// How long other steps may take.
 pub const PATIENCE: Duration = Duration::from_secs(60);
 
 /// A running (or just killed) dev cluster. Dropping it kills all its processes and removes its directory.
@@ -205,6 +205,42 @@ impl Dev {
             let healths = healths(&status);
             let missing = |(_, id, health): &(String, u64, String)| node["id"] == *id && health == "missing";
             if healths.iter().any(missing) { Ok(()) } else { Err(format!("{healths:?}")) }
+        });
+    }
+
+    /// Ends a process with this signal, and waits until the supervisor has started another one.
+    #[track_caller]
+    pub fn replace(&self, process: &str, signal: Signal) {
+        let former = self.pid(process);
+        self.signal(process, signal);
+        until(&format!("another {process}"), PATIENCE, || match self.pid(process) {
+            Some(pid) if Some(pid) != former => Ok(()),
+            pid => Err(format!("{pid:?}")),
+        });
+    }
+
+    /// Restarts a process with another value for a setting, in TOML, or with the default. That lasts until `quoin dev`
+    /// itself starts again.
+    #[track_caller]
+    pub fn restart_with(&self, process: &str, setting: &str, value: Option<&str>) {
+        if self.pid(process).is_some() {
+            self.control("stop", process).ok();
+        }
+        let path = self.dir().join(format!("config/{process}.toml"));
+        let config = fs::read_to_string(&path).expect("a configuration");
+        let others = config.lines().filter(|line| !line.starts_with(&format!("{setting} =")));
+        let lines = others.map(str::to_owned).chain(value.map(|value| format!("{setting} = {value}")));
+        fs::write(&path, lines.collect::<Vec<_>>().join("\n")).expect("a configuration");
+        self.control("start", process).ok();
+    }
+
+    /// Waits until the gateway has attached a volume this many times without waiting for the lease of its dead
+    /// predecessor (rule R2).
+    #[track_caller]
+    pub fn until_leases_voided(&self, times: usize) {
+        until("the gateway to void its predecessor's lease", PATIENCE, || {
+            let log = fs::read_to_string(self.dir().join("log/gateway-1.log")).expect("a log");
+            if log.matches("former_lease_voided=true").count() >= times { Ok(()) } else { Err(log) }
         });
     }
 

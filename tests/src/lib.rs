@@ -26,6 +26,7 @@ pub mod processes;
 pub mod record;
 pub mod released;
 pub mod roles;
+pub mod sockets;
 
 pub use clock::until;
 pub use command::{Background, Ran, program, quoin, run, target};
@@ -39,7 +40,8 @@ pub use roles::Roles;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// A test that runs a cluster holds this, because two clusters on a small machine would disturb each other's timing.
+/// A test that runs a cluster holds this. Tests in one process share a network, so one could take a port that another
+/// has only freed for a restart. Tests that run side by side have a process and a network namespace each.
 pub struct Turn(#[expect(dead_code, reason = "held, not read")] MutexGuard<'static, ()>);
 
 impl Turn {

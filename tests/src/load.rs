@@ -120,7 +120,7 @@ impl Load {
 }
 
 impl Work {
-    /// The longest time that any read or write took that was under way between these moments.
+    /// The longest time that any read or write took that was in flight between these moments.
     pub fn worst(&self, from: Instant, to: Instant) -> Duration {
         let spans = self
             .answered

@@ -83,7 +83,7 @@ pub struct Nbd {
     /// Whether structured replies were agreed upon.
     pub structured: bool,
     next_cookie: u64,
-    /// The reads under way: the offset, and the data received so far.
+    /// The reads in flight: the offset, and the data received so far.
     reads: HashMap<u64, (u64, Vec<u8>)>,
 }
 

@@ -54,7 +54,7 @@ impl Record {
                 let number = self.shared.next_client.fetch_add(1, Ordering::Relaxed);
                 let (record, stop, count) = (self.clone(), stop.clone(), count.clone());
                 let client =
-                    Client { nbd, record, plan, number, random: mix(number), seen: Vec::new(), stop };
+                    Client { nbd, record, plan, number, random: mix(number), operations: Vec::new(), stop };
                 std::thread::spawn(move || client.run(&count))
             })
             .collect();
@@ -73,16 +73,16 @@ impl Record {
     /// history is written there first.
     #[track_caller]
     pub fn judge(&self, nbd: &mut Nbd, blocks: u64) -> Vec<u64> {
-        let mut seen = Vec::new();
+        let mut reads = Vec::new();
         let mut values = Vec::new();
         for block in 0..blocks {
             let begun = now();
             let content = nbd.read(block * BLOCK as u64, BLOCK as u32).expect("a read at the end");
             let value = pattern::version(block, &content).unwrap_or_else(|problem| panic!("{problem}"));
-            seen.push(self.operation(u64::MAX, What::Read { block, value }, begun, true));
+            reads.push(self.operation(u64::MAX, What::Read { block, value }, begun, true));
             values.push(value);
         }
-        self.add(&seen);
+        self.add(&reads);
         let history = self.history();
         if let Some(dir) = std::env::var_os("E2E_HISTORY") {
             let test = std::thread::current().name().unwrap_or("history").replace("::", "-");
@@ -101,16 +101,16 @@ impl Record {
         Operation { client, epoch: 0, what, start_ns: self.ns(begun), end_ns }
     }
 
-    fn add(&self, seen: &[Operation]) {
+    fn add(&self, operations: &[Operation]) {
         let mut history = self.shared.history.lock().unwrap_or_else(PoisonError::into_inner);
-        seen.iter().for_each(|operation| history.push(*operation));
+        operations.iter().for_each(|operation| history.push(*operation));
     }
 }
 
 /// What clients do.
 #[derive(Clone, Copy, Debug)]
 pub struct Plan {
-    /// How many clients there are. Each has one request under way at a time.
+    /// How many clients there are. Each has one request in flight at a time.
     pub clients: u64,
     /// The first block that they share.
     pub first_block: u64,
@@ -126,38 +126,18 @@ pub struct Plan {
 
 /// What some clients did, and the errors that they got.
 #[derive(Default, Debug)]
-pub struct Told {
+pub struct Outcome {
     /// All their operations.
     pub operations: Vec<Operation>,
     /// The errors that ended clients: each has at most one.
     pub errors: Vec<String>,
 }
 
-impl Told {
-    /// The longest time that any operation took that was under way between these moments, in the history's time. One
-    /// without an answer counts as endless.
-    pub fn worst(&self, from_ns: u64, to_ns: u64) -> Duration {
-        let spans = self.operations.iter().map(|one| (one.start_ns, one.end_ns.unwrap_or(u64::MAX)));
-        let under_way = spans.filter(|(start, end)| *start <= to_ns && *end >= from_ns);
-        Duration::from_nanos(under_way.map(|(start, end)| end - start).max().unwrap_or_default())
-    }
-
-    /// The durations of all operations that began in one of these spans, the shortest first.
-    pub fn latencies(&self, spans: &[(u64, u64)]) -> Vec<Duration> {
-        let within = |one: &&Operation| spans.iter().any(|(from, to)| (*from..*to).contains(&one.start_ns));
-        let took = |one: &Operation| one.end_ns.unwrap_or(u64::MAX) - one.start_ns;
-        let mut all: Vec<Duration> =
-            self.operations.iter().filter(within).map(|one| Duration::from_nanos(took(one))).collect();
-        all.sort_unstable();
-        all
-    }
-}
-
 /// Clients that run until they are stopped or get an error.
 pub struct Clients {
     stop: Arc<AtomicBool>,
     count: Arc<AtomicU64>,
-    threads: Vec<JoinHandle<Told>>,
+    threads: Vec<JoinHandle<Outcome>>,
 }
 
 impl Clients {
@@ -176,27 +156,19 @@ impl Clients {
         });
     }
 
-    /// Waits until this much time has passed since a moment, while the clients work.
-    #[track_caller]
-    pub fn until_after(&self, begun: Instant, time: Duration) {
-        crate::until("a span of work to pass", time * 2, || {
-            if begun.elapsed() >= time { Ok(()) } else { Err("not yet".to_owned()) }
-        });
-    }
-
     /// Whether all clients have ended because of an error.
     pub fn have_ended(&self) -> bool {
         self.threads.iter().all(JoinHandle::is_finished)
     }
 
     /// Stops the clients, even while they wait for an answer, and returns what they saw.
-    pub fn stop(self) -> Told {
+    pub fn stop(self) -> Outcome {
         self.stop.store(true, Ordering::Relaxed);
-        let mut all = Told::default();
+        let mut all = Outcome::default();
         for thread in self.threads {
-            let told = thread.join().expect("a client does not panic");
-            all.operations.extend(told.operations);
-            all.errors.extend(told.errors);
+            let outcome = thread.join().expect("a client does not panic");
+            all.operations.extend(outcome.operations);
+            all.errors.extend(outcome.errors);
         }
         all
     }
@@ -208,12 +180,12 @@ struct Client {
     plan: Plan,
     number: u64,
     random: u64,
-    seen: Vec<Operation>,
+    operations: Vec<Operation>,
     stop: Arc<AtomicBool>,
 }
 
 impl Client {
-    fn run(mut self, count: &AtomicU64) -> Told {
+    fn run(mut self, count: &AtomicU64) -> Outcome {
         let mut errors = Vec::new();
         while !self.stop.load(Ordering::Relaxed) {
             match self.request() {
@@ -230,8 +202,8 @@ impl Client {
                 }
             }
         }
-        self.record.add(&self.seen);
-        Told { operations: self.seen, errors }
+        self.record.add(&self.operations);
+        Outcome { operations: self.operations, errors }
     }
 
     /// Makes one request; `false` if the client was stopped while it waited for the answer.
@@ -246,7 +218,12 @@ impl Client {
                 return Ok(false);
             };
             let value = pattern::version(block, &content)?;
-            self.seen.push(self.record.operation(self.number, What::Read { block, value }, begun, true));
+            self.operations.push(self.record.operation(
+                self.number,
+                What::Read { block, value },
+                begun,
+                true,
+            ));
             return Ok(true);
         }
         let value = self.record.shared.next_value.fetch_add(1, Ordering::Relaxed);
@@ -257,11 +234,11 @@ impl Client {
         let answered = matches!(answer, Ok(Some(_)));
         let what = What::Write { block, value, durable: self.plan.fua && answered };
         // After an error, the write may still have taken effect.
-        self.seen.push(self.record.operation(self.number, what, begun, answered));
+        self.operations.push(self.record.operation(self.number, what, begun, answered));
         answer.map(|answer| answer.is_some()).map_err(|error| format!("write: {error}"))
     }
 
-    /// Waits for the answer to the only request under way; `None` if the client is stopped first.
+    /// Waits for the answer to the only request in flight; `None` if the client is stopped first.
     fn answer(&mut self, sent: Result<u64, NbdError>) -> Result<Option<Vec<u8>>, NbdError> {
         let cookie = sent?;
         while !self.nbd.answers_within(LOOK_EVERY)? {

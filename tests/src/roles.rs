@@ -384,6 +384,13 @@ impl Roles {
         });
     }
 
+    /// The address at which gateways reach a storage node.
+    #[track_caller]
+    pub fn data_address(&self, node: &str) -> SocketAddr {
+        let shown = self.quoin(&["node", "show", node, "--output", "json"]).ok().json();
+        shown["data_address"].as_str().and_then(|address| address.parse().ok()).expect("an address")
+    }
+
     /// Waits until the status shows a storage node's copies as missing. Only then does a later "in sync" mean that the
     /// node has come back.
     #[track_caller]
@@ -417,15 +424,15 @@ pub struct SlowDisk {
 impl SlowDisk {
     fn start(tracer: u32, turn: Duration) -> Self {
         let over = Arc::new(AtomicBool::new(false));
-        let told = over.clone();
+        let is_over = over.clone();
         let thread = std::thread::spawn(move || {
-            while !told.load(Ordering::Relaxed) {
+            while !is_over.load(Ordering::Relaxed) {
                 processes::send(tracer, Signal::STOP);
                 let begun = now();
-                while begun.elapsed() < turn && !told.load(Ordering::Relaxed) {
+                while begun.elapsed() < turn && !is_over.load(Ordering::Relaxed) {
                     pause();
                 }
-                // Lets the waiting syncs go on, but not the next ones.
+                // Releases the waiting syncs, but not the next ones.
                 processes::send(tracer, Signal::CONT);
                 pause();
             }

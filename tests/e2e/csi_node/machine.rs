@@ -17,7 +17,7 @@ pub(super) const NODE: &str = "gateway-a";
 /// gateway are outside of the guest, so `socat` carries both Unix sockets there.
 ///
 /// `writes FILE` writes numbered blocks until `/tmp/enough` exists, and then compares them. `reads FILE` nearly
-/// always has requests under way.
+/// always has requests in flight.
 const SETUP: &str = r#"
 mount -t tmpfs kubelet /mnt; mount --make-shared /mnt
 mkdir -p /mnt/pods /run/quoin /tmp/bin; ln -s /mnt /link
@@ -119,26 +119,26 @@ impl Plugin {
 
     pub(super) fn stage(&self, claim: &Claim) -> Result<()> {
         let Claim { id: volume_id, staging: staging_target_path, capability } = claim.clone();
-        let asked = NodeStageVolumeRequest {
+        let request = NodeStageVolumeRequest {
             volume_id,
             staging_target_path,
             volume_capability: Some(capability),
             ..Default::default()
         };
-        call(self.client().node_stage_volume(asked)).map(drop)
+        call(self.client().node_stage_volume(request)).map(drop)
     }
 
     pub(super) fn unstage(&self, claim: &Claim) -> Result<()> {
-        let asked = NodeUnstageVolumeRequest {
+        let request = NodeUnstageVolumeRequest {
             volume_id: claim.id.clone(),
             staging_target_path: claim.staging.clone(),
         };
-        call(self.client().node_unstage_volume(asked)).map(drop)
+        call(self.client().node_unstage_volume(request)).map(drop)
     }
 
     pub(super) fn publish(&self, claim: &Claim, pod: &str, readonly: bool) -> Result<()> {
         let Claim { id: volume_id, staging: staging_target_path, capability } = claim.clone();
-        let asked = NodePublishVolumeRequest {
+        let request = NodePublishVolumeRequest {
             volume_id,
             staging_target_path,
             target_path: target(pod),
@@ -146,39 +146,39 @@ impl Plugin {
             readonly,
             ..Default::default()
         };
-        call(self.client().node_publish_volume(asked)).map(drop)
+        call(self.client().node_publish_volume(request)).map(drop)
     }
 
     pub(super) fn unpublish(&self, claim: &Claim, pod: &str) -> Result<()> {
-        let asked = NodeUnpublishVolumeRequest { volume_id: claim.id.clone(), target_path: target(pod) };
-        call(self.client().node_unpublish_volume(asked)).map(drop)
+        let request = NodeUnpublishVolumeRequest { volume_id: claim.id.clone(), target_path: target(pod) };
+        call(self.client().node_unpublish_volume(request)).map(drop)
     }
 
     pub(super) fn expand(&self, claim: &Claim, pod: &str, bytes: i64) -> Result<i64> {
-        let asked = NodeExpandVolumeRequest {
+        let request = NodeExpandVolumeRequest {
             volume_id: claim.id.clone(),
             volume_path: target(pod),
             capacity_range: at_least(bytes),
             ..Default::default()
         };
-        Ok(call(self.client().node_expand_volume(asked))?.capacity_bytes)
+        Ok(call(self.client().node_expand_volume(request))?.capacity_bytes)
     }
 
     pub(super) fn usage(&self, claim: &Claim, pod: &str) -> Result<Vec<VolumeUsage>> {
-        let asked = NodeGetVolumeStatsRequest {
+        let request = NodeGetVolumeStatsRequest {
             volume_id: claim.id.clone(),
             volume_path: target(pod),
             ..Default::default()
         };
-        Ok(call(self.client().node_get_volume_stats(asked))?.usage)
+        Ok(call(self.client().node_get_volume_stats(request))?.usage)
     }
 
     /// Waits until these are the reasons in a volume's health.
     #[track_caller]
     pub(super) fn until_health(&self, claim: &Claim, reasons: &[&str]) {
         until(&format!("the volume's health to be {reasons:?}"), PATIENCE, || {
-            let asked = NodeGetVolumeHealthRequest { volume_id: claim.id.clone(), ..Default::default() };
-            let health = call(self.client().node_get_volume_health(asked)).unwrap().volume_health.unwrap();
+            let request = NodeGetVolumeHealthRequest { volume_id: claim.id.clone(), ..Default::default() };
+            let health = call(self.client().node_get_volume_health(request)).unwrap().volume_health.unwrap();
             let found = health.health_statuses.iter().map(|entry| &entry.reason);
             if found.eq(reasons) { Ok(()) } else { Err(format!("{health:?}")) }
         });

@@ -51,7 +51,7 @@ fn volumes_follow_a_csi_client_through_the_life_of_a_node() {
         a_block_device_is_published,
         processes_are_replaced_under_load,
         volumes_grow,
-        a_broken_filesystem_is_staged_anew,
+        a_broken_filesystem_is_staged_again,
         a_private_copy_of_the_mount_does_not_prevent_unstaging,
         fenced_volumes_fail_and_are_cleaned_up,
         data_survives_a_reboot,
@@ -219,7 +219,7 @@ fn processes_are_replaced_under_load(World { node, roles, ext4, .. }: &mut World
     node.sh("former=$daemon; daemon; kill $former; wait $former");
     node.sh("touch /tmp/enough-read; wait $reader");
     until_written(node);
-    println!("the daemon was replaced, and all I/O went on, within {:?}", begun.elapsed());
+    println!("the daemon was replaced, and all I/O continued, within {:?}", begun.elapsed());
     node.until("quoin attach-daemon --check | grep 'disks: 3'");
 }
 
@@ -242,7 +242,7 @@ fn volumes_grow(World { node, controller, ext4, xfs, block, .. }: &mut World) {
     node.sh("! dmesg | grep 'I/O error'");
 }
 
-fn a_broken_filesystem_is_staged_anew(World { node, ext4, .. }: &mut World) {
+fn a_broken_filesystem_is_staged_again(World { node, ext4, .. }: &mut World) {
     node.sh("echo test >/sys/fs/ext4/nbd0/trigger_fs_error");
     node.plugin.until_health(ext4, &["FilesystemReadOnly"]);
     refused(node.plugin.publish(ext4, "second", false), FailedPrecondition, "has failed");

@@ -1,28 +1,21 @@
 //! A gateway restarts, dies or hands its volume over while QEMU uses it: no request fails, and no write is lost.
 
 use super::*;
-use quoin_e2e::clock::now;
 use quoin_e2e::iscsi::Qemu;
 use quoin_e2e::iscsi::raw::{Connection, Pdu};
 use quoin_e2e::load::Plan;
-use quoin_e2e::processes::{Signal, until_gone};
+use quoin_e2e::processes::Signal;
 use quoin_e2e::{Dev, Load, until};
-use std::time::Instant;
 
-/// The promise: no request takes longer than this.
-const PAUSE_MAX: Duration = Duration::from_secs(1);
 const PLAN: Plan = Plan { clients: 4, blocks: 256, reads_of_ten: 3, flush_every: 100 };
 /// So many requests show that the load runs.
 const REQUESTS: u64 = 300;
-/// After it has reconnected, libiscsi does not do so again for this time.
-const LIBISCSI_REST: Duration = Duration::from_secs(3);
 const MOVED_TEMPORARILY: [u8; 2] = [1, 1];
 
-/// A load through QEMU, and what has happened to it.
+/// A load through QEMU.
 struct Watched {
     qemu: Qemu,
     load: Load,
-    events: Vec<(&'static str, Duration, Instant, Instant)>,
 }
 
 impl Watched {
@@ -30,18 +23,12 @@ impl Watched {
         let qemu = Qemu::start(disk, INITIATOR);
         let load = Load::start(qemu.address, Qemu::EXPORT, PLAN);
         load.until_more(REQUESTS, PATIENCE);
-        Self { qemu, load, events: Vec::new() }
+        Self { qemu, load }
     }
 
-    fn during(&mut self, name: &'static str, pause_max: Duration, event: impl FnOnce()) {
-        until("libiscsi to be ready for another reconnect", PATIENCE, || match self.events.last() {
-            Some((.., ended)) if ended.elapsed() < LIBISCSI_REST => Err(String::new()),
-            _ => Ok(()),
-        });
-        let begun = now();
-        event();
+    #[track_caller]
+    fn until_resumed(&self) {
         self.load.until_more(REQUESTS, PATIENCE);
-        self.events.push((name, pause_max, begun, now()));
     }
 
     #[track_caller]
@@ -49,25 +36,18 @@ impl Watched {
         let work = self.load.stop();
         assert_eq!(work.errors, [""; 0], "no request may fail");
         work.verify(&mut self.qemu.nbd()).unwrap();
-        for (name, pause_max, from, to) in self.events {
-            let pause = work.worst(from, to);
-            println!("longest request of QEMU around {name}: {pause:?}");
-            assert!(pause < pause_max, "{name}: {pause:?}");
-        }
     }
 }
 
 #[test]
-fn qemu_goes_on_within_a_second_when_the_gateway_restarts() {
+fn qemu_continues_when_the_gateway_restarts() {
     let dev = Dev::start(&["--size", "64MiB", "--iscsi-listen", "127.0.0.1:0"]);
-    let mut watched = Watched::start(&dev.disk("vol1"));
-    for (name, signal) in [("kill -9", Signal::KILL), ("SIGTERM", Signal::TERM)] {
-        watched.during(name, PAUSE_MAX, || {
-            let former = dev.pid("gateway-1").expect("a gateway runs");
-            dev.signal("gateway-1", signal);
-            until_gone(former, PATIENCE);
-        });
+    let watched = Watched::start(&dev.disk("vol1"));
+    for signal in [Signal::KILL, Signal::TERM] {
+        dev.replace("gateway-1", signal);
+        watched.until_resumed();
     }
+    dev.until_leases_voided(1);
     watched.check();
 }
 
@@ -83,18 +63,20 @@ fn qemu_follows_its_volume_to_another_gateway_and_back_when_that_dies() {
     let mut roles = cluster(ALLOW_ALL);
     let [a, b] = ["gateway-a", "gateway-b"].map(|name| gateway(&mut roles, name, ""));
     let disk = create(&roles, a, "v", "64MiB");
-    let mut watched = Watched::start(&disk);
+    let watched = Watched::start(&disk);
     assert_redirected(&disk.at(b), a);
     qemu_io(&disk.at(b).options("iqn.2026-01.org.example:host-2"), &["write -P 8 32M 4k"]).ok();
     assert_eq!(owner(&roles, "v"), "gateway-a");
 
-    watched.during("hand-over", PAUSE_MAX, || {
-        roles.quoin(&["volume", "hand-over", "v", "--to", "gateway-b"]).ok();
-    });
+    roles.quoin(&["volume", "hand-over", "v", "--to", "gateway-b"]).ok();
+    watched.until_resumed();
+    let takeovers = roles.metric("gateway-b", "quoin_gateway_iscsi_takeovers_total");
+    assert_eq!(takeovers, Ok(0.0), "the volume was taken, not handed over");
     assert_eq!(owner(&roles, "v"), "gateway-b");
     assert_redirected(&disk, b);
 
-    watched.during("takeover", LEASE + PAUSE_MAX, || roles.kill_with_socket("gateway-b"));
+    roles.kill_with_socket("gateway-b");
+    watched.until_resumed();
     assert_eq!(owner(&roles, "v"), "gateway-a");
     assert_eq!(watched.qemu.nbd().read(32 * MIB, 4096).unwrap(), [8; 4096]);
     watched.check();

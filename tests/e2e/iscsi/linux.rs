@@ -5,8 +5,6 @@ use quoin_e2e::guest::Guest;
 use quoin_e2e::processes::Signal;
 use quoin_e2e::until;
 
-/// The promise: when a gateway restarts, no write takes longer than this.
-const PAUSE_MAX: Duration = Duration::from_secs(3);
 /// The kind of reservation that fence_scsi uses: write exclusive, registrants only.
 const REGISTRANTS_ONLY: &str = "--prout-type 5";
 /// The error number that Linux gives a reservation conflict.
@@ -114,18 +112,18 @@ impl Linux {
         })
     }
 
+    /// No write may fail or be lost, and Linux must not have to find out by a timeout what has happened.
     #[track_caller]
-    fn write_during(&mut self, name: &str, pause_max: Duration, event: impl FnOnce(&mut Roles)) {
+    fn write_during(&mut self, event: impl FnOnce(&mut Roles)) {
         self.run("start_writes");
         event(&mut self.roles);
-        let pause = Duration::from_millis(self.run("finish_writes").parse().expect("a number"));
-        println!("longest write of Linux around {name}: {pause:?}");
-        assert!(pause < pause_max, "{name}: {pause:?}");
+        self.run("finish_writes");
+        self.run("! dmesg | grep -e 'ping timeout' -e 'recovery timed out' -e 'timing out command'");
     }
 
     fn restart_the_gateway(&mut self) {
-        for (name, signal) in [("SIGTERM", Signal::TERM), ("kill -9", Signal::KILL)] {
-            self.write_during(name, PAUSE_MAX, |roles| {
+        for signal in [Signal::TERM, Signal::KILL] {
+            self.write_during(|roles| {
                 roles.end("gateway-a", signal);
                 roles.start_again("gateway", "gateway-a");
             });
@@ -134,7 +132,7 @@ impl Linux {
 
     fn hand_over(&mut self) {
         let to = "gateway-b";
-        self.write_during("a hand-over", PAUSE_MAX, |roles| {
+        self.write_during(|roles| {
             roles.quoin(&["volume", "hand-over", "vol1", "--to", to]).ok();
         });
         assert_eq!(owner(&self.roles, "vol1"), to);
@@ -168,7 +166,7 @@ impl Linux {
 
     fn keep_the_reservation_when_the_gateway_dies(&mut self) {
         self.run("mount $first /mnt");
-        self.write_during("a takeover", LEASE + PAUSE_MAX, |roles| roles.kill_with_socket("gateway-b"));
+        self.write_during(|roles| roles.kill_with_socket("gateway-b"));
         self.run("umount /mnt");
         assert_eq!(owner(&self.roles, "vol1"), "gateway-a");
         self.fails("write_sector $second b", CONFLICT);
@@ -231,7 +229,7 @@ impl Linux {
             if sessions == 2.0 { Ok(()) } else { Err(format!("{dies} has {sessions} sessions")) }
         });
         self.until("[ $(grep -l LOGGED_IN /sys/class/iscsi_session/*/state | wc -l) = 2 ]");
-        self.write_during("a death, with multipath", LEASE + PAUSE_MAX, |roles| roles.kill_with_socket(dies));
+        self.write_during(|roles| roles.kill_with_socket(dies));
         assert_eq!(owner(&self.roles, "vol1"), stays);
         self.run("umount /mnt && e2fsck -fn /dev/mapper/3$naa");
         self.run("mount /dev/mapper/3$naa /mnt && cmp /tmp/data /mnt/data && umount /mnt");

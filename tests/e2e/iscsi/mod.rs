@@ -15,11 +15,8 @@ use serde_json::Value;
 use std::io::Write;
 use std::net::SocketAddr;
 use std::path::Path;
-use std::time::Duration;
 
 const MIB: u64 = 1 << 20;
-/// A gateway that takes a volume from a dead one first waits for that one's lease (R2).
-const LEASE: Duration = Duration::from_secs(2);
 const INITIATOR: &str = "iqn.2026-01.org.example:host-1";
 const ALLOW_ALL: &str = "[[allow]]\nvolumes = ['*']\ninitiators = ['iqn.2026-01.org.example:*']\n";
 

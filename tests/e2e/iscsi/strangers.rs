@@ -1,5 +1,5 @@
 //! Strangers, and initiators that are broken or greedy: they get the standard's answer or a closed connection, others
-//! go on, and the gateway's memory stays within bounds.
+//! continue, and the gateway's memory stays within bounds.
 
 use super::*;
 use quoin_e2e::iscsi::Qemu;
@@ -122,11 +122,11 @@ fn wrong_pdus_are_rejected(disk: &Disk) {
     for (offset, bytes) in [(0, 8192), (512, 4096), (u32::MAX - 511, 4096)] {
         let mut session = Connection::session(disk, INITIATOR);
         session.send_write(0, 8, &[]);
-        let asked = session.receive().expect("an answer");
-        assert_eq!(asked.opcode(), opcode::R2T);
+        let r2t = session.receive().expect("an answer");
+        assert_eq!(r2t.opcode(), opcode::R2T);
         let data = Pdu::new(opcode::DATA_OUT, flag::FINAL, &vec![1; bytes])
-            .with(field::TASK_TAG, asked.word(field::TASK_TAG))
-            .with(field::TRANSFER_TAG, asked.word(field::TRANSFER_TAG))
+            .with(field::TASK_TAG, r2t.word(field::TASK_TAG))
+            .with(field::TRANSFER_TAG, r2t.word(field::TRANSFER_TAG))
             .with(field::BUFFER_OFFSET, offset);
         session.send(&data);
         assert!(

@@ -2,7 +2,7 @@
 //!
 //! They keep TCP's promises: bytes arrive complete and in order, perhaps late, or never. A link that *holds* looks like
 //! a silent partition to both ends: nothing arrives, and neither end is told. When it heals, everything that was sent
-//! meanwhile arrives, however late, even on connections that one end has given up since.
+//! meanwhile arrives, however late, even on connections that one end has closed since.
 //!
 //! A link is named by the process that connects and the one that it connects to. The proxies recognize callers by their
 //! pids, since `/proc` shows which process has a connection.
