@@ -6,22 +6,22 @@
 //! journal and freed slots usable again. Each operation has its own file.
 
 use crate::apply::Applying;
+use crate::apply::slot_data::SlotData;
 use crate::checkpoint::InFlight;
+use crate::checkpoint::replay_cost::{Cost, RedoWork};
 use crate::format::Salt;
 use crate::format::entry::{Cell, Entry, MapId};
 use crate::format::record::{Body, ExtentChange, Record};
 use crate::format::starts::Starts;
 use crate::journal::Journal;
-use crate::map::no_space_or;
-use crate::place::Placements;
-use crate::pool::{Pool, PoolChunk};
-use crate::redo::{Cost, RedoWork};
-use crate::replica::Replica;
-use crate::room::Growth;
-use crate::slot_data::SlotData;
-use crate::slots::{Slot, SlotRun, Slots};
+use crate::journal::write_through::UnderWay;
+use crate::maps::live_map::no_space_or;
+use crate::maps::pool::{Pool, PoolChunk};
+use crate::maps::replica::Replica;
+use crate::ops::placement::Placements;
+use crate::space::Growth;
+use crate::space::slots::{Slot, SlotRun, Slots};
 use crate::write_back::WriteBack;
-use crate::write_through::UnderWay;
 use crate::{Error, Identity, Lsn, Space, Statistics};
 use bytes::Bytes;
 use quoin_disk::{Dir, File, Lock};

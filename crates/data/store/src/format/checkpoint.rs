@@ -2,7 +2,7 @@
 
 use super::entry::{Layer, MapId};
 use super::{FORMAT_VERSION, Salt, check_version, round_up};
-use crate::pool::PoolChunk;
+use crate::maps::pool::PoolChunk;
 use crate::{Error, Lsn};
 use bytes::Bytes as Buffer;
 use quoin_types::{ExtentIndex, ReplicaId, Seq, SnapshotId};

@@ -2,7 +2,7 @@
 
 use super::Salt;
 use super::superblock::CAPACITY_BYTES_MAX;
-use crate::slots::Slot;
+use crate::space::slots::Slot;
 use quoin_types::{EXTENT_BYTES, ExtentIndex, ReplicaId, Seq, Version};
 use zerocopy::little_endian::{U16, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};

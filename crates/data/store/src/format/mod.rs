@@ -10,6 +10,7 @@ pub(crate) mod entry;
 pub(crate) mod record;
 pub(crate) mod starts;
 pub(crate) mod superblock;
+pub(crate) mod validate;
 
 use crate::Error;
 use crc32fast::Hasher;

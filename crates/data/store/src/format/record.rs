@@ -9,7 +9,7 @@ use super::entry::Entry;
 use super::entry::{ALL_ZERO, Cell, ENTRY_BYTES, EntryBytes, Layer, MapId};
 use super::{BLOCK, Salt, round_up};
 use crate::Lsn;
-use crate::slots::Slot;
+use crate::space::slots::Slot;
 use bytes::Bytes;
 use quoin_types::{ExtentIndex, ReplicaId, Seq, SnapshotId, Version};
 use zerocopy::little_endian::{U16, U32, U64};

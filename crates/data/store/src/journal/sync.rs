@@ -1,0 +1,209 @@
+//! Makes appended records accepted, and then durable.
+
+use crate::engine::Engine;
+use crate::journal::write_through::WriteThrough;
+use crate::task::Task;
+use crate::{Error, Lsn};
+use quoin_disk::File;
+use std::io;
+use std::sync::Arc;
+
+/// The most block data that may wait in memory to be applied.
+const UNAPPLIED_BYTES_MAX: u64 = 128 << 20;
+/// The journal's span has this many equal parts. One is for the checkpoint under way, the others are for the backlog.
+const SPAN_PARTS: u64 = 3;
+const BACKLOG_PARTS: u64 = SPAN_PARTS - 1;
+
+/// A sync of the journal's files, and of data placed outside of them. Run it on any thread, then pass the result to
+/// [`Engine::finish_sync`]. The engine starts no other sync before.
+pub struct SyncJob {
+    /// The batch to write through, if any.
+    batch: Option<Task<WriteThrough>>,
+    journal: Vec<Arc<dyn File>>,
+    data: Option<Arc<dyn File>>,
+    lsn: Lsn,
+}
+
+/// The result of a [`SyncJob`].
+pub struct SyncDone {
+    lsn: Lsn,
+    result: io::Result<()>,
+}
+
+impl SyncJob {
+    /// A job that writes a batch through.
+    pub(crate) fn write_through(batch: Task<WriteThrough>, lsn: Lsn) -> Self {
+        Self { batch: Some(batch), journal: Vec::new(), data: None, lsn }
+    }
+
+    /// Whether it only has to wait for the journal.
+    pub fn is_of_journal_only(&self) -> bool {
+        self.data.is_none()
+    }
+
+    /// Waits until the device has everything.
+    pub fn run(self) -> SyncDone {
+        let result = self.run_all();
+        SyncDone { lsn: self.lsn, result }
+    }
+
+    /// A batch that is written through is durable afterwards, and there is nothing else to do.
+    fn run_all(&self) -> io::Result<()> {
+        if self.batch.as_ref().is_some_and(Task::fails) {
+            return Err(io::Error::other("a batch could not be written through"));
+        }
+        self.journal.iter().try_for_each(|file| file.sync())?;
+        self.data.as_ref().map_or(Ok(()), |data| data.sync())
+    }
+}
+
+impl Engine {
+    /// Writes the batch to the journal, with one vectored write, and returns its last record, which is accepted then. If
+    /// the journal is full or too much is unapplied, this first makes room, and so waits for the device.
+    pub fn submit(&mut self) -> Result<Lsn, Error> {
+        self.ensure_healthy()?;
+        if self.journal.is_batch_empty() {
+            return Ok(self.journal.written());
+        }
+        self.make_room()?;
+        let written = match self.journal.write_batch(self.durable, self.checkpoint_number) {
+            Ok(written) => written,
+            Err(error) => return Err(self.poison(Error::io("writing the journal")(error))),
+        };
+        self.statistics.batches += 1;
+        self.statistics.journal_bytes += written;
+        let last = self.journal.written();
+        self.update_accepted();
+        self.batch_ends.push_back((last, self.journal.head()));
+        self.write_back.set_backlog(self.backlog());
+        Ok(last)
+    }
+
+    /// As [`Engine::submit`], but also waits for a batch that is being written through.
+    pub fn commit(&mut self) -> Result<Lsn, Error> {
+        self.submit()?;
+        self.harvest_write_through()?;
+        Ok(self.accepted)
+    }
+
+    /// Updates the last accepted record.
+    pub(crate) fn update_accepted(&mut self) {
+        self.accepted = match &self.write_through {
+            Some(under_way) => under_way.before,
+            None => self.journal.written(),
+        };
+    }
+
+    fn journal_is_full(&self) -> bool {
+        !self.journal.has_room() || self.redo_work.is_too_much()
+    }
+
+    fn overlay_is_full(&self) -> bool {
+        self.unapplied_bytes > self.unapplied_bytes_max() && self.applied < self.journal.written()
+    }
+
+    /// Zeroing a terabyte of data takes a while to apply. Meanwhile more data may wait in memory, so that clients need
+    /// not wait here.
+    fn unapplied_bytes_max(&self) -> u64 {
+        UNAPPLIED_BYTES_MAX * if self.zeroing > 0 { 4 } else { 1 }
+    }
+
+    /// How much of the journal is meant to be used. A larger one would fill the memory for unapplied data first.
+    pub(crate) fn journal_span(&self) -> u64 {
+        self.journal.ring().bytes().min(self.unapplied_bytes_max() / BACKLOG_PARTS * SPAN_PARTS)
+    }
+
+    /// How far write-back is behind. At 1, there may be no room for more until a checkpoint ends.
+    ///
+    /// A checkpoint frees its part of the journal all at once. A pace that followed that would alternate between
+    /// bursts and pauses. So the part counts as free as far as it is written back, and a part of the journal is set
+    /// aside for the difference.
+    pub fn backlog(&self) -> f64 {
+        let used = self.journal.used();
+        let covered =
+            self.checkpoint_in_flight.as_ref().map_or(0, |it| used - (self.journal.head() - it.position));
+        let progress = self.write_back.progress();
+        let left = used as f64 - covered as f64 * progress;
+        (left / (self.journal_span() / SPAN_PARTS * BACKLOG_PARTS) as f64)
+            .max(self.redo_work.backlog(progress))
+    }
+
+    /// Up to which journal position records may be applied, so that the next checkpoint covers only that part.
+    pub(crate) fn apply_limit(&self) -> u64 {
+        self.checkpoint_in_flight
+            .as_ref()
+            .map_or(u64::MAX, |it| it.position + self.journal_span() / SPAN_PARTS)
+    }
+
+    /// Whether [`Engine::submit`] would have to wait for the device now, but not after the jobs under way and a
+    /// checkpoint.
+    pub fn must_wait(&self) -> bool {
+        self.lacks_room() && self.checkpoint_lsn < self.journal.written()
+    }
+
+    /// Whether a batch can be written only after a wait for the device.
+    pub(crate) fn lacks_room(&self) -> bool {
+        self.journal_is_full() || self.overlay_is_full()
+    }
+
+    /// The last resort if jobs do not keep up: does their work here, and so waits for the device.
+    fn make_room(&mut self) -> Result<(), Error> {
+        if self.journal_is_full() {
+            self.statistics.journal_full += 1;
+            return self.checkpoint_now();
+        }
+        if self.overlay_is_full() {
+            self.statistics.overlay_full += 1;
+            self.sync_now()?;
+            self.apply_now()?;
+        }
+        Ok(())
+    }
+
+    /// Starts a sync of everything written, accepted or not; `None` if there is nothing to sync, or a sync is under
+    /// way.
+    pub fn start_sync(&mut self) -> Option<SyncJob> {
+        let lsn = self.journal.written();
+        if self.sync_under_way || self.poisoned.is_some() || lsn <= self.durable {
+            return None;
+        }
+        self.sync_under_way = true;
+        let journal = self.journal.take_dirty();
+        let data = self.placements.take_unsynced().then(|| self.data.clone());
+        Some(SyncJob { batch: None, journal, data, lsn })
+    }
+
+    /// Ends a sync and returns the last durable record. [`Engine::start_apply`] has work then.
+    pub fn finish_sync(&mut self, done: SyncDone) -> Result<Lsn, Error> {
+        self.sync_under_way = false;
+        self.ensure_healthy()?;
+        self.harvest_write_through()?;
+        if let Err(error) = done.result {
+            return Err(self.poison(Error::io("syncing the journal")(error)));
+        }
+        self.now_durable(done.lsn);
+        Ok(self.durable)
+    }
+
+    /// Syncs everything written immediately, even if another sync is under way.
+    pub(crate) fn sync_now(&mut self) -> Result<(), Error> {
+        let written = self.journal.written();
+        if written <= self.durable {
+            return Ok(());
+        }
+        self.harvest_write_through()?;
+        // Sync all files, because a job under way may have taken over some that it has not synced yet.
+        let files = self.journal.ring().files().iter().chain([&self.data]);
+        let result = files.into_iter().try_for_each(|file| file.sync());
+        if let Err(error) = result {
+            return Err(self.poison(Error::io("syncing the journal")(error)));
+        }
+        self.now_durable(written);
+        Ok(())
+    }
+
+    fn now_durable(&mut self, lsn: Lsn) {
+        self.statistics.syncs += 1;
+        self.durable = self.durable.max(lsn);
+    }
+}

@@ -1,0 +1,349 @@
+//! A replica on the disk: its state as appended, its state as applied, its map, its overlay and its layers.
+
+use crate::format::checkpoint::ReplicaState;
+use crate::format::entry::{Cell, Entry, Layer, MapId};
+use crate::format::record::{Body, Record};
+use crate::format::validate::LAYER_MAX;
+use crate::maps::layer::{LayerInfo, LayerMap};
+use crate::maps::layer_index::LayerIndex;
+use crate::maps::live_map::{ExtentMap, chunks_of};
+use crate::maps::overlay::Overlay;
+use crate::maps::pool::{Pool, PoolChunk};
+use crate::{Error, Lsn};
+use bytes::Bytes;
+use quoin_types::limits::SNAPSHOTS_MAX;
+use quoin_types::{ExtentIndex, ReplicaId, Seq, Version};
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+/// The state of a replica that its records determine, without its extents.
+#[derive(Clone, Default)]
+pub(crate) struct State {
+    pub(crate) meta: Bytes,
+    pub(crate) position: Seq,
+    /// From the oldest to the newest.
+    pub(crate) layers: Vec<LayerInfo>,
+    /// The number of the layer made last.
+    pub(crate) last_layer: Layer,
+    pub(crate) dropped: bool,
+}
+
+impl State {
+    fn change(&mut self, record: &Record) {
+        if let Some(position) = record.position {
+            self.position = position;
+        }
+        match &record.body {
+            Body::Meta(meta) | Body::Create { meta, .. } => self.meta = meta.clone(),
+            Body::Drop => self.dropped = true,
+            Body::Snapshot { layer, snapshot } => {
+                self.last_layer = *layer;
+                self.layers.push(LayerInfo {
+                    layer: *layer,
+                    snapshot: *snapshot,
+                    seq: self.position,
+                    deleted: false,
+                    folded: ExtentIndex(0),
+                });
+            }
+            Body::Delete { layer } => self.layer_mut(*layer).into_iter().for_each(|info| info.deleted = true),
+            Body::Fold { layer, through: Some(through), .. } => {
+                self.layer_mut(*layer).into_iter().for_each(|info| info.folded = ExtentIndex(through.0 + 1));
+            }
+            Body::Fold { layer, through: None, .. } => self.layers.retain(|info| info.layer != *layer),
+            Body::Extents { .. } | Body::Zero { .. } => {}
+        }
+    }
+
+    fn layer_mut(&mut self, layer: Layer) -> Option<&mut LayerInfo> {
+        self.layers.iter_mut().find(|info| info.layer == layer)
+    }
+}
+
+pub(crate) struct Replica {
+    pub(crate) id: ReplicaId,
+    pub(crate) segment_bytes: u64,
+    /// For a clone: the layer of another replica, whose extents it has until they are written here.
+    pub(crate) base: Option<MapId>,
+    /// The state after the last appended record.
+    pub(crate) live: State,
+    /// The state after the last applied record, which goes into checkpoints (E3). `None` before the creation.
+    pub(crate) applied: Option<State>,
+    /// The record that dropped it. The replica stays here, invisible, until a checkpoint past that record is durable
+    /// (E2), and as long as it has clones.
+    pub(crate) dropped: Option<Lsn>,
+    /// Whether the last durable checkpoint names it. Then it must exist if the disk is opened again now.
+    pub(crate) listed: bool,
+    /// Whether a job is looking for its slots, after the drop.
+    pub(crate) reclaiming: bool,
+    pub(crate) map: ExtentMap,
+    /// E1: changes that are not in the map yet.
+    pub(crate) overlay: Overlay,
+    /// The maps of the layers in `live`, and of those whose removal is not applied yet.
+    pub(crate) layer_maps: BTreeMap<Layer, LayerMap>,
+    /// Tells which of them may keep an extent.
+    pub(crate) layer_index: LayerIndex,
+    pub(crate) extents_allocated: u64,
+}
+
+impl Replica {
+    pub(crate) fn new(id: ReplicaId, segment_bytes: u64, base: Option<MapId>, map: ExtentMap) -> Self {
+        Self {
+            id,
+            segment_bytes,
+            base,
+            live: State::default(),
+            applied: None,
+            dropped: None,
+            listed: false,
+            reclaiming: false,
+            map,
+            overlay: Overlay::default(),
+            layer_maps: BTreeMap::new(),
+            layer_index: LayerIndex::default(),
+            extents_allocated: 0,
+        }
+    }
+
+    /// Creates the replica from a checkpoint.
+    pub(crate) fn open(state: ReplicaState, map: ExtentMap, pool: &mut Pool) -> Result<Self, Error> {
+        let mut this = Self::new(state.id, state.segment_bytes, state.base, map);
+        for layer in &state.layers {
+            let id = MapId { replica: state.id, layer: layer.layer };
+            this.layer_maps.insert(layer.layer, LayerMap::open(id, &layer.chunks, pool)?);
+        }
+        this.live = State {
+            meta: state.meta,
+            position: state.position,
+            layers: state.layers.iter().map(LayerInfo::of).collect(),
+            last_layer: state.last_layer,
+            dropped: state.dropped,
+        };
+        this.dropped = state.dropped.then_some(Lsn(0));
+        this.applied = Some(this.live.clone());
+        Ok(this)
+    }
+
+    /// Its state for a checkpoint; `None` before its creation is applied.
+    pub(crate) fn state(&self) -> Option<ReplicaState> {
+        let applied = self.applied.as_ref()?;
+        let layers = applied.layers.iter().map(|info| info.state(self.layer_maps.get(&info.layer)));
+        Some(ReplicaState {
+            id: self.id,
+            segment_bytes: self.segment_bytes,
+            base: self.base,
+            dropped: applied.dropped,
+            position: applied.position,
+            last_layer: applied.last_layer,
+            layers: layers.collect(),
+            chunks: self.map.chunks().to_vec(),
+            meta: applied.meta.clone(),
+        })
+    }
+
+    /// The extent's entry of the live map, after the last record.
+    pub(crate) fn own(&self, extent: ExtentIndex) -> Result<Entry, Error> {
+        match (self.overlay.get(extent), self.overlay.zeroed_by(extent)) {
+            (Some(entry), _) => Ok(entry),
+            (None, None) => self.map.load(extent),
+            // A job may be zeroing the entry in the map at this moment. If it cannot be read there, the extent had
+            // data.
+            (None, Some(version)) => Ok(self.after_zero(self.map.load(extent).ok(), version)),
+        }
+    }
+
+    /// The extent's current entry, if the map has this one and the overlay has none; `None` if it is damaged.
+    pub(crate) fn stored_now(&self, extent: ExtentIndex, stored: Option<Entry>) -> Option<Entry> {
+        match self.overlay.zeroed_by(extent) {
+            None => stored,
+            Some(version) => Some(self.after_zero(stored, version)),
+        }
+    }
+
+    fn after_zero(&self, stored: Option<Entry>, version: Version) -> Entry {
+        Entry::after_zero(stored, version, self.base.is_some())
+    }
+
+    /// The extent's entry as seen from `layer`, which may be the live one; `None` if it is as in the base.
+    pub(crate) fn seen_from(
+        &self,
+        pool: &Pool,
+        layer: Layer,
+        extent: ExtentIndex,
+    ) -> Result<Option<Entry>, Error> {
+        if layer != Layer::LIVE {
+            let among = self.layer_index.may_keep(layer, extent);
+            for (_, map) in among.flat_map(|layers| self.layer_maps.range(layers)) {
+                match map.load(pool, extent)? {
+                    Cell::Empty | Cell::Lost => {}
+                    Cell::Entry(entry) => return Ok(Some(entry)),
+                    Cell::AsBase => return Ok(None),
+                }
+            }
+        }
+        if extent.0 >= self.map.extents() {
+            return Ok(None);
+        }
+        let own = self.own(extent)?;
+        Ok(Some(own).filter(|own| *own != Entry::UNTOUCHED))
+    }
+
+    /// The layer that must keep the extent's live entry before a change to this version: the newest one in use that is
+    /// older than the version. Older layers then find the entry there. `None` if that layer or a newer one already
+    /// keeps the extent.
+    pub(crate) fn keeper(&self, extent: ExtentIndex, version: Version) -> Option<Layer> {
+        for info in self.live.layers.iter().rev() {
+            let Some(map) = self.layer_maps.get(&info.layer) else { continue };
+            if map.holds(extent) {
+                return None;
+            }
+            let is_looked_from = !info.deleted || map.clones > 0;
+            if is_looked_from && info.seq < version {
+                return Some(info.layer);
+            }
+        }
+        None
+    }
+
+    /// Whether clones use the extent's live entry.
+    pub(crate) fn is_source(&self, extent: ExtentIndex) -> bool {
+        let newest_first = self.layer_maps.values().rev();
+        newest_first.take_while(|map| !map.holds(extent)).any(|map| map.clones > 0)
+    }
+
+    /// Whether other replicas are clones of its layers.
+    pub(crate) fn is_base(&self) -> bool {
+        self.layer_maps.values().any(|map| map.clones > 0)
+    }
+
+    /// Ensures that the entries of these extents can be stored. A layer that was removed needs nothing.
+    pub(crate) fn prepare_store(
+        &mut self,
+        pool: &mut Pool,
+        layer: Layer,
+        first: ExtentIndex,
+        count: u32,
+    ) -> Result<(), Error> {
+        if layer == Layer::LIVE {
+            return self.map.prepare_store(first, count);
+        }
+        let Some(map) = self.layer_maps.get_mut(&layer) else { return Ok(()) };
+        (first.0..first.0 + count).try_for_each(|extent| map.prepare_store(pool, ExtentIndex(extent)))
+    }
+
+    /// The chunks of the live map that may change when these extents are zeroed as a whole.
+    pub(crate) fn chunks_to_zero(&self, extents: &Range<u32>) -> Vec<u32> {
+        if self.base.is_some() { chunks_of(extents).collect() } else { self.map.chunks_with_data(extents) }
+    }
+
+    /// Ensures that these extents can be zeroed as a whole, and that `keep_in` can store that they were as in the base.
+    /// Without a base, extents that have no entry need none.
+    pub(crate) fn prepare_zero(
+        &mut self,
+        pool: &mut Pool,
+        first: ExtentIndex,
+        count: u32,
+        keep_in: Option<Layer>,
+    ) -> Result<(), Error> {
+        let live = self.base.map(|_| Layer::LIVE);
+        let mut layers = live.into_iter().chain(keep_in);
+        layers.try_for_each(|layer| self.prepare_store(pool, layer, first, count))
+    }
+
+    /// Whether this layer exists. The live one always does.
+    pub(crate) fn has_layer(&self, layer: Layer) -> bool {
+        layer == Layer::LIVE || self.layer_maps.contains_key(&layer)
+    }
+
+    /// Whether a record that creates or changes layers may come next.
+    pub(crate) fn allows(&self, body: &Body) -> bool {
+        let layers = &self.live.layers;
+        let is_live = |layer: &Layer| layers.iter().any(|info| info.layer == *layer);
+        match body {
+            Body::Snapshot { layer, .. } => {
+                *layer > self.live.last_layer && *layer <= LAYER_MAX && layers.len() < SNAPSHOTS_MAX
+            }
+            Body::Delete { layer } | Body::Fold { layer, .. } => is_live(layer),
+            _ => true,
+        }
+    }
+
+    /// Makes an appended record visible.
+    pub(crate) fn enter(&mut self, record: &Record) {
+        self.change_state(record);
+        for change in record.body.changes() {
+            if change.layer != Layer::LIVE {
+                self.keep(record.lsn, change.layer, change.extent, change.cell);
+                continue;
+            }
+            let entry = match change.cell {
+                Cell::Entry(entry) => entry,
+                Cell::Empty | Cell::AsBase | Cell::Lost => Entry::UNTOUCHED,
+            };
+            self.overlay.put(record.lsn, change.extent, entry);
+            self.map.note(change.extent, entry.version, entry.slot.is_some());
+        }
+        if let Body::Zero { first, count, version, keep_in } = &record.body {
+            let extents = first.0..first.0 + count;
+            self.overlay.zero(record.lsn, extents.clone(), *version, self.base.is_some());
+            self.map.note_zeroed(&record.chunks, &extents, *version);
+            if let Some(layer) = keep_in {
+                extents.for_each(|extent| self.keep(record.lsn, *layer, ExtentIndex(extent), Cell::AsBase));
+            }
+        }
+    }
+
+    fn keep(&mut self, lsn: Lsn, layer: Layer, extent: ExtentIndex, cell: Cell) {
+        if let Some(map) = self.layer_maps.get_mut(&layer) {
+            map.put(lsn, extent, cell);
+            self.layer_index.add(layer, extent);
+        }
+    }
+
+    /// The part of [`Replica::enter`] for replayed records, whose entries go straight to the maps.
+    pub(crate) fn change_state(&mut self, record: &Record) {
+        self.live.change(record);
+        match &record.body {
+            Body::Drop => self.dropped = Some(record.lsn),
+            Body::Snapshot { layer, .. } => {
+                let id = MapId { replica: self.id, layer: *layer };
+                self.layer_maps.insert(*layer, LayerMap::new(id));
+            }
+            Body::Fold { layer, through, .. } => {
+                self.layer_maps.get_mut(layer).into_iter().for_each(|map| map.forget(*through));
+            }
+            _ => {}
+        }
+    }
+
+    /// The record is applied, like everything up to `through`. Returns the chunks that it frees.
+    pub(crate) fn applied(&mut self, record: &Record, through: Lsn) -> Vec<PoolChunk> {
+        self.applied.get_or_insert_default().change(record);
+        for change in record.body.changes() {
+            match self.layer_maps.get_mut(&change.layer) {
+                Some(map) => map.applied(through, change.extent),
+                None => self.overlay.applied(through, change.extent),
+            }
+        }
+        match &record.body {
+            Body::Zero { first, count, keep_in, .. } => {
+                let extents = first.0..first.0 + count;
+                self.overlay.applied_zero(through, extents.clone());
+                if let Some(map) = keep_in.and_then(|layer| self.layer_maps.get_mut(&layer)) {
+                    extents.for_each(|extent| map.applied(through, ExtentIndex(extent)));
+                }
+                self.map.set_dirty();
+            }
+            Body::Extents { .. } => self.map.set_dirty(),
+            Body::Fold { layer, through: None, .. } => {
+                let gone = self.layer_maps.remove(layer);
+                if self.layer_maps.range(LayerIndex::group_of(*layer)).next().is_none() {
+                    self.layer_index.forget_group_of(*layer);
+                }
+                return gone.into_iter().flat_map(LayerMap::into_chunks).collect();
+            }
+            _ => {}
+        }
+        Vec::new()
+    }
+}

@@ -1,0 +1,119 @@
+//! Tells which blocks have data, zeros or nothing, from the maps alone.
+
+use crate::Error;
+use crate::engine::Engine;
+use crate::format::entry::MapId;
+use crate::maps::pool::CHUNK_ENTRIES;
+use crate::maps::uncached::{MapRead, touched};
+use crate::ops::write::parts;
+use quoin_types::block::{BlockRun, BlockRuns, BlockState};
+use quoin_types::limits::BLOCK_RUNS_MAX;
+use quoin_types::{BLOCK_BYTES, EXTENT_BYTES, ExtentIndex, ReplicaId, Seq, SnapshotId};
+
+/// The most entries that one call checks, which takes half a millisecond. Those that it can skip together do not count.
+const LOOKED_AT_MAX: u32 = 8192;
+
+const BLOCKS_PER_EXTENT: u32 = (EXTENT_BYTES / BLOCK_BYTES) as u32;
+
+impl Engine {
+    /// The state of the blocks of a range, after the last record: data, zeros or holes. With `since`, whether their
+    /// extents have changed since that snapshot. The answer begins at `offset_bytes` and covers at least one extent. It
+    /// ends early if there would be too much to check, or more than [`BLOCK_RUNS_MAX`] runs.
+    ///
+    /// A damaged entry counts as data, and as changed, because its content is unknown.
+    pub fn block_runs(
+        &self,
+        id: ReplicaId,
+        since: Option<SnapshotId>,
+        offset_bytes: u64,
+        length_bytes: u64,
+    ) -> Result<Vec<BlockRun>, Error> {
+        self.check_range(id, offset_bytes, length_bytes, u64::MAX)?;
+        let since = since.map(|snapshot| self.snapshot_seq(id, snapshot)).transpose()?;
+        let untouched = if since.is_some() { BlockState::Unchanged } else { BlockState::Hole };
+        let map = MapId::live(id);
+        let chain = self.links(map);
+        let mut runs = BlockRuns::default();
+        let (mut looked_at, mut skip, mut is_first) = (0, false, true);
+        for (extent, blocks) in parts(offset_bytes, length_bytes) {
+            if is_first || extent.0.is_multiple_of(CHUNK_ENTRIES) {
+                (skip, is_first) = (!chain.may_exceed(extent, since.unwrap_or(Seq::ZERO)), false);
+            }
+            if skip {
+                runs.push(blocks.len() as u32, untouched);
+                continue;
+            }
+            // An extent adds at most one run for each of its blocks.
+            if looked_at == LOOKED_AT_MAX || runs.len() + blocks.len() > BLOCK_RUNS_MAX {
+                break;
+            }
+            looked_at += 1;
+            let entry = match self.seen(map, extent) {
+                Ok(entry) => Some(entry),
+                Err(Error::Corrupt { .. }) => None,
+                Err(error) => return Err(error),
+            };
+            for block in blocks {
+                let state = match (&entry, since) {
+                    (Some(entry), Some(since)) if entry.version <= since => BlockState::Unchanged,
+                    (_, Some(_)) => BlockState::Changed,
+                    (Some(entry), None) if entry.slot.is_none() => BlockState::Hole,
+                    (Some(entry), None) if entry.is_zero(block) => BlockState::Zero,
+                    (_, None) => BlockState::Data,
+                };
+                runs.push(1, state);
+            }
+        }
+        Ok(runs.into_vec())
+    }
+
+    /// Where writes take no new slot, because the extent has one that nobody shares. The runs consist of whole extents,
+    /// from that of `offset_bytes` on. There is at least one, and they do not pass the segment's end. A damaged entry
+    /// counts as one that needs a slot.
+    pub fn runs_in_place(
+        &self,
+        id: ReplicaId,
+        offset_bytes: u64,
+        length_bytes: u64,
+    ) -> Result<Vec<BlockRun>, Error> {
+        let segment_bytes = self.replica_ref(id)?.segment_bytes;
+        let end = offset_bytes.saturating_add(length_bytes).min(segment_bytes);
+        if offset_bytes >= end {
+            return Err(Error::OutOfRange { offset: offset_bytes, length: length_bytes });
+        }
+        let mut runs = BlockRuns::default();
+        for (extent, _) in parts(offset_bytes, end - offset_bytes).take(BLOCK_RUNS_MAX) {
+            let state = if self.is_in_place(id, extent) { BlockState::InPlace } else { BlockState::Hole };
+            runs.push(BLOCKS_PER_EXTENT, state);
+        }
+        Ok(runs.into_vec())
+    }
+
+    /// What must be read before [`Engine::block_runs`] or [`Engine::runs_in_place`], as for [`Engine::uncached`].
+    pub fn uncached_for_runs(
+        &self,
+        id: ReplicaId,
+        since: Option<SnapshotId>,
+        offset_bytes: u64,
+        length_bytes: u64,
+    ) -> Option<MapRead> {
+        let since = since.map(|snapshot| self.snapshot_seq(id, snapshot)).transpose().ok()?;
+        let (map, all) = (MapId::live(id), touched(offset_bytes, length_bytes));
+        let (chain, end) = (self.links(map), all.end.min(self.replica_ref(id).ok()?.map.extents()));
+        let is_skipped =
+            |chunk: &u32| !chain.may_exceed(ExtentIndex(chunk * CHUNK_ENTRIES), since.unwrap_or(Seq::ZERO));
+        let mut looked_at =
+            (all.start / CHUNK_ENTRIES..end.div_ceil(CHUNK_ENTRIES)).filter(|chunk| !is_skipped(chunk));
+        let last = looked_at.nth((LOOKED_AT_MAX / CHUNK_ENTRIES) as usize);
+        let end = last.map_or(end, |chunk| end.min((chunk + 1) * CHUNK_ENTRIES));
+        let mut read = MapRead::default();
+        self.add_view(map, &(all.start..end), since, &mut read);
+        read.if_any()
+    }
+
+    fn snapshot_seq(&self, id: ReplicaId, snapshot: SnapshotId) -> Result<Seq, Error> {
+        let layers = &self.replica_ref(id)?.live.layers;
+        let info = layers.iter().find(|info| info.snapshot == snapshot && !info.deleted);
+        Ok(info.ok_or(Error::UnknownSnapshot { replica: id, snapshot })?.seq)
+    }
+}

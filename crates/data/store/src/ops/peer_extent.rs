@@ -1,0 +1,229 @@
+//! Stores whole extents from a peer, for a resync or to repair a damaged one.
+
+use crate::engine::{Engine, SlotEffects};
+use crate::format::BLOCK;
+use crate::format::entry::{ALL_ZERO, Cell, Entry, MapId};
+use crate::format::record::{self, Body, ExtentChange, Run};
+use crate::maps::view::{Held, View};
+use crate::ops::extents::ExtentContent;
+use crate::ops::placement::{PlaceId, Placed};
+use crate::space::slots::Slot;
+use crate::{Error, Lsn};
+use bytes::Bytes;
+use quoin_types::{EXTENT_BYTES, ExtentIndex, ReplicaId, SnapshotId, Version};
+
+impl Engine {
+    /// Replaces an extent by a peer's, except for the blocks in `keep_blocks`, which were written live since the join
+    /// (rule S1). `data` contains the blocks that are not in `zero_mask`, in order; those to keep are skipped. The
+    /// version becomes the given one or, if any block is kept, the higher of both. If blocks are kept and everything is
+    /// zeros, it is at least the replica's position, because a live trim may have left no entry. Version zero with only
+    /// zeros makes the extent untouched again. With no block to keep, this also replaces a damaged entry. May use the
+    /// reserve (W5).
+    #[expect(clippy::too_many_arguments, reason = "an extent has that many parts")]
+    pub fn put_extent(
+        &mut self,
+        id: ReplicaId,
+        extent: ExtentIndex,
+        version: Version,
+        keep_blocks: u16,
+        checksums: &[u32; 16],
+        zero_mask: u16,
+        data: Bytes,
+    ) -> Result<Lsn, Error> {
+        self.ensure_healthy()?;
+        self.check_extent(id, extent)?;
+        if data.len() != zero_mask.count_zeros() as usize * BLOCK {
+            return Err(Error::Misaligned { what: "the extent's data" });
+        }
+        self.check_record(record::HEADER_BYTES + 2 * record::CHANGE_BYTES + data.len())?;
+        let held = match keep_blocks {
+            0 => self.replaced(id, extent, version)?,
+            _ => self.held(id, extent, version)?,
+        };
+        let mut entry = merge(held.entry, version, keep_blocks, checksums, zero_mask);
+        if keep_blocks != 0 && entry.zero_mask == ALL_ZERO {
+            entry.version = entry.version.max(self.replica_ref(id)?.live.position);
+        }
+        self.prepare_maps(id, std::iter::once((extent, &held)))?;
+        let effects = self.slot_for(&held, &mut entry)?;
+        let taken = entry.slot.map(|slot| taken_runs(slot, keep_blocks, zero_mask, data));
+        let (mask, runs) = taken.unwrap_or_default();
+        let mut changes = Vec::from_iter(self.kept_change(id, extent, &held));
+        let mut change = self.live_change(id, extent, entry);
+        change.data_mask = mask;
+        if entry.slot != held.entry.slot {
+            change.copy_from = held.entry.slot.filter(|_| entry.zero_mask | mask != ALL_ZERO);
+        }
+        changes.push(change);
+        self.append(id, None, Body::Extents { changes, runs }, effects)
+    }
+
+    /// Refuses an extent beyond the end of the segment. A peer may have one already, while the volume grows.
+    pub(crate) fn check_extent(&self, id: ReplicaId, extent: ExtentIndex) -> Result<(), Error> {
+        if extent.byte_offset() >= self.replica_ref(id)?.segment_bytes {
+            return Err(Error::OutOfRange { offset: extent.byte_offset(), length: EXTENT_BYTES });
+        }
+        Ok(())
+    }
+
+    /// As [`Engine::put_extent`] with no block to keep, for data that is [placed](Engine::is_placed) already.
+    pub fn put_placed_extent(
+        &mut self,
+        id: ReplicaId,
+        extent: ExtentIndex,
+        version: Version,
+        checksums: &[u32; 16],
+        zero_mask: u16,
+        place: PlaceId,
+    ) -> Result<Lsn, Error> {
+        let placed = self.take_placed(place);
+        let put = match placed.first() {
+            Some(placed) => self.put_in(id, extent, version, checksums, zero_mask, *placed),
+            None => Err(Error::NoSpace),
+        };
+        if put.is_err() {
+            placed.iter().for_each(|placed| self.slots.release(placed.slot));
+        }
+        put
+    }
+
+    fn put_in(
+        &mut self,
+        id: ReplicaId,
+        extent: ExtentIndex,
+        version: Version,
+        checksums: &[u32; 16],
+        zero_mask: u16,
+        placed: Placed,
+    ) -> Result<Lsn, Error> {
+        self.ensure_healthy()?;
+        let held = self.replaced(id, extent, version)?;
+        self.prepare_maps(id, std::iter::once((extent, &held)))?;
+        let mut entry = merge(held.entry, version, 0, checksums, zero_mask);
+        entry.slot = Some(placed.slot);
+        let effects = SlotEffects { taken: 1, freed: Vec::from_iter(held.freed()) };
+        let mut changes = Vec::from_iter(self.kept_change(id, extent, &held));
+        changes.push(ExtentChange { placed_mask: placed.mask, ..self.live_change(id, extent, entry) });
+        self.uses_placed();
+        self.append(id, None, Body::Extents { changes, runs: Vec::new() }, effects)
+    }
+
+    /// Chooses the slot of the new entry, if it needs one: the old slot, unless something else uses it, too.
+    fn slot_for(&mut self, held: &Held, entry: &mut Entry) -> Result<SlotEffects, Error> {
+        let freed = Vec::from_iter(held.freed());
+        if entry.zero_mask == ALL_ZERO {
+            return Ok(SlotEffects { taken: 0, freed });
+        }
+        if let Some(slot) = held.entry.slot.filter(|_| held.is_writable()) {
+            entry.slot = Some(slot);
+            return Ok(SlotEffects::default());
+        }
+        // This leaves alone what clients are promised, and half of the reserve, which is for writes that already have a
+        // seq.
+        self.reap();
+        if !self.has_to_spare(1, self.reserve_slots / 2) {
+            return Err(Error::NoSpace);
+        }
+        entry.slot = self.take_slots(1)?.first().copied();
+        Ok(SlotEffects { taken: 1, freed })
+    }
+
+    /// Repairs an extent of a snapshot with what the same snapshot of a peer contains. A damaged entry is replaced by
+    /// any version, damaged data only by the version in its entry (rule R3). Fails with [`Error::Superseded`] if the
+    /// version is another one, or if no layer keeps the extent. In the latter case the snapshot uses the live extent,
+    /// and [`Engine::put_extent`] repairs both. May use the reserve.
+    pub fn repair_snapshot(
+        &mut self,
+        id: ReplicaId,
+        snapshot: SnapshotId,
+        content: &ExtentContent,
+    ) -> Result<Lsn, Error> {
+        self.ensure_healthy()?;
+        let ExtentContent { extent, version, zero_mask, checksums, data } = content;
+        let superseded = Error::Superseded { replica: id, extent: *extent };
+        let Some((map, old)) = self.kept_for(self.map_of(id, View::Snapshot(snapshot))?, *extent) else {
+            return Err(superseded);
+        };
+        if old.is_some_and(|old| !matches!(old, Cell::Entry(entry) if entry.version == *version)) {
+            return Err(superseded);
+        }
+        if data.len() != zero_mask.count_zeros() as usize * BLOCK {
+            return Err(Error::Misaligned { what: "the extent's data" });
+        }
+        let mut entry = merge(Entry::UNTOUCHED, *version, 0, checksums, *zero_mask);
+        let mut effects = SlotEffects {
+            freed: old.and_then(|old| old.slot()).into_iter().collect(),
+            ..SlotEffects::default()
+        };
+        if entry.zero_mask != ALL_ZERO {
+            entry.slot = self.take_slots(1)?.first().copied();
+            effects.taken = 1;
+        }
+        let taken = entry.slot.map(|slot| taken_runs(slot, 0, *zero_mask, data.clone()));
+        let (mask, runs) = taken.unwrap_or_default();
+        let change = ExtentChange { data_mask: mask, ..self.change(map, *extent, Cell::Entry(entry)) };
+        self.append(id, None, Body::Extents { changes: vec![change], runs }, effects)
+    }
+
+    /// The layer that keeps the extent for this view, if any, with its entry, which is `None` if it is damaged.
+    fn kept_for(&self, view: MapId, extent: ExtentIndex) -> Option<(MapId, Option<Cell>)> {
+        let layers = self.replicas.get(&view.replica)?.layer_maps.range(view.layer..);
+        let (layer, map) = layers.into_iter().find(|(_, map)| map.holds(extent))?;
+        let cell = map.get(&self.pool, extent).filter(|cell| *cell != Cell::Lost);
+        Some((MapId { layer: *layer, ..view }, cell))
+    }
+}
+
+/// Combines the peer's blocks with our own ones that are to be kept.
+fn merge(own: Entry, version: Version, keep_blocks: u16, checksums: &[u32; 16], zero_mask: u16) -> Entry {
+    let mut entry = Entry::zeroed(if keep_blocks == 0 { version } else { version.max(own.version) });
+    for block in 0..16 {
+        let keep = keep_blocks >> block & 1 == 1;
+        let (zero, from) = if keep { (own.zero_mask, &own.checksums) } else { (zero_mask, checksums) };
+        if zero >> block & 1 == 0 {
+            entry.set_data(block, from[block as usize]);
+        }
+    }
+    entry
+}
+
+/// The runs of blocks that are taken from the peer, and their mask.
+pub(crate) fn taken_runs(slot: Slot, keep_blocks: u16, zero_mask: u16, mut data: Bytes) -> (u16, Vec<Run>) {
+    let (mut data_mask, mut runs) = (0, Vec::<Run>::new());
+    let mut block = 0;
+    while block < 16 {
+        let is_taken = |block: u32| block < 16 && (zero_mask | keep_blocks) >> block & 1 == 0;
+        let first_block = block;
+        while is_taken(block) {
+            data_mask |= 1 << block;
+            block += 1;
+        }
+        if block > first_block {
+            runs.push(Run { slot, first_block, data: data.split_to((block - first_block) as usize * BLOCK) });
+        }
+        if block < 16 {
+            if zero_mask >> block & 1 == 0 {
+                drop(data.split_to(BLOCK));
+            }
+            block += 1;
+        }
+    }
+    (data_mask, runs)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn kept_and_zero_blocks_are_skipped() {
+        // Blocks 1, 2, 3 and 7 have data, and block 2 is to be kept.
+        let zero_mask = !0b1000_1110;
+        let data: Vec<u8> = [1u8, 2, 3, 7].iter().flat_map(|byte| [*byte; BLOCK]).collect();
+        let (mask, runs) = taken_runs(Slot(0), 0b100, zero_mask, data.into());
+        assert_eq!(mask, 0b1000_1010);
+        let found: Vec<_> =
+            runs.iter().map(|run| (run.first_block, run.data.len() / BLOCK, run.data[0])).collect();
+        assert_eq!(found, [(1, 1, 1), (3, 1, 3), (7, 1, 7)]);
+    }
+}

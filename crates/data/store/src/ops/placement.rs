@@ -1,0 +1,359 @@
+//! Writes whole extents only once: their data goes straight to new slots, and only the map entry goes through the
+//! journal.
+//!
+//! The data comes first. The owner hands it over with [`Engine::place_write`] or [`Engine::place_extent`], and appends
+//! the record when it [`is placed`](Engine::is_placed). Jobs write the data meanwhile, around the page cache and
+//! several at once. So no record in the journal waits for its data, and small writes need not wait for large ones that
+//! came before them. E1 and E2 allow this, because nothing uses a slot before its record. If a crash comes first, the
+//! slot is free.
+
+use crate::Error;
+use crate::engine::Engine;
+use crate::format::BLOCK;
+use crate::format::record::Run;
+use crate::ops::peer_extent;
+use crate::ops::write::{WHOLE, parts, stored, wants_slot};
+use crate::space::slots::Slot;
+use crate::task::{Task, Work};
+use bytes::Bytes;
+use quoin_disk::File;
+use quoin_types::limits::WRITE_BYTES_MAX;
+use quoin_types::{BLOCK_BYTES, EXTENT_BYTES, ExtentIndex, ReplicaId, Seq, Version};
+use std::collections::{BTreeMap, VecDeque};
+use std::io::{self, IoSlice};
+use std::sync::Arc;
+
+/// How much one job writes: as much as devices take at once.
+const JOB_BYTES: u64 = 1 << 20;
+/// The most data that is being written. With more, the owner waits.
+const IN_FLIGHT_BYTES_MAX: u64 = 256 << 20;
+/// Shorter pieces go through the page cache, which combines them.
+const DIRECT_BYTES_MIN: u64 = EXTENT_BYTES;
+
+/// Names data for new slots, until the record that uses it is appended.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub struct PlaceId(u64);
+
+/// The new slot of an extent, and the blocks that are written there.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Placed {
+    pub(crate) slot: Slot,
+    pub(crate) mask: u16,
+}
+
+/// Data that was handed over together.
+struct Placement {
+    /// In the order of the extents.
+    placed: Vec<Placed>,
+    /// How many of its runs are not written yet.
+    unwritten: usize,
+    /// Whether no record will use it.
+    is_abandoned: bool,
+}
+
+/// Data for new slots.
+#[derive(Default)]
+pub(crate) struct Placements {
+    placements: BTreeMap<PlaceId, Placement>,
+    next_id: u64,
+    /// Data that no job has yet.
+    gathered: Vec<(PlaceId, Run)>,
+    /// The jobs under way, in order.
+    in_flight: VecDeque<Placing>,
+    in_flight_bytes: u64,
+    /// The number of the next job to be made, and of the next to be handed out.
+    next_number: u64,
+    next_handed: u64,
+    /// Whether records use data that no sync covers yet.
+    unsynced: bool,
+}
+
+/// A job that may not be finished. The engine keeps it, because a shutdown cannot wait until somebody runs it.
+struct Placing {
+    number: u64,
+    /// To which placement each run belongs.
+    of: Vec<PlaceId>,
+    bytes: u64,
+    task: Task<PlaceWork>,
+}
+
+pub(crate) struct PlaceWork {
+    data: Arc<dyn File>,
+    /// In the order of their places in the data file.
+    runs: Vec<Run>,
+}
+
+/// Data to be written to new slots. Run it on any thread, also beside other such jobs, then pass the result to
+/// [`Engine::finish_place`].
+pub struct PlaceJob {
+    number: u64,
+    task: Task<PlaceWork>,
+}
+
+/// A [`PlaceJob`] that was run.
+pub struct PlaceDone {
+    number: u64,
+}
+
+impl PlaceJob {
+    /// Does the work; waits for the device.
+    pub fn run(self) -> PlaceDone {
+        self.task.run();
+        PlaceDone { number: self.number }
+    }
+}
+
+impl Work for PlaceWork {
+    type Outcome = io::Result<()>;
+
+    /// Writes the runs, neighbours together.
+    fn run(self) -> io::Result<()> {
+        for group in self.runs.chunk_by(|a, b| a.byte_offset() + a.data.len() as u64 == b.byte_offset()) {
+            let slices: Vec<IoSlice<'_>> = group.iter().map(|run| IoSlice::new(&run.data)).collect();
+            let offset = group[0].byte_offset();
+            if bytes_of(group) < DIRECT_BYTES_MIN {
+                self.data.write_vectored_at(&slices, offset)?;
+            } else {
+                self.data.write_direct_at(&slices, offset)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+fn bytes_of(runs: &[Run]) -> u64 {
+    runs.iter().map(|run| run.data.len() as u64).sum()
+}
+
+impl Run {
+    pub(crate) fn byte_offset(&self) -> u64 {
+        self.slot.byte_offset() + u64::from(self.first_block) * BLOCK_BYTES
+    }
+}
+
+impl Placements {
+    fn push(&mut self, placed: Vec<Placed>, runs: Vec<Run>) -> PlaceId {
+        let id = PlaceId(self.next_id);
+        self.next_id += 1;
+        self.placements.insert(id, Placement { placed, unwritten: runs.len(), is_abandoned: false });
+        self.gathered.extend(runs.into_iter().map(|run| (id, run)));
+        id
+    }
+
+    /// Whether a sync that begins now must cover the data file.
+    pub(crate) fn is_unsynced(&self) -> bool {
+        self.unsynced
+    }
+
+    /// As [`Placements::is_unsynced`], for a sync that does so.
+    pub(crate) fn take_unsynced(&mut self) -> bool {
+        std::mem::take(&mut self.unsynced)
+    }
+
+    /// Makes jobs of the gathered data. Data of several writes that is to lie side by side is written together.
+    fn make_jobs(&mut self, data: &Arc<dyn File>) {
+        let mut gathered = std::mem::take(&mut self.gathered);
+        gathered.sort_unstable_by_key(|(_, run)| run.byte_offset());
+        let mut gathered = gathered.into_iter().peekable();
+        while gathered.peek().is_some() {
+            let (mut runs, mut of, mut bytes) = (Vec::new(), Vec::new(), 0);
+            while let Some((id, run)) =
+                gathered.next_if(|(_, run)| bytes == 0 || bytes + run.data.len() as u64 <= JOB_BYTES)
+            {
+                bytes += run.data.len() as u64;
+                of.push(id);
+                runs.push(run);
+            }
+            let task = Task::new(PlaceWork { data: data.clone(), runs });
+            self.in_flight.push_back(Placing { number: self.next_number, of, bytes, task });
+            self.next_number += 1;
+            self.in_flight_bytes += bytes;
+        }
+    }
+}
+
+impl Engine {
+    /// Takes over the data of a write's whole extents, to write it to new slots before [`Engine::write_placed`]. `None`
+    /// if there is none, or if space is so short that [`Engine::write`] should put it in its old place.
+    pub fn place_write(
+        &mut self,
+        id: ReplicaId,
+        seq: Seq,
+        offset_bytes: u64,
+        data: &Bytes,
+    ) -> Result<Option<PlaceId>, Error> {
+        self.ensure_healthy()?;
+        let length = data.len() as u64;
+        if length < EXTENT_BYTES || self.check_range(id, offset_bytes, length, WRITE_BYTES_MAX).is_err() {
+            return Ok(None);
+        }
+        let whole = parts(offset_bytes, length).filter(|(_, blocks)| *blocks == WHOLE);
+        let extents: Vec<ExtentIndex> = whole.map(|(extent, _)| extent).collect();
+        let Some(slots) = self.slots_to_place(id, seq, &extents)? else { return Ok(None) };
+        let (mut placed, mut runs) = (Vec::with_capacity(slots.len()), Vec::with_capacity(slots.len()));
+        for (extent, slot) in extents.into_iter().zip(slots) {
+            let start = (extent.byte_offset() - offset_bytes) as usize;
+            let (mask, data) = stored(&WHOLE, data.slice(start..start + EXTENT_BYTES as usize));
+            placed.push(Placed { slot, mask });
+            runs.push(Run { slot, first_block: 0, data });
+        }
+        self.place(placed, runs).map(Some)
+    }
+
+    /// New slots for extents that are written as a whole: for all of them or, if space is short, for none.
+    fn slots_to_place(
+        &mut self,
+        id: ReplicaId,
+        seq: Seq,
+        extents: &[ExtentIndex],
+    ) -> Result<Option<Vec<Slot>>, Error> {
+        self.reap();
+        let count = extents.len() as u64;
+        // The map is consulted only if space is short, because it may not be cached yet.
+        let may_stay = || extents.iter().any(|extent| self.has_place(id, *extent, seq));
+        if count == 0 || (!self.has_to_spare(count, self.reserve_slots) && may_stay()) {
+            return Ok(None);
+        }
+        match self.take_slots(count) {
+            Ok(slots) => Ok(Some(slots)),
+            Err(Error::NoSpace) => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Whether a write can go to the slot that the extent has.
+    fn has_place(&self, id: ReplicaId, extent: ExtentIndex, version: Version) -> bool {
+        self.replaced(id, extent, version).is_ok_and(|held| !wants_slot(&held))
+    }
+
+    /// As [`Engine::place_write`], for [`Engine::put_placed_extent`]. `data` contains the blocks that are not in
+    /// `zero_mask`, in order. This leaves alone what clients are promised, and half of the reserve, which is for writes
+    /// that already have a seq.
+    pub fn place_extent(
+        &mut self,
+        id: ReplicaId,
+        extent: ExtentIndex,
+        version: Version,
+        zero_mask: u16,
+        data: &Bytes,
+    ) -> Result<Option<PlaceId>, Error> {
+        self.ensure_healthy()?;
+        let is_whole = data.len() == zero_mask.count_zeros() as usize * BLOCK;
+        if data.is_empty() || !is_whole || self.check_extent(id, extent).is_err() {
+            // [`Engine::put_extent`] says what is wrong.
+            return Ok(None);
+        }
+        // An extent that has a slot can use that one again, so the last eighth of the disk, and all that a full
+        // filesystem has left, is for extents without one.
+        self.reap();
+        let left = self.reserve_slots / 2;
+        let is_short = self.filesystem_full || !self.has_to_spare(1, left + self.slots.count() / 8);
+        if is_short && (self.has_place(id, extent, version) || !self.has_to_spare(1, left)) {
+            return Ok(None);
+        }
+        let slot = match self.take_slots(1) {
+            Ok(slots) => slots[0],
+            Err(Error::NoSpace) => return Ok(None),
+            Err(error) => return Err(error),
+        };
+        let (mask, runs) = peer_extent::taken_runs(slot, 0, zero_mask, data.clone());
+        self.place(vec![Placed { slot, mask }], runs).map(Some)
+    }
+
+    fn place(&mut self, placed: Vec<Placed>, runs: Vec<Run>) -> Result<PlaceId, Error> {
+        while self.placements.in_flight_bytes > IN_FLIGHT_BYTES_MAX
+            && let Some(first) = self.placements.in_flight.front()
+        {
+            let number = first.number;
+            self.harvest_place(number)?;
+        }
+        let bytes = bytes_of(&runs);
+        self.statistics.payload_bytes += bytes;
+        self.statistics.data_bytes += bytes;
+        self.statistics.placed_bytes += bytes;
+        Ok(self.placements.push(placed, runs))
+    }
+
+    /// Whether the data is in its slots, so that its record can be appended.
+    pub fn is_placed(&self, id: PlaceId) -> bool {
+        self.placements.placements.get(&id).is_some_and(|placement| placement.unwritten == 0)
+    }
+
+    /// Gives up data whose record will not be appended.
+    pub fn abandon_place(&mut self, id: PlaceId) {
+        if let Some(placement) = self.placements.placements.get_mut(&id) {
+            placement.is_abandoned = true;
+            self.free_abandoned(id);
+        }
+    }
+
+    /// A slot is free only when nothing is being written there any more.
+    fn free_abandoned(&mut self, id: PlaceId) {
+        let is_over = |placement: &Placement| placement.is_abandoned && placement.unwritten == 0;
+        if self.placements.placements.get(&id).is_some_and(is_over) {
+            self.take_placed(id).into_iter().for_each(|placed| self.slots.release(placed.slot));
+        }
+    }
+
+    /// Hands placed data over to its record.
+    pub(crate) fn take_placed(&mut self, id: PlaceId) -> Vec<Placed> {
+        let placement = self.placements.placements.remove(&id);
+        debug_assert!(placement.as_ref().is_some_and(|placement| placement.unwritten == 0), "not placed");
+        placement.map(|placement| placement.placed).unwrap_or_default()
+    }
+
+    /// A record uses placed data, which the next sync must cover.
+    pub(crate) fn uses_placed(&mut self) {
+        self.placements.unsynced = true;
+    }
+
+    /// The next job that was not handed out yet, if there is one. Any number may be under way.
+    pub fn start_place(&mut self) -> Option<PlaceJob> {
+        if self.poisoned.is_some() {
+            return None;
+        }
+        let placements = &mut self.placements;
+        placements.make_jobs(&self.data);
+        let next = placements.in_flight.iter().find(|job| job.number >= placements.next_handed)?;
+        placements.next_handed = next.number + 1;
+        Some(PlaceJob { number: next.number, task: next.task.clone() })
+    }
+
+    /// Ends a job. Its data [`is placed`](Engine::is_placed) if no other job has some of it.
+    #[expect(clippy::needless_pass_by_value, reason = "a job is finished once")]
+    pub fn finish_place(&mut self, done: PlaceDone) -> Result<(), Error> {
+        self.ensure_healthy()?;
+        self.harvest_place(done.number)
+    }
+
+    /// Finishes all jobs, after running those here that nobody has run. No write may be under way when another process
+    /// uses the disk.
+    pub(crate) fn finish_placing(&mut self) -> Result<(), Error> {
+        while let Some(first) = self.placements.in_flight.front() {
+            let number = first.number;
+            self.harvest_place(number)?;
+        }
+        Ok(())
+    }
+
+    /// Finishes this job, after running it here if nobody has.
+    fn harvest_place(&mut self, number: u64) -> Result<(), Error> {
+        let in_flight = &mut self.placements.in_flight;
+        // The engine may have finished it already.
+        let Some(index) = in_flight.iter().position(|placing| placing.number == number) else {
+            return Ok(());
+        };
+        let Some(placing) = in_flight.remove(index) else { return Ok(()) };
+        self.placements.in_flight_bytes -= placing.bytes;
+        if let Some(Err(error)) = placing.task.harvest() {
+            return Err(self.poison(Error::io("writing data")(error)));
+        }
+        for id in placing.of {
+            if let Some(placement) = self.placements.placements.get_mut(&id) {
+                placement.unwritten -= 1;
+            }
+            self.free_abandoned(id);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,192 @@
+//! Snapshots and clones. Each is created by one record and read like any replica. Deleted snapshots are removed in the
+//! background.
+
+use crate::engine::{Engine, SlotEffects};
+use crate::format::entry::{Cell, Layer, MapId};
+use crate::format::record::{Body, ExtentChange};
+use crate::format::validate::LAYER_MAX;
+use crate::maps::pool::CHUNK_ENTRIES;
+use crate::maps::uncached::MapRead;
+use crate::maps::view::View;
+use crate::{Error, Lsn};
+use bytes::Bytes;
+use quoin_types::limits::SNAPSHOTS_MAX;
+use quoin_types::{ExtentIndex, ReplicaId, Seq, SnapshotId};
+
+/// A snapshot of a replica.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Snapshot {
+    /// Its id.
+    pub id: SnapshotId,
+    /// The replica's position when it was made. The snapshot contains all writes up to there.
+    pub seq: Seq,
+    /// How many extents are kept for it, because they were changed between it and the next snapshot. Older snapshots
+    /// may use them, too.
+    pub extents_kept: u64,
+    /// How many clones it has.
+    pub clones: u32,
+}
+
+impl Engine {
+    /// Makes a snapshot of the replica after the last record. `seq` numbers it like a write. It costs one record,
+    /// whatever the size of the replica.
+    pub fn create_snapshot(&mut self, id: ReplicaId, snapshot: SnapshotId, seq: Seq) -> Result<Lsn, Error> {
+        self.ensure_healthy()?;
+        let live = &self.replica_ref(id)?.live;
+        if live.layers.iter().any(|info| info.snapshot == snapshot && !info.deleted) {
+            return Err(Error::SnapshotExists { replica: id, snapshot });
+        }
+        if live.layers.len() >= SNAPSHOTS_MAX || live.last_layer >= LAYER_MAX {
+            return Err(Error::TooManySnapshots { replica: id });
+        }
+        let layer = Layer(live.last_layer.0 + 1);
+        self.append(id, Some(seq), Body::Snapshot { layer, snapshot }, SlotEffects::default())
+    }
+
+    /// Deletes a snapshot, which cannot be read any more. Once it has no clones, [`Engine::fold`] removes what was kept
+    /// for it. Its clones do not change.
+    pub fn delete_snapshot(&mut self, id: ReplicaId, snapshot: SnapshotId) -> Result<Lsn, Error> {
+        self.ensure_healthy()?;
+        let layer = self.map_of(id, View::Snapshot(snapshot))?.layer;
+        self.with_deleted.insert(id);
+        self.append(id, None, Body::Delete { layer }, SlotEffects::default())
+    }
+
+    /// Creates a replica that begins as a snapshot of another one on this disk, with the snapshot's position. It must
+    /// be at least as large. It costs one record, and shares extents until either side changes them.
+    pub fn clone_replica(
+        &mut self,
+        id: ReplicaId,
+        segment_bytes: u64,
+        meta: Bytes,
+        source: ReplicaId,
+        snapshot: SnapshotId,
+    ) -> Result<Lsn, Error> {
+        self.ensure_healthy()?;
+        let base = self.map_of(source, View::Snapshot(snapshot))?;
+        let parent = self.replica_ref(source)?;
+        if segment_bytes < parent.segment_bytes {
+            return Err(Error::OutOfRange { offset: 0, length: segment_bytes });
+        }
+        let info = parent.live.layers.iter().find(|info| info.layer == base.layer);
+        let seq = info.map(|info| info.seq);
+        self.create(id, segment_bytes, Some(base), seq, meta)
+    }
+
+    /// The replica's snapshots, from the oldest to the newest.
+    pub fn snapshots(&self, id: ReplicaId) -> Result<Vec<Snapshot>, Error> {
+        let replica = self.replica_ref(id)?;
+        let layers = replica.live.layers.iter().filter(|info| !info.deleted);
+        let snapshots = layers.map(|info| {
+            let map = replica.layer_maps.get(&info.layer);
+            Snapshot {
+                id: info.snapshot,
+                seq: info.seq,
+                extents_kept: map.map_or(0, |map| map.count()),
+                clones: map.map_or(0, |map| map.clones),
+            }
+        });
+        Ok(snapshots.collect())
+    }
+
+    /// Removes a part of what was kept for deleted snapshots: at most 128 extents. Returns whether there was anything
+    /// to do. Call it until there is not, and let clients go first.
+    pub fn fold(&mut self) -> Result<bool, Error> {
+        self.ensure_healthy()?;
+        let Some((id, layer, into)) = self.next_fold() else { return Ok(false) };
+        self.fold_chunk(id, layer, into)?;
+        Ok(true)
+    }
+
+    /// Whether [`Engine::fold`] has something to do.
+    pub fn has_folding(&self) -> bool {
+        self.next_fold().is_some()
+    }
+
+    /// What must be read before so many calls of [`Engine::fold`], as for [`Engine::uncached`].
+    pub fn uncached_to_fold(&self, folds: usize) -> Option<MapRead> {
+        let (id, layer, _) = self.next_fold()?;
+        let mut read = MapRead::default();
+        self.replica_ref(id).ok()?.layer_maps.get(&layer)?.add_uncached_ahead(
+            &self.pool,
+            ExtentIndex::ZERO,
+            folds,
+            &mut read,
+        );
+        read.if_any()
+    }
+
+    /// A replica that has a deleted layer without clones, its oldest such layer, and the next older layer.
+    fn next_fold(&self) -> Option<(ReplicaId, Layer, Option<Layer>)> {
+        self.with_deleted.iter().find_map(|id| {
+            let replica = self.replica_ref(*id).ok()?;
+            let layers = &replica.live.layers;
+            let is_unused = |layer: &Layer| replica.layer_maps.get(layer).is_some_and(|map| map.clones == 0);
+            let index = layers.iter().position(|info| info.deleted && is_unused(&info.layer))?;
+            let older = index.checked_sub(1).map(|older| layers[older].layer);
+            Some((*id, layers[index].layer, older))
+        })
+    }
+
+    /// Finds the replicas that have deleted layers.
+    pub(crate) fn find_deleted(&mut self) {
+        let with_deleted =
+            self.replicas.iter().filter(|(_, replica)| replica.live.layers.iter().any(|info| info.deleted));
+        self.with_deleted = with_deleted.map(|(id, _)| *id).collect();
+    }
+
+    /// Folds the next chunk of a layer. Entries that the next older layer lacks move there, because it has used them
+    /// here. The others are removed.
+    fn fold_chunk(&mut self, id: ReplicaId, layer: Layer, into: Option<Layer>) -> Result<Lsn, Error> {
+        let replica = self.replica_ref(id)?;
+        let Some(map) = replica.layer_maps.get(&layer) else { return Err(Error::UnknownReplica(id)) };
+        let Some(chunk) = map.chunks_from(0).next() else {
+            return self.append_fold(id, layer, None, Vec::new(), Vec::new());
+        };
+        let (mut moved, mut freed) = (Vec::new(), Vec::new());
+        for extent in map.extents_of(chunk) {
+            let cell = map.get(&self.pool, extent).unwrap_or(Cell::Lost);
+            let older = into.and_then(|older| Some((older, replica.layer_maps.get(&older)?)));
+            match older {
+                Some((older, its_map)) if !its_map.holds(extent) => {
+                    moved.push(self.change(MapId { replica: id, layer: older }, extent, cell));
+                }
+                _ => freed.extend(cell.slot()),
+            }
+        }
+        let through = ExtentIndex((chunk + 1) * CHUNK_ENTRIES - 1);
+        self.append_fold(id, layer, Some(through), moved, freed)
+    }
+
+    fn append_fold(
+        &mut self,
+        id: ReplicaId,
+        layer: Layer,
+        through: Option<ExtentIndex>,
+        changes: Vec<ExtentChange>,
+        freed: Vec<crate::space::slots::Slot>,
+    ) -> Result<Lsn, Error> {
+        self.with_blocks(|engine| {
+            let replica = engine.replicas.get_mut(&id).ok_or(Error::UnknownReplica(id))?;
+            let mut prepare = |change: &ExtentChange| {
+                replica.prepare_store(&mut engine.pool, change.layer, change.extent, 1)
+            };
+            changes.iter().try_for_each(&mut prepare)
+        })?;
+        let body = Body::Fold { layer, through, changes };
+        let lsn = self.append(id, None, body, SlotEffects { freed, ..SlotEffects::default() })?;
+        if through.is_none() && !self.replica_ref(id)?.live.layers.iter().any(|info| info.deleted) {
+            self.with_deleted.remove(&id);
+        }
+        Ok(lsn)
+    }
+
+    /// Counts a clone of this layer that was created, or one that is gone for good.
+    pub(crate) fn count_clone(&mut self, base: Option<MapId>, change: i32) {
+        let Some(MapId { replica, layer }) = base else { return };
+        let parent = self.replicas.get_mut(&replica);
+        if let Some(map) = parent.and_then(|parent| parent.layer_maps.get_mut(&layer)) {
+            map.clones = map.clones.saturating_add_signed(change);
+        }
+    }
+}

@@ -1,0 +1,273 @@
+//! Operations that change a replica in the order of its stream: create, drop, meta, write.
+
+use crate::engine::{Engine, SlotEffects};
+use crate::format::BLOCK;
+use crate::format::entry::{ALL_ZERO, Layer, MapId};
+use crate::format::record::{self, Body, ExtentChange, Run};
+use crate::maps::live_map::{self, ExtentMap};
+use crate::maps::replica::Replica;
+use crate::maps::view::Held;
+use crate::ops::placement::{PlaceId, Placed};
+use crate::{Error, Lsn};
+use bytes::Bytes;
+use quoin_types::block::is_zeros;
+use quoin_types::limits::{SEGMENT_BYTES_MAX, WRITE_BYTES_MAX};
+use quoin_types::{BLOCK_BYTES, EXTENT_BYTES, ExtentIndex, ReplicaId, Seq};
+use std::ops::Range;
+
+/// All blocks of an extent.
+pub(crate) const WHOLE: Range<u32> = 0..16;
+
+/// Cuts a range at the borders of extents. Returns each extent with its blocks that are in the range.
+pub(crate) fn parts(offset: u64, length: u64) -> impl Iterator<Item = (ExtentIndex, Range<u32>)> {
+    let end = offset + length;
+    (offset / EXTENT_BYTES..end.div_ceil(EXTENT_BYTES)).map(move |extent| {
+        let start = extent * EXTENT_BYTES;
+        let first = offset.saturating_sub(start) / BLOCK_BYTES;
+        let last = (end - start).min(EXTENT_BYTES) / BLOCK_BYTES;
+        (ExtentIndex(extent as u32), first as u32..last as u32)
+    })
+}
+
+fn mask(blocks: &Range<u32>) -> u16 {
+    blocks.clone().fold(0, |mask, block| mask | 1 << block)
+}
+
+/// Which blocks of a part of a write are stored, and their data. Zeros take a slot like any data, so that there is room
+/// for later writes. But if a whole extent is zeros, only the first block is written there, and the map marks the
+/// others as zeros.
+pub(crate) fn stored(blocks: &Range<u32>, data: Bytes) -> (u16, Bytes) {
+    match *blocks == WHOLE && is_zeros(&data) {
+        true => (1, data.slice(..BLOCK)),
+        false => (mask(blocks), data),
+    }
+}
+
+impl Engine {
+    /// Creates an empty replica of a segment of whole blocks, at most 16 GiB.
+    pub fn create_replica(&mut self, id: ReplicaId, segment_bytes: u64, meta: Bytes) -> Result<Lsn, Error> {
+        self.ensure_healthy()?;
+        self.create(id, segment_bytes, None, None, meta)
+    }
+
+    /// Creates a replica. If it has a base, that counts it as a clone.
+    pub(crate) fn create(
+        &mut self,
+        id: ReplicaId,
+        segment_bytes: u64,
+        base: Option<MapId>,
+        position: Option<Seq>,
+        meta: Bytes,
+    ) -> Result<Lsn, Error> {
+        if !segment_bytes.is_multiple_of(BLOCK_BYTES) {
+            return Err(Error::Misaligned { what: "the segment" });
+        }
+        if segment_bytes == 0 || segment_bytes > SEGMENT_BYTES_MAX {
+            return Err(Error::OutOfRange { offset: 0, length: segment_bytes });
+        }
+        if self.replicas.contains_key(&id) {
+            return Err(Error::ReplicaExists(id));
+        }
+        if self.replicas.len() >= self.replicas_max {
+            return Err(Error::NoSpace);
+        }
+        let body = Body::Create { segment_bytes, base, meta };
+        self.check_record(body.own_bytes())?;
+        let map = match self
+            .with_blocks(|engine| ExtentMap::create(&*engine.dir, engine.salt, id, segment_bytes))
+        {
+            // The disk is well, and nothing has changed yet.
+            Err(Error::Io { source, .. }) if quoin_disk::is_lack_of_resources(&source) => {
+                return Err(Error::NoSpace);
+            }
+            created => created?,
+        };
+        self.names_changed = true;
+        self.growth.map_parts += u64::from(map.extents().div_ceil(live_map::CHUNK_ENTRIES));
+        self.replicas.insert(id, Replica::new(id, segment_bytes, base, map));
+        self.count_clone(base, 1);
+        self.append(id, position, body, SlotEffects::default())
+    }
+
+    /// Drops a replica. Its slots are freed, and its map file is removed, when a checkpoint past this record is durable
+    /// (E2).
+    pub fn drop_replica(&mut self, id: ReplicaId) -> Result<Lsn, Error> {
+        self.ensure_healthy()?;
+        self.replica_ref(id)?;
+        self.append(id, None, Body::Drop, SlotEffects::default())
+    }
+
+    /// Replaces the replica's opaque state, and its position if one is given.
+    pub fn put_meta(&mut self, id: ReplicaId, meta: Bytes, position: Option<Seq>) -> Result<Lsn, Error> {
+        self.ensure_healthy()?;
+        self.replica_ref(id)?;
+        let body = Body::Meta(meta);
+        self.check_record(body.own_bytes())?;
+        self.append(id, position, body, SlotEffects::default())
+    }
+
+    /// Writes whole blocks, at most 1 MiB, as one record: all of it survives a crash, or nothing. Sets the replica's
+    /// position, and the version of the extents touched, to `seq`. `checksums` are the CRC-32 of the blocks. The caller
+    /// must have verified them, because they are not computed again here, and recovery and reads rely on them. May use
+    /// the reserve, which is protected only because it is never promised to clients
+    /// ([`Space::reserve_bytes`](crate::Space)).
+    ///
+    /// All data goes through the journal. For large writes, [`Engine::place_write`] avoids that.
+    pub fn write(
+        &mut self,
+        id: ReplicaId,
+        seq: Seq,
+        offset_bytes: u64,
+        checksums: &[u32],
+        data: Bytes,
+    ) -> Result<Lsn, Error> {
+        self.write_around(id, seq, offset_bytes, checksums, data, &[])
+    }
+
+    /// As [`Engine::write`], for data whose whole extents are [placed](Engine::is_placed) already.
+    pub fn write_placed(
+        &mut self,
+        id: ReplicaId,
+        seq: Seq,
+        offset_bytes: u64,
+        checksums: &[u32],
+        data: Bytes,
+        place: PlaceId,
+    ) -> Result<Lsn, Error> {
+        let placed = self.take_placed(place);
+        let written = self.write_around(id, seq, offset_bytes, checksums, data, &placed);
+        if written.is_err() {
+            placed.iter().for_each(|placed| self.slots.release(placed.slot));
+        }
+        written
+    }
+
+    /// Writes everything except for whole extents that are placed: for each its new slot, or nothing for all of them.
+    fn write_around(
+        &mut self,
+        id: ReplicaId,
+        seq: Seq,
+        offset_bytes: u64,
+        checksums: &[u32],
+        data: Bytes,
+        placed: &[Placed],
+    ) -> Result<Lsn, Error> {
+        self.ensure_healthy()?;
+        let length = data.len() as u64;
+        self.check_range(id, offset_bytes, length, WRITE_BYTES_MAX)?;
+        if checksums.len() != data.len() / BLOCK {
+            return Err(Error::Misaligned { what: "the list of checksums" });
+        }
+        let extents = length.div_ceil(EXTENT_BYTES) as usize + 1;
+        let journaled = data.len() - placed.len() * EXTENT_BYTES as usize;
+        self.check_record(record::HEADER_BYTES + 2 * extents * record::CHANGE_BYTES + journaled)?;
+        let (mut edits, mut placed) = (Vec::with_capacity(extents), placed.iter().copied());
+        for (extent, blocks) in parts(offset_bytes, length) {
+            let (held, placed) = match blocks == WHOLE {
+                true => (self.replaced(id, extent, seq)?, placed.next()),
+                false => (self.held(id, extent, seq)?, None),
+            };
+            edits.push((extent, blocks, held, placed));
+        }
+        self.prepare_maps(id, edits.iter().map(|(extent, _, held, _)| (*extent, held)))?;
+        let without_slot = edits.iter().filter(|(.., held, placed)| placed.is_none() && wants_slot(held));
+        let mut new_slots = self.take_slots(without_slot.count() as u64)?.into_iter();
+
+        let mut effects = SlotEffects::default();
+        let mut changes = Vec::with_capacity(edits.len());
+        let mut runs = Vec::with_capacity(edits.len());
+        let (mut checksums, mut rest) = (checksums.iter(), data);
+        for (extent, blocks, held, placed) in edits {
+            let (first_block, data) = (blocks.start, rest.split_to(blocks.len() * BLOCK));
+            let (mask, data) = match placed {
+                Some(placed) => (placed.mask, data),
+                None => stored(&blocks, data),
+            };
+            let mut entry = held.entry;
+            for (block, checksum) in blocks.zip(checksums.by_ref()) {
+                match mask >> block & 1 == 1 {
+                    true => entry.set_data(block, *checksum),
+                    false => entry.set_zero(block),
+                }
+            }
+            entry.version = entry.version.max(seq);
+            let new_slot = match placed {
+                Some(placed) => Some(placed.slot),
+                None if wants_slot(&held) => new_slots.next(),
+                None => None,
+            };
+            let Some(slot) = new_slot.or(held.entry.slot) else { return Err(Error::NoSpace) };
+            if new_slot.is_some() {
+                effects.taken += 1;
+                effects.freed.extend(held.freed());
+                entry.slot = new_slot;
+            }
+            changes.extend(self.kept_change(id, extent, &held));
+            let mut change = self.live_change(id, extent, entry);
+            if placed.is_some() {
+                change.placed_mask = mask;
+                self.uses_placed();
+            } else {
+                runs.push(Run { slot, first_block, data: copy_if_small(data, length) });
+                change.data_mask = mask;
+                change.copy_from = held.shared_slot().filter(|_| entry.zero_mask | mask != ALL_ZERO);
+            }
+            changes.push(change);
+        }
+        self.append(id, Some(seq), Body::Extents { changes, runs }, effects)
+    }
+
+    /// Ensures that the entries of these extents can be stored, and the old ones in layers that must keep them.
+    pub(crate) fn prepare_maps<'a>(
+        &mut self,
+        id: ReplicaId,
+        extents: impl Iterator<Item = (ExtentIndex, &'a Held)>,
+    ) -> Result<(), Error> {
+        let extents: Vec<_> = extents.map(|(extent, held)| (extent, held.kept())).collect();
+        self.with_blocks(|engine| {
+            let replica = engine.replicas.get_mut(&id).ok_or(Error::UnknownReplica(id))?;
+            for (extent, kept) in &extents {
+                replica.prepare_store(&mut engine.pool, Layer::LIVE, *extent, 1)?;
+                if let Some((layer, _)) = kept {
+                    replica.prepare_store(&mut engine.pool, *layer, *extent, 1)?;
+                }
+            }
+            Ok(())
+        })
+    }
+
+    /// The change that stores the old entry in the layer that must keep it, if any.
+    pub(crate) fn kept_change(
+        &self,
+        id: ReplicaId,
+        extent: ExtentIndex,
+        held: &Held,
+    ) -> Option<ExtentChange> {
+        let (layer, cell) = held.kept()?;
+        Some(self.change(MapId { replica: id, layer }, extent, cell))
+    }
+}
+
+/// A part of a write, which stays in memory until it is applied. A small part of a large write is copied, so that it
+/// does not keep the whole write in memory.
+fn copy_if_small(part: Bytes, whole_bytes: u64) -> Bytes {
+    if part.len() as u64 * 4 <= whole_bytes { Bytes::copy_from_slice(&part) } else { part }
+}
+
+/// Whether the extent needs a new slot to be written.
+pub(crate) fn wants_slot(held: &Held) -> bool {
+    held.entry.slot.is_none() || !held.is_writable()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_range_is_cut_at_extents() {
+        let cut: Vec<_> = parts(60 << 10, 72 << 10).map(|(extent, blocks)| (extent.0, blocks)).collect();
+        assert_eq!(cut, [(0, 15..16), (1, 0..16), (2, 0..1)]);
+        assert_eq!(parts(8192, 4096).collect::<Vec<_>>(), [(ExtentIndex(0), 2..3)]);
+        assert_eq!(mask(&(2..5)), 0b11100);
+    }
+}

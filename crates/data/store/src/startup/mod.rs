@@ -1,0 +1,7 @@
+//! Formatting, opening and recovering a disk, and shutting it down.
+
+pub(crate) mod journal_end;
+pub(crate) mod open;
+pub(crate) mod recovery;
+pub(crate) mod resize;
+pub(crate) mod unopened;

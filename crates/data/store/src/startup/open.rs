@@ -1,0 +1,300 @@
+//! Formats, opens and shuts down a disk.
+
+use crate::apply::slot_data::SlotData;
+use crate::checkpoint::replay_cost::RedoWork;
+use crate::engine::Engine;
+use crate::format::checkpoint::{self, Checkpoint, Geometry};
+use crate::format::starts::{self, Starts};
+use crate::format::{BLOCK, Salt, superblock};
+use crate::journal::{Journal, Ring, file_name};
+use crate::maps::live_map;
+use crate::maps::pool::Pool;
+use crate::ops::placement::Placements;
+use crate::space::Growth;
+use crate::space::slots::Slots;
+use crate::startup::recovery;
+use crate::startup::resize::reserve_slots;
+use crate::write_back::WriteBack;
+use crate::{Error, Identity, Opened, Options, Statistics, Unopened};
+use bytes::Bytes;
+use quoin_disk::{Dir, File, Lock, OpenMode};
+use quoin_types::collections::HashMap;
+use quoin_types::{BootId, ClusterId, EXTENT_BYTES, StartMark};
+use std::collections::{BTreeSet, VecDeque};
+use std::io::{self, ErrorKind};
+use std::sync::Arc;
+
+pub(crate) const DATA: &str = "data";
+
+pub(crate) fn lock(dir: &dyn Dir) -> Result<Lock, Error> {
+    dir.lock().map_err(|error| match error.kind() {
+        ErrorKind::WouldBlock => Error::Locked,
+        _ => Error::io("locking the directory")(error),
+    })
+}
+
+/// The content of a file; `None` if it does not exist.
+pub(crate) fn read_whole(dir: &dyn Dir, name: &str) -> Result<Option<Vec<u8>>, Error> {
+    let file = match dir.open(name, OpenMode::Existing) {
+        Ok(file) => file,
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+        Err(error) => return Err(Error::io(name)(error)),
+    };
+    let read = || -> io::Result<Vec<u8>> {
+        let mut content = vec![0; file.len()? as usize];
+        file.read_at(&mut content, 0)?;
+        Ok(content)
+    };
+    read().map(Some).map_err(Error::io(name))
+}
+
+/// Writes to a file, durably. If the file is new, its name is not durable yet.
+pub(crate) fn write_durably(dir: &dyn Dir, name: &str, offset: u64, content: &[u8]) -> Result<(), Error> {
+    let write = || -> io::Result<()> {
+        let file = dir.open(name, OpenMode::OpenOrCreate)?;
+        file.write_at(content, offset)?;
+        file.sync()
+    };
+    write().map_err(Error::io(format!("writing {name}")))
+}
+
+pub(crate) fn read_identity(dir: &dyn Dir) -> Result<Identity, Error> {
+    // Formatting writes the superblock last. If it is missing or blank, formatting was not finished.
+    let block = read_whole(dir, superblock::NAME)?.unwrap_or_default();
+    if block.iter().all(|byte| *byte == 0) {
+        return Err(Error::NotFormatted);
+    }
+    superblock::decode(&block)
+}
+
+impl Engine {
+    /// Formats an empty directory as a disk. Everything else is durable before the superblock is written, which
+    /// completes it.
+    pub fn format(dir: &dyn Dir, identity: &Identity) -> Result<(), Error> {
+        if identity.capacity_bytes > superblock::CAPACITY_BYTES_MAX {
+            return Err(Error::Option { what: "capacity_bytes is more than 256 TiB" });
+        }
+        let _lock = lock(dir)?;
+        match read_identity(dir) {
+            Err(Error::NotFormatted) => {}
+            Ok(found) => return Err(Error::AlreadyFormatted { disk: found.disk }),
+            Err(error) => return Err(error),
+        }
+        let salt = Salt::of_disk(identity.disk);
+        let first = Checkpoint { number: 1, ..Checkpoint::default() };
+        let starts = Starts { clean: true, ..Starts::default() };
+        write_durably(dir, DATA, 0, &[])?;
+        write_durably(dir, checkpoint::file_name(0), 0, &[])?;
+        write_durably(dir, checkpoint::file_name(1), 0, &first.encode(salt))?;
+        write_durably(dir, starts::NAME, starts.offset(), &starts.encode(salt))?;
+        write_durably(dir, superblock::NAME, 0, &[0; BLOCK])?;
+        dir.sync().map_err(Error::io("formatting"))?;
+        write_durably(dir, superblock::NAME, 0, &superblock::encode(identity))
+    }
+
+    /// Opens a disk: locks the directory, raises the start counter, replays the journal and checks every map entry.
+    /// `boot` is the id of the running kernel's boot. With a `cluster`, disks of other clusters are refused. If the
+    /// managers must first allow the start (rule C2), use the two steps [`Engine::look_at`] and [`Unopened::open`]
+    /// instead.
+    pub fn open(
+        dir: Arc<dyn Dir>,
+        cluster: Option<ClusterId>,
+        boot: BootId,
+        options: Options,
+    ) -> Result<(Engine, Opened), Error> {
+        Engine::look_at(dir, cluster)?.open(boot, options, StartMark::default())
+    }
+
+    /// Locks the directory, and reads the disk's identity and how often it was started. Writes nothing, so the result
+    /// can be dropped without any change to the disk.
+    pub fn look_at(dir: Arc<dyn Dir>, cluster: Option<ClusterId>) -> Result<Unopened, Error> {
+        let lock = lock(&*dir)?;
+        let identity = read_identity(&*dir)?;
+        if let Some(expected) = cluster.filter(|cluster| *cluster != identity.cluster) {
+            return Err(Error::WrongCluster { found: identity.cluster, expected });
+        }
+        let salt = Salt::of_disk(identity.disk);
+        let checkpoint = recovery::load_checkpoint(&*dir, salt)?;
+        let starts = Starts::latest(&read_whole(&*dir, starts::NAME)?.unwrap_or_default(), salt)?;
+        Ok(Unopened { lock, dir, identity, salt, checkpoint, starts, capacity_bytes: None })
+    }
+
+    /// Raises the start counter and opens the disk.
+    pub(crate) fn start(
+        unopened: Unopened,
+        boot: BootId,
+        options: Options,
+        mark: StartMark,
+    ) -> Result<(Engine, Opened), Error> {
+        options.validate()?;
+        let count = unopened.next_start_count();
+        let Unopened { lock, dir, identity, salt, checkpoint, starts: last, capacity_bytes } = unopened;
+        let file = |name| dir.open(name, OpenMode::Existing).map_err(Error::io(name));
+        let starts_file = file(starts::NAME)?;
+        // A2: the former boot stays on record until the caller has noted what the loss of power means.
+        let power_was_lost = !last.clean && last.boot != boot;
+        let recorded = if power_was_lost { last.boot } else { boot };
+        let starts = Starts { sequence: last.sequence + 1, count, boot: recorded, clean: false, mark };
+        write_starts(&*starts_file, &starts, salt)?;
+        let mut opened =
+            Opened { start_count: count, crashed: !last.clean, power_was_lost, ..Opened::default() };
+
+        let slots = Slots::new(identity.capacity_bytes / EXTENT_BYTES);
+        let reserve_slots = reserve_slots(options.reserve_bytes, slots.count());
+        let ring = Ring::open(&*dir, checkpoint.geometry)?;
+        let data = file(DATA)?;
+        data.expect_random_reads().map_err(Error::io(DATA))?;
+        let mut engine = Engine {
+            _lock: lock,
+            salt,
+            boot,
+            starts,
+            starts_file,
+            checkpoint_files: [file(checkpoint::file_name(0))?, file(checkpoint::file_name(1))?],
+            write_back: Arc::new(WriteBack::new(data.clone())),
+            data,
+            journal: Journal::new(ring, salt, count, checkpoint.lsn, checkpoint.position),
+            slots,
+            reserve_slots,
+            promised: 0,
+            growth: Growth::default(),
+            replicas: HashMap::default(),
+            with_deleted: BTreeSet::new(),
+            pool: Pool::open(&*dir, salt)?,
+            slot_data: SlotData::default(),
+            accepted: checkpoint.lsn,
+            durable: checkpoint.lsn,
+            sync_under_way: false,
+            write_through: None,
+            applied: checkpoint.lsn,
+            applied_position: checkpoint.position,
+            zeroing: 0,
+            pending: VecDeque::new(),
+            placements: Placements::default(),
+            batch_ends: VecDeque::new(),
+            unapplied_bytes: 0,
+            applying: None,
+            apply_number: 0,
+            filesystem_full: false,
+            has_punched: false,
+            replayed_slots: Vec::new(),
+            ask_filesystem: false,
+            checkpoint_number: checkpoint.number,
+            checkpoint_lsn: checkpoint.lsn,
+            checkpoint_in_flight: None,
+            redo_work: RedoWork::default(),
+            names_changed: true,
+            freed: VecDeque::new(),
+            freed_chunks: VecDeque::new(),
+            quarantine: VecDeque::new(),
+            read_epoch: Arc::new(()),
+            landing: Arc::default(),
+            replicas_max: usize::MAX,
+            poisoned: None,
+            statistics: Statistics::default(),
+            identity,
+            dir,
+        };
+        engine.recover(checkpoint, &mut opened)?;
+        engine.begin_incarnation(options)?;
+        if let Some(bytes) = capacity_bytes {
+            opened.capacity_bytes_min = engine.resize(bytes, options.reserve_bytes)?;
+            engine.find_first_blocks();
+        }
+        engine.find_hidden_blocks();
+        engine.statistics = Statistics::default();
+        Ok((engine, opened))
+    }
+
+    /// E4: after recovery, makes a checkpoint that names the new incarnation. Older records do not count any more.
+    fn begin_incarnation(&mut self, options: Options) -> Result<(), Error> {
+        let old = self.journal.ring().geometry();
+        let (files, file_bytes) = (options.journal_files, options.journal_file_bytes);
+        let mut position = self.applied_position;
+        let mut ring = self.journal.ring().clone();
+        if (old.files, old.file_bytes) != (files, file_bytes) {
+            // New files, beside the old ones. The last checkpoint needs those until the new one is durable.
+            let first_file = old.first_file.checked_add(old.files).unwrap_or(0);
+            match Ring::create(&*self.dir, Geometry { first_file, files, file_bytes }) {
+                Ok(created) => (ring, position) = (created, 0),
+                Err(error) if old.files > 0 && error.is_lack_of_space() => {
+                    tracing::error!(%error, "no space to resize the journal; it keeps its former size");
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        self.applied_position = position;
+        self.redo_work = RedoWork::default();
+        self.journal = Journal::new(ring, self.salt, self.starts.count, self.durable, position);
+        // Only now, because the journal cannot do without its space, but before the checkpoint, which may need some.
+        // Free slots that replayed records name keep their content until the checkpoint is durable, because after
+        // another crash these records are replayed again.
+        let mut held = std::mem::take(&mut self.replayed_slots);
+        held.retain(|slot| self.slots.mark_used(*slot));
+        self.find_first_blocks();
+        match self.checkpoint_now() {
+            Err(Error::NoSpace) => {
+                self.find_hidden_blocks();
+                self.checkpoint_now()?;
+            }
+            made => made?,
+        }
+        held.into_iter().for_each(|slot| self.slots.release(slot));
+        self.remove_strays()
+    }
+
+    /// Removes files that a crash left behind: maps of replicas that do not exist, and journal files of another
+    /// geometry.
+    fn remove_strays(&mut self) -> Result<(), Error> {
+        let geometry = self.journal.ring().geometry();
+        let mut known: Vec<String> = self.replicas.keys().map(|id| live_map::file_name(*id)).collect();
+        known.extend((geometry.first_file..geometry.first_file + geometry.files).map(file_name));
+        known.sort_unstable();
+        for name in self.dir.list().map_err(Error::io("listing the directory"))? {
+            let ours = name.starts_with("map.") || name.starts_with("journal.");
+            if ours && known.binary_search(&name).is_err() {
+                self.dir.remove(&name).map_err(Error::io(format!("removing {name}")))?;
+                self.names_changed = true;
+            }
+        }
+        Ok(())
+    }
+
+    /// To be called after a loss of power, when the caller has committed what that means for its replicas (rule A2).
+    /// Until then, every open reports the loss again, so that a crash in between does not hide it.
+    pub fn power_loss_noted(&mut self) -> Result<(), Error> {
+        self.ensure_healthy()?;
+        let starts = Starts { sequence: self.starts.sequence + 1, boot: self.boot, ..self.starts };
+        write_starts(&*self.starts_file, &starts, self.salt).map_err(|error| self.poison(error))?;
+        self.starts = starts;
+        Ok(())
+    }
+
+    /// Commits, syncs, makes a checkpoint and marks the shutdown as clean, so that the next start has nothing to
+    /// replay.
+    pub fn shutdown(mut self) -> Result<(), Error> {
+        self.finish_placing()?;
+        self.commit()?;
+        self.checkpoint_now()?;
+        let starts = Starts {
+            sequence: self.starts.sequence + 1,
+            clean: self.starts.boot == self.boot,
+            ..self.starts
+        };
+        write_starts(&*self.starts_file, &starts, self.salt)
+    }
+}
+
+fn write_starts(file: &dyn File, starts: &Starts, salt: Salt) -> Result<(), Error> {
+    let write = || -> io::Result<()> {
+        file.write_at(&starts.encode(salt), starts.offset())?;
+        file.sync()
+    };
+    write().map_err(Error::io("writing starts"))
+}
+
+/// Reads the file of the checkpoint with this number; `None` if its content is not valid.
+pub(crate) fn read_checkpoint(dir: &dyn Dir, number: u64, salt: Salt) -> Result<Option<Checkpoint>, Error> {
+    let content = Bytes::from(read_whole(dir, checkpoint::file_name(number))?.unwrap_or_default());
+    Checkpoint::decode(&content, salt)
+}
