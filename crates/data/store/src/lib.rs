@@ -6,8 +6,11 @@
 //! everything else. The engine knows nothing of epochs, sessions or peers: a replica's replication state is opaque to
 //! it (`meta`).
 //!
-//! The rules E1–E4 of `docs/internals/replication.md` are cited at the fields and the code that keep them. `docs/internals/disk-format.md`
-//! describes the bytes on the disk.
+//! A change begins in `ops`, which prepares it in `maps` and `space`. It then passes through `journal`, `apply`,
+//! `write_back` and `checkpoint`. `startup` opens and recovers a disk, `offline` reads one without changing it, and
+//! `format` has the bytes, which `docs/internals/disk-format.md` describes, too.
+//!
+//! The rules E1–E4 of `docs/internals/replication.md` are cited at the fields and the code that keep them.
 
 mod apply;
 mod checkpoint;
@@ -24,8 +27,8 @@ mod startup;
 mod task;
 mod write_back;
 
-pub use apply::{ApplyDone, ApplyJob};
-pub use checkpoint::{CheckpointDone, CheckpointJob};
+pub use apply::queue::{ApplyDone, ApplyJob};
+pub use checkpoint::state::{CheckpointDone, CheckpointJob};
 pub use engine::{Engine, ReplicaView};
 pub use error::Error;
 pub use journal::sync::{SyncDone, SyncJob};

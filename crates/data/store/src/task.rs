@@ -19,7 +19,7 @@ pub(crate) struct Task<W: Work>(Arc<Mutex<Progress<W>>>);
 enum Progress<W: Work> {
     Ready(W),
     Done(W::Outcome),
-    Harvested,
+    Taken,
 }
 
 impl<W: Work> Clone for Task<W> {
@@ -36,7 +36,7 @@ impl<W: Work> Task<W> {
     /// Does the work, or waits for the thread that is doing it.
     pub(crate) fn run(&self) {
         let mut progress = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        *progress = match std::mem::replace(&mut *progress, Progress::Harvested) {
+        *progress = match std::mem::replace(&mut *progress, Progress::Taken) {
             Progress::Ready(work) => Progress::Done(work.run()),
             other => other,
         };
@@ -46,24 +46,24 @@ impl<W: Work> Task<W> {
     pub(crate) fn advance<T>(&self, step: impl FnOnce(&mut W) -> T) -> Option<T> {
         match &mut *self.0.lock().unwrap_or_else(PoisonError::into_inner) {
             Progress::Ready(work) => Some(step(work)),
-            Progress::Done(_) | Progress::Harvested => None,
+            Progress::Done(_) | Progress::Taken => None,
         }
     }
 
     /// As [`Task::run`], and passes the result to `look`; `None` if it was already taken.
-    pub(crate) fn run_and<T>(&self, look: impl FnOnce(Option<&W::Outcome>) -> T) -> T {
+    fn run_and<T>(&self, look: impl FnOnce(Option<&W::Outcome>) -> T) -> T {
         self.run();
         match &*self.0.lock().unwrap_or_else(PoisonError::into_inner) {
             Progress::Done(outcome) => look(Some(outcome)),
-            Progress::Ready(_) | Progress::Harvested => look(None),
+            Progress::Ready(_) | Progress::Taken => look(None),
         }
     }
 
     /// Takes the result, after doing the work if nobody has; `None` if it was already taken.
-    pub(crate) fn harvest(&self) -> Option<W::Outcome> {
+    pub(crate) fn take_outcome(&self) -> Option<W::Outcome> {
         self.run();
         let mut progress = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        match std::mem::replace(&mut *progress, Progress::Harvested) {
+        match std::mem::replace(&mut *progress, Progress::Taken) {
             Progress::Done(outcome) => Some(outcome),
             _ => None,
         }
@@ -71,7 +71,7 @@ impl<W: Work> Task<W> {
 }
 
 impl<W: Work<Outcome = io::Result<()>>> Task<W> {
-    /// As [`Task::run`], and returns whether the work failed. [`Task::harvest`] gives the error.
+    /// As [`Task::run`], and returns whether the work failed. [`Task::take_outcome`] gives the error.
     pub(crate) fn fails(&self) -> bool {
         self.run_and(|outcome| outcome.is_some_and(Result::is_err))
     }
@@ -99,7 +99,7 @@ mod tests {
         task.run();
         task.run();
         assert_eq!(task.run_and(|outcome| outcome.copied()), Some(1));
-        assert_eq!((task.harvest(), task.harvest(), *count.lock().unwrap()), (Some(1), None, 1));
+        assert_eq!((task.take_outcome(), task.take_outcome(), *count.lock().unwrap()), (Some(1), None, 1));
         assert_eq!(task.run_and(|outcome| outcome.copied()), None);
     }
 }

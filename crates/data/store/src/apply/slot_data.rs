@@ -35,6 +35,10 @@ pub(crate) enum Source {
 }
 
 impl SlotData {
+    pub(super) fn is_empty(&self) -> bool {
+        self.slots.is_empty()
+    }
+
     /// Adds data for blocks of the slot.
     pub(crate) fn put_run(&mut self, lsn: Lsn, slot: Slot, first_block: u32, data: Bytes) {
         self.slots.entry(slot).or_default().runs.push(WaitingRun { lsn, first_block, data });

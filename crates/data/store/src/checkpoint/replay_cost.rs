@@ -45,16 +45,24 @@ impl AddAssign for Cost {
 
 /// The cost of the records since this start.
 #[derive(Default)]
-pub(crate) struct RedoWork {
-    pub(crate) appended: Cost,
-    pub(crate) applied: Cost,
+pub(crate) struct ReplayCost {
+    appended: Cost,
+    applied: Cost,
     /// Of those that the last checkpoint covers, durable or not.
     covering: Cost,
     /// Of those that a durable checkpoint covers.
     covered: Cost,
 }
 
-impl RedoWork {
+impl ReplayCost {
+    pub(crate) fn appended(&mut self, record: &Record) {
+        self.appended += Cost::of(record);
+    }
+
+    pub(crate) fn applied(&mut self, record: &Record) {
+        self.applied += Cost::of(record);
+    }
+
     pub(crate) fn checkpoint_begins(&mut self) {
         self.covering = self.applied;
     }

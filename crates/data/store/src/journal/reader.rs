@@ -4,7 +4,7 @@ use crate::format::batch::{self, BatchHeader};
 use crate::format::checkpoint::Checkpoint;
 use crate::format::record::Record;
 use crate::format::{BLOCK, Salt, round_up};
-use crate::journal::Ring;
+use crate::journal::ring::Ring;
 use crate::{Error, Lsn};
 use bytes::Bytes;
 

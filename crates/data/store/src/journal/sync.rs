@@ -1,7 +1,8 @@
 //! Makes appended records accepted, and then durable.
 
+use crate::apply::queue::BatchEnd;
 use crate::engine::Engine;
-use crate::journal::write_through::WriteThrough;
+use crate::journal::writer::SealedBatch;
 use crate::task::Task;
 use crate::{Error, Lsn};
 use quoin_disk::File;
@@ -18,7 +19,7 @@ const BACKLOG_PARTS: u64 = SPAN_PARTS - 1;
 /// [`Engine::finish_sync`]. The engine starts no other sync before.
 pub struct SyncJob {
     /// The batch to write through, if any.
-    batch: Option<Task<WriteThrough>>,
+    batch: Option<Task<SealedBatch>>,
     journal: Vec<Arc<dyn File>>,
     data: Option<Arc<dyn File>>,
     lsn: Lsn,
@@ -32,7 +33,7 @@ pub struct SyncDone {
 
 impl SyncJob {
     /// A job that writes a batch through.
-    pub(crate) fn write_through(batch: Task<WriteThrough>, lsn: Lsn) -> Self {
+    pub(crate) fn write_through(batch: Task<SealedBatch>, lsn: Lsn) -> Self {
         Self { batch: Some(batch), journal: Vec::new(), data: None, lsn }
     }
 
@@ -66,46 +67,49 @@ impl Engine {
             return Ok(self.journal.written());
         }
         self.make_room()?;
-        let written = match self.journal.write_batch(self.durable, self.checkpoint_number) {
+        let written = match self.journal.write_batch(self.durable(), self.checkpoints.number()) {
             Ok(written) => written,
             Err(error) => return Err(self.poison(Error::io("writing the journal")(error))),
         };
-        self.statistics.batches += 1;
-        self.statistics.journal_bytes += written;
-        let last = self.journal.written();
-        self.update_accepted();
-        self.batch_ends.push_back((last, self.journal.head()));
-        self.write_back.set_backlog(self.backlog());
+        let last = self.end_batch(written);
+        self.durability.wrote(last);
         Ok(last)
+    }
+
+    /// A batch of this size has got its place in the journal. Returns its last record.
+    pub(super) fn end_batch(&mut self, bytes: u64) -> Lsn {
+        self.statistics.batches += 1;
+        self.statistics.journal_bytes += bytes;
+        let end = self.journal_end();
+        self.unapplied.end_batch(end);
+        self.write_back.set_backlog(self.backlog());
+        end.lsn
+    }
+
+    /// The end of the last batch that was written.
+    pub(crate) fn journal_end(&self) -> BatchEnd {
+        BatchEnd { lsn: self.journal.written(), position: self.journal.head() }
     }
 
     /// As [`Engine::submit`], but also waits for a batch that is being written through.
     pub fn commit(&mut self) -> Result<Lsn, Error> {
         self.submit()?;
-        self.harvest_write_through()?;
-        Ok(self.accepted)
-    }
-
-    /// Updates the last accepted record.
-    pub(crate) fn update_accepted(&mut self) {
-        self.accepted = match &self.write_through {
-            Some(under_way) => under_way.before,
-            None => self.journal.written(),
-        };
+        self.complete_write_through()?;
+        Ok(self.accepted())
     }
 
     fn journal_is_full(&self) -> bool {
-        !self.journal.has_room() || self.redo_work.is_too_much()
+        !self.journal.has_room() || self.replay_cost.is_too_much()
     }
 
     fn overlay_is_full(&self) -> bool {
-        self.unapplied_bytes > self.unapplied_bytes_max() && self.applied < self.journal.written()
+        self.unapplied.bytes() > self.unapplied_bytes_max() && self.applied() < self.journal.written()
     }
 
     /// Zeroing a terabyte of data takes a while to apply. Meanwhile more data may wait in memory, so that clients need
     /// not wait here.
     fn unapplied_bytes_max(&self) -> u64 {
-        UNAPPLIED_BYTES_MAX * if self.zeroing > 0 { 4 } else { 1 }
+        UNAPPLIED_BYTES_MAX * if self.unapplied.is_zeroing() { 4 } else { 1 }
     }
 
     /// How much of the journal is meant to be used. A larger one would fill the memory for unapplied data first.
@@ -120,25 +124,22 @@ impl Engine {
     /// aside for the difference.
     pub fn backlog(&self) -> f64 {
         let used = self.journal.used();
-        let covered =
-            self.checkpoint_in_flight.as_ref().map_or(0, |it| used - (self.journal.head() - it.position));
+        let covered = self.checkpoints.next_tail().map_or(0, |tail| used - (self.journal.head() - tail));
         let progress = self.write_back.progress();
         let left = used as f64 - covered as f64 * progress;
         (left / (self.journal_span() / SPAN_PARTS * BACKLOG_PARTS) as f64)
-            .max(self.redo_work.backlog(progress))
+            .max(self.replay_cost.backlog(progress))
     }
 
     /// Up to which journal position records may be applied, so that the next checkpoint covers only that part.
     pub(crate) fn apply_limit(&self) -> u64 {
-        self.checkpoint_in_flight
-            .as_ref()
-            .map_or(u64::MAX, |it| it.position + self.journal_span() / SPAN_PARTS)
+        self.checkpoints.next_tail().map_or(u64::MAX, |tail| tail + self.journal_span() / SPAN_PARTS)
     }
 
     /// Whether [`Engine::submit`] would have to wait for the device now, but not after the jobs under way and a
     /// checkpoint.
     pub fn must_wait(&self) -> bool {
-        self.lacks_room() && self.checkpoint_lsn < self.journal.written()
+        self.lacks_room() && self.checkpoints.lsn() < self.journal.written()
     }
 
     /// Whether a batch can be written only after a wait for the device.
@@ -164,10 +165,9 @@ impl Engine {
     /// way.
     pub fn start_sync(&mut self) -> Option<SyncJob> {
         let lsn = self.journal.written();
-        if self.sync_under_way || self.poisoned.is_some() || lsn <= self.durable {
+        if self.poisoned.is_some() || !self.durability.begin_sync(lsn) {
             return None;
         }
-        self.sync_under_way = true;
         let journal = self.journal.take_dirty();
         let data = self.placements.take_unsynced().then(|| self.data.clone());
         Some(SyncJob { batch: None, journal, data, lsn })
@@ -175,23 +175,23 @@ impl Engine {
 
     /// Ends a sync and returns the last durable record. [`Engine::start_apply`] has work then.
     pub fn finish_sync(&mut self, done: SyncDone) -> Result<Lsn, Error> {
-        self.sync_under_way = false;
+        self.durability.end_sync();
         self.ensure_healthy()?;
-        self.harvest_write_through()?;
+        self.complete_write_through()?;
         if let Err(error) = done.result {
             return Err(self.poison(Error::io("syncing the journal")(error)));
         }
         self.now_durable(done.lsn);
-        Ok(self.durable)
+        Ok(self.durable())
     }
 
     /// Syncs everything written immediately, even if another sync is under way.
     pub(crate) fn sync_now(&mut self) -> Result<(), Error> {
         let written = self.journal.written();
-        if written <= self.durable {
+        if written <= self.durable() {
             return Ok(());
         }
-        self.harvest_write_through()?;
+        self.complete_write_through()?;
         // Sync all files, because a job under way may have taken over some that it has not synced yet.
         let files = self.journal.ring().files().iter().chain([&self.data]);
         let result = files.into_iter().try_for_each(|file| file.sync());
@@ -204,6 +204,6 @@ impl Engine {
 
     fn now_durable(&mut self, lsn: Lsn) {
         self.statistics.syncs += 1;
-        self.durable = self.durable.max(lsn);
+        self.durability.synced(lsn);
     }
 }

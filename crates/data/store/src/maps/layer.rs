@@ -141,7 +141,17 @@ impl LayerMap {
         self.chunks.iter().map(|(number, chunk)| (*number, chunk.place)).collect()
     }
 
-    /// Gives up its chunks.
+    /// How many chunks of the pool it has.
+    pub(crate) fn chunk_count(&self) -> usize {
+        self.chunks.len()
+    }
+
+    /// Whether all its entries are in the pool.
+    pub(super) fn is_applied(&self) -> bool {
+        self.overlay.is_empty()
+    }
+
+    /// Its chunks, to be freed.
     pub(crate) fn into_chunks(self) -> impl Iterator<Item = PoolChunk> {
         self.chunks.into_values().map(|chunk| chunk.place)
     }

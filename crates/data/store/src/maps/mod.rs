@@ -6,5 +6,6 @@ pub(crate) mod live_map;
 pub(crate) mod overlay;
 pub(crate) mod pool;
 pub(crate) mod replica;
+pub(crate) mod replicas;
 pub(crate) mod uncached;
 pub(crate) mod view;

@@ -26,6 +26,10 @@ struct Zeroed {
 }
 
 impl Overlay {
+    pub(super) fn is_empty(&self) -> bool {
+        self.extents.is_empty() && self.zeroed.is_empty()
+    }
+
     /// The extent's latest entry, if it is known without the map.
     pub(crate) fn get(&self, extent: ExtentIndex) -> Option<Entry> {
         self.extents.get(&extent).map(|(_, entry)| *entry)

@@ -4,12 +4,13 @@
 //! The checkpoint says which layer each chunk belongs to, and replay adds later changes. Like a slot (E2), a chunk is
 //! not used again before a checkpoint past the record that freed it.
 
-use crate::Error;
 use crate::format::entry::{Cell, ENTRY_BYTES, EntryBytes, MapId};
 use crate::format::{BLOCK, FORMAT_VERSION, Salt, check_version};
 use crate::maps::live_map::no_space_or;
+use crate::{Error, Lsn};
 use quoin_disk::{Dir, File, Map};
 use quoin_types::ExtentIndex;
+use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
 
@@ -49,7 +50,10 @@ impl PoolChunk {
 pub(crate) struct Pool {
     map: Arc<dyn Map>,
     salt: Salt,
+    /// Invariants: each used chunk belongs to one layer, or is `retired`.
     used: Vec<bool>,
+    /// E2: chunks that wait for a checkpoint past the record that freed them, in order.
+    retired: VecDeque<(Lsn, PoolChunk)>,
     /// No chunk before this one is free.
     free_hint: usize,
     dirty: bool,
@@ -67,7 +71,14 @@ impl Pool {
             check_version(NAME, u32::from_le_bytes([found[8], found[9], found[10], found[11]]))?;
         }
         let count = map.len().saturating_sub(HEADER_BYTES) / CHUNK_BYTES as u64;
-        Ok(Self { map, salt, used: vec![false; count as usize], free_hint: 0, dirty: false })
+        Ok(Self {
+            map,
+            salt,
+            used: vec![false; count as usize],
+            retired: VecDeque::new(),
+            free_hint: 0,
+            dirty: false,
+        })
     }
 
     /// The file. Any thread may store entries whose record is durable (E1).
@@ -125,6 +136,28 @@ impl Pool {
         }
         self.used.resize(count as usize, false);
         Ok(first)
+    }
+
+    /// E2: frees chunks after a checkpoint past the record `lsn`.
+    pub(crate) fn retire(&mut self, lsn: Lsn, chunks: Vec<PoolChunk>) {
+        self.retired.extend(chunks.into_iter().map(|chunk| (lsn, chunk)));
+    }
+
+    /// A checkpoint at `lsn` is durable.
+    pub(crate) fn checkpointed(&mut self, lsn: Lsn) {
+        while let Some((_, chunk)) = self.retired.pop_front_if(|(freed_by, _)| *freed_by <= lsn) {
+            self.release(chunk);
+        }
+    }
+
+    /// `owned`: how many chunks the layers have.
+    pub(crate) fn check_invariants(&self, owned: usize, checkpoint: Lsn) {
+        let used = self.used.iter().filter(|used| **used).count();
+        assert_eq!(used, owned + self.retired.len(), "E2: used chunks are owned or retired");
+        assert!(
+            self.retired.front().is_none_or(|(lsn, _)| *lsn > checkpoint),
+            "a chunk is retired for too long"
+        );
     }
 
     /// Frees a chunk. The caller has ensured E2.

@@ -21,7 +21,7 @@ use std::ops::Range;
 pub(crate) struct State {
     pub(crate) meta: Bytes,
     pub(crate) position: Seq,
-    /// From the oldest to the newest.
+    /// Invariants: they are in the order of their numbers, which is from the oldest to the newest, and each has a map.
     pub(crate) layers: Vec<LayerInfo>,
     /// The number of the layer made last.
     pub(crate) last_layer: Layer,
@@ -68,16 +68,16 @@ pub(crate) struct Replica {
     /// The state after the last appended record.
     pub(crate) live: State,
     /// The state after the last applied record, which goes into checkpoints (E3). `None` before the creation.
-    pub(crate) applied: Option<State>,
+    pub(super) applied: Option<State>,
     /// The record that dropped it. The replica stays here, invisible, until a checkpoint past that record is durable
     /// (E2), and as long as it has clones.
     pub(crate) dropped: Option<Lsn>,
     /// Whether the last durable checkpoint names it. Then it must exist if the disk is opened again now.
-    pub(crate) listed: bool,
-    /// Whether a job is looking for its slots, after the drop.
-    pub(crate) reclaiming: bool,
+    pub(super) listed: bool,
+    /// Whether a job is looking for its slots, after the drop. Invariants: only if nothing needs it any more (E2).
+    pub(super) reclaiming: bool,
     pub(crate) map: ExtentMap,
-    /// E1: changes that are not in the map yet.
+    /// E1: changes that are not in the map yet. Invariants: it is empty when all records are applied.
     pub(crate) overlay: Overlay,
     /// The maps of the layers in `live`, and of those whose removal is not applied yet.
     pub(crate) layer_maps: BTreeMap<Layer, LayerMap>,
@@ -212,8 +212,18 @@ impl Replica {
     }
 
     /// Whether other replicas are clones of its layers.
-    pub(crate) fn is_base(&self) -> bool {
+    fn is_base(&self) -> bool {
         self.layer_maps.values().any(|map| map.clones > 0)
+    }
+
+    /// Whether it has layers whose snapshots were deleted.
+    pub(super) fn has_deleted(&self) -> bool {
+        self.live.layers.iter().any(|info| info.deleted)
+    }
+
+    /// E2: whether it is dropped, and neither the durable checkpoint at `checkpoint` nor a clone needs it.
+    pub(super) fn is_unused(&self, checkpoint: Lsn) -> bool {
+        self.dropped.is_some_and(|by| by <= checkpoint) && !self.listed && !self.is_base()
     }
 
     /// Ensures that the entries of these extents can be stored. A layer that was removed needs nothing.
@@ -269,7 +279,7 @@ impl Replica {
     }
 
     /// Makes an appended record visible.
-    pub(crate) fn enter(&mut self, record: &Record) {
+    pub(super) fn enter(&mut self, record: &Record) {
         self.change_state(record);
         for change in record.body.changes() {
             if change.layer != Layer::LIVE {
@@ -345,5 +355,39 @@ impl Replica {
             _ => {}
         }
         Vec::new()
+    }
+
+    pub(super) fn check_invariants(&self, checkpoint: Lsn, is_applied: bool) {
+        let Self { id, live, .. } = self;
+        assert_eq!(self.dropped.is_some(), live.dropped, "replica {id} is dropped");
+        assert!(!self.reclaiming || self.is_unused(checkpoint), "E2: replica {id} is reclaimed too early");
+        // Both are in order, so one pass finds each layer's map.
+        let mut maps = self.layer_maps.keys();
+        for info in &live.layers {
+            assert!(
+                maps.any(|layer| *layer == info.layer),
+                "replica {id}: {info:?} is out of order or has no map"
+            );
+        }
+        assert!(
+            live.layers.last().is_none_or(|last| last.layer <= live.last_layer),
+            "replica {id} would reuse a layer"
+        );
+        if is_applied {
+            let summary =
+                |state: &State| (state.position, state.last_layer, state.layers.len(), state.dropped);
+            assert_eq!(
+                self.applied.as_ref().map(summary),
+                Some(summary(live)),
+                "E3: replica {id} as applied"
+            );
+            assert_eq!(
+                self.layer_maps.len(),
+                live.layers.len(),
+                "replica {id} keeps the map of a removed layer"
+            );
+            let is_empty = self.overlay.is_empty() && self.layer_maps.values().all(LayerMap::is_applied);
+            assert!(is_empty, "E1: applied entries of replica {id} hide its maps");
+        }
     }
 }

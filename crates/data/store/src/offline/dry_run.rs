@@ -2,13 +2,13 @@
 //! the disk is changed.
 
 use crate::Error;
-use crate::checkpoint::needed;
 use crate::format::checkpoint::{LayerState, ReplicaState};
 use crate::format::entry::{Cell, Entry, Layer, MapId};
 use crate::format::record::{Body, Record};
 use crate::format::validate::{LAYER_MAX, is_segment};
 use crate::maps::live_map;
 use crate::maps::pool;
+use crate::maps::replicas::needed;
 use crate::offline::Offline;
 use crate::space::slots::Slot;
 use bytes::Bytes;

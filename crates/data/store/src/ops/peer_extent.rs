@@ -1,9 +1,10 @@
 //! Stores whole extents from a peer, for a resync or to repair a damaged one.
 
-use crate::engine::{Engine, SlotEffects};
+use crate::engine::Engine;
 use crate::format::BLOCK;
 use crate::format::entry::{ALL_ZERO, Cell, Entry, MapId};
 use crate::format::record::{self, Body, ExtentChange, Run};
+use crate::journal::append::SlotEffects;
 use crate::maps::view::{Held, View};
 use crate::ops::extents::ExtentContent;
 use crate::ops::placement::{PlaceId, Placed};
@@ -82,7 +83,7 @@ impl Engine {
             None => Err(Error::NoSpace),
         };
         if put.is_err() {
-            placed.iter().for_each(|placed| self.slots.release(placed.slot));
+            self.space.put_back(placed.iter().map(|placed| placed.slot));
         }
         put
     }
@@ -118,13 +119,11 @@ impl Engine {
             entry.slot = Some(slot);
             return Ok(SlotEffects::default());
         }
-        // This leaves alone what clients are promised, and half of the reserve, which is for writes that already have a
-        // seq.
-        self.reap();
-        if !self.has_to_spare(1, self.reserve_slots / 2) {
+        self.space.reap();
+        if !self.space.has_room_for_pull() {
             return Err(Error::NoSpace);
         }
-        entry.slot = self.take_slots(1)?.first().copied();
+        entry.slot = self.space.take(1, &mut self.statistics)?.first().copied();
         Ok(SlotEffects { taken: 1, freed })
     }
 
@@ -156,7 +155,7 @@ impl Engine {
             ..SlotEffects::default()
         };
         if entry.zero_mask != ALL_ZERO {
-            entry.slot = self.take_slots(1)?.first().copied();
+            entry.slot = self.space.take(1, &mut self.statistics)?.first().copied();
             effects.taken = 1;
         }
         let taken = entry.slot.map(|slot| taken_runs(slot, 0, *zero_mask, data.clone()));

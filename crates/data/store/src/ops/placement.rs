@@ -13,7 +13,7 @@ use crate::format::BLOCK;
 use crate::format::record::Run;
 use crate::ops::peer_extent;
 use crate::ops::write::{WHOLE, parts, stored, wants_slot};
-use crate::space::slots::Slot;
+use crate::space::slots::{Slot, Slots};
 use crate::task::{Task, Work};
 use bytes::Bytes;
 use quoin_disk::File;
@@ -45,9 +45,9 @@ pub(crate) struct Placed {
 struct Placement {
     /// In the order of the extents.
     placed: Vec<Placed>,
-    /// How many of its runs are not written yet.
+    /// How many of its runs are not written yet. Invariants: each of these is gathered, or in a job.
     unwritten: usize,
-    /// Whether no record will use it.
+    /// Whether no record will use it. Invariants: then it exists only while some of it is unwritten.
     is_abandoned: bool,
 }
 
@@ -150,6 +150,24 @@ impl Placements {
         std::mem::take(&mut self.unsynced)
     }
 
+    /// The slots that no record has yet.
+    pub(crate) fn slots(&self) -> impl Iterator<Item = Slot> {
+        self.placements.values().flat_map(|placement| &placement.placed).map(|placed| placed.slot)
+    }
+
+    pub(crate) fn check_invariants(&self, slots: &Slots) {
+        assert!(self.slots().all(|slot| slots.is_used(slot)), "E2: data is being placed in a free slot");
+        let all = || self.placements.values();
+        assert!(all().all(|it| !it.is_abandoned || it.unwritten > 0), "abandoned data keeps its slots");
+        let runs = self.gathered.len() + self.in_flight.iter().map(|job| job.of.len()).sum::<usize>();
+        assert_eq!(all().map(|it| it.unwritten).sum::<usize>(), runs, "E4: the runs that are not placed yet");
+        assert_eq!(
+            self.in_flight_bytes,
+            self.in_flight.iter().map(|job| job.bytes).sum(),
+            "the bytes in jobs"
+        );
+    }
+
     /// Makes jobs of the gathered data. Data of several writes that is to lie side by side is written together.
     fn make_jobs(&mut self, data: &Arc<dyn File>) {
         let mut gathered = std::mem::take(&mut self.gathered);
@@ -207,14 +225,14 @@ impl Engine {
         seq: Seq,
         extents: &[ExtentIndex],
     ) -> Result<Option<Vec<Slot>>, Error> {
-        self.reap();
+        self.space.reap();
         let count = extents.len() as u64;
         // The map is consulted only if space is short, because it may not be cached yet.
         let may_stay = || extents.iter().any(|extent| self.has_place(id, *extent, seq));
-        if count == 0 || (!self.has_to_spare(count, self.reserve_slots) && may_stay()) {
+        if count == 0 || (!self.space.can_spare(count) && may_stay()) {
             return Ok(None);
         }
-        match self.take_slots(count) {
+        match self.space.take(count, &mut self.statistics) {
             Ok(slots) => Ok(Some(slots)),
             Err(Error::NoSpace) => Ok(None),
             Err(error) => Err(error),
@@ -243,15 +261,13 @@ impl Engine {
             // [`Engine::put_extent`] says what is wrong.
             return Ok(None);
         }
-        // An extent that has a slot can use that one again, so the last eighth of the disk, and all that a full
-        // filesystem has left, is for extents without one.
-        self.reap();
-        let left = self.reserve_slots / 2;
-        let is_short = self.filesystem_full || !self.has_to_spare(1, left + self.slots.count() / 8);
-        if is_short && (self.has_place(id, extent, version) || !self.has_to_spare(1, left)) {
+        self.space.reap();
+        if !self.space.can_spare_for_pull()
+            && (self.has_place(id, extent, version) || !self.space.has_room_for_pull())
+        {
             return Ok(None);
         }
-        let slot = match self.take_slots(1) {
+        let slot = match self.space.take(1, &mut self.statistics) {
             Ok(slots) => slots[0],
             Err(Error::NoSpace) => return Ok(None),
             Err(error) => return Err(error),
@@ -265,7 +281,7 @@ impl Engine {
             && let Some(first) = self.placements.in_flight.front()
         {
             let number = first.number;
-            self.harvest_place(number)?;
+            self.complete_place(number)?;
         }
         let bytes = bytes_of(&runs);
         self.statistics.payload_bytes += bytes;
@@ -291,7 +307,8 @@ impl Engine {
     fn free_abandoned(&mut self, id: PlaceId) {
         let is_over = |placement: &Placement| placement.is_abandoned && placement.unwritten == 0;
         if self.placements.placements.get(&id).is_some_and(is_over) {
-            self.take_placed(id).into_iter().for_each(|placed| self.slots.release(placed.slot));
+            let placed = self.take_placed(id);
+            self.space.put_back(placed.iter().map(|placed| placed.slot));
         }
     }
 
@@ -323,7 +340,7 @@ impl Engine {
     #[expect(clippy::needless_pass_by_value, reason = "a job is finished once")]
     pub fn finish_place(&mut self, done: PlaceDone) -> Result<(), Error> {
         self.ensure_healthy()?;
-        self.harvest_place(done.number)
+        self.complete_place(done.number)
     }
 
     /// Finishes all jobs, after running those here that nobody has run. No write may be under way when another process
@@ -331,13 +348,13 @@ impl Engine {
     pub(crate) fn finish_placing(&mut self) -> Result<(), Error> {
         while let Some(first) = self.placements.in_flight.front() {
             let number = first.number;
-            self.harvest_place(number)?;
+            self.complete_place(number)?;
         }
         Ok(())
     }
 
     /// Finishes this job, after running it here if nobody has.
-    fn harvest_place(&mut self, number: u64) -> Result<(), Error> {
+    fn complete_place(&mut self, number: u64) -> Result<(), Error> {
         let in_flight = &mut self.placements.in_flight;
         // The engine may have finished it already.
         let Some(index) = in_flight.iter().position(|placing| placing.number == number) else {
@@ -345,7 +362,7 @@ impl Engine {
         };
         let Some(placing) = in_flight.remove(index) else { return Ok(()) };
         self.placements.in_flight_bytes -= placing.bytes;
-        if let Some(Err(error)) = placing.task.harvest() {
+        if let Some(Err(error)) = placing.task.take_outcome() {
             return Err(self.poison(Error::io("writing data")(error)));
         }
         for id in placing.of {

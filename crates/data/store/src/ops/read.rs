@@ -7,6 +7,7 @@ use crate::format::BLOCK;
 use crate::format::entry::Entry;
 use crate::maps::view::View;
 use crate::ops::write::parts;
+use crate::space::retired::ReadGuard;
 use crate::write_back::Blocks;
 use bytes::Bytes;
 use quoin_os::landing::{Chunk, Landing};
@@ -33,8 +34,7 @@ pub struct ReadPlan {
     /// Whether to leave out blocks of zeros.
     compact: bool,
     file: Arc<Blocks>,
-    /// E2: while this is held, no slot that the plan uses is used again.
-    _epoch: Arc<()>,
+    _guard: ReadGuard,
     parts: Vec<Part>,
     content: Content,
     fetches: Vec<Fetch>,
@@ -104,7 +104,7 @@ pub enum ReadOutcome {
     Data {
         /// The data of the whole range.
         data: Bytes,
-        /// One per block; [`Engine::zero_checksum`] for blocks that the map marks as zeros.
+        /// One per block, including those that the map marks as zeros.
         checksums: Vec<u32>,
     },
     /// The data has changed during the read. Run this plan instead.
@@ -175,11 +175,6 @@ impl ReadPlan {
 }
 
 impl Engine {
-    /// The checksum reported for blocks that read as zeros.
-    pub const fn zero_checksum() -> u32 {
-        ZERO_CHECKSUM
-    }
-
     /// Plans a read of whole blocks, at most 1 MiB, of a snapshot or of the replica after the last record.
     pub fn read(
         &mut self,
@@ -209,7 +204,7 @@ impl Engine {
             length,
             compact,
             file: self.write_back.blocks.clone(),
-            _epoch: self.read_epoch.clone(),
+            _guard: self.space.read_guard(),
             parts: Vec::new(),
             content: Content::Shared(Bytes::new()),
             fetches: Vec::new(),
@@ -237,7 +232,7 @@ impl Engine {
         if part.blocks.clone().any(|block| part.entry.is_zero(block)) {
             return None;
         }
-        let Source::Memory(data) = self.slot_data.source(part.entry.slot?, part.blocks.start) else {
+        let Source::Memory(data) = self.unapplied.source(part.entry.slot?, part.blocks.start) else {
             return None;
         };
         (data.len() as u64 >= plan.length).then(|| data.slice(..plan.length as usize))
@@ -254,7 +249,7 @@ impl Engine {
                     continue;
                 }
                 let slot = entry.slot.filter(|_| !entry.is_zero(block));
-                match slot.map(|slot| self.slot_data.source(slot, block)) {
+                match slot.map(|slot| self.unapplied.source(slot, block)) {
                     Some(Source::Memory(data)) => {
                         buffer[start..start + BLOCK].copy_from_slice(&data[..BLOCK]);
                     }

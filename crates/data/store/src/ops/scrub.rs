@@ -2,12 +2,13 @@
 //!
 //! It only finds damage. [`Engine::put_extent`] and [`Engine::repair_snapshot`] repair it (rule R3).
 
-use crate::apply::runs_of;
+use crate::apply::work::runs_of;
 use crate::engine::Engine;
 use crate::format::BLOCK;
 use crate::format::entry::{Cell, ENTRY_BYTES, Entry, Layer, MapId};
 use crate::maps::pool::CHUNK_ENTRIES;
 use crate::maps::uncached::MapRead;
+use crate::space::retired::ReadGuard;
 use crate::write_back::Blocks;
 use quoin_types::{BlockIndex, EXTENT_BYTES, ExtentIndex, ReplicaId, SnapshotId, Version};
 use std::fmt;
@@ -50,8 +51,7 @@ impl Scrub {
 /// A step of a scrub. Run it on any thread, then pass it to [`Engine::finish_scrub`]. It may be dropped at any time.
 pub struct ScrubJob {
     data: Arc<Blocks>,
-    /// E2: while this is held, no slot that the step reads is used again.
-    _epoch: Arc<()>,
+    _guard: ReadGuard,
     extents: Vec<(MapId, ExtentIndex, Entry)>,
     found: Vec<(MapId, ExtentIndex)>,
     suspects: Vec<(MapId, ExtentIndex, Entry, Harm)>,
@@ -176,7 +176,7 @@ impl Engine {
     pub fn start_scrub(&mut self, scrub: &mut Scrub, budget_bytes: u64) -> Option<ScrubJob> {
         let mut job = ScrubJob {
             data: self.write_back.blocks.clone(),
-            _epoch: self.read_epoch.clone(),
+            _guard: self.space.read_guard(),
             extents: Vec::new(),
             found: Vec::new(),
             suspects: Vec::new(),

@@ -1,10 +1,11 @@
 //! Snapshots and clones. Each is created by one record and read like any replica. Deleted snapshots are removed in the
 //! background.
 
-use crate::engine::{Engine, SlotEffects};
+use crate::engine::Engine;
 use crate::format::entry::{Cell, Layer, MapId};
 use crate::format::record::{Body, ExtentChange};
 use crate::format::validate::LAYER_MAX;
+use crate::journal::append::SlotEffects;
 use crate::maps::pool::CHUNK_ENTRIES;
 use crate::maps::uncached::MapRead;
 use crate::maps::view::View;
@@ -48,7 +49,6 @@ impl Engine {
     pub fn delete_snapshot(&mut self, id: ReplicaId, snapshot: SnapshotId) -> Result<Lsn, Error> {
         self.ensure_healthy()?;
         let layer = self.map_of(id, View::Snapshot(snapshot))?.layer;
-        self.with_deleted.insert(id);
         self.append(id, None, Body::Delete { layer }, SlotEffects::default())
     }
 
@@ -93,19 +93,19 @@ impl Engine {
     /// to do. Call it until there is not, and let clients go first.
     pub fn fold(&mut self) -> Result<bool, Error> {
         self.ensure_healthy()?;
-        let Some((id, layer, into)) = self.next_fold() else { return Ok(false) };
+        let Some((id, layer, into)) = self.replicas.next_fold() else { return Ok(false) };
         self.fold_chunk(id, layer, into)?;
         Ok(true)
     }
 
     /// Whether [`Engine::fold`] has something to do.
     pub fn has_folding(&self) -> bool {
-        self.next_fold().is_some()
+        self.replicas.next_fold().is_some()
     }
 
     /// What must be read before so many calls of [`Engine::fold`], as for [`Engine::uncached`].
     pub fn uncached_to_fold(&self, folds: usize) -> Option<MapRead> {
-        let (id, layer, _) = self.next_fold()?;
+        let (id, layer, _) = self.replicas.next_fold()?;
         let mut read = MapRead::default();
         self.replica_ref(id).ok()?.layer_maps.get(&layer)?.add_uncached_ahead(
             &self.pool,
@@ -114,25 +114,6 @@ impl Engine {
             &mut read,
         );
         read.if_any()
-    }
-
-    /// A replica that has a deleted layer without clones, its oldest such layer, and the next older layer.
-    fn next_fold(&self) -> Option<(ReplicaId, Layer, Option<Layer>)> {
-        self.with_deleted.iter().find_map(|id| {
-            let replica = self.replica_ref(*id).ok()?;
-            let layers = &replica.live.layers;
-            let is_unused = |layer: &Layer| replica.layer_maps.get(layer).is_some_and(|map| map.clones == 0);
-            let index = layers.iter().position(|info| info.deleted && is_unused(&info.layer))?;
-            let older = index.checked_sub(1).map(|older| layers[older].layer);
-            Some((*id, layers[index].layer, older))
-        })
-    }
-
-    /// Finds the replicas that have deleted layers.
-    pub(crate) fn find_deleted(&mut self) {
-        let with_deleted =
-            self.replicas.iter().filter(|(_, replica)| replica.live.layers.iter().any(|info| info.deleted));
-        self.with_deleted = with_deleted.map(|(id, _)| *id).collect();
     }
 
     /// Folds the next chunk of a layer. Entries that the next older layer lacks move there, because it has used them
@@ -174,19 +155,6 @@ impl Engine {
             changes.iter().try_for_each(&mut prepare)
         })?;
         let body = Body::Fold { layer, through, changes };
-        let lsn = self.append(id, None, body, SlotEffects { freed, ..SlotEffects::default() })?;
-        if through.is_none() && !self.replica_ref(id)?.live.layers.iter().any(|info| info.deleted) {
-            self.with_deleted.remove(&id);
-        }
-        Ok(lsn)
-    }
-
-    /// Counts a clone of this layer that was created, or one that is gone for good.
-    pub(crate) fn count_clone(&mut self, base: Option<MapId>, change: i32) {
-        let Some(MapId { replica, layer }) = base else { return };
-        let parent = self.replicas.get_mut(&replica);
-        if let Some(map) = parent.and_then(|parent| parent.layer_maps.get_mut(&layer)) {
-            map.clones = map.clones.saturating_add_signed(change);
-        }
+        self.append(id, None, body, SlotEffects { freed, ..SlotEffects::default() })
     }
 }

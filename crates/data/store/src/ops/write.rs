@@ -1,10 +1,11 @@
 //! Operations that change a replica in the order of its stream: create, drop, meta, write.
 
-use crate::engine::{Engine, SlotEffects};
+use crate::engine::Engine;
 use crate::format::BLOCK;
 use crate::format::entry::{ALL_ZERO, Layer, MapId};
 use crate::format::record::{self, Body, ExtentChange, Run};
-use crate::maps::live_map::{self, ExtentMap};
+use crate::journal::append::SlotEffects;
+use crate::maps::live_map::ExtentMap;
 use crate::maps::replica::Replica;
 use crate::maps::view::Held;
 use crate::ops::placement::{PlaceId, Placed};
@@ -65,12 +66,7 @@ impl Engine {
         if segment_bytes == 0 || segment_bytes > SEGMENT_BYTES_MAX {
             return Err(Error::OutOfRange { offset: 0, length: segment_bytes });
         }
-        if self.replicas.contains_key(&id) {
-            return Err(Error::ReplicaExists(id));
-        }
-        if self.replicas.len() >= self.replicas_max {
-            return Err(Error::NoSpace);
-        }
+        self.replicas.check_new(id)?;
         let body = Body::Create { segment_bytes, base, meta };
         self.check_record(body.own_bytes())?;
         let map = match self
@@ -82,10 +78,10 @@ impl Engine {
             }
             created => created?,
         };
-        self.names_changed = true;
-        self.growth.map_parts += u64::from(map.extents().div_ceil(live_map::CHUNK_ENTRIES));
-        self.replicas.insert(id, Replica::new(id, segment_bytes, base, map));
-        self.count_clone(base, 1);
+        self.checkpoints.directory_changed();
+        let replica = Replica::new(id, segment_bytes, base, map);
+        self.space.add_growth(&replica);
+        self.replicas.insert(replica);
         self.append(id, position, body, SlotEffects::default())
     }
 
@@ -137,7 +133,7 @@ impl Engine {
         let placed = self.take_placed(place);
         let written = self.write_around(id, seq, offset_bytes, checksums, data, &placed);
         if written.is_err() {
-            placed.iter().for_each(|placed| self.slots.release(placed.slot));
+            self.space.put_back(placed.iter().map(|placed| placed.slot));
         }
         written
     }
@@ -171,7 +167,7 @@ impl Engine {
         }
         self.prepare_maps(id, edits.iter().map(|(extent, _, held, _)| (*extent, held)))?;
         let without_slot = edits.iter().filter(|(.., held, placed)| placed.is_none() && wants_slot(held));
-        let mut new_slots = self.take_slots(without_slot.count() as u64)?.into_iter();
+        let mut new_slots = self.space.take(without_slot.count() as u64, &mut self.statistics)?.into_iter();
 
         let mut effects = SlotEffects::default();
         let mut changes = Vec::with_capacity(edits.len());

@@ -1,8 +1,9 @@
 //! Trim and write-zeroes.
 
-use crate::engine::{Engine, SlotEffects};
+use crate::engine::Engine;
 use crate::format::entry::{ALL_ZERO, Entry, Layer};
 use crate::format::record::{Body, CHANGE_BYTES, ExtentChange, HEADER_BYTES};
+use crate::journal::append::SlotEffects;
 use crate::maps::live_map::extents_of;
 use crate::maps::view::Held;
 use crate::ops::write::parts;
@@ -65,7 +66,7 @@ impl Engine {
             self.append_all(id, seq, first, last)
         });
         if zeroed.is_err() {
-            slots.into_iter().for_each(|slot| self.slots.release(slot));
+            self.space.put_back(slots);
         }
         zeroed
     }
@@ -174,7 +175,7 @@ impl Engine {
         self.check_record(HEADER_BYTES + 2 * edits.len() * CHANGE_BYTES)?;
         self.prepare_maps(id, edits.iter().map(|(extent, held, _)| (*extent, held)))?;
         let count = edits.iter().filter(|(_, held, entry)| wants_slot(held, entry)).count() as u64;
-        let slots = self.take_slots(count)?;
+        let slots = self.space.take(count, &mut self.statistics)?;
         Ok(Parts { edits, slots })
     }
 

@@ -173,6 +173,10 @@ impl Slots {
         self.ready_end = self.ready_end.max(word + 1);
     }
 
+    pub(crate) fn is_used(&self, slot: Slot) -> bool {
+        bit(&self.used, slot.0)
+    }
+
     pub(crate) fn is_backed(&self, slot: Slot) -> bool {
         bit(&self.backed, slot.0)
     }

@@ -4,4 +4,5 @@ pub(crate) mod journal_end;
 pub(crate) mod open;
 pub(crate) mod recovery;
 pub(crate) mod resize;
+pub(crate) mod start_log;
 pub(crate) mod unopened;

@@ -1,26 +1,27 @@
 //! Formats, opens and shuts down a disk.
 
-use crate::apply::slot_data::SlotData;
-use crate::checkpoint::replay_cost::RedoWork;
-use crate::engine::Engine;
+use super::recovery;
+use super::start_log::StartLog;
+use crate::apply::queue::{ApplyQueue, BatchEnd};
+use crate::checkpoint::replay_cost::ReplayCost;
+use crate::checkpoint::state::Checkpoints;
 use crate::format::checkpoint::{self, Checkpoint, Geometry};
 use crate::format::starts::{self, Starts};
 use crate::format::{BLOCK, Salt, superblock};
-use crate::journal::{Journal, Ring, file_name};
+use crate::journal::durability::Durability;
+use crate::journal::ring::{Ring, file_name};
+use crate::journal::writer::Journal;
 use crate::maps::live_map;
 use crate::maps::pool::Pool;
+use crate::maps::replicas::Replicas;
 use crate::ops::placement::Placements;
-use crate::space::Growth;
-use crate::space::slots::Slots;
-use crate::startup::recovery;
-use crate::startup::resize::reserve_slots;
+use crate::space::allocator::Allocator;
+use crate::space::slots::Slot;
 use crate::write_back::WriteBack;
-use crate::{Error, Identity, Opened, Options, Statistics, Unopened};
+use crate::{Engine, Error, Identity, Opened, Options, Statistics, Unopened};
 use bytes::Bytes;
-use quoin_disk::{Dir, File, Lock, OpenMode};
-use quoin_types::collections::HashMap;
-use quoin_types::{BootId, ClusterId, EXTENT_BYTES, StartMark};
-use std::collections::{BTreeSet, VecDeque};
+use quoin_disk::{Dir, Lock, OpenMode};
+use quoin_types::{BootId, ClusterId, StartMark};
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
 
@@ -129,117 +130,85 @@ impl Engine {
         options.validate()?;
         let count = unopened.next_start_count();
         let Unopened { lock, dir, identity, salt, checkpoint, starts: last, capacity_bytes } = unopened;
-        let file = |name| dir.open(name, OpenMode::Existing).map_err(Error::io(name));
-        let starts_file = file(starts::NAME)?;
-        // A2: the former boot stays on record until the caller has noted what the loss of power means.
-        let power_was_lost = !last.clean && last.boot != boot;
-        let recorded = if power_was_lost { last.boot } else { boot };
-        let starts = Starts { sequence: last.sequence + 1, count, boot: recorded, clean: false, mark };
-        write_starts(&*starts_file, &starts, salt)?;
+        let starts = StartLog::begin(&*dir, salt, last, count, boot, mark)?;
+        let power_was_lost = starts.power_was_lost();
         let mut opened =
             Opened { start_count: count, crashed: !last.clean, power_was_lost, ..Opened::default() };
 
-        let slots = Slots::new(identity.capacity_bytes / EXTENT_BYTES);
-        let reserve_slots = reserve_slots(options.reserve_bytes, slots.count());
         let ring = Ring::open(&*dir, checkpoint.geometry)?;
-        let data = file(DATA)?;
+        let data = dir.open(DATA, OpenMode::Existing).map_err(Error::io(DATA))?;
         data.expect_random_reads().map_err(Error::io(DATA))?;
+        let Checkpoint { lsn, position, .. } = checkpoint;
         let mut engine = Engine {
             _lock: lock,
             salt,
-            boot,
-            starts,
-            starts_file,
-            checkpoint_files: [file(checkpoint::file_name(0))?, file(checkpoint::file_name(1))?],
-            write_back: Arc::new(WriteBack::new(data.clone())),
-            data,
-            journal: Journal::new(ring, salt, count, checkpoint.lsn, checkpoint.position),
-            slots,
-            reserve_slots,
-            promised: 0,
-            growth: Growth::default(),
-            replicas: HashMap::default(),
-            with_deleted: BTreeSet::new(),
-            pool: Pool::open(&*dir, salt)?,
-            slot_data: SlotData::default(),
-            accepted: checkpoint.lsn,
-            durable: checkpoint.lsn,
-            sync_under_way: false,
-            write_through: None,
-            applied: checkpoint.lsn,
-            applied_position: checkpoint.position,
-            zeroing: 0,
-            pending: VecDeque::new(),
-            placements: Placements::default(),
-            batch_ends: VecDeque::new(),
-            unapplied_bytes: 0,
-            applying: None,
-            apply_number: 0,
-            filesystem_full: false,
-            has_punched: false,
-            replayed_slots: Vec::new(),
-            ask_filesystem: false,
-            checkpoint_number: checkpoint.number,
-            checkpoint_lsn: checkpoint.lsn,
-            checkpoint_in_flight: None,
-            redo_work: RedoWork::default(),
-            names_changed: true,
-            freed: VecDeque::new(),
-            freed_chunks: VecDeque::new(),
-            quarantine: VecDeque::new(),
-            read_epoch: Arc::new(()),
             landing: Arc::default(),
-            replicas_max: usize::MAX,
+            starts,
+            placements: Placements::default(),
+            journal: Journal::new(ring, salt, count, lsn, position),
+            durability: Durability::new(lsn),
+            unapplied: ApplyQueue::new(BatchEnd { lsn, position }),
+            write_back: Arc::new(WriteBack::new(data.clone())),
+            checkpoints: Checkpoints::open(dir.clone(), data.clone(), &checkpoint)?,
+            replay_cost: ReplayCost::default(),
+            replicas: Replicas::new(),
+            pool: Pool::open(&*dir, salt)?,
+            space: Allocator::new(data.clone(), identity.capacity_bytes, options.reserve_bytes),
             poisoned: None,
             statistics: Statistics::default(),
+            data,
             identity,
             dir,
         };
-        engine.recover(checkpoint, &mut opened)?;
-        engine.begin_incarnation(options)?;
+        let (end, replayed_slots) = engine.recover(checkpoint, &mut opened)?;
+        engine.begin_incarnation(options, end, replayed_slots)?;
         if let Some(bytes) = capacity_bytes {
-            opened.capacity_bytes_min = engine.resize(bytes, options.reserve_bytes)?;
-            engine.find_first_blocks();
+            opened.capacity_bytes_min = engine.resize(bytes)?;
+            engine.space.find_first_blocks();
         }
-        engine.find_hidden_blocks();
+        engine.space.find_hidden_blocks();
         engine.statistics = Statistics::default();
         Ok((engine, opened))
     }
 
     /// E4: after recovery, makes a checkpoint that names the new incarnation. Older records do not count any more.
-    fn begin_incarnation(&mut self, options: Options) -> Result<(), Error> {
+    fn begin_incarnation(
+        &mut self,
+        options: Options,
+        mut end: BatchEnd,
+        mut replayed_slots: Vec<Slot>,
+    ) -> Result<(), Error> {
         let old = self.journal.ring().geometry();
         let (files, file_bytes) = (options.journal_files, options.journal_file_bytes);
-        let mut position = self.applied_position;
         let mut ring = self.journal.ring().clone();
         if (old.files, old.file_bytes) != (files, file_bytes) {
             // New files, beside the old ones. The last checkpoint needs those until the new one is durable.
             let first_file = old.first_file.checked_add(old.files).unwrap_or(0);
             match Ring::create(&*self.dir, Geometry { first_file, files, file_bytes }) {
-                Ok(created) => (ring, position) = (created, 0),
+                Ok(created) => (ring, end.position) = (created, 0),
                 Err(error) if old.files > 0 && error.is_lack_of_space() => {
                     tracing::error!(%error, "no space to resize the journal; it keeps its former size");
                 }
                 Err(error) => return Err(error),
             }
         }
-        self.applied_position = position;
-        self.redo_work = RedoWork::default();
-        self.journal = Journal::new(ring, self.salt, self.starts.count, self.durable, position);
-        // Only now, because the journal cannot do without its space, but before the checkpoint, which may need some.
-        // Free slots that replayed records name keep their content until the checkpoint is durable, because after
+        self.journal = Journal::new(ring, self.salt, self.starts.count(), end.lsn, end.position);
+        self.durability = Durability::new(end.lsn);
+        self.unapplied = ApplyQueue::new(end);
+        // E2: free slots that replayed records name keep their content until the checkpoint is durable, because after
         // another crash these records are replayed again.
-        let mut held = std::mem::take(&mut self.replayed_slots);
-        held.retain(|slot| self.slots.mark_used(*slot));
-        self.find_first_blocks();
+        replayed_slots.retain(|slot| self.space.claim(*slot));
+        // Only now, because the journal cannot do without its space, but before the checkpoint, which may need some.
+        self.space.measure_growth(self.replicas.values());
+        self.space.find_first_blocks();
         match self.checkpoint_now() {
             Err(Error::NoSpace) => {
-                self.find_hidden_blocks();
+                self.space.find_hidden_blocks();
                 self.checkpoint_now()?;
             }
             made => made?,
         }
-        held.into_iter().for_each(|slot| self.slots.release(slot));
+        self.space.put_back(replayed_slots);
         self.remove_strays()
     }
 
@@ -247,14 +216,15 @@ impl Engine {
     /// geometry.
     fn remove_strays(&mut self) -> Result<(), Error> {
         let geometry = self.journal.ring().geometry();
-        let mut known: Vec<String> = self.replicas.keys().map(|id| live_map::file_name(*id)).collect();
+        let mut known: Vec<String> =
+            self.replicas.values().map(|replica| live_map::file_name(replica.id)).collect();
         known.extend((geometry.first_file..geometry.first_file + geometry.files).map(file_name));
         known.sort_unstable();
         for name in self.dir.list().map_err(Error::io("listing the directory"))? {
             let ours = name.starts_with("map.") || name.starts_with("journal.");
             if ours && known.binary_search(&name).is_err() {
                 self.dir.remove(&name).map_err(Error::io(format!("removing {name}")))?;
-                self.names_changed = true;
+                self.checkpoints.directory_changed();
             }
         }
         Ok(())
@@ -264,10 +234,7 @@ impl Engine {
     /// Until then, every open reports the loss again, so that a crash in between does not hide it.
     pub fn power_loss_noted(&mut self) -> Result<(), Error> {
         self.ensure_healthy()?;
-        let starts = Starts { sequence: self.starts.sequence + 1, boot: self.boot, ..self.starts };
-        write_starts(&*self.starts_file, &starts, self.salt).map_err(|error| self.poison(error))?;
-        self.starts = starts;
-        Ok(())
+        self.starts.power_loss_noted().map_err(|error| self.poison(error))
     }
 
     /// Commits, syncs, makes a checkpoint and marks the shutdown as clean, so that the next start has nothing to
@@ -276,21 +243,8 @@ impl Engine {
         self.finish_placing()?;
         self.commit()?;
         self.checkpoint_now()?;
-        let starts = Starts {
-            sequence: self.starts.sequence + 1,
-            clean: self.starts.boot == self.boot,
-            ..self.starts
-        };
-        write_starts(&*self.starts_file, &starts, self.salt)
+        self.starts.shut_down()
     }
-}
-
-fn write_starts(file: &dyn File, starts: &Starts, salt: Salt) -> Result<(), Error> {
-    let write = || -> io::Result<()> {
-        file.write_at(&starts.encode(salt), starts.offset())?;
-        file.sync()
-    };
-    write().map_err(Error::io("writing starts"))
 }
 
 /// Reads the file of the checkpoint with this number; `None` if its content is not valid.

@@ -1,6 +1,6 @@
 //! Recovery: loads the last checkpoint, replays the journal's records in order, and checks every map entry.
 
-use crate::checkpoint::needed;
+use crate::apply::queue::BatchEnd;
 use crate::checkpoint::replay_cost::Cost;
 use crate::engine::Engine;
 use crate::format::Salt;
@@ -12,12 +12,12 @@ use crate::journal::reader::Reader;
 use crate::maps::layer::LayerMap;
 use crate::maps::live_map::ExtentMap;
 use crate::maps::replica::Replica;
+use crate::space::slots::Slot;
 use crate::startup::journal_end;
 use crate::startup::open::read_checkpoint;
 use crate::{Error, Opened};
 use quoin_disk::Dir;
-use quoin_types::collections::HashMap;
-use quoin_types::{ExtentIndex, ReplicaId};
+use quoin_types::ExtentIndex;
 
 /// How much work is gathered before it is applied. This limits the memory, and neighbours are written together.
 const GROUP_BYTES: u64 = 16 << 20;
@@ -34,12 +34,17 @@ pub(crate) fn load_checkpoint(dir: &dyn Dir, salt: Salt) -> Result<Checkpoint, E
 }
 
 impl Engine {
-    /// Applies the journal to data and maps, and rebuilds what is only in memory.
-    pub(crate) fn recover(&mut self, mut start: Checkpoint, opened: &mut Opened) -> Result<(), Error> {
+    /// Applies the journal to data and maps, and rebuilds what is only in memory. Returns the end of the journal, and
+    /// the slots that its records name.
+    pub(super) fn recover(
+        &mut self,
+        mut start: Checkpoint,
+        opened: &mut Opened,
+    ) -> Result<(BatchEnd, Vec<Slot>), Error> {
         for state in std::mem::take(&mut start.replicas) {
             let chunks = state.chunks.clone();
             let map = ExtentMap::open(&*self.dir, self.salt, state.id, state.segment_bytes, chunks)?;
-            self.replicas.insert(state.id, Replica::open(state, map, &mut self.pool)?);
+            self.replicas.insert(Replica::open(state, map, &mut self.pool)?);
         }
         let ring = self.journal.ring().clone();
         // Read what the device has (E4): a page that only the cache has may be gone next time.
@@ -51,42 +56,39 @@ impl Engine {
         let end = journal_end::find_end(Reader::new(ring.clone(), self.salt, &start), &*self.data)?;
         let mut reader = Reader::new(ring, self.salt, &start);
         reader.limit = end;
-        self.replay(&mut reader, opened)?;
-        (self.accepted, self.durable) = (end, end);
-        (self.applied, self.applied_position) = (end, reader.position);
+        let slots = self.replay(&mut reader, opened)?;
         (opened.end, opened.replayed_bytes) = (end, reader.position - start.position);
-        let there = self.replicas.values().filter(|replica| replica.dropped.is_none());
-        let needed = needed(there.map(|replica| replica.id), |id| self.replicas.get(&id)?.base);
-        let all = std::mem::take(&mut self.replicas).into_iter();
-        let gone: HashMap<ReplicaId, Replica>;
-        (self.replicas, gone) = all.partition(|(id, _)| needed.contains(id));
-        let layers = gone.into_values().flat_map(|replica| replica.layer_maps.into_values());
+        let layers = self.replicas.end_recovery().flat_map(|gone| gone.layer_maps.into_values());
         layers.flat_map(LayerMap::into_chunks).for_each(|chunk| self.pool.release(chunk));
-        let bases: Vec<Option<MapId>> = self.replicas.values().map(|replica| replica.base).collect();
-        bases.into_iter().for_each(|base| self.count_clone(base, 1));
-        self.find_deleted();
-        self.rebuild_slots(opened)
+        self.rebuild_slots(opened)?;
+        Ok((BatchEnd { lsn: end, position: reader.position }, slots))
     }
 
-    fn replay(&mut self, reader: &mut Reader, opened: &mut Opened) -> Result<(), Error> {
+    /// Applies the journal's records, and returns the slots that they name.
+    fn replay(&mut self, reader: &mut Reader, opened: &mut Opened) -> Result<Vec<Slot>, Error> {
+        let mut slots = Vec::new();
         let mut group = Vec::new();
         let mut group_bytes = 0;
         while let Some((records, whole)) = reader.next_batch()? {
             opened.replayed_records += records.len() as u64;
             for mut record in records {
                 self.prepare_replay(&mut record)?;
+                for change in record.body.changes() {
+                    slots.extend(change.cell.slot().into_iter().chain(change.copy_from));
+                }
                 group_bytes += Cost::of(&record).bytes;
                 group.push(record);
             }
             if group_bytes >= GROUP_BYTES {
-                self.redo(std::mem::take(&mut group))?;
+                self.apply_replayed(std::mem::take(&mut group))?;
                 group_bytes = 0;
             }
             if !whole {
                 break;
             }
         }
-        self.redo(group)
+        self.apply_replayed(group)?;
+        Ok(slots)
     }
 
     /// Prepares the replay of a record, as the operation did before it appended the record.
@@ -97,15 +99,15 @@ impl Engine {
         if let Body::Create { segment_bytes, base, .. } = &record.body {
             // The records that follow store everything in this map again (E3). A dropped replica is known as long as a
             // checkpoint or a clone needs it, and its id is not used again before. So no replica is its own base.
-            let is_taken = self.replicas.contains_key(&id);
+            let is_taken = self.replicas.get(&id).is_some();
             let has_base = base.is_none_or(|base| self.has_layer(base));
             if is_taken || !is_segment(*segment_bytes) || !has_base {
                 return Err(damaged());
             }
             let map = ExtentMap::create(&*self.dir, self.salt, id, *segment_bytes)?;
-            self.replicas.insert(id, Replica::new(id, *segment_bytes, *base, map));
+            self.replicas.insert(Replica::new(id, *segment_bytes, *base, map));
         }
-        let capacity = self.slots.count();
+        let capacity = self.space.slots().count();
         let replica = self.replicas.get_mut(&id).ok_or_else(damaged)?;
         let extents = replica.map.extents();
         for change in record.body.changes() {
@@ -116,7 +118,6 @@ impl Engine {
             {
                 return Err(damaged());
             }
-            self.replayed_slots.extend(change.cell.slot().into_iter().chain(change.copy_from));
             replica.prepare_store(&mut self.pool, change.layer, change.extent, 1)?;
         }
         if let Body::Zero { first, count, keep_in, .. } = &record.body {
@@ -140,10 +141,8 @@ impl Engine {
 
     /// Reads all maps to find the used slots and the damaged entries.
     fn rebuild_slots(&mut self, opened: &mut Opened) -> Result<(), Error> {
-        let mut ids: Vec<ReplicaId> = self.replicas.keys().copied().collect();
-        ids.sort_unstable();
-        let Engine { slots, replicas, pool, .. } = self;
-        for id in ids {
+        let Engine { space, replicas, pool, .. } = self;
+        for id in replicas.sorted_ids() {
             let Some(replica) = replicas.get_mut(&id) else { continue };
             let (mut allocated, mut found, mut twice) = (0, Vec::new(), None);
             replica.map.scan(ExtentIndex(0), None, |extent, entry| {
@@ -156,7 +155,7 @@ impl Engine {
                 found.push((extent, Some((entry.version, entry.slot.is_some()))));
                 if let Some(slot) = entry.slot {
                     allocated += 1;
-                    if !slots.mark_used(slot) {
+                    if !space.claim(slot) {
                         twice = Some((extent, slot));
                     }
                 }
@@ -174,7 +173,7 @@ impl Engine {
                     };
                     if let Some(slot) = cell.slot() {
                         allocated += 1;
-                        if !slots.mark_used(slot) {
+                        if !space.claim(slot) {
                             twice = Some((extent, slot));
                         }
                     }

@@ -238,7 +238,7 @@ fn a_crash_between_any_two_jobs_leaves_a_prefix() {
                     state[first..first + count].fill(step);
                     states.push(state);
                 }
-                assert!(engine.durable() <= engine.accepted());
+                engine.check_invariants();
                 assert_eq!(read(&mut engine, ONE, 0, 96), states[states.len() - 1]);
                 let images = [
                     (dir.process_crash(), engine.accepted()),

@@ -721,6 +721,7 @@ fn compare(half: u64) {
         world.run(&Op::Create { id: 1 });
         for op in ops {
             world.run(&op);
+            world.engine.check_invariants();
         }
         world.check();
         world.check_space();

@@ -27,7 +27,8 @@ pub(crate) fn format(dir: &dyn Dir, extents: u64) {
 }
 
 pub(crate) fn try_open(dir: Arc<dyn Dir>, boot: u8) -> Result<(Engine, Opened), Error> {
-    Engine::open(dir, Some(CLUSTER), BootId([boot; 16]), options())
+    let opened = Engine::open(dir, Some(CLUSTER), BootId([boot; 16]), options());
+    opened.inspect(|(engine, _)| engine.check_invariants())
 }
 
 pub(crate) fn open(dir: &(impl Dir + Clone + 'static)) -> Engine {
@@ -100,10 +101,12 @@ pub(crate) fn finish_write(
 ) -> Result<Lsn, Error> {
     let (checksums, data) = blocks(values);
     let offset = first_block * BLOCK as u64;
-    match place {
+    let written = match place {
         Some(place) => engine.write_placed(id, Seq(seq), offset, &checksums, data, place),
         None => engine.write(id, Seq(seq), offset, &checksums, data),
-    }
+    };
+    engine.check_invariants();
+    written
 }
 
 /// Writes all data that is on its way to new slots.
@@ -132,7 +135,9 @@ pub(crate) fn sync_only(engine: &mut Engine) -> Lsn {
 
 pub(crate) fn apply(engine: &mut Engine) {
     while let Some(job) = engine.start_apply() {
+        engine.check_invariants();
         engine.finish_apply(job.run()).unwrap();
+        engine.check_invariants();
     }
 }
 
