@@ -60,7 +60,11 @@ enum Role {
 #[derive(Clone, Debug)]
 pub struct Replica {
     id: ReplicaId,
+    /// Invariants: it has no epoch above the promised one (A1). Only a mixed replica remembers a round (S4), and only
+    /// one that has promised something is shaken (A2).
     meta: ReplicaMeta,
+    /// Invariants: a member is unmixed and has reached the start of the promised epoch (S2). A replica that resyncs is
+    /// mixed (A3). Both were opened by a session (W1).
     role: Role,
     session: Option<SessionId>,
     /// Whether that session has given its lease back, and will send nothing more.
@@ -68,7 +72,7 @@ pub struct Replica {
     leases: Leases,
     /// The last write appended to the journal's batch.
     appended: Seq,
-    /// The last write that survives a loss of power.
+    /// The last write that survives a loss of power. Invariants: it is not above `appended`.
     durable: Seq,
     timing: Timing,
 }
@@ -433,6 +437,26 @@ impl Replica {
             Err(Refusal::StaleSession)
         } else {
             Ok(())
+        }
+    }
+
+    /// Panics if the replica's state breaks an invariant. For tests and the simulator, which call it between any two
+    /// other calls.
+    pub fn check_invariants(&self) {
+        let ReplicaMeta { promise, history, mixed, pulled_through, shaken, .. } = &self.meta;
+        let last_epoch = end_point(history, self.appended).epoch;
+        assert!(self.durable <= self.appended, "W1: more is durable than appended in {self:?}");
+        assert!(
+            last_epoch.max(self.state().epoch) <= promise.epoch,
+            "A1: an epoch was not promised by {self:?}"
+        );
+        assert!(pulled_through.is_none() || mixed.is_some(), "S4: a round outlasts its resync in {self:?}");
+        assert!(!shaken || promise.epoch != Epoch::ZERO, "A2: nothing could be lost by {self:?}");
+        assert!(self.role == Role::Idle || self.session.is_some(), "W1: no session has opened {self:?}");
+        assert!(!self.is_resyncing() || mixed.is_some(), "A3: a resync is not marked in {self:?}");
+        if self.role == Role::Member {
+            let has_base = history.last().is_none_or(|start| start.first.previous() <= self.appended);
+            assert!(mixed.is_none() && last_epoch == promise.epoch && has_base, "S2: {self:?} is incomplete");
         }
     }
 

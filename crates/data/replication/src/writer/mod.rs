@@ -11,6 +11,7 @@
 mod attach;
 mod catch_up;
 mod configure;
+mod invariants;
 mod lateness;
 mod log;
 mod progress;
@@ -190,22 +191,34 @@ enum Phase {
 pub struct Segment {
     config: SegmentConfig,
     voters: Vec<Voter>,
+    /// Invariants: an authority votes, and still has the report that the orders to the others are made from (A2). After
+    /// the fence, no request is left without an answer.
     phase: Phase,
     /// Never changed once decided, because a second start under one epoch would fork its history.
+    ///
+    /// Invariants: it is decided from step 5 on. Before that, no write has a seq and no voter takes any (A1). It is
+    /// decided for a lossy attachment only when the loss is on record (A2).
     base: Option<Base>,
+    /// Invariants: it has every write that is not `durable` (W2).
     log: Log,
     /// W5: what can be overwritten even if the disks are full.
     in_place: InPlace,
     /// W1: everything up to here may be acknowledged.
+    ///
+    /// Invariants: it is between `durable` and the last seq, and includes all that a majority has accepted.
     committed: Seq,
-    /// Everything up to here is durable on a majority.
+    /// Everything up to here is durable on a majority. Invariants: it includes the base, and all that a majority has
+    /// reported as durable.
     durable: Seq,
+    /// Requests that wait for `committed`, and for `durable`. Invariants: none waits for what has been reached, and none
+    /// starts before the segment is served (attach, step 6).
     acknowledge_accepted: VecDeque<(Seq, Token)>,
     acknowledge_durable: BTreeSet<(Seq, Token)>,
     /// Changes, flushes and reads in order that could not start yet.
     waiting: VecDeque<(Token, Request)>,
     /// Reads that could not start yet. They do not wait for changes, because unanswered ones have no order yet.
     waiting_reads: VecDeque<WaitingRead>,
+    /// Invariants: for each, the answer of some member is still expected.
     reads: HashMap<u64, PendingRead>,
     /// Reads that found every copy damaged, and will be tried again.
     awaiting_repair: Vec<AwaitingRepair>,

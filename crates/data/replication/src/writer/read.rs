@@ -118,8 +118,13 @@ impl PendingRead {
         self.read.token
     }
 
+    /// The voters that were asked and have not answered.
+    pub(super) fn expected_answers(&self) -> impl Iterator<Item = ReplicaId> {
+        self.attempts.iter().filter(|attempt| attempt.outcome == Outcome::Open).map(|attempt| attempt.voter)
+    }
+
     fn is_open(&self) -> bool {
-        self.attempts.iter().any(|attempt| attempt.outcome == Outcome::Open)
+        self.expected_answers().next().is_some()
     }
 }
 

@@ -12,6 +12,7 @@ const WINDOW_BYTES: usize = 16 << 20;
 pub(crate) struct Stream {
     /// The last write sent.
     sent: Seq,
+    /// Invariants: these are the last writes sent, without gaps (W1).
     unanswered: VecDeque<Unanswered>,
     unanswered_bytes: usize,
     /// At this moment, a majority of the others had everything up to this seq, and the voter did not.
@@ -123,5 +124,11 @@ impl Stream {
     /// Whether the voter lags because it has no room.
     pub(crate) fn lacks_room(&self) -> bool {
         self.is_starved || self.stalled.is_some()
+    }
+
+    pub(super) fn check_invariants(&self) {
+        let first = self.first_unanswered().unwrap_or(self.sent.next());
+        assert_eq!(first.0 + self.unanswered.len() as u64, self.sent.0 + 1, "W1: a gap in {self:?}");
+        assert_eq!(self.unanswered.is_empty(), self.unanswered_bytes == 0, "the window of {self:?}");
     }
 }

@@ -95,6 +95,9 @@ pub(crate) struct Voter {
     pub(crate) config: VoterConfig,
     stage: Stage,
     /// The last write that it has made durable in this epoch. This stays true while it cannot be reached.
+    ///
+    /// Invariants: it is zero while the voter pulls (S2), and after it has failed (W3). Like all its positions, it is
+    /// not beyond the last seq.
     durable: Seq,
     /// R2: until when its lease may be used.
     pub(crate) lease_until: Moment,

@@ -125,6 +125,7 @@ fn at_node(
         if sync_at_once && node.needs_sync() {
             node.sync(&mut sent);
         }
+        node.replica.check_invariants();
     });
     let sent = sent.into_iter().map(|(session, message)| (session, Part::new(message))).collect();
     NodeOutcome { node, sent }
@@ -153,6 +154,7 @@ fn at_gateway(
         if segment.is_promised() {
             segment.allow_serving(now, &mut outbox);
         }
+        segment.check_invariants();
         let completions: Vec<Completion> = segment.completions().collect();
         let failure = segment.status().into_iter().find_map(|voter| match voter.health {
             VoterHealth::Failed(reason) => Some(reason),

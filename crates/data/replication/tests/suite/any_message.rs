@@ -99,7 +99,9 @@ proptest! {
                 segment.submit(Token(1000 + step as u64), Request::Read { offset: 0, length: 4096, in_order: false }, now, links);
             }
             deliver(&mut segment, message, now, links);
+            segment.check_invariants();
             segment.tick(now, links);
+            segment.check_invariants();
             let _ = (segment.status(), segment.is_busy(), segment.completions().count());
         }
     }
@@ -148,6 +150,7 @@ proptest! {
                     let _ = replica.grant_lease(at(a), session, InstanceId([1; 16]), Epoch(2));
                 }
             }
+            replica.check_invariants();
             let _ = (replica.report(at(0)), replica.state());
         }
     }

@@ -371,6 +371,7 @@ impl World {
     /// Carries out what a gateway asks for, and checks what it reports.
     pub(crate) fn after_gateway(&mut self, gateway: usize) {
         let state = &mut self.gateways[gateway];
+        state.segment.check_invariants();
         state.learn_seqs(&mut self.checker, &mut self.zero_numbers);
         let messages = std::mem::take(&mut state.outbox.messages);
         let cuts = std::mem::take(&mut state.outbox.cuts);
@@ -399,6 +400,7 @@ impl World {
 
     /// Carries out what a node asks for. `asker`: the process and pull of the peer that it answers.
     fn after_node(&mut self, node: usize, asker: Option<(u64, u64)>) {
+        self.nodes[node].replica.check_invariants();
         for history in std::mem::take(&mut self.nodes[node].started) {
             let epoch = history.last().expect("a start has its epoch").epoch.0;
             if self.gateways.iter().any(|gateway| gateway.epoch == epoch && gateway.segment.is_lossy()) {
