@@ -368,10 +368,16 @@ impl Replica {
     /// # Errors
     /// Not promised to this session, or an impossible order, such as a common point beyond what it has.
     pub fn begin_resync(&mut self, session: SessionId, order: &Resync) -> Result<(Persist, Seq), Refusal> {
+        if order.epoch < self.meta.promise.epoch {
+            quoin_types::mark!("resync.order_of_old_epoch");
+        }
         self.check_promise(session, order.epoch)?;
         let foreign = order.history.last().is_some_and(|last| last.epoch > order.epoch);
         if order.common > self.state() || order.join_at == Seq::ZERO || foreign {
             return Err(Refusal::WrongState);
+        }
+        if order.common.seq < self.state().seq {
+            quoin_types::mark!("resync.divergent_tail");
         }
         let common = self.meta.mixed.map_or(order.common, |mixed| mixed.min(order.common));
         self.meta.mixed = Some(common);

@@ -111,6 +111,7 @@ impl Repairer {
         if !agrees {
             return Verdict::Differs;
         }
+        quoin_types::mark!("repair.extent_stored");
         Verdict::Store(PulledExtent {
             extent: self.order.extent,
             version: fetched.version,

@@ -188,6 +188,7 @@ impl Puller {
     pub fn resume(&mut self, rest: Rest) {
         self.tally.without_room = rest.tally.without_room;
         if self.is_in_started_epoch() && rest.epoch == self.order.epoch {
+            quoin_types::mark!("resync.resumed");
             self.since = self.since.max(rest.through);
             (self.wanted, self.overdue, self.tally) = (rest.left, rest.overdue, rest.tally);
         }
@@ -325,6 +326,7 @@ impl Puller {
 
     /// The snapshot was made. Whatever follows it in the journal is newer.
     pub fn made_snapshot(&mut self) {
+        quoin_types::mark!("resync.snapshot_rebuilt");
         self.since = self.target.take().map_or(self.since, |made| self.since.max(made.seq));
         self.step = Step::AskSnapshots;
     }
@@ -333,6 +335,7 @@ impl Puller {
     fn skip_target(&mut self) {
         self.target_is_gone = !self.in_flight.is_empty();
         if !self.target_is_gone {
+            quoin_types::mark!("resync.snapshot_deleted_meanwhile");
             let Rest { through, left, overdue, .. } = self.leftover();
             (self.since, self.wanted, self.overdue) = (through, left, overdue);
             (self.step, self.target) = (Step::AskSnapshots, None);
@@ -399,6 +402,9 @@ impl Puller {
         if !data_matches(&fetched) {
             return Err(PullError::Checksum(reply.extent));
         }
+        if self.written_live(reply.extent) != 0 {
+            quoin_types::mark!("resync.live_blocks_kept");
+        }
         Ok(Some(PulledExtent {
             extent: reply.extent,
             version: fetched.version,
@@ -421,6 +427,7 @@ impl Puller {
     /// Any other refusal, after which the pull cannot go on.
     pub fn not_stored(&mut self, extent: ExtentIndex, refusal: Refusal) -> Result<(), Refusal> {
         if refusal == Refusal::NoSpace {
+            quoin_types::mark!("resync.out_of_room");
             self.without_room.push(extent);
             Ok(())
         } else {

@@ -52,6 +52,7 @@ impl Segment {
             Phase::Recovering { .. } if self.voters[index].unfit || !self.voters[index].role().votes() => {}
             // Step 3: late answers count until step 5. A voter that has more than the authority is a better one.
             Phase::Recovering { authority } if self.rank(index) > self.rank(authority) => {
+                quoin_types::mark!("attach.late_answer_has_more");
                 self.authority_lost(authority, now, links);
             }
             Phase::Recovering { authority } => self.recover(index, authority, now, links),
@@ -92,6 +93,7 @@ impl Segment {
         if self.phase != (Phase::Recovering { authority: index }) {
             return;
         }
+        quoin_types::mark!("attach.authority_chosen_again");
         self.phase = Phase::Opening { since: now, majority_since: None };
         for other in 0..self.voters.len() {
             // A voter that still has to answer is not asked again, so that no answer describes an earlier state.
@@ -249,6 +251,7 @@ impl Segment {
             source_mixed: best.mixed,
             source: self.voters[authority].source(),
         };
+        quoin_types::mark!("attach.pull_from_authority");
         self.order_resync(index, order, PullKind::Recovery, now, links);
     }
 
@@ -264,6 +267,12 @@ impl Segment {
         let expect = end_point(&report.history, report.last);
         let history = started(&report.history, expect.seq, self.config.epoch);
         let base = Base { history, expect, mixed: report.mixed };
+        if base.mixed {
+            quoin_types::mark!("attach.mixed_authority");
+        }
+        if self.lossy {
+            quoin_types::mark!("attach.lossy");
+        }
         self.log = super::Log::new(expect.seq.next());
         (self.committed, self.durable) = (expect.seq, expect.seq);
         self.voters[authority].enter(Stage::Equal);

@@ -34,6 +34,7 @@ impl Segment {
                 self.went_live(index, now, links);
             }
             (ResyncState::RoundDone, PullKind::Round) => {
+                quoin_types::mark!("resync.round_done");
                 voter.catch_up = CatchUp::ResendOrJoin;
                 voter.progress.round_ended();
                 self.open(index, now, links);
@@ -125,6 +126,9 @@ impl Segment {
         if position < self.log.last() {
             self.statistics.resends += 1;
         }
+        if shaken && position < self.log.last() {
+            quoin_types::mark!("stream.resent_after_power_loss");
+        }
         let last = self.log.last();
         let lacking = (position.0 + 1..=last.0).filter_map(|seq| self.log.get(Seq(seq)));
         let bytes: usize = lacking.map(Operation::memory_bytes).sum();
@@ -145,6 +149,7 @@ impl Segment {
 
     /// W5: takes a voter out of the stream because it has no room for the next write.
     pub(super) fn leave_stream_for_room(&mut self, index: usize, now: Moment, links: &mut dyn Links) {
+        quoin_types::mark!("stream.left_for_room");
         self.voters[index].progress.obstacle = Some(Obstacle::NoRoom);
         self.leave_stream(index, now, links);
     }
@@ -178,6 +183,7 @@ impl Segment {
                 self.leave_stream_for_room(index, now, links);
             } else if self.voters[index].role().votes() {
                 if let Some(stream) = self.voters[index].stream_mut() {
+                    quoin_types::mark!("stream.credit_overdrawn");
                     stream.overdraws_to = self.log.last();
                 }
                 self.pump(index, now, links);
@@ -266,6 +272,7 @@ impl Segment {
                     self.cut(index, Obstacle::Late, "it is late with writes that the others have", links);
                 }
                 Stage::Live(_) if voter.stopped_granting(now, self.config.timing.lease) => {
+                    quoin_types::mark!("lease.no_longer_granted");
                     self.voters[index].lost_session();
                     self.retry_reads_of(index, now, links);
                     self.open(index, now, links);

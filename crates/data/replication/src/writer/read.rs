@@ -290,6 +290,7 @@ impl Segment {
         let Some(PendingRead { read, .. }) = self.reads.remove(&id) else { return };
         // R2: the lease is checked when data arrives, not when it was asked for.
         if !self.has_lease(now) {
+            quoin_types::mark!("read.lease_ended_in_flight");
             self.waiting_reads.push_front(read);
             return;
         }
@@ -348,6 +349,11 @@ impl Segment {
         let Some(read) = self.reads.get_mut(&id) else { return false };
         // R0: in this session, the voter must have been sent everything committed, and everything the read must see.
         let needed = self.committed.max(read.read.covers);
+        if cfg!(debug_assertions)
+            && self.voters.iter().any(|voter| voter.is_live() && voter.sent() < read.read.covers)
+        {
+            quoin_types::mark!("read.voter_lacks_earlier_write");
+        }
         let may_serve = |voter: &&Voter| {
             voter.is_live()
                 && voter.role().votes()

@@ -173,10 +173,12 @@ impl Segment {
         while stream.sent() < self.log.last() && stream.has_window() {
             let seq = stream.sent().next();
             let Some(operation) = self.log.get(seq) else {
+                quoin_types::mark!("stream.write_not_retained");
                 // The write is no longer in memory: the voter lags, and the others go on without it.
                 return self.open(index, now, links);
             };
             if is_joining && matches!(operation, Operation::Snapshot(_)) {
+                quoin_types::mark!("resync.join_aborted_by_snapshot");
                 // N3: the voter is incomplete, and so would its snapshot be. A round will bring the snapshot.
                 return self.open(index, now, links);
             }

@@ -139,7 +139,11 @@ impl Engine {
     /// Whether [`Engine::submit`] would have to wait for the device now, but not after the jobs under way and a
     /// checkpoint.
     pub fn must_wait(&self) -> bool {
-        self.lacks_room() && self.checkpoints.lsn() < self.journal.written()
+        let waits = self.lacks_room() && self.checkpoints.lsn() < self.journal.written();
+        if waits {
+            quoin_types::mark!("journal.waits_for_room");
+        }
+        waits
     }
 
     /// Whether a batch can be written only after a wait for the device.

@@ -265,6 +265,7 @@ impl Engine {
         if !self.space.can_spare_for_pull()
             && (self.has_place(id, extent, version) || !self.space.has_room_for_pull())
         {
+            quoin_types::mark!("space.pull_gets_no_new_slot");
             return Ok(None);
         }
         let slot = match self.space.take(1, &mut self.statistics) {

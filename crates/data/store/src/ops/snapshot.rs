@@ -130,6 +130,7 @@ impl Engine {
             let older = into.and_then(|older| Some((older, replica.layer_maps.get(&older)?)));
             match older {
                 Some((older, its_map)) if !its_map.holds(extent) => {
+                    quoin_types::mark!("layers.entry_moved_by_fold");
                     moved.push(self.change(MapId { replica: id, layer: older }, extent, cell));
                 }
                 _ => freed.extend(cell.slot()),

@@ -293,6 +293,7 @@ impl Allocator {
     /// The filesystem is full, and another file needs blocks: gives back those of some free slots. Returns whether there
     /// were any.
     pub(super) fn punch_free_slots(&mut self, slots: u64, statistics: &mut Statistics) -> bool {
+        quoin_types::mark!("space.no_blocks_for_map");
         (self.filesystem_full, self.has_punched) = (true, true);
         let mut any = false;
         for run in self.slots.take_surplus(slots) {

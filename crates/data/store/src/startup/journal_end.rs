@@ -54,7 +54,11 @@ pub(crate) fn find_end(mut reader: Reader, data: &dyn File) -> Result<Lsn, Error
     reader.check_checkpoint()?;
     tail.forget(reader.durable);
     let end = latest_outside(&tail.gaps(data)?, last);
+    if end < last {
+        quoin_types::mark!("recovery.torn_placed_data");
+    }
     if reader.durable > end {
+        quoin_types::mark!("recovery.durable_records_lost");
         return Err(Error::DurableLost { end, durable: reader.durable });
     }
     Ok(end)

@@ -74,6 +74,9 @@ impl Engine {
             for mut record in records {
                 self.prepare_replay(&mut record)?;
                 for change in record.body.changes() {
+                    if change.copy_from.is_some() {
+                        quoin_types::mark!("recovery.copy_replayed");
+                    }
                     slots.extend(change.cell.slot().into_iter().chain(change.copy_from));
                 }
                 group_bytes += Cost::of(&record).bytes;
