@@ -1,9 +1,9 @@
 //! Writes that bypass the page cache (`O_DIRECT`).
 //!
 //! The device reads the data from aligned memory that is used again and again, and consists of huge pages if the kernel
-//! has some. Data that arrived in such memory ([`quoin_os::landing`]) is written from there, and anything else is copied
-//! there first. A write to the page cache needs new pages instead, and the first access to those may cost more than the
-//! device does. A device also takes one long piece of memory faster than hundreds of pages.
+//! has some. Data that arrived in such memory ([`quoin_os::landing`]) is written from there, and anything else is
+//! copied there first. A write to the page cache needs new pages instead, and the first access to those may cost more
+//! than the device does. A device also takes one long piece of memory faster than hundreds of pages.
 
 use crate::DIRECT_BYTES;
 use crate::os::{SLICES_MAX, retry};

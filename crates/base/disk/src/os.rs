@@ -386,7 +386,8 @@ impl Map for OsMap {
         self.file.with(fs::File::sync_data)
     }
 
-    /// Since Linux 5.14. Unlike a store, this cannot undo another thread's, and it fails instead of killing the process.
+    /// Since Linux 5.14. Unlike a store, this cannot undo another thread's, and it fails instead of killing the
+    /// process.
     fn fill_gaps(&self, range: Range<u64>) {
         for advice in [Advice::WillNeed, Advice::PopulateWrite] {
             self.advise(advice, range.start, range.end - range.start);

@@ -108,8 +108,7 @@ mod tests {
     }
 
     /// A simple model: the writes up to `last`, each as its seq and the branch that wrote it.
-    fn twin(log: &[(u64, u64)], starts: &[(u64, u64)], last: u64) -> Vec<(u64, u64)> {
-        let _ = starts;
+    fn twin(log: &[(u64, u64)], last: u64) -> Vec<(u64, u64)> {
         log.iter().copied().filter(|(seq, _)| *seq <= last).collect()
     }
 
@@ -128,7 +127,7 @@ mod tests {
             let log_b: Vec<_> = (1..=shared + tail_b).map(|seq| (seq, if seq <= shared { 0 } else { 2 })).collect();
             let common = common_point((&a, Seq(shared + tail_a)), (&b, Seq(shared + tail_b)));
             prop_assert_eq!(common.seq.0, shared);
-            prop_assert_eq!(twin(&log_a, &[], common.seq.0), twin(&log_b, &[], common.seq.0));
+            prop_assert_eq!(twin(&log_a, common.seq.0), twin(&log_b, common.seq.0));
         }
     }
 }

@@ -114,8 +114,8 @@ impl Engine {
         self.replicas.sorted_ids().into_iter().filter_map(|id| Some((id, self.replica(id)?)))
     }
 
-    /// Creating a replica fails with [`Error::NoSpace`] while there are so many. Dropped ones count until their maps are
-    /// removed.
+    /// Creating a replica fails with [`Error::NoSpace`] while there are so many. Dropped ones count until their maps
+    /// are removed.
     pub fn limit_replicas(&mut self, replicas_max: usize) {
         self.replicas.limit(replicas_max);
     }

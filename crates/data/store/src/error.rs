@@ -62,10 +62,10 @@ pub enum Error {
     #[error("no space left on this disk")]
     NoSpace,
     /// There is no such replica on this disk.
-    #[error("replica {0} is not on this disk")]
+    #[error("copy {0} is not on this disk")]
     UnknownReplica(ReplicaId),
     /// The replica has no such snapshot.
-    #[error("replica {replica} has no snapshot {snapshot}")]
+    #[error("copy {replica} has no snapshot {snapshot}")]
     UnknownSnapshot {
         /// The replica.
         replica: ReplicaId,
@@ -73,7 +73,7 @@ pub enum Error {
         snapshot: SnapshotId,
     },
     /// The replica already has this snapshot.
-    #[error("replica {replica} already has a snapshot {snapshot}")]
+    #[error("copy {replica} already has a snapshot {snapshot}")]
     SnapshotExists {
         /// The replica.
         replica: ReplicaId,
@@ -81,13 +81,13 @@ pub enum Error {
         snapshot: SnapshotId,
     },
     /// The replica has the most snapshots that it may have, including deleted ones that are still being folded.
-    #[error("replica {replica} already has {SNAPSHOTS_MAX} snapshots, which is the limit; delete some")]
+    #[error("copy {replica} already has {SNAPSHOTS_MAX} snapshots, which is the limit; delete some")]
     TooManySnapshots {
         /// The replica.
         replica: ReplicaId,
     },
     /// A repair does not match the state of the extent.
-    #[error("the repair does not match extent {extent} of replica {replica}")]
+    #[error("the repair does not match extent {extent} of copy {replica}")]
     Superseded {
         /// The replica.
         replica: ReplicaId,
@@ -95,7 +95,7 @@ pub enum Error {
         extent: ExtentIndex,
     },
     /// The replica exists, or existed: ids are never reused.
-    #[error("replica {0} already exists on this disk")]
+    #[error("copy {0} already exists on this disk")]
     ReplicaExists(ReplicaId),
     /// A range passes the end of the segment, is empty, or is too long for one operation.
     #[error("the range of {length} bytes at {offset} is empty, too long, or outside of the segment")]

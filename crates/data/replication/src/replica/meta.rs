@@ -32,10 +32,10 @@ pub struct ReplicaMeta {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum MetaError {
     /// They were written by a later version.
-    #[error("the replica's state has format {0}, but this version knows only {FORMAT}")]
+    #[error("the copy's state has format {0}, but this version knows only {FORMAT}")]
     Format(u16),
     /// They end too early.
-    #[error("the replica's state is damaged")]
+    #[error("the copy's state is damaged")]
     Damaged,
 }
 

@@ -146,7 +146,7 @@ impl Replica {
         self.durable
     }
 
-    /// Whether a resync is under way.
+    /// Whether a resync is in progress.
     pub fn is_resyncing(&self) -> bool {
         matches!(self.role, Role::Joining | Role::Pulling)
     }
@@ -425,7 +425,7 @@ impl Replica {
         self.persist(None)
     }
 
-    /// Gives up a resync that broke. The replica stays mixed.
+    /// Abandons a resync that failed. The replica stays mixed.
     pub fn abandon_resync(&mut self) {
         if self.is_resyncing() {
             self.role = Role::Idle;

@@ -1,8 +1,8 @@
-//! Repairs a damaged extent on a replica that goes on taking writes (rule R3).
+//! Repairs a damaged extent on a replica that keeps taking writes (rule R3).
 //!
 //! Unlike in a resync, the replica stays complete all the time. So the extent must be stored exactly as it is at the
-//! replica's own position: not older, and not newer, because a takeover might undo newer writes. `docs/internals/replication.md`
-//! has the full argument.
+//! replica's own position: not older, and not newer, because a takeover might undo newer writes.
+//! `docs/internals/replication.md` has the full argument.
 
 use super::resync::{PullError, PulledExtent, data_matches};
 use quoin_types::{BLOCK_BYTES, BLOCKS_PER_EXTENT, Epoch, Seq, Version};
@@ -16,14 +16,14 @@ pub struct Repairer {
     last_epoch: Epoch,
     /// Blocks, one bit each, that live writes have brought since the peer was asked. They may be newer than its answer.
     live: u16,
-    is_asked: bool,
+    is_requested: bool,
     fetched: Option<FetchedExtent>,
 }
 
 /// What to do with a repair.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Verdict {
-    /// Wait: the peer has not answered, or its extent contains a write that is still on its way here.
+    /// Wait: the peer has not answered, or its extent contains a write that is still in flight to this replica.
     NotYet,
     /// Store this extent.
     Store(PulledExtent),
@@ -36,7 +36,7 @@ pub enum Verdict {
 impl Repairer {
     /// Begins a repair.
     pub fn new(order: Repair, last_epoch: Epoch) -> Self {
-        Self { order, last_epoch, live: 0, is_asked: false, fetched: None }
+        Self { order, last_epoch, live: 0, is_requested: false, fetched: None }
     }
 
     /// The gateway's order.
@@ -46,12 +46,12 @@ impl Repairer {
 
     /// Whether the peer must be asked, or asked again.
     pub fn must_ask(&self) -> bool {
-        !self.is_asked && self.fetched.is_none()
+        !self.is_requested && self.fetched.is_none()
     }
 
     /// The request to the peer. It must have everything that the replica has, which is at `position`.
     pub fn request(&mut self, position: Seq) -> Message {
-        (self.live, self.fetched, self.is_asked) = (0, None, true);
+        (self.live, self.fetched, self.is_requested) = (0, None, true);
         Message::Fetch(Fetch {
             replica: self.order.source.replica,
             epoch: self.order.epoch,
@@ -69,7 +69,7 @@ impl Repairer {
     /// The answer is of no use. After [`quoin_wire::Refusal::Behind`], ask the same peer again later, otherwise another
     /// one.
     pub fn on_fetch(&mut self, reply: FetchReply) -> Result<(), PullError> {
-        if reply.extent != self.order.extent || !std::mem::take(&mut self.is_asked) {
+        if reply.extent != self.order.extent || !std::mem::take(&mut self.is_requested) {
             return Err(PullError::Unexpected);
         }
         let fetched = reply.result.map_err(PullError::Refused)?;
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn r3_the_peer_is_asked_at_the_replica_s_own_position() {
+    fn r3_the_peer_is_requested_at_the_replica_s_own_position() {
         let Message::Fetch(fetch) = repairer(Some(7)).request(Seq(12)) else { panic!() };
         assert_eq!((fetch.after, fetch.extent, fetch.allow_mixed), (Seq(12), EXTENT, false));
     }

@@ -44,7 +44,7 @@ pub struct PulledExtent {
     pub data: Bytes,
 }
 
-/// Why a pull cannot go on.
+/// Why a pull cannot continue.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum PullError {
     /// The peer refuses.
@@ -135,7 +135,7 @@ pub struct Puller {
     overdue_from: ExtentIndex,
     /// Where the next list starts, or `None` when everything is listed.
     list_from: Option<ExtentIndex>,
-    list_asked: bool,
+    list_requested: bool,
     in_flight: HashMap<ExtentIndex, ()>,
     again: Vec<ExtentIndex>,
     /// Extents that were not stored, for lack of room.
@@ -169,7 +169,7 @@ impl Puller {
             overdue: ExtentSet::default(),
             overdue_from: ExtentIndex::ZERO,
             list_from: None,
-            list_asked: false,
+            list_requested: false,
             in_flight: HashMap::default(),
             again: Vec::new(),
             without_room: Vec::new(),
@@ -183,7 +183,7 @@ impl Puller {
         }
     }
 
-    /// S5: goes on where the last pull ended, instead of fetching everything again. Only within an epoch that has
+    /// S5: resumes the last pull, instead of fetching everything again. This works only within an epoch that has
     /// started, because all sources have the same history then.
     pub fn resume(&mut self, rest: Rest) {
         self.tally.without_room = rest.tally.without_room;
@@ -221,7 +221,7 @@ impl Puller {
         self.tally.meets_snapshots && version > self.tally.began_at
     }
 
-    /// The next request to the peer, if fewer than `window` fetches are under way. Listing comes first.
+    /// The next request to the peer, if fewer than `window` fetches are in flight. Listing comes first.
     pub fn next_request(&mut self, window: usize) -> Option<Message> {
         let replica = self.order.source.replica;
         let epoch = self.order.epoch;
@@ -238,10 +238,10 @@ impl Puller {
         }
         let view = self.target.map(|target| target.id);
         if let Some(from) = self.list_from {
-            if self.list_asked {
+            if self.list_requested {
                 return None;
             }
-            self.list_asked = true;
+            self.list_requested = true;
             let list = List {
                 replica,
                 epoch,
@@ -267,7 +267,7 @@ impl Puller {
     /// holds. Returns `None` if the peer is behind: ask again in a little while.
     ///
     /// # Errors
-    /// The pull cannot go on.
+    /// The pull cannot continue.
     pub fn on_snapshots(
         &mut self,
         reply: SnapshotList,
@@ -331,7 +331,8 @@ impl Puller {
         self.step = Step::AskSnapshots;
     }
 
-    /// S5: the peer has deleted the target. Once all fetches are answered, goes on to the next stage without making it.
+    /// S5: the peer has deleted the target. Once all fetches are answered, moves on to the next stage without making
+    /// it.
     fn skip_target(&mut self) {
         self.target_is_gone = !self.in_flight.is_empty();
         if !self.target_is_gone {
@@ -347,12 +348,12 @@ impl Puller {
     /// Takes the peer's list of extents. Returns `false` if the peer cannot give it: ask again in a little while.
     ///
     /// # Errors
-    /// The pull cannot go on.
+    /// The pull cannot continue.
     pub fn on_list(&mut self, reply: ListReply) -> Result<bool, PullError> {
-        let Some(from) = self.list_from.filter(|_| self.list_asked) else {
+        let Some(from) = self.list_from.filter(|_| self.list_requested) else {
             return Err(PullError::Unexpected);
         };
-        self.list_asked = false;
+        self.list_requested = false;
         let (position, extents) = match reply.result {
             Ok(list) => list,
             Err(Refusal::LacksSnapshot) if self.target.is_some() => {
@@ -373,11 +374,11 @@ impl Puller {
         Ok(true)
     }
 
-    /// Takes an extent from the peer. Store it, and call [`Puller::stored`] or [`Puller::not_stored`]. Returns `None` if
-    /// it is of no use now: ask again in a little while.
+    /// Takes an extent from the peer. Store it, and call [`Puller::stored`] or [`Puller::not_stored`]. Returns `None`
+    /// if it is of no use now: ask again in a little while.
     ///
     /// # Errors
-    /// The pull cannot go on.
+    /// The pull cannot continue.
     pub fn on_fetch(&mut self, reply: FetchReply) -> Result<Option<PulledExtent>, PullError> {
         let extent = reply.extent;
         self.in_flight.remove(&extent).ok_or(PullError::Unexpected)?;
@@ -424,7 +425,7 @@ impl Puller {
     /// some may be trimmed on the peer, and free the space that this one needs.
     ///
     /// # Errors
-    /// Any other refusal, after which the pull cannot go on.
+    /// Any other refusal, after which the pull cannot continue.
     pub fn not_stored(&mut self, extent: ExtentIndex, refusal: Refusal) -> Result<(), Refusal> {
         if refusal == Refusal::NoSpace {
             quoin_types::mark!("resync.out_of_room");
@@ -453,10 +454,10 @@ impl Puller {
     /// Whether only extents without room are left. The next pull can use the space that others have freed, after a
     /// checkpoint.
     pub fn is_out_of_room(&self) -> bool {
-        !self.without_room.is_empty() && self.has_asked_for_all()
+        !self.without_room.is_empty() && self.has_fetched_all()
     }
 
-    /// S5: what the next pull needs to go on from here, however this one ends.
+    /// S5: what the next pull needs to resume from here, however this one ends.
     pub fn rest(&self) -> Rest {
         let rest = self.leftover();
         if self.is_in_started_epoch() { rest } else { Rest { through: Seq::ZERO, ..rest } }
@@ -468,7 +469,8 @@ impl Puller {
             _ if !is_listed => self.since,
             // N5: the snapshot has still to be made.
             Some(target) => target.seq.previous(),
-            // S1: a live write wins over pulled blocks even if these are newer, until the stream has brought those, too.
+            // S1: a live write wins over pulled blocks even if these are newer, until the stream has brought those,
+            // too.
             None if self.is_written => self.order.join_at.previous(),
             None => self.snapshots_at,
         };
@@ -476,7 +478,7 @@ impl Puller {
         self.taken().for_each(|extent| left.insert(extent));
         let overdue = if self.overdue.is_empty() { left.clone() } else { self.overdue.clone() };
         let mut tally = self.tally;
-        if self.has_asked_for_all() {
+        if self.has_fetched_all() {
             tally.without_room = self.without_room.len() as u64;
         }
         Rest { epoch: self.order.epoch, through: through.max(self.since), left, overdue, tally }
@@ -521,11 +523,11 @@ impl Puller {
 
     /// Whether everything listed was pulled and stored.
     pub fn is_drained(&self) -> bool {
-        self.without_room.is_empty() && self.has_asked_for_all()
+        self.without_room.is_empty() && self.has_fetched_all()
     }
 
     /// Whether everything listed was fetched.
-    fn has_asked_for_all(&self) -> bool {
+    fn has_fetched_all(&self) -> bool {
         self.step == Step::Extents
             && self.list_from.is_none()
             && self.in_flight.is_empty()

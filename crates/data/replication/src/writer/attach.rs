@@ -140,7 +140,7 @@ impl Segment {
     fn open_refused(&mut self, index: usize, refusal: Refusal, now: Moment) {
         match refusal {
             Refusal::HigherEpoch(_) | Refusal::OtherInstance => self.fence(),
-            // The learner's node may not have heard yet that it must create the replica.
+            // The learner's node may not know yet that it must create the replica.
             Refusal::UnknownReplica if !self.voters[index].role().votes() => {
                 self.voters[index].progress.obstacle = Some(Obstacle::NotCreated);
                 self.pause(index, now);
@@ -281,7 +281,7 @@ impl Segment {
         for index in 0..self.voters.len() {
             match self.voters[index].stage() {
                 Stage::Equal => self.send_start(index, now, links),
-                // Copying from the authority is over. It goes on by joining the live stream.
+                // Copying from the authority is over. The voter joins the live stream instead.
                 Stage::Pulling(_) => self.open(index, now, links),
                 _ => self.catch_up(index, now, links),
             }
@@ -293,7 +293,7 @@ impl Segment {
         let voter = &mut self.voters[index];
         voter.enter(Stage::Starting);
         voter.in_base_state = true;
-        voter.asked_at = now;
+        voter.requested_at = now;
         links.send(
             voter.config.node,
             Message::StartEpoch(StartEpoch {

@@ -15,7 +15,7 @@ const PATIENCE: u32 = 5;
 const LACKED_ROOM_MAX: u32 = 6;
 
 impl Segment {
-    /// A replica reports that its resync goes on, is complete, or broke.
+    /// A replica reports that its resync is running, is complete, or has failed.
     pub fn on_resync_report(&mut self, report: &ResyncReport, now: Moment, links: &mut dyn Links) {
         let Some(index) = self.voter(report.replica).filter(|_| report.epoch == self.config.epoch) else {
             return;
@@ -41,12 +41,12 @@ impl Segment {
             }
             (state, _) => {
                 let source = pull.source;
-                self.resync_broke(index, source, state, now, links);
+                self.resync_failed(index, source, state, now, links);
             }
         }
     }
 
-    fn resync_broke(
+    fn resync_failed(
         &mut self,
         index: usize,
         source: ReplicaId,
@@ -134,9 +134,9 @@ impl Segment {
         let bytes: usize = lacking.map(Operation::memory_bytes).sum();
         let voter = &mut self.voters[index];
         voter.progress.resends(bytes as u64);
-        voter.settle_at = shaken.then_some(last);
+        voter.shaken_until = shaken.then_some(last);
         voter.go_live(position, last);
-        self.settle(index, links);
+        self.send_settle(index, links);
         self.went_live(index, now, links);
     }
 
@@ -251,10 +251,10 @@ impl Segment {
     }
 
     /// A2: tells a shaken voter once it has everything again.
-    pub(super) fn settle(&mut self, index: usize, links: &mut dyn Links) {
+    pub(super) fn send_settle(&mut self, index: usize, links: &mut dyn Links) {
         let voter = &mut self.voters[index];
         let accepted = voter.accepted();
-        if let Some(seq) = voter.settle_at.take_if(|seq| *seq <= accepted) {
+        if let Some(seq) = voter.shaken_until.take_if(|seq| *seq <= accepted) {
             links.send(
                 voter.config.node,
                 Message::Settle(Settle { replica: voter.config.replica, epoch: self.config.epoch, seq }),
@@ -277,7 +277,7 @@ impl Segment {
                     self.retry_reads_of(index, now, links);
                     self.open(index, now, links);
                 }
-                Stage::Opening | Stage::Starting if now.since(voter.asked_at) > limit * PATIENCE => {
+                Stage::Opening | Stage::Starting if now.since(voter.requested_at) > limit * PATIENCE => {
                     self.cut(index, Obstacle::NoAnswer, "it does not answer", links);
                 }
                 Stage::Live(_) | Stage::Pulling(_) => {

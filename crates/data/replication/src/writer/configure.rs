@@ -28,7 +28,7 @@ impl Segment {
             return Vec::new();
         }
         self.config.generation = generation;
-        self.settled_at = self.log.last();
+        self.last_before_change = self.log.last();
         for index in (0..self.voters.len()).rev() {
             let replica = self.voters[index].config.replica;
             match members.iter().find(|member| member.replica == replica) {
@@ -60,7 +60,7 @@ impl Segment {
     /// C1: whether everything that got a seq before this configuration came into use is durable on a majority of it, or
     /// of both halves if it is joint. Only then may the managers leave the joint configuration.
     pub fn is_settled(&self) -> bool {
-        self.phase == Phase::Running && self.durable_on_majority() >= self.settled_at
+        self.phase == Phase::Running && self.durable_on_majority() >= self.last_before_change
     }
 
     /// Removes a member that has left the configuration.

@@ -18,7 +18,7 @@ impl Segment {
         let Self { phase, base, .. } = self;
         match phase {
             Phase::Opening { .. } | Phase::Recovering { .. } => {
-                assert!(base.is_none(), "A3: step 5 is decided once")
+                assert!(base.is_none(), "A3: step 5 is decided once");
             }
             Phase::Starting | Phase::Running => assert!(base.is_some(), "A1: the epoch starts from no state"),
             Phase::Fenced => {}
@@ -59,7 +59,10 @@ impl Segment {
             "W1: a majority has accepted {accepted}, but {committed} is committed"
         );
         assert!(durable >= self.durable_on_majority(), "W1: more than {durable} is durable on a majority");
-        assert!(self.settled_at <= last, "C1: the configuration waits for a write that does not exist");
+        assert!(
+            self.last_before_change <= last,
+            "C1: the configuration waits for a write that does not exist"
+        );
     }
 
     fn check_requests(&self) {

@@ -3,7 +3,7 @@
 //! Create a [`Segment`]. For each voter's node, call [`Segment::session_up`] whenever a session is ready, and
 //! [`Segment::session_down`] when it ends. Pass on what arrives with the `on_…` functions, and clients' requests with
 //! [`Segment::submit`]. Call [`Segment::tick`] now and then: at least every [`Timing::hedge_min`] while something is
-//! under way. After each of these calls, [`Segment::completions`] has the answers for clients.
+//! in flight. After each of these calls, [`Segment::completions`] has the answers for clients.
 //!
 //! Nothing is served before [`Segment::allow_serving`]. The volume calls it when all its segments are promised (attach,
 //! step 6).
@@ -140,7 +140,7 @@ pub trait Links {
 pub enum Credit {
     /// Yes.
     Enough,
-    /// Not yet: credit is on its way back.
+    /// Not yet: more credit will come.
     Later,
     /// Its disk is full.
     Full,
@@ -171,7 +171,7 @@ pub struct SegmentConfig {
     pub timing: Timing,
 }
 
-/// Where the attachment stands.
+/// The progress of the attachment.
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum Phase {
     /// Steps 2 and 3: promises and reports are collected.
@@ -210,8 +210,8 @@ pub struct Segment {
     /// Everything up to here is durable on a majority. Invariants: it includes the base, and all that a majority has
     /// reported as durable.
     durable: Seq,
-    /// Requests that wait for `committed`, and for `durable`. Invariants: none waits for what has been reached, and none
-    /// starts before the segment is served (attach, step 6).
+    /// Requests that wait for `committed`, and for `durable`. Invariants: none waits for what has been reached, and
+    /// none starts before the segment is served (attach, step 6).
     acknowledge_accepted: VecDeque<(Seq, Token)>,
     acknowledge_durable: BTreeSet<(Seq, Token)>,
     /// Changes, flushes and reads in order that could not start yet.
@@ -226,7 +226,7 @@ pub struct Segment {
     /// The voter that the last reads went to.
     usual_reader: Option<ReplicaId>,
     /// C1: the last seq that was given before the present configuration came into use.
-    settled_at: Seq,
+    last_before_change: Seq,
     /// The last write that was withdrawn too late. Reads of its blocks must show it.
     withdrawn: Seq,
     /// R1: reads that have their data, but wait until a write that they saw is committed.
@@ -278,7 +278,7 @@ impl Segment {
             // A late answer to a read of an earlier epoch must not match a read of this one.
             next_read,
             usual_reader: None,
-            settled_at: Seq::ZERO,
+            last_before_change: Seq::ZERO,
             withdrawn: Seq::ZERO,
             reads_to_commit: Vec::new(),
             completions: Vec::new(),
@@ -346,7 +346,7 @@ impl Segment {
         self.log.last() == Seq::ZERO && self.waiting.is_empty() && self.may_serve(now) && self.has_lease(now)
     }
 
-    /// Whether something is under way that needs frequent ticks.
+    /// Whether something is in flight that needs frequent ticks.
     pub fn is_busy(&self) -> bool {
         !self.reads.is_empty()
             || !self.awaiting_repair.is_empty()
@@ -354,10 +354,10 @@ impl Segment {
             || !self.waiting_reads.is_empty()
             || self.committed < self.log.last()
             || !matches!(self.phase, Phase::Running)
-            || self.voters.iter().any(Voter::is_on_its_way)
+            || self.voters.iter().any(Voter::is_catching_up)
     }
 
-    /// Whether nothing is under way, not even with a voter that the others do not wait for. Until an event comes, it
+    /// Whether nothing is in flight, not even with a voter that the others do not wait for. Until an event comes, it
     /// needs ticks only every [`Timing::heartbeat`], and more credit means nothing to it.
     pub fn is_idle(&self) -> bool {
         let last = self.log.last();
@@ -472,7 +472,7 @@ impl Segment {
                 self.retry_reads_of(index, now, links);
             }
         } else if voter.reached(reported, position.durable) {
-            self.settle(index, links);
+            self.send_settle(index, links);
             self.advance(now, links);
         }
     }
@@ -491,7 +491,7 @@ impl Segment {
             Refusal::Disk => self.pull_because_of_damage(index, now, links),
             Refusal::NoSpace if self.can_do_without(index) => self.leave_stream_for_room(index, now, links),
             Refusal::NoSpace if self.voters[index].waits_for(refused.seq) => {
-                // No majority can take the write without this voter. Reads go on, and the write is sent again.
+                // No majority can take the write without this voter. Reads continue, and the write is sent again.
                 let again_at = now + self.config.timing.retry;
                 if let Some(stream) = self.voters[index].stream_mut() {
                     stream.stall(refused.seq, now, again_at);
@@ -507,7 +507,7 @@ impl Segment {
         }
     }
 
-    /// Does what has become due.
+    /// Handles timeouts and retries.
     pub fn tick(&mut self, now: Moment, links: &mut dyn Links) {
         if self.phase == Phase::Fenced {
             return;
@@ -565,7 +565,7 @@ impl Segment {
             return;
         }
         voter.enter(Stage::Opening);
-        voter.asked_at = now;
+        voter.requested_at = now;
         links.send(
             voter.config.node,
             Message::Open(Open {

@@ -12,7 +12,7 @@ const MEASURED_OVER: Duration = Duration::from_millis(500);
 /// This much is soon pulled, whatever speed was measured.
 const LITTLE_BYTES: u64 = 16 << 20;
 
-/// What keeps a voter from catching up. It reads as a clause about the copy.
+/// What keeps a voter from catching up. Its text is a clause about the copy.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Obstacle {
     /// Its disk is full.
@@ -60,7 +60,7 @@ pub(super) struct Progress {
     measured: Option<(Moment, u64)>,
     /// The cause of the last setback, until there is progress again.
     pub(super) obstacle: Option<Obstacle>,
-    /// How many snapshots were placed while it was on its way.
+    /// How many snapshots were placed while it was catching up.
     pub(super) snapshots_missed: u32,
 }
 

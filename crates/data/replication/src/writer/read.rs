@@ -174,7 +174,7 @@ impl Segment {
                 if fits && quoin_wire::first_mismatch(data, checksums).is_none() {
                     let voter = &mut self.voters[index];
                     voter.latency = (voter.latency * 7 + now.since(sent_at)) / 8;
-                    let ReadResult::Data { data, .. } = reply.result else { unreachable!("looked at above") };
+                    let ReadResult::Data { data, .. } = reply.result else { unreachable!("matched above") };
                     self.finish_read(reply.id, index, Completion::Read(read.token, data), now);
                     return;
                 }
@@ -304,7 +304,7 @@ impl Segment {
         }
     }
 
-    /// After a failed attempt: asks another voter, or waits, or gives up if every copy is damaged.
+    /// After a failed attempt: asks another voter, or waits, or fails the read if every copy is damaged.
     fn next_attempt(&mut self, id: u64, now: Moment, links: &mut dyn Links) {
         if self.reads.get(&id).is_none_or(PendingRead::is_open) || self.ask(id, now, links) {
             return;
@@ -327,10 +327,11 @@ impl Segment {
     }
 
     /// Whether a read that found every copy damaged may find a good one later. Voters with damage in different extents
-    /// repair each other, and a voter that is on its way back may have a good copy.
+    /// repair each other, and a voter that is catching up may have a good copy.
     fn may_be_repaired(&self, since: Moment, now: Moment) -> bool {
         let patience = self.config.timing.unanswered_max * REPAIR_WAIT_MAX;
-        self.voters.len() > 1 && (now.since(since) < patience || self.voters.iter().any(Voter::is_on_its_way))
+        self.voters.len() > 1
+            && (now.since(since) < patience || self.voters.iter().any(Voter::is_catching_up))
     }
 
     fn retry_after_damage(&mut self, now: Moment, links: &mut dyn Links) {

@@ -31,7 +31,7 @@ struct Question {
     id: u64,
     replica: ReplicaId,
     extents: Range<u64>,
-    asked_at: Moment,
+    requested_at: Moment,
 }
 
 fn extents_of(operation: &Operation) -> Range<u64> {
@@ -84,8 +84,8 @@ impl InPlace {
     }
 
     /// Notes an answer, which begins with the first extent that was asked about.
-    fn learn(&mut self, asked: Range<u64>, runs: &[BlockRun]) {
-        let mut end = asked.start * EXTENT_BYTES;
+    fn learn(&mut self, extents: Range<u64>, runs: &[BlockRun]) {
+        let mut end = extents.start * EXTENT_BYTES;
         for run in runs {
             let start = end;
             end += u64::from(run.blocks) * BLOCK_BYTES;
@@ -94,7 +94,7 @@ impl InPlace {
             }
         }
         // All others among them may need space.
-        self.answered = asked;
+        self.answered = extents;
     }
 }
 
@@ -116,7 +116,7 @@ impl Segment {
         let is_open = self.in_place.question.as_ref().is_some_and(|question| {
             let is_there = |voter: &Voter| voter.config.replica == question.replica && voter.is_live();
             question.extents.contains(&extents.start)
-                && now.since(question.asked_at) <= patience
+                && now.since(question.requested_at) <= patience
                 && self.voters.iter().any(is_there)
         });
         if !is_open {
@@ -147,8 +147,8 @@ impl Segment {
             for_write: true,
         };
         self.next_read += 1;
-        let (id, replica, asked_at) = (status.id, status.replica, now);
-        self.in_place.question = Some(Question { id, replica, extents: start..end, asked_at });
+        let (id, replica, requested_at) = (status.id, status.replica, now);
+        self.in_place.question = Some(Question { id, replica, extents: start..end, requested_at });
         links.send(voter.config.node, Message::BlockStatus(status));
     }
 

@@ -20,7 +20,7 @@ impl Segment {
     pub fn delays_snapshot(&self, due_for: Duration) -> bool {
         let limit = self.config.timing.unanswered_max * DELAY_MAX;
         let is_about_to_join = |voter: &Voter| {
-            voter.is_on_its_way()
+            voter.is_catching_up()
                 && voter.disk_fault.is_none()
                 && voter.progress.snapshots_missed >= MISSED_MIN
                 && voter.progress.ends_within(limit)
@@ -38,7 +38,7 @@ impl Segment {
         let seq = self.number(Operation::Snapshot(id));
         for index in 0..self.voters.len() {
             let voter = &mut self.voters[index];
-            if voter.is_on_its_way() {
+            if voter.is_catching_up() {
                 voter.progress.snapshots_missed = voter.progress.snapshots_missed.saturating_add(1);
             }
             self.pump(index, now, links);

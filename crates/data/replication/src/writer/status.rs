@@ -52,7 +52,7 @@ impl Voter {
             name: self.config.name.clone(),
             health: self.health(),
             whole: self.is_whole(committed) && self.disk_fault.is_none(),
-            shaken: self.settle_at.is_some(),
+            shaken: self.shaken_until.is_some(),
         }
     }
 
@@ -79,7 +79,7 @@ impl Voter {
     /// be durable on it, so that this stays true if it loses power before anybody acts on it.
     fn is_whole(&self, committed: Seq) -> bool {
         match self.stage() {
-            Stage::Live(_) => self.settle_at.is_none() && self.durable() >= committed,
+            Stage::Live(_) => self.shaken_until.is_none() && self.durable() >= committed,
             Stage::Opened(report) => !report.mixed && !report.shaken,
             _ => false,
         }

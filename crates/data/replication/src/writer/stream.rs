@@ -4,7 +4,7 @@ use quoin_types::{Moment, Seq};
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// The most bytes on their way to one voter without an answer.
+/// The most bytes in flight to one voter.
 const WINDOW_BYTES: usize = 16 << 20;
 
 /// The stream to a voter that takes every write, or joins.
@@ -78,7 +78,7 @@ impl Stream {
         // All refusals of earlier writes have arrived before this.
         self.stalled = self.stalled.filter(|stalled| accepted < stalled.refused);
         while self.unanswered.front().is_some_and(|write| write.seq <= accepted) {
-            let write = self.unanswered.pop_front().expect("just looked at");
+            let write = self.unanswered.pop_front().expect("it is not empty");
             self.unanswered_bytes -= write.bytes;
         }
         before - self.unanswered_bytes

@@ -27,7 +27,7 @@ pub struct VoterConfig {
 pub(crate) enum Stage {
     /// There is no session with its node.
     Offline,
-    /// `Open` is on its way.
+    /// `Open` is in flight.
     Opening,
     /// It has promised the epoch and reported what it has. What comes next is not decided yet.
     Opened(ReplicaReport),
@@ -35,7 +35,7 @@ pub(crate) enum Stage {
     Pulling(Pull),
     /// During an attach: it is in the authority's state, and waits for the others.
     Equal,
-    /// `StartEpoch` is on its way.
+    /// `StartEpoch` is in flight.
     Starting,
     /// It has a prefix of the epoch's history, and its positions count.
     Live(Live),
@@ -84,7 +84,7 @@ impl Live {
 pub(crate) enum CatchUp {
     /// From memory (rule W2), or else by joining the stream (rule S1).
     ResendOrJoin,
-    /// From memory, or else by a round, because a join broke (rule S4).
+    /// From memory, or else by a round, because a join failed (rule S4).
     ResendOrRound,
     /// By a round even if memory has what it lacks, because it could not take the writes.
     Round,
@@ -102,9 +102,9 @@ pub(crate) struct Voter {
     /// R2: until when its lease may be used.
     pub(crate) lease_until: Moment,
     /// A2: it came back shaken, and is settled when it has everything up to here.
-    pub(crate) settle_at: Option<Seq>,
+    pub(crate) shaken_until: Option<Seq>,
     /// When it was last told to open, to start the epoch or to pull.
-    pub(crate) asked_at: Moment,
+    pub(crate) requested_at: Moment,
     /// Whether it is in the state that the epoch starts from: found there or brought there (attach, step 4).
     pub(crate) in_base_state: bool,
     /// As the authority of this attach, it could not deliver what the others lack because of its disk. So it counts as
@@ -132,8 +132,8 @@ impl Voter {
             stage: Stage::Offline,
             durable: Seq::ZERO,
             lease_until: Moment::ZERO,
-            settle_at: None,
-            asked_at: Moment::ZERO,
+            shaken_until: None,
+            requested_at: Moment::ZERO,
             in_base_state: false,
             unfit: false,
             catch_up: CatchUp::ResendOrJoin,
@@ -176,11 +176,11 @@ impl Voter {
     }
 
     /// Whether it can be reached and may soon be live.
-    pub(crate) fn is_on_its_way(&self) -> bool {
+    pub(crate) fn is_catching_up(&self) -> bool {
         !matches!(self.stage, Stage::Live(_) | Stage::Offline | Stage::Failed(_))
     }
 
-    /// What it has reported, until something is made of it.
+    /// What it has reported, until its next stage is decided.
     pub(crate) fn report(&self) -> Option<&ReplicaReport> {
         match &self.stage {
             Stage::Opened(report) => Some(report),
@@ -246,10 +246,10 @@ impl Voter {
     /// R2: whether it used to grant leases, but has granted none for twice the length of one, although it answers. It
     /// may have promised another epoch or serve another session, so it must be asked.
     pub(crate) fn stopped_granting(&self, now: Moment, lease: Duration) -> bool {
-        self.lease_until != Moment::ZERO && now.since(self.lease_until.max(self.asked_at)) > lease * 2
+        self.lease_until != Moment::ZERO && now.since(self.lease_until.max(self.requested_at)) > lease * 2
     }
 
-    /// Ends what it was doing, and begins something else. S4: after a join that broke, the next resync begins with a
+    /// Changes its stage. S4: after a failed join, the next resync begins with a
     /// round.
     pub(crate) fn enter(&mut self, stage: Stage) {
         if self.is_joining() {
@@ -262,8 +262,8 @@ impl Voter {
     pub(crate) fn pull(&mut self, pull: Pull, now: Moment) {
         self.enter(Stage::Pulling(pull));
         self.durable = Seq::ZERO;
-        self.settle_at = None;
-        self.asked_at = now;
+        self.shaken_until = None;
+        self.requested_at = now;
         self.in_base_state = false;
         // It is mixed from now on (rule A3), so it will pull until a resync is complete.
         self.catch_up = self.catch_up.min(CatchUp::ResendOrRound);

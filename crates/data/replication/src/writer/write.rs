@@ -174,7 +174,7 @@ impl Segment {
             let seq = stream.sent().next();
             let Some(operation) = self.log.get(seq) else {
                 quoin_types::mark!("stream.write_not_retained");
-                // The write is no longer in memory: the voter lags, and the others go on without it.
+                // The write is no longer in memory: the voter lags, and the others continue without it.
                 return self.open(index, now, links);
             };
             if is_joining && matches!(operation, Operation::Snapshot(_)) {
@@ -238,7 +238,7 @@ impl Segment {
             self.completions.push(Completion::Done(token));
         }
         while self.acknowledge_durable.first().is_some_and(|(seq, _)| *seq <= self.durable) {
-            let (_, token) = self.acknowledge_durable.pop_first().expect("just looked at");
+            let (_, token) = self.acknowledge_durable.pop_first().expect("it is not empty");
             self.completions.push(Completion::Done(token));
         }
         let visible = self.visible();

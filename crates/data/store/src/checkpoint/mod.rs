@@ -11,28 +11,30 @@ use state::{CheckpointDone, CheckpointJob};
 /// This many freed slots are worth a checkpoint: 256 MiB. Whole extents that are written again and again then go to
 /// slots that were written before. For those, the filesystem need not allocate blocks, nor record with each sync that
 /// they were written.
-const FREED_MANY: usize = 4096;
+const CHECKPOINT_FREED_SLOTS: usize = 4096;
 
 /// This backlog is worth a checkpoint, whatever it consists of. Clients must not be slowed down while none runs.
-const BACKLOG_MUCH: f64 = 0.4;
+const CHECKPOINT_BACKLOG: f64 = 0.4;
 
 impl Engine {
     /// Starts a checkpoint of everything applied, if it is worth it: enough of the journal is used, a restart would
     /// take long, or many slots would be freed, or any while space is short. With `force`, it is always worth it.
-    /// `None` while one is under way, or if there is nothing new.
+    /// `None` while one is in flight, or if there is nothing new.
     pub fn start_checkpoint(&mut self, force: bool) -> Option<CheckpointJob> {
         let (covered, applied) = (self.checkpoints.lsn(), self.applied());
         if self.checkpoints.is_in_flight() || self.poisoned.is_some() || applied <= covered {
             return None;
         }
-        let is_behind = self.journal.used() >= self.checkpoint_after() || self.backlog() >= BACKLOG_MUCH;
-        let many_wait = self.space.checkpoint_frees(applied, FREED_MANY);
+        let is_behind =
+            self.journal.used() >= self.checkpoint_after() || self.backlog() >= CHECKPOINT_BACKLOG;
+        let many_wait = self.space.checkpoint_frees(applied, CHECKPOINT_FREED_SLOTS);
         let slots_wait = || {
             let mut drops = self.replicas.values().filter_map(|replica| replica.dropped);
             self.space.checkpoint_frees(applied, 1) || drops.any(|by| covered < by && by <= applied)
         };
-        let is_urgent = force || self.replay_cost.is_much() || (self.space.is_short() && slots_wait());
-        if !is_urgent && !is_behind && !self.write_back.is_much() && !many_wait {
+        let is_urgent =
+            force || self.replay_cost.needs_checkpoint() || (self.space.is_short() && slots_wait());
+        if !is_urgent && !is_behind && !self.write_back.needs_checkpoint() && !many_wait {
             return None;
         }
         match self.begin_checkpoint(is_urgent) {

@@ -9,7 +9,7 @@ use std::ops::AddAssign;
 
 /// With this much work to do again, a checkpoint is worth it. With twice as much, nothing is written before there is
 /// one.
-const BYTES_MANY: u64 = 256 << 20;
+const CHECKPOINT_COST_BYTES: u64 = 256 << 20;
 /// How many entries that are zeroed together take as long as one that is stored by itself.
 const ZEROED_AT_ONCE: u64 = 4;
 
@@ -71,18 +71,19 @@ impl ReplayCost {
         self.covered = self.covering;
     }
 
-    pub(crate) fn is_much(&self) -> bool {
-        self.appended.bytes - self.covered.bytes >= BYTES_MANY
+    pub(crate) fn needs_checkpoint(&self) -> bool {
+        self.appended.bytes - self.covered.bytes >= CHECKPOINT_COST_BYTES
     }
 
-    pub(crate) fn is_too_much(&self) -> bool {
-        self.appended.bytes - self.covered.bytes >= 2 * BYTES_MANY
+    pub(crate) fn blocks_writes(&self) -> bool {
+        self.appended.bytes - self.covered.bytes >= 2 * CHECKPOINT_COST_BYTES
     }
 
-    /// How far write-back is behind with copies, when the checkpoint under way has made this progress. Zeroing does not
+    /// How far write-back is behind with copies, when the checkpoint in flight has made this progress. Zeroing does not
     /// count: one record can bring all of it, and slowing down other clients would not help.
     pub(crate) fn backlog(&self, progress: f64) -> f64 {
         let since_covered = |cost: Cost| (cost.copied_bytes - self.covered.copied_bytes) as f64;
-        (since_covered(self.appended) - since_covered(self.covering) * progress) / BYTES_MANY as f64
+        (since_covered(self.appended) - since_covered(self.covering) * progress)
+            / CHECKPOINT_COST_BYTES as f64
     }
 }

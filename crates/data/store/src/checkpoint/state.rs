@@ -16,7 +16,8 @@ use std::time::Duration;
 /// Checkpoint files grow in steps of this size.
 const CHECKPOINT_STEP_BYTES: u64 = 64 << 10;
 
-/// The writes and syncs of a checkpoint. Run it on any thread, then pass the result to [`crate::Engine::finish_checkpoint`].
+/// The writes and syncs of a checkpoint. Run it on any thread, then pass the result to
+/// [`crate::Engine::finish_checkpoint`].
 pub struct CheckpointJob {
     number: u64,
     task: Task<CheckpointWork>,
@@ -134,7 +135,8 @@ impl Checkpoints {
         self.in_flight.as_ref().map(|(covered, _)| covered.end.position)
     }
 
-    /// Whether this is the checkpoint in flight, and not one that the engine could not wait for and has finished itself.
+    /// Whether this is the checkpoint in flight, and not one that the engine could not wait for and has finished
+    /// itself.
     pub(super) fn awaits(&self, done: &CheckpointDone) -> bool {
         self.is_in_flight() && done.number == self.number + 1
     }
@@ -144,9 +146,9 @@ impl Checkpoints {
         self.is_directory_dirty = true;
     }
 
-    /// Ensures that writing the checkpoint cannot fail for lack of space, because it grows with the replicas. Both files
-    /// grow, so that the next checkpoint of this size has room, too, even if it is that of a start on a full filesystem.
-    /// A file has blocks up to its length.
+    /// Ensures that writing the checkpoint cannot fail for lack of space, because it grows with the replicas. Both
+    /// files grow, so that the next checkpoint of this size has room, too, even if it is that of a start on a full
+    /// filesystem. A file has blocks up to its length.
     pub(super) fn make_fit(&self, bytes: u64) -> Result<(), Error> {
         for file in &self.files {
             if file.len().map_err(Error::io("a checkpoint"))? < bytes.max(CHECKPOINT_STEP_BYTES) {

@@ -178,8 +178,9 @@ impl Checkpoint {
         let mut replicas = Vec::new();
         for _ in 0..header.replicas.get() {
             let replica = decode_replica(&mut rest);
-            replicas
-                .push(replica.ok_or_else(|| Error::corrupt("checkpoint", "its replica list is too short"))?);
+            replicas.push(
+                replica.ok_or_else(|| Error::corrupt("checkpoint", "its list of copies is too short"))?,
+            );
         }
         Ok(Some(Checkpoint {
             number: header.number.get(),

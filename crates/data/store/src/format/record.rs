@@ -19,7 +19,7 @@ pub(crate) const HEADER_BYTES: usize = 56;
 pub(crate) const CHANGE_BYTES: usize = 120;
 const HAS_POSITION: u8 = 1;
 /// The next record of the batch belongs to the same change.
-const GOES_ON: u8 = 2;
+const CONTINUES: u8 = 2;
 
 const CREATE: u8 = 1;
 const DROP: u8 = 2;
@@ -94,7 +94,7 @@ pub(crate) struct Record {
     pub(crate) position: Option<Seq>,
     /// Whether the next record, which is in the same batch, belongs to the same change. Then this one counts only with
     /// it.
-    pub(crate) goes_on: bool,
+    pub(crate) continues: bool,
     pub(crate) body: Body,
     /// If extents are zeroed as a whole: the chunks of the live map that may have something to zero. Not on the disk,
     /// but determined when the record is appended or replayed.
@@ -133,7 +133,7 @@ pub(crate) enum Body {
     Delete {
         layer: Layer,
     },
-    /// The layer gives up its extents up to `through`. Those that the next older layer needs move there. `None` stands
+    /// The layer loses its extents up to `through`. Those that the next older layer needs move there. `None` stands
     /// for all extents, and the layer is removed.
     Fold {
         layer: Layer,
@@ -264,7 +264,7 @@ impl Record {
             length: U32::new(self.body.own_bytes() as u32),
             data_length: U32::new(self.body.data_bytes() as u32),
             kind,
-            flags: flag(self.position.is_some(), HAS_POSITION) | flag(self.goes_on, GOES_ON),
+            flags: flag(self.position.is_some(), HAS_POSITION) | flag(self.continues, CONTINUES),
             changes: U16::new(self.body.changes().len() as u16),
             lsn: U64::new(self.lsn.0),
             replica: U64::new(self.replica.0),
@@ -323,8 +323,8 @@ impl Record {
             _ => return None,
         };
         let position = (header.flags & HAS_POSITION != 0).then(|| Seq(header.position.get()));
-        let goes_on = header.flags & GOES_ON != 0;
-        Some((Record { lsn, replica, position, goes_on, body, chunks: Vec::new() }, end))
+        let continues = header.flags & CONTINUES != 0;
+        Some((Record { lsn, replica, position, continues, body, chunks: Vec::new() }, end))
     }
 }
 

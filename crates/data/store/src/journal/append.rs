@@ -74,7 +74,7 @@ impl Engine {
         &mut self,
         id: ReplicaId,
         position: Option<Seq>,
-        goes_on: bool,
+        continues: bool,
         body: Body,
         effects: SlotEffects,
     ) -> Lsn {
@@ -84,7 +84,7 @@ impl Engine {
             }
             _ => Vec::new(),
         };
-        let record = self.journal.push(id, position, goes_on, body, chunks);
+        let record = self.journal.push(id, position, continues, body, chunks);
         let lsn = record.lsn;
         self.statistics.records += 1;
         self.statistics.payload_bytes += record.body.data_bytes() as u64;

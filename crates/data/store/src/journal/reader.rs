@@ -95,7 +95,7 @@ impl Reader {
             let Some((record, length)) = Record::decode(&rest, self.next, self.salt, self.disk) else {
                 quoin_types::mark!("recovery.torn_batch");
                 // An incomplete change does not count at all.
-                while records.pop_if(|record: &mut Record| record.goes_on).is_some() {
+                while records.pop_if(|record: &mut Record| record.continues).is_some() {
                     self.next.0 -= 1;
                 }
                 return Ok(Some((records, false)));

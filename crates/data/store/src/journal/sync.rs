@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 /// The most block data that may wait in memory to be applied.
 const UNAPPLIED_BYTES_MAX: u64 = 128 << 20;
-/// The journal's span has this many equal parts. One is for the checkpoint under way, the others are for the backlog.
+/// The journal's span has this many equal parts. One is for the checkpoint in flight, the others are for the backlog.
 const SPAN_PARTS: u64 = 3;
 const BACKLOG_PARTS: u64 = SPAN_PARTS - 1;
 
@@ -59,8 +59,8 @@ impl SyncJob {
 }
 
 impl Engine {
-    /// Writes the batch to the journal, with one vectored write, and returns its last record, which is accepted then. If
-    /// the journal is full or too much is unapplied, this first makes room, and so waits for the device.
+    /// Writes the batch to the journal, with one vectored write, and returns its last record, which is accepted then.
+    /// If the journal is full or too much is unapplied, this first makes room, and so waits for the device.
     pub fn submit(&mut self) -> Result<Lsn, Error> {
         self.ensure_healthy()?;
         if self.journal.is_batch_empty() {
@@ -99,7 +99,7 @@ impl Engine {
     }
 
     fn journal_is_full(&self) -> bool {
-        !self.journal.has_room() || self.replay_cost.is_too_much()
+        !self.journal.has_room() || self.replay_cost.blocks_writes()
     }
 
     fn overlay_is_full(&self) -> bool {
@@ -136,7 +136,7 @@ impl Engine {
         self.checkpoints.next_tail().map_or(u64::MAX, |tail| tail + self.journal_span() / SPAN_PARTS)
     }
 
-    /// Whether [`Engine::submit`] would have to wait for the device now, but not after the jobs under way and a
+    /// Whether [`Engine::submit`] would have to wait for the device now, but not after the jobs in flight and a
     /// checkpoint.
     pub fn must_wait(&self) -> bool {
         let waits = self.lacks_room() && self.checkpoints.lsn() < self.journal.written();
@@ -189,14 +189,14 @@ impl Engine {
         Ok(self.durable())
     }
 
-    /// Syncs everything written immediately, even if another sync is under way.
+    /// Syncs everything written immediately, even if another sync is in flight.
     pub(crate) fn sync_now(&mut self) -> Result<(), Error> {
         let written = self.journal.written();
         if written <= self.durable() {
             return Ok(());
         }
         self.complete_write_through()?;
-        // Sync all files, because a job under way may have taken over some that it has not synced yet.
+        // Sync all files, because a job in flight may have taken over some that it has not synced yet.
         let files = self.journal.ring().files().iter().chain([&self.data]);
         let result = files.into_iter().try_for_each(|file| file.sync());
         if let Err(error) = result {

@@ -137,7 +137,7 @@ impl Journal {
         Lsn(self.next_lsn.0 - 1)
     }
 
-    /// The last record that is in the files, or on its way there.
+    /// The last record that is in the files, or is being written through.
     pub(crate) fn written(&self) -> Lsn {
         Lsn(self.next_lsn.0 - 1 - u64::from(self.batch.records))
     }
@@ -170,11 +170,11 @@ impl Journal {
         &mut self,
         replica: ReplicaId,
         position: Option<Seq>,
-        goes_on: bool,
+        continues: bool,
         body: Body,
         chunks: Vec<u32>,
     ) -> Record {
-        let record = Record { lsn: self.next_lsn, replica, position, goes_on, body, chunks };
+        let record = Record { lsn: self.next_lsn, replica, position, continues, body, chunks };
         let batch = &mut self.batch;
         if batch.records == 0 {
             batch.first_lsn = record.lsn;

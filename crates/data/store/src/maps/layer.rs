@@ -115,7 +115,7 @@ impl LayerMap {
     }
 
     fn name(&self) -> String {
-        format!("the map of layer {} of replica {}", self.id.layer.0, self.id.replica)
+        format!("the map of layer {} of copy {}", self.id.layer.0, self.id.replica)
     }
 
     /// For recovery: reads all entries from `from` on, and visits those that are not empty, `None` for damaged ones.

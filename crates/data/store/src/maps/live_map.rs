@@ -207,7 +207,7 @@ impl ExtentMap {
     fn damaged(&self, extent: ExtentIndex) -> Error {
         self.with_data[(extent.0 / CHUNK_ENTRIES) as usize].set(true);
         Error::corrupt(
-            format!("the map entry of extent {extent} of replica {}", self.file.replica),
+            format!("the map entry of extent {extent} of copy {}", self.file.replica),
             "its checksum is wrong",
         )
     }

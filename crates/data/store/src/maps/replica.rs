@@ -165,7 +165,7 @@ impl Replica {
     }
 
     /// The extent's entry as seen from `layer`, which may be the live one; `None` if it is as in the base.
-    pub(crate) fn seen_from(
+    pub(crate) fn look_up(
         &self,
         pool: &Pool,
         layer: Layer,
@@ -197,8 +197,8 @@ impl Replica {
             if map.holds(extent) {
                 return None;
             }
-            let is_looked_from = !info.deleted || map.clones > 0;
-            if is_looked_from && info.seq < version {
+            let is_in_use = !info.deleted || map.clones > 0;
+            if is_in_use && info.seq < version {
                 return Some(info.layer);
             }
         }

@@ -153,7 +153,8 @@ impl Replicas {
         self.by_id.values_mut().for_each(|replica| replica.listed = listed.contains(&replica.id));
     }
 
-    /// Takes up to `max` dropped replicas whose slots may be freed after the checkpoint at `checkpoint`, each only once.
+    /// Takes up to `max` dropped replicas whose slots may be freed after the checkpoint at `checkpoint`, each only
+    /// once.
     pub(crate) fn begin_reclaim(&mut self, checkpoint: Lsn, max: usize) -> impl Iterator<Item = &Replica> {
         let due = self
             .by_id

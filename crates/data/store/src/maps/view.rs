@@ -16,7 +16,7 @@ pub enum View {
 }
 
 /// The state of an extent before a change.
-pub(crate) struct Held {
+pub(crate) struct OldExtent {
     /// The entry that reads use.
     pub(crate) entry: Entry,
     /// Whether this entry is in the live map, and not in the base.
@@ -29,7 +29,7 @@ pub(crate) struct Held {
     is_source: bool,
 }
 
-impl Held {
+impl OldExtent {
     /// Whether its slot is free after the change, because nothing else uses it, not even for the old state.
     pub(crate) fn is_private(&self) -> bool {
         self.is_own && self.keeper.is_none()
@@ -83,12 +83,12 @@ impl Engine {
     }
 
     /// The extent's entry as seen from this map, after the last record.
-    pub(crate) fn seen(&self, from: MapId, extent: ExtentIndex) -> Result<Entry, Error> {
+    pub(crate) fn look_up(&self, from: MapId, extent: ExtentIndex) -> Result<Entry, Error> {
         let mut at = Some(from);
         while let Some(MapId { replica: id, layer }) = at {
             // A base may be dropped, but exists as long as it has clones.
             let replica = self.replicas.get(&id).ok_or(Error::UnknownReplica(id))?;
-            if let Some(entry) = replica.seen_from(&self.pool, layer, extent)? {
+            if let Some(entry) = replica.look_up(&self.pool, layer, extent)? {
                 return Ok(entry);
             }
             at = replica.base;
@@ -97,32 +97,37 @@ impl Engine {
     }
 
     /// The state of an extent before a change to this version, and who still needs that state.
-    pub(crate) fn held(&self, id: ReplicaId, extent: ExtentIndex, version: Version) -> Result<Held, Error> {
-        let replica = self.replica_ref(id)?;
-        let own = replica.own(extent)?;
-        let is_own = own != Entry::UNTOUCHED;
-        let entry = match replica.base {
-            Some(base) if !is_own => self.seen(base, extent)?,
-            _ => own,
-        };
-        let (keeper, is_source) = (replica.keeper(extent, version), replica.is_source(extent));
-        Ok(Held { entry, is_own, is_lost: false, keeper, is_source })
-    }
-
-    /// As [`Engine::held`], for an extent that is replaced as a whole. Its old entry may be damaged.
-    pub(crate) fn replaced(
+    pub(crate) fn old_extent(
         &self,
         id: ReplicaId,
         extent: ExtentIndex,
         version: Version,
-    ) -> Result<Held, Error> {
-        match self.held(id, extent, version) {
+    ) -> Result<OldExtent, Error> {
+        let replica = self.replica_ref(id)?;
+        let own = replica.own(extent)?;
+        let is_own = own != Entry::UNTOUCHED;
+        let entry = match replica.base {
+            Some(base) if !is_own => self.look_up(base, extent)?,
+            _ => own,
+        };
+        let (keeper, is_source) = (replica.keeper(extent, version), replica.is_source(extent));
+        Ok(OldExtent { entry, is_own, is_lost: false, keeper, is_source })
+    }
+
+    /// As [`Engine::old_extent`], for an extent that is replaced as a whole. Its old entry may be damaged.
+    pub(crate) fn replaced_extent(
+        &self,
+        id: ReplicaId,
+        extent: ExtentIndex,
+        version: Version,
+    ) -> Result<OldExtent, Error> {
+        match self.old_extent(id, extent, version) {
             Err(Error::Corrupt { .. }) => {
                 let replica = self.replica_ref(id)?;
                 let (is_lost, keeper) = (replica.own(extent).is_err(), replica.keeper(extent, version));
-                Ok(Held { entry: Entry::UNTOUCHED, is_own: false, is_lost, keeper, is_source: false })
+                Ok(OldExtent { entry: Entry::UNTOUCHED, is_own: false, is_lost, keeper, is_source: false })
             }
-            held => held,
+            result => result,
         }
     }
 

@@ -20,7 +20,7 @@ pub fn dump(dir: &Arc<dyn Dir>, out: &mut dyn fmt::Write) -> Result<(), Error> {
     let text = |_: fmt::Error| Error::io("writing the dump")(ErrorKind::WriteZero.into());
     let identity = read_identity(&**dir)?;
     let salt = Salt::of_disk(identity.disk);
-    let held = lock(&**dir)?;
+    let lock = lock(&**dir)?;
     writeln!(out, "superblock: {identity:?}").map_err(text)?;
     let starts = Starts::latest(&read_whole(&**dir, starts::NAME)?.unwrap_or_default(), salt);
     writeln!(out, "starts: {starts:?}").map_err(text)?;
@@ -36,7 +36,7 @@ pub fn dump(dir: &Arc<dyn Dir>, out: &mut dyn fmt::Write) -> Result<(), Error> {
         )
         .map_err(text)?;
     }
-    drop(held);
+    drop(lock);
     let offline = Offline::open(dir, &mut Report::default())?;
     let mut reader = offline.reader();
     while let Some((records, whole)) = reader.next_batch()? {
@@ -68,7 +68,7 @@ struct BaseText(Option<MapId>);
 impl fmt::Display for BaseText {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Some(MapId { replica, layer }) = self.0 else { return Ok(()) };
-        write!(f, "a clone of layer {} of replica {replica}, ", layer.0)
+        write!(f, "a clone of layer {} of copy {replica}, ", layer.0)
     }
 }
 
@@ -109,7 +109,7 @@ impl fmt::Display for ReplicaLines<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let ReplicaState { id, segment_bytes, base, dropped, position, layers, .. } = self.0;
         let dropped = if *dropped { ", dropped, kept for its clones" } else { "" };
-        writeln!(f, "replica {id}: {segment_bytes} bytes, {}position {position}{dropped}", BaseText(*base))?;
+        writeln!(f, "copy {id}: {segment_bytes} bytes, {}position {position}{dropped}", BaseText(*base))?;
         for LayerState { layer, snapshot, seq, deleted, folded, .. } in layers {
             let deleted =
                 if *deleted { format!(", deleted, folded to extent {folded}") } else { String::new() };
@@ -125,7 +125,7 @@ struct Line<'a>(&'a Record);
 impl fmt::Display for Line<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Record { lsn, replica, position, body, .. } = self.0;
-        write!(f, "record {lsn}: replica {replica}, ")?;
+        write!(f, "record {lsn}: copy {replica}, ")?;
         match body {
             Body::Create { segment_bytes, base, meta } => {
                 write!(f, "create, {segment_bytes} bytes, {}meta of {} bytes", BaseText(*base), meta.len())?;

@@ -102,7 +102,7 @@ impl Offline {
         while let Some((records, whole)) = reader.next_batch()? {
             for record in &records {
                 replicas.replay(record).ok_or_else(|| {
-                    Error::corrupt("the journal", format!("record {} does not fit its replica", record.lsn))
+                    Error::corrupt("the journal", format!("record {} does not fit its copy", record.lsn))
                 })?;
             }
             if !whole {
@@ -206,7 +206,7 @@ impl Offline {
             {
                 let slot = slot.0;
                 let message = format!(
-                    "extent {extent} of replica {replica} names slot {slot}, which belongs to another extent or does not exist"
+                    "extent {extent} of copy {replica} names slot {slot}, which belongs to another extent or does not exist"
                 );
                 report.problems.push(Problem::new(Part::Map, message));
                 continue;

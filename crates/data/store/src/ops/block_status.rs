@@ -11,7 +11,7 @@ use quoin_types::limits::BLOCK_RUNS_MAX;
 use quoin_types::{BLOCK_BYTES, EXTENT_BYTES, ExtentIndex, ReplicaId, Seq, SnapshotId};
 
 /// The most entries that one call checks, which takes half a millisecond. Those that it can skip together do not count.
-const LOOKED_AT_MAX: u32 = 8192;
+const EXAMINED_MAX: u32 = 8192;
 
 const BLOCKS_PER_EXTENT: u32 = (EXTENT_BYTES / BLOCK_BYTES) as u32;
 
@@ -34,7 +34,7 @@ impl Engine {
         let map = MapId::live(id);
         let chain = self.links(map);
         let mut runs = BlockRuns::default();
-        let (mut looked_at, mut skip, mut is_first) = (0, false, true);
+        let (mut examined, mut skip, mut is_first) = (0, false, true);
         for (extent, blocks) in parts(offset_bytes, length_bytes) {
             if is_first || extent.0.is_multiple_of(CHUNK_ENTRIES) {
                 (skip, is_first) = (!chain.may_exceed(extent, since.unwrap_or(Seq::ZERO)), false);
@@ -44,11 +44,11 @@ impl Engine {
                 continue;
             }
             // An extent adds at most one run for each of its blocks.
-            if looked_at == LOOKED_AT_MAX || runs.len() + blocks.len() > BLOCK_RUNS_MAX {
+            if examined == EXAMINED_MAX || runs.len() + blocks.len() > BLOCK_RUNS_MAX {
                 break;
             }
-            looked_at += 1;
-            let entry = match self.seen(map, extent) {
+            examined += 1;
+            let entry = match self.look_up(map, extent) {
                 Ok(entry) => Some(entry),
                 Err(Error::Corrupt { .. }) => None,
                 Err(error) => return Err(error),
@@ -102,9 +102,9 @@ impl Engine {
         let (chain, end) = (self.links(map), all.end.min(self.replica_ref(id).ok()?.map.extents()));
         let is_skipped =
             |chunk: &u32| !chain.may_exceed(ExtentIndex(chunk * CHUNK_ENTRIES), since.unwrap_or(Seq::ZERO));
-        let mut looked_at =
+        let mut examined =
             (all.start / CHUNK_ENTRIES..end.div_ceil(CHUNK_ENTRIES)).filter(|chunk| !is_skipped(chunk));
-        let last = looked_at.nth((LOOKED_AT_MAX / CHUNK_ENTRIES) as usize);
+        let last = examined.nth((EXAMINED_MAX / CHUNK_ENTRIES) as usize);
         let end = last.map_or(end, |chunk| end.min((chunk + 1) * CHUNK_ENTRIES));
         let mut read = MapRead::default();
         self.add_view(map, &(all.start..end), since, &mut read);

@@ -157,7 +157,7 @@ impl Engine {
             if skip {
                 continue;
             }
-            let version = match self.seen(map, extent) {
+            let version = match self.look_up(map, extent) {
                 Ok(entry) => entry.version,
                 Err(Error::Corrupt { .. }) => Seq(u64::MAX),
                 Err(error) => return Err(error),
@@ -191,8 +191,8 @@ impl Engine {
     /// Whether writes to an extent need no new slot. They do if a layer must keep the old data, or if the data is that
     /// of a clone's base.
     pub(crate) fn is_in_place(&self, id: ReplicaId, extent: ExtentIndex) -> bool {
-        let held = self.held(id, extent, Seq(u64::MAX));
-        held.is_ok_and(|held| held.is_writable() && held.entry.slot.is_some())
+        let old = self.old_extent(id, extent, Seq(u64::MAX));
+        old.is_ok_and(|old| old.is_writable() && old.entry.slot.is_some())
     }
 }
 

@@ -5,7 +5,7 @@ use crate::format::BLOCK;
 use crate::format::entry::{ALL_ZERO, Cell, Entry, MapId};
 use crate::format::record::{self, Body, ExtentChange, Run};
 use crate::journal::append::SlotEffects;
-use crate::maps::view::{Held, View};
+use crate::maps::view::{OldExtent, View};
 use crate::ops::extents::ExtentContent;
 use crate::ops::placement::{PlaceId, Placed};
 use crate::space::slots::Slot;
@@ -37,23 +37,23 @@ impl Engine {
             return Err(Error::Misaligned { what: "the extent's data" });
         }
         self.check_record(record::HEADER_BYTES + 2 * record::CHANGE_BYTES + data.len())?;
-        let held = match keep_blocks {
-            0 => self.replaced(id, extent, version)?,
-            _ => self.held(id, extent, version)?,
+        let old = match keep_blocks {
+            0 => self.replaced_extent(id, extent, version)?,
+            _ => self.old_extent(id, extent, version)?,
         };
-        let mut entry = merge(held.entry, version, keep_blocks, checksums, zero_mask);
+        let mut entry = merge(old.entry, version, keep_blocks, checksums, zero_mask);
         if keep_blocks != 0 && entry.zero_mask == ALL_ZERO {
             entry.version = entry.version.max(self.replica_ref(id)?.live.position);
         }
-        self.prepare_maps(id, std::iter::once((extent, &held)))?;
-        let effects = self.slot_for(&held, &mut entry)?;
+        self.prepare_maps(id, std::iter::once((extent, &old)))?;
+        let effects = self.slot_for(&old, &mut entry)?;
         let taken = entry.slot.map(|slot| taken_runs(slot, keep_blocks, zero_mask, data));
         let (mask, runs) = taken.unwrap_or_default();
-        let mut changes = Vec::from_iter(self.kept_change(id, extent, &held));
+        let mut changes = Vec::from_iter(self.kept_change(id, extent, &old));
         let mut change = self.live_change(id, extent, entry);
         change.data_mask = mask;
-        if entry.slot != held.entry.slot {
-            change.copy_from = held.entry.slot.filter(|_| entry.zero_mask | mask != ALL_ZERO);
+        if entry.slot != old.entry.slot {
+            change.copy_from = old.entry.slot.filter(|_| entry.zero_mask | mask != ALL_ZERO);
         }
         changes.push(change);
         self.append(id, None, Body::Extents { changes, runs }, effects)
@@ -98,24 +98,24 @@ impl Engine {
         placed: Placed,
     ) -> Result<Lsn, Error> {
         self.ensure_healthy()?;
-        let held = self.replaced(id, extent, version)?;
-        self.prepare_maps(id, std::iter::once((extent, &held)))?;
-        let mut entry = merge(held.entry, version, 0, checksums, zero_mask);
+        let old = self.replaced_extent(id, extent, version)?;
+        self.prepare_maps(id, std::iter::once((extent, &old)))?;
+        let mut entry = merge(old.entry, version, 0, checksums, zero_mask);
         entry.slot = Some(placed.slot);
-        let effects = SlotEffects { taken: 1, freed: Vec::from_iter(held.freed()) };
-        let mut changes = Vec::from_iter(self.kept_change(id, extent, &held));
+        let effects = SlotEffects { taken: 1, freed: Vec::from_iter(old.freed()) };
+        let mut changes = Vec::from_iter(self.kept_change(id, extent, &old));
         changes.push(ExtentChange { placed_mask: placed.mask, ..self.live_change(id, extent, entry) });
         self.uses_placed();
         self.append(id, None, Body::Extents { changes, runs: Vec::new() }, effects)
     }
 
     /// Chooses the slot of the new entry, if it needs one: the old slot, unless something else uses it, too.
-    fn slot_for(&mut self, held: &Held, entry: &mut Entry) -> Result<SlotEffects, Error> {
-        let freed = Vec::from_iter(held.freed());
+    fn slot_for(&mut self, old: &OldExtent, entry: &mut Entry) -> Result<SlotEffects, Error> {
+        let freed = Vec::from_iter(old.freed());
         if entry.zero_mask == ALL_ZERO {
             return Ok(SlotEffects { taken: 0, freed });
         }
-        if let Some(slot) = held.entry.slot.filter(|_| held.is_writable()) {
+        if let Some(slot) = old.entry.slot.filter(|_| old.is_writable()) {
             entry.slot = Some(slot);
             return Ok(SlotEffects::default());
         }

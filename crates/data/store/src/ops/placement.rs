@@ -58,7 +58,7 @@ pub(crate) struct Placements {
     next_id: u64,
     /// Data that no job has yet.
     gathered: Vec<(PlaceId, Run)>,
-    /// The jobs under way, in order.
+    /// The jobs in flight, in order.
     in_flight: VecDeque<Placing>,
     in_flight_bytes: u64,
     /// The number of the next job to be made, and of the next to be handed out.
@@ -241,7 +241,7 @@ impl Engine {
 
     /// Whether a write can go to the slot that the extent has.
     fn has_place(&self, id: ReplicaId, extent: ExtentIndex, version: Version) -> bool {
-        self.replaced(id, extent, version).is_ok_and(|held| !wants_slot(&held))
+        self.replaced_extent(id, extent, version).is_ok_and(|old| !wants_slot(&old))
     }
 
     /// As [`Engine::place_write`], for [`Engine::put_placed_extent`]. `data` contains the blocks that are not in
@@ -296,7 +296,7 @@ impl Engine {
         self.placements.placements.get(&id).is_some_and(|placement| placement.unwritten == 0)
     }
 
-    /// Gives up data whose record will not be appended.
+    /// Discards data whose record will not be appended.
     pub fn abandon_place(&mut self, id: PlaceId) {
         if let Some(placement) = self.placements.placements.get_mut(&id) {
             placement.is_abandoned = true;
@@ -325,7 +325,7 @@ impl Engine {
         self.placements.unsynced = true;
     }
 
-    /// The next job that was not handed out yet, if there is one. Any number may be under way.
+    /// The next job that was not handed out yet, if there is one. Any number may be in flight.
     pub fn start_place(&mut self) -> Option<PlaceJob> {
         if self.poisoned.is_some() {
             return None;
@@ -344,7 +344,7 @@ impl Engine {
         self.complete_place(done.number)
     }
 
-    /// Finishes all jobs, after running those here that nobody has run. No write may be under way when another process
+    /// Finishes all jobs, after running those here that nobody has run. No write may be in flight when another process
     /// uses the disk.
     pub(crate) fn finish_placing(&mut self) -> Result<(), Error> {
         while let Some(first) = self.placements.in_flight.front() {

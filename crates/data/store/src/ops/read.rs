@@ -212,7 +212,7 @@ impl Engine {
         };
         let mut bytes = 0;
         for (extent, blocks) in parts(offset, length) {
-            let entry = self.seen(map, extent)?;
+            let entry = self.look_up(map, extent)?;
             bytes += blocks.clone().filter(|block| !compact || !entry.is_zero(*block)).count() * BLOCK;
             plan.parts.push(Part { extent, blocks, entry });
         }
@@ -297,7 +297,7 @@ impl Engine {
                 let expected = part.entry.checksums[block as usize];
                 if crc32fast::hash(&data[start..start + BLOCK]) != expected {
                     let Part { extent, entry, .. } = *part;
-                    if self.seen(self.map_of(plan.id, plan.view)?, extent)? != entry {
+                    if self.look_up(self.map_of(plan.id, plan.view)?, extent)? != entry {
                         // R3: a block that was overwritten during the read is not damaged.
                         self.statistics.read_retries += 1;
                         let again = self.plan(plan.id, plan.view, plan.offset, plan.length, plan.compact)?;

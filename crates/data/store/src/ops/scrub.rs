@@ -17,7 +17,7 @@ use std::sync::Arc;
 /// How many chunks of a layer are read into the page cache ahead of a step: 768 KiB.
 const LAYER_CHUNKS_AHEAD: usize = 64;
 
-/// The position of a scrub. It keeps hold of nothing, so replicas may come and go.
+/// The position of a scrub. It refers to nothing in the engine, so replicas may come and go.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Scrub {
     replica: ReplicaId,
@@ -105,11 +105,11 @@ impl fmt::Display for Damage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (replica, extent) = (self.replica, self.extent);
         match self.harm {
-            Harm::Entry => write!(f, "the map entry of extent {extent} of replica {replica} is damaged"),
+            Harm::Entry => write!(f, "the map entry of extent {extent} of copy {replica} is damaged"),
             Harm::Block(block) => {
-                write!(f, "block {block} (extent {extent}) of replica {replica} is damaged")
+                write!(f, "block {block} (extent {extent}) of copy {replica} is damaged")
             }
-            Harm::Unreadable => write!(f, "extent {extent} of replica {replica} cannot be read"),
+            Harm::Unreadable => write!(f, "extent {extent} of copy {replica} cannot be read"),
         }?;
         self.snapshot.map_or(Ok(()), |snapshot| write!(f, " (kept for snapshot {snapshot})"))
     }

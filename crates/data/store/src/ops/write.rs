@@ -7,7 +7,7 @@ use crate::format::record::{self, Body, ExtentChange, Run};
 use crate::journal::append::SlotEffects;
 use crate::maps::live_map::ExtentMap;
 use crate::maps::replica::Replica;
-use crate::maps::view::Held;
+use crate::maps::view::OldExtent;
 use crate::ops::placement::{PlaceId, Placed};
 use crate::{Error, Lsn};
 use bytes::Bytes;
@@ -72,7 +72,7 @@ impl Engine {
         let map = match self
             .with_blocks(|engine| ExtentMap::create(&*engine.dir, engine.salt, id, segment_bytes))
         {
-            // The disk is well, and nothing has changed yet.
+            // The disk is healthy, and nothing has changed yet.
             Err(Error::Io { source, .. }) if quoin_disk::is_lack_of_resources(&source) => {
                 return Err(Error::NoSpace);
             }
@@ -159,27 +159,27 @@ impl Engine {
         self.check_record(record::HEADER_BYTES + 2 * extents * record::CHANGE_BYTES + journaled)?;
         let (mut edits, mut placed) = (Vec::with_capacity(extents), placed.iter().copied());
         for (extent, blocks) in parts(offset_bytes, length) {
-            let (held, placed) = match blocks == WHOLE {
-                true => (self.replaced(id, extent, seq)?, placed.next()),
-                false => (self.held(id, extent, seq)?, None),
+            let (old, placed) = match blocks == WHOLE {
+                true => (self.replaced_extent(id, extent, seq)?, placed.next()),
+                false => (self.old_extent(id, extent, seq)?, None),
             };
-            edits.push((extent, blocks, held, placed));
+            edits.push((extent, blocks, old, placed));
         }
-        self.prepare_maps(id, edits.iter().map(|(extent, _, held, _)| (*extent, held)))?;
-        let without_slot = edits.iter().filter(|(.., held, placed)| placed.is_none() && wants_slot(held));
+        self.prepare_maps(id, edits.iter().map(|(extent, _, old, _)| (*extent, old)))?;
+        let without_slot = edits.iter().filter(|(.., old, placed)| placed.is_none() && wants_slot(old));
         let mut new_slots = self.space.take(without_slot.count() as u64, &mut self.statistics)?.into_iter();
 
         let mut effects = SlotEffects::default();
         let mut changes = Vec::with_capacity(edits.len());
         let mut runs = Vec::with_capacity(edits.len());
         let (mut checksums, mut rest) = (checksums.iter(), data);
-        for (extent, blocks, held, placed) in edits {
+        for (extent, blocks, old, placed) in edits {
             let (first_block, data) = (blocks.start, rest.split_to(blocks.len() * BLOCK));
             let (mask, data) = match placed {
                 Some(placed) => (placed.mask, data),
                 None => stored(&blocks, data),
             };
-            let mut entry = held.entry;
+            let mut entry = old.entry;
             for (block, checksum) in blocks.zip(checksums.by_ref()) {
                 match mask >> block & 1 == 1 {
                     true => entry.set_data(block, *checksum),
@@ -189,16 +189,16 @@ impl Engine {
             entry.version = entry.version.max(seq);
             let new_slot = match placed {
                 Some(placed) => Some(placed.slot),
-                None if wants_slot(&held) => new_slots.next(),
+                None if wants_slot(&old) => new_slots.next(),
                 None => None,
             };
-            let Some(slot) = new_slot.or(held.entry.slot) else { return Err(Error::NoSpace) };
+            let Some(slot) = new_slot.or(old.entry.slot) else { return Err(Error::NoSpace) };
             if new_slot.is_some() {
                 effects.taken += 1;
-                effects.freed.extend(held.freed());
+                effects.freed.extend(old.freed());
                 entry.slot = new_slot;
             }
-            changes.extend(self.kept_change(id, extent, &held));
+            changes.extend(self.kept_change(id, extent, &old));
             let mut change = self.live_change(id, extent, entry);
             if placed.is_some() {
                 change.placed_mask = mask;
@@ -206,7 +206,7 @@ impl Engine {
             } else {
                 runs.push(Run { slot, first_block, data: copy_if_small(data, length) });
                 change.data_mask = mask;
-                change.copy_from = held.shared_slot().filter(|_| entry.zero_mask | mask != ALL_ZERO);
+                change.copy_from = old.shared_slot().filter(|_| entry.zero_mask | mask != ALL_ZERO);
             }
             changes.push(change);
         }
@@ -217,9 +217,9 @@ impl Engine {
     pub(crate) fn prepare_maps<'a>(
         &mut self,
         id: ReplicaId,
-        extents: impl Iterator<Item = (ExtentIndex, &'a Held)>,
+        extents: impl Iterator<Item = (ExtentIndex, &'a OldExtent)>,
     ) -> Result<(), Error> {
-        let extents: Vec<_> = extents.map(|(extent, held)| (extent, held.kept())).collect();
+        let extents: Vec<_> = extents.map(|(extent, old)| (extent, old.kept())).collect();
         self.with_blocks(|engine| {
             let replica = engine.replicas.get_mut(&id).ok_or(Error::UnknownReplica(id))?;
             for (extent, kept) in &extents {
@@ -237,9 +237,9 @@ impl Engine {
         &self,
         id: ReplicaId,
         extent: ExtentIndex,
-        held: &Held,
+        old: &OldExtent,
     ) -> Option<ExtentChange> {
-        let (layer, cell) = held.kept()?;
+        let (layer, cell) = old.kept()?;
         Some(self.change(MapId { replica: id, layer }, extent, cell))
     }
 }
@@ -251,8 +251,8 @@ fn copy_if_small(part: Bytes, whole_bytes: u64) -> Bytes {
 }
 
 /// Whether the extent needs a new slot to be written.
-pub(crate) fn wants_slot(held: &Held) -> bool {
-    held.entry.slot.is_none() || !held.is_writable()
+pub(crate) fn wants_slot(old: &OldExtent) -> bool {
+    old.entry.slot.is_none() || !old.is_writable()
 }
 
 #[cfg(test)]

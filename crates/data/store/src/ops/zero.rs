@@ -5,7 +5,7 @@ use crate::format::entry::{ALL_ZERO, Entry, Layer};
 use crate::format::record::{Body, CHANGE_BYTES, ExtentChange, HEADER_BYTES};
 use crate::journal::append::SlotEffects;
 use crate::maps::live_map::extents_of;
-use crate::maps::view::Held;
+use crate::maps::view::OldExtent;
 use crate::ops::write::parts;
 use crate::space::slots::Slot;
 use crate::{Error, Lsn};
@@ -119,11 +119,11 @@ impl Engine {
         for chunk in replica.chunks_to_zero(extents) {
             let (mut kept, mut as_base) = (Vec::new(), Vec::new());
             for extent in extents_of(chunk, extents) {
-                let held = self.replaced(id, ExtentIndex(extent), version)?;
-                match held.keeps_nothing_in() {
+                let old = self.replaced_extent(id, ExtentIndex(extent), version)?;
+                match old.keeps_nothing_in() {
                     Some(layer) if is_clone => as_base.push((layer, extent)),
-                    None if held.kept().is_some() && !held.is_zero() => {
-                        kept.push((ExtentIndex(extent), held));
+                    None if old.kept().is_some() && !old.is_zero() => {
+                        kept.push((ExtentIndex(extent), old));
                     }
                     _ => {}
                 }
@@ -134,10 +134,10 @@ impl Engine {
                 bodies.push(self.prepare_zero(id, version, &extents, Some(layer))?);
             }
             for kept in kept.chunks(KEPT_EXTENTS_MAX) {
-                self.prepare_maps(id, kept.iter().map(|(extent, held)| (*extent, held)))?;
-                let changes = kept.iter().flat_map(|(extent, held)| {
+                self.prepare_maps(id, kept.iter().map(|(extent, old)| (*extent, old)))?;
+                let changes = kept.iter().flat_map(|(extent, old)| {
                     let now = self.live_change(id, *extent, Entry::zeroed(version));
-                    self.kept_change(id, *extent, held).into_iter().chain([now])
+                    self.kept_change(id, *extent, old).into_iter().chain([now])
                 });
                 bodies.push(Body::Extents { changes: changes.collect(), runs: Vec::new() });
             }
@@ -165,16 +165,16 @@ impl Engine {
         seq: Seq,
         parts: impl Iterator<Item = (ExtentIndex, Range<u32>)>,
     ) -> Result<Parts, Error> {
-        let mut edits: Vec<(ExtentIndex, Held, Entry)> = Vec::new();
+        let mut edits: Vec<(ExtentIndex, OldExtent, Entry)> = Vec::new();
         for (extent, blocks) in parts {
-            let held = self.held(id, extent, seq)?;
-            let mut entry = Entry { version: held.entry.version.max(seq), ..held.entry };
+            let old = self.old_extent(id, extent, seq)?;
+            let mut entry = Entry { version: old.entry.version.max(seq), ..old.entry };
             blocks.for_each(|block| entry.set_zero(block));
-            edits.push((extent, held, entry));
+            edits.push((extent, old, entry));
         }
         self.check_record(HEADER_BYTES + 2 * edits.len() * CHANGE_BYTES)?;
-        self.prepare_maps(id, edits.iter().map(|(extent, held, _)| (*extent, held)))?;
-        let count = edits.iter().filter(|(_, held, entry)| wants_slot(held, entry)).count() as u64;
+        self.prepare_maps(id, edits.iter().map(|(extent, old, _)| (*extent, old)))?;
+        let count = edits.iter().filter(|(_, old, entry)| wants_slot(old, entry)).count() as u64;
         let slots = self.space.take(count, &mut self.statistics)?;
         Ok(Parts { edits, slots })
     }
@@ -184,14 +184,14 @@ impl Engine {
         let mut effects = SlotEffects { taken: parts.slots.len() as u64, ..SlotEffects::default() };
         let mut slots = parts.slots.into_iter();
         let mut changes = Vec::new();
-        for (extent, held, mut entry) in parts.edits {
-            changes.extend(self.kept_change(id, extent, &held));
+        for (extent, old, mut entry) in parts.edits {
+            changes.extend(self.kept_change(id, extent, &old));
             let mut copy_from = None;
             if entry.zero_mask == ALL_ZERO {
-                effects.freed.extend(held.freed());
+                effects.freed.extend(old.freed());
                 entry.slot = None;
-            } else if wants_slot(&held, &entry) {
-                (copy_from, entry.slot) = (held.entry.slot, slots.next());
+            } else if wants_slot(&old, &entry) {
+                (copy_from, entry.slot) = (old.entry.slot, slots.next());
             }
             changes.push(ExtentChange { copy_from, ..self.live_change(id, extent, entry) });
         }
@@ -201,10 +201,10 @@ impl Engine {
 
 /// Parts of extents to be zeroed, and new slots for those whose slot is shared.
 struct Parts {
-    edits: Vec<(ExtentIndex, Held, Entry)>,
+    edits: Vec<(ExtentIndex, OldExtent, Entry)>,
     slots: Vec<Slot>,
 }
 
-fn wants_slot(held: &Held, entry: &Entry) -> bool {
-    entry.zero_mask != ALL_ZERO && !held.is_private()
+fn wants_slot(old: &OldExtent, entry: &Entry) -> bool {
+    entry.zero_mask != ALL_ZERO && !old.is_private()
 }

@@ -32,7 +32,8 @@ pub(crate) struct Allocator {
     retired: Retired,
     /// How many free slots a job has taken to give their blocks back.
     punching: u64,
-    /// How many slots of dropped replicas were not found, because their entries were damaged. The next start frees them.
+    /// How many slots of dropped replicas were not found, because their entries were damaged. The next start frees
+    /// them.
     orphaned: u64,
     /// The reserve that the options ask for. A small disk has less.
     reserve_bytes: u64,
@@ -127,8 +128,8 @@ impl Allocator {
         self.slots.free() < self.reserve() + self.slots.count() / 16
     }
 
-    /// Whether there are new slots for this many extents that could also be overwritten in place. The reserve is not for
-    /// them.
+    /// Whether there are new slots for this many extents that could also be overwritten in place. The reserve is not
+    /// for them.
     pub(crate) fn can_spare(&self, slots: u64) -> bool {
         self.can_take_leaving(slots, self.reserve())
     }
@@ -290,8 +291,8 @@ impl Allocator {
         self.retries_filesystem = self.filesystem_full;
     }
 
-    /// The filesystem is full, and another file needs blocks: gives back those of some free slots. Returns whether there
-    /// were any.
+    /// The filesystem is full, and another file needs blocks: gives back those of some free slots. Returns whether
+    /// there were any.
     pub(super) fn punch_free_slots(&mut self, slots: u64, statistics: &mut Statistics) -> bool {
         quoin_types::mark!("space.no_blocks_for_map");
         (self.filesystem_full, self.has_punched) = (true, true);

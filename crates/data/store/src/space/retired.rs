@@ -8,8 +8,8 @@ use crate::Lsn;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-/// How many slots are freed at once: 8 GiB. A checkpoint may free a million after a large trim, which would keep clients
-/// waiting.
+/// How many slots are freed at once: 8 GiB. A checkpoint may free a million after a large trim, which would keep
+/// clients waiting.
 const REAPED_AT_ONCE: usize = 1 << 17;
 
 /// While a read holds this, no slot that it may use is used again.

@@ -98,7 +98,7 @@ impl Engine {
     fn prepare_replay(&mut self, record: &mut Record) -> Result<(), Error> {
         let id = record.replica;
         let damaged =
-            || Error::corrupt("the journal", format!("record {} does not fit its replica", record.lsn));
+            || Error::corrupt("the journal", format!("record {} does not fit its copy", record.lsn));
         if let Body::Create { segment_bytes, base, .. } = &record.body {
             // The records that follow store everything in this map again (E3). A dropped replica is known as long as a
             // checkpoint or a clone needs it, and its id is not used again before. So no replica is its own base.
@@ -183,7 +183,7 @@ impl Engine {
                 });
             }
             if let Some((extent, slot)) = twice {
-                let what = format!("the map entry of extent {extent} of replica {id}");
+                let what = format!("the map entry of extent {extent} of copy {id}");
                 return Err(Error::corrupt(
                     what,
                     format!("slot {} is another extent's, or does not exist", slot.0),

@@ -16,12 +16,12 @@ pub(super) type Block = (u64, Arc<[u8]>);
 /// The data file as it is with all applied records. Any thread may use it.
 pub(crate) struct Blocks {
     file: Arc<dyn File>,
-    held: Mutex<Held>,
+    buffered: Mutex<Buffered>,
 }
 
 #[derive(Default)]
-struct Held {
-    /// What the checkpoint under way has yet to write.
+struct Buffered {
+    /// What the checkpoint in flight has yet to write.
     writing: BTreeMap<u64, Arc<[u8]>>,
     /// What the next one will write.
     newer: BTreeMap<u64, Arc<[u8]>>,
@@ -31,7 +31,7 @@ struct Held {
 
 impl Blocks {
     pub(crate) fn new(file: Arc<dyn File>) -> Self {
-        Self { file, held: Mutex::default() }
+        Self { file, buffered: Mutex::default() }
     }
 
     /// The file itself, without the blocks in memory.
@@ -43,9 +43,10 @@ impl Blocks {
     pub(crate) fn put(&self, offset: u64, data: &[u8]) {
         for (offset, block) in (offset..).step_by(BLOCK).zip(data.chunks(BLOCK)) {
             let (block, slot) = (Arc::from(block), offset - offset % EXTENT_BYTES);
-            let mut held = self.held();
-            held.newer_slots += usize::from(held.newer.range(slot..slot + EXTENT_BYTES).next().is_none());
-            held.newer.insert(offset, block);
+            let mut buffered = self.buffered();
+            buffered.newer_slots +=
+                usize::from(buffered.newer.range(slot..slot + EXTENT_BYTES).next().is_none());
+            buffered.newer.insert(offset, block);
         }
     }
 
@@ -80,8 +81,8 @@ impl Blocks {
 
     /// The newest version of each block of the range that is in memory.
     fn find(&self, offset: u64, length: u64) -> BTreeMap<u64, Arc<[u8]>> {
-        let (held, mut found) = (self.held(), BTreeMap::new());
-        for blocks in [&held.writing, &held.newer] {
+        let (buffered, mut found) = (self.buffered(), BTreeMap::new());
+        for blocks in [&buffered.writing, &buffered.newer] {
             found.extend(blocks.range(offset..offset + length).map(|(at, block)| (*at, block.clone())));
         }
         found
@@ -89,21 +90,21 @@ impl Blocks {
 
     /// How many slots the next checkpoint has to write to, and how many bytes.
     pub(super) fn waiting(&self) -> (usize, u64) {
-        let held = self.held();
-        (held.newer_slots, held.newer.len() as u64 * BLOCK_BYTES)
+        let buffered = self.buffered();
+        (buffered.newer_slots, buffered.newer.len() as u64 * BLOCK_BYTES)
     }
 
     /// Gives all blocks to a checkpoint, and returns in how many slots they are.
     pub(super) fn begin_writing(&self) -> usize {
-        let held = &mut *self.held();
-        held.writing.append(&mut held.newer);
-        std::mem::take(&mut held.newer_slots)
+        let buffered = &mut *self.buffered();
+        buffered.writing.append(&mut buffered.newer);
+        std::mem::take(&mut buffered.newer_slots)
     }
 
     /// The checkpoint's next blocks, by slot and in order: those of this many slots, or about this many bytes.
     pub(super) fn next_to_write(&self, slots_max: usize, bytes_max: u64) -> Vec<Vec<Block>> {
         let mut slots: Vec<Vec<Block>> = Vec::new();
-        for (count, (offset, block)) in self.held().writing.iter().enumerate() {
+        for (count, (offset, block)) in self.buffered().writing.iter().enumerate() {
             let is_full = slots.len() == slots_max || count as u64 * BLOCK_BYTES >= bytes_max;
             match slots.last_mut() {
                 Some(slot) if slot[0].0 / EXTENT_BYTES == offset / EXTENT_BYTES => {
@@ -118,11 +119,11 @@ impl Blocks {
 
     /// The file has the checkpoint's blocks before this offset.
     pub(super) fn written_before(&self, offset: u64) {
-        let mut held = self.held();
-        held.writing = held.writing.split_off(&offset);
+        let mut buffered = self.buffered();
+        buffered.writing = buffered.writing.split_off(&offset);
     }
 
-    fn held(&self) -> MutexGuard<'_, Held> {
-        self.held.lock().unwrap_or_else(PoisonError::into_inner)
+    fn buffered(&self) -> MutexGuard<'_, Buffered> {
+        self.buffered.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -103,7 +103,7 @@ impl WriteBack {
     }
 
     /// Whether there is enough for a checkpoint.
-    pub(crate) fn is_much(&self) -> bool {
+    pub(crate) fn needs_checkpoint(&self) -> bool {
         let (places, bytes) = self.waiting();
         places >= self.speed.round_size() / 2 || bytes >= ROUND_BYTES_MAX / 2
     }

@@ -94,7 +94,7 @@ impl Round {
 }
 
 impl WriteBack {
-    /// Hands all blocks to the page cache at once, for when no client is served anyway. No round may be under way.
+    /// Hands all blocks to the page cache at once, for when no client is served anyway. No round may be in flight.
     pub(crate) fn write_all(&self) -> io::Result<()> {
         self.blocks.begin_writing();
         *self.maps() = ChangedMaps::default();

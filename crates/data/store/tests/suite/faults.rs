@@ -583,7 +583,7 @@ fn bit_rot_in_a_map_is_named_not_served_and_repaired() {
     let (_, mut engine, opened) = reopen(&dir);
     assert_eq!(opened.damaged, [(ONE, ExtentIndex(1))]);
     let refused = engine.read(ONE, View::Live, 20 * BLOCK as u64, BLOCK as u64).err().unwrap();
-    assert!(refused.to_string().contains("extent 1 of replica 1"), "{refused}");
+    assert!(refused.to_string().contains("extent 1 of copy 1"), "{refused}");
     for since in [0, 1] {
         let changed = engine.changed_since(ONE, View::Live, Seq(since), ExtentIndex(0), 10).unwrap();
         assert!(changed.contains(&(ExtentIndex(1), Seq(u64::MAX))));

@@ -440,7 +440,7 @@ fn a_damaged_entry_of_a_layer_is_found_kept_and_mended() {
         harm: Harm::Entry,
     };
     assert_eq!(lap(&mut engine), [harm]);
-    assert_eq!(harm.to_string(), "the map entry of extent 0 of replica 1 is damaged (kept for snapshot 2)");
+    assert_eq!(harm.to_string(), "the map entry of extent 0 of copy 1 is damaged (kept for snapshot 2)");
     let image: Arc<dyn Dir> = Arc::new(dir.process_crash());
     let problems = check(&image, &mut |_| ()).unwrap().problems;
     assert_eq!(problems.iter().map(|problem| &problem.message).collect::<Vec<_>>(), [&harm.to_string()]);

@@ -49,9 +49,7 @@ fn a_sound_disk_has_no_problems_and_is_not_changed() {
     assert_eq!((report.starts, report.clean), (1, false));
     let mut text = String::new();
     dump(&in_use, &mut text).unwrap();
-    for part in
-        ["record 5: replica 2, create", "record 10: replica 3, drop", "replica 2: ", "journal: ends at 10"]
-    {
+    for part in ["record 5: copy 2, create", "record 10: copy 3, drop", "copy 2: ", "journal: ends at 10"] {
         assert!(text.contains(part), "{part} is not in {text}");
     }
     assert!(contents(&dir) == before);
@@ -76,8 +74,8 @@ fn problems_are_named() {
     let at = |value| (data.chunks(BLOCK).rposition(|found| found == block(value)).unwrap() * BLOCK) as u64;
     for (name, at, expected) in [
         ("superblock", 20, "superblock"),
-        ("data", at(5) + 9, "block 3 (extent 0) of replica 1 is damaged"),
-        ("map.1", 4096 + 96 + 5, "the map entry of extent 1 of replica 1 is damaged"),
+        ("data", at(5) + 9, "block 3 (extent 0) of copy 1 is damaged"),
+        ("map.1", 4096 + 96 + 5, "the map entry of extent 1 of copy 1 is damaged"),
         ("map.2", 20, "map.2 is damaged: its header is wrong"),
     ] {
         let image = dir.process_crash();

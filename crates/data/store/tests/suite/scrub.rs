@@ -69,8 +69,8 @@ fn damage_is_named_and_can_be_repaired() {
         harm: Harm::Block(BlockIndex(50)),
     };
     assert_eq!(report.damaged, [entry, data]);
-    assert_eq!(entry.to_string(), "the map entry of extent 2 of replica 1 is damaged");
-    assert_eq!(data.to_string(), "block 50 (extent 3) of replica 2 is damaged");
+    assert_eq!(entry.to_string(), "the map entry of extent 2 of copy 1 is damaged");
+    assert_eq!(data.to_string(), "block 50 (extent 3) of copy 2 is damaged");
     // Every list of changes includes the extent whose version is unknown.
     assert_eq!(
         engine.changed_since(ONE, View::Live, Seq(99), ExtentIndex(0), 9).unwrap(),
