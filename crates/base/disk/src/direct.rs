@@ -150,11 +150,13 @@ mod tests {
     use bytes::Bytes;
     use std::os::unix::fs::FileExt;
 
-    /// A file that is open for direct writes; `None` if the filesystem of the build directory does not support them.
-    fn file() -> Option<(fs::File, Direct)> {
-        let file = tempfile::tempfile_in(env!("CARGO_MANIFEST_DIR")).unwrap();
-        let direct = Direct::reopen(&file, Arc::default())?;
-        Some((file, direct))
+    const UNSUPPORTED: &str = "these tests need a build directory whose filesystem supports O_DIRECT";
+
+    /// A file beside this program, because a temporary directory may be in memory.
+    fn file() -> (fs::File, Direct) {
+        let file = tempfile::tempfile_in(std::env::current_exe().unwrap().parent().unwrap()).unwrap();
+        let direct = Direct::reopen(&file, Arc::default()).expect(UNSUPPORTED);
+        (file, direct)
     }
 
     /// Bytes that differ from page to page, in page-aligned memory.
@@ -171,20 +173,18 @@ mod tests {
         let io_slices: Vec<IoSlice<'_>> = slices.iter().map(|slice| IoSlice::new(slice)).collect();
         for flags in [ReadWriteFlags::empty(), ReadWriteFlags::DSYNC] {
             file.set_len(0).unwrap();
-            assert!(direct.write(&io_slices, 8192, flags).unwrap() || direct.refused.load(Ordering::Relaxed));
-            if !direct.refused.load(Ordering::Relaxed) {
-                let expected = slices.concat();
-                let mut back = vec![0; expected.len()];
-                file.read_exact_at(&mut back, 8192).unwrap();
-                assert!(back == expected);
-                assert_eq!(file.metadata().unwrap().len(), 8192 + expected.len() as u64);
-            }
+            assert!(direct.write(&io_slices, 8192, flags).unwrap(), "{UNSUPPORTED}");
+            let expected = slices.concat();
+            let mut back = vec![0; expected.len()];
+            file.read_exact_at(&mut back, 8192).unwrap();
+            assert!(back == expected);
+            assert_eq!(file.metadata().unwrap().len(), 8192 + expected.len() as u64);
         }
     }
 
     #[test]
     fn aligned_slices_are_written_without_a_copy() {
-        let Some((file, direct)) = file() else { return };
+        let (file, direct) = file();
         let landing = Landing::default();
         let one = landed(&landing, 1 << 20, 1);
         let other = landed(&landing, 3 << 16, 2);
@@ -196,7 +196,7 @@ mod tests {
 
     #[test]
     fn more_slices_may_be_written_than_one_call_takes() {
-        let Some((file, direct)) = file() else { return };
+        let (file, direct) = file();
         let landing = Landing::default();
         let memory: Vec<Bytes> = (0..11).map(|seed| landed(&landing, 1 << 20, seed)).collect();
         let cut: Vec<&[u8]> = memory.iter().flat_map(|bytes| bytes.chunks(4096).rev()).collect();
@@ -207,7 +207,7 @@ mod tests {
 
     #[test]
     fn unaligned_slices_are_copied() {
-        let Some((file, direct)) = file() else { return };
+        let (file, direct) = file();
         let landing = Landing::default();
         let memory = landed(&landing, (1 << 20) + 8192, 1);
         // An unaligned address, unaligned lengths, and aligned slices among them.
@@ -221,7 +221,7 @@ mod tests {
 
     #[test]
     fn an_empty_write_does_nothing() {
-        let Some((file, direct)) = file() else { return };
+        let (file, direct) = file();
         let plain = ReadWriteFlags::empty();
         assert!(direct.write(&[], 0, plain).unwrap());
         assert!(direct.write(&[IoSlice::new(&[])], 0, plain).unwrap());

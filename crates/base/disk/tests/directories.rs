@@ -158,7 +158,7 @@ fn bytes_read_from_devices() -> u64 {
 /// Whether a filesystem in memory supports direct writes depends on the kernel. The result must be the same.
 #[test]
 fn direct_writes_fall_back_to_the_cache() {
-    let Ok(temporary) = tempfile::tempdir_in("/dev/shm") else { return };
+    let temporary = tempfile::tempdir_in("/dev/shm").expect("this test needs a writable /dev/shm");
     let file = OsDir::open(temporary.path()).unwrap().open("a", OpenMode::CreateNew).unwrap();
     for offset in [0, 8192] {
         file.write_direct_at(&[IoSlice::new(&[7; 8192])], offset).unwrap();

@@ -4,7 +4,6 @@
 use crate::common::*;
 use bytes::Bytes;
 use quoin_disk::{Dir, Effect, Fault, FaultyDir, MemDir, OpenMode, Operation, OsDir};
-use quoin_os::clock;
 use quoin_store::{Engine, Error, ReadOutcome, Scrub, View, check};
 use std::io::IoSlice;
 use std::path::Path;
@@ -138,9 +137,7 @@ fn half_a_write_does_not_count() {
 const SHORT_DIR: &str = "QUOIN_SHORT_WRITE_DIR";
 
 /// The child of the next test. Its files may not exceed 64 KiB.
-#[test]
-fn child_writes_too_much() {
-    let Some(path) = std::env::var_os(SHORT_DIR) else { return };
+fn write_too_much(path: &Path) {
     let file = OsDir::open(path).unwrap().open("file", OpenMode::CreateNew).unwrap();
     let parts: Vec<Vec<u8>> = (1..=5).map(|byte| vec![byte; 20_000]).collect();
     let slices: Vec<IoSlice<'_>> = parts.iter().map(|part| IoSlice::new(part)).collect();
@@ -152,12 +149,16 @@ fn child_writes_too_much() {
 /// names the cause. At a file's size limit, the kernel first shortens a write before it refuses one.
 #[test]
 fn a_short_write_is_not_a_success() {
+    if let Some(path) = std::env::var_os(SHORT_DIR) {
+        return write_too_much(Path::new(&path));
+    }
     let temporary = tempfile::tempdir().unwrap();
     let program = std::env::current_exe().unwrap();
     // `ulimit` counts in units of 512 bytes. Without the trap, the signal would end the child.
-    let script = "trap '' XFSZ; ulimit -f 128 && exec \"$0\" --exact failing_devices::child_writes_too_much --nocapture";
+    let script = "trap '' XFSZ; ulimit -f 128 && exec \"$0\" --exact \"$1\" --nocapture";
+    let test = "failing_devices::a_short_write_is_not_a_success";
     let mut command = Command::new("sh");
-    command.args(["-c", script]).arg(program).env(SHORT_DIR, temporary.path());
+    command.args(["-c", script]).arg(program).arg(test).env(SHORT_DIR, temporary.path());
     let output = command.output().unwrap();
     let text = String::from_utf8_lossy(&output.stdout);
     let length = std::fs::metadata(temporary.path().join("file")).unwrap().len();
@@ -168,23 +169,29 @@ fn a_short_write_is_not_a_success() {
     assert!(content == expected);
 }
 
-/// Clock jumps cannot affect the engine, because it has no clock. Leases need one, and use a clock that nobody can set.
+/// Clock jumps cannot affect the engine, because it has no clock. Clippy bans those of the standard library, but the
+/// crate could reach the one in `quoin_os`, which it needs for its memory.
 #[test]
 fn the_engine_has_no_clock() {
-    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
-    let files =
-        |dir: &Path| std::fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()).collect::<Vec<_>>();
-    let all = [files(&source), files(&source.join("format"))].concat();
-    assert!(all.len() > 20);
-    for file in all.iter().filter(|file| file.is_file()) {
-        let text = std::fs::read_to_string(file).unwrap();
-        for clock in ["Instant", "SystemTime", "quoin_os::clock", "clock_gettime", "clock::now"] {
-            assert!(!text.contains(clock), "{} names {clock}", file.display());
+    let (mut paths, mut uses) = (vec![Path::new(env!("CARGO_MANIFEST_DIR")).join("src")], 0);
+    while let Some(path) = paths.pop() {
+        if path.is_dir() {
+            paths.extend(std::fs::read_dir(path).unwrap().map(|entry| entry.unwrap().path()));
+            continue;
+        }
+        for used in std::fs::read_to_string(&path).unwrap().split("quoin_os").skip(1) {
+            assert!(used.starts_with("::landing::"), "{} uses more of quoin_os", path.display());
+            uses += 1;
         }
     }
-    // The clock counts seconds since the boot, including suspend. It is not the time of day.
+    assert!(uses > 0, "the sources were not found");
+}
+
+/// Leases need a clock, and use one that nobody can set: it counts from the boot, including suspend.
+#[test]
+fn the_clock_of_leases_is_not_the_time_of_day() {
     let uptime = std::fs::read_to_string("/proc/uptime").unwrap();
     let uptime: f64 = uptime.split(' ').next().unwrap().parse().unwrap();
-    let now = clock::now().as_nanos() as f64 / 1e9;
+    let now = quoin_os::clock::now().as_nanos() as f64 / 1e9;
     assert!((now - uptime).abs() < 60.0, "{now} is not {uptime}");
 }

@@ -2,7 +2,7 @@
 //! applies, makes checkpoints, or recovers from the last kill. Everything that it reported as accepted must be there,
 //! and nothing else.
 //!
-//! The child is this same program; a variable tells it where the disk is. `QUOIN_KILLS=500 QUOIN_SEED=17` kills more
+//! The child runs this same test; a variable tells it where the disk is. `QUOIN_KILLS=500 QUOIN_SEED=17` kills more
 //! often, and at other moments.
 
 use crate::common::*;
@@ -85,11 +85,9 @@ fn worker(jobs: &Receiver<(Job, u64)>, done: &Sender<Done>) {
 }
 
 /// The child: writes until it is killed, and prints what is accepted (`A seq`) and durable (`D seq`).
-#[test]
-fn child() {
-    let Some(dir) = std::env::var_os(CHILD_DIR) else { return };
+fn child(dir: &Path) -> ! {
     println!("\nO");
-    let (mut engine, _) = open_disk(Path::new(&dir));
+    let (mut engine, _) = open_disk(dir);
     let (done_sender, done) = channel();
     let workers = [(); 3].map(|()| {
         let (jobs, received) = channel();
@@ -149,7 +147,9 @@ fn child() {
 
 fn spawn(dir: &Path) -> (Child, Receiver<String>) {
     let mut command = Command::new(std::env::current_exe().unwrap());
-    command.args(["--exact", "kill::child", "--nocapture"]).env(CHILD_DIR, dir);
+    command
+        .args(["--exact", "kill::what_was_accepted_survives_every_kill", "--nocapture"])
+        .env(CHILD_DIR, dir);
     let mut child = command.stdout(Stdio::piped()).stderr(Stdio::inherit()).spawn().unwrap();
     let (sender, lines) = channel();
     let stdout = BufReader::new(child.stdout.take().unwrap());
@@ -196,6 +196,9 @@ fn number(name: &str, default: u64) -> u64 {
 
 #[test]
 fn what_was_accepted_survives_every_kill() {
+    if let Some(dir) = std::env::var_os(CHILD_DIR) {
+        child(Path::new(&dir));
+    }
     let temporary = tempfile::tempdir().unwrap();
     let dir = temporary.path();
     let identity =

@@ -1,8 +1,8 @@
-//! Tests of the sizes that the engine is built for, which also print what they measure: the segments of volumes of 64
-//! TiB, 10,000 segments on one disk, and a full disk's memory and time to open. Each measurement runs in a process of
-//! its own: this same program, which a variable tells what to do.
+//! Tests of the sizes that the engine is built for: the segments of volumes of 64 TiB, 10,000 segments on one disk, and
+//! a full disk. They check the memory, and that a start reads only the parts of maps that are in use. Times are only
+//! printed. Each measurement runs in a process of its own: the same test, which a variable tells what to do.
 //!
-//! The full disk has 128 GiB here, and its limits are an eighth of those for 1 TiB. `QUOIN_LIMITS_FULL_GIB=1024` fills
+//! The full disk has 128 GiB here, and its limit is an eighth of that for 1 TiB. `QUOIN_LIMITS_FULL_GIB=1024` fills
 //! a whole one.
 
 use crate::common::*;
@@ -15,16 +15,17 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::io::{self, IoSlice};
 use std::path::Path;
 use std::process::Command;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 const SEGMENT_BYTES: u64 = 16 << 30;
 const TIB: u64 = 1 << 40;
-/// For a full disk of 1 TiB, in a release build. The tests' build checks every addition, and has four times as long.
-const FULL_OPEN_SECONDS_MAX: f64 = if cfg!(debug_assertions) { 20.0 } else { 5.0 };
+/// For a full disk of 1 TiB.
 const FULL_ANONYMOUS_BYTES_MAX: u64 = 64 << 20;
 /// The memory of a process before it opens a disk.
 const BASE_BYTES: u64 = 8 << 20;
+/// Set for a child: what to do.
+const CHILD_STEP: &str = "QUOIN_LIMITS_STEP";
 /// Set for a child: where the disk is.
 const CHILD_DIR: &str = "QUOIN_LIMITS_DIR";
 /// Set for a child: how many segments, or how many GiB.
@@ -37,7 +38,10 @@ struct HollowDir {
 }
 
 #[derive(Default)]
-struct HollowFile(AtomicU64);
+struct HollowFile {
+    length: AtomicU64,
+    reads: AtomicU64,
+}
 
 impl Dir for HollowDir {
     fn open(&self, name: &str, mode: OpenMode) -> io::Result<Arc<dyn File>> {
@@ -71,6 +75,7 @@ impl Dir for HollowDir {
 
 impl File for HollowFile {
     fn read_at(&self, buffer: &mut [u8], _offset: u64) -> io::Result<()> {
+        self.reads.fetch_add(1, Ordering::Relaxed);
         buffer.fill(0);
         Ok(())
     }
@@ -100,7 +105,7 @@ impl File for HollowFile {
     }
 
     fn allocate(&self, offset: u64, length: u64) -> io::Result<()> {
-        self.0.fetch_max(offset + length, Ordering::Relaxed);
+        self.length.fetch_max(offset + length, Ordering::Relaxed);
         Ok(())
     }
 
@@ -113,11 +118,11 @@ impl File for HollowFile {
     }
 
     fn len(&self) -> io::Result<u64> {
-        Ok(self.0.load(Ordering::Relaxed))
+        Ok(self.length.load(Ordering::Relaxed))
     }
 
     fn set_len(&self, length: u64) -> io::Result<()> {
-        self.0.store(length, Ordering::Relaxed);
+        self.length.store(length, Ordering::Relaxed);
         Ok(())
     }
 
@@ -130,7 +135,7 @@ impl File for HollowFile {
     }
 }
 
-fn hollow(path: &Path) -> Arc<dyn Dir> {
+fn hollow(path: &Path) -> Arc<HollowDir> {
     Arc::new(HollowDir { inner: OsDir::open(path).unwrap(), data: Arc::default() })
 }
 
@@ -149,8 +154,17 @@ fn format_disk(dir: &dyn Dir, capacity_bytes: u64) {
 
 /// The anonymous memory of this process in bytes, which does not include the page cache.
 fn anonymous_bytes() -> u64 {
+    status_bytes("RssAnon:")
+}
+
+/// How much of its mapped files this process has touched, in bytes.
+fn mapped_bytes() -> u64 {
+    status_bytes("RssFile:") + status_bytes("RssShmem:")
+}
+
+fn status_bytes(name: &str) -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap();
-    let line = status.lines().find_map(|line| line.strip_prefix("RssAnon:")).unwrap();
+    let line = status.lines().find_map(|line| line.strip_prefix(name)).unwrap();
     line.trim().strip_suffix(" kB").unwrap().parse::<u64>().unwrap() << 10
 }
 
@@ -158,17 +172,12 @@ fn seconds_since(begun: Moment) -> f64 {
     clock::now().since(begun).as_secs_f64()
 }
 
-/// Ensures that only one measurement runs at a time.
-fn alone() -> MutexGuard<'static, ()> {
-    static ALONE: Mutex<()> = Mutex::new(());
-    ALONE.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-/// Runs one of the children below, and returns the numbers that it prints after `RESULT`.
-fn child(name: &str, dir: &Path, number: u64) -> Vec<f64> {
+/// Runs a step of a test in a child, and returns the numbers that it prints after `RESULT`.
+fn child(test: &str, name: &str, dir: &Path, number: u64) -> Vec<f64> {
     let mut command = Command::new(std::env::current_exe().unwrap());
     command
-        .args(["--exact", &format!("limits::{name}"), "--nocapture"])
+        .args(["--exact", &format!("limits::{test}"), "--nocapture"])
+        .env(CHILD_STEP, name)
         .env(CHILD_DIR, dir)
         .env(CHILD_NUMBER, number.to_string());
     let output = command.output().unwrap();
@@ -179,9 +188,19 @@ fn child(name: &str, dir: &Path, number: u64) -> Vec<f64> {
     result.split(' ').map(|number| number.parse().unwrap()).collect()
 }
 
-fn child_arguments() -> Option<(std::path::PathBuf, u64)> {
-    let dir = std::env::var_os(CHILD_DIR)?;
-    Some((dir.into(), std::env::var(CHILD_NUMBER).unwrap().parse().unwrap()))
+/// Runs the step if this process is a child, and returns whether it is.
+fn ran_as_child() -> bool {
+    let Ok(name) = std::env::var(CHILD_STEP) else { return false };
+    let step = match &*name {
+        "make_segments" => make_segments,
+        "open_segments" => open_segments,
+        "fill_disk" => fill_disk,
+        "open_full_disk" => open_full_disk,
+        _ => panic!("there is no step {name}"),
+    };
+    let dir = std::env::var_os(CHILD_DIR).unwrap();
+    step(Path::new(&dir), std::env::var(CHILD_NUMBER).unwrap().parse().unwrap());
+    true
 }
 
 /// Raises the limit of open files as far as possible, because each map is a file that stays open.
@@ -203,11 +222,9 @@ fn a_replica_beyond_the_limit_waits_until_the_map_of_another_is_removed() {
     create(&mut engine).unwrap();
 }
 
-#[test]
-fn child_makes_segments() {
-    let Some((dir, count)) = child_arguments() else { return };
+fn make_segments(dir: &Path, count: u64) {
     allow_open_files();
-    let dir = real(&dir);
+    let dir = real(dir);
     format_disk(&*dir, TIB);
     let mut engine = open_disk(dir);
     let begun = clock::now();
@@ -225,13 +242,14 @@ fn child_makes_segments() {
     println!("\nRESULT {written} {checkpointed} {memory}");
 }
 
-#[test]
-fn child_opens_segments() {
-    let Some((dir, count)) = child_arguments() else { return };
+fn open_segments(dir: &Path, count: u64) {
     allow_open_files();
-    let begun = clock::now();
-    let mut engine = open_disk(real(&dir));
+    let (begun, before) = (clock::now(), mapped_bytes());
+    let mut engine = open_disk(real(dir));
     let opened = seconds_since(begun);
+    // Each map has 24 MiB, of which a header and one chunk are in use: 100 KiB.
+    let touched = mapped_bytes() - before;
+    assert!(touched < count * (128 << 10), "the start has touched {touched} bytes of {count} maps");
     assert_eq!(engine.replicas().count() as u64, count);
     for id in (1..=count).step_by(97).map(ReplicaId) {
         assert_eq!(read(&mut engine, id, id.0 % 4096 * 1000, 3), [id.0, id.0 + 1, 0]);
@@ -249,13 +267,15 @@ fn place() -> tempfile::TempDir {
     tempfile::tempdir().unwrap()
 }
 
-fn segments(count: u64) {
-    let _alone = alone();
+fn segments(test: &str, count: u64) {
+    if ran_as_child() {
+        return;
+    }
     let temporary = place();
-    let [written, checkpointed, memory] = child("child_makes_segments", temporary.path(), count)[..] else {
+    let [written, checkpointed, memory] = child(test, "make_segments", temporary.path(), count)[..] else {
         panic!("three numbers")
     };
-    let [opened, reopened_memory] = child("child_opens_segments", temporary.path(), count)[..] else {
+    let [opened, reopened_memory] = child(test, "open_segments", temporary.path(), count)[..] else {
         panic!("two numbers")
     };
     let mib = |bytes: f64| bytes / f64::from(1 << 20);
@@ -266,24 +286,21 @@ fn segments(count: u64) {
         mib(memory),
         mib(reopened_memory)
     );
-    assert!(opened < FULL_OPEN_SECONDS_MAX, "opening took {opened} s");
     assert!(reopened_memory < (64 << 20) as f64 + (count * 8192) as f64, "{reopened_memory} bytes");
 }
 
 #[test]
 fn a_volume_of_64_tib_has_4096_segments() {
-    segments(4096);
+    segments("a_volume_of_64_tib_has_4096_segments", 4096);
 }
 
 #[test]
 fn a_disk_holds_10_000_segments() {
-    segments(10_000);
+    segments("a_disk_holds_10_000_segments", 10_000);
 }
 
-#[test]
-fn child_fills_a_disk() {
-    let Some((dir, gib)) = child_arguments() else { return };
-    let dir = hollow(&dir);
+fn fill_disk(dir: &Path, gib: u64) {
+    let dir = hollow(dir);
     format_disk(&*dir, gib << 30);
     let mut engine = open_disk(dir);
     let begun = clock::now();
@@ -310,10 +327,8 @@ fn child_fills_a_disk() {
     println!("\nRESULT {} {memory}", seconds_since(begun));
 }
 
-#[test]
-fn child_opens_a_full_disk() {
-    let Some((path, gib)) = child_arguments() else { return };
-    let dir = hollow(&path);
+fn open_full_disk(path: &Path, gib: u64) {
+    let dir = hollow(path);
     for name in dir.list().unwrap().iter().filter(|name| name.starts_with("map.")) {
         let file = dir.open(name, OpenMode::Existing).unwrap();
         file.drop_cached(0, file.len().unwrap()).unwrap();
@@ -326,6 +341,7 @@ fn child_opens_a_full_disk() {
     drop(engine);
     let (mut engine, warm) = open();
     assert_eq!(engine.space().used_bytes, gib << 30);
+    assert_eq!(dir.data.reads.load(Ordering::Relaxed), 0, "a start reads no data");
     let opened_memory = anonymous_bytes();
     let mut scrub = Scrub::default();
     for _ in 0..8 {
@@ -341,15 +357,17 @@ fn child_opens_a_full_disk() {
 }
 
 #[test]
-fn a_full_disk_opens_in_time_and_takes_little_memory() {
-    let _alone = alone();
+fn a_full_disk_opens_without_reading_data_and_takes_little_memory() {
+    if ran_as_child() {
+        return;
+    }
+    let test = "a_full_disk_opens_without_reading_data_and_takes_little_memory";
     let gib = std::env::var("QUOIN_LIMITS_FULL_GIB").map_or(128, |text| text.parse().expect("a number"));
     let temporary = place();
-    let [filled, filling_memory] = child("child_fills_a_disk", temporary.path(), gib)[..] else {
+    let [filled, filling_memory] = child(test, "fill_disk", temporary.path(), gib)[..] else {
         panic!("two numbers")
     };
-    let [cold, warm, opened_memory, used_memory] =
-        child("child_opens_a_full_disk", temporary.path(), gib)[..]
+    let [cold, warm, opened_memory, used_memory] = child(test, "open_full_disk", temporary.path(), gib)[..]
     else {
         panic!("four numbers")
     };
@@ -362,7 +380,6 @@ fn a_full_disk_opens_in_time_and_takes_little_memory() {
         mib(used_memory)
     );
     let share = gib as f64 / 1024.0;
-    assert!(warm < FULL_OPEN_SECONDS_MAX * share, "opening took {warm} s");
     let bytes_max = BASE_BYTES as f64 + FULL_ANONYMOUS_BYTES_MAX as f64 * share;
     assert!(used_memory < bytes_max, "{used_memory} bytes, and {bytes_max} are the most");
 }
