@@ -120,7 +120,7 @@ fn damage_is_code_5_and_named() {
     for (name, at, part, words) in [
         ("superblock", 20, "superblock", "superblock is damaged"),
         ("starts", 20, "", ""),
-        ("data", BLOCK_BYTES + 5, "data", "block 1 (extent 0) of replica 1 is damaged"),
+        ("data", BLOCK_BYTES + 5, "data", "block 1 (extent 0) of copy 1 is damaged"),
         ("map.1", 20, "map", "map.1 is damaged"),
         (&journal, at + 5, "journal", "durable records were lost"),
     ] {
@@ -165,7 +165,7 @@ fn all_damage_is_found_in_one_go() {
     rot(dir.path(), "map.1", 4096 + 10);
     let (output, json) = check(dir.path());
     assert_eq!(output.status.code(), Some(5));
-    assert_eq!(json["problems"][0]["message"], "the map entry of extent 0 of replica 1 is damaged");
+    assert_eq!(json["problems"][0]["message"], "the map entry of extent 0 of copy 1 is damaged");
 }
 
 #[test]
@@ -208,7 +208,7 @@ fn a_dump_shows_everything_and_a_reader_may_leave() {
         "checkpoint.1: ",
         "record ",
         "journal: ends at",
-        "replica 1: ",
+        "copy 1: ",
     ] {
         assert!(text.contains(words), "{words} is not in {text}");
     }
