@@ -31,9 +31,10 @@ pub(super) struct Clients {
 /// The way to one client.
 pub(super) struct Link {
     pub(super) volume: VolumeId,
+    pub(super) nbd_peer: Option<String>,
     pub(super) identity: Option<Identity>,
     /// Whether the client was told that the attachment continues an earlier one, and may rely on that.
-    pub(super) goes_on: bool,
+    pub(super) continues: bool,
     pub(super) pace: Pace,
     pub(super) front_end: Rc<dyn FrontEnd>,
     pub(super) outbox: Outbox<ClientSocket>,
@@ -100,10 +101,10 @@ impl Clients {
         self.links.borrow().len()
     }
 
-    /// How many clients have this volume open, other than those with a command window: their target counts them.
-    pub(super) fn count(&self, volume: VolumeId) -> u32 {
-        self.links.borrow().values().filter(|link| link.volume == volume && link.pace == Pace::Socket).count()
-            as u32
+    /// The peer of each NBD connection to this volume.
+    pub(super) fn nbd_peers(&self, volume: VolumeId) -> Vec<String> {
+        let links = self.links.borrow();
+        links.values().filter(|link| link.volume == volume).filter_map(|link| link.nbd_peer.clone()).collect()
     }
 
     /// How many requests are under way.
@@ -179,7 +180,7 @@ impl Clients {
     pub(super) fn lossy(&self, volume: VolumeId) {
         // They are removed first, so that no later answer reaches them.
         self.links.borrow_mut().retain(|_, link| {
-            let ends = link.volume == volume && link.goes_on;
+            let ends = link.volume == volume && link.continues;
             if ends {
                 link.closed.cancel();
             }
@@ -205,12 +206,13 @@ mod tests {
         }
     }
 
-    fn link(volume: u64, goes_on: bool, identity: Option<Identity>) -> Rc<Link> {
+    fn link(volume: u64, continues: bool, identity: Option<Identity>) -> Rc<Link> {
         let (socket, _) = UnixStream::pair().unwrap();
         let link = Link {
             volume: VolumeId(volume),
+            nbd_peer: Some("local".into()),
             identity,
-            goes_on,
+            continues,
             pace: Pace::Socket,
             front_end: Rc::new(Silent),
             outbox: Outbox::new(Rc::new(ClientSocket::from(Stream::from(socket)))),
@@ -223,7 +225,7 @@ mod tests {
     #[tokio::test]
     async fn news_of_a_volume_reach_its_clients_and_no_others() {
         let clients = Clients::default();
-        let all = [(1, true), (1, false), (2, true)].map(|(volume, goes_on)| link(volume, goes_on, None));
+        let all = [(1, true), (1, false), (2, true)].map(|(volume, continues)| link(volume, continues, None));
         for link in &all {
             clients.add(link.clone());
         }
@@ -236,7 +238,7 @@ mod tests {
         assert_eq!((closed(), named.closed.is_cancelled()), ([false; 3], true));
         clients.remove(id);
         clients.lossy(VolumeId(1));
-        assert_eq!((closed(), clients.count(VolumeId(1))), ([true, false, false], 1));
+        assert_eq!((closed(), clients.nbd_peers(VolumeId(1)).len()), ([true, false, false], 1));
         clients.fenced(VolumeId(1));
         assert_eq!((closed(), clients.len()), ([true, true, false], 2), "the others leave by themselves");
     }

@@ -2,7 +2,7 @@
 //!
 //! For each client, a front end
 //!
-//! 1. attaches the volume ([`volumes::attach`]) and opens it for the client ([`Client::open`]);
+//! 1. attaches the volume ([`volumes::attach`](crate::volumes::attach)) and opens it for the client ([`Client::open`]);
 //! 2. submits requests in batches ([`Client::batch`], [`Client::submit`]), each with a [`Tag`], and waits for room
 //!    before it takes more ([`Client::room`], [`Client::room_to_receive`]), or gives the client a window ([`Pace`]);
 //! 3. encodes the answers ([`FrontEnd`]);
@@ -16,8 +16,8 @@ use super::clients::{ClientId, Identity, Link};
 use super::metrics::TurnedAway;
 use super::socket::ClientSocket;
 use super::tickets::Waiting;
-use super::volumes::{self, Description};
 use bytes::Bytes;
+use quoin_gateway::control::Description;
 use quoin_gateway::core::{ANSWER_BYTES_MIN, ClientOperation, Core, Reply};
 use quoin_os::clock;
 use quoin_os::landing::{CHUNK_BYTES_MAX, Chunk};
@@ -63,6 +63,8 @@ pub(super) enum Pace {
 /// A client that wants to open a volume.
 pub(super) struct Caller {
     pub(super) socket: Rc<ClientSocket>,
+    /// The name under which an NBD client is reported. iSCSI sessions are reported by their target.
+    pub(super) nbd_peer: Option<String>,
     pub(super) identity: Option<Identity>,
     /// Whether it keeps data from one connection to the next, and looks at the attachment to tell if it may.
     pub(super) keeps_data: bool,
@@ -120,15 +122,17 @@ impl Client {
     pub(super) fn open(shell: &Rc<Shell>, volume: &Description, caller: Caller) -> Result<Self, Ended> {
         // The attachment may have changed while the client was told about it. From here on, a change disconnects the
         // client.
-        let missed_growth =
-            caller.identity.is_some() && shell.core.borrow().size_bytes(volume.id) != Some(volume.size_bytes);
-        if volumes::attachment(shell, volume.id) != Some(volume.attachment) || missed_growth {
+        let current =
+            shell.control.borrow().describe(&shell.core.borrow(), volume.id).ok_or(Ended::Fenced)?;
+        let missed_growth = caller.identity.is_some() && current.size_bytes != volume.size_bytes;
+        if current.attachment != volume.attachment || missed_growth {
             return Err(Ended::Fenced);
         }
         let link = Rc::new(Link {
             volume: volume.id,
             identity: caller.identity,
-            goes_on: caller.keeps_data && volume.attachment.goes_on(),
+            nbd_peer: caller.nbd_peer,
+            continues: caller.keeps_data && volume.attachment.continues(),
             pace: caller.pace,
             front_end: caller.front_end,
             outbox: Outbox::new(caller.socket.clone()),
@@ -136,7 +140,7 @@ impl Client {
             closed: CancellationToken::new(),
         });
         let id = shell.clients.add(link.clone());
-        shell.awake.notify_one();
+        shell.may_have_news.notify_one();
         Ok(Self { shell: shell.clone(), id, link, socket: caller.socket, postponed: RefCell::default() })
     }
 
@@ -329,6 +333,6 @@ impl Client {
 impl Drop for Client {
     fn drop(&mut self) {
         self.shell.clients.remove(self.id);
-        self.shell.awake.notify_one();
+        self.shell.may_have_news.notify_one();
     }
 }

@@ -14,40 +14,22 @@ use std::path::Path;
 /// How many earlier instances are remembered.
 const REMEMBERED: usize = 64;
 
-/// The instances of this gateway that are proven gone. Holds the lock.
-pub(super) struct InstanceLock {
-    gone: Vec<InstanceId>,
-    _lock: LockedFile,
-}
-
-impl InstanceLock {
-    /// Takes the lock, and adds this instance to the list.
-    pub(super) fn take(dir: &Path, instance: InstanceId) -> Result<Self, RunError> {
-        std::fs::create_dir_all(dir).map_err(RunError::io(format!("cannot create {}", dir.display())))?;
-        let path = dir.join("gateway.lock");
-        let mut lock = quoin_disk::lock_file(&path)
-            .map_err(RunError::io(format!("{} is held by another gateway process", path.display())))?;
-        let text = lock.read().map_err(RunError::io(format!("cannot read {}", path.display())))?;
-        // If the boot is unknown, use an id that no line can have, so that nothing is proven.
-        let boot = quoin_os::clock::boot_id().unwrap_or(BootId(instance.0));
-        let gone = of_boot(&String::from_utf8_lossy(&text), boot);
-        let skip = gone.len().saturating_sub(REMEMBERED - 1);
-        let remembered = gone.iter().skip(skip).chain([&instance]);
-        let lines: Vec<String> = remembered.map(|instance| format!("{instance} {boot}\n")).collect();
-        lock.write(lines.concat().as_bytes())
-            .map_err(RunError::io(format!("cannot write {}", path.display())))?;
-        Ok(Self { gone, _lock: lock })
-    }
-
-    /// The instances that are gone, as bytes for messages.
-    pub(super) fn gone(&self) -> Vec<Vec<u8>> {
-        self.gone.iter().map(|instance| instance.as_bytes().to_vec()).collect()
-    }
-
-    /// Whether an instance has surely exited.
-    pub(super) fn is_gone(&self, instance: InstanceId) -> bool {
-        self.gone.contains(&instance)
-    }
+/// Takes the lock, and adds this instance to the list. Returns the lock, and the instances that are proven gone.
+pub(super) fn take(dir: &Path, instance: InstanceId) -> Result<(LockedFile, Vec<InstanceId>), RunError> {
+    std::fs::create_dir_all(dir).map_err(RunError::io(format!("cannot create {}", dir.display())))?;
+    let path = dir.join("gateway.lock");
+    let mut lock = quoin_disk::lock_file(&path)
+        .map_err(RunError::io(format!("{} is held by another gateway process", path.display())))?;
+    let text = lock.read().map_err(RunError::io(format!("cannot read {}", path.display())))?;
+    // If the boot is unknown, use an id that no line can have, so that nothing is proven.
+    let boot = quoin_os::clock::boot_id().unwrap_or(BootId(instance.0));
+    let gone = of_boot(&String::from_utf8_lossy(&text), boot);
+    let skip = gone.len().saturating_sub(REMEMBERED - 1);
+    let remembered = gone.iter().skip(skip).chain([&instance]);
+    let lines: Vec<String> = remembered.map(|instance| format!("{instance} {boot}\n")).collect();
+    lock.write(lines.concat().as_bytes())
+        .map_err(RunError::io(format!("cannot write {}", path.display())))?;
+    Ok((lock, gone))
 }
 
 /// The instances of this boot in a lock file. Lines of older versions do not name the boot, and are ignored.

@@ -26,6 +26,7 @@ pub use listen::{ListenAddress, ListenAddressError};
 pub use quoin_tls::ClientCertificates;
 
 use clients::Clients;
+use quoin_gateway::control::{Control, Profile};
 use quoin_gateway::core::{Core, Output};
 use quoin_os::clock;
 use quoin_replication::Timing;
@@ -35,7 +36,7 @@ use quoin_service::busy_poll::BusyPoll;
 use quoin_service::shutdown::Replacement;
 use quoin_transport::{Loans, Outbox, Routes, SharedMemory};
 use quoin_types::collections::{HashMap, HashSet};
-use quoin_types::{ClusterId, InstanceId, Moment, NodeId, VolumeId};
+use quoin_types::{InstanceId, Moment, NodeId, VolumeId};
 use std::cell::{Cell, RefCell};
 use std::io;
 use std::os::fd::OwnedFd;
@@ -43,10 +44,9 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::Notify;
+use tokio::sync::{Mutex, Notify};
 use tokio::task::LocalSet;
 use tokio_util::sync::CancellationToken;
-use volumes::{Attached, Volumes};
 
 /// How long requests under way may take once the gateway stops.
 const DRAIN_MAX: Duration = Duration::from_secs(5);
@@ -87,7 +87,9 @@ struct Shell {
     config: Config,
     core: RefCell<Core>,
     managers: Managers,
-    volumes: Volumes,
+    control: RefCell<Control>,
+    /// Held while a request to attach is in flight.
+    attaching: Mutex<()>,
     nodes: RefCell<HashMap<NodeId, node::NodeLink>>,
     clients: Clients,
     iscsi: iscsi::Portal,
@@ -96,16 +98,16 @@ struct Shell {
     /// machine can read them there.
     routes: Routes,
     tls: Option<tls::Credentials>,
-    cluster: Cell<Option<ClusterId>>,
-    instance_lock: instance_lock::InstanceLock,
-    /// The name of this machine for the managers.
-    machine: String,
+    _instance_lock: quoin_disk::LockedFile,
     metrics: metrics::Metrics,
     busy_poll: BusyPoll,
-    /// Notified when ticks are needed soon.
-    busy: Notify,
-    /// Notified after each tick, and by events while nothing is under way. The heartbeats to the managers wait for it.
-    awake: Notify,
+    /// When the last tick ended, and the time of the next one.
+    ticked_at: Cell<Moment>,
+    tick_at: Cell<Option<Moment>>,
+    /// Notified when the next tick is needed sooner than that.
+    tick_sooner: Notify,
+    /// Notified after each tick, by events while the core is idle, and when a client comes or goes.
+    may_have_news: Notify,
     shutdown: CancellationToken,
     stopping: CancellationToken,
 }
@@ -145,7 +147,7 @@ async fn run_local(
 ) -> Result<(), RunError> {
     let replacement = Replacement::listen();
     let instance = new_instance()?;
-    let instance_lock = instance_lock::InstanceLock::take(&config.data_dir, instance)?;
+    let (instance_lock, gone) = instance_lock::take(&config.data_dir, instance)?;
     let tls = load_tls(&config)?;
     let access = AccessFile::open(config.iscsi.access_file.as_deref())?;
     let listeners = listener::bind(&config.listen, inherited, config.socket_mode)?;
@@ -155,11 +157,14 @@ async fn run_local(
     let busy_poll = BusyPoll::new(config.busy_poll);
     let loans = Loans::default();
     let metrics = metrics::Metrics::new(&busy_poll, &loans);
-    let stopping = CancellationToken::new();
+    let profile = profile(&config, gone);
+    let portals = Some(profile.iscsi_addresses.join(", ")).filter(|portals| !portals.is_empty());
+    tracing::info!(%instance, nbd = profile.nbd_address, iscsi = portals, "the gateway starts");
     let shell = Rc::new(Shell {
         core: RefCell::new(Core::new(instance, config.retained_bytes_max, Timing::default())),
         managers,
-        volumes: Volumes::default(),
+        control: RefCell::new(Control::new(profile)),
+        attaching: Mutex::new(()),
         nodes: RefCell::default(),
         clients: Clients::default(),
         iscsi: iscsi::Portal::new(access),
@@ -169,20 +174,18 @@ async fn run_local(
             local_sockets: config.local_sockets.clone(),
             tcp_congestion_control: config.tcp_congestion_control.clone(),
         },
-        cluster: Cell::new(None),
-        instance_lock,
-        machine: clock::machine(config.machine.as_deref()),
+        _instance_lock: instance_lock,
         metrics,
         busy_poll,
         tls,
-        busy: Notify::new(),
-        awake: Notify::new(),
+        ticked_at: Cell::new(clock::now()),
+        tick_at: Cell::new(None),
+        tick_sooner: Notify::new(),
+        may_have_news: Notify::new(),
         shutdown: CancellationToken::new(),
-        stopping,
+        stopping: CancellationToken::new(),
         config,
     });
-    let portals = Some(shell.config.iscsi.advertise.join(", ")).filter(|portals| !portals.is_empty());
-    tracing::info!(%instance, nbd = shell.nbd_addresses(), iscsi = portals, "the gateway starts");
     let admin = tokio::task::spawn_local(quoin_service::admin::serve(
         shell.config.admin_listen,
         shell.metrics.registry(),
@@ -218,6 +221,19 @@ async fn run_local(
     Ok(())
 }
 
+fn profile(config: &Config, gone: Vec<InstanceId>) -> Profile {
+    let nbd = config.listen.iter().filter(|address| !matches!(address, ListenAddress::Iscsi(_)));
+    Profile {
+        name: config.id.clone(),
+        machine: clock::machine(config.machine.as_deref()),
+        version: quoin_service::build::version(),
+        gone,
+        nbd_address: nbd.map(ToString::to_string).collect::<Vec<_>>().join(", "),
+        iscsi_addresses: config.iscsi.advertise.clone(),
+        heartbeat_interval: config.heartbeat_interval,
+    }
+}
+
 fn new_instance() -> Result<InstanceId, RunError> {
     let mut instance = [0; 16];
     getrandom::fill(&mut instance)
@@ -225,57 +241,49 @@ fn new_instance() -> Result<InstanceId, RunError> {
     Ok(InstanceId(instance))
 }
 
-/// Lets time pass, with frequent ticks while something is under way.
+/// Gives the core its ticks.
 async fn tick(shell: Rc<Shell>) {
     let mut alarm = Alarm::new();
     loop {
-        let (busy, every, heartbeat) = {
-            let core = shell.core.borrow();
-            (core.is_busy(), core.tick_every(), core.heartbeat_at())
-        };
-        let now = clock::now();
-        // While something is under way, the period begins after each tick, so that the thread has time for the work in
-        // between.
-        let next =
-            every.map(|every| if busy { now + every } else { now.next_multiple(every).min(heartbeat) });
+        let next = shell.core.borrow().next_tick(shell.ticked_at.get());
+        shell.tick_at.set(next);
         tokio::select! {
             () = alarm.until(next.unwrap_or_default()), if next.is_some() => {}
-            () = shell.busy.notified(), if !busy => {}
+            () = shell.tick_sooner.notified() => continue,
             () = shell.stopping.cancelled() => return,
         }
-        shell.carry(Core::tick);
-        shell.awake.notify_one();
+        // The tick itself must not ask for another one.
+        shell.tick_at.set(Some(Moment::ZERO));
+        shell.handle(Core::tick);
+        shell.ticked_at.set(clock::now());
+        shell.may_have_news.notify_one();
     }
 }
 
 impl Shell {
-    /// The addresses where NBD clients connect, for people.
-    fn nbd_addresses(&self) -> String {
-        let nbd = self.config.listen.iter().filter(|address| !matches!(address, ListenAddress::Iscsi(_)));
-        nbd.map(ToString::to_string).collect::<Vec<_>>().join(", ")
-    }
-
     /// Passes an event (or a batch of them) to the core and carries out the result. Polls for more work afterwards.
     fn event<T>(self: &Rc<Self>, event: impl FnOnce(&mut Core, Moment) -> T) -> T {
         self.busy_poll.work_came(clock::now());
-        let result = self.carry(event);
+        let result = self.handle(event);
         self.busy_poll.under_way(self.clients.load());
         self.busy_poll.work_done();
         result
     }
 
     /// Passes an event to the core, or lets time pass, and carries out the result.
-    fn carry<T>(self: &Rc<Self>, event: impl FnOnce(&mut Core, Moment) -> T) -> T {
+    fn handle<T>(self: &Rc<Self>, event: impl FnOnce(&mut Core, Moment) -> T) -> T {
         let (result, outputs) = {
             let mut core = self.core.borrow_mut();
             let was_busy = core.is_busy();
             let result = event(&mut core, clock::now());
-            if !was_busy && core.is_busy() {
-                self.busy.notify_one();
+            let next = core.next_tick(self.ticked_at.get());
+            if next.is_some_and(|next| self.tick_at.get().is_none_or(|planned| next < planned)) {
+                self.tick_at.set(next);
+                self.tick_sooner.notify_one();
             }
             if !was_busy {
                 // There may be news for the managers, and no tick will come soon.
-                self.awake.notify_one();
+                self.may_have_news.notify_one();
             }
             (result, core.outputs())
         };
@@ -308,7 +316,7 @@ impl Shell {
                 }
                 Output::Fenced(id) => {
                     tracing::warn!(volume = %id, "the volume is no longer this gateway's; its clients are disconnected");
-                    self.volumes.forget(id);
+                    self.control.borrow_mut().forget(id);
                     self.clients.fenced(id);
                     self.iscsi.fenced(id);
                 }
@@ -338,16 +346,15 @@ impl Shell {
     /// disks.
     async fn release_volumes(self: &Rc<Self>) {
         self.clients.clear();
-        self.release(&self.volumes.attached()).await;
+        let all: Vec<_> = self.control.borrow().all_attached().map(|volume| volume.id).collect();
+        self.release(&all).await;
     }
 
     /// Gives the leases and attachments of some volumes back.
-    async fn release(self: &Rc<Self>, attached: &[Rc<Attached>]) {
-        let clean: Vec<VolumeId> = {
-            let reports = self.core.borrow().reports();
-            reports.iter().filter(|report| report.is_clean()).map(|report| report.volume).collect()
-        };
-        self.event(|core, now| attached.iter().for_each(|volume| core.detach(volume.id, now)));
+    async fn release(self: &Rc<Self>, volumes: &[VolumeId]) {
+        let requests: Vec<_> = self.event(|core, now| {
+            volumes.iter().filter_map(|id| self.control.borrow().release(core, *id, now)).collect()
+        });
         let outboxes: Vec<Outbox> =
             self.nodes.borrow().values().filter_map(node::NodeLink::outbox).cloned().collect();
         let sent = async {
@@ -355,7 +362,9 @@ impl Shell {
                 // A node that is gone does not need the release.
                 let _ = outbox.drain().await;
             }
-            manager::detach_all(self, attached, &clean).await;
+            for request in requests {
+                manager::detach(self, request).await;
+            }
         };
         if tokio::time::timeout(Duration::from_secs(1), sent).await.is_err() {
             tracing::debug!("could not release all volumes in time; their leases will expire by themselves");

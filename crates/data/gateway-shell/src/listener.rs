@@ -203,7 +203,7 @@ fn connections_max(configured: usize, open_files: usize) -> usize {
 async fn serve(shell: &Rc<Shell>, socket: ClientSocket, peer: Peer, permit: Permit) {
     let served = match peer {
         Peer::Initiator(address) => iscsi::serve(shell, socket, address, permit).await,
-        Peer::Tcp(_) | Peer::Unix(_) => nbd::serve(shell, socket, permit).await,
+        Peer::Tcp(_) | Peer::Unix(_) => nbd::serve(shell, socket, peer, permit).await,
     };
     match served {
         Ok(()) => tracing::debug!(%peer, "a client has left"),

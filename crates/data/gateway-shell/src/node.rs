@@ -1,20 +1,14 @@
 //! Sessions with storage nodes: one connection for each, which is opened again whenever it breaks.
 
 use super::Shell;
-use quoin_gateway::core::NodeKind;
+use quoin_gateway::core::{CONNECT_MAX, NodeKind, RETRY_MAX, RETRY_MIN};
 use quoin_transport::{Inbox, Outbox, ReadError, Stream};
 use quoin_types::NodeId;
 use quoin_wire::{Hello, Speaker};
 use std::io;
 use std::rc::Rc;
-use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
-/// How long connecting and greeting may take.
-const CONNECT_MAX: Duration = Duration::from_secs(1);
-/// The shortest and the longest pause before a connection is tried again.
-const RETRY_MIN: Duration = Duration::from_millis(20);
-const RETRY_MAX: Duration = Duration::from_millis(500);
 /// A node is disconnected if more than this waits to be sent to it. The segments' windows keep it far lower.
 const UNSENT_BYTES_MAX: usize = 256 << 20;
 
@@ -84,7 +78,7 @@ async fn greet(
     id: NodeId,
     stream: Stream,
 ) -> Result<(Rc<Stream>, Inbox, NodeKind), ReadError> {
-    let Some(cluster) = shell.cluster.get() else {
+    let Some(cluster) = shell.control.borrow().cluster() else {
         return Err(io::Error::other("the cluster is not known").into());
     };
     let stream = Rc::new(stream);

@@ -21,7 +21,7 @@ pub(super) struct Probes(Rc<RefCell<Vec<ProbeResult>>>);
 impl Probes {
     /// Probes these nodes in the background. Their results come together, so that the managers can compare them.
     pub(super) fn begin(&self, shell: &Shell, nodes: Vec<NodeAddress>) {
-        let Some(cluster) = shell.cluster.get().filter(|_| !nodes.is_empty()) else { return };
+        let Some(cluster) = shell.control.borrow().cluster().filter(|_| !nodes.is_empty()) else { return };
         let results = self.0.clone();
         tokio::task::spawn_local(async move {
             let mut probes = JoinSet::new();

@@ -55,6 +55,16 @@ impl Peer {
             Self::Unix(_) => None,
         }
     }
+
+    /// The name that `quoin volume show` gives it. All connections of one host or process have the same one.
+    pub(super) fn client_name(&self) -> String {
+        match (self.machine(), self) {
+            (Some(address), _) => address.to_string(),
+            // A process in another pid namespace has the pid 0.
+            (None, Self::Unix(Some((pid @ 1.., _)))) => format!("pid {pid}"),
+            (None, _) => "local".to_owned(),
+        }
+    }
 }
 
 impl fmt::Display for Peer {
@@ -351,5 +361,16 @@ mod tests {
         socket.end().await.unwrap();
         drop(socket);
         assert_eq!(client.join().unwrap().unwrap(), b"done");
+    }
+
+    #[test]
+    fn a_client_is_named_by_its_host_or_process() {
+        let tcp = |address: &str| Peer::Tcp(address.parse().unwrap()).client_name();
+        assert_eq!(
+            ["192.0.2.1:7", "[::ffff:192.0.2.1]:8", "[::1]:9"].map(tcp),
+            ["192.0.2.1", "192.0.2.1", "::1"]
+        );
+        let unix = |process| Peer::Unix(process).client_name();
+        assert_eq!([Some((42, 0)), Some((0, 1000)), None].map(unix), ["pid 42", "local", "local"]);
     }
 }

@@ -98,12 +98,11 @@ pub fn view(view: &v1::GatewayView) -> View {
     }
 }
 
-/// The report on an attachment that this many clients use.
-pub fn attachment_report(report: &VolumeReport, clients: u32) -> v1::AttachmentReport {
+/// The report on an attachment, without its clients.
+pub fn attachment_report(report: &VolumeReport) -> v1::AttachmentReport {
     v1::AttachmentReport {
         volume: report.volume.0,
         epoch: report.epoch.0,
-        clients,
         lossy: report.lossy,
         available: report.available,
         exclusive: report.exclusive,

@@ -3,6 +3,10 @@
 //!
 //! It uses no socket or clock, so that the simulator gives the same answers as the shell.
 
+mod export;
+
+pub use export::{export_info, exported_volume};
+
 use crate::core::{ClientOperation, Reply, StatusExtent};
 use bytes::{Bytes, BytesMut};
 use quoin_nbd::{Context, ContextKind, Cookie, Errno, Operation, ReplyEncoder, Request, status_flag};

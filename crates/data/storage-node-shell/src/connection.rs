@@ -146,17 +146,7 @@ async fn receive(
 fn check(shell: &Shell, hello: &Hello) -> Result<(), ReadError> {
     let node = shell.node.borrow();
     let Some(node) = node.as_ref() else { return Err(refuse("this storage node is stopping")) };
-    let own = node.identity();
-    if hello.cluster != own.cluster {
-        return Err(refuse(format!(
-            "a gateway or node of cluster {} connects to a node of {}",
-            hello.cluster, own.cluster
-        )));
-    }
-    if hello.node != own.node {
-        return Err(refuse(format!("node {} is expected at the address of node {}", hello.node, own.node)));
-    }
-    Ok(())
+    node.check_hello(hello).map_err(refuse)
 }
 
 fn refuse(what: impl Into<String>) -> ReadError {

@@ -1,7 +1,6 @@
 //! Runs a storage node: the sockets, timers and threads around the [`Node`] of `quoin_storage_node`. One thread owns
 //! the node and all its sockets, and a few others wait for the disk.
 
-mod agent;
 mod brief_syncs;
 mod budget;
 mod cataloguer;
@@ -10,40 +9,36 @@ mod connection;
 pub mod inventory;
 mod io_threads;
 mod jobs;
+mod manager;
 mod metrics;
 mod peer;
 mod start;
 
 pub use config::Config;
 
-use agent::Reports;
 use brief_syncs::BriefSyncs;
 use budget::{Budget, Resources};
 use connection::Listeners;
 use io_threads::{Done, IoThreads};
 use quoin_os::clock;
+use quoin_rpc::Managers;
 use quoin_service::alarm::Alarm;
 use quoin_service::busy_poll::BusyPoll;
 use quoin_service::shutdown::Replacement;
+use quoin_storage_node::agent::Agent;
 use quoin_storage_node::node::{Fatal, Node, Output, PullId};
 use quoin_store::SyncJob;
 use quoin_transport::{Loans, Outbox, Routes, SharedMemory, SocketFile};
 use quoin_types::collections::{HashMap, HashSet};
-use quoin_types::{Moment, SessionId};
+use quoin_types::{Moment, ReplicaId, SessionId};
 use std::cell::{Cell, RefCell};
 use std::io;
 use std::pin::{Pin, pin};
 use std::rc::Rc;
-use std::time::Duration;
 use tokio::net::{TcpListener, UnixListener};
 use tokio::sync::Notify;
 use tokio::task::LocalSet;
 use tokio_util::sync::CancellationToken;
-
-/// How often the node gets a tick while pulls are under way, while there are requests, and otherwise.
-const TICK_BUSY: Duration = Duration::from_millis(5);
-const TICK_IDLE: Duration = Duration::from_millis(200);
-const TICK_AT_REST: Duration = Duration::from_secs(1);
 
 /// Why a storage node could not start, or ended.
 #[derive(Debug, thiserror::Error)]
@@ -98,11 +93,17 @@ struct Shell {
     /// The routes to peers. Their memory also takes the large data that arrives on any connection or that the store
     /// reads.
     routes: Routes,
-    reports: Reports,
+    managers: Managers,
+    agent: RefCell<Agent>,
+    /// Notified when the agent has replicas to report.
+    has_report: Notify,
     busy_poll: BusyPoll,
     fatal: Cell<Option<Fatal>>,
-    /// Notified when a tick is needed sooner than before.
-    busy: Notify,
+    /// When the last tick ended, and the time of the next one.
+    ticked_at: Cell<Moment>,
+    tick_at: Cell<Moment>,
+    /// Notified when the next tick is needed sooner than that.
+    tick_sooner: Notify,
     shutdown: CancellationToken,
     stopping: CancellationToken,
 }
@@ -144,7 +145,6 @@ async fn run_local(config: Config, asked_to_stop: CancellationToken) -> Result<(
     };
     metrics.set_ready();
     let (threads, mut done) = IoThreads::start().map_err(RunError::io("cannot start the I/O threads"))?;
-    let (reports, reports_in) = agent::reports();
     let routes = Routes {
         memory: SharedMemory::new(started.node.engine().landing().clone(), local.is_some(), loans),
         local_sockets: config.local_sockets.clone(),
@@ -158,15 +158,21 @@ async fn run_local(config: Config, asked_to_stop: CancellationToken) -> Result<(
         threads,
         brief_syncs: BriefSyncs::new(),
         routes,
-        reports,
+        managers: started.managers,
+        agent: RefCell::new(started.agent),
+        has_report: Notify::new(),
         busy_poll,
         fatal: Cell::new(None),
-        busy: Notify::new(),
+        ticked_at: Cell::new(clock::now()),
+        tick_at: Cell::default(),
+        tick_sooner: Notify::new(),
         shutdown: CancellationToken::new(),
         stopping: stopping.clone(),
     });
-    let agent =
-        agent::spawn(&shell, &config, started.managers, started.registration, started.cataloguer, reports_in);
+    if let Some(wanted) = shell.threads.connects() {
+        tokio::task::spawn_local(peer::connect_all(shell.clone(), wanted));
+    }
+    tokio::task::spawn_local(manager::run(shell.clone(), config.heartbeat_interval, started.cataloguer));
     tokio::task::spawn_local(connection::accept(shell.clone(), Listeners { tcp: listener, local }));
     tokio::task::spawn_local(tick(shell.clone(), metrics));
     let polling = shell.clone();
@@ -188,7 +194,7 @@ async fn run_local(config: Config, asked_to_stop: CancellationToken) -> Result<(
         return Err(fatal.into());
     }
     tracing::info!("making everything durable");
-    agent.say_goodbye().await;
+    manager::say_goodbye(&shell).await;
     shell.drain(&mut done).await;
     let node = shell.node.borrow_mut().take();
     node.map_or(Ok(()), Node::shutdown)?;
@@ -220,24 +226,24 @@ fn admin_failed(failed: Result<io::Result<()>, tokio::task::JoinError>) -> RunEr
     RunError::io("the admin port")(source)
 }
 
-/// Gives the node its ticks: often while pulls are under way.
+/// Gives the node its ticks.
 async fn tick(shell: Rc<Shell>, metrics: metrics::Metrics) {
     let mut alarm = Alarm::new();
     loop {
-        let (every, due) = shell.ticks_wanted();
-        let now = clock::now();
-        let usual = if every == TICK_AT_REST { now.next_multiple(every) } else { now + every };
+        let Some(next) = shell.node.borrow().as_ref().map(|node| node.next_tick(shell.ticked_at.get()))
+        else {
+            return;
+        };
+        shell.tick_at.set(next);
         tokio::select! {
-            () = alarm.until(due.map_or(usual, |due| usual.min(due))) => {}
-            () = shell.busy.notified(), if every > TICK_BUSY => match shell.ticks_wanted() {
-                // The first request after a rest brings a tick, which finds out how much space there is by now.
-                (TICK_IDLE, Some(due)) if every == TICK_IDLE && due > clock::now() => continue,
-                (TICK_AT_REST, Some(due)) if due > clock::now() => continue,
-                _ => {}
-            },
+            () = alarm.until(next) => {}
+            () = shell.tick_sooner.notified() => continue,
             () = shell.stopping.cancelled() => return,
         }
+        // The tick itself must not ask for another one.
+        shell.tick_at.set(Moment::ZERO);
         shell.handle(Node::tick);
+        shell.ticked_at.set(clock::now());
         shell.routes.memory.reclaim();
         if let Some(node) = shell.node.borrow().as_ref() {
             metrics.update(node);
@@ -245,20 +251,7 @@ async fn tick(shell: Rc<Shell>, metrics: metrics::Metrics) {
     }
 }
 
-fn tick_every(node: &Node) -> Duration {
-    match (node.is_busy(), node.is_at_rest()) {
-        (true, _) => TICK_BUSY,
-        (false, false) => TICK_IDLE,
-        (false, true) => TICK_AT_REST,
-    }
-}
-
 impl Shell {
-    /// How often ticks are needed, and when one is needed in any case.
-    fn ticks_wanted(&self) -> (Duration, Option<Moment>) {
-        self.node.borrow().as_ref().map_or((TICK_AT_REST, None), |node| (tick_every(node), node.due()))
-    }
-
     /// A job has ended.
     fn done(&self, done: Done) {
         match &done {
@@ -292,16 +285,16 @@ impl Shell {
             let mut node = self.node.borrow_mut();
             let node = node.as_mut()?;
             let now = clock::now();
-            let (was_every, was_due) = (tick_every(node), node.due());
             if let Err(fatal) = event(node, now).and_then(|()| node.end_batch(now)) {
                 tracing::error!(error = %fatal, "the disk failed; this process ends");
                 self.fatal.set(Some(fatal));
                 self.shutdown.cancel();
                 return None;
             }
-            let sooner = node.due().is_some_and(|due| was_due.is_none_or(|was| due < was));
-            if tick_every(node) < was_every || sooner {
-                self.busy.notify_one();
+            let next = node.next_tick(self.ticked_at.get());
+            if next < self.tick_at.get() {
+                self.tick_at.set(next);
+                self.tick_sooner.notify_one();
             }
             node.outputs()
         };
@@ -355,8 +348,8 @@ impl Shell {
                         peer.closed.cancel();
                     }
                 }
-                Output::Created(id) => self.reports.created(id),
-                Output::Dropped(id) => self.reports.dropped(id),
+                Output::Created(id) => self.report(Agent::created, id),
+                Output::Dropped(id) => self.report(Agent::dropped, id),
             }
         }
         for id in dirty {
@@ -365,6 +358,11 @@ impl Shell {
         let peers = self.peers.borrow();
         dirty_peers.iter().filter_map(|id| peers.get(id)?.outbox.as_ref()).for_each(Outbox::flush);
         own_sync
+    }
+
+    fn report(&self, note: fn(&mut Agent, ReplicaId), id: ReplicaId) {
+        note(&mut self.agent.borrow_mut(), id);
+        self.has_report.notify_one();
     }
 
     /// Waits for the jobs under way, so that the engine can be shut down.

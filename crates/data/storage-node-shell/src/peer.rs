@@ -1,20 +1,14 @@
 //! Connections to the peers of pulls.
 
 use super::Shell;
-use quoin_storage_node::node::PullId;
+use quoin_storage_node::node::{PEER_CONNECT_MAX, PEER_SILENCE_MAX, PullId};
 use quoin_transport::{Inbox, Outbox, ReadError, Stream};
 use quoin_wire::{Hello, Source, Speaker};
 use std::io;
 use std::rc::Rc;
-use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio_util::sync::CancellationToken;
-
-/// How long it may take to connect and to exchange hellos.
-const CONNECT_MAX: Duration = Duration::from_secs(2);
-/// How long a peer may be silent while it owes an answer.
-const SILENCE_MAX: Duration = Duration::from_secs(10);
 
 /// The peer of a pull, from when the node asks for a connection.
 #[derive(Default)]
@@ -55,7 +49,7 @@ pub(super) async fn connect_all(shell: Rc<Shell>, mut wanted: UnboundedReceiver<
 async fn pull(shell: &Shell, id: PullId, source: &Source) -> Result<(), ReadError> {
     let timed_out = |_| io::Error::from(io::ErrorKind::TimedOut);
     let connect = shell.routes.connect(&source.address, async |stream| greet(shell, source, stream).await);
-    let (stream, mut inbox) = tokio::time::timeout(CONNECT_MAX, connect).await.map_err(timed_out)??;
+    let (stream, mut inbox) = tokio::time::timeout(PEER_CONNECT_MAX, connect).await.map_err(timed_out)??;
     let outbox = Outbox::new(stream.clone());
     if let Some(peer) = shell.peers.borrow_mut().get_mut(&id) {
         peer.outbox = Some(outbox.clone());
@@ -80,7 +74,7 @@ async fn pull(shell: &Shell, id: PullId, source: &Source) -> Result<(), ReadErro
             if let Some(error) = broken {
                 return Err(ReadError::from(error));
             }
-            tokio::time::timeout(SILENCE_MAX, inbox.fill(&stream)).await.map_err(timed_out)??;
+            tokio::time::timeout(PEER_SILENCE_MAX, inbox.fill(&stream)).await.map_err(timed_out)??;
         }
     };
     tokio::select! {

@@ -9,8 +9,9 @@ use quoin_disk::OsDir;
 use quoin_os::clock;
 use quoin_replication::Timing;
 use quoin_rpc::{Managers, is_unreachable};
+use quoin_storage_node::agent::{self, Agent};
 use quoin_storage_node::node::{Node, NodeIdentity};
-use quoin_store::{Engine, Identity, Opened, Options, Unopened};
+use quoin_store::{Engine, Identity, Opened, Options};
 use quoin_types::{ClusterId, DiskId, InstanceId, NodeId, StartMark};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -22,7 +23,7 @@ const ASK_AGAIN: Duration = Duration::from_millis(200);
 pub(super) struct Started {
     pub(super) node: Node,
     pub(super) managers: Managers,
-    pub(super) registration: RegisterNodeRequest,
+    pub(super) agent: Agent,
     pub(super) cataloguer: Cataloguer,
 }
 
@@ -38,18 +39,16 @@ pub(super) async fn start(config: &Config, address: &str, budget: &Budget) -> Re
     let dir: Arc<dyn quoin_disk::Dir> = Arc::new(dir.with_map_files_max(budget.map_files_max));
     let managers = Managers::remembered_in(dir.clone(), &config.managers)?;
     let instance = InstanceId(random_id()?);
-    let mut registration = registration(config, address, instance)?;
-    registration.replica_limit = Some(budget.replicas.clone());
+    let process = registration(config, address, instance, budget);
     let unopened = match Engine::look_at(dir.clone(), None) {
         Err(quoin_store::Error::NotFormatted) => {
-            format(config, &managers, &registration, dir.as_ref()).await?;
+            format(config, &managers, &process, dir.as_ref()).await?;
             Engine::look_at(dir.clone(), None)
         }
         looked_at => looked_at,
     };
     let unopened = unopened.map_err(disk_error(config))?;
-    describe(&mut registration, &unopened);
-    register(&managers, &registration).await?;
+    register(&managers, &agent::ask_to_start(&process, &unopened)).await?;
     let options = Options {
         journal_file_bytes: config.journal_file_bytes,
         journal_files: config.journal_files,
@@ -63,7 +62,6 @@ pub(super) async fn start(config: &Config, address: &str, budget: &Budget) -> Re
         unopened.open(boot, options, StartMark::from(instance)).map_err(disk_error(config))?;
     engine.limit_replicas(budget.replicas_created_max());
     check_capacity(config, &engine, &opened);
-    registration.capacity_bytes = engine.identity().capacity_bytes;
     tracing::info!(
         start = opened.start_count,
         power_was_lost = opened.power_was_lost,
@@ -73,15 +71,15 @@ pub(super) async fn start(config: &Config, address: &str, budget: &Budget) -> Re
         limited_by = budget.replicas.cause,
         "the disk is open"
     );
-    registration.asks = false;
-    registration.last_mark.clear();
+    let registration = agent::report_start(&process, &engine);
     let reply = register(&managers, &registration).await?;
     let identity = engine.identity();
     let identity =
         NodeIdentity { cluster: identity.cluster, node: NodeId(reply.node), disk: identity.disk, boot };
     tracing::info!(node = %identity.node, cluster = %identity.cluster, "registered");
     let node = Node::new(identity, engine, &opened, config.limits, Timing::default(), clock::now())?;
-    Ok(Started { node, managers, registration, cataloguer: Cataloguer::start(dir) })
+    let agent = Agent::new(registration, config.heartbeat_interval);
+    Ok(Started { node, managers, agent, cataloguer: Cataloguer::start(dir) })
 }
 
 /// Formats an empty directory for the managers' cluster.
@@ -97,17 +95,6 @@ async fn format(
     let identity = new_identity(config, cluster)?;
     tracing::info!(%cluster, disk = %identity.disk, capacity = identity.capacity_bytes, "formatting the disk");
     Engine::format(dir, &identity).map_err(disk_error(config))
-}
-
-/// Describes the disk in the request that asks whether it may make its next start.
-fn describe(registration: &mut RegisterNodeRequest, unopened: &Unopened) {
-    let identity = unopened.identity();
-    registration.cluster_id = identity.cluster.as_bytes().to_vec();
-    registration.disk = identity.disk.as_bytes().to_vec();
-    registration.capacity_bytes = identity.capacity_bytes;
-    registration.start_count = unopened.next_start_count();
-    registration.asks = true;
-    registration.last_mark = unopened.last_start().mark.0.to_vec();
 }
 
 fn disk_error(config: &Config) -> impl Fn(quoin_store::Error) -> RunError {
@@ -159,8 +146,9 @@ fn registration(
     config: &Config,
     address: &str,
     instance: InstanceId,
-) -> Result<RegisterNodeRequest, RunError> {
-    Ok(RegisterNodeRequest {
+    budget: &Budget,
+) -> RegisterNodeRequest {
+    RegisterNodeRequest {
         name: config.name.clone(),
         data_address: address.to_owned(),
         admin_address: admin_address(config.admin_listen, address),
@@ -168,8 +156,9 @@ fn registration(
         zone: config.zone.clone(),
         version: quoin_service::build::version(),
         instance: instance.as_bytes().to_vec(),
+        replica_limit: Some(budget.replicas.clone()),
         ..RegisterNodeRequest::default()
-    })
+    }
 }
 
 /// The address at which the admin port is reached. If it listens on all interfaces, its host is the data plane's.

@@ -27,6 +27,12 @@ impl Clock {
         Moment::from_nanos(self.offset + passed as Nanos)
     }
 
+    /// The virtual time, not before `now`, at which this clock has surely reached `moment`.
+    pub(crate) fn reaches(&self, moment: Moment, now: Nanos) -> Nanos {
+        let left = moment.since(self.at(now));
+        now + self.virtual_time(left) + Nanos::from(!left.is_zero())
+    }
+
     /// How much virtual time passes while this clock counts `time`.
     pub(crate) fn virtual_time(&self, time: Duration) -> Nanos {
         (time.as_nanos() * 1_000_000 / u128::from(self.rate_ppm)) as Nanos

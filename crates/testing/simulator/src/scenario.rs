@@ -398,7 +398,7 @@ impl Scenario {
         };
         let volumes = match name {
             // These need all requests of a run in one place: a plan, a rotten extent, or a queue that grows.
-            MOMENTS | SLOW | "rot" | "tails" | "outages" | "iscsi" => vec![1],
+            MOMENTS | SLOW | "rot" | "tails" | "outages" => vec![1],
             DEFECTS => vec![1, 1, 1, 2],
             _ => vec![1, 1, 2, 3],
         };

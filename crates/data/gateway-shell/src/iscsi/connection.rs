@@ -1,12 +1,11 @@
 //! The connection of a session with a target: reads its socket, and brings it the core's answers.
 
 use super::Incoming;
-use super::locate::Admitted;
 use super::served::Served;
+use crate::Shell;
 use crate::front_end::{Caller, Client, Ended, FrontEnd, Pace, READ_BYTES, Tag};
 use crate::metrics::TurnedAway;
 use crate::socket::ClientSocket;
-use crate::{Shell, volumes};
 use bytes::BytesMut;
 use quoin_gateway::access::Grant;
 use quoin_gateway::core::Reply;
@@ -24,6 +23,12 @@ use tokio::sync::{Notify, SetOnce};
 
 /// A header with its digest.
 const HEADER_BYTES: usize = quoin_iscsi::pdu::HEADER_BYTES + size_of::<u32>();
+
+/// A target of this gateway, and what the rules allow a login there.
+pub(super) struct Admitted {
+    pub(super) served: Rc<Served>,
+    pub(super) grant: Grant,
+}
 
 /// What a connection's task shares with its target.
 pub(super) struct Connection {
@@ -99,9 +104,11 @@ impl Connection {
         answers: Rc<Answers>,
     ) -> Result<Self, Ended> {
         let (shell, socket, served) = (incoming.shell.clone(), incoming.socket.clone(), &answers.served);
-        let volume = volumes::describe(&shell, served.volume.id).filter(|_| !served.ended.is_cancelled());
+        let volume = shell.control.borrow().describe(&shell.core.borrow(), served.volume.id);
+        let volume = volume.filter(|_| !served.ended.is_cancelled());
         let caller = Caller {
             socket: socket.clone(),
+            nbd_peer: None,
             identity: None,
             keeps_data: false,
             pace: Pace::Window,

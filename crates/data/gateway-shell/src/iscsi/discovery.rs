@@ -1,6 +1,6 @@
 //! Discovery sessions. They have no volume, so they may be displaced, and end when they are idle.
 
-use super::{Incoming, LOGIN_READ_BYTES, listing};
+use super::{Incoming, LOGIN_READ_BYTES};
 use crate::front_end::Ended;
 use crate::{Shell, volumes};
 use bytes::BytesMut;
@@ -8,7 +8,6 @@ use quoin_gateway::iscsi::login::Applicant;
 use quoin_iscsi::{Event, Session, Target, Wanted};
 use quoin_transport::Queue;
 use std::ops::ControlFlow;
-use std::rc::Rc;
 use std::time::Duration;
 
 /// The pause between attempts to get the list of volumes.
@@ -50,21 +49,15 @@ async fn turn(
     })
 }
 
-/// Waits for the cluster managers rather than tell a part: initiators forget the targets that are missing.
-async fn targets(shell: &Rc<Shell>, applicant: &Applicant, wanted: &Wanted) -> Vec<Target> {
-    let (naming, mut volumes) = loop {
-        if let Some(naming) = shell.iscsi.naming.get()
-            && let Ok(volumes) = volumes::list(shell).await
+/// Waits for the cluster managers rather than send a partial list, because initiators forget the missing targets.
+async fn targets(shell: &Shell, applicant: &Applicant, wanted: &Wanted) -> Vec<Target> {
+    loop {
+        if let Ok(volumes) = volumes::list(shell).await
+            && let Some(targets) =
+                shell.control.borrow().discover(applicant, wanted, &shell.iscsi.access.rules(), &volumes)
         {
-            break (naming, volumes);
+            return targets;
         }
         tokio::time::sleep(TRY_AGAIN).await;
-    };
-    if let Wanted::Named(target) = wanted {
-        let number = quoin_iscsi::target_number(&naming.target_prefix, target);
-        volumes.retain(|(id, _)| Some(id.0) == number);
     }
-    let rules = shell.iscsi.access.rules();
-    volumes.retain(|(_, name)| rules.lists(applicant.initiator(), name));
-    volumes.iter().map(|(id, name)| listing(shell, naming, *id, name)).collect()
 }

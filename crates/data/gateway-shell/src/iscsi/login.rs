@@ -1,11 +1,12 @@
 //! Runs a login: answers its questions from the access rules, and from where the volume is.
 
-use super::locate::{self, Admitted, Found, Obstacle};
+use super::connection::Admitted;
 use super::metrics::Outcome;
-use super::{Incoming, LOGIN_READ_BYTES, current_rules, wire};
+use super::{Incoming, LOGIN_READ_BYTES, current_rules, locate, wire};
 use crate::front_end::Ended;
 use bytes::{Bytes, BytesMut};
 use quoin_gateway::iscsi::first_window;
+use quoin_gateway::iscsi::locate::Outcome as Located;
 use quoin_gateway::iscsi::login::{Applicant, Denial};
 use quoin_iscsi::{Caller, Login, RANDOM_BYTES, Refusal, Session, Step};
 use quoin_transport::Queue;
@@ -58,15 +59,12 @@ pub(super) async fn run(incoming: &Incoming<'_>, input: &mut BytesMut) -> Result
                 attempt.login.credentials(incoming.shell.iscsi.access.rules().credentials(&user));
                 attempt.user = Some(user);
             }
-            Step::Open(caller) => match attempt.open(caller).await {
-                Ok(()) => {}
-                Err(Obstacle::Denied(denial)) => attempt.deny(denial),
-                // Without an answer: ESXi takes "not available" for a permanent loss of the disk.
-                Err(Obstacle::NotYet(reason)) => {
+            Step::Open(caller) => {
+                if let Err(reason) = attempt.open(caller).await {
                     attempt.failed(Outcome::Unavailable, &reason);
                     return Ok(None);
                 }
-            },
+            }
             Step::FullFeature(session) => {
                 let Attempt { applicant, tsih, admitted, .. } = attempt;
                 incoming.shell.metrics.iscsi.login(if admitted.is_some() {
@@ -94,20 +92,25 @@ impl<'a> Attempt<'a> {
         self.applicant.insert(Applicant { caller, address: self.incoming.peer.ip().to_canonical() })
     }
 
-    async fn open(&mut self, caller: Caller) -> Result<(), Obstacle> {
+    /// Decides the login. An error is the reason why it gets no answer.
+    async fn open(&mut self, caller: Caller) -> Result<(), String> {
         let incoming = self.incoming;
         let applicant = self.meet(caller);
         let Some(target) = &applicant.caller.target else {
-            applicant.check_new(|_, _| false)?;
-            self.login.accept(self.tsih);
+            match applicant.check_new(|_, _| false) {
+                Ok(()) => self.login.accept(self.tsih),
+                Err(denial) => self.deny(denial),
+            }
             return Ok(());
         };
-        match locate::find(incoming, applicant, target).await? {
-            Found::Here(admitted) => {
-                self.admitted = Some(admitted);
+        match locate::find(incoming, applicant).await {
+            (Located::Serve(grant), served) => {
+                self.admitted = Some(Admitted { served: served.expect("only a target serves"), grant });
                 self.login.accept(self.tsih);
             }
-            Found::Elsewhere(address) => {
+            (Located::Deny(denial), _) => self.deny(denial),
+            (Located::Unavailable(reason), _) => return Err(reason),
+            (Located::Redirect(address), _) => {
                 let (peer, initiator) = (incoming.peer, &applicant.caller.initiator);
                 tracing::info!(%peer, initiator, target_name = target, to = address, "an iSCSI login is redirected");
                 incoming.shell.metrics.iscsi.login(Outcome::Redirected);

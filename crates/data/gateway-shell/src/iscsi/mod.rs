@@ -17,15 +17,14 @@ use super::socket::ClientSocket;
 use crate::AccessFile;
 use bytes::BytesMut;
 use login::LoggedIn;
-use quoin_api::v1;
 use quoin_gateway::access::Rules;
-use quoin_gateway::convert;
-use quoin_gateway::iscsi::{Redirects, Target};
+use quoin_gateway::control::Clients;
+use quoin_gateway::iscsi::Target;
 use quoin_service::admission::Permit;
 use quoin_types::collections::HashMap;
-use quoin_types::{IscsiUsage, VolumeId};
+use quoin_types::{Moment, VolumeId};
 use served::Served;
-use std::cell::{Cell, OnceCell, RefCell};
+use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
 use std::num::NonZeroU16;
 use std::rc::Rc;
@@ -41,11 +40,8 @@ const LOGIN_READ_BYTES: usize = 4 * 1024;
 /// What all iSCSI connections of a gateway share.
 pub(super) struct Portal {
     access: AccessFile,
-    /// Empty until the cluster managers have told it.
-    naming: OnceCell<v1::Naming>,
     /// A target stays until its volume's attachment ends, because it has the reservations.
     targets: RefCell<HashMap<VolumeId, Rc<Served>>>,
-    redirects: RefCell<Redirects>,
     refusals: refusals::Log,
     last_tsih: Cell<NonZeroU16>,
 }
@@ -54,17 +50,10 @@ impl Portal {
     pub(super) fn new(access: AccessFile) -> Self {
         Self {
             access,
-            naming: OnceCell::new(),
             targets: RefCell::default(),
-            redirects: RefCell::default(),
             refusals: refusals::Log::default(),
             last_tsih: Cell::new(NonZeroU16::MAX),
         }
-    }
-
-    /// Who uses a volume through iSCSI.
-    pub(super) fn usage(&self, volume: VolumeId) -> IscsiUsage {
-        self.target(volume).map(|served| served.usage()).unwrap_or_default()
     }
 
     /// A volume has this size now. Its target must know even while it has no sessions.
@@ -91,15 +80,17 @@ impl Portal {
     }
 }
 
-/// Takes what the cluster managers' view says about iSCSI.
-pub(super) fn on_view(shell: &Rc<Shell>, view: &v1::GatewayView) {
-    if let Some(naming) = &view.naming {
-        shell.iscsi.naming.get_or_init(|| naming.clone());
-    }
-    for (volume, epoch) in convert::hand_overs(view) {
-        if let Some(served) = Served::of(shell, volume).filter(|served| served.volume.epoch == epoch) {
-            served.event(Target::hand_over);
-        }
+/// The clients of a volume, in both protocols.
+pub(super) fn clients_of(shell: &Shell, volume: VolumeId, now: Moment) -> Clients {
+    let (nbd, served) = (shell.clients.nbd_peers(volume), shell.iscsi.target(volume));
+    let target = served.as_ref().map(|served| served.target.borrow());
+    Clients::new(nbd.iter().map(String::as_str), target.as_deref(), now)
+}
+
+/// Asks a volume's initiators to log out, so that another gateway can serve them.
+pub(super) fn hand_over(shell: &Rc<Shell>, volume: VolumeId) {
+    if let Some(served) = Served::of(shell, volume) {
+        served.event(Target::hand_over);
     }
 }
 
@@ -121,12 +112,6 @@ fn current_rules(shell: &Shell) -> Rc<Rules> {
         targets.iter().for_each(Served::enforce_rules);
     }
     shell.iscsi.access.rules()
-}
-
-/// A volume's target, as `SendTargets` tells of it.
-fn listing(shell: &Shell, naming: &v1::Naming, volume: VolumeId, name: &str) -> quoin_iscsi::Target {
-    let name = quoin_iscsi::target_name(&naming.target_prefix, volume.0, name);
-    quoin_iscsi::Target { name, addresses: shell.config.iscsi.advertise.clone() }
 }
 
 /// A connection, whatever becomes of it.

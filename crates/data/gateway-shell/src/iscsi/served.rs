@@ -1,19 +1,17 @@
 //! Runs the [`Target`] of one attachment: carries out its actions, and keeps its time.
 
 use super::connection::Connection;
-use super::listing;
 use super::wire::Wire;
 use crate::front_end::Tag;
-use crate::volumes::Attached;
 use crate::{Shell, manager};
 use quoin_api::v1;
+use quoin_gateway::control::Attached;
 use quoin_gateway::convert;
 use quoin_gateway::core::{Core, Reply};
 use quoin_gateway::iscsi::{Action, Commit, Ending, Entry, Probe, SessionId, Target, TaskId};
 use quoin_os::clock;
 use quoin_replication::writer::Failure;
-use quoin_scsi::LogicalUnit;
-use quoin_types::{IscsiUsage, Moment, VolumeId};
+use quoin_types::{Moment, VolumeId};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -29,7 +27,7 @@ const LOOK_AGAIN: Duration = Duration::from_millis(4);
 /// A target with its connections.
 pub(super) struct Served {
     shell: Rc<Shell>,
-    pub(super) volume: Rc<Attached>,
+    pub(super) volume: Attached,
     pub(super) target: RefCell<Target<Wire>>,
     connections: RefCell<BTreeMap<SessionId, Rc<Connection>>>,
     /// Notified when the target has actions, or may have a new deadline.
@@ -44,13 +42,11 @@ impl Served {
         if let Some(served) = shell.iscsi.target(id) {
             return Some(served);
         }
-        let (volume, naming) = (shell.volumes.by_id(id)?, shell.iscsi.naming.get()?);
-        let identity = convert::identity(shell.cluster.get()?, naming, id, &volume.name);
-        let (revision, table) = volume.reservations.clone();
-        let unit = LogicalUnit::new(identity, shell.core.borrow().size_bytes(id)?, table);
+        let control = shell.control.borrow();
+        let (volume, target) = (control.attached(id)?.clone(), control.new_target(&shell.core.borrow(), id)?);
         let served = Rc::new(Self {
             shell: shell.clone(),
-            target: RefCell::new(Target::new(listing(shell, naming, id, &volume.name), unit, revision)),
+            target: RefCell::new(target),
             volume,
             connections: RefCell::default(),
             changed: Notify::new(),
@@ -59,10 +55,6 @@ impl Served {
         shell.iscsi.targets.borrow_mut().insert(id, served.clone());
         served.spawn(served.clone().run());
         Some(served)
-    }
-
-    pub(super) fn usage(&self) -> IscsiUsage {
-        self.target.borrow().usage(clock::now())
     }
 
     pub(super) fn open(self: &Rc<Self>, entry: Entry, connection: &Rc<Connection>) -> SessionId {
@@ -214,7 +206,7 @@ impl Served {
     async fn release(self: Rc<Self>) {
         if !self.ended.is_cancelled() {
             tracing::info!(volume = self.volume.name, "giving the volume up");
-            self.shell.release(std::slice::from_ref(&self.volume)).await;
+            self.shell.release(&[self.volume.id]).await;
         }
     }
 }

@@ -4,19 +4,13 @@ use super::{Chosen, HANDSHAKE_READ_BYTES};
 use crate::Shell;
 use crate::front_end::Ended;
 use crate::socket::ClientSocket;
-use crate::volumes::{self, AttachmentInfo, Refusal, RefusalKind};
+use crate::volumes;
 use bytes::BytesMut;
-use quoin_nbd::{
-    BlockSizes, ExportError, ExportErrorKind, ExportInfo, ExportSnapshot, ExportSummary, Handshake, Limits,
-    OpenKind, PAYLOAD_BYTES_MAX, Step, TlsPolicy,
-};
+use quoin_gateway::nbd::{export_info, exported_volume};
+use quoin_nbd::{ExportError, ExportSnapshot, ExportSummary, Handshake, Limits, OpenKind, Step, TlsPolicy};
 use quoin_service::admission::Permit;
 use quoin_transport::Outbox;
-use quoin_types::BLOCK_BYTES;
 use std::rc::Rc;
-
-/// Added to a volume's name, this names its read-only export. No volume's name may contain it.
-const READ_ONLY_SUFFIX: &str = "+ro";
 
 /// Runs the handshake until an export is chosen; `None` if the client leaves without one.
 pub(super) async fn run(
@@ -68,17 +62,17 @@ pub(super) async fn run(
                 let (volume, _) = exported_volume(&name);
                 permit.set_stranger(false);
                 let answer = if kind == OpenKind::Info {
-                    volumes::look(shell, volume)
+                    volumes::info(shell, volume)
                         .await
-                        .map(|(size_bytes, read_only)| export(&name, size_bytes, read_only, None))
+                        .map(|(size_bytes, read_only)| export_info(&name, size_bytes, read_only, None))
                 } else {
-                    let volume = volumes::attach(shell, volume).await;
+                    let volume = volumes::open(shell, volume).await;
                     volume.map(|volume| {
                         attached = Some(volume);
-                        export(&name, volume.size_bytes, volume.read_only, Some(volume.attachment))
+                        export_info(&name, volume.size_bytes, volume.read_only, Some(volume.attachment))
                     })
                 };
-                handshake.answer_open(answer.map_err(|refusal| ExportError::from(&refusal)));
+                handshake.answer_open(answer.map_err(|error| ExportError::from(&error)));
                 permit.set_stranger(true);
             }
             Step::Transmission { export, negotiated } => {
@@ -98,47 +92,6 @@ fn tls_policy(shell: &Shell, socket: &ClientSocket) -> TlsPolicy {
     }
 }
 
-/// The volume that an export's name refers to, and whether the export is read-only.
-fn exported_volume(name: &str) -> (&str, bool) {
-    name.strip_suffix(READ_ONLY_SUFFIX).map_or((name, false), |name| (name, true))
-}
-
-fn export(name: &str, size_bytes: u64, read_only: bool, attachment: Option<AttachmentInfo>) -> ExportInfo {
-    ExportInfo {
-        name: name.into(),
-        description: "a replicated Quoin volume".into(),
-        size_bytes,
-        read_only: read_only || exported_volume(name).1,
-        multi_conn: true,
-        block_sizes: BlockSizes::new(1, BLOCK_BYTES as u32, PAYLOAD_BYTES_MAX)
-            .expect("sizes that fit each other"),
-        attachment: attachment.map(Into::into),
-    }
-}
-
 fn summary(name: String) -> ExportSummary {
     ExportSummary { name, description: String::new() }
-}
-
-impl From<AttachmentInfo> for quoin_nbd::AttachmentInfo {
-    fn from(info: AttachmentInfo) -> Self {
-        Self {
-            cluster: info.cluster.0,
-            volume: info.volume.0,
-            epoch: info.epoch.0,
-            unbroken_since: info.unbroken_since.0,
-        }
-    }
-}
-
-impl From<&Refusal> for ExportError {
-    fn from(refusal: &Refusal) -> Self {
-        let kind = match refusal.kind {
-            RefusalKind::Unknown => ExportErrorKind::Unknown,
-            RefusalKind::Unavailable => ExportErrorKind::Shutdown,
-            RefusalKind::Denied => ExportErrorKind::Policy,
-        };
-        let elsewhere = refusal.elsewhere.map(Into::into);
-        Self { kind, message: refusal.message.clone(), elsewhere }
-    }
 }

@@ -6,9 +6,9 @@ mod transmission;
 use super::Shell;
 use super::clients::Identity;
 use super::front_end::{Caller, Client, Ended, FrontEnd, LEAVE_MAX, Pace, Tag};
-use super::socket::{ClientSocket, TlsStartError};
-use super::volumes::Description;
+use super::socket::{ClientSocket, Peer, TlsStartError};
 use bytes::{Bytes, BytesMut};
+use quoin_gateway::control::Description;
 use quoin_gateway::core::Reply;
 use quoin_gateway::nbd::{ReplyTo, Sink};
 use quoin_nbd::{ConnectionName, ExportInfo, Limits, Negotiated, ProtocolError, ReplyEncoder, Transmission};
@@ -73,16 +73,26 @@ impl Sink for QueueSink<'_> {
 }
 
 /// Serves a client until its session ends.
-pub(super) async fn serve(shell: &Rc<Shell>, socket: ClientSocket, permit: Permit) -> Result<(), Ended> {
+pub(super) async fn serve(
+    shell: &Rc<Shell>,
+    socket: ClientSocket,
+    peer: Peer,
+    permit: Permit,
+) -> Result<(), Ended> {
     let socket = Rc::new(socket);
-    serve_session(shell, &socket, &permit).await?;
+    serve_session(shell, &socket, peer, &permit).await?;
     // Do not wait for a client that has left already, or that stays. After an error nothing announces the end, because
     // the connection should look broken.
     let _ = tokio::time::timeout(LEAVE_MAX, socket.end()).await;
     Ok(())
 }
 
-async fn serve_session(shell: &Rc<Shell>, socket: &Rc<ClientSocket>, permit: &Permit) -> Result<(), Ended> {
+async fn serve_session(
+    shell: &Rc<Shell>,
+    socket: &Rc<ClientSocket>,
+    peer: Peer,
+    permit: &Permit,
+) -> Result<(), Ended> {
     let limits = shell.config.limits;
     socket.prepare(limits.peer_timeout, shell.config.tcp_congestion_control.as_deref())?;
     let mut input = BytesMut::with_capacity(HANDSHAKE_READ_BYTES);
@@ -101,6 +111,7 @@ async fn serve_session(shell: &Rc<Shell>, socket: &Rc<ClientSocket>, permit: &Pe
     let answers = Rc::new(Answers { encoder: transmission.replies(), requests: RefCell::default() });
     let caller = Caller {
         socket: socket.clone(),
+        nbd_peer: Some(peer.client_name()),
         identity,
         keeps_data,
         pace: Pace::Socket,

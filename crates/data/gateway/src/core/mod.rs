@@ -2,8 +2,8 @@
 //! come in and [`Output`]s go out, so that the simulator runs the code that ships.
 //!
 //! Create it with [`Core::new`], and call [`Core::attach`] for each volume. Pass on what storage nodes send with the
-//! `on_…` functions, and clients' requests with [`Core::submit`]. Call [`Core::tick`] as often as [`Core::tick_every`]
-//! says. After each batch of calls, carry out [`Core::outputs`].
+//! `on_…` functions, and clients' requests with [`Core::submit`]. After each batch of calls, carry out
+//! [`Core::outputs`], and set the timer for [`Core::tick`] to [`Core::next_tick`].
 
 mod links;
 mod pieces;
@@ -14,7 +14,7 @@ mod status;
 mod view;
 mod volume;
 
-pub use links::NodeKind;
+pub use links::{CONNECT_MAX, NodeKind, RETRY_MAX, RETRY_MIN};
 pub use reply::{ANSWER_BYTES_MIN, ClientOperation, Reply, StatusExtent, Ticket};
 pub use report::{ReplicaStatus, SegmentStatus, VolumeReport};
 pub use snapshots::SizedSnapshot;
@@ -66,6 +66,7 @@ pub struct Core {
     heartbeat_at: Moment,
     /// Whether something may be under way. Set whenever something may begin, and determined again by each tick.
     busy: bool,
+    was_busy_at_tick: bool,
     /// Whether clients have sent any request since the last heartbeat.
     asked: bool,
     /// Whether clients are idle and no replica needs repair. Determined by each heartbeat, and cleared when that ends.
@@ -87,6 +88,7 @@ impl Core {
             view: View::default(),
             heartbeat_at: Moment::ZERO,
             busy: false,
+            was_busy_at_tick: false,
             asked: false,
             calm: false,
             outputs: Vec::new(),
@@ -186,14 +188,6 @@ impl Core {
         }
         if self.links.set_address(node, address) {
             self.outputs.push(Output::Connect(node, address.into()));
-        }
-    }
-
-    /// The attachment has ended: the cluster managers gave the volume to another gateway, or deleted it.
-    pub fn on_fenced(&mut self, id: VolumeId, now: Moment) {
-        if let Some(volume) = self.volumes.get_mut(&id) {
-            volume.fence();
-            self.collect(id, now);
         }
     }
 
@@ -316,24 +310,21 @@ impl Core {
         self.volumes.get(&id).map_or(0, Volume::in_flight_bytes)
     }
 
-    /// Whether ticks are needed soon (every [`Timing::hedge_min`]). Otherwise every [`Timing::heartbeat`] is enough.
+    /// Whether anything may be in flight, so that ticks are frequent.
     pub fn is_busy(&self) -> bool {
         self.busy
     }
 
-    /// The longest time between two ticks. `None` if none is needed until [`Core::is_busy`], because there is no volume
-    /// and no session.
-    pub fn tick_every(&self) -> Option<Duration> {
+    /// When [`Core::tick`] is needed next, if the last one ended at `ticked_at`. Any event may bring it forward. `None`
+    /// while there is no volume and no session.
+    pub fn next_tick(&self, ticked_at: Moment) -> Option<Moment> {
         match self.busy {
-            true => Some(self.timing.hedge_min),
-            false if self.volumes.is_empty() && self.links.up().is_empty() => None,
-            false => Some(self.heartbeat_every()),
+            true if !self.was_busy_at_tick => Some(ticked_at),
+            // Counted from the end of a tick, so that there is time for other work even if ticks are slow.
+            true => Some(ticked_at + self.timing.hedge_min),
+            false if self.volumes.is_empty() && !self.links.has_session() => None,
+            false => Some(ticked_at.next_multiple(self.heartbeat_every()).min(self.heartbeat_at)),
         }
-    }
-
-    /// When the next heartbeat is due.
-    pub fn heartbeat_at(&self) -> Moment {
-        self.heartbeat_at
     }
 
     /// Unused leases are renewed half as often. They last for eight heartbeats (rule R2), so the next read need not
@@ -356,7 +347,13 @@ impl Core {
             self.collect(id, now);
         }
         self.busy = self.volumes.values().any(Volume::is_busy);
+        self.was_busy_at_tick = self.busy;
         self.calm = self.calm && !self.asked && self.volumes.values().all(Volume::is_whole);
+    }
+
+    /// The state of one volume.
+    pub fn report(&self, id: VolumeId) -> Option<VolumeReport> {
+        self.volumes.get(&id).map(Volume::report)
     }
 
     /// The state of all volumes, for the cluster managers.
@@ -364,6 +361,19 @@ impl Core {
         let mut reports: Vec<_> = self.volumes.values().map(Volume::report).collect();
         reports.sort_unstable_by_key(|report| report.volume);
         reports
+    }
+
+    /// Panics if the state breaks an invariant. For tests and the simulator, which call it between any two other calls.
+    pub fn check_invariants(&self) {
+        for (id, volume) in &self.volumes {
+            assert!(!volume.is_fenced(), "volume {id} is fenced, but not forgotten");
+            for (index, segment) in volume.segments().enumerate() {
+                segment.check_invariants();
+                for voter in segment.voters() {
+                    assert_eq!(self.routes.get(&voter.replica), Some(&(*id, index)), "a voter has no route");
+                }
+            }
+        }
     }
 
     /// Takes what the shell must do, in order.

@@ -1,10 +1,12 @@
 //! The decisions of the iSCSI front end. It uses no socket or clock, so that the simulator runs what ships.
 //!
 //! A [`Target`] joins the sessions of one volume (`quoin_iscsi`), its logical unit (`quoin_scsi`) and the core's
-//! operations. Before that, [`login`] decides who gets a session, and [`Redirects`] at which gateway.
+//! operations. Before that, [`login`] decides who gets a session, and [`locate`] at which gateway.
 
 mod action;
 mod link;
+mod listing;
+pub mod locate;
 pub mod login;
 mod member;
 mod redirect;

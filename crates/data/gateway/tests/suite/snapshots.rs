@@ -251,7 +251,7 @@ fn a_snapshot_is_reported_with_the_size_that_the_volume_had_when_it_was_placed()
     for (segment, node) in [(0, 1), (0, 2), (1, 1), (1, 2)] {
         gateway.told(segment, node, 1, 1);
     }
-    let report = quoin_gateway::convert::attachment_report(&gateway.core.reports()[0], 1);
+    let report = quoin_gateway::convert::attachment_report(&gateway.core.reports()[0]);
     assert_eq!(report.snapshot_bytes, [(7, SEGMENT_BYTES + 8192)].into());
 }
 
@@ -290,7 +290,7 @@ fn a_disk_fault_is_reported_through_new_sessions_until_the_node_takes_it_back() 
     gateway.core.on_session_down(NodeId(3), NOW);
     gateway.core.on_session_up(NodeId(3), NodeKind::default(), NOW);
     gateway.settle();
-    let packed = quoin_gateway::convert::attachment_report(&gateway.core.reports()[0], 1).packed();
+    let packed = quoin_gateway::convert::attachment_report(&gateway.core.reports()[0]).packed();
     let unusual: Vec<_> = packed.replicas.iter().map(|copy| (copy.replica, copy.detail.as_str())).collect();
     assert_eq!(unusual, [(replica(0, 3).0, "its disk hangs on writes")]);
     say(&mut gateway, None);

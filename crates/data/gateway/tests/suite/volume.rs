@@ -9,7 +9,7 @@ use quoin_storage_node::node::KeptSnapshots;
 use quoin_store::View;
 use quoin_types::block::BlockState;
 use quoin_types::random::Random;
-use quoin_types::{Durability, Epoch, NodeId, SnapshotId};
+use quoin_types::{Durability, Epoch, Moment, NodeId, SnapshotId};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -542,10 +542,14 @@ fn leases_that_nobody_uses_are_renewed_half_as_often() {
     const BUSY: Option<Duration> = Some(Duration::from_millis(2));
     const USUAL: Option<Duration> = Some(Duration::from_millis(6));
     const CALM: Option<Duration> = Some(Duration::from_millis(12));
+    /// The time between ticks. Counted from time zero, no heartbeat that is due can shorten it.
+    fn tick_every(world: &World) -> Option<Duration> {
+        world.core.next_tick(Moment::ZERO).map(|next| next.since(Moment::ZERO))
+    }
     fn run_until(world: &mut World, every: Option<Duration>) {
         let mut steps = 0..400_000;
         assert!(
-            steps.any(|_| world.core.tick_every() == every || {
+            steps.any(|_| tick_every(world) == every || {
                 world.step();
                 false
             }),
@@ -557,7 +561,9 @@ fn leases_that_nobody_uses_are_renewed_half_as_often() {
     run_until(&mut world, CALM);
     // The next request is answered, and some heartbeats later everything is calm again.
     let ticket = world.submit(ClientOperation::Read { offset: 0, length: 1 << 12 });
-    assert_eq!(world.core.tick_every(), BUSY);
+    assert_eq!(tick_every(&world), Some(Duration::ZERO), "the first request brings a tick at once");
+    world.core.tick(world.now);
+    assert_eq!(tick_every(&world), BUSY);
     assert!(matches!(world.answer(ticket), Ok(Reply::Read(_))));
     run_until(&mut world, USUAL);
     run_until(&mut world, CALM);
@@ -565,7 +571,7 @@ fn leases_that_nobody_uses_are_renewed_half_as_often() {
     run_until(&mut world, USUAL);
     for _ in 0..4000 {
         world.step();
-        assert_ne!(world.core.tick_every(), CALM, "a copy is missing");
+        assert_ne!(tick_every(&world), CALM, "a copy is missing");
     }
     world.start(0);
     run_until(&mut world, CALM);
@@ -573,7 +579,7 @@ fn leases_that_nobody_uses_are_renewed_half_as_often() {
     world.core.detach(VOLUME, world.now);
     (1..=3).for_each(|node| world.core.on_session_down(NodeId(node), world.now));
     world.core.tick(world.now);
-    assert_eq!(world.core.tick_every(), None);
+    assert_eq!(tick_every(&world), None);
 }
 
 fn done(world: &mut World, operation: ClientOperation) {

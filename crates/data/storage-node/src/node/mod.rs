@@ -2,7 +2,8 @@
 //! in and [`Output`]s go out, so that the simulator runs the code that ships.
 //!
 //! Create it with [`Node::new`], and pass on events with the `on_…` functions. After each batch of them, call
-//! [`Node::end_batch`], which writes the journal once for all, and carry out [`Node::outputs`].
+//! [`Node::end_batch`], which writes the journal once for all, carry out [`Node::outputs`], and set the timer for
+//! [`Node::tick`] to [`Node::next_tick`].
 
 mod accepting;
 mod blocks;
@@ -24,6 +25,7 @@ mod scrub;
 mod sizes;
 mod snapshots;
 mod sync_policy;
+mod ticks;
 mod uncached;
 
 pub use placement::{Assignment, Wanted};
@@ -49,7 +51,7 @@ use quoin_types::collections::{HashMap, HashSet};
 use quoin_types::{
     BootId, ClusterId, DiskId, EXTENT_BYTES, InstanceId, Moment, NodeId, ReplicaId, SessionId,
 };
-use quoin_wire::{DiskFault, HelloReply, Message, Refusal, Source, Speaker};
+use quoin_wire::{DiskFault, Hello, HelloReply, Message, Refusal, Source, Speaker};
 use scrub::Scrubber;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -63,6 +65,11 @@ const CHECKPOINT_EVERY: Duration = Duration::from_secs(15);
 const FOLDS_PER_TICK: usize = 4;
 /// The most volumes with damage that one heartbeat names.
 const DAMAGED_VOLUMES_MAX: usize = 256;
+
+/// How long it may take to connect to the peer of a pull, and to exchange hellos.
+pub const PEER_CONNECT_MAX: Duration = Duration::from_secs(2);
+/// How long that peer may be silent before the connection is closed.
+pub const PEER_SILENCE_MAX: Duration = Duration::from_secs(10);
 
 /// What the shell must do.
 pub enum Output {
@@ -170,6 +177,8 @@ pub struct Node {
     requests_seen: u64,
     /// Whether there were no requests between the last two ticks.
     is_quiet: bool,
+    /// The time between ticks that was needed when the last one ended.
+    last_tick_interval: Duration,
     folding: Folding,
     next_session: u64,
     /// Replicas to which the batch appends.
@@ -223,6 +232,7 @@ impl Node {
             sessions: HashMap::default(),
             requests_seen: 0,
             is_quiet: false,
+            last_tick_interval: ticks::TICK_AT_REST,
             folding: Folding::Done,
             // W3: no two processes use the same session ids.
             next_session: opened.start_count << 32,
@@ -344,6 +354,15 @@ impl Node {
         self.pace.held
     }
 
+    /// Panics if the state breaks an invariant. For tests and the simulator, which call it after [`Node::end_batch`].
+    pub fn check_invariants(&self) {
+        self.engine.check_invariants();
+        for (id, replica) in &self.replicas {
+            replica.check_invariants();
+            assert!(self.engine.replica(*id).is_some(), "the engine does not have replica {id}");
+        }
+    }
+
     /// Takes what the shell must do, in order.
     pub fn outputs(&mut self) -> Vec<Output> {
         for output in &mut self.outputs {
@@ -360,28 +379,22 @@ impl Node {
         std::mem::take(&mut self.outputs)
     }
 
-    /// When a tick is needed, if sooner than usual.
-    pub fn due(&self) -> Option<Moment> {
-        self.scrubber.due().into_iter().chain(self.sync_policy.due()).chain(self.pace.due()).min()
-    }
-
-    /// Whether frequent ticks are needed.
-    pub fn is_busy(&self) -> bool {
-        !self.pulls.is_empty() || self.damages.is_due()
-    }
-
-    /// Whether there was no request since the tick before the last one, and ticks have nothing left to do: no snapshot
-    /// to fold, and no space to free or to grant.
-    pub fn is_at_rest(&self) -> bool {
-        self.is_quiet
-            && self.requests() == self.requests_seen
-            && self.folding == Folding::Done
-            && self.engine.space().freeing_bytes == 0
-            && !self.sessions.values().any(Session::waits_for_space)
-    }
-
-    fn requests(&self) -> u64 {
-        self.counters.reads + self.counters.writes + self.counters.refused
+    /// Checks that a connection is meant for this node.
+    ///
+    /// # Errors
+    /// The reason why it is not, for people.
+    pub fn check_hello(&self, hello: &Hello) -> Result<(), String> {
+        let NodeIdentity { cluster, node, .. } = self.identity;
+        if hello.cluster != cluster {
+            return Err(format!(
+                "a gateway or node of cluster {} connects to a node of {cluster}",
+                hello.cluster
+            ));
+        }
+        if hello.node != node {
+            return Err(format!("node {} is expected at the address of node {node}", hello.node));
+        }
+        Ok(())
     }
 
     /// A new connection has identified itself.
@@ -549,6 +562,7 @@ impl Node {
         }
         self.end_batch(now)?;
         self.checkpoint_by_age(now);
+        self.last_tick_interval = self.tick_interval();
         Ok(())
     }
 

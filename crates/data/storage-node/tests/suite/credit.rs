@@ -9,6 +9,7 @@ use quoin_types::{EXTENT_BYTES, Epoch, Moment, ReplicaId, Seq, SessionId};
 use quoin_wire::{Message, Positions, Write};
 use std::collections::VecDeque;
 use std::ops::RangeInclusive;
+use std::time::Duration;
 
 const EXTENTS: u64 = 100;
 /// By then, everything that has gathered is applied.
@@ -39,16 +40,17 @@ fn a_node_rests_when_a_whole_interval_has_passed_without_a_request() {
     for _ in 0..2 {
         node.tick(LATER).unwrap();
     }
-    assert!(node.is_at_rest());
+    let (idle, at_rest) = (LATER + Duration::from_millis(200), LATER.next_multiple(Duration::from_secs(1)));
+    assert_eq!(node.next_tick(LATER), at_rest);
     let unknown = messages::open(ReplicaId(9), 1, Epoch(1));
-    for _ in 0..3 {
+    for expected in [LATER, idle, idle] {
         node.on_message(session, Message::Open(unknown.clone()), LATER).unwrap();
-        assert!(!node.is_at_rest());
+        assert_eq!(node.next_tick(LATER), expected, "only the first request after a rest brings a tick");
         node.tick(LATER).unwrap();
-        assert!(!node.is_at_rest(), "there were requests before that tick");
+        assert_eq!(node.next_tick(LATER), idle, "there were requests before that tick");
     }
     node.tick(LATER).unwrap();
-    assert!(node.is_at_rest());
+    assert_eq!(node.next_tick(LATER), at_rest);
 }
 
 #[test]

@@ -140,7 +140,7 @@ impl IscsiClient {
         match header.opcode() {
             opcode::LOGIN_RESPONSE if header.get(field::LOGIN_STATUS) == MOVED_TEMPORARILY => {
                 events.push(TargetEvent::Redirected(
-                    response.value("TargetAddress")?.split(':').next()?.parse().ok()?,
+                    response.value("TargetAddress")?.split([':', '.']).nth(3)?.parse().ok()?,
                 ));
             }
             opcode::LOGIN_RESPONSE => self.logged_in(response)?,

@@ -24,23 +24,6 @@ impl World {
         }
     }
 
-    /// Ends an attachment as the shell does: the gateway gives its leases back and tells the managers whether all
-    /// replicas are in sync.
-    pub(super) fn release_volume(&mut self, index: usize, volume: VolumeId) {
-        let process = &self.gateways[index];
-        let (Some(export), Some(running)) = (process.export(volume), &process.running) else { return };
-        let report = running.core.reports().into_iter().find(|report| report.volume == export.id);
-        let clean = report.is_some_and(|report| report.is_clean());
-        let gateway = process.name.0.clone();
-        self.gateway_event(index, |core, now| core.detach(export.id, now));
-        self.operate(Request::Detach(v1::DetachRequest {
-            volume: self.volumes[&volume].setup.name.clone(),
-            epoch: export.epoch.0,
-            gateway,
-            clean,
-        }));
-    }
-
     /// Ends a node until everything is healed, so that the managers take it for gone for good. Does this to one node at
     /// most, and only if its copies can be rebuilt, or every volume may continue with one of two (rule C3).
     pub(crate) fn lose_node(&mut self, index: usize) {

@@ -52,18 +52,8 @@ use volumes::UsedVolume;
 pub(crate) enum Event {
     /// Something arrives at this end of a connection.
     Arrival { conn: ConnId, side: usize },
-    /// A gateway's timer fires.
-    GatewayTick { gateway: usize, timer: u64 },
-    /// A gateway tries to connect to a storage node.
-    GatewayConnect { gateway: usize, incarnation: u64, node: NodeId },
-    /// The deadline for a gateway's new connection to become ready.
-    GatewayConnectTimeout { gateway: usize, incarnation: u64, node: NodeId, conn: ConnId },
-    /// A gateway ends its session with a storage node.
-    GatewayCut { gateway: usize, incarnation: u64, node: NodeId, conn: ConnId },
-    /// A gateway asks the managers to attach the volume, unless it is attached.
-    GatewayAttach { gateway: usize, incarnation: u64 },
-    /// A timer of a gateway's iSCSI front end fires.
-    Portal { gateway: usize, incarnation: u64, due: Due },
+    /// One of a gateway's timers fires.
+    GatewayTimer { gateway: usize, incarnation: u64, due: Due },
     /// A storage node's timer fires.
     NodeTick { node: usize, timer: u64 },
     /// A disk job ends.
@@ -94,8 +84,8 @@ pub(crate) enum Event {
     Told { caller: Process, incarnation: u64, told: Told },
     /// A manager looks for news to send to a process that watches it.
     Watch { who: Process, incarnation: u64 },
-    /// A process reports to the managers.
-    Heartbeat { who: Process, incarnation: u64 },
+    /// A storage node reports to the managers.
+    NodeHeartbeat { node: usize, incarnation: u64 },
     /// The operator checks on a node whose disk is lost.
     Replace { node: usize },
     /// The operator asks for a volume, unless it exists.
@@ -117,12 +107,7 @@ impl Event {
     pub(crate) fn outline(&self) -> (u64, u64, u64) {
         let (kind, a, b) = match self {
             Event::Arrival { conn, side } => (1, *conn, *side),
-            Event::GatewayTick { gateway, .. } => (2, *gateway, 0),
-            Event::GatewayConnect { gateway, node, .. } => (3, *gateway, node.0 as usize),
-            Event::GatewayConnectTimeout { gateway, conn, .. } => (4, *gateway, *conn),
-            Event::GatewayCut { gateway, conn, .. } => (5, *gateway, *conn),
-            Event::GatewayAttach { gateway, .. } => (6, *gateway, 0),
-            Event::Portal { gateway, .. } => (30, *gateway, 0),
+            Event::GatewayTimer { gateway, .. } => (2, *gateway, 0),
             Event::NodeTick { node, .. } => (7, *node, 0),
             Event::Job { node, number, .. } => (8, *node, *number as usize),
             Event::PullTimeout { node, conn, .. } => (9, *node, *conn),
@@ -138,7 +123,7 @@ impl Event {
             Event::CallTimeout { call, attempt } => (24, *call as usize, *attempt as usize),
             Event::Told { incarnation, .. } => (14, *incarnation as usize, 0),
             Event::Watch { incarnation, .. } => (15, *incarnation as usize, 0),
-            Event::Heartbeat { incarnation, .. } => (25, *incarnation as usize, 0),
+            Event::NodeHeartbeat { node, .. } => (25, *node, 0),
             Event::ClientAct { client, timer } => (16, *client, *timer as usize),
             Event::Replace { node } => (26, *node, 0),
             Event::CreateVolume { .. } => (11, 0, 0),
@@ -280,18 +265,9 @@ impl World {
         };
         match event {
             Event::Arrival { conn, side } => self.on_arrival(conn, side),
-            Event::GatewayTick { gateway, timer } => self.on_gateway_tick(gateway, timer),
-            Event::GatewayConnect { gateway, incarnation, node } => {
-                self.gateway_connect(gateway, incarnation, node);
+            Event::GatewayTimer { gateway, incarnation, due } => {
+                self.on_gateway_timer(gateway, incarnation, due);
             }
-            Event::GatewayConnectTimeout { gateway, incarnation, node, conn } => {
-                self.gateway_connect_timeout(gateway, incarnation, node, conn);
-            }
-            Event::GatewayCut { gateway, incarnation, node, conn } => {
-                self.gateway_cut(gateway, incarnation, node, conn);
-            }
-            Event::GatewayAttach { gateway, incarnation } => self.gateway_attach(gateway, incarnation),
-            Event::Portal { gateway, incarnation, due } => self.on_portal_timer(gateway, incarnation, due),
             Event::NodeTick { node, timer } => self.on_node_tick(node, timer),
             Event::Job { node, incarnation, number } => self.on_job(node, incarnation, number),
             Event::PullTimeout { node, incarnation, conn, heard } => {
@@ -313,7 +289,7 @@ impl World {
             Event::CallTimeout { call, attempt } => self.on_call_timeout(call, attempt),
             Event::Told { caller, incarnation, told } => self.on_told(caller, incarnation, told),
             Event::Watch { who, incarnation } => self.on_watch(who, incarnation),
-            Event::Heartbeat { who, incarnation } => self.on_heartbeat(who, incarnation),
+            Event::NodeHeartbeat { node, incarnation } => self.node_heartbeat(node, incarnation),
             Event::ClientAct { client, timer } => self.client_act(client, timer),
             Event::Replace { node } => self.replace_lost(node),
             Event::CreateVolume { name } => self.on_create_volume(name),
@@ -327,17 +303,12 @@ impl World {
     /// The process that handles an event, if its pause delays the event. `on_arrival` checks that for itself.
     fn owner(&self, event: &Event) -> Option<Process> {
         match event {
-            Event::GatewayTick { gateway, .. }
-            | Event::GatewayConnect { gateway, .. }
-            | Event::GatewayConnectTimeout { gateway, .. }
-            | Event::GatewayCut { gateway, .. }
-            | Event::Portal { gateway, .. }
-            | Event::GatewayAttach { gateway, .. } => Some(Process::Gateway(*gateway)),
+            Event::GatewayTimer { gateway, .. } => Some(Process::Gateway(*gateway)),
             Event::NodeTick { node, .. } | Event::Job { node, .. } | Event::PullTimeout { node, .. } => {
                 Some(Process::Node(*node))
             }
             Event::Told { caller, .. } => Some(*caller),
-            Event::Heartbeat { who, .. } => Some(*who),
+            Event::NodeHeartbeat { node, .. } => Some(Process::Node(*node)),
             Event::ManagerTick { manager, .. } => Some(Process::Manager(*manager)),
             Event::ManagerMessage { message, .. } => {
                 self.managers.at(message.address()).map(Process::Manager)
@@ -382,17 +353,6 @@ impl World {
             Process::Node(index) => self.node_conn_ended(index, conn),
             Process::Client(index) => self.client_conn_ended(index, conn),
             Process::Manager(_) | Process::Operator => {}
-        }
-    }
-
-    fn on_heartbeat(&mut self, who: Process, incarnation: u64) {
-        if self.incarnation_of(who) != incarnation {
-            return;
-        }
-        match who {
-            Process::Node(index) => self.node_heartbeat(index),
-            Process::Gateway(index) => self.gateway_heartbeat(index),
-            _ => {}
         }
     }
 }

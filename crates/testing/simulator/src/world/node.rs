@@ -1,4 +1,5 @@
-//! A storage node's process. Does what the node's shell does, with virtual time instead of threads.
+//! A storage node's process. It stands in for the node's shell, with virtual time instead of threads. All decisions
+//! are made by `quoin_storage_node`.
 
 use super::frames::{Inbox, Outbox, brief, frame};
 use super::manager::{HEARTBEAT, is_refused, reply};
@@ -13,8 +14,11 @@ use crate::setup::Setup;
 use bytes::Bytes;
 use quoin_api::v1;
 use quoin_cluster_manager::member::{Answer, Reply, Request};
+use quoin_storage_node::agent::{self, Agent};
 use quoin_storage_node::node as storage;
-use quoin_storage_node::node::{Fatal, Limits, Node, NodeIdentity, PullId, ReadJob};
+use quoin_storage_node::node::{
+    Fatal, Limits, Node, NodeIdentity, PEER_CONNECT_MAX, PEER_SILENCE_MAX, PullId, ReadJob,
+};
 use quoin_store::{
     ApplyJob, CheckpointJob, Engine, Identity, Opened, Options, PlaceJob, ScrubJob, SyncDone, SyncJob,
     Unopened,
@@ -26,11 +30,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The same as in the shell.
-const TICK_BUSY: Duration = Duration::from_millis(5);
-const TICK_IDLE: Duration = Duration::from_millis(200);
-const PULL_CONNECT_MAX: Duration = Duration::from_secs(2);
-const PULL_SILENCE_MAX: Duration = Duration::from_secs(10);
 /// How soon a process that ended is started again.
 const RESTART_AFTER: Nanos = 100 * MILLISECOND;
 /// The longest time that a disk job takes, unless the disk hangs.
@@ -86,8 +85,10 @@ struct Volatile {
     jobs: BTreeMap<u64, Job>,
     next_job: u64,
     lanes: BTreeMap<Lane, Nanos>,
-    created: Vec<ReplicaId>,
-    dropped: Vec<ReplicaId>,
+    agent: Option<Agent>,
+    ticked_at: Moment,
+    /// The time for which the timer of the next tick runs.
+    tick_at: Option<Moment>,
 }
 
 impl Volatile {
@@ -127,7 +128,6 @@ pub(crate) struct NodeProcess {
     id: NodeId,
     instance: InstanceId,
     tick_timer: u64,
-    tick_busy: bool,
     volatile: Volatile,
 }
 
@@ -160,7 +160,6 @@ impl NodeProcess {
             id: NodeId(0),
             instance: InstanceId::default(),
             tick_timer: 0,
-            tick_busy: false,
             volatile: Volatile::default(),
         }
     }
@@ -196,17 +195,14 @@ impl World {
             Err(quoin_store::Error::Io { .. }) => return self.restart_node_later(index),
             Err(error) => return self.refuses_its_disk(index, &error),
         }
-        self.register_node(index, incarnation);
+        self.register_node(index);
     }
 
     /// Asks the managers whether the disk may start or, once it has, to accept its start (rule C2). Repeats this until
     /// they answer.
-    pub(super) fn register_node(&mut self, index: usize, incarnation: u64) {
+    fn register_node(&mut self, index: usize) {
         let process = &self.nodes[index];
-        if process.incarnation != incarnation {
-            return;
-        }
-        let mut registration = v1::RegisterNodeRequest {
+        let own = v1::RegisterNodeRequest {
             name: process.name.clone(),
             instance: process.instance.as_bytes().to_vec(),
             data_address: index.to_string(),
@@ -214,19 +210,11 @@ impl World {
             capacity_bytes: process.capacity_bytes,
             ..v1::RegisterNodeRequest::default()
         };
-        let running = process.node.as_ref().map(Node::engine);
-        let opened = process.volatile.opened.as_ref().map(|(engine, _)| engine);
-        if let Some(engine) = running.or(opened) {
-            registration.cluster_id = engine.identity().cluster.as_bytes().to_vec();
-            registration.disk = engine.identity().disk.as_bytes().to_vec();
-            registration.start_count = engine.start_count();
-        } else if let Some(unopened) = &process.volatile.unopened {
-            registration.cluster_id = unopened.identity().cluster.as_bytes().to_vec();
-            registration.disk = unopened.identity().disk.as_bytes().to_vec();
-            registration.start_count = unopened.next_start_count();
-            registration.asks = true;
-            registration.last_mark = unopened.last_start().mark.0.to_vec();
-        }
+        let registration = match (&process.volatile.opened, &process.volatile.unopened) {
+            (Some((engine, _)), _) => agent::report_start(&own, engine),
+            (None, Some(disk)) => agent::ask_to_start(&own, disk),
+            (None, None) => own,
+        };
         self.call_manager(Process::Node(index), Request::RegisterNode(registration));
     }
 
@@ -234,18 +222,20 @@ impl World {
     pub(super) fn node_is_answered(&mut self, index: usize, request: &Request, answer: Option<Box<Answer>>) {
         match request {
             Request::RegisterNode(_) if is_refused(answer.as_deref()) => self.node_refused(index),
-            Request::RegisterNode(asked) => {
+            Request::RegisterNode(request) => {
                 let Some(Reply::RegisterNode(reply)) = reply(answer) else { return };
                 match ClusterId::from_slice(&reply.cluster_id) {
-                    Some(cluster) if asked.disk.is_empty() => self.node_may_format(index, cluster),
-                    _ if asked.asks => self.node_may_start(index),
-                    _ => self.node_registered(index, NodeId(reply.node)),
+                    Some(cluster) if request.disk.is_empty() => self.node_may_format(index, cluster),
+                    _ if request.asks => self.node_may_start(index),
+                    _ => self.node_registered(index, request, NodeId(reply.node)),
                 }
             }
             Request::NodeHeartbeat(_) => {
-                if let Some(Reply::Heartbeat(v1::HeartbeatReply { known: false, .. })) = reply(answer) {
-                    let incarnation = self.nodes[index].incarnation;
-                    self.register_node(index, incarnation);
+                if let (Some(agent), Some(Reply::Heartbeat(reply))) =
+                    (&mut self.nodes[index].volatile.agent, reply(answer))
+                    && let Some(registration) = agent.on_heartbeat_reply(reply)
+                {
+                    self.call_manager(Process::Node(index), Request::RegisterNode(registration));
                 }
             }
             Request::ReportReplicas(_) => {
@@ -259,28 +249,16 @@ impl World {
         }
     }
 
-    pub(super) fn node_heartbeat(&mut self, index: usize) {
-        let process = &self.nodes[index];
-        let Some(node) = &process.node else { return };
-        let space = node.engine().space();
-        let request = v1::NodeHeartbeatRequest {
-            node: node.identity().node.0,
-            disk: node.identity().disk.as_bytes().to_vec(),
-            start_count: node.engine().start_count(),
-            used_bytes: space.used_bytes,
-            capacity_bytes: space.capacity_bytes,
-            replicas: node.replica_counts().0 as u32,
-            damaged_extents: node.damaged_extents() as u64,
-            damaged_volumes: node.damaged_volumes(),
-            disk_stuck_ms: node.disk_stuck_for().as_millis() as u64,
-            copy_sizes: node.copy_sizes(self.node_moment(index)),
-            reserve_bytes: space.reserve_bytes,
-            filesystem_full: space.filesystem_full,
-            ..v1::NodeHeartbeatRequest::default()
-        };
-        let (incarnation, wait) = (process.incarnation, process.clock.virtual_time(HEARTBEAT));
-        self.call_manager(Process::Node(index), Request::NodeHeartbeat(request));
-        self.queue.push(self.now + wait, Event::Heartbeat { who: Process::Node(index), incarnation });
+    pub(super) fn node_heartbeat(&mut self, index: usize, incarnation: u64) {
+        let now = self.node_moment(index);
+        let process = &mut self.nodes[index];
+        let Some((node, agent)) = process.node.as_ref().zip(process.volatile.agent.as_mut()) else { return };
+        if process.incarnation == incarnation {
+            let request = agent.heartbeat(node, now);
+            let next = process.clock.reaches(agent.next_heartbeat(), self.now);
+            self.call_manager(Process::Node(index), Request::NodeHeartbeat(request));
+            self.queue.push(next, Event::NodeHeartbeat { node: index, incarnation });
+        }
     }
 
     /// Formats an empty disk for the cluster that the managers named.
@@ -299,8 +277,7 @@ impl World {
             Ok(unopened) => process.volatile.unopened = Some(unopened),
             Err(_) => return self.restart_node_later(index),
         }
-        let incarnation = self.nodes[index].incarnation;
-        self.register_node(index, incarnation);
+        self.register_node(index);
     }
 
     /// Makes the disk's next start, which the managers have not refused, and asks them to accept it.
@@ -319,8 +296,7 @@ impl World {
             }
             Err(error) => return self.refuses_its_disk(index, &error),
         }
-        let incarnation = self.nodes[index].incarnation;
-        self.register_node(index, incarnation);
+        self.register_node(index);
     }
 
     /// The managers refused the disk: the process ends, and its supervisor keeps trying in vain.
@@ -331,7 +307,7 @@ impl World {
         self.restart_node_later(index);
     }
 
-    pub(super) fn node_registered(&mut self, index: usize, id: NodeId) {
+    fn node_registered(&mut self, index: usize, registration: &v1::RegisterNodeRequest, id: NodeId) {
         let now = self.node_moment(index);
         let boot = self.boot_of(self.nodes[index].machine);
         let process = &mut self.nodes[index];
@@ -353,12 +329,13 @@ impl World {
                 return self.restart_node_later(index);
             }
         }
+        process.volatile.agent = Some(Agent::new(registration.clone(), HEARTBEAT));
+        process.volatile.ticked_at = now;
         self.judge_accepted(disk);
         self.watch(Process::Node(index));
         let incarnation = self.nodes[index].incarnation;
-        self.queue.push(self.now, Event::Heartbeat { who: Process::Node(index), incarnation });
+        self.queue.push(self.now, Event::NodeHeartbeat { node: index, incarnation });
         self.node_event(index, |_, _| Ok(()));
-        self.arm_node_tick(index, 0);
     }
 
     pub(super) fn restart_node_later(&mut self, index: usize) {
@@ -428,22 +405,13 @@ impl World {
     ) {
         let now = self.node_moment(index);
         let Some(node) = self.nodes[index].node.as_mut() else { return };
-        let (was_busy, was_due) = (node.is_busy(), node.due());
         if event(node, now).and_then(|()| node.end_batch(now)).is_err() {
             self.end_node(index);
             return self.restart_node_later(index);
         }
-        let sooner = node.due().is_some_and(|due| was_due.is_none_or(|was| due < was));
-        let wait = match node.due() {
-            _ if node.is_busy() && !was_busy => Some(Duration::ZERO),
-            Some(due) if sooner => Some(due.since(now)),
-            _ => None,
-        };
+        node.check_invariants();
         let outputs = node.outputs();
-        if let Some(wait) = wait.filter(|_| !self.nodes[index].tick_busy) {
-            let wait = self.nodes[index].clock.virtual_time(wait);
-            self.arm_node_tick(index, wait);
-        }
+        self.arm_node_tick(index);
         self.carry_out_node(index, outputs);
     }
 
@@ -484,10 +452,12 @@ impl World {
                         self.close(conn, CALLER);
                     }
                 }
-                storage::Output::Created(id) => self.nodes[index].volatile.created.push(id),
+                storage::Output::Created(id) => {
+                    self.nodes[index].volatile.agent.iter_mut().for_each(|agent| agent.created(id));
+                }
                 storage::Output::Dropped(id) => {
                     self.observer.node_dropped(id);
-                    self.nodes[index].volatile.dropped.push(id);
+                    self.nodes[index].volatile.agent.iter_mut().for_each(|agent| agent.dropped(id));
                 }
             }
         }
@@ -500,17 +470,8 @@ impl World {
     /// Reports created and dropped replicas to the managers, until they answer.
     fn report_replicas(&mut self, index: usize) {
         let process = &mut self.nodes[index];
-        let Some(node) = &process.node else { return };
-        let (id, disk) = (node.identity().node, node.identity().disk);
-        let created = std::mem::take(&mut process.volatile.created);
-        let dropped = std::mem::take(&mut process.volatile.dropped);
-        if !created.is_empty() || !dropped.is_empty() {
-            let request = v1::ReportReplicasRequest {
-                node: id.0,
-                disk: disk.as_bytes().to_vec(),
-                created: created.into_iter().map(|id| id.0).collect(),
-                dropped: dropped.into_iter().map(|id| id.0).collect(),
-            };
+        let running = process.node.as_ref().zip(process.volatile.agent.as_mut());
+        if let Some(request) = running.and_then(|(node, agent)| agent.take_report(node)) {
             self.call_manager(Process::Node(index), Request::ReportReplicas(request));
         }
     }
@@ -521,27 +482,27 @@ impl World {
         self.node_event(index, |node, now| node.on_assignments(&assignments, now));
     }
 
-    fn arm_node_tick(&mut self, index: usize, wait: Nanos) {
+    fn arm_node_tick(&mut self, index: usize) {
         let process = &mut self.nodes[index];
-        process.tick_timer += 1;
-        let timer = process.tick_timer;
-        self.queue.push(self.now + wait, Event::NodeTick { node: index, timer });
+        let Some(next) = process.node.as_ref().map(|node| node.next_tick(process.volatile.ticked_at)) else {
+            return;
+        };
+        if process.volatile.tick_at.is_none_or(|planned| next < planned) {
+            process.volatile.tick_at = Some(next);
+            process.tick_timer += 1;
+            // Time must pass even if a node wants one tick after another.
+            let at = process.clock.reaches(next, self.now).max(self.now + 10 * MICROSECOND);
+            self.queue.push(at, Event::NodeTick { node: index, timer: process.tick_timer });
+        }
     }
 
     pub(super) fn on_node_tick(&mut self, index: usize, timer: u64) {
-        if self.nodes[index].tick_timer != timer || self.nodes[index].node.is_none() {
-            return;
-        }
-        self.nodes[index].tick_busy = true;
-        self.node_event(index, Node::tick);
         let now = self.node_moment(index);
         let process = &mut self.nodes[index];
-        let Some(node) = &process.node else { return };
-        process.tick_busy = node.is_busy();
-        let usual = if process.tick_busy { TICK_BUSY } else { TICK_IDLE };
-        let wait = node.due().map_or(usual, |due| usual.min(due.since(now)));
-        let wait = process.clock.virtual_time(wait).max(10 * MICROSECOND);
-        self.arm_node_tick(index, wait);
+        if process.tick_timer == timer {
+            (process.volatile.ticked_at, process.volatile.tick_at) = (now, None);
+            self.node_event(index, Node::tick);
+        }
     }
 
     /// Handles bytes that arrive on a connection.
@@ -585,10 +546,7 @@ impl World {
 
     fn accept(&mut self, index: usize, conn: ConnId, hello: &Hello) -> Option<SessionId> {
         let node = self.nodes[index].node.as_mut()?;
-        let own = node.identity();
-        if hello.cluster != own.cluster || hello.node != own.node {
-            return None;
-        }
+        node.check_hello(hello).ok()?;
         let session = node.on_session(hello.speaker);
         let volatile = &mut self.nodes[index].volatile;
         volatile.sessions.insert(session, conn);
@@ -631,7 +589,7 @@ impl World {
         volatile.inboxes.insert(conn, Inbox::default());
         let hello = Hello { cluster: own.cluster, speaker: Speaker::Peer(own.node), node: source.node };
         self.send_on(conn, CALLER, frame(&Message::Hello(hello)));
-        self.arm_pull_timeout(index, conn, PULL_CONNECT_MAX, 0);
+        self.arm_pull_timeout(index, conn, PEER_CONNECT_MAX, 0);
     }
 
     fn arm_pull_timeout(&mut self, index: usize, conn: ConnId, wait: Duration, heard: u64) {
@@ -657,7 +615,7 @@ impl World {
         pull.heard += 1;
         let (id, heard, was_ready, source) = (pull.id, pull.heard, pull.ready, pull.source);
         pull.ready = true;
-        self.arm_pull_timeout(index, conn, PULL_SILENCE_MAX, heard);
+        self.arm_pull_timeout(index, conn, PEER_SILENCE_MAX, heard);
         let mut messages = messages.into_iter();
         if !was_ready {
             match messages.next() {

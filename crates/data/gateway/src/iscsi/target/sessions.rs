@@ -30,9 +30,14 @@ impl<L: Link> Target<L> {
         self.members.values().any(|member| member.port == *port && member.tsih == tsih)
     }
 
+    /// The initiator of each session.
+    pub fn initiators(&self) -> impl Iterator<Item = &str> {
+        self.members.values().map(|member| member.port.name.as_str())
+    }
+
     /// Who uses it.
     pub fn usage(&self, now: Moment) -> IscsiUsage {
-        self.absent.usage(self.members.values().map(|member| member.port.name.as_str()), self.logins, now)
+        self.absent.usage(self.initiators(), self.logins, now)
     }
 
     /// A login waits for the volume's storage nodes. It counts as a client, or else logins at two gateways would take

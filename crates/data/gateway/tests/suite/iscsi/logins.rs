@@ -9,7 +9,7 @@ use quoin_iscsi::{Authentication, Caller, Isid};
 use quoin_types::{Epoch, IscsiUsage, Moment, VolumeId};
 use std::time::Duration;
 
-fn applicant(host: &str, tsih: u16) -> Applicant {
+pub(super) fn applicant(host: &str, tsih: u16) -> Applicant {
     let caller = Caller {
         initiator: initiator(host),
         isid: Isid([0; 6]),

@@ -1,0 +1,130 @@
+//! When a gateway reports to the cluster managers, and what. It reports at each interval, and at once when something
+//! has changed that the managers act on.
+
+use super::{Clients, Control};
+use crate::convert;
+use crate::core::{Core, SegmentStatus, SizedSnapshot, VolumeReport};
+use quoin_api::v1;
+use quoin_replication::writer::VoterHealth;
+use quoin_types::{Epoch, Moment, VolumeId};
+use std::mem::{Discriminant, discriminant};
+use std::time::Duration;
+
+/// How often to check for changes while the core is busy.
+const CHECK_EVERY: Duration = Duration::from_millis(100);
+/// How much later than planned a heartbeat may be, so that it can share a wake-up with a tick.
+const SLACK: Duration = Duration::from_millis(10);
+
+/// What the managers were last told, and what they answered.
+#[derive(Default, Debug)]
+pub(super) struct Heartbeats {
+    sent: Vec<Outline>,
+    sent_at: Option<Moment>,
+    next_check: Moment,
+    name: NameClaim,
+    /// Whether all managers understand packed reports.
+    may_pack: bool,
+}
+
+/// Whether the managers let this gateway use its name. Another gateway may have the same one.
+#[derive(Default, PartialEq, Eq, Debug)]
+enum NameClaim {
+    #[default]
+    Pending,
+    Granted,
+    Refused(String),
+}
+
+/// The parts of a report whose changes are sent at once: the state of a volume and its replicas, but not their speed;
+/// and its clients, because an unused volume may be given to another gateway.
+#[derive(PartialEq, Debug)]
+struct Outline {
+    volume: VolumeId,
+    epoch: Epoch,
+    available: bool,
+    exclusive: bool,
+    lossy: bool,
+    clients: Clients,
+    segments: Vec<SegmentStatus>,
+    snapshots: Vec<SizedSnapshot>,
+    replicas: Vec<(Discriminant<VoterHealth>, bool)>,
+}
+
+impl Outline {
+    fn new(report: &VolumeReport, clients: Clients) -> Self {
+        let VolumeReport { volume, epoch, available, exclusive, lossy, .. } = *report;
+        let (segments, snapshots) = (report.segments.clone(), report.snapshots.clone());
+        let replicas = report.replicas.iter().map(|one| (discriminant(&one.health), one.shaken)).collect();
+        Self { volume, epoch, available, exclusive, lossy, clients, segments, snapshots, replicas }
+    }
+}
+
+impl Control {
+    /// When to call [`Control::heartbeat`] next. If the core is not busy now, also call it after the next event or
+    /// tick, and when a client comes or goes.
+    pub fn next_heartbeat(&self, core: &Core) -> Moment {
+        match self.heartbeats.sent_at {
+            Some(at) if !core.is_busy() => at.next_multiple(self.profile.heartbeat_interval) + SLACK,
+            _ => self.heartbeats.next_check,
+        }
+    }
+
+    /// The heartbeat to send, if one is due or something has changed. `reports` are the core's. Pass the reply to
+    /// [`Control::on_heartbeat_reply`].
+    pub fn heartbeat(
+        &mut self,
+        core: &Core,
+        reports: &[VolumeReport],
+        clients_of: impl Fn(VolumeId) -> Clients,
+        now: Moment,
+    ) -> Option<v1::GatewayHeartbeatRequest> {
+        let (interval, state) = (self.profile.heartbeat_interval, &mut self.heartbeats);
+        state.next_check = (now + CHECK_EVERY).min(now.next_multiple(interval));
+        let outlines: Vec<_> = reports.iter().map(|one| Outline::new(one, clients_of(one.volume))).collect();
+        if state.sent_at.is_some_and(|at| now < at.next_multiple(interval)) && outlines == state.sent {
+            return None;
+        }
+        (state.sent, state.sent_at) = (outlines, Some(now));
+        let (state, serves_iscsi) = (&self.heartbeats, !self.profile.iscsi_addresses.is_empty());
+        let attachments = reports.iter().zip(&state.sent).map(|(report, outline)| {
+            let report = outline.clients.clone().add_to(convert::attachment_report(report), serves_iscsi);
+            if state.may_pack { report.packed() } else { report }
+        });
+        let gone = if state.name == NameClaim::Granted { Vec::new() } else { self.gone() };
+        Some(v1::GatewayHeartbeatRequest { attachments: attachments.collect(), gone, ..self.introduce(core) })
+    }
+
+    /// Takes the managers' reply to a heartbeat. If they refuse the gateway's name, each heartbeat asks for it again.
+    pub fn on_heartbeat_reply(&mut self, reply: &v1::HeartbeatReply) {
+        let (state, reason) = (&mut self.heartbeats, &reply.refused);
+        if reply.known {
+            (state.name, state.may_pack) = (NameClaim::Granted, reply.takes_packed);
+        } else if reason.is_empty() {
+            if state.name == NameClaim::Granted {
+                state.name = NameClaim::Pending;
+            }
+        } else if !matches!(&state.name, NameClaim::Refused(logged) if logged == reason) {
+            tracing::error!(reason, "this gateway gets no volumes: give every gateway a `name` of its own");
+            state.name = NameClaim::Refused(reason.clone());
+        }
+    }
+
+    /// The last heartbeat, which frees the gateway's name.
+    pub fn goodbye(&self, core: &Core) -> v1::GatewayHeartbeatRequest {
+        v1::GatewayHeartbeatRequest { leaving: true, ..self.introduce(core) }
+    }
+
+    fn introduce(&self, core: &Core) -> v1::GatewayHeartbeatRequest {
+        let profile = &self.profile;
+        v1::GatewayHeartbeatRequest {
+            gateway: profile.name.clone(),
+            instance: core.instance().as_bytes().to_vec(),
+            nbd_address: profile.nbd_address.clone(),
+            iscsi_addresses: profile.iscsi_addresses.clone(),
+            version: profile.version.clone(),
+            machine: profile.machine.clone(),
+            knows_publications: true,
+            ..Default::default()
+        }
+    }
+}

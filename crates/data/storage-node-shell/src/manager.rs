@@ -1,0 +1,113 @@
+//! The calls to the cluster managers: heartbeats, reports, and the watch of replicas. Never on the I/O path.
+
+use super::cataloguer::Cataloguer;
+use super::{Shell, start};
+use quoin_api::v1::{ReplicaAssignments, WatchReplicasRequest};
+use quoin_os::clock;
+use quoin_rpc::AgentClient;
+use quoin_service::alarm::Alarm;
+use quoin_storage_node::agent::Agent;
+use quoin_storage_node::convert;
+use quoin_storage_node::node::Node;
+use quoin_types::ReplicaId;
+use std::rc::Rc;
+use std::time::Duration;
+use tonic::Status;
+
+/// How long to wait before trying a failed call again.
+const TRY_AGAIN: Duration = Duration::from_millis(200);
+/// How long the last heartbeat may take.
+const GOODBYE_MAX: Duration = Duration::from_millis(500);
+
+/// Talks to the cluster managers until the node stops.
+pub(super) async fn run(shell: Rc<Shell>, heartbeat_interval: Duration, cataloguer: Cataloguer) {
+    let all = async {
+        tokio::join!(heartbeats(&shell, heartbeat_interval), watch(&shell, &cataloguer), report(&shell))
+    };
+    shell.stopping.run_until_cancelled(all).await;
+}
+
+/// Lets the agent build a request. `None` once the node has shut down.
+fn with_agent<T>(shell: &Shell, build: impl FnOnce(&mut Agent, &Node) -> T) -> Option<T> {
+    shell.node.borrow().as_ref().map(|node| build(&mut shell.agent.borrow_mut(), node))
+}
+
+async fn heartbeats(shell: &Shell, interval: Duration) {
+    let mut alarm = Alarm::new();
+    while let Some(request) = with_agent(shell, |agent, node| agent.heartbeat(node, clock::now())) {
+        let call =
+            async |mut client: AgentClient<_>| Ok(client.node_heartbeat(request.clone()).await?.into_inner());
+        match shell.managers.heartbeat(interval, call).await {
+            Ok(reply) => {
+                let registration = shell.agent.borrow_mut().on_heartbeat_reply(reply);
+                if let Some(registration) = registration
+                    && let Err(error) = start::register(&shell.managers, &registration).await
+                {
+                    tracing::error!(%error, "the cluster managers no longer accept this node");
+                    return shell.shutdown.cancel();
+                }
+            }
+            Err(status) => tracing::debug!(error = status.message(), "a heartbeat failed"),
+        }
+        let next = shell.agent.borrow().next_heartbeat();
+        alarm.until(next).await;
+    }
+}
+
+/// Tells the managers that the node stops. It stops even if nobody answers.
+pub(super) async fn say_goodbye(shell: &Shell) {
+    let Some(last) = with_agent(shell, |agent, node| agent.goodbye(node, clock::now())) else { return };
+    let call = shell.managers.agent(async |mut client| client.node_heartbeat(last.clone()).await);
+    if !matches!(tokio::time::timeout(GOODBYE_MAX, call).await, Ok(Ok(_))) {
+        tracing::debug!("could not tell any cluster manager that this node stops");
+    }
+}
+
+async fn watch(shell: &Shell, cataloguer: &Cataloguer) {
+    loop {
+        if let Err(status) = watch_once(shell, cataloguer).await {
+            tracing::debug!(error = status.message(), "the watch of this node's copies broke; trying again");
+        }
+        tokio::time::sleep(TRY_AGAIN).await;
+    }
+}
+
+async fn watch_once(shell: &Shell, cataloguer: &Cataloguer) -> Result<(), Status> {
+    let Some(own) = shell.node.borrow().as_ref().map(|node| *node.identity()) else { return Ok(()) };
+    let request =
+        WatchReplicasRequest { node: own.node.0, disk: own.disk.as_bytes().to_vec(), differences: true };
+    let stream = shell
+        .managers
+        .agent_stream(async |mut client| Ok(client.watch_replicas(request.clone()).await?.into_inner()))
+        .await?;
+    let mut whole = ReplicaAssignments::default();
+    let take = |next| {
+        whole.update(next);
+        cataloguer.take(&whole);
+        let assignments = convert::assignments(&whole);
+        shell.event(|node, now| node.on_assignments(&assignments, now));
+    };
+    shell.managers.follow(stream, take).await
+}
+
+/// Reports which replicas were created and dropped. Tries again until a cluster manager has the report.
+async fn report(shell: &Shell) {
+    loop {
+        shell.has_report.notified().await;
+        let Some(request) = with_agent(shell, Agent::take_report).flatten() else { continue };
+        let reply = loop {
+            match shell.managers.agent(async |mut client| client.report_replicas(request.clone()).await).await
+            {
+                Ok(reply) => break reply.into_inner(),
+                Err(status) => {
+                    tracing::debug!(error = status.message(), "a report of copies failed; trying again");
+                }
+            }
+            tokio::time::sleep(TRY_AGAIN).await;
+        };
+        let unwanted: Vec<ReplicaId> = reply.unwanted.into_iter().map(ReplicaId).collect();
+        if !unwanted.is_empty() {
+            shell.event(|node, now| node.on_unwanted(&unwanted, now));
+        }
+    }
+}

@@ -1,0 +1,138 @@
+//! What a storage node tells the cluster managers. It builds the requests and takes their replies, but sends nothing
+//! itself.
+
+use crate::node::Node;
+use quoin_api::v1::{HeartbeatReply, NodeHeartbeatRequest, RegisterNodeRequest, ReportReplicasRequest};
+use quoin_store::{Engine, Unopened};
+use quoin_types::{Moment, ReplicaId};
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// The request for permission to start a disk. Nothing on the disk may change before it is granted (rule C2).
+/// `process` describes everything but the disk.
+pub fn ask_to_start(process: &RegisterNodeRequest, disk: &Unopened) -> RegisterNodeRequest {
+    let (asks, last_mark) = (true, disk.last_start().mark.0.to_vec());
+    RegisterNodeRequest { asks, last_mark, ..with_disk(process, disk.identity(), disk.next_start_count()) }
+}
+
+/// The request to accept a disk's start. Nothing may be served before it is granted (rule C2).
+pub fn report_start(process: &RegisterNodeRequest, engine: &Engine) -> RegisterNodeRequest {
+    with_disk(process, engine.identity(), engine.start_count())
+}
+
+fn with_disk(
+    process: &RegisterNodeRequest,
+    disk: &quoin_store::Identity,
+    start_count: u64,
+) -> RegisterNodeRequest {
+    RegisterNodeRequest {
+        cluster_id: disk.cluster.as_bytes().to_vec(),
+        disk: disk.disk.as_bytes().to_vec(),
+        capacity_bytes: disk.capacity_bytes,
+        start_count,
+        ..process.clone()
+    }
+}
+
+/// Speaks for a running node.
+#[derive(Debug)]
+pub struct Agent {
+    registration: RegisterNodeRequest,
+    heartbeat_interval: Duration,
+    next_heartbeat: Moment,
+    /// It has questions that the next heartbeat answers.
+    last_reply: HeartbeatReply,
+    /// How many batches of writes there were at the last heartbeat, and how many of them were held back.
+    batches: (u64, u64),
+    created: BTreeSet<u64>,
+    dropped: BTreeSet<u64>,
+}
+
+impl Agent {
+    /// The agent of a node whose [`report_start`] the managers have accepted.
+    pub fn new(registration: RegisterNodeRequest, heartbeat_interval: Duration) -> Self {
+        Self {
+            registration,
+            heartbeat_interval,
+            next_heartbeat: Moment::ZERO,
+            last_reply: HeartbeatReply::default(),
+            batches: (0, 0),
+            created: BTreeSet::new(),
+            dropped: BTreeSet::new(),
+        }
+    }
+
+    /// When to call [`Agent::heartbeat`] next.
+    pub fn next_heartbeat(&self) -> Moment {
+        self.next_heartbeat
+    }
+
+    /// The heartbeat to send now.
+    pub fn heartbeat(&mut self, node: &Node, now: Moment) -> NodeHeartbeatRequest {
+        self.next_heartbeat = now.next_multiple(self.heartbeat_interval);
+        let space = node.engine().space();
+        NodeHeartbeatRequest {
+            node: node.identity().node.0,
+            disk: self.registration.disk.clone(),
+            start_count: self.registration.start_count,
+            used_bytes: space.used_bytes,
+            capacity_bytes: space.capacity_bytes,
+            replicas: node.replica_counts().0 as u32,
+            damaged_extents: node.damaged_extents() as u64,
+            damaged_volumes: node.damaged_volumes(),
+            disk_stuck_ms: node.disk_stuck_for().as_millis() as u64,
+            copy_sizes: node.copy_sizes(now),
+            leaving: false,
+            machine: self.registration.machine.clone(),
+            reserve_bytes: space.reserve_bytes,
+            filesystem_full: space.filesystem_full,
+            replica_limit: self.registration.replica_limit.clone(),
+            disk_is_slow: self.disk_is_slow(node),
+            inspected: node.contents_of(&self.last_reply.inspect),
+            without_lease: node.without_lease(&self.last_reply.silent, now),
+        }
+    }
+
+    /// Takes the reply to a heartbeat. If the managers do not know the node, returns the registration to send again.
+    pub fn on_heartbeat_reply(&mut self, reply: HeartbeatReply) -> Option<RegisterNodeRequest> {
+        if !reply.known {
+            return Some(self.registration.clone());
+        }
+        self.last_reply = reply;
+        None
+    }
+
+    /// The last heartbeat, after which nothing new is placed on the node.
+    pub fn goodbye(&mut self, node: &Node, now: Moment) -> NodeHeartbeatRequest {
+        self.last_reply = HeartbeatReply::default();
+        NodeHeartbeatRequest { leaving: true, ..self.heartbeat(node, now) }
+    }
+
+    /// Takes the node's [`Output::Created`](crate::node::Output::Created).
+    pub fn created(&mut self, id: ReplicaId) {
+        self.created.insert(id.0);
+    }
+
+    /// Takes the node's [`Output::Dropped`](crate::node::Output::Dropped).
+    pub fn dropped(&mut self, id: ReplicaId) {
+        self.dropped.insert(id.0);
+    }
+
+    /// The report of the replicas that were created or dropped since the last one, if there are any. Repeat it until a
+    /// manager answers, and pass the replicas in the reply to [`Node::on_unwanted`].
+    pub fn take_report(&mut self, node: &Node) -> Option<ReportReplicasRequest> {
+        (!self.created.is_empty() || !self.dropped.is_empty()).then(|| ReportReplicasRequest {
+            node: node.identity().node.0,
+            disk: self.registration.disk.clone(),
+            created: std::mem::take(&mut self.created).into_iter().collect(),
+            dropped: std::mem::take(&mut self.dropped).into_iter().collect(),
+        })
+    }
+
+    /// Whether most batches since the last heartbeat were held back.
+    fn disk_is_slow(&mut self, node: &Node) -> bool {
+        let (all, held) = (node.engine().statistics().batches, node.held_batches());
+        let (all_before, held_before) = std::mem::replace(&mut self.batches, (all, held));
+        (held - held_before) * 2 > all - all_before
+    }
+}

@@ -1,0 +1,127 @@
+//! A gateway's connections to storage nodes.
+
+use super::Due;
+use crate::world::frames::{Inbox, frame};
+use crate::world::network::{CALLER, ConnId};
+use crate::world::{Process, World};
+use bytes::Bytes;
+use quoin_gateway::core::{CONNECT_MAX, NodeKind, RETRY_MAX, RETRY_MIN};
+use quoin_types::NodeId;
+use quoin_wire::{Hello, Message, Speaker};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+struct NodeLink {
+    /// The node's index. `None` if its address is not one.
+    peer: Option<usize>,
+    conn: Option<ConnId>,
+    inbox: Inbox,
+    is_up: bool,
+    retry_after: Duration,
+}
+
+/// The links of one process.
+#[derive(Default)]
+pub(super) struct NodeLinks(BTreeMap<NodeId, NodeLink>);
+
+impl NodeLinks {
+    pub(super) fn session_with(&self, node: NodeId) -> Option<ConnId> {
+        self.0.get(&node).filter(|link| link.is_up)?.conn
+    }
+
+    pub(super) fn is_up(&self, conn: ConnId) -> bool {
+        self.0.values().any(|link| link.conn == Some(conn) && link.is_up)
+    }
+}
+
+impl World {
+    fn link_of(&mut self, index: usize, conn: ConnId) -> Option<(NodeId, &mut NodeLink)> {
+        let mut links = self.running_gateway(index)?.links.0.iter_mut();
+        links.find(|(_, link)| link.conn == Some(conn)).map(|(node, link)| (*node, link))
+    }
+
+    pub(super) fn keep_session(&mut self, index: usize, node: NodeId, address: &str) {
+        let Some(running) = self.running_gateway(index) else { return };
+        let (peer, inbox) = (address.parse().ok(), Inbox::default());
+        let link = NodeLink { peer, conn: None, inbox, is_up: false, retry_after: RETRY_MIN };
+        if let Some(conn) = running.links.0.insert(node, link).and_then(|former| former.conn) {
+            self.close(conn, CALLER);
+        }
+        self.arm_gateway_at(index, self.now, Due::Connect(node));
+    }
+
+    pub(super) fn connect_to_node(&mut self, index: usize, node: NodeId) {
+        let Some(running) = self.running_gateway(index) else { return };
+        let peer = running.links.0.get(&node).filter(|link| link.conn.is_none()).and_then(|link| link.peer);
+        let Some((cluster, peer)) = running.control.cluster().zip(peer) else { return };
+        let hello = Hello { cluster, speaker: Speaker::Gateway(running.core.instance()), node };
+        let conn = self.connect(Process::Gateway(index), Process::Node(peer));
+        if let Some(link) = self.running_gateway(index).and_then(|running| running.links.0.get_mut(&node)) {
+            (link.conn, link.inbox) = (Some(conn), Inbox::default());
+        }
+        self.send_on(conn, CALLER, frame(&Message::Hello(hello)));
+        self.arm_gateway(index, self.gateway_moment(index) + CONNECT_MAX, Due::ConnectTimeout(conn));
+    }
+
+    pub(super) fn disconnect_node_later(&mut self, index: usize, node: NodeId) {
+        let Some(conn) = self.running_gateway(index).and_then(|running| running.links.0.get(&node)?.conn)
+        else {
+            return;
+        };
+        if self.setup.disk_writes_per_second.is_some() {
+            return self.fail(format!(
+                "gateway {index} disconnects {node}, though no disk is slower than the others"
+            ));
+        }
+        self.arm_gateway_at(index, self.now, Due::Disconnect(conn));
+    }
+
+    pub(super) fn disconnect_node(&mut self, index: usize, conn: ConnId) {
+        if self.link_of(index, conn).is_some() {
+            self.close(conn, CALLER);
+            self.node_session_ended(index, conn);
+        }
+    }
+
+    /// Handles the end of a connection, if it led to a storage node, and connects again after a while.
+    pub(super) fn node_session_ended(&mut self, index: usize, conn: ConnId) {
+        let now = self.gateway_moment(index);
+        let Some((node, link)) = self.link_of(index, conn) else { return };
+        let (was_up, retry_at) = (link.is_up, now + link.retry_after);
+        (link.conn, link.is_up, link.retry_after) = (None, false, (link.retry_after * 2).min(RETRY_MAX));
+        self.arm_gateway(index, retry_at, Due::Connect(node));
+        if was_up {
+            self.session_is_over(node);
+            self.observer.session_ended(index, node);
+            self.gateway_event(index, |running, now| running.core.on_session_down(node, now));
+        }
+    }
+
+    pub(super) fn take_from_node(&mut self, index: usize, conn: ConnId, bytes: &Bytes) {
+        let Some((node, link)) = self.link_of(index, conn) else { return };
+        let mut messages = match link.inbox.take(bytes) {
+            Ok(messages) => messages.into_iter(),
+            Err(error) => return self.fail(format!("gateway {index} received an invalid frame: {error}")),
+        };
+        if !link.is_up {
+            match messages.next() {
+                Some(Message::HelloReply(reply)) if reply.node == node => {
+                    (link.is_up, link.retry_after) = (true, RETRY_MIN);
+                    let peer = link.peer;
+                    let local =
+                        peer.is_some_and(|peer| self.nodes[peer].machine == self.gateways[index].machine);
+                    let kind = NodeKind { local, knows_write_zeros: reply.knows_write_zeros };
+                    self.gateway_event(index, |running, now| running.core.on_session_up(node, kind, now));
+                }
+                Some(_) => return self.disconnect_node(index, conn),
+                None => return,
+            }
+        }
+        for message in messages.as_slice() {
+            self.observer.gateway_hears(index, node, message, self.now);
+        }
+        self.gateway_event(index, |running, now| {
+            messages.for_each(|message| running.core.on_message(node, message, now));
+        });
+    }
+}
