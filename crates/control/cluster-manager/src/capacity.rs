@@ -4,8 +4,9 @@ use crate::excluded;
 use crate::member::{Refused, referred_to, replicas_or_default};
 use crate::view::View;
 use quoin_api::v1;
+use quoin_cluster::codec::Codec;
 use quoin_cluster::planner::{capacity, placement};
-use quoin_cluster::{Refusal, codec, rules};
+use quoin_cluster::{Placement, Refusal, rules};
 use quoin_types::BLOCK_BYTES;
 use quoin_types::limits::VOLUME_BYTES_MAX;
 
@@ -17,8 +18,10 @@ pub fn find(view: &View<'_>, asked: v1::GetCapacityRequest) -> Result<Option<v1:
     let replicas = replicas_or_default(asked.replicas);
     rules::check_replicas(replicas)?;
     let grown = asked.volume.as_ref().map(|volume| referred_to(view.state, Some(volume))).transpose()?;
-    let (wanted, candidates) =
-        (codec::placement::from_message(asked.placement), view.live.candidates(view.state, view.now));
+    let (wanted, candidates) = (
+        Placement::from_message(asked.placement).unwrap_or_default(),
+        view.live.candidates(view.state, view.now),
+    );
     if candidates.unknown > 0 {
         return Ok(None);
     }

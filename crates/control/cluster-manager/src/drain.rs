@@ -52,7 +52,7 @@ pub(crate) fn why_not_refillable(view: &View<'_>, node: &Node) -> Option<String>
 
 fn reason(view: &View<'_>, node: &Node, obstacle: Obstacle, count: usize, volume: VolumeId) -> String {
     let volume = view.state.volumes().get(&volume);
-    let placement = volume.map(|volume| volume.placement.clone()).unwrap_or_default();
+    let placement = volume.map(|volume| volume.settings.placement.clone()).unwrap_or_default();
     let volume = volume.map_or("", |volume| volume.name.as_str());
     let (copies, them) = match count {
         1 => (format!("1 copy (of volume {volume})"), "it"),

@@ -4,7 +4,7 @@ use crate::member::Refused;
 use crate::problems::{self, Scope};
 use crate::view::{View, cluster_id};
 use quoin_api::v1;
-use quoin_cluster::codec::snapshot;
+use quoin_cluster::codec::Codec;
 use quoin_cluster::{State, Volume};
 use quoin_types::{NodeId, VolumeId};
 
@@ -24,15 +24,19 @@ fn is_too_large(state: &State) -> bool {
 ///
 /// # Errors
 /// All volumes were asked for at once, and they are too many.
-pub fn volumes(view: &View<'_>, asked: &v1::ListVolumesRequest) -> Result<v1::ListVolumesReply, Refused> {
+pub fn volumes(view: &View<'_>, request: &v1::ListVolumesRequest) -> Result<v1::ListVolumesReply, Refused> {
     let state = view.state;
-    if asked.page_size == 0 && is_too_large(state) {
+    if request.page_size == 0 && is_too_large(state) {
         let message =
             format!("the volumes have more than {ANSWER_COPIES_MAX} copies, too many for one answer");
-        return Err(Refused::precondition(message, "ask for pages with `page_size`, or upgrade `quoin`"));
+        return Err(Refused::precondition(
+            "answer_too_large",
+            message,
+            "ask for pages with `page_size`, or upgrade `quoin`",
+        ));
     }
-    let first = VolumeId(asked.after.saturating_add(1));
-    let wanted: Box<dyn Iterator<Item = &Volume>> = match asked.node {
+    let first = VolumeId(request.after.saturating_add(1));
+    let wanted: Box<dyn Iterator<Item = &Volume>> = match request.node {
         0 => Box::new(state.volumes().range(first..).map(|(_, volume)| volume)),
         node => Box::new(
             state
@@ -44,30 +48,30 @@ pub fn volumes(view: &View<'_>, asked: &v1::ListVolumesRequest) -> Result<v1::Li
     let (mut page, mut items) = (v1::ListVolumesReply::default(), 0);
     for volume in wanted {
         let is_full =
-            page.volumes.len() >= asked.page_size.min(PAGE_VOLUMES_MAX) as usize || items >= PAGE_ITEMS_MAX;
-        if asked.page_size > 0 && is_full {
+            page.volumes.len() >= request.page_size.min(PAGE_VOLUMES_MAX) as usize || items >= PAGE_ITEMS_MAX;
+        if request.page_size > 0 && is_full {
             page.next = volume.id.0 - 1;
             break;
         }
-        let segments = if asked.without_segments { &[] } else { volume.segments.as_slice() };
-        items += segments.len() * volume.replicas as usize + volume.snapshots.len();
+        let segments = if request.without_segments { &[] } else { volume.segments.as_slice() };
+        items += segments.len() * volume.settings.replicas as usize + volume.snapshots.len();
         page.volumes.push(view.volume_with(volume, segments));
     }
     Ok(page)
 }
 
 /// A page of the snapshots of all volumes.
-pub fn snapshots(state: &State, asked: &v1::ListSnapshotsRequest) -> v1::ListSnapshotsReply {
-    let size =
-        if asked.page_size == 0 { PAGE_VOLUMES_MAX } else { asked.page_size.min(PAGE_VOLUMES_MAX) } as usize;
+pub fn snapshots(state: &State, request: &v1::ListSnapshotsRequest) -> v1::ListSnapshotsReply {
+    let size = if request.page_size == 0 { PAGE_VOLUMES_MAX } else { request.page_size.min(PAGE_VOLUMES_MAX) }
+        as usize;
     let all = state.volumes().values().flat_map(|volume| volume.snapshots.iter().map(|one| (volume.id, one)));
     let mut found: Vec<_> = all
-        .filter(|(_, one)| one.id.0 > asked.after && (asked.name.is_empty() || one.name == asked.name))
+        .filter(|(_, one)| one.id.0 > request.after && (request.name.is_empty() || one.name == request.name))
         .collect();
     found.sort_unstable_by_key(|(_, one)| one.id);
     let listed = found.iter().take(size).map(|(volume, one)| v1::ListedSnapshot {
         volume: Some(v1::VolumeRef { cluster_id: cluster_id(state), id: volume.0 }),
-        snapshot: Some(snapshot::to_message(one)),
+        snapshot: Some(one.to_message()),
     });
     v1::ListSnapshotsReply {
         snapshots: listed.collect(),
@@ -76,9 +80,13 @@ pub fn snapshots(state: &State, asked: &v1::ListSnapshotsRequest) -> v1::ListSna
 }
 
 /// The status of the cluster, except for raft's term.
-pub fn status(view: &View<'_>, managers: Vec<v1::Manager>, asked: v1::GetStatusRequest) -> v1::ClusterStatus {
+pub fn status(
+    view: &View<'_>,
+    managers: Vec<v1::Manager>,
+    request: v1::GetStatusRequest,
+) -> v1::ClusterStatus {
     let (all, is_too_large) = (view.state.volumes(), is_too_large(view.state));
-    let scope = if asked.brief || is_too_large { Scope::Worst } else { Scope::All };
+    let scope = if request.brief || is_too_large { Scope::Worst } else { Scope::All };
     let problems = problems::find(view, &managers, scope);
     let volumes = match scope == Scope::All || (all.len() <= FEW_VOLUMES && !is_too_large) {
         true => all.values().map(|volume| view.volume(volume)).collect(),

@@ -13,7 +13,7 @@ use crate::live::{NodeReport, Presence};
 use crate::view::{View, awaited};
 use quoin_api::v1;
 use quoin_cluster::planner::repair::{Outage, Outlook};
-use quoin_cluster::{Format, Volume, VolumeStage, machine};
+use quoin_cluster::{Format, Volume, VolumeStage};
 use quoin_types::{NodeId, quorum};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -270,7 +270,7 @@ fn names(view: &View<'_>, nodes: &BTreeSet<NodeId>) -> String {
 /// One line per volume that has fewer copies than it should.
 fn too_few(view: &View<'_>, volume: &Volume) -> Option<Problem> {
     let fewest = volume.served_segments().iter().map(quoin_cluster::Segment::copies).min()?;
-    let (wanted, name) = (volume.replicas, &volume.name);
+    let (wanted, name) = (volume.settings.replicas, &volume.name);
     if fewest >= wanted as usize {
         return None;
     }
@@ -450,13 +450,13 @@ fn outlook(name: &str, outlook: Option<Outlook>) -> (Rank, String) {
 /// Some commands are refused until all managers know them.
 fn old_managers(view: &View<'_>) -> Option<Problem> {
     let text = "not all cluster managers are upgraded: until then, storage nodes cannot be labelled, cordoned, drained or removed, managers cannot be changed, and there are no iSCSI targets, quotas, events, publications, announced maintenance, `--on` and `--local`";
-    let text = match machine::may_use(view.state) {
+    let text = match view.state.supports(quoin_cluster::Feature::Machines) {
         false => text,
         true => {
             "not all cluster managers are upgraded: until then, volumes cannot be salvaged, disks cannot be refilled in place, and outdated copies are not kept"
         }
     };
-    (!view.state.has_format(Format::NEWEST)).then(|| (Rank::Notable, text.to_owned()))
+    (view.state.format() < Format::NEWEST).then(|| (Rank::Notable, text.to_owned()))
 }
 
 /// Without this, a cluster that can store nothing would have nothing wrong with it.

@@ -62,7 +62,7 @@ impl<'a> Stopping<'a> {
         let volumes: BTreeSet<VolumeId> = here.map(|(id, ..)| id.volume).collect();
         let has_spare = |volume: &Volume| {
             let is_excused = state.outline(volume).nodes.iter().any(|node| self.excused.contains(node));
-            volume.replicas >= 3 && !volume.is_changing() && !is_excused && triage.is_well(volume)
+            volume.settings.replicas >= 3 && !volume.is_changing() && !is_excused && triage.is_well(volume)
         };
         let (mut names, mut lacks) = (Vec::new(), BTreeSet::new());
         for volume in volumes.iter().map(|id| &state.volumes()[id]).filter(|volume| !has_spare(volume)) {

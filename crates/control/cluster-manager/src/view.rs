@@ -3,12 +3,10 @@
 use crate::drain;
 use crate::live::{AttachmentReport, Health, Live, Presence, Remains};
 use quoin_api::v1;
-use quoin_cluster::codec::node::mode_to_message;
-use quoin_cluster::codec::state::{event_to_message, replica_state};
-use quoin_cluster::codec::{placement, snapshot};
+use quoin_cluster::codec::Codec;
 use quoin_cluster::{
-    Access, Attachment, Cause, Change, ChangeStage, Node, Replica, ReplicaState, Segment, State, Volume,
-    VolumeStage,
+    Access, Attachment, Cause, Change, ChangeStage, HasSettings, Node, Replica, ReplicaState, Segment, State,
+    Volume, VolumeStage,
 };
 use quoin_types::{GatewayId, Moment, NodeId, ReplicaId, ReplicaRole};
 use std::collections::BTreeSet;
@@ -195,7 +193,7 @@ impl View<'_> {
             disk_is_slow: report.is_some_and(|report| report.disk_is_slow),
             replica_limit: report.and_then(|report| report.replica_limit.clone()),
             labels: node.labels.clone(),
-            mode: mode_to_message(node.mode).into(),
+            mode: node.mode.to_message(),
             maintenance_ms: self.maintenance(node).map_or(0, millis),
             drain: node.is_drained().then(|| drain::progress(self, node)),
         }
@@ -286,8 +284,6 @@ pub(crate) fn stored_volume(volume: &Volume, segments: &[Segment]) -> v1::Volume
         name: volume.name.clone(),
         size_bytes: volume.size_bytes,
         segment_bytes: volume.segment_bytes,
-        replicas: volume.replicas,
-        durability: v1::Durability::from(volume.durability).into(),
         state: state.into(),
         segments: indices.zip(segments).map(|(index, segment)| stored_segment(index, segment)).collect(),
         epoch: volume.epoch.0,
@@ -301,28 +297,20 @@ pub(crate) fn stored_volume(volume: &Volume, segments: &[Segment]) -> v1::Volume
             ..v1::Attachment::default()
         }),
         revision: volume.revision,
-        snapshots: volume.snapshots.iter().map(snapshot::to_message).collect(),
-        min_replicas: volume.min_replicas.unwrap_or(0),
-        placement: placement::to_message(&volume.placement),
-        labels: volume.labels.clone(),
+        snapshots: volume.snapshots.to_message(),
         created_unix_ms: volume.created_unix_ms,
         guarded: volume.access != Access::Open,
         publication: volume.access.publication().map(Into::into),
-        content: v1::Content::from(volume.content).into(),
+        content: volume.content.to_message(),
         successor: volume.successor.clone().unwrap_or_default().0,
-        reservations: None,
-        naming: None,
-        cluster_id: Vec::new(),
-        unchecked: false,
-        salvaged: volume.salvaged.map(Into::into),
-        remedy: v1::Remedy::Unspecified.into(),
-        fewest_voters: 0,
+        salvaged: volume.salvaged.to_message(),
+        ..v1::Volume::from_settings(&volume.settings)
     }
 }
 
 /// Adds a volume's persistent reservations to its message. Lists and watches do without, because they can be long.
 pub fn with_reservations(message: v1::Volume, volume: &Volume) -> v1::Volume {
-    v1::Volume { reservations: volume.reservations.as_ref().map(|stored| stored.table().clone()), ..message }
+    v1::Volume { reservations: volume.reservations.to_message(), ..message }
 }
 
 fn stored_segment(index: u32, segment: &Segment) -> v1::Segment {
@@ -330,9 +318,9 @@ fn stored_segment(index: u32, segment: &Segment) -> v1::Segment {
         id: replica.id.0,
         node: replica.node.0,
         disk: replica.disk.0.to_vec(),
-        state: replica_state(replica.state).into(),
+        state: replica.state.to_message(),
         role: segment.role(replica).map_or(v1::ReplicaRole::Unspecified, role).into(),
-        reason: placement::reason_to_message(replica.reason).into(),
+        reason: replica.reason.to_message(),
         ..v1::Replica::default()
     };
     v1::Segment {
@@ -417,7 +405,7 @@ pub fn quotas(state: &State) -> v1::Quotas {
 
 /// The last events after a number.
 pub fn events(state: &State, asked: &v1::ListEventsRequest) -> v1::ListEventsReply {
-    let mut newest: Vec<v1::Event> = state.events().after(asked.after).rev().map(event_to_message).collect();
+    let mut newest: Vec<v1::Event> = state.events().after(asked.after).rev().map(Codec::to_message).collect();
     if asked.last > 0 {
         newest.truncate(asked.last as usize);
     }

@@ -3,8 +3,8 @@
 
 use crate::view::{cluster_id, gateway_volume, node_addresses, nodes_of, stored_volume};
 use quoin_api::v1;
-use quoin_cluster::codec::node::mode_to_message;
-use quoin_cluster::codec::state::replica_state;
+use quoin_cluster::Format;
+use quoin_cluster::codec::Codec;
 use quoin_cluster::{Node, State, Volume};
 use quoin_types::{DiskId, GatewayId, NodeId, VolumeId};
 
@@ -67,13 +67,13 @@ pub struct GatewayWatch {
     /// The nodes whose addresses the gateway has, with their revisions.
     nodes: Vec<(NodeId, u64)>,
     /// The state's format at the last message.
-    format: u32,
+    format: Format,
 }
 
 impl GatewayWatch {
     /// A stream that has sent nothing yet.
     pub fn new(gateway: GatewayId, takes_differences: bool) -> Self {
-        Self { gateway, sent: Sent::new(takes_differences), nodes: Vec::new(), format: 0 }
+        Self { gateway, sent: Sent::new(takes_differences), nodes: Vec::new(), format: Format::default() }
     }
 
     /// The next message, if there is news. Finding that there is none is cheap.
@@ -140,7 +140,7 @@ impl NodeWatch {
             segment: segment.index,
             generation: generation.0,
             segment_bytes: volume.segment_bytes,
-            state: replica_state(replica.state).into(),
+            state: replica.state.to_message(),
             snapshots: volume.snapshots.iter().map(|snapshot| snapshot.id.0).collect(),
             snapshots_to: state.counters().snapshot,
         });
@@ -175,7 +175,7 @@ fn roster<'a>(state: &State, nodes: impl Iterator<Item = &'a Node>) -> v1::Roste
         id: node.id.0,
         name: node.name.clone(),
         disk: node.disk.0.to_vec(),
-        mode: mode_to_message(node.mode).into(),
+        mode: node.mode.to_message(),
         labels: node.labels.clone(),
     };
     v1::Roster {

@@ -1,7 +1,7 @@
 //! What has happened to storage nodes, volumes and managers, for people. The commands that change something record it
 //! here, so all managers have the same list.
 
-use crate::managers::Format;
+use crate::format::Feature;
 use crate::state::State;
 use std::collections::VecDeque;
 
@@ -53,12 +53,12 @@ impl State {
 
     /// The time of the command that is being applied. Older managers do not keep it.
     pub(crate) fn unix_ms(&self) -> u64 {
-        if self.format < Format::V5 { 0 } else { self.events.unix_ms }
+        if self.supports(Feature::Events) { self.events.unix_ms } else { 0 }
     }
 
     /// Records an event. Older managers do not keep any.
     pub(crate) fn record(&mut self, kind: &str, subject: &str, text: String) {
-        if self.format < Format::V5 {
+        if !self.supports(Feature::Events) {
             return;
         }
         let events = &mut self.events;

@@ -71,7 +71,7 @@ pub(crate) struct Index {
     pub(crate) published: BTreeMap<GatewayId, u32>,
     /// Volumes that a leader has to look after.
     pub(crate) tended: BTreeSet<VolumeId>,
-    /// Volumes that may go on with one of two copies.
+    /// Volumes that may continue with one of two copies.
     pub(crate) shrinkable: BTreeSet<VolumeId>,
     /// Tombstones.
     pub(crate) deleted: BTreeSet<VolumeId>,
@@ -111,7 +111,7 @@ impl Index {
             self.names.insert(volume.name.clone(), volume.id);
             self.tended.extend(is_tended.then_some(volume.id));
             self.shrinkable.extend(volume.may_shrink().then_some(volume.id));
-            self.local.extend(volume.placement.local.then_some(volume.id));
+            self.local.extend(volume.settings.placement.local.then_some(volume.id));
         }
         if let Some(attachment) = &volume.attachment {
             let at = self.by_gateway.entry(attachment.gateway.clone()).or_default();
@@ -171,14 +171,18 @@ fn parts(volume: &Volume) -> BTreeMap<NodeId, Part> {
 
 /// The nodes that a change of a volume concerns. A new attachment, for example, concerns none.
 fn concerned(before: &Volume, after: &Volume) -> BTreeSet<NodeId> {
-    let shape = |volume: &Volume| {
-        (volume.stage(), volume.size_bytes, volume.replicas, volume.min_replicas, volume.fewest_voters())
-    };
-    let settings = |volume: &Volume| (volume.durability, volume.content, volume.access == Access::Open);
-    let concerns_all = shape(before) != shape(after)
-        || settings(before) != settings(after)
-        || before.labels != after.labels
-        || before.snapshots != after.snapshots;
+    // Nodes keep a description of the volume for `manager rebuild`. The pattern names every field, so that whoever adds
+    // one has to decide whether it belongs there.
+    #[rustfmt::skip]
+    let Volume {
+        name, size_bytes, settings, content, snapshots, salvaged, access,
+        id: _, segment_bytes: _, created_unix_ms: _, deleting: _, growing_to_bytes: _, segments: _, revision: _,
+        epoch: _, attachment: _, run: _, dirty: _, reservations: _, successor: _,
+    } = before;
+    let concerns_all = (name, size_bytes, settings) != (&after.name, &after.size_bytes, &after.settings)
+        || (content, snapshots, salvaged) != (&after.content, &after.snapshots, &after.salvaged)
+        || (*access == Access::Open) != (after.access == Access::Open)
+        || (before.stage(), before.fewest_voters()) != (after.stage(), after.fewest_voters());
     let pairs = (0..before.segments.len().max(after.segments.len()))
         .map(|index| [before.segments.get(index), after.segments.get(index)]);
     let segments = pairs.filter(|[before, after]| concerns_all || before != after).flatten().flatten();
@@ -222,6 +226,12 @@ impl State {
         for id in volumes {
             self.index.outlines.insert(id, Outline::of(&self.volumes[&id], &self.nodes));
         }
+    }
+
+    /// What storage nodes keep about the cluster has changed: a quota, or the entry of this node.
+    pub(crate) fn roster_changed(&mut self, node: Option<NodeId>) {
+        self.index.roster = self.revision;
+        self.index.entries.extend(node.map(|node| (node, self.revision)));
     }
 
     /// A node's addresses have changed, which its gateways must learn.

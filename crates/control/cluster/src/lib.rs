@@ -6,11 +6,10 @@
 //! stored here, but what a leader concludes from them is: a node is unreachable.
 
 mod access;
-pub mod amendment;
-pub mod apply;
 pub mod codec;
-pub mod command;
+pub mod commands;
 pub mod events;
+mod format;
 pub mod health;
 mod index;
 pub mod labels;
@@ -28,21 +27,25 @@ pub mod requests;
 pub mod reservations;
 pub mod rules;
 pub mod segment;
+mod settings;
 pub mod state;
 pub mod volume;
 
 pub use access::{Access, Content, Publication, PublicationStage};
-pub use amendment::Amendment;
-pub use apply::{apply, apply_proposal};
-pub use command::{Candidate, Command, Outcome, Previous, Proposal, RequestId, SegmentAt, SegmentChange};
+pub use commands::{
+    Candidate, Command, Outcome, Previous, Proposal, RequestId, SegmentAt, SegmentChange, apply,
+    apply_proposal,
+};
+pub use format::{Feature, Format};
 pub use health::{Absence, Cause, ClusterTime, Health, HealthChange};
 pub use labels::{Labels, Placement};
-pub use managers::{Format, Manager};
+pub use managers::Manager;
 pub use naming::Naming;
 pub use node::{Mode, Node};
 pub use outline::Outline;
 pub use refusal::{Refusal, RefusalKind};
 pub use reservations::Reservations;
 pub use segment::{Change, ChangeStage, Reason, Replica, ReplicaState, Segment};
+pub use settings::{HasSettings, VolumeSettings};
 pub use state::State;
 pub use volume::{Attachment, Run, Salvaged, Snapshot, SnapshotState, Volume, VolumeStage};

@@ -9,11 +9,6 @@ use crate::state::State;
 use quoin_types::NodeId;
 use std::collections::BTreeMap;
 
-/// Whether every manager stores the machines that nodes report, knows modes and maintenance, and can forget a node.
-pub fn may_use(state: &State) -> bool {
-    state.format() >= 5
-}
-
 impl Node {
     /// The machine that the node runs on. If it is empty, the node counts as a machine of its own.
     pub fn machine(&self) -> &str {

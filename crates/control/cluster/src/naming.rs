@@ -1,7 +1,7 @@
 //! How a cluster names its volumes for iSCSI initiators. Hosts find their disks by these names, so no command changes
 //! them.
 
-use crate::machine;
+use crate::format::Feature;
 use crate::state::State;
 use quoin_api::v1;
 use quoin_types::hex;
@@ -44,7 +44,7 @@ impl State {
 
     /// The naming in use; `None` until all managers know iSCSI.
     pub fn naming(&self) -> Option<v1::Naming> {
-        let cluster = self.cluster_id.filter(|_| machine::may_use(self))?;
+        let cluster = self.cluster_id.filter(|_| self.supports(Feature::Iscsi))?;
         // Every cluster has a volume number 1, and a host may use several clusters.
         let default = || format!("iqn.2026-12.io.quoin.{}", hex::encode(&cluster.0[..4]));
         Some(v1::Naming {

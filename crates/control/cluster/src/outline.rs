@@ -38,7 +38,7 @@ impl Outline {
             .flat_map(Segment::voters)
             .any(|voter| nodes.get(&voter.node).is_some_and(|node| node.disk != voter.disk));
         let mut is_weak =
-            is_wiped || served.iter().any(|segment| segment.copies() < volume.replicas as usize);
+            is_wiped || served.iter().any(|segment| segment.copies() < volume.settings.replicas as usize);
         // Neighbours are usually on the same nodes.
         for stretch in volume.segments.chunk_by(|one, next| nodes_of(one).eq(nodes_of(next))) {
             let first = voting.len();

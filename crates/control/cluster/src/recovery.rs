@@ -1,10 +1,11 @@
-//! Going on with the state of one manager, when a majority of them is lost for good.
+//! Continuing with the state of one manager, when a majority of them is lost for good.
 //!
 //! The lost managers may have known volumes, copies and attachments that this state does not. So ids and epochs that
 //! they gave out must never be given out again, and copies that only they knew must never be reported as unwanted.
 
 use crate::access::Content;
-use crate::managers::{Format, Manager};
+use crate::format::Format;
+use crate::managers::Manager;
 use crate::state::State;
 use quoin_api::v1;
 use quoin_types::{Epoch, HistoryId, ReplicaId};
@@ -59,6 +60,7 @@ impl State {
                 volume.content = Content::Unknown;
             }
         }
+        // The survivor is the only manager, so all managers know what it knows.
         self.format = Format::NEWEST;
         self.history = Some(history);
         self.revision += JUMP;

@@ -4,7 +4,7 @@
 //! new copies on the same node take their places. Every acknowledged write is on a majority, so it is on one of the
 //! others if those are a majority, too (rule C2).
 
-use crate::managers::Format;
+use crate::format::Feature;
 use crate::node::Node;
 use crate::refusal::Refusal;
 use crate::segment::Replica;
@@ -15,7 +15,7 @@ impl State {
     /// Whether an operator has given up a node's disk, and all managers can refill another one. Without that order, an
     /// empty directory may only be a disk that was not mounted.
     pub fn awaits_new_disk(&self, node: &Node) -> bool {
-        self.has_format(Format::V6) && node.is_drained()
+        self.supports(Feature::Refill) && node.is_drained()
     }
 
     /// Checks that every volume has a majority without a node's disk. Other copies count if they are there and `is_good`.

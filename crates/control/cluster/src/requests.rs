@@ -1,7 +1,7 @@
 //! Requests that were carried out recently, so that one that is proposed again after a change of leader gets the same
 //! answer. Refused requests are not kept: they changed nothing, and trying again may succeed.
 
-use crate::command::{Outcome, RequestId};
+use crate::commands::{Outcome, RequestId};
 use std::collections::{BTreeMap, VecDeque};
 
 /// How many requests are kept. Retries come within seconds, so this only has to cover the requests of some seconds.

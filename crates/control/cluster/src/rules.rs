@@ -112,8 +112,8 @@ pub fn check_replicas(replicas: u32) -> Result<(), Refusal> {
         return Ok(());
     }
     Err(Refusal::Invalid(
-        format!("a volume cannot have {replicas} replicas"),
-        "choose 1 to 7 replicas; with 3, any one can be lost",
+        format!("a volume cannot have {replicas} copies"),
+        "choose 1 to 7 copies; with 3, any one can be lost",
     ))
 }
 
@@ -123,8 +123,8 @@ pub fn check_min_replicas(min: Option<u32>, replicas: u32) -> Result<(), Refusal
         return Ok(());
     }
     Err(Refusal::Invalid(
-        format!("a volume with {replicas} replicas cannot have a minimum of {}", min.unwrap_or_default()),
-        "choose a minimum from 1 to the number of replicas",
+        format!("a volume with {replicas} copies cannot have a minimum of {}", min.unwrap_or_default()),
+        "choose a minimum from 1 to the number of copies",
     ))
 }
 

@@ -1,15 +1,17 @@
 //! Everything that the cluster managers store permanently.
 
 use crate::codec;
-use crate::command::{Outcome, RequestId};
+use crate::commands::{Outcome, RequestId};
 use crate::events::Events;
+use crate::format::{Feature, Format};
 use crate::health::ClusterTime;
 use crate::index::{Index, Part};
-use crate::managers::{Format, Manager};
+use crate::managers::Manager;
 use crate::naming::Naming;
 use crate::node::Node;
 use crate::outline::Outline;
 use crate::recovery::Recovery;
+use crate::refusal::Refusal;
 use crate::requests::AnsweredRequests;
 use crate::segment::{Reason, Replica, ReplicaState, Segment};
 use crate::volume::{Volume, VolumeStage};
@@ -37,7 +39,7 @@ pub struct Counters {
     pub manager: u64,
 }
 
-/// The replicated state of the cluster managers. Only [`crate::apply`] and [`State::recover`] change it.
+/// The replicated state of the cluster managers. Only [`crate::apply()`] and [`State::recover`] change it.
 ///
 /// Two states are equal if their snapshots are: the index that is derived from them does not count.
 #[derive(Clone, Default, Debug)]
@@ -83,12 +85,6 @@ impl State {
         &self.managers
     }
 
-    /// The format of this state's snapshots. What a later format adds must stay out of the log until every member knows
-    /// that format: older members would diverge or stop.
-    pub fn format(&self) -> u32 {
-        self.format as u32
-    }
-
     /// The history that this state belongs to; `None` before format 5.
     pub fn history(&self) -> Option<HistoryId> {
         self.history
@@ -127,6 +123,16 @@ impl State {
     /// The volume with this name. Tombstones are not found.
     pub fn volume_named(&self, name: &str) -> Option<&Volume> {
         self.index.names.get(name).and_then(|id| self.volumes.get(id))
+    }
+
+    /// Like [`State::volume_named`], for a volume that must exist.
+    pub fn volume_called(&self, name: &str) -> Result<&Volume, Refusal> {
+        self.volume_named(name).ok_or_else(|| Refusal::VolumeUnknown(name.to_owned()))
+    }
+
+    /// The volume with this id, unless it is deleted.
+    pub fn living(&self, id: VolumeId) -> Result<&Volume, Refusal> {
+        self.volumes.get(&id).filter(|volume| !volume.deleting).ok_or(Refusal::VolumeGone(id))
     }
 
     /// The storage node with this name.
@@ -364,7 +370,7 @@ impl State {
 
     /// The volumes that have records. In format 4, all are in the head instead.
     pub fn recorded(&self) -> impl Iterator<Item = &Volume> {
-        self.volumes.values().filter(|_| self.format >= Format::V5)
+        self.volumes.values().filter(|_| self.supports(Feature::VolumeRecords))
     }
 
     /// Decodes a snapshot.
@@ -380,7 +386,7 @@ impl State {
     /// A replica that its node has yet to create.
     pub(crate) fn new_replica(&mut self, node: NodeId, disk: DiskId, reason: Reason) -> Replica {
         self.counters.replica += 1;
-        let reason = if self.format < Format::V5 { Reason::Unknown } else { reason };
+        let reason = if self.supports(Feature::Events) { reason } else { Reason::Unknown };
         Replica { id: ReplicaId(self.counters.replica), node, disk, state: ReplicaState::Creating, reason }
     }
 

@@ -1,12 +1,12 @@
 //! A volume: what clients see, who may write, and its snapshots.
 
 use crate::access::{Access, Content};
-use crate::command::SegmentAt;
-use crate::labels::{Labels, Placement};
+use crate::commands::SegmentAt;
 use crate::reservations::Reservations;
 use crate::segment::{Reason, Replica, Segment};
+use crate::settings::VolumeSettings;
 use quoin_types::{
-    Durability, Epoch, GatewayId, Generation, InstanceId, Purpose, SegmentId, SnapshotId, VolumeId, quorum,
+    Epoch, GatewayId, Generation, InstanceId, Purpose, SegmentId, SnapshotId, VolumeId, quorum,
 };
 
 /// Who may write to a volume.
@@ -81,7 +81,7 @@ pub enum VolumeStage {
 }
 
 /// A virtual block device.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Volume {
     /// Never reused.
     pub id: VolumeId,
@@ -91,16 +91,8 @@ pub struct Volume {
     pub size_bytes: u64,
     /// The size of each segment. The last one may be used only in part.
     pub segment_bytes: u64,
-    /// Copies wanted of each segment. During a change, the new number.
-    pub replicas: u32,
-    /// The fewest copies that the volume may run with, if its owner has set it (rule C3).
-    pub min_replicas: Option<u32>,
-    /// When a write is acknowledged.
-    pub durability: Durability,
-    /// Where its owner wants its copies.
-    pub placement: Placement,
-    /// What its owner notes about it.
-    pub labels: Labels,
+    /// What its owner has chosen.
+    pub settings: VolumeSettings,
     /// When it was created, in milliseconds since 1970; 0 if unknown.
     pub created_unix_ms: u64,
     /// Who may open it.
@@ -176,16 +168,16 @@ impl Volume {
 
     /// The fewest copies that the volume may run with: a majority, unless its owner has set another number.
     pub fn fewest_replicas(&self) -> u32 {
-        let majority = quorum::majority(usize::try_from(self.replicas).unwrap_or(usize::MAX));
-        self.min_replicas.unwrap_or(u32::try_from(majority).unwrap_or(u32::MAX))
+        let majority = quorum::majority(usize::try_from(self.settings.replicas).unwrap_or(usize::MAX));
+        self.settings.min_replicas.unwrap_or(u32::try_from(majority).unwrap_or(u32::MAX))
     }
 
-    /// Whether the volume may go on with one of two copies (rule C3).
+    /// Whether the volume may continue with one of two copies (rule C3).
     pub fn may_shrink(&self) -> bool {
-        self.replicas > 1 && self.fewest_replicas() == 1
+        self.settings.replicas > 1 && self.fewest_replicas() == 1
     }
 
-    /// The segments that lack a copy and get none yet: they went on with one of two, were salvaged, or disks were
+    /// The segments that lack a copy and get none yet: they continued with one of two, were salvaged, or disks were
     /// missing when the managers' state was rebuilt.
     pub fn shrunk_segments(&self) -> impl Iterator<Item = (SegmentAt, &Segment)> {
         let is_ready = self.stage() == VolumeStage::Ready;
@@ -197,7 +189,7 @@ impl Volume {
             };
             is_ready
                 && segment.change.is_none()
-                && voters < self.replicas as usize
+                && voters < self.settings.replicas as usize
                 && ((voters == 1 && self.may_shrink()) || was_found())
         })
     }
@@ -294,9 +286,9 @@ impl Volume {
             self.epoch = next.epoch;
             let waiting = self.snapshots.iter_mut().filter(|snapshot| snapshot.epoch.is_none());
             waiting.for_each(|snapshot| snapshot.epoch = Some(next.epoch));
-            let goes_on =
+            let continues =
                 next.purpose.is_steward() || self.run.as_ref().is_some_and(|run| run.gateway == next.gateway);
-            if !goes_on {
+            if !continues {
                 self.run = Some(Run { gateway: next.gateway.clone(), since: next.epoch });
             }
         }

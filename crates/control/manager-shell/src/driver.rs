@@ -7,7 +7,7 @@
 use quoin_api::v1;
 use quoin_cluster::RequestId;
 use quoin_cluster_manager::member::{
-    Answer, Asked, Greeted, Member, MemberError, OutboundMessage, Request, Ticket,
+    Answer, Call, Greeted, Member, MemberError, OutboundMessage, Request, Ticket,
 };
 use quoin_os::clock;
 use quoin_service::alarm::Alarm;
@@ -34,8 +34,7 @@ enum Event {
     Message(Box<v1::RaftEnvelope>),
     Greeting(Box<v1::Greeting>, oneshot::Sender<v1::Greeting>),
     Greeted(String, Greeted),
-    Request(Box<Asked>, oneshot::Sender<Answer>),
-    Noted(Box<Request>),
+    Request(Box<Call>, oneshot::Sender<Answer>),
     Unreachable(u64),
     SnapshotSent(u64, bool),
     Stop,
@@ -72,18 +71,13 @@ impl Handle {
 
     /// Asks the member, and waits at most `within` for the answer.
     pub(crate) async fn ask(&self, request_id: RequestId, within: Duration, request: Request) -> Answer {
-        let asked = Asked { request_id, deadline: clock::now() + within, request };
+        let call = Call::new(request_id, clock::now() + within, request);
         let (reply, answer) = oneshot::channel();
         let try_again = Answer::TryAgain { leader: None };
-        if self.events.try_send(Event::Request(Box::new(asked), reply)).is_err() {
+        if self.events.try_send(Event::Request(Box::new(call), reply)).is_err() {
             return try_again;
         }
         answer.await.unwrap_or(try_again)
-    }
-
-    /// Passes on a request that this member cannot answer, but can learn from.
-    pub(crate) fn note_request(&self, request: Request) {
-        let _ = self.events.try_send(Event::Noted(Box::new(request)));
     }
 
     /// The last message to a member did not arrive.
@@ -185,13 +179,12 @@ impl Driver {
                 let _ = reply.send(self.member.greet(&greeting, clock::now()));
             }
             Event::Greeted(address, greeted) => self.member.greeted(&address, &greeted, clock::now()),
-            Event::Request(asked, reply) => {
+            Event::Request(call, reply) => {
                 self.last_ticket += 1;
                 let ticket = Ticket(self.last_ticket);
                 self.waiting.insert(ticket, reply);
-                self.member.request(ticket, *asked, clock::now());
+                self.member.request(ticket, *call, clock::now());
             }
-            Event::Noted(request) => self.member.hear_of_cluster(&request, clock::now()),
             Event::Unreachable(member) => self.member.unreachable(member),
             Event::SnapshotSent(member, arrived) => self.member.snapshot_sent(member, arrived),
             Event::Stop => self.member.stop(),

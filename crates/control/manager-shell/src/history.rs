@@ -1,15 +1,13 @@
 //! Names this manager's history in every response, and learns from requests whether it is abandoned (rule C7).
 
-use crate::failure::with_hint;
-use crate::route::Api;
+use crate::route::{Api, unavailable};
 use quoin_api::v1;
-use quoin_cluster::Format;
+use quoin_cluster::Feature;
 use quoin_cluster_manager::shared::{ABANDONED, ABANDONED_HINT};
 use quoin_rpc::headers::{self, ANSWERER, HISTORY};
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::task::{Context, Poll};
-use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http::{Request, Response};
 use tonic::codegen::{BoxFuture, Service};
@@ -49,12 +47,11 @@ where
         if headers::get(request.headers_mut(), HISTORY).is_some_and(|known| api.shared.hear_of(known)) {
             api.member.wake();
         }
-        // UNAVAILABLE sends clients of every version on to the next manager.
         let answer = (!api.shared.is_abandoned()).then(|| self.service.call(request));
         Box::pin(async move {
             let mut response = match answer {
                 Some(answer) => answer.await?,
-                None => Status::unavailable(with_hint(ABANDONED, ABANDONED_HINT)).into_http(),
+                None => unavailable("history_abandoned", ABANDONED, ABANDONED_HINT).into_http(),
             };
             // A forwarded answer has the leader's header.
             if !response.headers().contains_key(ANSWERER)
@@ -74,5 +71,5 @@ fn answerer(api: &Api) -> Option<v1::Answerer> {
     let addresses = state.managers().values().map(|manager| &manager.address);
     let members = addresses.filter(|address| leads && !address.is_empty()).cloned().collect();
     // Before this format, some managers cannot name their history, so clients must not come to expect it.
-    state.has_format(Format::V6).then(|| v1::Answerer { history: state.ranked_history(), members })
+    state.supports(Feature::NamedHistories).then(|| v1::Answerer { history: state.ranked_history(), members })
 }

@@ -5,21 +5,17 @@
 //! has to be compiled for a manager is its gRPC services, which the simulator and the manager's own tests do without.
 
 mod admin;
-mod agent;
 mod channels;
-mod cluster;
 mod config;
 mod connections;
 mod directory;
 mod driver;
-mod failure;
 mod figures;
 mod history;
-mod managers;
 mod route;
 mod run;
+mod services;
 mod transport;
-mod versions;
 mod watch;
 
 pub use config::{Config, Peer};

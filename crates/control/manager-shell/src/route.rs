@@ -3,12 +3,10 @@
 
 use crate::channels::Channels;
 use crate::driver::Handle;
-use crate::failure::{Failure, with_hint};
-use crate::versions::Versions;
-use quoin_cluster::RequestId;
-use quoin_cluster_manager::member::{Answer, Current, OtherReply, Reply, Request as Asked};
+use quoin_cluster::{RefusalKind, RequestId};
+use quoin_cluster_manager::member::{Answer, Method, Refused, address_of};
 use quoin_cluster_manager::shared::Shared;
-use quoin_rpc::REQUEST_ID;
+use quoin_rpc::{REQUEST_ID, Refusal, is_unreachable};
 use quoin_types::hex;
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -25,8 +23,6 @@ use tonic::{Code, Request, Response, Status};
 const ANSWER_WITHIN: Duration = Duration::from_millis(4500);
 /// How long to wait before looking for a leader again.
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
-/// Ticks of silence after which another member counts as unreachable.
-pub(crate) const MEMBER_SILENCE_TICKS: u32 = 10;
 /// Set on forwarded calls, to the milliseconds left. Such a call is not forwarded again.
 const FORWARDED: &str = "quoin-forwarded-budget-ms";
 
@@ -35,52 +31,50 @@ pub(crate) struct Api {
     pub(crate) shared: Arc<Shared>,
     pub(crate) member: Handle,
     pub(crate) channels: Channels,
-    pub(crate) versions: Versions,
     /// The configured addresses of the managers.
     pub(crate) peers: BTreeMap<u64, String>,
-    pub(crate) tick: Duration,
     /// Cancelled when this member stops, or is dropped.
     pub(crate) ended: CancellationToken,
 }
 
-/// A call, as the leader handles it.
+/// What all attempts of one call share.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Call {
-    pub(crate) request: RequestId,
-    pub(crate) deadline: Instant,
+struct Attempts {
+    request: RequestId,
+    deadline: Instant,
 }
 
 impl Api {
-    /// Answers `request` with `here` if this member leads, otherwise with `there` at the leader. Tries again if
-    /// leadership changes on the way, until the time is up.
-    pub(crate) async fn route<Q, A, H, HF, T, TF>(
-        self: &Arc<Self>,
+    /// Answers `request` here if this member leads, otherwise with `there` at the leader. Tries again if leadership
+    /// changes on the way, until the time is up.
+    pub(crate) async fn route<Q, T, TF>(
+        &self,
         request: Request<Q>,
-        here: H,
         there: T,
-    ) -> Result<Response<A>, Status>
+    ) -> Result<Response<Q::Reply>, Status>
     where
-        Q: Clone,
-        H: Fn(Arc<Self>, Call, Q) -> HF,
-        HF: Future<Output = Result<A, Failure>>,
+        Q: Method + Clone,
         T: Fn(Channel, Request<Q>) -> TF,
-        TF: Future<Output = Result<Response<A>, Status>>,
+        TF: Future<Output = Result<Response<Q::Reply>, Status>>,
     {
         let (metadata, _, message) = request.into_parts();
         let forwarded = forwarded_budget(&metadata);
-        let call = Call {
+        let call = Attempts {
             request: request_id(&metadata)?,
             deadline: Instant::now() + forwarded.unwrap_or(ANSWER_WITHIN).min(ANSWER_WITHIN),
         };
+        // Even without a leader, the member answers some requests and learns from others.
+        let has_leader = self.shared.leadership.borrow().leader.is_some();
+        if !has_leader && let Some(answer) = self.ask(call, message.clone()).await {
+            return answer;
+        }
         loop {
             if self.leads() {
-                match here(self.clone(), call, message.clone()).await {
-                    Ok(answer) => return Ok(Response::new(answer)),
-                    Err(Failure::Status(status)) => return Err(status),
-                    Err(Failure::TryAgain) => {}
+                if let Some(answer) = self.ask(call, message.clone()).await {
+                    return answer;
                 }
             } else if forwarded.is_some() && !self.shared.leadership.borrow().is_own() {
-                return Err(Status::unavailable("this member does not lead"));
+                return Err(Status::unavailable("this manager is not the leader"));
             } else if let Some(answer) = self.forward(call, &message, &there).await {
                 return answer;
             }
@@ -94,21 +88,10 @@ impl Api {
         leading && self.shared.state().cluster_id().is_some()
     }
 
-    /// A member's address, by its member id.
-    pub(crate) fn address_of(&self, member: u64) -> Option<String> {
-        let state = self.shared.state();
-        let registered = state.managers().get(&member);
-        // The configured address is used if the state has only that of the founding (before format 5), or none yet
-        // because this member has just heard of its leader.
-        let registered =
-            registered.filter(|manager| manager.directory.is_some() || !self.peers.contains_key(&member));
-        registered.map(|manager| manager.address.clone()).or_else(|| self.peers.get(&member).cloned())
-    }
-
     /// Asks the leader. `None` if it did not answer, or lost leadership on the way.
     async fn forward<Q, A, T, TF>(
         &self,
-        call: Call,
+        call: Attempts,
         message: &Q,
         there: &T,
     ) -> Option<Result<Response<A>, Status>>
@@ -119,7 +102,8 @@ impl Api {
     {
         let mut leadership = self.shared.leadership.subscribe();
         let leader = leadership.borrow_and_update().leader?;
-        let channel = self.channels.to(&self.address_of(leader)?)?;
+        let address = address_of(leader, &self.shared.state(), &self.peers)?;
+        let channel = self.channels.to(&address)?;
         let mut request = Request::new(message.clone());
         let left = call.deadline.saturating_duration_since(Instant::now());
         mark_forwarded(request.metadata_mut(), call.request, left);
@@ -130,46 +114,55 @@ impl Api {
             () = tokio::time::sleep_until(call.deadline) => return None,
         };
         match answer {
-            Err(status) if is_retryable(&status) => None,
+            Err(status) if is_unreachable(&status) => None,
             answer => Some(answer),
         }
     }
 
     async fn wait_for_leader(&self, deadline: Instant) -> Result<(), Status> {
         if Instant::now() + LOOK_AGAIN >= deadline {
-            return Err(Status::unavailable(with_hint(
-                "the cluster managers have no leader that answers",
-                "a majority of them must be running and must reach each other",
-            )));
+            let hint = "a majority of them must be running and must reach each other";
+            return Err(unavailable("no_leader", "the cluster managers have no leader that answers", hint));
         }
         let mut leadership = self.shared.leadership.subscribe();
         tokio::select! {
-            () = self.ended.cancelled() => Err(Status::unavailable("this member is stopping")),
+            () = self.ended.cancelled() => Err(Status::unavailable("this manager is stopping")),
             _ = leadership.changed() => Ok(()),
             () = tokio::time::sleep(LOOK_AGAIN) => Ok(()),
         }
     }
 
-    /// Asks the member under the call's request id, within the call's time.
-    pub(crate) async fn ask<R>(&self, call: Call, request: Asked) -> Result<R, Failure>
-    where
-        R: TryFrom<Reply, Error = OtherReply>,
-    {
+    /// Asks this member. `None` if it does not lead, or lost leadership on the way.
+    async fn ask<Q: Method>(&self, call: Attempts, message: Q) -> Option<Result<Response<Q::Reply>, Status>> {
         let left = call.deadline.saturating_duration_since(Instant::now());
-        match self.member.ask(call.request, left, request).await {
-            Answer::Reply(reply) => {
-                R::try_from(reply).map_err(|_| Status::internal("the reply to another request").into())
-            }
-            Answer::Refused(refused) => Err(refused.into()),
-            Answer::TryAgain { .. } => Err(Failure::TryAgain),
+        match self.member.ask(call.request, left, message.into()).await {
+            Answer::Reply(reply) => Some(
+                Q::reply(reply)
+                    .map(Response::new)
+                    .ok_or_else(|| Status::internal("the reply to another request")),
+            ),
+            Answer::Refused(refused) => Some(Err(to_status(refused))),
+            Answer::TryAgain { .. } => None,
         }
     }
+}
 
-    /// Waits until this member has applied everything that was committed when the call came. Reading is linearizable
-    /// then.
-    pub(crate) async fn read_barrier(&self, call: Call) -> Result<(), Failure> {
-        self.ask::<Current>(call, Asked::Read).await.map(drop)
-    }
+/// A refusal as a status.
+pub(crate) fn to_status(Refused { kind, code, message, hint }: Refused) -> Status {
+    Refusal { code: code.to_owned(), message, hint }.into_status(match kind {
+        RefusalKind::Invalid => Code::InvalidArgument,
+        RefusalKind::NotFound => Code::NotFound,
+        RefusalKind::AlreadyExists => Code::AlreadyExists,
+        RefusalKind::Precondition => Code::FailedPrecondition,
+        RefusalKind::Exhausted => Code::ResourceExhausted,
+        RefusalKind::Stale => Code::Aborted,
+    })
+}
+
+/// The status that sends clients of every version on to the next manager.
+pub(crate) fn unavailable(code: &str, message: &str, hint: &str) -> Status {
+    let [code, message, hint] = [code, message, hint].map(str::to_owned);
+    Refusal { code, message, hint }.into_status(Code::Unavailable)
 }
 
 /// A fresh random id.
@@ -199,12 +192,4 @@ fn mark_forwarded(metadata: &mut MetadataMap, request: RequestId, left: Duration
     }
     let left = u64::try_from(left.as_millis()).unwrap_or(u64::MAX);
     metadata.insert(FORWARDED, MetadataValue::from(left));
-}
-
-/// Whether the leader may not have answered by itself, because it is gone or no longer leads. A status that was made on
-/// this side has a source, whatever its code (a connection that breaks during a call is `Internal`). One that came over
-/// the network has none.
-fn is_retryable(status: &Status) -> bool {
-    matches!(status.code(), Code::Unavailable | Code::Cancelled | Code::DeadlineExceeded)
-        || std::error::Error::source(status).is_some()
 }

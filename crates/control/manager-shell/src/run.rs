@@ -1,9 +1,7 @@
 //! The life of a cluster manager, from its configuration to its end.
 
 use crate::admin;
-use crate::agent::AgentService;
 use crate::channels::Channels;
-use crate::cluster::ClusterService;
 use crate::config::Config;
 use crate::connections::{self, Counted};
 use crate::directory::Directory;
@@ -11,8 +9,8 @@ use crate::driver::{Driver, Handle};
 use crate::figures::Figures;
 use crate::history::WithHistory;
 use crate::route::Api;
+use crate::services::Services;
 use crate::transport::{Carrier, MESSAGE_BYTES_MAX, Post, RaftService};
-use crate::versions::Versions;
 use quoin_cluster_manager::member::{Member, MemberConfig, MemberError, StoreError};
 use quoin_cluster_manager::metrics::Metrics;
 use quoin_cluster_manager::shared::Shared;
@@ -97,17 +95,13 @@ async fn run_manager(config: Config, shutdown: CancellationToken) -> Result<(), 
     let (raft, mut driver_ended) = start_driver(&config, post, &shared)?;
     let _kill = KillOnDrop(raft.clone());
     let channels = Channels::default();
-    let versions = Versions::default();
-    let carrier =
-        Carrier { channels: channels.clone(), versions: versions.clone(), member: raft.clone(), metrics };
+    let carrier = Carrier { channels: channels.clone(), member: raft.clone(), metrics };
     let _carrier = tokio_util::task::AbortOnDropHandle::new(tokio::spawn(carrier.run(messages)));
     let api = Arc::new(Api {
         shared: shared.clone(),
         member: raft.clone(),
         channels,
-        versions,
         peers: config.peers.iter().map(|peer| (peer.id, peer.address.clone())).collect(),
-        tick: config.tick,
         ended: ended.clone(),
     });
     registry.register_collector(Box::new(Figures(shared.clone())));
@@ -180,6 +174,7 @@ fn start_driver(
         replace_after: config.replace_after,
         naming: config.naming.clone(),
         wall_clock: clock::unix_ms,
+        version: quoin_service::build::version(),
     };
     let directory =
         Directory::open(&config.data_dir).map_err(|error| MemberError::Store(StoreError::Io(error)))?;
@@ -201,8 +196,8 @@ fn driver_result(result: Result<Result<(), MemberError>, oneshot::error::RecvErr
 
 async fn serve_grpc(listener: TcpListener, api: &Arc<Api>) -> Result<(), tonic::transport::Error> {
     let raft = RaftService { member: api.member.clone(), ended: api.ended.clone() };
-    let cluster = ClusterServer::new(ClusterService(api.clone()));
-    let agent = AgentServer::new(AgentService(api.clone()));
+    let cluster = ClusterServer::new(Services(api.clone()));
+    let agent = AgentServer::new(Services(api.clone()));
     let routes = Routes::new(WithHistory::new(cluster.max_decoding_message_size(REQUEST_BYTES_MAX), api))
         .add_service(WithHistory::new(agent.max_decoding_message_size(REQUEST_BYTES_MAX), api))
         .add_service(RaftServer::new(raft).max_decoding_message_size(MESSAGE_BYTES_MAX));

@@ -4,7 +4,6 @@
 
 use crate::channels::Channels;
 use crate::driver::Handle;
-use crate::versions::Versions;
 use quoin_api::v1;
 use quoin_cluster_manager::member::{Greeted, OutboundMessage};
 use quoin_cluster_manager::metrics::Metrics;
@@ -86,7 +85,6 @@ impl Post {
 /// Sends a member's messages to the others.
 pub(crate) struct Carrier {
     pub(crate) channels: Channels,
-    pub(crate) versions: Versions,
     pub(crate) member: Handle,
     pub(crate) metrics: Metrics,
 }
@@ -133,7 +131,6 @@ impl Carrier {
                 }
             }
         };
-        self.versions.note(&address, &greeted);
         self.member.greeted(address, greeted);
     }
 
@@ -274,6 +271,6 @@ impl Raft for RaftService {
 
     async fn greet(&self, request: Request<v1::Greeting>) -> Result<Response<v1::Greeting>, Status> {
         let answer = self.member.greet(request.into_inner()).await.map_err(|_| stopping())?;
-        Ok(Response::new(v1::Greeting { version: quoin_service::build::version(), ..answer }))
+        Ok(Response::new(answer))
     }
 }

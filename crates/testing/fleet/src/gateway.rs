@@ -137,7 +137,7 @@ impl Gateway {
         if self.life != Life::Running {
             return;
         }
-        if let Some(Answer::Reply(Reply::Heartbeat(reply))) =
+        if let Some(Answer::Reply(Reply::GatewayHeartbeat(reply))) =
             self.asked.take().and_then(|asked| managers.answer(asked))
         {
             let result = |v1::NodeAddress { node, data_address: address, .. }| {

@@ -1,11 +1,11 @@
 //! What a fleet consists of when it starts.
 
-use quoin_cluster::command::RegisterNode;
-use quoin_cluster::{Candidate, Command, Placement, State, apply, machine};
+use quoin_cluster::commands::{Attach, CreateVolume, InitCluster, RegisterNode, ReportReplicas};
+use quoin_cluster::{Candidate, Command, State, VolumeSettings, apply};
 use quoin_cluster_manager::Survivor;
 use quoin_disk::Dir;
 use quoin_types::limits::SEGMENT_BYTES_DEFAULT;
-use quoin_types::{ClusterId, DiskId, Durability, Epoch, GatewayId, HistoryId, InstanceId, NodeId};
+use quoin_types::{ClusterId, DiskId, Epoch, GatewayId, HistoryId, InstanceId, NodeId};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -71,7 +71,8 @@ impl Layout {
     pub fn older_state(&self) -> State {
         let (mut state, managers) =
             (State::default(), (1..=3).map(|number| (number, number.to_string())).collect());
-        apply(&mut state, &Command::InitCluster { cluster_id: CLUSTER, managers }).expect("a new cluster");
+        apply(&mut state, &Command::InitCluster(InitCluster { cluster_id: CLUSTER, managers }))
+            .expect("a new cluster");
         self.fill(state)
     }
 
@@ -79,7 +80,7 @@ impl Layout {
     fn fill(&self, mut state: State) -> State {
         for number in 1..=self.nodes {
             let mut node = self.node(number);
-            if !machine::may_use(&state) {
+            if !state.supports(quoin_cluster::Feature::Machines) {
                 node.machine.clear();
             }
             apply(&mut state, &Command::RegisterNode(node)).expect("a new node");
@@ -92,7 +93,12 @@ impl Layout {
             let created = state.replicas_on(node).map(|(.., replica)| replica.id).collect();
             apply(
                 &mut state,
-                &Command::ReportReplicas { node, disk: DiskId(id(node.0)), created, dropped: Vec::new() },
+                &Command::ReportReplicas(ReportReplicas {
+                    node,
+                    disk: DiskId(id(node.0)),
+                    created,
+                    dropped: Vec::new(),
+                }),
             )
             .expect("a known node");
         }
@@ -100,12 +106,12 @@ impl Layout {
             let (volume, gateway) = (format!("volume-{number}"), GatewayId(format!("gateway-{at}")));
             apply(
                 &mut state,
-                &Command::Attach {
+                &Command::Attach(Attach {
                     volume,
                     gateway,
                     instance: InstanceId(id(at)),
                     expected_epoch: Epoch::ZERO,
-                },
+                }),
             )
             .expect("a ready volume");
         }
@@ -122,17 +128,13 @@ impl Layout {
             free_bytes: self.capacity_bytes - self.used_bytes(state, *node),
             replicas_max: None,
         };
-        Command::CreateVolume {
+        Command::CreateVolume(CreateVolume {
             name: format!("volume-{number}"),
             size_bytes: self.segments * SEGMENT_BYTES_DEFAULT,
             segment_bytes: SEGMENT_BYTES_DEFAULT,
-            replicas: 3,
-            min_replicas: None,
-            durability: Durability::Flush,
-            placement: Placement::default(),
             candidates: state.nodes().keys().map(candidate).collect(),
-            guarded: false,
-            labels: Default::default(),
-        }
+            settings: VolumeSettings::with_replicas(3),
+            ..Default::default()
+        })
     }
 }

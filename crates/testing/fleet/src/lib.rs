@@ -21,7 +21,7 @@ use gateway::Obstacles;
 use quoin_api::v1;
 use quoin_cluster::State;
 use quoin_cluster_manager::lists;
-use quoin_cluster_manager::member::{Answer, Refused, Reply, Request};
+use quoin_cluster_manager::member::{Answer, Method, Refused, Reply, Request};
 use quoin_disk::Dir;
 use sizes::CopyBytes;
 use std::collections::BTreeSet;
@@ -60,7 +60,7 @@ impl Fleet {
     /// Starts another manager in an empty directory, and has it taken in.
     pub fn add_manager(&mut self, directory: Box<dyn Dir>) {
         let number = self.managers.add(directory);
-        self.ask(&Request::AddManager { number, address: number.to_string() })
+        self.ask(&Request::AddManager(v1::AddManagerRequest { id: number, address: number.to_string() }))
             .expect("the manager is taken in");
     }
 
@@ -99,6 +99,14 @@ impl Fleet {
     /// What the leader answers to `quoin node show`.
     pub fn single_node(&self, id: quoin_types::NodeId) -> v1::Node {
         self.managers.leader().view(self.managers.now(), |view| view.single_node(&view.state.nodes()[&id]))
+    }
+
+    /// Like [`Fleet::ask`], with the reply's own type.
+    ///
+    /// # Errors
+    /// The managers refuse the request.
+    pub fn call<M: Method>(&mut self, request: M) -> Result<M::Reply, Refused> {
+        Ok(M::reply(self.ask(&request.into())?).expect("the reply to this request"))
     }
 
     /// Asks as an operator would, and lets time pass until the answer is there.

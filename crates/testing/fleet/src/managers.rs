@@ -7,7 +7,7 @@ use quoin_api::v1;
 use quoin_cluster::{RequestId, State};
 use quoin_cluster_manager::Survivor;
 use quoin_cluster_manager::member::{
-    Answer, Asked, Greeted, Member, MemberConfig, OutboundMessage, Request, Ticket,
+    Answer, Call, Caller, Greeted, Member, MemberConfig, OutboundMessage, Request, Ticket,
 };
 use quoin_disk::Dir;
 use quoin_os::clock;
@@ -121,6 +121,7 @@ impl Managers {
             replace_after: self.replace_after,
             naming: Default::default(),
             wall_clock: || 0,
+            version: String::new(),
         };
         self.members.insert(
             index,
@@ -157,7 +158,11 @@ impl Managers {
         self.count += 1;
         let (ticket, request_id) = (Ticket(self.count), RequestId(id(self.count)));
         self.metered(self.leading(), |member, now| {
-            member.request(ticket, Asked { request_id, deadline: now + DEADLINE, request: request() }, now);
+            let mut call = Call::new(request_id, now + DEADLINE, request());
+            if matches!(call.request, Request::Propose(_)) {
+                call.caller = Caller::Leader;
+            }
+            member.request(ticket, call, now);
         });
         ticket
     }

@@ -3,7 +3,7 @@
 use crate::sizes::CopyBytes;
 use crate::{Gateway, Layout, Managers};
 use quoin_api::v1;
-use quoin_cluster::command::RegisterNode;
+use quoin_cluster::commands::RegisterNode;
 use quoin_cluster_manager::member::{Answer, Reply, Request, Ticket};
 use quoin_cluster_manager::watch::NodeWatch;
 use quoin_types::limits::COPY_SIZES_MAX;
@@ -154,7 +154,7 @@ impl Node {
     fn hear(&mut self, answer: Option<Answer>) {
         match answer {
             Some(Answer::Reply(Reply::RegisterNode(reply))) => self.watch_as(NodeId(reply.node)),
-            Some(Answer::Reply(Reply::Heartbeat(reply))) => {
+            Some(Answer::Reply(Reply::NodeHeartbeat(reply))) => {
                 (self.silent, self.inspect) = (reply.silent, reply.inspect);
             }
             Some(Answer::Reply(_)) => {}

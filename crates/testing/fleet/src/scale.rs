@@ -5,6 +5,7 @@
 
 use prost::Message as _;
 use quoin_api::v1;
+use quoin_cluster::commands::SetNodeMode;
 use quoin_cluster::{Command, Mode};
 use quoin_cluster_manager::lists;
 use quoin_cluster_manager::member::Request;
@@ -147,7 +148,9 @@ fn lose_a_zone(fleet: &mut Fleet) {
     fleet.nodes.iter_mut().skip(1).step_by(3).for_each(|node| node.kill());
     phase(fleet, "a zone is silent", |fleet| fleet.run(20 * SECOND));
     for node in zone {
-        fleet.ask(&Request::Propose(Command::SetNodeMode { node, mode: Mode::Draining })).expect("a node");
+        fleet
+            .ask(&Request::Propose(Command::SetNodeMode(SetNodeMode { node, mode: Mode::Draining })))
+            .expect("a node");
     }
     phase(fleet, "it is given up and being rebuilt", |fleet| fleet.run(30 * SECOND));
 }

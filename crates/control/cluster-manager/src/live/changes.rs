@@ -5,9 +5,9 @@
 
 use super::stewards::Slots;
 use super::{AttachmentReport, Live, Presence, outdated};
+use quoin_cluster::commands::{CommitSnapshot, EnterJoint, FinishChange, FinishFence, Shrink};
 use quoin_cluster::{
-    Amendment, Attachment, ChangeStage, Command, Format, Replica, Segment, SegmentAt, SnapshotState, State,
-    Volume,
+    Attachment, ChangeStage, Command, Feature, Replica, Segment, SegmentAt, SnapshotState, State, Volume,
 };
 use quoin_types::{Moment, ReplicaRole, VolumeId, quorum};
 use std::collections::BTreeMap;
@@ -86,7 +86,7 @@ fn stage(segment: &Segment) -> Option<ChangeStage> {
 /// Rule P2.
 fn end_fence(volume: &Volume, steward: &Attachment, report: &AttachmentReport) -> Option<Command> {
     let is_done = volume.access.fencing().is_some() && report.exclusive;
-    is_done.then_some(Command::AmendVolume { volume: volume.id, amendment: Amendment::Fenced(steward.epoch) })
+    is_done.then_some(FinishFence { volume: volume.id, epoch: steward.epoch }.into())
 }
 
 fn commit_snapshot(
@@ -100,13 +100,13 @@ fn commit_snapshot(
         mine && report.has_taken(snapshot.id)
     })?;
     // The volume may have grown between the request and the moment of the snapshot.
-    let size_bytes = report.size_of(taken.id).filter(|_| state.has_format(Format::V6));
-    Some(Command::CommitSnapshot {
+    let size_bytes = report.size_of(taken.id).filter(|_| state.supports(Feature::SnapshotSizes));
+    Some(Command::CommitSnapshot(CommitSnapshot {
         volume: volume.id,
         snapshot: taken.id,
         epoch: attachment.epoch,
         size_bytes,
-    })
+    }))
 }
 
 /// For segments that are filled: all added replicas are in sync, and so is a majority of the next voters, because
@@ -125,7 +125,7 @@ fn enter_joint(volume: &Volume, attachment: &Attachment, report: &AttachmentRepo
     });
     let segments: Vec<SegmentAt> = filled.map(|(at, _)| at).collect();
     let (volume, epoch) = (volume.id, attachment.epoch);
-    (!segments.is_empty()).then_some(Command::EnterJoint { volume, epoch, segments })
+    (!segments.is_empty()).then_some(Command::EnterJoint(EnterJoint { volume, epoch, segments }))
 }
 
 /// For segments that are settled: what was acknowledged before the joint configuration is durable on a majority of the
@@ -135,7 +135,7 @@ fn finish(volume: &Volume, attachment: &Attachment, report: &AttachmentReport) -
     let settled = joint.filter(|(at, _)| report.is_settled(*at));
     let segments: Vec<SegmentAt> = settled.map(|(at, _)| at).collect();
     let (volume, epoch) = (volume.id, attachment.epoch);
-    (!segments.is_empty()).then_some(Command::FinishChange { volume, epoch, segments })
+    (!segments.is_empty()).then_some(Command::FinishChange(FinishChange { volume, epoch, segments }))
 }
 
 /// Rule C3: one of two voters is gone, and the other one is whole. The gateway must have lost the one that is gone,
@@ -153,7 +153,7 @@ fn shrink(
     volume.segments_at().find_map(|(at, segment)| {
         let is_gone = |replica: &Replica| {
             !state.is_there(replica)
-                || (state.has_format(Format::V6) && report.misses(replica) && is_missed(replica))
+                || (state.supports(Feature::OutdatedCopies) && report.misses(replica) && is_missed(replica))
         };
         let voters: Vec<&Replica> = segment.voters().collect();
         let &[one, other] = voters.as_slice() else { return None };
@@ -162,12 +162,13 @@ fn shrink(
             (false, true) => (other, one),
             _ => return None,
         };
-        let votes_in_both = state.has_format(Format::V6) && segment.role(left) == Some(ReplicaRole::Voter);
+        let votes_in_both =
+            state.supports(Feature::OutdatedCopies) && segment.role(left) == Some(ReplicaRole::Voter);
         let may = (stage(segment) != Some(ChangeStage::Joint) || votes_in_both)
             && report.is_current(at)
             && report.is_whole(left)
             && !report.in_sync(gone);
         let (volume, epoch) = (volume.id, attachment.epoch);
-        may.then_some(Command::Shrink { volume, epoch, segment: at, remove: gone.id })
+        may.then_some(Command::Shrink(Shrink { volume, epoch, segment: at, remove: gone.id }))
     })
 }

@@ -2,11 +2,15 @@
 
 use super::*;
 use quoin_api::v1;
-use quoin_cluster::command::RegisterNode;
-use quoin_cluster::{
-    Candidate, Cause, Command, HealthChange, ReplicaState, SegmentAt, SegmentChange, State, Volume, apply,
+use quoin_cluster::commands::{
+    Attach, BeginChange, BeginSnapshot, ChangeHealth, CommitSnapshot, CreateVolume, Detach, EnterJoint,
+    FinishChange, InitCluster, RaiseFormat, RegisterNode, ReportReplicas, ResizeVolume, Shrink, Upgrade,
 };
-use quoin_types::{ClusterId, DiskId, Durability, Epoch, InstanceId, ReplicaId, ReplicaRole, SnapshotId};
+use quoin_cluster::{
+    Candidate, Cause, Command, HealthChange, ReplicaState, SegmentAt, SegmentChange, State, Volume,
+    VolumeSettings, apply,
+};
+use quoin_types::{ClusterId, DiskId, Epoch, InstanceId, ReplicaId, ReplicaRole, SnapshotId};
 
 pub(super) const SECOND: Duration = Duration::from_secs(1);
 
@@ -32,25 +36,21 @@ impl Leader {
     pub(super) fn of(replicas: u32, min_replicas: Option<u32>) -> Self {
         let mut leader = Self { state: State::default(), live: Live::new(SECOND) };
         let cluster_id = ClusterId([9; 16]);
-        leader.apply(&Command::InitCluster { cluster_id, managers: BTreeMap::new() });
+        leader.apply(&Command::InitCluster(InitCluster { cluster_id, managers: BTreeMap::new() }));
         for number in 1..=5_u8 {
             let (name, disk) = (format!("node-{number}"), DiskId([number; 16]));
             let node = RegisterNode { cluster_id, name, disk, start_count: 1, ..RegisterNode::default() };
             leader.apply(&Command::RegisterNode(node));
         }
         let node = |number| Candidate { node: NodeId(number), free_bytes: 1 << 40, replicas_max: None };
-        leader.apply(&Command::CreateVolume {
+        leader.apply(&Command::CreateVolume(CreateVolume {
             name: "v".to_owned(),
             size_bytes: 2 * 65536,
             segment_bytes: 65536,
-            replicas,
-            min_replicas,
-            durability: Durability::Flush,
             candidates: (1..=u64::from(replicas)).map(node).collect(),
-            placement: Default::default(),
-            guarded: false,
-            labels: Default::default(),
-        });
+            settings: VolumeSettings { replicas, min_replicas, ..Default::default() },
+            ..Default::default()
+        }));
         leader.settle();
         let time = leader.state.time();
         leader.live.enter(Some(1), at(100), || time);
@@ -69,7 +69,12 @@ impl Leader {
                 replicas.map(|(.., replica)| replica.id).collect::<Vec<ReplicaId>>()
             };
             let (created, dropped) = (here(ReplicaState::Creating), here(ReplicaState::Dropping));
-            self.apply(&Command::ReportReplicas { node: node.0, disk: node.1, created, dropped });
+            self.apply(&Command::ReportReplicas(ReportReplicas {
+                node: node.0,
+                disk: node.1,
+                created,
+                dropped,
+            }));
         }
     }
 
@@ -81,19 +86,19 @@ impl Leader {
         let id = self.volume().id;
         self.live.attaching(id, gateway(name), at(second));
         let (gateway, instance, expected_epoch) = (gateway(name), process(number), self.volume().epoch);
-        self.apply(&Command::Attach { volume: "v".to_owned(), gateway, instance, expected_epoch });
+        self.apply(&Command::Attach(Attach { volume: "v".to_owned(), gateway, instance, expected_epoch }));
     }
 
     fn detach(&mut self, name: &str, clean: bool) {
         let (gateway, epoch) = (gateway(name), self.volume().epoch);
-        self.apply(&Command::Detach { volume: "v".to_owned(), gateway, epoch, clean });
+        self.apply(&Command::Detach(Detach { volume: "v".to_owned(), gateway, epoch, clean }));
     }
 
     pub(super) fn lose(&mut self, number: u64) {
         let node = &self.state.nodes()[&NodeId(number)];
         let (disk, start_count, absent) = (node.disk, node.start_count, Some(Cause::Silent));
         let change = HealthChange { node: node.id, disk, start_count, known: None, absent };
-        self.apply(&Command::ChangeHealth { at: self.state.time(), changes: vec![change] });
+        self.apply(&Command::ChangeHealth(ChangeHealth { at: self.state.time(), changes: vec![change] }));
     }
 
     /// Begins to move the copies on node 1 to node 4.
@@ -107,7 +112,7 @@ impl Leader {
         };
         let segments = (0..).zip(&volume.segments).map(change).collect();
         let (volume, epoch) = (volume.id, volume.epoch);
-        self.apply(&Command::BeginChange { volume, epoch, replicas: None, segments });
+        self.apply(&Command::BeginChange(BeginChange { volume, epoch, replicas: None, segments }));
     }
 
     /// What the present attachment's gateway reports if everything is in sync except on these nodes.
@@ -197,20 +202,24 @@ fn a_change_goes_on_when_its_gateway_reports_on_the_present_configuration() {
     assert_eq!(leader.look(101), [], "another process");
     leader.hear("gw", 1, 101, Some(one_late));
     assert_eq!(leader.look(105), [], "said too long ago");
-    assert!(matches!(&leader.look(101)[..], [Command::EnterJoint { segments, .. }] if segments.len() == 1));
+    assert!(
+        matches!(&leader.look(101)[..], [Command::EnterJoint(EnterJoint { segments, .. })] if segments.len() == 1)
+    );
     assert_eq!(leader.roles(0)[3], (4, ReplicaRole::Incoming));
     assert_eq!(leader.roles(1)[3], (4, ReplicaRole::Learner));
     // The other segment follows. The report on segment 0 is about another generation, so it is not settled by that.
     let mut report = leader.good_report(&[]);
     report.segments[0] = v1::SegmentReport { index: 0, generation: 2, settled: true };
     leader.hear("gw", 1, 102, Some(report));
-    assert!(matches!(&leader.look(102)[..], [Command::EnterJoint { .. }]));
+    assert!(matches!(&leader.look(102)[..], [Command::EnterJoint(_)]));
     let mut report = leader.good_report(&[]);
     leader.hear("gw", 1, 103, Some(report.clone()));
     assert_eq!(leader.look(103), [], "not settled");
     report.segments.iter_mut().for_each(|segment| segment.settled = true);
     leader.hear("gw", 1, 104, Some(report));
-    assert!(matches!(&leader.look(104)[..], [Command::FinishChange { segments, .. }] if segments.len() == 2));
+    assert!(
+        matches!(&leader.look(104)[..], [Command::FinishChange(FinishChange { segments, .. })] if segments.len() == 2)
+    );
     assert_eq!(leader.roles(0), [2, 3, 4].map(|node| (node, ReplicaRole::Voter)));
     assert_eq!(leader.look(104), []);
 }
@@ -228,18 +237,18 @@ fn copies_are_not_removed_while_the_remaining_ones_are_behind() {
     };
     let segments = (0..).zip(segments).map(change).collect();
     let (volume, epoch) = (leader.volume().id, leader.volume().epoch);
-    leader.apply(&Command::BeginChange { volume, epoch, replicas: Some(1), segments });
+    leader.apply(&Command::BeginChange(BeginChange { volume, epoch, replicas: Some(1), segments }));
     leader.hear("gw", 1, 101, Some(leader.good_report(&[3])));
     assert_eq!(leader.look(101), []);
     leader.hear("gw", 1, 102, Some(leader.good_report(&[1])));
-    assert!(matches!(&leader.look(102)[..], [Command::EnterJoint { .. }]));
+    assert!(matches!(&leader.look(102)[..], [Command::EnterJoint(_)]));
 }
 
 #[test]
 fn a_snapshot_is_kept_when_its_gateway_says_that_it_is_durable() {
     let mut leader = Leader::of(3, None);
     leader.attach("gw", 1, 100);
-    leader.apply(&Command::BeginSnapshot { volume: "v".to_owned(), name: "s".to_owned() });
+    leader.apply(&Command::BeginSnapshot(BeginSnapshot { volume: "v".to_owned(), name: "s".to_owned() }));
     let mut report = leader.good_report(&[]);
     leader.hear("gw", 1, 101, Some(report.clone()));
     assert_eq!(leader.look(101), []);
@@ -248,7 +257,12 @@ fn a_snapshot_is_kept_when_its_gateway_says_that_it_is_durable() {
     let (volume, epoch) = (leader.volume().id, Epoch(1));
     assert_eq!(
         leader.look(102),
-        [Command::CommitSnapshot { volume, snapshot: SnapshotId(1), epoch, size_bytes: None }]
+        [Command::CommitSnapshot(CommitSnapshot {
+            volume,
+            snapshot: SnapshotId(1),
+            epoch,
+            size_bytes: None
+        })]
     );
     assert_eq!(leader.look(102), []);
 }
@@ -271,7 +285,10 @@ fn a_volume_goes_on_with_one_of_two_copies_if_that_is_whole() {
     leader.hear("gw", 1, 101, Some(report.clone()));
     // In segment 1, no copy is known to be whole.
     let steps = leader.look(101);
-    assert!(matches!(&steps[..], [Command::Shrink { segment: SegmentAt { index: 0, .. }, .. }]), "{steps:?}");
+    assert!(
+        matches!(&steps[..], [Command::Shrink(Shrink { segment: SegmentAt { index: 0, .. }, .. })]),
+        "{steps:?}"
+    );
     assert_eq!(leader.roles(0), [(1, ReplicaRole::Voter)]);
     leader.hear("gw", 1, 102, Some(report));
     assert_eq!(leader.look(102), []);
@@ -286,14 +303,14 @@ fn a_volume_that_was_not_detached_cleanly_has_a_steward_until_it_is_in_sync() {
     assert_eq!(leader.look(101), [], "nothing to do");
     leader.attach("gw", 1, 101);
     leader.detach("gw", false);
-    assert!(matches!(&leader.look(101)[..], [Command::AssignSteward { .. }]));
+    assert!(matches!(&leader.look(101)[..], [Command::AssignSteward(_)]));
     assert_eq!(leader.steward(), Some(("gw".to_owned(), process(1))));
     leader.hear("gw", 1, 102, None);
     assert_eq!(leader.look(102), [], "it has had no time yet");
     leader.hear("gw", 1, 103, Some(leader.good_report(&[2])));
     assert_eq!(leader.look(103), []);
     leader.hear("gw", 1, 104, Some(leader.good_report(&[])));
-    assert!(matches!(&leader.look(104)[..], [Command::Detach { clean: true, .. }]));
+    assert!(matches!(&leader.look(104)[..], [Command::Detach(Detach { clean: true, .. })]));
     assert!(!leader.volume().dirty && leader.volume().attachment.is_none());
     assert_eq!(leader.look(104), []);
 }
@@ -308,20 +325,20 @@ fn a_steward_does_not_wait_for_a_node_that_is_gone() {
     leader.look(101);
     assert!(leader.steward().is_some(), "the other two may differ");
     leader.hear("gw", 1, 102, Some(leader.good_report(&[3])));
-    assert!(matches!(&leader.look(102)[..], [Command::Detach { clean: false, .. }]));
+    assert!(matches!(&leader.look(102)[..], [Command::Detach(Detach { clean: false, .. })]));
     assert_eq!(leader.look(102), [], "not again, as long as nothing has changed");
     // The node is back.
     let node = &leader.state.nodes()[&NodeId(3)];
     let (disk, start_count, known) = (node.disk, node.start_count, node.health.cause());
     let change = HealthChange { node: node.id, disk, start_count, known, absent: None };
-    leader.apply(&Command::ChangeHealth { at: leader.state.time(), changes: vec![change] });
-    assert!(matches!(&leader.look(102)[..], [Command::AssignSteward { .. }]));
+    leader.apply(&Command::ChangeHealth(ChangeHealth { at: leader.state.time(), changes: vec![change] }));
+    assert!(matches!(&leader.look(102)[..], [Command::AssignSteward(_)]));
     // With two of three nodes gone, no steward can do anything.
     leader.lose(2);
     leader.lose(3);
     let nothing_yet = v1::AttachmentReport { segments: Vec::new(), ..leader.good_report(&[1, 2, 3]) };
     leader.hear("gw", 1, 103, Some(nothing_yet));
-    assert!(matches!(&leader.look(103)[..], [Command::Detach { clean: false, .. }]));
+    assert!(matches!(&leader.look(103)[..], [Command::Detach(Detach { clean: false, .. })]));
     assert_eq!(leader.look(103), []);
 }
 
@@ -331,20 +348,20 @@ fn a_detached_volume_is_changed_and_snapshotted_by_a_steward() {
     leader.hear("gw", 1, 101, None);
     leader.begin_move();
     leader.settle();
-    leader.apply(&Command::BeginSnapshot { volume: "v".to_owned(), name: "s".to_owned() });
-    assert!(matches!(&leader.look(101)[..], [Command::AssignSteward { .. }]));
+    leader.apply(&Command::BeginSnapshot(BeginSnapshot { volume: "v".to_owned(), name: "s".to_owned() }));
+    assert!(matches!(&leader.look(101)[..], [Command::AssignSteward(_)]));
     let report = v1::AttachmentReport { snapshots: vec![1], ..leader.good_report(&[]) };
     leader.hear("gw", 1, 102, Some(report));
-    assert!(matches!(&leader.look(102)[..], [Command::CommitSnapshot { .. }]), "one thing after the other");
-    assert!(matches!(&leader.look(102)[..], [Command::EnterJoint { .. }]));
+    assert!(matches!(&leader.look(102)[..], [Command::CommitSnapshot(_)]), "one thing after the other");
+    assert!(matches!(&leader.look(102)[..], [Command::EnterJoint(_)]));
     leader.hear("gw", 1, 103, Some(leader.good_report(&[])));
     assert_eq!(leader.look(103), [], "all in sync, but not done");
     let mut report = leader.good_report(&[]);
     report.segments.iter_mut().for_each(|segment| segment.settled = true);
     leader.hear("gw", 1, 103, Some(report));
-    assert!(matches!(&leader.look(103)[..], [Command::FinishChange { .. }]));
+    assert!(matches!(&leader.look(103)[..], [Command::FinishChange(_)]));
     leader.hear("gw", 1, 104, Some(leader.good_report(&[])));
-    assert!(matches!(&leader.look(104)[..], [Command::Detach { clean: true, .. }]));
+    assert!(matches!(&leader.look(104)[..], [Command::Detach(Detach { clean: true, .. })]));
 }
 
 #[test]
@@ -357,7 +374,7 @@ fn a_steward_that_is_gone_is_replaced_by_another() {
     assert_eq!(leader.steward().unwrap().0, "gw-a");
     leader.hear("gw-b", 2, 104, None);
     assert_eq!(leader.look(104), []);
-    assert!(matches!(&leader.look(105)[..], [Command::AssignSteward { .. }]));
+    assert!(matches!(&leader.look(105)[..], [Command::AssignSteward(_)]));
     assert_eq!(leader.steward().unwrap().0, "gw-b");
     // A gateway that is online and does not take the volume is replaced, too: by another one if there is one, else by
     // itself.
@@ -379,11 +396,11 @@ fn a_lost_steward_leaves_the_volume_detached_if_there_is_no_other() {
     leader.hear("gw", 1, 101, None);
     leader.look(101);
     assert!(leader.steward().is_some());
-    assert!(matches!(&leader.look(110)[..], [Command::Detach { clean: false, .. }]));
+    assert!(matches!(&leader.look(110)[..], [Command::Detach(Detach { clean: false, .. })]));
     assert!(leader.volume().attachment.is_none());
     assert_eq!(leader.look(111), []);
     leader.hear("gw", 2, 112, None);
-    assert!(matches!(&leader.look(112)[..], [Command::AssignSteward { .. }]), "it is back");
+    assert!(matches!(&leader.look(112)[..], [Command::AssignSteward(_)]), "it is back");
 }
 
 #[test]
@@ -402,8 +419,8 @@ fn an_attachment_ends_when_its_process_ends_and_not_when_it_is_silent() {
         leader.hear("gw", 2, second, None);
     }
     let steps = leader.look(134);
-    assert!(matches!(&steps[..], [Command::Detach { clean: false, .. }]), "{steps:?}");
-    assert!(matches!(&leader.look(134)[..], [Command::AssignSteward { .. }]));
+    assert!(matches!(&steps[..], [Command::Detach(Detach { clean: false, .. })]), "{steps:?}");
+    assert!(matches!(&leader.look(134)[..], [Command::AssignSteward(_)]));
     // A process that attaches before its first report is not mistaken for the one before.
     leader.attach("gw", 3, 134);
     assert_eq!(leader.look(134), []);
@@ -416,20 +433,16 @@ fn a_gateway_is_the_steward_of_a_few_volumes_at_once() {
     for number in 0..6 {
         let name = format!("w{number}");
         let node = |number| Candidate { node: NodeId(number), free_bytes: 1 << 40, replicas_max: None };
-        leader.apply(&Command::CreateVolume {
+        leader.apply(&Command::CreateVolume(CreateVolume {
             name: name.clone(),
             size_bytes: 4096,
             segment_bytes: 65536,
-            replicas: 1,
-            min_replicas: None,
-            durability: Durability::Flush,
             candidates: (1..=3).map(node).collect(),
-            placement: Default::default(),
-            guarded: false,
-            labels: Default::default(),
-        });
+            settings: VolumeSettings::with_replicas(1),
+            ..Default::default()
+        }));
         leader.settle();
-        leader.apply(&Command::BeginSnapshot { volume: name, name: "s".to_owned() });
+        leader.apply(&Command::BeginSnapshot(BeginSnapshot { volume: name, name: "s".to_owned() }));
     }
     assert_eq!(leader.look(101).len(), stewards::STEWARDED_MAX);
     assert_eq!(leader.look(101).len(), 0);
@@ -438,14 +451,21 @@ fn a_gateway_is_the_steward_of_a_few_volumes_at_once() {
 #[test]
 fn a_snapshot_has_the_size_that_its_volume_had_when_the_gateway_took_it() {
     let mut leader = Leader::of(3, None);
-    leader.apply(&Command::Upgrade { history: Default::default(), directories: BTreeMap::new() });
-    leader.apply(&Command::RaiseFormat { format: quoin_cluster::Format::V6, members: Default::default() });
+    leader.apply(&Command::Upgrade(Upgrade { history: Default::default(), directories: BTreeMap::new() }));
+    leader.apply(&Command::RaiseFormat(RaiseFormat {
+        format: quoin_cluster::Format::V6,
+        members: Default::default(),
+    }));
     leader.attach("gw", 1, 100);
-    leader.apply(&Command::BeginSnapshot { volume: "v".to_owned(), name: "s".to_owned() });
+    leader.apply(&Command::BeginSnapshot(BeginSnapshot { volume: "v".to_owned(), name: "s".to_owned() }));
     let candidates = (1..=3)
         .map(|node| Candidate { node: NodeId(node), free_bytes: 1 << 40, replicas_max: None })
         .collect();
-    leader.apply(&Command::ResizeVolume { name: "v".to_owned(), size_bytes: 4 * 65536, candidates });
+    leader.apply(&Command::ResizeVolume(ResizeVolume {
+        name: "v".to_owned(),
+        size_bytes: 4 * 65536,
+        candidates,
+    }));
     leader.settle();
     let (snapshots, snapshot_bytes) = (vec![1], [(1, 3 * 65536)].into());
     leader.hear(

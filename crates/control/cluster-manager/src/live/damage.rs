@@ -57,7 +57,7 @@ impl Live {
         let (nodes_online, has_returned) = (reports.len(), reports.len() > self.damage.nodes_online);
         let next = |(id, extents): (VolumeId, u64)| {
             // A single copy has nothing to be repaired from.
-            let volume = state.volumes().get(&id).filter(|volume| volume.replicas > 1)?;
+            let volume = state.volumes().get(&id).filter(|volume| volume.settings.replicas > 1)?;
             let mending = match self.damage.volumes.get(&id).copied() {
                 Some(pause @ Mending::Pause { until }) if now < until && !has_returned => pause,
                 // Without an attachment, the attempt has not begun.

@@ -1,9 +1,9 @@
 //! Who gets a name that another process has, or had.
 
 use super::*;
-use quoin_cluster::command::RegisterNode;
-use quoin_cluster::{Candidate, Command, State, apply};
-use quoin_types::{ClusterId, DiskId, Durability, Epoch, InstanceId};
+use quoin_cluster::commands::{Attach, CreateVolume, InitCluster, RegisterNode, ReportReplicas};
+use quoin_cluster::{Candidate, Command, State, VolumeSettings, apply};
+use quoin_types::{ClusterId, DiskId, Epoch, InstanceId};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -19,7 +19,7 @@ fn process(number: u8) -> InstanceId {
 fn leader() -> (State, Live) {
     let (mut state, mut live) = (State::default(), Live::new(SECOND));
     let cluster_id = ClusterId([9; 16]);
-    apply(&mut state, &Command::InitCluster { cluster_id, managers: BTreeMap::new() }).unwrap();
+    apply(&mut state, &Command::InitCluster(InitCluster { cluster_id, managers: BTreeMap::new() })).unwrap();
     let node = RegisterNode {
         cluster_id,
         name: "node-1".to_owned(),
@@ -89,24 +89,22 @@ fn if_two_ask_for_a_new_name_at_once_the_second_one_waits() {
 
 /// Creates a volume that is attached to this process of `gw`.
 fn attach(state: &mut State, name: &str, instance: InstanceId) {
-    let create = Command::CreateVolume {
+    let create = Command::CreateVolume(CreateVolume {
         name: name.to_owned(),
         size_bytes: 4096,
         segment_bytes: 65536,
-        replicas: 1,
-        min_replicas: None,
-        durability: Durability::Flush,
         candidates: vec![Candidate { node: NodeId(1), free_bytes: 1 << 40, replicas_max: None }],
-        placement: Default::default(),
-        guarded: false,
-        labels: Default::default(),
-    };
+        settings: VolumeSettings::with_replicas(1),
+        ..Default::default()
+    });
     apply(state, &create).unwrap();
     let created = state.volume_named(name).unwrap().replicas().map(|(.., replica)| replica.id).collect();
     let (node, disk) = (NodeId(1), DiskId([1; 16]));
-    apply(state, &Command::ReportReplicas { node, disk, created, dropped: Vec::new() }).unwrap();
+    apply(state, &Command::ReportReplicas(ReportReplicas { node, disk, created, dropped: Vec::new() }))
+        .unwrap();
     let (volume, gateway) = (name.to_owned(), GatewayId("gw".to_owned()));
-    apply(state, &Command::Attach { volume, gateway, instance, expected_epoch: Epoch::ZERO }).unwrap();
+    apply(state, &Command::Attach(Attach { volume, gateway, instance, expected_epoch: Epoch::ZERO }))
+        .unwrap();
 }
 
 /// What process `number` of `gw` is told at that time. If it may have the name, it reports.

@@ -5,8 +5,9 @@
 
 use super::{Live, Presence};
 use quoin_api::v1::ReplicaLimit;
+use quoin_cluster::commands::ChangeHealth;
 use quoin_cluster::planner::sizes::{CopySize, FULL_BELOW};
-use quoin_cluster::{Candidate, Cause, Command, Format, HealthChange, Mode, Node, State};
+use quoin_cluster::{Candidate, Cause, Command, Feature, HealthChange, Mode, Node, State};
 use quoin_types::{DiskId, InstanceId, Moment, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -195,7 +196,7 @@ impl Live {
         let needs_time = |node: &Node| !node.health.is_online() || node.excused_until > at;
         let reading_due =
             state.nodes().values().any(needs_time) && at.since(state.time()) >= RECORD_TIME_EVERY;
-        (reading_due || !changes.is_empty()).then_some(Command::ChangeHealth { at, changes })
+        (reading_due || !changes.is_empty()).then_some(Command::ChangeHealth(ChangeHealth { at, changes }))
     }
 
     fn change_of(&self, node: &Node, now: Moment) -> Option<HealthChange> {
@@ -268,7 +269,8 @@ impl Live {
                     candidates.suspects.extend(is_suspect.then_some(node.id));
                     candidates.unprobed += usize::from(self.awaits_probe(node, now));
                     // Candidates go into the log, and older managers would place copies without the limit.
-                    let limit = report.replica_limit.as_ref().filter(|_| state.has_format(Format::V6));
+                    let limit =
+                        report.replica_limit.as_ref().filter(|_| state.supports(Feature::ReplicaLimits));
                     let replicas_max = limit.map(|limit| limit.max);
                     candidates.online.push(Candidate { node: node.id, free_bytes, replicas_max });
                 }

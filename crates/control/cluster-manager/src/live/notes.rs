@@ -1,8 +1,9 @@
 //! Turns what only the leader can see into events, so that people can look up later why a copy was replaced.
 
 use super::Live;
+use quoin_cluster::commands::Note;
 use quoin_cluster::planner::repair::Outlook;
-use quoin_cluster::{Command, Format, Node, SegmentAt, State};
+use quoin_cluster::{Command, Feature, Node, SegmentAt, State};
 use quoin_types::{Moment, NodeId, VolumeId};
 use std::collections::BTreeMap;
 
@@ -19,7 +20,7 @@ impl Live {
         given_up: &BTreeMap<VolumeId, Vec<SegmentAt>>,
         now: Moment,
     ) -> Vec<Command> {
-        if !state.has_format(Format::V6) {
+        if !state.supports(Feature::MoreEvents) {
             return Vec::new();
         }
         self.noted.retain(|node, _| state.nodes().contains_key(node));
@@ -40,11 +41,11 @@ impl Live {
             });
             let why = why.unwrap_or_else(|| "it could not be finished".to_owned());
             let text = format!("a change of the copies of volume {} was given up: {why}", volume.name);
-            notes.push(Command::Note {
+            notes.push(Command::Note(Note {
                 kind: "change_given_up".to_owned(),
                 subject: volume.name.clone(),
                 text,
-            });
+            }));
         }
         notes
     }
@@ -90,9 +91,9 @@ impl Live {
 }
 
 fn about(node: &Node, kind: &str, what: &str) -> Command {
-    Command::Note {
+    Command::Note(Note {
         kind: kind.to_owned(),
         subject: node.name.clone(),
         text: format!("storage node {} {what}", node.name),
-    }
+    })
 }

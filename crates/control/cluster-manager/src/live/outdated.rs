@@ -3,8 +3,8 @@
 //! for one before another copy is made.
 
 use super::{AttachmentReport, Live};
-use quoin_cluster::amendment::Readmit;
-use quoin_cluster::{Amendment, Attachment, Command, Reason, Replica, Segment, SegmentAt, State, Volume};
+use quoin_cluster::commands::{AbortChange, DropOutdated, Readmit, ReadmitSegment};
+use quoin_cluster::{Attachment, Command, Reason, Replica, Segment, SegmentAt, State, Volume};
 use quoin_types::{Moment, ReplicaId};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -22,18 +22,18 @@ pub(super) fn next_step(
             continue;
         }
         let is_good = |voter: &&Replica| state.is_there(voter) && report.in_sync(voter);
-        if segment.voters().filter(is_good).count() >= volume.replicas as usize {
+        if segment.voters().filter(is_good).count() >= volume.settings.replicas as usize {
             complete.push(at);
         } else {
             readmitted.extend(readmit(state, volume, at, segment, report));
         }
     }
-    let amendment = match (readmitted.is_empty(), complete.is_empty()) {
-        (false, _) => Amendment::Readmit(attachment.epoch, readmitted),
-        (true, false) => Amendment::DropOutdated(attachment.epoch, complete),
-        (true, true) => return None,
-    };
-    Some(Command::AmendVolume { volume: volume.id, amendment })
+    let (volume, epoch) = (volume.id, attachment.epoch);
+    match (readmitted.is_empty(), complete.is_empty()) {
+        (false, _) => Some(Readmit { volume, epoch, segments: readmitted }.into()),
+        (true, false) => Some(DropOutdated { volume, epoch, segments: complete }.into()),
+        (true, true) => None,
+    }
 }
 
 /// Outdated copies that are in sync first make up for missing voters, and then take the places of lost ones.
@@ -43,8 +43,8 @@ fn readmit(
     at: SegmentAt,
     segment: &Segment,
     report: &AttachmentReport,
-) -> Option<Readmit> {
-    let lacking = (volume.replicas as usize).saturating_sub(segment.voters().count());
+) -> Option<ReadmitSegment> {
+    let lacking = (volume.settings.replicas as usize).saturating_sub(segment.voters().count());
     let is_lost =
         |voter: &&Replica| report.has_failed(voter) || !(state.is_there(voter) || report.in_sync(voter));
     let lost: Vec<ReplicaId> = segment.voters().filter(is_lost).map(|voter| voter.id).collect();
@@ -52,7 +52,7 @@ fn readmit(
         caught_up(state, segment, report).take(lacking + lost.len()).map(|copy| copy.id).collect();
     let remove = lost.into_iter().take(add.len().saturating_sub(lacking)).collect();
     // There is no way back from a joint configuration, so it must have its majorities.
-    (!add.is_empty() && segment.is_majority(|voter| report.in_sync(voter))).then_some(Readmit {
+    (!add.is_empty() && segment.is_majority(|voter| report.in_sync(voter))).then_some(ReadmitSegment {
         at,
         add,
         remove,
@@ -83,7 +83,7 @@ impl Live {
             let report = self.word_of(volume, volume.attachment.as_ref()?, now)?;
             let may_stay = |copy: &&Replica| self.may_stay(state, volume, copy, now, replace_after);
             let needless = volume.segments_at().filter(|(at, segment)| {
-                let lacking = (volume.replicas as usize).saturating_sub(segment.voters().count());
+                let lacking = (volume.settings.replicas as usize).saturating_sub(segment.voters().count());
                 segment.automatic_change() == Some(Reason::Repair)
                     && segment.change.as_ref().is_some_and(|change| change.remove.is_empty())
                     && report.is_current(*at)
@@ -92,11 +92,11 @@ impl Live {
                     && caught_up(state, segment, report).filter(may_stay).count() >= lacking.max(1)
             });
             let segments: Vec<SegmentAt> = needless.map(|(at, _)| at).collect();
-            (!segments.is_empty()).then_some(Command::AbortChange {
+            (!segments.is_empty()).then_some(Command::AbortChange(AbortChange {
                 volume: volume.id,
                 epoch: volume.epoch,
                 segments,
-            })
+            }))
         };
         state
             .changing_volumes()

@@ -2,7 +2,7 @@
 
 use super::{AttachmentReport, Live, Presence};
 use quoin_api::v1::{self, Remedy, ReplicaContents, SalvageLoss};
-use quoin_cluster::codec::snapshot;
+use quoin_cluster::codec::Codec;
 use quoin_cluster::{
     Reason, Replica, Segment, SegmentAt, Snapshot, SnapshotState, State, Volume, VolumeStage,
 };
@@ -41,7 +41,7 @@ impl<'a> Remains<'a> {
             let is_whole = |left: &Replica| self.report.is_none_or(|report| report.is_whole(left));
             // Rule C3 needs a gateway, and a change in progress would be in the way of a new number of copies.
             let may_shrink = self.silent_gateway().is_none()
-                && self.volume.replicas <= 2
+                && self.volume.settings.replicas <= 2
                 && (segment.change.is_none() || self.volume.fewest_replicas() == 1);
             if !segment.members().any(|(replica, _)| self.state.is_there(replica)) {
                 Remedy::None
@@ -95,7 +95,7 @@ impl<'a> Remains<'a> {
         });
         Ok(v1::SalvagePlan {
             sources: sources.collect(),
-            lost_snapshots: self.volume.snapshots.iter().filter(is_lost).map(snapshot::to_message).collect(),
+            lost_snapshots: self.volume.snapshots.iter().filter(is_lost).map(Codec::to_message).collect(),
             silent_gateway: self.silent_gateway().map(|gateway| gateway.0.clone()).unwrap_or_default(),
         })
     }

@@ -2,10 +2,9 @@
 
 use super::stewards::is_hopeless;
 use super::{Live, NodeReport, Presence};
+use quoin_cluster::commands::{AbortChange, BeginChange};
 use quoin_cluster::planner::repair::{self, Held, Outage, Outlook, Plan, Seen};
-use quoin_cluster::{
-    Amendment, Change, ClusterTime, Command, Reason, Replica, Segment, SegmentAt, State, Volume,
-};
+use quoin_cluster::{Change, ClusterTime, Command, Reason, Replica, Segment, SegmentAt, State, Volume};
 use quoin_types::{Generation, Moment, NodeId, SegmentId, VolumeId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -128,12 +127,10 @@ impl Live {
         commands.extend(self.end_abandoned(state, now, replace_after));
         commands.extend(self.notes(state, &set_back, &give_up, now));
         commands.extend(aborted(state, give_up));
-        let amend =
-            |(volume, wanted)| Command::AmendVolume { volume, amendment: Amendment::PlaceAgain(wanted) };
-        commands.extend(place_again.into_iter().map(amend));
+        commands.extend(place_again.into_values().map(Command::from));
         commands.extend(begin.into_iter().filter_map(|(volume, segments)| {
             let epoch = state.volumes().get(&volume)?.epoch;
-            Some(Command::BeginChange { volume, epoch, replicas: None, segments })
+            Some(Command::BeginChange(BeginChange { volume, epoch, replicas: None, segments }))
         }));
         commands
     }
@@ -226,7 +223,7 @@ impl Live {
 fn aborted(state: &State, changes: BTreeMap<VolumeId, Vec<SegmentAt>>) -> impl Iterator<Item = Command> {
     changes.into_iter().filter_map(|(volume, segments)| {
         let epoch = state.volumes().get(&volume)?.epoch;
-        Some(Command::AbortChange { volume, epoch, segments })
+        Some(Command::AbortChange(AbortChange { volume, epoch, segments }))
     })
 }
 

@@ -4,7 +4,7 @@
 use super::changes_tests::{Leader, SECOND, at};
 use super::*;
 use quoin_api::v1;
-use quoin_cluster::command::RegisterNode;
+use quoin_cluster::commands::{AbortChange, BeginChange, RegisterNode, SetNodeMode};
 use quoin_cluster::planner::repair::Outlook;
 use quoin_cluster::{Command, Mode, Node, SegmentAt, SegmentChange};
 use quoin_types::{Generation, ReplicaId, ReplicaRole};
@@ -40,7 +40,7 @@ fn copies_are_rebuilt_unless_they_are_in_use_or_return_in_time() {
     assert_eq!(leader.repair(111, &[3], &[]), [], "the managers are cut off from it, but the gateway is not");
     let begun = leader.repair(113, &[3], &[3]);
     assert!(
-        matches!(&begun[..], [Command::BeginChange { segments, .. }] if segments.len() == 2),
+        matches!(&begun[..], [Command::BeginChange(BeginChange { segments, .. })] if segments.len() == 2),
         "{begun:?}"
     );
     assert_eq!((leader.live.lost_copies(), leader.live.outlook(NodeId(3))), (2, Some(Outlook::Rebuilding)));
@@ -51,7 +51,10 @@ fn copies_are_rebuilt_unless_they_are_in_use_or_return_in_time() {
     leader.apply(&Command::RegisterNode(node));
     assert_eq!(leader.repair(117, &[], &[3, 4, 5]), [], "it still lacks something");
     let kept = leader.repair(119, &[], &[4, 5]);
-    assert!(matches!(&kept[..], [Command::AbortChange { segments, .. }] if segments.len() == 2), "{kept:?}");
+    assert!(
+        matches!(&kept[..], [Command::AbortChange(AbortChange { segments, .. })] if segments.len() == 2),
+        "{kept:?}"
+    );
     assert_eq!(leader.roles(0), [1, 2, 3].map(|node| (node, ReplicaRole::Voter)));
     assert_eq!((leader.repair(121, &[], &[]), leader.live.lost_copies()), (vec![], 0));
 }
@@ -60,16 +63,19 @@ fn copies_are_rebuilt_unless_they_are_in_use_or_return_in_time() {
 fn an_open_node_keeps_the_copies_that_were_to_leave_it() {
     let mut leader = Leader::of(3, None);
     leader.attach("gw", 1, 100);
-    leader.apply(&Command::SetNodeMode { node: NodeId(3), mode: Mode::Draining });
+    leader.apply(&Command::SetNodeMode(SetNodeMode { node: NodeId(3), mode: Mode::Draining }));
     let begun = leader.repair(101, &[], &[]);
     assert!(
-        matches!(&begun[..], [Command::BeginChange { segments, .. }] if segments.len() == 2),
+        matches!(&begun[..], [Command::BeginChange(BeginChange { segments, .. })] if segments.len() == 2),
         "{begun:?}"
     );
     assert_eq!(leader.repair(103, &[], &[4, 5]), [], "new copies are being filled");
-    leader.apply(&Command::SetNodeMode { node: NodeId(3), mode: Mode::Open });
+    leader.apply(&Command::SetNodeMode(SetNodeMode { node: NodeId(3), mode: Mode::Open }));
     let kept = leader.repair(105, &[], &[4, 5]);
-    assert!(matches!(&kept[..], [Command::AbortChange { segments, .. }] if segments.len() == 2), "{kept:?}");
+    assert!(
+        matches!(&kept[..], [Command::AbortChange(AbortChange { segments, .. })] if segments.len() == 2),
+        "{kept:?}"
+    );
 }
 
 /// The report of a gateway to which the copy on node 2 of segment 1 has failed.
@@ -91,7 +97,9 @@ fn a_failed_copy_is_replaced_on_its_node_once_the_others_are_in_sync() {
     assert_eq!(leader.repair_after(101, &[], report), [], "only one copy is in sync");
     let (failed, report) = with_failed(&leader, &[]);
     let begun = leader.repair_after(103, &[], report);
-    let [Command::BeginChange { segments, replicas: None, .. }] = &begun[..] else { panic!("{begun:?}") };
+    let [Command::BeginChange(BeginChange { segments, replicas: None, .. })] = &begun[..] else {
+        panic!("{begun:?}")
+    };
     let at = SegmentAt { index: 1, generation: Generation(1) };
     assert_eq!(
         *segments,
@@ -114,14 +122,14 @@ fn an_operator_who_cancels_a_replacement_has_time_to_do_something_else() {
         let (_, report) = with_failed(leader, &[]);
         leader.repair_after(second, &[], report)
     };
-    assert!(matches!(&fail(&mut leader, 101)[..], [Command::BeginChange { .. }]));
+    assert!(matches!(&fail(&mut leader, 101)[..], [Command::BeginChange(_)]));
     // However long the copy takes.
     (102..150).for_each(|second| assert_eq!(fail(&mut leader, second), []));
     let volume = leader.state.volume_named("v").unwrap();
     let at = SegmentAt { index: 1, generation: volume.segments[1].generation };
     let (volume, epoch) = (volume.id, volume.epoch);
-    leader.apply(&Command::AbortChange { volume, epoch, segments: vec![at] });
+    leader.apply(&Command::AbortChange(AbortChange { volume, epoch, segments: vec![at] }));
     leader.settle();
     assert_eq!(fail(&mut leader, 160), []);
-    assert!(matches!(&fail(&mut leader, 171)[..], [Command::BeginChange { .. }]));
+    assert!(matches!(&fail(&mut leader, 171)[..], [Command::BeginChange(_)]));
 }

@@ -5,6 +5,7 @@
 //! gone. In that case nobody is appointed until something changes.
 
 use super::{AttachmentReport, Live, Presence};
+use quoin_cluster::commands::{AssignSteward, Detach};
 use quoin_cluster::{Attachment, ChangeStage, Command, Replica, Segment, State, Volume, VolumeStage};
 use quoin_types::{Epoch, GatewayId, InstanceId, Moment, ReplicaId, joint};
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,7 +34,7 @@ impl GivenUp {
         Self {
             epoch: volume.epoch,
             generations: volume.segments.iter().map(|segment| segment.generation.0).sum(),
-            replicas: volume.replicas,
+            replicas: volume.settings.replicas,
             absent: members.filter(|replica| is_out_of_reach(replica)).map(|replica| replica.id).collect(),
         }
     }
@@ -169,7 +170,12 @@ impl Live {
         now: Moment,
     ) -> Command {
         self.attaching(volume.id, gateway.clone(), now);
-        Command::AssignSteward { volume: volume.id, gateway, instance, expected_epoch: volume.epoch }
+        Command::AssignSteward(AssignSteward {
+            volume: volume.id,
+            gateway,
+            instance,
+            expected_epoch: volume.epoch,
+        })
     }
 
     /// Whether there is no point in waiting for a copy. A steward that did would keep other volumes waiting.
@@ -255,12 +261,12 @@ fn steward_of(volume: &Volume) -> Option<&Attachment> {
 }
 
 pub(super) fn detach(volume: &Volume, attachment: &Attachment, clean: bool) -> Command {
-    Command::Detach {
+    Command::Detach(Detach {
         volume: volume.name.clone(),
         gateway: attachment.gateway.clone(),
         epoch: attachment.epoch,
         clean,
-    }
+    })
 }
 
 /// `None` while a steward still has something to do. Otherwise, whether all is well.

@@ -2,9 +2,11 @@
 
 use super::*;
 use quoin_api::v1;
-use quoin_cluster::command::RegisterNode;
-use quoin_cluster::{Absence, Candidate, Cause, Command, Health, Node, State, apply};
-use quoin_types::{ClusterId, DiskId, Durability, Epoch, InstanceId};
+use quoin_cluster::commands::{
+    Attach, ChangeHealth, CreateVolume, InitCluster, RegisterNode, ReportReplicas,
+};
+use quoin_cluster::{Absence, Candidate, Cause, Command, Health, Node, State, VolumeSettings, apply};
+use quoin_types::{ClusterId, DiskId, Epoch, InstanceId};
 
 const SECOND: Duration = Duration::from_secs(1);
 const CLUSTER: ClusterId = ClusterId([9; 16]);
@@ -34,7 +36,7 @@ impl Leader {
     /// Leads in term 1 from second 100 on. The nodes have registered with earlier leaders.
     fn of(nodes: u64) -> Self {
         let mut leader = Self { state: State::default(), live: Live::new(SECOND) };
-        let command = Command::InitCluster { cluster_id: CLUSTER, managers: BTreeMap::new() };
+        let command = Command::InitCluster(InitCluster { cluster_id: CLUSTER, managers: BTreeMap::new() });
         apply(&mut leader.state, &command).unwrap();
         for number in 1..=nodes {
             leader.register(number, 1);
@@ -77,7 +79,7 @@ impl Leader {
     fn conclude(&mut self, second: u32) -> usize {
         let Some(command) = self.live.conclude(&self.state, at(second)) else { return 0 };
         apply(&mut self.state, &command).unwrap();
-        let Command::ChangeHealth { changes, .. } = command else { panic!("{command:?}") };
+        let Command::ChangeHealth(ChangeHealth { changes, .. }) = command else { panic!("{command:?}") };
         changes.len()
     }
 
@@ -208,30 +210,31 @@ fn a_leader_that_was_suspended_does_not_count_that_time() {
 
 /// Tells the leader of an attachment, then creates the volume `v` and attaches it to the gateway.
 fn attach(leader: &mut Leader, gateway: &GatewayId, second: u32) {
-    let create = Command::CreateVolume {
+    let create = Command::CreateVolume(CreateVolume {
         name: "v".to_owned(),
         size_bytes: 4096,
         segment_bytes: 65536,
-        replicas: 1,
-        min_replicas: None,
-        durability: Durability::Flush,
         candidates: vec![Candidate { node: NodeId(1), free_bytes: 1 << 40, replicas_max: None }],
-        placement: Default::default(),
-        guarded: false,
-        labels: Default::default(),
-    };
+        settings: VolumeSettings::with_replicas(1),
+        ..Default::default()
+    });
     apply(&mut leader.state, &create).unwrap();
     let volume = leader.state.volume_named("v").unwrap();
     let (id, created) = (volume.id, volume.replicas().map(|(.., replica)| replica.id).collect());
-    let report = Command::ReportReplicas { node: NodeId(1), disk: disk(1), created, dropped: Vec::new() };
+    let report = Command::ReportReplicas(ReportReplicas {
+        node: NodeId(1),
+        disk: disk(1),
+        created,
+        dropped: Vec::new(),
+    });
     apply(&mut leader.state, &report).unwrap();
     leader.live.attaching(id, gateway.clone(), at(second));
-    let attach = Command::Attach {
+    let attach = Command::Attach(Attach {
         volume: "v".to_owned(),
         gateway: gateway.clone(),
         instance: InstanceId([1; 16]),
         expected_epoch: Epoch::ZERO,
-    };
+    });
     apply(&mut leader.state, &attach).unwrap();
 }
 

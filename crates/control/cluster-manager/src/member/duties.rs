@@ -1,6 +1,7 @@
 //! What a leader does by itself. Pure: the commands depend only on what it knows.
 
 use crate::live::Live;
+use quoin_cluster::commands::{BeginChange, ChangeHealth, InitCluster};
 use quoin_cluster::{Cause, Command, State};
 use quoin_types::Moment;
 use std::time::Duration;
@@ -24,10 +25,10 @@ pub(super) fn due(state: &State, live: &mut Live, now: Moment, replace_after: Du
 /// Logs what was done.
 pub(super) fn log_done(command: &Command, state: &State) {
     match command {
-        Command::InitCluster { cluster_id, .. } => {
+        Command::InitCluster(InitCluster { cluster_id, .. }) => {
             tracing::info!(%cluster_id, "the cluster is initialised");
         }
-        Command::ChangeHealth { changes, .. } => {
+        Command::ChangeHealth(ChangeHealth { changes, .. }) => {
             for change in changes {
                 let node = state.nodes().get(&change.node).map_or("", |node| node.name.as_str());
                 match change.absent {
@@ -37,7 +38,7 @@ pub(super) fn log_done(command: &Command, state: &State) {
                 }
             }
         }
-        Command::BeginChange { volume, segments, .. } => {
+        Command::BeginChange(BeginChange { volume, segments, .. }) => {
             let volume = state.volumes().get(volume).map_or("", |volume| volume.name.as_str());
             let copies: usize = segments.iter().map(|change| change.add.len()).sum();
             tracing::info!(volume, copies, "new copies are being made");

@@ -1,31 +1,34 @@
 //! Requests in progress, and the leader's own work: carries out each decision, then asks for the next one.
 
 use super::Member;
+use super::admission::OWN_TICKET;
 use super::duties::{self, CHECKS_PER_HEARTBEAT};
-use super::place::UNASKED;
-use super::request::{Answer, Asked, Refused, Ticket};
-use super::step::{Context, Point, Step, Until, step};
-use crate::raft::{Asker, Heard};
+use super::refused::Refused;
+use super::request::{Answer, Call, Effect, Reply, Ticket};
+use super::step::{Context, Next, Step, Trigger, Until, check_format};
+use crate::raft::{RaftAnswer, Token};
+use quoin_cluster::commands::InitCluster;
 use quoin_cluster::{Command, Proposal, RequestId};
 use quoin_types::{ClusterId, Moment};
 
 /// A request in progress.
 pub(super) struct Job {
-    asked: Asked,
-    stage: Stage,
+    call: Call,
+    /// Whether its handler has been told that its command was carried out.
+    is_applied: bool,
 }
 
 /// What a request waits for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Stage {
+pub(super) enum Stage {
     /// An answer from raft.
-    Raft(Asker),
+    Raft(Token),
     /// Something to happen.
     Until(Until),
 }
 
-/// Who asked raft for something.
-pub(super) enum Caller {
+/// Who waits for an answer from raft.
+pub(super) enum Waiter {
     Job(Ticket),
     /// The leader's own work.
     Duty(Command),
@@ -33,149 +36,176 @@ pub(super) enum Caller {
 
 impl Member {
     /// Starts a request.
-    pub(super) fn begin(&mut self, ticket: Ticket, asked: Asked, now: Moment) {
-        self.proceed(ticket, asked, Point::Begun, now);
+    pub(super) fn begin(&mut self, ticket: Ticket, call: Call, now: Moment) {
+        self.proceed(ticket, Job { call, is_applied: false }, Trigger::Arrived, now);
         // The request may have reported what others wait for.
-        self.look = true;
+        self.must_recheck = true;
     }
 
     /// Decides the next step of a request, and does it.
-    fn proceed(&mut self, ticket: Ticket, asked: Asked, point: Point, now: Moment) {
-        let next = match self.decide(&asked, point, now) {
-            Ok(next) => next,
-            Err(refused) => return self.answer(ticket, Answer::Refused(refused)),
-        };
-        let stage = match next {
-            Step::Answer(reply) => return self.answer(ticket, Answer::Reply(reply)),
-            Step::TryAgain => return self.answer_try_again(ticket),
-            Step::Resign => {
-                self.consensus.step_aside();
-                return self.answer_try_again(ticket);
-            }
-            Step::ResignTo(member) => {
-                self.consensus.hand_over_to(member);
-                return self.answer_try_again(ticket);
-            }
-            Step::Wait(_) if asked.deadline <= now => return self.answer_try_again(ticket),
-            Step::Wait(until) => Stage::Until(until),
-            Step::Read => {
-                let asker = self.ask(Caller::Job(ticket));
-                self.consensus.read(asker, now);
-                Stage::Raft(asker)
-            }
-            Step::Propose(command) => {
-                let request = asked.request_id;
-                Stage::Raft(self.propose(Caller::Job(ticket), request, command, now))
-            }
-            Step::ProposeAlso(command) => {
-                let request = RequestId(self.random.bytes_16());
-                Stage::Raft(self.propose(Caller::Job(ticket), request, command, now))
-            }
-            Step::Settle => {
-                let (asker, request) = (self.ask(Caller::Job(ticket)), RequestId(self.random.bytes_16()));
-                self.consensus.settle_members(asker, request, now);
-                Stage::Raft(asker)
-            }
-            Step::Change(change) => {
-                let (asker, request) = (self.ask(Caller::Job(ticket)), RequestId(self.random.bytes_16()));
-                self.consensus.change_member(asker, request, &change, now);
-                Stage::Raft(asker)
-            }
-        };
-        self.jobs.insert(ticket, Job { asked, stage });
+    fn proceed(&mut self, ticket: Ticket, mut job: Job, trigger: Trigger, now: Moment) {
+        let next = self.decide(&mut job, trigger, now);
+        match next.and_then(|step| self.carry_out(ticket, &job.call, step, now)) {
+            Ok(Some(stage)) => drop(self.jobs.insert(ticket, (job, stage))),
+            Ok(None) => {}
+            Err(refused) => self.answer(ticket, Answer::Refused(refused)),
+        }
     }
 
-    fn decide(&mut self, asked: &Asked, point: Point, now: Moment) -> Result<Step, Refused> {
+    /// Returns what the request waits for next, unless it is answered.
+    fn carry_out(
+        &mut self,
+        ticket: Ticket,
+        call: &Call,
+        step: Step<Reply>,
+        now: Moment,
+    ) -> Result<Option<Stage>, Refused> {
+        let waiter = Waiter::Job(ticket);
+        let token = match step {
+            Step::Answer(reply) => {
+                self.answer(ticket, Answer::Reply(reply));
+                return Ok(None);
+            }
+            Step::Wait(until) if call.deadline > now => return Ok(Some(Stage::Until(until))),
+            Step::Wait(_) | Step::TryAgain => {
+                self.answer_try_again(ticket);
+                return Ok(None);
+            }
+            Step::Resign(successor) => {
+                match successor {
+                    Some(member) => self.consensus.hand_over_to(member),
+                    None => self.consensus.step_aside(),
+                }
+                self.answer_try_again(ticket);
+                return Ok(None);
+            }
+            Step::Read => {
+                let token = self.token_for(waiter);
+                self.consensus.read(token, now);
+                token
+            }
+            Step::Propose(command) => self.propose(waiter, call.request_id, command, now)?,
+            Step::ProposeAlso(command) => {
+                let request = RequestId(self.random.bytes_16());
+                self.propose(waiter, request, command, now)?
+            }
+            Step::ConfirmMembers => {
+                let (token, request) = (self.token_for(waiter), RequestId(self.random.bytes_16()));
+                self.consensus.confirm_members(token, request, now);
+                token
+            }
+            Step::Change(change) => {
+                let (token, request) = (self.token_for(waiter), RequestId(self.random.bytes_16()));
+                self.consensus.change_member(token, request, &change, now);
+                token
+            }
+        };
+        Ok(Some(Stage::Raft(token)))
+    }
+
+    fn decide(&mut self, job: &mut Job, trigger: Trigger, now: Moment) -> Next<Reply> {
         let mut live = self.shared.live(now);
         let state = self.shared.state();
+        // A repeated request must not be planned again: the plan would meet its own effects.
+        let outcome = state.answer_to(job.call.request_id).filter(|_| !job.is_applied);
+        job.is_applied |= outcome.is_some();
         let mut context = Context {
+            trigger: outcome.map_or(trigger, |outcome| Trigger::Applied(Ok(outcome))),
             id: self.identity.member.unwrap_or_default(),
-            request: asked.request_id,
             state: &state,
             live: &mut live,
             consensus: &self.consensus,
-            circle: &self.circle,
+            peers: &self.peers,
+            managers: self.manager_list(now),
             now,
-            left: asked.deadline.since(now),
+            left: job.call.deadline.since(now),
             hurry: false,
             check_address: None,
         };
-        let next = step(&asked.request, point, &mut context);
+        let next = job.call.request.handle(&mut context);
         let (hurry, check_address) = (context.hurry, context.check_address);
         drop((live, state));
         if hurry {
             self.duties_at = now;
         }
         if let Some(address) = check_address {
-            self.circle.check_address(&address, now);
+            self.peers.check_address(&address, now);
         }
         next
     }
 
     /// Whether a request is still unanswered.
-    pub(super) fn is_under_way(&self, ticket: Ticket) -> bool {
+    pub(super) fn is_in_progress(&self, ticket: Ticket) -> bool {
         self.jobs.contains_key(&ticket)
     }
 
     /// Whether an operator's request to change the managers is still unanswered.
     pub(super) fn changes_managers(&self) -> bool {
-        self.jobs.values().any(|job| job.asked.request.changes_managers())
+        self.jobs.values().any(|(job, _)| job.call.request.effect() == Effect::ChangesManagers)
     }
 
-    fn ask(&mut self, caller: Caller) -> Asker {
-        self.last_asker += 1;
-        let asker = Asker(self.last_asker);
-        self.callers.insert(asker, caller);
-        asker
+    fn token_for(&mut self, waiter: Waiter) -> Token {
+        self.last_token += 1;
+        self.waiters.insert(Token(self.last_token), waiter);
+        Token(self.last_token)
     }
 
-    fn propose(&mut self, caller: Caller, request: RequestId, command: Command, now: Moment) -> Asker {
-        let asker = self.ask(caller);
-        let unix_ms = (self.config.wall_clock)();
-        self.consensus.propose(asker, &Proposal { request, unix_ms, command }, now);
-        asker
+    /// Every command passes here on its way into the log, so none gets there before all managers know it.
+    fn propose(
+        &mut self,
+        waiter: Waiter,
+        request: RequestId,
+        command: Command,
+        now: Moment,
+    ) -> Result<Token, Refused> {
+        check_format(command.needs(), &self.shared.state(), &self.peers)?;
+        let (token, unix_ms) = (self.token_for(waiter), (self.config.wall_clock)());
+        self.consensus.propose(token, &Proposal { request, unix_ms, command }, now);
+        Ok(token)
     }
 
     /// Passes an answer from raft to whoever waits for it.
-    pub(super) fn hear(&mut self, asker: Asker, heard: Heard, now: Moment) {
-        match self.callers.remove(&asker) {
-            Some(Caller::Duty(command)) => {
-                self.duties_under_way -= 1;
-                if matches!(heard, Heard::Applied(Ok(_))) {
+    pub(super) fn on_raft_answer(&mut self, token: Token, answer: RaftAnswer, now: Moment) {
+        match self.waiters.remove(&token) {
+            Some(Waiter::Duty(command)) => {
+                self.duties_in_flight -= 1;
+                if matches!(answer, RaftAnswer::Applied(Ok(_))) {
                     duties::log_done(&command, &self.shared.state());
                 }
             }
-            Some(Caller::Job(ticket)) => {
-                let Some(job) = self.jobs.remove(&ticket) else { return };
-                match heard {
-                    Heard::Applied(result) => self.proceed(ticket, job.asked, Point::Applied(result), now),
-                    Heard::Current => self.proceed(ticket, job.asked, Point::Current, now),
-                    Heard::Settled => self.proceed(ticket, job.asked, Point::Look(Until::Settled), now),
-                    Heard::TryAgain => self.answer_try_again(ticket),
-                }
+            Some(Waiter::Job(ticket)) => {
+                let Some((job, _)) = self.jobs.remove(&ticket) else { return };
+                let trigger = match answer {
+                    RaftAnswer::Applied(result) => Trigger::Applied(result),
+                    RaftAnswer::Current => Trigger::Current,
+                    RaftAnswer::MembersConfirmed => Trigger::Recheck(Until::MembersConfirmed),
+                    RaftAnswer::TryAgain => return self.answer_try_again(ticket),
+                };
+                self.proceed(ticket, job, trigger, now);
             }
             None => {}
         }
     }
 
-    /// Looks again at requests that wait for something to happen, if something has, and at those whose time is up.
-    pub(super) fn look_at_jobs(&mut self, now: Moment) {
+    /// Rechecks the requests that wait for something to happen, if something has, and those whose time is up.
+    pub(super) fn recheck_jobs(&mut self, now: Moment) {
         let revision = self.shared.state().revision();
-        if !std::mem::take(&mut self.look) && revision == self.seen {
+        if !std::mem::take(&mut self.must_recheck) && revision == self.checked_revision {
             return;
         }
-        self.seen = revision;
-        let is_ripe = |job: &Job| matches!(job.stage, Stage::Until(_)) || job.asked.deadline <= now;
-        let ripe: Vec<Ticket> =
-            self.jobs.iter().filter(|(_, job)| is_ripe(job)).map(|(ticket, _)| *ticket).collect();
-        for ticket in ripe {
-            let Some(job) = self.jobs.remove(&ticket) else { continue };
-            match job.stage {
-                Stage::Until(until) => self.proceed(ticket, job.asked, Point::Look(until), now),
-                Stage::Raft(asker) => {
-                    self.callers.remove(&asker);
+        self.checked_revision = revision;
+        let is_due =
+            |(job, stage): &(Job, Stage)| matches!(stage, Stage::Until(_)) || job.call.deadline <= now;
+        let due: Vec<Ticket> =
+            self.jobs.iter().filter(|(_, job)| is_due(job)).map(|(ticket, _)| *ticket).collect();
+        for ticket in due {
+            match self.jobs.remove(&ticket) {
+                Some((job, Stage::Until(until))) => self.proceed(ticket, job, Trigger::Recheck(until), now),
+                Some((_, Stage::Raft(token))) => {
+                    self.waiters.remove(&token);
                     self.answer_try_again(ticket);
                 }
+                None => {}
             }
         }
     }
@@ -186,9 +216,9 @@ impl Member {
         self.answer(ticket, Answer::TryAgain { leader });
     }
 
-    fn answer(&mut self, ticket: Ticket, answer: Answer) {
-        if ticket == UNASKED {
-            self.seating_answered(&answer);
+    pub(super) fn answer(&mut self, ticket: Ticket, answer: Answer) {
+        if ticket == OWN_TICKET {
+            self.admission_answered(&answer);
         } else {
             self.answers.push((ticket, answer));
         }
@@ -196,7 +226,7 @@ impl Member {
 
     /// This member no longer leads, so it cannot answer any request.
     pub(super) fn answer_all_try_again(&mut self) {
-        self.callers.retain(|_, caller| matches!(caller, Caller::Duty(_)));
+        self.waiters.retain(|_, waiter| matches!(waiter, Waiter::Duty(_)));
         for ticket in std::mem::take(&mut self.jobs).into_keys() {
             self.answer_try_again(ticket);
         }
@@ -204,10 +234,10 @@ impl Member {
 
     /// Does the leader's own work, if it is time and the last of it is done.
     pub(super) fn do_duties(&mut self, now: Moment) {
-        if !self.consensus.is_leading() || self.duties_under_way > 0 || now < self.duties_at {
+        if !self.consensus.is_leading() || self.duties_in_flight > 0 || now < self.duties_at {
             return;
         }
-        self.seat_newcomers(now);
+        self.admit_newcomers(now);
         self.duties_at = now + self.config.heartbeat_interval / CHECKS_PER_HEARTBEAT;
         let commands = if self.shared.state().cluster_id().is_some() {
             let mut live = self.shared.live(now);
@@ -217,12 +247,16 @@ impl Member {
             due
         } else {
             let managers = self.config.members.clone();
-            vec![Command::InitCluster { cluster_id: ClusterId(self.random.bytes_16()), managers }]
+            vec![InitCluster { cluster_id: ClusterId(self.random.bytes_16()), managers }.into()]
         };
         for command in commands {
             let request = RequestId(self.random.bytes_16());
-            self.duties_under_way += 1;
-            self.propose(Caller::Duty(command.clone()), request, command, now);
+            match self.propose(Waiter::Duty(command.clone()), request, command, now) {
+                Ok(_) => self.duties_in_flight += 1,
+                Err(refused) => {
+                    debug_assert!(false, "a duty has not checked its feature: {}", refused.message);
+                }
+            }
         }
     }
 }

@@ -1,5 +1,5 @@
-//! One cluster manager without clock, socket, thread or random source. `run` runs it in a task of its own; a simulator
-//! runs many of them in one thread.
+//! One cluster manager without clock, socket, thread or random source. `quoin_manager_shell` runs it in a task of its own; a
+//! simulator runs many of them in one thread.
 //!
 //! Every call says what time it is. Input is messages of other members ([`Member::on_message`]), their greetings
 //! ([`Member::greet`]) and the results of this one's ([`Member::greeted`]), requests of storage nodes, gateways and
@@ -14,40 +14,37 @@
 //! repeat. Open a directory in only one member at a time. After an error of [`Member::advance`] the member must not be
 //! used again; its directory has everything it promised, and may be opened again.
 
-mod amendments;
-mod changes;
+mod admission;
 mod duties;
-mod gateways;
-mod iscsi;
+mod handlers;
 mod jobs;
-mod managers;
-mod node_care;
-mod nodes;
-mod place;
-mod quotas;
+mod manager_list;
+mod membership;
+mod outbound;
+mod refused;
 mod request;
 mod room;
-mod salvage;
-mod snapshots;
 mod step;
-mod volumes;
 
-pub use crate::circle::Greeted;
+pub use crate::peers::Greeted;
 pub use crate::raft::{MemberError, StoreError};
-pub use amendments::referred_to;
-pub use changes::node_called;
-pub use place::{OutboundMessage, Outbox};
-pub use request::{Answer, Asked, Current, MembersChanged, OtherReply, Refused, Reply, Request, Ticket};
-pub(crate) use volumes::replicas_or_default;
+pub(crate) use handlers::lookup::referred_to;
+pub(crate) use handlers::volumes::replicas_or_default;
+pub use manager_list::address_of;
+pub use outbound::{OutboundMessage, Outbox};
+pub use refused::Refused;
+pub use request::{
+    AdmitManager, Answer, Call, Caller, ConfirmMembers, Effect, Method, Reply, Request, Role, Ticket,
+};
 
-use crate::circle::Circle;
 use crate::identity::Identity;
 use crate::metrics::Metrics;
-use crate::raft::{Asker, Consensus, Log};
+use crate::peers::Peers;
+use crate::raft::{Consensus, Log, Token};
 use crate::shared::Shared;
 use crate::view::View;
 use crate::watch::{GatewayWatch, NodeWatch};
-use jobs::{Caller, Job};
+use jobs::{Job, Stage, Waiter};
 use quoin_api::v1;
 use quoin_cluster::{Naming, State};
 use quoin_disk::Dir;
@@ -63,8 +60,8 @@ use std::time::Duration;
 pub struct MemberConfig {
     /// Its number, from 1.
     pub id: u64,
-    /// The numbers and addresses (`host:port`) of the managers, including this one. They found a cluster if none has a
-    /// place in one yet, and are where this one first looks for the others.
+    /// The numbers and addresses (`host:port`) of the managers, including this one. They found a cluster if none belongs
+    /// to one yet, and are where this one first looks for the others.
     pub members: BTreeMap<u64, String>,
     /// The seed of its election timeouts and ids. It must differ at every start.
     pub seed: u64,
@@ -79,33 +76,37 @@ pub struct MemberConfig {
     pub naming: Naming,
     /// The wall clock, in milliseconds since 1970. It is only shown to people.
     pub wall_clock: fn() -> u64,
+    /// The program's version. It is only shown to people.
+    pub version: String,
 }
 
 /// One cluster manager.
 pub struct Member {
     config: MemberConfig,
     identity: Identity,
-    circle: Circle,
+    peers: Peers,
+    /// The version that was last named at each address. Every new process is greeted before its messages count.
+    versions: BTreeMap<String, String>,
     consensus: Consensus,
     shared: Arc<Shared>,
     random: Random,
-    jobs: BTreeMap<Ticket, Job>,
+    jobs: BTreeMap<Ticket, (Job, Stage)>,
     /// Who waits for each question to raft.
-    callers: BTreeMap<Asker, Caller>,
-    last_asker: u64,
+    waiters: BTreeMap<Token, Waiter>,
+    last_token: u64,
     answers: Vec<(Ticket, Answer)>,
     /// Whether something may have happened that a job waits for.
-    look: bool,
+    must_recheck: bool,
     /// The revision that the jobs last saw.
-    seen: u64,
+    checked_revision: u64,
     /// When the leader next checks for work, and how many of its commands are in progress.
     duties_at: Moment,
-    duties_under_way: usize,
-    /// The time of the last call, and when to look next for members that do not answer.
+    duties_in_flight: usize,
+    /// The time of the last call, and when to check next for members that do not answer.
     now: Moment,
     next_check_at: Moment,
     /// The term and the members for which this leader has made sure that a majority knows them.
-    settled: Option<(u64, Vec<u64>)>,
+    confirmed: Option<(u64, Vec<u64>)>,
     /// Whether it has founded a cluster that has no leader yet.
     has_founded: bool,
     /// Whether the configured naming was compared with the cluster's.
@@ -115,8 +116,8 @@ pub struct Member {
 }
 
 impl Member {
-    /// Opens the member whose log is in `directory`. With an empty directory it waits for a place: in a cluster that
-    /// the configured members found together, or in one that exists.
+    /// Opens the member whose log is in `directory`. With an empty directory it waits to become a member: of a
+    /// cluster that the configured managers found together, or of one that exists.
     ///
     /// # Errors
     /// The directory is open elsewhere, the disk fails, or this version does not understand the log.
@@ -135,29 +136,30 @@ impl Member {
     ) -> Result<Self, MemberError> {
         let mut random = Random::new(config.seed);
         let (log, known) = Log::open(directory)?;
-        let identity = place::identify(known, &log, config.id, &mut random)?;
+        let identity = membership::identify(known, &log, config.id, &mut random)?;
         log.write_identity(&identity)?;
         let consensus = Consensus::open(identity.member, random.next(), log, shared.clone())?;
         let process = InstanceId(random.bytes_16());
-        let circle = Circle::new(process, config.id, config.members.clone(), config.tick, now);
+        let peers = Peers::new(process, config.id, config.members.clone(), config.tick, now);
         Ok(Self {
             config,
             identity,
-            circle,
+            peers,
+            versions: BTreeMap::new(),
             consensus,
             shared,
             random,
             jobs: BTreeMap::new(),
-            callers: BTreeMap::new(),
-            last_asker: 0,
+            waiters: BTreeMap::new(),
+            last_token: 0,
             answers: Vec::new(),
-            look: false,
-            seen: 0,
+            must_recheck: false,
+            checked_revision: 0,
             duties_at: now,
-            duties_under_way: 0,
+            duties_in_flight: 0,
             now,
             next_check_at: now,
-            settled: None,
+            confirmed: None,
             has_founded: false,
             has_compared_naming: false,
             failure: None,
@@ -179,37 +181,54 @@ impl Member {
     /// A tick has passed.
     pub fn tick(&mut self, now: Moment) {
         self.consensus.tick(now);
-        self.look = true;
+        self.must_recheck = true;
         self.check_silent_members(now);
     }
 
     /// How many of the next ticks change nothing if no other input comes first. The caller may deliver these together
     /// when they have passed, but before any other input.
     pub fn quiet_ticks(&self) -> usize {
-        if !self.jobs.is_empty() || !self.callers.is_empty() {
+        if !self.jobs.is_empty() || !self.waiters.is_empty() {
             return 0;
         }
-        let until_greeting = self.circle.next_due().map(|due| due.since(self.now).as_nanos());
+        let until_greeting = self.peers.next_due().map(|due| due.since(self.now).as_nanos());
         let ticks = until_greeting.map(|wait| wait / self.config.tick.as_nanos().max(1));
         let quiet = self.consensus.quiet_ticks();
         ticks.map_or(quiet, |ticks| quiet.min(usize::try_from(ticks).unwrap_or(usize::MAX)))
     }
 
     /// Takes a request. [`Member::take_answers`] returns its answer once; until then, its ticket must not be reused.
-    pub fn request(&mut self, ticket: Ticket, asked: Asked, now: Moment) {
-        if self.leads() {
-            if let Some(refused) = self.room_refusal(&asked, now) {
-                return self.answers.push((ticket, Answer::Refused(refused)));
-            }
-            if asked.request.changes_managers() {
-                // An operator's request comes before the leader's own work.
-                self.jobs.remove(&place::UNASKED);
-            }
-            self.begin(ticket, asked, now);
-        } else {
-            self.hear_of_cluster(&asked.request, now);
-            self.answer_try_again(ticket);
+    pub fn request(&mut self, ticket: Ticket, call: Call, now: Moment) {
+        if !call.caller.has(call.request.role()) {
+            let refused = Refused::precondition("not_allowed", "the caller may not make this request", "");
+            return self.answer(ticket, Answer::Refused(refused));
         }
+        if !self.leads() {
+            return self.request_without_leading(ticket, &call.request, now);
+        }
+        if let Some(refused) = self.room_refusal(&call, now) {
+            return self.answer(ticket, Answer::Refused(refused));
+        }
+        if call.request.effect() == Effect::ChangesManagers {
+            // An operator's request comes before the leader's own work.
+            self.jobs.remove(&admission::OWN_TICKET);
+        }
+        self.begin(ticket, call, now);
+    }
+
+    /// A member that does not lead only says who the managers are, because the caller may want to know why there is no
+    /// leader. A storage node that belongs to a cluster proves that there is one, so this member must not found another.
+    fn request_without_leading(&mut self, ticket: Ticket, request: &Request, now: Moment) {
+        match request {
+            Request::ListManagers(_) if self.leader().is_none() => {
+                let reply = self.manager_list(now).reply(&self.shared.state());
+                return self.answer(ticket, Answer::Reply(Reply::ListManagers(reply)));
+            }
+            Request::RegisterNode(node) if node.cluster_id.is_empty() => {}
+            _ if request.role() == Role::Node => self.peers.cluster_heard(now),
+            _ => {}
+        }
+        self.answer_try_again(ticket);
     }
 
     /// Does everything that follows from the input. `send` gets the messages for other members, each as soon as it may
@@ -224,16 +243,16 @@ impl Member {
                 return Err(failure);
             }
             self.exchange(now, send)?;
-            for (asker, heard) in self.consensus.take_answers() {
-                self.hear(asker, heard, now);
+            for (token, answer) in self.consensus.take_answers() {
+                self.on_raft_answer(token, answer, now);
             }
             if self.leads() {
-                self.look_at_jobs(now);
+                self.recheck_jobs(now);
             } else {
                 self.answer_all_try_again();
             }
             self.do_duties(now);
-            self.update_place(now)?;
+            self.update_membership(now)?;
             if !self.consensus.has_work() {
                 self.greet_due(now, send);
                 return Ok(());
@@ -256,7 +275,7 @@ impl Member {
         self.consensus.has_stopped()
     }
 
-    /// Its member id in raft; `None` while its directory has no place in a cluster.
+    /// Its member id in raft; `None` while its directory belongs to no cluster.
     pub fn member_id(&self) -> Option<u64> {
         self.identity.member
     }
@@ -295,11 +314,6 @@ impl Member {
     /// What a gateway watches: the volumes attached to it. Look again when [`State::gateway_revision`] rises.
     pub fn gateway_view(&self, gateway: &GatewayId) -> v1::GatewayView {
         GatewayWatch::new(gateway.clone(), false).next(&self.shared.state()).unwrap_or_default()
-    }
-
-    /// The volume with this name, with its health. Only the leader knows live values.
-    pub fn volume_view(&self, name: &str, now: Moment) -> Option<v1::Volume> {
-        self.view(now, |view| view.state.volume_named(name).map(|volume| view.volume(volume)))
     }
 
     /// Passes the state and what was heard recently to `look`.

@@ -1,140 +1,249 @@
-//! The requests to a member, and its answers.
+//! The requests that managers answer, each declared once in [`requests!`](crate::requests).
 
+use super::handlers;
+use super::refused::Refused;
+use super::step::{Context, Next};
 use quoin_api::v1;
-use quoin_cluster::{Command, Outcome, Refusal, RefusalKind, RequestId};
+use quoin_cluster::{Command, Outcome, RequestId};
 use quoin_types::{DirectoryId, Moment};
 
-/// A request's number, chosen by the caller. The answer carries it.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub struct Ticket(pub u64);
+/// Passes the table of all requests to another macro. From it, this module makes the enums and the dispatch, and
+/// `quoin_manager_shell` makes the gRPC services.
+///
+/// A line has the method's name in Rust and in `proto/`, its request and its reply, its handler in `handlers/`, the
+/// [`Role`] that may call it, and its [`Effect`]. A method without a line does not compile, nor does a handler with
+/// other types. The format that a change needs is declared with its [`Command`].
+#[macro_export]
+macro_rules! requests {
+    ($generate:ident) => {
+        $generate! {
+            Cluster {
+                create_volume CreateVolume(v1::CreateVolumeRequest) -> v1::Volume = volumes::create, Admin, Grows;
+                get_volume GetVolume(v1::GetVolumeRequest) -> v1::Volume = volumes::get, Viewer, Reads;
+                list_volumes ListVolumes(v1::ListVolumesRequest) -> v1::ListVolumesReply = volumes::list, Viewer, Reads;
+                delete_volume DeleteVolume(v1::DeleteVolumeRequest) -> v1::DeleteVolumeReply = volumes::delete, Admin, Changes;
+                resize_volume ResizeVolume(v1::ResizeVolumeRequest) -> v1::Volume = volumes::resize, Admin, Grows;
+                modify_volume ModifyVolume(v1::ModifyVolumeRequest) -> v1::Volume = volumes::modify, Admin, Changes;
+                rename_volume RenameVolume(v1::RenameVolumeRequest) -> v1::Volume = volumes::rename, Admin, Changes;
+                get_capacity GetCapacity(v1::GetCapacityRequest) -> v1::Capacity = volumes::capacity, Viewer, Reads;
 
-/// A request with its id and deadline.
+                publish_volume PublishVolume(v1::PublishVolumeRequest) -> v1::Volume = publications::publish, Admin, Changes;
+                fence Fence(v1::FenceRequest) -> v1::FenceReply = publications::fence, Admin, Changes;
+                set_content SetContent(v1::SetContentRequest) -> v1::Volume = publications::set_content, Admin, Changes;
+                hand_over HandOver(v1::HandOverRequest) -> v1::Volume = iscsi::hand_over, Admin, Changes;
+                clear_reservations ClearReservations(v1::ClearReservationsRequest) -> v1::Volume = iscsi::clear_reservations, Admin, Changes;
+
+                move_replica MoveReplica(v1::MoveReplicaRequest) -> v1::Volume = changes::move_replica, Admin, Changes;
+                spread_replicas SpreadReplicas(v1::SpreadReplicasRequest) -> v1::Volume = changes::spread, Admin, Changes;
+                set_replicas SetReplicas(v1::SetReplicasRequest) -> v1::Volume = changes::set_replicas, Admin, Changes;
+                abort_change AbortChange(v1::AbortChangeRequest) -> v1::Volume = changes::abort, Admin, Changes;
+                salvage_volume SalvageVolume(v1::SalvageVolumeRequest) -> v1::SalvagePlan = salvage::salvage, Admin, Changes;
+
+                create_snapshot CreateSnapshot(v1::CreateSnapshotRequest) -> v1::Snapshot = snapshots::create, Admin, Grows;
+                delete_snapshot DeleteSnapshot(v1::DeleteSnapshotRequest) -> v1::DeleteSnapshotReply = snapshots::delete, Admin, Changes;
+                list_snapshots ListSnapshots(v1::ListSnapshotsRequest) -> v1::ListSnapshotsReply = snapshots::list, Viewer, Reads;
+
+                list_gateways ListGateways(v1::ListGatewaysRequest) -> v1::ListGatewaysReply = gateway_admin::list, Viewer, Reads;
+                detach_volume DetachVolume(v1::DetachVolumeRequest) -> v1::Volume = gateway_admin::detach, Admin, Changes;
+                forget_gateway ForgetGateway(v1::ForgetGatewayRequest) -> v1::ForgetGatewayReply = gateway_admin::forget, Admin, Changes;
+
+                list_nodes ListNodes(v1::ListNodesRequest) -> v1::ListNodesReply = node_admin::list, Viewer, Reads;
+                get_node GetNode(v1::GetNodeRequest) -> v1::Node = node_admin::get, Viewer, Reads;
+                remove_node RemoveNode(v1::RemoveNodeRequest) -> v1::RemoveNodeReply = node_admin::remove, Admin, Changes;
+                set_node_mode SetNodeMode(v1::SetNodeModeRequest) -> v1::Node = node_admin::set_mode, Admin, Changes;
+                label_node LabelNode(v1::LabelNodeRequest) -> v1::Node = node_admin::label, Admin, Changes;
+                announce_maintenance AnnounceMaintenance(v1::AnnounceMaintenanceRequest) -> v1::AnnounceMaintenanceReply = node_admin::announce_maintenance, Admin, Changes;
+
+                list_managers ListManagers(v1::ListManagersRequest) -> v1::ListManagersReply = status::managers, Viewer, Reads;
+                add_manager AddManager(v1::AddManagerRequest) -> v1::ChangeManagersReply = managers::add, Admin, ChangesManagers;
+                replace_manager ReplaceManager(v1::ReplaceManagerRequest) -> v1::ChangeManagersReply = managers::replace, Admin, ChangesManagers;
+                remove_manager RemoveManager(v1::RemoveManagerRequest) -> v1::ChangeManagersReply = managers::remove, Admin, ChangesManagers;
+                transfer_leader TransferLeader(v1::TransferLeaderRequest) -> v1::ChangeManagersReply = managers::transfer_leader, Admin, Changes;
+
+                get_status GetStatus(v1::GetStatusRequest) -> v1::ClusterStatus = status::get, Viewer, Reads;
+                list_events ListEvents(v1::ListEventsRequest) -> v1::ListEventsReply = status::events, Viewer, Reads;
+                get_quotas GetQuotas(v1::GetQuotasRequest) -> v1::Quotas = quotas::get, Viewer, Reads;
+                set_quota SetQuota(v1::SetQuotaRequest) -> v1::Quotas = quotas::set, Admin, Changes;
+                set_overcommit SetOvercommit(v1::SetOvercommitRequest) -> v1::Quotas = quotas::set_overcommit, Admin, Changes;
+            }
+            Agent {
+                register_node RegisterNode(v1::RegisterNodeRequest) -> v1::RegisterNodeReply = nodes::register, Node, Changes;
+                node_heartbeat NodeHeartbeat(v1::NodeHeartbeatRequest) -> v1::HeartbeatReply = nodes::heartbeat, Node, Changes;
+                report_replicas ReportReplicas(v1::ReportReplicasRequest) -> v1::ReportReplicasReply = nodes::report_replicas, Node, Changes;
+
+                attach Attach(v1::AttachRequest) -> v1::AttachReply = gateways::attach, Gateway, Changes;
+                detach Detach(v1::DetachRequest) -> v1::DetachReply = gateways::detach, Gateway, Changes;
+                gateway_heartbeat GatewayHeartbeat(v1::GatewayHeartbeatRequest) -> v1::HeartbeatReply = gateways::heartbeat, Gateway, Changes;
+                set_reservations SetReservations(v1::SetReservationsRequest) -> v1::SetReservationsReply = iscsi::set_reservations, Gateway, Changes;
+                announce_login AnnounceLogin(v1::AnnounceLoginRequest) -> v1::AnnounceLoginReply = iscsi::announce_login, Gateway, Changes;
+            }
+            // No service offers these.
+            Internal {
+                admit_manager AdmitManager(AdmitManager) -> v1::ChangeManagersReply = managers::admit, Leader, Changes;
+                confirm_members ConfirmMembers(ConfirmMembers) -> v1::ChangeManagersReply = managers::confirm, Leader, Changes;
+                propose Propose(Command) -> Outcome = managers::propose, Leader, Changes;
+            }
+        }
+    };
+}
+
+macro_rules! enums {
+    ($($service:ident {
+        $($method:ident $name:ident($request:ty) -> $reply:ty = $module:ident::$handler:ident, $role:ident, $effect:ident;)*
+    })*) => {
+        /// A request to the managers.
+        #[derive(Clone, PartialEq, Debug)]
+        #[allow(missing_docs, reason = "each is the method of the same name in proto/quoin/v1")]
+        pub enum Request {
+            $($($name($request),)*)*
+        }
+
+        /// The reply to the request of the same name.
+        #[derive(Clone, PartialEq, Debug)]
+        #[allow(missing_docs, clippy::large_enum_variant, reason = "it is moved only once or twice")]
+        pub enum Reply {
+            $($($name($reply),)*)*
+        }
+
+        impl Request {
+            /// Who may make this request.
+            pub fn role(&self) -> Role {
+                match self {
+                    $($(Self::$name(_) => Role::$role,)*)*
+                }
+            }
+
+            /// What it does to the cluster.
+            pub fn effect(&self) -> Effect {
+                match self {
+                    $($(Self::$name(_) => Effect::$effect,)*)*
+                }
+            }
+
+            /// Decides its next step.
+            pub(super) fn handle(&self, cx: &mut Context<'_>) -> Next<Reply> {
+                match self {
+                    $($(Self::$name(request) => Ok(handlers::$module::$handler(request, cx)?.map(Reply::$name)),)*)*
+                }
+            }
+        }
+
+        $($(
+            impl From<$request> for Request {
+                fn from(request: $request) -> Self {
+                    Self::$name(request)
+                }
+            }
+
+            impl Method for $request {
+                type Reply = $reply;
+
+                fn reply(reply: Reply) -> Option<$reply> {
+                    if let Reply::$name(reply) = reply { Some(reply) } else { None }
+                }
+            }
+        )*)*
+    };
+}
+
+requests!(enums);
+
+/// A request that knows the type of its reply.
+pub trait Method: Into<Request> {
+    /// That type.
+    type Reply;
+
+    /// Unwraps the reply; `None` if it belongs to another kind of request.
+    fn reply(reply: Reply) -> Option<Self::Reply>;
+}
+
+/// The leader makes a waiting manager a member, in place of one with the same number.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct AdmitManager {
+    pub(super) number: u64,
+    pub(super) address: String,
+    pub(super) directory: DirectoryId,
+}
+
+/// The leader makes sure that a majority of the managers knows who the members are.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct ConfirmMembers;
+
+/// What a request does to the cluster.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Effect {
+    /// Nothing.
+    Reads,
+    /// It changes the state, or what the leader knows.
+    Changes,
+    /// It makes the state larger for good, so it is refused while the managers' disks are full. Nothing that may help to
+    /// free space belongs here.
+    Grows,
+    /// It changes the members, so it interrupts the leader's own work on them.
+    ChangesManagers,
+}
+
+/// Who may make a request.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Role {
+    /// People and tools that only look.
+    Viewer,
+    /// People and tools that manage the cluster.
+    Admin,
+    /// A storage node.
+    Node,
+    /// A gateway.
+    Gateway,
+    /// The leader itself.
+    Leader,
+}
+
+/// Who has made a request.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Caller {
+    /// Anybody who reaches a manager's port.
+    Anonymous,
+    /// The leader itself.
+    Leader,
+}
+
+impl Caller {
+    /// Whether the caller may make the requests of a role.
+    pub(super) fn has(&self, role: Role) -> bool {
+        match self {
+            Self::Anonymous => role != Role::Leader,
+            Self::Leader => true,
+        }
+    }
+}
+
+/// A request with its id, its caller and its deadline.
 #[derive(Clone, PartialEq, Debug)]
-pub struct Asked {
+pub struct Call {
     /// The same for all retries, whichever member they go to, so that the request is carried out once.
     pub request_id: RequestId,
+    /// Who has made it.
+    pub caller: Caller,
     /// The request is answered by then, if only with [`Answer::TryAgain`].
     pub deadline: Moment,
     /// The request itself.
     pub request: Request,
 }
 
-/// The requests that a leader answers.
-#[derive(Clone, PartialEq, Debug)]
-#[allow(missing_docs, reason = "each is the method of the same name in proto/quoin/v1")]
-pub enum Request {
-    RegisterNode(v1::RegisterNodeRequest),
-    NodeHeartbeat(v1::NodeHeartbeatRequest),
-    ReportReplicas(v1::ReportReplicasRequest),
-    RemoveNode(v1::RemoveNodeRequest),
-    SetNodeMode(v1::SetNodeModeRequest),
-    AnnounceMaintenance(v1::AnnounceMaintenanceRequest),
-    LabelNode(v1::LabelNodeRequest),
-    SetQuota(v1::SetQuotaRequest),
-    SetOvercommit(v1::SetOvercommitRequest),
-    TransferLeader(v1::TransferLeaderRequest),
-    Attach(v1::AttachRequest),
-    Detach(v1::DetachRequest),
-    SetReservations(v1::SetReservationsRequest),
-    AnnounceLogin(v1::AnnounceLoginRequest),
-    GatewayHeartbeat(v1::GatewayHeartbeatRequest),
-    CreateVolume(v1::CreateVolumeRequest),
-    ResizeVolume(v1::ResizeVolumeRequest),
-    DeleteVolume(v1::DeleteVolumeRequest),
-    ModifyVolume(v1::ModifyVolumeRequest),
-    PublishVolume(v1::PublishVolumeRequest),
-    Fence(v1::FenceRequest),
-    SetContent(v1::SetContentRequest),
-    HandOver(v1::HandOverRequest),
-    ClearReservations(v1::ClearReservationsRequest),
-    MoveReplica(v1::MoveReplicaRequest),
-    SpreadReplicas(v1::SpreadReplicasRequest),
-    SetReplicas(v1::SetReplicasRequest),
-    AbortChange(v1::AbortChangeRequest),
-    SalvageVolume(v1::SalvageVolumeRequest),
-    CreateSnapshot(v1::CreateSnapshotRequest),
-    DeleteSnapshot(v1::DeleteSnapshotRequest),
-    /// Proposes a command as it is.
-    Propose(Command),
-    /// Answered when this member has applied everything that was committed when the request came. Reading its state is
-    /// linearizable then.
-    Read,
-    /// Takes in a manager under a new number; answered when it votes. This request and the next ones may be repeated at
-    /// any time, and continue where they were.
-    AddManager {
-        /// Its number.
-        number: u64,
-        /// Its address (`host:port`), where it waits with an empty directory.
-        address: String,
-    },
-    /// Replaces a manager with one on another machine.
-    ReplaceManager {
-        /// The manager's number.
-        number: u64,
-        /// The address where the new one waits.
-        address: String,
-    },
-    /// Removes a manager.
-    RemoveManager {
-        /// Its number.
-        number: u64,
-    },
-    /// Makes sure that a majority of the managers knows who they are. Used only by the leader itself.
-    SettleManagers,
-    /// Gives a place to a directory. Used only by the leader itself.
-    SeatManager {
-        /// The number of the place.
-        number: u64,
-        /// The address of the directory's manager.
-        address: String,
-        /// The directory.
-        directory: DirectoryId,
-    },
-}
-
-impl Request {
-    /// Whether an operator asks to change the managers.
-    pub(super) fn changes_managers(&self) -> bool {
-        matches!(self, Self::AddManager { .. } | Self::ReplaceManager { .. } | Self::RemoveManager { .. })
+impl Call {
+    /// A call by an [anonymous](Caller::Anonymous) caller.
+    pub fn new(request_id: RequestId, deadline: Moment, request: impl Into<Request>) -> Self {
+        Self { request_id, caller: Caller::Anonymous, deadline, request: request.into() }
     }
 }
 
-/// The replies of a leader.
-#[derive(Clone, PartialEq, Debug)]
-#[allow(missing_docs, reason = "each is the reply to the request of the same name")]
-pub enum Reply {
-    RegisterNode(v1::RegisterNodeReply),
-    /// To a storage node or a gateway.
-    Heartbeat(v1::HeartbeatReply),
-    ReportReplicas(v1::ReportReplicasReply),
-    RemoveNode(v1::RemoveNodeReply),
-    /// The node as it is now.
-    Node(Box<v1::Node>),
-    AnnounceMaintenance(v1::AnnounceMaintenanceReply),
-    /// All quotas.
-    Quotas(v1::Quotas),
-    Attach(Box<v1::AttachReply>),
-    Detach(v1::DetachReply),
-    SetReservations(v1::SetReservationsReply),
-    AnnounceLogin(v1::AnnounceLoginReply),
-    /// The volume was created, grown or otherwise changed, or will be: its state says which.
-    Volume(Box<v1::Volume>),
-    DeleteVolume(v1::DeleteVolumeReply),
-    Fence(v1::FenceReply),
-    SalvageVolume(v1::SalvagePlan),
-    /// The snapshot was taken, or will be: its state says which.
-    Snapshot(v1::Snapshot),
-    DeleteSnapshot(v1::DeleteSnapshotReply),
-    /// The outcome of a command.
-    Applied(Outcome),
-    /// This member's state is current.
-    Current(Current),
-    /// The managers are as requested.
-    MembersChanged(MembersChanged),
-}
+/// A call's number, chosen by whoever runs the member. The answer carries it.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub struct Ticket(pub u64);
 
 /// What became of a request.
 #[derive(Clone, PartialEq, Debug)]
+#[allow(clippy::large_enum_variant, reason = "it is moved only once or twice")]
 pub enum Answer {
     /// It was carried out.
     Reply(Reply),
@@ -146,94 +255,4 @@ pub enum Answer {
         /// The member id of the leader, as far as this member knows.
         leader: Option<u64>,
     },
-}
-
-/// Why a request cannot be carried out.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Refused {
-    /// For programs.
-    pub kind: RefusalKind,
-    /// For people: what is wrong.
-    pub message: String,
-    /// For people: what to do about it. May be empty.
-    pub hint: String,
-}
-
-impl Refused {
-    /// The request is wrong in any state.
-    pub(crate) fn invalid(message: &str) -> Self {
-        Self { kind: RefusalKind::Invalid, message: message.to_owned(), hint: String::new() }
-    }
-
-    /// Something that the request names does not exist.
-    pub(crate) fn not_found(message: String, hint: &str) -> Self {
-        Self { kind: RefusalKind::NotFound, message, hint: hint.to_owned() }
-    }
-
-    /// The request cannot be carried out now.
-    pub(crate) fn precondition(message: String, hint: &str) -> Self {
-        Self { kind: RefusalKind::Precondition, message, hint: hint.to_owned() }
-    }
-}
-
-impl From<Refusal> for Refused {
-    fn from(refusal: Refusal) -> Self {
-        Self { kind: refusal.kind(), message: refusal.to_string(), hint: refusal.hint().to_owned() }
-    }
-}
-
-/// The reply to [`Request::Read`]: this member's state is current.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Current;
-
-/// The managers are as requested, and a majority of them knows it.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct MembersChanged;
-
-/// The reply belongs to another kind of request, which is a bug in this program.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct OtherReply;
-
-macro_rules! replies {
-    ($($variant:ident: $message:ty, $wrap:expr, $unwrap:expr;)*) => {$(
-        impl From<$message> for Reply {
-            fn from(message: $message) -> Self {
-                Reply::$variant($wrap(message))
-            }
-        }
-
-        impl TryFrom<Reply> for $message {
-            type Error = OtherReply;
-
-            fn try_from(reply: Reply) -> Result<Self, OtherReply> {
-                match reply {
-                    Reply::$variant(message) => Ok($unwrap(message)),
-                    _ => Err(OtherReply),
-                }
-            }
-        }
-    )*};
-}
-
-replies! {
-    RegisterNode: v1::RegisterNodeReply, std::convert::identity, std::convert::identity;
-    Heartbeat: v1::HeartbeatReply, std::convert::identity, std::convert::identity;
-    ReportReplicas: v1::ReportReplicasReply, std::convert::identity, std::convert::identity;
-    RemoveNode: v1::RemoveNodeReply, std::convert::identity, std::convert::identity;
-    Node: v1::Node, Box::new, |boxed: Box<v1::Node>| *boxed;
-    AnnounceMaintenance: v1::AnnounceMaintenanceReply, std::convert::identity, std::convert::identity;
-    Quotas: v1::Quotas, std::convert::identity, std::convert::identity;
-    Attach: v1::AttachReply, Box::new, |boxed: Box<v1::AttachReply>| *boxed;
-    Detach: v1::DetachReply, std::convert::identity, std::convert::identity;
-    SetReservations: v1::SetReservationsReply, std::convert::identity, std::convert::identity;
-    AnnounceLogin: v1::AnnounceLoginReply, std::convert::identity, std::convert::identity;
-    Volume: v1::Volume, Box::new, |boxed: Box<v1::Volume>| *boxed;
-    DeleteVolume: v1::DeleteVolumeReply, std::convert::identity, std::convert::identity;
-    Fence: v1::FenceReply, std::convert::identity, std::convert::identity;
-    SalvageVolume: v1::SalvagePlan, std::convert::identity, std::convert::identity;
-    Snapshot: v1::Snapshot, std::convert::identity, std::convert::identity;
-    DeleteSnapshot: v1::DeleteSnapshotReply, std::convert::identity, std::convert::identity;
-    Current: Current, std::convert::identity, std::convert::identity;
-    MembersChanged: MembersChanged, std::convert::identity, std::convert::identity;
-    Applied: Outcome, std::convert::identity, std::convert::identity;
 }

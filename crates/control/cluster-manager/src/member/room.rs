@@ -2,16 +2,10 @@
 //! some in reserve. So that this lasts, people's requests that would make the state larger are refused.
 
 use super::Member;
-use super::place::SILENT_TICKS;
-use super::request::{Asked, Refused, Request};
+use super::membership::SILENT_TICKS;
+use super::refused::Refused;
+use super::request::{Call, Effect};
 use quoin_types::{Moment, quorum};
-
-impl Request {
-    /// Whether it makes the state larger for good. Whatever may help to free space is not among them.
-    fn needs_room(&self) -> bool {
-        matches!(self, Self::CreateVolume(_) | Self::ResizeVolume(_) | Self::CreateSnapshot(_))
-    }
-}
 
 impl Member {
     /// Looks again for room if there was none.
@@ -36,8 +30,8 @@ impl Member {
     }
 
     /// Why a request cannot be carried out if too few members have room for it.
-    pub(super) fn room_refusal(&self, asked: &Asked, now: Moment) -> Option<Refused> {
-        if !asked.request.needs_room() {
+    pub(super) fn room_refusal(&self, call: &Call, now: Moment) -> Option<Refused> {
+        if call.request.effect() != Effect::Grows {
             return None;
         }
         let progress = self.shared.progress();
@@ -54,12 +48,16 @@ impl Member {
         drop(progress);
         let state = self.shared.state();
         // One that was carried out before gets its answer again.
-        if state.answer_to(asked.request_id).is_some() {
+        if state.answer_to(call.request_id).is_some() {
             return None;
         }
         let numbers = full.iter().filter_map(|member| state.managers().get(member));
         let numbers: Vec<String> = numbers.map(|manager| manager.number.to_string()).collect();
         let message = format!("too few cluster managers have free disk space (full: {})", numbers.join(", "));
-        Some(Refused::precondition(message, "free some space on the filesystems of their data directories"))
+        Some(Refused::precondition(
+            "managers_full",
+            message,
+            "free some space on the filesystems of their data directories",
+        ))
     }
 }

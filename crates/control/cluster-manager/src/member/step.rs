@@ -1,57 +1,80 @@
-//! How requests are processed: a decision for each step, which depends only on its arguments.
+//! How a request is handled: one decision for each step.
 //!
-//! A decision is made from the request, the [`Point`] that it has reached and what the leader knows then. It says what
-//! must happen next; the caller does that and comes back. So a decision never waits, and is the same in a server and in
-//! a simulator.
+//! A handler decides from the request, the [`Trigger`] and what the leader knows. It returns the next [`Step`], which
+//! `jobs` carries out before it calls the handler again. So a handler never waits, and is the same in a server and in a
+//! simulator. Most handlers are a call of [`Context::read`], [`Context::propose`] or [`Context::change`].
 
-use super::request::{Current, Refused, Reply, Request};
-use super::{
-    amendments, changes, gateways, iscsi, managers, node_care, nodes, quotas, salvage, snapshots, volumes,
-};
-use crate::circle::Circle;
+use super::manager_list::ManagerList;
+use super::refused::Refused;
 use crate::live::Live;
+use crate::peers::Peers;
 use crate::raft::{Consensus, MemberChange};
 use crate::view::View;
-use quoin_cluster::{Command, Outcome, Refusal, RequestId, State};
+use quoin_cluster::{Command, Format, Manager, Outcome, Refusal, RefusalKind, State};
 use quoin_types::{Moment, NodeId, SnapshotId, VolumeId};
 use std::time::Duration;
 
-/// How far a request has come.
+/// How much of a request's time is reserved for answering.
+pub(super) const TIME_TO_ANSWER: Duration = Duration::from_millis(500);
+
+/// Why a handler is called.
 #[derive(Clone, PartialEq, Debug)]
-pub(super) enum Point {
-    /// It has just arrived.
-    Begun,
-    /// Everything that was committed when it asked to read is applied here.
+pub(super) enum Trigger {
+    /// The request has just arrived.
+    Arrived,
+    /// Everything that was committed before its [`Step::Read`] is applied here.
     Current,
     /// What it waits for may have happened, or its time is up.
-    Look(Until),
-    /// Its command was carried out or refused.
+    Recheck(Until),
+    /// Its command was carried out or refused. A repeated request whose command was carried out before starts here, even
+    /// if it would be refused by now.
     Applied(Result<Outcome, Refusal>),
 }
 
-/// What must happen next.
+/// What must happen next to a request whose reply is an `R`.
 #[derive(Clone, PartialEq, Debug)]
-pub(super) enum Step {
+pub(super) enum Step<R> {
     /// Answer the request.
-    Answer(Reply),
-    /// Continue when this member is [`Point::Current`].
+    Answer(R),
+    /// Continue when this member is [`Trigger::Current`].
     Read,
-    /// Propose this under the request's id, and continue when it is [`Point::Applied`].
+    /// Propose this under the request's id, and continue when it is [`Trigger::Applied`].
     Propose(Command),
     /// Like [`Step::Propose`], but under a new id, because the request needs several commands.
     ProposeAlso(Command),
-    /// Propose a change of the members, and continue when it is [`Point::Applied`].
+    /// Propose a change of the members, and continue when it is [`Trigger::Applied`].
     Change(MemberChange),
-    /// Make sure that a majority of the members knows who they are, and continue with [`Until::Settled`].
-    Settle,
-    /// Hand over leadership; the next leader does the rest.
-    Resign,
-    /// The same, to this member.
-    ResignTo(u64),
-    /// Look again when something has happened.
+    /// Make sure that a majority of the members knows who they are, and continue with [`Until::MembersConfirmed`].
+    ConfirmMembers,
+    /// Hand over leadership, to this member or to any; the next leader does the rest.
+    Resign(Option<u64>),
+    /// Check again when something has happened.
     Wait(Until),
     /// Tell the caller to try again.
     TryAgain,
+}
+
+/// A handler's decision.
+pub(super) type Next<R> = Result<Step<R>, Refused>;
+
+impl<R> Step<R> {
+    pub(super) fn propose(command: impl Into<Command>) -> Self {
+        Self::Propose(command.into())
+    }
+
+    pub(super) fn map<T>(self, wrap: impl FnOnce(R) -> T) -> Step<T> {
+        match self {
+            Self::Answer(reply) => Step::Answer(wrap(reply)),
+            Self::Read => Step::Read,
+            Self::Propose(command) => Step::Propose(command),
+            Self::ProposeAlso(command) => Step::ProposeAlso(command),
+            Self::Change(change) => Step::Change(change),
+            Self::ConfirmMembers => Step::ConfirmMembers,
+            Self::Resign(successor) => Step::Resign(successor),
+            Self::Wait(until) => Step::Wait(until),
+            Self::TryAgain => Step::TryAgain,
+        }
+    }
 }
 
 /// What a request waits for.
@@ -62,7 +85,7 @@ pub(super) enum Until {
     /// A volume's gateway has reported after this moment.
     Reported(Moment),
     /// A volume's replicas exist.
-    Made(VolumeId),
+    Created(VolumeId),
     /// A volume has grown.
     Grown(VolumeId),
     /// A snapshot is ready.
@@ -70,21 +93,21 @@ pub(super) enum Until {
     /// A withdrawn publication has ended.
     Fenced,
     /// A majority of the members knows who they are.
-    Settled,
+    MembersConfirmed,
     /// The state says that this start of a node is over.
     Gone(NodeId, u64),
 }
 
 /// What a decision is made from.
 pub(super) struct Context<'a> {
+    pub(super) trigger: Trigger,
     /// This member's id in raft.
     pub(super) id: u64,
-    /// The request's own id.
-    pub(super) request: RequestId,
     pub(super) state: &'a State,
     pub(super) live: &'a mut Live,
     pub(super) consensus: &'a Consensus,
-    pub(super) circle: &'a Circle,
+    pub(super) peers: &'a Peers,
+    pub(super) managers: ManagerList<'a>,
     pub(super) now: Moment,
     /// How much time the request has left.
     pub(super) left: Duration,
@@ -95,71 +118,65 @@ pub(super) struct Context<'a> {
 }
 
 impl Context<'_> {
+    /// Handles a request that only reads. It sees every change that was answered before it arrived.
+    pub(super) fn read<R>(&self, reply: impl FnOnce(View<'_>) -> Result<R, Refused>) -> Next<R> {
+        if self.trigger == Trigger::Arrived { Ok(Step::Read) } else { reply(self.view()).map(Step::Answer) }
+    }
+
+    /// Handles a request whose command does not depend on the state.
+    pub(super) fn propose<R>(
+        &self,
+        command: impl Into<Command>,
+        reply: impl FnOnce(Outcome, &Self) -> Result<R, Refused>,
+    ) -> Next<R> {
+        match &self.trigger {
+            Trigger::Applied(result) => reply(result.clone()?, self).map(Step::Answer),
+            _ => Ok(Step::propose(command)),
+        }
+    }
+
+    /// Handles a request whose command is planned from the current state. If the command is refused because that state
+    /// has changed in the meantime, it is planned again.
+    pub(super) fn change<R>(
+        &mut self,
+        plan: impl FnOnce(&mut Self) -> Next<R>,
+        reply: impl FnOnce(Outcome, &Self) -> Result<R, Refused>,
+    ) -> Next<R> {
+        match &self.trigger {
+            Trigger::Arrived => Ok(Step::Read),
+            Trigger::Applied(Err(refusal)) if refusal.kind() == RefusalKind::Stale => Ok(Step::Read),
+            Trigger::Applied(result) => reply(result.clone()?, self).map(Step::Answer),
+            Trigger::Current | Trigger::Recheck(_) => plan(self),
+        }
+    }
+
     /// Whether the request has more time left than this.
     pub(super) fn has_time_for(&self, wait: Duration) -> bool {
         self.left > wait
     }
 
-    /// A request that was carried out before continues from there, even if it would be refused by now.
-    pub(super) fn unless_repeated(&self, point: Point) -> Point {
-        self.state.answer_to(self.request).map_or(point, |outcome| Point::Applied(Ok(outcome)))
-    }
-
     pub(super) fn view(&self) -> View<'_> {
         View { state: self.state, live: self.live, now: self.now }
     }
+
+    /// Refuses a request that needs a format which not every manager knows yet. Commands are checked without this.
+    pub(super) fn require(&self, format: Format) -> Result<(), Refused> {
+        check_format(format, self.state, self.peers)
+    }
 }
 
-/// Decides the next step of a request.
-pub(super) fn step(request: &Request, point: Point, cx: &mut Context<'_>) -> Result<Step, Refused> {
-    match request {
-        Request::RegisterNode(asked) => nodes::register(asked, point, cx),
-        Request::NodeHeartbeat(asked) => nodes::heartbeat(asked, &point, cx),
-        Request::RemoveNode(asked) => node_care::remove(asked, point, cx),
-        Request::SetNodeMode(asked) => node_care::set_mode(asked, point, cx),
-        Request::LabelNode(asked) => node_care::label(asked, point, cx),
-        Request::AnnounceMaintenance(asked) => node_care::announce_maintenance(asked, point, cx),
-        Request::ReportReplicas(asked) => nodes::report_replicas(asked, point, cx),
-        Request::Attach(asked) => gateways::attach(asked, point, cx),
-        Request::Detach(asked) => gateways::detach(asked, point),
-        Request::GatewayHeartbeat(asked) => gateways::heartbeat(asked, point, cx),
-        Request::CreateVolume(asked) => volumes::create(asked, point, cx),
-        Request::ResizeVolume(asked) => volumes::resize(asked, point, cx),
-        Request::DeleteVolume(asked) => volumes::delete(asked, point, cx),
-        Request::ModifyVolume(asked) => amendments::modify(asked, point, cx),
-        Request::PublishVolume(asked) => amendments::publish(asked, point, cx),
-        Request::Fence(asked) => amendments::fence(asked, &point, cx),
-        Request::SetContent(asked) => amendments::set_content(asked, point, cx),
-        Request::HandOver(asked) => iscsi::hand_over(asked, point, cx),
-        Request::SetReservations(asked) => iscsi::set_reservations(asked, point, cx),
-        Request::AnnounceLogin(asked) => iscsi::announce_login(asked, &point, cx),
-        Request::ClearReservations(asked) => iscsi::clear_reservations(asked, point, cx),
-        Request::MoveReplica(asked) => changes::move_replica(asked, point, cx),
-        Request::SpreadReplicas(asked) => changes::spread_replicas(asked, point, cx),
-        Request::SetReplicas(asked) => changes::set_replicas(asked, point, cx),
-        Request::AbortChange(asked) => changes::abort(asked, point, cx),
-        Request::SalvageVolume(asked) => salvage::salvage(asked, point, cx),
-        Request::CreateSnapshot(asked) => snapshots::create(asked, point, cx),
-        Request::DeleteSnapshot(asked) => snapshots::delete(asked, point),
-        Request::Propose(command) => match point {
-            Point::Applied(result) => Ok(Step::Answer(Reply::Applied(result?))),
-            _ => Ok(Step::Propose(command.clone())),
-        },
-        Request::Read => match point {
-            Point::Current => Ok(Step::Answer(Current.into())),
-            _ => Ok(Step::Read),
-        },
-        Request::TransferLeader(asked) => managers::transfer_leader(asked, &point, cx),
-        Request::SetQuota(asked) => quotas::set(asked, point, cx),
-        Request::SetOvercommit(asked) => quotas::set_overcommit(asked, point, cx),
-        Request::AddManager { number, address } => managers::add(*number, address, &point, cx),
-        Request::ReplaceManager { number, address } => managers::replace(*number, address, &point, cx),
-        Request::RemoveManager { number } => managers::remove(*number, &point, cx),
-        Request::SettleManagers => managers::settle(&point, cx),
-        Request::SeatManager { number, address, directory } => {
-            managers::seat(*number, address, *directory, &point, cx)
-        }
+pub(super) fn check_format(format: Format, state: &State, peers: &Peers) -> Result<(), Refused> {
+    if state.format() >= format {
+        return Ok(());
     }
+    let is_older = |manager: &&Manager| {
+        let who = peers.manager_at(&manager.address);
+        peers.is_older(&manager.address) || who.is_some_and(|who| who.format < format as u32)
+    };
+    let older = state.managers().values().find(is_older);
+    let who = older.map_or_else(|| "a manager".to_owned(), |older| format!("manager {}", older.number));
+    let hint = "upgrade all managers first, and start those that are not running";
+    Err(Refused::precondition("manager_too_old", format!("{who} runs an older version"), hint))
 }
 
 /// The command's outcome is of another kind than expected: the request's id was used before, for another request.

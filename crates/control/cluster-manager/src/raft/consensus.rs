@@ -7,7 +7,7 @@
 use super::backend::Room;
 use super::guard::{self, Verdict};
 use super::log::Log;
-use super::pending::{Asker, Heard, Pending};
+use super::pending::{Pending, RaftAnswer, Token};
 use super::random;
 use super::store::StoreError;
 use super::{InboundMessage, RaftMessage, logger};
@@ -92,7 +92,7 @@ impl Consensus {
     }
 
     /// Takes a place in a cluster, or founds one with its first snapshot. The old log is removed.
-    pub(crate) fn take_place(
+    pub(crate) fn join(
         &mut self,
         identity: &Identity,
         first: Option<(&State, Vec<u64>)>,
@@ -101,7 +101,7 @@ impl Consensus {
             let conf_state = Some(ConfState { voters, ..ConfState::default() });
             (SnapshotMetadata { conf_state, index: 1, term: 1 }, state)
         });
-        self.node.mut_store().take_place(identity, first)?;
+        self.node.mut_store().join(identity, first)?;
         self.shared.change_state(|state| *state = State::default());
         self.begin_again(identity.member)
     }
@@ -154,8 +154,12 @@ impl Consensus {
         match guard::judge(&self.node.raft, &message) {
             Verdict::Fit => {}
             Verdict::Unfit(why) => return tracing::warn!(from, why, "a raft message is dropped"),
-            Verdict::Forgotten(why) => {
-                tracing::error!(from, why, "this data directory forgot its promises, so it no longer votes");
+            Verdict::RolledBack(why) => {
+                tracing::error!(
+                    from,
+                    why,
+                    "this data directory has lost Raft entries (was it restored from a backup?), so this manager no longer votes"
+                );
                 self.has_forgotten = true;
                 return;
             }
@@ -179,21 +183,21 @@ impl Consensus {
         first_entries && self.node.store().conf_state().voters.is_empty()
     }
 
-    /// Proposes a command. `asker` hears when it is applied here, or is told to try again.
-    pub(crate) fn propose(&mut self, asker: Asker, proposal: &Proposal, now: Moment) {
+    /// Proposes a command. `token` hears when it is applied here, or is told to try again.
+    pub(crate) fn propose(&mut self, token: Token, proposal: &Proposal, now: Moment) {
         if !self.may_propose() || self.node.propose(Vec::new(), proposal.encode()).is_err() {
-            return self.pending.refuse(asker);
+            return self.pending.refuse(token);
         }
         self.shared.metrics.proposals.inc();
-        self.pending.add_proposal(proposal.request, asker, now);
+        self.pending.add_proposal(proposal.request, token, now);
     }
 
-    /// Tells `asker` when this member has applied everything that is committed now.
-    pub(crate) fn read(&mut self, asker: Asker, now: Moment) {
+    /// Tells `token` when this member has applied everything that is committed now.
+    pub(crate) fn read(&mut self, token: Token, now: Moment) {
         if self.is_leading() {
-            self.pending.add_read(asker, now);
+            self.pending.add_read(token, now);
         } else {
-            self.pending.refuse(asker);
+            self.pending.refuse(token);
         }
     }
 
@@ -251,7 +255,7 @@ impl Consensus {
     }
 
     /// The answers since the last call, each returned once.
-    pub(crate) fn take_answers(&mut self) -> Vec<(Asker, Heard)> {
+    pub(crate) fn take_answers(&mut self) -> Vec<(Token, RaftAnswer)> {
         self.pending.take_answers()
     }
 

@@ -12,7 +12,7 @@ pub(super) enum Verdict {
     /// Drop it.
     Unfit(&'static str),
     /// It proves that this member's directory has forgotten what it promised.
-    Forgotten(&'static str),
+    RolledBack(&'static str),
 }
 
 /// Checks a message before raft-rs gets it.
@@ -24,13 +24,13 @@ pub(super) fn judge(raft: &Raft<Log>, message: &Message) -> Verdict {
     match kind {
         // A leader tells a follower only about commits of entries that this follower has confirmed.
         MessageType::MsgHeartbeat if message.term >= raft.term && message.commit > last => {
-            Verdict::Forgotten(
+            Verdict::RolledBack(
                 "the leader knows of entries that this member has confirmed, but they are missing here",
             )
         }
         // Followers get the entries of a term only from its leader, so they cannot have any that it lacks.
         MessageType::MsgAppendResponse if leads(raft, message) && confirmed(message) > last => {
-            Verdict::Forgotten("a follower has entries from this leader that are missing here")
+            Verdict::RolledBack("a follower has entries from this leader that are missing here")
         }
         MessageType::MsgTimeoutNow if message.from != raft.leader_id => {
             Verdict::Unfit("only the leader may hand over leadership")

@@ -100,7 +100,7 @@ impl Log {
 
     /// Removes everything and takes a place in a cluster, in one transaction: what was promised before was promised by
     /// another member. The founder begins with a snapshot; every other manager is sent one.
-    pub(crate) fn take_place(
+    pub(crate) fn join(
         &mut self,
         identity: &Identity,
         first: Option<(SnapshotMetadata, &State)>,

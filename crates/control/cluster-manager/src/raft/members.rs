@@ -4,11 +4,11 @@
 //! step the one that it replaces is removed. So a majority never needs more members than before, nor one that was lost.
 
 use super::consensus::{Consensus, MemberError};
-use super::pending::Asker;
+use super::pending::Token;
 use super::store::StoreError;
 use prost::Message as _;
 use quoin_api::v1;
-use quoin_cluster::{Format, Manager, Outcome, RequestId, apply};
+use quoin_cluster::{Feature, Manager, Outcome, RequestId, commands};
 use quoin_types::{DirectoryId, Moment};
 use raft::eraftpb::{
     ConfChange, ConfChangeSingle, ConfChangeType, ConfChangeV2, ConfState, Entry, EntryType,
@@ -84,22 +84,22 @@ impl Consensus {
         self.hand_over();
     }
 
-    /// Proposes one step. `asker` is told to try again while another one is in progress.
+    /// Proposes one step. `token` is told to try again while another one is in progress.
     pub(crate) fn change_member(
         &mut self,
-        asker: Asker,
+        token: Token,
         request: RequestId,
         change: &MemberChange,
         now: Moment,
     ) {
         let may = self.is_leading() && !self.is_changing();
         if !may || self.node.propose_conf_change(Vec::new(), to_entry(request, change)).is_err() {
-            return self.pending.refuse(asker);
+            return self.pending.refuse(token);
         }
-        self.pending.add_proposal(request, asker, now);
+        self.pending.add_proposal(request, token, now);
     }
 
-    /// Tells `asker` when a majority of the present members knows all changes that are applied here.
+    /// Tells `token` when a majority of the present members knows all changes that are applied here.
     ///
     /// Members change when the entry is *applied*, which the leader does first. A member that has the entry, but has
     /// not heard that it is committed, still looks for a majority of the former members. If the leader were lost then,
@@ -107,17 +107,17 @@ impl Consensus {
     /// member with the news that everything before it is committed, and both become durable together. So a member that
     /// has it uses the new members. Once it is committed, a majority has it, and so has the longest log in any other
     /// majority.
-    pub(crate) fn settle_members(&mut self, asker: Asker, request: RequestId, now: Moment) {
+    pub(crate) fn confirm_members(&mut self, token: Token, request: RequestId, now: Moment) {
         if !self.may_propose() || self.node.propose(request.0.to_vec(), Vec::new()).is_err() {
-            return self.pending.refuse(asker);
+            return self.pending.refuse(token);
         }
-        self.pending.add_proposal(request, asker, now);
+        self.pending.add_proposal(request, token, now);
     }
 
     /// An empty entry is applied: the first one of a new leader, or one that somebody waits for.
     pub(super) fn note_settled(&mut self, entry: &Entry) {
         if let Ok(request) = entry.context.as_slice().try_into() {
-            self.pending.settle(RequestId(request));
+            self.pending.confirm(RequestId(request));
         }
     }
 
@@ -149,11 +149,11 @@ impl Consensus {
             if about.member > 0 {
                 let directory = DirectoryId::from_slice(&about.directory);
                 let manager = Manager { number: about.number, address: about.address.clone(), directory };
-                apply::put_manager(state, about.member, manager);
+                commands::put_manager(state, about.member, manager);
             }
             // Before format 5, the state has the first members as they were configured, whoever votes.
-            if state.format() >= Format::V5 as u32 {
-                apply::keep_managers(state, &all);
+            if state.supports(Feature::Directories) {
+                commands::keep_managers(state, &all);
             }
         });
     }
@@ -200,7 +200,7 @@ mod tests {
         let mut joiner = Consensus::open(None, 7, log, shared.clone()).unwrap();
         let mut identity = Identity::new(DirectoryId([1; 16]), 2);
         (identity.member, identity.history) = (Some(4), Some(HistoryId([1; 16])));
-        joiner.take_place(&identity, None).unwrap();
+        joiner.join(&identity, None).unwrap();
         let taken_in = to_entry(RequestId([1; 16]), &MemberChange::Voter { id: 4, instead_of: Vec::new() });
         let entry = Entry {
             entry_type: EntryType::EntryConfChangeV2 as i32,

@@ -22,7 +22,7 @@ pub use consensus::MemberError;
 pub(crate) use inbound::parse as parse_message;
 pub(crate) use log::Log;
 pub(crate) use members::{MemberChange, Membership};
-pub(crate) use pending::{Asker, Heard};
+pub(crate) use pending::{RaftAnswer, Token};
 pub use recover::Survivor;
 pub use store::StoreError;
 

@@ -8,17 +8,17 @@ use std::time::Duration;
 /// After this long, nobody waits for an answer any more.
 const WAIT_MAX: Duration = Duration::from_secs(10);
 
-/// Whoever asked raft for something. Numbers are never reused.
+/// Names a question to raft. Numbers are never reused.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub(crate) struct Asker(pub(crate) u64);
+pub(crate) struct Token(pub(crate) u64);
 
-/// The answer to an asker. There is exactly one.
+/// The answer to a question. There is exactly one.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Heard {
+pub(crate) enum RaftAnswer {
     /// The proposal is applied, with this outcome.
     Applied(Result<Outcome, Refusal>),
     /// What was applied here at the time of the request is known to a majority, whichever other members are lost.
-    Settled,
+    MembersConfirmed,
     /// Everything that was committed at the time of the request is applied.
     Current,
     /// There is no answer here. The request may or may not have been carried out; repeating it at the present leader
@@ -26,8 +26,8 @@ pub(crate) enum Heard {
     TryAgain,
 }
 
-/// An asker, and since when it waits.
-type Waiting = (Asker, Moment);
+/// An token, and since when it waits.
+type Waiting = (Token, Moment);
 
 /// Proposals and reads in progress at this leader, and answers that were not taken yet.
 #[derive(Default)]
@@ -40,30 +40,30 @@ pub(crate) struct Pending {
     /// Confirmed reads that wait until their index is applied.
     confirmed: Vec<(u64, Vec<Waiting>)>,
     last_context: u64,
-    answers: Vec<(Asker, Heard)>,
+    answers: Vec<(Token, RaftAnswer)>,
 }
 
 impl Pending {
-    pub(crate) fn add_proposal(&mut self, request: RequestId, asker: Asker, now: Moment) {
-        self.proposals.entry(request).or_default().push((asker, now));
+    pub(crate) fn add_proposal(&mut self, request: RequestId, token: Token, now: Moment) {
+        self.proposals.entry(request).or_default().push((token, now));
     }
 
     /// Answers everybody who waits for this request. Returns since when the first of them has waited.
     pub(crate) fn answer(&mut self, request: RequestId, result: &Result<Outcome, Refusal>) -> Option<Moment> {
         let waiting = self.proposals.remove(&request)?;
         let since = waiting.iter().map(|(_, since)| *since).min();
-        self.answers.extend(waiting.iter().map(|(asker, _)| (*asker, Heard::Applied(result.clone()))));
+        self.answers.extend(waiting.iter().map(|(token, _)| (*token, RaftAnswer::Applied(result.clone()))));
         since
     }
 
     /// Answers everybody who waits for the empty entry of this request.
-    pub(crate) fn settle(&mut self, request: RequestId) {
+    pub(crate) fn confirm(&mut self, request: RequestId) {
         let waiting = self.proposals.remove(&request).unwrap_or_default();
-        self.answers.extend(waiting.iter().map(|(asker, _)| (*asker, Heard::Settled)));
+        self.answers.extend(waiting.iter().map(|(token, _)| (*token, RaftAnswer::MembersConfirmed)));
     }
 
-    pub(crate) fn add_read(&mut self, asker: Asker, now: Moment) {
-        self.new_reads.push((asker, now));
+    pub(crate) fn add_read(&mut self, token: Token, now: Moment) {
+        self.new_reads.push((token, now));
     }
 
     /// The context to ask raft for a read index with, if anybody needs one.
@@ -86,13 +86,13 @@ impl Pending {
     /// Answers the reads whose index is applied.
     pub(crate) fn finish_reads(&mut self, applied: u64) {
         for (_, waiting) in self.confirmed.extract_if(.., |(index, _)| *index <= applied) {
-            self.answers.extend(waiting.iter().map(|(asker, _)| (*asker, Heard::Current)));
+            self.answers.extend(waiting.iter().map(|(token, _)| (*token, RaftAnswer::Current)));
         }
     }
 
-    /// Tells an asker to try again.
-    pub(crate) fn refuse(&mut self, asker: Asker) {
-        self.answers.push((asker, Heard::TryAgain));
+    /// Tells an token to try again.
+    pub(crate) fn refuse(&mut self, token: Token) {
+        self.answers.push((token, RaftAnswer::TryAgain));
     }
 
     /// This member no longer leads, so everybody is told to try again.
@@ -111,7 +111,7 @@ impl Pending {
         let reads = self.reads.values_mut().chain(confirmed).chain(std::iter::once(&mut self.new_reads));
         for waiting in proposals.chain(reads) {
             let late = waiting.extract_if(.., |(_, since)| is_late(*since));
-            self.answers.extend(late.map(|(asker, _)| (asker, Heard::TryAgain)));
+            self.answers.extend(late.map(|(token, _)| (token, RaftAnswer::TryAgain)));
         }
         self.proposals.retain(|_, waiting| !waiting.is_empty());
         self.reads.retain(|_, waiting| !waiting.is_empty());
@@ -130,7 +130,7 @@ impl Pending {
     }
 
     /// The answers since the last call.
-    pub(crate) fn take_answers(&mut self) -> Vec<(Asker, Heard)> {
+    pub(crate) fn take_answers(&mut self) -> Vec<(Token, RaftAnswer)> {
         std::mem::take(&mut self.answers)
     }
 }

@@ -88,7 +88,7 @@ impl Survivor {
         let (term, index) = self.last;
         let conf_state = Some(ConfState { voters: vec![member], ..ConfState::default() });
         let metadata = SnapshotMetadata { conf_state, index: index + 1, term: term + 1 };
-        self.log.take_place(&identity, Some((metadata, &self.state)))?;
+        self.log.join(&identity, Some((metadata, &self.state)))?;
         Ok(())
     }
 }

@@ -4,7 +4,7 @@ use quoin_api::v1;
 use quoin_cluster::RequestId;
 use quoin_cluster_manager::Survivor;
 use quoin_cluster_manager::member::{
-    Answer, Asked, Greeted, Member, MemberConfig, MemberError, OutboundMessage, Reply, Request, Ticket,
+    Answer, Call, Greeted, Member, MemberConfig, MemberError, OutboundMessage, Reply, Request, Ticket,
 };
 use quoin_disk::{Dir, Effect, Fault, FaultyDir, MemDir, Operation};
 use quoin_types::{DiskId, GatewayId, Moment, NodeId};
@@ -61,6 +61,7 @@ impl Group {
                 ieee_company_id: Some(0xac_de48),
             },
             wall_clock: || 0,
+            version: String::new(),
         };
         self.members.insert(id, Member::open(config, &self.disks[&id] as &dyn Dir, self.now).unwrap());
     }
@@ -122,7 +123,8 @@ impl Group {
     fn begin(&mut self, request: Request) -> Ticket {
         self.last_ticket += 1;
         let ticket = Ticket(self.last_ticket);
-        let asked = Asked {
+        let asked = Call {
+            caller: quoin_cluster_manager::member::Caller::Anonymous,
             request_id: RequestId(u128::from(self.last_ticket).to_le_bytes()),
             deadline: self.now + ANSWER_WITHIN,
             request,
@@ -191,7 +193,7 @@ impl Group {
         assert_eq!(created.len(), 1);
         let report = v1::ReportReplicasRequest { node: 1, disk: vec![7; 16], created, dropped: Vec::new() };
         self.reply(Request::ReportReplicas(report));
-        let Some(Answer::Reply(Reply::Volume(volume))) = self.answers.remove(&creating) else {
+        let Some(Answer::Reply(Reply::CreateVolume(volume))) = self.answers.remove(&creating) else {
             panic!("not answered when the replica was there")
         };
         assert_eq!(volume.state(), v1::VolumeState::Ready);
@@ -200,12 +202,7 @@ impl Group {
 
 /// A command that changes nothing.
 fn nothing() -> Request {
-    Request::Propose(quoin_cluster::Command::ReportReplicas {
-        node: NodeId(9),
-        disk: DiskId([0; 16]),
-        created: Vec::new(),
-        dropped: Vec::new(),
-    })
+    Request::ReportReplicas(v1::ReportReplicasRequest { node: 9, disk: vec![0; 16], ..Default::default() })
 }
 
 fn attach(gateway: &str) -> Request {
@@ -274,7 +271,7 @@ fn taking_a_volume_waits_until_it_is_known_who_uses_it() {
     for ticket in waiting {
         let answer = group.answers.remove(&ticket);
         let Some(Answer::Refused(refused)) = answer else { panic!("{answer:?}") };
-        assert!(refused.message.contains("1 clients"), "{refused:?}");
+        assert!(refused.message.contains("1 client uses"), "{refused:?}");
     }
     group.reply(report("gw-a", clients(1, 0)));
     let Reply::Attach(second) = group.reply(attach("gw-b")) else { panic!() };
@@ -320,7 +317,7 @@ fn a_volume_that_is_not_ready_in_time_is_shown_as_it_is() {
     let waited = group.now.since(asked);
     assert!(waited < ANSWER_WITHIN && waited > ANSWER_WITHIN * 3 / 4, "{waited:?}");
     let answer = group.answers.remove(&ticket);
-    let Some(Answer::Reply(Reply::Volume(volume))) = answer else { panic!("{answer:?}") };
+    let Some(Answer::Reply(Reply::CreateVolume(volume))) = answer else { panic!("{answer:?}") };
     assert_eq!(volume.state(), v1::VolumeState::Creating);
 }
 
@@ -422,13 +419,21 @@ fn a_stopping_node_is_answered_once_the_state_says_so() {
     };
     assert_eq!(
         group.reply(heartbeat(false)),
-        Reply::Heartbeat(v1::HeartbeatReply { known: true, ..v1::HeartbeatReply::default() })
+        Reply::NodeHeartbeat(v1::HeartbeatReply {
+            known: true,
+            leader: "m1:1".to_owned(),
+            ..v1::HeartbeatReply::default()
+        })
     );
     let is_online = |group: &Group| group.members[&1].state().nodes()[&NodeId(1)].health.is_online();
     assert!(is_online(&group));
     assert_eq!(
         group.reply(heartbeat(true)),
-        Reply::Heartbeat(v1::HeartbeatReply { known: true, ..v1::HeartbeatReply::default() })
+        Reply::NodeHeartbeat(v1::HeartbeatReply {
+            known: true,
+            leader: "m1:1".to_owned(),
+            ..v1::HeartbeatReply::default()
+        })
     );
     assert!(!is_online(&group), "at the same moment");
 }
@@ -452,7 +457,7 @@ fn while_a_majority_lacks_room_requests_that_need_it_are_refused() {
         other => panic!("{other:?}"),
     };
     assert_eq!(refusal(&mut group), "too few cluster managers have free disk space (full: 2, 3)");
-    assert!(matches!(group.reply(Request::Read), Reply::Current(_)));
+    assert!(matches!(group.reply(Request::GetQuotas(Default::default())), Reply::GetQuotas(_)));
     group.disks[&2].heal();
     (0..40).for_each(|_| group.tick());
     assert!(refusal(&mut group).contains("node"), "only the storage nodes are missing now");
@@ -515,7 +520,10 @@ fn abandoned_managers_stand_down_for_good_and_can_be_added_again() {
     group.run(10);
     assert_eq!(leaders(&group), [2]);
     for number in [1, 3] {
-        let ticket = group.begin(Request::AddManager { number, address: format!("m{number}:1") });
+        let ticket = group.begin(Request::AddManager(v1::AddManagerRequest {
+            id: number,
+            address: format!("m{number}:1"),
+        }));
         group.run(5);
         assert!(matches!(group.answers.remove(&ticket), Some(Answer::Reply(_))));
     }

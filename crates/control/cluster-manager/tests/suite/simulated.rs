@@ -1,7 +1,7 @@
 //! Members in one thread, with crashes and a bad network: the code that ships, without its shell.
 
 use crate::world::{MILLISECOND, SECOND, STORM, Weather, World, address, peers};
-use quoin_cluster_manager::member::{Answer, Member, MembersChanged, Reply, Request};
+use quoin_cluster_manager::member::{Answer, Member, Request};
 use quoin_disk::MemDir;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -49,6 +49,11 @@ fn all_vote(world: &World, ids: &[u64]) -> bool {
     world.leader().is_some()
         && states.len() == ids.len()
         && states.iter().all(|member| Some(known(member)) == places)
+}
+
+#[track_caller]
+fn assert_replied(answer: &Answer) {
+    assert!(matches!(answer, Answer::Reply(_)), "{answer:?}");
 }
 
 fn led(world: &mut World) {
@@ -244,41 +249,46 @@ fn a_copy_of_a_manager_at_another_address_is_ignored() {
 
 #[test]
 fn managers_are_added_replaced_and_removed_by_command() {
-    let changed = Answer::Reply(Reply::MembersChanged(MembersChanged));
     let mut world = World::new(3, 11);
     led(&mut world);
     (0..50).for_each(|_| world.operate());
-    let add = Request::AddManager { number: 4, address: address(4) };
+    let add = Request::AddManager(quoin_api::v1::AddManagerRequest { id: 4, address: address(4) });
     let answer = world.ask_leader(&add);
     assert!(matches!(&answer, Answer::Refused(why) if why.message.contains("does not answer")), "{answer:?}");
     world.add_host(4, peers(4));
-    assert_eq!(world.ask_leader(&add), changed);
-    assert_eq!(world.ask_leader(&add), changed, "asked again");
+    assert_replied(&world.ask_leader(&add));
+    assert_replied(&world.ask_leader(&add));
     assert!(all_vote(&world, &[1, 2, 3, 4]));
     // Manager 2 moves to another machine while the old one is running.
     let mut elsewhere = peers(4);
     elsewhere.insert(2, address(5));
     world.add_host_at(5, 2, elsewhere, MemDir::new());
-    let replace = Request::ReplaceManager { number: 2, address: address(5) };
-    assert_eq!(world.ask_leader(&replace), changed);
+    let replace =
+        Request::ReplaceManager(quoin_api::v1::ReplaceManagerRequest { id: 2, address: address(5) });
+    assert_replied(&world.ask_leader(&replace));
     world.lose_host(2);
     assert!(world.run_until(SECOND * 20, |world| all_vote(world, &[1, 3, 4, 5])));
     for number in [2, 4] {
-        assert_eq!(world.ask_leader(&Request::RemoveManager { number }), changed);
+        assert_replied(
+            &world.ask_leader(&Request::RemoveManager(quoin_api::v1::RemoveManagerRequest { id: number })),
+        );
         world.lose_host(if number == 2 { 5 } else { 4 });
     }
     world.stop(3);
     world.run(SECOND * 5);
-    let answer = world.ask_leader_for(&Request::RemoveManager { number: 3 }, SECOND * 20);
+    let answer = world
+        .ask_leader_for(&Request::RemoveManager(quoin_api::v1::RemoveManagerRequest { id: 3 }), SECOND * 20);
     assert_eq!(answer, None, "one of two cannot lead");
     world.start_again(3);
     assert!(world.run_until(SECOND * 20, World::has_converged));
     assert!(world.run_until(SECOND * 20, |world| world.leader().is_some()));
     let leader = world.leader().unwrap();
-    assert_eq!(world.ask_leader(&Request::RemoveManager { number: leader }), changed);
+    assert_replied(
+        &world.ask_leader(&Request::RemoveManager(quoin_api::v1::RemoveManagerRequest { id: leader })),
+    );
     let last = 4 - leader;
     assert!(world.run_until(SECOND * 20, |world| world.leader() == Some(last)));
-    let answer = world.ask_leader(&Request::RemoveManager { number: last });
+    let answer = world.ask_leader(&Request::RemoveManager(quoin_api::v1::RemoveManagerRequest { id: last }));
     assert!(matches!(answer, Answer::Refused(_)), "{answer:?}");
     assert_eq!(world.answered(), 50);
 }
@@ -291,13 +301,14 @@ fn a_manager_is_not_removed_if_too_few_of_the_others_answer() {
     world.stop(stopped);
     world.run(SECOND * 5);
     let other = 6 - leader - stopped;
-    let answer = world.ask_leader(&Request::RemoveManager { number: other });
+    let answer = world.ask_leader(&Request::RemoveManager(quoin_api::v1::RemoveManagerRequest { id: other }));
     assert!(
         matches!(&answer, Answer::Refused(why) if why.message.contains("only 1 of 2 would answer")),
         "{answer:?}"
     );
-    let answer = world.ask_leader(&Request::RemoveManager { number: stopped });
-    assert_eq!(answer, Answer::Reply(Reply::MembersChanged(MembersChanged)));
+    let answer =
+        world.ask_leader(&Request::RemoveManager(quoin_api::v1::RemoveManagerRequest { id: stopped }));
+    assert_replied(&answer);
 }
 
 #[test]
@@ -309,7 +320,8 @@ fn a_manager_that_was_not_added_does_not_lead() {
     assert_eq!(world.leader(), Some(1));
     assert_eq!(world.member(2).and_then(Member::leader), None);
     assert_eq!(world.member(2).map(Member::term), Some(0));
-    let answer = world.ask(2, Request::Read).and_then(|ticket| world.answers.remove(&ticket));
+    let answer =
+        world.ask(2, Request::GetQuotas(Default::default())).and_then(|ticket| world.answers.remove(&ticket));
     assert_eq!(answer, Some(Answer::TryAgain { leader: None }));
 }
 
@@ -368,8 +380,9 @@ fn the_only_manager_can_be_replaced() {
     assert!(world.run_until(SECOND * 30, World::has_converged));
     world.add_host_at(2, 1, [(1, address(2))].into(), MemDir::new());
     // The new manager would found its own cluster if nobody took it in, but it is found at its address before that.
-    let replace = Request::ReplaceManager { number: 1, address: address(2) };
-    assert_eq!(world.ask_leader(&replace), Answer::Reply(Reply::MembersChanged(MembersChanged)));
+    let replace =
+        Request::ReplaceManager(quoin_api::v1::ReplaceManagerRequest { id: 1, address: address(2) });
+    assert_replied(&world.ask_leader(&replace));
     world.lose_host(1);
     world.operate();
     assert!(world.run_until(SECOND * 30, |world| world.leader() == Some(2) && world.has_converged()));
@@ -418,9 +431,9 @@ fn answered_requests_survive_whatever_happens_to_one_directory_at_a_time() {
 
 /// Whether each of three managers has its vote and knows its leader, and a majority knows who they are.
 fn is_whole(world: &World) -> bool {
-    let is_settled = |id| world.member(id).is_some_and(Member::is_settled);
+    let has_confirmed_members = |id| world.member(id).is_some_and(Member::has_confirmed_members);
     let follows = |id| world.member(id).is_some_and(|member| member.leader().is_some());
-    all_vote(world, &[1, 2, 3]) && (1..=3).any(is_settled) && (1..=3).all(follows)
+    all_vote(world, &[1, 2, 3]) && (1..=3).any(has_confirmed_members) && (1..=3).all(follows)
 }
 
 /// Any number in these messages may be changed, as if a member were broken or malicious. Nobody may panic. A member
@@ -434,7 +447,7 @@ fn no_message_ends_a_member() {
         world.garble_one_in(5);
         for _ in 0..20 {
             world.run(SECOND);
-            let _ = world.leader().map(|leader| world.ask(leader, Request::Read));
+            let _ = world.leader().map(|leader| world.ask(leader, Request::GetQuotas(Default::default())));
         }
         garbled += world.garbled;
     }

@@ -3,19 +3,10 @@
 //! Anything that this version does not know is refused. A member that skipped an unknown command would silently diverge
 //! from the others; one that stops can be upgraded.
 
-mod access;
-mod change;
-pub mod command;
-mod health;
-mod manager;
-pub mod node;
-pub mod placement;
-mod salvage;
 mod segment;
-pub mod snapshot;
-pub mod state;
-
-use quoin_types::{ClusterId, DirectoryId, DiskId, HistoryId, InstanceId};
+pub(crate) mod state;
+mod values;
+mod volume;
 
 /// Why bytes of the log or of a snapshot cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -27,43 +18,87 @@ pub enum CodecError {
     #[error("damaged: {0} has an impossible value")]
     Field(&'static str),
     /// They were written by a later version.
-    #[error("written by a later version of quoin ({0}): upgrade this member")]
+    #[error("written by a later version of quoin (unknown {0}): upgrade this manager")]
     Unknown(&'static str),
 }
 
-fn random_16(bytes: &[u8], field: &'static str) -> Result<[u8; 16], CodecError> {
-    bytes.try_into().map_err(|_| CodecError::Field(field))
+/// A value that protobuf stores as an `M`.
+pub trait Codec<M>: Sized {
+    /// Encodes the value.
+    fn to_message(&self) -> M;
+
+    /// Decodes a value.
+    ///
+    /// # Errors
+    /// This version would never have written the message.
+    fn from_message(message: M) -> Result<Self, CodecError>;
 }
 
-fn disk(bytes: &[u8]) -> Result<DiskId, CodecError> {
-    random_16(bytes, "disk").map(DiskId)
+/// Implements [`Codec`] field by field. A field that is missing here, or on either side, does not compile. Fields after
+/// a `;` have another name in the message, and `and settings` adds the fields of [`VolumeSettings`](crate::VolumeSettings).
+macro_rules! codec {
+    ($name:ident <=> $module:ident::$message:ident { $($field:ident),* $(; $($own:ident: $stored:ident),*)? }) => {
+        impl $crate::codec::Codec<$module::$message> for $name {
+            fn to_message(&self) -> $module::$message {
+                $module::$message {
+                    $($field: $crate::codec::Codec::to_message(&self.$field),)*
+                    $($($stored: $crate::codec::Codec::to_message(&self.$own),)*)?
+                }
+            }
+
+            fn from_message(message: $module::$message) -> Result<Self, $crate::codec::CodecError> {
+                Ok(Self {
+                    $($field: $crate::codec::Codec::from_message(message.$field)?,)*
+                    $($($own: $crate::codec::Codec::from_message(message.$stored)?,)*)?
+                })
+            }
+        }
+    };
+    ($name:ident <=> $module:ident::$message:ident { $($field:ident),* } and settings) => {
+        impl $crate::codec::Codec<$module::$message> for $name {
+            fn to_message(&self) -> $module::$message {
+                $module::$message {
+                    $($field: $crate::codec::Codec::to_message(&self.$field),)*
+                    ..$crate::HasSettings::from_settings(&self.settings)
+                }
+            }
+
+            fn from_message(message: $module::$message) -> Result<Self, $crate::codec::CodecError> {
+                Ok(Self {
+                    settings: $crate::HasSettings::settings(&message)?,
+                    $($field: $crate::codec::Codec::from_message(message.$field)?,)*
+                })
+            }
+        }
+    };
 }
 
-fn cluster(bytes: &[u8]) -> Result<ClusterId, CodecError> {
-    random_16(bytes, "cluster_id").map(ClusterId)
+/// Like [`codec!`], for a command inside `AmendVolumeCommand`, which stores its `volume` apart from the rest.
+macro_rules! amendment_codec {
+    ($name:ident <=> $module:ident::$message:ident { $($field:ident),* }) => {
+        impl $crate::codec::Codec<(u64, $module::$message)> for $name {
+            fn to_message(&self) -> (u64, $module::$message) {
+                (self.volume.0, $module::$message { $($field: $crate::codec::Codec::to_message(&self.$field),)* })
+            }
+
+            fn from_message(message: (u64, $module::$message)) -> Result<Self, $crate::codec::CodecError> {
+                let volume = quoin_types::VolumeId(message.0);
+                Ok(Self { volume, $($field: $crate::codec::Codec::from_message(message.1.$field)?,)* })
+            }
+        }
+    };
+    ($name:ident <=> $scalar:ident as $field:ident) => {
+        impl $crate::codec::Codec<(u64, $scalar)> for $name {
+            fn to_message(&self) -> (u64, $scalar) {
+                (self.volume.0, $crate::codec::Codec::to_message(&self.$field))
+            }
+
+            fn from_message(message: (u64, $scalar)) -> Result<Self, $crate::codec::CodecError> {
+                let volume = quoin_types::VolumeId(message.0);
+                Ok(Self { volume, $field: $crate::codec::Codec::from_message(message.1)? })
+            }
+        }
+    };
 }
 
-fn directory(bytes: &[u8]) -> Result<DirectoryId, CodecError> {
-    random_16(bytes, "directory").map(DirectoryId)
-}
-
-fn history(bytes: &[u8]) -> Result<HistoryId, CodecError> {
-    random_16(bytes, "history").map(HistoryId)
-}
-
-fn instance(bytes: &[u8]) -> Result<InstanceId, CodecError> {
-    random_16(bytes, "instance").map(InstanceId)
-}
-
-fn optional_instance(bytes: &[u8]) -> Result<Option<InstanceId>, CodecError> {
-    if bytes.is_empty() { Ok(None) } else { instance(bytes).map(Some) }
-}
-
-fn instance_bytes(instance: Option<InstanceId>) -> Vec<u8> {
-    instance.map(|id| id.0.to_vec()).unwrap_or_default()
-}
-
-fn durability(value: i32) -> Result<quoin_types::Durability, CodecError> {
-    let value = quoin_api::v1::Durability::try_from(value).map_err(|_| CodecError::Unknown("durability"))?;
-    Ok(value.or_default())
-}
+pub(crate) use {amendment_codec, codec};

@@ -1,41 +1,25 @@
 //! Segments, as encoded in snapshots of the state.
 
-use super::{CodecError, disk, placement};
-use crate::segment::{Change, ChangeStage, Reason, Replica, ReplicaState, Segment};
+use super::{Codec, CodecError, codec};
+use crate::segment::{Change, Reason, Replica, Segment};
 use quoin_api::v1;
-use quoin_types::{Generation, NodeId, ReplicaId};
+use quoin_types::{DiskId, Generation, NodeId, ReplicaId};
 use std::collections::BTreeMap;
 
-/// Encodes a segment in format 4.
-pub(super) fn to_message(segment: &Segment) -> v1::StateSegment {
-    let replica = |replica: &Replica| v1::StateReplica {
-        id: replica.id.0,
-        node: replica.node.0,
-        disk: replica.disk.0.to_vec(),
-        state: replica_state(replica.state).into(),
-    };
-    v1::StateSegment {
-        generation: segment.generation.0,
-        replicas: segment.replicas.iter().map(replica).collect(),
-        change: segment.change.as_ref().map(change_to_message),
-    }
-}
+codec!(Change <=> v1::StateChange { add, remove, stage });
+codec!(Segment <=> v1::StateSegment { generation, replicas, change });
 
-pub(super) fn from_message(m: &v1::StateSegment) -> Result<Segment, CodecError> {
-    let replica = |m: &v1::StateReplica| {
-        Ok(Replica {
-            id: ReplicaId(m.id),
-            node: NodeId(m.node),
-            disk: disk(&m.disk)?,
-            state: state_from_message(m.state)?,
-            reason: Reason::Unknown,
-        })
-    };
-    Ok(Segment {
-        generation: Generation(m.generation),
-        replicas: m.replicas.iter().map(replica).collect::<Result<_, CodecError>>()?,
-        change: m.change.as_ref().map(change_from_message).transpose()?,
-    })
+/// Format 4, which does not store the reason.
+impl Codec<v1::StateReplica> for Replica {
+    fn to_message(&self) -> v1::StateReplica {
+        let Self { id, node, disk, state, reason: _ } = self;
+        v1::StateReplica { id: id.0, node: node.0, disk: disk.to_message(), state: state.to_message() }
+    }
+
+    fn from_message(m: v1::StateReplica) -> Result<Self, CodecError> {
+        let (disk, state) = (Codec::from_message(m.disk)?, Codec::from_message(m.state)?);
+        Ok(Self { id: ReplicaId(m.id), node: NodeId(m.node), disk, state, reason: Reason::Unknown })
+    }
 }
 
 /// Encodes all segments of a volume, from format 5 on.
@@ -44,7 +28,7 @@ pub(super) fn pack(segments: &[Segment]) -> v1::PackedSegments {
     for (index, segment) in (0..).zip(segments) {
         packed.generations.push(segment.generation.0);
         packed.replica_counts.push(segment.replicas.len() as u32);
-        packed.changes.extend(segment.change.as_ref().map(|change| (index, change_to_message(change))));
+        packed.changes.extend(segment.change.as_ref().map(|change| (index, change.to_message())));
         for replica in &segment.replicas {
             let place = places.entry((replica.node, replica.disk)).or_insert_with(|| {
                 packed.nodes.push(replica.node.0);
@@ -53,8 +37,8 @@ pub(super) fn pack(segments: &[Segment]) -> v1::PackedSegments {
             });
             packed.ids.push(replica.id.0);
             packed.places.push(*place);
-            packed.push_states(replica_state(replica.state));
-            packed.push_reasons(placement::reason_to_message(replica.reason));
+            packed.states.push(replica.state.to_message());
+            packed.reasons.push(replica.reason.to_message());
         }
     }
     packed
@@ -69,6 +53,7 @@ pub(super) fn unpack(m: &v1::PackedSegments) -> Result<Vec<Segment>, CodecError>
     if !fits {
         return Err(CodecError::Field("packed"));
     }
+    let disks = m.disks.iter().cloned().map(DiskId::from_message).collect::<Result<Vec<_>, _>>()?;
     let (mut segments, mut next) = (Vec::with_capacity(m.generations.len()), 0..total);
     for (index, (generation, count)) in (0..).zip(m.generations.iter().zip(&m.replica_counts)) {
         let mut replicas = Vec::with_capacity(*count as usize);
@@ -77,57 +62,13 @@ pub(super) fn unpack(m: &v1::PackedSegments) -> Result<Vec<Segment>, CodecError>
             replicas.push(Replica {
                 id: ReplicaId(m.ids[at]),
                 node: NodeId(m.nodes[place]),
-                disk: disk(&m.disks[place])?,
-                state: state_from_message(m.states[at])?,
-                reason: placement::reason_from_message(m.reasons[at])?,
+                disk: disks[place],
+                state: Codec::from_message(m.states[at])?,
+                reason: Codec::from_message(m.reasons[at])?,
             });
         }
-        let change = m.changes.get(&index).map(change_from_message).transpose()?;
+        let change = Codec::from_message(m.changes.get(&index).cloned())?;
         segments.push(Segment { generation: Generation(*generation), replicas, change });
     }
     Ok(segments)
-}
-
-fn state_from_message(value: i32) -> Result<ReplicaState, CodecError> {
-    match v1::ReplicaState::try_from(value) {
-        Ok(v1::ReplicaState::Creating) => Ok(ReplicaState::Creating),
-        Ok(v1::ReplicaState::Ready) => Ok(ReplicaState::Ready),
-        Ok(v1::ReplicaState::Dropping) => Ok(ReplicaState::Dropping),
-        Ok(v1::ReplicaState::Unspecified) => Err(CodecError::Field("state of a replica")),
-        Err(_) => Err(CodecError::Unknown("state of a replica")),
-    }
-}
-
-fn change_to_message(change: &Change) -> v1::StateChange {
-    let stage = match change.stage {
-        ChangeStage::Filling => v1::ChangeStage::Filling,
-        ChangeStage::Joint => v1::ChangeStage::Joint,
-    };
-    v1::StateChange {
-        add: change.add.iter().map(|id| id.0).collect(),
-        remove: change.remove.iter().map(|id| id.0).collect(),
-        stage: stage.into(),
-    }
-}
-
-fn change_from_message(m: &v1::StateChange) -> Result<Change, CodecError> {
-    Ok(Change {
-        add: m.add.iter().copied().map(ReplicaId).collect(),
-        remove: m.remove.iter().copied().map(ReplicaId).collect(),
-        stage: match v1::ChangeStage::try_from(m.stage) {
-            Ok(v1::ChangeStage::Filling) => ChangeStage::Filling,
-            Ok(v1::ChangeStage::Joint) => ChangeStage::Joint,
-            Ok(v1::ChangeStage::Unspecified) => return Err(CodecError::Field("stage of a change")),
-            Err(_) => return Err(CodecError::Unknown("stage of a change")),
-        },
-    })
-}
-
-/// Encodes a replica's state, for all messages that contain one.
-pub fn replica_state(state: ReplicaState) -> v1::ReplicaState {
-    match state {
-        ReplicaState::Creating => v1::ReplicaState::Creating,
-        ReplicaState::Ready => v1::ReplicaState::Ready,
-        ReplicaState::Dropping => v1::ReplicaState::Dropping,
-    }
 }

@@ -38,7 +38,7 @@ pub fn largest_growth(loads: Vec<NodeLoad>, volume: &Volume, sizes: Sizes<'_>) -
         load.replicas_left = load.replicas_left.saturating_add(1);
     }
     let loads: Vec<_> = loads.into_values().collect();
-    largest_volume(&loads, loads.len().min(volume.replicas as usize))
+    largest_volume(&loads, loads.len().min(volume.settings.replicas as usize))
 }
 
 /// How many snapshots all replicas on a node have together, once this volume has another one.

@@ -2,7 +2,7 @@
 //! state machine checks again.
 
 use super::placement::{self, Beside, NodeLoad};
-use crate::command::{Candidate, SegmentAt, SegmentChange};
+use crate::commands::{Candidate, SegmentAt, SegmentChange};
 use crate::node::Mode;
 use crate::refusal::Refusal;
 use crate::segment::{Reason, Replica, Segment};
@@ -30,9 +30,9 @@ pub fn plan_move(
     candidates: &[Candidate],
     wish: Move,
 ) -> Result<Vec<SegmentChange>, Refusal> {
-    let mut nodes = placement::loads(state, candidates, &volume.placement);
+    let mut nodes = placement::loads(state, candidates, &volume.settings.placement);
     if let Some(to) = wish.to {
-        if let Some(label) = state.nodes().get(&to).and_then(|node| volume.placement.lacking(node)) {
+        if let Some(label) = state.nodes().get(&to).and_then(|node| volume.settings.placement.lacking(node)) {
             return Err(Refusal::LabelMissing { node: name_of(state, to), label });
         }
         nodes.retain(|load| load.node == to);
@@ -72,7 +72,7 @@ pub fn plan_count(
     replicas: u32,
     worth: impl Fn(&Replica) -> u32,
 ) -> Result<Vec<SegmentChange>, Refusal> {
-    let mut nodes = placement::loads(state, candidates, &volume.placement);
+    let mut nodes = placement::loads(state, candidates, &volume.settings.placement);
     let wanted = usize::try_from(replicas).unwrap_or(usize::MAX);
     let mut planned = Vec::new();
     for (at, segment) in volume.segments_at() {
@@ -100,7 +100,7 @@ pub fn plan_spread(
     candidates: &[Candidate],
     worth: impl Fn(&Replica) -> u32,
 ) -> Result<Vec<SegmentChange>, Refusal> {
-    let mut nodes = placement::loads(state, candidates, &volume.placement);
+    let mut nodes = placement::loads(state, candidates, &volume.settings.placement);
     let (mut planned, mut is_crowded) = (Vec::new(), false);
     for (at, segment) in volume.segments_at().filter(|(_, segment)| segment.change.is_none()) {
         let mut change = SegmentChange { at, add: Vec::new(), remove: Vec::new(), reason: Reason::Requested };

@@ -11,7 +11,7 @@
 //!
 //! Each manager places new segments by itself when it applies the log, so other rules need another format of the state.
 
-use crate::command::Candidate;
+use crate::commands::Candidate;
 use crate::labels::Placement;
 use crate::node::{Mode, Node};
 use crate::segment::Segment;

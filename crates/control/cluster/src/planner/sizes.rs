@@ -3,7 +3,7 @@
 //! Volumes are thin, so only storage nodes know the sizes. Each heartbeat carries some of them: all on most nodes, and a
 //! different part each time on nodes with very many copies.
 
-use crate::command::SegmentChange;
+use crate::commands::SegmentChange;
 use crate::segment::{Replica, Segment};
 use crate::volume::Volume;
 use quoin_types::{NodeId, ReplicaId, SegmentId};

@@ -7,7 +7,7 @@ mod nodes;
 mod segment;
 mod volume;
 
-use crate::managers::Format;
+use crate::format::Format;
 use crate::recovery::Recovery;
 use crate::state::{Counters, State};
 use quoin_api::v1::{self, Catalog, FoundReplica, Inventory};

@@ -1,7 +1,7 @@
 //! The storage nodes of a rebuilt state. Their addresses, zones and machines follow when they register.
 
 use super::Unfit;
-use crate::codec::node::mode_from_message;
+use crate::codec::Codec;
 use crate::health::{Absence, Cause, ClusterTime, Health};
 use crate::naming::Naming;
 use crate::node::Node;
@@ -37,7 +37,7 @@ pub(super) fn add_all(
         match listed.iter().position(|known| known.disk == inventory.disk).map(|index| listed.remove(index)) {
             Some(known) => {
                 (node.id, node.name, node.labels) = (NodeId(known.id), known.name, known.labels);
-                node.mode = mode_from_message(known.mode).unwrap_or_default();
+                node.mode = Codec::from_message(known.mode).unwrap_or_default();
             }
             None if state.node_of_disk(node.disk).is_some() => return Err(Unfit::Twice(node.name)),
             // It was a member once, and the newest roster no longer has it.

@@ -3,8 +3,9 @@
 use super::segment::{self, Found};
 use super::{Condition, Finding};
 use crate::access::Access;
-use crate::codec::placement;
+use crate::codec::Codec;
 use crate::rules;
+use crate::settings::{HasSettings, VolumeSettings};
 use crate::state::State;
 use crate::volume::{Snapshot, SnapshotState, Volume, segment_count};
 use quoin_api::v1;
@@ -43,31 +44,21 @@ impl<'a> Remains<'a> {
         }
         let most =
             segments.iter().map(|copies| segment::best(copies, REPLICAS_MAX).len() as u32).max().unwrap_or(1);
+        let safest =
+            || VolumeSettings { durability: Durability::WriteThrough, ..VolumeSettings::with_replicas(most) };
         let volume = Volume {
             id,
             name: described.map(|known| known.name.clone()).unwrap_or_default(),
             size_bytes,
             segment_bytes,
-            replicas: described.map_or(most, |known| known.replicas),
-            min_replicas: described.map(|known| known.min_replicas).filter(|min| *min > 0),
-            durability: described.map_or(Durability::WriteThrough, |known| known.durability().or_default()),
-            placement: placement::from_message(described.and_then(|known| known.placement.clone())),
-            labels: described.map(|known| known.labels.clone()).unwrap_or_default(),
+            settings: described.and_then(|known| known.settings().ok()).unwrap_or_else(safest),
             created_unix_ms: described.map_or(0, |known| known.created_unix_ms),
             access: Access::unpublished(described.is_some_and(|known| known.guarded)),
-            content: described.map(|known| known.content().into()).unwrap_or_default(),
-            reservations: None,
-            successor: None,
-            deleting: false,
-            growing_to_bytes: None,
+            content: described.and_then(|known| Codec::from_message(known.content).ok()).unwrap_or_default(),
             epoch,
-            attachment: None,
-            run: None,
             dirty: true,
-            salvaged: described.and_then(|known| known.salvaged).map(Into::into),
-            segments: Vec::new(),
-            snapshots: Vec::new(),
-            revision: 0,
+            salvaged: described.and_then(|known| Codec::from_message(known.salvaged?).ok()),
+            ..Volume::default()
         };
         Self { volume, described, segments }
     }
@@ -92,7 +83,7 @@ impl<'a> Remains<'a> {
             }
         }
         let members: Vec<_> =
-            segments.iter().map(|copies| segment::best(copies, volume.replicas as usize)).collect();
+            segments.iter().map(|copies| segment::best(copies, volume.settings.replicas as usize)).collect();
         let copies = members.iter().map(Vec::len).min().unwrap_or(0);
         let condition = match copies {
             0 => Condition::Incomplete,

@@ -1,30 +1,28 @@
 //! Changes of a segment's copies, step by step (rules C1 and C3).
 
 use crate::support::{candidates, gone_or_back, initialised_with, node, report_of, settle};
+use quoin_cluster::commands::{
+    AbortChange, Attach, BeginChange, CreateVolume, DeleteVolume, Detach, EnterJoint, FinishChange,
+    ResizeVolume, Shrink,
+};
 use quoin_cluster::planner::changes::{Move, plan_count, plan_move};
 use quoin_cluster::{
     Candidate, ChangeStage, Command, Outcome, Refusal, RefusalKind, Replica, ReplicaState, SegmentAt,
-    SegmentChange, State, Volume, VolumeStage, apply,
+    SegmentChange, State, Volume, VolumeSettings, VolumeStage, apply,
 };
-use quoin_types::{
-    DiskId, Durability, Epoch, GatewayId, InstanceId, NodeId, ReplicaId, ReplicaRole, VolumeId,
-};
+use quoin_types::{DiskId, Epoch, GatewayId, InstanceId, NodeId, ReplicaId, ReplicaRole, VolumeId};
 
 /// A volume `v` on five nodes, with all its replicas created, and attached under epoch 1.
 fn attached(replicas: u32, min_replicas: Option<u32>) -> State {
     let mut state = initialised_with(5);
-    let create = Command::CreateVolume {
+    let create = Command::CreateVolume(CreateVolume {
         name: "v".to_owned(),
         size_bytes: 2 * 65536,
         segment_bytes: 65536,
-        replicas,
-        min_replicas,
-        durability: Durability::Flush,
         candidates: candidates(1..=u64::from(replicas)),
-        placement: Default::default(),
-        guarded: false,
-        labels: Default::default(),
-    };
+        settings: VolumeSettings { replicas, min_replicas, ..Default::default() },
+        ..Default::default()
+    });
     apply(&mut state, &create).unwrap();
     settle(&mut state);
     attach(&mut state);
@@ -34,7 +32,7 @@ fn attached(replicas: u32, min_replicas: Option<u32>) -> State {
 fn attach(state: &mut State) {
     let expected_epoch = volume(state).epoch;
     let (gateway, instance) = (GatewayId("gw".to_owned()), InstanceId([1; 16]));
-    let command = Command::Attach { volume: "v".to_owned(), gateway, instance, expected_epoch };
+    let command = Command::Attach(Attach { volume: "v".to_owned(), gateway, instance, expected_epoch });
     apply(state, &command).unwrap();
 }
 
@@ -68,28 +66,33 @@ fn begin(state: &mut State, add: &[u64], remove: &[u64]) -> Result<Outcome, Refu
         reason: quoin_cluster::Reason::Requested,
     };
     let epoch = volume(state).epoch;
-    let command = Command::BeginChange { volume: VolumeId(1), epoch, replicas: None, segments: vec![change] };
+    let command = Command::BeginChange(BeginChange {
+        volume: VolumeId(1),
+        epoch,
+        replicas: None,
+        segments: vec![change],
+    });
     apply(state, &command)
 }
 
 fn enter_joint(state: &mut State) -> Result<Outcome, Refusal> {
     let (epoch, segments) = (volume(state).epoch, vec![now(state)]);
-    apply(state, &Command::EnterJoint { volume: VolumeId(1), epoch, segments })
+    apply(state, &Command::EnterJoint(EnterJoint { volume: VolumeId(1), epoch, segments }))
 }
 
 fn finish(state: &mut State) -> Result<Outcome, Refusal> {
     let (epoch, segments) = (volume(state).epoch, vec![now(state)]);
-    apply(state, &Command::FinishChange { volume: VolumeId(1), epoch, segments })
+    apply(state, &Command::FinishChange(FinishChange { volume: VolumeId(1), epoch, segments }))
 }
 
 fn abort(state: &mut State) -> Result<Outcome, Refusal> {
     let (epoch, segments) = (volume(state).epoch, vec![now(state)]);
-    apply(state, &Command::AbortChange { volume: VolumeId(1), epoch, segments })
+    apply(state, &Command::AbortChange(AbortChange { volume: VolumeId(1), epoch, segments }))
 }
 
 fn shrink(state: &mut State, remove: u64) -> Result<Outcome, Refusal> {
     let (epoch, segment, remove) = (volume(state).epoch, now(state), replica_on(state, remove));
-    apply(state, &Command::Shrink { volume: VolumeId(1), epoch, segment, remove })
+    apply(state, &Command::Shrink(Shrink { volume: VolumeId(1), epoch, segment, remove }))
 }
 
 fn lose_node(state: &mut State, number: u64) {
@@ -132,19 +135,20 @@ fn a_step_is_refused_if_its_proposer_saw_another_state() {
     begin(&mut state, &[4], &[1]).unwrap();
     settle(&mut state);
     let step = |state: &mut State, epoch, at| {
-        let command = Command::EnterJoint { volume: VolumeId(1), epoch: Epoch(epoch), segments: vec![at] };
+        let command =
+            Command::EnterJoint(EnterJoint { volume: VolumeId(1), epoch: Epoch(epoch), segments: vec![at] });
         apply(state, &command).map_err(|refusal| refusal.kind())
     };
     let current = now(&state);
     assert_eq!(step(&mut state, 1, stale), Err(RefusalKind::Stale));
     assert_eq!(step(&mut state, 2, current), Err(RefusalKind::Stale));
     // Nobody reports on a detached volume, so what is known of it is out of date.
-    let detach = Command::Detach {
+    let detach = Command::Detach(Detach {
         volume: "v".to_owned(),
         gateway: GatewayId("gw".to_owned()),
         epoch: Epoch(1),
         clean: true,
-    };
+    });
     apply(&mut state, &detach).unwrap();
     assert_eq!(step(&mut state, 1, current), Err(RefusalKind::Stale));
     attach(&mut state);
@@ -211,7 +215,7 @@ fn a_volume_goes_on_with_one_of_two_copies_only_if_its_owner_allows_it() {
     assert!(matches!(shrink(&mut state, 2), Err(Refusal::MayNotShrink { .. })), "its node is online");
     lose_node(&mut state, 2);
     shrink(&mut state, 2).unwrap();
-    assert_eq!((roles(&state), volume(&state).replicas), (vec![(1, VOTER)], 2));
+    assert_eq!((roles(&state), volume(&state).settings.replicas), (vec![(1, VOTER)], 2));
     assert!(matches!(shrink(&mut state, 1), Err(Refusal::MayNotShrink { .. })), "the last one");
     // It is replaced by another copy, when there is a node for it.
     begin(&mut state, &[3], &[]).unwrap();
@@ -250,8 +254,11 @@ fn shrinking_does_not_disturb_a_learner_and_keeps_the_last_copy() {
 fn a_volume_grows_or_is_deleted_during_a_change() {
     let mut state = attached(3, None);
     begin(&mut state, &[4], &[1]).unwrap();
-    let resize =
-        Command::ResizeVolume { name: "v".to_owned(), size_bytes: 3 * 65536, candidates: candidates(1..=3) };
+    let resize = Command::ResizeVolume(ResizeVolume {
+        name: "v".to_owned(),
+        size_bytes: 3 * 65536,
+        candidates: candidates(1..=3),
+    });
     apply(&mut state, &resize).unwrap();
     // Only voters are waited for: the learner on node 4 does not exist yet.
     for number in 1..=3 {
@@ -259,11 +266,13 @@ fn a_volume_grows_or_is_deleted_during_a_change() {
         apply(&mut state, &report).unwrap();
     }
     assert_eq!(volume(&state).size_bytes, 3 * 65536);
-    apply(&mut state, &Command::DeleteVolume { name: "v".to_owned(), expected_epoch: None }).unwrap();
+    apply(&mut state, &Command::DeleteVolume(DeleteVolume { name: "v".to_owned(), expected_epoch: None }))
+        .unwrap();
     let tombstone = &state.volumes()[&VolumeId(1)];
     assert!(tombstone.replicas().all(|(.., replica)| replica.state == ReplicaState::Dropping));
     assert!(!tombstone.is_changing());
-    let gone = Command::AbortChange { volume: VolumeId(1), epoch: Epoch(1), segments: Vec::new() };
+    let gone =
+        Command::AbortChange(AbortChange { volume: VolumeId(1), epoch: Epoch(1), segments: Vec::new() });
     assert_eq!(apply(&mut state, &gone), Err(Refusal::VolumeGone(VolumeId(1))));
     settle(&mut state);
     assert!(state.volumes().is_empty());
@@ -281,7 +290,7 @@ fn plan(state: &State, replicas: u32, worst: Option<u64>) -> Result<Vec<SegmentC
 fn set_replicas(state: &mut State, replicas: u32, segments: Vec<SegmentChange>) -> Result<Outcome, Refusal> {
     let epoch = volume(state).epoch;
     let replicas = Some(replicas);
-    apply(state, &Command::BeginChange { volume: VolumeId(1), epoch, replicas, segments })
+    apply(state, &Command::BeginChange(BeginChange { volume: VolumeId(1), epoch, replicas, segments }))
 }
 
 #[test]
@@ -292,15 +301,16 @@ fn the_number_of_copies_changes_for_all_segments_or_none() {
     let half = planned[..1].to_vec();
     assert!(matches!(set_replicas(&mut state, 3, half), Err(Refusal::Invalid(..))));
     set_replicas(&mut state, 3, planned).unwrap();
-    assert_eq!(volume(&state).replicas, 3);
+    assert_eq!(volume(&state).settings.replicas, 3);
     settle(&mut state);
     // Given up for one segment, the change still wants 3 copies; given up for both, the volume wants what it has.
     abort(&mut state).unwrap();
-    assert_eq!(volume(&state).replicas, 3);
+    assert_eq!(volume(&state).settings.replicas, 3);
     let other = SegmentAt { index: 1, generation: volume(&state).segments[1].generation };
     let segments = vec![other];
-    apply(&mut state, &Command::AbortChange { volume: VolumeId(1), epoch: Epoch(1), segments }).unwrap();
-    assert_eq!(volume(&state).replicas, 1);
+    apply(&mut state, &Command::AbortChange(AbortChange { volume: VolumeId(1), epoch: Epoch(1), segments }))
+        .unwrap();
+    assert_eq!(volume(&state).settings.replicas, 1);
     let too_many = plan(&state, 7, None);
     assert_eq!(too_many, Err(Refusal::TooFewOtherNodes { replicas: 6, candidates: 2 }));
 }
@@ -314,7 +324,7 @@ fn with_fewer_copies_the_best_ones_stay() {
     assert_eq!(planned[0].remove, removed);
     set_replicas(&mut state, 1, planned).unwrap();
     // A minimum of three copies makes no sense for one.
-    assert_eq!((volume(&state).replicas, volume(&state).min_replicas), (1, None));
+    assert_eq!((volume(&state).settings.replicas, volume(&state).settings.min_replicas), (1, None));
     let stages: Vec<_> = volume(&state).segments.iter().map(|s| s.change.as_ref().unwrap().stage).collect();
     assert_eq!(stages, [ChangeStage::Filling; 2], "the leader first checks that the rest is in sync");
     enter_joint(&mut state).unwrap();

@@ -1,11 +1,15 @@
 //! What the managers tell people about the past.
 
 use crate::support::{CLUSTER, candidates, gone_or_back, initialised, node, settle};
+use quoin_cluster::commands::{
+    AssignSteward, Attach, BeginChange, CreateVolume, EnterJoint, FinishChange, MarkLossy, SetNodeMode,
+};
 use quoin_cluster::events::EVENTS_MAX;
 use quoin_cluster::{
-    Command, Manager, Mode, Proposal, RequestId, SegmentAt, SegmentChange, State, apply, apply_proposal,
+    Command, Manager, Mode, Proposal, RequestId, SegmentAt, SegmentChange, State, VolumeSettings, apply,
+    apply_proposal,
 };
-use quoin_types::{DirectoryId, Durability, Epoch, GatewayId, HistoryId, InstanceId, NodeId, VolumeId};
+use quoin_types::{DirectoryId, Epoch, GatewayId, HistoryId, InstanceId, NodeId, VolumeId};
 
 /// The kinds and subjects of all events after a number.
 fn told(state: &State, after: u64) -> Vec<(&str, &str)> {
@@ -23,18 +27,14 @@ fn cluster() -> State {
 }
 
 fn create() -> Command {
-    Command::CreateVolume {
+    Command::CreateVolume(CreateVolume {
         name: "v".to_owned(),
         size_bytes: 2 << 16,
         segment_bytes: 1 << 16,
-        replicas: 3,
-        min_replicas: None,
-        durability: Durability::Flush,
         candidates: candidates(1..=3),
-        placement: Default::default(),
-        guarded: false,
-        labels: Default::default(),
-    }
+        settings: VolumeSettings::with_replicas(3),
+        ..Default::default()
+    })
 }
 
 #[test]
@@ -44,10 +44,15 @@ fn a_loss_that_a_steward_finds_is_still_known_when_clients_return() {
     settle(&mut state);
     let (volume, gateway, instance) = (VolumeId(1), GatewayId("gw".to_owned()), InstanceId([1; 16]));
     let commands = [
-        Command::AssignSteward { volume, gateway: gateway.clone(), instance, expected_epoch: Epoch(0) },
-        Command::MarkLossy { volume, epoch: Epoch(1) },
-        Command::MarkLossy { volume, epoch: Epoch(1) },
-        Command::Attach { volume: "v".to_owned(), gateway, instance, expected_epoch: Epoch(1) },
+        Command::AssignSteward(AssignSteward {
+            volume,
+            gateway: gateway.clone(),
+            instance,
+            expected_epoch: Epoch(0),
+        }),
+        Command::MarkLossy(MarkLossy { volume, epoch: Epoch(1) }),
+        Command::MarkLossy(MarkLossy { volume, epoch: Epoch(1) }),
+        Command::Attach(Attach { volume: "v".to_owned(), gateway, instance, expected_epoch: Epoch(1) }),
     ];
     for command in commands {
         apply(&mut state, &command).unwrap();
@@ -65,7 +70,7 @@ fn a_lost_node_is_told_of_once_and_not_for_each_copy() {
     settle(&mut state);
     let (volume, gateway) = (VolumeId(1), GatewayId("gw".to_owned()));
     let (instance, expected_epoch) = (InstanceId([1; 16]), Epoch(0));
-    apply(&mut state, &Command::Attach { volume: "v".to_owned(), gateway, instance, expected_epoch })
+    apply(&mut state, &Command::Attach(Attach { volume: "v".to_owned(), gateway, instance, expected_epoch }))
         .unwrap();
     let gone = gone_or_back(&state, 3);
     apply(&mut state, &gone).unwrap();
@@ -83,14 +88,15 @@ fn a_lost_node_is_told_of_once_and_not_for_each_copy() {
             remove,
             reason: quoin_cluster::Reason::Requested,
         }];
-        apply(&mut state, &Command::BeginChange { volume, epoch, replicas: None, segments }).unwrap();
+        apply(&mut state, &Command::BeginChange(BeginChange { volume, epoch, replicas: None, segments }))
+            .unwrap();
     }
     settle(&mut state);
     for index in 0..2 {
         let segments = vec![at(&state, index)];
-        apply(&mut state, &Command::EnterJoint { volume, epoch, segments }).unwrap();
+        apply(&mut state, &Command::EnterJoint(EnterJoint { volume, epoch, segments })).unwrap();
         let segments = vec![at(&state, index)];
-        apply(&mut state, &Command::FinishChange { volume, epoch, segments }).unwrap();
+        apply(&mut state, &Command::FinishChange(FinishChange { volume, epoch, segments })).unwrap();
     }
     let lost = [("node_silent", "node-3"), ("rebuild_begun", "node-3"), ("rebuild_done", "node-3")];
     assert_eq!(told(&state, 5), lost);
@@ -105,7 +111,7 @@ fn only_the_last_events_are_kept() {
         let mode = if round % 2 == 0 { Mode::Cordoned } else { Mode::Open };
         // The second time changes nothing.
         for _ in 0..2 {
-            apply(&mut state, &Command::SetNodeMode { node: NodeId(1), mode }).unwrap();
+            apply(&mut state, &Command::SetNodeMode(SetNodeMode { node: NodeId(1), mode })).unwrap();
         }
     }
     assert_eq!(state.events().after(0).count(), EVENTS_MAX);

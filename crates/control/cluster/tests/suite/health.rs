@@ -1,12 +1,12 @@
 //! Which nodes are unreachable: how the state records leaders' conclusions, and how it reads states of older versions.
 
 use crate::support::{candidates, initialised, node};
-use quoin_cluster::command::RegisterNode;
+use quoin_cluster::commands::{ChangeHealth, CreateVolume};
 use quoin_cluster::{
     Absence, Cause, ClusterTime, Command, Health, HealthChange, Proposal, Refusal, RequestId, State,
-    VolumeStage, apply,
+    VolumeSettings, VolumeStage, apply,
 };
-use quoin_types::{DiskId, Durability, InstanceId, NodeId, hex};
+use quoin_types::{DiskId, NodeId, hex};
 
 /// A conclusion about the node's present start.
 fn seen(state: &State, number: u8, absent: Option<Cause>) -> HealthChange {
@@ -16,7 +16,7 @@ fn seen(state: &State, number: u8, absent: Option<Cause>) -> HealthChange {
 }
 
 fn conclude(state: &mut State, at: u64, changes: Vec<HealthChange>) {
-    apply(state, &Command::ChangeHealth { at: ClusterTime::from_millis(at), changes }).unwrap();
+    apply(state, &Command::ChangeHealth(ChangeHealth { at: ClusterTime::from_millis(at), changes })).unwrap();
 }
 
 fn health(state: &State, number: u64) -> Health {
@@ -74,17 +74,15 @@ fn a_repeated_conclusion_does_not_restart_an_absence() {
 #[test]
 fn nothing_is_placed_on_a_node_that_went_after_the_proposal() {
     let mut state = initialised();
-    let create = |replicas| Command::CreateVolume {
-        name: "v".to_owned(),
-        size_bytes: 4096,
-        segment_bytes: 65536,
-        replicas,
-        min_replicas: None,
-        durability: Durability::Flush,
-        candidates: candidates(1..=3),
-        placement: Default::default(),
-        guarded: false,
-        labels: Default::default(),
+    let create = |replicas| {
+        Command::CreateVolume(CreateVolume {
+            name: "v".to_owned(),
+            size_bytes: 4096,
+            segment_bytes: 65536,
+            candidates: candidates(1..=3),
+            settings: VolumeSettings::with_replicas(replicas),
+            ..Default::default()
+        })
     };
     let gone = vec![seen(&state, 2, Some(Cause::Silent))];
     conclude(&mut state, 100, gone);
@@ -96,27 +94,11 @@ fn nothing_is_placed_on_a_node_that_went_after_the_proposal() {
     assert_eq!((volume.segments[0].replicas.len(), volume.stage()), (2, VolumeStage::Creating));
 }
 
-/// Three nodes, as encoded by the version before health.
-const SNAPSHOT_OF_FORMAT_1: &str = "080110051a100909090909090909090909090909090930033a08080112046d313a314237080112066e6f64652d311a1001010101010101010101010101010101200132086e6f64652d313a3142067a6f6e652d31488080808080204249080212066e6f64652d321a100202020202020202020202020202020220072a100404040404040404040404040404040432086e6f64652d323a3742067a6f6e652d30488080808080204237080312066e6f64652d331a1003030303030303030303030303030303200132086e6f64652d333a3142067a6f6e652d3148808080808020";
-
-#[test]
-fn nodes_of_a_snapshot_from_before_health_are_online() {
-    let digits = SNAPSHOT_OF_FORMAT_1.as_bytes().chunks(2);
-    let byte = |pair: &[u8]| u8::from_str_radix(std::str::from_utf8(pair).unwrap(), 16).unwrap();
-    let old = State::decode(&digits.map(byte).collect::<Vec<u8>>()).unwrap();
-    let mut same = initialised();
-    let again = RegisterNode { instance: Some(InstanceId([4; 16])), ..node(2, 2, 7) };
-    apply(&mut same, &Command::RegisterNode(again)).unwrap();
-    assert_eq!(old, same);
-    assert!(old.nodes().values().all(|node| node.health.is_online()));
-    assert_eq!(old.time(), ClusterTime::ZERO);
-}
-
 #[test]
 fn the_encoding_of_health_does_not_change() {
     let mut state = initialised();
     let changes = vec![seen(&state, 1, Some(Cause::Silent)), seen(&state, 2, Some(Cause::Left))];
-    let command = Command::ChangeHealth { at: ClusterTime::from_millis(300), changes };
+    let command = Command::ChangeHealth(ChangeHealth { at: ClusterTime::from_millis(300), changes });
     let proposal = Proposal { request: RequestId([5; 16]), unix_ms: 0, command };
     assert_eq!(
         hex::encode(&proposal.encode()),

@@ -2,6 +2,7 @@
 
 use crate::support::{initialised_with, step};
 use proptest::prelude::*;
+use quoin_cluster::commands::Attach;
 use quoin_cluster::{
     ClusterTime, Command, Health, Outcome, Proposal, ReplicaState, RequestId, Segment, SnapshotState, State,
     apply, apply_proposal,
@@ -104,12 +105,12 @@ impl History {
                 assert_eq!(segment.generation, generation.next(), "a generation fell, or two steps at once");
                 match command {
                     // Rule C3 requires a proof instead.
-                    Command::Shrink { .. } => {
+                    Command::Shrink(_) => {
                         assert_eq!(voters(&before).len(), 2);
                         assert!(voters(&before).is_superset(&voters(&now)) && voters(&now).len() == 1);
                     }
                     // Nobody has used this configuration, and nobody can yet.
-                    Command::RegisterNode(_) | Command::RemoveNode { .. }
+                    Command::RegisterNode(_) | Command::RemoveNode(_)
                         if index as usize >= volume.usable_segments().len() =>
                     {
                         assert_eq!(voters(&before).len(), voters(&now).len());
@@ -241,7 +242,7 @@ proptest! {
         let mut history = History { revision: state.revision(), ..History::default() };
         for (index, step) in steps.into_iter().enumerate() {
             let command = step.command(&state);
-            let steward = matches!(command, Command::AssignSteward { .. });
+            let steward = matches!(command, Command::AssignSteward(_));
             let attached: Vec<_> = state.volumes().values().map(|v| (v.id, v.attachment.clone())).collect();
             let request = RequestId((index as u128).to_be_bytes());
             let proposal = Proposal { request, unix_ms: 0, command };
@@ -289,12 +290,12 @@ fn a_command_of_a_later_version_is_refused() {
 #[test]
 fn a_refused_command_can_be_repeated() {
     let mut state = initialised_with(3);
-    let attach = Command::Attach {
+    let attach = Command::Attach(Attach {
         volume: "none".to_owned(),
         gateway: GatewayId("gw".to_owned()),
         instance: quoin_types::InstanceId([1; 16]),
         expected_epoch: Epoch::ZERO,
-    };
+    });
     assert!(apply(&mut state, &attach).is_err());
     assert!(apply(&mut state, &attach).is_err());
 }

@@ -1,11 +1,12 @@
 //! No plan gives a node more replicas than it can hold.
 
 use crate::support::{initialised_with, settle};
+use quoin_cluster::commands::{BeginSnapshot, CreateVolume, ResizeVolume};
 use quoin_cluster::planner::capacity::{largest_growth, largest_volume, snapshots_with_another};
 use quoin_cluster::planner::changes::{Move, plan_count, plan_move};
 use quoin_cluster::planner::placement::{loads, place};
 use quoin_cluster::planner::sizes::CopySize;
-use quoin_cluster::{Candidate, Command, Placement, Refusal, State, apply};
+use quoin_cluster::{Candidate, Command, Placement, Refusal, State, VolumeSettings, apply};
 use quoin_types::limits::SEGMENT_BYTES_DEFAULT as SEGMENT;
 use quoin_types::{Durability, NodeId};
 
@@ -20,18 +21,14 @@ fn holding(limits: &[u32]) -> Vec<Candidate> {
 }
 
 fn create(state: &mut State, name: &str, segments: u64, limits: &[u32]) -> Result<(), Refusal> {
-    let command = Command::CreateVolume {
+    let command = Command::CreateVolume(CreateVolume {
         name: name.to_owned(),
         size_bytes: segments * SEGMENT,
         segment_bytes: SEGMENT,
-        replicas: 3,
-        min_replicas: None,
-        durability: Durability::WriteThrough,
         candidates: holding(limits),
-        placement: Placement::default(),
-        guarded: false,
-        labels: Default::default(),
-    };
+        settings: VolumeSettings { replicas: 3, durability: Durability::WriteThrough, ..Default::default() },
+        ..Default::default()
+    });
     apply(state, &command).map(drop)
 }
 
@@ -53,7 +50,11 @@ fn volumes_are_created_and_grown_up_to_the_limits() {
         let candidates = holding(&limits);
         apply(
             &mut state,
-            &Command::ResizeVolume { name: "a".into(), size_bytes: segments * SEGMENT, candidates },
+            &Command::ResizeVolume(ResizeVolume {
+                name: "a".into(),
+                size_bytes: segments * SEGMENT,
+                candidates,
+            }),
         )
         .map(drop)
     };
@@ -106,7 +107,8 @@ fn a_snapshot_counts_once_for_each_replica() {
     create(&mut state, "a", 5, &[9; 3]).unwrap();
     create(&mut state, "b", 2, &[9; 3]).unwrap();
     settle(&mut state);
-    apply(&mut state, &Command::BeginSnapshot { volume: "a".into(), name: "first".into() }).unwrap();
+    apply(&mut state, &Command::BeginSnapshot(BeginSnapshot { volume: "a".into(), name: "first".into() }))
+        .unwrap();
     let with_another = |name| snapshots_with_another(&state, NodeId(1), state.volume_named(name).unwrap());
     assert_eq!(["a", "b"].map(with_another), [10, 7]);
 }

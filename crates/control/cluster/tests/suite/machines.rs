@@ -1,10 +1,10 @@
 //! Machines that stop with all their nodes, and nodes that are gone for good.
 
 use crate::support::{candidates, gone_or_back, initialised_with, node, report_of, settle};
-use quoin_cluster::command::RegisterNode;
+use quoin_cluster::commands::{CreateVolume, DeleteVolume, RegisterNode, RemoveNode, Upgrade};
 use quoin_cluster::planner::changes::plan_spread;
-use quoin_cluster::{Command, Refusal, Replica, ReplicaState, State, VolumeStage, apply};
-use quoin_types::{DirectoryId, Durability, HistoryId, NodeId};
+use quoin_cluster::{Command, Refusal, Replica, ReplicaState, State, VolumeSettings, VolumeStage, apply};
+use quoin_types::{DirectoryId, HistoryId, NodeId};
 use std::collections::BTreeSet;
 
 /// One node on each of these machines.
@@ -12,7 +12,7 @@ fn on_machines(machines: &[&str]) -> State {
     let mut state = initialised_with(0);
     // All managers know format 5, which has machines.
     let directories = [(1, DirectoryId([1; 16]))].into();
-    apply(&mut state, &Command::Upgrade { history: HistoryId([1; 16]), directories }).unwrap();
+    apply(&mut state, &Command::Upgrade(Upgrade { history: HistoryId([1; 16]), directories })).unwrap();
     for (number, machine) in (1..).zip(machines) {
         register(&mut state, number, 1, machine);
     }
@@ -26,18 +26,14 @@ fn register(state: &mut State, number: u8, start_count: u64, machine: &str) {
 }
 
 fn create(state: &mut State, replicas: u32, nodes: std::ops::RangeInclusive<u64>) -> Result<(), Refusal> {
-    let command = Command::CreateVolume {
+    let command = Command::CreateVolume(CreateVolume {
         name: "v".to_owned(),
         size_bytes: 65536,
         segment_bytes: 65536,
-        replicas,
-        min_replicas: None,
-        durability: Durability::Flush,
         candidates: candidates(nodes),
-        placement: Default::default(),
-        guarded: false,
-        labels: Default::default(),
-    };
+        settings: VolumeSettings::with_replicas(replicas),
+        ..Default::default()
+    });
     apply(state, &command).map(drop)
 }
 
@@ -115,7 +111,8 @@ fn a_node_is_forgotten_when_it_is_gone_and_nobody_relies_on_it() {
     settle(&mut state);
     let remove = |state: &mut State, number: u64| {
         let node = &state.nodes()[&NodeId(number)];
-        let command = Command::RemoveNode { node: node.id, disk: node.disk, start_count: node.start_count };
+        let command =
+            Command::RemoveNode(RemoveNode { node: node.id, disk: node.disk, start_count: node.start_count });
         apply(state, &command)
     };
     assert!(matches!(remove(&mut state, 4), Err(Refusal::NodeStillThere(_))));
@@ -125,7 +122,8 @@ fn a_node_is_forgotten_when_it_is_gone_and_nobody_relies_on_it() {
     assert_eq!((state.nodes().len(), state.node_named("node-4")), (3, None));
     assert!(matches!(remove(&mut state, 3), Err(Refusal::NodeHoldsReplicas { replicas: 1, .. })));
     // Replicas that were only to be dropped are gone with their node, and the tombstone with them.
-    apply(&mut state, &Command::DeleteVolume { name: "v".to_owned(), expected_epoch: None }).unwrap();
+    apply(&mut state, &Command::DeleteVolume(DeleteVolume { name: "v".to_owned(), expected_epoch: None }))
+        .unwrap();
     for number in [1, 2] {
         let report = report_of(&state, number);
         apply(&mut state, &report).unwrap();
@@ -147,7 +145,7 @@ fn unwritten_copies_are_created_elsewhere_when_their_node_is_removed() {
     create(&mut state, 3, 1..=3).unwrap();
     gone(&mut state, 3);
     let node = &state.nodes()[&NodeId(3)];
-    let remove = Command::RemoveNode { node: node.id, disk: node.disk, start_count: 1 };
+    let remove = Command::RemoveNode(RemoveNode { node: node.id, disk: node.disk, start_count: 1 });
     apply(&mut state, &remove).unwrap();
     assert_eq!(nodes_of(&state), [1, 2, 4].into());
     let states: Vec<ReplicaState> =

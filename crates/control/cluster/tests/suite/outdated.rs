@@ -2,35 +2,34 @@
 
 use crate::support::{CLUSTER, candidates, gone_or_back, node, settle, step};
 use proptest::prelude::*;
-use quoin_cluster::amendment::{Readmit, Salvage};
-use quoin_cluster::{Amendment, Command, Format, Proposal, Replica, RequestId, State, Volume, apply};
-use quoin_types::{Durability, Epoch, GatewayId, HistoryId, InstanceId, ReplicaId};
+use quoin_cluster::commands::{
+    Attach, CreateVolume, DropOutdated, RaiseFormat, Readmit, ReadmitSegment, Salvage, SalvageSegment, Shrink,
+};
+use quoin_cluster::{Command, Format, Proposal, Replica, RequestId, State, Volume, VolumeSettings, apply};
+use quoin_types::{Epoch, GatewayId, HistoryId, InstanceId, ReplicaId};
 
 /// Volume `a` has gone on with its copy on node 2, and has an outdated one on node 1.
 fn shrunk() -> State {
     let mut state = State::found(CLUSTER, HistoryId([1; 16]), Default::default(), Default::default());
-    apply(&mut state, &Command::RaiseFormat { format: Format::V6, members: Default::default() }).unwrap();
+    apply(&mut state, &Command::RaiseFormat(RaiseFormat { format: Format::V6, members: Default::default() }))
+        .unwrap();
     for number in 1..=4 {
         apply(&mut state, &Command::RegisterNode(node(number, number, 1))).unwrap();
     }
-    let create = Command::CreateVolume {
+    let create = Command::CreateVolume(CreateVolume {
         name: "a".to_owned(),
         size_bytes: 65536,
         segment_bytes: 65536,
-        replicas: 2,
-        min_replicas: Some(1),
-        durability: Durability::Flush,
         candidates: candidates(1..=2),
-        placement: Default::default(),
-        guarded: false,
-        labels: Default::default(),
-    };
+        settings: VolumeSettings { replicas: 2, min_replicas: Some(1), ..Default::default() },
+        ..Default::default()
+    });
     apply(&mut state, &create).unwrap();
     settle(&mut state);
     let (gateway, instance) = (GatewayId("gw-a".to_owned()), InstanceId([1; 16]));
     apply(
         &mut state,
-        &Command::Attach { volume: "a".to_owned(), gateway, instance, expected_epoch: Epoch::ZERO },
+        &Command::Attach(Attach { volume: "a".to_owned(), gateway, instance, expected_epoch: Epoch::ZERO }),
     )
     .unwrap();
     let gone = gone_or_back(&state, 1);
@@ -38,7 +37,7 @@ fn shrunk() -> State {
     let volume = state.volume_named("a").unwrap();
     let (segment, copies) = volume.segments_at().next().unwrap();
     let remove = copies.voters().find(|voter| voter.node.0 == 1).unwrap().id;
-    let shrink = Command::Shrink { volume: volume.id, epoch: volume.epoch, segment, remove };
+    let shrink = Command::Shrink(Shrink { volume: volume.id, epoch: volume.epoch, segment, remove });
     apply(&mut state, &shrink).unwrap();
     assert!(state.volume_named("a").unwrap().has_outdated());
     state
@@ -48,21 +47,22 @@ fn shrunk() -> State {
 fn amendment(volume: &Volume, (verb, one, other): (u8, usize, usize)) -> Option<Command> {
     let (at, segment) = volume.segments_at().next()?;
     let pick = |index: usize| segment.replicas.get(index).map(|replica| replica.id);
-    let amendment = match verb {
+    let (id, epoch) = (volume.id, volume.epoch);
+    Some(match verb {
         0 => {
             let (add, remove) = (Vec::from_iter(pick(one)), Vec::from_iter(pick(other)));
-            Amendment::Readmit(volume.epoch, vec![Readmit { at, add, remove }])
+            Readmit { volume: id, epoch, segments: vec![ReadmitSegment { at, add, remove }] }.into()
         }
-        1 => Amendment::DropOutdated(volume.epoch, vec![at]),
-        2 => Amendment::Salvage(Salvage {
+        1 => DropOutdated { volume: id, epoch, segments: vec![at] }.into(),
+        2 => Command::Salvage(Salvage {
+            volume: id,
             expected_epoch: volume.epoch,
-            copies: vec![(at, pick(one)?)],
+            segments: vec![SalvageSegment { at, replica: pick(one)? }],
             lost_snapshots: volume.snapshots.iter().take(other).map(|snapshot| snapshot.id).collect(),
             lossy: other > 0,
         }),
         _ => return None,
-    };
-    Some(Command::AmendVolume { volume: volume.id, amendment })
+    })
 }
 
 fn check(before: &State, after: &State) {
@@ -81,7 +81,7 @@ fn check(before: &State, after: &State) {
                 let went_with_its_disk =
                     after.node_of_disk(copy.disk).is_none() && before.has_majority(former);
                 assert!(
-                    there >= volume.replicas as usize || went_with_its_disk,
+                    there >= volume.settings.replicas as usize || went_with_its_disk,
                     "{former:?} became {segment:?}"
                 );
             }

@@ -1,34 +1,31 @@
 //! Limits on the sizes of volumes.
 
 use crate::support::{candidates, initialised, settle};
-use quoin_cluster::{Command, Refusal, State, apply};
-use quoin_types::Durability;
+use quoin_cluster::commands::{CreateVolume, DeleteVolume, ResizeVolume, SetOvercommit, SetQuota};
+use quoin_cluster::{Command, Refusal, State, VolumeSettings, apply};
 
 const MIB: u64 = 1 << 20;
 
 fn create(state: &mut State, name: &str, size_bytes: u64) -> Result<(), Refusal> {
-    let create = Command::CreateVolume {
+    let create = Command::CreateVolume(CreateVolume {
         name: name.to_owned(),
         size_bytes,
         segment_bytes: 1 << 30,
-        replicas: 2,
-        min_replicas: None,
-        durability: Durability::Flush,
         candidates: candidates(1..=3),
-        placement: Default::default(),
-        guarded: false,
-        labels: Default::default(),
-    };
+        settings: VolumeSettings::with_replicas(2),
+        ..Default::default()
+    });
     apply(state, &create).map(|_| settle(state))
 }
 
 fn resize(state: &mut State, name: &str, size_bytes: u64) -> Result<(), Refusal> {
     let candidates = candidates(1..=3);
-    apply(state, &Command::ResizeVolume { name: name.to_owned(), size_bytes, candidates }).map(drop)
+    apply(state, &Command::ResizeVolume(ResizeVolume { name: name.to_owned(), size_bytes, candidates }))
+        .map(drop)
 }
 
 fn set(state: &mut State, prefix: &str, bytes: Option<u64>) {
-    apply(state, &Command::SetQuota { prefix: prefix.to_owned(), bytes }).unwrap();
+    apply(state, &Command::SetQuota(SetQuota { prefix: prefix.to_owned(), bytes })).unwrap();
 }
 
 #[test]
@@ -41,7 +38,7 @@ fn volumes_with_the_same_beginning_share_a_quota() {
     assert_eq!(create(&mut state, "team/b", 5 * MIB), Err(over.clone()));
     assert_eq!(
         over.to_string(),
-        "the volumes `team/…` would exceed their quota of 10485760 bytes, of which 6291456 are used"
+        "the volumes `team/*` would exceed their quota of 10485760 bytes, of which 6291456 are used"
     );
     create(&mut state, "team/b", 4 * MIB).unwrap();
     assert!(matches!(resize(&mut state, "team/a", 7 * MIB), Err(Refusal::OverQuota { .. })));
@@ -50,7 +47,11 @@ fn volumes_with_the_same_beginning_share_a_quota() {
     resize(&mut state, "team/a", 6 * MIB).unwrap();
     // Deleted volumes give their share back.
     set(&mut state, "team/", Some(10 * MIB));
-    apply(&mut state, &Command::DeleteVolume { name: "team/b".to_owned(), expected_epoch: None }).unwrap();
+    apply(
+        &mut state,
+        &Command::DeleteVolume(DeleteVolume { name: "team/b".to_owned(), expected_epoch: None }),
+    )
+    .unwrap();
     resize(&mut state, "team/a", 10 * MIB).unwrap();
     set(&mut state, "", Some(200 * MIB));
     assert!(matches!(create(&mut state, "other", 100 * MIB), Err(Refusal::OverQuota { .. })));
@@ -64,11 +65,11 @@ fn volumes_with_the_same_beginning_share_a_quota() {
 fn all_copies_together_may_be_bounded_by_the_size_of_the_disks() {
     // Three disks of 1 TiB.
     let mut state = initialised();
-    apply(&mut state, &Command::SetOvercommit { percent: Some(150) }).unwrap();
+    apply(&mut state, &Command::SetOvercommit(SetOvercommit { percent: Some(150) })).unwrap();
     create(&mut state, "a", 2 << 40).unwrap();
     assert_eq!(create(&mut state, "b", 1 << 40), Err(Refusal::Overcommitted { percent: 150 }));
     create(&mut state, "b", 1 << 38).unwrap();
     assert_eq!(resize(&mut state, "b", 1 << 39), Err(Refusal::Overcommitted { percent: 150 }));
-    apply(&mut state, &Command::SetOvercommit { percent: None }).unwrap();
+    apply(&mut state, &Command::SetOvercommit(SetOvercommit { percent: None })).unwrap();
     resize(&mut state, "b", 1 << 42).unwrap();
 }

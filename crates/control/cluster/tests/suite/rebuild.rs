@@ -3,7 +3,7 @@
 use crate::repair::seen;
 use proptest::prelude::*;
 use quoin_api::v1::{self, Catalog, FoundReplica, Inventory, Roster, RosterNode};
-use quoin_cluster::command::RegisterNode;
+use quoin_cluster::commands::{AbortChange, RegisterNode};
 use quoin_cluster::planner::repair::plan;
 use quoin_cluster::rebuild::{Condition, Unfit, rebuild};
 use quoin_cluster::{Command, Manager, Node, State, apply};
@@ -217,7 +217,11 @@ fn a_learner_whose_node_never_starts_is_given_up_and_its_copy_is_still_wanted() 
         |minutes| plan(&state, &seen(&state, minutes, &[], &BTreeMap::new())).give_up.remove(&volume.id);
     assert_eq!(given_up(9), None);
     let segments = given_up(11).unwrap();
-    apply(&mut state, &Command::AbortChange { volume: volume.id, epoch: volume.epoch, segments }).unwrap();
+    apply(
+        &mut state,
+        &Command::AbortChange(AbortChange { volume: volume.id, epoch: volume.epoch, segments }),
+    )
+    .unwrap();
     assert_eq!(state.volume_named("db").unwrap().shrunk_segments().count(), 1);
 }
 

@@ -1,13 +1,17 @@
 //! What the managers do about storage nodes that do not come back or are drained, and about failed copies.
 
 use crate::support::{CLUSTER, candidates, gone_or_back, node, settle};
-use quoin_cluster::command::RegisterNode;
+use quoin_cluster::commands::{
+    AbortChange, AnnounceMaintenance, Attach, BeginChange, ChangeHealth, CreateVolume, DeleteVolume,
+    EnterJoint, FinishChange, InitCluster, RegisterNode, SetNodeMode, Shrink, Upgrade,
+};
 use quoin_cluster::planner::repair::{Obstacle, Outage, Outlook, Plan, Seen, is_uneven, plan};
 use quoin_cluster::planner::sizes::CopySize;
-use quoin_cluster::{Candidate, ClusterTime, Command, Mode, Refusal, SegmentAt, State, apply};
+use quoin_cluster::{
+    Candidate, ClusterTime, Command, Mode, Refusal, SegmentAt, State, VolumeSettings, apply,
+};
 use quoin_types::{
-    DirectoryId, DiskId, Durability, Epoch, GatewayId, HistoryId, InstanceId, NodeId, ReplicaId, SegmentId,
-    VolumeId,
+    DirectoryId, DiskId, Epoch, GatewayId, HistoryId, InstanceId, NodeId, ReplicaId, SegmentId, VolumeId,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -18,9 +22,9 @@ const MINUTE: Duration = Duration::from_secs(60);
 pub(crate) fn cluster(zones: &str, segments: u64, holders: &[u64]) -> State {
     let mut state = State::default();
     let managers = [(1, "m1:1".to_owned())].into();
-    apply(&mut state, &Command::InitCluster { cluster_id: CLUSTER, managers }).unwrap();
+    apply(&mut state, &Command::InitCluster(InitCluster { cluster_id: CLUSTER, managers })).unwrap();
     let directories = [(1, DirectoryId([1; 16]))].into();
-    apply(&mut state, &Command::Upgrade { history: HistoryId([1; 16]), directories }).unwrap();
+    apply(&mut state, &Command::Upgrade(Upgrade { history: HistoryId([1; 16]), directories })).unwrap();
     for (number, zone) in (1..).zip(zones.chars()) {
         let (zone, machine) = (zone.to_string(), format!("machine-{number}"));
         let node = RegisterNode { zone, machine, ..node(number, number, 1) };
@@ -35,18 +39,18 @@ pub(crate) fn create(state: &mut State, name: &str, segments: u64, holders: &[u6
 }
 
 fn create_with(state: &mut State, name: &str, segments: u64, holders: &[u64], min_replicas: Option<u32>) {
-    let create = Command::CreateVolume {
+    let create = Command::CreateVolume(CreateVolume {
         name: name.to_owned(),
         size_bytes: segments << 16,
         segment_bytes: 1 << 16,
-        replicas: u32::try_from(holders.len()).unwrap(),
-        min_replicas,
-        durability: Durability::Flush,
         candidates: candidates(holders.iter().copied()),
-        placement: Default::default(),
-        guarded: false,
-        labels: Default::default(),
-    };
+        settings: VolumeSettings {
+            replicas: u32::try_from(holders.len()).unwrap(),
+            min_replicas,
+            ..Default::default()
+        },
+        ..Default::default()
+    });
     apply(state, &create).unwrap();
     settle(state);
 }
@@ -59,13 +63,13 @@ pub(crate) fn lose(state: &mut State, nodes: &[u64]) {
 }
 
 pub(crate) fn set_mode(state: &mut State, node: u64, mode: Mode) {
-    apply(state, &Command::SetNodeMode { node: NodeId(node), mode }).unwrap();
+    apply(state, &Command::SetNodeMode(SetNodeMode { node: NodeId(node), mode })).unwrap();
 }
 
 /// Lets so many minutes of cluster time pass.
 fn pass(state: &mut State, minutes: u32) {
     let at = state.time().after(MINUTE * minutes);
-    apply(state, &Command::ChangeHealth { at, changes: Vec::new() }).unwrap();
+    apply(state, &Command::ChangeHealth(ChangeHealth { at, changes: Vec::new() })).unwrap();
 }
 
 /// What a leader sees so many minutes after the last loss, if copies are replaced after ten.
@@ -123,7 +127,11 @@ fn begun(plan: &Plan) -> Vec<(u64, u32, Vec<u64>)> {
 pub(crate) fn carry_out(state: &mut State, plan: &Plan) {
     for (volume, segments) in &plan.begin {
         let (volume, segments) = (*volume, segments.clone());
-        apply(state, &Command::BeginChange { volume, epoch: Epoch(0), replicas: None, segments }).unwrap();
+        apply(
+            state,
+            &Command::BeginChange(BeginChange { volume, epoch: Epoch(0), replicas: None, segments }),
+        )
+        .unwrap();
     }
     settle(state);
 }
@@ -143,7 +151,8 @@ fn copies_are_rebuilt_in_the_free_zone_once_their_node_is_lost() {
     carry_out(&mut state, &due);
     let next = plan_after(&state, 11, &all);
     assert_eq!((begun(&next), next.outlook[&NodeId(3)]), (vec![], Outlook::Rebuilding));
-    apply(&mut state, &Command::DeleteVolume { name: "v".to_owned(), expected_epoch: None }).unwrap();
+    apply(&mut state, &Command::DeleteVolume(DeleteVolume { name: "v".to_owned(), expected_epoch: None }))
+        .unwrap();
     assert_eq!(plan_after(&state, 11, &all).outlook[&NodeId(3)], Outlook::Empty);
 }
 
@@ -235,8 +244,11 @@ fn another_place_is_chosen_if_the_new_copys_node_is_lost_too() {
     let plan = plan_after(&state, 1, &others);
     let at = SegmentAt { index: 0, generation: state.volume_named("v").unwrap().segments[0].generation };
     assert_eq!(plan.give_up, [(VolumeId(1), vec![at])].into());
-    apply(&mut state, &Command::AbortChange { volume: VolumeId(1), epoch: Epoch(0), segments: vec![at] })
-        .unwrap();
+    apply(
+        &mut state,
+        &Command::AbortChange(AbortChange { volume: VolumeId(1), epoch: Epoch(0), segments: vec![at] }),
+    )
+    .unwrap();
     assert_eq!(begun(&plan_after(&state, 1, &others)), [(1, 0, vec![5])]);
 }
 
@@ -275,18 +287,14 @@ fn a_drained_node_keeps_each_copy_until_another_one_counts() {
     assert_eq!(state.needed_on(NodeId(3)).count(), 2);
     // It gets nothing new, and neither does a cordoned node, which keeps what it has.
     create(&mut state, "w", 1, &[1, 2, 4]);
-    let to_it = Command::CreateVolume {
+    let to_it = Command::CreateVolume(CreateVolume {
         name: "x".to_owned(),
         size_bytes: 1 << 16,
         segment_bytes: 1 << 16,
-        replicas: 2,
-        min_replicas: None,
-        durability: Durability::Flush,
         candidates: candidates([3, 5]),
-        placement: Default::default(),
-        guarded: false,
-        labels: Default::default(),
-    };
+        settings: VolumeSettings::with_replicas(2),
+        ..Default::default()
+    });
     assert!(matches!(apply(&mut state, &to_it), Err(Refusal::TooFewNodes { candidates: 1, .. })));
     set_mode(&mut state, 1, Mode::Cordoned);
     assert_eq!(begun(&plan_after(&state, 0, &all)), []);
@@ -335,7 +343,11 @@ fn copies_on_an_absent_node_that_is_drained_are_rebuilt_at_once_even_during_an_o
 fn announced_maintenance_does_not_count_as_absence() {
     let mut state = cluster("abcd", 1, &[1, 2, 3]);
     let (at, until) = (state.time(), state.time().after(MINUTE * 30));
-    apply(&mut state, &Command::ExcuseNodes { nodes: vec![NodeId(3)], at, until }).unwrap();
+    apply(
+        &mut state,
+        &Command::AnnounceMaintenance(AnnounceMaintenance { nodes: vec![NodeId(3)], at, until }),
+    )
+    .unwrap();
     lose(&mut state, &[3]);
     let all = candidates([1, 2, 4]);
     assert_eq!(plan_after(&state, 20, &all).outlook[&NodeId(3)], Outlook::Waits(MINUTE * 20));
@@ -343,12 +355,20 @@ fn announced_maintenance_does_not_count_as_absence() {
     assert_eq!(begun(&plan_after(&state, 40, &all)), [(1, 0, vec![4])]);
     pass(&mut state, 5);
     let at = state.time();
-    apply(&mut state, &Command::ExcuseNodes { nodes: vec![NodeId(3)], at, until: at }).unwrap();
+    apply(
+        &mut state,
+        &Command::AnnounceMaintenance(AnnounceMaintenance { nodes: vec![NodeId(3)], at, until: at }),
+    )
+    .unwrap();
     assert_eq!(plan_after(&state, 0, &all).outlook[&NodeId(3)], Outlook::Waits(MINUTE * 10));
     // A whole zone under maintenance is no outage, and others are still repaired.
     let mut state = cluster("aabcd", 1, &[1, 2, 3, 4]);
     let (at, nodes) = (state.time(), vec![NodeId(1), NodeId(2)]);
-    apply(&mut state, &Command::ExcuseNodes { nodes, at, until: at.after(MINUTE * 30) }).unwrap();
+    apply(
+        &mut state,
+        &Command::AnnounceMaintenance(AnnounceMaintenance { nodes, at, until: at.after(MINUTE * 30) }),
+    )
+    .unwrap();
     lose(&mut state, &[1, 2]);
     assert_eq!(plan_after(&state, 29, &candidates(3..=5)).outage, None);
     assert!(plan_after(&state, 30, &candidates(3..=5)).outage.is_some());
@@ -385,19 +405,19 @@ fn a_volume_that_goes_on_with_one_of_two_copies_gets_another_one() {
     create_with(&mut state, "pair", 1, &[1, 2], Some(1));
     let volume = VolumeId(2);
     let gateway = GatewayId("gw".to_owned());
-    let attach = Command::Attach {
+    let attach = Command::Attach(Attach {
         volume: "pair".to_owned(),
         gateway,
         instance: InstanceId([1; 16]),
         expected_epoch: Epoch(0),
-    };
+    });
     apply(&mut state, &attach).unwrap();
     lose(&mut state, &[2]);
     let segment = &state.volumes()[&volume].segments[0];
     let at = SegmentAt { index: 0, generation: segment.generation };
     let remove = segment.replicas.iter().find(|replica| replica.node == NodeId(2)).unwrap().id;
     assert_eq!(begun(&plan_after(&state, 0, &candidates([1, 3, 4]))), []);
-    apply(&mut state, &Command::Shrink { volume, epoch: Epoch(1), segment: at, remove }).unwrap();
+    apply(&mut state, &Command::Shrink(Shrink { volume, epoch: Epoch(1), segment: at, remove })).unwrap();
     let plan = plan_after(&state, 0, &candidates([1, 3, 4]));
     assert_eq!(begun(&plan), [(2, 0, vec![4])]);
     assert_eq!(plan.begin[&volume][0].remove, []);
@@ -454,8 +474,11 @@ fn a_new_node_gets_copies_until_it_is_about_as_full_as_the_others() {
         let epoch = state.volumes()[&VolumeId(1)].epoch;
         let segments = plan.begin[&VolumeId(1)].clone();
         let remove: Vec<ReplicaId> = segments.iter().flat_map(|change| change.remove.clone()).collect();
-        apply(&mut state, &Command::BeginChange { volume: VolumeId(1), epoch, replicas: None, segments })
-            .unwrap();
+        apply(
+            &mut state,
+            &Command::BeginChange(BeginChange { volume: VolumeId(1), epoch, replicas: None, segments }),
+        )
+        .unwrap();
         settle(&mut state);
         finish(&mut state, &remove);
     }
@@ -470,7 +493,8 @@ fn finish(state: &mut State, removed: &[ReplicaId]) {
     let volume = VolumeId(1);
     let (gateway, instance) = (GatewayId("gw".to_owned()), InstanceId([1; 16]));
     let expected_epoch = state.volumes()[&volume].epoch;
-    apply(state, &Command::Attach { volume: "v".to_owned(), gateway, instance, expected_epoch }).unwrap();
+    apply(state, &Command::Attach(Attach { volume: "v".to_owned(), gateway, instance, expected_epoch }))
+        .unwrap();
     let epoch = state.volumes()[&volume].epoch;
     let changing = |state: &State| -> Vec<SegmentAt> {
         let segments = state.volumes()[&volume].segments_at();
@@ -478,8 +502,8 @@ fn finish(state: &mut State, removed: &[ReplicaId]) {
     };
     let segments = changing(state);
     assert_eq!(segments.len(), removed.len());
-    apply(state, &Command::EnterJoint { volume, epoch, segments }).unwrap();
+    apply(state, &Command::EnterJoint(EnterJoint { volume, epoch, segments })).unwrap();
     let segments = changing(state);
-    apply(state, &Command::FinishChange { volume, epoch, segments }).unwrap();
+    apply(state, &Command::FinishChange(FinishChange { volume, epoch, segments })).unwrap();
     settle(state);
 }

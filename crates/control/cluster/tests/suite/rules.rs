@@ -1,28 +1,25 @@
 //! The rules one by one, step by step.
 
 use crate::support::{candidates, initialised, initialised_with, node, report_of, settle};
-use prost::Message as _;
-use quoin_api::v1;
-use quoin_cluster::apply::check_next_start;
-use quoin_cluster::command::RegisterNode;
-use quoin_cluster::{
-    Command, Outcome, Proposal, Refusal, ReplicaState, RequestId, State, VolumeStage, apply,
+use quoin_cluster::commands::check_next_start;
+use quoin_cluster::commands::{
+    AssignSteward, Attach, CreateVolume, DeleteVolume, Detach, MarkLossy, RegisterNode, ReportReplicas,
+    ResizeVolume, SetOvercommit,
 };
-use quoin_types::{DiskId, Durability, Epoch, GatewayId, InstanceId, NodeId, ReplicaId, StartMark};
+use quoin_cluster::{
+    Command, Outcome, Proposal, Refusal, ReplicaState, RequestId, State, VolumeSettings, VolumeStage, apply,
+};
+use quoin_types::{DiskId, Epoch, GatewayId, InstanceId, NodeId, ReplicaId, StartMark};
 
 fn create(state: &mut State, name: &str, replicas: u32) {
-    let command = Command::CreateVolume {
+    let command = Command::CreateVolume(CreateVolume {
         name: name.to_owned(),
         size_bytes: 100 * 4096,
         segment_bytes: 65536,
-        replicas,
-        min_replicas: None,
-        durability: Durability::Flush,
         candidates: candidates(1..=3),
-        placement: Default::default(),
-        guarded: false,
-        labels: Default::default(),
-    };
+        settings: VolumeSettings::with_replicas(replicas),
+        ..Default::default()
+    });
     apply(state, &command).unwrap();
 }
 
@@ -31,7 +28,12 @@ fn attach(state: &mut State, gateway: &str, expected: u64) -> Result<Outcome, Re
     let instance = InstanceId([1; 16]);
     apply(
         state,
-        &Command::Attach { volume: "v".to_owned(), gateway, instance, expected_epoch: Epoch(expected) },
+        &Command::Attach(Attach {
+            volume: "v".to_owned(),
+            gateway,
+            instance,
+            expected_epoch: Epoch(expected),
+        }),
     )
 }
 
@@ -51,11 +53,13 @@ fn a_volume_is_attached_once_it_exists_everywhere() {
     let Ok(Outcome::Attached { epoch, previous, .. }) = attach(&mut state, "b", 1) else { panic!() };
     assert_eq!((epoch, previous.unwrap().epoch), (Epoch(2), Epoch(1)));
     // A late detach of the replaced gateway changes nothing. A valid one ends the attachment and keeps the epoch.
-    let detach = |gateway: &str, epoch| Command::Detach {
-        volume: "v".to_owned(),
-        gateway: GatewayId(gateway.to_owned()),
-        epoch: Epoch(epoch),
-        clean: true,
+    let detach = |gateway: &str, epoch| {
+        Command::Detach(Detach {
+            volume: "v".to_owned(),
+            gateway: GatewayId(gateway.to_owned()),
+            epoch: Epoch(epoch),
+            clean: true,
+        })
     };
     apply(&mut state, &detach("a", 1)).unwrap();
     assert!(state.volume_named("v").unwrap().attachment.is_some());
@@ -74,15 +78,19 @@ fn a_run_ends_when_another_gateway_serves_the_volume_or_writes_are_lost() {
     let since = |state: &State| state.volume_named("v").unwrap().unbroken_since().map(|epoch| epoch.0);
     let detach = |state: &mut State, gateway: &str, epoch, clean| {
         let (volume, gateway) = ("v".to_owned(), GatewayId(gateway.to_owned()));
-        apply(state, &Command::Detach { volume, gateway, epoch: Epoch(epoch), clean }).unwrap();
+        apply(state, &Command::Detach(Detach { volume, gateway, epoch: Epoch(epoch), clean })).unwrap();
     };
     let steward = |state: &mut State, gateway: &str, expected| {
         let (gateway, instance) = (GatewayId(gateway.to_owned()), InstanceId([3; 16]));
         let expected_epoch = Epoch(expected);
-        apply(state, &Command::AssignSteward { volume: id, gateway, instance, expected_epoch }).unwrap();
+        apply(
+            state,
+            &Command::AssignSteward(AssignSteward { volume: id, gateway, instance, expected_epoch }),
+        )
+        .unwrap();
     };
     let lose = |state: &mut State, epoch| {
-        apply(state, &Command::MarkLossy { volume: id, epoch: Epoch(epoch) }).unwrap();
+        apply(state, &Command::MarkLossy(MarkLossy { volume: id, epoch: Epoch(epoch) })).unwrap();
     };
     assert_eq!(since(&state), None);
     attach(&mut state, "a", 0).unwrap();
@@ -122,39 +130,17 @@ fn a_run_ends_when_another_gateway_serves_the_volume_or_writes_are_lost() {
     assert_eq!(since(&state), Some(10), "no earlier epoch counts");
 }
 
-/// Runs were not stored before format 4.
-#[test]
-fn a_run_begins_with_the_attachment_that_an_older_version_stored() {
-    let mut state = initialised();
-    create(&mut state, "v", 3);
-    settle(&mut state);
-    for epoch in 0..3 {
-        attach(&mut state, "a", epoch).unwrap();
-    }
-    let mut stored = v1::StateSnapshot::decode(state.encode().as_slice()).unwrap();
-    stored.format = 3;
-    stored.volumes[0].run = None;
-    let mut state = State::decode(&stored.encode_to_vec()).unwrap();
-    let since = |state: &State| state.volume_named("v").unwrap().unbroken_since();
-    assert_eq!(since(&state), Some(Epoch(3)));
-    attach(&mut state, "a", 3).unwrap();
-    assert_eq!(since(&state), Some(Epoch(3)));
-    // If the volume was detached, the last gateway is not known either.
-    stored.volumes[0].attachment = None;
-    let mut state = State::decode(&stored.encode_to_vec()).unwrap();
-    attach(&mut state, "a", 3).unwrap();
-    assert_eq!(since(&state), Some(Epoch(4)));
-}
-
 #[test]
 fn a_volume_grows_when_its_new_segments_exist() {
     let mut state = initialised();
     create(&mut state, "v", 2);
     settle(&mut state);
-    let resize = |size_bytes| Command::ResizeVolume {
-        name: "v".to_owned(),
-        size_bytes,
-        candidates: candidates(1..=3),
+    let resize = |size_bytes| {
+        Command::ResizeVolume(ResizeVolume {
+            name: "v".to_owned(),
+            size_bytes,
+            candidates: candidates(1..=3),
+        })
     };
     // At once within the last segment; beyond it, when the replicas exist.
     apply(&mut state, &resize(101 * 4096)).unwrap();
@@ -175,16 +161,21 @@ fn a_disk_that_is_lost_while_a_volume_grows_is_replaced_by_a_new_one() {
     let mut state = initialised_with(4);
     create(&mut state, "v", 3);
     settle(&mut state);
-    let grow = Command::ResizeVolume {
+    let grow = Command::ResizeVolume(ResizeVolume {
         name: "v".to_owned(),
         size_bytes: 200 * 4096,
         candidates: candidates(4..=4).into_iter().chain(candidates(1..=2)).collect(),
-    };
+    });
     apply(&mut state, &grow).unwrap();
     // One copy exists by the disk's own report, the others do not yet.
     let first = state.replicas_on(NodeId(4)).map(|(.., replica)| replica.id).next().unwrap();
     let disk = DiskId([4; 16]);
-    let report = Command::ReportReplicas { node: NodeId(4), disk, created: vec![first], dropped: vec![] };
+    let report = Command::ReportReplicas(ReportReplicas {
+        node: NodeId(4),
+        disk,
+        created: vec![first],
+        dropped: vec![],
+    });
     apply(&mut state, &report).unwrap();
     let before: Vec<ReplicaId> = state.replicas_on(NodeId(4)).map(|(.., replica)| replica.id).collect();
     apply(&mut state, &Command::RegisterNode(node(4, 14, 1))).unwrap();
@@ -223,7 +214,8 @@ fn a_deleted_volume_frees_its_name_and_keeps_its_tombstone() {
     create(&mut state, "v", 3);
     settle(&mut state);
     let first = state.volume_named("v").unwrap().id;
-    apply(&mut state, &Command::DeleteVolume { name: "v".to_owned(), expected_epoch: None }).unwrap();
+    apply(&mut state, &Command::DeleteVolume(DeleteVolume { name: "v".to_owned(), expected_epoch: None }))
+        .unwrap();
     create(&mut state, "v", 3);
     let second = state.volume_named("v").unwrap().id;
     assert!(second > first && state.volumes().contains_key(&first));
@@ -240,7 +232,8 @@ fn a_wiped_disk_does_not_answer_for_lost_replicas() {
     settle(&mut state);
     assert!(matches!(register(&mut state, node(1, 7, 1)), Err(Refusal::DiskReplaced { replicas: 7, .. })));
     // Replicas that only wait to be dropped go with the disk.
-    apply(&mut state, &Command::DeleteVolume { name: "v".to_owned(), expected_epoch: None }).unwrap();
+    apply(&mut state, &Command::DeleteVolume(DeleteVolume { name: "v".to_owned(), expected_epoch: None }))
+        .unwrap();
     assert_eq!(register(&mut state, node(1, 7, 1)), Ok(Outcome::Node(NodeId(1))));
     assert_eq!(state.replica_count_on(NodeId(1)), 0);
     assert!(matches!(register(&mut state, node(1, 1, 9)), Err(Refusal::DiskRetired(_))));
@@ -336,7 +329,8 @@ fn watchers_learn_of_changes_by_the_revision() {
     let number = u8::try_from(holder.0).unwrap();
     apply(&mut state, &Command::RegisterNode(node(number, number, 5))).unwrap();
     assert_eq!(state.gateway_revision(&gateway), state.revision());
-    apply(&mut state, &Command::DeleteVolume { name: "v".to_owned(), expected_epoch: None }).unwrap();
+    apply(&mut state, &Command::DeleteVolume(DeleteVolume { name: "v".to_owned(), expected_epoch: None }))
+        .unwrap();
     assert_eq!(state.volumes_attached_to(&gateway).count(), 0);
     assert!(
         state.gateway_revision(&gateway) == state.revision()
@@ -346,7 +340,7 @@ fn watchers_learn_of_changes_by_the_revision() {
 
 #[test]
 fn a_command_with_an_unknown_field_is_refused() {
-    let command = Command::SetOvercommit { percent: None };
+    let command = Command::SetOvercommit(SetOvercommit { percent: None });
     let mut bytes = Proposal { request: RequestId([1; 16]), unix_ms: 1, command }.encode();
     assert!(Proposal::decode(&bytes).is_ok());
     // Field 100, with the value 1.

@@ -1,23 +1,22 @@
 //! Snapshots and stewards, step by step (rule C4).
 
 use crate::support::{candidates, initialised_with, settle};
-use quoin_cluster::{Command, Outcome, Refusal, SnapshotState, State, Volume, apply};
-use quoin_types::{Durability, Epoch, GatewayId, InstanceId, SnapshotId, VolumeId};
+use quoin_cluster::commands::{
+    AssignSteward, Attach, BeginSnapshot, CommitSnapshot, CreateVolume, DeleteSnapshot, Detach,
+};
+use quoin_cluster::{Command, Outcome, Refusal, SnapshotState, State, Volume, VolumeSettings, apply};
+use quoin_types::{Epoch, GatewayId, InstanceId, SnapshotId, VolumeId};
 
 fn created() -> State {
     let mut state = initialised_with(3);
-    let create = Command::CreateVolume {
+    let create = Command::CreateVolume(CreateVolume {
         name: "v".to_owned(),
         size_bytes: 65536,
         segment_bytes: 65536,
-        replicas: 3,
-        min_replicas: None,
-        durability: Durability::Flush,
         candidates: candidates(1..=3),
-        placement: Default::default(),
-        guarded: false,
-        labels: Default::default(),
-    };
+        settings: VolumeSettings::with_replicas(3),
+        ..Default::default()
+    });
     apply(&mut state, &create).unwrap();
     settle(&mut state);
     state
@@ -33,29 +32,41 @@ fn gateway() -> GatewayId {
 
 fn attach(state: &mut State) -> Result<Outcome, Refusal> {
     let (expected_epoch, instance) = (volume(state).epoch, InstanceId([1; 16]));
-    apply(state, &Command::Attach { volume: "v".to_owned(), gateway: gateway(), instance, expected_epoch })
+    apply(
+        state,
+        &Command::Attach(Attach { volume: "v".to_owned(), gateway: gateway(), instance, expected_epoch }),
+    )
 }
 
 fn assign(state: &mut State) -> Result<Outcome, Refusal> {
     let (expected_epoch, instance) = (volume(state).epoch, InstanceId([2; 16]));
     let volume = VolumeId(1);
-    apply(state, &Command::AssignSteward { volume, gateway: gateway(), instance, expected_epoch })
+    apply(
+        state,
+        &Command::AssignSteward(AssignSteward { volume, gateway: gateway(), instance, expected_epoch }),
+    )
 }
 
 fn detach(state: &mut State, clean: bool) {
     let epoch = volume(state).epoch;
-    apply(state, &Command::Detach { volume: "v".to_owned(), gateway: gateway(), epoch, clean }).unwrap();
+    apply(state, &Command::Detach(Detach { volume: "v".to_owned(), gateway: gateway(), epoch, clean }))
+        .unwrap();
 }
 
 fn snapshot(state: &mut State, name: &str) -> Result<Outcome, Refusal> {
-    apply(state, &Command::BeginSnapshot { volume: "v".to_owned(), name: name.to_owned() })
+    apply(state, &Command::BeginSnapshot(BeginSnapshot { volume: "v".to_owned(), name: name.to_owned() }))
 }
 
 fn commit(state: &mut State, id: u64, epoch: u64) -> Result<Outcome, Refusal> {
     let snapshot = SnapshotId(id);
     apply(
         state,
-        &Command::CommitSnapshot { volume: VolumeId(1), snapshot, epoch: Epoch(epoch), size_bytes: None },
+        &Command::CommitSnapshot(CommitSnapshot {
+            volume: VolumeId(1),
+            snapshot,
+            epoch: Epoch(epoch),
+            size_bytes: None,
+        }),
     )
 }
 
@@ -96,7 +107,7 @@ fn a_snapshot_of_a_detached_volume_waits_for_the_next_attachment() {
     // Storage nodes must hear of it at once, so the revision rises.
     let node = volume(&state).segments[0].replicas[0].node;
     let before = state.node_revision(node);
-    let delete = Command::DeleteSnapshot { volume: "v".to_owned(), name: "one".to_owned() };
+    let delete = Command::DeleteSnapshot(DeleteSnapshot { volume: "v".to_owned(), name: "one".to_owned() });
     apply(&mut state, &delete).unwrap();
     assert!(state.node_revision(node) > before);
     assert!(matches!(apply(&mut state, &delete), Err(Refusal::SnapshotUnknown { .. })));
@@ -113,12 +124,12 @@ fn a_steward_yields_to_everyone_and_takes_from_nobody() {
     assert!(matches!(attach(&mut state), Ok(Outcome::Attached { epoch: Epoch(3), .. })));
     assert!(!volume(&state).attachment.as_ref().unwrap().purpose.is_steward());
     assert_eq!(assign(&mut state), Err(Refusal::NoStewardNeeded(VolumeId(1))));
-    let late = Command::AssignSteward {
+    let late = Command::AssignSteward(AssignSteward {
         volume: VolumeId(1),
         gateway: gateway(),
         instance: InstanceId([2; 16]),
         expected_epoch: Epoch(2),
-    };
+    });
     assert!(matches!(apply(&mut state, &late), Err(Refusal::AttachedMeanwhile(_))));
 }
 
@@ -138,13 +149,12 @@ fn a_volume_is_dirty_from_an_end_that_was_not_clean_to_one_that_was() {
 }
 
 #[test]
-fn states_from_before_snapshots_are_read_and_later_formats_are_refused() {
+fn a_state_of_a_later_format_is_refused() {
     let mut state = created();
     attach(&mut state).unwrap();
     // The format is the first field.
     let mut bytes = state.encode();
     assert_eq!(bytes[..2], [0x08, 4]);
-    bytes[1] = 2;
     assert_eq!(State::decode(&bytes).unwrap(), state);
     bytes[1] = quoin_cluster::Format::NEWEST as u8 + 1;
     let refused = State::decode(&bytes).unwrap_err();

@@ -2,6 +2,7 @@
 
 use crate::*;
 use quoin_cluster::Command;
+use quoin_cluster::commands::LabelNode;
 use quoin_cluster::events::EVENTS_MAX;
 use quoin_cluster_manager::lists;
 use quoin_fleet::Meter;
@@ -62,7 +63,11 @@ fn managers_restart_from_snapshots_that_were_written_volume_by_volume() {
         for entry in 0..1000 {
             let set = [("entry".to_owned(), entry.to_string())].into();
             fleet
-                .ask(&Request::Propose(Command::LabelNode { node: NodeId(1), set, remove: Vec::new() }))
+                .ask(&Request::Propose(Command::LabelNode(LabelNode {
+                    node: NodeId(1),
+                    set,
+                    remove: Vec::new(),
+                })))
                 .unwrap();
         }
         fleet.managers.restart(1);

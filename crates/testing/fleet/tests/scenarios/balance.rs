@@ -40,5 +40,5 @@ fn disks_are_named_at_80_and_at_90_percent_and_quotas_hold() {
     fleet.ask(&Request::SetOvercommit(v1::SetOvercommitRequest { percent: Some(100) })).unwrap();
     assert!(create(&mut fleet, "a2", 3, None).unwrap_err().message.contains("quota"));
     create(&mut fleet, "c", 3, None).unwrap();
-    assert!(create(&mut fleet, "d", 3, None).unwrap_err().message.contains("100 % of the size of all disks"));
+    assert_eq!(create(&mut fleet, "d", 3, None).unwrap_err().code, "overcommitted");
 }

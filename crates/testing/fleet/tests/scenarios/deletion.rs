@@ -16,7 +16,7 @@ fn delete(fleet: &mut Fleet, force: bool) -> Result<Reply, Refused> {
 #[track_caller]
 fn assert_kept(fleet: &mut Fleet, why: &str) {
     let refused = delete(fleet, false).unwrap_err();
-    assert!(refused.message.contains(why) && refused.hint.contains("--force"), "{refused:?}");
+    assert!(refused.message.contains(why) && refused.hint.contains("quoin volume detach"), "{refused:?}");
     assert!(fleet.state().volume_named("volume-1").is_some());
 }
 
@@ -42,7 +42,7 @@ fn a_report_without_clients_only_counts_if_it_is_newer_than_the_request() {
         (fleet.gateways[0].is_idle, fleet.gateways[0].life) = (false, life);
         delete(&mut fleet, false).unwrap_err().message
     };
-    assert!(after_an_idle_report(Life::Running).contains("1 clients use it"));
+    assert!(after_an_idle_report(Life::Running).contains("1 client uses it"));
     assert!(after_an_idle_report(Life::CutOff).contains("no longer reports"));
     (fleet.gateways[0].is_idle, fleet.gateways[0].life) = (true, Life::Running);
     fleet.run(2 * SECOND);

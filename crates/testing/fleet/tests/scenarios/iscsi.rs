@@ -3,6 +3,7 @@
 use crate::publications::{publish, volume};
 use crate::*;
 use quoin_cluster::RefusalKind;
+use quoin_cluster_manager::member::Method;
 use quoin_fleet::Life;
 use quoin_types::VolumeId;
 
@@ -17,7 +18,7 @@ fn with_portals(gateways: &[usize]) -> Fleet {
 }
 
 fn log_in(fleet: &mut Fleet, gateway: usize, take_over: Option<u64>) -> Result<v1::AttachReply, Refused> {
-    Ok(fleet.ask(&fleet.gateways[gateway - 1].log_in(1, take_over))?.try_into().unwrap())
+    Ok(v1::AttachRequest::reply(fleet.ask(&fleet.gateways[gateway - 1].log_in(1, take_over))?).unwrap())
 }
 
 /// Where an initiator is served that logs in at a gateway.

@@ -2,7 +2,9 @@
 
 use crate::*;
 use quoin_api::v1::{Remedy, ReplicaContents, SalvageLoss, SalvagePlan};
-use quoin_cluster::Volume;
+use quoin_cluster::commands::{BeginSnapshot, CommitSnapshot, Shrink};
+use quoin_cluster::{Command, Volume};
+use quoin_cluster_manager::member::Method;
 use quoin_fleet::Life;
 
 /// Volume `db` has four segments on the first nodes, and a client on gateway 1. Further nodes are empty.
@@ -77,7 +79,7 @@ fn remedy(fleet: &Fleet) -> Remedy {
 
 fn salvage(fleet: &mut Fleet, accepted: Option<SalvagePlan>) -> Result<SalvagePlan, Refused> {
     let volume = publications::volume(fleet, db(fleet).id.0);
-    Ok(fleet.ask(&Request::SalvageVolume(v1::SalvageVolumeRequest { volume, accepted }))?.try_into().unwrap())
+    fleet.call(v1::SalvageVolumeRequest { volume, accepted })
 }
 
 /// Salvages the volume, whose segments must all continue from this node with this loss.
@@ -153,7 +155,7 @@ fn operators_can_do_without_an_outdated_copy_while_the_other_one_is_there() {
     lose(&mut fleet, &[1]);
     move_from(&mut fleet, 2);
     abort(&mut fleet);
-    assert_eq!((db(&fleet).replicas, places(&fleet)), (2, (vec![2], vec![1])));
+    assert_eq!((db(&fleet).settings.replicas, places(&fleet)), (2, (vec![2], vec![1])));
     remove(&mut fleet, 1).unwrap();
     fleet.until(2 * MINUTE, is_at_rest);
     assert_eq!(places(&fleet), (vec![2, 3], vec![]));
@@ -242,7 +244,7 @@ fn a_salvage_takes_the_best_copy_marks_the_volume_and_gets_it_new_copies() {
     assert!(fleet.state().events().after(0).any(|event| event.kind == "volume_salvaged"));
     assert_says(&fleet, "volume db was salvaged");
     for is_first in [true, false] {
-        let reply: v1::AttachReply = fleet.ask(&fleet.gateways[0].attach("db")).unwrap().try_into().unwrap();
+        let reply = v1::AttachRequest::reply(fleet.ask(&fleet.gateways[0].attach("db")).unwrap()).unwrap();
         let attachment = reply.volume.unwrap().attachment.unwrap();
         assert_eq!((attachment.lossy, attachment.unbroken_since == attachment.epoch), (is_first, is_first));
     }
@@ -254,15 +256,15 @@ fn a_salvage_takes_the_best_copy_marks_the_volume_and_gets_it_new_copies() {
 fn a_salvage_ends_the_attachment_and_the_snapshots_that_its_copy_lacks() {
     let mut fleet = with_volume(3, 0, 0);
     for name in ["kept", "lost"] {
-        let begin = quoin_cluster::Command::BeginSnapshot { volume: "db".to_owned(), name: name.to_owned() };
+        let begin = Command::BeginSnapshot(BeginSnapshot { volume: "db".to_owned(), name: name.to_owned() });
         fleet.ask(&Request::Propose(begin)).unwrap();
         let (volume, snapshot) = (db(&fleet), db(&fleet).snapshot_named(name).unwrap().id);
-        let commit = quoin_cluster::Command::CommitSnapshot {
+        let commit = Command::CommitSnapshot(CommitSnapshot {
             volume: volume.id,
             snapshot,
             epoch: volume.epoch,
             size_bytes: None,
-        };
+        });
         fleet.ask(&Request::Propose(commit)).unwrap();
     }
     let snapshots = vec![db(&fleet).snapshots[0].id.0];
@@ -319,7 +321,7 @@ fn a_copy_that_is_readmitted_and_lost_again_at_once_does_not_stop_the_volume() {
         .find_map(|(at, segment)| Some((at, *segment.change.as_ref()?.add.first()?)))
         .unwrap();
     let survivor = db(&fleet).segments[0].voters().find(|voter| voter.id != remove).unwrap().id;
-    let shrink = |remove| Request::Propose(quoin_cluster::Command::Shrink { volume, epoch, segment, remove });
+    let shrink = |remove| Request::Propose(Command::Shrink(Shrink { volume, epoch, segment, remove }));
     fleet.ask(&shrink(survivor)).unwrap_err();
     fleet.ask(&shrink(remove)).unwrap();
     let segment = &db(&fleet).segments[segment.index as usize];

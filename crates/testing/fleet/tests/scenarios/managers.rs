@@ -53,11 +53,14 @@ fn new_commands_wait_for_the_last_manager_but_repairs_do_not() {
     create(&mut fleet, "new", 3, None).unwrap();
     fleet.nodes[0].kill();
     fleet.until(15 * MINUTE, |fleet| copies_on(fleet, 1) == 0 && is_at_rest(fleet));
-    assert_eq!((fleet.state().format(), fleet.state().events().after(0).count()), (4, 0));
+    assert_eq!(
+        (fleet.state().format(), fleet.state().events().after(0).count()),
+        (quoin_cluster::Format::V4, 0)
+    );
 
     fleet.managers.older.clear();
     fleet.managers.restart(2);
-    fleet.until(MINUTE, |fleet| fleet.state().format() == 6);
+    fleet.until(MINUTE, |fleet| fleet.state().format() == quoin_cluster::Format::NEWEST);
     fleet.ask(&quota).unwrap();
     fleet.run(5 * SECOND);
     assert!(fleet.managers.members().iter().all(|member| *member.state() == *fleet.state()));

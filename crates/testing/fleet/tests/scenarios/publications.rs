@@ -21,7 +21,7 @@ pub(crate) fn publish(fleet: &mut Fleet, id: u64, gateway: u64) -> Result<Reply,
 
 fn fence(fleet: &mut Fleet, id: u64, if_silent: bool) -> Result<bool, Refused> {
     let asked = v1::FenceRequest { volume: volume(fleet, id), gateway: "gateway-1".to_owned(), if_silent };
-    Ok(v1::FenceReply::try_from(fleet.ask(&Request::Fence(asked))?).unwrap().done)
+    Ok(fleet.call(asked)?.done)
 }
 
 fn set_content(fleet: &mut Fleet, id: u64, gateway: u64, content: v1::Content) -> Result<Reply, Refused> {
@@ -60,7 +60,7 @@ fn a_fence_waits_for_a_majority_and_another_leader_completes_it() {
     assert_eq!(fence(&mut fleet, 1, false), Ok(false));
     assert_says(&fleet, "is being taken from gateway gateway-1");
     for gateway in [1, 2] {
-        assert!(publish(&mut fleet, 1, gateway).unwrap_err().message.contains("still being taken"));
+        assert_eq!(publish(&mut fleet, 1, gateway).unwrap_err().code, "fencing");
         fleet.ask(&fleet.gateways[gateway as usize - 1].attach("volume-1")).unwrap_err();
     }
     let stored = quoin_cluster::State::decode(&fleet.state().encode()).unwrap();
@@ -74,7 +74,7 @@ fn a_fence_waits_for_a_majority_and_another_leader_completes_it() {
 fn nothing_that_clients_may_have_used_is_formatted() {
     use v1::Content::{Formatting, HandedOut};
     let mut fleet = start(Layout { attached: 1, ..USUAL });
-    assert!(publish(&mut fleet, 1, 2).unwrap_err().message.contains("clients use it"));
+    assert_eq!(publish(&mut fleet, 1, 2).unwrap_err().code, "volume_in_use");
     (1..=3).for_each(|id| drop(publish(&mut fleet, id, 1).unwrap()));
     assert!(set_content(&mut fleet, 1, 1, Formatting).is_err(), "it had clients before it was published");
     assert!(set_content(&mut fleet, 2, 2, Formatting).is_err(), "another gateway has it");

@@ -53,7 +53,7 @@ fn volumes_that_the_next_loss_would_stop_come_first() {
     let of_three = fleet
         .state()
         .replicas_on(NodeId(4))
-        .filter(|(volume, .., replica)| volume.replicas == 3 && replica.reason == Reason::Repair)
+        .filter(|(volume, .., replica)| volume.settings.replicas == 3 && replica.reason == Reason::Repair)
         .count();
     assert_eq!((first, of_three), (2, 2));
     fleet.until(5 * MINUTE, is_at_rest);

@@ -64,7 +64,7 @@ impl Copies {
         let Some(last) = self.last.insert(volume.id, volume.clone()).filter(|_| keep_outdated) else {
             return Ok(());
         };
-        let wanted = volume.replicas.min(last.replicas) as usize;
+        let wanted = volume.settings.replicas.min(last.settings.replicas) as usize;
         for (index, (before, now)) in (0..).zip(last.segments.iter().zip(&volume.segments)) {
             let is_dropped = |old: &Replica| {
                 now.replicas.iter().any(|new| new.id == old.id && new.state == ReplicaState::Dropping)

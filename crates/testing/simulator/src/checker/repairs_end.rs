@@ -19,7 +19,7 @@ pub(crate) fn is_repaired(world: &World) -> bool {
     world
         .managers
         .volumes()
-        .all(|volume| volume.segments.iter().all(|segment| is_whole(segment, volume.replicas)))
+        .all(|volume| volume.segments.iter().all(|segment| is_whole(segment, volume.settings.replicas)))
 }
 
 /// The numbers of all configurations, which rise with every step of a change.

@@ -8,7 +8,7 @@ use crate::queue::{MILLISECOND, Nanos};
 use quoin_api::v1;
 use quoin_cluster::{RequestId, Segment, State, Volume};
 use quoin_cluster_manager::member::{
-    Answer, Asked, Greeted, Member, MemberConfig, OutboundMessage, Reply, Request, Ticket,
+    self, Answer, Greeted, Member, MemberConfig, OutboundMessage, Reply, Request, Ticket,
 };
 use quoin_disk::MemDir;
 use quoin_types::VolumeId;
@@ -163,7 +163,7 @@ impl Managers {
         let state = self.members[index].member.as_ref().map(Member::state);
         let Some(state) = state.filter(|state| state.revision() > self.revision) else { return false };
         self.revision = state.revision();
-        self.keep_outdated = state.has_format(quoin_cluster::Format::V6);
+        self.keep_outdated = state.supports(quoin_cluster::Feature::OutdatedCopies);
         self.volumes = state.volumes().clone();
         true
     }
@@ -198,6 +198,7 @@ impl World {
             replace_after: self.setup.replace_after,
             naming: Default::default(),
             wall_clock: || 0,
+            version: String::new(),
         };
         let now = process.clock.at(self.now);
         match Member::open(config, &process.directory, now) {
@@ -363,7 +364,7 @@ impl World {
         let Some(member) = process.member.as_mut() else { return };
         let (request_id, request) = (call.request_id, call.request.clone());
         let ticket = Ticket(number << 16 | attempt);
-        member.request(ticket, Asked { request_id, deadline: now + DEADLINE, request }, now);
+        member.request(ticket, member::Call::new(request_id, now + DEADLINE, request), now);
         self.advance_manager(index);
     }
 

@@ -21,7 +21,7 @@ impl Managers {
             .members
             .iter()
             .filter_map(|process| process.member.as_ref())
-            .find(|member| member.is_settled());
+            .find(|member| member.has_confirmed_members());
         let is_known = |leader: &Member| leader.state().managers().keys().eq(&ids);
         let is_new = self.lost.is_none_or(|lost| !ids.contains(&lost));
         is_new && ids.len() == self.members.len() && leader.is_some_and(is_known)

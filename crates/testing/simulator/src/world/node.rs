@@ -231,7 +231,7 @@ impl World {
                 }
             }
             Request::NodeHeartbeat(_) => {
-                if let (Some(agent), Some(Reply::Heartbeat(reply))) =
+                if let (Some(agent), Some(Reply::NodeHeartbeat(reply))) =
                     (&mut self.nodes[index].volatile.agent, reply(answer))
                     && let Some(registration) = agent.on_heartbeat_reply(reply)
                 {

@@ -60,7 +60,10 @@ impl World {
         let waiting =
             numbered.find(|(_, process)| process.member.as_ref().and_then(Member::member_id).is_none());
         if let Some((number, process)) = waiting {
-            self.operate(Request::AddManager { number, address: process.machine.to_string() });
+            self.operate(Request::AddManager(quoin_api::v1::AddManagerRequest {
+                id: number,
+                address: process.machine.to_string(),
+            }));
             self.end_later(Fault::Managers, 0, 0, CHECK_AGAIN);
         }
     }

@@ -1,9 +1,9 @@
 //! Managers in one thread, on disks in memory, with a network that loses and delays messages, and a simulated clock.
 
 use prost::Message as _;
-use quoin_cluster::{Command, Outcome, RequestId, command::RegisterNode};
+use quoin_cluster::{Command, Outcome, RequestId, commands::RegisterNode};
 use quoin_cluster_manager::member::{
-    Answer, Asked, Greeted, Member, MemberConfig, OutboundMessage, Reply, Request, Ticket,
+    Answer, Call, Caller, Greeted, Member, MemberConfig, OutboundMessage, Reply, Request, Ticket,
 };
 use quoin_disk::MemDir;
 use quoin_types::random::Random;
@@ -204,6 +204,7 @@ impl World {
             replace_after: Duration::from_secs(600),
             naming: Default::default(),
             wall_clock: || 0,
+            version: String::new(),
         };
         host.member = Some(Member::open(config, &host.directory, self.now).unwrap());
     }
@@ -246,7 +247,11 @@ impl World {
         self.last_ticket += 1;
         let ticket = Ticket(self.last_ticket);
         self.asking.insert((id, ticket), asking);
-        member.request(ticket, Asked { request_id, deadline: self.now + SECOND * 4, request }, self.now);
+        member.request(
+            ticket,
+            Call { request_id, caller: Caller::Leader, deadline: self.now + SECOND * 4, request },
+            self.now,
+        );
         self.advance(id);
         Some(ticket)
     }
@@ -328,7 +333,7 @@ impl World {
         if self.random.one_in(20) {
             let (id, known) = (self.some_host(), self.known.clone());
             let request_id = RequestId::default();
-            self.ask_as(id, request_id, Request::Read, Asking::Read(known));
+            self.ask_as(id, request_id, Request::GetQuotas(Default::default()), Asking::Read(known));
         }
     }
 
@@ -463,14 +468,14 @@ impl World {
     fn hear(&mut self, id: u64, ticket: Ticket, answer: Answer) {
         let asking = self.asking.remove(&(id, ticket)).unwrap_or(Asking::Other);
         match (asking, answer) {
-            (Asking::Operation(index), Answer::Reply(Reply::Applied(outcome))) => {
+            (Asking::Operation(index), Answer::Reply(Reply::Propose(outcome))) => {
                 let operation = &mut self.operations[index];
                 let first = *operation.outcome.get_or_insert(outcome);
                 assert_eq!(first, outcome, "carried out twice");
                 let Command::RegisterNode(node) = &operation.command else { unreachable!() };
                 self.known.insert(node.name.clone());
             }
-            (Asking::Read(expected), Answer::Reply(Reply::Current(_))) => {
+            (Asking::Read(expected), Answer::Reply(Reply::GetQuotas(_))) => {
                 self.reads += 1;
                 let missing = self.missing(id, &expected);
                 assert!(missing.is_empty(), "at {:?}, member {id} has lost {missing:?}", self.now);
@@ -508,7 +513,7 @@ impl World {
                 member.member_id(),
                 member.term(),
                 member.leader(),
-                member.is_settled()
+                member.has_confirmed_members()
             )
         };
         let open = self.operations.iter().filter(|operation| operation.outcome.is_none()).count();

@@ -5,7 +5,7 @@
 //! over all disks, so the moves come to an end.
 
 use super::{Places, Plan, Seen, local};
-use crate::command::{Candidate, SegmentAt, SegmentChange};
+use crate::commands::{Candidate, SegmentAt, SegmentChange};
 use crate::planner::sizes::{CopySize, Size};
 use crate::segment::Reason;
 use crate::state::State;

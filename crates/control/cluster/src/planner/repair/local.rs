@@ -1,7 +1,7 @@
 //! Moves one copy of each segment to the machine where a volume is used, if its owner asked for that.
 
 use super::{Places, Plan, Seen};
-use crate::command::SegmentChange;
+use crate::commands::SegmentChange;
 use crate::planner::sizes::Size;
 use crate::segment::{Reason, Replica, Segment};
 use crate::state::State;
@@ -17,7 +17,7 @@ const CONSIDERED: usize = 512;
 /// to the same machine.
 pub(super) fn is_local(state: &State, seen: &Seen<'_>, volume: &Volume, replica: &Replica) -> bool {
     let is_on = |machine| state.nodes().get(&replica.node).is_some_and(|node| node.machine() == machine);
-    volume.placement.local && (seen.used_on)(volume).map_or(replica.reason == Reason::Local, is_on)
+    volume.settings.placement.local && (seen.used_on)(volume).map_or(replica.reason == Reason::Local, is_on)
 }
 
 /// Adds the next moves to a plan.

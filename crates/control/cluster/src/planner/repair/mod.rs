@@ -21,8 +21,8 @@ pub use stuck::patience_with;
 
 use super::placement::Beside;
 use super::sizes::Size;
-use crate::amendment::PlaceAgain;
-use crate::command::{SegmentAt, SegmentChange};
+use crate::commands::PlaceAgain;
+use crate::commands::{SegmentAt, SegmentChange};
 use crate::node::Node;
 use crate::segment::{Reason, Replica, Segment};
 use crate::state::State;

@@ -18,7 +18,8 @@ pub(super) fn are_awaited(state: &State, seen: &Seen<'_>, id: SegmentId) -> bool
         let is_lost = seen.faulty.get(&node.id).is_some_and(|left| left.is_zero());
         will_catch_up && !is_lost && !node.is_drained() && !node.is_flapping(seen.replace_after, seen.now)
     };
-    segment.voters().count() + segment.outdated().filter(is_awaited).count() >= volume.replicas as usize
+    segment.voters().count() + segment.outdated().filter(is_awaited).count()
+        >= volume.settings.replicas as usize
 }
 
 /// The outdated copies that will never catch up. A new copy is made beside each, since there may be no other node.

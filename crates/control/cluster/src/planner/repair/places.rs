@@ -124,8 +124,10 @@ impl<'a> Places<'a> {
 
     /// Whether a node has the volume's labels, and is on a machine without a copy.
     fn suits(state: &State, volume: &Volume, beside: &Beside<'_>, load: &NodeLoad) -> bool {
-        let has_labels =
-            || volume.placement.on.is_empty() || volume.placement.allows(&state.nodes()[&load.node]);
+        let has_labels = || {
+            volume.settings.placement.on.is_empty()
+                || volume.settings.placement.allows(&state.nodes()[&load.node])
+        };
         !beside.nodes.contains(&load.node) && !beside.is_on(&load.machine) && has_labels()
     }
 
@@ -155,7 +157,7 @@ impl<'a> Places<'a> {
     pub(super) fn exist(&mut self, volume: &Volume, beside: &Beside<'_>, bytes: u64) -> bool {
         let suits = |index: &usize, beside| Self::suits(self.state, volume, beside, &self.nodes[*index]);
         let nobody = Beside::default();
-        let labelled = self.labelled.entry(volume.placement.on.clone());
+        let labelled = self.labelled.entry(volume.settings.placement.on.clone());
         let labelled =
             labelled.or_insert_with(|| (0..self.nodes.len()).filter(|index| suits(index, &nobody)).collect());
         let has_room =

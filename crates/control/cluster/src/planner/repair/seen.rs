@@ -1,6 +1,6 @@
 //! What the leader knows besides the state, and what follows from it for single copies.
 
-use crate::command::{Candidate, SegmentAt};
+use crate::commands::{Candidate, SegmentAt};
 use crate::health::ClusterTime;
 use crate::node::Node;
 use crate::planner::sizes::Sizes;

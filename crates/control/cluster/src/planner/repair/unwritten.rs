@@ -2,9 +2,9 @@
 //! grow. Nobody has written to them, so there is nothing to copy.
 
 use super::{Places, Plan, Seen};
-use crate::amendment::PlaceAgain;
-use crate::apply::unwritten_on;
-use crate::managers::Format;
+use crate::commands::PlaceAgain;
+use crate::commands::unwritten_on;
+use crate::format::Feature;
 use crate::node::Node;
 use crate::planner::placement::Beside;
 use crate::state::State;
@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 const VOLUMES_MAX: usize = 64;
 
 pub(super) fn plan(state: &State, seen: &Seen<'_>, places: &mut Places<'_>, plan: &mut Plan) {
-    if !state.has_format(Format::V6) || plan.outage.is_some() {
+    if !state.supports(Feature::Refill) || plan.outage.is_some() {
         return;
     }
     let is_lost = |node: &&Node| seen.lost_in(node).is_some_and(|left| left.is_zero() || node.is_drained());
@@ -35,7 +35,7 @@ pub(super) fn plan(state: &State, seen: &Seen<'_>, places: &mut Places<'_>, plan
             let nodes: BTreeMap<u32, NodeId> =
                 unwritten_on(state, volume.id, node.disk).into_iter().filter_map(place).collect();
             if !nodes.is_empty() {
-                plan.place_again.insert(volume.id, PlaceAgain { disk: node.disk, nodes });
+                plan.place_again.insert(volume.id, PlaceAgain { volume: volume.id, disk: node.disk, nodes });
             }
         }
     }

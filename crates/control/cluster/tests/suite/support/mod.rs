@@ -1,10 +1,14 @@
 //! Commands for tests, with few different names and ids, so that they affect each other.
 
 use proptest::prelude::*;
-use quoin_cluster::command::RegisterNode;
+use quoin_cluster::commands::{
+    AbortChange, AssignSteward, Attach, BeginChange, BeginSnapshot, ChangeHealth, CommitSnapshot,
+    CreateVolume, DeleteSnapshot, DeleteVolume, Detach, EnterJoint, FinishChange, InitCluster, MarkLossy,
+    RegisterNode, RemoveNode, ReportReplicas, ResizeVolume, Shrink,
+};
 use quoin_cluster::{
     Candidate, Cause, ClusterTime, Command, HealthChange, ReplicaState, SegmentAt, SegmentChange, State,
-    Volume, apply,
+    Volume, VolumeSettings, apply,
 };
 use quoin_types::{
     ClusterId, DiskId, Durability, Epoch, GatewayId, InstanceId, NodeId, ReplicaId, SnapshotId, VolumeId,
@@ -21,7 +25,7 @@ pub(crate) fn initialised() -> State {
 pub(crate) fn initialised_with(nodes: u8) -> State {
     let mut state = State::default();
     let managers = [(1, "m1:1".to_owned())].into();
-    apply(&mut state, &Command::InitCluster { cluster_id: CLUSTER, managers }).unwrap();
+    apply(&mut state, &Command::InitCluster(InitCluster { cluster_id: CLUSTER, managers })).unwrap();
     for number in 1..=nodes {
         apply(&mut state, &Command::RegisterNode(node(number, number, 1))).unwrap();
     }
@@ -50,7 +54,7 @@ pub(crate) fn report_of(state: &State, node: u64) -> Command {
         replicas.map(|(.., replica)| replica.id).collect::<Vec<ReplicaId>>()
     };
     let (created, dropped) = (here(ReplicaState::Creating), here(ReplicaState::Dropping));
-    Command::ReportReplicas { node, disk, created, dropped }
+    Command::ReportReplicas(ReportReplicas { node, disk, created, dropped })
 }
 
 /// A leader concludes that a node is unreachable, or back.
@@ -62,7 +66,7 @@ pub(crate) fn gone_or_back(state: &State, node: u64) -> Command {
         known: known.health.cause(),
         absent: if known.health.is_online() { Some(Cause::Silent) } else { None },
     });
-    Command::ChangeHealth { at: state.time(), changes: changes.into_iter().collect() }
+    Command::ChangeHealth(ChangeHealth { at: state.time(), changes: changes.into_iter().collect() })
 }
 
 /// Every node reports that it has created and dropped everything.
@@ -94,25 +98,25 @@ fn ids() -> impl Strategy<Value = Vec<ReplicaId>> {
 }
 
 fn volumes() -> impl Strategy<Value = Command> {
-    let create = (name(), size(), 0..4_u32).prop_map(|(name, size_bytes, replicas)| Command::CreateVolume {
-        name,
-        size_bytes,
-        segment_bytes: 131_072,
-        replicas,
-        // Some owners allow a single copy.
-        min_replicas: Some(1).filter(|_| size_bytes % 3 == 0),
-        durability: Durability::WriteThrough,
-        candidates: candidates(1..=4),
-        placement: Default::default(),
-        guarded: false,
-        labels: Default::default(),
+    let create = (name(), size(), 0..4_u32).prop_map(|(name, size_bytes, replicas)| {
+        Command::CreateVolume(CreateVolume {
+            name,
+            size_bytes,
+            segment_bytes: 131_072,
+            candidates: candidates(1..=4),
+            settings: VolumeSettings {
+                replicas,
+                min_replicas: Some(1).filter(|_| size_bytes % 3 == 0),
+                durability: Durability::WriteThrough,
+                ..Default::default()
+            },
+            ..Default::default()
+        })
     });
     let delete = (name(), prop::option::of((0..4_u64).prop_map(Epoch)))
-        .prop_map(|(name, expected_epoch)| Command::DeleteVolume { name, expected_epoch });
-    let resize = (name(), size()).prop_map(|(name, size_bytes)| Command::ResizeVolume {
-        name,
-        size_bytes,
-        candidates: candidates(1..=4),
+        .prop_map(|(name, expected_epoch)| Command::DeleteVolume(DeleteVolume { name, expected_epoch }));
+    let resize = (name(), size()).prop_map(|(name, size_bytes)| {
+        Command::ResizeVolume(ResizeVolume { name, size_bytes, candidates: candidates(1..=4) })
     });
     prop_oneof![3 => create, 1 => delete, 2 => resize]
 }
@@ -122,12 +126,13 @@ fn attachments() -> impl Strategy<Value = Command> {
     let epoch = || (0..4_u64).prop_map(Epoch);
     let attach =
         (name(), gateway(), 0..3_u8, epoch()).prop_map(|(volume, gateway, instance, expected_epoch)| {
-            Command::Attach { volume, gateway, instance: InstanceId([instance; 16]), expected_epoch }
+            Command::Attach(Attach { volume, gateway, instance: InstanceId([instance; 16]), expected_epoch })
         });
-    let detach = (name(), gateway(), epoch(), any::<bool>())
-        .prop_map(|(volume, gateway, epoch, clean)| Command::Detach { volume, gateway, epoch, clean });
+    let detach = (name(), gateway(), epoch(), any::<bool>()).prop_map(|(volume, gateway, epoch, clean)| {
+        Command::Detach(Detach { volume, gateway, epoch, clean })
+    });
     let lossy = (0..4_u64, epoch())
-        .prop_map(|(volume, epoch)| Command::MarkLossy { volume: VolumeId(volume), epoch });
+        .prop_map(|(volume, epoch)| Command::MarkLossy(MarkLossy { volume: VolumeId(volume), epoch }));
     prop_oneof![6 => attach, 2 => detach, 1 => lossy]
 }
 
@@ -135,14 +140,21 @@ fn nodes() -> impl Strategy<Value = Command> {
     let register = (1..5_u8, 1..7_u8, 1..4_u64)
         .prop_map(|(name, disk, start_count)| Command::RegisterNode(node(name, disk, start_count)));
     let report = (1..5_u64, 1..7_u8, ids(), ids()).prop_map(|(node, disk, created, dropped)| {
-        Command::ReportReplicas { node: NodeId(node), disk: DiskId([disk; 16]), created, dropped }
+        Command::ReportReplicas(ReportReplicas {
+            node: NodeId(node),
+            disk: DiskId([disk; 16]),
+            created,
+            dropped,
+        })
     });
     // Reports about a node's first disk, which it usually still has.
-    let fitting = (1..4_u8, ids(), ids()).prop_map(|(node, created, dropped)| Command::ReportReplicas {
-        node: NodeId(node.into()),
-        disk: DiskId([node; 16]),
-        created,
-        dropped,
+    let fitting = (1..4_u8, ids(), ids()).prop_map(|(node, created, dropped)| {
+        Command::ReportReplicas(ReportReplicas {
+            node: NodeId(node.into()),
+            disk: DiskId([node; 16]),
+            created,
+            dropped,
+        })
     });
     prop_oneof![2 => register, 1 => report, 6 => fitting]
 }
@@ -154,8 +166,9 @@ fn healths() -> impl Strategy<Value = Command> {
         let (node, disk) = (NodeId(number.into()), DiskId([number; 16]));
         HealthChange { node, disk, start_count, known, absent }
     });
-    (0..9_u64, prop::collection::vec(change, 0..8))
-        .prop_map(|(at, changes)| Command::ChangeHealth { at: ClusterTime::from_millis(at), changes })
+    (0..9_u64, prop::collection::vec(change, 0..8)).prop_map(|(at, changes)| {
+        Command::ChangeHealth(ChangeHealth { at: ClusterTime::from_millis(at), changes })
+    })
 }
 
 /// Any command that can follow the first one and does not depend on the state.
@@ -211,7 +224,11 @@ impl Fitting {
             return gone_or_back(state, node);
         }
         if let (1, Some(node)) = (self.verb, state.nodes().get(&NodeId(node))) {
-            return Command::RemoveNode { node: node.id, disk: node.disk, start_count: node.start_count };
+            return Command::RemoveNode(RemoveNode {
+                node: node.id,
+                disk: node.disk,
+                start_count: node.start_count,
+            });
         }
         match living.get(usize::from(self.volume) % living.len().max(1)) {
             Some(volume) if self.verb >= 3 => self.about(volume, nodes),
@@ -227,35 +244,37 @@ impl Fitting {
         let segments = vec![self.at(volume)];
         let snapshot = volume.snapshots.get(usize::from(self.segment) % volume.snapshots.len().max(1));
         match self.verb {
-            3..=5 => Command::BeginChange {
+            3..=5 => Command::BeginChange(BeginChange {
                 volume: id,
                 epoch,
                 replicas: None,
                 segments: vec![self.change(volume, nodes)],
-            },
-            6 | 7 => Command::EnterJoint { volume: id, epoch, segments },
-            8 => Command::FinishChange { volume: id, epoch, segments },
-            9 => Command::AbortChange { volume: id, epoch, segments },
+            }),
+            6 | 7 => Command::EnterJoint(EnterJoint { volume: id, epoch, segments }),
+            8 => Command::FinishChange(FinishChange { volume: id, epoch, segments }),
+            9 => Command::AbortChange(AbortChange { volume: id, epoch, segments }),
             10 => {
                 let replicas = &volume.segments[segments[0].index as usize].replicas;
                 let remove = replicas.get(usize::from(self.removed) % replicas.len().max(1));
                 let remove = remove.map_or(ReplicaId(1), |replica| replica.id);
-                Command::Shrink { volume: id, epoch, segment: segments[0], remove }
+                Command::Shrink(Shrink { volume: id, epoch, segment: segments[0], remove })
             }
-            11 => Command::BeginSnapshot { volume: name, name: format!("s{}", self.node % 8) },
+            11 => Command::BeginSnapshot(BeginSnapshot { volume: name, name: format!("s{}", self.node % 8) }),
             12 => {
                 let snapshot = snapshot.map_or(SnapshotId(1), |snapshot| snapshot.id);
-                Command::CommitSnapshot { volume: id, snapshot, epoch, size_bytes: None }
+                Command::CommitSnapshot(CommitSnapshot { volume: id, snapshot, epoch, size_bytes: None })
             }
             13 => {
                 let name = snapshot.map_or("s", |snapshot| &snapshot.name).to_owned();
-                Command::DeleteSnapshot { volume: volume.name.clone(), name }
+                Command::DeleteSnapshot(DeleteSnapshot { volume: volume.name.clone(), name })
             }
-            _ if self.node.is_multiple_of(7) => Command::MarkLossy { volume: id, epoch },
+            _ if self.node.is_multiple_of(7) => Command::MarkLossy(MarkLossy { volume: id, epoch }),
             _ if self.node.is_multiple_of(2) => {
-                Command::Attach { volume: name, gateway, instance, expected_epoch: epoch }
+                Command::Attach(Attach { volume: name, gateway, instance, expected_epoch: epoch })
             }
-            _ => Command::AssignSteward { volume: id, gateway, instance, expected_epoch: epoch },
+            _ => {
+                Command::AssignSteward(AssignSteward { volume: id, gateway, instance, expected_epoch: epoch })
+            }
         }
     }
 

@@ -57,7 +57,7 @@ impl World {
             };
             let volume = reply.volume.as_ref().map(|volume| VolumeId(volume.id));
             running.unjudged.extend(volume);
-            running.control.on_attach_reply(&mut running.core, *reply, now)
+            running.control.on_attach_reply(&mut running.core, reply, now)
         });
         self.note_all_generations(index);
         if let Some((conn, result)) =
@@ -106,7 +106,7 @@ impl World {
                 self.reservations_answered(index, request, answer.as_deref());
             }
             Request::GatewayHeartbeat(_) => {
-                if let (Some(running), Some(Reply::Heartbeat(reply))) =
+                if let (Some(running), Some(Reply::GatewayHeartbeat(reply))) =
                     (self.running_gateway(index), reply(answer))
                 {
                     running.control.on_heartbeat_reply(&reply);

@@ -1,0 +1,192 @@
+//! Requests of gateways.
+
+use super::lookup::{instance_id, volume_in_use};
+use super::nodes::heartbeat_reply;
+use super::{Context, Next, Refused, Step, Trigger, Until, iscsi, other_request};
+use crate::live::{Claim, GatewayAsker, GatewayReport, InUse};
+use crate::view;
+use quoin_api::v1;
+use quoin_cluster::commands::{Attach, Detach, MarkLossy, check_admitted};
+use quoin_cluster::rules::check_member_name;
+use quoin_cluster::{Feature, Outcome, Previous, Refusal, State, Volume};
+use quoin_types::{Epoch, GatewayId, InstanceId, VolumeId};
+use std::time::Duration;
+
+/// How much of a request's time is reserved for attaching, once it is known that it may be done.
+const TIME_TO_ATTACH: Duration = Duration::from_millis(200);
+
+const NAME_HINT: &str =
+    "give every gateway its own `name`; the name of one that is gone is free after three heartbeats";
+
+pub(crate) fn attach(request: &v1::AttachRequest, cx: &mut Context<'_>) -> Next<v1::AttachReply> {
+    instance_id(&request.instance)?;
+    cx.change(
+        |cx| match claim(&request.gateway, &request.instance, &request.machine, &request.gone, cx)? {
+            Claim::Free => may_attach(request, cx),
+            Claim::NotKnownYet => Ok(Step::Wait(Until::Decidable)),
+            Claim::Taken(by) => Err(Refused::precondition("name_taken", by, NAME_HINT)),
+        },
+        |outcome, cx| match outcome {
+            // The command has only the name, which may have gone to another volume since it was planned.
+            Outcome::Attached { volume, .. } if ![0, volume.0].contains(&request.volume_id) => {
+                Err(Refusal::VolumeGone(VolumeId(request.volume_id)).into())
+            }
+            Outcome::Attached { volume, epoch, previous } => attached(volume, epoch, previous, cx.state),
+            _ => Err(other_request()),
+        },
+    )
+}
+
+/// Whether a gateway may use its name.
+fn claim(
+    name: &str,
+    instance: &[u8],
+    machine: &str,
+    gone: &[Vec<u8>],
+    cx: &mut Context<'_>,
+) -> Result<Claim, Refused> {
+    let gone: Vec<InstanceId> = gone.iter().filter_map(|id| InstanceId::from_slice(id)).collect();
+    let (name, instance) = (GatewayId(name.to_owned()), instance_id(instance)?);
+    let asker = GatewayAsker { name: &name, instance, machine, gone: &gone };
+    Ok(cx.live.claim_of_gateway(cx.state, asker, cx.now))
+}
+
+/// Replaces the present attachment. If it is not known yet whether clients use the volume, this waits until
+/// it is, as long as the request's time allows.
+fn may_attach(request: &v1::AttachRequest, cx: &mut Context<'_>) -> Next<v1::AttachReply> {
+    let gateway = GatewayId(request.gateway.clone());
+    let volume = wanted(request, cx.state)?;
+    let takes_over = request.take_over
+        || (request.take_over_epoch == Some(volume.epoch.0) && volume.access.admits(&gateway));
+    if request.redirects
+        && !takes_over
+        && let Some(step) = iscsi::redirect(volume, &gateway, cx)
+    {
+        return Ok(step);
+    }
+    check_admitted(volume, &gateway)?;
+    if volume.access.publication().is_some_and(|known| known.read_only) && !request.knows_publications {
+        let message =
+            format!("gateway {gateway} runs an older version, which cannot keep a volume read-only");
+        return Err(Refused::precondition("gateway_too_old", message, "upgrade it"));
+    }
+    let hint = "disconnect its clients first, or stop that gateway, which disconnects all its clients";
+    match cx.live.in_use(volume, Some(&gateway), cx.now) {
+        Some(InUse::NotKnownYet { .. }) if !takes_over && cx.has_time_for(TIME_TO_ATTACH) => {
+            Ok(Step::Wait(Until::Decidable))
+        }
+        Some(in_use) if !takes_over => Err(volume_in_use(&volume.name, &in_use, hint)),
+        _ => {
+            cx.live.attaching(volume.id, gateway.clone(), cx.now);
+            cx.live.client_arrives(volume, gateway.clone(), cx.now);
+            Ok(Step::propose(Attach {
+                volume: volume.name.clone(),
+                gateway,
+                instance: instance_id(&request.instance)?,
+                expected_epoch: volume.epoch,
+            }))
+        }
+    }
+}
+
+/// The volume that a gateway asks for, by its id or by its name.
+fn wanted<'a>(request: &v1::AttachRequest, state: &'a State) -> Result<&'a Volume, Refusal> {
+    match VolumeId(request.volume_id) {
+        VolumeId(0) => state.volume_called(&request.volume),
+        id => state.living(id),
+    }
+}
+
+fn attached(
+    id: VolumeId,
+    epoch: Epoch,
+    previous: Option<Previous>,
+    state: &State,
+) -> Result<v1::AttachReply, Refused> {
+    let volume = state.volumes().get(&id);
+    let current = volume.filter(|volume| volume.attachment.as_ref().is_some_and(|at| at.epoch == epoch));
+    let volume = current.ok_or_else(|| {
+        let message = format!("the attachment of epoch {epoch} has already been replaced");
+        Refused::precondition("attached_meanwhile", message, "check `quoin volume show` and try again")
+    })?;
+    Ok(v1::AttachReply {
+        volume: Some(view::with_reservations(view::gateway_volume(volume), volume)),
+        naming: state.naming(),
+        redirect: None,
+        nodes: view::node_addresses(state, &view::nodes_of(state, [volume])),
+        cluster_id: view::cluster_id(state),
+        previous_epoch: previous.map_or(0, |previous| previous.epoch.0),
+        previous_instance: previous.map(|previous| previous.instance.0.to_vec()).unwrap_or_default(),
+    })
+}
+
+pub(crate) fn detach(request: &v1::DetachRequest, cx: &Context<'_>) -> Next<v1::DetachReply> {
+    let v1::DetachRequest { volume, gateway, epoch, clean } = request.clone();
+    let command = Detach { volume, gateway: GatewayId(gateway), epoch: Epoch(epoch), clean };
+    cx.propose(command, |_, _| Ok(v1::DetachReply {}))
+}
+
+/// Records the heartbeat once, when it arrives. Attachments that it reports as lossy are then proposed one after the
+/// other.
+pub(crate) fn heartbeat(
+    request: &v1::GatewayHeartbeatRequest,
+    cx: &mut Context<'_>,
+) -> Next<v1::HeartbeatReply> {
+    match cx.trigger.clone() {
+        Trigger::Arrived => {
+            check_member_name(&request.gateway, "a gateway")?;
+            let gateway = GatewayId(request.gateway.clone());
+            match claim(&request.gateway, &request.instance, &request.machine, &request.gone, cx)? {
+                Claim::Free => {}
+                Claim::NotKnownYet => return Ok(name_refused(String::new(), cx)),
+                Claim::Taken(by) => {
+                    cx.live.gateway_name_refused(cx.state, &gateway, instance_id(&request.instance)?, cx.now);
+                    let who = format!("{} on host {}", request.gateway, request.host);
+                    cx.live.gateway_refused(&who, by.clone(), cx.now);
+                    return Ok(name_refused(by, cx));
+                }
+            }
+            let by_volume = request.attachments.iter().map(|report| (VolumeId(report.volume), report.into()));
+            let report = GatewayReport {
+                at: cx.now,
+                alone_since: cx.now,
+                instance: instance_id(&request.instance)?,
+                nbd_address: request.nbd_address.clone(),
+                iscsi_addresses: request.iscsi_addresses.clone(),
+                version: request.version.clone(),
+                machine: request.machine.clone(),
+                host: request.host.clone(),
+                left: request.leaving,
+                knows_publications: request.knows_publications,
+                probes: request.probes,
+                attachments: by_volume.collect(),
+            };
+            cx.live.probed(&gateway, &request.probed, cx.now);
+            cx.live.gateway_heard(gateway, report);
+        }
+        Trigger::Applied(result) => drop(result?),
+        Trigger::Current | Trigger::Recheck(_) => {}
+    }
+    let lossy = request.attachments.iter().filter(|report| report.lossy);
+    let mut lossy = lossy.map(|report| (VolumeId(report.volume), Epoch(report.epoch)));
+    match lossy.find(|(volume, epoch)| is_news(cx.state, *volume, *epoch)) {
+        Some((volume, epoch)) => Ok(Step::ProposeAlso(MarkLossy { volume, epoch }.into())),
+        None => Ok(Step::Answer(v1::HeartbeatReply {
+            known: true,
+            takes_packed: cx.state.supports(Feature::PackedReports),
+            probe: cx.live.take_probes(&GatewayId(request.gateway.clone())),
+            ..heartbeat_reply(cx)
+        })),
+    }
+}
+
+/// The answer to a gateway that may not use its name, or not yet.
+fn name_refused(refused: String, cx: &Context<'_>) -> Step<v1::HeartbeatReply> {
+    Step::Answer(v1::HeartbeatReply { refused, ..heartbeat_reply(cx) })
+}
+
+/// Whether the state does not show this attachment as lossy yet.
+fn is_news(state: &State, volume: VolumeId, epoch: Epoch) -> bool {
+    let attachment = state.volumes().get(&volume).and_then(|volume| volume.attachment.as_ref());
+    attachment.is_some_and(|attachment| attachment.epoch == epoch && !attachment.lossy)
+}

@@ -1,0 +1,90 @@
+//! Finds what requests name, and says why a volume cannot be taken from its clients.
+
+use super::{Context, Refused, Step, TIME_TO_ANSWER, Trigger, Until, other_request};
+use crate::live::InUse;
+use crate::view::cluster_id;
+use quoin_api::v1;
+use quoin_cluster::{Node, Outcome, State, Volume};
+use quoin_types::{InstanceId, NodeId, VolumeId};
+
+/// The volume that a request refers to, unless it is deleted or belongs to another cluster.
+pub(crate) fn referred_to<'a>(
+    state: &'a State,
+    volume: Option<&v1::VolumeRef>,
+) -> Result<&'a Volume, Refused> {
+    Ok(state.living(id_of(state, volume)?)?)
+}
+
+pub(super) fn id_of(state: &State, volume: Option<&v1::VolumeRef>) -> Result<VolumeId, Refused> {
+    let volume = volume.ok_or_else(|| Refused::invalid("the request names no volume"))?;
+    if volume.cluster_id != cluster_id(state) {
+        let message = format!("volume {} belongs to another Quoin cluster", volume.id);
+        let hint = "check that these are the managers that created it";
+        return Err(Refused::not_found("volume_of_other_cluster", message, hint));
+    }
+    Ok(VolumeId(volume.id))
+}
+
+/// The storage node of this name, or of this id in decimal.
+pub(super) fn node_called<'a>(state: &'a State, name: &str) -> Result<&'a Node, Refused> {
+    let by_id = || state.nodes().get(&NodeId(name.parse().ok()?));
+    state.node_named(name).or_else(by_id).ok_or_else(|| {
+        let message = format!("there is no storage node `{name}`");
+        Refused::not_found("node_unknown", message, "`quoin node list` shows which nodes exist")
+    })
+}
+
+/// The id of a process.
+pub(super) fn instance_id(bytes: &[u8]) -> Result<InstanceId, Refused> {
+    InstanceId::from_slice(bytes).ok_or_else(|| Refused::invalid("an instance id has 16 bytes"))
+}
+
+pub(super) fn volume_of(outcome: Outcome) -> Result<VolumeId, Refused> {
+    if let Outcome::Volume(id) = outcome { Ok(id) } else { Err(other_request()) }
+}
+
+/// A volume as it is now.
+pub(super) fn show(id: VolumeId, cx: &Context<'_>) -> Result<v1::Volume, Refused> {
+    let gone = || Refused::not_found("volume_gone", "the volume was deleted in the meantime", "");
+    cx.state.volumes().get(&id).map(|volume| cx.view().volume(volume)).ok_or_else(gone)
+}
+
+/// The volume that a command has changed, as it is now.
+pub(super) fn changed_volume(outcome: Outcome, cx: &Context<'_>) -> Result<v1::Volume, Refused> {
+    show(volume_of(outcome)?, cx)
+}
+
+/// Lets a request wait until the volume is known to have no clients; `None` once it is.
+pub(super) fn until_unused<R>(
+    volume: &Volume,
+    hint: &str,
+    cx: &Context<'_>,
+) -> Result<Option<Step<R>>, Refused> {
+    let since = if let Trigger::Recheck(Until::Reported(since)) = cx.trigger { since } else { cx.now };
+    match cx.live.may_be_in_use(volume, since, cx.now) {
+        None => Ok(None),
+        Some(InUse::NotKnownYet { .. }) if cx.has_time_for(TIME_TO_ANSWER) => {
+            Ok(Some(Step::Wait(Until::Reported(since))))
+        }
+        Some(in_use) => Err(volume_in_use(&volume.name, &in_use, hint)),
+    }
+}
+
+/// The refusal to take a volume away from clients that use it.
+pub(super) fn volume_in_use(name: &str, in_use: &InUse, hint: &str) -> Refused {
+    let (code, gateway, why, hint) = match in_use {
+        InUse::Clients { gateway, clients: 1 } => ("volume_in_use", gateway, "where 1 client uses it", hint),
+        InUse::Clients { gateway, clients } => {
+            ("volume_in_use", gateway, &*format!("where {clients} clients use it"), hint)
+        }
+        InUse::NotKnownYet { gateway } => {
+            let why = "and it is not known yet whether clients use it";
+            ("clients_unknown", gateway, why, "try again in a few seconds")
+        }
+        InUse::Silent { gateway } => {
+            let hint = "bring the gateway back; if it is gone for good, run `quoin volume detach` first";
+            ("gateway_silent", gateway, "which no longer reports but may still serve clients", hint)
+        }
+    };
+    Refused::precondition(code, format!("volume `{name}` is attached to gateway {gateway}, {why}"), hint)
+}

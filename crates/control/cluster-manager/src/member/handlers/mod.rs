@@ -1,0 +1,19 @@
+//! The handlers of requests, by subject. `super::step` explains how they work.
+
+pub(super) mod changes;
+pub(super) mod gateway_admin;
+pub(super) mod gateways;
+pub(super) mod iscsi;
+pub(super) mod lookup;
+pub(super) mod managers;
+pub(super) mod node_admin;
+pub(super) mod nodes;
+pub(super) mod publications;
+pub(super) mod quotas;
+pub(super) mod salvage;
+pub(super) mod snapshots;
+pub(super) mod status;
+pub(super) mod volumes;
+
+use super::refused::Refused;
+use super::step::{Context, Next, Step, TIME_TO_ANSWER, Trigger, Until, other_request};

@@ -1,0 +1,269 @@
+//! Requests of storage nodes.
+
+use super::lookup::instance_id;
+use super::{Context, Next, Refused, Step, Trigger, Until, other_request};
+use crate::live::{Claim, NodeAsker, NodeReport};
+use crate::member::address_of;
+use quoin_api::v1;
+use quoin_cluster::commands::{RegisterNode, ReportReplicas, check_next_start, check_unformatted_disk};
+use quoin_cluster::planner::sizes::CopySize;
+use quoin_cluster::rules::check_member_name;
+use quoin_cluster::{Feature, Node, Outcome, Refusal, RefusalKind};
+use quoin_types::limits::COPY_SIZES_MAX;
+use quoin_types::{ClusterId, DiskId, InstanceId, NodeId, ReplicaId, SegmentId, StartMark, VolumeId};
+use std::time::Duration;
+
+pub(crate) fn register(
+    request: &v1::RegisterNodeRequest,
+    cx: &mut Context<'_>,
+) -> Next<v1::RegisterNodeReply> {
+    let result = try_register(request, cx);
+    if let Err(refused) = &result
+        && refused.kind == RefusalKind::Precondition
+        && check_member_name(&request.name, "a node").is_ok()
+    {
+        let mut why = refused.message.lines().next().unwrap_or_default().to_owned();
+        // The node's own log is often harder to reach than `quoin status`.
+        if !refused.hint.is_empty() {
+            why = format!("{why}; {}", refused.hint);
+        }
+        tracing::warn!(node = request.name, why, "a storage node is refused");
+        cx.live.node_refused(
+            &request.name,
+            cx.state.node_named(&request.name).map(|node| node.id),
+            why,
+            cx.now,
+        );
+    }
+    result
+}
+
+fn try_register(request: &v1::RegisterNodeRequest, cx: &mut Context<'_>) -> Next<v1::RegisterNodeReply> {
+    match cx.trigger.clone() {
+        Trigger::Arrived => return Ok(Step::Read),
+        Trigger::Applied(result) => {
+            let Outcome::Node(id) = result? else { return Err(other_request()) };
+            return registered(request, id, cx);
+        }
+        Trigger::Current | Trigger::Recheck(_) => {}
+    }
+    let Some(this) = cx.state.cluster_id() else { return Ok(Step::TryAgain) };
+    let given = ClusterId::from_slice(&request.cluster_id);
+    if let Some(disk_of) = given.filter(|given| *given != this) {
+        return Err(Refusal::OtherCluster { disk_of, this }.into());
+    }
+    if let Some(next) = name_conflict(request, cx)? {
+        return Ok(next);
+    }
+    let replaced = cx.state.node_named(&request.name).filter(|known| known.disk.0.as_slice() != request.disk);
+    if let Some(known) = replaced.filter(|known| cx.state.awaits_new_disk(known)) {
+        // The state machine checks the same, but cannot know which copies have failed and which nodes do not work.
+        let works = |node: NodeId| cx.live.fault_of(&cx.state.nodes()[&node], cx.now).is_none();
+        cx.state.check_refill(known, |volume, replica| {
+            works(replica.node) && !cx.live.has_failed(volume, replica)
+        })?;
+    }
+    if request.disk.is_empty() {
+        check_unformatted_disk(cx.state, &request.name)?;
+        return Ok(Step::Answer(reply(this, NodeId(0))));
+    }
+    given.ok_or_else(|| Refused::invalid("a formatted disk names its cluster"))?;
+    let node = register_command(request, this, cx.state.supports(Feature::Machines))?;
+    if request.asks {
+        check_next_start(cx.state, &node, start_mark(&request.last_mark)?)?;
+        return Ok(Step::Answer(reply(this, NodeId(0))));
+    }
+    let known = cx.state.node_named(&node.name).filter(|known| is_same(known, &node)).map(|known| known.id);
+    match known {
+        Some(id) => registered(request, id, cx),
+        None => {
+            node.instance.into_iter().for_each(|instance| cx.live.allow_node(instance, cx.now));
+            Ok(Step::propose(node))
+        }
+    }
+}
+
+/// The next step if a node's name or address belongs, or may belong, to another node that is alive. Checked before the
+/// disk is formatted, and before anybody is told to wipe one.
+fn name_conflict(
+    request: &v1::RegisterNodeRequest,
+    cx: &mut Context<'_>,
+) -> Result<Option<Step<v1::RegisterNodeReply>>, Refused> {
+    let Some(instance) = InstanceId::from_slice(&request.instance) else { return Ok(None) };
+    // A registered process keeps its name and address; it only repeats its registration.
+    let (name, address, disk) = (&request.name, &request.data_address, DiskId::from_slice(&request.disk));
+    let is_it = |known: &Node| known.instance == Some(instance) && Some(known.disk) == disk;
+    if cx.state.node_named(name).is_some_and(is_it) {
+        return Ok(None);
+    }
+    match cx.live.claim_of_node(cx.state, NodeAsker { name, address, disk, instance }, cx.now) {
+        Claim::Free => Ok(None),
+        Claim::NotKnownYet => Ok(Some(Step::Wait(Until::Decidable))),
+        Claim::Taken(by) => {
+            tracing::warn!(node = name, address, "a storage node is refused: {by}");
+            let holder = cx.state.node_named(name).map(|node| node.id);
+            cx.live.node_refused(&format!("{name} at {address}"), holder, by.clone(), cx.now);
+            let hint = "every storage node has its own `name`, and an address (`advertise`, or else `listen`) that leads to it alone";
+            Err(Refused::new(RefusalKind::AlreadyExists, "name_taken", by, hint))
+        }
+    }
+}
+
+fn registered(
+    request: &v1::RegisterNodeRequest,
+    id: NodeId,
+    cx: &mut Context<'_>,
+) -> Next<v1::RegisterNodeReply> {
+    let Some(this) = cx.state.cluster_id() else { return Ok(Step::TryAgain) };
+    cx.live.node_accepted(&request.name);
+    let report = NodeReport {
+        capacity_bytes: request.capacity_bytes,
+        replica_limit: request.replica_limit.clone(),
+        ..NodeReport::default()
+    };
+    record_report(id, disk_id(&request.disk)?, request.start_count, report, cx);
+    Ok(Step::Answer(reply(this, id)))
+}
+
+fn reply(cluster_id: ClusterId, node: NodeId) -> v1::RegisterNodeReply {
+    v1::RegisterNodeReply { cluster_id: cluster_id.0.to_vec(), node: node.0 }
+}
+
+/// Whether a registration only repeats what is known, from the same process.
+fn is_same(known: &Node, request: &RegisterNode) -> bool {
+    known.disk == request.disk
+        && known.start_count == request.start_count
+        && known.instance.is_some()
+        && known.instance == request.instance
+        && known.data_address == request.data_address
+        && known.admin_address == request.admin_address
+        && known.zone == request.zone
+        && known.capacity_bytes == request.capacity_bytes
+        && known.version == request.version
+        && known.machine == request.machine
+}
+
+fn register_command(
+    request: &v1::RegisterNodeRequest,
+    cluster_id: ClusterId,
+    with_machine: bool,
+) -> Result<RegisterNode, Refused> {
+    let instance = if request.instance.is_empty() { None } else { Some(instance_id(&request.instance)?) };
+    Ok(RegisterNode {
+        cluster_id,
+        name: request.name.clone(),
+        disk: disk_id(&request.disk)?,
+        start_count: request.start_count,
+        instance,
+        data_address: request.data_address.clone(),
+        admin_address: request.admin_address.clone(),
+        zone: request.zone.clone(),
+        capacity_bytes: request.capacity_bytes,
+        version: request.version.clone(),
+        machine: if with_machine { request.machine.clone() } else { String::new() },
+    })
+}
+
+/// A node's last heartbeat is answered when the state says that it has left. So once the node has the answer, no later
+/// leader places anything on it.
+pub(crate) fn heartbeat(
+    request: &v1::NodeHeartbeatRequest,
+    cx: &mut Context<'_>,
+) -> Next<v1::HeartbeatReply> {
+    let (node, start_count) = (NodeId(request.node), request.start_count);
+    let mut known = true;
+    if cx.trigger == Trigger::Arrived {
+        let report = NodeReport {
+            used_bytes: request.used_bytes,
+            capacity_bytes: request.capacity_bytes,
+            reserve_bytes: request.reserve_bytes,
+            damaged_extents: request.damaged_extents,
+            damaged_volumes: request.damaged_volumes.clone(),
+            filesystem_full: request.filesystem_full,
+            disk_is_slow: request.disk_is_slow,
+            replica_limit: request.replica_limit.clone(),
+            disk_stuck: Duration::from_millis(request.disk_stuck_ms),
+            copy_sizes: copy_sizes(&request.copy_sizes),
+            leaving: request.leaving,
+            without_lease: request.without_lease.iter().filter_map(|id| InstanceId::from_slice(id)).collect(),
+        };
+        known = record_report(node, disk_id(&request.disk)?, start_count, report, cx);
+        cx.hurry = known && request.leaving;
+    }
+    // The state lacks the node's machine, because it registered with older managers: it must register again.
+    let is_elsewhere = |node: &Node| !request.machine.is_empty() && node.machine != request.machine;
+    if known && cx.state.supports(Feature::Machines) && !request.leaving {
+        known = !cx.state.nodes().get(&node).is_some_and(is_elsewhere);
+    }
+    let is_there = |node: &Node| node.health.is_online() && node.start_count == start_count;
+    if known && request.leaving && cx.state.nodes().get(&node).is_some_and(is_there) {
+        return Ok(Step::Wait(Until::Gone(node, start_count)));
+    }
+    let silent = cx.live.silent_gateways().map(|instance| instance.0.to_vec()).collect();
+    let inspect = if known { cx.live.inspected(node, &request.inspected, cx.now) } else { Vec::new() };
+    Ok(Step::Answer(v1::HeartbeatReply { known, silent, inspect, ..heartbeat_reply(cx) }))
+}
+
+/// What every reply to a heartbeat has: the leader's address. Storage nodes and gateways at rest send nothing else, and
+/// if they send it to the leader, no other member has to forward it.
+pub(super) fn heartbeat_reply(cx: &Context<'_>) -> v1::HeartbeatReply {
+    let leader = address_of(cx.id, cx.state, cx.peers.configured()).unwrap_or_default();
+    v1::HeartbeatReply { leader, ..v1::HeartbeatReply::default() }
+}
+
+fn copy_sizes(reported: &[v1::CopySize]) -> Vec<CopySize> {
+    let size = |size: &v1::CopySize| CopySize {
+        segment: SegmentId { volume: VolumeId(size.volume), index: size.segment },
+        replica: ReplicaId(size.replica),
+        bytes: size.bytes,
+    };
+    let mut sizes: Vec<CopySize> = reported.iter().take(COPY_SIZES_MAX).map(size).collect();
+    sizes.sort_unstable();
+    sizes
+}
+
+/// Records a report if it comes from the start that is registered, and returns whether it does. Any other process must
+/// register again, and will be refused.
+fn record_report(
+    node: NodeId,
+    disk: DiskId,
+    start_count: u64,
+    report: NodeReport,
+    cx: &mut Context<'_>,
+) -> bool {
+    let this_start = |node: &&Node| node.disk == disk && node.start_count == start_count;
+    let node = cx.state.nodes().get(&node).filter(this_start);
+    if let Some(node) = node {
+        cx.live.node_heard(node, report, cx.now);
+    }
+    node.is_some()
+}
+
+/// When a node's report is applied, the answer says which of its replicas are unwanted. This state is newer than any
+/// view that the node created them for, so replicas that an outdated view brought back are found, too.
+pub(crate) fn report_replicas(
+    request: &v1::ReportReplicasRequest,
+    cx: &Context<'_>,
+) -> Next<v1::ReportReplicasReply> {
+    let (node, disk) = (NodeId(request.node), disk_id(&request.disk)?);
+    let ids = |ids: &[u64]| ids.iter().copied().map(ReplicaId).collect::<Vec<_>>();
+    let command =
+        ReportReplicas { node, disk, created: ids(&request.created), dropped: ids(&request.dropped) };
+    cx.propose(command, |_, cx| {
+        let unwanted = cx.state.unwanted_on(node, disk, &ids(&request.created));
+        Ok(v1::ReportReplicasReply { unwanted: unwanted.into_iter().map(|id| id.0).collect() })
+    })
+}
+
+fn disk_id(bytes: &[u8]) -> Result<DiskId, Refused> {
+    DiskId::from_slice(bytes).ok_or_else(|| Refused::invalid("a disk's id has 16 bytes"))
+}
+
+/// The mark of a disk's last start.
+fn start_mark(bytes: &[u8]) -> Result<StartMark, Refused> {
+    if bytes.is_empty() {
+        return Ok(StartMark::default());
+    }
+    let mark = bytes.try_into().map_err(|_| Refused::invalid("the mark of a start has 8 bytes"))?;
+    Ok(StartMark(mark))
+}

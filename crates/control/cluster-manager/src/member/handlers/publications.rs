@@ -1,0 +1,100 @@
+//! Requests to publish a volume to one gateway, and to fence that gateway (rules P1 to P3).
+
+use super::lookup::{changed_volume, id_of, referred_to, volume_in_use};
+use super::{Context, Next, Refused, Step, TIME_TO_ANSWER, Trigger, Until};
+use crate::live::{InUse, Presence};
+use quoin_api::v1;
+use quoin_cluster::codec::Codec;
+use quoin_cluster::commands::{PublishVolume, SetContent, WithdrawPublication};
+use quoin_cluster::{Access, Content, RefusalKind, rules};
+use quoin_types::GatewayId;
+
+pub(crate) fn set_content(request: &v1::SetContentRequest, cx: &Context<'_>) -> Next<v1::Volume> {
+    rules::check_member_name(&request.gateway, "a gateway")?;
+    let content = Content::from_message(request.content).ok().filter(|content| *content != Content::Unknown);
+    let content = content.ok_or_else(|| Refused::invalid("an unknown state of the content"))?;
+    let (volume, gateway) = (id_of(cx.state, request.volume.as_ref())?, GatewayId(request.gateway.clone()));
+    cx.propose(SetContent { volume, gateway, content }, changed_volume)
+}
+
+pub(crate) fn publish(request: &v1::PublishVolumeRequest, cx: &mut Context<'_>) -> Next<v1::Volume> {
+    cx.change(|cx| plan_publication(request, cx), changed_volume)
+}
+
+fn plan_publication(request: &v1::PublishVolumeRequest, cx: &Context<'_>) -> Next<v1::Volume> {
+    let (volume, gateway) =
+        (referred_to(cx.state, request.volume.as_ref())?, GatewayId(request.gateway.clone()));
+    if volume.access.fencing().is_some() && cx.has_time_for(TIME_TO_ANSWER) {
+        return Ok(Step::Wait(Until::Fenced));
+    }
+    if volume.access.publication().is_none_or(|known| known.gateway != gateway) {
+        if cx.live.gateway_presence(&gateway, cx.now) == Presence::Unknown {
+            return Ok(Step::Wait(Until::Decidable));
+        }
+        check_gateway(&gateway, cx)?;
+    }
+    let may_stay = Some(&gateway).filter(|_| !request.read_only);
+    match cx.live.in_use(volume, may_stay, cx.now).filter(|_| volume.access == Access::Open) {
+        Some(InUse::NotKnownYet { .. }) => return Ok(Step::Wait(Until::Decidable)),
+        Some(in_use) => return Err(volume_in_use(&volume.name, &in_use, "disconnect its clients first")),
+        None => {}
+    }
+    let v1::PublishVolumeRequest { read_only, sets_content, volumes_max, .. } = *request;
+    let (volume, expected_epoch) = (volume.id, volume.epoch);
+    Ok(Step::propose(PublishVolume { volume, gateway, read_only, sets_content, volumes_max, expected_epoch }))
+}
+
+fn check_gateway(gateway: &GatewayId, cx: &Context<'_>) -> Result<(), Refused> {
+    if !cx.live.gateways().contains_key(gateway) {
+        let message = format!("no gateway `{}` has reported", gateway.0.escape_debug());
+        return Err(Refused::not_found(
+            "gateway_unknown",
+            message,
+            "`quoin gateway list` shows the gateways",
+        ));
+    }
+    if !cx.live.knows_publications(gateway) {
+        return Err(Refused::precondition(
+            "gateway_too_old",
+            format!("gateway {gateway} runs an older version"),
+            "upgrade it",
+        ));
+    }
+    Ok(())
+}
+
+/// Withdraws the publication, and waits for its end as long as the request's time allows.
+pub(crate) fn fence(request: &v1::FenceRequest, cx: &mut Context<'_>) -> Next<v1::FenceReply> {
+    let done = Step::Answer(v1::FenceReply { done: true, detail: String::new() });
+    if cx.trigger == Trigger::Arrived {
+        return Ok(Step::Read);
+    }
+    let volume = match referred_to(cx.state, request.volume.as_ref()) {
+        Err(refused) if refused.kind == RefusalKind::NotFound => return Ok(done),
+        found => found?,
+    };
+    let gateway = volume.access.publication().map(|known| &known.gateway);
+    let Some(gateway) = gateway.filter(|known| request.gateway.is_empty() || known.0 == request.gateway)
+    else {
+        return Ok(done);
+    };
+    if volume.access.fencing().is_some() {
+        cx.hurry = matches!(cx.trigger, Trigger::Applied(_));
+        return Ok(match cx.has_time_for(TIME_TO_ANSWER) {
+            true => Step::Wait(Until::Fenced),
+            false => Step::Answer(v1::FenceReply { done: false, detail: cx.view().fence_waits_for(volume) }),
+        });
+    }
+    // The publication that this request was about has ended, and this is the next one.
+    if cx.trigger != Trigger::Current {
+        return Ok(done);
+    }
+    if request.if_silent && cx.live.gateway_presence(gateway, cx.now) != Presence::Unreachable {
+        return Err(Refused::precondition(
+            "gateway_not_silent",
+            format!("gateway {gateway} is not known to be silent"),
+            "",
+        ));
+    }
+    Ok(Step::propose(WithdrawPublication { volume: volume.id, gateway: gateway.clone() }))
+}

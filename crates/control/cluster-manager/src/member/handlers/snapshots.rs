@@ -1,0 +1,71 @@
+//! Operators' requests about snapshots.
+
+use super::{Context, Next, Refused, Step, TIME_TO_ANSWER, Trigger, Until, other_request};
+use crate::lists;
+use quoin_api::v1;
+use quoin_cluster::codec::Codec;
+use quoin_cluster::commands::{BeginSnapshot, DeleteSnapshot};
+use quoin_cluster::planner::capacity::snapshots_with_another;
+use quoin_cluster::{Outcome, Refusal, RefusalKind, SnapshotState};
+use quoin_types::SnapshotId;
+
+/// Answered when the snapshot is ready. If the caller does not want to wait or time runs out, the answer says how far
+/// it is.
+pub(crate) fn create(request: &v1::CreateSnapshotRequest, cx: &Context<'_>) -> Next<v1::Snapshot> {
+    let id = match cx.trigger.clone() {
+        Trigger::Applied(result) => snapshot_of(result?)?,
+        Trigger::Recheck(Until::Taken(id)) => id,
+        Trigger::Arrived | Trigger::Current | Trigger::Recheck(_) => {
+            check_memory(request, cx)?;
+            let (volume, name) = (request.volume.clone(), request.name.clone());
+            return Ok(Step::propose(BeginSnapshot { volume, name }));
+        }
+    };
+    let volume = cx.state.volume_named(&request.volume);
+    let known = volume.and_then(|volume| volume.snapshots.iter().find(|snapshot| snapshot.id == id));
+    let known = known.ok_or(Refusal::SnapshotEnded)?;
+    if known.state != SnapshotState::Ready && !request.no_wait && cx.has_time_for(TIME_TO_ANSWER) {
+        return Ok(Step::Wait(Until::Taken(id)));
+    }
+    Ok(Step::Answer(known.to_message()))
+}
+
+/// Every snapshot takes memory for each copy of each segment, even if nothing is written afterwards.
+fn check_memory(request: &v1::CreateSnapshotRequest, cx: &Context<'_>) -> Result<(), Refused> {
+    let volume = cx.state.volume_named(&request.volume);
+    let Some(volume) = volume.filter(|volume| volume.snapshot_named(&request.name).is_none()) else {
+        return Ok(());
+    };
+    for node in cx.state.outline(volume).nodes.iter().filter_map(|node| cx.state.nodes().get(node)) {
+        if let Some(limit) = cx.live.node_report(node).and_then(|report| report.replica_limit.as_ref())
+            && snapshots_with_another(cx.state, node.id, volume) > limit.snapshots_max
+        {
+            return Err(Refused {
+                kind: RefusalKind::Exhausted,
+                code: "too_many_snapshots_on_node",
+                message: format!(
+                    "storage node {} has memory for {} snapshots of segments, and this would be more",
+                    node.name, limit.snapshots_max
+                ),
+                hint: "delete snapshots, or give the node more memory and restart it".to_owned(),
+            });
+        }
+    }
+    Ok(())
+}
+
+pub(crate) fn delete(request: &v1::DeleteSnapshotRequest, cx: &Context<'_>) -> Next<v1::DeleteSnapshotReply> {
+    let command = DeleteSnapshot { volume: request.volume.clone(), name: request.name.clone() };
+    cx.propose(command, |outcome, _| snapshot_of(outcome).map(|_| v1::DeleteSnapshotReply {}))
+}
+
+pub(crate) fn list(request: &v1::ListSnapshotsRequest, cx: &Context<'_>) -> Next<v1::ListSnapshotsReply> {
+    cx.read(|view| Ok(lists::snapshots(view.state, request)))
+}
+
+fn snapshot_of(outcome: Outcome) -> Result<SnapshotId, Refused> {
+    match outcome {
+        Outcome::Snapshot(id) => Ok(id),
+        _ => Err(other_request()),
+    }
+}

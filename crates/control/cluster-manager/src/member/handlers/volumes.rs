@@ -1,0 +1,190 @@
+//! Requests to create, show, change and delete volumes.
+//!
+//! Replicas are placed only on nodes that are online, because a copy stays where it is put. A new leader has not heard
+//! from every node yet. It waits for the rest, even if the nodes it knows would be enough, because the others may be in
+//! zones that the copies should be spread over. That takes one heartbeat, or three if a node is gone. If the request
+//! has too little time left, the leader uses the nodes that are online, if there are enough.
+
+use super::lookup::{changed_volume, id_of, referred_to, show, until_unused, volume_of};
+use super::{Context, Next, Refused, Step, TIME_TO_ANSWER, Trigger, Until};
+use crate::live::Candidates;
+use crate::view::with_reservations;
+use crate::{capacity, excluded, lists};
+use quoin_api::v1;
+use quoin_cluster::codec::Codec;
+use quoin_cluster::commands::{
+    CreateVolume, DeleteUnused, DeleteVolume, ModifyVolume, ResizeVolume, check_unpublished,
+};
+use quoin_cluster::{Candidate, HasSettings, Outcome, Placement, Refusal, VolumeStage, rules};
+use quoin_types::VolumeId;
+use quoin_types::limits::SEGMENT_BYTES_DEFAULT;
+use std::time::Duration;
+
+/// How much of a request's time is reserved for placing the replicas and answering.
+const TIME_TO_PLACE: Duration = Duration::from_millis(1000);
+
+pub(crate) fn replicas_or_default(replicas: u32) -> u32 {
+    if replicas == 0 { rules::REPLICAS_DEFAULT } else { replicas }
+}
+
+pub(crate) fn get(request: &v1::GetVolumeRequest, cx: &Context<'_>) -> Next<v1::Volume> {
+    cx.read(|view| {
+        let volume = match &request.volume {
+            Some(volume) => referred_to(view.state, Some(volume))?,
+            None => view.state.volume_called(&request.name)?,
+        };
+        Ok(with_reservations(view.volume(volume), volume))
+    })
+}
+
+pub(crate) fn list(request: &v1::ListVolumesRequest, cx: &Context<'_>) -> Next<v1::ListVolumesReply> {
+    cx.read(|view| lists::volumes(&view, request))
+}
+
+pub(crate) fn capacity(request: &v1::GetCapacityRequest, cx: &Context<'_>) -> Next<v1::Capacity> {
+    if cx.trigger == Trigger::Arrived {
+        return Ok(Step::Read);
+    }
+    Ok(capacity::find(&cx.view(), request.clone())?.map_or(Step::Wait(Until::Decidable), Step::Answer))
+}
+
+pub(crate) fn create(request: &v1::CreateVolumeRequest, cx: &Context<'_>) -> Next<v1::Volume> {
+    let mut settings = request.settings().map_err(|_| Refused::invalid("a setting has an unknown value"))?;
+    settings.replicas = replicas_or_default(settings.replicas);
+    match cx.trigger.clone() {
+        Trigger::Applied(Err(refusal)) => Err(explained(refusal, &settings.placement, cx)),
+        Trigger::Applied(Ok(outcome)) => until_created(volume_of(outcome)?, cx),
+        Trigger::Recheck(Until::Created(id)) => until_created(id, cx),
+        Trigger::Arrived | Trigger::Current | Trigger::Recheck(_) => {
+            settings.check()?;
+            let Some(candidates) = candidates(settings.replicas, cx)? else {
+                return Ok(Step::Wait(Until::Decidable));
+            };
+            let v1::CreateVolumeRequest { size_bytes, segment_bytes, guarded, .. } = *request;
+            let segment_bytes = if segment_bytes == 0 { SEGMENT_BYTES_DEFAULT } else { segment_bytes };
+            let name = request.name.clone();
+            Ok(Step::propose(CreateVolume { name, size_bytes, segment_bytes, settings, guarded, candidates }))
+        }
+    }
+}
+
+pub(crate) fn modify(request: &v1::ModifyVolumeRequest, cx: &Context<'_>) -> Next<v1::Volume> {
+    let durability =
+        Codec::from_message(request.durability).map_err(|_| Refused::invalid("an unknown durability"))?;
+    let removed = request.remove_labels.iter().map(|key| (key.clone(), key.clone())).collect();
+    [&request.set_labels, &removed].into_iter().try_for_each(rules::check_labels)?;
+    let command = ModifyVolume {
+        volume: id_of(cx.state, request.volume.as_ref())?,
+        durability,
+        set_labels: request.set_labels.clone(),
+        remove_labels: removed.into_keys().collect(),
+        unguard: request.unguard,
+    };
+    cx.propose(command, changed_volume)
+}
+
+pub(crate) fn rename(_: &v1::RenameVolumeRequest, _: &Context<'_>) -> Next<v1::Volume> {
+    Err(Refused::invalid("this version cannot rename volumes"))
+}
+
+pub(crate) fn resize(request: &v1::ResizeVolumeRequest, cx: &Context<'_>) -> Next<v1::Volume> {
+    let volume = cx.state.volume_named(&request.name);
+    match cx.trigger.clone() {
+        Trigger::Applied(Err(refusal)) => Err(match volume {
+            Some(volume) => explained(refusal, &volume.settings.placement, cx),
+            None => refusal.into(),
+        }),
+        Trigger::Applied(Ok(outcome)) => until_grown(volume_of(outcome)?, cx),
+        Trigger::Recheck(Until::Grown(id)) => until_grown(id, cx),
+        Trigger::Arrived | Trigger::Current | Trigger::Recheck(_) => {
+            let (name, size_bytes) = (request.name.clone(), request.size_bytes);
+            let candidates = match volume.filter(|volume| volume.lacks_segments_for(size_bytes)) {
+                Some(volume) => candidates(volume.settings.replicas, cx)?,
+                None => Some(cx.live.candidates(cx.state, cx.now).online),
+            };
+            let Some(candidates) = candidates else { return Ok(Step::Wait(Until::Decidable)) };
+            Ok(Step::propose(ResizeVolume { name, size_bytes, candidates }))
+        }
+    }
+}
+
+pub(crate) fn delete(request: &v1::DeleteVolumeRequest, cx: &mut Context<'_>) -> Next<v1::DeleteVolumeReply> {
+    let (name, deleted) = (request.name.clone(), |_: Outcome, _: &Context<'_>| Ok(v1::DeleteVolumeReply {}));
+    if request.unused.is_some() {
+        return cx.propose(DeleteUnused { volume: id_of(cx.state, request.unused.as_ref())? }, deleted);
+    }
+    if request.force {
+        return cx.propose(DeleteVolume { name, expected_epoch: None }, deleted);
+    }
+    let plan = |cx: &mut Context<'_>| {
+        let volume = cx.state.volume_called(&name)?;
+        check_unpublished(volume)?;
+        let wait = until_unused(volume, "disconnect them, or delete with --force", cx)?;
+        Ok(wait.unwrap_or(Step::propose(DeleteVolume { name, expected_epoch: Some(volume.epoch) })))
+    };
+    cx.change(plan, deleted)
+}
+
+/// The nodes that can get copies of a segment; `None` while it is worth waiting to learn more.
+pub(super) fn candidates(replicas: u32, cx: &Context<'_>) -> Result<Option<Vec<Candidate>>, Refused> {
+    let Candidates { mut online, unknown, unprobed, suspects } = cx.live.candidates(cx.state, cx.now);
+    // Full nodes are the last resort, which suits suspects, too.
+    online.iter_mut().filter(|it| suspects.contains(&it.node)).for_each(|it| it.free_bytes = 0);
+    if unknown == 0 {
+        // A new node's address may be wrong. That is worth a moment, if there are enough others.
+        let waits =
+            unprobed > 0 && online.len() - unprobed >= replicas as usize && cx.has_time_for(TIME_TO_PLACE);
+        return Ok((!waits).then_some(online));
+    }
+    if cx.has_time_for(TIME_TO_PLACE) {
+        return Ok(None);
+    }
+    if online.len() >= replicas as usize {
+        return Ok(Some(online));
+    }
+    let message = format!(
+        "too few storage nodes: {replicas} are needed, {} are online, and the new leader has not heard from {unknown} others yet",
+        online.len()
+    );
+    Err(Refused::precondition("nodes_unknown", message, "try again in a few seconds"))
+}
+
+/// If there are too few nodes, adds which ones were left out, and why.
+pub(super) fn explained(refusal: Refusal, placement: &Placement, cx: &Context<'_>) -> Refused {
+    let lacks_nodes = matches!(
+        refusal,
+        Refusal::TooFewNodes { .. } | Refusal::TooFewOtherNodes { .. } | Refusal::NoOtherMachine(_)
+    );
+    let is_beyond_limits = refusal == Refusal::TooManyCopies;
+    let mut refused = Refused::from(refusal);
+    if lacks_nodes || is_beyond_limits {
+        let view = cx.view();
+        refused.message += &excluded::listed(&view, placement, |node| {
+            let near_limit =
+                || excluded::near_limit(&view, node, rules::SEGMENTS_MAX).filter(|_| is_beyond_limits);
+            excluded::why(&view, node, placement).or_else(near_limit)
+        });
+        if !placement.on.is_empty() {
+            refused.hint += "; `quoin node label` sets labels";
+        }
+    }
+    refused
+}
+
+fn until_created(id: VolumeId, cx: &Context<'_>) -> Next<v1::Volume> {
+    let creating = cx.state.volumes().get(&id).is_some_and(|volume| volume.stage() == VolumeStage::Creating);
+    wait_or_show(id, creating, Until::Created(id), cx)
+}
+
+fn until_grown(id: VolumeId, cx: &Context<'_>) -> Next<v1::Volume> {
+    let growing = cx.state.volumes().get(&id).is_some_and(|volume| volume.growing_to_bytes.is_some());
+    wait_or_show(id, growing, Until::Grown(id), cx)
+}
+
+/// Answers with the volume once it is finished, or when the request's time is nearly up.
+fn wait_or_show(id: VolumeId, unfinished: bool, until: Until, cx: &Context<'_>) -> Next<v1::Volume> {
+    if unfinished && cx.has_time_for(TIME_TO_ANSWER) {
+        return Ok(Step::Wait(until));
+    }
+    show(id, cx).map(Step::Answer)
+}

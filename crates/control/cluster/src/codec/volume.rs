@@ -1,0 +1,135 @@
+//! Volumes, as encoded in snapshots of the state.
+
+use super::{Codec, CodecError, codec, segment};
+use crate::{
+    Access, Attachment, HasSettings, Placement, Publication, PublicationStage, Reservations, Run, Salvaged,
+    Snapshot, Volume,
+};
+use quoin_api::v1;
+use quoin_types::{Epoch, GatewayId, Purpose, VolumeId};
+
+codec!(Attachment <=> v1::StateAttachment { gateway, instance, epoch, lossy; purpose: steward });
+codec!(Run <=> v1::StateRun { gateway, since });
+codec!(Salvaged <=> v1::Salvaged { unix_ms, reopened_in });
+codec!(Snapshot <=> v1::Snapshot { id, name, state, epoch, size_bytes, created_unix_ms });
+
+impl Codec<bool> for Purpose {
+    fn to_message(&self) -> bool {
+        self.is_steward()
+    }
+
+    fn from_message(steward: bool) -> Result<Self, CodecError> {
+        Ok(if steward { Self::Steward } else { Self::Clients })
+    }
+}
+
+impl Codec<Option<v1::Placement>> for Placement {
+    /// The default is left out, so that older managers meet no field that they do not know.
+    fn to_message(&self) -> Option<v1::Placement> {
+        (*self != Self::default()).then(|| v1::Placement { on: self.on.clone(), local: self.local })
+    }
+
+    fn from_message(message: Option<v1::Placement>) -> Result<Self, CodecError> {
+        Ok(message.map(|v1::Placement { on, local }| Self { on, local }).unwrap_or_default())
+    }
+}
+
+impl Codec<v1::Reservations> for Reservations {
+    fn to_message(&self) -> v1::Reservations {
+        self.table().clone()
+    }
+
+    fn from_message(table: v1::Reservations) -> Result<Self, CodecError> {
+        table.try_into().map_err(|_| CodecError::Field("reservations"))
+    }
+}
+
+impl Codec<Option<v1::Reservations>> for Reservations {
+    fn to_message(&self) -> Option<v1::Reservations> {
+        Some(self.table().clone())
+    }
+
+    fn from_message(table: Option<v1::Reservations>) -> Result<Self, CodecError> {
+        Codec::from_message(table.unwrap_or_default())
+    }
+}
+
+impl From<&Publication> for v1::Publication {
+    fn from(known: &Publication) -> Self {
+        Self {
+            gateway: known.gateway.0.clone(),
+            read_only: known.read_only,
+            opened: known.stage != PublicationStage::Unused,
+            withdrawn: known.stage == PublicationStage::Withdrawn,
+        }
+    }
+}
+
+fn access(guarded: bool, publication: Option<v1::Publication>) -> Access {
+    let Some(m) = publication else { return Access::unpublished(guarded) };
+    let stage = match (m.withdrawn, m.opened) {
+        (true, _) => PublicationStage::Withdrawn,
+        (false, true) => PublicationStage::Opened,
+        (false, false) => PublicationStage::Unused,
+    };
+    Access::Published(Publication { gateway: GatewayId(m.gateway), read_only: m.read_only, stage })
+}
+
+/// A volume's record has its segments packed; in the head of a snapshot of format 4 they are not.
+pub(super) fn to_message(volume: &Volume, is_record: bool) -> v1::StateVolume {
+    v1::StateVolume {
+        id: volume.id.0,
+        name: volume.name.clone(),
+        size_bytes: volume.size_bytes,
+        segment_bytes: volume.segment_bytes,
+        deleting: volume.deleting,
+        growing_to_bytes: volume.growing_to_bytes.to_message(),
+        epoch: volume.epoch.0,
+        attachment: volume.attachment.to_message(),
+        segments: if is_record { Vec::new() } else { volume.segments.to_message() },
+        packed: is_record.then(|| segment::pack(&volume.segments)),
+        created_unix_ms: volume.created_unix_ms,
+        guarded: volume.access != Access::Open,
+        publication: volume.access.publication().map(Into::into),
+        content: volume.content.to_message(),
+        reservations: volume.reservations.to_message(),
+        successor: volume.successor.to_message(),
+        revision: volume.revision,
+        snapshots: volume.snapshots.to_message(),
+        dirty: volume.dirty,
+        salvaged: volume.salvaged.to_message(),
+        run: volume.run.to_message(),
+        ..HasSettings::from_settings(&volume.settings)
+    }
+}
+
+pub(super) fn from_message(m: v1::StateVolume) -> Result<Volume, CodecError> {
+    if m.segment_bytes == 0 {
+        return Err(CodecError::Field("segment_bytes"));
+    }
+    Ok(Volume {
+        settings: m.settings()?,
+        id: VolumeId(m.id),
+        name: m.name,
+        size_bytes: m.size_bytes,
+        segment_bytes: m.segment_bytes,
+        deleting: m.deleting,
+        growing_to_bytes: Codec::from_message(m.growing_to_bytes)?,
+        epoch: Epoch(m.epoch),
+        attachment: Codec::from_message(m.attachment)?,
+        run: Codec::from_message(m.run)?,
+        dirty: m.dirty,
+        salvaged: Codec::from_message(m.salvaged)?,
+        created_unix_ms: m.created_unix_ms,
+        access: access(m.guarded, m.publication),
+        content: Codec::from_message(m.content)?,
+        reservations: Codec::from_message(m.reservations)?,
+        successor: Codec::from_message(m.successor)?,
+        segments: match &m.packed {
+            Some(packed) => segment::unpack(packed)?,
+            None => Codec::from_message(m.segments)?,
+        },
+        snapshots: Codec::from_message(m.snapshots)?,
+        revision: m.revision,
+    })
+}

@@ -1,0 +1,175 @@
+//! Who may write to a volume. Epochs only rise, and each belongs to one attachment (rules A, W4).
+
+use super::{Outcome, Previous, check_epoch};
+use crate::codec::codec;
+use crate::volume::{Attachment, VolumeStage};
+use crate::{Refusal, State, rules};
+use quoin_api::v1;
+use quoin_types::{Epoch, GatewayId, InstanceId, Purpose, VolumeId};
+
+/// Attaches a volume to a gateway under a new epoch, taking it from any other gateway.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Attach {
+    /// The volume's name.
+    pub volume: String,
+    /// The gateway.
+    pub gateway: GatewayId,
+    /// Its process.
+    pub instance: InstanceId,
+    /// Refused unless this is still the last epoch: the proposer checked the clients of that attachment.
+    pub expected_epoch: Epoch,
+}
+
+codec!(Attach <=> v1::AttachCommand { volume, gateway, instance, expected_epoch });
+
+impl Attach {
+    pub(super) fn apply(&self, state: &mut State) -> Result<Outcome, Refusal> {
+        let Self { volume: name, gateway, instance, expected_epoch } = self;
+        rules::check_member_name(&gateway.0, "a gateway")?;
+        let volume = state.volume_called(name)?;
+        if volume.stage() != VolumeStage::Ready {
+            return Err(Refusal::VolumeNotReady(name.to_owned()));
+        }
+        check_epoch(volume, *expected_epoch)?;
+        super::check_admitted(volume, gateway)?;
+        Ok(begin_epoch(state, volume.id, gateway, *instance, Purpose::Clients))
+    }
+}
+
+/// Makes a gateway the steward of a volume under a new epoch (rule C4). The volume is detached or has a steward.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct AssignSteward {
+    /// The volume.
+    pub volume: VolumeId,
+    /// The gateway.
+    pub gateway: GatewayId,
+    /// Its process.
+    pub instance: InstanceId,
+    /// Refused unless this is still the last epoch.
+    pub expected_epoch: Epoch,
+}
+
+codec!(AssignSteward <=> v1::AssignStewardCommand { volume, gateway, instance, expected_epoch });
+
+impl AssignSteward {
+    /// Rule C4. This never ends an attachment that serves clients; only a detach or another attachment does.
+    pub(super) fn apply(&self, state: &mut State) -> Result<Outcome, Refusal> {
+        let Self { volume: id, ref gateway, instance, expected_epoch } = *self;
+        rules::check_member_name(&gateway.0, "a gateway")?;
+        let volume = state.living(id)?;
+        if volume.stage() != VolumeStage::Ready {
+            return Err(Refusal::VolumeNotReady(volume.name.clone()));
+        }
+        check_epoch(volume, expected_epoch)?;
+        if volume.serving().is_some() {
+            return Err(Refusal::NoStewardNeeded(id));
+        }
+        Ok(begin_epoch(state, id, gateway, instance, Purpose::Steward))
+    }
+}
+
+fn begin_epoch(
+    state: &mut State,
+    id: VolumeId,
+    gateway: &GatewayId,
+    instance: InstanceId,
+    purpose: Purpose,
+) -> Outcome {
+    note_take_over(state, id, gateway, purpose);
+    let (first, mut epoch, mut previous) = (state.first_epoch(), Epoch::ZERO, None);
+    state.change_volume(id, |volume| {
+        epoch = volume.epoch.next().max(first);
+        previous =
+            volume.attachment.as_ref().map(|old| Previous { epoch: old.epoch, instance: old.instance });
+        let salvaged = volume.salvaged.as_mut().filter(|salvaged| salvaged.reopened_in.is_none());
+        let lossy = salvaged.is_some();
+        if !purpose.is_steward() {
+            salvaged.into_iter().for_each(|salvaged| salvaged.reopened_in = Some(epoch));
+            volume.access.note_opened();
+            volume.successor = None;
+        }
+        let gateway = gateway.clone();
+        volume.set_attachment(Some(Attachment { gateway, instance, epoch, lossy, purpose }));
+    });
+    Outcome::Attached { volume: id, epoch, previous }
+}
+
+/// A volume goes from one gateway to another without having been detached.
+fn note_take_over(state: &mut State, id: VolumeId, gateway: &GatewayId, purpose: Purpose) {
+    let Some(volume) = state.volumes.get(&id) else { return };
+    let former = volume.attachment.as_ref().filter(|at| !at.purpose.is_steward() && at.gateway != *gateway);
+    if let Some(former) = former.filter(|_| !purpose.is_steward()) {
+        let (name, former) = (volume.name.clone(), former.gateway.clone());
+        let text = format!("gateway {gateway} took volume {name} over from {former}");
+        state.record("volume_taken_over", &name, text);
+    }
+}
+
+/// Ends an attachment, if it is still the current one.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Detach {
+    /// The volume's name.
+    pub volume: String,
+    /// The gateway that detaches.
+    pub gateway: GatewayId,
+    /// Its epoch.
+    pub epoch: Epoch,
+    /// Whether every replica is complete. If not, a steward has to check (rule C4).
+    pub clean: bool,
+}
+
+codec!(Detach <=> v1::DetachCommand { volume, gateway, epoch, clean });
+
+impl Detach {
+    /// Idempotent: an attachment that has already ended is left as it is.
+    pub(super) fn apply(&self, state: &mut State) -> Result<Outcome, Refusal> {
+        let Self { volume: ref name, ref gateway, epoch, clean } = *self;
+        let Some(volume) = state.volume_named(name) else { return Ok(Outcome::Done) };
+        let current =
+            volume.attachment.as_ref().is_some_and(|at| at.epoch == epoch && at.gateway == *gateway);
+        if current {
+            let id = volume.id;
+            state.change_volume(id, |volume| {
+                volume.set_attachment(None);
+                volume.dirty = !clean;
+            });
+        }
+        Ok(Outcome::Done)
+    }
+}
+
+/// Records that an attachment began without proof that it has every accepted write (rule A2).
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct MarkLossy {
+    /// The volume.
+    pub volume: VolumeId,
+    /// The attachment.
+    pub epoch: Epoch,
+}
+
+codec!(MarkLossy <=> v1::MarkLossyCommand { volume, epoch });
+
+impl MarkLossy {
+    /// Idempotent; an attachment that has ended is not marked. Writes that clients saw accepted may be lost, even if
+    /// this is a steward's attachment, so a new run starts.
+    pub(super) fn apply(&self, state: &mut State) -> Result<Outcome, Refusal> {
+        let Self { volume: id, epoch } = *self;
+        let Some(volume) = state.volumes.get(&id) else { return Ok(Outcome::Done) };
+        if volume.attachment.as_ref().is_some_and(|at| at.epoch == epoch && !at.lossy) {
+            // The mark ends with the attachment, and a steward's is over within seconds.
+            let name = volume.name.clone();
+            let text =
+                format!("volume {name}: writes that were never flushed may be missing after a power failure");
+            state.record("volume_lossy", &name, text);
+            state.change_volume(id, |volume| {
+                if let Some(attachment) = &mut volume.attachment {
+                    attachment.lossy = true;
+                }
+                if let Some(run) = &mut volume.run {
+                    run.since = epoch;
+                }
+            });
+        }
+        Ok(Outcome::Done)
+    }
+}

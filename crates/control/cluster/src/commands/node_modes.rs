@@ -1,0 +1,109 @@
+//! What operators want of storage nodes.
+
+use super::Outcome;
+use crate::codec::codec;
+use crate::{ClusterTime, Labels, Mode, Refusal, State, rules};
+use quoin_api::v1;
+use quoin_types::NodeId;
+
+/// Sets whether a storage node gets new replicas, and whether it keeps those that it has.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct SetNodeMode {
+    /// The node.
+    pub node: NodeId,
+    /// What its operator wants of it.
+    pub mode: Mode,
+}
+
+codec!(SetNodeMode <=> v1::SetNodeModeCommand { node, mode });
+
+impl SetNodeMode {
+    pub(super) fn apply(&self, state: &mut State) -> Result<Outcome, Refusal> {
+        let Self { node: id, mode } = *self;
+        let node = state.nodes.get_mut(&id).ok_or(Refusal::NodeUnknown(id))?;
+        let (before, name) = (std::mem::replace(&mut node.mode, mode), node.name.clone());
+        if before != mode {
+            let (kind, what) = match mode {
+                Mode::Open => ("node_opened", "gets new copies again"),
+                Mode::Cordoned => ("node_cordoned", "was cordoned"),
+                Mode::Draining => ("node_draining", "is being drained"),
+            };
+            state.record(kind, &name, format!("storage node {name} {what}"));
+        }
+        state.roster_changed(Some(id));
+        Ok(Outcome::Node(id))
+    }
+}
+
+/// Changes the labels of a storage node.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct LabelNode {
+    /// The node.
+    pub node: NodeId,
+    /// The labels to set.
+    pub set: Labels,
+    /// The keys of the labels to remove.
+    pub remove: Vec<String>,
+}
+
+codec!(LabelNode <=> v1::LabelNodeCommand { node, set, remove });
+
+impl LabelNode {
+    pub(super) fn apply(&self, state: &mut State) -> Result<Outcome, Refusal> {
+        let Self { node: id, ref set, ref remove } = *self;
+        let node = state.nodes.get_mut(&id).ok_or(Refusal::NodeUnknown(id))?;
+        let mut labels = node.labels.clone();
+        labels.retain(|key, _| !remove.contains(key));
+        labels.extend(set.clone());
+        rules::check_labels(&labels)?;
+        if labels != node.labels {
+            node.labels = labels;
+            let name = node.name.clone();
+            state.record("node_labelled", &name, format!("the labels of storage node {name} were changed"));
+        }
+        state.roster_changed(Some(id));
+        Ok(Outcome::Node(id))
+    }
+}
+
+/// Announces that storage nodes will be away for a while.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct AnnounceMaintenance {
+    /// The nodes: all those of a machine.
+    pub nodes: Vec<NodeId>,
+    /// The leader's cluster time.
+    pub at: ClusterTime,
+    /// When their absence begins to count; `at` if the maintenance is over.
+    pub until: ClusterTime,
+}
+
+codec!(AnnounceMaintenance <=> v1::AnnounceMaintenanceCommand { nodes; at: cluster_time_ms, until: until_ms });
+
+impl AnnounceMaintenance {
+    /// The time is recorded as well: otherwise the next leader's clock could begin far behind, and the
+    /// maintenance would last much longer.
+    pub(super) fn apply(&self, state: &mut State) -> Result<Outcome, Refusal> {
+        let Self { ref nodes, at, until } = *self;
+        if let Some(unknown) = nodes.iter().find(|id| !state.nodes.contains_key(id)) {
+            return Err(Refusal::NodeUnknown(*unknown));
+        }
+        state.time = state.time.max(at);
+        let minutes = until.since(at).as_secs().div_ceil(60);
+        for id in nodes {
+            let Some(node) = state.nodes.get_mut(id) else { continue };
+            node.excused_until = until;
+            let name = node.name.clone();
+            if minutes > 0 {
+                let text = format!("storage node {name} may be away for {minutes} minutes");
+                state.record("maintenance_announced", &name, text);
+            } else {
+                state.record(
+                    "maintenance_over",
+                    &name,
+                    format!("the maintenance of storage node {name} is over"),
+                );
+            }
+        }
+        Ok(Outcome::Done)
+    }
+}

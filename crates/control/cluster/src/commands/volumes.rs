@@ -1,0 +1,279 @@
+//! Creates, grows and deletes volumes.
+
+use super::{Outcome, check_epoch, publications, quotas};
+use crate::codec::{amendment_codec, codec};
+use crate::planner::placement;
+use crate::volume::{Volume, VolumeStage, segment_count};
+use crate::{
+    Access, Feature, Format, Labels, Reason, Refusal, ReplicaState, Segment, State, VolumeSettings, rules,
+};
+use quoin_api::v1::{self, amend_volume_command as stored};
+use quoin_types::{Durability, Epoch, Generation, NodeId, VolumeId};
+
+/// A node that may get replicas. The proposing leader lists them, because the state machine does not know which nodes
+/// were heard from and how much space they have.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Candidate {
+    /// The node.
+    pub node: NodeId,
+    /// Its free space.
+    pub free_bytes: u64,
+    /// How many replicas it can hold in all; `None` if that is unknown, and before format 6.
+    pub replicas_max: Option<u32>,
+}
+
+codec!(Candidate <=> v1::PlacementCandidate { node, free_bytes, replicas_max });
+
+/// The oldest format that has everything that these candidates say.
+fn format_of(candidates: &[Candidate]) -> Format {
+    if candidates.iter().any(|candidate| candidate.replicas_max.is_some()) { Format::V6 } else { Format::V4 }
+}
+
+/// Creates a volume, placed on the candidates.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub struct CreateVolume {
+    /// Unique among volumes that are not being deleted.
+    pub name: String,
+    /// A multiple of 4096.
+    pub size_bytes: u64,
+    /// A multiple of 65536.
+    pub segment_bytes: u64,
+    /// What its owner has chosen.
+    pub settings: VolumeSettings,
+    /// Whether it can only be opened under a publication.
+    pub guarded: bool,
+    /// Nodes that may get replicas.
+    pub candidates: Vec<Candidate>,
+}
+
+codec!(CreateVolume <=> v1::CreateVolumeCommand { name, size_bytes, segment_bytes, guarded, candidates } and settings);
+
+impl CreateVolume {
+    pub(super) fn needs(&self) -> Format {
+        let guard = if self.guarded { Format::V5 } else { Format::V4 };
+        self.settings.needs().max(guard).max(format_of(&self.candidates))
+    }
+
+    pub(super) fn apply(&self, state: &mut State) -> Result<Outcome, Refusal> {
+        let Self { ref name, size_bytes, segment_bytes, ref settings, guarded, ref candidates } = *self;
+        rules::check_volume_name(name)?;
+        rules::check_size(size_bytes, segment_bytes)?;
+        settings.check()?;
+        if state.volume_named(name).is_some() {
+            return Err(Refusal::VolumeExists(name.clone()));
+        }
+        quotas::check(state, name, 0, size_bytes, settings.replicas)?;
+        let placed = plan(state, candidates, settings, &segment_sizes(size_bytes, segment_bytes, 0))?;
+        let (segments, id) = (new_segments(state, &placed), state.next_volume());
+        state.insert_volume(Volume {
+            id,
+            name: name.clone(),
+            size_bytes,
+            segment_bytes,
+            settings: settings.clone(),
+            created_unix_ms: state.unix_ms(),
+            access: Access::unpublished(guarded),
+            segments,
+            ..Volume::default()
+        });
+        state.record("volume_created", name, format!("volume {name} was created"));
+        Ok(Outcome::Volume(id))
+    }
+}
+
+/// Turns a volume into a tombstone; its name is free at once.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct DeleteVolume {
+    /// The volume.
+    pub name: String,
+    /// Refused unless this is still the last epoch: the proposer checked the clients of that attachment, not of a later
+    /// one. Without it, even a published volume is deleted.
+    pub expected_epoch: Option<Epoch>,
+}
+
+codec!(DeleteVolume <=> v1::DeleteVolumeCommand { name, expected_epoch });
+
+impl DeleteVolume {
+    pub(super) fn apply(&self, state: &mut State) -> Result<Outcome, Refusal> {
+        let Self { ref name, expected_epoch } = *self;
+        let volume = state.volume_called(name)?;
+        if let Some(expected) = expected_epoch {
+            check_epoch(volume, expected)?;
+            publications::check_unpublished(volume)?;
+        }
+        let id = volume.id;
+        state.change_volume(id, |volume| {
+            volume.deleting = true;
+            volume.access = Access::Open;
+            volume.set_attachment(None);
+            volume.snapshots.clear();
+            (volume.reservations, volume.successor) = (None, None);
+            volume.growing_to_bytes = None;
+            volume.segments.iter_mut().for_each(|segment| segment.change = None);
+            volume.replicas_mut().for_each(|replica| replica.state = ReplicaState::Dropping);
+        });
+        state.record("volume_deleted", name, format!("volume {name} was deleted"));
+        Ok(Outcome::Volume(id))
+    }
+}
+
+/// Deletes a volume, unless it is published, attached for clients, or has snapshots.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct DeleteUnused {
+    /// The volume.
+    pub volume: VolumeId,
+}
+
+amendment_codec!(DeleteUnused <=> stored::DeleteUnused {  });
+
+impl DeleteUnused {
+    pub(super) fn apply(&self, state: &mut State) -> Result<(), Refusal> {
+        let volume = state.living(self.volume)?;
+        let name = volume.name.clone();
+        publications::check_unpublished(volume)?;
+        if let Some(attachment) = volume.serving() {
+            return Err(Refusal::Attached(name, attachment.gateway.clone()));
+        }
+        if !volume.snapshots.is_empty() {
+            return Err(Refusal::HasSnapshots(name));
+        }
+        DeleteVolume { name, expected_epoch: None }.apply(state).map(drop)
+    }
+}
+
+/// Changes a volume's settings.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ModifyVolume {
+    /// The volume.
+    pub volume: VolumeId,
+    /// When a write is acknowledged.
+    pub durability: Option<Durability>,
+    /// The labels to set.
+    pub set_labels: Labels,
+    /// The keys of the labels to remove.
+    pub remove_labels: Vec<String>,
+    /// Whether any gateway may open the volume again.
+    pub unguard: bool,
+}
+
+amendment_codec!(ModifyVolume <=> stored::Modify { durability, set_labels, remove_labels, unguard });
+
+impl ModifyVolume {
+    pub(super) fn apply(&self, state: &mut State) -> Result<(), Refusal> {
+        let volume = state.living(self.volume)?;
+        let mut settings = volume.settings.clone();
+        settings.labels.retain(|key, _| !self.remove_labels.contains(key));
+        settings.labels.extend(self.set_labels.clone());
+        settings.durability = self.durability.unwrap_or(settings.durability);
+        rules::check_labels(&settings.labels)?;
+        if self.unguard {
+            publications::check_unpublished(volume)?;
+        }
+        state.change_volume(self.volume, |volume| {
+            volume.settings = settings;
+            if self.unguard {
+                volume.access = Access::Open;
+            }
+        });
+        Ok(())
+    }
+}
+
+/// Grows a volume.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ResizeVolume {
+    /// The volume.
+    pub name: String,
+    /// The new size.
+    pub size_bytes: u64,
+    /// Nodes that may get replicas of the new segments.
+    pub candidates: Vec<Candidate>,
+}
+
+codec!(ResizeVolume <=> v1::ResizeVolumeCommand { name, size_bytes, candidates });
+
+impl ResizeVolume {
+    pub(super) fn needs(&self) -> Format {
+        format_of(&self.candidates)
+    }
+
+    pub(super) fn apply(&self, state: &mut State) -> Result<Outcome, Refusal> {
+        let Self { ref name, size_bytes, ref candidates } = *self;
+        let volume = state.volume_called(name)?;
+        rules::check_size(size_bytes, volume.segment_bytes)?;
+        check_growth(volume, size_bytes)?;
+        let (id, replicas) = (volume.id, volume.settings.replicas);
+        let before = volume.size_bytes.max(volume.growing_to_bytes.unwrap_or(0));
+        quotas::check(state, name, before, size_bytes, replicas)?;
+        let sizes = segment_sizes(size_bytes, volume.segment_bytes, volume.segments.len());
+        let placed = plan(state, candidates, &volume.settings, &sizes)?;
+        let added = new_segments(state, &placed);
+        state.change_volume(id, |volume| {
+            volume.segments.extend(added);
+            let ready = volume.stage() == VolumeStage::Ready
+                && volume.served_segments().len() == volume.segments.len();
+            if ready {
+                volume.size_bytes = size_bytes;
+            } else if size_bytes > volume.size_bytes {
+                volume.growing_to_bytes = Some(size_bytes);
+            }
+        });
+        if size_bytes > before {
+            state.record("volume_grown", name, format!("volume {name} was enlarged"));
+        }
+        Ok(Outcome::Volume(id))
+    }
+}
+
+fn check_growth(volume: &Volume, requested_bytes: u64) -> Result<(), Refusal> {
+    let name = volume.name.clone();
+    if requested_bytes < volume.size_bytes {
+        return Err(Refusal::Shrinking { name, size_bytes: volume.size_bytes, requested_bytes });
+    }
+    match volume.growing_to_bytes {
+        Some(growing_to_bytes) if requested_bytes < growing_to_bytes => {
+            Err(Refusal::VolumeGrowing { name, growing_to_bytes })
+        }
+        _ => Ok(()),
+    }
+}
+
+/// How many bytes a volume of the given size uses in each segment, from segment `first` on.
+fn segment_sizes(size_bytes: u64, segment_bytes: u64, first: usize) -> Vec<u64> {
+    (first as u64..segment_count(size_bytes, segment_bytes))
+        .map(|index| segment_bytes.min(size_bytes - index * segment_bytes))
+        .collect()
+}
+
+fn plan(
+    state: &State,
+    candidates: &[Candidate],
+    settings: &VolumeSettings,
+    sizes: &[u64],
+) -> Result<Vec<Vec<NodeId>>, Refusal> {
+    let (loads, replicas) = (placement::loads(state, candidates, &settings.placement), settings.replicas);
+    if sizes.is_empty() {
+        return Ok(Vec::new());
+    }
+    let available = loads.len();
+    let place =
+        if state.supports(Feature::Machines) { placement::place } else { placement::place_in_format_4 };
+    place(loads, replicas as usize, sizes).ok_or(if available >= replicas as usize {
+        Refusal::TooManyCopies
+    } else {
+        Refusal::TooFewNodes { replicas, candidates: available }
+    })
+}
+
+/// Gives ids to planned replicas. The plan names only nodes that exist.
+fn new_segments(state: &mut State, placed: &[Vec<NodeId>]) -> Vec<Segment> {
+    let mut segments = Vec::with_capacity(placed.len());
+    for nodes in placed {
+        let mut replicas = Vec::with_capacity(nodes.len());
+        for node in nodes {
+            replicas.push(state.new_replica(*node, state.nodes[node].disk, Reason::Created));
+        }
+        segments.push(Segment { generation: Generation(1), replicas, change: None });
+    }
+    segments
+}

@@ -1,0 +1,95 @@
+//! The formats of the state, and what each one added.
+//!
+//! All managers must apply the same log to the same effect. So a new command, a new field, and any change to what a
+//! command does stay unused until every manager knows them and the leader has raised the state's format.
+
+use crate::state::State;
+
+/// What the state and the log may contain.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
+pub enum Format {
+    /// Version 0.1.0.
+    #[default]
+    V4 = 4,
+    /// Version 0.2.0.
+    V5 = 5,
+    /// Version 0.3.0.
+    V6 = 6,
+}
+
+impl Format {
+    /// The newest format that this version knows.
+    pub const NEWEST: Self = Self::V6;
+
+    /// The format with this number, if this version knows it.
+    pub fn numbered(number: u32) -> Option<Self> {
+        [Self::V4, Self::V5, Self::V6].into_iter().find(|format| *format as u32 == number)
+    }
+}
+
+/// Behaviour that depends on the format. Which commands may be proposed follows from [`Command::needs`](crate::Command::needs).
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Feature {
+    /// Managers are known by their data directories, greet each other, and can be added and removed.
+    Directories,
+    /// Each volume is stored as a record of its own.
+    VolumeRecords,
+    /// Events, times of creation, and the reasons for copies are recorded.
+    Events,
+    /// The machines of storage nodes are recorded, and placement spreads copies over them.
+    Machines,
+    /// Volumes have names for iSCSI.
+    Iscsi,
+    /// Gateways may pack their reports.
+    PackedReports,
+    /// Copies that have lost their vote are kept until others have replaced them, and can be salvaged.
+    OutdatedCopies,
+    /// A storage node may come back with an empty disk, and copies that nobody has written to may move.
+    Refill,
+    /// Placement knows how many copies a storage node can hold.
+    ReplicaLimits,
+    /// A snapshot records the size that its volume had when it was taken.
+    SnapshotSizes,
+    /// Events also cover faults, gateways, leaders, recoveries, snapshots and moves.
+    MoreEvents,
+    /// Managers name their history in every answer.
+    NamedHistories,
+}
+
+impl Feature {
+    /// The format that added it.
+    pub const fn since(self) -> Format {
+        use Feature::*;
+        match self {
+            Directories | VolumeRecords | Events | Machines | Iscsi | PackedReports => Format::V5,
+            OutdatedCopies | Refill | ReplicaLimits | SnapshotSizes | MoreEvents | NamedHistories => {
+                Format::V6
+            }
+        }
+    }
+}
+
+impl State {
+    /// The newest format that every manager is known to understand.
+    pub fn format(&self) -> Format {
+        self.format
+    }
+
+    /// Whether every manager knows a feature.
+    pub fn supports(&self, feature: Feature) -> bool {
+        self.format >= feature.since()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_format_from_the_first_release_to_the_newest_has_its_number() {
+        for number in 0..=Format::NEWEST as u32 + 1 {
+            let is_known = (4..=Format::NEWEST as u32).contains(&number);
+            assert_eq!(Format::numbered(number).map(|format| format as u32), is_known.then_some(number));
+        }
+    }
+}

@@ -1,0 +1,84 @@
+//! What a volume's owner chooses for it.
+//!
+//! A new setting is a field here, and a field of the same name in each message at the end of this file. It is then
+//! accepted at creation, stored, shown, sent to gateways and storage nodes, and restored by a rebuild.
+
+use crate::codec::{Codec, CodecError};
+use crate::{Format, Labels, Placement, Refusal, rules};
+use quoin_api::v1;
+use quoin_types::Durability;
+
+/// A volume's settings.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct VolumeSettings {
+    /// Copies wanted of each segment. During a change, the new number.
+    pub replicas: u32,
+    /// The fewest copies that the volume may run with, if its owner has set it (rule C3).
+    pub min_replicas: Option<u32>,
+    /// When a write is acknowledged.
+    pub durability: Durability,
+    /// Where its owner wants its copies.
+    pub placement: Placement,
+    /// Its owner's labels.
+    pub labels: Labels,
+}
+
+impl Default for VolumeSettings {
+    fn default() -> Self {
+        Self::with_replicas(rules::REPLICAS_DEFAULT)
+    }
+}
+
+impl VolumeSettings {
+    /// The defaults, with so many copies.
+    pub fn with_replicas(replicas: u32) -> Self {
+        let (durability, placement, labels) = Default::default();
+        Self { replicas, min_replicas: None, durability, placement, labels }
+    }
+
+    /// Checks that the settings are within their limits, and fit each other.
+    pub fn check(&self) -> Result<(), Refusal> {
+        let Self { replicas, min_replicas, durability: _, placement, labels } = self;
+        rules::check_replicas(*replicas)?;
+        rules::check_labels(&placement.on)?;
+        rules::check_labels(labels)?;
+        rules::check_min_replicas(*min_replicas, *replicas)
+    }
+
+    /// The oldest format that can store these settings.
+    pub(crate) fn needs(&self) -> Format {
+        let Self { replicas: _, min_replicas: _, durability: _, placement, labels } = self;
+        if *placement == Placement::default() && labels.is_empty() { Format::V4 } else { Format::V5 }
+    }
+}
+
+/// A message that has the settings of a volume among its fields.
+pub trait HasSettings {
+    /// A message with these settings and nothing else.
+    fn from_settings(settings: &VolumeSettings) -> Self;
+
+    /// The settings in this message, not yet [checked](VolumeSettings::check).
+    ///
+    /// # Errors
+    /// One has a value that this version does not know.
+    fn settings(&self) -> Result<VolumeSettings, CodecError>;
+}
+
+macro_rules! has_settings {
+    ($($message:ident),*: $fields:tt) => { $(has_settings!($message $fields);)* };
+    ($message:ident { $($field:ident),* }) => {
+        impl HasSettings for v1::$message {
+            fn from_settings(settings: &VolumeSettings) -> Self {
+                Self { $($field: settings.$field.to_message(),)* ..Self::default() }
+            }
+
+            fn settings(&self) -> Result<VolumeSettings, CodecError> {
+                Ok(VolumeSettings { $($field: Codec::from_message(self.$field.clone())?,)* })
+            }
+        }
+    };
+}
+
+has_settings!(CreateVolumeRequest, CreateVolumeCommand, StateVolume, Volume: {
+    replicas, min_replicas, durability, placement, labels
+});
