@@ -219,7 +219,11 @@ impl World {
             return self.arm_client(index, volume.away_until - self.now);
         }
         let name = volume.setup.name.clone();
-        let target_name = self.target_name(self.clients[index].volume, &name);
+        let name = match self.clients[index].protocol {
+            Protocol::Nbd(_) => Some(name),
+            Protocol::Iscsi(_) => self.target_name(self.clients[index].volume, &name),
+        };
+        let Some(name) = name else { return self.arm_client(index, 20 * MILLISECOND) };
         let gateway = self.clients[index].target;
         let conn = self.connect(Process::Client(index), Process::Gateway(gateway));
         let client = &mut self.clients[index];
@@ -231,7 +235,7 @@ impl World {
                 *nbd = NbdClient::new(self.workload.random.permille(500));
                 nbd.hello(&name)
             }
-            Protocol::Iscsi(initiator) => initiator.log_in(&target_name, &mut self.workload.random),
+            Protocol::Iscsi(initiator) => initiator.log_in(&name, &mut self.workload.random),
         };
         self.send_on(conn, CALLER, hello);
         self.arm_client(index, self.setup.client_timeout / 2);

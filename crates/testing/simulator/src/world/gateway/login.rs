@@ -50,10 +50,10 @@ pub(super) struct PendingLogin {
 }
 
 impl World {
-    /// The name of a volume's target, as any gateway lists it. Until one can, logins are refused.
-    pub(in crate::world) fn target_name(&self, volume: VolumeId, name: &str) -> String {
-        let naming = self.gateways.iter().find_map(|process| process.running.as_ref()?.control.naming());
-        quoin_iscsi::target_name(naming.map_or("", |naming| &naming.target_prefix), volume.0, name)
+    /// The name of a volume's target, if any gateway can list it.
+    pub(in crate::world) fn target_name(&self, volume: VolumeId, name: &str) -> Option<String> {
+        let naming = self.gateways.iter().find_map(|process| process.running.as_ref()?.control.naming())?;
+        Some(quoin_iscsi::target_name(&naming.target_prefix, volume.0, name))
     }
 
     fn pending_login(&mut self, index: usize, conn: ConnId) -> Option<&mut PendingLogin> {
