@@ -204,7 +204,10 @@ fn put_meta(message: &Message, out: &mut BytesMut) -> (u8, Bytes) {
             out.view(damaged.snapshot);
             kind::DAMAGED
         }
-        Message::ListSnapshots(list) => put_list_snapshots(list, out),
+        Message::ListSnapshots(header) => {
+            put_pull_header(header, out);
+            kind::LIST_SNAPSHOTS
+        }
         Message::SnapshotList(reply) => {
             out.put_u64_le(reply.replica.0);
             out.result(&reply.result, |out, (position, snapshots)| {
@@ -450,21 +453,16 @@ fn put_disk_fault(fault: Option<DiskFault>, out: &mut BytesMut) {
     });
 }
 
-fn put_list_snapshots(list: &ListSnapshots, out: &mut BytesMut) -> u8 {
-    out.put_u64_le(list.replica.0);
-    out.put_u64_le(list.epoch.0);
-    out.put_u64_le(list.last_epoch.0);
-    out.flag(list.allow_mixed);
-    out.put_u64_le(list.after.0);
-    kind::LIST_SNAPSHOTS
+fn put_pull_header(header: &PullHeader, out: &mut BytesMut) {
+    out.put_u64_le(header.replica.0);
+    out.put_u64_le(header.epoch.0);
+    out.put_u64_le(header.last_epoch.0);
+    out.flag(header.allow_mixed);
+    out.put_u64_le(header.after.0);
 }
 
 fn put_list(list: &List, out: &mut BytesMut) -> u8 {
-    out.put_u64_le(list.replica.0);
-    out.put_u64_le(list.epoch.0);
-    out.put_u64_le(list.last_epoch.0);
-    out.flag(list.allow_mixed);
-    out.put_u64_le(list.after.0);
+    put_pull_header(&list.header, out);
     out.put_u64_le(list.since.0);
     out.put_u32_le(list.from.0);
     out.put_u32_le(list.max);
@@ -473,11 +471,7 @@ fn put_list(list: &List, out: &mut BytesMut) -> u8 {
 }
 
 fn put_fetch(fetch: &Fetch, out: &mut BytesMut) -> u8 {
-    out.put_u64_le(fetch.replica.0);
-    out.put_u64_le(fetch.epoch.0);
-    out.put_u64_le(fetch.last_epoch.0);
-    out.flag(fetch.allow_mixed);
-    out.put_u64_le(fetch.after.0);
+    put_pull_header(&fetch.header, out);
     out.put_u32_le(fetch.extent.0);
     out.view(fetch.view);
     kind::FETCH
@@ -596,13 +590,7 @@ pub(crate) fn get_message(kind: u8, mut fields: Fields, data: Bytes) -> Result<M
             tried: f.list(8, Fields::replica)?,
             snapshot: get_trailing_view(f)?,
         }),
-        kind::LIST_SNAPSHOTS => Message::ListSnapshots(ListSnapshots {
-            replica: f.replica()?,
-            epoch: f.epoch()?,
-            last_epoch: f.epoch()?,
-            allow_mixed: f.flag()?,
-            after: f.seq()?,
-        }),
+        kind::LIST_SNAPSHOTS => Message::ListSnapshots(get_pull_header(f)?),
         kind::SNAPSHOT_LIST => Message::SnapshotList(SnapshotList {
             replica: f.replica()?,
             result: f.result(|f| Ok((f.seq()?, f.snapshots()?)))?,
@@ -613,11 +601,7 @@ pub(crate) fn get_message(kind: u8, mut fields: Fields, data: Bytes) -> Result<M
             result: f.result(|f| Ok((f.seq()?, f.list(4, |f| f.u32().map(ExtentIndex))?)))?,
         }),
         kind::FETCH => Message::Fetch(Fetch {
-            replica: f.replica()?,
-            epoch: f.epoch()?,
-            last_epoch: f.epoch()?,
-            allow_mixed: f.flag()?,
-            after: f.seq()?,
+            header: get_pull_header(f)?,
             extent: ExtentIndex(f.u32()?),
             view: f.view()?,
         }),
@@ -822,13 +806,19 @@ fn get_resync_report(f: &mut Fields) -> Result<ResyncReport, FrameError> {
     })
 }
 
-fn get_list(f: &mut Fields) -> Result<List, FrameError> {
-    Ok(List {
+fn get_pull_header(f: &mut Fields) -> Result<PullHeader, FrameError> {
+    Ok(PullHeader {
         replica: f.replica()?,
         epoch: f.epoch()?,
         last_epoch: f.epoch()?,
         allow_mixed: f.flag()?,
         after: f.seq()?,
+    })
+}
+
+fn get_list(f: &mut Fields) -> Result<List, FrameError> {
+    Ok(List {
+        header: get_pull_header(f)?,
         since: f.seq()?,
         from: ExtentIndex(f.u32()?),
         max: f.u32()?,

@@ -42,7 +42,7 @@ pub enum Message {
     ResyncReport(ResyncReport),
     Repair(Repair),
     Damaged(Damaged),
-    ListSnapshots(ListSnapshots),
+    ListSnapshots(PullHeader),
     SnapshotList(SnapshotList),
     List(List),
     ListReply(ListReply),
@@ -604,9 +604,9 @@ pub struct SnapshotPoint {
     pub seq: Seq,
 }
 
-/// Asks a peer which snapshots it has (rule N4).
+/// The start of every request to a peer: which replica to pull from, and the state that it must be in.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct ListSnapshots {
+pub struct PullHeader {
     /// The peer's replica.
     pub replica: ReplicaId,
     /// The epoch that both have promised.
@@ -619,7 +619,7 @@ pub struct ListSnapshots {
     pub after: Seq,
 }
 
-/// Answer to [`ListSnapshots`].
+/// Answer to [`Message::ListSnapshots`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SnapshotList {
     /// The peer's replica.
@@ -632,16 +632,8 @@ pub struct SnapshotList {
 /// Asks a peer which extents changed (rule S1).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct List {
-    /// The peer's replica.
-    pub replica: ReplicaId,
-    /// The epoch that both have promised.
-    pub epoch: Epoch,
-    /// The last epoch that must be in the peer's history.
-    pub last_epoch: Epoch,
-    /// Whether the peer may itself be mixed.
-    pub allow_mixed: bool,
-    /// The peer must have everything up to here.
-    pub after: Seq,
+    /// The peer's replica, and its expected state.
+    pub header: PullHeader,
     /// List only extents with a version above this.
     pub since: Version,
     /// The first extent to look at.
@@ -664,16 +656,8 @@ pub struct ListReply {
 /// Asks a peer for one whole extent (rule S1).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Fetch {
-    /// The peer's replica.
-    pub replica: ReplicaId,
-    /// The epoch that both have promised.
-    pub epoch: Epoch,
-    /// The last epoch that must be in the peer's history.
-    pub last_epoch: Epoch,
-    /// Whether the peer may itself be mixed.
-    pub allow_mixed: bool,
-    /// The peer must have everything up to here.
-    pub after: Seq,
+    /// The peer's replica, and its expected state.
+    pub header: PullHeader,
     /// The extent.
     pub extent: ExtentIndex,
     /// The snapshot to read from; `None`: the present state.

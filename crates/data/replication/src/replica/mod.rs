@@ -22,7 +22,7 @@ use crate::history::{end_point, truncated};
 use crate::timing::Timing;
 use quoin_types::{Epoch, InstanceId, Moment, ReplicaId, Seq, SessionId};
 use quoin_wire::{
-    EpochStart, LeaseHolder, Open, Point, Refusal, ReplicaReport, Resync, ResyncMode, StartEpoch,
+    EpochStart, LeaseHolder, Open, Point, PullHeader, Refusal, ReplicaReport, Resync, ResyncMode, StartEpoch,
 };
 
 /// What the disk engine must store.
@@ -297,13 +297,8 @@ impl Replica {
     ///
     /// # Errors
     /// It has promised another epoch, is incomplete, is not in `last_epoch`, or is behind `after`.
-    pub fn may_pull(
-        &self,
-        epoch: Epoch,
-        last_epoch: Epoch,
-        after: Seq,
-        allow_mixed: bool,
-    ) -> Result<(), Refusal> {
+    pub fn may_pull(&self, header: PullHeader) -> Result<(), Refusal> {
+        let PullHeader { epoch, last_epoch, allow_mixed, after, .. } = header;
         if epoch != self.meta.promise.epoch {
             return Err(Refusal::HigherEpoch(self.meta.promise.epoch));
         }

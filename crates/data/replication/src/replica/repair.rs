@@ -6,7 +6,7 @@
 
 use super::resync::{PullError, PulledExtent, data_matches};
 use quoin_types::{BLOCK_BYTES, BLOCKS_PER_EXTENT, Epoch, Seq, Version};
-use quoin_wire::{Fetch, FetchReply, FetchedExtent, Message, Repair};
+use quoin_wire::{Fetch, FetchReply, FetchedExtent, Message, PullHeader, Repair};
 
 /// One repair, from the gateway's order to its end.
 #[derive(Debug)]
@@ -53,11 +53,13 @@ impl Repairer {
     pub fn request(&mut self, position: Seq) -> Message {
         (self.live, self.fetched, self.is_requested) = (0, None, true);
         Message::Fetch(Fetch {
-            replica: self.order.source.replica,
-            epoch: self.order.epoch,
-            last_epoch: self.last_epoch,
-            allow_mixed: false,
-            after: position,
+            header: PullHeader {
+                replica: self.order.source.replica,
+                epoch: self.order.epoch,
+                last_epoch: self.last_epoch,
+                allow_mixed: false,
+                after: position,
+            },
             extent: self.order.extent,
             view: self.order.snapshot,
         })
@@ -163,7 +165,7 @@ mod tests {
     #[test]
     fn r3_the_peer_is_requested_at_the_replica_s_own_position() {
         let Message::Fetch(fetch) = repairer(Some(7)).request(Seq(12)) else { panic!() };
-        assert_eq!((fetch.after, fetch.extent, fetch.allow_mixed), (Seq(12), EXTENT, false));
+        assert_eq!((fetch.header.after, fetch.extent, fetch.header.allow_mixed), (Seq(12), EXTENT, false));
     }
 
     #[test]

@@ -16,7 +16,7 @@ use quoin_types::{
     BLOCK_BYTES, BLOCKS_PER_EXTENT, BlockIndex, EXTENT_BYTES, Epoch, ExtentIndex, Seq, SnapshotId, Version,
 };
 use quoin_wire::{
-    Fetch, FetchReply, FetchedExtent, List, ListReply, ListSnapshots, Message, Refusal, Resync, ResyncMode,
+    Fetch, FetchReply, FetchedExtent, List, ListReply, Message, PullHeader, Refusal, Resync, ResyncMode,
     SnapshotList, SnapshotPoint,
 };
 
@@ -223,15 +223,17 @@ impl Puller {
 
     /// The next request to the peer, if fewer than `window` fetches are in flight. Listing comes first.
     pub fn next_request(&mut self, window: usize) -> Option<Message> {
-        let replica = self.order.source.replica;
-        let epoch = self.order.epoch;
-        let last_epoch = self.last_epoch();
-        let (allow_mixed, after) = (self.order.source_mixed, self.order.join_at.previous());
+        let header = PullHeader {
+            replica: self.order.source.replica,
+            epoch: self.order.epoch,
+            last_epoch: self.last_epoch(),
+            allow_mixed: self.order.source_mixed,
+            after: self.order.join_at.previous(),
+        };
         match self.step {
             Step::AskSnapshots => {
                 self.step = Step::Snapshots;
-                let list = ListSnapshots { replica, epoch, last_epoch, allow_mixed, after };
-                return Some(Message::ListSnapshots(list));
+                return Some(Message::ListSnapshots(header));
             }
             Step::Snapshots | Step::Begin => return None,
             Step::Extents => {}
@@ -242,17 +244,7 @@ impl Puller {
                 return None;
             }
             self.list_requested = true;
-            let list = List {
-                replica,
-                epoch,
-                last_epoch,
-                allow_mixed,
-                after,
-                since: self.since,
-                from,
-                max: LIST_PAGE,
-                view,
-            };
+            let list = List { header, since: self.since, from, max: LIST_PAGE, view };
             return Some(Message::List(list));
         }
         if self.in_flight.len() >= window || self.target_is_gone {
@@ -260,7 +252,7 @@ impl Puller {
         }
         let extent = self.again.pop().or_else(|| self.next_wanted())?;
         self.in_flight.insert(extent, ());
-        Some(Message::Fetch(Fetch { replica, epoch, last_epoch, allow_mixed, after, extent, view }))
+        Some(Message::Fetch(Fetch { header, extent, view }))
     }
 
     /// Takes the list of the peer's snapshots. `own` are the replica's, which gets only those for which `is_wanted`

@@ -413,29 +413,33 @@ impl Node {
         let replica = &self.replica;
         let position = replica.state().seq;
         let answer = match message {
-            Message::ListSnapshots(list) => {
-                let may = replica.may_pull(list.epoch, list.last_epoch, list.after, list.allow_mixed);
+            Message::ListSnapshots(header) => {
+                let may = replica.may_pull(*header);
                 let mut points = self.store.live.snapshot_points();
                 points.retain(|snapshot| snapshot.seq <= position);
                 let result = may.map(|()| (position, points));
-                Message::SnapshotList(SnapshotList { replica: list.replica, result })
+                Message::SnapshotList(SnapshotList { replica: header.replica, result })
             }
             Message::List(list) => {
-                let may = replica.may_pull(list.epoch, list.last_epoch, list.after, list.allow_mixed);
+                let may = replica.may_pull(list.header);
                 let result = may.and_then(|()| {
                     let content = self.store.live.view(list.view).ok_or(Refusal::LacksSnapshot)?;
                     let changed = content.changed_since(list.since);
                     Ok((position, changed.filter(|extent| *extent >= list.from).collect()))
                 });
-                Message::ListReply(ListReply { replica: list.replica, result })
+                Message::ListReply(ListReply { replica: list.header.replica, result })
             }
             Message::Fetch(fetch) => {
-                let may = replica.may_pull(fetch.epoch, fetch.last_epoch, fetch.after, fetch.allow_mixed);
+                let may = replica.may_pull(fetch.header);
                 let result = may.and_then(|()| {
                     let content = self.store.live.view(fetch.view).ok_or(Refusal::LacksSnapshot)?;
                     Ok(content.fetch(fetch.extent.0, position))
                 });
-                Message::FetchReply(FetchReply { replica: fetch.replica, extent: fetch.extent, result })
+                Message::FetchReply(FetchReply {
+                    replica: fetch.header.replica,
+                    extent: fetch.extent,
+                    result,
+                })
             }
             other => panic!("a peer does not ask {other:?}"),
         };

@@ -297,21 +297,25 @@ impl Node {
     pub(crate) fn answer(&self, question: &Message) -> Option<Message> {
         let (replica, position) = (&self.replica, self.replica.state().seq);
         let answer = match question {
-            Message::ListSnapshots(list) => {
-                let may = replica.may_pull(list.epoch, list.last_epoch, list.after, list.allow_mixed);
+            Message::ListSnapshots(header) => {
+                let may = replica.may_pull(*header);
                 let result = may.map(|()| (position, Vec::new()));
-                Message::SnapshotList(SnapshotList { replica: list.replica, result })
+                Message::SnapshotList(SnapshotList { replica: header.replica, result })
             }
             Message::List(list) => {
-                let may = replica.may_pull(list.epoch, list.last_epoch, list.after, list.allow_mixed);
+                let may = replica.may_pull(list.header);
                 let listed = || (self.store.live.version > list.since).then_some(ExtentIndex::ZERO);
                 let result = may.map(|()| (position, listed().into_iter().collect()));
-                Message::ListReply(ListReply { replica: list.replica, result })
+                Message::ListReply(ListReply { replica: list.header.replica, result })
             }
             Message::Fetch(fetch) => {
-                let may = replica.may_pull(fetch.epoch, fetch.last_epoch, fetch.after, fetch.allow_mixed);
+                let may = replica.may_pull(fetch.header);
                 let result = may.map(|()| self.fetched(position));
-                Message::FetchReply(FetchReply { replica: fetch.replica, extent: fetch.extent, result })
+                Message::FetchReply(FetchReply {
+                    replica: fetch.header.replica,
+                    extent: fetch.extent,
+                    result,
+                })
             }
             other => panic!("a peer does not ask {other:?}"),
         };

@@ -146,7 +146,9 @@ proptest! {
                     }
                 }
                 _ => {
-                    let _ = (replica.may_read(Epoch(a), Seq(b)), replica.may_pull(Epoch(a), Epoch(b), Seq(c), flag));
+                    let (epoch, last_epoch) = (Epoch(a), Epoch(b));
+                    let header = PullHeader { replica: ReplicaId(1), epoch, last_epoch, allow_mixed: flag, after: Seq(c) };
+                    let _ = (replica.may_read(epoch, Seq(b)), replica.may_pull(header));
                     let _ = replica.grant_lease(at(a), session, InstanceId([1; 16]), Epoch(2));
                 }
             }

@@ -447,15 +447,18 @@ fn s2_no_reads_and_no_pulls_until_complete() {
     let session = SessionId(1);
     let mut replica = replica(&[(1, 1)], 3, false);
     replica.open(session, &open(1)).unwrap();
-    assert!(
-        replica.may_read(Epoch(1), Seq(3)).is_ok()
-            && replica.may_pull(Epoch(1), Epoch(1), Seq(3), false).is_ok()
-    );
+    let epoch = Epoch(1);
+    let header =
+        PullHeader { replica: ReplicaId(1), epoch, last_epoch: epoch, allow_mixed: false, after: Seq(3) };
+    assert!(replica.may_read(Epoch(1), Seq(3)).is_ok() && replica.may_pull(header).is_ok());
     assert_eq!(replica.may_read(Epoch(1), Seq(4)), Err(Refusal::Behind), "R0");
     let order = resync(1, 3, 4);
     replica.begin_resync(session, &order).unwrap();
     for allow_mixed in [false, true] {
-        assert_eq!(replica.may_pull(Epoch(1), Epoch(1), Seq(0), allow_mixed), Err(Refusal::Behind));
+        assert_eq!(
+            replica.may_pull(PullHeader { allow_mixed, after: Seq(0), ..header }),
+            Err(Refusal::Behind)
+        );
     }
     assert_eq!(replica.may_read(Epoch(1), Seq(0)), Err(Refusal::Behind));
     assert!(!replica.counts());

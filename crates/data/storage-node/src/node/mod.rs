@@ -430,8 +430,8 @@ impl Node {
         let Some(speaker) = self.sessions.get(&session).map(|session| session.speaker) else { return Ok(()) };
         match (speaker, message) {
             (Speaker::Gateway(_), message) => self.on_gateway_message(session, message, now),
-            (Speaker::Peer(_), Message::ListSnapshots(list)) => {
-                self.on_list_snapshots(session, &list);
+            (Speaker::Peer(_), Message::ListSnapshots(header)) => {
+                self.on_list_snapshots(session, header);
                 Ok(())
             }
             (Speaker::Peer(_), Message::List(list)) => self.on_list(session, &list),

@@ -87,8 +87,9 @@ impl Node {
 
     pub(super) fn on_fetch(&mut self, session: SessionId, fetch: &Fetch) -> Result<(), Fatal> {
         let offset = fetch.extent.byte_offset();
-        if let Some(entries) = self.engine.uncached(fetch.replica, view(fetch.view), offset, EXTENT_BYTES)
-            && self.may_fetch(fetch).is_ok()
+        if let Some(entries) =
+            self.engine.uncached(fetch.header.replica, view(fetch.view), offset, EXTENT_BYTES)
+            && self.may_pull(fetch.header).is_ok()
         {
             self.read_entries(session, entries, Then::Fetch(*fetch));
             return Ok(());
@@ -97,10 +98,10 @@ impl Node {
     }
 
     pub(super) fn plan_fetch(&mut self, session: SessionId, fetch: &Fetch) -> Result<(), Fatal> {
-        if let Err(refusal) = self.may_fetch(fetch) {
+        if let Err(refusal) = self.may_pull(fetch.header) {
             return self.fetch_refused(session, fetch, refusal);
         }
-        match self.engine.read_extent(fetch.replica, view(fetch.view), fetch.extent) {
+        match self.engine.read_extent(fetch.header.replica, view(fetch.view), fetch.extent) {
             Ok(plan) => self.start_read(ReadJob::new(session, PendingPlan::Extent(*fetch, plan))),
             Err(error) => {
                 let refusal = self.fetch_failed(fetch, error)?;
@@ -195,7 +196,7 @@ impl Node {
     }
 
     fn finish_extent(&mut self, session: SessionId, fetch: Fetch, plan: ExtentPlan) -> Result<(), Fatal> {
-        let position = match self.may_fetch(&fetch) {
+        let position = match self.may_pull(fetch.header) {
             Ok(position) => position,
             Err(refusal) => return self.fetch_refused(session, &fetch, refusal),
         };
@@ -215,7 +216,7 @@ impl Node {
             }
             Ok(ExtentOutcome::Mismatch { block, version }) => {
                 self.counters.damaged += 1;
-                let (id, extent) = (fetch.replica, fetch.extent);
+                let (id, extent) = (fetch.header.replica, fetch.extent);
                 match fetch.view {
                     None => {
                         let what = format!("block {block} (extent {extent}) of replica {id} is damaged");
@@ -228,13 +229,13 @@ impl Node {
             }
             Err(error) => Err(self.fetch_failed(&fetch, error)?),
         };
-        let reply = FetchReply { replica: fetch.replica, extent: fetch.extent, result };
+        let reply = FetchReply { replica: fetch.header.replica, extent: fetch.extent, result };
         self.send(session, Message::FetchReply(reply));
         Ok(())
     }
 
     fn fetch_failed(&mut self, fetch: &Fetch, error: Error) -> Result<Refusal, Fatal> {
-        let site = Site { replica: fetch.replica, snapshot: fetch.view, extent: fetch.extent };
+        let site = Site { replica: fetch.header.replica, snapshot: fetch.view, extent: fetch.extent };
         match &error {
             Error::Corrupt { .. } => {
                 self.counters.damaged += 1;
@@ -245,7 +246,7 @@ impl Node {
             }
             Error::Io { .. } => {
                 self.counters.damaged += 1;
-                tracing::error!(replica = %fetch.replica, extent = %fetch.extent, %error,
+                tracing::error!(replica = %fetch.header.replica, extent = %fetch.extent, %error,
                     "the device cannot read data");
                 self.disk_watch.read_failed();
                 self.suspect(site);
@@ -274,10 +275,6 @@ impl Node {
         replica.may_read(epoch, after)
     }
 
-    fn may_fetch(&self, fetch: &Fetch) -> Result<Seq, Refusal> {
-        self.may_pull(fetch.replica, fetch.epoch, fetch.last_epoch, fetch.after, fetch.allow_mixed)
-    }
-
     fn read_refused(&mut self, session: SessionId, read: &Read, refusal: Refusal) -> Result<(), Fatal> {
         self.counters.refused += 1;
         self.reply_to_read(session, read, ReadResult::Refused(refusal));
@@ -285,7 +282,7 @@ impl Node {
     }
 
     fn fetch_refused(&mut self, session: SessionId, fetch: &Fetch, refusal: Refusal) -> Result<(), Fatal> {
-        let reply = FetchReply { replica: fetch.replica, extent: fetch.extent, result: Err(refusal) };
+        let reply = FetchReply { replica: fetch.header.replica, extent: fetch.extent, result: Err(refusal) };
         self.send(session, Message::FetchReply(reply));
         Ok(())
     }

@@ -137,8 +137,11 @@ impl Test {
     fn fetched(&mut self, view: Option<SnapshotId>, extent: u32) -> Result<u8, Refusal> {
         let peer = self.rig.node.on_session(Speaker::Peer(NodeId(2)));
         let (epoch, extent) = (EPOCH, ExtentIndex(extent));
-        let fetch =
-            Fetch { replica: ID, epoch, last_epoch: epoch, allow_mixed: false, after: Seq(0), extent, view };
+        let fetch = Fetch {
+            header: PullHeader { replica: ID, epoch, last_epoch: epoch, allow_mixed: false, after: Seq(0) },
+            extent,
+            view,
+        };
         self.rig.node.on_message(peer, Message::Fetch(fetch), self.rig.now).unwrap();
         self.rig.pump();
         let Some(Message::FetchReply(reply)) = self.rig.sent.pop() else { panic!("no answer") };
@@ -200,7 +203,7 @@ fn r3_a_damaged_block_is_reported_and_replaced() {
     let told = test.told().expect("the gateway gets a report");
     assert_eq!((told.extent, told.version, told.tried), (ExtentIndex(1), Some(Seq(1)), vec![]));
     test.order(1, Some(1));
-    assert_eq!(test.fetch().map(|fetch| (fetch.replica, fetch.after)), Some((PEER, Seq(1))));
+    assert_eq!(test.fetch().map(|fetch| (fetch.header.replica, fetch.header.after)), Some((PEER, Seq(1))));
     test.give(1, 1, [7; 16]);
     assert_eq!(test.bytes(0, 48), [7; 48]);
     assert_eq!(test.damage(), (0, 1, 1));

@@ -142,8 +142,11 @@ impl Test {
         for (view, extent) in views.into_iter().flat_map(|view| (0..EXTENTS).map(move |at| (view, at))) {
             let version = self.view(view).unwrap()[&extent];
             let (epoch, after, extent) = (EPOCH, Seq::ZERO, ExtentIndex(extent));
-            let fetch =
-                Fetch { replica: ID, epoch, last_epoch: epoch, allow_mixed: false, after, extent, view };
+            let fetch = Fetch {
+                header: PullHeader { replica: ID, epoch, last_epoch: epoch, allow_mixed: false, after },
+                extent,
+                view,
+            };
             self.rig.node.on_message(peer, Message::Fetch(fetch), self.rig.now).unwrap();
             self.rig.pump();
             let Some(Message::FetchReply(reply)) = self.rig.sent.pop() else { panic!("no answer") };

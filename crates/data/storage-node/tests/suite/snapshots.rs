@@ -110,8 +110,11 @@ fn n4_a_peer_sees_a_snapshot_as_it_was() {
     test.write(3, 8);
     let fetch = |view: Option<u64>| {
         let (epoch, extent, view) = (Epoch(1), ExtentIndex(0), view.map(SnapshotId));
-        let fetch =
-            Fetch { replica: ID, epoch, last_epoch: epoch, allow_mixed: false, after: Seq(3), extent, view };
+        let fetch = Fetch {
+            header: PullHeader { replica: ID, epoch, last_epoch: epoch, allow_mixed: false, after: Seq(3) },
+            extent,
+            view,
+        };
         Message::Fetch(fetch)
     };
     let byte = |message: Message| match message {
@@ -123,11 +126,13 @@ fn n4_a_peer_sees_a_snapshot_as_it_was() {
     assert_eq!(byte(test.ask(fetch(Some(11)))), Err(Refusal::LacksSnapshot));
     let list = |since: u64, view: Option<u64>| {
         Message::List(List {
-            replica: ID,
-            epoch: Epoch(1),
-            last_epoch: Epoch(1),
-            allow_mixed: false,
-            after: Seq(3),
+            header: PullHeader {
+                replica: ID,
+                epoch: Epoch(1),
+                last_epoch: Epoch(1),
+                allow_mixed: false,
+                after: Seq(3),
+            },
             since: Seq(since),
             from: ExtentIndex(0),
             max: 9,
@@ -160,13 +165,8 @@ fn n4_an_epoch_that_starts_from_a_mixed_state_keeps_nothing_beyond_it() {
     assert_eq!(test.snapshots(), [(10, 2), (12, 6)]);
     assert!(matches!(test.rig.asked.last(), Some(Message::ListSnapshots(_))), "{:?}", test.rig.asked);
     test.rig.open(Epoch(3));
-    let list = ListSnapshots {
-        replica: ID,
-        epoch: Epoch(3),
-        last_epoch: Epoch(1),
-        allow_mixed: true,
-        after: Seq(2),
-    };
+    let list =
+        PullHeader { replica: ID, epoch: Epoch(3), last_epoch: Epoch(1), allow_mixed: true, after: Seq(2) };
     let Message::SnapshotList(list) = test.ask(Message::ListSnapshots(list)) else { panic!() };
     let ids = list.result.map(|(_, points)| points.iter().map(|point| point.id.0).collect::<Vec<_>>());
     assert_eq!(ids, Ok(vec![10]));

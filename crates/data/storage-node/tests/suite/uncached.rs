@@ -148,12 +148,22 @@ fn a_peer_is_served_without_a_wait() {
     let (replica, epoch, last_epoch, allow_mixed, after) = (ID, EPOCH, EPOCH, false, test.seq);
     for (view, fill) in [(None, 2), (Some(SNAPSHOT), 1)] {
         let (since, from) = (Seq::ZERO, ExtentIndex::ZERO);
-        let list = List { replica, epoch, last_epoch, allow_mixed, after, since, from, max: 9, view };
+        let list = List {
+            header: PullHeader { replica, epoch, last_epoch, allow_mixed, after },
+            since,
+            from,
+            max: 9,
+            view,
+        };
         let answer = test.ask_cold(Message::List(list));
         let Some(Message::ListReply(reply)) = answer else { panic!("{answer:?}") };
         assert_eq!(reply.result.unwrap().1, EXTENTS.map(|extent| ExtentIndex(extent as u32)));
 
-        let fetch = Fetch { replica, epoch, last_epoch, allow_mixed, after, extent: ExtentIndex(500), view };
+        let fetch = Fetch {
+            header: PullHeader { replica, epoch, last_epoch, allow_mixed, after },
+            extent: ExtentIndex(500),
+            view,
+        };
         let answer = test.ask_cold(Message::Fetch(fetch));
         let Some(Message::FetchReply(reply)) = answer else { panic!("{answer:?}") };
         assert_eq!(reply.result.unwrap().data[0], fill);
@@ -167,7 +177,11 @@ fn nothing_is_read_for_a_refused_read_or_fetch() {
     let answer = test.say_cold(Message::Read(Read { id: 9, replica, epoch, after, offset: 0, length: 4096 }));
     assert!(matches!(answer, Some(Message::ReadReply(ReadReply { result: ReadResult::Refused(_), .. }))));
     let (extent, view) = (ExtentIndex(500), None);
-    let fetch = Fetch { replica, epoch, last_epoch: EPOCH, allow_mixed: false, after, extent, view };
+    let fetch = Fetch {
+        header: PullHeader { replica, epoch, last_epoch: EPOCH, allow_mixed: false, after },
+        extent,
+        view,
+    };
     let answer = test.ask_cold(Message::Fetch(fetch));
     assert!(matches!(answer, Some(Message::FetchReply(FetchReply { result: Err(_), .. }))));
     assert_eq!(test.rig.node.counters().map_reads, before);

@@ -153,11 +153,13 @@ fn a_list_of_snapshots() {
 #[test]
 fn a_fetch_from_a_snapshot() {
     let fetch = Fetch {
-        replica: ReplicaId(2),
-        epoch: Epoch(3),
-        last_epoch: Epoch(3),
-        allow_mixed: false,
-        after: Seq(77),
+        header: PullHeader {
+            replica: ReplicaId(2),
+            epoch: Epoch(3),
+            last_epoch: Epoch(3),
+            allow_mixed: false,
+            after: Seq(77),
+        },
         extent: ExtentIndex(0x0506),
         view: Some(SnapshotId(0x0607)),
     };

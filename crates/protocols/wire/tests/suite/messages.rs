@@ -215,7 +215,17 @@ fn resync_messages() -> impl Strategy<Value = Message> {
         Just(ResyncState::RoundDone),
         refusal().prop_map(ResyncState::Failed),
     ];
-    let question = || (replica(), epoch(), epoch(), any::<bool>(), seq());
+    let pull_header = || {
+        (replica(), epoch(), epoch(), any::<bool>(), seq()).prop_map(
+            |(replica, epoch, last_epoch, allow_mixed, after)| PullHeader {
+                replica,
+                epoch,
+                last_epoch,
+                allow_mixed,
+                after,
+            },
+        )
+    };
     let view = || proptest::option::of(any::<u64>().prop_map(SnapshotId));
     let snapshots = || {
         proptest::collection::btree_map(any::<u64>(), any::<u64>(), 0..6).prop_map(|map| -> Vec<_> {
@@ -247,25 +257,19 @@ fn resync_messages() -> impl Strategy<Value = Message> {
                 Message::Repair(Repair { replica, epoch, extent, version, source, snapshot })
             }
         ),
-        question().prop_map(|(replica, epoch, last_epoch, allow_mixed, after)| {
-            Message::ListSnapshots(ListSnapshots { replica, epoch, last_epoch, allow_mixed, after })
-        }),
+        pull_header().prop_map(Message::ListSnapshots),
         (replica(), proptest::result::maybe_ok((seq(), snapshots()), refusal()))
             .prop_map(|(replica, result)| Message::SnapshotList(SnapshotList { replica, result })),
-        (question(), seq(), any::<(u32, u32)>(), view()).prop_map(
-            |((replica, epoch, last_epoch, allow_mixed, after), since, b, view)| {
-                let (from, max) = (ExtentIndex(b.0), b.1);
-                Message::List(List { replica, epoch, last_epoch, allow_mixed, after, since, from, max, view })
-            }
-        ),
+        (pull_header(), seq(), any::<(u32, u32)>(), view()).prop_map(|(header, since, b, view)| {
+            let (from, max) = (ExtentIndex(b.0), b.1);
+            Message::List(List { header, since, from, max, view })
+        }),
         (replica(), proptest::result::maybe_ok((seq(), extents()), refusal()))
             .prop_map(|(replica, result)| Message::ListReply(ListReply { replica, result })),
-        (question(), any::<u32>(), view()).prop_map(
-            |((replica, epoch, last_epoch, allow_mixed, after), extent, view)| {
-                let extent = ExtentIndex(extent);
-                Message::Fetch(Fetch { replica, epoch, last_epoch, allow_mixed, after, extent, view })
-            }
-        ),
+        (pull_header(), any::<u32>(), view()).prop_map(|(header, extent, view)| {
+            let extent = ExtentIndex(extent);
+            Message::Fetch(Fetch { header, extent, view })
+        }),
         (replica(), any::<u32>(), proptest::result::maybe_ok(fetched(), refusal())).prop_map(
             |(replica, extent, result)| Message::FetchReply(FetchReply {
                 replica,
