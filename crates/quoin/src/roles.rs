@@ -49,7 +49,7 @@ pub(crate) fn gateway(config: quoin_gateway_shell::Config, logging: &Logging) ->
     let mut is_misconfigured = false;
     let ran = run(Builder::new_current_thread(), async |stop| {
         let ran = quoin_gateway_shell::run(config, sockets, stop).await;
-        is_misconfigured = matches!(ran, Err(RunError::Uninvited(_)));
+        is_misconfigured = matches!(ran, Err(RunError::UnexpectedSocket(_)));
         ran
     });
     // With this exit code, systemd does not try again.

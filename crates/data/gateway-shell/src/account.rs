@@ -1,12 +1,12 @@
 //! Admits clients' requests, and accounts for the memory that clients make the gateway hold: incomplete requests,
-//! answers to reads under way, and answers that are not fetched.
+//! answers to reads in flight, and answers that are not fetched.
 //!
-//! Each client may have a number of requests under way and hold a share of the memory, and all together a total. No
+//! Each client may have a number of requests in flight and hold a share of the memory, and all together a total. No
 //! client may hold more than half of what is left of the total, so there is always some left for the small requests of
 //! others. When half of the total is held, or a client has to wait for it, clients that hold memory and make no
 //! progress are disconnected.
 //!
-//! Writes under way are limited for each volume instead, because they wait for storage nodes and not for clients.
+//! Writes in flight are limited for each volume instead, because they wait for storage nodes and not for clients.
 //!
 //! A client with a command window sends data that cannot be refused. That is counted apart, as *kept*, so that it
 //! never holds up the reads that it waits behind. Windows shrink as memory gets short. If the kept data alone exceeds
@@ -36,7 +36,7 @@ pub(super) struct Accounts {
     held: Cell<usize>,
     kept: Cell<usize>,
     /// How many clients wait for memory that others hold.
-    squeezed: Cell<usize>,
+    blocked: Cell<usize>,
     next: Cell<u64>,
     open: RefCell<BTreeMap<u64, Rc<State>>>,
     freed: Notify,
@@ -44,7 +44,7 @@ pub(super) struct Accounts {
 
 #[derive(Default)]
 struct State {
-    /// Bytes of answers to reads under way.
+    /// Bytes of answers to reads in flight.
     promised: Cell<usize>,
     /// Bytes of answers that the socket has not taken.
     unsent: Cell<usize>,
@@ -55,11 +55,11 @@ struct State {
     keeps_incomplete: Cell<bool>,
     /// All bytes received and sent so far.
     moved: Cell<u64>,
-    moved_at_last_look: Cell<u64>,
-    cut: CancellationToken,
+    moved_at_last_check: Cell<u64>,
+    evict: CancellationToken,
 }
 
-/// What one client has under way, and the memory that it holds. Dropping it gives everything back.
+/// What one client has in flight, and the memory that it holds. Dropping it gives everything back.
 pub(super) struct Account {
     accounts: Rc<Accounts>,
     number: u64,
@@ -76,7 +76,7 @@ impl Accounts {
             total_bytes: limits.clients_memory_bytes_max,
             held: Cell::new(0),
             kept: Cell::new(0),
-            squeezed: Cell::new(0),
+            blocked: Cell::new(0),
             next: Cell::new(0),
             open: RefCell::default(),
             freed: Notify::new(),
@@ -110,16 +110,16 @@ impl Accounts {
 
     /// Checks which clients have made progress since the last check. If memory is short, disconnects the others and
     /// returns their number.
-    pub(super) fn cut_off_stalled(&self) -> usize {
-        let is_short = self.held() > self.total_bytes / 2 || self.squeezed.get() > 0;
+    pub(super) fn evict_stalled(&self) -> usize {
+        let is_short = self.held() > self.total_bytes / 2 || self.blocked.get() > 0;
         let mut count = 0;
         for state in self.open.borrow().values() {
             let moved = state.moved.get();
-            let progress = moved - state.moved_at_last_look.replace(moved);
+            let progress = moved - state.moved_at_last_check.replace(moved);
             let waits_for_client =
                 state.unsent.get() + state.unread.get() > 0 || state.keeps_incomplete.get();
-            if is_short && waits_for_client && progress < PROGRESS_BYTES_MIN && !state.cut.is_cancelled() {
-                state.cut.cancel();
+            if is_short && waits_for_client && progress < PROGRESS_BYTES_MIN && !state.evict.is_cancelled() {
+                state.evict.cancel();
                 count += 1;
             }
         }
@@ -159,12 +159,12 @@ impl Account {
         self.answered.notify_one();
     }
 
-    /// Whether any request is under way.
+    /// Whether any request is in flight.
     pub(super) fn is_busy(&self) -> bool {
         self.requests.get() > 0
     }
 
-    /// Whether as many requests as allowed are under way.
+    /// Whether as many requests as allowed are in flight.
     pub(super) fn is_full(&self) -> bool {
         self.requests.get() >= self.accounts.requests_max
     }
@@ -182,7 +182,7 @@ impl Account {
         if bytes < before {
             all.freed.notify_waiters();
         } else if bytes > before.max(SMALL_REQUEST_BYTES_MAX) && all.kept.get() > all.total_bytes {
-            self.state.cut.cancel();
+            self.state.evict.cancel();
         }
     }
 
@@ -202,7 +202,7 @@ impl Account {
     }
 
     /// Waits until a request of this size may be received and held until it is complete. `is_volume_full` tells whether
-    /// as many bytes as allowed are under way on the volume.
+    /// as many bytes as allowed are in flight on the volume.
     pub(super) async fn room_to_receive(&self, request_bytes: usize, is_volume_full: impl Fn() -> bool) {
         while self.is_busy() && is_volume_full() {
             self.next_answer().await;
@@ -227,11 +227,11 @@ impl Account {
     }
 
     /// Waits until the client must be disconnected, because it makes no progress while memory is short.
-    pub(super) async fn cut_off(&self) {
-        self.state.cut.cancelled().await;
+    pub(super) async fn evicted(&self) {
+        self.state.evict.cancelled().await;
     }
 
-    /// Whether the client may have another request under way, and make the gateway hold this much more. If nothing is
+    /// Whether the client may have another request in flight, and make the gateway hold this much more. If nothing is
     /// held at all, no request is too large to be served.
     fn has_room(&self, bytes: usize) -> bool {
         let all = &self.accounts;
@@ -248,11 +248,11 @@ impl Account {
 
     /// Waits until some memory is given back. For a client that has no room for `bytes` more.
     async fn freed(&self, bytes: usize) {
-        let _squeezed = self.is_within_share(bytes).then(|| Squeezed::new(&self.accounts));
+        let _blocked = self.is_within_share(bytes).then(|| Blocked::new(&self.accounts));
         self.accounts.freed.notified().await;
     }
 
-    /// A request with an answer of this size is under way.
+    /// A request with an answer of this size is in flight.
     fn promise(&self, bytes: usize) {
         self.requests.set(self.requests.get() + 1);
         self.change(|state| &state.promised, self.state.promised.get() + bytes);
@@ -273,18 +273,18 @@ impl Account {
 }
 
 /// Counts a client that waits for memory that others hold.
-struct Squeezed<'a>(&'a Accounts);
+struct Blocked<'a>(&'a Accounts);
 
-impl<'a> Squeezed<'a> {
+impl<'a> Blocked<'a> {
     fn new(accounts: &'a Accounts) -> Self {
-        accounts.squeezed.set(accounts.squeezed.get() + 1);
+        accounts.blocked.set(accounts.blocked.get() + 1);
         Self(accounts)
     }
 }
 
-impl Drop for Squeezed<'_> {
+impl Drop for Blocked<'_> {
     fn drop(&mut self) {
-        self.0.squeezed.set(self.0.squeezed.get() - 1);
+        self.0.blocked.set(self.0.blocked.get() - 1);
     }
 }
 
@@ -372,14 +372,14 @@ pub(super) mod tests {
         waiting.promise(100);
         slow.promise(0);
         slow.answered(0, 200);
-        all.cut_off_stalled();
-        assert!(!stalled.state.cut.is_cancelled(), "memory is not short");
+        all.evict_stalled();
+        assert!(!stalled.state.evict.is_cancelled(), "memory is not short");
         slow.moved(PROGRESS_BYTES_MIN as usize);
         waiting.promise(300);
-        assert_eq!(all.cut_off_stalled(), 1);
-        assert!(stalled.state.cut.is_cancelled());
-        assert!(!slow.state.cut.is_cancelled() && !waiting.state.cut.is_cancelled());
-        assert_eq!(all.cut_off_stalled(), 1, "now the slow one has made no progress");
+        assert_eq!(all.evict_stalled(), 1);
+        assert!(stalled.state.evict.is_cancelled());
+        assert!(!slow.state.evict.is_cancelled() && !waiting.state.evict.is_cancelled());
+        assert_eq!(all.evict_stalled(), 1, "now the slow one has made no progress");
     }
 
     #[tokio::test]
@@ -388,31 +388,31 @@ pub(super) mod tests {
         let (stalled, newcomer) = (all.open(), all.open());
         stalled.unread(100);
         assert!(!newcomer.has_room(800));
-        assert_eq!(all.cut_off_stalled(), 0);
+        assert_eq!(all.evict_stalled(), 0);
         let mut waiting = Box::pin(newcomer.freed(800));
         assert!(
             std::future::poll_fn(|context| Poll::Ready(waiting.as_mut().poll(context).is_pending())).await
         );
-        assert_eq!(all.cut_off_stalled(), 1);
+        assert_eq!(all.evict_stalled(), 1);
         drop(stalled);
         waiting.await;
         assert!(newcomer.has_room(800));
-        assert_eq!(all.squeezed.get(), 0);
+        assert_eq!(all.blocked.get(), 0);
     }
 
     #[test]
     fn kept_data_stops_no_read_and_is_bounded_all_the_same() {
         let all = accounts(4 << 20, 4 << 20);
         let clients = [(); 4].map(|()| all.open());
-        let cut = || clients.each_ref().map(|client| client.state.cut.is_cancelled());
+        let evicted = || clients.each_ref().map(|client| client.state.evict.is_cancelled());
         clients[0].keep(3 << 20, false);
         clients[1].keep(1 << 20, true);
         assert!(all.free() == 0 && clients[0].begin(1 << 20));
         clients[2].keep(4096, false);
         clients[3].keep(1 << 20, false);
-        assert_eq!(cut(), [false, false, false, true]);
-        all.cut_off_stalled();
-        assert_eq!(cut(), [false, true, false, true], "waiting for storage is not the client's fault");
+        assert_eq!(evicted(), [false, false, false, true]);
+        all.evict_stalled();
+        assert_eq!(evicted(), [false, true, false, true], "waiting for storage is not the client's fault");
         drop(clients);
         assert_eq!(all.held(), 0);
     }

@@ -20,7 +20,7 @@ use tokio_util::sync::CancellationToken;
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(super) struct ClientId(u64);
 
-/// All clients, and their requests under way.
+/// All clients, and their requests in flight.
 #[derive(Default)]
 pub(super) struct Clients {
     links: RefCell<HashMap<ClientId, Rc<Link>>>,
@@ -28,7 +28,7 @@ pub(super) struct Clients {
     last: Cell<u64>,
 }
 
-/// The way to one client.
+/// The connection to one client.
 pub(super) struct Link {
     pub(super) volume: VolumeId,
     pub(super) nbd_peer: Option<String>,
@@ -46,7 +46,7 @@ pub(super) struct Link {
 /// Which client it is, if its protocol tells.
 ///
 /// A client that believes its connection broken connects again, and repeats what was unanswered. Former connections of
-/// the same client must end before that: what they still have to say would undo newer writes.
+/// the same client must end before that: their remaining requests would undo newer writes.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Identity {
     /// The client, together with the name under which it opened the volume.
@@ -107,7 +107,7 @@ impl Clients {
         links.values().filter(|link| link.volume == volume).filter_map(|link| link.nbd_peer.clone()).collect()
     }
 
-    /// How many requests are under way.
+    /// How many requests are in flight.
     pub(super) fn load(&self) -> Load {
         self.tickets.borrow().load()
     }
@@ -202,7 +202,7 @@ mod tests {
 
     impl FrontEnd for Silent {
         fn answer(&self, _: Tag, _: Result<Reply, Failure>, _: &Outbox<ClientSocket>, _: Moment) {
-            unreachable!("nothing was asked")
+            unreachable!("no request was made")
         }
     }
 

@@ -31,7 +31,7 @@ pub struct Config {
     pub iscsi: Iscsi,
     /// The limits on what clients can make it hold.
     pub limits: ClientLimits,
-    /// The most bytes of requests under way on one volume, before its clients have to wait.
+    /// The most bytes of requests in flight on one volume, before its clients have to wait.
     pub in_flight_bytes_max: usize,
     /// The most bytes per segment that are kept in memory for replicas that come back.
     pub retained_bytes_max: usize,
@@ -67,9 +67,9 @@ pub struct ClientLimits {
     pub handshake_timeout: Duration,
     /// How long a TCP client's machine may be silent, or leave sent data unacknowledged.
     pub peer_timeout: Duration,
-    /// The most requests under way on one connection.
+    /// The most requests in flight on one connection.
     pub client_requests_max: usize,
-    /// The most bytes held for one client: answers to reads under way, answers not fetched, and incomplete requests.
+    /// The most bytes held for one client: answers to reads in flight, answers not fetched, and incomplete requests.
     pub client_memory_bytes_max: usize,
     /// The same for all clients together.
     pub clients_memory_bytes_max: usize,

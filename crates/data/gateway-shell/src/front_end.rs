@@ -39,11 +39,11 @@ pub(super) const READ_BYTES: usize = 128 * 1024;
 /// How long the client may take to fetch the last answers.
 pub(super) const LEAVE_MAX: Duration = Duration::from_millis(500);
 
-/// The front end's own name for a request under way, by which it finds what it needs to encode the answer.
+/// The front end's own name for a request in flight, by which it finds what it needs to encode the answer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Tag(pub(super) usize);
 
-/// How the core's answers reach one client, in the words of its protocol.
+/// How the core's answers reach one client, encoded in its protocol.
 pub(super) trait FrontEnd {
     /// Queues the answer to a request. Each request gets one, unless it is withdrawn or the client is disconnected
     /// before. It must not submit anything.
@@ -158,8 +158,8 @@ impl Client {
         result
     }
 
-    /// The connection that replaced this one may have repeated its requests. Carried out here later, they could undo
-    /// newer writes.
+    /// The connection that replaced this one may have repeated its requests. If they also ran here later, they could
+    /// undo newer writes.
     fn check_open(&self) -> Result<(), Ended> {
         if self.link.closed.is_cancelled() { Err(Ended::Fenced) } else { Ok(()) }
     }
@@ -304,12 +304,12 @@ impl Client {
         };
         tokio::select! {
             error = send => error.into(),
-            () = account.cut_off() => Ended::Stalled,
+            () = account.evicted() => Ended::Stalled,
             () = closed.cancelled() => Ended::Fenced,
         }
     }
 
-    /// Waits for the answers to requests under way if the client is still there, then sends them.
+    /// Waits for the answers to requests in flight if the client is still there, then sends them.
     pub(super) async fn leave(&self) -> Result<(), Ended> {
         let account = &self.link.account;
         while account.is_busy() {

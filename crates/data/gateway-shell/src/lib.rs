@@ -48,7 +48,7 @@ use tokio::sync::{Mutex, Notify};
 use tokio::task::LocalSet;
 use tokio_util::sync::CancellationToken;
 
-/// How long requests under way may take once the gateway stops.
+/// How long requests in flight may take once the gateway stops.
 const DRAIN_MAX: Duration = Duration::from_secs(5);
 
 /// The gateway could not start, or had to end.
@@ -64,7 +64,7 @@ pub enum RunError {
     },
     /// The process was started with a socket for an address that is not configured.
     #[error("the gateway was started with a socket for {0}, which `listen` does not name")]
-    Uninvited(ListenAddress),
+    UnexpectedSocket(ListenAddress),
     /// The TLS credentials cannot be used.
     #[error("TLS for clients: {0}")]
     Tls(String),
@@ -112,7 +112,7 @@ struct Shell {
     stopping: CancellationToken,
 }
 
-/// Runs a gateway until `shutdown`. Then it answers the requests under way and gives its leases back. `inherited` are
+/// Runs a gateway until `shutdown`. Then it answers the requests in flight and gives its leases back. `inherited` are
 /// listening sockets that the process was started with. The gateway uses them instead of opening its own for the same
 /// addresses.
 ///
@@ -209,7 +209,7 @@ async fn run_local(
         }
     }
     shell.shutdown.cancel();
-    tracing::info!("answering the requests under way");
+    tracing::info!("answering the requests in flight");
     if tokio::time::timeout(DRAIN_MAX, clients).await.is_err() {
         tracing::warn!(
             "some requests could not be answered in time; their clients will see a broken connection"
@@ -308,14 +308,14 @@ impl Shell {
                     }
                 }
                 Output::Connect(id, address) => node::connect(self, id, address),
-                Output::Cut(id, reason) => {
-                    tracing::warn!(node = %id, reason, "cutting a storage node loose");
+                Output::Disconnect(id, reason) => {
+                    tracing::warn!(node = %id, reason, "disconnecting a storage node");
                     if let Some(link) = self.nodes.borrow().get(&id) {
-                        link.cut();
+                        link.disconnect();
                     }
                 }
                 Output::Fenced(id) => {
-                    tracing::warn!(volume = %id, "the volume is no longer this gateway's; its clients are disconnected");
+                    tracing::warn!(volume = %id, "this gateway no longer has the volume; disconnecting its clients");
                     self.control.borrow_mut().forget(id);
                     self.clients.fenced(id);
                     self.iscsi.fenced(id);

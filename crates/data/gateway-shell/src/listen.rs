@@ -71,7 +71,7 @@ mod tests {
 
     #[test]
     fn addresses_survive_formatting() {
-        for (text, told) in [
+        for (text, formatted) in [
             ("127.0.0.1:10809", "127.0.0.1:10809"),
             ("tcp://[::1]:10809", "[::1]:10809"),
             ("iscsi://127.0.0.1:3261", "iscsi://127.0.0.1:3261"),
@@ -79,8 +79,8 @@ mod tests {
             ("unix:///run/quoin/nbd.sock", "unix:///run/quoin/nbd.sock"),
         ] {
             let address: ListenAddress = text.parse().unwrap();
-            assert_eq!(address.to_string(), told);
-            assert_eq!(told.parse(), Ok(address));
+            assert_eq!(address.to_string(), formatted);
+            assert_eq!(formatted.parse(), Ok(address));
         }
     }
 

@@ -19,7 +19,7 @@ use tokio::net::{TcpListener, TcpSocket, UnixListener};
 use tokio::task::JoinSet;
 
 /// How often to look for clients that hold memory and make no progress.
-const LOOK_FOR_STALLED: Duration = Duration::from_secs(10);
+const CHECK_STALLED: Duration = Duration::from_secs(10);
 
 /// How many connections may wait to be accepted.
 const BACKLOG: u32 = 1024;
@@ -69,7 +69,7 @@ pub(super) fn bind(
         });
     }
     match inherited.first() {
-        Some((address, _)) => Err(RunError::Uninvited(address.clone())),
+        Some((address, _)) => Err(RunError::UnexpectedSocket(address.clone())),
         None => Ok(listeners),
     }
 }
@@ -146,14 +146,14 @@ pub(super) async fn accept(shell: Rc<Shell>, listeners: Vec<Listener>) {
         ..Limits::of(connections_max(shell.config.limits.connections_max, resources::open_files_max()))
     });
     let mut clients = JoinSet::new();
-    let mut look_for_stalled = tokio::time::interval(LOOK_FOR_STALLED);
+    let mut check_stalled = tokio::time::interval(CHECK_STALLED);
     for turn in 0.. {
         let accepted = tokio::select! {
             accepted = accept_any(&listeners, turn) => accepted,
             () = shell.shutdown.cancelled() => break,
             Some(_) = clients.join_next(), if !clients.is_empty() => continue,
-            _ = look_for_stalled.tick() => {
-                let count = shell.accounts.cut_off_stalled();
+            _ = check_stalled.tick() => {
+                let count = shell.accounts.evict_stalled();
                 if count > 0 {
                     tracing::warn!(count, "memory for clients is short; disconnected those without progress");
                 }
@@ -250,6 +250,6 @@ mod tests {
         let with_iscsi = [addresses[0].clone(), ListenAddress::Iscsi(tcp.local_addr().unwrap())];
         assert!(matches!(bind(&with_iscsi, hand_over(), 0o600).unwrap()[1], Listener::Iscsi(_)));
         let refusal = bind(&addresses[..1], hand_over(), 0o600).unwrap_err();
-        assert!(matches!(refusal, RunError::Uninvited(address) if address == addresses[1]));
+        assert!(matches!(refusal, RunError::UnexpectedSocket(address) if address == addresses[1]));
     }
 }

@@ -115,20 +115,21 @@ impl Metrics {
         };
         let client_memory = gauge(
             "client_memory_bytes",
-            "Bytes held for clients: incomplete requests, and answers that are under way or not fetched",
+            "Bytes held for clients: incomplete requests, and answers that are in flight or not fetched",
         );
         let clients = gauge("clients", "Client connections");
         let volumes = gauge("volumes", "Attached volumes");
         let unavailable = gauge("volumes_unavailable", "Attached volumes without a majority somewhere");
         let retained =
             gauge("retained_bytes", "Writes kept in memory until they are durable on a majority, in bytes");
-        let catching_up = gauge("replicas_catching_up", "Replicas of attached volumes that are catching up");
+        let catching_up = gauge("replicas_catching_up", "Copies of attached volumes that are catching up");
         let missing =
-            gauge("replicas_missing", "Replicas of attached volumes that cannot be reached or failed");
-        let hedged = gauge("hedged_reads", "Reads of attached volumes sent to a second replica");
+            gauge("replicas_missing", "Copies of attached volumes that cannot be reached or failed");
+        let hedged = gauge("hedged_reads", "Reads of attached volumes sent to a second copy");
         let damaged = gauge("damaged_reads", "Reads of attached volumes that met a damaged block");
-        let resends = gauge("replica_resends", "Replicas of attached volumes brought back from memory");
-        let resyncs = gauge("replica_resyncs", "Replicas of attached volumes brought back from a peer");
+        let resends =
+            gauge("replica_resends", "Copies of attached volumes that caught up from the gateway's memory");
+        let resyncs = gauge("replica_resyncs", "Copies of attached volumes that caught up from another copy");
         Self {
             iscsi: super::iscsi::Metrics::new(&mut registry),
             registry: Arc::new(registry),

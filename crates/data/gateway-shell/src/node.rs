@@ -15,7 +15,7 @@ const UNSENT_BYTES_MAX: usize = 256 << 20;
 /// The session with one node.
 pub(super) struct NodeLink {
     outbox: Option<Outbox>,
-    cut: CancellationToken,
+    disconnect: CancellationToken,
     /// Ends the task that keeps the session, for example when the node has moved.
     stop: CancellationToken,
 }
@@ -27,18 +27,18 @@ impl NodeLink {
     }
 
     /// Ends the current session.
-    pub(super) fn cut(&self) {
-        self.cut.cancel();
+    pub(super) fn disconnect(&self) {
+        self.disconnect.cancel();
     }
 }
 
 /// Keeps a session with the node at this address from now on.
 pub(super) fn connect(shell: &Rc<Shell>, id: NodeId, address: String) {
     let stop = CancellationToken::new();
-    let link = NodeLink { outbox: None, cut: CancellationToken::new(), stop: stop.clone() };
+    let link = NodeLink { outbox: None, disconnect: CancellationToken::new(), stop: stop.clone() };
     if let Some(former) = shell.nodes.borrow_mut().insert(id, link) {
         former.stop.cancel();
-        former.cut.cancel();
+        former.disconnect.cancel();
     }
     let shell = shell.clone();
     tokio::task::spawn_local(async move {
@@ -99,17 +99,17 @@ async fn session(
     stop: &CancellationToken,
 ) -> ReadError {
     let outbox = Outbox::new(stream.clone());
-    let cut = CancellationToken::new();
+    let disconnect = CancellationToken::new();
     if let Some(link) = shell.nodes.borrow_mut().get_mut(&id) {
         link.outbox = Some(outbox.clone());
-        link.cut = cut.clone();
+        link.disconnect = disconnect.clone();
     }
     tracing::info!(node = %id, local = kind.local, "a session with a storage node begins");
     shell.event(|core, now| core.on_session_up(id, kind, now));
     let error = tokio::select! {
         error = receive(shell, id, &stream, &mut inbox, &outbox) => error,
         result = outbox.run() => result.err().unwrap_or_else(|| io::Error::other("ended")).into(),
-        () = cut.cancelled() => io::Error::new(io::ErrorKind::TimedOut, "disconnected by the gateway").into(),
+        () = disconnect.cancelled() => io::Error::new(io::ErrorKind::TimedOut, "disconnected by the gateway").into(),
         () = stop.cancelled() => io::Error::other("the node has moved").into(),
     };
     if !stop.is_cancelled()

@@ -1,4 +1,4 @@
-//! The clients' requests that are under way.
+//! The clients' requests that are in flight.
 
 use super::clients::ClientId;
 use super::front_end::Tag;
@@ -18,7 +18,7 @@ pub(super) struct Waiting {
     pub(super) is_read: bool,
 }
 
-/// The requests under way, by ticket.
+/// The requests in flight, by ticket.
 #[derive(Default)]
 pub(super) struct Tickets {
     waiting: HashMap<Ticket, Waiting>,
@@ -49,7 +49,7 @@ impl Tickets {
         tickets
     }
 
-    /// How many requests are under way.
+    /// How many requests are in flight.
     pub(super) fn load(&self) -> Load {
         let requests = self.waiting.len();
         Load { requests, changes: requests - self.reads }

@@ -101,12 +101,12 @@ impl ReplyTo {
             }
             (Ok(Reply::Status(answers)), Format::Status { contexts, one }) => {
                 let most = if one { 1 } else { usize::MAX };
-                let told = contexts
+                let statuses = contexts
                     .into_iter()
                     .zip(answers)
                     .map(|(id, extents)| (id, extents.into_iter().take(most).map(nbd_extent).collect()));
-                let told: Vec<(u32, Vec<quoin_nbd::StatusExtent>)> = told.collect();
-                sink.header(|out| encoder.block_status(cookie, &told, out));
+                let statuses: Vec<(u32, Vec<quoin_nbd::StatusExtent>)> = statuses.collect();
+                sink.header(|out| encoder.block_status(cookie, &statuses, out));
             }
             (Ok(_), _) => sink.header(|out| encoder.ok(cookie, out)),
             (Err(failure), _) => {
@@ -151,9 +151,9 @@ fn nbd_error(failure: Failure) -> (Errno, &'static str) {
     match failure {
         Failure::NoSpace => (Errno::NoSpace, "no majority of the storage nodes has space left"),
         Failure::Fenced => (Errno::Shutdown, "the volume is attached to another gateway now"),
-        Failure::Damaged => (Errno::Io, "no replica has an undamaged copy"),
+        Failure::Damaged => (Errno::Io, "every copy of this data is damaged"),
         Failure::DamagedInReach => {
-            (Errno::Io, "every replica in reach is damaged here, but a missing one may have a good copy")
+            (Errno::Io, "every reachable copy of this data is damaged, but a missing copy may be intact")
         }
         Failure::NoSnapshot => (Errno::Invalid, "the metadata context's snapshot no longer exists"),
     }

@@ -39,7 +39,7 @@ impl BriefSyncs {
     }
 
     /// A session has sent messages, or for `None`, a peer has answered.
-    pub(super) fn heard(&self, speaker: Option<SessionId>) {
+    pub(super) fn note_messages(&self, speaker: Option<SessionId>) {
         let same = speaker.is_some() && self.speaker.replace(speaker) == speaker;
         self.in_a_row.set(if same { self.in_a_row.get().saturating_add(1) } else { 0 });
     }
@@ -55,8 +55,8 @@ impl BriefSyncs {
     }
 
     /// Whether the node's own thread should wait for this sync.
-    pub(super) fn waits_here(&self, job: &SyncJob, little_under_way: bool) -> bool {
-        little_under_way && job.is_of_journal_only() && self.are_brief() && self.one_session_is_active()
+    pub(super) fn waits_here(&self, job: &SyncJob, little_in_flight: bool) -> bool {
+        little_in_flight && job.is_of_journal_only() && self.are_brief() && self.one_session_is_active()
     }
 
     fn are_brief(&self) -> bool {
@@ -105,7 +105,7 @@ mod tests {
     fn several_active_sessions_share_a_sync() {
         let syncs = BriefSyncs::new();
         let speak = |speakers: &[Option<u64>]| {
-            speakers.iter().for_each(|speaker| syncs.heard(speaker.map(SessionId)));
+            speakers.iter().for_each(|speaker| syncs.note_messages(speaker.map(SessionId)));
             syncs.one_session_is_active()
         };
         assert!(!speak(&[Some(1); ALONE_AFTER as usize]));

@@ -66,10 +66,10 @@ impl Budget {
     }
 
     /// How many replicas the node creates, whatever it is told. This is a little more than the managers give it, so
-    /// that it can still make a copy anew beside a failed one.
+    /// that it can still rebuild a copy beside a failed one.
     pub(super) fn replicas_created_max(&self) -> usize {
-        let told = self.replicas.max as usize;
-        told + told.div_ceil(16)
+        let reported = self.replicas.max as usize;
+        reported + reported.div_ceil(16)
     }
 }
 

@@ -114,7 +114,7 @@ async fn receive(
                 match inbox.next_message() {
                     Ok(Some(message)) => {
                         if load.requests == 0 {
-                            shell.brief_syncs.heard(Some(id));
+                            shell.brief_syncs.note_messages(Some(id));
                         }
                         load.requests += 1;
                         load.changes += usize::from(!matches!(message, Message::Read(_)));

@@ -48,14 +48,14 @@ impl Done {
 /// The finished jobs, in the order in which they ended.
 pub(super) struct Finished {
     done: UnboundedReceiver<Done>,
-    under_way: std::rc::Rc<Cell<usize>>,
+    in_flight: std::rc::Rc<Cell<usize>>,
 }
 
 impl Finished {
     pub(super) async fn recv(&mut self) -> Option<Done> {
         let done = self.done.recv().await?;
         if !matches!(done, Done::Read(_) | Done::Scrub(_)) {
-            self.under_way.set(self.under_way.get() - 1);
+            self.in_flight.set(self.in_flight.get() - 1);
         }
         Some(done)
     }
@@ -71,7 +71,7 @@ pub(super) struct IoThreads {
     scrubs: Sender<ScrubJob>,
     connects: UnboundedSender<(PullId, Source)>,
     connects_in: Cell<Option<UnboundedReceiver<(PullId, Source)>>>,
-    under_way: std::rc::Rc<Cell<usize>>,
+    in_flight: std::rc::Rc<Cell<usize>>,
 }
 
 impl IoThreads {
@@ -99,7 +99,7 @@ impl IoThreads {
             Done::Read(Box::new(job))
         })?;
         let (connects, connects_in) = unbounded_channel();
-        let under_way = std::rc::Rc::default();
+        let in_flight = std::rc::Rc::default();
         let threads = Self {
             places,
             syncs,
@@ -109,28 +109,28 @@ impl IoThreads {
             scrubs,
             connects,
             connects_in: Cell::new(Some(connects_in)),
-            under_way: std::rc::Rc::clone(&under_way),
+            in_flight: std::rc::Rc::clone(&in_flight),
         };
-        Ok((threads, Finished { done: done_in, under_way }))
+        Ok((threads, Finished { done: done_in, in_flight }))
     }
 
     pub(super) fn place(&self, job: PlaceJob) {
-        self.under_way.set(self.under_way.get() + 1);
+        self.in_flight.set(self.in_flight.get() + 1);
         self.places.push(job);
     }
 
     pub(super) fn sync(&self, job: SyncJob) {
-        self.under_way.set(self.under_way.get() + 1);
+        self.in_flight.set(self.in_flight.get() + 1);
         self.syncs.send(job).expect("the sync thread lives as long as its queue");
     }
 
     pub(super) fn apply(&self, job: ApplyJob) {
-        self.under_way.set(self.under_way.get() + 1);
+        self.in_flight.set(self.in_flight.get() + 1);
         self.applies.send(job).expect("the apply thread lives as long as its queue");
     }
 
     pub(super) fn checkpoint(&self, job: CheckpointJob) {
-        self.under_way.set(self.under_way.get() + 1);
+        self.in_flight.set(self.in_flight.get() + 1);
         self.checkpoints.send(job).expect("the checkpoint thread lives as long as its queue");
     }
 
@@ -152,9 +152,9 @@ impl IoThreads {
         self.connects_in.take()
     }
 
-    /// Whether a job that the engine waits for is under way.
-    pub(super) fn disk_jobs_under_way(&self) -> bool {
-        self.under_way.get() > 0
+    /// Whether a job that the engine waits for is in flight.
+    pub(super) fn disk_jobs_in_flight(&self) -> bool {
+        self.in_flight.get() > 0
     }
 }
 

@@ -189,7 +189,7 @@ async fn run_local(config: Config, asked_to_stop: CancellationToken) -> Result<(
     }
     stopping.cancel();
     if let Some(fatal) = shell.fatal.take() {
-        // Jobs may still be under way, so the disk must stay locked until the process ends, and they with it.
+        // Jobs may still be in flight, so the disk must stay locked until the process ends, and they with it.
         std::mem::forget(shell.node.borrow_mut().take());
         return Err(fatal.into());
     }
@@ -365,9 +365,9 @@ impl Shell {
         self.has_report.notify_one();
     }
 
-    /// Waits for the jobs under way, so that the engine can be shut down.
+    /// Waits for the jobs in flight, so that the engine can be shut down.
     async fn drain(&self, done: &mut io_threads::Finished) {
-        while self.threads.disk_jobs_under_way() {
+        while self.threads.disk_jobs_in_flight() {
             let Some(done) = done.recv().await else { return };
             self.done(done);
             if self.fatal.take().is_some() {

@@ -51,7 +51,7 @@ const GAUGES: [(&str, &str, Read); 8] = [
     ("filesystem_full", "1 while the filesystem lacks room for the disk's capacity", |node| {
         u64::from(node.engine().space().filesystem_full)
     }),
-    ("replicas", "Replicas on the disk", |node| node.replica_counts().0 as u64),
+    ("replicas", "Copies on the disk", |node| node.replica_counts().0 as u64),
     ("damaged_extents", "Damaged extents that are not repaired", |node| node.damaged_extents() as u64),
     ("scrub_lap_age_seconds", "Time since the last complete lap of the scrub, or since the start", |node| {
         node.scrub_laps().1.as_secs()
@@ -59,7 +59,7 @@ const GAUGES: [(&str, &str, Read); 8] = [
     ("disk_stuck_seconds", "How long the disk has left its oldest request unanswered", |node| {
         node.disk_stuck_for().as_secs()
     }),
-    ("replicas_catching_up", "Replicas that are catching up", |node| node.replica_counts().1 as u64),
+    ("replicas_catching_up", "Copies that are catching up", |node| node.replica_counts().1 as u64),
 ];
 
 pub(super) struct Metrics {
@@ -76,7 +76,7 @@ impl Metrics {
         loans.register(&mut registry);
         registry.register(
             "replicas_max",
-            "How many replicas the node can hold",
+            "How many copies the node can hold",
             ConstGauge::new(i64::from(replicas_max)),
         );
         let counters = COUNTERS

@@ -58,7 +58,7 @@ async fn pull(shell: &Shell, id: PullId, source: &Source) -> Result<(), ReadErro
     let receive = async {
         loop {
             let mut broken = None;
-            shell.brief_syncs.heard(None);
+            shell.brief_syncs.note_messages(None);
             shell.event(|node, now| {
                 loop {
                     match inbox.next_message() {

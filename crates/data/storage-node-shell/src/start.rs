@@ -127,7 +127,7 @@ fn check_capacity(config: &Config, engine: &Engine, opened: &Opened) {
             wanted,
             least,
             "`capacity` is too small for the disk's data and was not applied; set at least `least`, or move \
-             replicas away first (`quoin volume move`)"
+             copies away first (`quoin volume move`)"
         );
     }
 }
@@ -174,7 +174,7 @@ pub(super) async fn register(
     managers: &Managers,
     request: &RegisterNodeRequest,
 ) -> Result<RegisterNodeReply, RunError> {
-    let mut told = false;
+    let mut has_warned = false;
     loop {
         match managers
             .agent(async |mut client| Ok(client.register_node(request.clone()).await?.into_inner()))
@@ -182,9 +182,9 @@ pub(super) async fn register(
         {
             Ok(reply) => return Ok(reply),
             Err(status) if is_unreachable(&status) => {
-                if !told {
+                if !has_warned {
                     tracing::warn!(error = status.message(), "no cluster manager answers; trying again");
-                    told = true;
+                    has_warned = true;
                 }
                 tokio::time::sleep(ASK_AGAIN).await;
             }

@@ -20,7 +20,7 @@ pub(super) async fn run(
     input: &mut BytesMut,
 ) -> Result<(), Ended> {
     let limit = incoming.shell.config.limits.handshake_timeout;
-    while incoming.undecided(limit, turn(incoming, applicant, &mut session, input)).await?
+    while incoming.without_volume(limit, turn(incoming, applicant, &mut session, input)).await?
         == Some(ControlFlow::Continue(()))
     {}
     Ok(())

@@ -50,7 +50,7 @@ pub(super) async fn run(incoming: &Incoming<'_>, input: &mut BytesMut) -> Result
             }
             Step::Send(bytes) => attempt.send(bytes).await?,
             Step::Introduced(caller) => {
-                match attempt.meet(caller).authentication(&current_rules(incoming.shell)) {
+                match attempt.set_applicant(caller).authentication(&current_rules(incoming.shell)) {
                     Ok(authentication) => attempt.login.require(authentication),
                     Err(denial) => attempt.deny(denial),
                 }
@@ -88,14 +88,14 @@ impl<'a> Attempt<'a> {
         Ok(Self { incoming, login, tsih, applicant: None, user: None, denial: None, admitted: None })
     }
 
-    fn meet(&mut self, caller: Caller) -> &Applicant {
+    fn set_applicant(&mut self, caller: Caller) -> &Applicant {
         self.applicant.insert(Applicant { caller, address: self.incoming.peer.ip().to_canonical() })
     }
 
     /// Decides the login. An error is the reason why it gets no answer.
     async fn open(&mut self, caller: Caller) -> Result<(), String> {
         let incoming = self.incoming;
-        let applicant = self.meet(caller);
+        let applicant = self.set_applicant(caller);
         let Some(target) = &applicant.caller.target else {
             match applicant.check_new(|_, _| false) {
                 Ok(()) => self.login.accept(self.tsih),
@@ -144,9 +144,9 @@ impl<'a> Attempt<'a> {
         if self.applicant.is_some() {
             let reason = match self.user {
                 Some(_) => {
-                    "the initiator has left after CHAP; if that is mutual, check `target_user` and `target_secret`"
+                    "the initiator left after CHAP; if it uses mutual CHAP, check `target_user` and `target_secret`"
                 }
-                None => "the initiator has left in the middle of it",
+                None => "the initiator left in the middle of the login",
             };
             self.failed(Outcome::Abandoned, reason);
         }

@@ -18,7 +18,7 @@ pub(super) enum Outcome {
     /// No rule allows it.
     Forbidden,
     NotFound,
-    /// It has waited for its volume in vain.
+    /// Its volume did not become available in time.
     Unavailable,
     /// The initiator has left in the middle.
     Abandoned,
@@ -76,8 +76,8 @@ impl Metrics {
         registry.register("iscsi_sessions", "iSCSI sessions with a volume", all.sessions.clone());
         registry.register("iscsi_logins", "iSCSI logins, by outcome", all.logins.clone());
         for (name, help, counter) in [
-            ("iscsi_withdrawn_commands", "Commands given up while they waited for storage", &all.withdrawn),
-            ("iscsi_takeovers", "Volumes taken from a gateway that was out of reach", &all.takeovers),
+            ("iscsi_withdrawn_commands", "Commands aborted while they waited for storage", &all.withdrawn),
+            ("iscsi_takeovers", "Volumes taken from an unreachable gateway", &all.takeovers),
             ("iscsi_reservation_changes", "Changes of persistent reservations", &all.reservation_changes),
             ("iscsi_access_reloads", "Times that a changed access file was loaded", &all.reloads),
             (

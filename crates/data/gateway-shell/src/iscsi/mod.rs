@@ -30,9 +30,9 @@ use std::num::NonZeroU16;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// How long a login may take, unless `handshake_timeout` is less. Initiators give up after that.
+/// How long a login may take, unless `handshake_timeout` is less. Initiators time out after that.
 const LOGIN_MAX: Duration = Duration::from_secs(15);
-/// How often to look whether the access file has changed. Each login looks, too.
+/// How often to check whether the access file has changed. Each login checks, too.
 const REFRESH_RULES: Duration = Duration::from_secs(2);
 /// How much to read at once outside of a target's sessions, where there may be many unknown clients.
 const LOGIN_READ_BYTES: usize = 4 * 1024;
@@ -114,7 +114,7 @@ fn current_rules(shell: &Shell) -> Rc<Rules> {
     shell.iscsi.access.rules()
 }
 
-/// A connection, whatever becomes of it.
+/// A connection from an initiator, before and after its login.
 struct Incoming<'a> {
     shell: &'a Rc<Shell>,
     socket: Rc<ClientSocket>,
@@ -124,7 +124,7 @@ struct Incoming<'a> {
 
 impl Incoming<'_> {
     /// Runs a part of the connection in which it has no volume. `None`: the gateway stops.
-    async fn undecided<T>(
+    async fn without_volume<T>(
         &self,
         limit: Duration,
         part: impl Future<Output = Result<T, Ended>>,
@@ -155,7 +155,7 @@ pub(super) async fn serve(
     let incoming = Incoming { shell, socket: Rc::new(socket), peer, permit };
     let mut input = BytesMut::new();
     let login =
-        incoming.undecided(limits.handshake_timeout.min(LOGIN_MAX), login::run(&incoming, &mut input));
+        incoming.without_volume(limits.handshake_timeout.min(LOGIN_MAX), login::run(&incoming, &mut input));
     match login.await?.flatten() {
         Some(LoggedIn { applicant, session, admitted: None, .. }) => {
             discovery::run(&incoming, &applicant, session, &mut input).await?;

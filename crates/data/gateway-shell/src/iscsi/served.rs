@@ -22,7 +22,7 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 /// How often to look at a probed connection. The kernel has no event for an acknowledgement.
-const LOOK_AGAIN: Duration = Duration::from_millis(4);
+const POLL_PROBE: Duration = Duration::from_millis(4);
 
 /// A target with its connections.
 pub(super) struct Served {
@@ -78,7 +78,7 @@ impl Served {
         }
     }
 
-    /// Takes an answer while the core's outputs are carried out. What follows from it has to wait until after that.
+    /// Takes an answer while the core's outputs are carried out. The actions that it causes run afterwards.
     pub(super) fn on_reply(&self, id: SessionId, task: TaskId, reply: Result<Reply, Failure>, now: Moment) {
         let mut target = self.target.borrow_mut();
         target.on_reply(id, task, reply, now);
@@ -198,14 +198,14 @@ impl Served {
             } else if is_acknowledged {
                 self.event(|target, now| target.on_acknowledged(probe, now));
             } else {
-                sleep(LOOK_AGAIN).await;
+                sleep(POLL_PROBE).await;
             }
         }
     }
 
     async fn release(self: Rc<Self>) {
         if !self.ended.is_cancelled() {
-            tracing::info!(volume = self.volume.name, "giving the volume up");
+            tracing::info!(volume = self.volume.name, "releasing the volume");
             self.shell.release(&[self.volume.id]).await;
         }
     }

@@ -3,7 +3,7 @@
 use super::connection::Connection;
 use crate::Shell;
 use bytes::{Bytes, BytesMut};
-use quoin_gateway::iscsi::{Held, Link, Room};
+use quoin_gateway::iscsi::{Link, Room, SessionMemory};
 use quoin_iscsi::{Buffer, Sink};
 use quoin_os::landing::Chunk;
 use std::rc::Rc;
@@ -33,7 +33,7 @@ impl Link for Wire {
         room(&self.0.shell)
     }
 
-    fn hold(&mut self, held: Held) {
+    fn hold(&mut self, held: SessionMemory) {
         let Connection { shell, client, starved_at, must_wait, .. } = &*self.0;
         // Starved writes count as incomplete. If they hold all memory, that ends their wait for each other.
         client.keep(held.bytes, held.is_receiving || held.is_starved);

@@ -49,7 +49,7 @@ struct Chosen {
 /// Encodes the answers of one client.
 struct Answers {
     encoder: ReplyEncoder,
-    /// The requests under way, by tag.
+    /// The requests in flight, by tag.
     requests: RefCell<Slab<ReplyTo>>,
 }
 

@@ -13,7 +13,7 @@ use quoin_iscsi::{Authentication, Credentials};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-/// Who asks for access.
+/// An initiator that requests access.
 #[derive(Clone, Copy, Debug)]
 pub struct Initiator<'a> {
     /// The iSCSI name that it claims, in lower case.

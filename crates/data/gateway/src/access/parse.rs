@@ -33,16 +33,16 @@ type Words = Spanned<Vec<Word>>;
 
 #[derive(Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-struct Written {
+struct RawFile {
     discovery: Option<Spanned<Discovery>>,
     write_back: Vec<Word>,
-    user: Vec<WrittenUser>,
-    allow: Vec<WrittenRule>,
+    user: Vec<RawUser>,
+    allow: Vec<RawRule>,
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, expecting = "a section [[user]]")]
-struct WrittenUser {
+struct RawUser {
     name: Word,
     secret: Word,
     target_user: Option<Word>,
@@ -51,7 +51,7 @@ struct WrittenUser {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, expecting = "a section [[allow]]")]
-struct WrittenRule {
+struct RawRule {
     volumes: Words,
     initiators: Option<Words>,
     networks: Option<Words>,
@@ -101,10 +101,10 @@ impl Source<'_> {
         Err(self.mistake(at.span().start, reason, hint))
     }
 
-    fn written(&self) -> Result<Written, Mistake> {
+    fn written(&self) -> Result<RawFile, Mistake> {
         let offset = |error: &toml::de::Error| error.span().map_or(0, |span| span.start);
         let document = toml::Deserializer::parse(self.0).map_err(|error| self.bad_syntax(offset(&error)))?;
-        Written::deserialize(document)
+        RawFile::deserialize(document)
             .map_err(|error| self.mistake(offset(&error), &without_quotation(error.message()), LAYOUT_HINT))
     }
 
@@ -121,7 +121,7 @@ impl Source<'_> {
         mistake
     }
 
-    fn users(&self, written: &[WrittenUser]) -> Result<BTreeMap<String, Credentials>, Mistake> {
+    fn users(&self, written: &[RawUser]) -> Result<BTreeMap<String, Credentials>, Mistake> {
         let mut users = BTreeMap::new();
         for user in written {
             let credentials =
@@ -133,7 +133,7 @@ impl Source<'_> {
         Ok(users)
     }
 
-    fn target(&self, user: &WrittenUser, all: &[WrittenUser]) -> Result<Option<TargetCredentials>, Mistake> {
+    fn target(&self, user: &RawUser, all: &[RawUser]) -> Result<Option<TargetCredentials>, Mistake> {
         match (&user.target_user, &user.target_secret) {
             (None, None) => Ok(None),
             // RFC 7143 9.2.1: otherwise the gateway could be made to answer its own challenges.
@@ -167,8 +167,8 @@ impl Source<'_> {
         Ok(name.clone())
     }
 
-    fn rule(&self, written: &WrittenRule, known: &BTreeMap<String, Credentials>) -> Result<Rule, Mistake> {
-        let WrittenRule { volumes, initiators, networks, users, read_only } = written;
+    fn rule(&self, written: &RawRule, known: &BTreeMap<String, Credentials>) -> Result<Rule, Mistake> {
+        let RawRule { volumes, initiators, networks, users, read_only } = written;
         if initiators.is_none() && networks.is_none() && users.is_none() {
             let hint = r#"add `users`, `networks` or `initiators`; initiators = ["*"] allows everybody"#;
             return self.refuse(volumes, "the rule does not say who may use these volumes", hint);

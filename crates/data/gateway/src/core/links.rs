@@ -38,12 +38,12 @@ struct Link {
     /// How much of the spent credit belongs to writes that have arrived.
     used: u64,
     full: bool,
-    heard_at: Moment,
+    last_message_at: Moment,
     cut: Option<&'static str>,
 }
 
 impl Link {
-    /// Whether the node has no room, and nothing is on its way to it. As long as something is, its answer may bring
+    /// Whether the node has no room, and nothing is in flight to it. As long as something is, its answer may bring
     /// credit back.
     fn is_full(&self) -> bool {
         self.full && self.used == self.spent
@@ -98,7 +98,7 @@ impl LinkTable {
             up: true,
             kind,
             disk_fault: link.disk_fault,
-            heard_at: now,
+            last_message_at: now,
             ..Link::default()
         };
     }
@@ -127,14 +127,14 @@ impl LinkTable {
         }
     }
 
-    pub(super) fn heard(&mut self, node: NodeId, now: Moment) {
+    pub(super) fn note_message(&mut self, node: NodeId, now: Moment) {
         if let Some(link) = self.links.get_mut(&node) {
-            link.heard_at = now;
+            link.last_message_at = now;
         }
     }
 
     pub(super) fn check_silence(&mut self, node: NodeId, now: Moment) {
-        if self.links.get(&node).is_some_and(|link| now.since(link.heard_at) > SILENCE_MAX) {
+        if self.links.get(&node).is_some_and(|link| now.since(link.last_message_at) > SILENCE_MAX) {
             self.cut(node, "it is silent");
         }
     }
@@ -144,13 +144,13 @@ impl LinkTable {
         self.cut(node, "it violated the protocol");
     }
 
-    /// Updates the credit. Returns whether waiting writes may now go on or fail. The credit falls when the node no
+    /// Updates the credit. Returns whether waiting writes may now proceed or fail. The credit falls when the node no
     /// longer serves any replica of this gateway.
-    pub(super) fn set_credit(&mut self, node: NodeId, told: &Positions) -> bool {
+    pub(super) fn set_credit(&mut self, node: NodeId, positions: &Positions) -> bool {
         let Some(link) = self.links.get_mut(&node) else { return false };
         let was_full = link.is_full();
-        let more = told.credit > link.granted;
-        (link.granted, link.used, link.full) = (told.credit, told.used, told.full);
+        let more = positions.credit > link.granted;
+        (link.granted, link.used, link.full) = (positions.credit, positions.used, positions.full);
         more || link.is_full() != was_full
     }
 
@@ -200,7 +200,7 @@ impl Links for LinkTable {
     fn cut(&mut self, node: NodeId, reason: &'static str) {
         if let Some(link) = self.links.get_mut(&node).filter(|link| link.up && link.cut.is_none()) {
             link.cut = Some(reason);
-            self.queued.push(Output::Cut(node, reason));
+            self.queued.push(Output::Disconnect(node, reason));
         }
     }
 }
@@ -211,7 +211,7 @@ mod tests {
 
     const NODE: NodeId = NodeId(1);
 
-    fn told(links: &mut LinkTable, credit: u64, used: u64, full: bool) -> bool {
+    fn report(links: &mut LinkTable, credit: u64, used: u64, full: bool) -> bool {
         links.set_credit(NODE, &Positions { credit, used, full, replicas: Vec::new() })
     }
 
@@ -221,20 +221,20 @@ mod tests {
         let mut links = LinkTable::default();
         links.session_up(NODE, NodeKind::default(), Moment::ZERO);
         assert_eq!(links.credit(NODE, 1), Credit::Later, "it has not reported anything yet");
-        assert!(told(&mut links, 3, 0, true));
+        assert!(report(&mut links, 3, 0, true));
         assert_eq!(links.credit(NODE, 3), Credit::Enough);
         links.spend(NODE, 3);
         assert_eq!(links.credit(NODE, 1), Credit::Later);
-        assert!(!told(&mut links, 3, 2, true));
+        assert!(!report(&mut links, 3, 2, true));
         assert_eq!(links.credit(NODE, 1), Credit::Later);
-        assert!(told(&mut links, 3, 3, true), "waiting writes must be told");
+        assert!(report(&mut links, 3, 3, true), "waiting writes must be told");
         assert_eq!(links.credit(NODE, 1), Credit::Full);
-        assert!(told(&mut links, 5, 3, true));
+        assert!(report(&mut links, 5, 3, true));
         assert_eq!((links.credit(NODE, 2), links.credit(NODE, 3)), (Credit::Enough, Credit::Full));
         // The node no longer serves any replica of this gateway, and later serves some again.
-        assert!(told(&mut links, 3, 3, false));
+        assert!(report(&mut links, 3, 3, false));
         assert_eq!(links.credit(NODE, 1), Credit::Later);
-        assert!(told(&mut links, 4, 3, false));
+        assert!(report(&mut links, 4, 3, false));
         assert_eq!(links.credit(NODE, 1), Credit::Enough);
     }
 }

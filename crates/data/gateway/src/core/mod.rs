@@ -38,7 +38,7 @@ pub enum Output {
     /// Send a message to a node in the current session.
     Send(NodeId, Message),
     /// End the session with a node that does not answer, and begin a new one.
-    Cut(NodeId, &'static str),
+    Disconnect(NodeId, &'static str),
     /// Answer a client.
     Reply(Ticket, Result<Reply, Failure>),
     /// The volume now belongs to another gateway: disconnect its clients.
@@ -64,11 +64,11 @@ pub struct Core {
     /// The managers' last view. It may be newer than an attachment that is about to begin.
     view: View,
     heartbeat_at: Moment,
-    /// Whether something may be under way. Set whenever something may begin, and determined again by each tick.
+    /// Whether something may be in flight. Set whenever work may start, and recomputed by each tick.
     busy: bool,
     was_busy_at_tick: bool,
     /// Whether clients have sent any request since the last heartbeat.
-    asked: bool,
+    had_requests: bool,
     /// Whether clients are idle and no replica needs repair. Determined by each heartbeat, and cleared when that ends.
     calm: bool,
     outputs: Vec<Output>,
@@ -89,7 +89,7 @@ impl Core {
             heartbeat_at: Moment::ZERO,
             busy: false,
             was_busy_at_tick: false,
-            asked: false,
+            had_requests: false,
             calm: false,
             outputs: Vec::new(),
         }
@@ -218,7 +218,7 @@ impl Core {
 
     /// A message has arrived from a storage node.
     pub fn on_message(&mut self, node: NodeId, message: Message, now: Moment) {
-        self.links.heard(node, now);
+        self.links.note_message(node, now);
         match message {
             Message::Positions(positions) => {
                 let more_credit = self.links.set_credit(node, &positions);
@@ -291,7 +291,7 @@ impl Core {
             return false;
         };
         volume.submit(ticket, operation, now, &mut self.links);
-        (self.busy, self.asked) = (true, true);
+        (self.busy, self.had_requests) = (true, true);
         self.collect(id, now);
         true
     }
@@ -336,7 +336,8 @@ impl Core {
     /// Lets time pass.
     pub fn tick(&mut self, now: Moment) {
         if now >= self.heartbeat_at {
-            self.calm = !std::mem::take(&mut self.asked) && self.volumes.values().all(Volume::is_whole);
+            self.calm =
+                !std::mem::take(&mut self.had_requests) && self.volumes.values().all(Volume::is_whole);
             self.heartbeat_at = now.next_multiple(self.heartbeat_every());
             self.heartbeat(now);
         }
@@ -348,7 +349,7 @@ impl Core {
         }
         self.busy = self.volumes.values().any(Volume::is_busy);
         self.was_busy_at_tick = self.busy;
-        self.calm = self.calm && !self.asked && self.volumes.values().all(Volume::is_whole);
+        self.calm = self.calm && !self.had_requests && self.volumes.values().all(Volume::is_whole);
     }
 
     /// The state of one volume.
@@ -434,7 +435,7 @@ impl Core {
     fn collect(&mut self, id: VolumeId, now: Moment) {
         let Some(volume) = self.volumes.get_mut(&id) else { return };
         let was_lossy = volume.is_lossy();
-        volume.settle(now, &mut self.links);
+        volume.advance(now, &mut self.links);
         if volume.is_lossy() && !was_lossy && !volume.attachment().purpose.is_steward() {
             self.outputs.push(Output::Lossy(id));
         }

@@ -41,7 +41,7 @@ pub struct ReplicaStatus {
     pub node: String,
     /// Its health.
     pub health: VoterHealth,
-    /// Whether it surely has every acknowledged write, so that it may go on alone (rule C3).
+    /// Whether it surely has every acknowledged write, so that it may continue alone (rule C3).
     pub whole: bool,
     /// Whether it came back from a loss of power and may still lack accepted writes (rule A2).
     pub shaken: bool,

@@ -31,15 +31,16 @@ impl Snapshots {
     /// Sets the snapshots that the cluster managers want taken in this attachment.
     pub(super) fn want(&mut self, taking: &[SnapshotId]) {
         self.due = taking.iter().copied().filter(|id| *id > self.placed_to).collect();
-        // A view with a newer snapshot but without this one has settled this one. A view without any newer one may be
-        // old.
+        // If a view has a newer snapshot but not this one, the managers are finished with this one. A view without a
+        // newer one may just be old.
         let newest = taking.iter().copied().max().unwrap_or_default();
         self.placed.retain(|id, _| *id >= newest || taking.contains(id));
     }
 
     /// Places the due snapshots once all segments are able to. N2: this is one step, in which nothing else happens to
     /// the volume. So a snapshot contains all pieces of every request that was answered before, and none of later ones.
-    /// It may contain some pieces of a request under way, as after a crash at this moment. Returns whether it placed any.
+    /// It may contain some pieces of a request in flight, as after a crash at this moment. Returns whether it placed
+    /// any.
     pub(super) fn place(
         &mut self,
         segments: &mut [Segment],
@@ -86,13 +87,13 @@ mod tests {
     }
 
     #[test]
-    fn no_snapshot_is_placed_twice_and_settled_ones_are_forgotten() {
+    fn no_snapshot_is_placed_twice_and_finished_ones_are_forgotten() {
         let mut snapshots = Snapshots::default();
         let links = &mut LinkTable::default();
         snapshots.want(&ids(&[3, 5]));
         snapshots.place(&mut [], 0, Moment::ZERO, links);
         assert_eq!(durable(&snapshots), ids(&[3, 5]));
-        // An older view lacks new snapshots, or still has settled ones.
+        // An older view lacks new snapshots, or still has finished ones.
         snapshots.want(&ids(&[3]));
         snapshots.want(&[]);
         snapshots.want(&ids(&[2, 3, 5]));

@@ -96,9 +96,9 @@ mod tests {
     fn the_answer_is_cut_to_the_byte() {
         let question = Question::new(EXTENT_BYTES + 4096 + 100, 8192, EXTENT_BYTES);
         assert_eq!((question.segment, question.offset, question.blocks_bytes), (1, 4096, 3 * 4096));
-        let told = question.extents(&[run(1, Data), run(2, Hole)]);
-        let told: Vec<_> = told.into_iter().map(|extent| (extent.length, extent.state)).collect();
-        assert_eq!(told, [(3996, Data), (4196, Hole)]);
+        let extents = question.extents(&[run(1, Data), run(2, Hole)]);
+        let extents: Vec<_> = extents.into_iter().map(|extent| (extent.length, extent.state)).collect();
+        assert_eq!(extents, [(3996, Data), (4196, Hole)]);
     }
 
     #[test]

@@ -32,7 +32,7 @@ pub struct ViewedVolume {
 }
 
 impl Core {
-    /// Applies the managers' view. Gives up volumes that no longer belong to this process, updates the others, and
+    /// Applies the managers' view. Detaches volumes that no longer belong to this process, updates the others, and
     /// starts repairing those for which it is the steward. Ignores for each volume a view that is older than its
     /// attachment.
     pub fn on_view(&mut self, view: &View, now: Moment) {

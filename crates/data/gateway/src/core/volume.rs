@@ -77,9 +77,9 @@ pub struct Attachment {
     pub revision: u64,
 }
 
-/// A client's request under way.
+/// A client's request in flight.
 #[derive(Debug)]
-struct Open {
+struct OpenRequest {
     ticket: Ticket,
     pieces: usize,
     /// Whether its pieces begin a few at a time, and whether all of them have begun.
@@ -134,7 +134,7 @@ pub(super) struct Volume {
     retained_bytes_max: usize,
     timing: Timing,
     segments: Vec<Segment>,
-    requests: HashMap<u64, Open>,
+    requests: HashMap<u64, OpenRequest>,
     next_request: u64,
     parts: HashMap<Token, Part>,
     next_token: u64,
@@ -361,7 +361,7 @@ impl Volume {
         }
     }
 
-    /// Calls a function that means nothing to idle segments.
+    /// Calls a function for the active segments. It must have no effect on idle ones.
     fn for_active(&mut self, mut event: impl FnMut(&mut Segment)) {
         self.active.iter().for_each(|index| event(&mut self.segments[*index]));
         self.dirty.extend(&self.active);
@@ -396,23 +396,23 @@ impl Volume {
         self.mark_all_dirty();
         let delayed: Vec<u64> = self.delayed.drain(..).map(|delayed| delayed.request).collect();
         delayed.into_iter().for_each(|request| self.piece_done(request, Err(Failure::Fenced)));
-        for request in self.long.give_up() {
+        for request in self.long.cancel_all() {
             self.all_has_begun(request, Some(Failure::Fenced));
         }
     }
 
-    /// Sets the snapshots that the cluster managers want taken. [`Volume::settle`] places them.
+    /// Sets the snapshots that the cluster managers want taken. [`Volume::advance`] places them.
     pub(super) fn want_snapshots(&mut self, taking: &[SnapshotId]) {
         self.snapshots.want(taking);
     }
 
     /// Places snapshots if possible, and processes completions until there are no more.
-    pub(super) fn settle(&mut self, now: Moment, links: &mut LinkTable) {
+    pub(super) fn advance(&mut self, now: Moment, links: &mut LinkTable) {
         self.allow_serving(now, links);
         if self.snapshots.place(&mut self.segments, self.spec.size_bytes, now, links) {
             self.mark_all_dirty();
         }
-        self.go_on(now, links);
+        self.continue_long(now, links);
         while let Some(index) = self.dirty.pop_first() {
             if self.segments[index].is_fenced() && !self.fenced {
                 self.fence();
@@ -423,7 +423,7 @@ impl Volume {
             }
             let completions: Vec<Completion> = self.segments[index].completions().collect();
             completions.into_iter().for_each(|completion| self.completed(completion, now, links));
-            self.go_on(now, links);
+            self.continue_long(now, links);
             if self.segments[index].is_idle() {
                 self.active.remove(&index);
             } else {
@@ -462,7 +462,7 @@ impl Volume {
         self.in_flight_bytes += memory_bytes;
         // One more than the real pieces, so that the request cannot end before all of them have begun.
         let (data, status) = (Vec::new(), Vec::new());
-        let open = Open {
+        let open = OpenRequest {
             ticket,
             pieces: 1,
             is_long: false,
@@ -665,7 +665,7 @@ impl Volume {
         );
     }
 
-    /// Whether a change would overtake an earlier one of the same blocks that is under way or waiting.
+    /// Whether a change would overtake an earlier one of the same blocks that is in flight or waiting.
     fn must_wait(&self, request: u64, segment: usize, offset: u64, length: u64) -> bool {
         let end = offset + length;
         self.modifying.range((segment, offset)..(segment, end)).next().is_some()
@@ -681,7 +681,7 @@ impl Volume {
     fn begin_piece(&mut self, request: u64) {
         if let Some(open) = self.requests.get_mut(&request) {
             open.pieces += 1;
-            self.long.under_way += usize::from(open.is_long);
+            self.long.in_flight += usize::from(open.is_long);
         }
     }
 
@@ -707,7 +707,7 @@ impl Volume {
         let outcome = match completion {
             Completion::Done(_) => Ok(Bytes::new()),
             Completion::Read(_, data) => Ok(data),
-            Completion::Status(_, runs) => return self.status_told(&part, &runs),
+            Completion::Status(_, runs) => return self.status_arrived(&part, &runs),
             Completion::Failed(_, failure) => Err(failure),
         };
         match part {
@@ -731,7 +731,7 @@ impl Volume {
         }
     }
 
-    fn status_told(&mut self, part: &Part, runs: &[BlockRun]) {
+    fn status_arrived(&mut self, part: &Part, runs: &[BlockRun]) {
         let Part::Status { request, index, question, about } = part else { return };
         if let Some(open) = self.requests.get_mut(request) {
             open.status[*index] = about.answer(question.extents(runs));
@@ -758,11 +758,11 @@ impl Volume {
     fn piece_done(&mut self, request: u64, outcome: Result<(), Failure>) {
         let Some(open) = self.requests.get_mut(&request) else { return };
         open.pieces -= 1;
-        self.long.under_way -= usize::from(open.is_long);
+        self.long.in_flight -= usize::from(open.is_long);
         self.ended(request, outcome.err());
     }
 
-    /// Answers a request once none of its pieces is under way or still to begin. Until then, only remembers the
+    /// Answers a request once none of its pieces is in flight or still to begin. Until then, only remembers the
     /// failure.
     fn ended(&mut self, request: u64, failure: Option<Failure>) {
         let Some(open) = self.requests.get_mut(&request) else { return };
@@ -834,9 +834,9 @@ impl Volume {
             .collect();
         if missing.is_empty() {
             let is_available = self.segments.iter().all(Segment::is_available);
-            return if is_available { "" } else { "no majority of replicas is in sync yet" }.to_owned();
+            return if is_available { "" } else { "no majority of copies is in sync yet" }.to_owned();
         }
         let missing: Vec<String> = missing.into_iter().collect();
-        format!("no majority of replicas: those on {} are missing", missing.join(", "))
+        format!("no majority of copies: those on {} are missing", missing.join(", "))
     }
 }

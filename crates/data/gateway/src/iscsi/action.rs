@@ -1,4 +1,4 @@
-//! What a target asks of whoever runs it.
+//! The actions that a target needs from the shell.
 
 use crate::core::ClientOperation;
 use quoin_iscsi::ProtocolError;
@@ -18,7 +18,7 @@ pub struct TaskId(pub u64);
 pub enum Action<L> {
     /// Pass an operation to the core, and its outcome to [`Target::on_reply`](super::Target::on_reply).
     Submit {
-        /// Whose it is.
+        /// Its session.
         session: SessionId,
         /// The command. It has one operation at a time.
         task: TaskId,
@@ -27,7 +27,7 @@ pub enum Action<L> {
     },
     /// Withdraw the operations of these commands from the core. The target ignores their outcomes.
     Withdraw {
-        /// Whose they are.
+        /// Their session.
         session: SessionId,
         /// The commands, in ascending order.
         tasks: Vec<TaskId>,
@@ -106,7 +106,7 @@ pub enum Ending {
     #[error("the volume moves to another gateway")]
     Moved,
     /// The volume's attachment has ended.
-    #[error("the volume is no longer this gateway's")]
+    #[error("this gateway no longer has the volume")]
     Fenced,
 }
 

@@ -3,7 +3,7 @@
 use bytes::BytesMut;
 use quoin_iscsi::{Buffer, Sink};
 
-/// The way to one initiator. The defaults know no limits.
+/// The connection to one initiator. By default, it has no limits.
 pub trait Link: Sink {
     /// What the session may make the gateway hold.
     fn room(&self) -> Room {
@@ -11,7 +11,7 @@ pub trait Link: Sink {
     }
 
     /// The session holds this much now.
-    fn hold(&mut self, _held: Held) {}
+    fn hold(&mut self, _held: SessionMemory) {}
 
     /// Memory for this many bytes of a write, if there is a better place than the heap.
     fn buffer(&mut self, _bytes: usize) -> Option<Box<dyn Buffer>> {
@@ -29,7 +29,7 @@ impl Link for BytesMut {}
 /// The limits of a session.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Room {
-    /// The most commands under way.
+    /// The most commands in flight.
     pub commands: usize,
     /// The most bytes for one client.
     pub share_bytes: usize,
@@ -45,7 +45,7 @@ impl Room {
 
 /// The data of a session's commands, from its arrival, or the request for it, until their end.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub struct Held {
+pub struct SessionMemory {
     /// How much it is.
     pub bytes: usize,
     /// Whether the initiator owes some of it.

@@ -9,7 +9,7 @@ use std::net::IpAddr;
 /// An initiator, as far as it is known.
 #[derive(Clone, Debug)]
 pub struct Applicant {
-    /// What it has said and proven.
+    /// The names that it has sent, and its authenticated user.
     pub caller: Caller,
     /// Where it connects from.
     pub address: IpAddr,
@@ -20,7 +20,7 @@ pub struct Applicant {
 pub enum Denial {
     /// No rule is for this initiator.
     #[error("no [[allow]] rule in `iscsi_access_file` fits this initiator's name and address")]
-    Stranger,
+    UnknownInitiator,
     /// The rules allow no discovery.
     #[error("`discovery` is off in `iscsi_access_file`; log in with the target's name")]
     NoDiscovery,
@@ -48,7 +48,7 @@ impl Denial {
     /// The login's status (RFC 7143, 11.13.5).
     pub fn refusal(&self) -> Refusal {
         match self {
-            Self::Stranger | Self::NoDiscovery | Self::NotAnonymously(_) | Self::NotForUser(_) => {
+            Self::UnknownInitiator | Self::NoDiscovery | Self::NotAnonymously(_) | Self::NotForUser(_) => {
                 Refusal::Forbidden
             }
             Self::ForeignName(_) | Self::NoVolume => Refusal::NotFound,
@@ -59,19 +59,19 @@ impl Denial {
 }
 
 impl Applicant {
-    /// It, in the words of the rules.
+    /// The initiator, as the access rules see it.
     pub fn initiator(&self) -> Initiator<'_> {
         Initiator { name: &self.caller.initiator, address: self.address, user: self.caller.user.as_deref() }
     }
 
-    /// It, in the words of the logical unit.
+    /// The initiator, as the logical unit sees it.
     pub fn port(&self) -> InitiatorPort {
         InitiatorPort { name: self.caller.initiator.clone(), isid: self.caller.isid.0 }
     }
 
     /// What it must prove.
     pub fn authentication(&self, rules: &Rules) -> Result<Authentication, Denial> {
-        let for_login = rules.login(self.initiator()).ok_or(Denial::Stranger)?;
+        let for_login = rules.login(self.initiator()).ok_or(Denial::UnknownInitiator)?;
         match self.caller.target {
             Some(_) => Ok(for_login),
             None => rules.discovery(self.initiator()).ok_or(Denial::NoDiscovery),

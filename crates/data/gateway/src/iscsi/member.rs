@@ -2,7 +2,7 @@
 //! target's business.
 
 use super::action::{Action, Ending, Probe, SessionId, TaskId};
-use super::link::{Held, Link};
+use super::link::{Link, SessionMemory};
 use super::target::Common;
 use super::tasks::{Stage, Task, Tasks};
 use super::translate;
@@ -80,7 +80,7 @@ impl<L: Link> Member<L> {
         Ok(())
     }
 
-    /// Goes on with the commands that need not wait any longer, and fits the window to the memory that is left.
+    /// Resumes the commands that need not wait any longer, and fits the window to the memory that is left.
     pub(super) fn resume(&mut self, common: &mut Common<L>) {
         while let Some((task, stage)) = self.next_ready(common).and_then(|id| self.tasks.take(id)) {
             match stage {
@@ -101,7 +101,7 @@ impl<L: Link> Member<L> {
         !aborted.is_empty()
     }
 
-    /// Takes commands out of the list and out of the core, without a word to the protocol.
+    /// Takes commands out of the list and out of the core, without telling the initiator.
     pub(super) fn forget(&mut self, is_meant: impl Fn(&Task) -> bool, common: &mut Common<L>) -> Vec<Task> {
         let (mut forgotten, mut tasks) = (Vec::new(), Vec::new());
         while let Some((task, stage)) =
@@ -222,9 +222,9 @@ impl<L: Link> Member<L> {
         self.step(task, step, common);
     }
 
-    fn held(&self) -> Held {
+    fn held(&self) -> SessionMemory {
         let totals = self.tasks.totals();
         let bytes = totals.data_bytes + self.session.held_bytes();
-        Held { bytes, is_receiving: totals.receiving > 0, is_starved: totals.starved > 0 }
+        SessionMemory { bytes, is_receiving: totals.receiving > 0, is_starved: totals.starved > 0 }
     }
 }

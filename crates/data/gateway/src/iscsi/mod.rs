@@ -17,7 +17,7 @@ mod usage;
 mod window;
 
 pub use action::{Action, Commit, Ending, Probe, SessionId, TaskId};
-pub use link::{Held, Link, Room};
+pub use link::{Link, Room, SessionMemory};
 pub use member::Entry;
 pub use redirect::{Owner, Redirects, Verdict, nearest};
 pub use target::Target;

@@ -2,7 +2,7 @@
 //!
 //! The initiator is sent there. If it is back soon, and the owner has seen no login since, it cannot reach the owner.
 //! Then this gateway takes the volume over, unless others use it there: the volume would bounce between them. Nobody
-//! is sent to an owner that seems gone, because each vain attempt makes an initiator wait longer.
+//! is sent to an owner that seems gone, because each failed attempt makes an initiator wait longer.
 
 use quoin_api::v1;
 use quoin_types::{Epoch, IscsiUsage, Moment, VolumeId};
@@ -19,7 +19,7 @@ const ARRIVAL_MAX: Duration = Duration::from_secs(1);
 /// The most redirects that are remembered.
 const REMEMBERED_MAX: usize = 4096;
 
-/// What the cluster managers say of the gateway that has a volume, or is meant to.
+/// The gateway that has a volume, or is about to get it, as the cluster managers describe it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Owner {
     /// The volume's last epoch.
@@ -28,7 +28,7 @@ pub struct Owner {
     pub usage: Option<IscsiUsage>,
     /// The time since its last report.
     pub silent: Duration,
-    /// Whether its report is overdue, or its portal refuses connections. The managers take longer to give it up.
+    /// Whether its report is overdue, or its portal refuses connections. The managers take longer to notice that.
     pub seems_gone: bool,
 }
 
@@ -65,7 +65,7 @@ struct Sent {
     at: Moment,
     /// The epoch, and the number of logins in it.
     progress: (Epoch, Option<u64>),
-    /// Whether the one before it was in vain.
+    /// Whether the one before it led to no login.
     is_repeated: bool,
 }
 
@@ -76,28 +76,28 @@ impl Redirects {
         self.taken.retain(|_, at| now < *at + REMEMBER);
         let key = (volume, initiator.to_owned());
         let progress = (owner.epoch, owner.usage.as_ref().map(|usage| usage.logins));
-        let in_vain = self.sent.get(&key).filter(|sent| sent.progress == progress);
+        let failed = self.sent.get(&key).filter(|sent| sent.progress == progress);
         // One login that breaks must not undo a planned move, so a successor gets a second chance.
-        let is_second_chance = owner.usage.is_none() && in_vain.is_some_and(|sent| !sent.is_repeated);
-        let is_repeated = in_vain.is_some();
-        let in_vain_for = in_vain.filter(|_| !is_second_chance).map(|sent| now.since(sent.at));
+        let is_second_chance = owner.usage.is_none() && failed.is_some_and(|sent| !sent.is_repeated);
+        let is_repeated = failed.is_some();
+        let failed_for = failed.filter(|_| !is_second_chance).map(|sent| now.since(sent.at));
         let is_alone =
             owner.usage.as_ref().is_none_or(|usage| usage.sole_initiator.as_deref() == Some(initiator));
         let may_take = is_alone && !self.taken.contains_key(&volume);
-        if may_take && (owner.seems_gone || in_vain_for.is_some_and(|time| time >= ARRIVAL_MAX)) {
+        if may_take && (owner.seems_gone || failed_for.is_some_and(|time| time >= ARRIVAL_MAX)) {
             self.sent.remove(&key);
             self.taken.insert(volume, now);
             return Verdict::TakeOver;
         }
         // An owner that has been silent ever since may be dead.
-        if in_vain_for.is_some_and(|time| may_take || owner.silent >= time) {
+        if failed_for.is_some_and(|time| may_take || owner.silent >= time) {
             return Verdict::Wait;
         }
         if self.sent.len() == REMEMBERED_MAX {
             self.sent.pop_first();
         }
         self.sent.insert(key, Sent { at: now, progress, is_repeated });
-        if owner.seems_gone && in_vain_for.is_none() { Verdict::Wait } else { Verdict::Redirect }
+        if owner.seems_gone && failed_for.is_none() { Verdict::Wait } else { Verdict::Redirect }
     }
 }
 

@@ -20,7 +20,7 @@ use quoin_types::Moment;
 use reservations::OpenCommit;
 use std::collections::{BTreeMap, VecDeque};
 
-/// The target of one volume, for the time of one attachment. What its sessions sent never runs in a later one.
+/// The target of one volume, for the time of one attachment. Its commands never run in a later attachment.
 ///
 /// After each call that changes it, carry out [`Target::next_action`] until there is none, and then send what the
 /// links have queued. Call [`Target::tick`] at [`Target::deadline`]. Calls for a session that has ended do nothing.
@@ -52,7 +52,7 @@ pub(super) struct Common<L> {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Phase {
     Serving,
-    /// The commands under way are answered, and no others begin.
+    /// The commands in flight are answered, and no others begin.
     Stopping {
         until: Moment,
     },
@@ -118,14 +118,14 @@ impl<L: Link> Target<L> {
                 Err(error) => self.close(id, error.into(), now),
             }
         }
-        self.settle_session(id, now);
+        self.resume_session(id, now);
     }
 
     /// Takes the outcome of an [`Action::Submit`].
     pub fn on_reply(&mut self, id: SessionId, task: TaskId, reply: Result<Reply, Failure>, now: Moment) {
         let Some(member) = self.members.get_mut(&id) else { return };
         match member.on_reply(task, reply, &mut self.common) {
-            Ok(()) => self.settle_session(id, now),
+            Ok(()) => self.resume_session(id, now),
             Err(reason) => self.close(id, reason, now),
         }
     }
@@ -155,8 +155,8 @@ impl<L: Link> Target<L> {
         self.members.get_mut(&id).map(|member| &mut *member.session)
     }
 
-    /// Does what has become possible through an event that concerns one session.
-    fn settle_session(&mut self, id: SessionId, now: Moment) {
+    /// Resumes the work that an event of one session has unblocked.
+    fn resume_session(&mut self, id: SessionId, now: Moment) {
         if let Some(member) = self.members.get_mut(&id) {
             member.resume(&mut self.common);
         }
@@ -165,7 +165,7 @@ impl<L: Link> Target<L> {
     }
 
     /// The same for an event that may concern all.
-    fn settle(&mut self, now: Moment) {
+    fn resume_all(&mut self, now: Moment) {
         self.members.values_mut().for_each(|member| member.resume(&mut self.common));
         self.plan_reservations();
         self.wind_down(now);

@@ -31,7 +31,7 @@ pub(super) enum Stage {
     Committing,
 }
 
-/// Sums over all tasks, so that the usual command needs no look at the others.
+/// Sums over all tasks, so that the usual command need not check the others.
 #[derive(Clone, Copy, Default, Debug)]
 pub(super) struct Totals {
     pub(super) data_bytes: usize,

@@ -1,4 +1,4 @@
-//! Translates between the words of iSCSI, the logical unit and the core.
+//! Translates between the types of iSCSI, the logical unit and the core.
 
 use crate::core::{ClientOperation, Reply, StatusExtent};
 use quoin_iscsi::Command;

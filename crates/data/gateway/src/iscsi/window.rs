@@ -25,14 +25,14 @@ impl Window {
         Self { first_burst_bytes: first_burst_bytes.max(1) as usize, wanted: COMMANDS_AT_FIRST }
     }
 
-    /// This many commands are under way.
+    /// This many commands are in flight.
     pub(super) fn used(&mut self, commands: usize) {
         if commands >= self.wanted {
             self.wanted = (self.wanted * 2).min(COMMANDS_MAX);
         }
     }
 
-    /// How many commands may be under way. Never 0, so that every session makes progress.
+    /// How many commands may be in flight. Never 0, so that every session makes progress.
     pub(super) fn commands(&self, room: Room, held_bytes: usize) -> u32 {
         let fitting = allowance(room, held_bytes) / self.first_burst_bytes;
         fitting.min(room.commands).clamp(1, self.wanted) as u32

@@ -1,4 +1,4 @@
-//! Long requests without data: few of their pieces are under way at once, other requests do not wait for them, and
+//! Long requests without data: few of their pieces are in flight at once, other requests do not wait for them, and
 //! changes of the same blocks keep their order.
 
 use crate::world::{VOLUME, World};
@@ -42,7 +42,7 @@ fn others_do_not_wait_for_a_long_request() {
     assert!(read(&mut world, 70 * MIB, 4096) == [7; 4096]);
 }
 
-/// A client finds what it has written, even if an earlier request for the same blocks is still under way. That may be
+/// A client finds what it has written, even if an earlier request for the same blocks is still in flight. That may be
 /// its own, sent on a connection that it has given up.
 #[test]
 fn changes_of_the_same_blocks_keep_their_order() {

@@ -87,7 +87,7 @@ struct Run {
 #[derive(Default)]
 struct Snapshots {
     last: u64,
-    /// Snapshots being taken in this attachment. If no change was under way, with the volume's contents at that moment.
+    /// Snapshots being taken in this attachment. If no change was in flight, with the volume's contents at that moment.
     taking: BTreeMap<SnapshotId, Option<Twin>>,
     ready: BTreeMap<SnapshotId, Option<Twin>>,
 }
@@ -105,7 +105,7 @@ impl Run {
         }
     }
 
-    /// A range of any alignment that overlaps no request under way. The checker of histories tests overlapping
+    /// A range of any alignment that overlaps no request in flight. The checker of histories tests overlapping
     /// requests.
     fn free_range(&mut self, aligned: bool) -> Option<(u64, u64)> {
         let grain = if aligned { 4096 } else { 1 };
@@ -229,7 +229,7 @@ impl Run {
         }
     }
 
-    /// Damages one node before an attach, while some writes are under way and the replicas differ. Nothing can be
+    /// Damages one node before an attach, while some writes are in flight and the replicas differ. Nothing can be
     /// repaired until a gateway has started its epoch, so an attach tolerates damage on one node only.
     fn rot_once_before_an_attach(&mut self) {
         self.world.heal();
@@ -246,7 +246,7 @@ impl Run {
         }
     }
 
-    /// Waits for all requests under way.
+    /// Waits for all requests in flight.
     fn finish_changes(&mut self) {
         self.world.heal();
         while let Some((ticket, _)) = self.pending.first_key_value() {
@@ -256,8 +256,8 @@ impl Run {
         }
     }
 
-    /// The cluster managers want a snapshot taken. It is placed at once unless an attach is under way. Its contents are
-    /// then known, if no change is under way either.
+    /// The cluster managers want a snapshot taken. It is placed at once unless an attach is in flight. Its contents are
+    /// then known, if no change is in flight either.
     fn take_snapshot(&mut self) {
         self.snapshots.last += 1;
         let is_known =
@@ -317,7 +317,7 @@ impl Run {
         }
     }
 
-    /// The gateway's process is gone. Changes under way may or may not have been made.
+    /// The gateway's process is gone. Changes in flight may or may not have been made.
     fn forget_pending(&mut self) {
         self.take_replies();
         for (_, pending) in std::mem::take(&mut self.pending) {

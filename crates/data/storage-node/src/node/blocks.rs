@@ -5,8 +5,8 @@ use quoin_types::SessionId;
 use quoin_wire::{BlockStatus, BlockStatusReply, Message};
 
 impl Node {
-    pub(super) fn on_block_status(&mut self, session: SessionId, asked: &BlockStatus) -> Result<(), Fatal> {
-        let BlockStatus { id, replica, epoch, after, offset, length, since, for_write } = *asked;
+    pub(super) fn on_block_status(&mut self, session: SessionId, request: &BlockStatus) -> Result<(), Fatal> {
+        let BlockStatus { id, replica, epoch, after, offset, length, since, for_write } = *request;
         let range = offset..offset.saturating_add(length);
         let result = match self.may_read_range(replica, epoch, after, &range) {
             Ok(()) => {

@@ -177,7 +177,7 @@ impl Node {
         }
         debug_assert!(self.appended.is_empty(), "a position must be in the journal before it is reported");
         let moved = std::mem::take(&mut self.moved);
-        let mut told: Vec<(SessionId, Position)> = moved
+        let mut positions: Vec<(SessionId, Position)> = moved
             .into_iter()
             .filter_map(|id| {
                 let replica = self.replicas.get(&id)?;
@@ -190,8 +190,8 @@ impl Node {
                 Some((replica.session()?, position))
             })
             .collect();
-        told.sort_unstable_by_key(|(session, position)| (*session, position.replica));
-        for chunk in told.chunk_by(|a, b| a.0 == b.0) {
+        positions.sort_unstable_by_key(|(session, position)| (*session, position.replica));
+        for chunk in positions.chunk_by(|a, b| a.0 == b.0) {
             let session = chunk[0].0;
             self.grant(session);
             self.send_positions(session, chunk.iter().map(|(_, position)| *position).collect());

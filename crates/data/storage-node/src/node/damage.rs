@@ -48,7 +48,7 @@ impl Site {
 
 impl Display for Site {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "extent {} of replica {}", self.extent, self.replica)?;
+        write!(f, "extent {} of copy {}", self.extent, self.replica)?;
         self.snapshot.map_or(Ok(()), |snapshot| write!(f, " (kept for snapshot {snapshot})"))
     }
 }
@@ -71,7 +71,7 @@ struct Item {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Step {
     Inspecting,
-    Asked(Moment),
+    Reported(Moment),
 }
 
 /// All known damage on a disk.
@@ -152,8 +152,8 @@ impl Damages {
     }
 
     /// Stops waiting for gateways that have not answered.
-    fn give_up_waiting(&mut self, now: Moment) {
-        let late = |step: &Step| matches!(step, Step::Asked(at) if now.since(*at) >= ANSWER_MAX);
+    fn expire_reports(&mut self, now: Moment) {
+        let late = |step: &Step| matches!(step, Step::Reported(at) if now.since(*at) >= ANSWER_MAX);
         for (_, (site, _)) in self.steps.extract_if(|_, (_, step)| late(step)) {
             if let Some(item) = self.items.get_mut(&site) {
                 item.retry_at = now + ASK_AGAIN;
@@ -265,7 +265,7 @@ impl Node {
 
     /// Takes the next step for each replica's damage: inspects an extent, or reports it to the gateway.
     pub(super) fn tick_damage(&mut self, now: Moment) -> Result<(), Fatal> {
-        self.damages.give_up_waiting(now);
+        self.damages.expire_reports(now);
         self.damages.due = false;
         for id in self.damages.idle_replicas() {
             // A resync also replaces what is listed, and an incomplete replica must not be repaired (rule S2).
@@ -280,7 +280,7 @@ impl Node {
                 continue;
             }
             let (Site { snapshot, extent, .. }, version, tried) = (site, item.version, item.tried.clone());
-            self.damages.steps.insert(id, (site, Step::Asked(now)));
+            self.damages.steps.insert(id, (site, Step::Reported(now)));
             let damaged = Damaged { replica: id, epoch, extent, version, tried, snapshot };
             self.send(session, Message::Damaged(damaged));
         }
@@ -309,7 +309,7 @@ impl Node {
             Ok(ExtentOutcome::Data(_)) => {
                 if self.damages.mark_whole(site) && site.snapshot.is_none() {
                     tracing::info!(replica = %site.replica, extent = %site.extent,
-                        "a damaged extent was overwritten, and is whole again");
+                        "a damaged extent was overwritten, and is intact again");
                     self.pass_on_damage(site);
                 }
             }
@@ -336,7 +336,7 @@ impl Node {
     fn confirm(&mut self, site: Site, what: impl Fn(Site) -> String) {
         let live = Site::live(site.replica, site.extent);
         match self.own_version(site) {
-            // The snapshot shares the extent with the present state, whose repair mends both.
+            // The snapshot shares the extent with the present state, whose repair fixes both.
             Ok(Some(version)) if site != live && self.own_version(live) == Ok(Some(version)) => {
                 self.damages.mark_whole(site);
                 self.suspect(live);

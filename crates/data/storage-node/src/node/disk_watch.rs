@@ -29,7 +29,7 @@ pub(super) enum Lane {
     Checkpoint,
 }
 
-/// The jobs of one kind that are under way.
+/// The jobs of one kind that are in flight.
 #[derive(Debug, Default)]
 struct Queue {
     /// Their numbers, the oldest first.

@@ -68,9 +68,9 @@ impl Effects {
 impl Node {
     /// Reports again what the cluster managers have asked for before. If the record is not durable yet, its effect will
     /// report it, because the managers rely on what they are told.
-    pub(super) fn report_again(&mut self, done: Effect, told: Output) {
+    pub(super) fn report_again(&mut self, done: Effect, report: Output) {
         if !self.effects.contains(done) {
-            self.outputs.push(told);
+            self.outputs.push(report);
         }
     }
 

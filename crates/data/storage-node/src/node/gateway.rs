@@ -29,7 +29,7 @@ impl Node {
                 self.sync_policy.ask();
                 Ok(())
             }
-            Message::BlockStatus(asked) => self.on_block_status(session, &asked),
+            Message::BlockStatus(request) => self.on_block_status(session, &request),
             Message::Heartbeat(heartbeat) => {
                 self.on_heartbeat(session, &heartbeat, now);
                 Ok(())

@@ -39,14 +39,14 @@ struct Waiting {
 
 /// The messages that wait.
 #[derive(Debug, Default)]
-pub(super) struct Held {
+pub(super) struct HeldMessages {
     streams: BTreeMap<Stream, VecDeque<Waiting>>,
     /// The map entries that are being read.
     reading: BTreeSet<Ticket>,
     tickets: u64,
 }
 
-impl Held {
+impl HeldMessages {
     fn has(&self, stream: Stream) -> bool {
         self.streams.contains_key(&stream)
     }
@@ -55,7 +55,7 @@ impl Held {
         self.streams.entry(stream).or_default().push_back(waiting);
     }
 
-    /// A message with the returned ticket waits until [`Held::entries_read`].
+    /// A message with the returned ticket waits until [`HeldMessages::entries_read`].
     pub(super) fn await_entries(&mut self) -> Ticket {
         self.tickets += 1;
         self.reading.insert(Ticket(self.tickets));
@@ -177,10 +177,10 @@ impl Node {
                 let range = read.offset..read.offset + u64::from(read.length);
                 self.is_read_held(read.replica, read.after, &range).then_some(read.replica)
             }
-            Message::BlockStatus(asked) => {
-                let range = asked.offset..asked.offset.saturating_add(asked.length);
-                (needs_device || self.is_read_held(asked.replica, asked.after, &range))
-                    .then_some(asked.replica)
+            Message::BlockStatus(request) => {
+                let range = request.offset..request.offset.saturating_add(request.length);
+                (needs_device || self.is_read_held(request.replica, request.after, &range))
+                    .then_some(request.replica)
             }
             message => ordered(message).filter(|id| needs_device || self.held.has(Stream::Replica(*id))),
         };

@@ -6,7 +6,7 @@ use quoin_types::ReplicaId;
 
 impl Node {
     /// What these replicas contain, one answer for each.
-    pub fn contents_of(&self, asked: &[u64]) -> Vec<ReplicaContents> {
+    pub fn contents_of(&self, ids: &[u64]) -> Vec<ReplicaContents> {
         let contents = |id: ReplicaId| {
             let replica = self.replicas.get(&id)?;
             let point = replica.state();
@@ -23,6 +23,6 @@ impl Node {
             })
         };
         let missing = |replica| ReplicaContents { replica, ..ReplicaContents::default() };
-        asked.iter().map(|id| contents(ReplicaId(*id)).unwrap_or_else(|| missing(*id))).collect()
+        ids.iter().map(|id| contents(ReplicaId(*id)).unwrap_or_else(|| missing(*id))).collect()
     }
 }

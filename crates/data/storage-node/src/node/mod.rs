@@ -38,7 +38,7 @@ use credit::Session;
 use damage::Damages;
 use disk_watch::{DiskWatch, Lane};
 use effects::Effects;
-use held::Held;
+use held::HeldMessages;
 use pace::Pace;
 use pull::Pulls;
 use quoin_replication::Timing;
@@ -186,7 +186,7 @@ pub struct Node {
     /// Replicas whose position must be reported.
     moved: HashSet<ReplicaId>,
     accepting: Accepting,
-    held: Held,
+    held: HeldMessages,
     effects: Effects,
     pulls: Pulls,
     damages: Damages,
@@ -239,7 +239,7 @@ impl Node {
             appended: HashSet::default(),
             moved: HashSet::default(),
             accepting: Accepting::default(),
-            held: Held::default(),
+            held: HeldMessages::default(),
             effects: Effects::default(),
             pulls: Pulls::new(limits.resync_bytes_per_second),
             damages: Damages::default(),
@@ -271,7 +271,7 @@ impl Node {
             .collect();
         for (id, meta, position) in found {
             let meta = meta.map_err(|error| quoin_store::Error::Corrupt {
-                what: format!("replica {id}"),
+                what: format!("copy {id}"),
                 detail: error.to_string(),
             })?;
             let (replica, persist) = Replica::restore(id, meta, position, power_was_lost, now, self.timing);
@@ -309,15 +309,15 @@ impl Node {
     }
 
     /// Which of these gateway processes surely hold no lease here. One that serves clients keeps renewing its leases.
-    pub fn without_lease(&self, asked: &[Vec<u8>], now: Moment) -> Vec<Vec<u8>> {
-        if asked.is_empty() {
+    pub fn without_lease(&self, instances: &[Vec<u8>], now: Moment) -> Vec<Vec<u8>> {
+        if instances.is_empty() {
             return Vec::new();
         }
         let holders: HashSet<_> =
             self.replicas.values().flat_map(|replica| replica.leases().holders(now)).collect();
         let has_none =
             |id: &&Vec<u8>| !holders.contains(&None) && !holders.contains(&InstanceId::from_slice(id));
-        asked.iter().filter(has_none).cloned().collect()
+        instances.iter().filter(has_none).cloned().collect()
     }
 
     /// The number of damaged extents that are not repaired yet.

@@ -1,7 +1,7 @@
 //! Steady backpressure. Clients may write faster than the disk can write everything in place, and the journal fills up.
 //! When it is rather full, each batch waits a little: the fuller it is, the longer. This slows clients down to what the
 //! disk can keep up with, by some milliseconds for each write. Otherwise a full journal would stop all answers for as
-//! long as a checkpoint takes. While a batch waits, it gathers in memory, and reads and heartbeats go on.
+//! long as a checkpoint takes. While a batch waits, it gathers in memory, and reads and heartbeats continue.
 
 use quoin_types::Moment;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use std::time::Duration;
 /// Up to this backlog ([`quoin_store::Engine::backlog`]), no batch waits.
 const FREE: f64 = 0.7;
 /// How long a batch waits for a journal that is nearly full. A hard disk needs that long for 64 random writes, and it is
-/// half the time after which a gateway gives up a copy that is slower than the others.
+/// half the time after which a gateway stops waiting for a copy that is slower than the others.
 const PAUSE_MAX: Duration = Duration::from_millis(500);
 
 /// Decides when the next batch may be written.

@@ -57,14 +57,14 @@ impl Node {
                 Wanted::Kept if exists => {}
                 Wanted::Kept => {
                     tracing::error!(replica = %id, segment = %assignment.segment,
-                        "this disk has lost a replica that it once had, and will not answer for it");
+                        "this disk has lost a copy that it once had, and will not answer for it");
                 }
             }
         }
         if !self.uncreated.is_empty() {
             tracing::warn!(
                 replicas = self.uncreated.len(),
-                "no space to create replicas, or the node has as many as it can hold; trying again later"
+                "no space to create copies, or the node has as many as it can hold; trying again later"
             );
         }
         let listed: HashSet<ReplicaId> = assignments.iter().map(|assignment| assignment.replica).collect();
@@ -83,7 +83,7 @@ impl Node {
     pub fn on_unwanted(&mut self, unwanted: &[ReplicaId], now: Moment) -> Result<(), Fatal> {
         for id in unwanted {
             if self.replicas.contains_key(id) {
-                tracing::info!(replica = %id, "dropping a replica that the cluster managers no longer know");
+                tracing::info!(replica = %id, "dropping a copy that the cluster managers no longer know");
                 self.remove(*id)?;
             }
         }
@@ -116,7 +116,7 @@ impl Node {
             }
             Err(quoin_store::Error::ReplicaExists(_)) => {
                 // It is not in `replicas`, so it was dropped, and only its remains are left. No current list wants it.
-                tracing::debug!(replica = %id, "an outdated list has a replica that is being dropped");
+                tracing::debug!(replica = %id, "an outdated list has a copy that is being dropped");
                 Ok(())
             }
             Err(error) => Err(error.into()),

@@ -127,7 +127,7 @@ impl Node {
         let (persist, since) = match replica.begin_resync(session, &order) {
             Ok(begun) => begun,
             Err(refusal) => {
-                // A pull under way goes on, because this order may come from a gateway that has lost the volume.
+                // A pull in progress continues, because this order may come from a gateway that has lost the volume.
                 self.report(session, &order, (0, 0), ResyncState::Failed(refusal));
                 return Ok(());
             }
@@ -307,7 +307,7 @@ impl Node {
             }
             Some(Work::Repair(repairer)) => {
                 repairer.wrote_live(offset, length);
-                return self.settle_repair(pull);
+                return self.finish_repair(pull);
             }
             _ => {}
         }

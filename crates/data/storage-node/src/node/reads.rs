@@ -160,7 +160,7 @@ impl Node {
             Ok(ReadOutcome::Mismatch { block, version }) => {
                 self.counters.damaged += 1;
                 let (id, extent, version) = (read.replica, block.extent(), Some(version));
-                let what = format!("block {block} (extent {extent}) of replica {id} is damaged");
+                let what = format!("block {block} (extent {extent}) of copy {id} is damaged");
                 self.found_damage(Site::live(id, extent), version, what);
                 ReadResult::Mismatch { extent, version }
             }
@@ -170,7 +170,7 @@ impl Node {
         Ok(())
     }
 
-    /// Answers a read that the engine could not serve. Told of damage, the gateway reads elsewhere at once.
+    /// Answers a read that the engine could not serve. If it is damage, the gateway reads elsewhere at once.
     fn read_failed(&mut self, read: &Read, error: Error) -> Result<ReadResult, Fatal> {
         let (id, offset, length) = (read.replica, read.offset, u64::from(read.length));
         let damaged = match &error {
@@ -219,7 +219,7 @@ impl Node {
                 let (id, extent) = (fetch.header.replica, fetch.extent);
                 match fetch.view {
                     None => {
-                        let what = format!("block {block} (extent {extent}) of replica {id} is damaged");
+                        let what = format!("block {block} (extent {extent}) of copy {id} is damaged");
                         self.found_damage(Site::live(id, extent), Some(version), what);
                     }
                     // An inspection shows whether the snapshot shares the block with the present state.

@@ -58,7 +58,7 @@ impl Node {
             let request = repairer.request(position.unwrap_or_default());
             self.outputs.push(Output::SendPeer(id, request));
         }
-        self.settle_repair(id)
+        self.finish_repair(id)
     }
 
     pub(super) fn on_repair_fetched(
@@ -70,7 +70,7 @@ impl Node {
         let Some(pull) = self.pulls.get_mut(id) else { return Ok(()) };
         let Work::Repair(repairer) = &mut pull.work else { return Ok(()) };
         match repairer.on_fetch(reply) {
-            Ok(()) => self.settle_repair(id),
+            Ok(()) => self.finish_repair(id),
             Err(PullError::Refused(Refusal::Behind)) => {
                 pull.resume_at = now + ASK_AGAIN;
                 Ok(())
@@ -86,7 +86,7 @@ impl Node {
     }
 
     /// Stores the extent as soon as that is allowed.
-    pub(super) fn settle_repair(&mut self, id: PullId) -> Result<(), Fatal> {
+    pub(super) fn finish_repair(&mut self, id: PullId) -> Result<(), Fatal> {
         let Some(pull) = self.pulls.get_mut(id) else { return Ok(()) };
         let Work::Repair(repairer) = &pull.work else { return Ok(()) };
         let (replica, order) = (pull.replica, repairer.order().clone());

@@ -31,9 +31,9 @@ pub(super) struct Scrubber {
     rate: Option<Rate>,
     interval: Duration,
     scrub: Scrub,
-    /// When the step under way began, and whether clients were working then.
+    /// When the current step began, and whether clients were working then.
     running: Option<(Moment, bool)>,
-    /// Where the next probe reads, and whether one is under way.
+    /// Where the next probe reads, and whether one is in progress.
     probe: Scrub,
     is_probing: bool,
     /// When the last step or probe began.
@@ -79,7 +79,7 @@ impl Scrubber {
         self.ticked.since(self.lap_ended)
     }
 
-    /// The step under way has read this many bytes.
+    /// The current step has read this many bytes.
     fn ended(&mut self, bytes: u64) {
         if let (Some((began, clients_work)), Some(rate)) = (self.running.take(), &mut self.rate) {
             let parts = if clients_work { GIVE_WAY } else { 1 };

@@ -20,7 +20,7 @@ const APPLY_WITHIN: Duration = Duration::from_millis(10);
 const APPLY_BYTES: u64 = 1 << 20;
 /// How often to look for space to free or to allocate, if nothing else happens on the data file.
 const CHECK_SPACE_EVERY: Duration = Duration::from_millis(200);
-/// For this many writes after a client has asked for a sync, one begins unasked, as it will probably ask again.
+/// A client that has asked for a sync will probably ask again. So this many of the next writes are synced at once.
 const EAGER_WRITES: u32 = 8;
 
 /// The data that waits for a job.
@@ -51,9 +51,9 @@ pub(super) struct SyncPolicy {
     asked: bool,
     /// The number of writes since a client last asked for a sync.
     writes_since_asked: u32,
-    /// When the sync under way began, and the bytes that it covers.
+    /// When the current sync began, and the bytes that it covers.
     syncing: Option<(Moment, u64)>,
-    /// When the device has had its rest after the last sync.
+    /// When the pause after the last sync ends.
     rested: Moment,
     applying: bool,
     /// Whether the next pass must look for space to free or to allocate, even without records to apply.
@@ -87,7 +87,7 @@ impl SyncPolicy {
         self.to_sync.since.get_or_insert(now);
     }
 
-    /// Writes wait for space that only a checkpoint frees, so the next sync does not wait for the device's rest.
+    /// Writes wait for space that only a checkpoint frees, so the next sync starts without the usual pause.
     pub(super) fn end_rest(&mut self) {
         self.rested = Moment::ZERO;
     }
@@ -133,12 +133,12 @@ impl SyncPolicy {
         self.checks_space |= bytes == 0;
     }
 
-    /// Asks for a look at space: there may be some to free or to allocate.
+    /// Asks for a check of the free space: there may be some to free or to allocate.
     pub(super) fn check_space(&mut self) {
         self.checks_space = true;
     }
 
-    /// Asks for a look at space now and then. Returns whether it did.
+    /// Asks for a check of the free space now and then. Returns whether it did.
     pub(super) fn tick(&mut self, now: Moment) -> bool {
         let checks = now.since(self.checked) >= CHECK_SPACE_EVERY;
         if checks {

@@ -50,8 +50,8 @@ impl Node {
                 self.engine.uncached(write.replica, View::Live, write.offset, write.data.len() as u64)
             }
             Message::Zero(zero) => self.engine.uncached_to_zero(zero.replica, zero.offset, zero.length),
-            Message::BlockStatus(asked) => {
-                self.engine.uncached_for_runs(asked.replica, asked.since, asked.offset, asked.length)
+            Message::BlockStatus(request) => {
+                self.engine.uncached_for_runs(request.replica, request.since, request.offset, request.length)
             }
             _ => None,
         };

@@ -36,7 +36,7 @@ fn order(node: &mut Node, session: SessionId, epoch: u64) -> Vec<Output> {
 
 /// If it did, the replica would wait for ever, because its gateway would not know that the resync has ended.
 #[test]
-fn an_order_under_a_former_epoch_does_not_end_the_resync_under_way() {
+fn an_order_under_a_former_epoch_does_not_end_the_resync_in_flight() {
     let mut node = node(64);
     node.on_assignments(&[assignment(REPLICA, 16)], NOW).unwrap();
     let former = opened_by(&mut node, 1);

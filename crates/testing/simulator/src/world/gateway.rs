@@ -312,7 +312,7 @@ impl World {
                     }
                 }
                 Output::Connect(node, address) => self.keep_session(index, node, &address),
-                Output::Cut(node, _) => self.disconnect_node_later(index, node),
+                Output::Disconnect(node, _) => self.disconnect_node_later(index, node),
                 Output::Fenced(volume) => self.lose_volume(index, volume),
                 // These clients do not ask which attachment they use, and cache nothing.
                 Output::Lossy(_) => {}

@@ -1,4 +1,4 @@
-//! Long requests: one may cover a terabyte, in thousands of pieces. Only a few pieces are under way at a time, so that
+//! Long requests: one may cover a terabyte, in thousands of pieces. Only a few pieces are in flight at a time, so that
 //! other requests are answered as quickly as ever.
 //!
 //! Changes of the same blocks are made in the order in which they arrived: a later one waits until the long request is
@@ -12,7 +12,7 @@ use quoin_types::{BLOCK_BYTES, Moment};
 use std::collections::VecDeque;
 use std::ops::Range;
 
-/// How many pieces of long requests may be under way on a volume. A request with no more pieces than this is not long.
+/// How many pieces of long requests may be in flight on a volume. A request with no more pieces than this is not long.
 const PIECES_MAX: usize = 8;
 
 /// An operation on a range that may be long, because neither the request nor the answer carries data.
@@ -28,7 +28,7 @@ pub(super) enum Sweep {
     Cache,
 }
 
-/// Whether only a few pieces of a request are under way at a time.
+/// Whether only a few pieces of a request are in flight at a time.
 pub(in crate::core) const fn is_long(length: u64, piece_bytes: u64) -> bool {
     length > PIECES_MAX as u64 * piece_bytes
 }
@@ -56,8 +56,8 @@ struct Rest {
 #[derive(Debug, Default)]
 pub(super) struct LongRequests {
     rests: VecDeque<Rest>,
-    /// The pieces of long requests that are under way.
-    pub(super) under_way: usize,
+    /// The pieces of long requests that are in flight.
+    pub(super) in_flight: usize,
 }
 
 impl LongRequests {
@@ -73,7 +73,7 @@ impl LongRequests {
     }
 
     /// Drops everything that has not begun. Returns the requests that it belonged to.
-    pub(super) fn give_up(&mut self) -> Vec<u64> {
+    pub(super) fn cancel_all(&mut self) -> Vec<u64> {
         self.rests.drain(..).map(|rest| rest.request).collect()
     }
 }
@@ -103,7 +103,7 @@ impl Volume {
         }
         if let Some(open) = self.requests.get_mut(&request) {
             (open.is_long, open.has_begun) = (true, false);
-            self.long.under_way += open.pieces;
+            self.long.in_flight += open.pieces;
         }
         self.long.rests.push_back(Rest { request, sweep, range, durable });
     }
@@ -117,9 +117,9 @@ impl Volume {
         }
     }
 
-    /// Begins as many pieces of long requests as may be under way.
-    pub(super) fn go_on(&mut self, now: Moment, links: &mut LinkTable) {
-        while self.long.under_way < PIECES_MAX
+    /// Begins as many pieces of long requests as may be in flight.
+    pub(super) fn continue_long(&mut self, now: Moment, links: &mut LinkTable) {
+        while self.long.in_flight < PIECES_MAX
             && let Some(Rest { request, sweep, mut range, durable }) = self.long.rests.pop_front()
         {
             let has_failed = self.requests.get(&request).is_none_or(|open| open.failure.is_some());
@@ -141,7 +141,7 @@ impl Volume {
         }
     }
 
-    /// All pieces of a long request have begun, or the rest was given up.
+    /// All pieces of a long request have begun, or the rest was cancelled.
     pub(super) fn all_has_begun(&mut self, request: u64, failure: Option<Failure>) {
         if let Some(open) = self.requests.get_mut(&request) {
             open.has_begun = true;

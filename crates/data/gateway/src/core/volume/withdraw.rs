@@ -1,4 +1,4 @@
-//! Takes back a request that its client has given up. While a volume has no majority, each retry would otherwise leave
+//! Withdraws a request that its client has aborted. While a volume has no majority, each retry would otherwise leave
 //! another copy in memory.
 
 use super::{LinkTable, Part, Reply, Ticket, Volume};

@@ -27,7 +27,7 @@ impl<L: Link> Target<L> {
         if refusal.is_none() && function == Function::TargetColdReset {
             self.end_each(|_| true, || Ending::Reset, now);
         }
-        self.settle(now);
+        self.resume_all(now);
     }
 
     fn carry_out(&mut self, function: Function, asker: SessionId) {
@@ -52,7 +52,7 @@ fn refusal(function: Function, lun: Lun, access: Access) -> Option<Managed> {
     if lun != VOLUME && !is_for_target(function) {
         return Some(Managed::NoSuchLun);
     }
-    // Who may only read must not abort the writes of others, or break their reservation.
+    // A read-only session must not abort the writes of others, or break their reservation.
     (access == Access::ReadOnly && function != Function::AbortTaskSet).then_some(Managed::Forbidden)
 }
 

@@ -29,7 +29,7 @@ struct Doubt {
 }
 
 impl Probes {
-    /// Makes a new session wait for another one. Returns the probe to send, unless one is under way.
+    /// Makes a new session wait for another one. Returns the probe to send, unless one is in flight.
     pub(super) fn doubt(&mut self, session: SessionId, newcomer: SessionId, now: Moment) -> Option<Probe> {
         *self.held.entry(newcomer).or_default() += 1;
         let probe = Probe { session, newcomer };

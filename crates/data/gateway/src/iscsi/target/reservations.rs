@@ -2,7 +2,7 @@
 //! managers store it, and only then is it in force and the command answered.
 //!
 //! Until the managers answer, nobody here knows which table they have. Commands for which that matters wait, and all
-//! others go on. A change that has been sent cannot be aborted.
+//! others continue. A change that has been sent cannot be aborted.
 
 use super::Target;
 use crate::iscsi::action::{Action, Commit, Ending, SessionId, TaskId};
@@ -31,7 +31,7 @@ impl<L: Link> Target<L> {
             return self.release(|| Ending::Fenced, now);
         }
         self.revision += 1;
-        // What has waited for the change counts as later than it, and gets an answer instead of a timeout.
+        // Commands that waited for the change are ordered after it, and get an answer instead of a timeout.
         let spared: BTreeSet<TaskId> = self.waiting_for(&open.change).chain([open.task]).collect();
         let Committed { answer, abort } = self.common.unit.commit(open.change);
         for member in self.members.values_mut().filter(|member| abort.contains(&member.nexus)) {
@@ -45,7 +45,7 @@ impl<L: Link> Target<L> {
         {
             member.answer(&task, answer);
         }
-        self.settle(now);
+        self.resume_all(now);
     }
 
     fn waiting_for(&self, change: &Change) -> impl Iterator<Item = TaskId> {

@@ -1,20 +1,20 @@
 //! How sessions begin and end.
 //!
-//! An initiator that comes back repeats what was unanswered, and then goes on. What its former connection still holds
+//! An initiator that comes back repeats what was unanswered, and then continues. What its former connection still holds
 //! must never run after that, because it would undo newer writes. With the same ISID, the former session simply ends.
 //! But libiscsi takes a new ISID each time, and so looks like a second path. So the commands of a new session wait
 //! until each other session of that initiator has ended, or has shown that its peer is still there.
 
 use super::{Phase, Target};
 use crate::iscsi::action::{Action, Ending, Probe, SessionId};
-use crate::iscsi::link::{Held, Link};
+use crate::iscsi::link::{Link, SessionMemory};
 use crate::iscsi::member::{Entry, Member};
 use quoin_iscsi::Notice;
 use quoin_scsi::InitiatorPort;
 use quoin_types::{IscsiUsage, Moment};
 use std::time::Duration;
 
-/// How long the commands under way may take once the gateway stops. It leaves time to tell the initiators.
+/// How long the commands in flight may take once the gateway stops. It leaves time to tell the initiators.
 const STOP_MAX: Duration = Duration::from_secs(4);
 /// How long initiators may take to log out when the volume moves.
 const LOG_OUT_MAX_S: u16 = 5;
@@ -69,7 +69,7 @@ impl<L: Link> Target<L> {
         }
         let nexus = self.common.unit.login(entry.port.clone(), entry.access, entry.cache);
         self.members.insert(id, Member::new(id, entry, nexus, link));
-        self.settle(now);
+        self.resume_all(now);
         id
     }
 
@@ -85,7 +85,7 @@ impl<L: Link> Target<L> {
         {
             member.send_probe(next, &mut self.common);
         }
-        self.settle(now);
+        self.resume_all(now);
     }
 
     /// A session's connection has ended.
@@ -96,10 +96,10 @@ impl<L: Link> Target<L> {
     /// Ends a session. Its commands get no answer, and nothing waits for storage.
     pub fn close(&mut self, id: SessionId, reason: Ending, now: Moment) {
         self.end(id, reason, now);
-        self.settle(now);
+        self.resume_all(now);
     }
 
-    /// The gateway stops, probably to start again. Each session gets the answers that are under way, and is then told
+    /// The gateway stops, probably to start again. Each session gets the answers that are in flight, and is then told
     /// that it may log in again at once.
     pub fn stop(&mut self, now: Moment) {
         if matches!(self.common.phase, Phase::Serving | Phase::Moving { .. }) {
@@ -133,7 +133,7 @@ impl<L: Link> Target<L> {
         while let Some((_, session)) = self.common.probes.next_due().filter(|(until, _)| now >= *until) {
             self.end(session, Ending::Silent, now);
         }
-        self.settle(now);
+        self.resume_all(now);
     }
 
     /// Takes the next steps of a stop or a move.
@@ -173,7 +173,7 @@ impl<L: Link> Target<L> {
     fn end(&mut self, id: SessionId, reason: Ending, now: Moment) {
         let Some(mut member) = self.members.remove(&id) else { return };
         member.forget(|_| true, &mut self.common);
-        member.link.hold(Held::default());
+        member.link.hold(SessionMemory::default());
         self.common.unit.logout(member.nexus);
         if matches!(reason, Ending::Stopping | Ending::Moved) {
             member.session.notify(Notice::Dropping, &mut member.link);

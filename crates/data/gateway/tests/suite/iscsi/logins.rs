@@ -24,7 +24,7 @@ pub(super) fn applicant(host: &str, tsih: u16) -> Applicant {
 fn a_denial_says_what_is_missing() {
     let rules = "discovery = 'off'\n[[allow]]\nvolumes = ['one']\ninitiators = ['iqn.2026-12.test:a']";
     let (rules, mut known) = (Rules::parse(rules).unwrap(), applicant("a", 0));
-    assert_eq!(applicant("b", 0).authentication(&rules), Err(Denial::Stranger));
+    assert_eq!(applicant("b", 0).authentication(&rules), Err(Denial::UnknownInitiator));
     assert_eq!(known.authentication(&rules), Ok(Authentication::None));
     assert!(known.grant(&rules, "one").is_ok());
     assert_eq!(known.grant(&rules, "two"), Err(Denial::NotAnonymously("two".into())));
@@ -65,7 +65,7 @@ fn an_initiator_that_cannot_reach_the_owner_gets_the_volume_if_it_is_alone() {
 }
 
 #[test]
-fn a_planned_move_is_given_up_only_after_two_redirects() {
+fn a_planned_move_is_abandoned_only_after_two_redirects() {
     let successor = &Owner { usage: None, ..owner("", 0) };
     assert_eq!(
         verdicts([0, 2000, 2999, 3000].map(|at_ms| (at_ms, successor))),

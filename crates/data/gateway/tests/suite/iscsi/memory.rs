@@ -2,7 +2,7 @@
 
 use super::rig::*;
 use bytes::BytesMut;
-use quoin_gateway::iscsi::{Held, SessionId};
+use quoin_gateway::iscsi::{SessionId, SessionMemory};
 use quoin_iscsi::initiator::Request;
 use quoin_iscsi::pdu::{field, flag, opcode};
 
@@ -38,7 +38,7 @@ fn solicited(rig: &mut Rig, id: SessionId) -> Vec<u32> {
 fn the_window_grows_with_use_and_nops_pass_when_it_is_closed() {
     let (mut rig, [a]) = Rig::with(["a"]);
     assert_eq!((open_places(&mut rig, a), fill_window(&mut rig, a)), (32, 128));
-    assert_eq!(rig.pipe(a).held, Held { bytes: 128 * 4096, ..Held::default() });
+    assert_eq!(rig.pipe(a).held, SessionMemory { bytes: 128 * 4096, ..SessionMemory::default() });
 }
 
 #[test]
@@ -62,7 +62,10 @@ fn large_writes_get_memory_in_turn_and_small_ones_pass() {
     let a = rig.ready("a");
     let [first, huge, last, small] = [2 * MIB, 16 * MIB, MIB, 4096].map(|bytes| announce(&mut rig, a, bytes));
     assert_eq!(solicited(&mut rig, a), [first, small]);
-    assert_eq!(rig.pipe(a).held, Held { bytes: 2 * MIB + 4096, is_receiving: true, is_starved: true });
+    assert_eq!(
+        rig.pipe(a).held,
+        SessionMemory { bytes: 2 * MIB + 4096, is_receiving: true, is_starved: true }
+    );
     for (gone, next) in [(first, huge), (huge, last)] {
         rig.send(a, &[Request::abort(999, rig.cmd_sn(a), gone, gone)]);
         assert_eq!(solicited(&mut rig, a), [next]);

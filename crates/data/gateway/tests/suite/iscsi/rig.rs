@@ -3,7 +3,7 @@
 use bytes::{Bytes, BytesMut};
 use quoin_gateway::core::{ClientOperation, Reply};
 use quoin_gateway::iscsi::{
-    Action, Ending, Entry, Held, Link, Probe, Room, SessionId, Target, TaskId, first_window,
+    Action, Ending, Entry, Link, Probe, Room, SessionId, SessionMemory, Target, TaskId, first_window,
 };
 use quoin_iscsi::initiator::{Request, Response, Stage};
 use quoin_iscsi::pdu::{field, flag};
@@ -27,7 +27,7 @@ pub(super) const RESERVE_6: [u8; 6] = [0x16, 0, 0, 0, 0, 0];
 pub(super) struct Pipe {
     output: BytesMut,
     pub(super) room: Room,
-    pub(super) held: Held,
+    pub(super) held: SessionMemory,
     pub(super) unsent_max: usize,
 }
 
@@ -46,7 +46,7 @@ impl Link for Pipe {
         self.room
     }
 
-    fn hold(&mut self, held: Held) {
+    fn hold(&mut self, held: SessionMemory) {
         self.held = held;
     }
 
@@ -135,8 +135,12 @@ impl Rig {
         let port = InitiatorPort { name: initiator(host), isid: [isid; 6] };
         let session = negotiate(&port, self.room);
         let entry = Entry { port, tsih: 1, access: self.access, cache: WriteCache::Disabled, session };
-        let pipe =
-            Pipe { output: BytesMut::new(), room: self.room, held: Held::default(), unsent_max: usize::MAX };
+        let pipe = Pipe {
+            output: BytesMut::new(),
+            room: self.room,
+            held: SessionMemory::default(),
+            unsent_max: usize::MAX,
+        };
         self.event(|target, now| target.open(entry, pipe, now))
     }
 

@@ -22,7 +22,7 @@ fn the_same_isid_ends_the_former_session_while_storage_hangs() {
     assert_eq!(rig.probes, []);
 }
 
-/// A session with a write under way, and a new one with another ISID whose first command waits.
+/// A session with a write in flight, and a new one with another ISID whose first command waits.
 fn returned() -> (Rig, SessionId, SessionId) {
     let (mut rig, [old]) = Rig::with(["a"]);
     rig.write(old);
@@ -116,7 +116,7 @@ fn a_waiting_login_keeps_the_volume_for_a_moment() {
 }
 
 #[test]
-fn a_stop_answers_what_is_under_way_and_begins_nothing() {
+fn a_stop_answers_what_is_in_flight_and_begins_nothing() {
     let (mut rig, [idle, busy, stuck]) = Rig::with(["idle", "busy", "stuck"]);
     rig.write(busy);
     rig.write(stuck);

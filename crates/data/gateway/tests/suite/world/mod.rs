@@ -481,7 +481,7 @@ impl World {
                         slot.to_node.push_back(message);
                     }
                 }
-                Output::Cut(node, _) => self.disconnect(node.0 as usize - 1),
+                Output::Disconnect(node, _) => self.disconnect(node.0 as usize - 1),
                 Output::Reply(ticket, reply) => self.replies.push((ticket, reply)),
                 Output::Fenced(id) => panic!("volume {id} was fenced, but no other gateway wanted it"),
                 Output::Lossy(_) => {

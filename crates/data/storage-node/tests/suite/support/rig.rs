@@ -73,7 +73,7 @@ impl Rig {
 
     /// Sends a message as the peer.
     pub(crate) fn answer(&mut self, message: Message) {
-        let pull = self.pull.expect("a pull is under way");
+        let pull = self.pull.expect("a pull is in flight");
         self.node.on_peer_message(pull, message, self.now).unwrap();
         self.end_batch();
     }
