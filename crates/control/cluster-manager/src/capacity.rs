@@ -14,33 +14,31 @@ use quoin_types::limits::VOLUME_BYTES_MAX;
 ///
 /// # Errors
 /// No volume can have so many copies, or the one that is to grow does not exist.
-pub fn find(view: &View<'_>, asked: v1::GetCapacityRequest) -> Result<Option<v1::Capacity>, Refused> {
-    let replicas = replicas_or_default(asked.replicas);
+pub fn find(view: &View<'_>, request: v1::GetCapacityRequest) -> Result<Option<v1::Capacity>, Refused> {
+    let replicas = replicas_or_default(request.replicas);
     rules::check_replicas(replicas)?;
-    let grown = asked.volume.as_ref().map(|volume| referred_to(view.state, Some(volume))).transpose()?;
-    let (wanted, candidates) = (
-        Placement::from_message(asked.placement).unwrap_or_default(),
-        view.live.candidates(view.state, view.now),
-    );
+    let grown = request.volume.as_ref().map(|volume| referred_to(view.state, Some(volume))).transpose()?;
+    let (wanted, candidates) =
+        (Placement::from_message(request.placement).unwrap_or_default(), view.candidates());
     if candidates.unknown > 0 {
         return Ok(None);
     }
     let loads = placement::loads(view.state, &candidates.online, &wanted);
     let nodes = loads.len();
     let room = match grown {
-        Some(volume) => capacity::largest_growth(loads, volume, &|node| view.live.copy_sizes(node)),
+        Some(volume) => capacity::largest_growth(loads, volume, &view.live.copy_sizes()),
         None => capacity::largest_volume(&loads, replicas as usize),
     };
     let has = grown.map_or(0, |volume| volume.growing_to_bytes.unwrap_or(volume.size_bytes));
-    let allowed = view.state.allowance(&asked.name, replicas).saturating_add(has);
-    let left_out = excluded::listed(view, &wanted, |node| excluded::why(view, node, &wanted));
+    let allowed = view.state.allowance(&request.name, replicas).saturating_add(has);
     let limit = if room == 0 && nodes < replicas as usize {
         let refusal = Refusal::TooFewNodes { replicas, candidates: nodes };
-        let labels = if wanted.on.is_empty() { "" } else { "; `quoin node label` sets labels" };
-        format!("{refusal}{left_out}: {}{labels}", refusal.hint())
+        let Refused { message, hint, .. } = excluded::explain(view, refusal, &wanted);
+        format!("{message}: {hint}")
     } else if allowed < room {
         "a quota or the limit on overcommitment allows no more: see `quoin quota list`".to_owned()
     } else {
+        let left_out = excluded::listed(view, &wanted, |node| excluded::why(view, node, &wanted));
         format!(
             "the storage nodes have too little free space with replicas={replicas}{left_out}: ask for less, add \
              disks, or delete data"

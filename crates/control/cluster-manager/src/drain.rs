@@ -11,7 +11,7 @@ use quoin_types::VolumeId;
 pub(crate) fn progress(view: &View<'_>, node: &Node) -> v1::NodeDrain {
     let last_resorts: Vec<&Volume> = view.state.last_resorts_on(node).collect();
     let copies = view.state.needed_count_on(node.id) + last_resorts.len();
-    let held = view.live.held(node.id).into_iter().flatten();
+    let held = view.duties.repair.blocked(node.id).into_iter().flatten();
     let (mut held_copies, mut reasons) = (0, Vec::new());
     for (obstacle, (count, volume)) in held {
         held_copies += count;
@@ -44,7 +44,7 @@ pub(crate) fn why_not_refillable(view: &View<'_>, node: &Node) -> Option<String>
         // A machine in maintenance may stop at any moment.
         let other = &view.state.nodes()[&replica.node];
         view.maintenance(other).is_none()
-            && view.live.fault_of(other, view.now).is_none()
+            && view.fault_of(other).is_none()
             && view.live.attachment_report(volume).is_none_or(|report| report.in_sync(replica))
     };
     view.state.check_refill(node, is_good).err().map(|refusal| refusal.to_string())

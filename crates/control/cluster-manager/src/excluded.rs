@@ -1,30 +1,51 @@
 //! Which storage nodes cannot take a copy of a volume, and why, in words.
 
 use crate::live::{NodeReport, Presence};
+use crate::member::Refused;
 use crate::view::View;
 use quoin_api::v1::ReplicaLimit;
-use quoin_cluster::{Mode, Node, Placement};
+use quoin_cluster::{Mode, Node, Placement, Refusal, rules};
 
 /// How many nodes are named.
 const NAMED_MAX: usize = 8;
+
+/// A refusal as its caller gets it. If there are too few nodes, it also says which ones were left out, and why.
+pub(crate) fn explain(view: &View<'_>, refusal: Refusal, placement: &Placement) -> Refused {
+    let lacks_nodes = matches!(
+        refusal,
+        Refusal::TooFewNodes { .. } | Refusal::TooFewOtherNodes { .. } | Refusal::NoOtherMachine(_)
+    );
+    let is_beyond_limits = refusal == Refusal::TooManyCopies;
+    let mut refused = Refused::from(refusal);
+    if lacks_nodes || is_beyond_limits {
+        refused.message += &listed(view, placement, |node| {
+            let near_limit = || near_limit(view, node, rules::SEGMENTS_MAX).filter(|_| is_beyond_limits);
+            why(view, node, placement).or_else(near_limit)
+        });
+        if !placement.on.is_empty() {
+            refused.hint += "; `quoin node label` sets labels";
+        }
+    }
+    refused
+}
 
 /// The rule that keeps new copies off a node, in words that follow its name.
 pub(crate) fn why(view: &View<'_>, node: &Node, placement: &Placement) -> Option<String> {
     if let Some(label) = placement.lacking(node) {
         return Some(format!("lacks the label {label}"));
     }
-    let state = match (node.mode, view.live.node_presence(node, view.now)) {
+    let state = match (node.mode, view.live.node_presence(node)) {
         (Mode::Cordoned, _) => "cordoned",
         (Mode::Draining, _) => "drained",
         _ if view.live.refusal_of(node).is_some() => "refused",
         (_, Presence::Unreachable) => "unreachable",
-        _ if view.live.fault_of(node, view.now).is_some() => "faulty",
+        _ if view.fault_of(node).is_some() => "faulty",
         (_, Presence::Unknown | Presence::Online) => return near_limit(view, node, 1),
     };
     Some(format!("is {state}"))
 }
 
-/// A node's limit on replicas, if it cannot hold so many more.
+/// A node's limit on replicas, if it cannot hold this many more.
 pub(crate) fn near_limit(view: &View<'_>, node: &Node, more: u64) -> Option<String> {
     let ReplicaLimit { max, cause, .. } = view.live.node_report(node)?.replica_limit.as_ref()?;
     let has = view.state.replica_count_on(node.id) as u64;
@@ -33,8 +54,7 @@ pub(crate) fn near_limit(view: &View<'_>, node: &Node, more: u64) -> Option<Stri
 
 /// Like [`why`], for a copy that is only moved, which needs more room.
 pub(crate) fn why_not_moved(view: &View<'_>, node: &Node, placement: &Placement) -> Option<String> {
-    let is_nearly_full =
-        |report: &&NodeReport| report.has_no_room() || report.room_bytes() < report.capacity_bytes / 10;
+    let is_nearly_full = |report: &&NodeReport| report.has_no_room() || report.space().is_nearly_full();
     why(view, node, placement)
         .or_else(|| view.live.node_report(node).filter(is_nearly_full).map(|_| "is full".to_owned()))
 }

@@ -1,15 +1,21 @@
 //! A cluster manager without clock, socket and thread: a raft driver around the pure state machine of `quoin_cluster`.
 //!
-//! [`member`] decides what is answered and what a leader does by itself. `identity` says whose data a directory holds,
-//! `peers` who the other managers are; `raft` owns raft-rs, the log on disk and the state machine; `live` and [`view`]
-//! combine the state with what was heard recently, and `problems` puts that in words. Others read what a member
-//! publishes in [`shared`], people through [`lists`], and storage nodes and gateways through [`watch`].
-//! `quoin_manager_shell` runs it.
+//! [`member`] answers requests. `identity` says whose data a directory holds, and `peers` who the other managers are;
+//! `raft` owns raft-rs, the log on disk and the state machine.
+//!
+//! A `leader` also keeps what storage nodes and gateways have reported (`live`), and acts on it (`duties`). A [`view`]
+//! combines both with the state; `faults`, `candidates`, `remains` and `stopping` draw conclusions from it, and `problems`
+//! puts it in words. Others read what a member publishes in [`shared`], people through [`lists`], and storage nodes and
+//! gateways through [`watch`]. `quoin_manager_shell` runs it.
 
+mod candidates;
 pub mod capacity;
 mod drain;
+mod duties;
 mod excluded;
+mod faults;
 mod identity;
+mod leader;
 pub mod lists;
 mod live;
 pub mod member;
@@ -17,6 +23,7 @@ pub mod metrics;
 mod peers;
 mod problems;
 mod raft;
+mod remains;
 pub mod shared;
 mod stopping;
 pub mod view;

@@ -12,9 +12,10 @@ use crate::excluded::first_few;
 use crate::live::{NodeReport, Presence};
 use crate::view::{View, awaited};
 use quoin_api::v1;
+use quoin_cluster::majority::{Tally, halves};
 use quoin_cluster::planner::repair::{Outage, Outlook};
 use quoin_cluster::{Format, Volume, VolumeStage};
-use quoin_types::{NodeId, quorum};
+use quoin_types::NodeId;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -65,7 +66,7 @@ pub(crate) fn find(view: &View<'_>, managers: &[v1::Manager], scope: Scope) -> P
     found.extend(disks::at_limit(view));
     found.extend(managers.iter().filter_map(manager));
     found.extend(worst(gateways(view), "gateways", scope));
-    let strangers = view.live.refused_strangers(view.state, view.now).into_iter();
+    let strangers = view.live.refused_strangers(view.state).into_iter();
     found.extend(strangers.map(|(who, why)| (Rank::Notable, format!("{who} is refused: {why}"))));
     found.sort_by_key(|(rank, _)| *rank);
     let healthy = found.iter().all(|(rank, _)| *rank == Rank::Notable);
@@ -156,25 +157,18 @@ fn manager(manager: &v1::Manager) -> Option<(Rank, String)> {
 /// One line per volume, about the segment that has lost the most. In a joint configuration, the former and the next
 /// voters are judged separately.
 fn missing_replicas(view: &View<'_>, message: &v1::Volume) -> Option<Problem> {
-    let is_lost = |replica: &&&v1::Replica| {
+    let is_lost = |replica: &v1::Replica| {
         matches!(replica.health(), v1::ReplicaHealth::Missing | v1::ReplicaHealth::Failed)
     };
-    let halves: Vec<Vec<&v1::Replica>> =
-        message.segments.iter().flat_map(|segment| [voters(segment, false), voters(segment, true)]).collect();
-    let lost_of = |half: &[&v1::Replica]| half.iter().filter(is_lost).count();
-    let still_needed = |half: &[&v1::Replica]| {
-        let to_spare = half.len() - half.len().min(quorum::majority(half.len()));
-        lost_of(half).saturating_sub(to_spare)
-    };
-    let worst = halves.iter().rev().max_by_key(|half| (still_needed(half), lost_of(half)))?;
-    let (lost, of) = (lost_of(worst), worst.len());
-    if lost == 0 {
-        return None;
-    }
+    let halves = message.segments.iter().flat_map(halves);
+    let tallies = halves.map(|half| (Tally::of(&half, |replica| !is_lost(replica)), half));
+    let damaged = tallies.filter(|(tally, _)| tally.lost() > 0);
+    let (tally, worst) = damaged.rev().max_by_key(|(tally, _)| (tally.shortfall(), tally.lost()))?;
+    let (lost, of) = (tally.lost(), tally.voters);
     let lost_nodes: BTreeSet<NodeId> =
-        worst.iter().filter(is_lost).map(|replica| NodeId(replica.node)).collect();
+        worst.iter().filter(|replica| is_lost(replica)).map(|replica| NodeId(replica.node)).collect();
     let reasons = reasons(view, &lost_nodes);
-    let (rank, consequence) = match still_needed(worst) {
+    let (rank, consequence) = match tally.shortfall() {
         _ if message.silent_gateway().is_some() => {
             (Rank::Endangered, "that is the last that is known".to_owned())
         }
@@ -189,17 +183,6 @@ fn missing_replicas(view: &View<'_>, message: &v1::Volume) -> Option<Problem> {
         message.name, reasons
     );
     Some((rank, text))
-}
-
-/// The replicas that vote before the change in progress, or after it.
-pub(crate) fn voters(segment: &v1::Segment, after: bool) -> Vec<&v1::Replica> {
-    let votes = |replica: &&v1::Replica| match replica.role() {
-        v1::ReplicaRole::Voter => true,
-        v1::ReplicaRole::Incoming => after,
-        v1::ReplicaRole::Outgoing => !after,
-        v1::ReplicaRole::Learner | v1::ReplicaRole::Unspecified => false,
-    };
-    segment.replicas.iter().filter(votes).collect()
 }
 
 /// One line per volume with copies that are catching up, or whose state is unknown.
@@ -242,14 +225,14 @@ fn behind(view: &View<'_>, volume: &Volume, message: &v1::Volume) -> Option<Prob
 
 /// One line per volume with several copies of a segment on one machine.
 fn on_one_machine(view: &View<'_>, message: &v1::Volume) -> Option<Problem> {
-    let halves = message.segments.iter().flat_map(|segment| [voters(segment, false), voters(segment, true)]);
+    let halves = message.segments.iter().flat_map(halves);
     let worst = halves.filter_map(|half| {
         let nodes: Vec<NodeId> = half.iter().map(|replica| NodeId(replica.node)).collect();
         let together = |node: &NodeId| -> BTreeSet<NodeId> {
             nodes.iter().copied().filter(|other| view.state.stop_together(*node, *other)).collect()
         };
         let most = nodes.iter().map(together).max_by_key(BTreeSet::len)?;
-        let is_needed = nodes.len() - most.len() < quorum::majority(nodes.len());
+        let is_needed = !Tally::of(&nodes, |node| !most.contains(node)).has_majority();
         (most.len() > 1).then_some((is_needed, most, nodes.len()))
     });
     let (is_needed, together, of) =
@@ -347,7 +330,7 @@ fn nodes(view: &View<'_>) -> Vec<Problem> {
         let message = view.node(node);
         match message.health() {
             v1::NodeHealth::Unreachable => {
-                let (rank, outlook) = outlook(&node.name, view.live.outlook(node.id));
+                let (rank, outlook) = outlook(&node.name, view.duties.repair.outlook(node.id));
                 let (name, address, detail) = (&node.name, &node.data_address, &message.detail);
                 let expected = view.maintenance(node).map_or(String::new(), |left| {
                     format!("; its announced maintenance takes {} more", in_words(left))
@@ -355,7 +338,7 @@ fn nodes(view: &View<'_>) -> Vec<Problem> {
                 found.push((rank, format!("storage node {name} ({address}) {detail}{expected}{outlook}")));
             }
             v1::NodeHealth::Faulty => {
-                let (rank, outlook) = outlook(&node.name, view.live.outlook(node.id));
+                let (rank, outlook) = outlook(&node.name, view.duties.repair.outlook(node.id));
                 let outlook = if rank == Rank::Notable { "; no volume needs it" } else { &outlook };
                 found.push((rank, format!("storage node {} {}{outlook}", node.name, message.detail)));
             }
@@ -368,7 +351,7 @@ fn nodes(view: &View<'_>) -> Vec<Problem> {
             v1::NodeHealth::Online if !message.detail.is_empty() => {
                 found.push((Rank::Endangered, format!("storage node {}: {}", node.name, message.detail)));
             }
-            v1::NodeHealth::Online if view.live.is_node_new(node, view.now) => {
+            v1::NodeHealth::Online if view.live.is_node_new(node) => {
                 let text = format!(
                     "storage node {} has only just begun to report: its replicas may be behind",
                     node.name
@@ -467,7 +450,7 @@ fn no_nodes(view: &View<'_>) -> Option<Problem> {
 
 /// Nothing is rebuilt while too many machines are silent at once.
 fn outage(view: &View<'_>) -> Option<Problem> {
-    let Outage { silent, of, zone } = view.live.outage()?;
+    let Outage { silent, of, zone } = view.duties.repair.outage()?;
     let zone = zone.as_ref().map_or(String::new(), |zone| format!(", all of zone {zone} among them"));
     let text = format!(
         "{silent} of {of} machines with storage nodes are silent{zone}: this looks like a network or power failure, so no copies are rebuilt; `quoin node remove` rebuilds those of a node that is gone for good"
@@ -477,7 +460,7 @@ fn outage(view: &View<'_>) -> Option<Problem> {
 
 fn gateways(view: &View<'_>) -> Vec<Problem> {
     let gateways = view.live.gateways().iter().filter(|(_, report)| !report.left);
-    let gone = gateways.filter(|(id, _)| view.live.gateway_presence(id, view.now) == Presence::Unreachable);
+    let gone = gateways.filter(|(id, _)| view.live.gateway_presence(id) == Presence::Unreachable);
     gone.map(|(id, _)| (Rank::Endangered, format!("gateway {id} no longer reports"))).collect()
 }
 

@@ -1,6 +1,6 @@
 //! What raft's task publishes for everyone else to read.
 
-use crate::live::Live;
+use crate::leader::Leader;
 use crate::metrics::Metrics;
 use crate::view::View;
 use quoin_api::v1::History;
@@ -86,7 +86,7 @@ pub struct Newcomer {
 pub struct Shared {
     state: RwLock<State>,
     progress: Mutex<Progress>,
-    live: Mutex<Live>,
+    leader: Mutex<Leader>,
     /// What this manager waits for while it has no place in a cluster.
     waits_for: Mutex<Option<String>>,
     /// Managers without a place, as the leader knows them.
@@ -102,15 +102,15 @@ pub struct Shared {
 }
 
 impl Shared {
-    /// For a member that storage nodes and gateways report to at this interval.
-    pub fn new(heartbeat_interval: Duration, metrics: Metrics) -> Self {
+    /// For a member with these [settings](crate::member::MemberConfig).
+    pub fn new(heartbeat_interval: Duration, replace_after: Duration, metrics: Metrics) -> Self {
         Self {
             state: RwLock::default(),
             progress: Mutex::default(),
             waits_for: Mutex::default(),
             newcomers: Mutex::default(),
             newer_history: Mutex::default(),
-            live: Mutex::new(Live::new(heartbeat_interval)),
+            leader: Mutex::new(Leader::new(heartbeat_interval, replace_after)),
             leadership: watch::Sender::default(),
             applied: watch::Sender::default(),
             metrics,
@@ -177,19 +177,17 @@ impl Shared {
         self.progress.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Passes the state and what was heard recently to `look`.
-    pub fn view<T>(&self, now: Moment, look: impl FnOnce(View<'_>) -> T) -> T {
-        let live = self.live(now);
-        let state = self.state();
-        look(View { state: &state, live: &live, now })
+    /// Passes the state and the leader's knowledge to `read`.
+    pub fn view<T>(&self, now: Moment, read: impl FnOnce(View<'_>) -> T) -> T {
+        let leader = self.leader(now);
+        read(leader.view(&self.state()))
     }
 
-    /// What nodes and gateways reported recently. Empty when a new term of leadership begins. Whoever also needs the
-    /// state must lock it after this.
-    pub fn live(&self, now: Moment) -> MutexGuard<'_, Live> {
-        let mut live = self.live.lock().unwrap_or_else(PoisonError::into_inner);
+    /// What this member knows as the leader. Whoever also needs the state must lock it after this.
+    pub(crate) fn leader(&self, now: Moment) -> MutexGuard<'_, Leader> {
+        let mut leader = self.leader.lock().unwrap_or_else(PoisonError::into_inner);
         let leadership = *self.leadership.borrow();
-        live.enter(leadership.leading.then_some(leadership.term), now, || self.state().time());
-        live
+        leader.enter(leadership.leading.then_some(leadership.term), now, || self.state().time());
+        leader
     }
 }

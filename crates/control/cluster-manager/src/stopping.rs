@@ -5,12 +5,13 @@
 
 use crate::excluded::first_few;
 use crate::live::Presence;
-use crate::problems::{Triage, voters};
+use crate::problems::Triage;
 use crate::view::View;
 use quoin_api::v1;
 use quoin_cluster::Volume;
 use quoin_cluster::machine::host_of;
-use quoin_types::{NodeId, VolumeId, quorum};
+use quoin_cluster::majority::{Tally, halves};
+use quoin_types::{NodeId, VolumeId};
 use std::collections::BTreeSet;
 
 /// Why a copy cannot be relied on.
@@ -40,7 +41,7 @@ pub(crate) struct Stopping<'a> {
     view: View<'a>,
     nodes: &'a BTreeSet<NodeId>,
     /// The nodes of other machines that may stop at any moment.
-    excused: BTreeSet<NodeId>,
+    in_maintenance: BTreeSet<NodeId>,
     /// Whether the machine is away already, so that the question is only about its next stop.
     is_away: bool,
 }
@@ -48,11 +49,13 @@ pub(crate) struct Stopping<'a> {
 impl<'a> Stopping<'a> {
     pub(crate) fn new(view: View<'a>, nodes: &'a BTreeSet<NodeId>) -> Self {
         let all = view.state.nodes().values();
-        let excused = all.filter(|node| view.maintenance(node).is_some()).map(|node| node.id);
-        let excused =
-            excused.chain(view.live.being_excused(view.now)).filter(|id| !nodes.contains(id)).collect();
+        let in_maintenance = all.filter(|node| view.maintenance(node).is_some()).map(|node| node.id);
+        let in_maintenance = in_maintenance
+            .chain(view.live.proposed_for_maintenance())
+            .filter(|id| !nodes.contains(id))
+            .collect();
         let is_away = nodes.iter().all(|node| view.presence(*node) == Presence::Unreachable);
-        Self { view, nodes, excused, is_away }
+        Self { view, nodes, in_maintenance, is_away }
     }
 
     /// Which volumes would have no majority, and why, in words.
@@ -61,8 +64,12 @@ impl<'a> Stopping<'a> {
         let here = self.nodes.iter().flat_map(|node| state.needed_on(*node));
         let volumes: BTreeSet<VolumeId> = here.map(|(id, ..)| id.volume).collect();
         let has_spare = |volume: &Volume| {
-            let is_excused = state.outline(volume).nodes.iter().any(|node| self.excused.contains(node));
-            volume.settings.replicas >= 3 && !volume.is_changing() && !is_excused && triage.is_well(volume)
+            let touches_maintenance =
+                state.outline(volume).nodes.iter().any(|node| self.in_maintenance.contains(node));
+            volume.settings.replicas >= 3
+                && !volume.is_changing()
+                && !touches_maintenance
+                && triage.is_well(volume)
         };
         let (mut names, mut lacks) = (Vec::new(), BTreeSet::new());
         for volume in volumes.iter().map(|id| &state.volumes()[id]).filter(|volume| !has_spare(volume)) {
@@ -87,24 +94,22 @@ impl<'a> Stopping<'a> {
     /// What the other machines lack, if the volume would have no majority.
     fn stalls(&self, volume: &Volume) -> Option<Vec<(Lack, NodeId)>> {
         let message = self.view.volume_with(volume, volume.served_segments());
-        let mut halves =
-            message.segments.iter().flat_map(|segment| [voters(segment, false), voters(segment, true)]);
-        halves.find_map(|half| {
-            let needed =
-                if volume.may_shrink() && half.len() == 2 { 1 } else { quorum::majority(half.len()) };
+        message.segments.iter().flat_map(halves).find_map(|half| {
             let others: Vec<_> =
                 half.iter().filter(|copy| !self.nodes.contains(&NodeId(copy.node))).collect();
             let lacks = others.iter().filter_map(|copy| Some((self.lack(volume, copy)?, NodeId(copy.node))));
             let lacks: Vec<_> = lacks.collect();
             let is_affected = others.len() < half.len() && !(self.is_away && lacks.is_empty());
-            (is_affected && others.len() - lacks.len() < needed).then_some(lacks)
+            let left = Tally { good: others.len() - lacks.len(), voters: half.len() };
+            let can_shrink = volume.may_shrink() && left == Tally { good: 1, voters: 2 };
+            (is_affected && !left.has_majority() && !can_shrink).then_some(lacks)
         })
     }
 
     fn lack(&self, volume: &Volume, copy: &v1::Replica) -> Option<Lack> {
         let node = NodeId(copy.node);
         match copy.health() {
-            _ if self.excused.contains(&node) => Some(Lack::Maintenance),
+            _ if self.in_maintenance.contains(&node) => Some(Lack::Maintenance),
             _ if self.view.presence(node) != Presence::Online => Some(Lack::Absent),
             v1::ReplicaHealth::InSync => None,
             v1::ReplicaHealth::Missing | v1::ReplicaHealth::Failed => Some(Lack::Unusable),
@@ -126,14 +131,14 @@ impl<'a> Stopping<'a> {
         let managers = voters.iter().filter_map(|(id, answers)| Some((state.managers().get(id)?, *answers)));
         let others: Vec<_> = managers.filter(|(manager, _)| !is_on(self.nodes, &manager.address)).collect();
         let lacks = others.iter().filter_map(|(manager, answers)| match answers {
-            _ if is_on(&self.excused, &manager.address) => {
+            _ if is_on(&self.in_maintenance, &manager.address) => {
                 Some(format!("manager {} is in maintenance", manager.number))
             }
             false => Some(format!("manager {} does not answer", manager.number)),
             true => None,
         });
         let lacks: Vec<String> = lacks.collect();
-        let has_majority = others.len() - lacks.len() >= quorum::majority(voters.len());
+        let has_majority = Tally { good: others.len() - lacks.len(), voters: voters.len() }.has_majority();
         (others.len() < voters.len() && !lacks.is_empty() && !has_majority)
             .then(|| format!("the cluster managers would have no majority ({})", first_few(&lacks)))
     }

@@ -1,14 +1,16 @@
-//! The state combined with what was heard recently, as people and tools see it. Time is a parameter.
+//! The state combined with the leader's knowledge, and how people and tools see it.
 
 use crate::drain;
-use crate::live::{AttachmentReport, Health, Live, Presence, Remains};
+use crate::duties::Duties;
+use crate::live::{AttachmentReport, Health, Live, Presence};
+use crate::remains::Remains;
 use quoin_api::v1;
 use quoin_cluster::codec::Codec;
 use quoin_cluster::{
-    Access, Attachment, Cause, Change, ChangeStage, HasSettings, Node, Replica, ReplicaState, Segment, State,
-    Volume, VolumeStage,
+    Access, Attachment, Cause, Change, ChangeStage, ClusterTime, HasSettings, Node, Replica, ReplicaState,
+    Segment, State, Volume, VolumeStage,
 };
-use quoin_types::{GatewayId, Moment, NodeId, ReplicaId, ReplicaRole};
+use quoin_types::{GatewayId, NodeId, ReplicaId, ReplicaRole};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -17,18 +19,28 @@ use std::time::Duration;
 pub struct View<'a> {
     /// The state.
     pub state: &'a State,
-    /// What was heard recently.
-    pub live: &'a Live,
-    /// The time at which it is seen.
-    pub now: Moment,
+    /// What was reported recently.
+    pub(crate) live: &'a Live,
+    /// What the leader's duties have found.
+    pub(crate) duties: &'a Duties,
 }
 
 impl View<'_> {
+    /// The time.
+    pub(crate) fn now(&self) -> ClusterTime {
+        self.live.now()
+    }
+
+    /// How many copies are on lost storage nodes and not replaced yet.
+    pub fn lost_copies(&self) -> usize {
+        self.duties.repair.lost_copies()
+    }
+
     /// Whether a node is online.
     pub(crate) fn presence(&self, node: NodeId) -> Presence {
         // The state knows the nodes of all replicas: a node is only forgotten after its replicas.
         let node = self.state.nodes().get(&node);
-        node.map_or(Presence::Unreachable, |node| self.live.node_presence(node, self.now))
+        node.map_or(Presence::Unreachable, |node| self.live.node_presence(node))
     }
 
     /// A volume with the health of its replicas and of its attachment.
@@ -36,7 +48,17 @@ impl View<'_> {
         self.volume_with(volume, &volume.segments)
     }
 
-    /// The same, with only the first segments, or none.
+    /// Like [`View::volume`], for an answer about this volume alone, which also has its reservations and its clients.
+    pub(crate) fn single_volume(&self, volume: &Volume) -> v1::Volume {
+        let mut message = with_reservations(self.volume(volume), volume);
+        if let (Some(attachment), Some(report)) = (&mut message.attachment, self.live.current_report(volume))
+        {
+            attachment.client_list.clone_from(&report.client_list);
+        }
+        message
+    }
+
+    /// Like [`View::volume`], with only the first segments, or none.
     pub(crate) fn volume_with(&self, volume: &Volume, segments: &[Segment]) -> v1::Volume {
         let mut message = v1::Volume {
             cluster_id: cluster_id(self.state),
@@ -45,7 +67,7 @@ impl View<'_> {
             ..stored_volume(volume, segments)
         };
         if !segments.is_empty() {
-            message.set_remedy(Remains::of(self.state, self.live, volume, self.now).remedy());
+            message.set_remedy(Remains::of(*self, volume).remedy());
         }
         let report = self.live.attachment_report(volume);
         for segment in &mut message.segments {
@@ -97,9 +119,7 @@ impl View<'_> {
             if replica.health() == v1::ReplicaHealth::Missing && replica.detail.is_empty() {
                 replica.detail = format!("{} cannot be reached by the gateway", self.node_name(node));
             }
-        } else if let Some(fault) =
-            self.live.fault_of(&self.state.nodes()[&node], self.now).filter(|_| !may_serve)
-        {
+        } else if let Some(fault) = self.fault_of(&self.state.nodes()[&node]).filter(|_| !may_serve) {
             replica.set_health(v1::ReplicaHealth::Missing);
             replica.detail = format!("{} {fault}", self.node_name(node));
         } else {
@@ -113,7 +133,7 @@ impl View<'_> {
 
     /// Whether a gateway has stopped reporting without saying that it stops. It may still serve clients.
     pub(crate) fn is_silent(&self, gateway: &GatewayId) -> bool {
-        self.live.gateway_presence(gateway, self.now) == Presence::Unreachable
+        self.live.gateway_presence(gateway) == Presence::Unreachable
             && self.live.gateways().get(gateway).is_none_or(|report| !report.left)
     }
 
@@ -124,10 +144,10 @@ impl View<'_> {
         report: Option<&AttachmentReport>,
     ) {
         let gateway = &stored.gateway;
-        if let Some(heard) = self.live.gateways().get(gateway) {
-            message.machine.clone_from(&heard.machine);
+        if let Some(last) = self.live.gateways().get(gateway) {
+            message.machine.clone_from(&last.machine);
         }
-        match (self.live.gateway_presence(gateway, self.now), report) {
+        match (self.live.gateway_presence(gateway), report) {
             (Presence::Unreachable, _) => {
                 message.silent = self.is_silent(gateway);
                 message.detail = format!("gateway {gateway} no longer reports");
@@ -157,12 +177,12 @@ impl View<'_> {
 
     /// A storage node with its health.
     pub fn node(&self, node: &Node) -> v1::Node {
-        let presence = self.live.node_presence(node, self.now);
+        let presence = self.live.node_presence(node);
         let report = self.live.node_report(node);
-        let silence = self.live.node_silence(node, self.now);
+        let silence = self.live.node_silence(node);
         let (health, detail) = match (self.live.refusal_of(node), presence) {
             (Some(why), _) => (v1::NodeHealth::Refused, why.to_owned()),
-            (None, Presence::Online) => match self.live.fault_of(node, self.now) {
+            (None, Presence::Online) => match self.fault_of(node) {
                 Some(fault) => (v1::NodeHealth::Faulty, fault.to_string()),
                 None => (v1::NodeHealth::Online, String::new()),
             },
@@ -211,7 +231,7 @@ impl View<'_> {
 
     /// How much longer a node's announced maintenance takes.
     pub(crate) fn maintenance(&self, node: &Node) -> Option<Duration> {
-        Some(node.excused_until.since(self.live.time(self.now))).filter(|left| !left.is_zero())
+        Some(node.excused_until.since(self.now())).filter(|left| !left.is_zero())
     }
 
     /// The gateways that reported recently, and have not stopped.
@@ -224,20 +244,20 @@ impl View<'_> {
         let gateway = |(id, report): (&GatewayId, &crate::live::GatewayReport)| v1::Gateway {
             id: id.0.clone(),
             instance: report.instance.0.to_vec(),
-            online: self.live.gateway_presence(id, self.now) != Presence::Unreachable,
+            online: self.live.gateway_presence(id) != Presence::Unreachable,
             nbd_address: report.nbd_address.clone(),
             iscsi_addresses: report.iscsi_addresses.clone(),
             attached_volumes: u32::try_from(self.state.attached_count(id)).unwrap_or(u32::MAX),
             clients: report.attachments.values().map(|attachment| attachment.clients).sum(),
             version: report.version.clone(),
             machine: report.machine.clone(),
-            silent_ms: millis(self.now.since(report.at)),
+            silent_ms: millis(self.now().since(report.at)),
             stopped: report.left,
             host: report.host.clone(),
         };
         v1::ListGatewaysReply {
             gateways: self.live.gateways().iter().map(gateway).collect(),
-            others_silent_ms: millis(self.live.gateways_known_for(self.now)),
+            others_silent_ms: millis(self.live.gateways_known_for()),
         }
     }
 
@@ -254,7 +274,7 @@ impl View<'_> {
     /// Why a node is absent, in words that follow its name.
     fn absence(&self, node: NodeId) -> String {
         let Some(node) = self.state.nodes().get(&node) else { return "is not known".to_owned() };
-        let seconds = self.live.node_silence(node, self.now).as_secs();
+        let seconds = self.live.node_silence(node).as_secs();
         match node.health.cause() {
             Some(Cause::Left) => format!("was stopped, and has been silent for {seconds} s"),
             Some(Cause::Silent) | None => format!("has not reported for {seconds} s"),
@@ -404,10 +424,11 @@ pub fn quotas(state: &State) -> v1::Quotas {
 }
 
 /// The last events after a number.
-pub fn events(state: &State, asked: &v1::ListEventsRequest) -> v1::ListEventsReply {
-    let mut newest: Vec<v1::Event> = state.events().after(asked.after).rev().map(Codec::to_message).collect();
-    if asked.last > 0 {
-        newest.truncate(asked.last as usize);
+pub fn events(state: &State, request: &v1::ListEventsRequest) -> v1::ListEventsReply {
+    let mut newest: Vec<v1::Event> =
+        state.events().after(request.after).rev().map(Codec::to_message).collect();
+    if request.last > 0 {
+        newest.truncate(request.last as usize);
     }
     newest.reverse();
     v1::ListEventsReply { events: newest, last: state.events().last() }

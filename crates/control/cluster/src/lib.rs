@@ -14,6 +14,7 @@ pub mod health;
 mod index;
 pub mod labels;
 pub mod machine;
+pub mod majority;
 pub mod managers;
 mod naming;
 pub mod node;
@@ -28,6 +29,7 @@ pub mod reservations;
 pub mod rules;
 pub mod segment;
 mod settings;
+pub mod space;
 pub mod state;
 pub mod volume;
 

@@ -30,7 +30,7 @@ impl fmt::Debug for Figures {
 impl Collector for Figures {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let leading = self.0.leadership.borrow().leading;
-        let counts = |view: View<'_>| (view.live.lost_copies(), view.live.faulty_count(view.state, view.now));
+        let counts = |view: View<'_>| (view.lost_copies(), view.faulty_count());
         let (lost, faulty) = if leading { self.0.view(clock::now(), counts) } else { (0, 0) };
         let (lost, faulty) = (count(lost), count(faulty));
         let volumes = Family::<StateLabel, Gauge>::default();

@@ -90,7 +90,7 @@ async fn run_manager(config: Config, shutdown: CancellationToken) -> Result<(), 
     let ended = CancellationToken::new();
     let _end_streams = ended.clone().drop_guard();
     let (metrics, mut registry) = Metrics::new();
-    let shared = Arc::new(Shared::new(config.heartbeat_interval, metrics.clone()));
+    let shared = Arc::new(Shared::new(config.heartbeat_interval, config.replace_after, metrics.clone()));
     let (post, messages) = Post::new();
     let (raft, mut driver_ended) = start_driver(&config, post, &shared)?;
     let _kill = KillOnDrop(raft.clone());

@@ -99,6 +99,11 @@ impl Managers {
         self.open(index);
     }
 
+    /// Suspends all machines: the clock moves on, and nothing else happens.
+    pub fn suspend(&mut self, time: Duration) {
+        self.now = self.now + time;
+    }
+
     /// Loses all managers but the first, and does to its directory what `quoin manager recover` does.
     pub fn recover_from_first(&mut self) {
         self.members.clear();

@@ -1,20 +1,21 @@
 //! What gateways reported recently, and who uses which volume.
 
 use super::{AttachmentReport, Live, Presence};
-use quoin_cluster::{State, Volume};
-use quoin_types::{GatewayId, InstanceId, Moment, VolumeId};
+use quoin_api::v1;
+use quoin_cluster::{ClusterTime, Command, State, Volume};
+use quoin_types::{GatewayId, InstanceId, VolumeId};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// How long a gateway that no longer reports is shown.
-const GATEWAY_SHOWN: Duration = Duration::from_secs(600);
+pub(super) const GATEWAY_SHOWN: Duration = Duration::from_secs(600);
 
 /// A gateway's last heartbeat.
 #[derive(Clone, Debug)]
 pub(crate) struct GatewayReport {
-    pub(crate) at: Moment,
+    pub(crate) at: ClusterTime,
     /// Since when no other process has reported under this gateway's name, as far as this leader knows.
-    pub(crate) alone_since: Moment,
+    alone_since: ClusterTime,
     pub(crate) instance: InstanceId,
     pub(crate) nbd_address: String,
     pub(crate) iscsi_addresses: Vec<String>,
@@ -29,6 +30,8 @@ pub(crate) struct GatewayReport {
     /// Whether it is new enough to probe storage nodes.
     pub(crate) probes: bool,
     pub(crate) attachments: BTreeMap<VolumeId, AttachmentReport>,
+    /// The volumes with a replica that is not in sync, so that duties need not search all the others.
+    behind: Vec<VolumeId>,
 }
 
 /// Why a volume cannot be taken from the gateway that has it.
@@ -43,131 +46,170 @@ pub(crate) enum InUse {
 }
 
 impl Live {
-    /// Must be called before an attachment is proposed. A gateway attaches a volume because a client is there, and
+    /// Must be called before an attachment is proposed. A gateway attaches a volume because a client has connected, and
     /// reports that a little later. Until then, the volume must not count as unused.
-    pub(crate) fn attaching(&mut self, volume: VolumeId, gateway: GatewayId, at: Moment) {
-        self.attaching.insert((volume, gateway), at);
+    pub(crate) fn attaching(&mut self, volume: VolumeId, gateway: GatewayId) {
+        self.attaching.insert((volume, gateway), self.now());
     }
 
-    /// Forgets gateways that have been silent for long, and attachments that are no longer new.
-    pub(super) fn forget_old(&mut self, now: Moment) {
-        let patience = self.patience();
-        self.attaching.retain(|_, known| now.since(*known) <= patience);
-        self.arrivals.retain(|_, arrival| now.since(arrival.at) <= patience);
-        self.gateways.retain(|_, known| now.since(known.at) < GATEWAY_SHOWN);
+    /// Must be called for each command of a duty, because a steward needs time to report, too.
+    pub(crate) fn proposing(&mut self, command: &Command) {
+        if let Command::AssignSteward(steward) = command {
+            self.attaching(steward.volume, steward.gateway.clone());
+        }
     }
 
-    pub(super) fn is_new(&self, volume: &Volume, gateway: &GatewayId, now: Moment) -> bool {
-        let attaching = self.attaching.get(&(volume.id, gateway.clone()));
-        attaching.is_some_and(|at| now.since(*at) <= self.patience())
+    /// Whether a gateway was given a volume so recently that it may not have reported on it yet.
+    pub(crate) fn is_attaching(&self, volume: &Volume, gateway: &GatewayId) -> bool {
+        self.attaching.get(&(volume.id, gateway.clone())).is_some_and(|at| self.is_recent(*at))
     }
 
-    pub(crate) fn gateway_heard(&mut self, gateway: GatewayId, mut report: GatewayReport) {
-        let now = report.at;
-        let before = self.gateways.get(&gateway).filter(|known| known.instance == report.instance);
+    /// Records the heartbeat of a process that may use its gateway's name.
+    pub(crate) fn record_gateway_report(
+        &mut self,
+        instance: InstanceId,
+        heartbeat: &v1::GatewayHeartbeatRequest,
+    ) {
+        let gateway = GatewayId(heartbeat.gateway.clone());
+        let before = self.gateways.get(&gateway).filter(|known| known.instance == instance);
         if before.is_some_and(|known| known.left) {
             // It was sent before the gateway said that it is stopping.
             return;
         }
-        report.alone_since = before.map_or(now, |known| known.alone_since);
-        for (volume, attachment) in &report.attachments {
-            self.failures.heard(*volume, attachment);
-            self.progress.heard(*volume, attachment);
-        }
+        let attachments: BTreeMap<VolumeId, AttachmentReport> =
+            heartbeat.attachments.iter().map(|report| (VolumeId(report.volume), report.into())).collect();
+        let report = GatewayReport {
+            at: self.now(),
+            alone_since: before.map_or(self.now(), |known| known.alone_since),
+            instance,
+            nbd_address: heartbeat.nbd_address.clone(),
+            iscsi_addresses: heartbeat.iscsi_addresses.clone(),
+            version: heartbeat.version.clone(),
+            machine: heartbeat.machine.clone(),
+            host: heartbeat.host.clone(),
+            left: heartbeat.leaving,
+            knows_publications: heartbeat.knows_publications,
+            probes: heartbeat.probes,
+            behind: attachments
+                .iter()
+                .filter(|(_, report)| report.has_any_behind())
+                .map(|(id, _)| *id)
+                .collect(),
+            attachments,
+        };
         self.gateways.insert(gateway, report);
     }
 
     /// A process was refused its name. It is alive all the same, and so are its attachments.
-    pub(crate) fn gateway_name_refused(
-        &mut self,
-        state: &State,
-        gateway: &GatewayId,
-        process: InstanceId,
-        now: Moment,
-    ) {
+    pub(crate) fn gateway_name_refused(&mut self, state: &State, gateway: &GatewayId, process: InstanceId) {
         let mut attached = state.volumes_attached_to(gateway).filter_map(|volume| volume.attachment.as_ref());
-        let holder = self.gateways.get_mut(gateway);
+        let (now, holder) = (self.now(), self.gateways.get_mut(gateway));
         if let Some(holder) = holder.filter(|_| attached.any(|attachment| attachment.instance == process)) {
             holder.alone_since = now;
         }
+    }
+
+    /// Forgets a gateway's last report.
+    pub(crate) fn forget_gateway(&mut self, gateway: &GatewayId) {
+        self.gateways.remove(gateway);
     }
 
     pub(crate) fn gateways(&self) -> &BTreeMap<GatewayId, GatewayReport> {
         &self.gateways
     }
 
+    pub(crate) fn online_gateways(&self) -> impl Iterator<Item = (&GatewayId, &GatewayReport)> {
+        self.gateways.iter().filter(|(_, report)| self.is_online(report))
+    }
+
+    fn is_online(&self, report: &GatewayReport) -> bool {
+        !report.left && self.is_recent(report.at)
+    }
+
+    /// The volumes of which an online gateway reports a replica that is not in sync.
+    pub(crate) fn volumes_with_copies_behind(&self) -> impl Iterator<Item = VolumeId> {
+        self.online_gateways().flat_map(|(_, report)| report.behind.iter().copied())
+    }
+
+    /// Those of them with a failed replica.
+    pub(crate) fn volumes_with_failed_copies(&self) -> impl Iterator<Item = VolumeId> {
+        self.online_gateways().flat_map(|(_, report)| {
+            report.behind.iter().copied().filter(move |id| report.attachments[id].has_any_failed())
+        })
+    }
+
     /// How long a gateway without a report has been silent at least.
-    pub(crate) fn gateways_known_for(&self, now: Moment) -> Duration {
-        now.since(self.since).min(GATEWAY_SHOWN)
+    pub(crate) fn gateways_known_for(&self) -> Duration {
+        self.led_for.min(GATEWAY_SHOWN)
     }
 
     pub(crate) fn knows_publications(&self, gateway: &GatewayId) -> bool {
         self.gateways.get(gateway).is_some_and(|report| report.knows_publications)
     }
 
-    pub(crate) fn gateway_presence(&self, gateway: &GatewayId, now: Moment) -> Presence {
+    pub(crate) fn gateway_presence(&self, gateway: &GatewayId) -> Presence {
         match self.gateways.get(gateway) {
-            Some(report) if !report.left && now.since(report.at) <= self.patience() => Presence::Online,
-            None if now.since(self.since) <= self.patience() => Presence::Unknown,
+            Some(report) if self.is_online(report) => Presence::Online,
+            None if self.is_recent(self.since) => Presence::Unknown,
             _ => Presence::Unreachable,
         }
     }
 
-    /// What the attached gateway last reported on a volume in its present attachment.
+    /// What the attached gateway last reported on a volume in its current attachment, however long ago.
     pub(crate) fn attachment_report(&self, volume: &Volume) -> Option<&AttachmentReport> {
         let attachment = volume.attachment.as_ref()?;
         let report = self.gateways.get(&attachment.gateway)?;
         report.attachments.get(&volume.id).filter(|report| report.epoch == attachment.epoch)
     }
 
-    /// Whether the process that has an attachment is gone: it said that it is stopping, or only another process has
-    /// reported under its gateway's name for three heartbeats. While both report in turn, both are alive.
-    pub(super) fn is_replaced(&self, gateway: &GatewayId, process: InstanceId, now: Moment) -> bool {
-        self.gateways.get(gateway).is_some_and(|report| {
-            if report.instance == process {
-                return report.left;
-            }
-            !report.left
-                && now.since(report.at) <= self.patience()
-                && now.since(report.alone_since) > self.patience()
+    /// The same, but only if it is recent and comes from the process that has the attachment. Steps of the protocol rely
+    /// on no other report.
+    pub(crate) fn current_report(&self, volume: &Volume) -> Option<&AttachmentReport> {
+        let attachment = volume.attachment.as_ref()?;
+        let gateway = self.gateways.get(&attachment.gateway)?;
+        self.attachment_report(volume)
+            .filter(|_| self.is_online(gateway) && gateway.instance == attachment.instance)
+    }
+
+    /// Whether a gateway's process has ended: it said that it is stopping, or only another process has reported under
+    /// its name for three heartbeats. While both report in turn, both are alive.
+    pub(crate) fn has_ended(&self, gateway: &GatewayId, process: InstanceId) -> bool {
+        self.gateways.get(gateway).is_some_and(|report| match report.instance == process {
+            true => report.left,
+            false => self.is_online(report) && !self.is_recent(report.alone_since),
         })
     }
 
     /// Whether a volume may have clients, for requests that cannot be undone. Only its gateway can say that it has none,
-    /// and only in a report after `asked`, because one may have connected since the last.
-    pub(crate) fn may_be_in_use(&self, volume: &Volume, asked: Moment, now: Moment) -> Option<InUse> {
+    /// and only in a report after `requested_at`, because one may have connected since the last.
+    pub(crate) fn may_be_in_use(&self, volume: &Volume, requested_at: ClusterTime) -> Option<InUse> {
         let attachment = volume.serving()?;
         let gateway = attachment.gateway.clone();
         let own = self.gateways.get(&gateway).filter(|report| report.instance == attachment.instance);
         if own.is_some_and(|report| report.left) {
             return None;
         }
-        if self.gateway_presence(&gateway, now) == Presence::Unreachable {
+        if self.gateway_presence(&gateway) == Presence::Unreachable {
             return Some(InUse::Silent { gateway });
         }
-        let is_current = own.is_some_and(|report| report.at > asked);
-        self.in_use(volume, None, now).or((!is_current).then_some(InUse::NotKnownYet { gateway }))
+        let is_current = own.is_some_and(|report| report.at > requested_at);
+        self.in_use(volume, None).or((!is_current).then_some(InUse::NotKnownYet { gateway }))
     }
 
     /// Whether taking a volume away would hurt clients: another gateway that is alive has some. A steward has none.
     ///
     /// A silent gateway is no obstacle here, or nothing could fail over. That loses no data: the next epoch fences it.
-    pub(crate) fn in_use(
-        &self,
-        volume: &Volume,
-        by_other_than: Option<&GatewayId>,
-        now: Moment,
-    ) -> Option<InUse> {
+    pub(crate) fn in_use(&self, volume: &Volume, by_other_than: Option<&GatewayId>) -> Option<InUse> {
         let attachment = volume.serving()?;
         if by_other_than == Some(&attachment.gateway) {
             return None;
         }
         let gateway = attachment.gateway.clone();
-        match self.gateway_presence(&gateway, now) {
+        match self.gateway_presence(&gateway) {
             Presence::Unreachable => None,
             Presence::Unknown => Some(InUse::NotKnownYet { gateway }),
             Presence::Online => match self.attachment_report(volume).map(|report| report.clients) {
-                None if self.is_new(volume, &gateway, now) => Some(InUse::NotKnownYet { gateway }),
+                None if self.is_attaching(volume, &gateway) => Some(InUse::NotKnownYet { gateway }),
                 None | Some(0) => None,
                 Some(clients) => Some(InUse::Clients { gateway, clients }),
             },

@@ -1,70 +1,45 @@
-//! What storage nodes and gateways reported recently. Only the leader keeps this, in memory, until its term ends. What
-//! it concludes about storage nodes goes into the state ([`Live::conclude`]), as do the next steps of changes,
-//! snapshots and stewards ([`Live::next_steps`]), and new copies in place of others ([`Live::repair`]). Time is a
-//! parameter.
+//! What storage nodes and gateways have reported to this leader, and which of its proposals no report reflects yet.
+//!
+//! Nothing here proposes a command: that is up to `duties` and to the handlers of requests. All times are
+//! [`ClusterTime`], which stands still while the leader does not run, so a pause never counts as anybody's silence.
 
-mod abandoned;
 mod arrivals;
-mod changes;
-#[cfg(test)]
-mod changes_tests;
-mod damage;
-mod excuses;
-mod failed;
-mod faults;
 mod gateways;
 mod inspections;
+mod maintenance;
 mod names;
 #[cfg(test)]
 mod names_tests;
 mod nodes;
-mod notes;
-mod outdated;
-mod probes;
-mod progress;
-mod remains;
-mod repair;
-#[cfg(test)]
-mod repair_tests;
+mod refusals;
 mod report;
-mod stewards;
-#[cfg(test)]
-mod tests;
+mod restarts;
 
 pub(crate) use gateways::{GatewayReport, InUse};
-pub(crate) use names::{Claim, GatewayAsker, NodeAsker};
-pub(crate) use nodes::{Candidates, NodeReport};
-pub(crate) use progress::Trouble;
-pub(crate) use remains::{NoSalvage, Remains};
-pub(crate) use report::{AttachmentReport, Health};
+pub(crate) use names::{Claim, GatewayClaimant, NodeClaimant};
+pub(crate) use nodes::{Liveness, NodeReport};
+pub(crate) use report::{AttachmentReport, Health, ReplicaReport};
 
-use abandoned::Silent;
 use arrivals::Arrival;
-use damage::Damage;
-use failed::Failures;
-use faults::Crashes;
 use inspections::Inspections;
-use names::Newcomers;
-use nodes::{Heard, Refusals};
-use notes::Noted;
-use probes::Probes;
-use progress::Progress;
-use quoin_cluster::ClusterTime;
-use quoin_types::{GatewayId, Moment, NodeId, VolumeId};
-use repair::Repairs;
+use names::Newcomer;
+use nodes::Contact;
+use quoin_cluster::{ClusterTime, State};
+use quoin_types::{GatewayId, InstanceId, Moment, NodeId, VolumeId};
+use refusals::Refusals;
+use restarts::Restart;
 use std::collections::BTreeMap;
 use std::time::Duration;
-use stewards::GivenUp;
 
 /// How many reports in a row a node or gateway must miss to count as unreachable.
 const MISSED_MAX: u32 = 3;
 
-/// Whether a node or gateway is there.
+/// Whether a node or gateway is online.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Presence {
     /// Reported within three intervals.
     Online,
-    /// Not known to be gone, but not heard from lately. Either this leader is new, or it is about to conclude that the
+    /// Not known to be gone, but without a recent report. Either this leader is new, or it is about to conclude that the
     /// node or gateway is gone.
     Unknown,
     /// Missed three reports, or said that it is stopping. For a storage node, this counts once the state says so.
@@ -72,108 +47,54 @@ pub(crate) enum Presence {
 }
 
 /// Everything that was reported recently.
-#[derive(Debug)]
-pub struct Live {
+#[derive(Debug, Default)]
+pub(crate) struct Live {
     interval: Duration,
-    /// The term in which this member leads; `None` while it does not.
-    leads_in: Option<u64>,
-    /// When it began to lead.
-    since: Moment,
-    /// The cluster time at that moment.
-    time_then: ClusterTime,
-    /// When this was last used.
-    looked: Moment,
-    nodes: BTreeMap<NodeId, Heard>,
+    /// When this member began to lead.
+    since: ClusterTime,
+    /// How long it has run since then, without pauses.
+    led_for: Duration,
+    /// The last reading of the machine's clock.
+    advanced_at: Moment,
+    nodes: BTreeMap<NodeId, Contact>,
+    restarts: BTreeMap<NodeId, Restart>,
     gateways: BTreeMap<GatewayId, GatewayReport>,
-    /// When each gateway was about to be given a volume.
-    attaching: BTreeMap<(VolumeId, GatewayId), Moment>,
+    /// When an attachment of each volume to each gateway was last proposed.
+    attaching: BTreeMap<(VolumeId, GatewayId), ClusterTime>,
     arrivals: BTreeMap<VolumeId, Arrival>,
     /// The nodes whose maintenance is proposed, each with its end.
-    excusing: BTreeMap<NodeId, Moment>,
-    /// Storage nodes and gateways that were refused.
-    refused: Refusals,
+    proposed_maintenance: BTreeMap<NodeId, ClusterTime>,
+    refused_nodes: Refusals,
     refused_gateways: Refusals,
     /// Processes that asked for a name that they did not have.
-    newcomers: Newcomers,
-    /// Volumes whose steward could do nothing more, and their state at that time.
-    given_up: BTreeMap<VolumeId, GivenUp>,
-    /// Volumes whose stewards were replaced because they were cut off: how often in a row, and when last.
-    tried: BTreeMap<VolumeId, (u32, Moment)>,
-    /// The volume with which the next search for steps begins.
-    next_tended: VolumeId,
-    damage: Damage,
-    failures: Failures,
-    crashes: BTreeMap<NodeId, Crashes>,
-    probes: Probes,
-    progress: Progress,
-    noted: Noted,
-    repairs: Repairs,
-    silent: Silent,
+    newcomers: BTreeMap<InstanceId, Newcomer>,
     inspections: Inspections,
 }
 
 impl Live {
-    pub(crate) fn new(interval: Duration) -> Self {
-        Self {
-            interval,
-            leads_in: None,
-            since: Moment::ZERO,
-            time_then: ClusterTime::ZERO,
-            looked: Moment::ZERO,
-            nodes: BTreeMap::new(),
-            gateways: BTreeMap::new(),
-            attaching: BTreeMap::new(),
-            arrivals: BTreeMap::new(),
-            excusing: BTreeMap::new(),
-            refused: Refusals::default(),
-            refused_gateways: Refusals::default(),
-            newcomers: Newcomers::new(),
-            given_up: BTreeMap::new(),
-            tried: BTreeMap::new(),
-            next_tended: VolumeId(0),
-            damage: Damage::default(),
-            failures: Failures::default(),
-            crashes: BTreeMap::new(),
-            probes: Probes::default(),
-            progress: Progress::default(),
-            noted: Noted::new(),
-            repairs: Repairs::default(),
-            silent: Silent::default(),
-            inspections: Inspections::new(),
-        }
+    /// For a leader that begins `now`, and continues cluster time from `since`.
+    pub(crate) fn new(interval: Duration, now: Moment, since: ClusterTime) -> Self {
+        Self { interval, since, advanced_at: now, ..Self::default() }
     }
 
-    /// Must be called before every use. Forgets everything if this member has stopped leading, or leads in another
-    /// term. Cluster time then continues from `time_then`.
-    pub(crate) fn enter(
-        &mut self,
-        leads_in: Option<u64>,
-        now: Moment,
-        time_then: impl FnOnce() -> ClusterTime,
-    ) {
-        if leads_in != self.leads_in {
-            let time_then = time_then();
-            *self = Self { leads_in, since: now, time_then, ..Self::new(self.interval) };
-        } else if now.since(self.looked) > self.interval {
-            self.ignore_pause(now.since(self.looked));
+    /// Advances the clock. A leader checks for work several times per heartbeat, so a longer gap means that its machine
+    /// was suspended or busy. The reports from that time are still waiting to be read, so the gap is not counted.
+    pub(crate) fn advance(&mut self, now: Moment) {
+        let gap = now.since(self.advanced_at);
+        if gap <= self.interval {
+            self.led_for += gap;
         }
-        self.looked = now;
+        self.advanced_at = self.advanced_at.max(now);
     }
 
-    /// This process did not run for a while, because the machine was suspended or busy. What was sent to it still waits
-    /// to be read, so this time does not count as anybody's silence.
-    fn ignore_pause(&mut self, pause: Duration) {
-        self.since = self.since + pause;
-        self.nodes.values_mut().for_each(|heard| heard.at = heard.at + pause);
-        for report in self.gateways.values_mut() {
-            report.at = report.at + pause;
-            report.alone_since = report.alone_since + pause;
-        }
-        self.attaching.values_mut().for_each(|at| *at = *at + pause);
-        self.arrivals.values_mut().for_each(|arrival| arrival.at = arrival.at + pause);
-        let refused = self.refused.values_mut().chain(self.refused_gateways.values_mut());
-        refused.for_each(|refused| refused.at = refused.at + pause);
-        self.newcomers.values_mut().for_each(|newcomer| newcomer.ignore_pause(pause));
+    /// The time.
+    pub(crate) fn now(&self) -> ClusterTime {
+        self.since.after(self.led_for)
+    }
+
+    /// How often nodes and gateways report.
+    pub(crate) fn interval(&self) -> Duration {
+        self.interval
     }
 
     /// How long a node or gateway may be silent before it counts as unreachable.
@@ -181,8 +102,22 @@ impl Live {
         self.interval * MISSED_MAX
     }
 
-    /// The cluster time, by this leader's clock.
-    pub(crate) fn time(&self, now: Moment) -> ClusterTime {
-        self.time_then.after(now.since(self.since))
+    /// Whether this leader began so recently that some nodes and gateways may still be looking for it.
+    pub(crate) fn is_leader_new(&self) -> bool {
+        self.led_for <= self.patience() * 2
+    }
+
+    /// Whether something happened within the last three heartbeats.
+    fn is_recent(&self, at: ClusterTime) -> bool {
+        self.now().since(at) <= self.patience()
+    }
+
+    /// Forgets what is out of date, and begins to wait for the nodes that have not reported yet.
+    pub(crate) fn tidy(&mut self, state: &State) {
+        let (now, patience) = (self.now(), self.patience());
+        self.attaching.retain(|_, at| now.since(*at) <= patience);
+        self.arrivals.retain(|_, arrival| now.since(arrival.at) <= patience);
+        self.gateways.retain(|_, report| now.since(report.at) < gateways::GATEWAY_SHOWN);
+        state.nodes().values().for_each(|node| self.expect_report(node));
     }
 }

@@ -5,10 +5,9 @@
 //! heartbeats at most. The leader remembers who has a name. The state shows who had it before, if that process could
 //! lose something.
 
-use super::{Live, Presence};
-use quoin_cluster::{Node, State};
-use quoin_types::{DiskId, GatewayId, InstanceId, Moment};
-use std::collections::BTreeMap;
+use super::{Live, Liveness, Presence};
+use quoin_cluster::{ClusterTime, Node, State};
+use quoin_types::{DiskId, GatewayId, InstanceId};
 use std::time::Duration;
 
 /// How long a process that asked is remembered.
@@ -30,29 +29,18 @@ pub(crate) enum Claim {
 #[derive(Debug)]
 pub(super) struct Newcomer {
     /// When it first asked, and when it last did.
-    since: Moment,
-    last: Moment,
+    since: ClusterTime,
+    last: ClusterTime,
     /// When it was allowed to have the name, if the state does not show that yet.
-    allowed: Option<Moment>,
+    allowed: Option<ClusterTime>,
     name: String,
     address: String,
     disk: Option<DiskId>,
 }
 
-impl Newcomer {
-    pub(super) fn ignore_pause(&mut self, pause: Duration) {
-        self.since = self.since + pause;
-        self.last = self.last + pause;
-        self.allowed = self.allowed.map(|at| at + pause);
-    }
-}
-
-/// All of these, by process.
-pub(super) type Newcomers = BTreeMap<InstanceId, Newcomer>;
-
 /// A storage node that asks to be registered.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct NodeAsker<'a> {
+pub(crate) struct NodeClaimant<'a> {
     pub(crate) name: &'a str,
     pub(crate) address: &'a str,
     /// `None` while it is not formatted.
@@ -62,7 +50,7 @@ pub(crate) struct NodeAsker<'a> {
 
 /// A gateway that reports or attaches.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct GatewayAsker<'a> {
+pub(crate) struct GatewayClaimant<'a> {
     pub(crate) name: &'a GatewayId,
     pub(crate) instance: InstanceId,
     /// Empty if the gateway's version does not report it. Such a gateway always gets its name.
@@ -73,45 +61,47 @@ pub(crate) struct GatewayAsker<'a> {
 
 impl Live {
     /// Whether a storage node may have its name and address. With its own disk, a node always gets its name back.
-    pub(crate) fn claim_of_node(&mut self, state: &State, asker: NodeAsker<'_>, now: Moment) -> Claim {
-        let since = self.asks(asker.instance, asker.name, now);
-        if let Some(newcomer) = self.newcomers.get_mut(&asker.instance) {
-            asker.address.clone_into(&mut newcomer.address);
-            newcomer.disk = asker.disk;
+    pub(crate) fn claim_of_node(&mut self, state: &State, claimant: NodeClaimant<'_>) -> Claim {
+        let since = self.first_claim(claimant.instance, claimant.name);
+        if let Some(newcomer) = self.newcomers.get_mut(&claimant.instance) {
+            claimant.address.clone_into(&mut newcomer.address);
+            newcomer.disk = claimant.disk;
         }
         let mut claim = Claim::Free;
         for node in state.nodes().values() {
-            let same_name = node.name == asker.name;
-            let words = if same_name && Some(node.disk) != asker.disk {
+            let same_name = node.name == claimant.name;
+            let words = if same_name && Some(node.disk) != claimant.disk {
                 format!("the name `{}` is in use by the storage node at {}", node.name, node.data_address)
-            } else if !same_name && !asker.address.is_empty() && node.data_address == asker.address {
+            } else if !same_name && !claimant.address.is_empty() && node.data_address == claimant.address {
                 format!("the address {} is in use by storage node `{}`", node.data_address, node.name)
             } else {
                 continue;
             };
-            match self.speaks_since(node, since, now) {
+            match self.is_alive(node, since) {
                 Some(true) => return Claim::Taken(words),
                 Some(false) => {}
                 None => claim = Claim::NotKnownYet,
             }
         }
         let is_rival = |other: &Newcomer| {
-            let allowed = other.allowed.is_some_and(|at| now.since(at) <= self.interval);
-            let same_address = !asker.address.is_empty() && other.address == asker.address;
-            allowed && other.disk != asker.disk && (other.name == asker.name || same_address)
+            let allowed = other.allowed.is_some_and(|at| self.now().since(at) <= self.interval);
+            let same_address = !claimant.address.is_empty() && other.address == claimant.address;
+            allowed && other.disk != claimant.disk && (other.name == claimant.name || same_address)
         };
         if self.newcomers.values().any(is_rival) { Claim::NotKnownYet } else { claim }
     }
 
     /// The node is about to be registered. Until the state shows that, no other one gets the name.
-    pub(crate) fn allow_node(&mut self, instance: InstanceId, now: Moment) {
+    pub(crate) fn allow_node(&mut self, instance: InstanceId) {
+        let now = self.now();
         if let Some(newcomer) = self.newcomers.get_mut(&instance) {
             newcomer.allowed = Some(now);
         }
     }
 
-    /// When this process first asked.
-    fn asks(&mut self, instance: InstanceId, name: &str, now: Moment) -> Moment {
+    /// Remembers a claim, and returns when its process first made one.
+    fn first_claim(&mut self, instance: InstanceId, name: &str) -> ClusterTime {
+        let now = self.now();
         self.newcomers.retain(|_, known| now.since(known.last) < REMEMBERED);
         if self.newcomers.len() >= NEWCOMERS_MAX && !self.newcomers.contains_key(&instance) {
             return now;
@@ -123,49 +113,45 @@ impl Live {
         known.since
     }
 
-    /// Whether a node has reported since then; `None` while it still may.
-    fn speaks_since(&self, node: &Node, since: Moment, now: Moment) -> Option<bool> {
-        let heard = self.heard_of(node);
-        let spoke = heard.filter(|heard| heard.report.as_ref().is_some_and(|report| !report.leaving));
-        match heard {
-            _ if spoke.is_some_and(|heard| heard.at > since) => Some(true),
-            _ if !node.health.is_online() => Some(false),
-            Some(heard) if now.since(heard.at) > self.patience() => Some(false),
-            Some(heard) if heard.report.as_ref().is_some_and(|report| report.leaving) => Some(false),
-            _ => None,
+    /// Whether a node has proved to be alive since then; `None` while it still may.
+    fn is_alive(&self, node: &Node, since: ClusterTime) -> Option<bool> {
+        let is_leaving = self.node_report(node).is_some_and(|report| report.leaving);
+        if self.has_reported_since(node, since) && !is_leaving {
+            return Some(true);
         }
+        (!node.health.is_online() || matches!(self.liveness(node), Liveness::Gone(_))).then_some(false)
     }
 
     /// Whether a gateway may have its name.
-    pub(crate) fn claim_of_gateway(&mut self, state: &State, asker: GatewayAsker<'_>, now: Moment) -> Claim {
-        let is_other = |instance: InstanceId| instance != asker.instance && !asker.gone.contains(&instance);
+    pub(crate) fn claim_of_gateway(&mut self, state: &State, claimant: GatewayClaimant<'_>) -> Claim {
+        let is_other =
+            |instance: InstanceId| instance != claimant.instance && !claimant.gone.contains(&instance);
         let volumes_of = |instance: InstanceId| {
             let attached =
-                state.volumes_attached_to(asker.name).filter_map(|volume| volume.attachment.as_ref());
+                state.volumes_attached_to(claimant.name).filter_map(|volume| volume.attachment.as_ref());
             attached.filter(|attachment| attachment.instance == instance).count()
         };
-        if asker.machine.is_empty() {
+        if claimant.machine.is_empty() {
             return Claim::Free;
         }
-        let Some(holder) = self.gateways.get(asker.name) else {
+        let Some(holder) = self.gateways.get(claimant.name) else {
             // This leader is new, and another process has volumes under that name.
-            let mut attached = state.volumes_attached_to(asker.name).filter_map(|v| v.attachment.as_ref());
-            let is_held =
-                now.since(self.since) <= self.patience() && attached.any(|at| is_other(at.instance));
+            let mut attached = state.volumes_attached_to(claimant.name).filter_map(|v| v.attachment.as_ref());
+            let is_held = self.is_recent(self.since) && attached.any(|at| is_other(at.instance));
             return if is_held { Claim::NotKnownYet } else { Claim::Free };
         };
         // An older version does not say when it ends.
         let has_ended = holder.machine.is_empty() || !is_other(holder.instance);
-        let has_it = has_ended || self.gateway_presence(asker.name, now) != Presence::Online;
+        let has_it = has_ended || self.gateway_presence(claimant.name) != Presence::Online;
         // A process that was out of reach and still has volumes goes before one that has taken its name since.
-        if has_it || (volumes_of(asker.instance) > 0 && volumes_of(holder.instance) == 0) {
+        if has_it || (volumes_of(claimant.instance) > 0 && volumes_of(holder.instance) == 0) {
             return Claim::Free;
         }
-        let (heard, host, served) = (holder.at, holder.host.clone(), holder.nbd_address.clone());
-        if heard <= self.asks(asker.instance, &asker.name.0, now) {
+        let (reported_at, host, served) = (holder.at, holder.host.clone(), holder.nbd_address.clone());
+        if reported_at <= self.first_claim(claimant.instance, &claimant.name.0) {
             return Claim::NotKnownYet;
         }
-        let name = &asker.name.0;
+        let name = &claimant.name.0;
         Claim::Taken(format!("the name `{name}` is in use by another gateway, on host `{host}` ({served})"))
     }
 }

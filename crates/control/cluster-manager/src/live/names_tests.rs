@@ -7,8 +7,10 @@ use quoin_types::{ClusterId, DiskId, Epoch, InstanceId};
 
 const SECOND: Duration = Duration::from_secs(1);
 
-fn at(tenths: u32) -> Moment {
-    Moment::ZERO + SECOND * tenths / 10
+/// Advances the clock to this many tenths of a second.
+fn at(live: &mut Live, tenths: u32) -> &mut Live {
+    (0..=tenths).for_each(|tenths| live.advance(Moment::ZERO + SECOND * tenths / 10));
+    live
 }
 
 fn process(number: u8) -> InstanceId {
@@ -17,7 +19,7 @@ fn process(number: u8) -> InstanceId {
 
 /// A leader since second 0, and `node-1`, which has registered with disk 1.
 fn leader() -> (State, Live) {
-    let (mut state, mut live) = (State::default(), Live::new(SECOND));
+    let (mut state, live) = (State::default(), Live::new(SECOND, Moment::ZERO, ClusterTime::ZERO));
     let cluster_id = ClusterId([9; 16]);
     apply(&mut state, &Command::InitCluster(InitCluster { cluster_id, managers: BTreeMap::new() })).unwrap();
     let node = RegisterNode {
@@ -30,61 +32,62 @@ fn leader() -> (State, Live) {
         ..RegisterNode::default()
     };
     apply(&mut state, &Command::RegisterNode(node)).unwrap();
-    live.enter(Some(1), at(0), || ClusterTime::ZERO);
     (state, live)
 }
 
 fn node_speaks(state: &State, live: &mut Live, tenths: u32, leaving: bool) {
     let node = state.node_named("node-1").unwrap();
-    live.node_heard(node, NodeReport { leaving, ..NodeReport::default() }, at(tenths));
+    at(live, tenths).record_node_report(node, NodeReport { leaving, ..NodeReport::default() });
 }
 
 /// A storage node with another disk than node-1's.
-fn other<'a>(name: &'a str, address: &'a str) -> NodeAsker<'a> {
-    NodeAsker { name, address, disk: Some(DiskId([2; 16])), instance: process(2) }
+fn other<'a>(name: &'a str, address: &'a str) -> NodeClaimant<'a> {
+    NodeClaimant { name, address, disk: Some(DiskId([2; 16])), instance: process(2) }
 }
 
 #[test]
 fn a_name_or_address_of_a_node_that_is_alive_is_not_given_away() {
-    for asker in [other("node-1", "host-2:7410"), other("node-2", "host-1:7410")] {
+    for claimant in [other("node-1", "host-2:7410"), other("node-2", "host-1:7410")] {
         let (state, mut live) = leader();
         node_speaks(&state, &mut live, 10, false);
-        assert_eq!(live.claim_of_node(&state, asker, at(12)), Claim::NotKnownYet);
+        assert_eq!(at(&mut live, 12).claim_of_node(&state, claimant), Claim::NotKnownYet);
         node_speaks(&state, &mut live, 20, false);
-        let Claim::Taken(by) = live.claim_of_node(&state, asker, at(21)) else { panic!("{asker:?}") };
+        let Claim::Taken(by) = at(&mut live, 21).claim_of_node(&state, claimant) else {
+            panic!("{claimant:?}")
+        };
         assert!(by.contains("node-1") && by.contains("host-1:7410"), "{by}");
     }
     let (state, mut live) = leader();
     node_speaks(&state, &mut live, 10, false);
-    assert_eq!(live.claim_of_node(&state, other("node-2", "host-2:7410"), at(12)), Claim::Free);
+    assert_eq!(at(&mut live, 12).claim_of_node(&state, other("node-2", "host-2:7410")), Claim::Free);
 }
 
 #[test]
 fn a_name_of_a_node_that_is_gone_is_free_when_that_is_known() {
-    let asker = other("node-1", "host-1:7410");
+    let claimant = other("node-1", "host-1:7410");
     let (state, mut live) = leader();
     node_speaks(&state, &mut live, 10, false);
-    assert_eq!(live.claim_of_node(&state, asker, at(40)), Claim::NotKnownYet);
-    assert_eq!(live.claim_of_node(&state, asker, at(41)), Claim::Free);
+    assert_eq!(at(&mut live, 40).claim_of_node(&state, claimant), Claim::NotKnownYet);
+    assert_eq!(at(&mut live, 41).claim_of_node(&state, claimant), Claim::Free);
     let (state, mut live) = leader();
     node_speaks(&state, &mut live, 10, true);
-    assert_eq!(live.claim_of_node(&state, asker, at(11)), Claim::Free, "it said good-bye");
+    assert_eq!(at(&mut live, 11).claim_of_node(&state, claimant), Claim::Free, "it said good-bye");
     // With its own disk, a node always gets its name back.
     let (state, mut live) = leader();
     node_speaks(&state, &mut live, 10, false);
-    let itself = NodeAsker { disk: Some(DiskId([1; 16])), instance: process(3), ..asker };
-    assert_eq!(live.claim_of_node(&state, itself, at(11)), Claim::Free);
+    let itself = NodeClaimant { disk: Some(DiskId([1; 16])), instance: process(3), ..claimant };
+    assert_eq!(at(&mut live, 11).claim_of_node(&state, itself), Claim::Free);
 }
 
 #[test]
 fn if_two_ask_for_a_new_name_at_once_the_second_one_waits() {
     let (state, mut live) = leader();
     let first = other("node-5", "host-5:7410");
-    let second = NodeAsker { disk: Some(DiskId([3; 16])), instance: process(3), ..first };
-    assert_eq!(live.claim_of_node(&state, first, at(10)), Claim::Free);
-    live.allow_node(first.instance, at(10));
-    assert_eq!(live.claim_of_node(&state, second, at(10)), Claim::NotKnownYet);
-    assert_eq!(live.claim_of_node(&state, first, at(11)), Claim::Free, "asked again");
+    let second = NodeClaimant { disk: Some(DiskId([3; 16])), instance: process(3), ..first };
+    assert_eq!(at(&mut live, 10).claim_of_node(&state, first), Claim::Free);
+    at(&mut live, 10).allow_node(first.instance);
+    assert_eq!(at(&mut live, 10).claim_of_node(&state, second), Claim::NotKnownYet);
+    assert_eq!(at(&mut live, 11).claim_of_node(&state, first), Claim::Free, "asked again");
 }
 
 /// Creates a volume that is attached to this process of `gw`.
@@ -111,24 +114,13 @@ fn attach(state: &mut State, name: &str, instance: InstanceId) {
 fn reports(state: &State, live: &mut Live, number: u8, gone: &[u8], tenths: u32) -> Claim {
     let (name, gone): (_, Vec<InstanceId>) =
         (GatewayId("gw".to_owned()), gone.iter().map(|number| process(*number)).collect());
-    let asker = GatewayAsker { name: &name, instance: process(number), machine: "m", gone: &gone };
-    let claim = live.claim_of_gateway(state, asker, at(tenths));
+    let claimant = GatewayClaimant { name: &name, instance: process(number), machine: "m", gone: &gone };
+    let claim = at(live, tenths).claim_of_gateway(state, claimant);
     if claim == Claim::Free {
-        let report = GatewayReport {
-            at: at(tenths),
-            alone_since: at(tenths),
-            instance: process(number),
-            nbd_address: String::new(),
-            iscsi_addresses: Vec::new(),
-            version: String::new(),
-            machine: "m".to_owned(),
-            host: format!("host-{number}"),
-            left: false,
-            attachments: BTreeMap::new(),
-            knows_publications: true,
-            probes: false,
-        };
-        live.gateway_heard(name, report);
+        let (gateway, machine, host) = (name.0, "m".to_owned(), format!("host-{number}"));
+        let heartbeat =
+            quoin_api::v1::GatewayHeartbeatRequest { gateway, machine, host, ..Default::default() };
+        live.record_gateway_report(process(number), &heartbeat);
     }
     claim
 }
@@ -156,7 +148,7 @@ fn a_new_leader_keeps_a_name_for_the_process_that_has_volumes() {
     assert_eq!(reports(&state, &mut live, 3, &[1], 6), Claim::Free, "the former process is proven gone");
     let (_, mut live) = leader();
     assert_eq!(reports(&state, &mut live, 2, &[], 31), Claim::Free, "nobody has spoken for so long");
-    // The process was only out of reach: its clients have gone on.
+    // The process was only out of reach: its clients have continued.
     assert_eq!(reports(&state, &mut live, 1, &[], 35), Claim::Free);
     assert_eq!(reports(&state, &mut live, 2, &[], 36), Claim::NotKnownYet);
 }

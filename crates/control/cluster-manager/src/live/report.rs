@@ -6,23 +6,29 @@ use quoin_cluster::{Outline, Replica, ReplicaState, SegmentAt};
 use quoin_types::{Epoch, Generation, IscsiUsage, ReplicaId, SnapshotId};
 use std::collections::BTreeMap;
 
+/// How many of a volume's clients are kept, and how much of each text. Clients choose their own names.
+const CLIENTS_MAX: usize = 16;
+const CLIENT_TEXT_BYTES_MAX: usize = 256;
+
 /// The last report on a volume.
 #[derive(Clone, Debug)]
 pub(crate) struct AttachmentReport {
     pub(crate) epoch: Epoch,
     pub(crate) clients: u32,
+    /// Who the first few are.
+    pub(crate) client_list: Vec<v1::Client>,
     /// Boxed, because most volumes have none.
     pub(crate) iscsi: Option<Box<IscsiUsage>>,
     pub(crate) lossy: bool,
     pub(crate) available: bool,
     /// Whether a steward has shut out all earlier attachments (rule P2).
-    pub(super) exclusive: bool,
+    pub(crate) exclusive: bool,
     /// Why it is not available, for people.
     pub(crate) detail: String,
     /// The replicas that are in sync, or simply missing.
     usual: packed::Replicas,
     /// All other replicas.
-    pub(super) others: BTreeMap<ReplicaId, ReplicaReport>,
+    others: BTreeMap<ReplicaId, ReplicaReport>,
     /// The generation of each segment that is settled; 0 for the others.
     settled: Vec<u64>,
     /// How many replicas are in sync or among the `others`, and the sum of all generations.
@@ -90,7 +96,7 @@ impl AttachmentReport {
         }
     }
 
-    /// Whether the gateway uses the present configurations, and all voters are in sync.
+    /// Whether the gateway uses the current configurations, and all voters are in sync.
     pub(crate) fn has_all_in_sync(&self, outline: &Outline) -> bool {
         let is_learner = |id: &ReplicaId| outline.learners.iter().any(|(learner, _)| learner == id);
         self.totals == (outline.members, outline.generations) && self.others.keys().all(is_learner)
@@ -101,6 +107,10 @@ impl AttachmentReport {
         self.usual.has_missing() || self.others.values().any(|replica| replica.health != Health::InSync)
     }
 
+    pub(super) fn has_any_failed(&self) -> bool {
+        self.others.values().any(|replica| replica.health == Health::Failed)
+    }
+
     fn segment(&self, at: SegmentAt) -> Option<SegmentReport> {
         if self.settled.get(at.index as usize) == Some(&at.generation.0) {
             return Some(SegmentReport { generation: at.generation, settled: true });
@@ -108,23 +118,23 @@ impl AttachmentReport {
         self.segments.get(&at.index).copied().filter(|report| report.generation == at.generation)
     }
 
-    /// Whether the gateway uses a segment's present configuration.
-    pub(super) fn is_current(&self, at: SegmentAt) -> bool {
+    /// Whether the gateway uses a segment's current configuration.
+    pub(crate) fn is_current(&self, at: SegmentAt) -> bool {
         self.segment(at).is_some()
     }
 
-    /// Whether the gateway uses a segment's present configuration, and what was acknowledged before that is durable on
+    /// Whether the gateway uses a segment's current configuration, and what was acknowledged before that is durable on
     /// a majority of its next voters.
-    pub(super) fn is_settled(&self, at: SegmentAt) -> bool {
+    pub(crate) fn is_settled(&self, at: SegmentAt) -> bool {
         self.segment(at).is_some_and(|report| report.settled)
     }
 
-    pub(super) fn has_taken(&self, snapshot: SnapshotId) -> bool {
+    pub(crate) fn has_taken(&self, snapshot: SnapshotId) -> bool {
         self.snapshots.contains_key(&snapshot)
     }
 
     /// The size of a snapshot that was taken, in bytes.
-    pub(super) fn size_of(&self, snapshot: SnapshotId) -> Option<u64> {
+    pub(crate) fn size_of(&self, snapshot: SnapshotId) -> Option<u64> {
         *self.snapshots.get(&snapshot)?
     }
 
@@ -138,17 +148,17 @@ impl AttachmentReport {
     }
 
     /// Whether a replica has lost what it promised to keep. A steward cannot bring that back.
-    pub(super) fn has_failed(&self, replica: &Replica) -> bool {
+    pub(crate) fn has_failed(&self, replica: &Replica) -> bool {
         self.health(replica) == Some(Health::Failed)
     }
 
     /// Whether the gateway cannot reach a replica.
-    pub(super) fn misses(&self, replica: &Replica) -> bool {
+    pub(crate) fn misses(&self, replica: &Replica) -> bool {
         self.health(replica) == Some(Health::Missing)
     }
 
     /// Whether a replica is whole (rule C3).
-    pub(super) fn is_whole(&self, replica: &Replica) -> bool {
+    pub(crate) fn is_whole(&self, replica: &Replica) -> bool {
         self.replica(replica.id).is_some_and(|report| report.whole)
     }
 }
@@ -168,7 +178,14 @@ impl From<&v1::AttachmentReport> for AttachmentReport {
             let generation = Generation(report.generation);
             (report.index, SegmentReport { generation, settled: report.settled })
         };
+        let cut = |text: &str| text[..text.floor_char_boundary(CLIENT_TEXT_BYTES_MAX)].to_owned();
+        let client = |client: &v1::Client| v1::Client {
+            protocol: cut(&client.protocol),
+            name: cut(&client.name),
+            connections: client.connections,
+        };
         Self {
+            client_list: message.client_list.iter().take(CLIENTS_MAX).map(client).collect(),
             epoch: Epoch(message.epoch),
             clients: message.clients,
             iscsi: message.iscsi.clone().map(|usage| Box::new(usage.into())),

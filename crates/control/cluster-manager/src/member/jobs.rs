@@ -2,13 +2,14 @@
 
 use super::Member;
 use super::admission::OWN_TICKET;
-use super::duties::{self, CHECKS_PER_HEARTBEAT};
 use super::refused::Refused;
 use super::request::{Answer, Call, Effect, Reply, Ticket};
 use super::step::{Context, Next, Step, Trigger, Until, check_format};
+use crate::duties::CHECKS_PER_HEARTBEAT;
+use crate::leader::Leader;
 use crate::raft::{RaftAnswer, Token};
-use quoin_cluster::commands::InitCluster;
-use quoin_cluster::{Command, Proposal, RequestId};
+use quoin_cluster::commands::{BeginChange, ChangeHealth, InitCluster};
+use quoin_cluster::{Cause, Command, Proposal, RequestId, State};
 use quoin_types::{ClusterId, Moment};
 
 /// A request in progress.
@@ -104,7 +105,8 @@ impl Member {
     }
 
     fn decide(&mut self, job: &mut Job, trigger: Trigger, now: Moment) -> Next<Reply> {
-        let mut live = self.shared.live(now);
+        let mut leader = self.shared.leader(now);
+        let Leader { live, duties, .. } = &mut *leader;
         let state = self.shared.state();
         // A repeated request must not be planned again: the plan would meet its own effects.
         let outcome = state.answer_to(job.call.request_id).filter(|_| !job.is_applied);
@@ -113,7 +115,8 @@ impl Member {
             trigger: outcome.map_or(trigger, |outcome| Trigger::Applied(Ok(outcome))),
             id: self.identity.member.unwrap_or_default(),
             state: &state,
-            live: &mut live,
+            live,
+            duties,
             consensus: &self.consensus,
             peers: &self.peers,
             managers: self.manager_list(now),
@@ -124,7 +127,7 @@ impl Member {
         };
         let next = job.call.request.handle(&mut context);
         let (hurry, check_address) = (context.hurry, context.check_address);
-        drop((live, state));
+        drop((leader, state));
         if hurry {
             self.duties_at = now;
         }
@@ -170,7 +173,7 @@ impl Member {
             Some(Waiter::Duty(command)) => {
                 self.duties_in_flight -= 1;
                 if matches!(answer, RaftAnswer::Applied(Ok(_))) {
-                    duties::log_done(&command, &self.shared.state());
+                    log_done(&command, &self.shared.state());
                 }
             }
             Some(Waiter::Job(ticket)) => {
@@ -240,9 +243,7 @@ impl Member {
         self.admit_newcomers(now);
         self.duties_at = now + self.config.heartbeat_interval / CHECKS_PER_HEARTBEAT;
         let commands = if self.shared.state().cluster_id().is_some() {
-            let mut live = self.shared.live(now);
-            let mut due = duties::due(&self.shared.state(), &mut live, now, self.config.replace_after);
-            drop(live);
+            let mut due = self.shared.leader(now).due(&self.shared.state());
             due.extend(self.manager_duties());
             due
         } else {
@@ -258,5 +259,30 @@ impl Member {
                 }
             }
         }
+    }
+}
+
+/// Logs a duty's command that was carried out.
+fn log_done(command: &Command, state: &State) {
+    match command {
+        Command::InitCluster(InitCluster { cluster_id, .. }) => {
+            tracing::info!(%cluster_id, "the cluster is initialised");
+        }
+        Command::ChangeHealth(ChangeHealth { changes, .. }) => {
+            for change in changes {
+                let node = state.nodes().get(&change.node).map_or("", |node| node.name.as_str());
+                match change.absent {
+                    None => tracing::info!(node, "a storage node is online again"),
+                    Some(Cause::Left) => tracing::info!(node, "a storage node was stopped"),
+                    Some(Cause::Silent) => tracing::warn!(node, "a storage node is unreachable"),
+                }
+            }
+        }
+        Command::BeginChange(BeginChange { volume, segments, .. }) => {
+            let volume = state.volumes().get(volume).map_or("", |volume| volume.name.as_str());
+            let copies: usize = segments.iter().map(|change| change.add.len()).sum();
+            tracing::info!(volume, copies, "new copies are being made");
+        }
+        _ => {}
     }
 }

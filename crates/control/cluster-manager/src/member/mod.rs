@@ -15,7 +15,6 @@
 //! used again; its directory has everything it promised, and may be opened again.
 
 mod admission;
-mod duties;
 mod handlers;
 mod jobs;
 mod manager_list;
@@ -123,7 +122,7 @@ impl Member {
     /// The directory is open elsewhere, the disk fails, or this version does not understand the log.
     pub fn open(config: MemberConfig, directory: &dyn Dir, now: Moment) -> Result<Self, MemberError> {
         let (metrics, _) = Metrics::new();
-        let shared = Arc::new(Shared::new(config.heartbeat_interval, metrics));
+        let shared = Arc::new(Shared::new(config.heartbeat_interval, config.replace_after, metrics));
         Self::open_with(config, directory, shared, now)
     }
 

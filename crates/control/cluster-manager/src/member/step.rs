@@ -6,11 +6,12 @@
 
 use super::manager_list::ManagerList;
 use super::refused::Refused;
+use crate::duties::Duties;
 use crate::live::Live;
 use crate::peers::Peers;
 use crate::raft::{Consensus, MemberChange};
 use crate::view::View;
-use quoin_cluster::{Command, Format, Manager, Outcome, Refusal, RefusalKind, State};
+use quoin_cluster::{ClusterTime, Command, Format, Manager, Outcome, Refusal, RefusalKind, State};
 use quoin_types::{Moment, NodeId, SnapshotId, VolumeId};
 use std::time::Duration;
 
@@ -83,7 +84,7 @@ pub(super) enum Until {
     /// Enough is known to decide.
     Decidable,
     /// A volume's gateway has reported after this moment.
-    Reported(Moment),
+    Reported(ClusterTime),
     /// A volume's replicas exist.
     Created(VolumeId),
     /// A volume has grown.
@@ -105,6 +106,7 @@ pub(super) struct Context<'a> {
     pub(super) id: u64,
     pub(super) state: &'a State,
     pub(super) live: &'a mut Live,
+    pub(super) duties: &'a mut Duties,
     pub(super) consensus: &'a Consensus,
     pub(super) peers: &'a Peers,
     pub(super) managers: ManagerList<'a>,
@@ -156,7 +158,7 @@ impl Context<'_> {
     }
 
     pub(super) fn view(&self) -> View<'_> {
-        View { state: self.state, live: self.live, now: self.now }
+        View { state: self.state, live: self.live, duties: self.duties }
     }
 
     /// Refuses a request that needs a format which not every manager knows yet. Commands are checked without this.

@@ -6,11 +6,6 @@ use crate::live::NodeReport;
 use crate::view::View;
 use quoin_api::v1;
 
-/// From here on, disks that fill up are mentioned, in percent.
-const FILLING: u64 = 80;
-/// From here on, the managers move copies to a disk only to repair them.
-const NEARLY_FULL: u64 = 90;
-
 /// Damage that is not repaired yet. It is rarely seen here, because a repair takes moments if a good copy is in reach.
 pub(super) fn damage(node: &v1::Node) -> Option<String> {
     let (extents, are) = match node.damaged_extents {
@@ -52,14 +47,13 @@ pub(super) fn slow(view: &View<'_>) -> Option<Problem> {
 
 /// One line about all disks that are nearly full and one about those that fill up, before anybody has to wait for space.
 pub(super) fn filling(view: &View<'_>) -> impl Iterator<Item = Problem> {
-    let levels = [
-        (NEARLY_FULL..u64::MAX, "disks are nearly full, and only repairs move copies there"),
-        (FILLING..NEARLY_FULL, "disks fill up"),
-    ];
-    levels.into_iter().filter_map(|(percents, what)| {
+    let levels =
+        [(true, "disks are nearly full, and only repairs move copies there"), (false, "disks fill up")];
+    levels.into_iter().filter_map(|(is_nearly_full, what)| {
         let named = view.state.nodes().values().filter_map(|node| {
-            let percent = used_percent(view.live.node_report(node)?)?;
-            percents.contains(&percent).then(|| format!("{} ({percent} %)", node.name))
+            let report =
+                view.live.node_report(node).filter(|it| it.space().is_nearly_full() == is_nearly_full)?;
+            Some(format!("{} ({} %)", node.name, used_percent(report)?))
         });
         let named: Vec<String> = named.collect();
         let text = format!("{what}: {}; add storage nodes, or delete what is not needed", first_few(&named));
@@ -81,10 +75,7 @@ pub(super) fn at_limit(view: &View<'_>) -> Option<Problem> {
 
 /// How full a disk is, if that is worth mentioning. A full one is a problem of its own.
 fn used_percent(report: &NodeReport) -> Option<u64> {
-    let capacity = report.capacity_bytes;
-    let used = u128::from(capacity - report.room_bytes().min(capacity)) * 100 / u128::from(capacity.max(1));
-    let used = u64::try_from(used).unwrap_or(100);
-    (used >= FILLING && !report.is_full() && !report.filesystem_full).then_some(used)
+    (report.space().is_filling() && !report.has_no_room()).then(|| report.space().used_percent())
 }
 
 #[cfg(test)]

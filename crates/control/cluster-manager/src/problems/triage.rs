@@ -2,7 +2,7 @@
 //! volume that is well, but never misses one that is not.
 
 use super::Rank;
-use crate::live::{GatewayReport, Presence};
+use crate::live::GatewayReport;
 use crate::view::View;
 use quoin_cluster::{Outline, Volume, VolumeStage};
 use quoin_types::collections::HashSet;
@@ -22,10 +22,12 @@ impl<'a> Triage<'a> {
             .state
             .nodes()
             .values()
-            .filter(|node| !node.health.is_online() || view.live.fault_of(node, view.now).is_some());
-        let gateways = view.live.gateways().iter();
-        let online = gateways.filter(|(id, _)| view.live.gateway_presence(id, view.now) == Presence::Online);
-        Self { absent: absent.map(|node| node.id).collect(), online: online.collect(), view: *view }
+            .filter(|node| !node.health.is_online() || view.fault_of(node).is_some());
+        Self {
+            absent: absent.map(|node| node.id).collect(),
+            online: view.live.online_gateways().collect(),
+            view: *view,
+        }
     }
 
     /// Whether all of a volume's copies are good and on different machines.

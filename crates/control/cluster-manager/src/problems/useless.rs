@@ -1,7 +1,7 @@
 //! Copies that are of no use although their storage nodes report.
 
 use super::{Problem, Rank, in_words, outlook};
-use crate::live::Trouble;
+use crate::duties::Trouble;
 use crate::view::View;
 use quoin_cluster::planner::repair::Outlook;
 use quoin_types::{NodeId, VolumeId};
@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 /// own have their line already.
 pub(super) fn find(view: &View<'_>) -> Vec<Problem> {
     let mut worst: BTreeMap<NodeId, (usize, &Trouble)> = BTreeMap::new();
-    for trouble in view.live.troubled_copies() {
+    for trouble in view.duties.troubles.notable(*view) {
         let (count, known) = worst.entry(trouble.node).or_insert((0, trouble));
         *count += 1;
         if (!trouble.is_new, trouble.idle) > (!known.is_new, known.idle) {
@@ -19,14 +19,14 @@ pub(super) fn find(view: &View<'_>) -> Vec<Problem> {
         }
     }
     let nodes = view.state.nodes().values();
-    let nodes = nodes.filter(|node| node.health.is_online() && view.live.fault_of(node, view.now).is_none());
+    let nodes = nodes.filter(|node| node.health.is_online() && view.fault_of(node).is_none());
     let of_node = nodes.filter_map(|node| {
-        let (rank, text) = match (worst.get(&node.id), view.live.outlook(node.id)) {
+        let (rank, text) = match (worst.get(&node.id), view.duties.repair.outlook(node.id)) {
             (Some((count, trouble)), _) => (Rank::Endangered, troubled(view, &node.name, *count, trouble)),
             (None, Some(Outlook::Rebuilding)) => (Rank::Endangered, "the copies that it lost are being made again".to_owned()),
             (None, held @ Some(_)) => (Rank::Endangered, format!("it has lost copies{}", outlook(&node.name, held).1)),
             (None, None) => {
-                let setback = view.live.setback_of(node.id)?;
+                let setback = view.duties.setbacks.on(node.id)?;
                 let text = format!(
                     "a copy of {} did not work there ({}), so it only gets copies that are needed for now; a restart ends that",
                     volume(view, setback.volume),
@@ -44,7 +44,7 @@ fn troubled(view: &View<'_>, node: &str, count: usize, trouble: &Trouble) -> Str
     let (volume, time) = (volume(view, trouble.segment.volume), in_words(trouble.idle));
     let left = trouble.limit.saturating_sub(trouble.idle);
     let (what, next) = match (!trouble.is_new, trouble.is_overdue()) {
-        (true, true) => ("copy", outlook(node, view.live.outlook(trouble.node)).1),
+        (true, true) => ("copy", outlook(node, view.duties.repair.outlook(trouble.node)).1),
         (true, false) => ("copy", format!("; it will be replaced in {}", in_words(left))),
         (false, _) => ("new copy", format!("; it will be given up in {}", in_words(left))),
     };

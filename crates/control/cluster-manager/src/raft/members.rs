@@ -195,7 +195,8 @@ mod tests {
     /// An old leader may still have its first entry, and offer it. The first members are not in the entries.
     #[test]
     fn a_new_member_does_not_begin_without_a_snapshot() {
-        let shared = Arc::new(Shared::new(Duration::from_secs(1), Metrics::new().0));
+        let shared =
+            Arc::new(Shared::new(Duration::from_secs(1), Duration::from_secs(600), Metrics::new().0));
         let (log, _) = Log::open(&MemDir::new()).unwrap();
         let mut joiner = Consensus::open(None, 7, log, shared.clone()).unwrap();
         let mut identity = Identity::new(DirectoryId([1; 16]), 2);

@@ -1,7 +1,7 @@
 //! How large a volume can be, and how many snapshots a node has.
 
 use super::placement::NodeLoad;
-use super::sizes::{Sizes, size_of};
+use super::sizes::Sizes;
 use crate::state::State;
 use crate::volume::Volume;
 use quoin_types::NodeId;
@@ -27,13 +27,13 @@ pub fn largest_volume(loads: &[NodeLoad], replicas: usize) -> u64 {
 
 /// The size that a volume can reach: that of a new one, if its own copies took no space. A copy whose size is not
 /// known counts as full. A volume that lacks nodes can still grow, because it works without them.
-pub fn largest_growth(loads: Vec<NodeLoad>, volume: &Volume, sizes: Sizes<'_>) -> u64 {
+pub fn largest_growth(loads: Vec<NodeLoad>, volume: &Volume, sizes: &Sizes<'_>) -> u64 {
     let mut loads: BTreeMap<_, _> = loads.into_iter().map(|load| (load.node, load)).collect();
     for (segment, _, replica) in volume.replicas() {
         let Some(load) = loads.get_mut(&replica.node) else { continue };
         let start = u64::from(segment.index) * volume.segment_bytes;
         let full = volume.segment_bytes.min(volume.size_bytes.saturating_sub(start));
-        let taken = size_of(sizes, segment, replica).map_or(full, |bytes| bytes.min(full));
+        let taken = sizes.of(segment, replica).map_or(full, |bytes| bytes.min(full));
         load.free_bytes = load.free_bytes.saturating_add(taken);
         load.replicas_left = load.replicas_left.saturating_add(1);
     }

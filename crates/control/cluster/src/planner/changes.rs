@@ -28,10 +28,10 @@ pub fn plan_move(
     state: &State,
     volume: &Volume,
     candidates: &[Candidate],
-    wish: Move,
+    request: Move,
 ) -> Result<Vec<SegmentChange>, Refusal> {
     let mut nodes = placement::loads(state, candidates, &volume.settings.placement);
-    if let Some(to) = wish.to {
+    if let Some(to) = request.to {
         if let Some(label) = state.nodes().get(&to).and_then(|node| volume.settings.placement.lacking(node)) {
             return Err(Refusal::LabelMissing { node: name_of(state, to), label });
         }
@@ -44,12 +44,12 @@ pub fn plan_move(
     }
     let mut planned = Vec::new();
     for (at, segment) in volume.segments_at() {
-        let is_meant = wish.segment.is_none_or(|index| index == at.index);
-        let leaving = segment.voters().find(|replica| replica.node == wish.from).filter(|_| is_meant);
+        let is_meant = request.segment.is_none_or(|index| index == at.index);
+        let leaving = segment.voters().find(|replica| replica.node == request.from).filter(|_| is_meant);
         if let Some(leaving) = leaving {
             check_unchanged(volume, at, segment)?;
             let beside = Beside::of(state, segment, &[leaving.id]);
-            if let Some(to) = wish.to.filter(|to| beside.nodes.contains(to)) {
+            if let Some(to) = request.to.filter(|to| beside.nodes.contains(to)) {
                 let segment = SegmentId { volume: volume.id, index: at.index };
                 return Err(Refusal::NodeHasReplica { segment, node: name_of(state, to) });
             }
@@ -58,7 +58,7 @@ pub fn plan_move(
         }
     }
     if planned.is_empty() {
-        return Err(Refusal::NodeHasNoReplica { node: name_of(state, wish.from) });
+        return Err(Refusal::NodeHasNoReplica { node: name_of(state, request.from) });
     }
     Ok(planned)
 }

@@ -42,7 +42,7 @@ pub struct NodeLoad {
 }
 
 impl NodeLoad {
-    /// The lot of a node in a cluster of so many. It is drawn anew with each replica that the node gets.
+    /// The lot of a node in a cluster of so many. It is drawn again for each replica that the node gets.
     fn draw(node: NodeId, replicas: u64, nodes: usize) -> u64 {
         if nodes < SHUFFLED_FROM { 0 } else { Random::new(node.0 ^ replicas << 32).next() }
     }

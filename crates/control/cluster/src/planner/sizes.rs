@@ -1,4 +1,4 @@
-//! How much space a new copy will take, and whether a disk has that much.
+//! How much space a new copy will take.
 //!
 //! Volumes are thin, so only storage nodes know the sizes. Each heartbeat carries some of them: all on most nodes, and a
 //! different part each time on nodes with very many copies.
@@ -8,9 +8,6 @@ use crate::segment::{Replica, Segment};
 use crate::volume::Volume;
 use quoin_types::{NodeId, ReplicaId, SegmentId};
 use std::collections::BTreeMap;
-
-/// Below this much free space, a disk holds back writes to new places, or fails them.
-pub const FULL_BELOW: u64 = 64 << 20;
 
 /// What a copy takes of its disk, with its snapshots.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -24,7 +21,21 @@ pub struct CopySize {
 }
 
 /// The sizes in each node's last heartbeat, sorted. Nodes of older versions report none.
-pub type Sizes<'a> = &'a dyn Fn(NodeId) -> &'a [CopySize];
+#[derive(Clone, Default, Debug)]
+pub struct Sizes<'a>(pub BTreeMap<NodeId, &'a [CopySize]>);
+
+impl Sizes<'_> {
+    pub(super) fn on(&self, node: NodeId) -> &[CopySize] {
+        self.0.get(&node).copied().unwrap_or_default()
+    }
+
+    /// The size of a copy, if its node's last heartbeat had it.
+    pub(super) fn of(&self, segment: SegmentId, replica: &Replica) -> Option<u64> {
+        let sizes = self.on(replica.node);
+        let index = sizes.binary_search_by_key(&(segment, replica.id), |size| (size.segment, size.replica));
+        Some(sizes[index.ok()?].bytes)
+    }
+}
 
 /// The size of a new copy.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -37,11 +48,11 @@ pub(super) enum Size {
 
 impl Size {
     /// The size of a new copy of a segment. If its nodes are too old to tell, it counts as empty.
-    pub(super) fn of_new(sizes: Sizes<'_>, volume: &Volume, index: u32, segment: &Segment) -> Self {
+    pub(super) fn of_new(sizes: &Sizes<'_>, volume: &Volume, index: u32, segment: &Segment) -> Self {
         let id = SegmentId { volume: volume.id, index };
-        match segment.voters().filter_map(|voter| size_of(sizes, id, voter)).max() {
+        match segment.voters().filter_map(|voter| sizes.of(id, voter)).max() {
             Some(bytes) => Self::Known(bytes),
-            None if segment.voters().all(|voter| sizes(voter.node).is_empty()) => Self::Known(0),
+            None if segment.voters().all(|voter| sizes.on(voter.node).is_empty()) => Self::Known(0),
             None => {
                 let layers = volume.snapshots.len() as u64 + 1;
                 Self::AtMost(volume.segment_bytes.min(volume.size_bytes).saturating_mul(layers))
@@ -63,7 +74,7 @@ impl Size {
 /// The first node that lacks room for what these changes put on it, and how many bytes that is at least. Unlike the
 /// managers, an operator may use the last free space.
 pub fn overfilled(
-    sizes: Sizes<'_>,
+    sizes: &Sizes<'_>,
     volume: &Volume,
     changes: &[SegmentChange],
     free_bytes: impl Fn(NodeId) -> u64,
@@ -74,17 +85,4 @@ pub fn overfilled(
         add.iter().for_each(|node| *needs.entry(*node).or_default() += bytes);
     }
     needs.into_iter().find(|(node, bytes)| *bytes > free_bytes(*node))
-}
-
-/// The size of a copy, if its node's last heartbeat had it.
-pub(super) fn size_of(sizes: Sizes<'_>, segment: SegmentId, replica: &Replica) -> Option<u64> {
-    let sizes = sizes(replica.node);
-    let index = sizes.binary_search_by_key(&(segment, replica.id), |size| (size.segment, size.replica));
-    Some(sizes[index.ok()?].bytes)
-}
-
-/// Whether a disk can take so many more bytes, and then still has `spare_bytes` free and is not full.
-pub(super) fn fits(free_bytes: u64, bytes: u64, spare_bytes: u64) -> bool {
-    let spare_bytes = if bytes == 0 { spare_bytes } else { spare_bytes.max(FULL_BELOW) };
-    free_bytes.checked_sub(bytes).is_some_and(|left| left >= spare_bytes)
 }

@@ -5,7 +5,7 @@ use quoin_cluster::commands::{BeginSnapshot, CreateVolume, ResizeVolume};
 use quoin_cluster::planner::capacity::{largest_growth, largest_volume, snapshots_with_another};
 use quoin_cluster::planner::changes::{Move, plan_count, plan_move};
 use quoin_cluster::planner::placement::{loads, place};
-use quoin_cluster::planner::sizes::CopySize;
+use quoin_cluster::planner::sizes::{CopySize, Sizes};
 use quoin_cluster::{Candidate, Command, Placement, Refusal, State, VolumeSettings, apply};
 use quoin_types::limits::SEGMENT_BYTES_DEFAULT as SEGMENT;
 use quoin_types::{Durability, NodeId};
@@ -76,10 +76,11 @@ fn a_volume_can_grow_into_the_free_space_and_what_it_takes_itself() {
         .map(|(segment, _, copy)| CopySize { segment, replica: copy.id, bytes: 500 })
         .collect();
     sizes.sort();
-    let growths = [3, 2, 0].map(|nodes| largest_growth(loads(nodes), volume, &|_| &sizes));
+    let sizes = Sizes(state.nodes().keys().map(|node| (*node, sizes.as_slice())).collect());
+    let growths = [3, 2, 0].map(|nodes| largest_growth(loads(nodes), volume, &sizes));
     assert_eq!(growths, [SEGMENT + 1000, SEGMENT + 1000, 0]);
     assert_eq!(
-        largest_growth(loads(3), volume, &|_| &[]),
+        largest_growth(loads(3), volume, &Sizes::default()),
         3 * SEGMENT,
         "copies of unknown size count as full"
     );

@@ -1,8 +1,8 @@
 //! Golden tests of the planner of repairs and moves. The first case of the file explains its lines.
 
 use crate::placement::compare;
-use crate::repair::{carry_out, cluster, create, lose, seen, set_mode, sizes};
-use quoin_cluster::planner::repair::{Plan, Seen, plan};
+use crate::repair::{after, as_reported, carry_out, cluster, create, lose, set_mode, sizes};
+use quoin_cluster::planner::repair::{Plan, Situation, plan};
 use quoin_cluster::{Candidate, Mode, State};
 use quoin_types::NodeId;
 use std::collections::BTreeMap;
@@ -29,15 +29,14 @@ fn answer(question: &str) -> String {
                     free_bytes: (1 << 40) / 100 * (100 - used.get(node).unwrap_or(&0)),
                     replicas_max: None,
                 };
-                let (candidates, failed) =
-                    (state.nodes().keys().map(candidate).collect::<Vec<_>>(), BTreeMap::new());
+                let candidates: Vec<_> = state.nodes().keys().map(candidate).collect();
                 let sizes = sizes(&state, 1 << 16);
                 let planned = plan(
                     &state,
-                    &Seen {
+                    &Situation {
                         balances: numbers[0] >= 30,
-                        sizes: &|node| &sizes[&node],
-                        ..seen(&state, numbers[0] as u32, &candidates, &failed)
+                        sizes: as_reported(&sizes),
+                        ..after(&state, numbers[0] as u32, &candidates)
                     },
                 );
                 lines.push(format!("after {} minutes:", numbers[0]));
@@ -65,7 +64,7 @@ fn describe(state: &State, plan: &Plan) -> Vec<String> {
         }
     }
     lines.extend(plan.outlook.iter().map(|(node, outlook)| format!("  node {node}: {outlook:?}")));
-    for (node, held) in &plan.held {
+    for (node, held) in &plan.blocked {
         lines.extend(held.iter().map(|(why, (copies, _))| format!("  node {node}: {copies} held, {why:?}")));
     }
     lines.extend(plan.outage.iter().map(|outage| format!("  {outage:?}")));

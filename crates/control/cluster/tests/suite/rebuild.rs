@@ -1,6 +1,6 @@
 //! The state as it is rebuilt from disks (rule C6).
 
-use crate::repair::seen;
+use crate::repair::after;
 use proptest::prelude::*;
 use quoin_api::v1::{self, Catalog, FoundReplica, Inventory, Roster, RosterNode};
 use quoin_cluster::commands::{AbortChange, RegisterNode};
@@ -8,7 +8,6 @@ use quoin_cluster::planner::repair::plan;
 use quoin_cluster::rebuild::{Condition, Unfit, rebuild};
 use quoin_cluster::{Command, Manager, Node, State, apply};
 use quoin_types::{ClusterId, DiskId, HistoryId, NodeId, ReplicaId, quorum};
-use std::collections::BTreeMap;
 
 const SEGMENT: u64 = 1 << 16;
 
@@ -192,7 +191,7 @@ fn a_snapshot_without_a_catalog_is_kept_though_a_copy_is_behind_and_the_volume_h
 }
 
 #[test]
-fn a_learner_whose_node_never_starts_is_given_up_and_its_copy_is_still_wanted() {
+fn a_learner_whose_node_never_starts_is_aborted_and_its_copy_is_still_wanted() {
     let mut disks = disks(3, 3);
     disks[0].replicas[0].seq += 1;
     let mut state = rebuild(&disks, 0).unwrap().state;
@@ -213,10 +212,9 @@ fn a_learner_whose_node_never_starts_is_given_up_and_its_copy_is_still_wanted() 
     }
     let volume = state.volume_named("db").unwrap().clone();
     assert!(state.outline(&volume).is_weak);
-    let given_up =
-        |minutes| plan(&state, &seen(&state, minutes, &[], &BTreeMap::new())).give_up.remove(&volume.id);
-    assert_eq!(given_up(9), None);
-    let segments = given_up(11).unwrap();
+    let aborted = |minutes| plan(&state, &after(&state, minutes, &[])).abort.remove(&volume.id);
+    assert_eq!(aborted(9), None);
+    let segments = aborted(11).unwrap();
     apply(
         &mut state,
         &Command::AbortChange(AbortChange { volume: volume.id, epoch: volume.epoch, segments }),

@@ -5,8 +5,10 @@ use quoin_cluster::commands::{
     AbortChange, AnnounceMaintenance, Attach, BeginChange, ChangeHealth, CreateVolume, DeleteVolume,
     EnterJoint, FinishChange, InitCluster, RegisterNode, SetNodeMode, Shrink, Upgrade,
 };
-use quoin_cluster::planner::repair::{Obstacle, Outage, Outlook, Plan, Seen, is_uneven, plan};
-use quoin_cluster::planner::sizes::CopySize;
+use quoin_cluster::planner::repair::{
+    Gateways, Obstacle, Outage, Outlook, Plan, Replicas, Situation, is_uneven, plan,
+};
+use quoin_cluster::planner::sizes::{CopySize, Sizes};
 use quoin_cluster::{
     Candidate, ClusterTime, Command, Mode, Refusal, SegmentAt, State, VolumeSettings, apply,
 };
@@ -72,32 +74,47 @@ fn pass(state: &mut State, minutes: u32) {
     apply(state, &Command::ChangeHealth(ChangeHealth { at, changes: Vec::new() })).unwrap();
 }
 
-/// What a leader sees so many minutes after the last loss, if copies are replaced after ten.
-pub(crate) fn seen<'a>(
-    state: &State,
-    minutes: u32,
-    candidates: &'a [Candidate],
-    failed: &'a BTreeMap<SegmentId, BTreeSet<ReplicaId>>,
-) -> Seen<'a> {
-    Seen {
+/// Gateways that treat all volumes alike.
+struct AllVolumes {
+    can_copy: bool,
+    use_copies: bool,
+}
+
+impl Gateways for AllVolumes {
+    fn can_copy(&self, _: &quoin_cluster::Volume) -> bool {
+        self.can_copy
+    }
+
+    fn use_copy(&self, _: &quoin_cluster::Volume, _: SegmentAt, _: &quoin_cluster::Replica) -> bool {
+        self.use_copies
+    }
+
+    fn client_machine(&self, _: &quoin_cluster::Volume) -> Option<&str> {
+        None
+    }
+}
+
+const NO_GATEWAYS: &AllVolumes = &AllVolumes { can_copy: false, use_copies: false };
+
+/// The situation this many minutes after the last loss, if copies are replaced after ten.
+pub(crate) fn after<'a>(state: &State, minutes: u32, candidates: &'a [Candidate]) -> Situation<'a> {
+    Situation {
         now: state.time().after(MINUTE * minutes),
         replace_after: MINUTE * 10,
-        candidates,
-        doubted: const { &BTreeSet::new() },
-        suspects: const { &BTreeSet::new() },
-        paused: const { &BTreeSet::new() },
-        full: const { &BTreeSet::new() },
-        faulty: const { &BTreeMap::new() },
-        failed,
-        useless: const { &BTreeMap::new() },
-        sizes: &|_| &[],
-        is_tended: &|_| true,
-        is_used: &|_, _, _| false,
         grace: Duration::ZERO,
-        used_on: &|_| None,
+        candidates,
+        conditions: BTreeMap::new(),
+        failed: Replicas::new(),
+        useless: Replicas::new(),
+        resting: BTreeSet::new(),
+        sizes: Sizes::default(),
+        gateways: &AllVolumes { can_copy: true, use_copies: false },
         balances: false,
-        rests: &|_| false,
     }
+}
+
+pub(crate) fn as_reported(sizes: &BTreeMap<NodeId, Vec<CopySize>>) -> Sizes<'_> {
+    Sizes(sizes.iter().map(|(node, sizes)| (*node, sizes.as_slice())).collect())
 }
 
 /// What the nodes report if all copies have this size.
@@ -112,7 +129,7 @@ pub(crate) fn sizes(state: &State, bytes: u64) -> BTreeMap<NodeId, Vec<CopySize>
 }
 
 fn plan_after(state: &State, minutes: u32, candidates: &[Candidate]) -> Plan {
-    plan(state, &seen(state, minutes, candidates, &BTreeMap::new()))
+    plan(state, &after(state, minutes, candidates))
 }
 
 /// Each segment that gets new copies: volume, index, and their nodes.
@@ -147,7 +164,7 @@ fn copies_are_rebuilt_in_the_free_zone_once_their_node_is_lost() {
     let due = plan_after(&state, 10, &all);
     assert_eq!(begun(&due), [(1, 0, vec![5])]);
     assert_eq!((due.lost, due.outlook[&NodeId(3)]), (1, Outlook::Rebuilding));
-    // While that goes on, nothing else begins. When it is done, nobody needs the node.
+    // Meanwhile, nothing else begins. When it is done, nobody needs the node.
     carry_out(&mut state, &due);
     let next = plan_after(&state, 11, &all);
     assert_eq!((begun(&next), next.outlook[&NodeId(3)]), (vec![], Outlook::Rebuilding));
@@ -160,17 +177,17 @@ fn copies_are_rebuilt_in_the_free_zone_once_their_node_is_lost() {
 fn a_copy_that_is_used_or_rests_or_that_nobody_can_make_is_not_replaced() {
     let mut state = cluster("abcd", 1, &[1, 2, 3]);
     lose(&mut state, &[3]);
-    let (all, none) = (candidates(1..=4), BTreeMap::new());
-    let due = seen(&state, 10, &all, &none);
+    let all = candidates(1..=4);
+    let due = after(&state, 10, &all);
     assert_eq!(begun(&plan(&state, &due)), [(1, 0, vec![4])]);
-    let used = Seen { is_used: &|_, _, _| true, ..due };
-    let rests = Seen { rests: &|_| true, ..due };
-    let untended = Seen { is_tended: &|_| false, ..due };
-    for (seen, outlook) in [(used, None), (rests, None), (untended, Some(&Outlook::NoGateway))] {
-        let plan = plan(&state, &seen);
+    let used = Situation { gateways: &AllVolumes { can_copy: true, use_copies: true }, ..due.clone() };
+    let rests = Situation { resting: [SegmentId { volume: VolumeId(1), index: 0 }].into(), ..due.clone() };
+    let untended = Situation { gateways: NO_GATEWAYS, ..due };
+    for (situation, outlook) in [(&used, None), (&rests, None), (&untended, Some(&Outlook::NoGateway))] {
+        let plan = plan(&state, situation);
         assert_eq!((begun(&plan), plan.outlook.get(&NodeId(3)), plan.lost), (vec![], outlook, 1));
     }
-    // If its operator has given the node up, it does not matter who still uses it.
+    // If its operator has written the node off, it does not matter who still uses it.
     set_mode(&mut state, 3, Mode::Draining);
     assert_eq!(begun(&plan(&state, &used)), [(1, 0, vec![4])]);
 }
@@ -240,10 +257,10 @@ fn another_place_is_chosen_if_the_new_copys_node_is_lost_too() {
     pass(&mut state, 10);
     lose(&mut state, &[4]);
     let others = candidates([1, 2, 5]);
-    assert_eq!(plan_after(&state, 0, &others).give_up.len(), 0);
+    assert_eq!(plan_after(&state, 0, &others).abort.len(), 0);
     let plan = plan_after(&state, 1, &others);
     let at = SegmentAt { index: 0, generation: state.volume_named("v").unwrap().segments[0].generation };
-    assert_eq!(plan.give_up, [(VolumeId(1), vec![at])].into());
+    assert_eq!(plan.abort, [(VolumeId(1), vec![at])].into());
     apply(
         &mut state,
         &Command::AbortChange(AbortChange { volume: VolumeId(1), epoch: Epoch(0), segments: vec![at] }),
@@ -279,10 +296,10 @@ fn a_drained_node_keeps_each_copy_until_another_one_counts() {
     let mut state = cluster("abcabc", 2, &[1, 2, 3]);
     set_mode(&mut state, 3, Mode::Draining);
     let all = candidates(1..=6);
-    // Moves leave half of what may be under way to repairs: node 6, in the same zone, makes one copy at a time.
+    // Moves leave half of the copies in progress to repairs: node 6, in the same zone, makes one copy at a time.
     let due = plan_after(&state, 0, &all);
     assert_eq!(begun(&due), [(1, 0, vec![6])], "the second copy waits for its zone");
-    assert_eq!((due.lost, due.outlook.len(), due.held.len()), (0, 0, 0));
+    assert_eq!((due.lost, due.outlook.len(), due.blocked.len()), (0, 0, 0));
     carry_out(&mut state, &due);
     assert_eq!(state.needed_on(NodeId(3)).count(), 2);
     // It gets nothing new, and neither does a cordoned node, which keeps what it has.
@@ -312,18 +329,18 @@ fn a_drained_node_keeps_each_copy_until_another_one_counts() {
 fn a_drain_says_what_cannot_move() {
     let mut state = cluster("abc", 2, &[1, 2, 3]);
     set_mode(&mut state, 3, Mode::Draining);
-    let held = |state: &State, seen: &Seen<'_>| {
-        let plan = plan(state, seen);
+    let held = |state: &State, situation: &Situation<'_>| {
+        let plan = plan(state, situation);
         assert_eq!(begun(&plan), []);
-        plan.held[&NodeId(3)].clone()
+        plan.blocked[&NodeId(3)].clone()
     };
-    let (all, none) = (candidates(1..=3), BTreeMap::new());
-    let now = seen(&state, 0, &all, &none);
+    let all = candidates(1..=3);
+    let now = after(&state, 0, &all);
     assert_eq!(held(&state, &now), [(Obstacle::NoRoom, (2, VolumeId(1)))].into());
-    let untended = Seen { is_tended: &|_| false, ..now };
+    let untended = Situation { gateways: NO_GATEWAYS, ..now };
     assert_eq!(held(&state, &untended), [(Obstacle::NoGateway, (2, VolumeId(1)))].into());
     lose(&mut state, &[1]);
-    let now = seen(&state, 0, &all, &none);
+    let now = after(&state, 0, &all);
     assert_eq!(held(&state, &now), [(Obstacle::OthersMissing, (2, VolumeId(1)))].into());
 }
 
@@ -400,7 +417,7 @@ fn a_node_that_goes_up_and_down_is_replaced_and_gets_nothing_until_it_is_steady(
 }
 
 #[test]
-fn a_volume_that_goes_on_with_one_of_two_copies_gets_another_one() {
+fn a_volume_that_continues_with_one_of_two_copies_gets_another_one() {
     let mut state = cluster("abcd", 1, &[3]);
     create_with(&mut state, "pair", 1, &[1, 2], Some(1));
     let volume = VolumeId(2);
@@ -428,18 +445,17 @@ fn a_failed_copy_is_made_again_where_it_is_unless_its_node_is_drained() {
     let mut state = cluster("abcd", 3, &[1, 2, 3]);
     let all = candidates(1..=4);
     let on_node_2 = state.needed_on(NodeId(2)).map(|(id, _, replica)| (id, [replica.id].into()));
-    let failed: BTreeMap<SegmentId, BTreeSet<ReplicaId>> = on_node_2.collect();
+    let failed = Situation { failed: on_node_2.collect(), ..after(&state, 0, &all) };
     // Not all at once.
-    let due = plan(&state, &seen(&state, 0, &all, &failed));
+    let due = plan(&state, &failed);
     assert_eq!(begun(&due), [(1, 0, vec![2]), (1, 1, vec![2])]);
     set_mode(&mut state, 2, Mode::Draining);
-    assert_eq!(begun(&plan(&state, &seen(&state, 0, &all, &failed)))[0], (1, 0, vec![4]));
+    assert_eq!(begun(&plan(&state, &failed))[0], (1, 0, vec![4]));
 }
 
 #[test]
 fn a_new_node_gets_copies_until_it_is_about_as_full_as_the_others() {
     let mut state = cluster("abcccd", 40, &[1, 2, 3]);
-    let none = BTreeMap::new();
     // Neither a drained node nor one that is gone keeps the others from being used.
     set_mode(&mut state, 6, Mode::Draining);
     lose(&mut state, &[6]);
@@ -461,7 +477,7 @@ fn a_new_node_gets_copies_until_it_is_about_as_full_as_the_others() {
         let now = ClusterTime::from_millis(1000 * second);
         let sizes = sizes(&state, (1 << 40) / 100);
         let balance =
-            Seen { now, balances: true, sizes: &|node| &sizes[&node], ..seen(&state, 0, &candidates, &none) };
+            Situation { now, balances: true, sizes: as_reported(&sizes), ..after(&state, 0, &candidates) };
         let plan = plan(&state, &balance);
         if plan.begin.is_empty() {
             break;
@@ -506,4 +522,27 @@ fn finish(state: &mut State, removed: &[ReplicaId]) {
     let segments = changing(state);
     apply(state, &Command::FinishChange(FinishChange { volume, epoch, segments })).unwrap();
     settle(state);
+}
+
+#[test]
+fn a_removal_that_would_leave_no_majority_is_aborted_once_it_holds_up_a_repair() {
+    let is_aborted = |removed: u64, minutes| {
+        let mut state = cluster("abcd", 1, &[1, 2, 3]);
+        let (at, segment) = state.volumes()[&VolumeId(1)].segments_at().next().unwrap();
+        let remove = segment.voters().filter(|voter| voter.node.0 == removed).map(|voter| voter.id).collect();
+        let change = quoin_cluster::SegmentChange {
+            at,
+            add: Vec::new(),
+            remove,
+            reason: quoin_cluster::Reason::Requested,
+        };
+        let begin =
+            BeginChange { volume: VolumeId(1), epoch: Epoch(0), replicas: Some(2), segments: vec![change] };
+        apply(&mut state, &begin.into()).unwrap();
+        lose(&mut state, &[3]);
+        !plan_after(&state, minutes, &candidates([1, 2, 4])).abort.is_empty()
+    };
+    assert!(is_aborted(1, 10), "only one of the two copies that would stay is online");
+    assert!(!is_aborted(1, 9), "the node may still come back");
+    assert!(!is_aborted(3, 10), "both copies that stay are online");
 }

@@ -8,6 +8,7 @@ mod losses;
 mod maintenance;
 mod managers;
 mod nodes;
+mod pauses;
 mod placement;
 mod publications;
 mod refill;

@@ -2,10 +2,12 @@
 //! watches the volume.
 
 use super::lookup::{changed_volume, node_called, show};
-use super::volumes::{candidates, explained};
+use super::volumes::candidates;
 use super::{Context, Next, Refused, Step, Until};
-use crate::live::{Presence, Remains};
+use crate::excluded;
+use crate::live::Presence;
 use crate::problems;
+use crate::remains::Remains;
 use quoin_api::v1;
 use quoin_cluster::commands::{AbortChange, BeginChange};
 use quoin_cluster::planner::changes::{Move, plan_count, plan_move, plan_spread};
@@ -41,7 +43,7 @@ pub(crate) fn set_replicas(request: &v1::SetReplicasRequest, cx: &mut Context<'_
         quoin_cluster::rules::check_replicas(replicas)?;
         let Some(candidates) = candidates(replicas, cx)? else { return Ok(Step::Wait(Until::Decidable)) };
         let volume = cx.state.volume_called(&request.volume)?;
-        if replicas < volume.settings.replicas && Remains::of(cx.state, cx.live, volume, cx.now).is_stuck() {
+        if replicas < volume.settings.replicas && Remains::of(cx.view(), volume).is_stuck() {
             let name = &volume.name;
             let message =
                 format!("volume `{name}` has lost its majority, so no copy is known to have all data");
@@ -79,7 +81,8 @@ fn begin(
     planned: Result<Vec<SegmentChange>, Refusal>,
     cx: &Context<'_>,
 ) -> Next<v1::Volume> {
-    let segments = planned.map_err(|refusal| explained(refusal, &volume.settings.placement, cx))?;
+    let segments =
+        planned.map_err(|refusal| excluded::explain(&cx.view(), refusal, &volume.settings.placement))?;
     if segments.is_empty() && replicas.is_none_or(|replicas| replicas == volume.settings.replicas) {
         return show(volume.id, cx).map(Step::Answer);
     }
@@ -91,8 +94,7 @@ fn begin(
 fn check_space(volume: &Volume, segments: &[SegmentChange], cx: &Context<'_>) -> Result<(), Refused> {
     let nodes = cx.state.nodes();
     let free_bytes = |node| cx.live.node_report(&nodes[&node]).map_or(0, |report| report.room_bytes());
-    let Some((node, bytes)) = overfilled(&|node| cx.live.copy_sizes(node), volume, segments, free_bytes)
-    else {
+    let Some((node, bytes)) = overfilled(&cx.live.copy_sizes(), volume, segments, free_bytes) else {
         return Ok(());
     };
     let message = format!(

@@ -3,7 +3,7 @@
 use super::lookup::{instance_id, volume_in_use};
 use super::nodes::heartbeat_reply;
 use super::{Context, Next, Refused, Step, Trigger, Until, iscsi, other_request};
-use crate::live::{Claim, GatewayAsker, GatewayReport, InUse};
+use crate::live::{Claim, GatewayClaimant, InUse};
 use crate::view;
 use quoin_api::v1;
 use quoin_cluster::commands::{Attach, Detach, MarkLossy, check_admitted};
@@ -47,8 +47,8 @@ fn claim(
 ) -> Result<Claim, Refused> {
     let gone: Vec<InstanceId> = gone.iter().filter_map(|id| InstanceId::from_slice(id)).collect();
     let (name, instance) = (GatewayId(name.to_owned()), instance_id(instance)?);
-    let asker = GatewayAsker { name: &name, instance, machine, gone: &gone };
-    Ok(cx.live.claim_of_gateway(cx.state, asker, cx.now))
+    let claimant = GatewayClaimant { name: &name, instance, machine, gone: &gone };
+    Ok(cx.live.claim_of_gateway(cx.state, claimant))
 }
 
 /// Replaces the present attachment. If it is not known yet whether clients use the volume, this waits until
@@ -71,14 +71,14 @@ fn may_attach(request: &v1::AttachRequest, cx: &mut Context<'_>) -> Next<v1::Att
         return Err(Refused::precondition("gateway_too_old", message, "upgrade it"));
     }
     let hint = "disconnect its clients first, or stop that gateway, which disconnects all its clients";
-    match cx.live.in_use(volume, Some(&gateway), cx.now) {
+    match cx.live.in_use(volume, Some(&gateway)) {
         Some(InUse::NotKnownYet { .. }) if !takes_over && cx.has_time_for(TIME_TO_ATTACH) => {
             Ok(Step::Wait(Until::Decidable))
         }
         Some(in_use) if !takes_over => Err(volume_in_use(&volume.name, &in_use, hint)),
         _ => {
-            cx.live.attaching(volume.id, gateway.clone(), cx.now);
-            cx.live.client_arrives(volume, gateway.clone(), cx.now);
+            cx.live.attaching(volume.id, gateway.clone());
+            cx.live.client_arrives(volume, gateway.clone());
             Ok(Step::propose(Attach {
                 volume: volume.name.clone(),
                 gateway,
@@ -140,29 +140,14 @@ pub(crate) fn heartbeat(
                 Claim::Free => {}
                 Claim::NotKnownYet => return Ok(name_refused(String::new(), cx)),
                 Claim::Taken(by) => {
-                    cx.live.gateway_name_refused(cx.state, &gateway, instance_id(&request.instance)?, cx.now);
+                    cx.live.gateway_name_refused(cx.state, &gateway, instance_id(&request.instance)?);
                     let who = format!("{} on host {}", request.gateway, request.host);
-                    cx.live.gateway_refused(&who, by.clone(), cx.now);
+                    cx.live.gateway_refused(&who, by.clone());
                     return Ok(name_refused(by, cx));
                 }
             }
-            let by_volume = request.attachments.iter().map(|report| (VolumeId(report.volume), report.into()));
-            let report = GatewayReport {
-                at: cx.now,
-                alone_since: cx.now,
-                instance: instance_id(&request.instance)?,
-                nbd_address: request.nbd_address.clone(),
-                iscsi_addresses: request.iscsi_addresses.clone(),
-                version: request.version.clone(),
-                machine: request.machine.clone(),
-                host: request.host.clone(),
-                left: request.leaving,
-                knows_publications: request.knows_publications,
-                probes: request.probes,
-                attachments: by_volume.collect(),
-            };
-            cx.live.probed(&gateway, &request.probed, cx.now);
-            cx.live.gateway_heard(gateway, report);
+            cx.duties.probes.record(&gateway, &request.probed, cx.live.now());
+            cx.live.record_gateway_report(instance_id(&request.instance)?, request);
         }
         Trigger::Applied(result) => drop(result?),
         Trigger::Current | Trigger::Recheck(_) => {}
@@ -174,7 +159,7 @@ pub(crate) fn heartbeat(
         None => Ok(Step::Answer(v1::HeartbeatReply {
             known: true,
             takes_packed: cx.state.supports(Feature::PackedReports),
-            probe: cx.live.take_probes(&GatewayId(request.gateway.clone())),
+            probe: cx.duties.probes.take_assigned(&GatewayId(request.gateway.clone())),
             ..heartbeat_reply(cx)
         })),
     }

@@ -24,13 +24,13 @@ pub(super) fn redirect(
     {
         return Some(step);
     }
-    match cx.live.in_use(volume, Some(entry), cx.now) {
+    match cx.live.in_use(volume, Some(entry)) {
         Some(InUse::Clients { gateway, .. }) if meant != Some(entry) => send_to(&gateway, volume, entry, cx),
         // A successor waits until the other gateway has ended its sessions.
         Some(InUse::Clients { .. } | InUse::NotKnownYet { .. }) => Some(Step::Wait(Until::Decidable)),
         Some(InUse::Silent { .. }) | None => {
             let owner = &volume.serving()?.gateway;
-            let is_awaited = owner != entry && cx.live.arriving_at(volume, cx.now) == Some(owner);
+            let is_awaited = owner != entry && cx.live.arriving_at(volume) == Some(owner);
             (is_awaited && meant != Some(entry)).then(|| send_to(owner, volume, entry, cx))?
         }
     }
@@ -47,10 +47,10 @@ pub(crate) fn announce_login(
         || Refused::precondition("volume_leaving", "the volume is leaving this gateway", "log in again");
     let volume = cx.state.volumes().get(&VolumeId(request.volume)).ok_or_else(too_late)?;
     let attachment = volume.serving().filter(|at| at.epoch == Epoch(request.epoch)).ok_or_else(too_late)?;
-    if cx.live.arriving_at(volume, cx.now).is_some_and(|first| *first != attachment.gateway) {
+    if cx.live.arriving_at(volume).is_some_and(|first| *first != attachment.gateway) {
         return Err(too_late());
     }
-    cx.live.client_arrives(volume, attachment.gateway.clone(), cx.now);
+    cx.live.client_arrives(volume, attachment.gateway.clone());
     Ok(Step::Answer(v1::AnnounceLoginReply {}))
 }
 
@@ -61,7 +61,7 @@ fn send_to(
     entry: &GatewayId,
     cx: &Context<'_>,
 ) -> Option<Step<v1::AttachReply>> {
-    let report = match cx.live.gateway_presence(gateway, cx.now) {
+    let report = match cx.live.gateway_presence(gateway) {
         Presence::Online => cx.live.gateways().get(gateway)?,
         Presence::Unknown => return Some(Step::Wait(Until::Decidable)),
         Presence::Unreachable => return None,
@@ -76,7 +76,7 @@ fn send_to(
         iscsi_addresses: usable.cloned().collect(),
         epoch: volume.epoch.0,
         usage: has_it.then(|| usage().cloned().map(v1::IscsiUsage::from).unwrap_or_default()),
-        silent_ms: millis(cx.now.since(report.at)),
+        silent_ms: millis(cx.live.now().since(report.at)),
     };
     (!redirect.iscsi_addresses.is_empty())
         .then(|| Step::Answer(v1::AttachReply { redirect: Some(redirect), ..Default::default() }))
@@ -93,12 +93,12 @@ pub(crate) fn hand_over(request: &v1::HandOverRequest, cx: &mut Context<'_>) -> 
 fn plan_hand_over(request: &v1::HandOverRequest, cx: &Context<'_>) -> Next<v1::Volume> {
     let (volume, gateway) =
         (referred_to(cx.state, request.volume.as_ref())?, GatewayId(request.gateway.clone()));
-    if cx.live.gateway_presence(&gateway, cx.now) == Presence::Unknown {
+    if cx.live.gateway_presence(&gateway) == Presence::Unknown {
         return Ok(Step::Wait(Until::Decidable));
     }
     check_successor(&gateway, cx)?;
     let usage = cx.live.attachment_report(volume).and_then(|report| report.iscsi.as_deref());
-    match cx.live.in_use(volume, Some(&gateway), cx.now) {
+    match cx.live.in_use(volume, Some(&gateway)) {
         Some(InUse::NotKnownYet { .. }) => Ok(Step::Wait(Until::Decidable)),
         Some(InUse::Clients { gateway, clients }) if usage.is_none_or(|iscsi| iscsi.clients < clients) => {
             let message = format!("volume `{}` has NBD clients on gateway {gateway}", volume.name);
@@ -113,7 +113,7 @@ fn plan_hand_over(request: &v1::HandOverRequest, cx: &Context<'_>) -> Next<v1::V
 }
 
 fn check_successor(gateway: &GatewayId, cx: &Context<'_>) -> Result<(), Refused> {
-    let is_online = cx.live.gateway_presence(gateway, cx.now) == Presence::Online;
+    let is_online = cx.live.gateway_presence(gateway) == Presence::Online;
     let Some(report) = cx.live.gateways().get(gateway).filter(|_| is_online) else {
         let message = format!("no gateway `{}` is running", gateway.0.escape_debug());
         return Err(Refused::not_found(

@@ -60,8 +60,8 @@ pub(super) fn until_unused<R>(
     hint: &str,
     cx: &Context<'_>,
 ) -> Result<Option<Step<R>>, Refused> {
-    let since = if let Trigger::Recheck(Until::Reported(since)) = cx.trigger { since } else { cx.now };
-    match cx.live.may_be_in_use(volume, since, cx.now) {
+    let since = if let Trigger::Recheck(Until::Reported(since)) = cx.trigger { since } else { cx.live.now() };
+    match cx.live.may_be_in_use(volume, since) {
         None => Ok(None),
         Some(InUse::NotKnownYet { .. }) if cx.has_time_for(TIME_TO_ANSWER) => {
             Ok(Some(Step::Wait(Until::Reported(since))))

@@ -58,7 +58,7 @@ pub(crate) fn announce_maintenance(
 ) -> Next<v1::AnnounceMaintenanceReply> {
     if matches!(cx.trigger, Trigger::Applied(_)) {
         let nodes = of_machine(&request.name, cx)?;
-        cx.live.excused(&nodes);
+        cx.live.maintenance_decided(&nodes);
     }
     cx.change(
         |cx| plan_maintenance(request, cx),
@@ -86,15 +86,15 @@ fn plan_maintenance(
         && let Some(why) = obstacle(&nodes, cx)
     {
         // A new leader may just not have heard from everybody yet.
-        if cx.live.gateways_known_for(cx.now) <= cx.live.patience() && cx.has_time_for(TIME_TO_ANSWER) {
+        if cx.live.gateways_known_for() <= cx.live.patience() && cx.has_time_for(TIME_TO_ANSWER) {
             return Ok(Step::Wait(Until::Decidable));
         }
         let hint = "ask again when the other machines are back and in sync, and their maintenance has ended \
                     (--wait does that), or use --force";
         return Err(Refused::precondition("maintenance_unsafe", why, hint));
     }
-    cx.live.excusing(&nodes, cx.now + length);
-    let at = cx.live.time(cx.now);
+    let at = cx.live.now();
+    cx.live.proposing_maintenance(&nodes, at.after(length));
     Ok(Step::propose(AnnounceMaintenance { nodes: nodes.into_iter().collect(), at, until: at.after(length) }))
 }
 

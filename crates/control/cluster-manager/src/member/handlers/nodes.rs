@@ -2,7 +2,7 @@
 
 use super::lookup::instance_id;
 use super::{Context, Next, Refused, Step, Trigger, Until, other_request};
-use crate::live::{Claim, NodeAsker, NodeReport};
+use crate::live::{Claim, NodeClaimant, NodeReport};
 use crate::member::address_of;
 use quoin_api::v1;
 use quoin_cluster::commands::{RegisterNode, ReportReplicas, check_next_start, check_unformatted_disk};
@@ -28,12 +28,7 @@ pub(crate) fn register(
             why = format!("{why}; {}", refused.hint);
         }
         tracing::warn!(node = request.name, why, "a storage node is refused");
-        cx.live.node_refused(
-            &request.name,
-            cx.state.node_named(&request.name).map(|node| node.id),
-            why,
-            cx.now,
-        );
+        cx.live.node_refused(&request.name, cx.state.node_named(&request.name).map(|node| node.id), why);
     }
     result
 }
@@ -58,9 +53,10 @@ fn try_register(request: &v1::RegisterNodeRequest, cx: &mut Context<'_>) -> Next
     let replaced = cx.state.node_named(&request.name).filter(|known| known.disk.0.as_slice() != request.disk);
     if let Some(known) = replaced.filter(|known| cx.state.awaits_new_disk(known)) {
         // The state machine checks the same, but cannot know which copies have failed and which nodes do not work.
-        let works = |node: NodeId| cx.live.fault_of(&cx.state.nodes()[&node], cx.now).is_none();
+        let works = |node: NodeId| cx.view().fault_of(&cx.state.nodes()[&node]).is_none();
         cx.state.check_refill(known, |volume, replica| {
-            works(replica.node) && !cx.live.has_failed(volume, replica)
+            works(replica.node)
+                && !cx.live.attachment_report(volume).is_some_and(|report| report.has_failed(replica))
         })?;
     }
     if request.disk.is_empty() {
@@ -77,7 +73,7 @@ fn try_register(request: &v1::RegisterNodeRequest, cx: &mut Context<'_>) -> Next
     match known {
         Some(id) => registered(request, id, cx),
         None => {
-            node.instance.into_iter().for_each(|instance| cx.live.allow_node(instance, cx.now));
+            node.instance.into_iter().for_each(|instance| cx.live.allow_node(instance));
             Ok(Step::propose(node))
         }
     }
@@ -96,13 +92,13 @@ fn name_conflict(
     if cx.state.node_named(name).is_some_and(is_it) {
         return Ok(None);
     }
-    match cx.live.claim_of_node(cx.state, NodeAsker { name, address, disk, instance }, cx.now) {
+    match cx.live.claim_of_node(cx.state, NodeClaimant { name, address, disk, instance }) {
         Claim::Free => Ok(None),
         Claim::NotKnownYet => Ok(Some(Step::Wait(Until::Decidable))),
         Claim::Taken(by) => {
             tracing::warn!(node = name, address, "a storage node is refused: {by}");
             let holder = cx.state.node_named(name).map(|node| node.id);
-            cx.live.node_refused(&format!("{name} at {address}"), holder, by.clone(), cx.now);
+            cx.live.node_refused(&format!("{name} at {address}"), holder, by.clone());
             let hint = "every storage node has its own `name`, and an address (`advertise`, or else `listen`) that leads to it alone";
             Err(Refused::new(RefusalKind::AlreadyExists, "name_taken", by, hint))
         }
@@ -199,8 +195,8 @@ pub(crate) fn heartbeat(
     if known && request.leaving && cx.state.nodes().get(&node).is_some_and(is_there) {
         return Ok(Step::Wait(Until::Gone(node, start_count)));
     }
-    let silent = cx.live.silent_gateways().map(|instance| instance.0.to_vec()).collect();
-    let inspect = if known { cx.live.inspected(node, &request.inspected, cx.now) } else { Vec::new() };
+    let silent = cx.duties.abandoned.to_check().map(|instance| instance.0.to_vec()).collect();
+    let inspect = if known { cx.live.inspected(node, &request.inspected) } else { Vec::new() };
     Ok(Step::Answer(v1::HeartbeatReply { known, silent, inspect, ..heartbeat_reply(cx) }))
 }
 
@@ -234,7 +230,7 @@ fn record_report(
     let this_start = |node: &&Node| node.disk == disk && node.start_count == start_count;
     let node = cx.state.nodes().get(&node).filter(this_start);
     if let Some(node) = node {
-        cx.live.node_heard(node, report, cx.now);
+        cx.live.record_node_report(node, report);
     }
     node.is_some()
 }

@@ -28,13 +28,13 @@ fn plan_publication(request: &v1::PublishVolumeRequest, cx: &Context<'_>) -> Nex
         return Ok(Step::Wait(Until::Fenced));
     }
     if volume.access.publication().is_none_or(|known| known.gateway != gateway) {
-        if cx.live.gateway_presence(&gateway, cx.now) == Presence::Unknown {
+        if cx.live.gateway_presence(&gateway) == Presence::Unknown {
             return Ok(Step::Wait(Until::Decidable));
         }
         check_gateway(&gateway, cx)?;
     }
     let may_stay = Some(&gateway).filter(|_| !request.read_only);
-    match cx.live.in_use(volume, may_stay, cx.now).filter(|_| volume.access == Access::Open) {
+    match cx.live.in_use(volume, may_stay).filter(|_| volume.access == Access::Open) {
         Some(InUse::NotKnownYet { .. }) => return Ok(Step::Wait(Until::Decidable)),
         Some(in_use) => return Err(volume_in_use(&volume.name, &in_use, "disconnect its clients first")),
         None => {}
@@ -89,7 +89,7 @@ pub(crate) fn fence(request: &v1::FenceRequest, cx: &mut Context<'_>) -> Next<v1
     if cx.trigger != Trigger::Current {
         return Ok(done);
     }
-    if request.if_silent && cx.live.gateway_presence(gateway, cx.now) != Presence::Unreachable {
+    if request.if_silent && cx.live.gateway_presence(gateway) != Presence::Unreachable {
         return Err(Refused::precondition(
             "gateway_not_silent",
             format!("gateway {gateway} is not known to be silent"),

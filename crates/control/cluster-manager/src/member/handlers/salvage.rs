@@ -2,7 +2,7 @@
 
 use super::lookup::referred_to;
 use super::{Context, Next, Refused, Step, TIME_TO_ANSWER, Until};
-use crate::live::{NoSalvage, Remains};
+use crate::remains::{NoSalvage, Remains};
 use quoin_api::v1::{self, SalvageLoss};
 use quoin_cluster::commands::{Salvage, SalvageSegment};
 use quoin_cluster::{Feature, SegmentAt, Volume};
@@ -18,9 +18,9 @@ fn plan(request: &v1::SalvageVolumeRequest, cx: &mut Context<'_>) -> Next<v1::Sa
     let volume = referred_to(cx.state, request.volume.as_ref())?;
     let members = volume.served_segments().iter().flat_map(|segment| segment.members());
     for (replica, _) in members.filter(|(replica, _)| cx.state.is_there(replica)) {
-        cx.live.inspect(replica, cx.now);
+        cx.live.inspect(replica);
     }
-    let remains = Remains::of(cx.state, cx.live, volume, cx.now);
+    let remains = Remains::of(cx.view(), volume);
     if !remains.is_known() && cx.has_time_for(TIME_TO_ANSWER) {
         return Ok(Step::Wait(Until::Decidable));
     }

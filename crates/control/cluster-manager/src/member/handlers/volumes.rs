@@ -7,15 +7,13 @@
 
 use super::lookup::{changed_volume, id_of, referred_to, show, until_unused, volume_of};
 use super::{Context, Next, Refused, Step, TIME_TO_ANSWER, Trigger, Until};
-use crate::live::Candidates;
-use crate::view::with_reservations;
 use crate::{capacity, excluded, lists};
 use quoin_api::v1;
 use quoin_cluster::codec::Codec;
 use quoin_cluster::commands::{
     CreateVolume, DeleteUnused, DeleteVolume, ModifyVolume, ResizeVolume, check_unpublished,
 };
-use quoin_cluster::{Candidate, HasSettings, Outcome, Placement, Refusal, VolumeStage, rules};
+use quoin_cluster::{Candidate, HasSettings, Outcome, VolumeStage, rules};
 use quoin_types::VolumeId;
 use quoin_types::limits::SEGMENT_BYTES_DEFAULT;
 use std::time::Duration;
@@ -33,7 +31,7 @@ pub(crate) fn get(request: &v1::GetVolumeRequest, cx: &Context<'_>) -> Next<v1::
             Some(volume) => referred_to(view.state, Some(volume))?,
             None => view.state.volume_called(&request.name)?,
         };
-        Ok(with_reservations(view.volume(volume), volume))
+        Ok(view.single_volume(volume))
     })
 }
 
@@ -52,7 +50,7 @@ pub(crate) fn create(request: &v1::CreateVolumeRequest, cx: &Context<'_>) -> Nex
     let mut settings = request.settings().map_err(|_| Refused::invalid("a setting has an unknown value"))?;
     settings.replicas = replicas_or_default(settings.replicas);
     match cx.trigger.clone() {
-        Trigger::Applied(Err(refusal)) => Err(explained(refusal, &settings.placement, cx)),
+        Trigger::Applied(Err(refusal)) => Err(excluded::explain(&cx.view(), refusal, &settings.placement)),
         Trigger::Applied(Ok(outcome)) => until_created(volume_of(outcome)?, cx),
         Trigger::Recheck(Until::Created(id)) => until_created(id, cx),
         Trigger::Arrived | Trigger::Current | Trigger::Recheck(_) => {
@@ -91,7 +89,7 @@ pub(crate) fn resize(request: &v1::ResizeVolumeRequest, cx: &Context<'_>) -> Nex
     let volume = cx.state.volume_named(&request.name);
     match cx.trigger.clone() {
         Trigger::Applied(Err(refusal)) => Err(match volume {
-            Some(volume) => explained(refusal, &volume.settings.placement, cx),
+            Some(volume) => excluded::explain(&cx.view(), refusal, &volume.settings.placement),
             None => refusal.into(),
         }),
         Trigger::Applied(Ok(outcome)) => until_grown(volume_of(outcome)?, cx),
@@ -100,7 +98,7 @@ pub(crate) fn resize(request: &v1::ResizeVolumeRequest, cx: &Context<'_>) -> Nex
             let (name, size_bytes) = (request.name.clone(), request.size_bytes);
             let candidates = match volume.filter(|volume| volume.lacks_segments_for(size_bytes)) {
                 Some(volume) => candidates(volume.settings.replicas, cx)?,
-                None => Some(cx.live.candidates(cx.state, cx.now).online),
+                None => Some(cx.view().candidates().online),
             };
             let Some(candidates) = candidates else { return Ok(Step::Wait(Until::Decidable)) };
             Ok(Step::propose(ResizeVolume { name, size_bytes, candidates }))
@@ -127,9 +125,8 @@ pub(crate) fn delete(request: &v1::DeleteVolumeRequest, cx: &mut Context<'_>) ->
 
 /// The nodes that can get copies of a segment; `None` while it is worth waiting to learn more.
 pub(super) fn candidates(replicas: u32, cx: &Context<'_>) -> Result<Option<Vec<Candidate>>, Refused> {
-    let Candidates { mut online, unknown, unprobed, suspects } = cx.live.candidates(cx.state, cx.now);
-    // Full nodes are the last resort, which suits suspects, too.
-    online.iter_mut().filter(|it| suspects.contains(&it.node)).for_each(|it| it.free_bytes = 0);
+    let found = cx.view().candidates();
+    let (unknown, unprobed, online) = (found.unknown, found.unprobed, found.with_suspects_last());
     if unknown == 0 {
         // A new node's address may be wrong. That is worth a moment, if there are enough others.
         let waits =
@@ -147,28 +144,6 @@ pub(super) fn candidates(replicas: u32, cx: &Context<'_>) -> Result<Option<Vec<C
         online.len()
     );
     Err(Refused::precondition("nodes_unknown", message, "try again in a few seconds"))
-}
-
-/// If there are too few nodes, adds which ones were left out, and why.
-pub(super) fn explained(refusal: Refusal, placement: &Placement, cx: &Context<'_>) -> Refused {
-    let lacks_nodes = matches!(
-        refusal,
-        Refusal::TooFewNodes { .. } | Refusal::TooFewOtherNodes { .. } | Refusal::NoOtherMachine(_)
-    );
-    let is_beyond_limits = refusal == Refusal::TooManyCopies;
-    let mut refused = Refused::from(refusal);
-    if lacks_nodes || is_beyond_limits {
-        let view = cx.view();
-        refused.message += &excluded::listed(&view, placement, |node| {
-            let near_limit =
-                || excluded::near_limit(&view, node, rules::SEGMENTS_MAX).filter(|_| is_beyond_limits);
-            excluded::why(&view, node, placement).or_else(near_limit)
-        });
-        if !placement.on.is_empty() {
-            refused.hint += "; `quoin node label` sets labels";
-        }
-    }
-    refused
 }
 
 fn until_created(id: VolumeId, cx: &Context<'_>) -> Next<v1::Volume> {

@@ -1,10 +1,10 @@
 //! Moves copies from full nodes to empty ones, so that new nodes get used.
 //!
-//! Each node gives or takes one copy at a time, and the next look sees what that has changed. Copies go only from nodes
+//! Each node gives or takes one copy at a time, and the next plan sees what that has changed. Copies go only from nodes
 //! above the mean to nodes below it, and never lift one above the mean. Every move lowers the sum of used² ÷ capacity
 //! over all disks, so the moves come to an end.
 
-use super::{Places, Plan, Seen, local};
+use super::{Places, Plan, Situation, local};
 use crate::commands::{Candidate, SegmentAt, SegmentChange};
 use crate::planner::sizes::{CopySize, Size};
 use crate::segment::Reason;
@@ -66,28 +66,28 @@ fn groups(state: &State, candidates: &[Candidate]) -> Vec<Vec<Load>> {
     groups
 }
 
-/// Whether some nodes are so much fuller than others that copies should be moved. If that `goes_on`, until they are
-/// level.
-pub fn is_uneven(state: &State, candidates: &[Candidate], goes_on: bool) -> bool {
+/// Whether some nodes are so much fuller than others that copies should be moved. Once `is_balancing`, they move
+/// until the nodes are level.
+pub fn is_uneven(state: &State, candidates: &[Candidate], is_balancing: bool) -> bool {
     let apart = |group: &Vec<Load>| match (group.first(), group.last()) {
         (Some(emptiest), Some(fullest)) => fullest.share(0) - emptiest.share(0),
         _ => 0,
     };
-    groups(state, candidates).iter().any(|group| apart(group) > if goes_on { LEVEL } else { APART })
+    groups(state, candidates).iter().any(|group| apart(group) > if is_balancing { LEVEL } else { APART })
 }
 
 /// Adds the next moves to a plan: at most one from each node, and one to each.
-pub(super) fn plan(state: &State, seen: &Seen<'_>, places: &mut Places<'_>, plan: &mut Plan) {
+pub(super) fn plan(state: &State, situation: &Situation<'_>, places: &mut Places<'_>, plan: &mut Plan) {
     let mut giving = giving(state);
-    for group in groups(state, seen.candidates) {
+    for group in groups(state, situation.candidates) {
         let (used, capacity) = group.iter().fold((0, 0), |(used, capacity), load| {
             (used + u128::from(load.used), capacity + u128::from(load.capacity))
         });
         let mean = thousandths(used, 0, capacity);
         let mut sources: Vec<&Load> = group.iter().rev().take_while(|load| load.share(0) > mean).collect();
-        // Usually the fullest come first, but they must not hold the others up for ever.
-        if sources.len() > IN_VAIN_MAX && seen.second().is_multiple_of(4) {
-            let first = Random::new(seen.second()).index(sources.len());
+        // Usually the fullest come first, but they must not hold the others up forever.
+        if sources.len() > IN_VAIN_MAX && situation.second().is_multiple_of(4) {
+            let first = Random::new(situation.second()).index(sources.len());
             sources.rotate_left(first);
         }
         let mut in_vain = 0;
@@ -102,7 +102,7 @@ pub(super) fn plan(state: &State, seen: &Seen<'_>, places: &mut Places<'_>, plan
                 let takes = |load: &&&Load| load.share(bytes) <= mean && source.gains_by_giving(load, bytes);
                 lower.iter().filter(takes).map(|load| load.node).collect()
             };
-            if !lower.is_empty() && move_one(state, seen, source.node, targets, places, plan) {
+            if !lower.is_empty() && move_one(state, situation, source.node, targets, places, plan) {
                 giving.insert(source.node);
             } else {
                 in_vain += 1;
@@ -123,14 +123,14 @@ fn giving(state: &State) -> BTreeSet<NodeId> {
 /// Plans to move a copy to one of the nodes that can take its size, and returns whether one can go there.
 fn move_one(
     state: &State,
-    seen: &Seen<'_>,
+    situation: &Situation<'_>,
     source: NodeId,
     targets: impl Fn(u64) -> Vec<NodeId>,
     places: &mut Places<'_>,
     plan: &mut Plan,
 ) -> bool {
     let mut tended = BTreeMap::new();
-    for size in considered(seen, source) {
+    for size in considered(situation, source) {
         let (id, Some(volume)) = (size.segment, state.volumes().get(&size.segment.volume)) else { continue };
         let Some(segment) = volume.usable_segments().get(id.index as usize).filter(|_| !volume.deleting)
         else {
@@ -138,10 +138,10 @@ fn move_one(
         };
         let Some(leaving) = segment.voters().find(|voter| voter.id == size.replica) else { continue };
         let at = SegmentAt { index: id.index, generation: segment.generation };
-        let bytes = Size::of_new(seen.sizes, volume, id.index, segment).bytes();
-        let may_move = plan.may_move(state, seen, volume, at)
-            && !local::is_local(state, seen, volume, leaving)
-            && *tended.entry(volume.id).or_insert_with(|| (seen.is_tended)(volume));
+        let bytes = Size::of_new(&situation.sizes, volume, id.index, segment).bytes();
+        let may_move = plan.may_move(state, situation, volume, at)
+            && !local::is_local(state, situation, volume, leaving)
+            && *tended.entry(volume.id).or_insert_with(|| situation.gateways.can_copy(volume));
         if may_move && let Some(target) = places.swap(volume, segment, leaving, &targets(bytes), bytes) {
             let change =
                 SegmentChange { at, add: vec![target], remove: vec![leaving.id], reason: Reason::Balance };
@@ -153,10 +153,10 @@ fn move_one(
 }
 
 /// The copies of a node whose sizes it has just reported. Moving an empty one would change nothing.
-fn considered(seen: &Seen<'_>, node: NodeId) -> Vec<CopySize> {
+fn considered(situation: &Situation<'_>, node: NodeId) -> Vec<CopySize> {
     let mut copies: Vec<CopySize> =
-        (seen.sizes)(node).iter().filter(|size| size.bytes > 0).copied().collect();
-    copies.sort_by_cached_key(|size| order(size.segment, seen.second()));
+        situation.sizes.on(node).iter().filter(|size| size.bytes > 0).copied().collect();
+    copies.sort_by_cached_key(|size| order(size.segment, situation.second()));
     copies
 }
 

@@ -1,6 +1,6 @@
 //! Moves one copy of each segment to the machine where a volume is used, if its owner asked for that.
 
-use super::{Places, Plan, Seen};
+use super::{Places, Plan, Situation};
 use crate::commands::SegmentChange;
 use crate::planner::sizes::Size;
 use crate::segment::{Reason, Replica, Segment};
@@ -15,29 +15,33 @@ const CONSIDERED: usize = 512;
 
 /// Whether a copy is the one that is kept near the volume's clients. If there are none now, they will probably return
 /// to the same machine.
-pub(super) fn is_local(state: &State, seen: &Seen<'_>, volume: &Volume, replica: &Replica) -> bool {
+pub(super) fn is_local(state: &State, situation: &Situation<'_>, volume: &Volume, replica: &Replica) -> bool {
     let is_on = |machine| state.nodes().get(&replica.node).is_some_and(|node| node.machine() == machine);
-    volume.settings.placement.local && (seen.used_on)(volume).map_or(replica.reason == Reason::Local, is_on)
+    volume.settings.placement.local
+        && situation.gateways.client_machine(volume).map_or(replica.reason == Reason::Local, is_on)
 }
 
 /// Adds the next moves to a plan.
-pub(super) fn plan(state: &State, seen: &Seen<'_>, places: &mut Places<'_>, plan: &mut Plan) {
-    let machines = nodes_by_machine(state, seen);
+pub(super) fn plan(state: &State, situation: &Situation<'_>, places: &mut Places<'_>, plan: &mut Plan) {
+    let machines = nodes_by_machine(state, situation);
     let turns = state.index.local.len().div_ceil(CONSIDERED).max(1);
-    let ids = state.index.local.iter().skip(seen.second() as usize % turns * CONSIDERED).take(CONSIDERED);
+    let ids =
+        state.index.local.iter().skip(situation.second() as usize % turns * CONSIDERED).take(CONSIDERED);
     for volume in ids.filter_map(|id| state.volumes().get(id)) {
-        let Some(targets) = (seen.used_on)(volume).and_then(|machine| machines.get(machine)) else {
+        let Some(targets) =
+            situation.gateways.client_machine(volume).and_then(|machine| machines.get(machine))
+        else {
             continue;
         };
         for (at, segment) in volume.segments_at() {
             if targets.iter().all(|node| places.ready(*node, 0).is_none()) {
                 break;
             }
-            let has_one = segment.voters().any(|voter| is_local(state, seen, volume, voter));
-            if has_one || !plan.may_move(state, seen, volume, at) {
+            let has_one = segment.voters().any(|voter| is_local(state, situation, volume, voter));
+            if has_one || !plan.may_move(state, situation, volume, at) {
                 continue;
             }
-            let bytes = Size::of_new(seen.sizes, volume, at.index, segment).bytes();
+            let bytes = Size::of_new(&situation.sizes, volume, at.index, segment).bytes();
             if let Some((leaving, target)) = swap(places, volume, segment, targets, bytes) {
                 let change =
                     SegmentChange { at, add: vec![target], remove: vec![leaving.id], reason: Reason::Local };
@@ -63,8 +67,8 @@ fn swap<'a>(
 }
 
 /// The nodes that may get copies, the emptiest of each machine first.
-fn nodes_by_machine<'a>(state: &'a State, seen: &Seen<'_>) -> BTreeMap<&'a str, Vec<NodeId>> {
-    let mut candidates = seen.candidates.to_vec();
+fn nodes_by_machine<'a>(state: &'a State, situation: &Situation<'_>) -> BTreeMap<&'a str, Vec<NodeId>> {
+    let mut candidates = situation.candidates.to_vec();
     candidates.sort_by_key(|candidate| Reverse(candidate.free_bytes));
     let mut machines: BTreeMap<&str, Vec<NodeId>> = BTreeMap::new();
     for node in candidates.iter().filter_map(|candidate| state.nodes().get(&candidate.node)) {

@@ -1,22 +1,22 @@
-//! Plans new copies: in place of those that have failed, are of no use or were on a disk that is gone, of segments that
-//! went on with one of two, and of what is on nodes that are drained or much fuller than others.
+//! Plans new copies. They replace copies that have failed, are of no use or were on a disk that is gone; complete
+//! segments that continued with one of two; and relieve nodes that are drained or much fuller than others.
 //!
-//! A node is *lost* when it has been absent or has not worked for `replace_after`, or when its operator drains it
-//! meanwhile. The most endangered segments come first, and repairs before moves. What is under way is read from the
-//! state, so the next leader continues within the same limits.
+//! A node is *lost* when it has been absent or faulty for `replace_after`, or when its operator drains it in that time.
+//! The most endangered segments come first, and repairs before moves. Changes in progress are read from the state, so
+//! the next leader continues within the same limits.
 
 mod balance;
 mod local;
 mod outage;
 mod outdated;
 mod places;
-mod seen;
+mod situation;
 mod stuck;
 mod unwritten;
 
 pub use balance::is_uneven;
 pub use outage::Outage;
-pub use seen::{Replicas, Seen};
+pub use situation::{Condition, Gateways, Replicas, Situation, Trust};
 pub use stuck::patience_with;
 
 use super::placement::Beside;
@@ -36,18 +36,18 @@ use std::time::Duration;
 /// once, and bounds the time for which the leader does nothing else. The next plan considers others.
 const CONSIDERED: usize = 20_000;
 
-/// What happens to the copies of a node that are of no use, from good to bad.
+/// What happens to a node's unusable copies, from good to bad.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Outlook {
     /// The node is lost, and no volume needs it any more.
     Empty,
-    /// They are rebuilt elsewhere if that lasts for so much longer.
+    /// They will be rebuilt elsewhere after this time.
     Waits(Duration),
     /// They are being rebuilt.
     Rebuilding,
-    /// Some have not worked in the only places that there are, and are tried again later.
+    /// New copies did not work on the only suitable nodes, and are tried again later.
     Paused,
-    /// Some cannot be rebuilt, because no gateway is there to copy them.
+    /// Some cannot be rebuilt, because no gateway is online to copy them.
     NoGateway,
     /// Some cannot be rebuilt, because too few of their other copies work.
     NoMajority,
@@ -60,7 +60,7 @@ pub enum Outlook {
 pub enum Obstacle {
     /// No other machine has room for it.
     NoRoom,
-    /// A new copy has not worked in the only places that there are.
+    /// A new copy did not work on the only suitable nodes.
     Paused,
     /// No gateway can copy it.
     NoGateway,
@@ -71,21 +71,21 @@ pub enum Obstacle {
 }
 
 /// The copies that cannot leave a node: how many, and one of their volumes.
-pub type Held = BTreeMap<Obstacle, (usize, VolumeId)>;
+pub type Blocked = BTreeMap<Obstacle, (usize, VolumeId)>;
 
 /// What to do.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Plan {
     /// Changes to begin.
     pub begin: BTreeMap<VolumeId, Vec<SegmentChange>>,
-    /// Changes to give up, so that the next plan can choose other nodes for the new copies.
-    pub give_up: BTreeMap<VolumeId, Vec<SegmentAt>>,
+    /// Changes to abort, so that the next plan can choose other nodes for the new copies.
+    pub abort: BTreeMap<VolumeId, Vec<SegmentAt>>,
     /// Copies that lost nodes were to create, and where they go instead.
     pub place_again: BTreeMap<VolumeId, PlaceAgain>,
-    /// What happens to the copies that are of no use, by node.
+    /// What happens to unusable copies, by node.
     pub outlook: BTreeMap<NodeId, Outlook>,
     /// What cannot leave the nodes that are drained.
-    pub held: BTreeMap<NodeId, Held>,
+    pub blocked: BTreeMap<NodeId, Blocked>,
     /// How many copies are on lost nodes, and are still needed there.
     pub lost: usize,
     /// Why nothing is rebuilt.
@@ -123,40 +123,43 @@ struct Task<'a> {
 }
 
 /// Plans what to do now.
-pub fn plan(state: &State, seen: &Seen<'_>) -> Plan {
+pub fn plan(state: &State, situation: &Situation<'_>) -> Plan {
     let mut plan = Plan::default();
     let is_quiet = |node: &Node| node.health.is_online() && !node.is_drained();
-    let lacks_copies = weak_volumes(state, seen).next().is_some();
-    let may_move = seen.balances || !state.index.local.is_empty();
-    let all_work = seen.failed.is_empty() && seen.useless.is_empty() && seen.faulty.is_empty();
+    let lacks_copies = weak_volumes(state, situation).next().is_some();
+    let may_move = situation.balances || !state.index.local.is_empty();
+    let all_work = situation.failed.is_empty()
+        && situation.useless.is_empty()
+        && !situation.conditions.values().any(Condition::is_faulty);
     let is_changing = state.changing_volumes().next().is_some();
     if !lacks_copies && !may_move && all_work && !is_changing && state.nodes().values().all(is_quiet) {
         return plan;
     }
-    let mut places = Places::new(state, seen);
-    plan.outage = Outage::find(state, seen.now);
-    let needs = needs(state, seen, &mut places, &mut plan);
-    unwritten::plan(state, seen, &mut places, &mut plan);
-    stuck::give_up(state, seen, &needs, &mut plan);
-    let is_busy = plan.outage.is_some() || needs.keys().any(|id| stuck::makes_progress(state, seen, *id));
+    let mut places = Places::new(state, situation);
+    plan.outage = Outage::find(state, situation.now);
+    let needs = needs(state, situation, &mut places, &mut plan);
+    unwritten::plan(state, situation, &mut places, &mut plan);
+    stuck::abort(state, situation, &needs, &mut plan);
+    let is_busy =
+        plan.outage.is_some() || needs.keys().any(|id| stuck::makes_progress(state, situation, *id));
     let (repairs, moves): (Vec<Task<'_>>, _) =
-        tasks(state, seen, needs, &mut plan).into_iter().partition(|task| task.why != Why::Drained);
-    plan.begin_all(state, seen, repairs, &mut places);
-    places.keep_half_for_repairs();
-    plan.begin_all(state, seen, moves, &mut places);
+        tasks(state, situation, needs, &mut plan).into_iter().partition(|task| task.why != Why::Drained);
+    plan.begin_all(state, situation, repairs, &mut places);
+    places.begin_moves();
+    plan.begin_all(state, situation, moves, &mut places);
     // What cannot be repaired or moved now does not keep others from being moved.
     if !is_busy && plan.begin.is_empty() {
-        places.leave_out(seen.doubted);
-        local::plan(state, seen, &mut places, &mut plan);
-        if seen.balances {
-            balance::plan(state, seen, &mut places, &mut plan);
+        places.keep_only_trusted();
+        local::plan(state, situation, &mut places, &mut plan);
+        if situation.balances {
+            balance::plan(state, situation, &mut places, &mut plan);
         }
     }
     plan
 }
 
 /// Whether an operator has said that an absent node will not be used again.
-fn is_given_up(node: &Node) -> bool {
+fn is_written_off(node: &Node) -> bool {
     node.is_drained() && !node.health.is_online()
 }
 
@@ -173,10 +176,13 @@ fn need<'a>(needs: &mut Needs<'a>, id: SegmentId, why: Why, replica: Option<&'a 
 }
 
 /// Each plan begins with another volume, so that those without a place do not hide the rest.
-fn weak_volumes<'a>(state: &'a State, seen: &Seen<'_>) -> impl Iterator<Item = &'a Volume> + use<'a> {
+fn weak_volumes<'a>(
+    state: &'a State,
+    situation: &Situation<'_>,
+) -> impl Iterator<Item = &'a Volume> + use<'a> {
     let mut weak: Vec<&Volume> =
         state.tended_volumes().filter(|volume| state.outline(volume).is_weak).collect();
-    let first = seen.second() as usize % weak.len().max(1);
+    let first = situation.second() as usize % weak.len().max(1);
     weak.rotate_left(first);
     weak.into_iter()
 }
@@ -197,8 +203,8 @@ fn voters_among<'a>(state: &'a State, replicas: &Replicas) -> Vec<(SegmentId, &'
 }
 
 /// Lists the copies that were on replaced disks. Nothing can bring those back, so there is nothing to wait for.
-fn need_wiped<'a>(state: &'a State, seen: &Seen<'_>, needs: &mut Needs<'a>) {
-    let voters = weak_volumes(state, seen).flat_map(|volume| {
+fn need_wiped<'a>(state: &'a State, situation: &Situation<'_>, needs: &mut Needs<'a>) {
+    let voters = weak_volumes(state, situation).flat_map(|volume| {
         volume.segments_at().flat_map(|(at, segment)| {
             let id = SegmentId { volume: volume.id, index: at.index };
             segment.voters().map(move |voter| (id, voter))
@@ -209,46 +215,57 @@ fn need_wiped<'a>(state: &'a State, seen: &Seen<'_>, needs: &mut Needs<'a>) {
 }
 
 /// Lists the segments that need new copies. Also notes what happens to absent nodes whose turn has not come.
-fn needs<'a>(state: &'a State, seen: &Seen<'_>, places: &mut Places<'_>, plan: &mut Plan) -> Needs<'a> {
+fn needs<'a>(
+    state: &'a State,
+    situation: &Situation<'_>,
+    places: &mut Places<'_>,
+    plan: &mut Plan,
+) -> Needs<'a> {
     let mut needs = Needs::new();
-    let mut lost = lost_nodes(state, seen, places, plan);
-    need_wiped(state, seen, &mut needs);
+    let mut lost = lost_nodes(state, situation, places, plan);
+    need_wiped(state, situation, &mut needs);
     if plan.outage.is_some() {
-        // Copies that operators have given up are still replaced.
-        lost.retain(|node| is_given_up(node));
+        // Copies on nodes that operators have written off are still replaced.
+        lost.retain(|node| is_written_off(node));
         plan.outlook.clear();
-        need_all(state, seen, &mut needs, &lost, Why::Lost);
+        need_all(state, situation, &mut needs, &lost, Why::Lost);
         return needs;
     }
-    for (id, replica) in voters_among(state, seen.failed) {
+    for (id, replica) in voters_among(state, &situation.failed) {
         let leaves = state.nodes().get(&replica.node).is_some_and(Node::is_drained);
         need(&mut needs, id, if leaves { Why::Lost } else { Why::Failed }, Some(replica));
     }
-    let shrunk = weak_volumes(state, seen).flat_map(|volume| {
+    let shrunk = weak_volumes(state, situation).flat_map(|volume| {
         volume.shrunk_segments().map(|(at, _)| SegmentId { volume: volume.id, index: at.index })
     });
     shrunk
-        .filter(|id| !outdated::are_awaited(state, seen, *id))
+        .filter(|id| !outdated::are_awaited(state, situation, *id))
         .take(CONSIDERED)
         .for_each(|id| need(&mut needs, id, Why::Shrunk, None));
-    need_all(state, seen, &mut needs, &lost, Why::Lost);
-    if seen.grace.is_zero() {
-        for (id, replica) in voters_among(state, seen.useless) {
+    need_all(state, situation, &mut needs, &lost, Why::Lost);
+    if situation.grace.is_zero() {
+        for (id, replica) in voters_among(state, &situation.useless) {
             need(&mut needs, id, Why::Lost, Some(replica));
         }
     }
     let is_drained =
         |node: &&Node| node.is_drained() && node.health.is_online() && state.needed_count_on(node.id) > 0;
     let drained: Vec<&Node> = state.nodes().values().filter(is_drained).collect();
-    need_all(state, seen, &mut needs, &drained, Why::Drained);
+    need_all(state, situation, &mut needs, &drained, Why::Drained);
     needs
 }
 
 /// Lists the copies on these nodes, or an equal share of each if they are too many.
-fn need_all<'a>(state: &'a State, seen: &Seen<'_>, needs: &mut Needs<'a>, nodes: &[&Node], why: Why) {
+fn need_all<'a>(
+    state: &'a State,
+    situation: &Situation<'_>,
+    needs: &mut Needs<'a>,
+    nodes: &[&Node],
+    why: Why,
+) {
     for node in nodes {
         for (id, _, replica) in
-            state.needed_in_turn(node.id, seen.second()).take(CONSIDERED.div_ceil(nodes.len()))
+            state.needed_in_turn(node.id, situation.second()).take(CONSIDERED.div_ceil(nodes.len()))
         {
             need(needs, id, why, Some(replica));
         }
@@ -258,19 +275,19 @@ fn need_all<'a>(state: &'a State, seen: &Seen<'_>, needs: &mut Needs<'a>, nodes:
 /// The lost nodes that are still needed. Notes the outlook of the others that are absent or do not work.
 fn lost_nodes<'a>(
     state: &'a State,
-    seen: &Seen<'_>,
+    situation: &Situation<'_>,
     places: &mut Places<'_>,
     plan: &mut Plan,
 ) -> Vec<&'a Node> {
     let mut lost = Vec::new();
     for node in state.nodes().values() {
-        let Some(left) = seen.lost_in(node) else { continue };
+        let Some(left) = situation.lost_in(node) else { continue };
         let needed = state.needed_count_on(node.id);
-        let left = if plan.outage.is_none() && needed > 0 { left.max(seen.grace) } else { left };
+        let left = if plan.outage.is_none() && needed > 0 { left.max(situation.grace) } else { left };
         if !left.is_zero() && !node.is_drained() {
             let Some((id, segment, replica)) = state.needed_on(node.id).next() else { continue };
             let volume = &state.volumes()[&id.volume];
-            let bytes = Size::of_new(seen.sizes, volume, id.index, segment).least();
+            let bytes = Size::of_new(&situation.sizes, volume, id.index, segment).least();
             let has_place = places.exist(volume, &Beside::of(state, segment, &[replica.id]), bytes);
             plan.outlook.insert(node.id, if has_place { Outlook::Waits(left) } else { Outlook::NoRoom });
         } else if needed == 0 {
@@ -285,26 +302,31 @@ fn lost_nodes<'a>(
 }
 
 /// The segments that can get new copies, the most urgent first.
-fn tasks<'a>(state: &'a State, seen: &Seen<'_>, needs: Needs<'a>, plan: &mut Plan) -> Vec<Task<'a>> {
+fn tasks<'a>(
+    state: &'a State,
+    situation: &Situation<'_>,
+    needs: Needs<'a>,
+    plan: &mut Plan,
+) -> Vec<Task<'a>> {
     let volumes: BTreeSet<VolumeId> = needs.keys().map(|id| id.volume).collect();
     let volumes = volumes.iter().filter_map(|id| state.volumes().get(id));
     let tended: BTreeSet<VolumeId> =
-        volumes.filter(|volume| (seen.is_tended)(volume)).map(|volume| volume.id).collect();
+        volumes.filter(|volume| situation.gateways.can_copy(volume)).map(|volume| volume.id).collect();
     let mut tasks = Vec::new();
     for (id, (why, leaving)) in needs {
         let Some(volume) = state.volumes().get(&id.volume) else { continue };
         let segment = &volume.segments[id.index as usize];
         let at = SegmentAt { index: id.index, generation: segment.generation };
         // Without a majority, nobody knows what was written last. Moves can wait until nothing is missing.
-        let is_whole = || seen.working(state, volume, id.index) == segment.voters().count();
-        let may_go_on = why != Why::Drained || segment.change.is_some() || is_whole();
-        match seen.spare(state, volume, id.index).filter(|_| may_go_on) {
+        let working = situation.working(state, volume, id.index);
+        let may_proceed = why != Why::Drained || segment.change.is_some() || working.lost() == 0;
+        match working.spare().filter(|_| may_proceed) {
             None if why == Why::Lost && segment.voters().count() == 1 => {
-                plan.hold(state, why, volume, &leaving, Obstacle::OnlyCopy);
+                plan.block(state, why, volume, &leaving, Obstacle::OnlyCopy);
             }
-            None => plan.hold(state, why, volume, &leaving, Obstacle::OthersMissing),
+            None => plan.block(state, why, volume, &leaving, Obstacle::OthersMissing),
             Some(_) if !tended.contains(&volume.id) && !has_steward(volume) => {
-                plan.hold(state, why, volume, &leaving, Obstacle::NoGateway);
+                plan.block(state, why, volume, &leaving, Obstacle::NoGateway);
             }
             Some(_) if segment.change.is_some() || !tended.contains(&volume.id) => {
                 plan.note(why, &leaving, Outlook::Rebuilding);
@@ -318,42 +340,48 @@ fn tasks<'a>(state: &'a State, seen: &Seen<'_>, needs: Needs<'a>, plan: &mut Pla
 
 impl Plan {
     /// Whether a copy of a segment may move although nothing is wrong with it.
-    fn may_move(&self, state: &State, seen: &Seen<'_>, volume: &Volume, at: SegmentAt) -> bool {
+    fn may_move(&self, state: &State, situation: &Situation<'_>, volume: &Volume, at: SegmentAt) -> bool {
         let segment = &volume.segments[at.index as usize];
         let mut planned = self.begin.get(&volume.id).into_iter().flatten();
         segment.change.is_none()
-            && seen.working(state, volume, at.index) == segment.voters().count()
-            && !(seen.rests)(SegmentId { volume: volume.id, index: at.index })
+            && situation.working(state, volume, at.index).lost() == 0
+            && !situation.resting.contains(&SegmentId { volume: volume.id, index: at.index })
             && !planned.any(|change| change.at == at)
     }
 
-    /// Begins as many changes as may be under way at once.
-    fn begin_all(&mut self, state: &State, seen: &Seen<'_>, tasks: Vec<Task<'_>>, places: &mut Places<'_>) {
+    /// Begins as many changes as may be in progress at once.
+    fn begin_all(
+        &mut self,
+        state: &State,
+        situation: &Situation<'_>,
+        tasks: Vec<Task<'_>>,
+        places: &mut Places<'_>,
+    ) {
         for Task { why, volume, at, segment, mut leaving, .. } in tasks {
             let id = SegmentId { volume: volume.id, index: at.index };
             let is_used = |replica: &Replica| {
                 let node = state.nodes().get(&replica.node);
-                let must_leave = node.is_some_and(is_given_up) || seen.is_unreliable(id, replica);
-                !must_leave && (seen.is_used)(volume, at, replica)
+                let must_leave = node.is_some_and(is_written_off) || situation.is_unreliable(id, replica);
+                !must_leave && situation.gateways.use_copy(volume, at, replica)
             };
             if why == Why::Lost {
                 leaving.retain(|replica| !is_used(replica));
             }
             let has_work = why == Why::Shrunk || !leaving.is_empty();
-            if !has_work || (seen.rests)(id) {
+            if !has_work || situation.resting.contains(&id) {
                 continue;
             }
             let ids: Vec<ReplicaId> = leaving.iter().map(|replica| replica.id).collect();
-            let size = Size::of_new(seen.sizes, volume, at.index, segment);
+            let size = Size::of_new(&situation.sizes, volume, at.index, segment);
             let chosen = match why {
                 Why::Failed | Why::Wiped => places.same(volume, segment, &leaving, size),
-                Why::Shrunk => places.same(volume, segment, &outdated::failed(seen, id, segment), size),
+                Why::Shrunk => places.same(volume, segment, &outdated::failed(situation, id, segment), size),
                 Why::Lost | Why::Drained => places.choose(volume, segment, &ids, ids.len(), size),
             };
             let add = match chosen {
                 Ok(add) => add,
                 Err(obstacle) => {
-                    self.hold(state, why, volume, &leaving, obstacle);
+                    self.block(state, why, volume, &leaving, obstacle);
                     continue;
                 }
             };
@@ -367,8 +395,7 @@ impl Plan {
         }
     }
 
-    /// Notes what happens to copies that are of no use. The worst that happens to one of a node's copies is what is said
-    /// of the node.
+    /// Notes what happens to unusable copies. A node's outlook is that of its worst copy.
     fn note(&mut self, why: Why, leaving: &[&Replica], outlook: Outlook) {
         for replica in leaving.iter().filter(|_| why != Why::Drained) {
             let noted = self.outlook.entry(replica.node).or_insert(outlook);
@@ -377,7 +404,7 @@ impl Plan {
     }
 
     /// Notes why copies cannot be replaced now.
-    fn hold(&mut self, state: &State, why: Why, volume: &Volume, leaving: &[&Replica], obstacle: Obstacle) {
+    fn block(&mut self, state: &State, why: Why, volume: &Volume, leaving: &[&Replica], obstacle: Obstacle) {
         let outlook = match obstacle {
             Obstacle::NoRoom => Outlook::NoRoom,
             Obstacle::Paused => Outlook::Paused,
@@ -387,8 +414,8 @@ impl Plan {
         self.note(why, leaving, outlook);
         let drained = |replica: &&&Replica| state.nodes().get(&replica.node).is_some_and(Node::is_drained);
         for replica in leaving.iter().filter(drained) {
-            let held = self.held.entry(replica.node).or_default();
-            held.entry(obstacle).or_insert((0, volume.id)).0 += 1;
+            let blocked = self.blocked.entry(replica.node).or_default();
+            blocked.entry(obstacle).or_insert((0, volume.id)).0 += 1;
         }
     }
 }

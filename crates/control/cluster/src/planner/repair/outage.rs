@@ -1,6 +1,6 @@
 //! Tells a failure of the network or the power from lost machines.
 
-use super::is_given_up;
+use super::is_written_off;
 use crate::health::ClusterTime;
 use crate::state::State;
 use std::collections::BTreeMap;
@@ -21,12 +21,12 @@ pub struct Outage {
 
 impl Outage {
     /// Looks for an outage: a third of all machines, or a whole zone of several. Machines of absent nodes do not count
-    /// if nobody needs them, if their maintenance was announced, or if operators have given them up.
+    /// if nobody needs them, if their maintenance was announced, or if operators have written them off.
     pub(super) fn find(state: &State, now: ClusterTime) -> Option<Self> {
         let mut machines: BTreeMap<(&str, &str), bool> = BTreeMap::new();
         for node in state.nodes().values() {
             let is_online = node.health.is_online();
-            let is_missed = !is_given_up(node) && node.excused_until <= now;
+            let is_missed = !is_written_off(node) && node.excused_until <= now;
             if is_online || (is_missed && state.needed_count_on(node.id) > 0) {
                 let machine = if node.machine().is_empty() { node.name.as_str() } else { node.machine() };
                 *machines.entry((node.zone.as_str(), machine)).or_default() |= is_online;

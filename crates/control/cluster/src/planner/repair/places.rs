@@ -1,14 +1,15 @@
 //! Where new copies may go, and how many are made at once.
 
-use super::{Obstacle, Seen, has_steward};
+use super::{Obstacle, Situation, Trust, has_steward};
 use crate::labels::{Labels, Placement};
 use crate::node::{Mode, Node};
 use crate::planner::placement::{self, Beside, NodeLoad};
-use crate::planner::sizes::{self, Size};
+use crate::planner::sizes::Size;
 use crate::segment::{Replica, Segment};
+use crate::space::{Need, Space};
 use crate::state::State;
 use crate::volume::Volume;
-use quoin_types::{NodeId, ReplicaId, SegmentId, VolumeId};
+use quoin_types::{NodeId, ReplicaId, SegmentId};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The most copies that are made on one node at once.
@@ -16,22 +17,18 @@ const INTO_MAX: usize = 2;
 /// The most segments that are copied at once while one node has one of their other copies. A new copy is read from one
 /// of two or more of them, so about half as many are really read from that node.
 const FROM_MAX: usize = 4;
-/// A disk gets no copy that would leave less than one part in this many free.
-const FREE_PARTS: u64 = 20;
 /// After so many searches that found only busy nodes, the other copies wait for the next plan without a search.
 const IN_VAIN_MAX: usize = 256;
 
-/// Where copies may go, and what is under way.
+/// Where copies may go, and which are in progress.
 pub(super) struct Places<'a> {
     state: &'a State,
-    /// All nodes that are not full, by id. What copies under way will still take does not count as free.
+    situation: &'a Situation<'a>,
+    /// All nodes that are not full, by id. Space that unfinished copies will take does not count as free.
     nodes: Vec<NodeLoad>,
-    free_parts: u64,
+    need: Need,
     /// Cordoned nodes that work. They get no new copies, but keep those that they have, even if these must be made again.
     kept: BTreeSet<NodeId>,
-    /// As in [`Seen`].
-    suspects: BTreeSet<NodeId>,
-    paused: BTreeSet<(VolumeId, NodeId)>,
     /// How many copies are made on each node.
     into: BTreeMap<NodeId, usize>,
     /// How many copies may be read from each node.
@@ -44,20 +41,18 @@ pub(super) struct Places<'a> {
 }
 
 impl<'a> Places<'a> {
-    pub(super) fn new(state: &'a State, seen: &Seen<'_>) -> Self {
-        let mut nodes = placement::loads(state, seen.candidates, &Placement::default());
+    pub(super) fn new(state: &'a State, situation: &'a Situation<'a>) -> Self {
+        let mut nodes = placement::loads(state, situation.candidates, &Placement::default());
         nodes.sort_by_key(|load| load.node);
         let (into, from) = (BTreeMap::new(), BTreeMap::new());
         let is_kept = |node: &&Node| {
-            let is_bad = seen.full.contains(&node.id) || seen.faulty.contains_key(&node.id);
-            node.mode == Mode::Cordoned && node.health.is_online() && !is_bad
+            node.mode == Mode::Cordoned && node.health.is_online() && !situation.condition(node.id).is_unfit()
         };
         let mut places = Self {
             state,
             nodes,
-            free_parts: FREE_PARTS,
-            suspects: seen.suspects.clone(),
-            paused: seen.paused.clone(),
+            situation,
+            need: Need::Repair,
             kept: state.nodes().values().filter(is_kept).map(|node| node.id).collect(),
             into,
             from,
@@ -67,19 +62,22 @@ impl<'a> Places<'a> {
             in_vain: 0,
         };
         let is_flapping = |load: &NodeLoad| {
-            state.nodes().get(&load.node).is_some_and(|node| node.is_flapping(seen.replace_after, seen.now))
+            state
+                .nodes()
+                .get(&load.node)
+                .is_some_and(|node| node.is_flapping(situation.replace_after, situation.now))
         };
         places.nodes.retain(|load| !load.is_full && !is_flapping(load));
         for volume in state.changing_volumes() {
-            let is_tended = has_steward(volume) || (seen.is_tended)(volume);
+            let is_tended = has_steward(volume) || situation.gateways.can_copy(volume);
             for (at, segment) in volume.segments_at() {
                 let id = SegmentId { volume: volume.id, index: at.index };
                 for learner in segment.learners().filter(|learner| state.is_there(learner)) {
-                    let has = sizes::size_of(seen.sizes, id, learner).unwrap_or(0);
-                    let needs = Size::of_new(seen.sizes, volume, at.index, segment).bytes();
+                    let has = situation.sizes.of(id, learner).unwrap_or(0);
+                    let needs = Size::of_new(&situation.sizes, volume, at.index, segment).bytes();
                     places.take(learner.node, needs.saturating_sub(has));
                     // Copies that wait for somebody to make them, or for a majority, take nobody's time.
-                    if is_tended && seen.spare(state, volume, at.index).is_some() {
+                    if is_tended && situation.working(state, volume, at.index).has_majority() {
                         places.book(segment, learner.node);
                     }
                 }
@@ -88,17 +86,15 @@ impl<'a> Places<'a> {
         places
     }
 
-    /// From here on, copies are only moved because somebody wishes it. Repairs keep half of what may be under way, and
-    /// half of the last free space.
-    pub(super) fn keep_half_for_repairs(&mut self) {
-        (self.into_max, self.from_max) = (INTO_MAX / 2, FROM_MAX / 2);
-        self.free_parts = FREE_PARTS / 2;
+    /// From here on, copies are only moved. Half of the copies in progress, and the last free space, are kept for repairs.
+    pub(super) fn begin_moves(&mut self) {
+        (self.into_max, self.from_max, self.need) = (INTO_MAX / 2, FROM_MAX / 2, Need::Move);
     }
 
-    /// From here on, these nodes get no copies.
-    pub(super) fn leave_out(&mut self, nodes: &BTreeSet<NodeId>) {
+    /// From here on, only trusted nodes get copies.
+    pub(super) fn keep_only_trusted(&mut self) {
         self.labelled.clear();
-        self.nodes.retain(|load| !nodes.contains(&load.node));
+        self.nodes.retain(|load| self.situation.condition(load.node).trust == Trust::Trusted);
     }
 
     fn index_of(&self, node: NodeId) -> Option<usize> {
@@ -112,14 +108,15 @@ impl<'a> Places<'a> {
         }
     }
 
-    fn has_room(state: &State, free_parts: u64, load: &NodeLoad, bytes: u64) -> bool {
-        sizes::fits(load.free_bytes, bytes, state.nodes()[&load.node].capacity_bytes / free_parts)
+    fn has_room(state: &State, need: Need, load: &NodeLoad, bytes: u64) -> bool {
+        let capacity_bytes = state.nodes()[&load.node].capacity_bytes;
+        Space { capacity_bytes, free_bytes: load.free_bytes }.fits(bytes, need)
     }
 
     /// Whether a node may get copies, and has room for one of this size.
     fn fits(&self, node: NodeId, bytes: u64) -> bool {
         let index = self.index_of(node);
-        index.is_some_and(|index| Self::has_room(self.state, self.free_parts, &self.nodes[index], bytes))
+        index.is_some_and(|index| Self::has_room(self.state, self.need, &self.nodes[index], bytes))
     }
 
     /// Whether a node has the volume's labels, and is on a machine without a copy.
@@ -160,24 +157,23 @@ impl<'a> Places<'a> {
         let labelled = self.labelled.entry(volume.settings.placement.on.clone());
         let labelled =
             labelled.or_insert_with(|| (0..self.nodes.len()).filter(|index| suits(index, &nobody)).collect());
-        let has_room =
-            |index: &usize| Self::has_room(self.state, self.free_parts, &self.nodes[*index], bytes);
+        let has_room = |index: &usize| Self::has_room(self.state, self.need, &self.nodes[*index], bytes);
         labelled.iter().any(|index| suits(index, beside) && has_room(index))
     }
 
     /// How bad a place is: whether its node is suspect, and how many copies its zone has.
-    fn rank(suspects: &BTreeSet<NodeId>, beside: &Beside<'_>, load: &NodeLoad) -> (bool, usize) {
-        (suspects.contains(&load.node), beside.in_zone(&load.zone))
+    fn rank(situation: &Situation<'_>, beside: &Beside<'_>, load: &NodeLoad) -> (bool, usize) {
+        (situation.condition(load.node).trust == Trust::Suspect, beside.in_zone(&load.zone))
     }
 
     /// The rank of the best place for a new copy, even if it has to wait for that.
     fn best_rank(&self, volume: &Volume, beside: &Beside<'_>, bytes: u64) -> Option<(bool, usize)> {
         let suits = |load: &&NodeLoad| {
             Self::suits(self.state, volume, beside, load)
-                && Self::has_room(self.state, self.free_parts, load, bytes)
-                && !self.paused.contains(&(volume.id, load.node))
+                && Self::has_room(self.state, self.need, load, bytes)
+                && !self.situation.is_paused(volume, load.node)
         };
-        let ranks = || self.nodes.iter().filter(suits).map(|load| Self::rank(&self.suspects, beside, load));
+        let ranks = || self.nodes.iter().filter(suits).map(|load| Self::rank(self.situation, beside, load));
         ranks().find(|rank| *rank == (false, 0)).or_else(|| ranks().min())
     }
 
@@ -204,13 +200,13 @@ impl<'a> Places<'a> {
             let Some(best) = self.best_rank(volume, &beside, size.least()) else {
                 return if chosen.is_empty() { Err(Obstacle::Paused) } else { Ok(chosen) };
             };
-            let Self { state, nodes, into, into_max, free_parts, suspects, paused, .. } = self;
+            let Self { state, nodes, into, into_max, need, situation, .. } = self;
             let allows = |load: &NodeLoad| {
-                Self::rank(suspects, &beside, load) == best
+                Self::rank(situation, &beside, load) == best
                     && into.get(&load.node).is_none_or(|copies| copies < into_max)
                     && Self::suits(state, volume, &beside, load)
-                    && Self::has_room(state, *free_parts, load, size.bytes())
-                    && !paused.contains(&(volume.id, load.node))
+                    && Self::has_room(state, *need, load, size.bytes())
+                    && !situation.is_paused(volume, load.node)
             };
             let placed = placement::place_beside(nodes, &beside, 1, size.bytes(), allows);
             let Some(&[node]) = placed.as_deref() else {
@@ -226,9 +222,9 @@ impl<'a> Places<'a> {
 
     /// Chooses a node for a copy that stays empty for now, and so takes nobody's time.
     pub(super) fn for_empty(&mut self, volume: &Volume, beside: &Beside<'_>) -> Option<NodeId> {
-        let Self { state, nodes, free_parts, .. } = self;
+        let Self { state, nodes, need, .. } = self;
         let allows = |load: &NodeLoad| {
-            Self::suits(state, volume, beside, load) && Self::has_room(state, *free_parts, load, 0)
+            Self::suits(state, volume, beside, load) && Self::has_room(state, *need, load, 0)
         };
         placement::place_beside(nodes, beside, 1, 0, allows)?.pop()
     }
@@ -244,7 +240,7 @@ impl<'a> Places<'a> {
     ) -> Result<Vec<NodeId>, Obstacle> {
         let leaving: Vec<ReplicaId> = failed.iter().map(|replica| replica.id).collect();
         let may_stay = |node: NodeId| self.kept.contains(&node) || self.fits(node, size.least());
-        let is_paused = |node: NodeId| self.paused.contains(&(volume.id, node));
+        let is_paused = |node: NodeId| self.situation.is_paused(volume, node);
         let fitting =
             failed.iter().take_while(|replica| may_stay(replica.node) && !is_paused(replica.node)).count();
         if fitting == 0 {

@@ -1,7 +1,7 @@
 //! Finds other places for copies that a lost node was to create. Until they exist, their volume cannot be opened or
 //! grow. Nobody has written to them, so there is nothing to copy.
 
-use super::{Places, Plan, Seen};
+use super::{Places, Plan, Situation};
 use crate::commands::PlaceAgain;
 use crate::commands::unwritten_on;
 use crate::format::Feature;
@@ -14,11 +14,12 @@ use std::collections::BTreeMap;
 /// The most volumes of one node that a plan considers.
 const VOLUMES_MAX: usize = 64;
 
-pub(super) fn plan(state: &State, seen: &Seen<'_>, places: &mut Places<'_>, plan: &mut Plan) {
+pub(super) fn plan(state: &State, situation: &Situation<'_>, places: &mut Places<'_>, plan: &mut Plan) {
     if !state.supports(Feature::Refill) || plan.outage.is_some() {
         return;
     }
-    let is_lost = |node: &&Node| seen.lost_in(node).is_some_and(|left| left.is_zero() || node.is_drained());
+    let is_lost =
+        |node: &&Node| situation.lost_in(node).is_some_and(|left| left.is_zero() || node.is_drained());
     for node in state.nodes().values().filter(is_lost) {
         let pending = state.parts_on(node.id).filter(|(_, part)| part.is_pending);
         let volumes =

@@ -12,12 +12,6 @@ use quoin_cluster::{
 };
 use quoin_types::{ClusterId, DiskId, Epoch, InstanceId, ReplicaId, ReplicaRole, SnapshotId};
 
-pub(super) const SECOND: Duration = Duration::from_secs(1);
-
-pub(super) fn at(seconds: u32) -> Moment {
-    Moment::ZERO + SECOND * seconds
-}
-
 fn gateway(name: &str) -> GatewayId {
     GatewayId(name.to_owned())
 }
@@ -30,11 +24,13 @@ fn process(number: u8) -> InstanceId {
 pub(super) struct Leader {
     pub(super) state: State,
     pub(super) live: Live,
+    pub(super) duties: Duties,
 }
 
 impl Leader {
     pub(super) fn of(replicas: u32, min_replicas: Option<u32>) -> Self {
-        let mut leader = Self { state: State::default(), live: Live::new(SECOND) };
+        let (live, duties) = (Live::new(SECOND, at(100), ClusterTime::ZERO), Duties::new(10 * SECOND));
+        let mut leader = Self { state: State::default(), live, duties };
         let cluster_id = ClusterId([9; 16]);
         leader.apply(&Command::InitCluster(InitCluster { cluster_id, managers: BTreeMap::new() }));
         for number in 1..=5_u8 {
@@ -52,8 +48,6 @@ impl Leader {
             ..Default::default()
         }));
         leader.settle();
-        let time = leader.state.time();
-        leader.live.enter(Some(1), at(100), || time);
         leader
     }
 
@@ -78,13 +72,21 @@ impl Leader {
         }
     }
 
-    fn volume(&self) -> &Volume {
+    pub(super) fn upgrade(&mut self) {
+        self.apply(&Command::Upgrade(Upgrade { history: Default::default(), directories: BTreeMap::new() }));
+        self.apply(&Command::RaiseFormat(RaiseFormat {
+            format: quoin_cluster::Format::V6,
+            members: Default::default(),
+        }));
+    }
+
+    pub(super) fn volume(&self) -> &Volume {
         self.state.volume_named("v").unwrap()
     }
 
     pub(super) fn attach(&mut self, name: &str, number: u8, second: u32) {
         let id = self.volume().id;
-        self.live.attaching(id, gateway(name), at(second));
+        advance(&mut self.live, second).attaching(id, gateway(name));
         let (gateway, instance, expected_epoch) = (gateway(name), process(number), self.volume().epoch);
         self.apply(&Command::Attach(Attach { volume: "v".to_owned(), gateway, instance, expected_epoch }));
     }
@@ -98,6 +100,13 @@ impl Leader {
         let node = &self.state.nodes()[&NodeId(number)];
         let (disk, start_count, absent) = (node.disk, node.start_count, Some(Cause::Silent));
         let change = HealthChange { node: node.id, disk, start_count, known: None, absent };
+        self.apply(&Command::ChangeHealth(ChangeHealth { at: self.state.time(), changes: vec![change] }));
+    }
+
+    pub(super) fn bring_back(&mut self, number: u64) {
+        let node = &self.state.nodes()[&NodeId(number)];
+        let (disk, start_count, known) = (node.disk, node.start_count, node.health.cause());
+        let change = HealthChange { node: node.id, disk, start_count, known, absent: None };
         self.apply(&Command::ChangeHealth(ChangeHealth { at: self.state.time(), changes: vec![change] }));
     }
 
@@ -145,28 +154,26 @@ impl Leader {
     }
 
     pub(super) fn hear(&mut self, name: &str, number: u8, second: u32, report: Option<v1::AttachmentReport>) {
-        let id = self.volume().id;
-        let report = GatewayReport {
-            at: at(second),
-            alone_since: at(second),
-            instance: process(number),
-            nbd_address: String::new(),
-            iscsi_addresses: Vec::new(),
-            version: String::new(),
-            machine: String::new(),
-            host: String::new(),
-            left: false,
-            attachments: report.into_iter().map(|report| (id, AttachmentReport::from(&report))).collect(),
+        let heartbeat = v1::GatewayHeartbeatRequest {
+            gateway: name.to_owned(),
+            attachments: Vec::from_iter(report),
             knows_publications: true,
-            probes: false,
+            ..Default::default()
         };
-        self.live.gateway_heard(gateway(name), report);
+        advance(&mut self.live, second).record_gateway_report(process(number), &heartbeat);
     }
 
     /// Carries out the leader's next steps.
     fn look(&mut self, second: u32) -> Vec<Command> {
-        let steps = self.live.next_steps(&self.state, at(second));
-        steps.iter().for_each(|step| self.apply(step));
+        let Self { state, live, duties } = self;
+        advance(live, second).tidy(state);
+        let mut steps = duties.run(state, live, |all| &mut all.ended);
+        steps.extend(duties.run(state, live, |all| &mut all.damage));
+        steps.extend(duties.run(state, live, |all| &mut all.steps));
+        for step in &steps {
+            self.live.proposing(step);
+            self.apply(step);
+        }
         steps
     }
 
@@ -186,7 +193,7 @@ impl Leader {
 }
 
 #[test]
-fn a_change_goes_on_when_its_gateway_reports_on_the_present_configuration() {
+fn a_change_continues_when_its_gateway_reports_on_the_present_configuration() {
     let mut leader = Leader::of(3, None);
     leader.attach("gw", 1, 100);
     leader.begin_move();
@@ -200,28 +207,29 @@ fn a_change_goes_on_when_its_gateway_reports_on_the_present_configuration() {
     one_late.segments[1].generation -= 1;
     leader.hear("gw", 2, 101, Some(one_late.clone()));
     assert_eq!(leader.look(101), [], "another process");
-    leader.hear("gw", 1, 101, Some(one_late));
+    leader.hear("gw", 1, 101, Some(one_late.clone()));
     assert_eq!(leader.look(105), [], "said too long ago");
+    leader.hear("gw", 1, 105, Some(one_late));
     assert!(
-        matches!(&leader.look(101)[..], [Command::EnterJoint(EnterJoint { segments, .. })] if segments.len() == 1)
+        matches!(&leader.look(105)[..], [Command::EnterJoint(EnterJoint { segments, .. })] if segments.len() == 1)
     );
     assert_eq!(leader.roles(0)[3], (4, ReplicaRole::Incoming));
     assert_eq!(leader.roles(1)[3], (4, ReplicaRole::Learner));
     // The other segment follows. The report on segment 0 is about another generation, so it is not settled by that.
     let mut report = leader.good_report(&[]);
     report.segments[0] = v1::SegmentReport { index: 0, generation: 2, settled: true };
-    leader.hear("gw", 1, 102, Some(report));
-    assert!(matches!(&leader.look(102)[..], [Command::EnterJoint(_)]));
+    leader.hear("gw", 1, 106, Some(report));
+    assert!(matches!(&leader.look(106)[..], [Command::EnterJoint(_)]));
     let mut report = leader.good_report(&[]);
-    leader.hear("gw", 1, 103, Some(report.clone()));
-    assert_eq!(leader.look(103), [], "not settled");
+    leader.hear("gw", 1, 107, Some(report.clone()));
+    assert_eq!(leader.look(107), [], "not settled");
     report.segments.iter_mut().for_each(|segment| segment.settled = true);
-    leader.hear("gw", 1, 104, Some(report));
+    leader.hear("gw", 1, 108, Some(report));
     assert!(
-        matches!(&leader.look(104)[..], [Command::FinishChange(FinishChange { segments, .. })] if segments.len() == 2)
+        matches!(&leader.look(108)[..], [Command::FinishChange(FinishChange { segments, .. })] if segments.len() == 2)
     );
     assert_eq!(leader.roles(0), [2, 3, 4].map(|node| (node, ReplicaRole::Voter)));
-    assert_eq!(leader.look(104), []);
+    assert_eq!(leader.look(108), []);
 }
 
 #[test]
@@ -268,7 +276,7 @@ fn a_snapshot_is_kept_when_its_gateway_says_that_it_is_durable() {
 }
 
 #[test]
-fn a_volume_goes_on_with_one_of_two_copies_if_that_is_whole() {
+fn a_volume_continues_with_one_of_two_copies_if_that_is_whole() {
     let mut leader = Leader::of(2, Some(1));
     leader.attach("gw", 1, 100);
     let mut report = leader.good_report(&[2]);
@@ -327,11 +335,7 @@ fn a_steward_does_not_wait_for_a_node_that_is_gone() {
     leader.hear("gw", 1, 102, Some(leader.good_report(&[3])));
     assert!(matches!(&leader.look(102)[..], [Command::Detach(Detach { clean: false, .. })]));
     assert_eq!(leader.look(102), [], "not again, as long as nothing has changed");
-    // The node is back.
-    let node = &leader.state.nodes()[&NodeId(3)];
-    let (disk, start_count, known) = (node.disk, node.start_count, node.health.cause());
-    let change = HealthChange { node: node.id, disk, start_count, known, absent: None };
-    leader.apply(&Command::ChangeHealth(ChangeHealth { at: leader.state.time(), changes: vec![change] }));
+    leader.bring_back(3);
     assert!(matches!(&leader.look(102)[..], [Command::AssignSteward(_)]));
     // With two of three nodes gone, no steward can do anything.
     leader.lose(2);
@@ -387,6 +391,25 @@ fn a_steward_that_is_gone_is_replaced_by_another() {
     assert_eq!(leader.steward(), Some(("gw-a".to_owned(), process(4))));
 }
 
+#[test]
+fn the_pause_between_stewards_that_reach_no_majority_doubles() {
+    let mut leader = Leader::of(3, None);
+    leader.attach("gw-a", 1, 100);
+    leader.detach("gw-a", false);
+    let mut appointed = Vec::new();
+    for second in 101..1400 {
+        for (name, number) in [("gw-a", 1), ("gw-b", 2)] {
+            let mut report = leader.good_report(&[]);
+            report.replicas.iter_mut().for_each(|copy| copy.set_health(v1::ReplicaHealth::Missing));
+            leader.hear(name, number, second, Some(report));
+        }
+        appointed.extend(leader.look(second).iter().map(|_| second));
+    }
+    // Each steward has at least three heartbeats to report.
+    let pauses: Vec<u32> = appointed.windows(2).map(|pair| pair[1] - pair[0]).collect();
+    assert_eq!(pauses, [4, 4, 6, 12, 24, 48, 96, 192, 384, 384]);
+}
+
 /// The only gateway detached the volume, became its steward at once, and went away.
 #[test]
 fn a_lost_steward_leaves_the_volume_detached_if_there_is_no_other() {
@@ -409,7 +432,7 @@ fn an_attachment_ends_when_its_process_ends_and_not_when_it_is_silent() {
     leader.attach("gw", 1, 100);
     leader.hear("gw", 1, 101, Some(leader.good_report(&[])));
     leader.hear("other", 9, 120, None);
-    assert_eq!(leader.look(120), [], "silent, but its clients may go on");
+    assert_eq!(leader.look(120), [], "silent, but its clients may continue");
     // Two processes with one name report in turn: both are alive.
     for second in 120..130 {
         leader.hear("gw", 1 + (second % 2) as u8, second, None);
@@ -444,18 +467,14 @@ fn a_gateway_is_the_steward_of_a_few_volumes_at_once() {
         leader.settle();
         leader.apply(&Command::BeginSnapshot(BeginSnapshot { volume: name, name: "s".to_owned() }));
     }
-    assert_eq!(leader.look(101).len(), stewards::STEWARDED_MAX);
+    assert_eq!(leader.look(101).len(), crate::duties::stewards::STEWARDED_MAX);
     assert_eq!(leader.look(101).len(), 0);
 }
 
 #[test]
 fn a_snapshot_has_the_size_that_its_volume_had_when_the_gateway_took_it() {
     let mut leader = Leader::of(3, None);
-    leader.apply(&Command::Upgrade(Upgrade { history: Default::default(), directories: BTreeMap::new() }));
-    leader.apply(&Command::RaiseFormat(RaiseFormat {
-        format: quoin_cluster::Format::V6,
-        members: Default::default(),
-    }));
+    leader.upgrade();
     leader.attach("gw", 1, 100);
     leader.apply(&Command::BeginSnapshot(BeginSnapshot { volume: "v".to_owned(), name: "s".to_owned() }));
     let candidates = (1..=3)
@@ -487,7 +506,7 @@ impl Leader {
             let damaged = (node.id.0 == 1 && extents > 0).then_some((self.volume().id.0, extents));
             let report =
                 NodeReport { damaged_volumes: damaged.into_iter().collect(), ..NodeReport::default() };
-            self.live.node_heard(node, report, at(second));
+            advance(&mut self.live, second).record_node_report(node, report);
         }
         self.hear("gw", 1, second, self.steward().map(|_| self.good_report(&[])));
         self.look(second);

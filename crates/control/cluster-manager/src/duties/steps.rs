@@ -1,82 +1,78 @@
-//! The next step of changes, snapshots and stewards, from what gateways report (rules C1, C3, C4).
+//! Takes the next step of changes, snapshots, fences and stewards, from what gateways report (rules C1, C3, C4).
 //!
-//! A step relies only on the present attachment's gateway, and only on what that says about the present generation.
-//! Each step is a compare-and-set, so the state refuses one that is late or repeated.
+//! A step relies only on the gateway of the current attachment, and only on its report about the current generation.
 
-use super::stewards::Slots;
-use super::{AttachmentReport, Live, Presence, outdated};
+use super::stewards::{Slots, Stewards};
+use super::{Duty, outdated};
+use crate::live::AttachmentReport;
+use crate::view::View;
 use quoin_cluster::commands::{CommitSnapshot, EnterJoint, FinishChange, FinishFence, Shrink};
+use quoin_cluster::majority::Tally;
 use quoin_cluster::{
     Attachment, ChangeStage, Command, Feature, Replica, Segment, SegmentAt, SnapshotState, State, Volume,
 };
-use quoin_types::{Moment, ReplicaRole, VolumeId, quorum};
+use quoin_types::{ReplicaRole, VolumeId};
 use std::collections::BTreeMap;
 
-/// The most steps that are returned at once, and the most volumes that are looked at for them. The next call continues.
+/// The most steps that one run returns, and the most volumes that it examines. The next run continues.
 const STEPS_MAX: usize = 256;
 const VOLUMES_MAX: usize = 2048;
 
-impl Live {
-    /// The next steps for all volumes: a limited number, each of which may be proposed by itself.
-    pub(crate) fn next_steps(&mut self, state: &State, now: Moment) -> Vec<Command> {
-        self.forget_old(now);
-        self.forget_given_up(state);
-        self.look_at_damage(state, now);
-        let mut steps: Vec<Command> = self.replaced_attachments(state, now).take(STEPS_MAX / 2).collect();
-        let tended =
-            state.tended_volumes().chain(state.volumes_to_shrink()).chain(self.damage.volumes(state));
-        let troubled = self.progress.volumes().filter_map(|id| state.volumes().get(&id));
-        let faulty =
-            self.lost_nodes().filter(|id| state.nodes().get(id).is_some_and(|node| node.health.is_online()));
-        let on_faulty = faulty.flat_map(|node| state.volumes_on(node)).map(|(id, _)| &state.volumes()[&id]);
-        let pairs: Vec<&Volume> =
-            troubled.chain(on_faulty).filter(|volume| volume.may_shrink() && !volume.deleting).collect();
-        let tended = tended.chain(pairs);
-        let tended: BTreeMap<VolumeId, &Volume> = tended.map(|volume| (volume.id, volume)).collect();
-        if tended.is_empty() {
+#[derive(Debug, Default)]
+pub(crate) struct Steps {
+    /// The volume with which the next run begins.
+    next: VolumeId,
+    stewards: Stewards,
+}
+
+impl Duty for Steps {
+    fn run(&mut self, view: View<'_>) -> Vec<Command> {
+        self.stewards.tidy(view.state);
+        let (volumes, mut steps) = (volumes_with_work(view), Vec::new());
+        if volumes.is_empty() {
             return steps;
         }
-        let mut slots = Slots::new(self, state, now);
-        let first = std::mem::take(&mut self.next_tended);
-        for (looked, (id, volume)) in tended.range(first..).chain(tended.range(..first)).enumerate() {
-            if looked == VOLUMES_MAX || steps.len() == STEPS_MAX {
-                self.next_tended = *id;
+        let (first, mut slots) = (std::mem::take(&mut self.next), Slots::new(view));
+        for (examined, (id, volume)) in volumes.range(first..).chain(volumes.range(..first)).enumerate() {
+            if examined == VOLUMES_MAX || steps.len() == STEPS_MAX {
+                self.next = *id;
                 break;
             }
             steps.extend(
-                self.next_step(state, volume, now)
-                    .or_else(|| self.appoint_steward(state, volume, &mut slots, now)),
+                next_step(view, volume).or_else(|| self.stewards.next_step(view, volume, &mut slots)),
             );
         }
         steps
     }
+}
 
-    /// The next step of a volume whose gateway reports on it.
-    fn next_step(&self, state: &State, volume: &Volume, now: Moment) -> Option<Command> {
-        let attachment = volume.attachment.as_ref()?;
-        let report = self.word_of(volume, attachment, now)?;
-        let is_missed = |copy: &Replica| {
-            self.is_missed(volume.id, copy.id) || self.fault_of(&state.nodes()[&copy.node], now).is_some()
-        };
-        end_fence(volume, attachment, report)
-            .or_else(|| commit_snapshot(state, volume, attachment, report))
-            .or_else(|| enter_joint(volume, attachment, report))
-            .or_else(|| finish(volume, attachment, report))
-            .or_else(|| shrink(state, volume, attachment, report, is_missed))
-            .or_else(|| outdated::next_step(state, volume, attachment, report))
-    }
+/// The volumes that may need a step or a steward.
+fn volumes_with_work(View { state, duties, .. }: View<'_>) -> BTreeMap<VolumeId, &Volume> {
+    let volume = |id: VolumeId| state.volumes().get(&id);
+    let is_online = |id: &_| state.nodes().get(id).is_some_and(|node| node.health.is_online());
+    let faulty = duties.repair.lost_nodes().filter(is_online);
+    let troubled =
+        duties.troubles.volumes().chain(faulty.flat_map(|node| state.volumes_on(node)).map(|(id, _)| id));
+    let pairs = troubled.filter_map(volume).filter(|volume| volume.may_shrink() && !volume.deleting);
+    let damaged = duties.damage.volumes().filter_map(volume);
+    let all = state.tended_volumes().chain(state.volumes_to_shrink()).chain(damaged).chain(pairs);
+    all.map(|volume| (volume.id, volume)).collect()
+}
 
-    /// The last report of the process that has the attachment.
-    pub(super) fn word_of(
-        &self,
-        volume: &Volume,
-        attachment: &Attachment,
-        now: Moment,
-    ) -> Option<&AttachmentReport> {
-        let process = self.gateways.get(&attachment.gateway)?.instance;
-        let online = self.gateway_presence(&attachment.gateway, now) == Presence::Online;
-        self.attachment_report(volume).filter(|_| online && process == attachment.instance)
-    }
+/// The next step of a volume whose gateway reports on it.
+fn next_step(view: View<'_>, volume: &Volume) -> Option<Command> {
+    let (state, attachment, report) =
+        (view.state, volume.attachment.as_ref()?, view.live.current_report(volume)?);
+    let is_missed = |copy: &Replica| {
+        view.duties.troubles.is_missed(view, volume.id, copy.id)
+            || view.fault_of(&state.nodes()[&copy.node]).is_some()
+    };
+    end_fence(volume, attachment, report)
+        .or_else(|| commit_snapshot(state, volume, attachment, report))
+        .or_else(|| enter_joint(volume, attachment, report))
+        .or_else(|| finish(volume, attachment, report))
+        .or_else(|| shrink(state, volume, attachment, report, is_missed))
+        .or_else(|| outdated::next_step(state, volume, attachment, report))
 }
 
 fn stage(segment: &Segment) -> Option<ChangeStage> {
@@ -114,11 +110,10 @@ fn commit_snapshot(
 fn enter_joint(volume: &Volume, attachment: &Attachment, report: &AttachmentReport) -> Option<Command> {
     let is_filled = |segment: &Segment| {
         let next: Vec<&Replica> = segment.next_voters().collect();
-        let in_sync = next.iter().filter(|replica| report.in_sync(replica)).count();
         let added = segment.change.iter().flat_map(|change| &change.add);
         let mut added = added.map(|id| next.iter().find(|replica| replica.id == *id));
         let all_added = added.all(|replica| replica.is_some_and(|replica| report.in_sync(replica)));
-        all_added && in_sync >= quorum::majority(next.len())
+        all_added && Tally::of(&next, |voter| report.in_sync(voter)).has_majority()
     };
     let filled = volume.segments_at().filter(|(at, segment)| {
         stage(segment) == Some(ChangeStage::Filling) && report.is_current(*at) && is_filled(segment)

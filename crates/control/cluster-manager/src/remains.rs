@@ -1,12 +1,13 @@
 //! What is left of a volume that has lost its majority, and how it can continue (rule D2). Nothing is changed here.
 
-use super::{AttachmentReport, Live, Presence};
+use crate::live::{AttachmentReport, Live, Presence};
+use crate::view::View;
 use quoin_api::v1::{self, Remedy, ReplicaContents, SalvageLoss};
 use quoin_cluster::codec::Codec;
 use quoin_cluster::{
     Reason, Replica, Segment, SegmentAt, Snapshot, SnapshotState, State, Volume, VolumeStage,
 };
-use quoin_types::{Epoch, GatewayId, Moment, NodeId, joint};
+use quoin_types::{Epoch, GatewayId, NodeId, joint};
 
 /// A volume, with what is known of its copies.
 pub(crate) struct Remains<'a> {
@@ -15,7 +16,6 @@ pub(crate) struct Remains<'a> {
     volume: &'a Volume,
     /// What its gateway says, if that reports.
     report: Option<&'a AttachmentReport>,
-    now: Moment,
 }
 
 /// Why a volume cannot be salvaged.
@@ -30,9 +30,8 @@ pub(crate) enum NoSalvage {
 }
 
 impl<'a> Remains<'a> {
-    pub(crate) fn of(state: &'a State, live: &'a Live, volume: &'a Volume, now: Moment) -> Self {
-        let report = volume.attachment.as_ref().and_then(|attachment| live.word_of(volume, attachment, now));
-        Self { state, live, volume, report, now }
+    pub(crate) fn of(View { state, live, .. }: View<'a>, volume: &'a Volume) -> Self {
+        Self { state, live, volume, report: live.current_report(volume) }
     }
 
     /// What an operator can do if the missing copies never come back.
@@ -109,7 +108,7 @@ impl<'a> Remains<'a> {
 
     /// A copy that the gateway uses works, even if the managers are cut off from its node.
     fn works(&self, replica: &Replica) -> bool {
-        let exists = self.live.contents(replica, self.now).is_none_or(|contents| contents.exists);
+        let exists = self.live.contents(replica).is_none_or(|contents| contents.exists);
         (self.state.is_there(replica) && exists && !self.has_failed(replica)) || self.is_in_sync(replica)
     }
 
@@ -123,7 +122,7 @@ impl<'a> Remains<'a> {
 
     fn silent_gateway(&self) -> Option<&'a GatewayId> {
         let gateway = &self.volume.serving()?.gateway;
-        (self.live.gateway_presence(gateway, self.now) == Presence::Unreachable).then_some(gateway)
+        (self.live.gateway_presence(gateway) == Presence::Unreachable).then_some(gateway)
     }
 
     /// The voter that works, if there are two and the other one is gone.
@@ -136,15 +135,12 @@ impl<'a> Remains<'a> {
     /// A member whose node is there, and has not said what it has.
     fn unknown<'s>(&self, segment: &'s Segment) -> Option<&'s Replica> {
         let mut members = segment.members().map(|(replica, _)| replica);
-        members
-            .find(|replica| self.state.is_there(replica) && self.live.contents(replica, self.now).is_none())
+        members.find(|replica| self.state.is_there(replica) && self.live.contents(replica).is_none())
     }
 
     /// What a replica has, if it is there.
     fn contents(&self, replica: &Replica) -> Option<&'a ReplicaContents> {
-        self.live
-            .contents(replica, self.now)
-            .filter(|contents| contents.exists && self.state.is_there(replica))
+        self.live.contents(replica).filter(|contents| contents.exists && self.state.is_there(replica))
     }
 
     /// The copy that an attach would choose as its authority. A failed one is only taken if there is no other.
@@ -167,7 +163,7 @@ impl<'a> Remains<'a> {
                 && self.contents(replica).is_some_and(|known| !known.mixed && !known.shaken)
         };
         let members: Vec<_> = segment.members().collect();
-        // A silent gateway may go on writing, and change which of several copies is the best.
+        // A silent gateway may keep writing, and change which of several copies is the best.
         let is_final = self.silent_gateway().is_none() || segment.voters().count() <= 2;
         let meets_majorities = is_final && joint::meets_majorities(&members, |m| m.1, |m| remembers(m.0));
         let is_whole = self.is_in_sync(best) && self.report.is_some_and(|report| report.is_whole(best));

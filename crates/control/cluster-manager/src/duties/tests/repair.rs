@@ -1,10 +1,11 @@
 //! A leader that rebuilds the copies of lost storage nodes and failed ones, keeps those of nodes that return in time, and
 //! moves those of drained nodes.
 
-use super::changes_tests::{Leader, SECOND, at};
+use super::steps::Leader;
 use super::*;
+use crate::duties::Every;
 use quoin_api::v1;
-use quoin_cluster::commands::{AbortChange, BeginChange, RegisterNode, SetNodeMode};
+use quoin_cluster::commands::{AbortChange, BeginChange, RegisterNode, SetNodeMode, Shrink};
 use quoin_cluster::planner::repair::Outlook;
 use quoin_cluster::{Command, Mode, Node, SegmentAt, SegmentChange};
 use quoin_types::{Generation, ReplicaId, ReplicaRole};
@@ -20,10 +21,10 @@ impl Leader {
         let heard: Vec<Node> = self.state.nodes().values().cloned().collect();
         for node in heard.iter().filter(|node| !silent.contains(&node.id.0)) {
             let report = NodeReport { capacity_bytes: 1 << 40, ..NodeReport::default() };
-            self.live.node_heard(node, report, at(second));
+            advance(&mut self.live, second).record_node_report(node, report);
         }
         self.hear("gw", 1, second, Some(report));
-        let commands = self.live.repair(&self.state, at(second), 10 * SECOND);
+        let commands = self.duties.run_all(&self.state, &self.live, |every| every == Every::Heartbeat);
         commands.iter().for_each(|command| self.apply(command));
         self.settle();
         commands
@@ -36,14 +37,17 @@ fn copies_are_rebuilt_unless_they_are_in_use_or_return_in_time() {
     leader.attach("gw", 1, 100);
     leader.lose(3);
     assert_eq!(leader.repair(109, &[3], &[3]), []);
-    assert_eq!(leader.live.outlook(NodeId(3)), Some(Outlook::Waits(SECOND)));
+    assert_eq!(leader.duties.repair.outlook(NodeId(3)), Some(Outlook::Waits(SECOND)));
     assert_eq!(leader.repair(111, &[3], &[]), [], "the managers are cut off from it, but the gateway is not");
     let begun = leader.repair(113, &[3], &[3]);
     assert!(
         matches!(&begun[..], [Command::BeginChange(BeginChange { segments, .. })] if segments.len() == 2),
         "{begun:?}"
     );
-    assert_eq!((leader.live.lost_copies(), leader.live.outlook(NodeId(3))), (2, Some(Outlook::Rebuilding)));
+    assert_eq!(
+        (leader.duties.repair.lost_copies(), leader.duties.repair.outlook(NodeId(3))),
+        (2, Some(Outlook::Rebuilding))
+    );
     assert_eq!(leader.repair(115, &[3], &[3, 4, 5]), []);
     let known = &leader.state.nodes()[&NodeId(3)];
     let (cluster_id, name, disk) = (leader.state.cluster_id().unwrap(), known.name.clone(), known.disk);
@@ -56,7 +60,7 @@ fn copies_are_rebuilt_unless_they_are_in_use_or_return_in_time() {
         "{kept:?}"
     );
     assert_eq!(leader.roles(0), [1, 2, 3].map(|node| (node, ReplicaRole::Voter)));
-    assert_eq!((leader.repair(121, &[], &[]), leader.live.lost_copies()), (vec![], 0));
+    assert_eq!((leader.repair(121, &[], &[]), leader.duties.repair.lost_copies()), (vec![], 0));
 }
 
 #[test]
@@ -132,4 +136,30 @@ fn an_operator_who_cancels_a_replacement_has_time_to_do_something_else() {
     leader.settle();
     assert_eq!(fail(&mut leader, 160), []);
     assert!(matches!(&fail(&mut leader, 171)[..], [Command::BeginChange(_)]));
+}
+
+#[test]
+fn an_outdated_copy_that_has_caught_up_cancels_its_replacement_unless_its_node_is_faulty() {
+    let mut leader = Leader::of(2, Some(1));
+    leader.upgrade();
+    leader.attach("gw", 1, 100);
+    leader.lose(2);
+    let volume = leader.volume().clone();
+    for (segment, copies) in volume.segments_at() {
+        let remove = copies.voters().find(|voter| voter.node == NodeId(2)).unwrap().id;
+        leader.apply(&Shrink { volume: volume.id, epoch: volume.epoch, segment, remove }.into());
+    }
+    assert!(matches!(&leader.repair(111, &[2], &[2])[..], [Command::BeginChange(_)]));
+    leader.bring_back(2);
+    leader.hear("gw", 1, 112, Some(leader.good_report(&[3, 4, 5])));
+    let mut with_disk_stuck_for = |disk_stuck| {
+        let Leader { state, live, duties } = &mut leader;
+        live.record_node_report(
+            &state.nodes()[&NodeId(2)],
+            NodeReport { disk_stuck, ..NodeReport::default() },
+        );
+        duties.run(state, live, |all| &mut all.needless)
+    };
+    assert_eq!(with_disk_stuck_for(60 * SECOND), []);
+    assert!(matches!(&with_disk_stuck_for(Duration::ZERO)[..], [Command::AbortChange(_)]));
 }

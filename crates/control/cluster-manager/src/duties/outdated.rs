@@ -2,12 +2,11 @@
 //! its copies without them (rule D1). Gateways fill them like any learner. The repair planner decides how long to wait
 //! for one before another copy is made.
 
-use super::{AttachmentReport, Live};
-use quoin_cluster::commands::{AbortChange, DropOutdated, Readmit, ReadmitSegment};
-use quoin_cluster::{Attachment, Command, Reason, Replica, Segment, SegmentAt, State, Volume};
-use quoin_types::{Moment, ReplicaId};
+use crate::live::AttachmentReport;
+use quoin_cluster::commands::{DropOutdated, Readmit, ReadmitSegment};
+use quoin_cluster::{Attachment, Command, Replica, Segment, SegmentAt, State, Volume};
+use quoin_types::ReplicaId;
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 /// The next step for the outdated copies of segments that have no change.
 pub(super) fn next_step(
@@ -60,7 +59,7 @@ fn readmit(
 }
 
 /// The outdated copies that could vote now, at most one on each node.
-fn caught_up<'a>(
+pub(super) fn caught_up<'a>(
     state: &'a State,
     segment: &'a Segment,
     report: &'a AttachmentReport,
@@ -69,39 +68,4 @@ fn caught_up<'a>(
     segment
         .outdated()
         .filter(move |copy| state.is_there(copy) && report.in_sync(copy) && nodes.insert(copy.node))
-}
-
-impl Live {
-    /// Gives up new copies that are no longer needed, because the outdated ones have caught up first.
-    pub(crate) fn end_needless_copies(
-        &self,
-        state: &State,
-        now: Moment,
-        replace_after: Duration,
-    ) -> Vec<Command> {
-        let of_volume = |volume: &Volume| {
-            let report = self.word_of(volume, volume.attachment.as_ref()?, now)?;
-            let may_stay = |copy: &&Replica| self.may_stay(state, volume, copy, now, replace_after);
-            let needless = volume.segments_at().filter(|(at, segment)| {
-                let lacking = (volume.settings.replicas as usize).saturating_sub(segment.voters().count());
-                segment.automatic_change() == Some(Reason::Repair)
-                    && segment.change.as_ref().is_some_and(|change| change.remove.is_empty())
-                    && report.is_current(*at)
-                    && segment.is_majority(|voter| report.in_sync(voter))
-                    && !segment.learners().all(|learner| report.in_sync(learner))
-                    && caught_up(state, segment, report).filter(may_stay).count() >= lacking.max(1)
-            });
-            let segments: Vec<SegmentAt> = needless.map(|(at, _)| at).collect();
-            (!segments.is_empty()).then_some(Command::AbortChange(AbortChange {
-                volume: volume.id,
-                epoch: volume.epoch,
-                segments,
-            }))
-        };
-        state
-            .changing_volumes()
-            .filter(|volume| state.outline(volume).is_weak)
-            .filter_map(of_volume)
-            .collect()
-    }
 }

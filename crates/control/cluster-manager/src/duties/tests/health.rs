@@ -1,4 +1,4 @@
-//! A leader that hears reports, draws conclusions, and finds them in the state.
+//! A leader that receives reports, and records which storage nodes are unreachable.
 
 use super::*;
 use quoin_api::v1;
@@ -8,13 +8,7 @@ use quoin_cluster::commands::{
 use quoin_cluster::{Absence, Candidate, Cause, Command, Health, Node, State, VolumeSettings, apply};
 use quoin_types::{ClusterId, DiskId, Epoch, InstanceId};
 
-const SECOND: Duration = Duration::from_secs(1);
 const CLUSTER: ClusterId = ClusterId([9; 16]);
-
-/// A moment, in seconds.
-fn at(seconds: u32) -> Moment {
-    Moment::ZERO + SECOND * seconds
-}
 
 fn cluster_time(seconds: u64) -> ClusterTime {
     ClusterTime::from_millis(seconds * 1000)
@@ -33,21 +27,21 @@ struct Leader {
 }
 
 impl Leader {
-    /// Leads in term 1 from second 100 on. The nodes have registered with earlier leaders.
+    /// Leads from second 100 on. The nodes have registered with earlier leaders.
     fn of(nodes: u64) -> Self {
-        let mut leader = Self { state: State::default(), live: Live::new(SECOND) };
+        let mut leader = Self { state: State::default(), live: Live::default() };
         let command = Command::InitCluster(InitCluster { cluster_id: CLUSTER, managers: BTreeMap::new() });
         apply(&mut leader.state, &command).unwrap();
         for number in 1..=nodes {
             leader.register(number, 1);
         }
-        leader.begin(1, 100);
+        leader.begin(100);
         leader
     }
 
-    fn begin(&mut self, term: u64, second: u32) {
-        let time = self.state.time();
-        self.live.enter(Some(term), at(second), || time);
+    /// Another leader takes over.
+    fn begin(&mut self, second: u32) {
+        self.live = Live::new(SECOND, at(second), self.state.time());
         assert_eq!(self.conclude(second), 0);
     }
 
@@ -68,7 +62,8 @@ impl Leader {
 
     fn hear_report(&mut self, number: u64, second: u32, leaving: bool) {
         let report = NodeReport { capacity_bytes: 1, leaving, ..NodeReport::default() };
-        self.live.node_heard(&self.node(number), report, at(second));
+        let node = self.node(number);
+        advance(&mut self.live, second).record_node_report(&node, report);
     }
 
     fn hear(&mut self, number: u64, second: u32) {
@@ -77,14 +72,27 @@ impl Leader {
 
     /// Lets the leader draw its conclusions once. Returns how many changes it made.
     fn conclude(&mut self, second: u32) -> usize {
-        let Some(command) = self.live.conclude(&self.state, at(second)) else { return 0 };
+        advance(&mut self.live, second).tidy(&self.state);
+        let Some(command) = Duties::default().run(&self.state, &self.live, |all| &mut all.health).pop()
+        else {
+            return 0;
+        };
         apply(&mut self.state, &command).unwrap();
         let Command::ChangeHealth(ChangeHealth { changes, .. }) = command else { panic!("{command:?}") };
         changes.len()
     }
 
-    fn presence(&self, number: u64, second: u32) -> Presence {
-        self.live.node_presence(&self.node(number), at(second))
+    fn presence(&mut self, number: u64, second: u32) -> Presence {
+        advance(&mut self.live, second).node_presence(&self.state.nodes()[&NodeId(number)])
+    }
+
+    /// For how long node 1 has been silent.
+    fn silence(&mut self, second: u32) -> Duration {
+        advance(&mut self.live, second).node_silence(&self.state.nodes()[&NodeId(1)])
+    }
+
+    fn candidates(&self) -> crate::candidates::Candidates {
+        crate::view::View { state: &self.state, live: &self.live, duties: &Duties::default() }.candidates()
     }
 }
 
@@ -101,7 +109,7 @@ fn a_new_leader_waits_before_it_calls_anyone_unreachable() {
     assert_eq!((leader.conclude(109), leader.presence(1, 109)), (0, Presence::Online));
     assert_eq!(leader.presence(1, 110), Presence::Unknown, "missed, but not concluded yet");
     assert_eq!((leader.conclude(110), leader.presence(1, 110)), (1, Presence::Unreachable));
-    assert_eq!(leader.live.node_silence(&leader.node(1), at(116)), 10 * SECOND);
+    assert_eq!(leader.silence(116), 10 * SECOND);
 }
 
 #[test]
@@ -112,18 +120,18 @@ fn the_next_leader_knows_who_was_unreachable_and_waits_for_the_others() {
     leader.hear_report(3, 101, true);
     assert_eq!(leader.conclude(101), 1);
     // Another machine, with another clock.
-    leader.begin(2, 7);
+    leader.begin(7);
     assert_eq!(
         [1, 2, 3].map(|n| leader.presence(n, 7)),
         [Presence::Unknown, Presence::Unknown, Presence::Unreachable]
     );
     leader.hear(1, 8);
-    let candidates = leader.live.candidates(&leader.state, at(8));
+    let candidates = leader.candidates();
     let online: Vec<NodeId> = candidates.online.iter().map(|candidate| candidate.node).collect();
     assert_eq!((online, candidates.unknown), (vec![NodeId(1)], 1));
     leader.hear(1, 11);
     assert_eq!((leader.conclude(11), leader.presence(2, 11)), (1, Presence::Unreachable));
-    assert_eq!(leader.live.candidates(&leader.state, at(11)).unknown, 0);
+    assert_eq!(leader.candidates().unknown, 0);
 }
 
 #[test]
@@ -138,8 +146,8 @@ fn the_next_leader_continues_to_count_an_absence() {
     }
     assert_eq!(leader.state.time(), cluster_time(190), "recorded once a minute");
     // This leader ends ten seconds after it recorded the time: they are lost, and nothing is made up.
-    leader.begin(2, 5000);
-    assert_eq!(leader.live.node_silence(&leader.node(1), at(5007)), 187 * SECOND);
+    leader.begin(5000);
+    assert_eq!(leader.silence(5007), 187 * SECOND);
     leader.register(1, 2);
     leader.hear(1, 5008);
     for second in 5008..5308 {
@@ -158,11 +166,11 @@ fn a_good_bye_ends_a_start_and_says_nothing_about_the_next() {
     assert_eq!((leader.conclude(101), leader.presence(1, 101)), (1, Presence::Unreachable));
     leader.hear(1, 102);
     assert_eq!(leader.conclude(102), 0);
-    leader.begin(2, 200);
+    leader.begin(200);
     leader.hear(1, 201);
     assert_eq!((leader.conclude(201), leader.presence(1, 201)), (0, Presence::Unreachable));
     // Start 2 says good-bye, and start 3 registers before the leader concludes anything.
-    leader.begin(3, 300);
+    leader.begin(300);
     leader.register(1, 2);
     leader.hear_report(1, 310, true);
     leader.register(1, 3);
@@ -199,9 +207,7 @@ fn a_leader_that_was_suspended_does_not_count_that_time() {
     let mut leader = Leader::of(1);
     leader.hear(1, 101);
     // The machine is suspended for a while.
-    for second in [101, 102, 500] {
-        leader.live.enter(Some(1), at(second), || unreachable!("the same term"));
-    }
+    [102, 500].into_iter().for_each(|second| leader.live.advance(at(second)));
     assert_eq!((leader.conclude(501), leader.presence(1, 501)), (0, Presence::Online));
     assert_eq!((leader.conclude(503), leader.presence(1, 503)), (1, Presence::Unreachable));
     let absent = Health::Unreachable(Absence { cause: Cause::Silent, since: cluster_time(5) });
@@ -228,7 +234,7 @@ fn attach(leader: &mut Leader, gateway: &GatewayId, second: u32) {
         dropped: Vec::new(),
     });
     apply(&mut leader.state, &report).unwrap();
-    leader.live.attaching(id, gateway.clone(), at(second));
+    advance(&mut leader.live, second).attaching(id, gateway.clone());
     let attach = Command::Attach(Attach {
         volume: "v".to_owned(),
         gateway: gateway.clone(),
@@ -238,47 +244,33 @@ fn attach(leader: &mut Leader, gateway: &GatewayId, second: u32) {
     apply(&mut leader.state, &attach).unwrap();
 }
 
-/// What a gateway reports on its first attachment, if it knows of it.
-fn gateway_report(second: u32, clients: Option<u32>) -> GatewayReport {
-    let report = |clients| {
-        let message = v1::AttachmentReport { volume: 1, epoch: 1, clients, ..Default::default() };
-        AttachmentReport::from(&message)
-    };
-    GatewayReport {
-        at: at(second),
-        alone_since: at(second),
-        instance: InstanceId([1; 16]),
-        nbd_address: String::new(),
-        iscsi_addresses: Vec::new(),
-        version: String::new(),
-        machine: String::new(),
-        host: String::new(),
-        left: false,
-        attachments: clients.map(|clients| (VolumeId(1), report(clients))).into_iter().collect(),
-        knows_publications: true,
-        probes: false,
-    }
+/// Lets `gw-a` report, also on its first attachment if it knows of that.
+fn gateway_reports(leader: &mut Leader, second: u32, clients: Option<u32>) {
+    let report = |clients| v1::AttachmentReport { volume: 1, epoch: 1, clients, ..Default::default() };
+    let (gateway, attachments) = ("gw-a".to_owned(), Vec::from_iter(clients.map(report)));
+    let heartbeat = v1::GatewayHeartbeatRequest { gateway, attachments, ..Default::default() };
+    advance(&mut leader.live, second).record_gateway_report(InstanceId([1; 16]), &heartbeat);
 }
 
 #[test]
 fn a_volume_counts_as_used_until_its_gateway_had_time_to_report() {
     let mut leader = Leader::of(1);
     let (gateway, other) = (GatewayId("gw-a".to_owned()), GatewayId("gw-b".to_owned()));
-    leader.live.gateway_heard(gateway.clone(), gateway_report(101, None));
+    gateway_reports(&mut leader, 101, None);
     attach(&mut leader, &gateway, 101);
     // Another gateway that was just too late looks again.
-    leader.live.attaching(VolumeId(1), other.clone(), at(101));
-    let in_use = |leader: &Leader, second: u32| {
+    leader.live.attaching(VolumeId(1), other.clone());
+    let in_use = |leader: &mut Leader, second: u32| {
         let volume = leader.state.volume_named("v").unwrap();
-        leader.live.in_use(volume, Some(&other), at(second))
+        advance(&mut leader.live, second).in_use(volume, Some(&other))
     };
-    assert_eq!(in_use(&leader, 101), Some(InUse::NotKnownYet { gateway: gateway.clone() }));
-    leader.live.gateway_heard(gateway.clone(), gateway_report(102, Some(1)));
-    assert_eq!(in_use(&leader, 102), Some(InUse::Clients { gateway: gateway.clone(), clients: 1 }));
-    leader.live.gateway_heard(gateway.clone(), gateway_report(103, Some(0)));
-    assert_eq!(in_use(&leader, 103), None);
+    assert_eq!(in_use(&mut leader, 101), Some(InUse::NotKnownYet { gateway: gateway.clone() }));
+    gateway_reports(&mut leader, 102, Some(1));
+    assert_eq!(in_use(&mut leader, 102), Some(InUse::Clients { gateway: gateway.clone(), clients: 1 }));
+    gateway_reports(&mut leader, 103, Some(0));
+    assert_eq!(in_use(&mut leader, 103), None);
     // A gateway that stays alive and never reports on the volume does not have it, so nobody waits for ever.
-    leader.live.gateway_heard(gateway.clone(), gateway_report(104, None));
-    assert_eq!(in_use(&leader, 104), Some(InUse::NotKnownYet { gateway }));
-    assert_eq!(in_use(&leader, 105), None);
+    gateway_reports(&mut leader, 104, None);
+    assert_eq!(in_use(&mut leader, 104), Some(InUse::NotKnownYet { gateway }));
+    assert_eq!(in_use(&mut leader, 105), None);
 }

@@ -1,0 +1,62 @@
+//! Which storage nodes may get new copies. `excluded` tells people why the others may not.
+
+use crate::live::Presence;
+use crate::view::View;
+use quoin_cluster::{Candidate, Feature, Mode, Node};
+use quoin_types::NodeId;
+use std::collections::BTreeSet;
+
+/// Where replicas may go.
+#[derive(Clone, Default, Debug)]
+pub(crate) struct Candidates {
+    /// The nodes that are online.
+    pub(crate) online: Vec<Candidate>,
+    /// How many others may turn out to be online within three heartbeats.
+    pub(crate) unknown: usize,
+    /// How many of the online ones have only just started, and are about to be probed.
+    pub(crate) unprobed: usize,
+    /// The online ones on which a copy or a probe has just failed.
+    pub(crate) suspects: BTreeSet<NodeId>,
+}
+
+impl Candidates {
+    /// The online nodes as a command lists them. Every manager places the segments itself, from this list alone, and
+    /// managers of all versions must get the same result. They all choose a node without free space last, so that is
+    /// how the list marks a suspect.
+    pub(crate) fn with_suspects_last(mut self) -> Vec<Candidate> {
+        let suspects = self.online.iter_mut().filter(|candidate| self.suspects.contains(&candidate.node));
+        suspects.for_each(|candidate| candidate.free_bytes = 0);
+        self.online
+    }
+}
+
+impl View<'_> {
+    /// The online nodes that may get replicas. Nodes that have not reported to this leader may be gone, and are only
+    /// counted.
+    pub(crate) fn candidates(&self) -> Candidates {
+        let Self { state, live, duties } = *self;
+        let mut candidates = Candidates::default();
+        let is_open = |node: &&Node| {
+            node.mode == Mode::Open && live.refusal_of(node).is_none() && self.fault_of(node).is_none()
+        };
+        for node in state.nodes().values().filter(is_open) {
+            match (live.node_presence(node), live.node_report(node)) {
+                (Presence::Online, Some(report)) => {
+                    let free_bytes = if report.has_no_room() { 0 } else { report.room_bytes() };
+                    let is_suspect =
+                        duties.setbacks.is_recent(node.id, self.now()) || duties.probes.has_failed(node);
+                    candidates.suspects.extend(is_suspect.then_some(node.id));
+                    candidates.unprobed += usize::from(duties.probes.is_pending(live, node));
+                    // Candidates go into the log, and older managers would place copies without the limit.
+                    let limit =
+                        report.replica_limit.as_ref().filter(|_| state.supports(Feature::ReplicaLimits));
+                    let replicas_max = limit.map(|limit| limit.max);
+                    candidates.online.push(Candidate { node: node.id, free_bytes, replicas_max });
+                }
+                (Presence::Online | Presence::Unknown, _) => candidates.unknown += 1,
+                (Presence::Unreachable, _) => {}
+            }
+        }
+        candidates
+    }
+}

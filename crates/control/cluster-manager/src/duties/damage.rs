@@ -1,0 +1,78 @@
+//! Decides which detached volumes need a steward because of damage (rules R3, C4).
+//!
+//! A storage node can only repair an extent through a gateway, and some volumes are never attached. Damage may be beyond
+//! repair, so an attempt ends when it makes no progress. The next one starts much later, or when a node has returned.
+
+use super::Duty;
+use crate::live::Presence;
+use crate::view::View;
+use quoin_cluster::{ClusterTime, Command};
+use quoin_types::VolumeId;
+use std::collections::BTreeMap;
+
+/// For how many heartbeats an attempt continues without progress.
+const ATTEMPT: u32 = 30;
+/// How many heartbeats pass before the next attempt.
+const PAUSE: u32 = 600;
+
+#[derive(Debug, Default)]
+pub(crate) struct Damage {
+    volumes: BTreeMap<VolumeId, Stage>,
+    nodes_online: usize,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Stage {
+    /// The fewest damaged extents so far in this attempt, and when it ends unless that number falls.
+    Attempt {
+        fewest: u64,
+        until: ClusterTime,
+    },
+    Pause {
+        until: ClusterTime,
+    },
+}
+
+impl Damage {
+    /// Whether a volume should be attached, so that its damage can be repaired.
+    pub(super) fn needs_gateway(&self, volume: VolumeId) -> bool {
+        matches!(self.volumes.get(&volume), Some(Stage::Attempt { .. }))
+    }
+
+    /// All such volumes.
+    pub(super) fn volumes(&self) -> impl Iterator<Item = VolumeId> {
+        self.volumes.keys().copied().filter(|id| self.needs_gateway(*id))
+    }
+}
+
+impl Duty for Damage {
+    fn run(&mut self, View { state, live, .. }: View<'_>) -> Vec<Command> {
+        let online = state.nodes().values().filter(|node| live.node_presence(node) == Presence::Online);
+        let reports: Vec<_> = online.filter_map(|node| live.node_report(node)).collect();
+        let mut damaged: BTreeMap<VolumeId, u64> = BTreeMap::new();
+        for (volume, extents) in reports.iter().flat_map(|report| &report.damaged_volumes) {
+            let sum = damaged.entry(VolumeId(*volume)).or_default();
+            *sum = sum.saturating_add(*extents);
+        }
+        let (now, has_node_returned) = (live.now(), reports.len() > self.nodes_online);
+        let next = |(id, extents): (VolumeId, u64)| {
+            // A single copy has nothing to be repaired from.
+            let volume = state.volumes().get(&id).filter(|volume| volume.settings.replicas > 1)?;
+            // Without an attachment, the attempt has not begun.
+            let stands_still = |fewest| extents >= fewest && volume.attachment.is_some();
+            let stage = match self.volumes.get(&id).copied() {
+                Some(pause @ Stage::Pause { until }) if now < until && !has_node_returned => pause,
+                Some(attempt @ Stage::Attempt { fewest, until }) if stands_still(fewest) && now < until => {
+                    attempt
+                }
+                Some(Stage::Attempt { fewest, .. }) if stands_still(fewest) => {
+                    Stage::Pause { until: now.after(live.interval() * PAUSE) }
+                }
+                _ => Stage::Attempt { fewest: extents, until: now.after(live.interval() * ATTEMPT) },
+            };
+            Some((id, stage))
+        };
+        *self = Self { volumes: damaged.into_iter().filter_map(next).collect(), nodes_online: reports.len() };
+        Vec::new()
+    }
+}

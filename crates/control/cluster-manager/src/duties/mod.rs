@@ -1,0 +1,128 @@
+//! What the leader does without being asked.
+//!
+//! A [`Duty`] reads the state, the reports and what other duties have found, and returns commands. It changes nothing
+//! but its own fields, which last for one term. To add one, implement the trait in a new file and list it in `duties!`.
+//!
+//! The duties run again only after all their commands have been answered, so nothing is proposed twice. Each command
+//! names the state that it was based on, so one that comes too late is refused, and the next run decides again. The
+//! same covers a command whose outcome is unknown: work that is done is not found again.
+
+mod abandoned;
+mod attachments;
+mod damage;
+mod failed;
+mod fault_events;
+mod health;
+mod needless;
+mod outdated;
+mod probes;
+mod repair;
+mod setbacks;
+mod steps;
+mod stewards;
+#[cfg(test)]
+mod tests;
+mod troubles;
+
+pub(crate) use troubles::Trouble;
+
+use crate::live::Live;
+use crate::view::View;
+use quoin_cluster::commands::Note;
+use quoin_cluster::{ClusterTime, Command, Feature, Node, State};
+use std::time::Duration;
+
+/// How often the leader checks for work during one heartbeat interval.
+pub(crate) const CHECKS_PER_HEARTBEAT: u32 = 4;
+
+/// One of the leader's own jobs.
+trait Duty: Default {
+    /// Returns the commands to propose now. The leader does nothing else meanwhile, so the work must be bounded even in
+    /// the largest cluster. A duty's own entry in `view.duties` is empty while it runs.
+    fn run(&mut self, view: View<'_>) -> Vec<Command>;
+}
+
+/// How often a duty runs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Every {
+    /// [`CHECKS_PER_HEARTBEAT`] times per heartbeat, for work that somebody may be waiting for.
+    Check,
+    Heartbeat,
+}
+
+macro_rules! duties {
+    ($($name:ident: $duty:ty, every $every:ident;)*) => {
+        /// All duties.
+        #[derive(Debug, Default)]
+        pub(crate) struct Duties {
+            replace_after: Duration,
+            /// When those that run once per heartbeat are due.
+            next_heartbeat: ClusterTime,
+            $(pub(crate) $name: $duty,)*
+        }
+
+        impl Duties {
+            fn run_all(&mut self, state: &State, live: &Live, is_due: impl Fn(Every) -> bool) -> Vec<Command> {
+                let mut commands = Vec::new();
+                $(if is_due(Every::$every) {
+                    commands.extend(self.run(state, live, |duties| &mut duties.$name));
+                })*
+                commands
+            }
+        }
+    };
+}
+
+// They run in this order, so each sees what those above it have just found.
+duties! {
+    health: health::NodeHealth, every Check;
+    ended: attachments::EndedAttachments, every Check;
+    damage: damage::Damage, every Check;
+    steps: steps::Steps, every Check;
+    needless: needless::NeedlessCopies, every Check;
+    probes: probes::Probes, every Heartbeat;
+    troubles: troubles::Troubles, every Heartbeat;
+    setbacks: setbacks::Setbacks, every Heartbeat;
+    repair: repair::Repair, every Heartbeat;
+    abandoned: abandoned::AbandonedAttachments, every Heartbeat;
+    fault_events: fault_events::FaultEvents, every Heartbeat;
+}
+
+impl Duties {
+    pub(crate) fn new(replace_after: Duration) -> Self {
+        Self { replace_after, ..Self::default() }
+    }
+
+    /// How long a storage node or a copy may be of no use before it is replaced.
+    pub(crate) fn replace_after(&self) -> Duration {
+        self.replace_after
+    }
+
+    /// Runs the duties that are due, and returns their commands.
+    pub(crate) fn run_due(&mut self, state: &State, live: &Live) -> Vec<Command> {
+        let is_heartbeat = live.now() >= self.next_heartbeat;
+        if is_heartbeat {
+            self.next_heartbeat = live.now().after(live.interval());
+        }
+        self.run_all(state, live, |every| every == Every::Check || is_heartbeat)
+    }
+
+    fn run<D: Duty>(&mut self, state: &State, live: &Live, entry: fn(&mut Self) -> &mut D) -> Vec<Command> {
+        let mut duty = std::mem::take(entry(self));
+        let commands = duty.run(View { state, live, duties: self });
+        *entry(self) = duty;
+        commands
+    }
+}
+
+/// The command that records an event; `None` until all managers know that command.
+fn note(state: &State, kind: &str, subject: &str, text: String) -> Option<Command> {
+    state
+        .supports(Feature::MoreEvents)
+        .then(|| Note { kind: kind.to_owned(), subject: subject.to_owned(), text }.into())
+}
+
+/// Like [`note`], with words that follow a storage node's name.
+fn note_about(state: &State, node: &Node, kind: &str, what: &str) -> Option<Command> {
+    note(state, kind, &node.name, format!("storage node {} {what}", node.name))
+}

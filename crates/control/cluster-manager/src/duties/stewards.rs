@@ -1,0 +1,273 @@
+//! Appoints, relieves and replaces the stewards of volumes that no gateway serves (rule C4).
+//!
+//! A detached volume needs a steward for a change, a snapshot, a fence or damage, or if its last attachment ended
+//! uncleanly. A steward is relieved when all is done, or when it can do no more because the missing copies are on absent
+//! nodes. In that case nobody is appointed until something changes.
+
+use super::attachments::detach;
+use crate::live::{AttachmentReport, Presence};
+use crate::view::View;
+use quoin_cluster::commands::AssignSteward;
+use quoin_cluster::{
+    Attachment, ChangeStage, ClusterTime, Command, Replica, Segment, State, Volume, VolumeStage,
+};
+use quoin_types::{Epoch, GatewayId, InstanceId, ReplicaId, VolumeId};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The most volumes that one gateway is the steward of. Fences exceed that, because pods wait for them.
+pub(super) const STEWARDED_MAX: usize = 4;
+/// The pause between two stewards that are cut off doubles at most this many times.
+const DOUBLINGS_MAX: u32 = 7;
+
+/// What is remembered about earlier stewards.
+#[derive(Debug, Default)]
+pub(super) struct Stewards {
+    /// Volumes whose steward could do no more.
+    impasses: BTreeMap<VolumeId, Impasse>,
+    /// Volumes whose stewards were replaced because they were cut off: how often in a row, and when last.
+    replaced: BTreeMap<VolumeId, (u32, ClusterTime)>,
+}
+
+/// The state of a volume when its steward could do no more.
+#[derive(Clone, PartialEq, Eq, Debug)]
+struct Impasse {
+    epoch: Epoch,
+    /// The sum over all segments. It rises with every step of any of them.
+    generations: u64,
+    /// The number of copies that is wanted.
+    replicas: u32,
+    /// The members that are out of reach.
+    absent: BTreeSet<ReplicaId>,
+}
+
+impl Impasse {
+    fn of(view: View<'_>, volume: &Volume) -> Self {
+        let members = volume.segments.iter().flat_map(Segment::members).map(|(replica, _)| replica);
+        Self {
+            epoch: volume.epoch,
+            generations: volume.segments.iter().map(|segment| segment.generation.0).sum(),
+            replicas: volume.settings.replicas,
+            absent: members.filter(|copy| is_out_of_reach(view, volume, copy)).map(|copy| copy.id).collect(),
+        }
+    }
+}
+
+/// How many more volumes each gateway may take as a steward.
+pub(super) struct Slots {
+    free: BTreeMap<GatewayId, (InstanceId, isize)>,
+}
+
+impl Slots {
+    pub(super) fn new(view: View<'_>) -> Self {
+        let online = view.live.online_gateways();
+        let mut free: BTreeMap<_, _> =
+            online.map(|(id, report)| (id.clone(), (report.instance, STEWARDED_MAX.cast_signed()))).collect();
+        for steward in view.state.tended_volumes().filter_map(steward_of) {
+            if let Some((_, slots)) =
+                free.get_mut(&steward.gateway).filter(|(process, _)| *process == steward.instance)
+            {
+                *slots -= 1;
+            }
+        }
+        Self { free }
+    }
+
+    /// The next eligible gateway by name, so that all get their turn.
+    fn after(
+        &self,
+        gateway: &GatewayId,
+        is_eligible: impl Fn(&GatewayId) -> bool,
+    ) -> Option<(GatewayId, InstanceId)> {
+        let mut all = self.free.range(gateway..).chain(self.free.range(..gateway));
+        all.find(|(id, _)| *id != gateway && is_eligible(id))
+            .map(|(id, (instance, _))| (id.clone(), *instance))
+    }
+
+    /// Takes a slot of the eligible gateway that has the most free ones, if possible not of `avoid`.
+    fn take(
+        &mut self,
+        avoid: Option<&GatewayId>,
+        is_eligible: impl Fn(&GatewayId, isize) -> bool,
+    ) -> Option<(GatewayId, InstanceId)> {
+        let eligible = self.free.iter_mut().filter(|(id, (_, free))| is_eligible(id, *free));
+        // Ties go to the first name.
+        let best = eligible.rev().max_by_key(|(id, (_, free))| (Some(*id) != avoid, *free));
+        let (id, (instance, free)) = best?;
+        *free -= 1;
+        Some((id.clone(), *instance))
+    }
+}
+
+impl Stewards {
+    /// Forgets volumes that have had another attachment since.
+    pub(super) fn tidy(&mut self, state: &State) {
+        self.replaced.retain(|id, _| state.volumes().get(id).and_then(steward_of).is_some());
+        self.impasses
+            .retain(|id, then| state.volumes().get(id).is_some_and(|volume| volume.epoch == then.epoch));
+    }
+
+    /// Appoints a volume's steward, replaces it, or relieves it.
+    pub(super) fn next_step(
+        &mut self,
+        view: View<'_>,
+        volume: &Volume,
+        slots: &mut Slots,
+    ) -> Option<Command> {
+        let fenced = volume.access.fencing();
+        let avoid = match &volume.attachment {
+            None if self.needs_steward(view, volume) => fenced.cloned(),
+            Some(steward) if steward.purpose.is_steward() => {
+                if let Some(report) = view.live.current_report(volume) {
+                    let replaced = self.replace_unfit(view, volume, steward, report, slots);
+                    return replaced.or_else(|| self.relieve(view, volume, steward, report));
+                }
+                if !is_lost(view, volume, steward) {
+                    return None;
+                }
+                if is_hopeless(view.state, volume) {
+                    return Some(detach(volume, steward, false));
+                }
+                Some(steward.gateway.clone())
+            }
+            _ => return None,
+        };
+        let is_eligible =
+            |id: &GatewayId, free| if fenced.is_some() { view.live.knows_publications(id) } else { free > 0 };
+        match slots.take(avoid.as_ref(), is_eligible) {
+            Some(next) => Some(assign(volume, next)),
+            // The volume stays detached until a gateway can take it.
+            None => volume.attachment.as_ref().map(|lost| detach(volume, lost, false)),
+        }
+    }
+
+    fn needs_steward(&self, view: View<'_>, volume: &Volume) -> bool {
+        let has_work = volume.is_changing()
+            || volume.has_outdated()
+            || volume.dirty
+            || has_lost_one_of_two(view, volume);
+        let is_in_vain =
+            || self.impasses.get(&volume.id).is_some_and(|then| *then == Impasse::of(view, volume));
+        volume.stage() == VolumeStage::Ready
+            && !is_hopeless(view.state, volume)
+            && (volume.is_awaited()
+                || view.duties.damage.needs_gateway(volume.id)
+                || (has_work && !is_in_vain()))
+    }
+
+    /// Replaces a steward that is cut off from the copies, or whose version cannot fence.
+    fn replace_unfit(
+        &mut self,
+        view: View<'_>,
+        volume: &Volume,
+        steward: &Attachment,
+        report: &AttachmentReport,
+        slots: &Slots,
+    ) -> Option<Command> {
+        let (live, is_fencing) = (view.live, volume.access.fencing().is_some());
+        // The copies may be at fault and not the stewards, so the pause between attempts doubles.
+        let pause = |tries: u32| live.patience() * (1 << tries.saturating_sub(1).min(DOUBLINGS_MAX));
+        let before = self.replaced.get(&volume.id).copied();
+        let is_due = is_fencing || before.is_none_or(|(tries, at)| live.now().since(at) >= pause(tries));
+        let is_too_old = is_fencing && !live.knows_publications(&steward.gateway);
+        if !(is_too_old || (is_due && is_cut_off(view, volume, steward, report))) {
+            return None;
+        }
+        let next = slots.after(&steward.gateway, |id| live.knows_publications(id))?;
+        let tries = before.map_or(1, |(tries, _)| tries.saturating_add(1));
+        self.replaced.insert(volume.id, (tries, live.now()));
+        Some(assign(volume, next))
+    }
+
+    /// Detaches a steward that has nothing left to do.
+    fn relieve(
+        &mut self,
+        view: View<'_>,
+        volume: &Volume,
+        steward: &Attachment,
+        report: &AttachmentReport,
+    ) -> Option<Command> {
+        let is_done = |(at, segment)| report.is_current(at) && is_at_rest(view, volume, segment, report);
+        let has_work = volume.is_awaited()
+            || view.duties.damage.needs_gateway(volume.id)
+            || !volume.segments_at().all(is_done);
+        if has_work && !is_hopeless(view.state, volume) {
+            return None;
+        }
+        // The planner replaces one of two copies only while it sees that both work.
+        let has_lost_one = has_lost_one_of_two(view, volume);
+        if has_lost_one && view.live.is_attaching(volume, &steward.gateway) {
+            return None;
+        }
+        let in_sync = |segment: &Segment| segment.members().all(|(replica, _)| report.in_sync(replica));
+        let is_clean =
+            !volume.is_changing() && !volume.has_outdated() && volume.served_segments().iter().all(in_sync);
+        if !is_clean || has_lost_one {
+            self.impasses.insert(volume.id, Impasse::of(view, volume));
+        }
+        Some(detach(volume, steward, is_clean))
+    }
+}
+
+fn assign(volume: &Volume, (gateway, instance): (GatewayId, InstanceId)) -> Command {
+    AssignSteward { volume: volume.id, gateway, instance, expected_epoch: volume.epoch }.into()
+}
+
+fn steward_of(volume: &Volume) -> Option<&Attachment> {
+    volume.attachment.as_ref().filter(|attachment| attachment.purpose.is_steward())
+}
+
+/// Whether there is no point in waiting for a copy. A steward that did would keep other volumes waiting.
+fn is_out_of_reach(view: View<'_>, volume: &Volume, replica: &Replica) -> bool {
+    !view.state.is_there(replica)
+        || view.fault_of(&view.state.nodes()[&replica.node]).is_some()
+        || view.duties.troubles.is_useless(volume.id, replica.id)
+}
+
+/// Whether a steward has had enough time, and still lacks a majority that another gateway might reach.
+fn is_cut_off(view: View<'_>, volume: &Volume, steward: &Attachment, report: &AttachmentReport) -> bool {
+    let is_cut_off = |segment: &Segment| {
+        segment.is_majority(|voter| !is_out_of_reach(view, volume, voter))
+            && !segment.is_majority(|voter| !report.misses(voter))
+    };
+    !view.live.is_attaching(volume, &steward.gateway) && volume.served_segments().iter().any(is_cut_off)
+}
+
+/// Whether a volume has to continue with one of two copies before the other can be replaced. That needs a gateway's
+/// report (rule C3).
+fn has_lost_one_of_two(View { state, duties, .. }: View<'_>, volume: &Volume) -> bool {
+    volume.may_shrink() && duties.repair.lost_nodes().any(|node| state.outline(volume).nodes.contains(&node))
+}
+
+/// Whether a steward without a report on its volume is gone, or has had enough time to send one.
+fn is_lost(view: View<'_>, volume: &Volume, steward: &Attachment) -> bool {
+    match view.live.gateway_presence(&steward.gateway) {
+        Presence::Unreachable => true,
+        Presence::Unknown => false,
+        Presence::Online => !view.live.is_attaching(volume, &steward.gateway),
+    }
+}
+
+/// Whether so many nodes are absent that a steward cannot help: some segment has no majority, and cannot continue with
+/// one of two copies either.
+pub(super) fn is_hopeless(state: &State, volume: &Volume) -> bool {
+    let nodes = state.outline(volume).nodes.iter();
+    let absent: Vec<_> =
+        nodes.filter(|node| state.nodes().get(node).is_none_or(|node| !node.health.is_online())).collect();
+    let lacks = |segment: &&Segment| segment.replicas.iter().any(|replica| absent.contains(&&replica.node));
+    !absent.is_empty()
+        && volume.served_segments().iter().filter(lacks).any(|segment| {
+            let one_of_two = segment.voters().count() == 2 && segment.voters().any(|one| state.is_there(one));
+            let can_shrink = volume.fewest_replicas() == 1 && one_of_two;
+            !state.has_majority(segment) && !can_shrink
+        })
+}
+
+/// Whether every member of a segment is in sync or out of reach, and nothing more will happen by itself.
+fn is_at_rest(view: View<'_>, volume: &Volume, segment: &Segment, report: &AttachmentReport) -> bool {
+    let is_final = |copy: &Replica| {
+        report.in_sync(copy) || report.has_failed(copy) || is_out_of_reach(view, volume, copy)
+    };
+    let is_joint = segment.change.as_ref().is_some_and(|change| change.stage == ChangeStage::Joint);
+    let is_about_to_finish = is_joint && segment.is_majority(|voter| report.in_sync(voter));
+    !is_about_to_finish && segment.members().all(|(replica, _)| is_final(replica))
+}

@@ -1,0 +1,72 @@
+//! Storage nodes that report but do not work: a heartbeat only shows that a process runs.
+//!
+//! Such a node gets no new copies, and after `replace_after` its own are rebuilt elsewhere. A fault is derived from
+//! current reports, so it ends by itself, and a new leader has to find it again. That can delay a repair, but never
+//! hastens one.
+
+use crate::view::View;
+use quoin_cluster::Node;
+use std::fmt;
+use std::time::Duration;
+
+/// A disk hangs if it has not answered a request for this many heartbeats.
+const HANGS_AFTER: u32 = 30;
+
+/// Why a node does not work.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Fault {
+    /// It has crashed this many times in a row.
+    Crashes(u32),
+    /// Its disk has not answered a request for this long.
+    DiskHangs(Duration),
+    /// Gateways cannot connect to it.
+    Unreachable { address: String, error: String },
+}
+
+/// In words that follow the node's name.
+impl fmt::Display for Fault {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Crashes(times) => write!(f, "keeps crashing ({times} times in a row): see its log"),
+            Self::DiskHangs(time) => {
+                write!(f, "reports, but its disk has not answered a request for {} s", time.as_secs())
+            }
+            Self::Unreachable { address, error } => write!(
+                f,
+                "reports, but gateways cannot reach it at {address} ({error}): check its `advertise` setting and the firewall"
+            ),
+        }
+    }
+}
+
+impl View<'_> {
+    /// Why a node does not work although it reports.
+    pub(crate) fn fault_of(&self, node: &Node) -> Option<Fault> {
+        self.oldest_fault(node).map(|(fault, _)| fault)
+    }
+
+    /// How many storage nodes report but do not work.
+    pub fn faulty_count(&self) -> usize {
+        self.state.nodes().values().filter(|node| self.fault_of(node).is_some()).count()
+    }
+
+    /// How long until a faulty node counts as lost; `None` if it has no fault. Announced maintenance does not count.
+    pub(crate) fn lost_to_fault_in(&self, node: &Node) -> Option<Duration> {
+        let ((_, age), replace_after) = (self.oldest_fault(node)?, self.duties.replace_after());
+        let has_had_maintenance = node.excused_until.as_millis() > 0;
+        let kept_for = has_had_maintenance.then(|| node.excused_until.after(replace_after).since(self.now()));
+        Some(replace_after.saturating_sub(age).max(kept_for.unwrap_or_default()))
+    }
+
+    /// A node's oldest fault, and how long it has been observed.
+    fn oldest_fault(&self, node: &Node) -> Option<(Fault, Duration)> {
+        let crashes = self.live.crash_loop(node.id).map(|(count, age)| (Fault::Crashes(count), age));
+        if !node.health.is_online() {
+            return crashes;
+        }
+        let stuck = self.live.node_report(node).map(|report| report.disk_stuck);
+        let hangs = stuck.filter(|time| *time >= self.live.interval() * HANGS_AFTER);
+        let hangs = hangs.map(|time| (Fault::DiskHangs(time), time));
+        [crashes, hangs, self.duties.probes.fault_of(node)].into_iter().flatten().max_by_key(|(_, age)| *age)
+    }
+}

@@ -1,0 +1,65 @@
+//! Storage nodes and gateways that were refused recently, so that `quoin status` can say why.
+
+use super::Live;
+use quoin_cluster::{ClusterTime, Node, State};
+use quoin_types::NodeId;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// How long the refusal of an unknown node or gateway is shown.
+const REFUSAL_SHOWN: Duration = Duration::from_secs(600);
+/// Anybody may ask for any name, so the list is kept short.
+const REFUSALS_MAX: usize = 1024;
+
+/// Refused processes by name, or by name and address.
+pub(super) type Refusals = BTreeMap<String, RefusedProcess>;
+
+#[derive(Clone, Debug)]
+pub(super) struct RefusedProcess {
+    at: ClusterTime,
+    why: String,
+    /// The node that had the name then. Removing that node ends the conflict.
+    holder: Option<NodeId>,
+}
+
+impl Live {
+    pub(crate) fn node_refused(&mut self, name: &str, holder: Option<NodeId>, why: String) {
+        let refused = RefusedProcess { at: self.now(), why, holder };
+        insert(&mut self.refused_nodes, name, refused);
+    }
+
+    pub(crate) fn node_accepted(&mut self, name: &str) {
+        self.refused_nodes.remove(name);
+    }
+
+    pub(crate) fn gateway_refused(&mut self, who: &str, why: String) {
+        let refused = RefusedProcess { at: self.now(), why, holder: None };
+        insert(&mut self.refused_gateways, who, refused);
+    }
+
+    /// Why a node's registration was refused, unless the node has reported since.
+    pub(crate) fn refusal_of(&self, node: &Node) -> Option<&str> {
+        let refused = self.refused_nodes.get(&node.name)?;
+        (!self.has_reported_since(node, refused.at)).then_some(refused.why.as_str())
+    }
+
+    /// Recently refused storage nodes whose names are unknown, and refused gateways, each with the reason.
+    pub(crate) fn refused_strangers(&self, state: &State) -> Vec<(String, String)> {
+        let nodes = self.refused_nodes.iter().filter(|(name, refused)| {
+            state.node_named(name).is_none()
+                && refused.holder.is_none_or(|id| state.nodes().contains_key(&id))
+        });
+        let nodes = nodes.map(|(name, refused)| (format!("storage node {name}"), refused));
+        let gateways =
+            self.refused_gateways.iter().map(|(name, refused)| (format!("gateway {name}"), refused));
+        let recent =
+            nodes.chain(gateways).filter(|(_, refused)| self.now().since(refused.at) <= REFUSAL_SHOWN);
+        recent.map(|(who, refused)| (who, refused.why.clone())).collect()
+    }
+}
+
+fn insert(refusals: &mut Refusals, name: &str, refused: RefusedProcess) {
+    if refusals.len() < REFUSALS_MAX || refusals.contains_key(name) {
+        refusals.insert(name.to_owned(), refused);
+    }
+}

@@ -1,0 +1,83 @@
+//! Whether enough of a segment's voters remain, and with what margin. Callers decide which copies count.
+
+use quoin_api::v1::{self, ReplicaRole};
+use quoin_types::quorum;
+
+/// How many of some voters are good.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct Tally {
+    /// The voters that count.
+    pub good: usize,
+    /// All voters.
+    pub voters: usize,
+}
+
+impl Tally {
+    /// Counts the voters of one configuration. A joint configuration has two: see [`halves`].
+    pub fn of<V>(voters: impl IntoIterator<Item = V>, is_good: impl Fn(V) -> bool) -> Self {
+        voters.into_iter().fold(Self::default(), |Self { good, voters }, voter| Self {
+            good: good + usize::from(is_good(voter)),
+            voters: voters + 1,
+        })
+    }
+
+    /// Whether the good voters are a majority.
+    pub fn has_majority(self) -> bool {
+        self.spare().is_some()
+    }
+
+    /// How many more voters can be lost; `None` if the majority is lost already.
+    pub fn spare(self) -> Option<usize> {
+        self.good.checked_sub(quorum::majority(self.voters))
+    }
+
+    /// How many voters must come back before there is a majority.
+    pub fn shortfall(self) -> usize {
+        quorum::majority(self.voters).saturating_sub(self.good)
+    }
+
+    /// How many voters are not good.
+    pub fn lost(self) -> usize {
+        self.voters - self.good
+    }
+}
+
+/// The voters of a segment before and after the change in progress. Each half needs its own majority (rule C1). They
+/// differ only in a joint configuration.
+pub fn halves(segment: &v1::Segment) -> [Vec<&v1::Replica>; 2] {
+    [ReplicaRole::Outgoing, ReplicaRole::Incoming].map(|role| {
+        segment
+            .replicas
+            .iter()
+            .filter(|replica| [ReplicaRole::Voter, role].contains(&replica.role()))
+            .collect()
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_tally_has_voters_to_spare_or_a_shortfall() {
+        let margin = |good, voters| {
+            let tally = Tally::of(0..voters, |voter| voter < good);
+            (tally.spare(), tally.shortfall())
+        };
+        assert_eq!(
+            [3, 2, 1, 0].map(|good| margin(good, 3)),
+            [(Some(1), 0), (Some(0), 0), (None, 1), (None, 2)]
+        );
+        assert_eq!([margin(2, 4), margin(1, 2), margin(0, 0)], [(None, 1); 3]);
+    }
+
+    #[test]
+    fn a_joint_configuration_has_two_halves_without_its_learners() {
+        let roles = [ReplicaRole::Voter, ReplicaRole::Outgoing, ReplicaRole::Incoming, ReplicaRole::Learner];
+        let replica =
+            |(id, role): (u64, ReplicaRole)| v1::Replica { id, role: role.into(), ..Default::default() };
+        let segment = v1::Segment { replicas: (1..).zip(roles).map(replica).collect(), ..Default::default() };
+        let ids = halves(&segment).map(|half| Vec::from_iter(half.iter().map(|replica| replica.id)));
+        assert_eq!(ids, [[1, 2], [1, 3]]);
+    }
+}
