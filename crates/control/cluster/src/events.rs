@@ -1,5 +1,5 @@
-//! What has happened to storage nodes, volumes and managers, for people. The commands that change something record it
-//! here, so all managers have the same list.
+//! What has happened to storage nodes, gateways, volumes and managers, for people. The commands that change something
+//! record it here, so all managers have the same list.
 
 use crate::format::Feature;
 use crate::state::State;
@@ -7,6 +7,37 @@ use std::collections::VecDeque;
 
 /// How many events are kept.
 pub const EVENTS_MAX: usize = 2048;
+/// How many of them may be [`GatewayEvent`]s, and how many of those about one gateway. Gateways come and go far more often
+/// than anything else happens, and must not push the rest out.
+pub const GATEWAY_EVENTS_MAX: usize = 256;
+const EVENTS_PER_GATEWAY_MAX: usize = 16;
+
+/// The kinds of events about the presence of a gateway.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum GatewayEvent {
+    /// It reports, for the first time or again.
+    Online,
+    /// It said that it is stopping.
+    Stopped,
+    /// It has missed three heartbeats.
+    Unreachable,
+}
+
+impl GatewayEvent {
+    /// Its [`Event::kind`].
+    pub const fn kind(self) -> &'static str {
+        match self {
+            Self::Online => "gateway_online",
+            Self::Stopped => "gateway_stopped",
+            Self::Unreachable => "gateway_unreachable",
+        }
+    }
+
+    /// The one with this [`Event::kind`].
+    pub fn of(kind: &str) -> Option<Self> {
+        [Self::Online, Self::Stopped, Self::Unreachable].into_iter().find(|event| event.kind() == kind)
+    }
+}
 
 /// Something that has happened.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -17,7 +48,7 @@ pub struct Event {
     pub unix_ms: u64,
     /// What happened, in a word for programs.
     pub kind: String,
-    /// The name of the storage node, volume or manager that it happened to.
+    /// The name of the storage node, gateway, volume or manager that it happened to.
     pub subject: String,
     /// What happened, in a sentence.
     pub text: String,
@@ -43,6 +74,24 @@ impl Events {
     pub fn last(&self) -> u64 {
         self.last
     }
+
+    /// Whether no event has been dropped yet.
+    pub fn is_complete(&self) -> bool {
+        self.kept.len() as u64 == self.last
+    }
+
+    /// Drops the oldest of some events if there are too many of them.
+    fn limit(&mut self, most: usize, is_counted: impl Fn(&Event) -> bool) {
+        if self.kept.iter().filter(|event| is_counted(event)).count() > most
+            && let Some(oldest) = self.kept.iter().position(is_counted)
+        {
+            self.kept.remove(oldest);
+        }
+    }
+}
+
+fn is_about_gateway(kind: &str) -> bool {
+    GatewayEvent::of(kind).is_some()
 }
 
 impl State {
@@ -63,8 +112,20 @@ impl State {
         }
         let events = &mut self.events;
         events.last += 1;
-        let (kind, subject) = (kind.to_owned(), subject.to_owned());
-        events.kept.push_back(Event { number: events.last, unix_ms: events.unix_ms, kind, subject, text });
+        let (number, unix_ms) = (events.last, events.unix_ms);
+        events.kept.push_back(Event {
+            number,
+            unix_ms,
+            kind: kind.to_owned(),
+            subject: subject.to_owned(),
+            text,
+        });
+        if is_about_gateway(kind) {
+            events.limit(EVENTS_PER_GATEWAY_MAX, |event| {
+                event.subject == subject && is_about_gateway(&event.kind)
+            });
+            events.limit(GATEWAY_EVENTS_MAX, |event| is_about_gateway(&event.kind));
+        }
         while events.kept.len() > EVENTS_MAX {
             events.kept.pop_front();
         }
@@ -72,7 +133,11 @@ impl State {
 
     /// Records an event that concerns many copies, unless it was the last one about its subject.
     pub(crate) fn record_once(&mut self, kind: &str, subject: &str, text: String) {
-        let last = self.events.kept.iter().rev().find(|event| event.subject == subject);
+        // A gateway and a storage node often have the same name, that of their host.
+        let is_same = |event: &&Event| {
+            event.subject == subject && is_about_gateway(&event.kind) == is_about_gateway(kind)
+        };
+        let last = self.events.kept.iter().rev().find(is_same);
         if last.is_none_or(|event| event.kind != kind) {
             self.record(kind, subject, text);
         }

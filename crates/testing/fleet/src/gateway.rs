@@ -93,6 +93,20 @@ impl Gateway {
         }
     }
 
+    /// Says goodbye to the managers, and ends.
+    pub fn stop(&mut self, managers: &mut Managers) {
+        let last = v1::GatewayHeartbeatRequest { leaving: true, ..self.heartbeat.clone() };
+        managers.heartbeat(&last, Request::GatewayHeartbeat);
+        self.life = Life::Dead;
+    }
+
+    /// Starts another process after the last one has ended.
+    pub fn start(&mut self) {
+        self.heartbeat.gone.push(self.heartbeat.instance.clone());
+        self.heartbeat.instance[0] += 1;
+        self.life = Life::Running;
+    }
+
     /// The request with which it takes a volume over for a client.
     pub fn attach(&self, volume: &str) -> Request {
         let (gateway, instance) = (self.heartbeat.gateway.clone(), self.heartbeat.instance.clone());

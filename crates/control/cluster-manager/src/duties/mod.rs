@@ -12,6 +12,7 @@ mod attachments;
 mod damage;
 mod failed;
 mod fault_events;
+mod gateway_events;
 mod health;
 mod needless;
 mod outdated;
@@ -80,6 +81,7 @@ duties! {
     damage: damage::Damage, every Check;
     steps: steps::Steps, every Check;
     needless: needless::NeedlessCopies, every Check;
+    gateway_events: gateway_events::GatewayEvents, every Check;
     probes: probes::Probes, every Heartbeat;
     troubles: troubles::Troubles, every Heartbeat;
     setbacks: setbacks::Setbacks, every Heartbeat;

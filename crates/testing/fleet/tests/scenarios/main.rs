@@ -3,6 +3,7 @@
 mod answers;
 mod balance;
 mod deletion;
+mod gateway_events;
 mod iscsi;
 mod losses;
 mod maintenance;
