@@ -25,7 +25,7 @@ use links::LinkTable;
 use quoin_replication::Timing;
 use quoin_replication::writer::Failure;
 use quoin_types::collections::HashMap;
-use quoin_types::{Epoch, InstanceId, Moment, NodeId, ReplicaId, SnapshotId, VolumeId};
+use quoin_types::{Epoch, InstanceId, Moment, NodeId, ReplicaId, SnapshotId, VolumeId, mark};
 use quoin_wire::{DiskFault, Heartbeat, Message};
 use std::time::Duration;
 use volume::Volume;
@@ -119,6 +119,7 @@ impl Core {
         if self.view.revision >= attachment.revision && !attachment.purpose.is_steward() {
             // The managers' answer was on its way for so long that the view of the same state, or of a later one, came
             // first. It may be the last view for a long time.
+            mark!("attach.view_came_first");
             let view = std::mem::take(&mut self.view);
             self.on_view(&view, now);
         }

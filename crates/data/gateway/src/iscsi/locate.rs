@@ -10,7 +10,7 @@ use crate::access::{Grant, Rules};
 use crate::control::{AttachFor, Control, OpenError, OpenErrorKind};
 use crate::core::Core;
 use quoin_api::v1;
-use quoin_types::{Moment, VolumeId};
+use quoin_types::{Moment, VolumeId, mark};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -202,6 +202,7 @@ impl Locator {
             Event::Attached(result) => match (result?, self.elsewhere.take()) {
                 (None, None) => self.admit(volume, cx),
                 (None, Some((former, _))) => {
+                    mark!("login.took_volume_over");
                     let (from, initiator) = (former.gateway, &self.applicant.caller.initiator);
                     tracing::warn!(%volume, from, initiator, "took a volume over from an unreachable gateway");
                     self.admit(volume, cx)
@@ -235,6 +236,7 @@ impl Locator {
     fn admit<L: Link>(&self, volume: VolumeId, cx: &mut Context<'_, L>) -> Result<Step, Obstacle> {
         let target = cx.target.as_deref_mut().filter(|target| target.is_serving()).ok_or(LEAVING)?;
         if !cx.core.is_sole_writer(volume) {
+            mark!("login.waits_for_promises");
             target.on_login_waits(&self.applicant.caller.initiator, cx.now);
             return Err("too few of the volume's storage nodes have answered".into());
         }

@@ -2,7 +2,7 @@
 
 use super::Node;
 use quoin_replication::replica::Rest;
-use quoin_types::{EXTENT_BYTES, SessionId};
+use quoin_types::{EXTENT_BYTES, SessionId, mark};
 use quoin_wire::{Message, Position, Positions, Speaker};
 
 /// The most unused credit of a session, in extents.
@@ -113,6 +113,7 @@ impl Node {
         let holders: Vec<SessionId> = holders.map(|(id, _)| *id).collect();
         for id in &holders {
             if let Some(session) = self.sessions.get_mut(id) {
+                mark!("credit.taken_back");
                 session.granted = session.touched + session.unused() / 2;
             }
         }
