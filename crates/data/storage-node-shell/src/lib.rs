@@ -229,7 +229,8 @@ fn admin_failed(failed: Result<io::Result<()>, tokio::task::JoinError>) -> RunEr
 /// Gives the node its ticks.
 async fn tick(shell: Rc<Shell>, metrics: metrics::Metrics) {
     let mut alarm = Alarm::new();
-    loop {
+    // A tick that fails stays due, so repeating it would keep the thread from ending the process.
+    while !shell.shutdown.is_cancelled() {
         let Some(next) = shell.node.borrow().as_ref().map(|node| node.next_tick(shell.ticked_at.get()))
         else {
             return;
