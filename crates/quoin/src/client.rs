@@ -27,7 +27,8 @@ pub(crate) struct Client {
 impl Client {
     /// Must be called within a tokio runtime.
     pub(crate) fn new(args: &ClientArgs) -> Result<Self, Failure> {
-        let managers = open(&addresses(args.manager.as_deref(), Path::new(DEV_DIR), &installed::dir())?)?;
+        let addresses = addresses(args.manager.as_deref(), Path::new(DEV_DIR), &installed::dir())?;
+        let managers = Managers::new(&addresses).map_err(|error| Failure::bad_usage(error.to_string()))?;
         Ok(Self { managers, output: args.output, paint: Paint::for_stdout() })
     }
 
@@ -68,11 +69,6 @@ impl Client {
     pub(crate) fn is_json(&self) -> bool {
         self.output == Output::Json
     }
-}
-
-/// Opens channels to managers whose addresses were checked.
-pub(crate) fn open(addresses: &[String]) -> Result<Managers, Failure> {
-    Managers::new(addresses).map_err(|error| Failure::bad_usage(error.to_string()))
 }
 
 /// The dev cluster in this directory. After `sudo -u`, the working directory is often one that cannot be searched.

@@ -4,20 +4,21 @@ use super::member::Role;
 use super::probe;
 use super::say::Say;
 use super::state::{State, reachable};
-use crate::client;
+use crate::cli::{ClientArgs, Output};
+use crate::client::{Client, Cluster};
 use crate::failure::Failure;
 use crate::units::size::Size;
 use crate::view::words;
 use quoin_api::v1::{self, ClusterStatus, CreateVolumeRequest, GetStatusRequest, GetVolumeRequest};
 use quoin_api::v1::{NodeHealth, Volume, VolumeState};
 use quoin_cluster::rules::REPLICAS_DEFAULT;
-use quoin_rpc::{ClusterClient, Managers};
+use quoin_rpc::Refusal;
 use std::time::Duration;
 use tokio::time::Instant;
 use tonic::Code;
 
 /// The whole start must be done within this time.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// A step that takes longer than this says what it waits for.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
@@ -25,7 +26,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(5);
 /// Brings the cluster up; its processes have been started.
 pub(crate) struct BringUp {
     state: State,
-    managers: Managers,
+    client: Client,
     size: Size,
     size_was_given: bool,
     say: Say,
@@ -34,8 +35,9 @@ pub(crate) struct BringUp {
 
 impl BringUp {
     pub(crate) fn new(state: State, size: Size, size_was_given: bool, say: Say) -> Result<Self, Failure> {
-        let managers = client::open(&state.manager_addresses())?;
-        Ok(Self { state, managers, size, size_was_given, say, deadline: Instant::now() + PATIENCE })
+        let manager = Some(state.manager_addresses().join(","));
+        let client = Client::new(&ClientArgs { manager, output: Output::Table })?;
+        Ok(Self { state, client, size, size_was_given, say, deadline: Instant::now() + TIMEOUT })
     }
 
     /// Returns when a client can use the volume.
@@ -63,7 +65,7 @@ impl BringUp {
         what: &str,
         mut ask: impl AsyncFnMut() -> Result<T, String>,
     ) -> Result<T, Failure> {
-        let mut patience_ends = Instant::now() + SILENCE_MAX;
+        let mut next_notice = Instant::now() + SILENCE_MAX;
         loop {
             let reason = match ask().await {
                 Ok(answer) => return Ok(answer),
@@ -74,19 +76,19 @@ impl BringUp {
                 return Err(Failure::unavailable(format!("timed out waiting for {what}: {reason}"))
                     .hint("see the logs in log/ in the cluster's directory; --reset starts afresh"));
             }
-            if now >= patience_ends {
+            if now >= next_notice {
                 self.say.progress(&format!("waiting for {what}: {reason}"));
-                patience_ends = now + SILENCE_MAX;
+                next_notice = now + SILENCE_MAX;
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
     async fn status(&self) -> Result<ClusterStatus, String> {
-        let ask = async |mut cluster: ClusterClient<_>| {
-            Ok(cluster.get_status(GetStatusRequest { brief: false }).await?.into_inner())
-        };
-        self.managers.cluster(ask).await.map_err(|status| reason(&status))
+        self.client
+            .ask(Cluster::get_status, GetStatusRequest { brief: false })
+            .await
+            .map_err(|status| reason(&status))
     }
 
     async fn leader(&self) -> Result<String, String> {
@@ -115,11 +117,9 @@ impl BringUp {
     }
 
     async fn get_volume(&self) -> Result<Volume, tonic::Status> {
-        let get = async |mut cluster: ClusterClient<_>| {
-            let name = self.state.volume.clone();
-            Ok(cluster.get_volume(GetVolumeRequest { name, volume: None }).await?.into_inner())
-        };
-        self.managers.cluster(get).await
+        self.client
+            .ask(Cluster::get_volume, GetVolumeRequest { name: self.state.volume.clone(), volume: None })
+            .await
     }
 
     /// Whether the gateway has told the managers that the volume is available: `status` then shows it, too.
@@ -153,10 +153,7 @@ impl BringUp {
             durability: v1::Durability::from(self.state.durability()).into(),
             ..CreateVolumeRequest::default()
         };
-        let ask = async |mut cluster: ClusterClient<_>| {
-            Ok(cluster.create_volume(request.clone()).await?.into_inner())
-        };
-        self.managers.cluster(ask).await.map_err(|status| reason(&status))
+        self.client.ask(Cluster::create_volume, request).await.map_err(|status| reason(&status))
     }
 
     fn announce_volume(&self, volume: &Volume) {
@@ -179,5 +176,5 @@ impl BringUp {
 
 /// Why a manager refused, without its hint, which is meant for somebody who can follow it.
 fn reason(status: &tonic::Status) -> String {
-    status.message().lines().next().unwrap_or("no reason given").to_owned()
+    Refusal::from(status).message
 }

@@ -101,20 +101,20 @@ impl Portal {
     }
 }
 
-/// A port that was asked for must be free. Any other gives way to a free one.
+/// A port that the user chose must be free. Otherwise any free port will do if the usual one is taken.
 fn listen(
-    asked: Option<SocketAddr>,
+    chosen: Option<SocketAddr>,
     former: Option<SocketAddr>,
     ports: &mut Ports,
 ) -> Result<SocketAddr, Failure> {
-    let mut wanted = asked.or(former).unwrap_or(LISTEN_DEFAULT);
+    let mut wanted = chosen.or(former).unwrap_or(LISTEN_DEFAULT);
     if wanted.port() == 0 {
         wanted.set_port(former.map_or(0, |former| former.port()));
     }
     if wanted.port() != 0 && ports.take(wanted) {
         return Ok(wanted);
     }
-    if asked.is_some_and(|asked| asked.port() != 0) {
+    if chosen.is_some_and(|chosen| chosen.port() != 0) {
         let message = format!("cannot serve iSCSI at {wanted}: the address is in use or not this machine's");
         return Err(Failure::failed(message).hint("--iscsi-listen 127.0.0.1:0 chooses a free port"));
     }

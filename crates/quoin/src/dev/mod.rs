@@ -15,6 +15,7 @@ mod process;
 mod respawn;
 mod say;
 mod shut_down;
+mod signals;
 pub(crate) mod state;
 mod supervisor;
 
@@ -33,13 +34,12 @@ use member::{RespawnRoles, Role};
 use quoin_api::v1::Volume;
 use quoin_types::Durability;
 use say::Say;
+use signals::Signals;
 use state::State;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use supervisor::{Event, Supervisor};
-use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
-use tokio_util::sync::CancellationToken;
 
 /// The volume that every dev cluster has.
 const VOLUME: &str = "vol1";
@@ -262,35 +262,6 @@ fn program() -> String {
     match path.strip_prefix(&here) {
         Ok(relative) => format!("./{}", relative.display()),
         Err(_) => path.display().to_string(),
-    }
-}
-
-/// The first signal stops the cluster; the second one kills what is left of it. Closing the terminal counts as a
-/// signal, too.
-struct Signals {
-    stop: CancellationToken,
-    hurry: CancellationToken,
-}
-
-impl Signals {
-    fn listen() -> Result<Self, Failure> {
-        let listen = |kind| signal(kind).map_err(|error| Failure::io("listen for signals", &error));
-        let mut interrupt = listen(SignalKind::interrupt())?;
-        let mut terminate = listen(SignalKind::terminate())?;
-        let mut hang_up = listen(SignalKind::hangup())?;
-        let signals = Self { stop: CancellationToken::new(), hurry: CancellationToken::new() };
-        let (stop, hurry) = (signals.stop.clone(), signals.hurry.clone());
-        tokio::spawn(async move {
-            for token in [stop, hurry] {
-                tokio::select! {
-                    _ = interrupt.recv() => {}
-                    _ = terminate.recv() => {}
-                    _ = hang_up.recv() => {}
-                }
-                token.cancel();
-            }
-        });
-        Ok(signals)
     }
 }
 

@@ -1,7 +1,7 @@
 //! `quoin status` for people: first the problems, then the processes, then every copy.
 
 use super::paint::{Mood, Paint};
-use super::{table, words};
+use super::{lists, table, words};
 use crate::units::duration::human;
 use crate::units::size::Size;
 use quoin_api::v1::{ClusterStatus, ManagerRole, Node, NodeHealth, ReplicaHealth, ReplicaRole, Volume};
@@ -23,14 +23,14 @@ pub(crate) fn render(status: &ClusterStatus, paint: Paint) -> String {
     let summary = format!("{online} of {} online", status.nodes.len());
     let is_troubled = |node: &Node| node.health() != NodeHealth::Online || node.drain.is_some();
     let nodes =
-        shortened(&status.nodes, is_troubled, "quoin node list", |nodes| table::nodes(nodes, paint, 2));
+        shortened(&status.nodes, is_troubled, "quoin node list", |nodes| lists::nodes(nodes, paint, 2));
     push_section(&mut text, paint, "storage nodes", &summary, &nodes);
     let online = status.gateways.iter().filter(|gateway| gateway.online).count();
     let listed = shortened(
         &status.gateways,
         |gateway| !gateway.online,
         "quoin gateway list",
-        |some| table::gateways(some, paint, 2),
+        |some| lists::gateways(some, paint, 2),
     );
     push_section(
         &mut text,
@@ -40,7 +40,7 @@ pub(crate) fn render(status: &ClusterStatus, paint: Paint) -> String {
         &listed,
     );
     let volumes = partial(&status.volumes, status.volumes_left_out as usize, "quoin volume list", |some| {
-        table::volumes(some, false, paint, 2)
+        lists::volumes(some, false, paint, 2)
     });
     push_section(&mut text, paint, "volumes", "", &volumes);
     if status.volumes_left_out > 0 {

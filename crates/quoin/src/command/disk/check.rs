@@ -25,8 +25,8 @@ pub(crate) struct CheckArgs {
 
 pub(crate) fn run(args: &CheckArgs, output: Output) -> Result<(), Failure> {
     let path = &args.directory;
-    let begun = clock::now();
-    let seconds = || clock::now().since(begun).as_secs_f64();
+    let start = clock::now();
+    let seconds = || clock::now().since(start).as_secs_f64();
     let mut bar = Progress::new(output, "{bar:30} {percent:>3} %, {msg}, {eta} left");
     let found = check(&offline::open(path)?, &mut |progress| {
         bar.show(progress.done, progress.total, rate(progress.verified_bytes, seconds()));

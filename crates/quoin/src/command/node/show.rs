@@ -6,7 +6,7 @@ use crate::command::volume;
 use crate::failure::Failure;
 use crate::units::duration::human;
 use crate::units::size::Size;
-use crate::view::{Report, json, placement, table, words};
+use crate::view::{Report, json, lists, placement, table, words};
 use clap::Args;
 use quoin_api::v1::{Node, NodeHealth, ReplicaHealth, ReplicaRole, Volume};
 use quoin_types::hex;
@@ -73,7 +73,7 @@ fn render(client: &Client, node: &Node, volumes: &[Volume]) -> String {
     let mut text = table::fields(&[
         ("name", node.name.clone()),
         ("id", node.id.to_string()),
-        ("health", table::node_health(node, client.paint)),
+        ("health", lists::node_health(node, client.paint)),
         ("last report", format!("{} ago", human(Duration::from_millis(node.last_heartbeat_age_ms)))),
         ("zone", node.zone.clone()),
         ("machine", node.machine.clone()),

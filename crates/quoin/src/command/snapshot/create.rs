@@ -30,8 +30,8 @@ pub(crate) async fn run(client: &Client, args: CreateArgs) -> Result<Report, Fai
         CreateSnapshotRequest { volume: args.volume.clone(), name: args.name.clone(), no_wait: args.no_wait };
     let mut snapshot = lookup::ask_about(client, &args.volume, Cluster::create_snapshot, request).await?;
     if !args.no_wait && snapshot.state() != SnapshotState::Ready {
-        let begun = snapshot;
-        snapshot = wait_until(async || match refresh(client, &args.volume, &begun).await? {
+        let started = snapshot;
+        snapshot = wait_until(async || match refresh(client, &args.volume, &started).await? {
             snapshot if snapshot.state() == SnapshotState::Ready => Ok(Some(snapshot)),
             _ if start.elapsed() >= args.wait.0 => Err(still_taking(&args)),
             _ => Ok(None),
@@ -43,12 +43,12 @@ pub(crate) async fn run(client: &Client, args: CreateArgs) -> Result<Report, Fai
     Ok(Report::new(text, json::Snapshot::of(&args.volume, &snapshot)))
 }
 
-async fn refresh(client: &Client, volume: &str, begun: &Snapshot) -> Result<Snapshot, Failure> {
+async fn refresh(client: &Client, volume: &str, started: &Snapshot) -> Result<Snapshot, Failure> {
     let snapshots = lookup::get(client, volume).await?.snapshots;
-    snapshots.into_iter().find(|snapshot| snapshot.id == begun.id).ok_or_else(|| {
+    snapshots.into_iter().find(|snapshot| snapshot.id == started.id).ok_or_else(|| {
         Failure::failed(format!(
             "snapshot {} was abandoned because its gateway stopped serving the volume",
-            begun.name
+            started.name
         ))
         .hint("take it again")
     })

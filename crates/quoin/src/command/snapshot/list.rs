@@ -3,7 +3,7 @@
 use crate::client::Client;
 use crate::command::volume::lookup;
 use crate::failure::Failure;
-use crate::view::{Report, json, table};
+use crate::view::{Report, json, lists};
 use clap::Args;
 
 #[derive(Debug, Args)]
@@ -22,6 +22,6 @@ pub(crate) async fn run(client: &Client, args: ListArgs) -> Result<Report, Failu
         volume.snapshots.iter().map(|snapshot| json::Snapshot::of(&volume.name, snapshot)).collect()
     };
     let shapes: Vec<json::Snapshot> = volumes.iter().flat_map(of).collect();
-    let text = table::snapshots(&volumes, client.paint, 0);
+    let text = lists::snapshots(&volumes, client.paint, 0);
     Ok(Report::new(text, serde_json::json!({ "snapshots": shapes })))
 }

@@ -5,7 +5,7 @@ use crate::client::Client;
 use crate::command::labels::Selector;
 use crate::command::node;
 use crate::failure::Failure;
-use crate::view::{Report, json, table};
+use crate::view::{Report, json, lists};
 use clap::Args;
 use quoin_api::v1::{ListVolumesRequest, Volume};
 
@@ -50,7 +50,7 @@ pub(crate) async fn run(client: &Client, args: ListArgs) -> Result<Report, Failu
     let shapes: Vec<json::Volume> = volumes.iter().map(json::Volume::from).collect();
     let text = match volumes.is_empty() && (node.is_some() || !args.label.is_empty()) {
         true => "no volumes match\n".to_owned(),
-        false => table::volumes(&volumes, args.show_labels || !args.label.is_empty(), client.paint, 0),
+        false => lists::volumes(&volumes, args.show_labels || !args.label.is_empty(), client.paint, 0),
     };
     Ok(Report::new(text, serde_json::json!({ "volumes": shapes })))
 }

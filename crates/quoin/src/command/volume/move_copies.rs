@@ -38,8 +38,8 @@ pub(crate) async fn run(client: &Client, args: MoveArgs) -> Result<Report, Failu
         from: args.from.clone(),
         to: args.to.clone().unwrap_or_default(),
     };
-    let begun = lookup::ask_about(client, &args.volume, Cluster::move_replica, request).await?;
-    let volume = change::wait(client, begun, &args.wait).await?;
+    let started = lookup::ask_about(client, &args.volume, Cluster::move_replica, request).await?;
+    let volume = change::wait(client, started, &args.wait).await?;
     let verb = if args.wait.no_wait { "moving" } else { "moved" };
     let text = format!("{verb} the copies of volume {} from storage node {from} to {to}\n", volume.name);
     Ok(Report::new(text, json::Volume::from(&volume)))

@@ -22,8 +22,8 @@ pub(crate) struct SetCopiesArgs {
 
 pub(crate) async fn run(client: &Client, args: SetCopiesArgs) -> Result<Report, Failure> {
     let request = SetReplicasRequest { volume: args.volume.clone(), replicas: args.copies };
-    let begun = lookup::ask_about(client, &args.volume, Cluster::set_replicas, request).await?;
-    let volume = change::wait(client, begun, &args.wait).await?;
+    let started = lookup::ask_about(client, &args.volume, Cluster::set_replicas, request).await?;
+    let volume = change::wait(client, started, &args.wait).await?;
     let verb = if args.wait.no_wait { "will have" } else { "now has" };
     let copies = words::count(args.copies as usize, "copy", "copies");
     let text = format!("{} {verb} {copies}\n", volume.name);

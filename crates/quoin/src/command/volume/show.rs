@@ -5,7 +5,7 @@ use crate::client::Client;
 use crate::command::node;
 use crate::failure::Failure;
 use crate::units::size::Size;
-use crate::view::{Report, iscsi, json, placement, status, table, words};
+use crate::view::{Report, iscsi, json, lists, placement, status, table, words};
 use clap::Args;
 use quoin_api::v1::Volume;
 use std::collections::BTreeMap;
@@ -32,9 +32,9 @@ pub(crate) async fn run(client: &Client, args: ShowArgs) -> Result<Report, Failu
         ("segments", format!("{}, of up to {} each", volume.segments.len(), Size(volume.segment_bytes))),
         ("copies", copies(&volume)),
         ("durability", volume.durability().or_default().to_string()),
-        ("state", table::volume_state(&volume, paint)),
+        ("state", lists::volume_state(&volume, paint)),
         ("epoch", volume.epoch.to_string()),
-        ("attached to", table::attachment(&volume, paint)),
+        ("attached to", lists::attachment(&volume, paint)),
     ];
     fields.extend(volume.guarded.then(|| ("published to", publication(&volume))));
     fields.extend(target.iter().flat_map(iscsi::Target::fields));
@@ -49,7 +49,7 @@ pub(crate) async fn run(client: &Client, args: ShowArgs) -> Result<Report, Failu
         volume.attachment.as_ref().filter(|attachment| !attachment.client_list.is_empty())
     {
         text.push_str("clients\n");
-        text.push_str(&table::clients(&attachment.client_list, 2));
+        text.push_str(&lists::clients(&attachment.client_list, 2));
     }
     text.push_str("health\n");
     for line in status::copies(&volume, &names, paint) {
@@ -63,7 +63,7 @@ pub(crate) async fn run(client: &Client, args: ShowArgs) -> Result<Report, Failu
     }
     if !volume.snapshots.is_empty() {
         text.push_str("snapshots\n");
-        text.push_str(&table::snapshots(std::slice::from_ref(&volume), paint, 2));
+        text.push_str(&lists::snapshots(std::slice::from_ref(&volume), paint, 2));
     }
     Ok(Report::new(text, json::Volume::from(&volume)))
 }

@@ -33,9 +33,9 @@ pub(crate) async fn run(client: &Client, args: SpreadArgs) -> Result<Report, Fai
     // One after the other, because each one keeps the storage nodes busy.
     for name in &names {
         let request = SpreadReplicasRequest { volume: name.clone() };
-        let begun = lookup::ask_about(client, name, Cluster::spread_replicas, request).await?;
-        let is_apart = begun.segments.iter().all(|segment| segment.change.is_none());
-        let volume = change::wait(client, begun, &args.wait).await?;
+        let started = lookup::ask_about(client, name, Cluster::spread_replicas, request).await?;
+        let is_apart = started.segments.iter().all(|segment| segment.change.is_none());
+        let volume = change::wait(client, started, &args.wait).await?;
         if !args.wait.no_wait && is_crowded(&volume, &machines) {
             return Err(Failure::failed(format!("some copies of {name} still share a machine"))
                 .hint("run this again when more machines have room for them"));

@@ -1,0 +1,263 @@
+//! The tables of nodes, managers, gateways, volumes and snapshots, and the cells that `show` commands share with them.
+
+use super::paint::{Mood, Paint};
+use super::table::table;
+use super::{placement, words};
+use crate::units::duration::human;
+use crate::units::size::Size;
+use quoin_api::v1;
+use std::time::Duration;
+
+/// A table of storage nodes.
+pub(crate) fn nodes(nodes: &[v1::Node], paint: Paint, indent: usize) -> String {
+    let rows = nodes
+        .iter()
+        .map(|node| {
+            let used = format!("{} of {}", Size(node.used_bytes), Size(node.capacity_bytes));
+            vec![
+                node.id.to_string(),
+                node.name.clone(),
+                node_health(node, paint),
+                node.replicas.to_string(),
+                used,
+                node.zone.clone(),
+                node.data_address.clone(),
+                words::build(&node.version),
+            ]
+        })
+        .collect();
+    table(
+        &["ID", "NAME", "HEALTH", "COPIES", "USED", "ZONE", "ADDRESS", "VERSION"],
+        rows,
+        indent,
+        "no storage node has registered yet",
+    )
+}
+
+/// A table of cluster managers.
+pub(crate) fn managers(managers: &[v1::Manager], paint: Paint, indent: usize) -> String {
+    let short = |directory: &str| directory.chars().take(8).collect::<String>();
+    let row = |manager: &v1::Manager| {
+        let role = words::manager_role(manager.role());
+        let role = match (manager.leader, manager.reachable) {
+            (true, _) => paint.mood(Mood::Good, "leader"),
+            (false, true) if manager.role() == v1::ManagerRole::Voter => paint.mood(Mood::Good, role),
+            (false, true) => paint.mood(Mood::Watch, role),
+            (false, false) => paint.mood(Mood::Bad, &format!("{role}, unreachable")),
+        };
+        let mut directory = short(&manager.directory);
+        if !manager.replaces.is_empty() {
+            directory = format!("{directory}, replacing {}", short(&manager.replaces));
+        }
+        if !manager.detail.is_empty() {
+            directory = format!("{directory}: {}", manager.detail);
+        }
+        let (id, behind) = (manager.id.to_string(), manager.behind.to_string());
+        vec![
+            id,
+            manager.address.clone(),
+            role,
+            last_seen(manager.silent_ms),
+            behind,
+            words::build(&manager.version),
+            directory,
+        ]
+    };
+    let heading = ["MANAGER", "ADDRESS", "ROLE", "LAST SEEN", "BEHIND", "VERSION", "DIRECTORY"];
+    table(&heading, managers.iter().map(row).collect(), indent, "no manager is known")
+}
+
+/// A node's health, coloured, and what else keeps new copies away.
+pub(crate) fn node_health(node: &v1::Node, paint: Paint) -> String {
+    let word = words::node_health(node.health());
+    let health = match node.health() {
+        v1::NodeHealth::Online => paint.mood(Mood::Good, word),
+        v1::NodeHealth::Unreachable => {
+            let silent = human(Duration::from_millis(node.last_heartbeat_age_ms));
+            paint.mood(Mood::Bad, &format!("{word} for {silent}"))
+        }
+        v1::NodeHealth::Refused | v1::NodeHealth::Faulty => {
+            paint.mood(Mood::Bad, &format!("{word}: {}", node.detail))
+        }
+        v1::NodeHealth::Unspecified => paint.mood(Mood::Watch, word),
+    };
+    let mode = match (&node.drain, node.mode()) {
+        (Some(drain), _) if drain.copies > 0 => format!("draining, {} left", drain.copies),
+        (Some(_), _) => "drained".to_owned(),
+        (None, v1::NodeMode::Cordoned) => words::node_mode(node.mode()).to_owned(),
+        (None, _) => return health,
+    };
+    format!("{health}, {}", paint.mood(Mood::Watch, &mode))
+}
+
+/// A table of volumes.
+pub(crate) fn volumes(volumes: &[v1::Volume], with_labels: bool, paint: Paint, indent: usize) -> String {
+    let row = |volume: &v1::Volume| {
+        let mut row = vec![
+            volume.id.to_string(),
+            volume.name.clone(),
+            Size(volume.size_bytes).to_string(),
+            volume.replicas.to_string(),
+            volume.durability().or_default().to_string(),
+            volume_state(volume, paint),
+            attachment(volume, paint),
+        ];
+        row.extend(with_labels.then(|| placement::labels(&volume.labels)));
+        row
+    };
+    let mut heading = vec!["ID", "NAME", "SIZE", "COPIES", "DURABILITY", "STATE", "ATTACHED TO"];
+    heading.extend(with_labels.then_some("LABELS"));
+    let empty = "no volumes: `quoin volume create NAME --size 10GiB` creates one";
+    table(&heading, volumes.iter().map(row).collect(), indent, empty)
+}
+
+/// A table of a volume's clients. They choose their own names, so these are escaped.
+pub(crate) fn clients(clients: &[v1::Client], indent: usize) -> String {
+    let row = |client: &v1::Client| {
+        let [name, protocol] = [&client.name, &client.protocol].map(|text| text.escape_debug().to_string());
+        vec![name, protocol, client.connections.to_string()]
+    };
+    table(&["NAME", "PROTOCOL", "CONNECTIONS"], clients.iter().map(row).collect(), indent, "none")
+}
+
+/// A table of gateways.
+pub(crate) fn gateways(gateways: &[v1::Gateway], paint: Paint, indent: usize) -> String {
+    let has_iscsi = gateways.iter().any(|gateway| !gateway.iscsi_addresses.is_empty());
+    let reported =
+        |text: &str| if text.is_empty() { "-".to_owned() } else { text.escape_debug().to_string() };
+    let row = |gateway: &v1::Gateway| {
+        let mood = if gateway.online { Mood::Good } else { Mood::Bad };
+        let mut row = vec![
+            gateway.id.clone(),
+            paint.mood(mood, words::gateway_state(gateway)),
+            reported(&gateway.host),
+            gateway.attached_volumes.to_string(),
+            if gateway.online { gateway.clients.to_string() } else { "-".to_owned() },
+            last_seen(gateway.silent_ms),
+            reported(&gateway.nbd_address),
+        ];
+        row.extend(has_iscsi.then(|| reported(&gateway.iscsi_addresses.join(", "))));
+        row.push(reported(&gateway.version));
+        row
+    };
+    let mut heading = vec!["NAME", "STATE", "HOST", "VOLUMES", "CLIENTS", "LAST SEEN", "NBD"];
+    heading.extend(has_iscsi.then_some("ISCSI"));
+    heading.push("VERSION");
+    table(&heading, gateways.iter().map(row).collect(), indent, "no gateways are known")
+}
+
+fn last_seen(silent_ms: u64) -> String {
+    match silent_ms {
+        u64::MAX => "never".to_owned(),
+        0..1000 => "now".to_owned(),
+        silent => format!("{} ago", human(Duration::from_millis(silent))),
+    }
+}
+
+/// A table of the snapshots of these volumes.
+pub(crate) fn snapshots(volumes: &[v1::Volume], paint: Paint, indent: usize) -> String {
+    let row = |volume: &v1::Volume, snapshot: &v1::Snapshot| {
+        let mood = if snapshot.state() == v1::SnapshotState::Ready { Mood::Good } else { Mood::Watch };
+        vec![
+            snapshot.id.to_string(),
+            volume.name.clone(),
+            snapshot.name.clone(),
+            Size(snapshot.size_bytes).to_string(),
+            paint.mood(mood, words::snapshot_state(snapshot.state())),
+        ]
+    };
+    let of = |volume: &v1::Volume| -> Vec<Vec<String>> {
+        volume.snapshots.iter().map(|snapshot| row(volume, snapshot)).collect()
+    };
+    let rows = volumes.iter().flat_map(of).collect();
+    let empty = "no snapshots: `quoin snapshot create VOLUME NAME` takes one";
+    table(&["ID", "VOLUME", "NAME", "SIZE", "STATE"], rows, indent, empty)
+}
+
+/// A volume's state, coloured.
+pub(crate) fn volume_state(volume: &v1::Volume, paint: Paint) -> String {
+    let mood = if volume.state() == v1::VolumeState::Ready { Mood::Good } else { Mood::Watch };
+    paint.mood(mood, words::volume_state(volume.state()))
+}
+
+/// Which gateway has the volume, and whether it can serve it.
+pub(crate) fn attachment(volume: &v1::Volume, paint: Paint) -> String {
+    let Some(attachment) = &volume.attachment else { return "-".to_owned() };
+    if attachment.steward {
+        return format!("{} (for repairs only)", attachment.gateway);
+    }
+    if attachment.silent {
+        return paint.mood(Mood::Watch, &format!("{} (not reporting)", attachment.gateway));
+    }
+    let clients = words::count(attachment.clients as usize, "client", "clients");
+    let mut text = format!("{} ({clients})", attachment.gateway);
+    if !attachment.available {
+        let reason = if attachment.detail.is_empty() { "too few copies answer" } else { &attachment.detail };
+        text = paint.mood(Mood::Bad, &format!("{text}, waiting: {reason}"));
+    }
+    if attachment.lossy {
+        text.push_str(&paint.mood(Mood::Watch, ", lossy"));
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::view::examples::{a_node, a_status};
+
+    #[test]
+    fn tables_have_a_heading_and_columns_without_borders() {
+        let text = nodes(&a_status().nodes, Paint::none(), 2);
+        let lines: Vec<&str> = text.lines().collect();
+        assert_eq!(lines.len(), 4);
+        assert!(lines[0].starts_with("  ID  NAME"), "{text}");
+        assert!(lines[1].contains("node-1") && lines[1].contains("1 GiB of 10 GiB"), "{text}");
+        assert!(lines[3].contains("unreachable for 12 s"), "{text}");
+        assert!(volumes(&[], false, Paint::none(), 0).contains("no volumes"));
+    }
+
+    #[test]
+    fn a_node_without_new_copies_says_so() {
+        let node = |mode: v1::NodeMode, copies: Option<u32>| {
+            let drain = copies.map(|copies| v1::NodeDrain { copies, ..v1::NodeDrain::default() });
+            node_health(&v1::Node { mode: mode.into(), drain, ..a_node(1) }, Paint::none())
+        };
+        assert_eq!(node(v1::NodeMode::Open, None), "online");
+        assert_eq!(node(v1::NodeMode::Cordoned, None), "online, cordoned");
+        assert_eq!(node(v1::NodeMode::Draining, Some(7)), "online, draining, 7 left");
+        assert_eq!(node(v1::NodeMode::Draining, Some(0)), "online, drained");
+    }
+
+    #[test]
+    fn a_volume_that_waits_says_why() {
+        let mut status = a_status();
+        let volume = &mut status.volumes[0];
+        assert_eq!(attachment(volume, Paint::none()), "gateway-1 (1 client)");
+        let attached = volume.attachment.as_mut().unwrap();
+        attached.available = false;
+        attached.detail = "node-2 and node-3 are missing".to_owned();
+        let text = attachment(volume, Paint::none());
+        assert_eq!(text, "gateway-1 (1 client), waiting: node-2 and node-3 are missing");
+        volume.attachment.as_mut().unwrap().steward = true;
+        assert_eq!(attachment(volume, Paint::none()), "gateway-1 (for repairs only)");
+    }
+
+    #[test]
+    fn names_of_clients_and_hosts_cannot_control_the_terminal() {
+        let name = "a\x1b[2J\nb\u{9b}".to_owned();
+        let client = v1::Client { protocol: "iscsi".to_owned(), name: name.clone(), connections: 2 };
+        let gateway = v1::Gateway { host: name, ..v1::Gateway::default() };
+        for text in [clients(&[client], 0), gateways(&[gateway], Paint::none(), 0)] {
+            assert!(text.contains(r"a\u{1b}[2J\nb\u{9b}") && text.lines().count() == 2, "{text}");
+        }
+    }
+
+    #[test]
+    fn snapshots_are_listed_with_their_volume() {
+        let text = snapshots(&a_status().volumes, Paint::none(), 0);
+        let last = text.lines().last().unwrap().split_whitespace().collect::<Vec<_>>();
+        assert_eq!(last, ["6", "vol1", "monday", "4", "GiB", "ready"]);
+        assert!(snapshots(&[], Paint::none(), 0).contains("quoin snapshot create"));
+    }
+}
