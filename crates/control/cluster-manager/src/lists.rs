@@ -5,7 +5,8 @@ use crate::problems::{self, Scope};
 use crate::view::{View, cluster_id};
 use quoin_api::v1;
 use quoin_cluster::codec::Codec;
-use quoin_cluster::{State, Volume};
+use quoin_cluster::labels::Selector;
+use quoin_cluster::{State, Volume, rules};
 use quoin_types::{NodeId, VolumeId};
 
 /// The most copies that one answer describes.
@@ -35,6 +36,10 @@ pub fn volumes(view: &View<'_>, request: &v1::ListVolumesRequest) -> Result<v1::
             "ask for pages with `page_size`, or upgrade `quoin`",
         ));
     }
+    if request.labels.len() > rules::LABELS_MAX {
+        return Err(Refused::invalid("the request asks for more labels than a volume can have"));
+    }
+    let selectors = request.labels.iter().map(|text| text.parse()).collect::<Result<Vec<Selector>, _>>()?;
     let first = VolumeId(request.after.saturating_add(1));
     let wanted: Box<dyn Iterator<Item = &Volume>> = match request.node {
         0 => Box::new(state.volumes().range(first..).map(|(_, volume)| volume)),
@@ -46,7 +51,8 @@ pub fn volumes(view: &View<'_>, request: &v1::ListVolumesRequest) -> Result<v1::
         ),
     };
     let (mut page, mut items) = (v1::ListVolumesReply::default(), 0);
-    for volume in wanted {
+    for volume in wanted.filter(|volume| selectors.iter().all(|label| label.matches(&volume.settings.labels)))
+    {
         let is_full =
             page.volumes.len() >= request.page_size.min(PAGE_VOLUMES_MAX) as usize || items >= PAGE_ITEMS_MAX;
         if request.page_size > 0 && is_full {

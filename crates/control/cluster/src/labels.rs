@@ -1,7 +1,9 @@
-//! Labels of storage nodes, and where a volume's owner wants its copies.
+//! Labels of storage nodes and volumes, and where a volume's owner wants its copies.
 
-use crate::node::Node;
+use crate::{Node, Refusal, rules};
 use std::collections::BTreeMap;
+use std::fmt;
+use std::str::FromStr;
 
 /// Values by key, such as `ssd=true`.
 pub type Labels = BTreeMap<String, String>;
@@ -25,5 +27,39 @@ impl Placement {
     pub fn lacking(&self, node: &Node) -> Option<String> {
         let (key, value) = self.on.iter().find(|(key, value)| node.labels.get(*key) != Some(*value))?;
         Some(format!("{key}={value}"))
+    }
+}
+
+/// `KEY=VALUE`, or `KEY` for any value.
+#[derive(Clone, Debug)]
+pub struct Selector {
+    key: String,
+    value: Option<String>,
+}
+
+impl Selector {
+    /// Whether one of these labels is the one that it asks for.
+    pub fn matches(&self, labels: &Labels) -> bool {
+        labels.get(&self.key).is_some_and(|found| self.value.as_ref().is_none_or(|value| value == found))
+    }
+}
+
+impl FromStr for Selector {
+    type Err = Refusal;
+
+    /// Refuses what no label can match, so that `a!=b` is not answered with an empty list.
+    fn from_str(text: &str) -> Result<Self, Refusal> {
+        let (key, value) = text.split_once('=').map_or((text, None), |(key, value)| (key, Some(value)));
+        let (key, value) = (key.trim().to_owned(), value.map(|value| value.trim().to_owned()));
+        let label = (key.clone(), value.as_ref().unwrap_or(&key).clone());
+        rules::check_labels(&[label].into())?;
+        Ok(Self { key, value })
+    }
+}
+
+impl fmt::Display for Selector {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.key)?;
+        self.value.iter().try_for_each(|value| write!(f, "={value}"))
     }
 }

@@ -22,43 +22,11 @@ pub(super) fn parse(words: &[String]) -> Result<BTreeMap<String, String>, Failur
     Ok(labels)
 }
 
-/// `KEY=VALUE`, or `KEY` for any value.
-#[derive(Clone, Debug)]
-pub(super) struct Selector {
-    key: String,
-    value: Option<String>,
-}
-
-impl Selector {
-    pub(super) fn matches(&self, labels: &BTreeMap<String, String>) -> bool {
-        labels.get(&self.key).is_some_and(|found| self.value.as_ref().is_none_or(|value| value == found))
-    }
-}
-
-impl FromStr for Selector {
-    type Err = String;
-
-    /// Refuses what no label can match, so that `a!=b` is not answered with an empty list.
-    fn from_str(text: &str) -> Result<Self, String> {
-        let (key, value) = text.split_once('=').map_or((text, None), |(key, value)| (key, Some(value)));
-        let (key, value) = (key.trim().to_owned(), value.map(|value| value.trim().to_owned()));
-        let label = (key.clone(), value.as_ref().unwrap_or(&key).clone());
-        rules::check_labels(&[label].into()).map_err(|refusal| refusal.hint().to_owned())?;
-        Ok(Self { key, value })
-    }
-}
-
-impl fmt::Display for Selector {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.key)?;
-        self.value.iter().try_for_each(|value| write!(f, "={value}"))
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::view::placement;
+    use quoin_cluster::labels::Selector;
 
     #[test]
     fn a_selector_matches_a_key_and_optionally_its_value() {

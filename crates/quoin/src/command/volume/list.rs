@@ -2,12 +2,12 @@
 
 use super::lookup;
 use crate::client::Client;
-use crate::command::labels::Selector;
 use crate::command::node;
 use crate::failure::Failure;
 use crate::view::{Report, json, lists};
 use clap::Args;
 use quoin_api::v1::{ListVolumesRequest, Volume};
+use quoin_cluster::labels::Selector;
 
 #[derive(Debug, Args)]
 pub(crate) struct ListArgs {
@@ -15,7 +15,7 @@ pub(crate) struct ListArgs {
     #[arg(long)]
     node: Option<String>,
     /// List only volumes with this label, or with any value for this key. With several, all must match
-    #[arg(long, value_name = "KEY=VALUE|KEY", value_delimiter = ',')]
+    #[arg(long, value_name = "KEY=VALUE|KEY", value_delimiter = ',', value_parser = selector)]
     label: Vec<Selector>,
     /// Add a column with the labels, as --label does
     #[arg(long)]
@@ -23,6 +23,10 @@ pub(crate) struct ListArgs {
     /// Leave `segments` empty in JSON; in a large cluster they take gigabytes
     #[arg(long)]
     no_segments: bool,
+}
+
+fn selector(text: &str) -> Result<Selector, &'static str> {
+    text.parse().map_err(|refusal: quoin_cluster::Refusal| refusal.hint())
 }
 
 pub(crate) async fn run(client: &Client, args: ListArgs) -> Result<Report, Failure> {

@@ -5,6 +5,7 @@ mod balance;
 mod deletion;
 mod gateway_events;
 mod iscsi;
+mod listing;
 mod losses;
 mod maintenance;
 mod managers;
