@@ -64,6 +64,13 @@ impl State {
         self.format = Format::NEWEST;
         self.history = Some(history);
         self.revision += JUMP;
+        // A state that was rebuilt has no managers yet, and has its own event.
+        if !self.managers.is_empty() {
+            let number = survivor.number.to_string();
+            self.events.unix_ms = unix_ms;
+            let text = format!("the cluster was recovered from the data of manager {number} alone");
+            self.record("managers_recovered", &number, text);
+        }
         let id = self.next_manager();
         self.counters.manager = id;
         self.managers = [(id, survivor)].into();

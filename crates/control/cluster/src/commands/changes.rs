@@ -4,7 +4,7 @@
 //! present attachment reported: that the learners are filled, or that the joint configuration is settled. These are
 //! refused once that attachment has ended.
 
-use super::{Outcome, check_epoch, outdated};
+use super::{Outcome, check_epoch, move_events, outdated};
 use crate::codec::codec;
 use crate::segment::{Change, ChangeStage, Reason, Replica, ReplicaState, Segment};
 use crate::{Feature, Node, Refusal, State, Volume, rules};
@@ -89,6 +89,7 @@ impl BeginChange {
                 }));
             }
         });
+        move_events::begun(state, id, replicas, segments);
         for (_, name) in lost {
             let text =
                 format!("the copies of storage node {name}, which is away, are being rebuilt on other nodes");
@@ -217,6 +218,7 @@ impl FinishChange {
         let changes = segments.iter().filter_map(|at| volume.segments[at.index as usize].change.as_ref());
         let removed = changes.flat_map(|change| &change.remove).copied().collect();
         let (lost, drained) = nodes_of(state, volume, &removed);
+        let is_announced = has_announced_move(volume, segments);
         state.change_volume(id, |volume| {
             for at in segments {
                 let segment = &mut volume.segments[at.index as usize];
@@ -226,6 +228,9 @@ impl FinishChange {
                 segment.step(None);
             }
         });
+        if is_announced {
+            move_events::ended(state, id, true);
+        }
         for (node, name) in lost {
             if state.needed_count_on(node) == 0 {
                 let text = format!("all copies of storage node {name} are rebuilt; the node can be removed");
@@ -252,6 +257,10 @@ fn nodes_of(state: &State, volume: &Volume, replicas: &BTreeSet<ReplicaId>) -> (
     };
     let drained = |node: &Node| node.health.is_online() && node.is_drained();
     (named(&|node| !node.health.is_online()), named(&drained))
+}
+
+fn has_announced_move(volume: &Volume, segments: &[SegmentAt]) -> bool {
+    segments.iter().any(|at| move_events::is_announced(&volume.segments[at.index as usize]))
 }
 
 type Named = Vec<(NodeId, String)>;
@@ -287,6 +296,7 @@ impl AbortChange {
         }
         check_steps(volume, segments, |_, change| change.stage == ChangeStage::Filling)?;
         let kept = outdated::learners_to_keep(state, volume);
+        let is_announced = has_announced_move(volume, segments);
         let keeps_outdated = state.supports(Feature::OutdatedCopies);
         state.change_volume(id, |volume| {
             let keeps_number = |at: &SegmentAt| {
@@ -308,6 +318,9 @@ impl AbortChange {
                 volume.settings.replicas = u32::try_from(*count).unwrap_or(volume.settings.replicas);
             }
         });
+        if is_announced {
+            move_events::ended(state, id, false);
+        }
         Ok(Outcome::Volume(id))
     }
 }

@@ -9,6 +9,7 @@ mod changes;
 mod health;
 mod iscsi;
 mod managers;
+mod move_events;
 mod node_modes;
 mod nodes;
 mod notes;

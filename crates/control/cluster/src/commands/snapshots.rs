@@ -2,7 +2,7 @@
 
 use super::Outcome;
 use crate::codec::codec;
-use crate::{Format, Refusal, Snapshot, SnapshotState, State, VolumeStage, rules};
+use crate::{Feature, Format, Refusal, Snapshot, SnapshotState, State, VolumeStage, rules};
 use quoin_api::v1;
 use quoin_types::limits::SNAPSHOTS_MAX;
 use quoin_types::{Epoch, SnapshotId, VolumeId};
@@ -82,6 +82,8 @@ impl CommitSnapshot {
         if known.state == SnapshotState::Taking {
             // Volumes only grow, so it was taken at a size between those at its request and now.
             let size_bytes = size_bytes.unwrap_or_default().min(found.size_bytes).max(known.size_bytes);
+            let (subject, name) = (found.name.clone(), known.name.clone());
+            record(state, "snapshot_created", &subject, &name, "taken");
             state.change_volume(volume, |volume| {
                 let taken = volume.snapshots.iter_mut().filter(|snapshot| snapshot.id == id);
                 taken.for_each(|snapshot| {
@@ -111,6 +113,13 @@ impl DeleteSnapshot {
         let unknown = || Refusal::SnapshotUnknown { volume: volume.to_owned(), name: name.to_owned() };
         let (id, snapshot) = (found.id, found.snapshot_named(name).ok_or_else(unknown)?.id);
         state.change_volume(id, |volume| volume.snapshots.retain(|known| known.id != snapshot));
+        record(state, "snapshot_deleted", volume, name, "deleted");
         Ok(Outcome::Snapshot(snapshot))
+    }
+}
+
+fn record(state: &mut State, kind: &str, volume: &str, name: &str, what: &str) {
+    if state.supports(Feature::MoreEvents) {
+        state.record(kind, volume, format!("snapshot {name} of volume {volume} was {what}"));
     }
 }

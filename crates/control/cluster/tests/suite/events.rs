@@ -2,14 +2,15 @@
 
 use crate::support::{CLUSTER, candidates, gone_or_back, initialised, node, settle};
 use quoin_cluster::commands::{
-    AssignSteward, Attach, BeginChange, CreateVolume, EnterJoint, FinishChange, MarkLossy, SetNodeMode,
+    AssignSteward, Attach, BeginChange, BeginSnapshot, CommitSnapshot, CreateVolume, DeleteSnapshot,
+    EnterJoint, FinishChange, MarkLossy, RaiseFormat, SetNodeMode,
 };
 use quoin_cluster::events::EVENTS_MAX;
 use quoin_cluster::{
-    Command, Manager, Mode, Proposal, RequestId, SegmentAt, SegmentChange, State, VolumeSettings, apply,
-    apply_proposal,
+    Command, Format, Manager, Mode, Proposal, RequestId, SegmentAt, SegmentChange, State, VolumeSettings,
+    apply, apply_proposal,
 };
-use quoin_types::{DirectoryId, Epoch, GatewayId, HistoryId, InstanceId, NodeId, VolumeId};
+use quoin_types::{DirectoryId, Epoch, GatewayId, HistoryId, InstanceId, NodeId, SnapshotId, VolumeId};
 
 /// The kinds and subjects of all events after a number.
 fn told(state: &State, after: u64) -> Vec<(&str, &str)> {
@@ -119,4 +120,34 @@ fn only_the_last_events_are_kept() {
     assert_eq!(told(&state, state.events().last() - 1), [("node_opened", "node-1")]);
     // Managers of the first release keep none, and would not have the same state.
     assert_eq!(told(&initialised(), 0), []);
+}
+
+#[test]
+fn snapshots_are_recorded_once_all_managers_do_that() {
+    let both = [("snapshot_created", "v"), ("snapshot_deleted", "v")];
+    for (format, expected) in [(Format::V5, &[][..]), (Format::V6, &both)] {
+        let mut state = cluster();
+        apply(&mut state, &RaiseFormat { format, members: [1].into() }.into()).unwrap();
+        apply(&mut state, &create()).unwrap();
+        settle(&mut state);
+        let (volume, name) = (|| "v".to_owned(), || "s".to_owned());
+        let (gateway, instance) = (GatewayId("gw".to_owned()), InstanceId([1; 16]));
+        let commit = CommitSnapshot {
+            volume: VolumeId(1),
+            snapshot: SnapshotId(1),
+            epoch: Epoch(1),
+            size_bytes: None,
+        };
+        let commands: [Command; 5] = [
+            Attach { volume: volume(), gateway, instance, expected_epoch: Epoch(0) }.into(),
+            BeginSnapshot { volume: volume(), name: name() }.into(),
+            commit.clone().into(),
+            commit.into(),
+            DeleteSnapshot { volume: volume(), name: name() }.into(),
+        ];
+        for command in commands {
+            apply(&mut state, &command).unwrap();
+        }
+        assert_eq!(told(&state, 5), expected);
+    }
 }

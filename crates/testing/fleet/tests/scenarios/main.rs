@@ -4,6 +4,7 @@ mod answers;
 mod balance;
 mod deletion;
 mod gateway_events;
+mod events;
 mod iscsi;
 mod listing;
 mod losses;
