@@ -170,6 +170,12 @@ refusals! {
     AttachedMeanwhile(volume: String) = Stale, "attached_meanwhile",
         "volume `{volume}` has been attached again in the meantime",
         "check `quoin volume show` and try again";
+    GatewayChanged(gateway: GatewayId) = Stale, "gateway_changed",
+        "the volumes of gateway {gateway} have changed in the meantime",
+        "check `quoin gateway list` and try again";
+    GatewayHasPublications(gateway: GatewayId, count: u32) = Precondition, "gateway_has_publications",
+        "volumes are still published to gateway {gateway} ({count} in all)",
+        "in Kubernetes, delete its node; otherwise run `quoin volume unpublish` for each of them";
     VolumeGone(volume: VolumeId) = NotFound, "volume_gone",
         "volume {volume} no longer exists",
         "`quoin volume list` shows which volumes exist";

@@ -280,6 +280,11 @@ impl State {
         gateways.flat_map(|(gateway, at)| at.processes.keys().map(move |process| (gateway, *process)))
     }
 
+    /// The gateways that have attached or published volumes.
+    pub fn gateways(&self) -> BTreeSet<&GatewayId> {
+        self.attached_processes().map(|(gateway, _)| gateway).chain(self.index.published.keys()).collect()
+    }
+
     /// How many volumes are attached to a gateway.
     pub fn attached_count(&self, gateway: &GatewayId) -> usize {
         self.index.by_gateway.get(gateway).map_or(0, |at| at.volumes.len())

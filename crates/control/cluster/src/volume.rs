@@ -230,9 +230,16 @@ impl Volume {
         self.attachment.as_ref().filter(|attachment| !attachment.purpose.is_steward())
     }
 
-    /// Ends the attachment, unless it is a steward's. Its gateway is not asked, so the copies must be checked.
+    /// Like [`Volume::end_attachment`], but a steward stays.
     pub(crate) fn stop_serving(&mut self) {
         if self.serving().is_some() {
+            self.end_attachment();
+        }
+    }
+
+    /// Ends the attachment. Its gateway is not asked, so the copies must be checked.
+    pub(crate) fn end_attachment(&mut self) {
+        if self.attachment.is_some() {
             self.set_attachment(None);
             self.dirty = true;
         }

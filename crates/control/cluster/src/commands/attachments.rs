@@ -2,10 +2,11 @@
 
 use super::{Outcome, Previous, check_epoch};
 use crate::codec::codec;
-use crate::volume::{Attachment, VolumeStage};
+use crate::volume::{Attachment, Volume, VolumeStage};
 use crate::{Refusal, State, rules};
 use quoin_api::v1;
 use quoin_types::{Epoch, GatewayId, InstanceId, Purpose, VolumeId};
+use std::collections::BTreeMap;
 
 /// Attaches a volume to a gateway under a new epoch, taking it from any other gateway.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -169,6 +170,54 @@ impl MarkLossy {
                     run.since = epoch;
                 }
             });
+        }
+        Ok(Outcome::Done)
+    }
+}
+
+/// Ends attachments of a gateway that an operator has declared gone. If it still runs, the next epoch fences it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ForceDetach {
+    /// The gateway.
+    pub gateway: GatewayId,
+    /// The epoch of each attachment. Refused if one has ended since the proposer looked.
+    pub epochs: BTreeMap<VolumeId, Epoch>,
+    /// Whether the gateway is forgotten. Refused unless these are all its volumes.
+    pub forget: bool,
+}
+
+codec!(ForceDetach <=> v1::ForceDetachCommand { gateway, epochs, forget });
+
+impl ForceDetach {
+    pub(super) fn apply(&self, state: &mut State) -> Result<Outcome, Refusal> {
+        let gateway = &self.gateway;
+        let listed = state
+            .volumes_attached_to(gateway)
+            .filter(|volume| self.epochs.get(&volume.id) == Some(&volume.epoch));
+        let listed: Vec<&Volume> = listed.collect();
+        if listed.len() != self.epochs.len() || (self.forget && listed.len() != state.attached_count(gateway))
+        {
+            return Err(Refusal::GatewayChanged(gateway.clone()));
+        }
+        // Only a fence ends a publication (rule P2).
+        listed
+            .iter()
+            .filter(|volume| volume.serving().is_some())
+            .try_for_each(|volume| super::check_unpublished(volume))?;
+        if let Some(&count) = state.index.published.get(gateway).filter(|_| self.forget) {
+            return Err(Refusal::GatewayHasPublications(gateway.clone(), count));
+        }
+        for id in self.epochs.keys() {
+            state.change_volume(*id, Volume::end_attachment);
+            let name = state.volumes[id].name.clone();
+            state.record(
+                "volume_detached",
+                &name,
+                format!("an operator detached volume {name} from gateway {gateway}"),
+            );
+        }
+        if self.forget {
+            state.record("gateway_forgotten", &gateway.0, format!("an operator removed gateway {gateway}"));
         }
         Ok(Outcome::Done)
     }

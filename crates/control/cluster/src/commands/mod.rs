@@ -114,7 +114,7 @@ macro_rules! commands {
                             $(Amendment::$amendment(rest) => Codec::from_message((volume, rest)).map(Self::$amending),)*
                         }
                     }
-                    proposal::Command::ForceDetach(_) | proposal::Command::RenameVolume(_) => {
+                    proposal::Command::RenameVolume(_) => {
                         Err(CodecError::Unknown("command"))
                     }
                 }
@@ -147,6 +147,7 @@ commands! {
 
     Attach(_) = Attach, V4;
     Detach(_) = Detach, V4;
+    ForceDetach(_) = ForceDetach, V6;
     AssignSteward(_) = AssignSteward, V4;
     MarkLossy(_) = MarkLossy, V4;
 

@@ -3,8 +3,9 @@
 mod answers;
 mod balance;
 mod deletion;
-mod gateway_events;
 mod events;
+mod gateway_events;
+mod gateways;
 mod iscsi;
 mod listing;
 mod losses;

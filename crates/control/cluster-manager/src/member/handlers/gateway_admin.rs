@@ -1,16 +1,90 @@
 //! Operators' requests about gateways.
 
-use super::{Context, Next, Refused};
+use super::lookup::{id_of, referred_to, show};
+use super::{Context, Next, Refused, Step, Trigger, Until};
+use crate::live::Presence;
 use quoin_api::v1;
+use quoin_cluster::commands::ForceDetach;
+use quoin_cluster::{Volume, rules};
+use quoin_types::GatewayId;
 
-pub(crate) fn list(_: &v1::ListGatewaysRequest, cx: &Context<'_>) -> Next<v1::ListGatewaysReply> {
-    cx.read(|view| Ok(view.all_gateways()))
+pub(crate) fn list(request: &v1::ListGatewaysRequest, cx: &Context<'_>) -> Next<v1::ListGatewaysReply> {
+    cx.read(|view| {
+        let mut reply = view.all_gateways();
+        if request.with_absent {
+            let absent = cx.state.gateways().into_iter().filter(|id| !cx.live.gateways().contains_key(id));
+            reply.gateways.extend(absent.map(|id| v1::Gateway {
+                id: id.0.clone(),
+                online: cx.live.gateway_presence(id) != Presence::Unreachable,
+                attached_volumes: u32::try_from(cx.state.attached_count(id)).unwrap_or(u32::MAX),
+                silent_ms: reply.others_silent_ms,
+                ..v1::Gateway::default()
+            }));
+            reply.gateways.sort_by(|one, other| one.id.cmp(&other.id));
+        }
+        Ok(reply)
+    })
 }
 
-pub(crate) fn detach(_: &v1::DetachVolumeRequest, _: &Context<'_>) -> Next<v1::Volume> {
-    Err(Refused::invalid("this version cannot detach volumes"))
+pub(crate) fn detach(request: &v1::DetachVolumeRequest, cx: &mut Context<'_>) -> Next<v1::Volume> {
+    let (id, gateway) = (id_of(cx.state, request.volume.as_ref())?, gateway_called(&request.gateway)?);
+    let plan = |cx: &mut Context<'_>| {
+        let volume = referred_to(cx.state, request.volume.as_ref())?;
+        if volume.attachment.as_ref().is_none_or(|attachment| attachment.gateway != gateway) {
+            return show(id, cx).map(Step::Answer);
+        }
+        let hint = "another gateway can open the volume as soon as its clients have disconnected";
+        force_detach(&gateway, [volume], false, hint, cx)
+    };
+    cx.change(plan, |_, cx| show(id, cx))
 }
 
-pub(crate) fn forget(_: &v1::ForgetGatewayRequest, _: &Context<'_>) -> Next<v1::ForgetGatewayReply> {
-    Err(Refused::invalid("this version cannot forget gateways"))
+pub(crate) fn forget(
+    request: &v1::ForgetGatewayRequest,
+    cx: &mut Context<'_>,
+) -> Next<v1::ForgetGatewayReply> {
+    let gateway = gateway_called(&request.name)?;
+    // One that has come back in the meantime stays in the list.
+    if matches!(cx.trigger, Trigger::Applied(Ok(_))) && cx.live.gateway_presence(&gateway) != Presence::Online
+    {
+        cx.live.forget_gateway(&gateway);
+    }
+    let plan = |cx: &mut Context<'_>| {
+        let is_known = cx.live.gateways().contains_key(&gateway) || cx.state.gateways().contains(&gateway);
+        if !is_known && cx.live.gateway_presence(&gateway) == Presence::Unreachable {
+            let message = format!("there is no gateway `{gateway}`");
+            return Err(Refused::not_found(
+                "gateway_unknown",
+                message,
+                "`quoin gateway list` shows the gateways",
+            ));
+        }
+        force_detach(&gateway, cx.state.volumes_attached_to(&gateway), true, "stop it first", cx)
+    };
+    cx.change(plan, |_, _| Ok(v1::ForgetGatewayReply {}))
+}
+
+fn gateway_called(name: &str) -> Result<GatewayId, Refused> {
+    rules::check_member_name(name, "a gateway")?;
+    Ok(GatewayId(name.to_owned()))
+}
+
+/// Takes volumes from a gateway once it is known not to report. `hint` says what to do if it does.
+fn force_detach<'a, R>(
+    gateway: &GatewayId,
+    volumes: impl IntoIterator<Item = &'a Volume>,
+    forget: bool,
+    hint: &str,
+    cx: &Context<'_>,
+) -> Next<R> {
+    match cx.live.gateway_presence(gateway) {
+        Presence::Unknown => Ok(Step::Wait(Until::Decidable)),
+        Presence::Online => {
+            Err(Refused::precondition("gateway_online", format!("gateway {gateway} is online"), hint))
+        }
+        Presence::Unreachable => {
+            let epochs = volumes.into_iter().map(|volume| (volume.id, volume.epoch)).collect();
+            Ok(Step::propose(ForceDetach { gateway: gateway.clone(), epochs, forget }))
+        }
+    }
 }
