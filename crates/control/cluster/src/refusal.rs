@@ -98,6 +98,12 @@ refusals! {
     Guarded(volume: String) = Precondition, "guarded",
         "volume `{volume}` is guarded, so it cannot be handed over",
         "unpublish it, and publish it to the other gateway";
+    GuardedKeepsName(volume: String) = Precondition, "guarded_keeps_name",
+        "volume `{volume}` is guarded, so it cannot be renamed",
+        "Kubernetes finds its volumes by name; for any other volume, run `quoin volume set --unguarded` first";
+    SnapshotInProgress(volume: String) = Precondition, "snapshot_in_progress",
+        "a snapshot of volume `{volume}` is being taken",
+        "wait until `quoin snapshot list` shows it as ready, or delete it";
     ReservationsOutdated(volume: String) = Precondition, "reservations_outdated",
         "the attachment or the reservations of volume `{volume}` have changed",
         "the gateway must attach the volume again";

@@ -1,10 +1,7 @@
 //! Labels on the command line.
 
 use crate::failure::Failure;
-use quoin_cluster::rules;
 use std::collections::BTreeMap;
-use std::fmt;
-use std::str::FromStr;
 
 /// Reads labels that are written as `KEY=VALUE`. The managers check their characters.
 pub(super) fn parse(words: &[String]) -> Result<BTreeMap<String, String>, Failure> {

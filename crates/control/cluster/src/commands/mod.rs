@@ -114,9 +114,6 @@ macro_rules! commands {
                             $(Amendment::$amendment(rest) => Codec::from_message((volume, rest)).map(Self::$amending),)*
                         }
                     }
-                    proposal::Command::RenameVolume(_) => {
-                        Err(CodecError::Unknown("command"))
-                    }
                 }
             }
         }
@@ -141,6 +138,7 @@ commands! {
 
     CreateVolume(command) = CreateVolume, command.needs();
     ResizeVolume(command) = ResizeVolume, command.needs();
+    RenameVolume(_) = RenameVolume, V6;
     DeleteVolume(_) = DeleteVolume, V4;
     SetQuota(_) = SetQuota, V5;
     SetOvercommit(_) = SetOvercommit, V5;

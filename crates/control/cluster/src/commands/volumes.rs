@@ -179,6 +179,54 @@ impl ModifyVolume {
     }
 }
 
+/// Gives a volume another name. That ends its attachment, because a gateway knows a volume by the name that it had then.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct RenameVolume {
+    /// The volume.
+    pub volume: VolumeId,
+    /// Its new name.
+    pub name: String,
+    /// Refused unless this is still the last epoch: the proposer checked the clients of that attachment.
+    pub expected_epoch: Epoch,
+}
+
+codec!(RenameVolume <=> v1::RenameVolumeCommand { volume, name, expected_epoch });
+
+impl RenameVolume {
+    pub(super) fn apply(&self, state: &mut State) -> Result<Outcome, Refusal> {
+        let Self { volume: id, ref name, expected_epoch } = *self;
+        let (volume, former) = state.living(id).map(|volume| (volume, volume.name.clone()))?;
+        check_epoch(volume, expected_epoch)?;
+        rules::check_volume_name(name)?;
+        if state.volume_named(name).is_some() {
+            return Err(Refusal::VolumeExists(name.clone()));
+        }
+        if volume.access != Access::Open {
+            return Err(Refusal::GuardedKeepsName(former));
+        }
+        if volume.is_taking() {
+            return Err(Refusal::SnapshotInProgress(former));
+        }
+        // The quotas that cover both names do not notice.
+        let added = state
+            .quotas
+            .iter()
+            .filter(|(prefix, _)| name.starts_with(*prefix) && !former.starts_with(*prefix));
+        for (prefix, &limit) in added {
+            let used = state.provisioned(prefix);
+            if used.saturating_add(volume.size_bytes.max(volume.growing_to_bytes.unwrap_or(0))) > limit {
+                return Err(Refusal::OverQuota { prefix: prefix.clone(), limit, used });
+            }
+        }
+        state.change_volume(id, |volume| {
+            volume.name.clone_from(name);
+            volume.end_attachment();
+        });
+        state.record("volume_renamed", name, format!("volume {former} was renamed to {name}"));
+        Ok(Outcome::Volume(id))
+    }
+}
+
 /// Grows a volume.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ResizeVolume {

@@ -11,6 +11,7 @@ mod list;
 pub(crate) mod lookup;
 mod move_copies;
 mod publish;
+mod rename;
 mod resize;
 mod salvage;
 mod set;
@@ -36,6 +37,8 @@ pub(crate) enum Command {
     Delete(delete::DeleteArgs),
     /// Grow a volume, even while it is in use
     Resize(resize::ResizeArgs),
+    /// Rename a volume that has no clients
+    Rename(rename::RenameArgs),
     /// Change a volume's durability or labels, even while it is in use
     Set(set::SetArgs),
     /// Let only one gateway open a volume
@@ -68,6 +71,7 @@ pub(super) fn run(args: WithClient<Command>) -> Result<(), Failure> {
         Command::Show(args) => show::run(client, args).await,
         Command::Delete(args) => delete::run(client, args).await,
         Command::Resize(args) => resize::run(client, args).await,
+        Command::Rename(args) => rename::run(client, args).await,
         Command::Set(args) => set::run(client, args).await,
         Command::Publish(args) => publish::publish(client, args).await,
         Command::Unpublish(args) => publish::unpublish(client, args).await,

@@ -16,6 +16,7 @@ mod pauses;
 mod placement;
 mod publications;
 mod refill;
+mod renaming;
 mod repair;
 mod sizes;
 mod status;

@@ -11,7 +11,7 @@ use crate::{capacity, excluded, lists};
 use quoin_api::v1;
 use quoin_cluster::codec::Codec;
 use quoin_cluster::commands::{
-    CreateVolume, DeleteUnused, DeleteVolume, ModifyVolume, ResizeVolume, check_unpublished,
+    CreateVolume, DeleteUnused, DeleteVolume, ModifyVolume, RenameVolume, ResizeVolume, check_unpublished,
 };
 use quoin_cluster::{Candidate, HasSettings, Outcome, VolumeStage, rules};
 use quoin_types::VolumeId;
@@ -81,8 +81,19 @@ pub(crate) fn modify(request: &v1::ModifyVolumeRequest, cx: &Context<'_>) -> Nex
     cx.propose(command, changed_volume)
 }
 
-pub(crate) fn rename(_: &v1::RenameVolumeRequest, _: &Context<'_>) -> Next<v1::Volume> {
-    Err(Refused::invalid("this version cannot rename volumes"))
+pub(crate) fn rename(request: &v1::RenameVolumeRequest, cx: &mut Context<'_>) -> Next<v1::Volume> {
+    rules::check_volume_name(&request.name)?;
+    let plan = |cx: &mut Context<'_>| {
+        let volume = referred_to(cx.state, request.volume.as_ref())?;
+        if volume.name == request.name {
+            return show(volume.id, cx).map(Step::Answer);
+        }
+        let wait = until_unused(volume, "disconnect its clients first: they know it by its name", cx)?;
+        let command =
+            RenameVolume { volume: volume.id, name: request.name.clone(), expected_epoch: volume.epoch };
+        Ok(wait.unwrap_or(Step::propose(command)))
+    };
+    cx.change(plan, changed_volume)
 }
 
 pub(crate) fn resize(request: &v1::ResizeVolumeRequest, cx: &Context<'_>) -> Next<v1::Volume> {
