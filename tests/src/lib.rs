@@ -23,6 +23,7 @@ pub mod nbd;
 pub mod network;
 pub mod pattern;
 pub mod processes;
+pub mod qemu;
 pub mod record;
 pub mod released;
 pub mod roles;
@@ -35,6 +36,7 @@ pub use guest::Guest;
 pub use load::Load;
 pub use nbd::Nbd;
 pub use network::Network;
+pub use qemu::Qemu;
 pub use record::Record;
 pub use roles::Roles;
 

@@ -42,8 +42,6 @@ pub struct Answered {
     pub begun: Instant,
     /// How long the answer took.
     pub took: Duration,
-    /// Whether it was a flush, whose time depends on the disk.
-    pub is_flush: bool,
 }
 
 /// What clients did and found.
@@ -120,15 +118,6 @@ impl Load {
 }
 
 impl Work {
-    /// The longest time that any read or write took that was in flight between these moments.
-    pub fn worst(&self, from: Instant, to: Instant) -> Duration {
-        let spans = self
-            .answered
-            .iter()
-            .filter(|one| !one.is_flush && one.begun <= to && one.begun + one.took >= from);
-        spans.map(|one| one.took).max().unwrap_or_default()
-    }
-
     /// Reads every block back.
     ///
     /// # Errors
@@ -171,8 +160,8 @@ impl Client {
         while !stop.load(Ordering::Relaxed) {
             let begun = now();
             match self.request() {
-                Ok(is_flush) => {
-                    self.work.answered.push(Answered { begun, took: begun.elapsed(), is_flush });
+                Ok(()) => {
+                    self.work.answered.push(Answered { begun, took: begun.elapsed() });
                     count.fetch_add(1, Ordering::Relaxed);
                 }
                 Err(error) => {
@@ -184,7 +173,7 @@ impl Client {
         self.work
     }
 
-    fn request(&mut self) -> Result<bool, String> {
+    fn request(&mut self) -> Result<(), String> {
         let words = |what: &str, error: NbdError| format!("{what}: {error}");
         self.random = mix(self.random);
         let index = usize::try_from(self.random % self.plan.blocks).expect("few blocks");
@@ -194,7 +183,7 @@ impl Client {
             self.writes = 0;
             self.nbd.flush().map_err(|error| words("flush", error))?;
             self.work.blocks.iter_mut().for_each(|block| block.flushed = block.acknowledged);
-            return Ok(true);
+            return Ok(());
         }
         if (self.random >> 32) % 10 < self.plan.reads_of_ten {
             let content = self.nbd.read(offset, BLOCK as u32).map_err(|error| words("read", error))?;
@@ -202,13 +191,13 @@ impl Client {
             if version != block.acknowledged {
                 return Err(format!("block {number} holds write {version}: {block:?}"));
             }
-            return Ok(false);
+            return Ok(());
         }
         self.writes += 1;
         let block = &mut self.work.blocks[index];
         block.sent += 1;
         self.nbd.write(offset, &pattern::block(number, block.sent)).map_err(|error| words("write", error))?;
         block.acknowledged = block.sent;
-        Ok(false)
+        Ok(())
     }
 }

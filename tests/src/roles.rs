@@ -92,8 +92,22 @@ impl Roles {
         Self::start_with(None, Some(node), Version::Current)
     }
 
+    /// Starts only the cluster managers. Does not wait until they are ready.
+    #[track_caller]
+    pub fn start_managers() -> Self {
+        Self::managers_with(None, None, Version::Current)
+    }
+
     #[track_caller]
     fn start_with(network: Option<Network>, traced: Option<&'static str>, version: Version) -> Self {
+        let mut roles = Self::managers_with(network, traced, version);
+        (1..=3).for_each(|n| roles.start_node(n));
+        roles.until_ready();
+        roles
+    }
+
+    #[track_caller]
+    fn managers_with(network: Option<Network>, traced: Option<&'static str>, version: Version) -> Self {
         let turn = Turn::take();
         let dir = tempfile::Builder::new().prefix("quoin-e2e-").tempdir().expect("a temporary directory");
         let listen: Vec<SocketAddr> = (0..3).map(|_| free_address()).collect();
@@ -128,8 +142,6 @@ impl Roles {
             let config = format!("id = {id}\npeers = [{peers}]\nlisten = \"{listen}\"\n");
             roles.spawn("cluster-manager", &format!("manager-{id}"), &config);
         }
-        (1..=3).for_each(|n| roles.start_node(n));
-        roles.until_ready();
         roles
     }
 

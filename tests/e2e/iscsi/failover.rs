@@ -1,11 +1,10 @@
 //! A gateway restarts, dies or hands its volume over while QEMU uses it: no request fails, and no write is lost.
 
 use super::*;
-use quoin_e2e::iscsi::Qemu;
 use quoin_e2e::iscsi::raw::{Connection, Pdu};
 use quoin_e2e::load::Plan;
 use quoin_e2e::processes::Signal;
-use quoin_e2e::{Dev, Load, until};
+use quoin_e2e::{Dev, Load, Qemu, until};
 
 const PLAN: Plan = Plan { clients: 4, blocks: 256, reads_of_ten: 3, flush_every: 100 };
 /// So many requests show that the load runs.
@@ -20,7 +19,7 @@ struct Watched {
 
 impl Watched {
     fn start(disk: &Disk) -> Self {
-        let qemu = Qemu::start(disk, INITIATOR);
+        let qemu = Qemu::over_iscsi(disk, INITIATOR);
         let load = Load::start(qemu.address, Qemu::EXPORT, PLAN);
         load.until_more(REQUESTS, PATIENCE);
         Self { qemu, load }

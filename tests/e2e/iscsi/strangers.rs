@@ -2,7 +2,7 @@
 //! continue, and the gateway's memory stays within bounds.
 
 use super::*;
-use quoin_e2e::iscsi::Qemu;
+use quoin_e2e::Qemu;
 use quoin_e2e::iscsi::raw::{Connection, Pdu, field, flag, opcode};
 use quoin_e2e::load::Plan;
 use quoin_e2e::pattern::mix;
@@ -26,7 +26,7 @@ fn strangers_and_broken_initiators_do_not_stop_others_and_memory_is_limited() {
     let mut roles = cluster(ALLOW_ALL);
     let portal = gateway(&mut roles, "gateway-a", LIMITS);
     let [quiet, disk] = ["quiet", "v"].map(|name| create(&roles, portal, name, "64MiB"));
-    let qemu = Qemu::start(&quiet, INITIATOR);
+    let qemu = Qemu::over_iscsi(&quiet, INITIATOR);
     let load = Load::start(qemu.address, Qemu::EXPORT, PLAN);
     load.until_more(100, PATIENCE);
     let pid = roles.pid("gateway-a");

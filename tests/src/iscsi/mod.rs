@@ -2,10 +2,8 @@
 
 pub mod raw;
 
-use crate::command::{Background, Ran, run, target};
+use crate::command::{Ran, run, target};
 use crate::dev::PATIENCE;
-use crate::roles::free_address;
-use crate::{Nbd, until};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::Command;
@@ -57,40 +55,5 @@ impl Disk {
     pub fn options(&self, initiator: &str) -> String {
         let Self { portal, target } = self;
         format!("driver=iscsi,transport=tcp,portal={portal},target={target},lun=0,initiator-name={initiator}")
-    }
-}
-
-/// QEMU as the initiator, as in a virtual machine. It exports the disk again by NBD, for the tests' loads.
-pub struct Qemu {
-    _process: Background,
-    /// The address of the export.
-    pub address: SocketAddr,
-}
-
-impl Qemu {
-    /// The name of the export.
-    pub const EXPORT: &str = "disk";
-
-    /// Starts QEMU, and waits until it has logged in.
-    #[track_caller]
-    pub fn start(disk: &Disk, initiator: &str) -> Self {
-        let address = free_address();
-        let disk = format!("{},node-name=disk", disk.options(initiator));
-        let serve = format!("addr.type=inet,addr.host={},addr.port={}", address.ip(), address.port());
-        let export = format!("type=nbd,id=export,node-name=disk,name={},writable=on", Self::EXPORT);
-        let arguments = ["--blockdev", &disk, "--nbd-server", &serve, "--export", &export];
-        let mut process = Background::start(&mut tool("qemu-storage-daemon", &arguments));
-        until("QEMU to serve the disk", PATIENCE, || match Nbd::open(address, Self::EXPORT) {
-            Err(error) if process.is_running() => Err(error.to_string()),
-            _ => Ok(()),
-        });
-        assert!(process.is_running(), "{:?}", process.finish(PATIENCE));
-        Self { _process: process, address }
-    }
-
-    /// A new connection to the export.
-    #[track_caller]
-    pub fn nbd(&self) -> Nbd {
-        Nbd::open(self.address, Self::EXPORT).expect("QEMU serves the disk")
     }
 }
