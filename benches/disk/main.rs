@@ -1,16 +1,16 @@
 //! Compares the disk engine with a raw file, and each figure with its target. Jobs run on threads, as in the storage
-//! node. Run it with `cargo bench -p benches --bench disk`. `BENCH_DIR` names the directory to measure in. Words after
-//! `--` select lines: sequential, durable, accepted, reads, layers, restart, scan.
+//! node. Run it with `cargo xtask bench disk`.
 //!
 //! The engine and the raw file take turns, five times. The speed of a shared disk changes within seconds, but that
-//! hardly affects the median of five ratios. `docs/benchmarks.md` explains why some lines miss their targets.
+//! hardly affects the median of five ratios. `docs/internals/benchmarks.md` explains why some lines miss their targets.
 
 mod layers;
 mod raw;
 mod rig;
 
-use benches::{BLOCK, print_table};
+use benches::{BLOCK, Selection, print_table};
 use bytes::Bytes;
+use clap::Parser;
 use quoin_e2e::clock::now;
 use quoin_types::{ExtentIndex, Seq};
 use rig::{REPLICA, Rig};
@@ -29,7 +29,7 @@ const WRITTEN_BYTES_MAX: u64 = 512 * MIB;
 const ENTRY_BYTES: u64 = 96;
 const ROUNDS: usize = 5;
 const ROUND: Duration = Duration::from_millis(500);
-/// How many writes are under way at once.
+/// How many writes are in flight at once.
 const OUTSTANDING: usize = 32;
 /// After how many MiB the raw file is synced.
 const RAW_SYNC_MIB: u64 = 16;
@@ -110,13 +110,21 @@ fn data(blocks: usize) -> (Vec<u32>, Bytes) {
     (quoin_wire::block_checksums(&data), data)
 }
 
+/// Compares the disk engine with a raw file. Needs up to 3 GiB in TMPDIR
+///
+/// The lines are sequential, durable, accepted, reads, layers, restart and scan.
+#[derive(Parser)]
+struct Options {
+    #[command(flatten)]
+    selection: Selection,
+}
+
 fn main() {
-    let directory = std::env::var("BENCH_DIR").map_or_else(|_| std::env::temp_dir(), Into::into);
-    let directory = tempfile::tempdir_in(directory).expect("a temporary directory");
+    let options = Options::parse();
+    let directory = tempfile::tempdir().expect("a temporary directory");
     let path = directory.path();
     let mut table = Table(vec![["", "ours", "raw file", "figure", "target", ""].map(String::from).to_vec()]);
-    let words: Vec<String> = std::env::args().skip(1).filter(|word| !word.starts_with('-')).collect();
-    let wanted = |name: &str| words.is_empty() || words.iter().any(|word| word == name);
+    let wanted = |name| options.selection.wants(name);
     let mut rig = Rig::new(&path.join("disk"), 2 * GIB, GIB);
     for (name, line) in [
         ("sequential", sequential as Line),

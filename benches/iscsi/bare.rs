@@ -1,10 +1,10 @@
 //! Single reads by the tests' own clients, which only send a request and wait. With one request at a time, the client's
 //! work is a large part of the time, and QEMU does more of it for iSCSI than for NBD.
 
+use crate::Options;
 use crate::SIZE_BYTES;
 use crate::qemu::Workload;
 use crate::servers::VOLUME;
-use benches::Options;
 use quoin_e2e::Dev;
 use quoin_e2e::clock::now;
 use quoin_e2e::iscsi::raw::Connection;

@@ -1,19 +1,16 @@
-//! Compares iSCSI with NBD on the same volume of a dev cluster with three replicas, and with tgt on one local file. Run
+//! Compares iSCSI with NBD on the same volume of a dev cluster with three copies, and with tgt on one local file. Run
 //! it with `cargo xtask bench iscsi`; it takes about five minutes.
 //!
 //! The client is QEMU, except in `bare`. The volume has the mode `write-through`, so both protocols make each write
 //! durable before its answer. Tgt is measured both in that way and with the page cache.
-//!
-//! The options are `--seconds N` for one turn, `--rounds N`, and `--only WORD,WORD` for the lines whose names contain
-//! one of these words. `QUOIN_BINARY` names a binary that is already built, and `TMPDIR` the directory to measure in,
-//! which needs about 8 GiB.
 
 mod bare;
 mod qemu;
 mod servers;
 
 use benches::usage::{come_to_rest, load_average, machine};
-use benches::{Options, owned, print_table};
+use benches::{Selection, owned, print_table};
+use clap::{Parser, value_parser};
 use qemu::{Turn, WORKLOADS, Workload};
 use quoin_e2e::Dev;
 use servers::{Server, Tgt};
@@ -35,11 +32,24 @@ const HEADING: [&str; 10] = [
     "p99.9",
 ];
 
+/// Compares iSCSI with NBD and with tgt. Needs about 8 GiB in TMPDIR
+#[derive(Parser)]
+struct Options {
+    /// How long one turn takes
+    #[arg(long, default_value_t = 2, value_parser = value_parser!(u32).range(1..))]
+    seconds: u32,
+    /// How many turns each server gets
+    #[arg(long, default_value_t = 5, value_parser = value_parser!(u32).range(1..))]
+    rounds: u32,
+    #[command(flatten)]
+    selection: Selection,
+}
+
 fn main() -> Result<(), String> {
-    let options = Options::parse(2, 5)?;
-    let wanted: Vec<_> = WORKLOADS.iter().filter(|workload| options.wants(workload.name)).collect();
+    let options = Options::parse();
+    let wanted: Vec<_> = WORKLOADS.iter().filter(|workload| options.selection.wants(workload.name)).collect();
     if wanted.is_empty() {
-        return Err(format!("--only {}: no line has such a name", options.only.join(",")));
+        return Err(options.selection.no_match());
     }
     let load = load_average();
     println!("machine: {}\nclient: {}", machine(), qemu::version());
@@ -52,7 +62,7 @@ fn main() -> Result<(), String> {
     for workload in wanted {
         let mut servers = vec![&iscsi, &nbd, &cached];
         servers.extend(workload.writes.then_some(&synced));
-        come_to_rest(&dev);
+        come_to_rest(&dev.dir());
         let turns = measure(&options, workload, &servers);
         for (server, own) in servers.iter().zip(&turns) {
             let mut line = owned(&[workload.name, server.name]);

@@ -1,13 +1,6 @@
-//! Compares a replicated volume with a local file. Fio's NBD engine measures in turns a dev cluster with three
-//! replicas, nbdkit's file plugin and qemu-nbd; in mode `write-through`, fio also measures a raw file with `O_DSYNC`.
-//! Run it with `cargo bench -p benches --bench nbd` or `cargo xtask bench nbd`.
-//!
-//! The options after `--` are `--seconds N` for one run, `--rounds N`, and `--only WORD,WORD` for the lines whose names
-//! contain one of these words (also `counts` and `idle`). `TMPDIR` names the directory to measure in, which needs about
-//! 10 GiB.
-//!
-//! Dirty pages are written to the disk before the next run begins. `docs/benchmarks.md` explains the lines and why some
-//! miss their targets.
+//! `cargo xtask bench nbd`: fio measures a dev cluster with three copies, nbdkit's file plugin and qemu-nbd in turns.
+//! In mode `write-through`, it also measures a raw file with `O_DSYNC`. `docs/internals/benchmarks.md` explains the
+//! lines.
 
 mod counts;
 mod fio;
@@ -15,8 +8,9 @@ mod servers;
 mod table;
 mod workload;
 
-use benches::Options;
+use benches::Selection;
 use benches::usage::{self, come_to_rest, load_average};
+use clap::{Parser, value_parser};
 use quoin_e2e::Dev;
 use servers::{Against, Server};
 use table::Table;
@@ -25,16 +19,29 @@ use workload::{Mode, WORKLOADS, Workload};
 /// The size of every volume and file. All of it is written before anything is measured.
 const SIZE: &str = "1GiB";
 
+/// Compares a volume with a local file behind other NBD servers. Needs about 10 GiB in TMPDIR
+#[derive(Parser)]
+struct Options {
+    /// How long one turn takes
+    #[arg(long, default_value_t = 2, value_parser = value_parser!(u32).range(1..))]
+    seconds: u32,
+    /// How many turns each server gets
+    #[arg(long, default_value_t = 3, value_parser = value_parser!(u32).range(1..))]
+    rounds: u32,
+    #[command(flatten)]
+    selection: Selection,
+}
+
 fn main() -> Result<(), String> {
-    let options = Options::parse(2, 3)?;
+    let options = Options::parse();
     let wanted: Vec<(Mode, &Workload)> = [Mode::Flush, Mode::WriteThrough]
         .into_iter()
         .flat_map(|mode| WORKLOADS.iter().map(move |workload| (mode, workload)))
-        .filter(|(mode, workload)| options.wants(&workload.line(*mode)))
+        .filter(|(mode, workload)| options.selection.wants(&workload.line(*mode)))
         .collect();
-    let (counts, idle) = (options.wants("counts"), options.wants("idle"));
+    let (counts, idle) = (options.selection.wants("counts"), options.selection.wants("idle"));
     if wanted.is_empty() && !counts && !idle {
-        return Err(format!("--only {}: no line has such a name", options.only.join(",")));
+        return Err(options.selection.no_match());
     }
     let load = load_average();
     let dev = Dev::start(&["--size", SIZE]);
@@ -62,7 +69,7 @@ fn main() -> Result<(), String> {
         counts::by_role(&dev, options.seconds);
     }
     if idle {
-        come_to_rest(&dev);
+        come_to_rest(&dev.dir());
         counts::idle(&dev);
     }
     println!("load average {load} before, {} after", load_average());
@@ -77,7 +84,7 @@ fn prefill(dev: &Dev, against: Option<&Against>) {
         fio::prefill(server);
         server.write_back();
     }
-    come_to_rest(dev);
+    come_to_rest(&dev.dir());
 }
 
 /// Measures one line of the suite on every server, in turns.

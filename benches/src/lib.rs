@@ -6,7 +6,7 @@ pub mod page_cache;
 mod served;
 pub mod usage;
 
-pub use options::Options;
+pub use options::Selection;
 pub use served::{Served, owned};
 
 use quoin_e2e::clock::now;
@@ -32,16 +32,28 @@ pub fn time_of<T>(mut run: impl FnMut() -> T) -> Duration {
     begun.elapsed() / runs
 }
 
-/// Prints lines with aligned columns. The first line is the heading.
+/// Prints a Markdown table with aligned columns. The first line is the heading.
 pub fn print_table(lines: &[Vec<String>]) {
     let columns = lines.iter().map(Vec::len).max().unwrap_or(0);
-    let width = |column: usize| {
-        lines.iter().filter_map(|line| line.get(column)).map(|text| text.chars().count()).max()
-    };
-    let widths: Vec<usize> = (0..columns).map(|column| width(column).unwrap_or(0)).collect();
-    for line in lines {
-        let cells: Vec<String> =
-            line.iter().zip(&widths).map(|(text, width)| format!("{text:<width$}")).collect();
-        println!("{}", cells.join("  ").trim_end());
+    let width =
+        |column| lines.iter().filter_map(|line| Some(line.get::<usize>(column)?.chars().count())).max();
+    let widths: Vec<usize> = (0..columns).map(|column| width(column).unwrap_or(0).max(1)).collect();
+    let rule: Vec<String> = widths.iter().map(|width| "-".repeat(*width)).collect();
+    for line in lines.iter().take(1).chain([&rule]).chain(lines.iter().skip(1)) {
+        let texts = line.iter().map(String::as_str).chain(std::iter::repeat(""));
+        let cells: Vec<String> = texts.zip(&widths).map(|(text, width)| format!("{text:<width$}")).collect();
+        println!("| {} |", cells.join(" | "));
     }
+}
+
+/// The latency that this share of requests did not exceed, from 0 to 1. The latencies must be sorted.
+pub fn percentile(sorted: &[Duration], share: f64) -> Duration {
+    sorted.get((sorted.len().saturating_sub(1) as f64 * share) as usize).copied().unwrap_or_default()
+}
+
+/// A time in milliseconds, with no more digits than a measurement deserves.
+pub fn milliseconds(time: Duration) -> String {
+    let ms = time.as_secs_f64() * 1e3;
+    let decimals = usize::from(ms < 1.0) + usize::from(ms < 10.0);
+    format!("{ms:.decimals$} ms")
 }

@@ -27,6 +27,15 @@ pub fn write_back(files: &[PathBuf]) {
     }
 }
 
+/// Removes the files from the page cache, so that reads go to the disk.
+pub fn evict(files: &[PathBuf]) {
+    write_back(files);
+    for path in files {
+        let evicted = File::open(path).and_then(|file| Ok(fadvise(&file, 0, None, Advice::DontNeed)?));
+        evicted.unwrap_or_else(|error| panic!("{}: {error}", path.display()));
+    }
+}
+
 fn read_all(path: &Path) -> io::Result<()> {
     let mut file = File::open(path)?;
     fadvise(&file, 0, None, Advice::Random)?;

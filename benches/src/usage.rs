@@ -2,7 +2,7 @@
 
 use quoin_e2e::clock::{now, until};
 use quoin_e2e::dev::PATIENCE;
-use quoin_e2e::{Dev, processes};
+use quoin_e2e::processes;
 use std::fs;
 use std::path::Path;
 use std::time::Duration;
@@ -115,9 +115,9 @@ pub fn machine() -> String {
     )
 }
 
-/// Waits until a cluster has finished what earlier writes left to do.
-pub fn come_to_rest(dev: &Dev) {
-    let cluster = Usage::pids(&dev.dir());
+/// Waits until the cluster in this directory has finished what earlier writes left to do.
+pub fn come_to_rest(dir: &Path) {
+    let cluster = Usage::pids(dir);
     let mut before = (now(), Usage::cpu_seconds(&cluster));
     until("the cluster to come to rest", PATIENCE, || {
         let elapsed = before.0.elapsed();

@@ -1,4 +1,4 @@
-//! One connection that always has as many requests under way.
+//! One connection that keeps a fixed number of requests in flight.
 
 use crate::workload::{Client, Order};
 use crate::{Answered, BYTES};
@@ -9,7 +9,7 @@ use quoin_e2e::pattern::mix;
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
-/// Asks until the span is over, and waits for the last answers.
+/// Sends requests until the span is over, and waits for the last answers.
 pub(crate) fn run(nbd: Nbd, client: Client, (begun, span): (Instant, Duration)) -> Vec<Answered> {
     run_while(nbd, client, begun, |_| begun.elapsed() < span)
 }
@@ -23,27 +23,27 @@ fn run_while(
     mut nbd: Nbd,
     client: Client,
     begun: Instant,
-    goes_on: impl Fn(&Places) -> bool,
+    continues: impl Fn(&Places) -> bool,
 ) -> Vec<Answered> {
     let mut places = Places::new(client);
     let data = vec![0xa5; client.bytes as usize];
-    let (mut answered, mut under_way) = (Vec::new(), HashMap::new());
+    let (mut answered, mut in_flight) = (Vec::new(), HashMap::new());
     loop {
-        while under_way.len() < client.outstanding && goes_on(&places) {
+        while in_flight.len() < client.outstanding && continues(&places) {
             let offset = places.next();
             let (command, data) = match places.random >> 32 {
                 number if number % 10 < client.reads_of_ten => (Command::Read(client.bytes), &[][..]),
                 _ => (Command::Write { fua: false }, &data[..]),
             };
             let sent = now();
-            under_way.insert(nbd.send(command, offset, data).expect("a request is sent"), sent);
+            in_flight.insert(nbd.send(command, offset, data).expect("a request is sent"), sent);
         }
-        if under_way.is_empty() {
+        if in_flight.is_empty() {
             return answered;
         }
         let (cookie, answer) = nbd.receive().expect("an answer");
         answer.expect("no error");
-        let sent = under_way.remove(&cookie).expect("it was asked");
+        let sent = in_flight.remove(&cookie).expect("a request in flight");
         if client.order == Order::Log {
             nbd.flush().expect("a flush");
         }

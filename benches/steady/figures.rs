@@ -1,4 +1,4 @@
-//! What the answers of some minutes say.
+//! Summarizes the answers of one run.
 
 use crate::Answered;
 use crate::stolen::Stolen;
@@ -6,7 +6,7 @@ use std::time::Duration;
 
 /// A client notices when nothing is answered for so long.
 const WINDOW: Duration = Duration::from_millis(100);
-/// What is wanted of every line: the worst answer, and how much later than the median the 99.9th percentile is.
+/// The targets of every line: the worst latency, and the 99.9th percentile as a multiple of the median.
 const WORST_MAX: Duration = Duration::from_millis(50);
 const TAIL_MAX: u32 = 10;
 

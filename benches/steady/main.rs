@@ -1,31 +1,29 @@
-//! Whether clients are answered evenly for minutes on end: a volume with three replicas, beside nbdkit on one local file, and beside
-//! what three copies cost at the least, written directly to three files. `cargo bench -p benches --bench steady`, or
-//! `cargo xtask bench steady`.
-//!
-//! docs/benchmarks.md explains the options.
+//! `cargo xtask bench steady`: whether clients are answered evenly for minutes on end. A volume with three copies is
+//! compared with nbdkit on one local file, and with the least that three copies can cost: direct writes to three files.
+//! `docs/internals/benchmarks.md` explains the columns.
 
 mod client;
 mod figures;
 mod files;
 mod others;
 mod picture;
-mod slow_disks;
 mod stolen;
 mod workload;
 
-use benches::{Options, print_table};
+use benches::{Selection, print_table};
+use clap::{Parser, value_parser};
 use figures::Figures;
 use others::Others;
 use picture::Chart;
 use quoin_e2e::clock::now;
 use quoin_e2e::{Dev, Nbd};
-use slow_disks::SlowDisks;
 use std::fs;
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 use stolen::Stolen;
 use workload::{Client, Order, VOLUMES, WORKLOADS, Workload};
 
-/// Of each volume and file.
+/// The size of each volume and file.
 const BYTES: u64 = 1 << 30;
 const HEADING: [&str; 11] = [
     "workload",
@@ -41,7 +39,7 @@ const HEADING: [&str; 11] = [
     "missed",
 ];
 
-/// When an answer came, since the beginning, and after how long.
+/// When an answer came, counted from the start of the run, and its latency.
 #[derive(Clone, Copy, Debug)]
 struct Answered {
     at_us: u32,
@@ -55,12 +53,29 @@ impl Answered {
     }
 }
 
+/// Measures sustained writes. Needs 100 minutes, and 18 GiB in TMPDIR
+#[derive(Parser)]
+struct Options {
+    /// How long each workload runs
+    #[arg(long, default_value_t = 300, value_parser = value_parser!(u32).range(1..))]
+    seconds: u32,
+    /// How long it runs on nbdkit and on the files [default: as long as on Quoin]
+    #[arg(long, value_name = "SECONDS", value_parser = value_parser!(u32).range(1..))]
+    others_seconds: Option<u32>,
+    /// Draw the rates over time into this SVG file
+    #[arg(long, value_name = "FILE")]
+    picture: Option<PathBuf>,
+    #[command(flatten)]
+    selection: Selection,
+}
+
 fn main() -> Result<(), String> {
-    let options = Options::parse(300, 1)?;
+    let options = Options::parse();
     let span = Duration::from_secs(options.seconds.into());
-    let wanted: Vec<&Workload> = WORKLOADS.iter().filter(|workload| options.wants(workload.name)).collect();
+    let wanted: Vec<&Workload> =
+        WORKLOADS.iter().filter(|workload| options.selection.wants(workload.name)).collect();
     if wanted.is_empty() {
-        return Err(format!("--only {}: no line has such a name", options.only.join(",")));
+        return Err(options.selection.no_match());
     }
     let dev = Dev::start(&["--size", "1GiB"]);
     for volume in 2..=VOLUMES {
@@ -69,11 +84,7 @@ fn main() -> Result<(), String> {
     let quoin =
         |volume: usize| Nbd::open(dev.nbd_address(), &format!("vol{}", volume + 1)).expect("a volume");
     (0..VOLUMES).map(quoin).for_each(fill);
-    // The others would not be limited, so there is nothing to compare with on slow disks.
-    let (others, _slow_disks) = match options.iops {
-        Some(iops) => (None, Some(SlowDisks::limit(&dev, iops)?)),
-        None => (Some(Others::start(&dev.beside("others"))?), None),
-    };
+    let others = Others::start(&dev.beside("others"))?;
     let others_span = options.others_seconds.map_or(span, |seconds| Duration::from_secs(seconds.into()));
 
     let (mut lines, mut charts) = (vec![HEADING.map(str::to_owned).to_vec()], Vec::new());
@@ -81,8 +92,8 @@ fn main() -> Result<(), String> {
         let nodes_waited = waits(&dev);
         let mut measured = vec![("quoin ×3", measure(workload, span, quoin))];
         let nodes_waited = waits(&dev) - nodes_waited;
-        measured.extend(others.iter().flat_map(|others| others.measure(workload, others_span)));
-        tell(workload, &measured, &mut lines);
+        measured.extend(others.measure(workload, others_span));
+        add_lines(workload, &measured, &mut lines);
         println!("storage nodes had to wait for room in their journals {nodes_waited} times");
         let over_time = |(name, mut figures): (_, Vec<Figures>)| (name, figures.swap_remove(0).over_time);
         charts.push(Chart { title: workload.name, lines: measured.into_iter().map(over_time).collect() });
@@ -98,7 +109,8 @@ fn main() -> Result<(), String> {
 
 /// Writes all of a volume, so that nothing measures first allocations.
 fn fill(nbd: Nbd) {
-    let client = Client { volume: 0, bytes: 1 << 20, outstanding: 4, reads_of_ten: 0, order: Order::InTurn };
+    let client =
+        Client { volume: 0, bytes: 1 << 20, outstanding: 4, reads_of_ten: 0, order: Order::Sequential };
     client::fill(nbd, client);
 }
 
@@ -107,7 +119,7 @@ fn waits(dev: &Dev) -> f64 {
     (1..=3).map(|node| dev.node_metric(node, "journal_full_total").expect("a metric")).sum()
 }
 
-/// All clients of a workload at once; the figures of each.
+/// Runs all clients of a workload at once, and returns the figures of each.
 fn measure(workload: &Workload, span: Duration, open: impl Fn(usize) -> Nbd) -> Vec<Figures> {
     rustix::fs::sync();
     let connections: Vec<(Nbd, Client)> =
@@ -123,8 +135,8 @@ fn measure(workload: &Workload, span: Duration, open: impl Fn(usize) -> Nbd) -> 
     answers.iter().map(|answered| Figures::of(answered, span, stolen)).collect()
 }
 
-/// A line for each server and client; those of clients that are alike tell the same.
-fn tell(workload: &Workload, measured: &[(&'static str, Vec<Figures>)], lines: &mut Vec<Vec<String>>) {
+/// Adds a line for each server and client.
+fn add_lines(workload: &Workload, measured: &[(&'static str, Vec<Figures>)], lines: &mut Vec<Vec<String>>) {
     for (name, figures) in measured {
         for (number, figures_of_client) in figures.iter().enumerate() {
             let client = if figures.len() > 1 { format!(", client {}", number + 1) } else { String::new() };

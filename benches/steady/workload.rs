@@ -1,11 +1,11 @@
-//! What is asked for minutes on end.
+//! The workloads.
 
 /// In which order a client goes through its volume.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Order {
     Random,
-    InTurn,
-    /// In turn, each write followed by a flush that is waited for: as a database writes its log.
+    Sequential,
+    /// Sequential, with each write followed by a flush that is waited for: as a database writes its log.
     Log,
 }
 
@@ -19,7 +19,7 @@ pub(crate) struct Client {
     pub(crate) order: Order,
 }
 
-/// A line of the suite for each client that differs from the others.
+/// Clients that run at the same time.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Workload {
     pub(crate) name: &'static str,
@@ -35,13 +35,16 @@ pub(crate) const WORKLOADS: [Workload; 8] = [
     Workload { name: "randwrite 4k x1", clients: &[Client { outstanding: 1, ..RANDOM }] },
     Workload { name: "randwrite 4k x8", clients: &[RANDOM] },
     Workload { name: "randwrite 4k x32", clients: &[Client { outstanding: 32, ..RANDOM }] },
-    Workload { name: "write 1m x8", clients: &[Client { bytes: 1 << 20, order: Order::InTurn, ..RANDOM }] },
+    Workload {
+        name: "write 1m x8",
+        clients: &[Client { bytes: 1 << 20, order: Order::Sequential, ..RANDOM }],
+    },
     Workload { name: "randrw 70/30 4k x8", clients: &[Client { reads_of_ten: 7, ..RANDOM }] },
     Workload {
         name: "randwrite 4k x8 beside write 1m x2",
         clients: &[
             RANDOM,
-            Client { volume: 1, bytes: 1 << 20, outstanding: 2, order: Order::InTurn, ..RANDOM },
+            Client { volume: 1, bytes: 1 << 20, outstanding: 2, order: Order::Sequential, ..RANDOM },
         ],
     },
     Workload {

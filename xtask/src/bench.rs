@@ -7,12 +7,15 @@ use clap::Subcommand;
 
 #[derive(Subcommand)]
 pub(crate) enum Benchmark {
+    /// What a database gets, on this machine's disk and on a cloud disk; needs root
+    Database(PassedOn),
+    /// How long clients wait when something fails
+    #[command(alias = "kill")]
+    Faults(PassedOn),
     /// Checksums, frames and single calls of the disk engine
     Micro,
     /// The disk engine alone
-    Disk,
-    /// How long clients wait when a process is killed
-    Kill,
+    Disk(PassedOn),
     /// A volume with three copies, over NBD
     Nbd(PassedOn),
     /// iSCSI, compared with NBD and tgt
@@ -31,9 +34,12 @@ impl Benchmark {
     /// Returns `true` if it succeeded.
     pub(crate) fn run(&self) -> bool {
         match self {
+            Self::Database(options) => build_program() && measure("database", &options.words()),
+            Self::Faults(options) => {
+                report("iSCSI tools", tools::iscsi::provide) && measure_with_tools("faults", options)
+            }
             Self::Micro => measure("micro", &[]),
-            Self::Disk => measure("disk", &[]),
-            Self::Kill => build_program() && measure("kill", &[]),
+            Self::Disk(options) => measure("disk", &options.words()),
             Self::Nbd(options) => measure_with_tools("nbd", options),
             Self::Iscsi(options) => {
                 report("iSCSI tools", tools::iscsi::provide)
@@ -46,10 +52,10 @@ impl Benchmark {
     }
 }
 
-/// Runs the benchmarks that take only minutes, until one fails.
+/// Runs the benchmarks that take only minutes and need no root, until one fails.
 pub(crate) fn run_all() -> bool {
-    use Benchmark::{Disk, Iscsi, Kill, Micro, Nbd};
-    [Micro, Disk, Kill, Nbd(PassedOn::default()), Iscsi(PassedOn::default())].iter().all(Benchmark::run)
+    use Benchmark::{Disk, Faults, Iscsi, Micro, Nbd};
+    Micro.run() && [Disk, Faults, Nbd, Iscsi].iter().all(|benchmark| benchmark(PassedOn::default()).run())
 }
 
 fn measure_with_tools(name: &str, options: &PassedOn) -> bool {

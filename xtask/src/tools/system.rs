@@ -46,8 +46,13 @@ pub(super) const FOR_TESTS: &[Tool] = &[
     movable("psktool", "gnutls-bin"),
 ];
 
-pub(super) const FOR_BENCHMARKS: &[Tool] =
-    &[movable("fio", "fio"), fixed("nbdkit", "nbdkit"), movable("qemu-nbd", "qemu-utils")];
+pub(super) const FOR_BENCHMARKS: &[Tool] = &[
+    movable("fio", "fio"),
+    fixed("nbdkit", "nbdkit"),
+    movable("qemu-nbd", "qemu-utils"),
+    movable("qemu-storage-daemon", "qemu-utils"),
+    movable("strace", "strace"),
+];
 
 pub(super) const PIP: &[Tool] = &[fixed("pip3", "python3-pip")];
 
