@@ -69,8 +69,7 @@ impl Layout {
 
     /// The state of three managers that are not upgraded to format 5 yet.
     pub fn older_state(&self) -> State {
-        let (mut state, managers) =
-            (State::default(), (1..=3).map(|number| (number, number.to_string())).collect());
+        let (mut state, managers) = (State::default(), crate::network::peers(3));
         apply(&mut state, &Command::InitCluster(InitCluster { cluster_id: CLUSTER, managers }))
             .expect("a new cluster");
         self.fill(state)

@@ -2,13 +2,14 @@
 //!
 //! The three cluster managers are the shipped code, with their logs. Storage nodes and gateways are models that only talk
 //! to the managers and hold no data, so hours and thousands of machines are affordable. `quoin_simulator` tests what
-//! happens to the data.
+//! happens to the data. Tests of the managers alone use [`network`] directly.
 //!
 //! Everything here panics if the managers do something that no caller expects.
 
 mod gateway;
 mod layout;
 mod managers;
+pub mod network;
 mod node;
 mod sizes;
 
@@ -57,11 +58,14 @@ impl Fleet {
         Self { layout, managers, nodes, gateways, sizes: CopyBytes::new(layout.copy_bytes), steps: 0 }
     }
 
-    /// Starts another manager in an empty directory, and has it taken in.
+    /// Starts another manager in an empty directory, and adds it to the cluster.
     pub fn add_manager(&mut self, directory: Box<dyn Dir>) {
         let number = self.managers.add(directory);
-        self.ask(&Request::AddManager(v1::AddManagerRequest { id: number, address: number.to_string() }))
-            .expect("the manager is taken in");
+        self.ask(&Request::AddManager(v1::AddManagerRequest {
+            id: number,
+            address: network::address(number),
+        }))
+        .expect("the manager is added");
     }
 
     /// Starts another storage node.

@@ -6,7 +6,7 @@ use prost::Message as _;
 use quoin_api::v1;
 use quoin_cluster::RequestId;
 use quoin_cluster_manager::member::{
-    Answer, Asked, Greeted, Member, MemberConfig, OutboundMessage, Request, Ticket,
+    Answer, Call, Caller, Greeted, Member, MemberConfig, OutboundMessage, Request, Ticket,
 };
 use quoin_disk::Dir;
 use quoin_os::clock;
@@ -109,6 +109,7 @@ impl Network {
             replace_after: Duration::from_secs(600),
             naming: Default::default(),
             wall_clock: || 0,
+            version: String::new(),
         }
     }
 
@@ -139,10 +140,11 @@ impl Network {
     pub fn request(&mut self, machine: u64, request_id: RequestId, request: Request) -> Option<Ticket> {
         self.last_ticket += 1;
         let ticket = Ticket(self.last_ticket);
-        self.with_member(machine, |member, now| {
-            member.request(ticket, Asked { request_id, deadline: now + ANSWER_WITHIN, request }, now);
-            ticket
-        })
+        let mut call = Call::new(request_id, self.now + ANSWER_WITHIN, request);
+        if matches!(call.request, Request::Propose(_)) {
+            call.caller = Caller::Leader;
+        }
+        self.with_member(machine, |member, now| member.request(ticket, call, now)).map(|()| ticket)
     }
 
     /// Lets one tick pass for all managers, and then lets them talk until they have nothing more to say.
@@ -155,7 +157,9 @@ impl Network {
     /// Advances all managers and delivers their messages, until none is due.
     pub fn deliver_all(&mut self) {
         loop {
-            Vec::from_iter(self.members.keys().copied()).into_iter().for_each(|machine| self.advance(machine));
+            Vec::from_iter(self.members.keys().copied())
+                .into_iter()
+                .for_each(|machine| self.advance(machine));
             if std::iter::from_fn(|| self.deliver_next()).count() == 0 {
                 return;
             }
@@ -181,7 +185,8 @@ impl Network {
     /// Delivers or loses one message that is due, and returns the machine that it was for.
     pub fn deliver_next(&mut self) -> Option<u64> {
         let mut links = self.links.iter_mut();
-        let (&(from, to), link) = links.find(|(_, link)| link.front().is_some_and(|(at, _)| *at <= self.now))?;
+        let (&(from, to), link) =
+            links.find(|(_, link)| link.front().is_some_and(|(at, _)| *at <= self.now))?;
         let (_, parcel) = link.pop_front()?;
         let is_cut = self.cut_until.get(&(from.min(to), from.max(to))).is_some_and(|until| *until > self.now);
         let arrives = !is_cut && !self.random.one_in(self.faults.loss) && self.members.contains_key(&to);

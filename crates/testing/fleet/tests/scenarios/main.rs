@@ -2,6 +2,7 @@
 
 mod answers;
 mod balance;
+mod consensus;
 mod deletion;
 mod events;
 mod gateway_events;
@@ -11,6 +12,7 @@ mod listing;
 mod losses;
 mod maintenance;
 mod managers;
+mod member;
 mod nodes;
 mod pauses;
 mod placement;
@@ -21,6 +23,7 @@ mod repair;
 mod sizes;
 mod status;
 mod useless;
+mod world;
 
 use quoin_api::v1;
 use quoin_cluster::{Reason, Replica, Segment};

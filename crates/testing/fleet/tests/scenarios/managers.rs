@@ -32,7 +32,7 @@ fn half_upgraded(root: &Path, layout: Layout) -> Fleet {
     let mut fleet = Fleet::open(layout, directory("1"));
     fleet.managers.add(directory("2"));
     let third = fleet.managers.add(directory("3"));
-    fleet.managers.older.insert(third);
+    fleet.managers.network.older.insert(third);
     loop {
         fleet.until(MINUTE, |fleet| fleet.managers.leader().leads() && is_healthy(fleet));
         if !fleet.managers.members()[2].leads() {
@@ -58,7 +58,7 @@ fn new_commands_wait_for_the_last_manager_but_repairs_do_not() {
         (quoin_cluster::Format::V4, 0)
     );
 
-    fleet.managers.older.clear();
+    fleet.managers.network.older.clear();
     fleet.managers.restart(2);
     fleet.until(MINUTE, |fleet| fleet.state().format() == quoin_cluster::Format::NEWEST);
     fleet.ask(&quota).unwrap();
@@ -99,7 +99,7 @@ fn iscsi_begins_when_the_last_manager_is_upgraded() {
     let refused = fleet.ask(&Request::SetReservations(Default::default())).unwrap_err();
     assert!(refused.message.contains("manager 3"), "{refused:?}");
     assert_eq!(fleet.gateways[0].view().naming, None);
-    fleet.managers.older.clear();
+    fleet.managers.network.older.clear();
     fleet.managers.restart(2);
     fleet.until(MINUTE, |fleet| fleet.gateways[0].view().naming.is_some());
 }

@@ -1,8 +1,9 @@
-//! Members in one thread, with crashes and a bad network: the code that ships, without its shell.
+//! The managers keep what they have answered, through crashes, a bad network, lost disks and changes of their members.
 
-use crate::world::{MILLISECOND, SECOND, STORM, Weather, World, address, peers};
+use crate::world::{MILLISECOND, SECOND, STORM, Weather, World};
 use quoin_cluster_manager::member::{Answer, Member, Request};
 use quoin_disk::MemDir;
+use quoin_fleet::network::{address, peers};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A minute with many faults and ten registrations per second, then none.
@@ -35,7 +36,7 @@ fn the_same_seed_gives_the_same_run() {
     let runs = [7, 7, 8].map(|seed| {
         let world = storm(seed);
         let state = world.member(1).map(|member| member.state().encode());
-        (world.trace, world.now, world.reads, state)
+        (world.network.trace, world.network.now, world.reads, state)
     });
     assert_eq!(runs[0], runs[1]);
     assert_ne!(runs[0].0, runs[2].0);
@@ -444,12 +445,12 @@ fn no_message_ends_a_member() {
     for seed in 1..=30 {
         let mut world = World::new(3, seed);
         led(&mut world);
-        world.garble_one_in(5);
+        world.network.faults.garble = 5;
         for _ in 0..20 {
             world.run(SECOND);
             let _ = world.leader().map(|leader| world.ask(leader, Request::GetQuotas(Default::default())));
         }
-        garbled += world.garbled;
+        garbled += world.network.garbled;
     }
     assert!(garbled > 1000, "it tries too little: {garbled}");
 }

@@ -4,25 +4,23 @@ use quoin_api::v1;
 use quoin_cluster::RequestId;
 use quoin_cluster_manager::Survivor;
 use quoin_cluster_manager::member::{
-    Answer, Call, Greeted, Member, MemberConfig, MemberError, OutboundMessage, Reply, Request, Ticket,
+    Answer, MemberConfig, MemberError, OutboundMessage, Reply, Request, Ticket,
 };
-use quoin_disk::{Dir, Effect, Fault, FaultyDir, MemDir, Operation};
-use quoin_types::{DiskId, GatewayId, Moment, NodeId};
+use quoin_disk::{Effect, Fault, FaultyDir, MemDir, Operation};
+use quoin_fleet::network::{ANSWER_WITHIN, Network, address, peers};
+use quoin_types::{DiskId, GatewayId, NodeId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 const TICK: Duration = Duration::from_millis(100);
 const HEARTBEAT: Duration = Duration::from_millis(500);
-const ANSWER_WITHIN: Duration = Duration::from_secs(4);
 
-/// Members whose messages arrive at once.
+/// Members whose messages arrive at once, on disks that can fail.
 struct Group {
-    now: Moment,
-    members: BTreeMap<u64, Member>,
+    network: Network,
     disks: BTreeMap<u64, FaultyDir>,
-    last_ticket: u64,
-    answers: BTreeMap<Ticket, Answer>,
+    last_request: u64,
 }
 
 impl Group {
@@ -33,112 +31,45 @@ impl Group {
 
     /// Starts a member on each disk and waits until one leads.
     fn on(disks: Vec<FaultyDir>) -> Self {
-        let disks: BTreeMap<u64, FaultyDir> = (1..).zip(disks).collect();
-        let mut group = Self {
-            now: Moment::ZERO,
-            members: BTreeMap::new(),
-            disks,
-            last_ticket: 0,
-            answers: BTreeMap::new(),
-        };
+        let mut group = Self { network: Network::new(1), disks: (1..).zip(disks).collect(), last_request: 0 };
         (1..=group.disks.len() as u64).for_each(|id| group.start(id));
-        (0..100).for_each(|_| group.tick());
-        assert!(group.members.values().any(Member::leads));
+        group.run(10);
+        assert!(group.network.leader().is_some());
         group
     }
 
     /// Starts a member on its disk.
     fn start(&mut self, id: u64) {
         let config = MemberConfig {
-            id,
-            members: self.disks.keys().map(|id| (*id, format!("m{id}:1"))).collect(),
-            seed: id + 10 * self.now.since(Moment::ZERO).as_secs(),
-            tick: TICK,
             heartbeat_interval: HEARTBEAT,
-            replace_after: Duration::from_secs(600),
             naming: quoin_cluster::Naming {
                 target_prefix: Some(format!("iqn.2001-04.org.example:{id}")),
                 ieee_company_id: Some(0xac_de48),
             },
-            wall_clock: || 0,
-            version: String::new(),
+            ..self.network.config(id, peers(self.disks.len() as u64))
         };
-        self.members.insert(id, Member::open(config, &self.disks[&id] as &dyn Dir, self.now).unwrap());
+        self.network.start(id, config, &self.disks[&id]);
     }
 
     fn run(&mut self, seconds: u32) {
-        (0..10 * seconds).for_each(|_| self.tick());
+        (0..10 * seconds).for_each(|_| self.network.tick());
     }
 
     fn leader(&self) -> u64 {
-        *self.members.iter().find(|(_, member)| member.leads()).map(|(id, _)| id).unwrap()
-    }
-
-    fn tick(&mut self) {
-        self.now = self.now + TICK;
-        self.members.values_mut().for_each(|member| member.tick(self.now));
-        self.settle();
-    }
-
-    /// Delivers messages until there are none left.
-    fn settle(&mut self) {
-        loop {
-            let mut sent: Vec<(u64, OutboundMessage)> = Vec::new();
-            for (id, member) in &mut self.members {
-                member.advance(self.now, &mut |message| sent.push((*id, message))).unwrap();
-                self.answers.extend(member.take_answers());
-            }
-            if sent.is_empty() {
-                return;
-            }
-            for (from, message) in sent {
-                self.deliver(from, message);
-            }
-        }
-    }
-
-    /// Delivers a message to its address. Returns who is there.
-    fn deliver(&mut self, from: u64, message: OutboundMessage) -> u64 {
-        let to = message.address().trim_start_matches('m').trim_end_matches(":1").parse().unwrap();
-        let Some(receiver) = self.members.get_mut(&to) else {
-            if let OutboundMessage::Greeting { address, .. } = message {
-                self.members.get_mut(&from).unwrap().greeted(&address, &Greeted::Silent, self.now);
-            }
-            return to;
-        };
-        match message {
-            OutboundMessage::Greeting { address, greeting } => {
-                let answer = Greeted::Answer(Box::new(receiver.greet(&greeting, self.now)));
-                self.members.get_mut(&from).unwrap().greeted(&address, &answer, self.now);
-            }
-            OutboundMessage::Raft { envelope, .. } => receiver.on_message(&envelope, self.now),
-            OutboundMessage::Snapshot { envelope, .. } => {
-                receiver.on_message(&envelope, self.now);
-                self.members.get_mut(&from).unwrap().snapshot_sent(envelope.to, true);
-            }
-        }
-        to
+        self.network.leader().unwrap()
     }
 
     fn begin(&mut self, request: Request) -> Ticket {
-        self.last_ticket += 1;
-        let ticket = Ticket(self.last_ticket);
-        let asked = Call {
-            caller: quoin_cluster_manager::member::Caller::Anonymous,
-            request_id: RequestId(u128::from(self.last_ticket).to_le_bytes()),
-            deadline: self.now + ANSWER_WITHIN,
-            request,
-        };
-        let leader = self.leader();
-        self.members.get_mut(&leader).unwrap().request(ticket, asked, self.now);
-        ticket
+        self.last_request += 1;
+        let request_id = RequestId(u128::from(self.last_request).to_le_bytes());
+        self.network.request(self.leader(), request_id, request).unwrap()
     }
 
     /// Asks the leader. Returns the answer if there is one at once.
     fn ask(&mut self, request: Request) -> Result<Answer, Ticket> {
         let ticket = self.begin(request);
-        self.settle();
-        self.answers.remove(&ticket).ok_or(ticket)
+        self.network.deliver_all();
+        self.network.answers.remove(&ticket).ok_or(ticket)
     }
 
     fn reply(&mut self, request: Request) -> Reply {
@@ -155,14 +86,19 @@ impl Group {
 
     fn advance(&mut self, id: u64) -> (Vec<OutboundMessage>, Result<(), MemberError>) {
         let mut sent = Vec::new();
-        let result = self.members.get_mut(&id).unwrap().advance(self.now, &mut |message| sent.push(message));
+        let result = self
+            .network
+            .members
+            .get_mut(&id)
+            .unwrap()
+            .advance(self.network.now, &mut |message| sent.push(message));
         (sent, result)
     }
 
     /// A storage node with one replica, that of a ready volume `v`.
     fn with_volume() -> Self {
         let mut group = Self::of(1);
-        let cluster_id = group.members[&1].state().cluster_id().unwrap().0.to_vec();
+        let cluster_id = group.network.members[&1].state().cluster_id().unwrap().0.to_vec();
         let register = v1::RegisterNodeRequest {
             cluster_id,
             name: "node-1".to_owned(),
@@ -184,7 +120,7 @@ impl Group {
             ..v1::CreateVolumeRequest::default()
         };
         let creating = self.ask(Request::CreateVolume(create)).unwrap_err();
-        let replicas = self.members[&1].node_view(NodeId(1), DiskId([7; 16])).replicas;
+        let replicas = self.network.members[&1].node_view(NodeId(1), DiskId([7; 16])).replicas;
         let created: Vec<u64> = replicas
             .iter()
             .filter(|replica| replica.state() == v1::ReplicaState::Creating)
@@ -193,7 +129,7 @@ impl Group {
         assert_eq!(created.len(), 1);
         let report = v1::ReportReplicasRequest { node: 1, disk: vec![7; 16], created, dropped: Vec::new() };
         self.reply(Request::ReportReplicas(report));
-        let Some(Answer::Reply(Reply::CreateVolume(volume))) = self.answers.remove(&creating) else {
+        let Some(Answer::Reply(Reply::CreateVolume(volume))) = self.network.answers.remove(&creating) else {
             panic!("not answered when the replica was there")
         };
         assert_eq!(volume.state(), v1::VolumeState::Ready);
@@ -237,7 +173,7 @@ fn a_leader_sends_entries_before_its_disk_has_them_but_counts_itself_after() {
     let (sent, result) = group.advance(leader);
     assert_eq!(sent.len(), 2, "the entry goes to both others while the disk works");
     assert!(matches!(result, Err(MemberError::Store(_))), "{result:?}");
-    let member = group.members.get_mut(&leader).unwrap();
+    let member = group.network.members.get_mut(&leader).unwrap();
     assert!(member.take_answers().iter().all(|(answered, _)| *answered != ticket));
     let (sent, result) = group.advance(leader);
     assert!(sent.is_empty() && matches!(result, Err(MemberError::Ended)), "{result:?}");
@@ -251,7 +187,8 @@ fn a_follower_promises_nothing_that_its_disk_does_not_have() {
     let (sent, result) = group.advance(leader);
     result.unwrap();
     for message in sent {
-        let follower = group.deliver(leader, message);
+        group.network.send(leader, message);
+        let follower = group.network.deliver_next().unwrap();
         group.fail_next_sync(follower);
         let (promises, result) = group.advance(follower);
         assert!(promises.is_empty() && result.is_err(), "{promises:?}, {result:?}");
@@ -263,13 +200,13 @@ fn taking_a_volume_waits_until_it_is_known_who_uses_it() {
     let mut group = Group::with_volume();
     let Reply::Attach(first) = group.reply(attach("gw-a")) else { panic!() };
     assert_eq!(first.volume.map(|volume| volume.epoch), Some(1));
-    assert_eq!(group.members[&1].gateway_view(&GatewayId("gw-a".to_owned())).volumes.len(), 1);
+    assert_eq!(group.network.members[&1].gateway_view(&GatewayId("gw-a".to_owned())).volumes.len(), 1);
     // The gateway is alive, and has had no time to report its clients.
     group.reply(report("gw-a", Vec::new()));
     let waiting = [0; 2].map(|_| group.ask(attach("gw-b")).unwrap_err());
     group.reply(report("gw-a", clients(1, 1)));
     for ticket in waiting {
-        let answer = group.answers.remove(&ticket);
+        let answer = group.network.answers.remove(&ticket);
         let Some(Answer::Refused(refused)) = answer else { panic!("{answer:?}") };
         assert!(refused.message.contains("1 client uses"), "{refused:?}");
     }
@@ -283,11 +220,11 @@ fn if_two_take_a_volume_at_once_the_second_one_looks_again() {
     let mut group = Group::with_volume();
     group.reply(report("gw-a", Vec::new()));
     let tickets = ["gw-a", "gw-b"].map(|gateway| group.begin(attach(gateway)));
-    group.settle();
-    assert!(matches!(group.answers.remove(&tickets[0]), Some(Answer::Reply(Reply::Attach(_)))));
-    assert_eq!(group.answers.get(&tickets[1]), None, "the other one finds it attached, and waits");
+    group.network.deliver_all();
+    assert!(matches!(group.network.answers.remove(&tickets[0]), Some(Answer::Reply(Reply::Attach(_)))));
+    assert_eq!(group.network.answers.get(&tickets[1]), None, "the other one finds it attached, and waits");
     group.reply(report("gw-a", clients(1, 3)));
-    let answer = group.answers.remove(&tickets[1]);
+    let answer = group.network.answers.remove(&tickets[1]);
     let Some(Answer::Refused(refused)) = answer else { panic!("{answer:?}") };
     assert!(refused.message.contains("3 clients"), "{refused:?}");
 }
@@ -310,13 +247,13 @@ fn a_volume_that_is_not_ready_in_time_is_shown_as_it_is() {
     };
     group.reply(Request::NodeHeartbeat(node));
     let ticket = group.ask(Request::CreateVolume(create)).unwrap_err();
-    let asked = group.now;
-    while !group.answers.contains_key(&ticket) {
-        group.tick();
+    let asked = group.network.now;
+    while !group.network.answers.contains_key(&ticket) {
+        group.network.tick();
     }
-    let waited = group.now.since(asked);
+    let waited = group.network.now.since(asked);
     assert!(waited < ANSWER_WITHIN && waited > ANSWER_WITHIN * 3 / 4, "{waited:?}");
-    let answer = group.answers.remove(&ticket);
+    let answer = group.network.answers.remove(&ticket);
     let Some(Answer::Reply(Reply::CreateVolume(volume))) = answer else { panic!("{answer:?}") };
     assert_eq!(volume.state(), v1::VolumeState::Creating);
 }
@@ -351,15 +288,15 @@ fn a_leader_that_is_cut_off_tells_its_callers_to_try_again() {
     let ticket = group.begin(nothing());
     let mut answers = Vec::new();
     for _ in 0..25 {
-        group.now = group.now + TICK;
-        let now = group.now;
-        let member = group.members.get_mut(&leader).unwrap();
+        group.network.now = group.network.now + TICK;
+        let now = group.network.now;
+        let member = group.network.members.get_mut(&leader).unwrap();
         member.tick(now);
         member.advance(now, &mut |_| {}).unwrap();
         answers.extend(member.take_answers());
     }
     assert_eq!(answers, [(ticket, Answer::TryAgain { leader: None })], "it no longer leads");
-    assert!(!group.members[&leader].leads());
+    assert!(!group.network.members[&leader].leads());
 }
 
 #[test]
@@ -369,13 +306,13 @@ fn a_lossy_attachment_is_recorded_once() {
     let lossy = vec![v1::AttachmentReport { lossy: true, ..clients(1, 1).remove(0) }];
     group.reply(report("gw-a", lossy.clone()));
     let is_lossy = |group: &Group| {
-        let state = group.members[&1].state();
+        let state = group.network.members[&1].state();
         state.volume_named("v").and_then(|volume| volume.attachment.as_ref().map(|at| at.lossy))
     };
     assert_eq!(is_lossy(&group), Some(true));
-    let applied = group.members[&1].applied_index();
+    let applied = group.network.members[&1].applied_index();
     group.reply(report("gw-a", lossy));
-    assert_eq!(group.members[&1].applied_index(), applied, "a heartbeat adds no entry");
+    assert_eq!(group.network.members[&1].applied_index(), applied, "a heartbeat adds no entry");
 }
 
 #[test]
@@ -390,15 +327,15 @@ fn a_gateway_learns_since_when_it_has_served_a_volume_without_a_break() {
     assert_eq!(told(&mut group, "gw-a"), (2, 1), "it was killed, and is back");
     // Before a lossy attachment begins, the gateway waits until the view that it watches shows it.
     let shown = |group: &Group| {
-        let view = group.members[&1].gateway_view(&GatewayId("gw-a".to_owned()));
+        let view = group.network.members[&1].gateway_view(&GatewayId("gw-a".to_owned()));
         let attachment = view.volumes[0].attachment.clone().unwrap();
         (attachment.lossy, attachment.unbroken_since)
     };
     assert_eq!(shown(&group), (false, 1));
-    let before = group.members[&1].state().gateway_revision(&GatewayId("gw-a".to_owned()));
+    let before = group.network.members[&1].state().gateway_revision(&GatewayId("gw-a".to_owned()));
     group.reply(report("gw-a", vec![v1::AttachmentReport { lossy: true, ..clients(2, 0).remove(0) }]));
     assert_eq!(shown(&group), (true, 2));
-    let after = group.members[&1].state().gateway_revision(&GatewayId("gw-a".to_owned()));
+    let after = group.network.members[&1].state().gateway_revision(&GatewayId("gw-a".to_owned()));
     assert!(after > before, "the gateway must look again");
     assert_eq!(told(&mut group, "gw-a"), (3, 2));
     group.reply(report("gw-a", clients(3, 0)));
@@ -421,17 +358,17 @@ fn a_stopping_node_is_answered_once_the_state_says_so() {
         group.reply(heartbeat(false)),
         Reply::NodeHeartbeat(v1::HeartbeatReply {
             known: true,
-            leader: "m1:1".to_owned(),
+            leader: address(1),
             ..v1::HeartbeatReply::default()
         })
     );
-    let is_online = |group: &Group| group.members[&1].state().nodes()[&NodeId(1)].health.is_online();
+    let is_online = |group: &Group| group.network.members[&1].state().nodes()[&NodeId(1)].health.is_online();
     assert!(is_online(&group));
     assert_eq!(
         group.reply(heartbeat(true)),
         Reply::NodeHeartbeat(v1::HeartbeatReply {
             known: true,
-            leader: "m1:1".to_owned(),
+            leader: address(1),
             ..v1::HeartbeatReply::default()
         })
     );
@@ -459,7 +396,7 @@ fn while_a_majority_lacks_room_requests_that_need_it_are_refused() {
     assert_eq!(refusal(&mut group), "too few cluster managers have free disk space (full: 2, 3)");
     assert!(matches!(group.reply(Request::GetQuotas(Default::default())), Reply::GetQuotas(_)));
     group.disks[&2].heal();
-    (0..40).for_each(|_| group.tick());
+    (0..40).for_each(|_| group.network.tick());
     assert!(refusal(&mut group).contains("node"), "only the storage nodes are missing now");
 }
 
@@ -468,23 +405,23 @@ fn a_repeated_request_gets_its_first_answer_even_if_it_would_be_refused_by_now()
     let mut group = Group::with_volume();
     let delete =
         Request::DeleteVolume(v1::DeleteVolumeRequest { name: "v".to_owned(), ..Default::default() });
-    let before = group.last_ticket;
+    let before = group.last_request;
     let first = group.reply(delete.clone());
     group.create_volume();
     group.reply(attach("gw-a"));
     group.reply(report("gw-a", vec![v1::AttachmentReport { volume: 2, ..clients(1, 1).remove(0) }]));
     assert!(matches!(group.ask(delete.clone()), Ok(Answer::Refused(_))));
-    // The same ticket gives the same request id.
-    group.last_ticket = before;
+    // The next request has the id of the first one.
+    group.last_request = before;
     assert_eq!(group.reply(delete), first);
-    assert!(group.members[&1].state().volume_named("v").is_some());
+    assert!(group.network.members[&1].state().volume_named("v").is_some());
 }
 
 #[test]
 fn the_founder_chooses_the_naming_for_all_managers_gateways_and_catalogs() {
     let chosen =
         v1::Naming { target_prefix: "iqn.2001-04.org.example:1".into(), ieee_company_id: Some(0xac_de48) };
-    for member in Group::of(3).members.values() {
+    for member in Group::of(3).network.members.values() {
         let roster = member.node_view(NodeId(1), DiskId([7; 16])).roster.unwrap();
         assert_eq!(roster.naming.as_ref(), Some(&chosen));
         assert_eq!(member.gateway_view(&GatewayId("gw-a".to_owned())).naming.as_ref(), Some(&chosen));
@@ -495,12 +432,12 @@ fn the_founder_chooses_the_naming_for_all_managers_gateways_and_catalogs() {
 fn abandoned_managers_stand_down_for_good_and_can_be_added_again() {
     let mut group = Group::of(3);
     let recover = |group: &mut Group, id: u64, unix_ms: u8| {
-        group.members.clear();
+        group.network.members.clear();
         let ids = [[unix_ms; 16], [unix_ms + 1; 16]];
         Survivor::read(&group.disks[&id]).unwrap().recover(id, ids, unix_ms.into()).unwrap();
     };
     let leaders = |group: &Group| -> Vec<u64> {
-        group.members.iter().filter(|(_, member)| member.leads()).map(|(id, _)| *id).collect()
+        group.network.members.iter().filter(|(_, member)| member.leads()).map(|(id, _)| *id).collect()
     };
     recover(&mut group, 1, 10);
     (2..=3).for_each(|id| group.start(id));
@@ -509,7 +446,7 @@ fn abandoned_managers_stand_down_for_good_and_can_be_added_again() {
     group.start(1);
     group.run(10);
     assert_eq!(leaders(&group), [1]);
-    group.members.clear();
+    group.network.members.clear();
     (2..=3).for_each(|id| group.start(id));
     group.run(10);
     assert_eq!(leaders(&group), [0; 0]);
@@ -520,14 +457,12 @@ fn abandoned_managers_stand_down_for_good_and_can_be_added_again() {
     group.run(10);
     assert_eq!(leaders(&group), [2]);
     for number in [1, 3] {
-        let ticket = group.begin(Request::AddManager(v1::AddManagerRequest {
-            id: number,
-            address: format!("m{number}:1"),
-        }));
+        let ticket =
+            group.begin(Request::AddManager(v1::AddManagerRequest { id: number, address: address(number) }));
         group.run(5);
-        assert!(matches!(group.answers.remove(&ticket), Some(Answer::Reply(_))));
+        assert!(matches!(group.network.answers.remove(&ticket), Some(Answer::Reply(_))));
     }
-    group.members.remove(&2);
+    group.network.members.remove(&2);
     group.run(10);
     assert_eq!(leaders(&group).len(), 1);
 }
@@ -535,12 +470,12 @@ fn abandoned_managers_stand_down_for_good_and_can_be_added_again() {
 /// Three managers, each with a storage node on its host.
 fn three_machines() -> Group {
     let mut group = Group::of(3);
-    let cluster_id = group.members[&1].state().cluster_id().unwrap().0.to_vec();
+    let cluster_id = group.network.members[&1].state().cluster_id().unwrap().0.to_vec();
     for n in 1..=3 {
         group.reply(Request::RegisterNode(v1::RegisterNodeRequest {
             cluster_id: cluster_id.clone(),
             name: format!("node-{n}"),
-            data_address: format!("m{n}:2"),
+            data_address: format!("manager-{n}:2"),
             disk: vec![n; 16],
             start_count: 1,
             capacity_bytes: 1 << 40,
@@ -566,7 +501,7 @@ fn maintenance_leaves_the_managers_a_majority() {
     assert!(maintenance(&mut group, 2, 60_000).ends_with("no majority (manager 1 is in maintenance)"));
     assert_eq!(maintenance(&mut group, 1, 0), "");
     let lost = group.leader() % 3 + 1;
-    group.members.remove(&lost);
+    group.network.members.remove(&lost);
     group.run(3);
     assert!(
         maintenance(&mut group, lost % 3 + 1, 60_000).contains(&format!("manager {lost} does not answer"))
@@ -581,7 +516,8 @@ fn maintenance_waits_until_the_last_machine_has_caught_up() {
     group.ask(Request::CreateVolume(create)).unwrap_err();
     let leader = group.leader();
     let copies = [1, 2, 3].map(|n: u8| {
-        let replica = group.members[&leader].node_view(NodeId(n.into()), DiskId([n; 16])).replicas[0].replica;
+        let replica =
+            group.network.members[&leader].node_view(NodeId(n.into()), DiskId([n; 16])).replicas[0].replica;
         let (node, disk, created) = (n.into(), vec![n; 16], vec![replica]);
         group.reply(Request::ReportReplicas(v1::ReportReplicasRequest {
             node,
