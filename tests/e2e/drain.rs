@@ -131,10 +131,10 @@ fn a_node_without_another_place_for_its_copies_says_so_and_keeps_them() {
     dev.control("stop", "storage-node-1").ok();
     until("the node to be missed", PATIENCE, || {
         let problems = dev.status()["problems"].to_string();
-        if problems.contains("maintenance takes 60 minutes more") { Ok(()) } else { Err(problems) }
+        if problems.contains("maintenance ends in 60 minutes") { Ok(()) } else { Err(problems) }
     });
     let refused = dev.quoin(&["node", "maintenance", "node-2", "--for", "1h"]).code(1);
-    assert!(refused.stderr.contains("clients would wait, of volumes: vol1, v"), "{refused:?}");
+    assert!(refused.stderr.contains("clients would wait: vol1, v"), "{refused:?}");
     let over = dev.json(&["node", "maintenance", "node-1", "--end"]);
     assert_eq!(over["nodes"][0]["maintenance_ms"], 0);
     dev.control("start", "storage-node-1").ok();

@@ -1,8 +1,8 @@
 //! How large a volume can be, new or grown, and what keeps it from being larger.
 
-use crate::excluded;
 use crate::member::{Refused, referred_to, replicas_or_default};
 use crate::view::View;
+use crate::{excluded, problems};
 use quoin_api::v1;
 use quoin_cluster::codec::Codec;
 use quoin_cluster::planner::{capacity, placement};
@@ -10,10 +10,10 @@ use quoin_cluster::{Placement, Refusal, rules};
 use quoin_types::BLOCK_BYTES;
 use quoin_types::limits::VOLUME_BYTES_MAX;
 
-/// `None` while a new leader has not heard from all storage nodes.
+/// `None` while a new leader has no report from some storage nodes.
 ///
 /// # Errors
-/// No volume can have so many copies, or the one that is to grow does not exist.
+/// No volume can have that many copies, or the one that is to grow does not exist.
 pub fn find(view: &View<'_>, request: v1::GetCapacityRequest) -> Result<Option<v1::Capacity>, Refused> {
     let replicas = replicas_or_default(request.replicas);
     rules::check_replicas(replicas)?;
@@ -38,9 +38,10 @@ pub fn find(view: &View<'_>, request: v1::GetCapacityRequest) -> Result<Option<v
     } else if allowed < room {
         "a quota or the limit on overcommitment allows no more: see `quoin quota list`".to_owned()
     } else {
+        let copies = problems::copies(replicas as usize);
         let left_out = excluded::listed(view, &wanted, |node| excluded::why(view, node, &wanted));
         format!(
-            "the storage nodes have too little free space with replicas={replicas}{left_out}: ask for less, add \
+            "the storage nodes have too little free space for {copies}{left_out}: ask for less, add \
              disks, or delete data"
         )
     };

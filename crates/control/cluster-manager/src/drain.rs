@@ -7,17 +7,17 @@ use quoin_cluster::planner::repair::Obstacle;
 use quoin_cluster::{Node, Placement, Replica, Volume};
 use quoin_types::VolumeId;
 
-/// How many copies are left on a node that is drained, and what holds them.
+/// How many copies are left on a node that is drained, and why they cannot leave.
 pub(crate) fn progress(view: &View<'_>, node: &Node) -> v1::NodeDrain {
     let last_resorts: Vec<&Volume> = view.state.last_resorts_on(node).collect();
     let copies = view.state.needed_count_on(node.id) + last_resorts.len();
-    let held = view.duties.repair.blocked(node.id).into_iter().flatten();
-    let (mut held_copies, mut reasons) = (0, Vec::new());
-    for (obstacle, (count, volume)) in held {
-        held_copies += count;
+    let blocked = view.duties.repair.blocked(node.id).into_iter().flatten();
+    let (mut blocked_copies, mut reasons) = (0, Vec::new());
+    for (obstacle, (count, volume)) in blocked {
+        blocked_copies += count;
         reasons.push(reason(view, node, *obstacle, *count, *volume));
     }
-    held_copies += last_resorts.len();
+    blocked_copies += last_resorts.len();
     reasons.extend(
         last_resorts
             .first()
@@ -26,7 +26,7 @@ pub(crate) fn progress(view: &View<'_>, node: &Node) -> v1::NodeDrain {
     v1::NodeDrain {
         copies: u32::try_from(copies).unwrap_or(u32::MAX),
         // The last plan may be older than the state.
-        held: u32::try_from(held_copies.min(copies)).unwrap_or(u32::MAX),
+        held: u32::try_from(blocked_copies.min(copies)).unwrap_or(u32::MAX),
         detail: if copies == 0 { String::new() } else { reasons.join("; ") },
         ..Default::default()
     }
@@ -35,7 +35,7 @@ pub(crate) fn progress(view: &View<'_>, node: &Node) -> v1::NodeDrain {
 /// Why the node must not get an empty disk now. This looks at each of its copies, which is too slow for lists of nodes.
 pub(crate) fn why_not_refillable(view: &View<'_>, node: &Node) -> Option<String> {
     if view.state.last_resorts_on(node).next().is_some() {
-        return Some("it cannot be made again on a new disk".to_owned());
+        return Some("it cannot be rebuilt on a new disk".to_owned());
     }
     if !view.state.awaits_new_disk(node) {
         return Some("not all cluster managers are upgraded".to_owned());
@@ -61,11 +61,13 @@ fn reason(view: &View<'_>, node: &Node, obstacle: Obstacle, count: usize, volume
     let why = match obstacle {
         Obstacle::NoRoom => format!("no other machine can take {them}{}", closed(view, node, &placement)),
         Obstacle::Paused => {
-            "a new copy has not worked, and is tried again later; see `quoin events`".to_owned()
+            "a new copy did not work, and will be tried again later; see `quoin events`".to_owned()
         }
-        Obstacle::NoGateway => format!("no gateway is there to copy {them}"),
+        Obstacle::NoGateway => format!("no gateway is online to copy {them}"),
         Obstacle::OnlyCopy => "there is no other copy to make a new one from".to_owned(),
-        Obstacle::OthersMissing => "other copies of the same data are missing, and come first".to_owned(),
+        Obstacle::OthersMissing => {
+            "another copy of the same data is missing, and must be rebuilt first".to_owned()
+        }
     };
     format!("{copies}: {why}")
 }

@@ -10,7 +10,7 @@ use prometheus_client::registry::Registry;
 pub struct Metrics {
     /// Raft's term.
     pub term: Gauge,
-    /// 1 if this member leads.
+    /// 1 if this manager is the leader.
     pub is_leader: Gauge,
     /// 1 if this member knows a leader.
     pub has_leader: Gauge,
@@ -51,11 +51,11 @@ impl Metrics {
         let mut registry = Registry::with_prefix("quoin_manager");
         let m = metrics.clone();
         registry.register("raft_term", "Raft's term", m.term);
-        registry.register("raft_is_leader", "1 if this member leads", m.is_leader);
-        registry.register("raft_has_leader", "1 if this member knows a leader", m.has_leader);
+        registry.register("raft_is_leader", "1 if this manager is the leader", m.is_leader);
+        registry.register("raft_has_leader", "1 if this manager knows a leader", m.has_leader);
         registry.register("raft_applied_index", "The last entry applied", m.applied_index);
         registry.register("raft_commit_index", "The last entry committed", m.commit_index);
-        registry.register("proposals", "Commands proposed by this member", m.proposals);
+        registry.register("proposals", "Commands proposed by this manager", m.proposals);
         registry.register("snapshots", "Snapshots taken of the state", m.snapshots);
         registry.register("snapshots_received", "Snapshots received from a leader", m.snapshots_received);
         registry.register(

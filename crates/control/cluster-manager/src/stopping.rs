@@ -42,8 +42,8 @@ pub(crate) struct Stopping<'a> {
     nodes: &'a BTreeSet<NodeId>,
     /// The nodes of other machines that may stop at any moment.
     in_maintenance: BTreeSet<NodeId>,
-    /// Whether the machine is away already, so that the question is only about its next stop.
-    is_away: bool,
+    /// Whether the machine is down already, so that the question is only about its next stop.
+    is_down: bool,
 }
 
 impl<'a> Stopping<'a> {
@@ -54,8 +54,8 @@ impl<'a> Stopping<'a> {
             .chain(view.live.proposed_for_maintenance())
             .filter(|id| !nodes.contains(id))
             .collect();
-        let is_away = nodes.iter().all(|node| view.presence(*node) == Presence::Unreachable);
-        Self { view, nodes, in_maintenance, is_away }
+        let is_down = nodes.iter().all(|node| view.presence(*node) == Presence::Unreachable);
+        Self { view, nodes, in_maintenance, is_down }
     }
 
     /// Which volumes would have no majority, and why, in words.
@@ -81,14 +81,12 @@ impl<'a> Stopping<'a> {
         let reasons: Vec<String> =
             lacks.iter().map(|(lack, node)| lack.describe(&self.view.node_name(*node))).collect();
         let why = if reasons.is_empty() {
-            "the other machines have too few".to_owned()
+            "the other machines have too few copies".to_owned()
         } else {
             first_few(&reasons)
         };
         let names = Some(first_few(&names)).filter(|_| !names.is_empty())?;
-        Some(format!(
-            "too few good copies would be left, and clients would wait, of volumes: {names} ({why})"
-        ))
+        Some(format!("these volumes would lose their majority, so their clients would wait: {names} ({why})"))
     }
 
     /// What the other machines lack, if the volume would have no majority.
@@ -99,7 +97,7 @@ impl<'a> Stopping<'a> {
                 half.iter().filter(|copy| !self.nodes.contains(&NodeId(copy.node))).collect();
             let lacks = others.iter().filter_map(|copy| Some((self.lack(volume, copy)?, NodeId(copy.node))));
             let lacks: Vec<_> = lacks.collect();
-            let is_affected = others.len() < half.len() && !(self.is_away && lacks.is_empty());
+            let is_affected = others.len() < half.len() && !(self.is_down && lacks.is_empty());
             let left = Tally { good: others.len() - lacks.len(), voters: half.len() };
             let can_shrink = volume.may_shrink() && left == Tally { good: 1, voters: 2 };
             (is_affected && !left.has_majority() && !can_shrink).then_some(lacks)
@@ -114,8 +112,8 @@ impl<'a> Stopping<'a> {
             v1::ReplicaHealth::InSync => None,
             v1::ReplicaHealth::Missing | v1::ReplicaHealth::Failed => Some(Lack::Unusable),
             v1::ReplicaHealth::CatchingUp => Some(Lack::CatchingUp),
-            // While the machine is away, its own gateway reports nothing, and no detachment is clean.
-            _ if self.is_away => None,
+            // While the machine is down, its own gateway reports nothing, and no detachment is clean.
+            _ if self.is_down => None,
             _ => (volume.attachment.is_some() || volume.dirty).then_some(Lack::Unchecked),
         }
     }

@@ -94,7 +94,7 @@ impl View<'_> {
             && reported.is_some_and(|copy| copy.health == Health::CatchingUp && copy.resync_total_bytes == 0);
         if replica.state() == v1::ReplicaState::Dropping {
             replica.set_health(v1::ReplicaHealth::Unknown);
-            replica.detail = format!("it is no longer a copy: {} has to drop it", self.node_name(node));
+            replica.detail = format!("no longer needed: waiting for {} to delete it", self.node_name(node));
         } else if self.state.nodes().get(&node).is_some_and(|node| node.disk.0.as_slice() != replica.disk) {
             replica.set_health(v1::ReplicaHealth::Missing);
             replica.detail = format!("it was on the disk that {} has replaced", self.node_name(node));
@@ -125,7 +125,7 @@ impl View<'_> {
         } else {
             replica.set_health(v1::ReplicaHealth::Unknown);
             replica.detail = match &volume.attachment {
-                None => "detached: its storage node is online, but no gateway checks the replica".to_owned(),
+                None => "idle: the volume is not attached".to_owned(),
                 Some(at) => format!("gateway {} has not reported on it yet", at.gateway),
             };
         }
@@ -187,7 +187,7 @@ impl View<'_> {
                 None => (v1::NodeHealth::Online, String::new()),
             },
             (None, Presence::Unknown) if report.is_none() => {
-                (v1::NodeHealth::Online, "not heard from since the managers' leader changed".to_owned())
+                (v1::NodeHealth::Online, "has not reported to the new leader yet".to_owned())
             }
             (None, Presence::Unknown) => (v1::NodeHealth::Online, self.absence(node.id)),
             (None, Presence::Unreachable) => (v1::NodeHealth::Unreachable, self.absence(node.id)),
@@ -229,7 +229,7 @@ impl View<'_> {
         message
     }
 
-    /// How much longer a node's announced maintenance takes.
+    /// How much longer a node's announced maintenance lasts.
     pub(crate) fn maintenance(&self, node: &Node) -> Option<Duration> {
         Some(node.excused_until.since(self.now())).filter(|left| !left.is_zero())
     }

@@ -33,7 +33,7 @@ pub struct Gateway {
     pub failed: BTreeSet<u64>,
     layout: Layout,
     /// The heartbeat of the last step.
-    asked: Option<Ticket>,
+    pending: Option<Ticket>,
     /// Its heartbeat, with the reports that were sent last.
     heartbeat: v1::GatewayHeartbeatRequest,
     watch: GatewayWatch,
@@ -76,7 +76,7 @@ impl Gateway {
             is_idle: false,
             cut_off_from: BTreeSet::new(),
             failed: BTreeSet::new(),
-            asked: None,
+            pending: None,
             layout: *layout,
             watch: GatewayWatch::new(GatewayId(gateway.clone()), true),
             heartbeat: v1::GatewayHeartbeatRequest {
@@ -152,7 +152,7 @@ impl Gateway {
             return;
         }
         if let Some(Answer::Reply(Reply::GatewayHeartbeat(reply))) =
-            self.asked.take().and_then(|asked| managers.answer(asked))
+            self.pending.take().and_then(|pending| managers.answer(pending))
         {
             let result = |v1::NodeAddress { node, data_address: address, .. }| {
                 let is_closed = obstacles.closed.contains(&node) || self.cut_off_from.contains(&node);
@@ -191,7 +191,7 @@ impl Gateway {
                     report.iscsi = Some(v1::IscsiUsage { clients: report.clients, ..Default::default() });
                 }
             }
-            self.asked = Some(managers.heartbeat(&self.heartbeat, Request::GatewayHeartbeat));
+            self.pending = Some(managers.heartbeat(&self.heartbeat, Request::GatewayHeartbeat));
             self.heartbeat.probed.clear();
         }
     }

@@ -25,7 +25,7 @@ pub struct Node {
     who: RegisterNode,
     stage: Stage,
     /// The requests of the last step.
-    asked: Vec<Ticket>,
+    pending: Vec<Ticket>,
     /// The gateways that the managers ask about.
     silent: Vec<Vec<u8>>,
     /// The replicas that they ask about.
@@ -62,7 +62,7 @@ impl Node {
             layout: *layout,
             who,
             stage,
-            asked: Vec::new(),
+            pending: Vec::new(),
             silent: Vec::new(),
             contents: v1::ReplicaContents { exists: true, ..Default::default() },
             inspect: Vec::new(),
@@ -82,7 +82,7 @@ impl Node {
     /// Ends it without a word.
     pub fn kill(&mut self) {
         self.stage = Stage::Down;
-        self.asked.clear();
+        self.pending.clear();
     }
 
     /// Starts it again.
@@ -110,7 +110,7 @@ impl Node {
         if self.defect.is_none() {
             self.defect_since = managers.now();
         }
-        for ticket in std::mem::take(&mut self.asked) {
+        for ticket in std::mem::take(&mut self.pending) {
             self.hear(managers.answer(ticket));
         }
         let (id, news) = match &mut self.stage {
@@ -147,7 +147,7 @@ impl Node {
                 without_lease: self.silent.iter().filter(has_none).cloned().collect(),
                 ..Default::default()
             };
-            self.asked.push(managers.heartbeat(&heartbeat, Request::NodeHeartbeat));
+            self.pending.push(managers.heartbeat(&heartbeat, Request::NodeHeartbeat));
         }
     }
 
@@ -196,7 +196,7 @@ impl Node {
             machine,
             ..Default::default()
         };
-        self.asked.push(managers.request(Request::RegisterNode(request)));
+        self.pending.push(managers.request(Request::RegisterNode(request)));
     }
 
     fn carry_out(&mut self, managers: &mut Managers, id: NodeId, news: v1::ReplicaAssignments) {
@@ -211,7 +211,7 @@ impl Node {
         if !created.is_empty() || !dropped.is_empty() {
             let report =
                 v1::ReportReplicasRequest { node: id.0, disk: self.who.disk.0.to_vec(), created, dropped };
-            self.asked.push(managers.request(Request::ReportReplicas(report)));
+            self.pending.push(managers.request(Request::ReportReplicas(report)));
         }
     }
 }

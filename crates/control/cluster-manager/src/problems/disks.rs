@@ -45,10 +45,12 @@ pub(super) fn slow(view: &View<'_>) -> Option<Problem> {
     Some((Rank::Notable, text))
 }
 
-/// One line about all disks that are nearly full and one about those that fill up, before anybody has to wait for space.
+/// One line about all disks that are nearly full and one about those that are filling up, before anybody has to wait for space.
 pub(super) fn filling(view: &View<'_>) -> impl Iterator<Item = Problem> {
-    let levels =
-        [(true, "disks are nearly full, and only repairs move copies there"), (false, "disks fill up")];
+    let levels = [
+        (true, "disks are nearly full, and only repairs move copies there"),
+        (false, "disks are filling up"),
+    ];
     levels.into_iter().filter_map(|(is_nearly_full, what)| {
         let named = view.state.nodes().values().filter_map(|node| {
             let report =

@@ -4,20 +4,20 @@ use super::{Problem, Rank};
 use quoin_api::v1::{self, Remedy};
 use quoin_cluster::Volume;
 
-/// What to do if the missing copies of a volume never come back; `None` if it goes on by itself.
+/// What to do if the missing copies of a volume never come back; `None` if it continues by itself.
 pub fn advice(volume: &v1::Volume) -> Option<String> {
     let name = &volume.name;
     Some(match volume.remedy() {
         Remedy::Unspecified => return None,
         Remedy::OneCopy if volume.min_replicas == 1 || volume.replicas == 1 => return None,
         Remedy::OneCopy => format!(
-            "if the missing copy is lost for good, `quoin volume set-replicas {name} 1` continues with the other one, which has all data"
+            "if the missing copy is lost for good, `quoin volume set-copies {name} 1` continues with the other one, which has all data"
         ),
         Remedy::Salvage => format!(
             "if the missing copies are lost for good, `quoin volume salvage {name}` says what may be missing, and continues from the best copy left"
         ),
         Remedy::None => format!(
-            "start a storage node that has one of its copies; only if all are lost for good, give the data up with `quoin volume delete {name} --force`"
+            "start a storage node that has one of its copies; only if all are lost for good, discard the volume with `quoin volume delete {name} --force`"
         ),
     })
 }

@@ -1,4 +1,4 @@
-//! Tells from outlines and reports which volumes may have a problem, without a look at their segments. It may suspect a
+//! Tells from outlines and reports which volumes may have a problem, without examining their segments. It may suspect a
 //! volume that is well, but never misses one that is not.
 
 use super::Rank;

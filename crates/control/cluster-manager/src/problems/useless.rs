@@ -1,6 +1,7 @@
-//! Copies that are of no use although their storage nodes report.
+//! Copies that are unusable although their storage nodes report.
 
-use super::{Problem, Rank, in_words, outlook};
+use super::nodes::outlook;
+use super::{Problem, Rank, in_words};
 use crate::duties::Trouble;
 use crate::view::View;
 use quoin_cluster::planner::repair::Outlook;
@@ -23,12 +24,12 @@ pub(super) fn find(view: &View<'_>) -> Vec<Problem> {
     let of_node = nodes.filter_map(|node| {
         let (rank, text) = match (worst.get(&node.id), view.duties.repair.outlook(node.id)) {
             (Some((count, trouble)), _) => (Rank::Endangered, troubled(view, &node.name, *count, trouble)),
-            (None, Some(Outlook::Rebuilding)) => (Rank::Endangered, "the copies that it lost are being made again".to_owned()),
-            (None, held @ Some(_)) => (Rank::Endangered, format!("it has lost copies{}", outlook(&node.name, held).1)),
+            (None, Some(Outlook::Rebuilding)) => (Rank::Endangered, "the copies that it lost are being rebuilt".to_owned()),
+            (None, blocked @ Some(_)) => (Rank::Endangered, format!("it has lost copies{}", outlook(&node.name, blocked).1)),
             (None, None) => {
                 let setback = view.duties.setbacks.on(node.id)?;
                 let text = format!(
-                    "a copy of {} did not work there ({}), so it only gets copies that are needed for now; a restart ends that",
+                    "a copy of {} did not work there ({}), so no copies are moved there to balance disks; restarting it clears that",
                     volume(view, setback.volume),
                     setback.cause
                 );
@@ -46,10 +47,10 @@ fn troubled(view: &View<'_>, node: &str, count: usize, trouble: &Trouble) -> Str
     let (what, next) = match (!trouble.is_new, trouble.is_overdue()) {
         (true, true) => ("copy", outlook(node, view.duties.repair.outlook(trouble.node)).1),
         (true, false) => ("copy", format!("; it will be replaced in {}", in_words(left))),
-        (false, _) => ("new copy", format!("; it will be given up in {}", in_words(left))),
+        (false, _) => ("new copy", format!("; it will be cancelled in {}", in_words(left))),
     };
-    let others = if count > 1 { format!(", like {} more", count - 1) } else { String::new() };
-    format!("its {what} of {volume} has been of no use for {time}{others} ({}){next}", trouble.cause)
+    let others = if count > 1 { format!(", like {} more of its copies", count - 1) } else { String::new() };
+    format!("its {what} of {volume} has been unusable for {time}{others} ({}){next}", trouble.cause)
 }
 
 fn volume(view: &View<'_>, id: VolumeId) -> String {

@@ -177,7 +177,7 @@ async fn a_steward_yields_to_any_gateway() {
 /// The first problem about copies of the volume.
 async fn problem(managers: &Managers) -> Option<String> {
     let problems = status(managers).await.ok()?.problems;
-    problems.into_iter().find(|problem| problem.starts_with("volume vol1: ") && problem.contains("replica"))
+    problems.into_iter().find(|problem| problem.starts_with("volume vol1: ") && problem.contains(" cop"))
 }
 
 async fn is_unreachable(managers: &Managers, node: u64) -> Option<()> {
@@ -217,7 +217,7 @@ async fn a_new_copy_counts_as_missing_once_it_votes() {
     copy.set_health(v1::ReplicaHealth::Missing);
     gateway_reports(&managers, "gw-a", vec![report]).await;
     let told = problem(&managers).await.unwrap();
-    assert!(told.contains("1 of 1 replica is missing") && told.contains("writes wait"), "{told}");
+    assert!(told.contains("1 of 1 copy is missing") && told.contains("writes wait"), "{told}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -271,7 +271,7 @@ async fn a_volume_continues_with_one_of_two_copies_and_reports_the_other() {
     })
     .await;
     let told = problem(&managers).await.unwrap();
-    assert!(told.contains("1 of 2 replicas; an outdated one on"), "{told}");
+    assert!(told.contains("1 of 2 copies; the outdated copy on"), "{told}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -305,7 +305,7 @@ async fn copies_that_share_a_machine_are_reported_and_moved_apart() {
     }
     let _gateway = FakeGateway::start(&managers, "gw-a");
     create(&managers, "vol1", 3).await.unwrap();
-    let told = "volume vol1: 3 of 3 replicas are on one machine (node-1, node-2, node-3)";
+    let told = "volume vol1: 3 of 3 copies are on one machine (node-1, node-2, node-3)";
     let problems = status(&managers).await.unwrap().problems;
     assert!(problems.iter().any(|problem| problem.starts_with(told)), "{problems:?}");
     let spread = async || {

@@ -264,6 +264,6 @@ async fn missing_replicas_are_reported_in_plain_words() {
     .await;
     assert_eq!(
         problems[0],
-        "volume vol1: 2 of 3 replicas are missing (node-2, node-3 unreachable): writes wait until one is back"
+        "volume vol1: 2 of 3 copies are missing (node-2, node-3 unreachable): writes wait until one is back"
     );
 }

@@ -29,7 +29,7 @@ fn new_nodes_are_filled_one_copy_at_a_time_and_no_copy_moves_twice() {
 fn disks_are_named_at_80_and_at_90_percent_and_quotas_hold() {
     let mut fleet = start(Layout { nodes: 3, volumes: 7, attached: 0, ..USUAL });
     assert_eq!(fleet.status(true).problems, [""; 0]);
-    for (name, words) in [("a", "disks fill up: node-1 (80 %)"), ("b", "disks are nearly full")] {
+    for (name, words) in [("a", "disks are filling up: node-1 (80 %)"), ("b", "disks are nearly full")] {
         create(&mut fleet, name, 3, None).unwrap();
         fleet.run(2 * SECOND);
         assert_says(&fleet, words);

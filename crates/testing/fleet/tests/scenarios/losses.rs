@@ -104,7 +104,7 @@ fn after_a_reboot_the_outdated_copy_catches_up_and_no_other_is_made() {
         }
         fleet.run(9 * MINUTE);
         assert_eq!(places(&fleet), (vec![2], vec![1]));
-        assert_says(&fleet, "an outdated one on node-1 catches up");
+        assert_says(&fleet, "the outdated copy on node-1 catches up");
         bring_back(&mut fleet, 1);
         fleet.until(MINUTE, is_at_rest);
         assert_eq!((places(&fleet), copies_begun(&fleet)), ((vec![1, 2], vec![]), begun));
@@ -290,7 +290,7 @@ fn one_of_two_copies_has_everything_unless_it_lost_power() {
         fleet
     };
     let mut fleet = one_left();
-    assert_says(&fleet, "`quoin volume set-replicas db 1`");
+    assert_says(&fleet, "`quoin volume set-copies db 1`");
     set_replicas(&mut fleet, 1).unwrap();
     fleet.until(MINUTE, |fleet| segments(fleet).iter().all(|segment| segment.members().count() == 1));
     remove(&mut fleet, 1).unwrap();

@@ -32,7 +32,7 @@ fn each_of_three_disks_is_refilled_in_place_but_only_on_an_operators_order() {
         );
         assert_eq!(start_with_new_disk(&mut fleet, index), None);
         assert!(!is_healthy(&fleet));
-        assert_says(&fleet, "the copies that it lost are being made again");
+        assert_says(&fleet, "the copies that it lost are being rebuilt");
         fleet.until(5 * MINUTE, is_at_rest);
         let state = fleet.state();
         assert!(segments(&fleet).iter().flat_map(|it| &it.replicas).all(|copy| state.is_there(copy)));

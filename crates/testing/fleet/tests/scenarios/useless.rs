@@ -203,7 +203,7 @@ fn an_operators_move_that_stands_still_is_given_up() {
     };
     fleet.ask(&Request::MoveReplica(asked)).unwrap();
     fleet.run(MINUTE);
-    assert_says(&fleet, "its new copy of volume volume-1 has been of no use");
+    assert_says(&fleet, "its new copy of volume volume-1 has been unusable");
     fleet.until(2 * MINUTE, is_at_rest);
     assert_recorded(&fleet, "volume-1", "change_given_up");
 }

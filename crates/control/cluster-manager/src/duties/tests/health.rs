@@ -269,7 +269,7 @@ fn a_volume_counts_as_used_until_its_gateway_had_time_to_report() {
     assert_eq!(in_use(&mut leader, 102), Some(InUse::Clients { gateway: gateway.clone(), clients: 1 }));
     gateway_reports(&mut leader, 103, Some(0));
     assert_eq!(in_use(&mut leader, 103), None);
-    // A gateway that stays alive and never reports on the volume does not have it, so nobody waits for ever.
+    // A gateway that stays alive and never reports on the volume does not have it, so nobody waits forever.
     gateway_reports(&mut leader, 104, None);
     assert_eq!(in_use(&mut leader, 104), Some(InUse::NotKnownYet { gateway }));
     assert_eq!(in_use(&mut leader, 105), None);

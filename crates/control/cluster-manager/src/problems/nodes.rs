@@ -1,0 +1,148 @@
+//! What is wrong with storage nodes, and what happens to their copies.
+
+use super::{Problem, Rank, disks, in_words};
+use crate::live::NodeReport;
+use crate::view::View;
+use quoin_api::v1;
+use quoin_cluster::planner::repair::Outlook;
+
+pub(super) fn find(view: &View<'_>) -> Vec<Problem> {
+    let mut found = Vec::new();
+    for node in view.state.nodes().values() {
+        let message = view.node(node);
+        match message.health() {
+            v1::NodeHealth::Unreachable => {
+                let (rank, outlook) = outlook(&node.name, view.duties.repair.outlook(node.id));
+                let (name, address, detail) = (&node.name, &node.data_address, &message.detail);
+                let expected = view.maintenance(node).map_or(String::new(), |left| {
+                    format!("; its announced maintenance ends in {}", in_words(left))
+                });
+                found.push((rank, format!("storage node {name} ({address}) {detail}{expected}{outlook}")));
+            }
+            v1::NodeHealth::Faulty => {
+                let (rank, outlook) = outlook(&node.name, view.duties.repair.outlook(node.id));
+                let outlook = if rank == Rank::Notable { "; no volume needs it" } else { &outlook };
+                found.push((rank, format!("storage node {} {}{outlook}", node.name, message.detail)));
+            }
+            v1::NodeHealth::Refused => {
+                found.push((
+                    Rank::Endangered,
+                    format!("storage node {} is refused: {}", node.name, message.detail),
+                ));
+            }
+            v1::NodeHealth::Online if !message.detail.is_empty() => {
+                found.push((Rank::Endangered, format!("storage node {}: {}", node.name, message.detail)));
+            }
+            v1::NodeHealth::Online if view.live.is_node_new(node) => {
+                let text =
+                    format!("storage node {} has just come online: its copies may be behind", node.name);
+                found.push((Rank::Endangered, text));
+            }
+            v1::NodeHealth::Online | v1::NodeHealth::Unspecified => {}
+        }
+        found.extend(disks::damage(&message).map(|text| (Rank::Endangered, text)));
+        if !message.filesystem_full && view.live.node_report(node).is_some_and(NodeReport::is_full) {
+            found.push((
+                Rank::Endangered,
+                format!("storage node {} is full: writes to new places wait or fail", node.name),
+            ));
+        }
+        found.extend(disks::full_filesystem(&message).map(|text| (Rank::Endangered, text)));
+        found.extend(closed(&message).map(|text| (Rank::Notable, text)));
+    }
+    found
+}
+
+/// A node that gets no new copies, so that nobody forgets it.
+fn closed(node: &v1::Node) -> Option<String> {
+    let name = &node.name;
+    let Some(drain) = &node.drain else {
+        let is_cordoned = node.mode() == v1::NodeMode::Cordoned;
+        return is_cordoned.then(|| {
+            format!("storage node {name} is cordoned and gets no new copies; `quoin node uncordon {name}` undoes that")
+        });
+    };
+    let left = match drain.copies {
+        1 => "1 copy is left".to_owned(),
+        more => format!("{more} copies are left"),
+    };
+    Some(match (drain.copies, drain.detail.as_str()) {
+        (0, _) if node.health() == v1::NodeHealth::Online => {
+            format!("storage node {name} is drained: it can be removed, or get a new disk")
+        }
+        (0, _) => return None,
+        (_, "") => format!("storage node {name} is being drained, {left}"),
+        (_, held) => format!("storage node {name} is being drained, {left}; {held}"),
+    })
+}
+
+/// What happens to an absent node's copies, in words that follow the reason of its absence. A lost node that nobody
+/// needs is no danger.
+pub(super) fn outlook(name: &str, outlook: Option<Outlook>) -> (Rank, String) {
+    let text = match outlook {
+        None => return (Rank::Endangered, String::new()),
+        Some(Outlook::Empty) => {
+            return (Rank::Notable, format!("; no volume needs it: `quoin node remove {name}` removes it"));
+        }
+        Some(Outlook::Waits(left)) => {
+            format!("its copies will be rebuilt elsewhere in {}", in_words(left))
+        }
+        Some(Outlook::Rebuilding) => "its copies are being rebuilt elsewhere".to_owned(),
+        Some(Outlook::Paused) => {
+            "some new copies did not work, and will be tried again later; `quoin events` says why".to_owned()
+        }
+        Some(Outlook::NoGateway) => "no gateway is online to rebuild its copies".to_owned(),
+        Some(Outlook::NoMajority) => {
+            "some of its copies cannot be rebuilt, because too few other copies work".to_owned()
+        }
+        Some(Outlook::NoRoom) => format!(
+            "no other machine can take its copies; if its disk is lost, `quoin disk replace {name}` refills a new one"
+        ),
+    };
+    (Rank::Endangered, format!("; {text}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::time::Duration;
+
+    #[test]
+    fn only_a_lost_node_that_nobody_needs_is_no_danger() {
+        let told = |told| outlook("node-2", Some(told));
+        let (rank, text) = told(Outlook::Empty);
+        assert!(rank == Rank::Notable && text.contains("`quoin node remove node-2`"), "{text}");
+        for (told_of, words) in [
+            (Outlook::Waits(Duration::from_secs(599)), "in 10 minutes"),
+            (Outlook::Waits(Duration::from_secs(59)), "in 59 s"),
+            (Outlook::Rebuilding, "are being rebuilt"),
+            (Outlook::NoRoom, "no other machine can take"),
+        ] {
+            let (rank, text) = told(told_of);
+            assert!(rank == Rank::Endangered && text.contains(words), "{text}");
+        }
+        assert_eq!(outlook("node-2", None), (Rank::Endangered, String::new()));
+    }
+
+    #[test]
+    fn closed_nodes_are_mentioned() {
+        let node = |mode: v1::NodeMode, drain| v1::Node {
+            name: "node-2".into(),
+            health: v1::NodeHealth::Online.into(),
+            mode: mode.into(),
+            drain,
+            ..v1::Node::default()
+        };
+        let drained = |copies, detail: &str| {
+            let drain = v1::NodeDrain { copies, detail: detail.into(), ..Default::default() };
+            closed(&node(v1::NodeMode::Draining, Some(drain))).unwrap()
+        };
+        assert_eq!(closed(&node(v1::NodeMode::Open, None)), None);
+        assert!(
+            closed(&node(v1::NodeMode::Cordoned, None)).unwrap().contains("`quoin node uncordon node-2`")
+        );
+        assert!(drained(0, "").contains("can be removed"));
+        assert!(drained(3, "").ends_with("3 copies are left"));
+        assert!(drained(3, "1 copy: why").ends_with("3 copies are left; 1 copy: why"));
+    }
+}

@@ -1,0 +1,229 @@
+//! What is wrong with volumes.
+
+use super::{NAMED_MAX, Problem, Rank, Scope, Triage, copies, losses};
+use crate::excluded::first_few;
+use crate::live::Presence;
+use crate::view::{View, awaited};
+use quoin_api::v1;
+use quoin_cluster::majority::{Tally, halves};
+use quoin_cluster::{Volume, VolumeStage};
+use quoin_types::NodeId;
+use std::collections::BTreeSet;
+
+/// The problems of volumes, and the volumes that have them.
+pub(super) fn find(view: &View<'_>, scope: Scope) -> (Vec<Problem>, Vec<v1::Volume>) {
+    let living = view.state.volumes().values().filter(|volume| !volume.deleting);
+    let (suspects, named_max) = match scope {
+        Scope::All => (living.map(|volume| (Rank::Stalled, volume)).collect(), usize::MAX),
+        Scope::Worst => (Triage::new(view).suspects(), NAMED_MAX),
+    };
+    let (mut found, mut named, mut is_healthy) = (Vec::new(), Vec::new(), true);
+    let (mut others, mut rank_of_others) = (0, Rank::Notable);
+    for (suspected, volume) in suspects {
+        // Beyond the worst few, a volume is only examined if it may decide whether the cluster is healthy.
+        let has_enough = named.len() >= named_max;
+        if has_enough && (!is_healthy || suspected == Rank::Notable) {
+            (others, rank_of_others) = (others + 1, rank_of_others.min(suspected));
+            continue;
+        }
+        let message = view.volume(volume);
+        let problems = of_volume(view, volume, &message);
+        is_healthy &= problems.iter().all(|(rank, _)| *rank == Rank::Notable);
+        if has_enough && is_healthy {
+            others += usize::from(!problems.is_empty());
+        } else if !problems.is_empty() {
+            found.extend(problems);
+            named.push(message);
+        }
+    }
+    if others > 0 {
+        let text = format!("up to {others} more of the {} volumes have problems", view.state.volumes().len());
+        found.push((rank_of_others.max(Rank::Endangered), text));
+    }
+    (found, named)
+}
+
+fn of_volume(view: &View<'_>, volume: &Volume, message: &v1::Volume) -> Vec<Problem> {
+    let found = [
+        missing_replicas(view, message),
+        losses::remedy(message),
+        behind(view, volume, message),
+        on_one_machine(view, message),
+        too_few(view, volume),
+        unavailable(message),
+        losses::salvaged(volume).or_else(|| lossy(volume)),
+        fencing(view, volume),
+        creating(view, volume),
+    ];
+    found.into_iter().flatten().collect()
+}
+
+fn fencing(view: &View<'_>, volume: &Volume) -> Option<Problem> {
+    let (gateway, why) = (volume.access.fencing()?, view.fence_waits_for(volume));
+    Some((Rank::Notable, format!("volume {} is being taken from gateway {gateway}: {why}", volume.name)))
+}
+
+/// One line per volume, about the segment that has lost the most. In a joint configuration, the former and the next
+/// voters are judged separately.
+fn missing_replicas(view: &View<'_>, message: &v1::Volume) -> Option<Problem> {
+    let is_lost = |replica: &v1::Replica| {
+        matches!(replica.health(), v1::ReplicaHealth::Missing | v1::ReplicaHealth::Failed)
+    };
+    let halves = message.segments.iter().flat_map(halves);
+    let tallies = halves.map(|half| (Tally::of(&half, |replica| !is_lost(replica)), half));
+    let damaged = tallies.filter(|(tally, _)| tally.lost() > 0);
+    let (tally, worst) = damaged.rev().max_by_key(|(tally, _)| (tally.shortfall(), tally.lost()))?;
+    let (lost, of) = (tally.lost(), tally.voters);
+    let lost_nodes: BTreeSet<NodeId> =
+        worst.iter().filter(|replica| is_lost(replica)).map(|replica| NodeId(replica.node)).collect();
+    let reasons = reasons(view, &lost_nodes);
+    let (rank, consequence) = match tally.shortfall() {
+        _ if message.silent_gateway().is_some() => (Rank::Endangered, "that was the last report".to_owned()),
+        0 => (Rank::Endangered, "reads and writes continue".to_owned()),
+        1 => (Rank::Stalled, "writes wait until one is back".to_owned()),
+        more => (Rank::Stalled, format!("writes wait until {more} are back")),
+    };
+    let (copies, are) = (copies(of), if lost == 1 { "is" } else { "are" });
+    let text =
+        format!("volume {}: {lost} of {copies} {are} missing ({}): {consequence}", message.name, reasons);
+    Some((rank, text))
+}
+
+/// One line per volume with copies that are catching up, or whose state is unknown.
+fn behind(view: &View<'_>, volume: &Volume, message: &v1::Volume) -> Option<Problem> {
+    let name = &volume.name;
+    let Some(attachment) = &volume.attachment else {
+        let text = format!(
+            "volume {name}: its last gateway did not detach cleanly, and its copies have not been checked yet"
+        );
+        return volume.dirty.then_some((Rank::Endangered, text));
+    };
+    if let Some(gateway) = message.silent_gateway() {
+        let text = format!(
+            "volume {name}: it is not known whether clients can use it, because gateway {gateway} no longer reports"
+        );
+        return Some((Rank::Endangered, text));
+    }
+    let voters = message.segments.iter().flat_map(|segment| &segment.replicas);
+    let voters = voters
+        .filter(|replica| !matches!(replica.role(), v1::ReplicaRole::Learner | v1::ReplicaRole::Unspecified));
+    let (mut catching_up, mut is_unknown) = (BTreeSet::new(), false);
+    for replica in voters {
+        match replica.health() {
+            v1::ReplicaHealth::CatchingUp => drop(catching_up.insert(NodeId(replica.node))),
+            v1::ReplicaHealth::Unknown => is_unknown |= replica.state() == v1::ReplicaState::Ready,
+            _ => {}
+        }
+    }
+    if !catching_up.is_empty() {
+        let text = format!("volume {name}: its copies on {} are catching up", names(view, &catching_up));
+        return Some((Rank::Endangered, text));
+    }
+    let what = match view.live.attachment_report(volume) {
+        Some(report) if !report.available => "cannot check its copies without a majority",
+        _ => "has not reported on its copies yet",
+    };
+    let text = format!("volume {name}: gateway {} {what}", attachment.gateway);
+    is_unknown.then_some((Rank::Endangered, text))
+}
+
+/// One line per volume with several copies of a segment on one machine.
+fn on_one_machine(view: &View<'_>, message: &v1::Volume) -> Option<Problem> {
+    let halves = message.segments.iter().flat_map(halves);
+    let worst = halves.filter_map(|half| {
+        let nodes: Vec<NodeId> = half.iter().map(|replica| NodeId(replica.node)).collect();
+        let together = |node: &NodeId| -> BTreeSet<NodeId> {
+            nodes.iter().copied().filter(|other| view.state.stop_together(*node, *other)).collect()
+        };
+        let most = nodes.iter().map(together).max_by_key(BTreeSet::len)?;
+        let is_needed = !Tally::of(&nodes, |node| !most.contains(node)).has_majority();
+        (most.len() > 1).then_some((is_needed, most, nodes.len()))
+    });
+    let (is_needed, together, of) =
+        worst.max_by_key(|(is_needed, together, _)| (*is_needed, together.len()))?;
+    let (name, count) = (&message.name, together.len());
+    let text = format!(
+        "volume {name}: {count} of {of} copies are on one machine ({}); `quoin volume spread {name}` moves them apart",
+        names(view, &together)
+    );
+    Some((if is_needed { Rank::Endangered } else { Rank::Notable }, text))
+}
+
+fn names(view: &View<'_>, nodes: &BTreeSet<NodeId>) -> String {
+    let names: Vec<String> = nodes.iter().map(|node| view.node_name(*node)).collect();
+    first_few(&names)
+}
+
+/// One line per volume that has fewer copies than it should.
+fn too_few(view: &View<'_>, volume: &Volume) -> Option<Problem> {
+    let fewest = volume.served_segments().iter().map(quoin_cluster::Segment::copies).min()?;
+    let (wanted, name) = (volume.settings.replicas, &volume.name);
+    if fewest >= wanted as usize {
+        return None;
+    }
+    let outdated = volume.segments.iter().flat_map(quoin_cluster::Segment::outdated);
+    let (there, away): (Vec<_>, Vec<_>) = outdated.partition(|copy| view.state.is_there(copy));
+    let there: BTreeSet<NodeId> = there.iter().map(|copy| copy.node).collect();
+    let away = away.iter().filter(|copy| copy.reason == quoin_cluster::Reason::Outdated);
+    let away: BTreeSet<NodeId> = away.map(|copy| copy.node).collect();
+    let outlook = if volume.segments.iter().any(|segment| segment.automatic_change().is_some()) {
+        "a new copy is being filled".to_owned()
+    } else if !there.is_empty() {
+        format!("the outdated copy on {} has to catch up", names(view, &there))
+    } else if !away.is_empty() {
+        format!(
+            "the outdated copy on {} catches up when its node is back, or is rebuilt elsewhere after `replace_after` if a machine can take it",
+            names(view, &away)
+        )
+    } else if volume.may_shrink() || volume.shrunk_segments().next().is_some() {
+        "a new copy is made as soon as a machine can take it".to_owned()
+    } else {
+        format!("`quoin volume set-copies {name} {wanted}` adds the missing ones")
+    };
+    let text = format!("volume {name}: it has {fewest} of {wanted} copies; {outlook}");
+    Some((Rank::Endangered, text))
+}
+
+/// Where replicas are lost: `node-2, node-3 unreachable`, or `on node-4` if the node is online and only its replica is
+/// lost.
+fn reasons(view: &View<'_>, nodes: &BTreeSet<NodeId>) -> String {
+    let is_silent = |node: &NodeId| view.presence(*node) == Presence::Unreachable;
+    let (silent, there): (BTreeSet<NodeId>, BTreeSet<NodeId>) = nodes.iter().copied().partition(is_silent);
+    let (silent, there) = (names(view, &silent), names(view, &there));
+    match (silent.is_empty(), there.is_empty()) {
+        (false, true) => format!("{silent} unreachable"),
+        (true, _) => format!("on {there}"),
+        (false, false) => format!("{silent} unreachable; on {there}"),
+    }
+}
+
+fn unavailable(volume: &v1::Volume) -> Option<Problem> {
+    let attachment = volume.attachment.as_ref()?;
+    // A steward has no clients that could wait.
+    if attachment.available || attachment.steward || attachment.silent {
+        return None;
+    }
+    let detail = if attachment.detail.is_empty() { "no reason given" } else { &attachment.detail };
+    Some((Rank::Stalled, format!("volume {} is not available: {detail}", volume.name)))
+}
+
+fn lossy(volume: &Volume) -> Option<Problem> {
+    let attachment = volume.attachment.as_ref().filter(|attachment| attachment.lossy)?;
+    let text = format!(
+        "volume {}: writes that were never flushed may be missing after a power failure before epoch {}",
+        volume.name, attachment.epoch
+    );
+    Some((Rank::Notable, text))
+}
+
+fn creating(view: &View<'_>, volume: &Volume) -> Option<Problem> {
+    let (count, nodes) = awaited(volume);
+    if count == 0 {
+        return None;
+    }
+    let rank = if volume.stage() == VolumeStage::Ready { Rank::Notable } else { Rank::Endangered };
+    Some((
+        rank,
+        format!("volume {}: waiting for {} to create {}", volume.name, names(view, &nodes), copies(count)),
+    ))
+}
