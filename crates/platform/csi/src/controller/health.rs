@@ -4,9 +4,9 @@ use super::lists::Page;
 use crate::VolumeHandle;
 use crate::v1::volume_health::VolumeHealthEntry;
 use crate::v1::*;
-use quoin_api::v1::{self as api, ReplicaHealth, ReplicaRole};
+use quoin_api::v1::{self as api, ReplicaHealth};
+use quoin_cluster::majority::{Tally, halves};
 use quoin_rpc::Managers;
-use quoin_types::quorum;
 use tonic::Result;
 
 pub(super) async fn get(
@@ -43,15 +43,13 @@ fn health(volume: &api::Volume) -> VolumeHealth {
 }
 
 fn copies(volume: &api::Volume) -> Option<VolumeHealthEntry> {
-    // Both halves of a configuration that is being changed.
-    let halves = volume
-        .segments
-        .iter()
-        .flat_map(|segment| [ReplicaRole::Outgoing, ReplicaRole::Incoming].map(|role| count(segment, role)));
-    let (good, voters) = halves.min_by_key(|(good, voters)| (*good >= quorum::majority(*voters), *good))?;
+    let is_usable =
+        |copy: &api::Replica| matches!(copy.health(), ReplicaHealth::InSync | ReplicaHealth::Unknown);
+    let tallies = volume.segments.iter().flat_map(halves).map(|half| Tally::of(half, is_usable));
+    let worst @ Tally { good, .. } = tallies.min_by_key(|tally| (tally.has_majority(), tally.good))?;
     let message =
         format!("{good} of {} copies are usable: see `quoin volume show {}`", volume.replicas, volume.name);
-    if good < quorum::majority(voters) {
+    if !worst.has_majority() {
         return Some(entry(VolumeHealthErrorType::Inaccessible, "NoMajority", message));
     }
     if let Some(stalled) =
@@ -66,16 +64,6 @@ fn copies(volume: &api::Volume) -> Option<VolumeHealthEntry> {
     }
     (good < volume.replicas as usize)
         .then(|| entry(VolumeHealthErrorType::Degraded, "CopiesMissing", message))
-}
-
-/// How many voters are usable, and how many there are.
-fn count(segment: &api::Segment, role: ReplicaRole) -> (usize, usize) {
-    let voters =
-        segment.replicas.iter().filter(|replica| [ReplicaRole::Voter, role].contains(&replica.role()));
-    let good = voters
-        .clone()
-        .filter(|replica| matches!(replica.health(), ReplicaHealth::InSync | ReplicaHealth::Unknown));
-    (good.count(), voters.count())
 }
 
 fn entry(status: VolumeHealthErrorType, reason: &str, message: String) -> VolumeHealthEntry {

@@ -8,7 +8,7 @@ use crate::failure::Failure;
 use crate::view::{Report, words};
 use clap::Args;
 use quoin_api::v1::{Node, NodeHealth, Remedy, RemoveNodeRequest, Replica, ReplicaRole, Segment, Volume};
-use quoin_types::quorum;
+use quoin_cluster::majority::Tally;
 use std::io::{self, IsTerminal};
 
 #[derive(Debug, Args)]
@@ -84,15 +84,11 @@ fn votes(replica: &Replica) -> bool {
     matches!(replica.role(), ReplicaRole::Voter | ReplicaRole::Incoming | ReplicaRole::Outgoing)
 }
 
-fn voters(segment: &Segment) -> impl Iterator<Item = &Replica> {
-    segment.replicas.iter().filter(|replica| votes(replica))
-}
-
 /// Whether some segment has no majority left without this node, from which a new copy could be made.
 fn is_lost_without(volume: &Volume, node: u64) -> bool {
     served(volume).filter(|segment| segment.change.is_none()).any(|segment| {
-        let (all, others) = (voters(segment).count(), voters(segment).filter(|r| r.node != node).count());
-        others < quorum::majority(all)
+        let voters = segment.replicas.iter().filter(|replica| votes(replica));
+        !Tally::of(voters, |voter| voter.node != node).has_majority()
     })
 }
 
