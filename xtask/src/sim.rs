@@ -1,7 +1,10 @@
 //! `cargo xtask sim`: runs the simulator in an optimized build. Also runs the seeds for `cargo xtask test`.
 
 use crate::{threads, workspace};
+use std::collections::BTreeSet;
+use std::fs;
 use std::num::NonZero;
+use std::path::Path;
 use std::process::Command;
 use std::thread;
 
@@ -32,6 +35,8 @@ pub(crate) const SEEDS: &[(&str, &str)] = &[
     ("slow", "10"),
 ];
 
+const REGRESSIONS: &str = "crates/testing/simulator/seeds.txt";
+
 /// Runs the simulator with these arguments.
 pub(crate) fn run(arguments: &[&str]) -> Result<(), String> {
     let mut command =
@@ -39,34 +44,83 @@ pub(crate) fn run(arguments: &[&str]) -> Result<(), String> {
     workspace::run(command.args(arguments))
 }
 
-/// Runs the seeds that once found a bug and those of [`SEEDS`], on processors that have nothing else to do. All scenarios
-/// run, even if one fails. Returns the output, too. The program is the one that the tests' build has left behind: it is
-/// slower than with [`run`], but that costs less time than another build.
+/// Runs the entries of [`REGRESSIONS`] and the seeds of [`SEEDS`], on processors that have nothing else to do, and checks
+/// that they reach every mark. All scenarios run, even if one fails. Returns the output, too. The program is the one that
+/// the tests' build has left behind: it is slower than with [`run`], but that costs less time than another build.
 pub(crate) fn check() -> (String, Result<(), String>) {
-    let mut runs = vec![vec!["--regressions", "crates/testing/simulator/seeds.txt"]];
+    let mut runs = vec![vec!["--regressions", REGRESSIONS]];
     for (scenario, seeds) in SEEDS {
         runs.push(vec!["--scenario", scenario, "--seed", "0", "--seeds", seeds]);
     }
     let processors = thread::available_parallelism().map_or(1, NonZero::get);
     let done = threads::map(&runs, processors, |arguments| simulate(arguments));
     let failed = done.iter().filter(|(_, has_passed)| !has_passed).count();
-    let output = done.into_iter().map(|(output, _)| output).collect();
+    let output: String = done.into_iter().map(|(output, _)| output).collect();
+    let (marks, others): (Vec<&str>, Vec<&str>) = output.lines().partition(|line| line.starts_with("mark "));
+    let reached = marks.iter().filter_map(|line| line.split(' ').nth(1)).collect();
     let result = match failed {
-        0 => Ok(()),
+        0 => marks_below(&workspace::root().join("crates")).and_then(|marks| check_marks(&marks, &reached)),
         failed => Err(format!("{failed} runs failed: see above for the seeds and how to repeat them")),
     };
-    (output, result)
+    (others.join("\n") + "\n", result)
+}
+
+fn check_marks(marks: &[String], reached: &BTreeSet<&str>) -> Result<(), String> {
+    let missed: Vec<&str> = marks.iter().map(String::as_str).filter(|mark| !reached.contains(mark)).collect();
+    if missed.is_empty() {
+        return Ok(());
+    }
+    Err(format!(
+        "no seed reaches these marks: {}\n\
+         Find a seed for each with `cargo xtask sim --scenario SCENARIO --mark MARK`, and add it to {REGRESSIONS}",
+        missed.join(", ")
+    ))
+}
+
+/// The marks in all Rust files below a directory.
+fn marks_below(dir: &Path) -> Result<Vec<String>, String> {
+    let mut marks = Vec::new();
+    for entry in fs::read_dir(dir).map_err(workspace::at(dir))? {
+        let path = entry.map_err(workspace::at(dir))?.path();
+        if path.is_dir() {
+            marks.extend(marks_below(&path)?);
+        } else if path.extension().is_some_and(|extension| extension == "rs") {
+            marks.extend(marks_in(&workspace::read(&path)?));
+        }
+    }
+    Ok(marks)
+}
+
+/// The marks in a source text, without those that comments mention.
+fn marks_in(text: &str) -> Vec<String> {
+    let code: String = text.lines().filter(|line| !line.trim_start().starts_with("//")).collect();
+    let name = |call: &str| Some(call.trim_start().strip_prefix('"')?.split_once('"')?.0.to_owned());
+    code.split("mark!(").skip(1).filter_map(name).collect()
 }
 
 /// Runs the simulator that was built. Returns its output, and whether nothing failed.
 fn simulate(arguments: &[&str]) -> (String, bool) {
     let binary = workspace::built("quoin-sim");
-    match workspace::when_idle(Command::new(&binary).args(arguments).current_dir(workspace::root())).output()
-    {
+    let mut command = Command::new(&binary);
+    command.args(arguments).arg("--marks").current_dir(workspace::root());
+    match workspace::when_idle(&command).output() {
         Ok(ran) => {
             let output = [ran.stdout, ran.stderr].concat();
             (String::from_utf8_lossy(&output).into_owned(), ran.status.success())
         }
         Err(error) => (format!("{} cannot be started: {error}\n", binary.display()), false),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_mark_that_no_seed_reaches_fails_the_check() {
+        let marks = marks_in("/// mark!(\"comment\")\nmark!(\"a.b\");\nquoin_types::mark!(\n    \"c.d\"\n);");
+        assert_eq!(marks, ["a.b", "c.d"]);
+        assert_eq!(check_marks(&marks, &["a.b", "c.d"].into()), Ok(()));
+        assert!(check_marks(&marks, &["a.b"].into()).unwrap_err().contains("marks: c.d\n"));
     }
 }

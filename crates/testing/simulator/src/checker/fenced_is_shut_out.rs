@@ -10,8 +10,11 @@ pub(crate) struct Fences(BTreeMap<u64, Nanos>);
 
 impl Fences {
     pub(super) fn volume_is(&mut self, volume: &Volume, now: Nanos) {
-        if volume.access == Access::Guarded {
-            self.0.entry(volume.epoch.0).or_insert(now);
+        if volume.access == Access::Guarded && !self.0.contains_key(&volume.epoch.0) {
+            if volume.attachment.as_ref().is_some_and(|attachment| attachment.purpose.is_steward()) {
+                quoin_types::mark!("steward.completes_fence");
+            }
+            self.0.insert(volume.epoch.0, now);
         }
     }
 

@@ -35,6 +35,9 @@ impl VolumeObserver {
         self.windows.volume_is(volume, now);
         // Only a loss that users can learn of excuses a missing write, whether a steward found it or a client's gateway.
         if let Some(lossy) = volume.attachment.as_ref().filter(|attachment| attachment.lossy) {
+            if lossy.purpose.is_steward() {
+                quoin_types::mark!("steward.finds_lost_writes");
+            }
             self.history.push_lossy(lossy.epoch.0);
         }
     }

@@ -109,6 +109,7 @@ impl World {
 
     /// Lets the operator wipe a disk, as the managers' refusal says.
     fn wipe_refused(&mut self, index: usize, disk: DiskId) {
+        quoin_types::mark!("operator.wipes_refused_disk");
         self.trace.line(self.now, || format!("the refused disk of node {index} is wiped"));
         self.kill(Process::Node(index), CHECK_AGAIN);
         let process = &mut self.nodes[index];

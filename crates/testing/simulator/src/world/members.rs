@@ -75,6 +75,7 @@ impl World {
         if self.managers.are_complete() || !self.managers.are_all_admitted() {
             return;
         }
+        quoin_types::mark!("managers.lost_member_readmitted");
         self.managers.lost = None;
         self.trace.line(self.now, || "all managers are members again".to_owned());
         // The critical moment: the leader may take with it what only it knows.
