@@ -8,7 +8,7 @@ use crate::package::{self, Build};
 use crate::threads::join;
 use crate::tools::{self, conda};
 use crate::workspace::{self, PROFILE};
-use crate::{chart, lint, released, sim};
+use crate::{chart, lint, mutants, released, sim};
 use std::thread::{self, ScopedJoinHandle};
 use steps::{Outcome, check, step, summarize};
 
@@ -20,7 +20,9 @@ pub(crate) fn run() -> bool {
     summarize(|| {
         check("the project's own lints", lint::run)
             .and(check("format", || workspace::run(&mut workspace::cargo(&["fmt", "--all", "--check"]))))
-            .and(prepare().and_then(|| check("dependencies", deny).and(test())))
+            .and(prepare().and_then(|| {
+                check("dependencies", deny).and(check("canaries", mutants::canaries)).and(test())
+            }))
     })
 }
 

@@ -1,6 +1,7 @@
 //! Makes a copy of the workspace with every mutant in it as a switch. Unchanged files are not written again, so that
 //! cargo rebuilds only what has changed.
 
+use crate::workspace;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io;
@@ -17,11 +18,12 @@ use std::sync::OnceLock;
 
 static NAME: OnceLock<String> = OnceLock::new();
 
-/// Whether the mutant of this name is.
+/// Whether the mutant of this name is switched on.
 pub fn is(name: &str) -> bool {
     NAME.get_or_init(|| std::env::var(\"QUOIN_MUTANT\").unwrap_or_default()) == name
 }
 ";
+const MANIFEST: &str = "Cargo.toml";
 const TYPES: &str = "crates/base/types/src/lib.rs";
 const TYPES_FROM: &str = "pub mod limits;\n";
 /// This makes the switch's path the same in all crates, including its own.
@@ -38,7 +40,18 @@ pub(super) fn make(root: &Path, to: &Path, mut changed: BTreeMap<String, String>
     }
     changed.insert(TYPES.into(), types.replacen(TYPES_FROM, TYPES_TO, 1));
     changed.insert(SWITCH_FILE.into(), SWITCH.into());
+    changed.insert(MANIFEST.into(), unoptimized(&workspace::read(&root.join(MANIFEST))?));
     mirror(root, to, &changed).map_err(|error| format!("the copy in {}: {error}", to.display()))
+}
+
+/// The manifest without the optimization of our own crates, and of raft, which depends on two of them. That saves time,
+/// because the canaries run few seeds. It also changes the file names of those crates, so that the canaries' build
+/// overwrites nothing in the directory that it shares with the tests' build.
+fn unoptimized(manifest: &str) -> String {
+    let optimizes = |line: &str| {
+        line.starts_with("raft.opt-level") || line.starts_with("quoin-") && line.contains(".opt-level")
+    };
+    manifest.lines().filter(|line| !optimizes(line)).flat_map(|line| [line, "\n"]).collect()
 }
 
 fn mirror(root: &Path, to: &Path, changed: &BTreeMap<String, String>) -> io::Result<()> {
@@ -91,7 +104,15 @@ mod tests {
 
     #[test]
     fn the_switch_can_be_inserted() {
-        let types = fs::read_to_string(crate::workspace::root().join(TYPES)).unwrap();
+        let types = fs::read_to_string(workspace::root().join(TYPES)).unwrap();
         assert_eq!(types.matches(TYPES_FROM).count(), 1);
+    }
+
+    #[test]
+    fn the_copy_is_not_optimized() {
+        let manifest = workspace::read(&workspace::root().join(MANIFEST)).unwrap();
+        for name in ["quoin-types.opt-level", "raft.opt-level"] {
+            assert!(manifest.contains(name) && !unoptimized(&manifest).contains(name), "{name}");
+        }
     }
 }

@@ -3,13 +3,15 @@
 //! `crates/testing/simulator/mutants/` lists the source text that each bug replaces. All replacements are applied to one copy
 //! of the sources, as switches. So the simulator is built only once, and an environment variable says which bug it has.
 //! First it runs without a bug and must find nothing; then it runs with each bug until a seed fails.
+//!
+//! `cargo xtask test` does the same for a few bugs, the canaries.
 
 mod copy;
 mod table;
 
 pub(crate) use table::check;
 
-use crate::{clock, workspace};
+use crate::{clock, threads, workspace};
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -21,8 +23,12 @@ const SOUND_SEEDS: u64 = 200;
 /// The most seeds that are run for a mutant, unless `--seeds` is given.
 pub(crate) const SEEDS: u64 = 1000;
 
+/// The most seeds that are run for a canary. The first few should find it, because its build is not optimized.
+const CANARY_SEEDS: u64 = 30;
+
 /// Parts of the simulator's messages, and the checkers that they come from. The first match counts.
-const CHECKERS: [(&str, &str); 29] = [
+const CHECKERS: [(&str, &str); 30] = [
+    ("but shows up in volume", "volumes are isolated"),
     ("no order explains", "linearizable"),
     ("zeroes were read", "linearizable"),
     ("is acknowledged at", "acknowledged is on a majority"),
@@ -49,7 +55,7 @@ const CHECKERS: [(&str, &str); 29] = [
     ("works again", "liveness: everything works again"),
     ("the steward of epoch", "stewards serve nobody"),
     ("is still a member", "no amnesia"),
-    ("goes on alone", "survivors are whole"),
+    ("continues alone", "survivors are whole"),
     ("which nobody wants", "no space leak"),
     ("a panic:", "an assertion"),
 ];
@@ -81,7 +87,7 @@ pub(crate) fn run(only: Option<&str>, seeds: u64) -> Result<(), String> {
     if mutants.is_empty() {
         return Err("there is no such mutant".into());
     }
-    let binary = build(&root, &table)?;
+    let binary = build_optimized(&copy_sources(&root, &table)?)?;
     let mut wrong = Vec::new();
     match simulate(&binary, "", "default", 0, SOUND_SEEDS)? {
         None => println!("without a mutant {SOUND_SEEDS} seeds pass\n"),
@@ -103,15 +109,48 @@ pub(crate) fn run(only: Option<&str>, seeds: u64) -> Result<(), String> {
     if wrong.is_empty() { Ok(()) } else { Err(wrong.join("\n")) }
 }
 
-/// Builds the simulator with all mutants in it, and returns the path of the binary.
-fn build(root: &Path, table: &Table) -> Result<PathBuf, String> {
-    let target = std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| root.join("target"), PathBuf::from);
-    let place = target.join("mutants");
-    let sources = place.join("sources");
+/// Checks that the simulator finds the canaries, and that all other mutants compile.
+pub(crate) fn canaries() -> Result<(), String> {
+    let root = workspace::root();
+    let table = Table::read(&root)?;
+    let canaries: Vec<&Mutant> = table.mutants.iter().filter(|mutant| mutant.canary).collect();
+    if canaries.is_empty() {
+        return Err("no mutant is a canary".into());
+    }
+    let binary = build_quickly(&copy_sources(&root, &table)?)?;
+    let outcomes = threads::map(&canaries, canaries.len(), |canary| hunt(&binary, canary, CANARY_SEEDS));
+    for (Mutant { name, .. }, outcome) in canaries.into_iter().zip(outcomes) {
+        let Outcome { found, seeds, time } = outcome?;
+        let by = found.ok_or_else(|| format!("{seeds} seeds do not find the deliberate bug {name}"))?;
+        println!("{name} is found after {seeds} seeds and {:.1} s: {by}", time.as_secs_f64());
+    }
+    Ok(())
+}
+
+/// Copies the sources with all mutants in them, and returns the copy's directory.
+fn copy_sources(root: &Path, table: &Table) -> Result<PathBuf, String> {
+    let sources = workspace::target().join("mutants/sources");
     copy::make(root, &sources, table.apply(root)?)?;
+    Ok(sources)
+}
+
+/// Builds the copy's simulator for many seeds, and returns the path of the binary.
+fn build_optimized(sources: &Path) -> Result<PathBuf, String> {
+    let target = sources.with_file_name("build");
     let mut cargo = workspace::cargo(&["build", "--release", "--quiet", "--package", "quoin-simulator"]);
-    workspace::run(cargo.current_dir(&sources).env("CARGO_TARGET_DIR", place.join("build")))?;
-    Ok(place.join("build/release/quoin-sim"))
+    workspace::run(cargo.current_dir(sources).env("CARGO_TARGET_DIR", &target))?;
+    Ok(target.join("release/quoin-sim"))
+}
+
+/// Builds the copy's simulator with the third-party crates of the tests' build, and returns the path of the binary.
+fn build_quickly(sources: &Path) -> Result<PathBuf, String> {
+    let target = sources.with_file_name("canaries");
+    let mut cargo = workspace::cargo(&["build", "--quiet", "--profile", workspace::PROFILE]);
+    // With the whole workspace and any test selected, cargo gives those crates the same features as in the tests' build.
+    cargo.args(["--workspace", "--bin", "quoin-sim", "--test", "repeat"]);
+    cargo.env("CARGO_BUILD_BUILD_DIR", workspace::target()).env("CARGO_TARGET_DIR", &target);
+    workspace::run(cargo.current_dir(sources).env_remove("CARGO_BUILD_TARGET"))?;
+    Ok(target.join(workspace::PROFILE).join("quoin-sim"))
 }
 
 /// Runs seeds with a mutant until one fails that passes without it.

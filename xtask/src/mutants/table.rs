@@ -1,14 +1,13 @@
 //! Reads the table of deliberate bugs and applies them to the sources.
 
+use crate::workspace;
 use serde::Deserialize;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// Where the table is.
 const FOLDER: &str = "crates/testing/simulator/mutants";
-/// The files of the table.
-const PARTS: [&str; 7] = ["stream", "attach", "resync", "configuration", "snapshots", "disk", "iscsi"];
 /// Stands in a new text for the condition that the mutant is switched on.
 const SWITCH: &str = "MUTANT";
 
@@ -32,6 +31,9 @@ pub(super) struct Mutant {
     /// The simulator's scenario to run.
     #[serde(default = "default_scenario")]
     pub(super) scenario: String,
+    /// Whether `cargo xtask test` checks that the simulator finds it.
+    #[serde(default)]
+    pub(super) canary: bool,
     #[serde(rename = "edit")]
     edits: Vec<Edit>,
 }
@@ -49,13 +51,16 @@ fn default_scenario() -> String {
 }
 
 impl Table {
-    /// Reads the table.
+    /// Reads all files of the table.
     pub(super) fn read(root: &Path) -> Result<Self, String> {
+        let folder = root.join(FOLDER);
+        let files =
+            fs::read_dir(&folder).and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());
+        let files: BTreeSet<PathBuf> = files.map_err(workspace::at(&folder))?;
         let mut mutants = Vec::new();
-        for part in PARTS {
-            let file = format!("{FOLDER}/{part}.toml");
-            let text = fs::read_to_string(root.join(&file)).map_err(|error| format!("{file}: {error}"))?;
-            let part: Self = toml::from_str(&text).map_err(|error| format!("{file}: {error}"))?;
+        for file in files.iter().filter(|file| file.extension().is_some_and(|extension| extension == "toml"))
+        {
+            let part: Self = toml::from_str(&workspace::read(file)?).map_err(workspace::at(file))?;
             mutants.extend(part.mutants);
         }
         Ok(Self { mutants })
@@ -65,15 +70,15 @@ impl Table {
     /// fit.
     pub(super) fn apply(&self, root: &Path) -> Result<BTreeMap<String, String>, String> {
         let mut files = BTreeMap::new();
-        let mut breaches = Vec::new();
+        let mut problems = Vec::new();
         for mutant in &self.mutants {
             for edit in &mutant.edits {
                 if let Err(problem) = edit.apply(root, &mutant.name, &mut files) {
-                    breaches.push(format!("{FOLDER}: {}: {}: {problem}", mutant.name, edit.file));
+                    problems.push(format!("{FOLDER}: {}: {}: {problem}", mutant.name, edit.file));
                 }
             }
         }
-        if breaches.is_empty() { Ok(files) } else { Err(breaches.join("\n")) }
+        if problems.is_empty() { Ok(files) } else { Err(problems.join("\n")) }
     }
 }
 
@@ -129,6 +134,6 @@ mod tests {
 
     #[test]
     fn every_edit_fits_the_sources() {
-        check(&crate::workspace::root()).unwrap();
+        check(&workspace::root()).unwrap();
     }
 }
