@@ -7,7 +7,7 @@ use std::fmt;
 /// times, because a disk may handle the blocks of a request in any order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Operation {
-    /// The client that asked, for information only: it may have several requests under way.
+    /// The client that asked, for information only: it may have several requests in flight.
     pub client: u64,
     /// The epoch of the client's attachment, or 0 if unknown. It matters only with lossy attachments.
     pub epoch: u64,

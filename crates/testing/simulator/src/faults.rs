@@ -444,7 +444,7 @@ impl World {
         }
     }
 
-    /// Ends all faults for good, except that lost nodes stay away until [`World::find_lost_nodes`].
+    /// Ends all faults for good, except that lost nodes stay away until [`World::start_lost_nodes`].
     pub(crate) fn heal(&mut self) {
         self.healed = true;
         self.end_plan();

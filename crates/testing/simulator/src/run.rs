@@ -97,7 +97,7 @@ fn play(world: &mut World, healed_ns: &mut Nanos) -> Result<(), String> {
         outlive_defects(world)?;
     }
     rebuild(world)?;
-    world.find_lost_nodes();
+    world.start_lost_nodes();
     if world.setup.fills {
         make_room(world)?;
     }
@@ -156,10 +156,10 @@ fn outlive_defects(world: &mut World) -> Result<(), String> {
 /// Waits until the managers have rebuilt the copies of a lost node by themselves, if they do that soon.
 fn rebuild(world: &mut World) -> Result<(), String> {
     let is_awaited = world.setup.replace_after.as_nanos() < HEALING_MAX.into();
-    if is_awaited && world.nodes.iter().any(|process| process.held) {
+    if is_awaited && world.nodes.iter().any(|process| process.is_kept_down) {
         until(world, HEALING_MAX, "the copies of a lost node are not rebuilt", |world| {
             let is_lost = |replica: &Replica| {
-                world.nodes.iter().any(|process| process.held && process.id() == replica.node)
+                world.nodes.iter().any(|process| process.is_kept_down && process.id() == replica.node)
             };
             !world.managers.segments().flat_map(Segment::voters).any(is_lost)
         })?;

@@ -62,8 +62,8 @@ pub fn check(history: &History) -> Result<(), Box<Violation>> {
         for part in parts(history) {
             let since = (part.from > 0).then_some(part.from);
             let block = of_block[0].block;
-            let judged = register(of_block, part).check();
-            judged.map_err(|reason| Violation { block, since, reason: *reason })?;
+            let checked = register(of_block, part).check();
+            checked.map_err(|reason| Violation { block, since, reason: *reason })?;
         }
     }
     Ok(())

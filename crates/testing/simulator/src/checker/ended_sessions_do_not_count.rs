@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn what_an_ended_session_told_counts_only_as_far_as_it_is_durable() {
+    fn what_an_ended_session_delivery_counts_only_as_far_as_it_is_durable() {
         let mut scene = Scene::new();
         scene.hears(1, 5, 4);
         scene.counted.ended(0, NodeId(1));

@@ -140,7 +140,7 @@ impl Observer {
     }
 
     /// A gateway sends a message to a storage node.
-    pub(crate) fn gateway_says(&mut self, message: &Message, now: Nanos) {
+    pub(crate) fn gateway_sends(&mut self, message: &Message, now: Nanos) {
         self.survivors.says(message);
         match message {
             Message::Open(open) => {
@@ -179,7 +179,7 @@ impl Observer {
     }
 
     /// A gateway receives a message from a storage node.
-    pub(crate) fn gateway_hears(&mut self, gateway: usize, node: NodeId, message: &Message, now: Nanos) {
+    pub(crate) fn gateway_receives(&mut self, gateway: usize, node: NodeId, message: &Message, now: Nanos) {
         self.counted.heard(gateway, node, message, &self.segments, &self.configurations);
         match message {
             Message::Positions(positions) => {
@@ -199,8 +199,8 @@ impl Observer {
     }
 
     /// A storage node sends a message.
-    pub(crate) fn node_says(&mut self, process: &NodeProcess, message: &Message) {
-        self.copies.node_says(message);
+    pub(crate) fn node_sends(&mut self, process: &NodeProcess, message: &Message) {
+        self.copies.node_sends(message);
         match message {
             Message::Positions(positions) => {
                 for position in &positions.replicas {

@@ -26,7 +26,7 @@ impl Copies {
         *known = (sent.epoch, sent.seq).max(*known);
     }
 
-    pub(super) fn node_says(&mut self, message: &Message) {
+    pub(super) fn node_sends(&mut self, message: &Message) {
         let mut has = |replica, epoch, seq| {
             let known = self.durable.entry(replica).or_default();
             *known = (epoch, seq).max(*known);

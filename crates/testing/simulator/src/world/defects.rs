@@ -70,7 +70,7 @@ impl World {
             process.capacity_bytes *= self.fault_random.pick(&[1, 2, 8]);
         }
         if let Some(late) = self.nodes.last_mut() {
-            late.held = true;
+            late.is_kept_down = true;
         }
     }
 
@@ -85,7 +85,7 @@ impl World {
         if let Some(defect) = self.fault_random.pick(&defects) {
             self.begin_defect(late, defect);
         }
-        self.find_lost_nodes();
+        self.start_lost_nodes();
         if let Some(every) = self.fault_random.pick(&[None, Some(100 * MILLISECOND), Some(SECOND / 2)]) {
             self.rotation = Some(Rotation { every, round: 0 });
             self.rotate();

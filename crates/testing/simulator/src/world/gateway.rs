@@ -83,7 +83,7 @@ pub(crate) struct Running {
     /// Whether the next event is followed by a check for news.
     awaits_news: bool,
     /// Attachments that have not been available yet, so that their reports are not final about losses.
-    unjudged: BTreeSet<VolumeId>,
+    unchecked: BTreeSet<VolumeId>,
     generations: BTreeMap<VolumeId, UsedGenerations>,
 }
 
@@ -190,7 +190,7 @@ impl World {
             tick: None,
             heartbeat_timer: 0,
             awaits_news: false,
-            unjudged: BTreeSet::new(),
+            unchecked: BTreeSet::new(),
             generations: BTreeMap::new(),
         });
         self.watch(Process::Gateway(index));
@@ -224,16 +224,16 @@ impl World {
         let outputs = running.core.outputs();
         self.arm_gateway_tick(index);
         self.gateway_may_have_news(index);
-        self.judge_attachments(index);
+        self.check_attachments(index);
         self.carry_out_gateway(index, outputs);
         self.run_targets(index);
         Some(result)
     }
 
     /// Tells the observer of a lossy attachment (rule A2) before it serves.
-    fn judge_attachments(&mut self, index: usize) {
-        let Some(Running { core, unjudged, .. }) = self.gateways[index].running.as_mut() else { return };
-        unjudged.retain(|volume| {
+    fn check_attachments(&mut self, index: usize) {
+        let Some(Running { core, unchecked, .. }) = self.gateways[index].running.as_mut() else { return };
+        unchecked.retain(|volume| {
             let Some(report) = core.report(*volume) else { return false };
             if report.lossy && report.available {
                 self.observer.attachment_begins_lossy(*volume, report.epoch);
@@ -297,7 +297,7 @@ impl World {
                     if let Some(conn) = running.links.session_with(node) {
                         outboxes.entry(conn).or_default().push(&message);
                     }
-                    self.observer.gateway_says(&message, self.now);
+                    self.observer.gateway_sends(&message, self.now);
                     if matches!(message, Message::Read(_)) {
                         self.last_reader = Some(node);
                     }

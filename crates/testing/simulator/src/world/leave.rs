@@ -27,7 +27,7 @@ impl World {
     /// Ends a node until everything is healed, so that the managers take it for gone for good. Does this to one node at
     /// most, and only if its copies can be rebuilt, or every volume may continue with one of two (rule C3).
     pub(crate) fn lose_node(&mut self, index: usize) {
-        let is_lost = self.nodes.iter().any(|process| process.held);
+        let is_lost = self.nodes.iter().any(|process| process.is_kept_down);
         let is_survivable =
             self.volumes.values().all(|volume| volume.setup.min_replicas == 1) || self.may_lose_disk(index);
         if is_lost || !is_survivable {
@@ -35,7 +35,7 @@ impl World {
         }
         self.trace.line(self.now, || format!("node {index} does not come back"));
         self.kill(Process::Node(index), 0);
-        self.nodes[index].held = true;
+        self.nodes[index].is_kept_down = true;
     }
 
     /// Has a node drained for a while.
@@ -55,9 +55,9 @@ impl World {
     }
 
     /// Starts the nodes that were lost.
-    pub(crate) fn find_lost_nodes(&mut self) {
+    pub(crate) fn start_lost_nodes(&mut self) {
         for index in 0..self.nodes.len() {
-            if std::mem::replace(&mut self.nodes[index].held, false) {
+            if std::mem::replace(&mut self.nodes[index].is_kept_down, false) {
                 self.kill(Process::Node(index), 0);
             }
         }

@@ -171,7 +171,7 @@ impl Managers {
 
 /// What the managers send a process.
 #[derive(Clone, Debug)]
-pub(crate) enum Told {
+pub(crate) enum Delivery {
     /// A call with its answer, or with none if the call was abandoned.
     Answer(Box<Request>, Option<Box<Answer>>),
     NodeView(v1::ReplicaAssignments),
@@ -397,7 +397,7 @@ impl World {
             Request::NodeHeartbeat(_) | Request::GatewayHeartbeat(_) => 1,
             Request::RegisterNode(_) | Request::ReportReplicas(_) => u64::MAX,
             // Without an open node, lost copies might have no place.
-            Request::SetNodeMode(asked) if asked.mode() == v1::NodeMode::Open => u64::MAX,
+            Request::SetNodeMode(request) if request.mode() == v1::NodeMode::Open => u64::MAX,
             _ => ATTEMPTS_MAX,
         };
         call.member = member.unwrap_or(another);
@@ -411,24 +411,24 @@ impl World {
     fn end_call(&mut self, number: u64, answer: Option<Box<Answer>>) {
         let Some(call) = self.managers.calls.remove(&number) else { return };
         let (caller, incarnation) = (call.caller, call.incarnation);
-        let told = Told::Answer(Box::new(call.request), answer);
-        self.queue.push(self.now, Event::Told { caller, incarnation, told });
+        let delivery = Delivery::Answer(Box::new(call.request), answer);
+        self.queue.push(self.now, Event::FromManagers { caller, incarnation, delivery });
     }
 
-    pub(super) fn on_told(&mut self, who: Process, incarnation: u64, told: Told) {
+    pub(super) fn on_delivery(&mut self, who: Process, incarnation: u64, delivery: Delivery) {
         if self.incarnation_of(who) != incarnation {
             return;
         }
-        match (who, told) {
-            (Process::Node(index), Told::Answer(request, answer)) => {
+        match (who, delivery) {
+            (Process::Node(index), Delivery::Answer(request, answer)) => {
                 self.node_is_answered(index, &request, answer);
             }
-            (Process::Node(index), Told::NodeView(view)) => self.node_sees(index, &view),
-            (Process::Gateway(index), Told::Answer(request, answer)) => {
+            (Process::Node(index), Delivery::NodeView(view)) => self.node_sees(index, &view),
+            (Process::Gateway(index), Delivery::Answer(request, answer)) => {
                 self.gateway_is_answered(index, &request, answer);
             }
-            (Process::Gateway(index), Told::GatewayView(view)) => self.gateway_sees(index, &view),
-            (_, Told::Answer(_, Some(answer))) => {
+            (Process::Gateway(index), Delivery::GatewayView(view)) => self.gateway_sees(index, &view),
+            (_, Delivery::Answer(_, Some(answer))) => {
                 self.trace.line(self.now, || format!("the operator is answered: {answer:?}"));
             }
             _ => {}
@@ -466,27 +466,27 @@ impl World {
         if watcher.incarnation != process.incarnation {
             watcher = Watcher { incarnation: process.incarnation, seen: None, ..watcher };
         }
-        let Some((revision, told)) = self.news_for(who, member, watcher.seen) else { return };
+        let Some((revision, delivery)) = self.news_for(who, member, watcher.seen) else { return };
         let delay = self.network.call_delay();
         watcher.seen = Some(revision);
         watcher.arrival = watcher.arrival.max(self.now + delay);
         self.managers.watchers.insert(who, watcher);
-        self.queue.push(watcher.arrival, Event::Told { caller: who, incarnation, told });
+        self.queue.push(watcher.arrival, Event::FromManagers { caller: who, incarnation, delivery });
     }
 
-    fn news_for(&self, who: Process, member: &Member, seen: Option<u64>) -> Option<(u64, Told)> {
+    fn news_for(&self, who: Process, member: &Member, seen: Option<u64>) -> Option<(u64, Delivery)> {
         match who {
             Process::Node(index) => {
                 let identity = *self.nodes[index].node.as_ref()?.identity();
                 let revision = member.state().node_revision(identity.node);
                 (seen != Some(revision))
-                    .then(|| (revision, Told::NodeView(member.node_view(identity.node, identity.disk))))
+                    .then(|| (revision, Delivery::NodeView(member.node_view(identity.node, identity.disk))))
             }
             Process::Gateway(index) => {
                 let name = &self.gateways[index].name;
                 let revision = member.state().gateway_revision(name);
                 (seen != Some(revision))
-                    .then(|| (revision, Told::GatewayView(Box::new(member.gateway_view(name)))))
+                    .then(|| (revision, Delivery::GatewayView(Box::new(member.gateway_view(name)))))
             }
             _ => None,
         }

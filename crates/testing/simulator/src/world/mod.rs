@@ -38,7 +38,7 @@ use bytes::Bytes;
 use defects::Rotation;
 use gateway::{Due, GatewayProcess};
 use lost::{CHECK_AGAIN, LostDisks};
-use manager::{MEMBERS, Managers, Told};
+use manager::{Delivery, MEMBERS, Managers};
 use network::{ConnId, Network};
 use plan::ActivePlan;
 use quoin_cluster_manager::member::{Answer, Greeted, OutboundMessage};
@@ -81,7 +81,7 @@ pub(crate) enum Event {
     /// No manager has answered in time.
     CallTimeout { call: u64, attempt: u64 },
     /// A process receives an answer or a view from the managers.
-    Told { caller: Process, incarnation: u64, told: Told },
+    FromManagers { caller: Process, incarnation: u64, delivery: Delivery },
     /// A manager looks for news to send to a process that watches it.
     Watch { who: Process, incarnation: u64 },
     /// A storage node reports to the managers.
@@ -121,7 +121,7 @@ impl Event {
             Event::CallArrives { call, attempt } => (22, *call as usize, *attempt as usize),
             Event::CallAnswered { manager, ticket, .. } => (23, *manager, *ticket as usize),
             Event::CallTimeout { call, attempt } => (24, *call as usize, *attempt as usize),
-            Event::Told { incarnation, .. } => (14, *incarnation as usize, 0),
+            Event::FromManagers { incarnation, .. } => (14, *incarnation as usize, 0),
             Event::Watch { incarnation, .. } => (15, *incarnation as usize, 0),
             Event::NodeHeartbeat { node, .. } => (25, *node, 0),
             Event::ClientAct { client, timer } => (16, *client, *timer as usize),
@@ -287,7 +287,9 @@ impl World {
             Event::CallArrives { call, attempt } => self.on_call_arrives(call, attempt),
             Event::CallAnswered { manager, ticket, answer } => self.on_call_answered(manager, ticket, answer),
             Event::CallTimeout { call, attempt } => self.on_call_timeout(call, attempt),
-            Event::Told { caller, incarnation, told } => self.on_told(caller, incarnation, told),
+            Event::FromManagers { caller, incarnation, delivery } => {
+                self.on_delivery(caller, incarnation, delivery);
+            }
             Event::Watch { who, incarnation } => self.on_watch(who, incarnation),
             Event::NodeHeartbeat { node, incarnation } => self.node_heartbeat(node, incarnation),
             Event::ClientAct { client, timer } => self.client_act(client, timer),
@@ -307,7 +309,7 @@ impl World {
             Event::NodeTick { node, .. } | Event::Job { node, .. } | Event::PullTimeout { node, .. } => {
                 Some(Process::Node(*node))
             }
-            Event::Told { caller, .. } => Some(*caller),
+            Event::FromManagers { caller, .. } => Some(*caller),
             Event::NodeHeartbeat { node, .. } => Some(Process::Node(*node)),
             Event::ManagerTick { manager, .. } => Some(Process::Manager(*manager)),
             Event::ManagerMessage { message, .. } => {

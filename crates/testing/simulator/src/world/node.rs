@@ -4,7 +4,7 @@
 use super::frames::{Inbox, Outbox, brief, frame};
 use super::manager::{HEARTBEAT, is_refused, reply};
 use super::network::{CALLED, CALLER, ConnId};
-use super::rolled_back::Past;
+use super::rolled_back::Rollback;
 use super::{Defect, Event, Machine, Process, World};
 use crate::checker::never_stalled;
 use crate::clock::Clock;
@@ -92,7 +92,7 @@ struct Volatile {
 }
 
 impl Volatile {
-    /// Whether no start is under way.
+    /// Whether no start is in progress.
     fn is_idle(&self) -> bool {
         self.unopened.is_none() && self.opened.is_none()
     }
@@ -106,7 +106,7 @@ pub(crate) struct NodeProcess {
     pub(crate) disk: SimDisk,
     /// The disk's identity, once it is formatted.
     pub(super) disk_id: Option<DiskId>,
-    pub(super) past: Past,
+    pub(super) rollback: Rollback,
     /// Kept beside the disk, so that writing it does not disturb faults that are aimed at the engine.
     pub(super) catalog: v1::Catalog,
     pub(super) capacity_bytes: u64,
@@ -120,7 +120,7 @@ pub(crate) struct NodeProcess {
     /// How many times as long disk jobs take.
     pub(crate) slowness: u64,
     /// The node stays down until everything is healed.
-    pub(crate) held: bool,
+    pub(crate) is_kept_down: bool,
     /// The managers refuse the disk.
     pub(crate) refused: bool,
     /// The journal has rotted, and the node has not started since.
@@ -144,7 +144,7 @@ impl NodeProcess {
                 setup.disk_writes_per_second,
             ),
             disk_id: None,
-            past: Past::default(),
+            rollback: Rollback::default(),
             catalog: v1::Catalog::default(),
             capacity_bytes: setup.capacity_bytes,
             defect: None,
@@ -154,7 +154,7 @@ impl NodeProcess {
             paused_until: 0,
             hung_until: 0,
             slowness: 1,
-            held: false,
+            is_kept_down: false,
             refused: false,
             rotted: false,
             id: NodeId(0),
@@ -180,7 +180,7 @@ impl World {
     pub(super) fn start_node(&mut self, index: usize, incarnation: u64) {
         let process = &mut self.nodes[index];
         let idle = process.node.is_none() && process.volatile.is_idle();
-        if process.incarnation != incarnation || !idle || process.held {
+        if process.incarnation != incarnation || !idle || process.is_kept_down {
             return;
         }
         let machine = process.machine;
@@ -218,7 +218,7 @@ impl World {
         self.call_manager(Process::Node(index), Request::RegisterNode(registration));
     }
 
-    /// Handles the managers' answer to a request. `None`: the request was given up.
+    /// Handles the managers' answer to a request. `None`: the request was abandoned.
     pub(super) fn node_is_answered(&mut self, index: usize, request: &Request, answer: Option<Box<Answer>>) {
         match request {
             Request::RegisterNode(_) if is_refused(answer.as_deref()) => self.node_refused(index),
@@ -303,7 +303,7 @@ impl World {
     pub(super) fn node_refused(&mut self, index: usize) {
         self.nodes[index].refused = true;
         self.end_node(index);
-        self.judge_refused(index);
+        self.check_refused_disk(index);
         self.restart_node_later(index);
     }
 
@@ -331,7 +331,7 @@ impl World {
         }
         process.volatile.agent = Some(Agent::new(registration.clone(), HEARTBEAT));
         process.volatile.ticked_at = now;
-        self.judge_accepted(disk);
+        self.check_accepted_disk(disk);
         self.watch(Process::Node(index));
         let incarnation = self.nodes[index].incarnation;
         self.queue.push(self.now, Event::NodeHeartbeat { node: index, incarnation });
@@ -420,8 +420,8 @@ impl World {
         for output in outputs {
             match output {
                 storage::Output::Send(session, message) => {
-                    self.observer.node_says(&self.nodes[index], &message);
-                    self.node_speaks(index, &message);
+                    self.observer.node_sends(&self.nodes[index], &message);
+                    self.plan_sees_sent(index, &message);
                     self.trace.line(self.now, || format!("node {index} on {session}: {}", brief(&message)));
                     if let Some(conn) = self.nodes[index].volatile.sessions.get(&session) {
                         outboxes.entry((*conn, CALLED)).or_default().push(&message);
@@ -538,7 +538,7 @@ impl World {
                 None => return,
             },
         };
-        messages.as_slice().iter().for_each(|message| self.node_hears(index, message));
+        messages.as_slice().iter().for_each(|message| self.plan_sees_received(index, message));
         self.node_event(index, |node, now| {
             messages.try_for_each(|message| node.on_message(session, message, now))
         });
@@ -635,7 +635,7 @@ impl World {
             }
         }
         if messages.as_slice().iter().any(|message| matches!(message, Message::FetchReply(_))) {
-            self.node_is_fed(index);
+            self.plan_sees_extent(index);
         }
         self.node_event(index, |node, now| {
             messages.try_for_each(|message| node.on_peer_message(id, message, now))

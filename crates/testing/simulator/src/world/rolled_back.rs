@@ -19,7 +19,7 @@ struct Image {
 
 /// The image of a node's disk, and whether it was restored.
 #[derive(Default)]
-pub(super) struct Past {
+pub(super) struct Rollback {
     image: Option<Image>,
     /// If the disk is a restored image, the last start that is recorded on it.
     restored: Option<LastStart>,
@@ -32,7 +32,7 @@ impl World {
         let process = &self.nodes[index];
         let Some(node) = &process.node else { return };
         let (of, start_count) = (node.identity().disk, node.engine().start_count());
-        match &process.past.image {
+        match &process.rollback.image {
             Some(image) if image.of == of && image.start_count < start_count => self.restore(index, away),
             Some(image) if image.of == of => {}
             _ => {
@@ -42,7 +42,7 @@ impl World {
                 let process = &mut self.nodes[index];
                 let disk = &process.disk;
                 let content = if with_volatile { disk.process_crash() } else { disk.power_loss(seed) };
-                process.past.image = Some(Image { of, content, start_count });
+                process.rollback.image = Some(Image { of, content, start_count });
             }
         }
     }
@@ -51,21 +51,21 @@ impl World {
         if !self.may_lose_disk(index) {
             return;
         }
-        let Some(image) = self.nodes[index].past.image.take() else { return };
+        let Some(image) = self.nodes[index].rollback.image.take() else { return };
         self.trace.line(self.now, || {
             format!("the disk of node {index} is rolled back to its start {}", image.start_count)
         });
         self.kill(Process::Node(index), away);
         let process = &mut self.nodes[index];
         process.disk = image.content;
-        process.past.restored = last_start(&process.disk);
+        process.rollback.restored = last_start(&process.disk);
         self.lost_disks.extend(process.disk_id.take());
         self.queue.push(self.now + CHECK_AGAIN, Event::Replace { node: index });
     }
 
     /// Lets the operator wipe a rolled-back disk, once none of its copies is needed.
     pub(super) fn wipe_restored(&mut self, index: usize) {
-        if self.nodes[index].past.restored.take().is_some() {
+        if self.nodes[index].rollback.restored.take().is_some() {
             self.trace.line(self.now, || format!("the disk of node {index} is wiped"));
             self.kill(Process::Node(index), CHECK_AGAIN);
             let process = &mut self.nodes[index];
@@ -74,15 +74,15 @@ impl World {
     }
 
     /// Checks a disk of which the managers have accepted a start.
-    pub(super) fn judge_accepted(&mut self, disk: DiskId) {
+    pub(super) fn check_accepted_disk(&mut self, disk: DiskId) {
         let result = checker::rolled_back_disks_stay_out::accepted(disk, &self.lost_disks);
         self.fail_if(result);
     }
 
     /// Checks a node's disk that the managers have refused.
-    pub(super) fn judge_refused(&mut self, index: usize) {
+    pub(super) fn check_refused_disk(&mut self, index: usize) {
         let process = &self.nodes[index];
-        if let Some(then) = process.past.restored {
+        if let Some(then) = process.rollback.restored {
             let now = last_start(&process.disk);
             let result = checker::rolled_back_disks_stay_out::refused(then, now);
             self.fail_if(result.map_err(|problem| format!("node {index}: {problem}")));

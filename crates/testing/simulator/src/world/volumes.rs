@@ -34,7 +34,7 @@ impl World {
     /// Whether every storage node that runs has registered, so that volumes can be spread over all of them.
     pub(crate) fn nodes_have_registered(&self) -> bool {
         let registered = self.state().map_or(0, |state| state.nodes().len());
-        registered >= self.nodes.iter().filter(|process| !process.held).count()
+        registered >= self.nodes.iter().filter(|process| !process.is_kept_down).count()
     }
 
     /// Lets the operator ask for a volume after `wait`, and again until the managers have it.

@@ -153,13 +153,13 @@ impl World {
         let (events, output) = (initiator.connection.take(bytes), initiator.connection.output());
         self.send_on(conn, CALLER, output);
         match events {
-            Ok(events) => events.into_iter().for_each(|event| self.initiator_hears(index, conn, event)),
+            Ok(events) => events.into_iter().for_each(|event| self.on_initiator_event(index, conn, event)),
             Err(reason) => self.fail(format!("client {index} received invalid iSCSI: {reason}")),
         }
         self.repeat_writes(index);
     }
 
-    fn initiator_hears(&mut self, index: usize, conn: ConnId, event: TargetEvent) {
+    fn on_initiator_event(&mut self, index: usize, conn: ConnId, event: TargetEvent) {
         match event {
             TargetEvent::Redirected(owner) => {
                 self.close(conn, CALLER);
@@ -178,7 +178,7 @@ impl World {
             TargetEvent::Common(ServerEvent::Answer(cookie, answer)) => {
                 self.command_answered(index, cookie, answer.ok());
             }
-            TargetEvent::Common(event) => self.client_hears(index, conn, event),
+            TargetEvent::Common(event) => self.on_client_event(index, conn, event),
         }
     }
 

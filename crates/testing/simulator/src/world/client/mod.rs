@@ -263,12 +263,12 @@ impl World {
             return self.initiator_bytes(index, conn, bytes);
         };
         match nbd.take(bytes) {
-            Ok(events) => events.into_iter().for_each(|event| self.client_hears(index, conn, event)),
+            Ok(events) => events.into_iter().for_each(|event| self.on_client_event(index, conn, event)),
             Err(reason) => self.fail(format!("client {index} received invalid NBD: {reason}")),
         }
     }
 
-    fn client_hears(&mut self, index: usize, conn: ConnId, event: ServerEvent) {
+    fn on_client_event(&mut self, index: usize, conn: ConnId, event: ServerEvent) {
         match event {
             ServerEvent::Open(size_bytes) => {
                 let client = &mut self.clients[index];
@@ -336,7 +336,7 @@ impl World {
             let ack = self.acknowledgement(index, &pending);
             self.observer.acknowledged(&ack, command == Command::Flush);
             if command != Command::Flush {
-                self.write_is_acknowledged(id, epoch);
+                self.plan_sees_acknowledgement(id, epoch);
             }
         }
     }
@@ -354,7 +354,7 @@ impl World {
     }
 
     /// Checks an answer of a gateway against the configurations that the gateway has used since the request.
-    pub(super) fn judge_answer(&mut self, conn: ConnId, cookie: u64, ran: &[(Nanos, Vec<Generation>)]) {
+    pub(super) fn check_answer(&mut self, conn: ConnId, cookie: u64, ran: &[(Nanos, Vec<Generation>)]) {
         let Some(index) = self.clients.iter().position(|client| client.conn == Some(conn)) else { return };
         let Some(pending) = self.clients[index].pending.get(&cookie) else { return };
         if pending.command != Command::Read {

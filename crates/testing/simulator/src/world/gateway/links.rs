@@ -91,7 +91,7 @@ impl World {
         (link.conn, link.is_up, link.retry_after) = (None, false, (link.retry_after * 2).min(RETRY_MAX));
         self.arm_gateway(index, retry_at, Due::Connect(node));
         if was_up {
-            self.session_is_over(node);
+            self.plan_sees_session_end(node);
             self.observer.session_ended(index, node);
             self.gateway_event(index, |running, now| running.core.on_session_down(node, now));
         }
@@ -118,7 +118,7 @@ impl World {
             }
         }
         for message in messages.as_slice() {
-            self.observer.gateway_hears(index, node, message, self.now);
+            self.observer.gateway_receives(index, node, message, self.now);
         }
         self.gateway_event(index, |running, now| {
             messages.for_each(|message| running.core.on_message(node, message, now));

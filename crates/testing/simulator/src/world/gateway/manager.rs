@@ -56,7 +56,7 @@ impl World {
                 return Err(OpenError::new(OpenErrorKind::Unavailable, "not attached"));
             };
             let volume = reply.volume.as_ref().map(|volume| VolumeId(volume.id));
-            running.unjudged.extend(volume);
+            running.unchecked.extend(volume);
             running.control.on_attach_reply(&mut running.core, reply, now)
         });
         self.note_all_generations(index);

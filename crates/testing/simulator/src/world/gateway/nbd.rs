@@ -154,7 +154,7 @@ impl World {
                 quoin_types::mark!("gateway.answers_after_fence");
             }
             let generations = running.note_generations(volume, self.now).clone();
-            self.judge_answer(conn, reply_to.cookie.number, &generations);
+            self.check_answer(conn, reply_to.cookie.number, &generations);
         }
         reply_to.answer(encoder, reply, answers.entry(conn).or_default());
     }

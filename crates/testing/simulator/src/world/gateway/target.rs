@@ -193,7 +193,7 @@ impl World {
             self.send_on(conn, CALLED, Bytes::copy_from_slice(&unsent));
             while let Some(response) = Response::take_with(&mut unsent, digests) {
                 if response.status() == Some(0) {
-                    self.judge_answer(conn, response.header.tag().into(), &generations);
+                    self.check_answer(conn, response.header.tag().into(), &generations);
                 }
             }
         }

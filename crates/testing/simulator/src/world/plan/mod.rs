@@ -133,7 +133,7 @@ impl World {
     }
 
     /// A storage node receives a message.
-    pub(in crate::world) fn node_hears(&mut self, node: usize, message: &Message) {
+    pub(in crate::world) fn plan_sees_received(&mut self, node: usize, message: &Message) {
         if self.plan.is_none() {
             return;
         }
@@ -175,12 +175,12 @@ impl World {
     }
 
     /// A storage node has received an extent from a peer.
-    pub(in crate::world) fn node_is_fed(&mut self, node: usize) {
+    pub(in crate::world) fn plan_sees_extent(&mut self, node: usize) {
         self.notice(Moment::ReceivesExtent, Some(node), None, None);
     }
 
     /// A storage node sends a message.
-    pub(in crate::world) fn node_speaks(&mut self, node: usize, message: &Message) {
+    pub(in crate::world) fn plan_sees_sent(&mut self, node: usize, message: &Message) {
         if self.plan.is_none() {
             return;
         }
@@ -205,12 +205,12 @@ impl World {
     }
 
     /// A gateway learns that a session has ended.
-    pub(in crate::world) fn session_is_over(&mut self, node: NodeId) {
+    pub(in crate::world) fn plan_sees_session_end(&mut self, node: NodeId) {
         self.notice(Moment::SessionEnds, self.node_index(node), None, None);
     }
 
     /// A client's write is acknowledged.
-    pub(in crate::world) fn write_is_acknowledged(&mut self, volume: VolumeId, epoch: u64) {
+    pub(in crate::world) fn plan_sees_acknowledgement(&mut self, volume: VolumeId, epoch: u64) {
         if self.plan.as_ref().is_some_and(|plan| plan.volume == volume) {
             self.notice(Moment::IsAcknowledged, None, None, Some(epoch));
         }
