@@ -57,6 +57,9 @@ enum Task {
     History(History),
     /// Check that the simulator finds deliberate bugs
     Mutants {
+        /// Run only the canaries, as `cargo xtask test` does
+        #[arg(long, conflicts_with_all = ["only", "seeds"])]
+        canaries: bool,
         /// Try only this bug
         #[arg(long, value_name = "NAME")]
         only: Option<String>,
@@ -125,7 +128,8 @@ fn main() -> ExitCode {
         Task::Released => report("the last release", released::build),
         Task::Bench { benchmark } => benchmark.map_or_else(bench::run_all, |benchmark| benchmark.run()),
         Task::History(History::Check { file }) => report("history", || history::check(&file)),
-        Task::Mutants { only, seeds } => report("mutants", || mutants::run(only.as_deref(), seeds)),
+        Task::Mutants { canaries: true, .. } => report("canaries", mutants::canaries),
+        Task::Mutants { only, seeds, .. } => report("mutants", || mutants::run(only.as_deref(), seeds)),
         Task::Soak { minutes } => soak::run(minutes),
         Task::Sim(options) => report("sim", || sim::run(&options.words())),
     };

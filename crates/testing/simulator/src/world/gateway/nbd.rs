@@ -150,9 +150,6 @@ impl World {
         answers: &mut BTreeMap<ConnId, BytesMut>,
     ) {
         if let (Ok(Reply::Done), Some(running)) = (&reply, &mut self.gateways[index].running) {
-            if !running.core.is_attached(volume) {
-                quoin_types::mark!("gateway.answers_after_fence");
-            }
             let generations = running.note_generations(volume, self.now).clone();
             self.check_answer(conn, reply_to.cookie.number, &generations);
         }
