@@ -7,7 +7,7 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Directories that do not contain the project's sources.
+/// Directories that do not contain the project's sources, if they are next to a manifest. A module may have such a name.
 const SKIPPED: [&str; 3] = [".git", "target", "quoin-dev"];
 /// An additional module of the copy, which says which mutant is switched on.
 const SWITCH_FILE: &str = "crates/base/types/src/mutant.rs";
@@ -85,7 +85,7 @@ fn list(root: &Path) -> io::Result<BTreeSet<PathBuf>> {
             let entry = entry?;
             let name = entry.file_name();
             let kind = entry.file_type()?;
-            if SKIPPED.iter().any(|skipped| name == *skipped) {
+            if SKIPPED.iter().any(|skipped| name == *skipped) && root.join(&dir).join(MANIFEST).exists() {
                 continue;
             }
             if kind.is_dir() {
@@ -106,6 +106,13 @@ mod tests {
     fn the_switch_can_be_inserted() {
         let types = fs::read_to_string(workspace::root().join(TYPES)).unwrap();
         assert_eq!(types.matches(TYPES_FROM).count(), 1);
+    }
+
+    #[test]
+    fn a_module_named_target_is_copied() {
+        let files = list(&workspace::root()).unwrap();
+        assert!(files.iter().any(|file| file.starts_with("crates/data/gateway/src/iscsi/target")));
+        assert!(!files.iter().any(|file| file.starts_with("target")));
     }
 
     #[test]
