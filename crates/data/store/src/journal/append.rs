@@ -61,8 +61,9 @@ impl Engine {
         Ok(self.push(id, Some(seq), false, last, effects))
     }
 
-    /// Writes the current batch if records of this size should not join it.
-    fn begin_change(&mut self, bytes: usize) -> Result<(), Error> {
+    /// Writes the current batch if records of this size should not join it. This may fail for lack of space, if it takes
+    /// a checkpoint. So whatever was prepared for a record must be undone if it cannot be appended.
+    pub(crate) fn begin_change(&mut self, bytes: usize) -> Result<(), Error> {
         let waits = self.must_wait();
         if !self.journal.fits_batch(bytes, waits) {
             self.submit()?;

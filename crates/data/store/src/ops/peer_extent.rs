@@ -56,7 +56,9 @@ impl Engine {
             change.copy_from = old.entry.slot.filter(|_| entry.zero_mask | mask != ALL_ZERO);
         }
         changes.push(change);
+        let new_slot = entry.slot.filter(|_| effects.taken > 0);
         self.append(id, None, Body::Extents { changes, runs }, effects)
+            .inspect_err(|_| self.space.put_back(new_slot))
     }
 
     /// Refuses an extent beyond the end of the segment. A peer may have one already, while the volume grows.
@@ -162,6 +164,7 @@ impl Engine {
         let (mask, runs) = taken.unwrap_or_default();
         let change = ExtentChange { data_mask: mask, ..self.change(map, *extent, Cell::Entry(entry)) };
         self.append(id, None, Body::Extents { changes: vec![change], runs }, effects)
+            .inspect_err(|_| self.space.put_back(entry.slot))
     }
 
     /// The layer that keeps the extent for this view, if any, with its entry, which is `None` if it is damaged.

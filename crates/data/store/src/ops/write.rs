@@ -69,6 +69,8 @@ impl Engine {
         self.replicas.check_new(id)?;
         let body = Body::Create { segment_bytes, base, meta };
         self.check_record(body.own_bytes())?;
+        // Now, so that nothing can fail once the replica exists in memory.
+        self.begin_change(body.own_bytes())?;
         let map = match self
             .with_blocks(|engine| ExtentMap::create(&*engine.dir, engine.salt, id, segment_bytes))
         {
@@ -167,7 +169,8 @@ impl Engine {
         }
         self.prepare_maps(id, edits.iter().map(|(extent, _, old, _)| (*extent, old)))?;
         let without_slot = edits.iter().filter(|(.., old, placed)| placed.is_none() && wants_slot(old));
-        let mut new_slots = self.space.take(without_slot.count() as u64, &mut self.statistics)?.into_iter();
+        let taken = self.space.take(without_slot.count() as u64, &mut self.statistics)?;
+        let mut new_slots = taken.iter().copied();
 
         let mut effects = SlotEffects::default();
         let mut changes = Vec::with_capacity(edits.len());
@@ -211,6 +214,7 @@ impl Engine {
             changes.push(change);
         }
         self.append(id, Some(seq), Body::Extents { changes, runs }, effects)
+            .inspect_err(|_| self.space.put_back(taken))
     }
 
     /// Ensures that the entries of these extents can be stored, and the old ones in layers that must keep them.

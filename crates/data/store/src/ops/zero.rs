@@ -154,8 +154,9 @@ impl Engine {
         parts: impl Iterator<Item = (ExtentIndex, Range<u32>)>,
     ) -> Result<Lsn, Error> {
         let prepared = self.prepare_parts(id, seq, parts)?;
+        let slots = prepared.slots.clone();
         let (body, effects) = self.parts_change(id, prepared);
-        self.append(id, Some(seq), body, effects)
+        self.append(id, Some(seq), body, effects).inspect_err(|_| self.space.put_back(slots))
     }
 
     /// Finds the room for zeroing parts of extents.

@@ -3,7 +3,7 @@
 use crate::common::*;
 use bytes::Bytes;
 use quoin_disk::{Dir, Effect, Fault, FaultyDir, MemDir, Operation, OsDir};
-use quoin_store::{Engine, Error, Opened, Space};
+use quoin_store::{Engine, Error, Lsn, Opened, Space};
 use quoin_types::block::{BlockRun, BlockState};
 use quoin_types::{BootId, ExtentIndex, ReplicaId, Seq, SnapshotId, StartMark};
 use std::ops::Range;
@@ -278,4 +278,49 @@ fn a_change_of_size_survives_any_crash() {
         assert_eq!(read(&mut engine, ONE, 9 * 16, 1), [10]);
         (0..10).for_each(|extent| assert_eq!(read(&mut engine, ONE, extent * 16, 1), [extent + 1]));
     }
+}
+
+/// A change that does not fit the batch writes that first. If the journal is full, this takes a checkpoint, and if the
+/// checkpoint has grown, the filesystem may have no blocks for it.
+#[test]
+fn a_change_that_is_refused_for_lack_of_a_checkpoint_leaves_nothing_behind() {
+    let dir = on_filesystem(64);
+    let (mut engine, _) = try_open(Arc::new(dir.clone()), 1).unwrap();
+    let (large, other, new) = (Bytes::from(vec![7; 40 << 10]), ReplicaId(2), ReplicaId(3));
+    for id in [ONE, other] {
+        engine.create_replica(id, 64 * EXTENT, large.clone()).unwrap();
+    }
+    fill(&mut engine, 0..1, 2);
+    engine.create_snapshot(ONE, SnapshotId(1), Seq(2)).unwrap();
+    sync(&mut engine);
+    dir.inject(full("checkpoint", u64::MAX));
+    // Fills the journal, and then the batch to its last byte.
+    for (id, meta) in [(ONE, large), (other, Bytes::new())] {
+        let refused = (0..10_000).find_map(|_| engine.put_meta(id, meta.clone(), None).err());
+        assert!(matches!(refused, Some(Error::NoSpace)), "{refused:?}");
+    }
+    let used = used_extents(&engine);
+    let (checksums, data) = blocks(&[9]);
+    let extent_checksums = std::array::from_fn(|block| if block == 0 { checksums[0] } else { 0 });
+    let mut expect_refused = |what: &str, change: &dyn Fn(&mut Engine) -> Result<Lsn, Error>| {
+        // Each refusal has given blocks of free slots to the filesystem.
+        engine.ask_filesystem();
+        apply(&mut engine);
+        assert!(matches!(change(&mut engine), Err(Error::NoSpace)), "{what}");
+        assert_eq!((used_extents(&engine), engine.replicas().count()), (used, 2), "{what}");
+        engine.check_invariants();
+    };
+    expect_refused("create", &|engine| engine.create_replica(new, EXTENT, Bytes::new()));
+    expect_refused("write", &|engine| engine.write(ONE, Seq(3), EXTENT, &checksums, data.clone()));
+    expect_refused("zero", &|engine| engine.zero(ONE, Seq(3), 0, BLOCK as u64));
+    expect_refused("pull", &|engine| {
+        engine.put_extent(ONE, ExtentIndex(2), Seq(3), 0, &extent_checksums, !1, data.clone())
+    });
+    dir.heal();
+    engine.create_replica(new, EXTENT, Bytes::new()).unwrap();
+    write(&mut engine, new, 1, 0, &[5]).unwrap();
+    sync(&mut engine);
+    drop(engine);
+    let (mut engine, _) = try_open(Arc::new(dir), 1).unwrap();
+    assert_eq!(read(&mut engine, new, 0, 1), [5]);
 }
