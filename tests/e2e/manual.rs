@@ -15,7 +15,8 @@ fn volumes_are_managed_on_a_machine_that_has_only_the_file_of_a_role() {
     fs::write(dir.join("etc/quoin/storage-node-sdb.toml"), format!("managers = '{}'", dev.managers()))
         .unwrap();
     // Nobody is there to answer the question.
-    let script = example("docs/reference/cli.md", "volume create db").replace("--force", "--force --yes");
+    let script =
+        example("docs/operations/volumes.md", "volume create db").replace("--force", "--force --yes");
     shell(&dir, &script, PATIENCE).ok();
     let events = dev.json(&["events"]).to_string();
     assert!(events.contains("volume_grown") && events.contains("volume_deleted"), "{events}");

@@ -1,4 +1,4 @@
-//! The JSON of `--output json`: a contract, described in docs/reference/cli.md. Fields are added, never changed.
+//! The JSON of `--output json`: a contract, described in docs/reference/json.md. Fields are added, never changed.
 
 mod cluster;
 mod node;
