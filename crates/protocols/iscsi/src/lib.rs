@@ -29,6 +29,7 @@
 //! ```
 
 mod error;
+#[cfg(feature = "testing")]
 pub mod initiator;
 mod keys;
 mod limits;
@@ -43,7 +44,7 @@ pub use error::ProtocolError;
 pub use keys::Parameters;
 pub use limits::{FIRST_BURST_BYTES_MAX, IMMEDIATE_TASKS_MAX, SEGMENT_BYTES_MAX};
 pub use login::chap::{Credentials, Secret, SecretError, TargetCredentials};
-pub use login::{Authentication, Caller, CloseReason, Login, RANDOM_BYTES, Refusal, Step};
+pub use login::{Authentication, Caller, CloseReason, Login, RANDOM_BYTES, Refusal, Stage, Step};
 pub use names::{
     Isid, Lun, NameError, PORT_DEFAULT, PORTAL_GROUP_TAG, check_prefix, target_name, target_number,
 };

@@ -1,6 +1,6 @@
 //! The layout of PDUs (section 11): the header's fields, padding and digests. It gives no meaning to any of them.
 //!
-//! The gateway needs none of this. It is public for tests that play the initiator.
+//! The gateway needs only the size of a header. The rest is public for tests that play the initiator.
 
 use crate::ProtocolError;
 use crate::names::{Isid, Lun};
@@ -178,6 +178,7 @@ impl Header {
         self.bytes(CDB_AT)
     }
 
+    #[cfg(feature = "testing")]
     pub(crate) fn immediate(mut self) -> Self {
         self.0[0] |= IMMEDIATE;
         self
@@ -196,6 +197,7 @@ impl Header {
         self.with_bytes(ISID_AT, &isid.0)
     }
 
+    #[cfg(feature = "testing")]
     pub(crate) fn with_cdb(self, cdb: &[u8]) -> Self {
         self.with_bytes(CDB_AT, cdb)
     }

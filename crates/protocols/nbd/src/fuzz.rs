@@ -1,7 +1,7 @@
 //! Entry points for fuzzers and property tests: they take any bytes, and check what a session promises.
 //!
 //! Each function plays a shell that answers every question and request at once. It panics if the session does, lets its
-//! input grow beyond the bounds, or stops making progress. Not used in production.
+//! input grow beyond the bounds, or stops making progress.
 
 use crate::{
     AttachmentInfo, BlockSizes, Context, ContextKind, ExportError, ExportErrorKind, ExportInfo,

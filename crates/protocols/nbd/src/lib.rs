@@ -31,6 +31,7 @@ pub mod client;
 mod connection;
 mod error;
 mod export;
+#[cfg(feature = "testing")]
 pub mod fuzz;
 mod handshake;
 mod limits;
