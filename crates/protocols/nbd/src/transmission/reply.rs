@@ -79,9 +79,6 @@ pub struct ReplyEncoder {
 }
 
 impl ReplyEncoder {
-    /// The longest header that [`ok`](Self::ok) and [`read_header`](Self::read_header) append, in bytes.
-    pub const HEADER_BYTES_MAX: usize = size_of::<ExtendedHeader>() + DATA_OFFSET_BYTES as usize;
-
     pub(super) fn new(style: ReplyStyle) -> Self {
         Self { style }
     }

@@ -5,8 +5,8 @@ use crate::shell;
 use bytes::BytesMut;
 use quoin_nbd::{
     BlockSizes, Cookie, Errno, ExportError, ExportErrorKind, Handshake, Limits, Negotiated, Operation,
-    PAYLOAD_BYTES_MAX, ProtocolError, Received, ReplyEncoder, ReplyStyle, Request, STRING_BYTES_MAX, Step,
-    TlsPolicy, Transmission,
+    PAYLOAD_BYTES_MAX, ProtocolError, Received, ReplyStyle, Request, STRING_BYTES_MAX, Step, TlsPolicy,
+    Transmission,
 };
 
 fn negotiated(structured: bool) -> Negotiated {
@@ -222,19 +222,6 @@ fn every_error_has_the_number_of_the_specification() {
         let mut out = BytesMut::new();
         transmission("disk", false).replies().error(cookie(0), errno, "", &mut out);
         assert_eq!(out[4..8], code.to_be_bytes());
-    }
-}
-
-#[test]
-fn headers_keep_within_their_stated_size() {
-    for structured in [false, true] {
-        let replies = transmission("disk", structured).replies();
-        let mut out = BytesMut::new();
-        replies.read_header(cookie(1), 0, PAYLOAD_BYTES_MAX, &mut out);
-        assert!(out.len() <= ReplyEncoder::HEADER_BYTES_MAX);
-        out.clear();
-        replies.ok(cookie(1), &mut out);
-        assert!(out.len() <= ReplyEncoder::HEADER_BYTES_MAX);
     }
 }
 
