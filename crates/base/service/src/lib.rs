@@ -13,4 +13,5 @@ pub mod listener;
 pub mod logging;
 pub mod notify;
 pub mod output;
+pub mod poll;
 pub mod shutdown;

@@ -1,13 +1,13 @@
 //! The signals that end a role.
 
-use quoin_os::clock;
+use crate::poll;
 use std::time::Duration;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
 /// The exit code after a second signal, when the role had no time to drain.
 const EXIT_IMPATIENT: i32 = 1;
-const LOOK_AGAIN: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Returns a token that is cancelled at the first SIGTERM or SIGINT. The second one ends the process at once with code
 /// 1.
@@ -48,19 +48,15 @@ impl Replacement {
 
     /// Whether SIGUSR1 has come. It waits a moment, because another thread may still be handling that signal.
     pub async fn is_announced(mut self) -> bool {
-        tokio::time::timeout(LOOK_AGAIN, self.0.recv()).await.is_ok()
+        tokio::time::timeout(POLL_INTERVAL, self.0.recv()).await.is_ok()
     }
 
     /// Returns when a role should end. That is at `stop`, but if the machine shuts down, only once the role has no more
     /// clients or `wait` is over: the machine's filesystems may still have to be written back through it.
     pub async fn until_end(self, stop: &CancellationToken, wait: Duration, has_clients: impl Fn() -> bool) {
         stop.cancelled().await;
-        let deadline = clock::now() + wait;
-        if wait.is_zero() || self.is_announced().await {
-            return;
-        }
-        while has_clients() && clock::now() < deadline {
-            tokio::time::sleep(LOOK_AGAIN).await;
+        if !wait.is_zero() && !self.is_announced().await {
+            poll::until(wait, POLL_INTERVAL, || !has_clients()).await;
         }
     }
 }

@@ -19,6 +19,7 @@ use crate::session::Options;
 use bytes::{Buf, Bytes};
 use quoin_nbd::client::{OpenedExport, REPLY_BEGINNING};
 use quoin_os::unread::has_read_all;
+use quoin_service::poll;
 use quoin_transport::Queue;
 use rustix::net::{Shutdown, shutdown, sockopt};
 use std::cell::RefCell;
@@ -117,13 +118,8 @@ pub(crate) async fn take_over(
 
 /// Waits for a device to disappear after the kernel was told to detach it.
 pub(crate) async fn until_gone(device: Device, is_gone: impl Fn() -> bool) -> Result<(), Error> {
-    let gone = async {
-        while !is_gone() {
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
-    };
-    let waited = tokio::time::timeout(DETACH_MAX, gone).await;
-    waited.map_err(|_| Error::Stuck(device, DETACH_MAX.as_secs()))
+    let is_gone = poll::until(DETACH_MAX, POLL_INTERVAL, is_gone).await;
+    is_gone.then_some(()).ok_or(Error::Stuck(device, DETACH_MAX.as_secs()))
 }
 
 /// Creates a connection, and returns the kernel's end and ours. The first bytes of a reply are already on their way

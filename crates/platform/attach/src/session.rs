@@ -13,6 +13,7 @@ use quoin_disk::LockedFile;
 use quoin_nbd::ConnectionName;
 use quoin_nbd::client::OpenedExport;
 use quoin_os::clock;
+use quoin_service::poll;
 use serde::{Deserialize, Serialize};
 use std::fs;
 use std::rc::Rc;
@@ -296,12 +297,8 @@ async fn detach_if_free(device: Device, control: Arc<Mutex<Control>>) -> Result<
 async fn drain(shared: &Shared) {
     shared.leaving.cancel();
     let is_idle = || shared.relays.iter().all(|relay| relay.borrow().is_empty());
-    let drained = async {
-        while !is_idle() || shared.monitor.connected.load(Ordering::Relaxed) > 0 {
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
-    };
-    if tokio::time::timeout(DRAIN_MAX, drained).await.is_err() {
+    let is_drained = || is_idle() && shared.monitor.connected.load(Ordering::Relaxed) == 0;
+    if !poll::until(DRAIN_MAX, POLL_INTERVAL, is_drained).await {
         tracing::warn!("some requests are still unanswered; the kernel will repeat them");
     }
 }

@@ -7,6 +7,7 @@ use crate::state::Monitor;
 use crate::{Error, Options, Session, State, lock};
 use parking_lot::Mutex;
 use quoin_disk::LockedFile;
+use quoin_service::poll;
 use quoin_types::in_use::InUse;
 use std::collections::BTreeMap;
 use std::os::unix::fs::PermissionsExt;
@@ -115,12 +116,8 @@ fn find(backend: &str) -> Result<Option<Attached>, Error> {
 
 impl Daemon {
     async fn inherit(self: Arc<Self>, attached: Attached) {
-        let released = async {
-            while lock::holder(lock::DIRECTORY.as_ref(), &attached.backend.volume).is_some() {
-                sleep(POLL_INTERVAL).await;
-            }
-        };
-        if timeout(EXIT_MAX, released).await.is_ok()
+        let is_released = || lock::holder(lock::DIRECTORY.as_ref(), &attached.backend.volume).is_none();
+        if poll::until(EXIT_MAX, POLL_INTERVAL, is_released).await
             && let Err(error) = self.take_over(&attached.backend.to_string()).await
         {
             tracing::error!(device = %attached.device, %error, "cannot take over the device");

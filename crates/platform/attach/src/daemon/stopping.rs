@@ -6,9 +6,10 @@
 use crate::State;
 use crate::device::Attached;
 use crate::netlink::Control;
+use quoin_service::poll;
 use std::time::Duration;
 use tokio::task::spawn_blocking;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 /// How long a replacement waits for the gateway, which is often being replaced, too.
 const GATEWAY_MAX: Duration = Duration::from_secs(15);
@@ -18,13 +19,13 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Requests that this daemon has taken but cannot answer would wait for the kernel's timeout.
 pub(super) async fn before_replacement(states: impl Fn() -> Vec<State>) {
-    wait(GATEWAY_MAX, || !states().contains(&State::Waiting)).await;
+    poll::until(GATEWAY_MAX, POLL_INTERVAL, || !states().contains(&State::Waiting)).await;
 }
 
 /// Gives the programs on the disks time to stop, and then keeps the disks from holding up the shutdown.
 pub(super) async fn before_shutdown(most: Duration, disks: impl Fn() -> Vec<Attached>) {
     tracing::info!("no replacement was announced, so the machine is probably shutting down");
-    if wait(most, || disks().is_empty()).await {
+    if poll::until(most, POLL_INTERVAL, || disks().is_empty()).await {
         return;
     }
     if timeout(KERNEL_MAX, spawn_blocking(rustix::fs::sync)).await.is_err() {
@@ -48,14 +49,4 @@ pub(super) async fn set_dead_timeouts(disks: Vec<Attached>, after: Duration) {
     if timeout(KERNEL_MAX, spawn_blocking(set)).await.is_err() {
         tracing::warn!("the kernel is slow to change the disks' dead timeouts");
     }
-}
-
-/// Returns whether it came true in time.
-async fn wait(most: Duration, is_done: impl Fn() -> bool) -> bool {
-    let done = async {
-        while !is_done() {
-            sleep(POLL_INTERVAL).await;
-        }
-    };
-    timeout(most, done).await.is_ok()
 }
