@@ -28,7 +28,7 @@ pub fn boot_id() -> io::Result<BootId> {
 
 /// The name by which the cluster managers know this machine: the configured one, or else the running kernel's boot id.
 /// All processes of a machine see the same boot id, even in containers. A copy of the machine has another one, because
-/// it boots by itself. Empty if the kernel does not tell the boot id.
+/// it boots by itself. Empty if the kernel does not report the boot id.
 pub fn machine(configured: Option<&str>) -> String {
     let boot = || boot_id().map(|boot| boot.to_string()).unwrap_or_default();
     configured.map_or_else(boot, str::to_owned)

@@ -4,7 +4,7 @@
 //! It consists of blocks of 2 MiB, made of huge pages if the kernel has some. They are cut into chunks that begin at a
 //! page. A chunk has one owner, who fills it and then freezes it to [`Bytes`]. When the last chunk of a block is gone,
 //! the block is used again, because its pages exist and may be in a processor's cache. A few unused blocks are kept for
-//! that, and the others are given back. So the memory in use is that of the data under way, and a little more.
+//! that, and the others are freed. So the memory in use is that of the data in flight, and a little more.
 //!
 //! Blocks may come from memory that other processes of the machine can map ([`Landing::share`]).
 
@@ -145,7 +145,7 @@ impl Landing {
 }
 
 impl Pool {
-    /// An unused block: the one given back last, or else a new one. That comes from the shared memory, if some is left.
+    /// An unused block: the one released last, or else a new one. That comes from the shared memory, if some is left.
     fn take(pool: &Arc<Self>, only_shared: bool) -> Option<Block> {
         // Private blocks may remain from before there was shared memory. Those are not used any more.
         let is_shared = only_shared || pool.is_shared();

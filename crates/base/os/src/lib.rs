@@ -1,4 +1,4 @@
-//! What only the operating system can give: the machine's clock, memory that devices and other processes can read,
+//! What only the operating system can provide: the machine's clock, memory that devices and other processes can read,
 //! sockets that outlive a process, what their other ends have read, read-only mounts, the process's limits, and the
 //! scheduling of threads. Files are in `quoin_disk`.
 

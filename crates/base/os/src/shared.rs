@@ -119,7 +119,7 @@ impl PeerMemory {
     /// it.
     pub fn map(file: &OwnedFd) -> io::Result<Self> {
         let wrong = |what| io::Error::new(io::ErrorKind::InvalidData, what);
-        let sealed = rustix::fs::fcntl_get_seals(file).map_err(|_| wrong("not memory that can be shared"))?;
+        let sealed = rustix::fs::fcntl_get_seals(file).map_err(|_| wrong("not shareable memory"))?;
         if !sealed.contains(SealFlags::SHRINK) {
             return Err(wrong("shared memory that could shrink"));
         }

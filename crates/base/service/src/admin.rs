@@ -153,8 +153,8 @@ async fn metrics(State(admin): State<Arc<Admin>>, headers: HeaderMap) -> Respons
 fn process_metrics() -> Registry {
     let mut registry = Registry::default();
     let info = Info::new(vec![("version", env!("CARGO_PKG_VERSION"))]);
-    registry.register("quoin_build", "The version of Quoin that runs", info);
-    let help = "Lines of the log that could not be written in time";
+    registry.register("quoin_build", "The running version of Quoin", info);
+    let help = "Log lines dropped because they could not be written in time";
     registry.register("quoin_log_lines_lost", help, output::LOST.clone());
     registry
 }

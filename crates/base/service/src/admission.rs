@@ -3,7 +3,7 @@
 //! A *stranger* is a connection that has not said what it wants: it has not chosen a volume, sent its hello, or made a
 //! call. It costs its client nothing. So at a limit, the oldest stranger is closed to make room for a new connection,
 //! or else the one that has been idle between calls for longest. The new one is refused only if there is neither. That
-//! way neither half-open connections nor slow handshakes can keep anybody out, and nobody at work is displaced.
+//! way neither half-open connections nor slow handshakes can keep anybody out, and no busy connection is displaced.
 
 use quoin_types::collections::HashMap;
 use std::collections::BTreeMap;
@@ -61,7 +61,7 @@ struct Admitted {
 #[derive(Default)]
 struct Caller {
     under_way: usize,
-    /// Its key among the idle ones, while no call is under way.
+    /// Its key among the idle ones, while no call is in flight.
     idle_key: u64,
 }
 
@@ -78,7 +78,7 @@ pub struct Permit {
     displaced: CancellationToken,
 }
 
-/// A call under way, which keeps its connection from being displaced.
+/// A call in flight, which keeps its connection from being displaced.
 pub struct Call(Arc<Permit>);
 
 impl Admission {
@@ -166,7 +166,7 @@ impl Permit {
         self.admission.admitted().strangers.contains_key(&self.number)
     }
 
-    /// Counts a call until the result is dropped. The connection is no stranger from now on.
+    /// Counts a call until the result is dropped. The connection is no longer a stranger.
     pub fn begin_call(self: &Arc<Self>) -> Call {
         let Admitted { strangers, idle, callers, .. } = &mut *self.admission.admitted();
         let caller = callers.entry(self.number).or_default();

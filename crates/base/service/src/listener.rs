@@ -42,7 +42,7 @@ where
         match accept().await {
             Ok(stream) => match admission.admit(None) {
                 Ok(permit) => return (stream, permit),
-                Err(_) => tracing::warn!("refusing a connection, because there are too many"),
+                Err(_) => tracing::warn!("too many connections; refusing a new one"),
             },
             Err(error) => {
                 tracing::warn!(%error, "cannot accept a connection");

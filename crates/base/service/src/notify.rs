@@ -7,7 +7,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 
 /// Reports that the process is ready. Does nothing without a service manager. Failing to tell it is only logged,
-/// because it has time-outs of its own.
+/// because it has timeouts of its own.
 pub fn ready() {
     if let Some(socket) = env::var_os("NOTIFY_SOCKET")
         && let Err(error) = tell(socket.as_bytes())

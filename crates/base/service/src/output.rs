@@ -14,7 +14,7 @@ use std::sync::{LazyLock, Mutex, PoisonError};
 pub static LOST: LazyLock<Counter> = LazyLock::new(Counter::default);
 
 /// How long to wait for the reader to make room, unless the previous text was already dropped.
-const PATIENCE: Timespec = Timespec { tv_sec: 0, tv_nsec: 20_000_000 };
+const WAIT_MAX: Timespec = Timespec { tv_sec: 0, tv_nsec: 20_000_000 };
 /// A pipe that reports room takes this much without blocking (`PIPE_BUF`, pipe(7)).
 const PIECE_BYTES: usize = 4096;
 
@@ -43,13 +43,13 @@ impl<F: AsFd> Output<F> {
     /// Writes whole lines, or drops them.
     pub fn tell(&self, text: &[u8]) {
         let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
-        let patience = if *last == Last::Written { PATIENCE } else { Timespec { tv_sec: 0, tv_nsec: 0 } };
+        let timeout = if *last == Last::Written { WAIT_MAX } else { Timespec { tv_sec: 0, tv_nsec: 0 } };
         let is_torn = *last == Last::Torn;
-        if is_torn && self.write(b"\n", &patience) == 0 {
+        if is_torn && self.write(b"\n", &timeout) == 0 {
             LOST.inc();
             return;
         }
-        *last = match self.write(text, &patience) {
+        *last = match self.write(text, &timeout) {
             written if written == text.len() => Last::Written,
             0 => Last::Lost,
             _ => Last::Torn,
@@ -60,11 +60,11 @@ impl<F: AsFd> Output<F> {
     }
 
     /// Returns how many bytes could be written.
-    fn write(&self, text: &[u8], patience: &Timespec) -> usize {
+    fn write(&self, text: &[u8], timeout: &Timespec) -> usize {
         let mut written = 0;
         while written < text.len() {
             let piece = &text[written..text.len().min(written + PIECE_BYTES)];
-            match self.wait(patience).and_then(|()| retry_on_intr(|| write(&self.stream, piece))) {
+            match self.wait(timeout).and_then(|()| retry_on_intr(|| write(&self.stream, piece))) {
                 Ok(0) | Err(_) => break,
                 Ok(count) => written += count,
             }
@@ -73,9 +73,9 @@ impl<F: AsFd> Output<F> {
     }
 
     /// Waits until the stream has room, or reports an error.
-    fn wait(&self, patience: &Timespec) -> Result<(), Errno> {
+    fn wait(&self, timeout: &Timespec) -> Result<(), Errno> {
         let mut streams = [PollFd::new(&self.stream, PollFlags::OUT)];
-        match retry_on_intr(|| poll(&mut streams, Some(patience)))? {
+        match retry_on_intr(|| poll(&mut streams, Some(timeout)))? {
             0 => Err(Errno::AGAIN),
             _ => Ok(()),
         }

@@ -8,15 +8,15 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::{ServerConfig, WebPkiClientVerifier};
 use std::sync::Arc;
 
-/// Whether clients must show a certificate.
+/// Whether clients must present a certificate.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum ClientCertificates {
     /// Clients are not asked for one: the connection is encrypted, but anybody may connect.
     #[default]
     Off,
-    /// A client need not show one, but if it does, it must be valid.
+    /// A client need not present one, but if it does, it must be valid.
     Optional,
-    /// Every client must show a valid one.
+    /// Every client must present a valid one.
     Required,
 }
 

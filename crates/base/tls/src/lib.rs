@@ -30,7 +30,7 @@ pub enum TlsError {
     #[error("TLS: {0}")]
     Session(String),
     /// The client closed the connection during the handshake.
-    #[error("TLS: the client left during the handshake")]
+    #[error("TLS: the client disconnected during the handshake")]
     Left,
 }
 

@@ -76,7 +76,7 @@ enum Engine {
 }
 
 impl Session {
-    /// Whether the handshake is still under way, so that nothing can be sent yet.
+    /// Whether the handshake is still in progress, so that nothing can be sent yet.
     pub fn is_handshaking(&self) -> bool {
         match &self.engine {
             Engine::Certificates(connection) => connection.is_handshaking(),

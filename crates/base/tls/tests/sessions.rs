@@ -57,7 +57,7 @@ fn client(
 }
 
 /// Moves bytes both ways, in pieces, until nothing more is sent. Returns what the server and the client received.
-fn settle(
+fn exchange_until_quiet(
     client: &mut ClientConnection,
     server: &mut Session,
     piece: usize,
@@ -100,13 +100,13 @@ fn both_sides_receive_what_was_sent_in_pieces_of_any_size() {
         for piece in [1, 7, 1000, 100_000] {
             let (mut client, mut session) = (client(&authority, None, version), server.session().unwrap());
             assert!(session.is_handshaking());
-            assert!(settle(&mut client, &mut session, piece).unwrap().0.is_empty());
+            assert!(exchange_until_quiet(&mut client, &mut session, piece).unwrap().0.is_empty());
             assert!(!session.is_handshaking());
             client.writer().write_all(b"from the client").unwrap();
-            assert_eq!(settle(&mut client, &mut session, piece).unwrap().0, b"from the client");
+            assert_eq!(exchange_until_quiet(&mut client, &mut session, piece).unwrap().0, b"from the client");
             let (head, data) = ([1; 20], vec![2; 50_000]);
             assert_eq!(session.send(&[IoSlice::new(&head), IoSlice::new(&data)]).unwrap(), 50_020);
-            let (_, heard) = settle(&mut client, &mut session, piece).unwrap();
+            let (_, heard) = exchange_until_quiet(&mut client, &mut session, piece).unwrap();
             assert_eq!(heard.len(), 50_020);
             assert!(heard[..20] == head && heard[20..] == data);
             session.end();
@@ -130,7 +130,7 @@ fn a_client_is_admitted_by_its_certificate() {
         let server =
             Server::with_certificate(certificate.as_bytes(), key.as_bytes(), asked, Some(ca.as_bytes()));
         let mut client = client(&authority, own, &rustls::version::TLS13);
-        settle(&mut client, &mut server.unwrap().session().unwrap(), 1000).is_ok()
+        exchange_until_quiet(&mut client, &mut server.unwrap().session().unwrap(), 1000).is_ok()
     };
     let (good, bad) = (authority.sign("client.test"), stranger.sign("client.test"));
     assert!(try_with(ClientCertificates::Required, Some(good.clone())));
@@ -149,7 +149,7 @@ fn output_is_bounded_until_it_is_sent() {
         Server::with_certificate(certificate.as_bytes(), key.as_bytes(), ClientCertificates::Off, None);
     let (mut client, mut session) =
         (client(&authority, None, &rustls::version::TLS13), server.unwrap().session().unwrap());
-    settle(&mut client, &mut session, 1000).unwrap();
+    exchange_until_quiet(&mut client, &mut session, 1000).unwrap();
     let data = vec![3; 4 << 20];
     let mut sent = 0;
     loop {

@@ -16,7 +16,7 @@ pub enum Durability {
 
 /// The text is not the name of a durability.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("a durability is `flush` or `write-through`")]
+#[error("the durability must be `flush` or `write-through`")]
 pub struct DurabilityError;
 
 impl Durability {

@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 /// The text is not a 16-byte id.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("an id is 32 hexadecimal digits (dashes are ignored)")]
+#[error("an id must be 32 hexadecimal digits (dashes are ignored)")]
 pub struct HexError;
 
 /// Encodes bytes as lower-case digits.

@@ -8,7 +8,7 @@ pub const EXTENT_BYTES: u64 = 64 * 1024;
 pub const BLOCKS_PER_EXTENT: u32 = (EXTENT_BYTES / BLOCK_BYTES) as u32;
 /// The greatest size of a segment, in bytes.
 pub const SEGMENT_BYTES_MAX: u64 = 16 << 30;
-/// The size of a segment unless something else is asked for, in bytes.
+/// The size of a segment unless another is requested, in bytes.
 pub const SEGMENT_BYTES_DEFAULT: u64 = SEGMENT_BYTES_MAX;
 /// The greatest size of a volume, in bytes.
 pub const VOLUME_BYTES_MAX: u64 = 64 << 40;

@@ -3,7 +3,7 @@
 use crate::quorum::{majority, majority_position, meets_every_majority};
 
 /// The role of a replica in its segment's configuration. A configuration with incoming or outgoing replicas is *joint*:
-/// everything needs two majorities, one of the former voters and one of the next ones (rule C1).
+/// everything needs two majorities, one of the old voters and one of the new ones (rule C1).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub enum ReplicaRole {
     /// Votes, both before and after a change.
@@ -11,19 +11,19 @@ pub enum ReplicaRole {
     Voter,
     /// Is being filled and does not vote yet.
     Learner,
-    /// In a joint configuration: votes only in the next one.
+    /// In a joint configuration: votes only in the new one.
     Incoming,
-    /// In a joint configuration: votes only in the former one.
+    /// In a joint configuration: votes only in the old one.
     Outgoing,
 }
 
 impl ReplicaRole {
-    /// Whether it votes in the former half of a joint configuration, or at all in a plain one.
+    /// Whether it votes in the old half of a joint configuration, or at all in a plain one.
     pub fn votes_before(self) -> bool {
         matches!(self, Self::Voter | Self::Outgoing)
     }
 
-    /// Whether it votes in the next half of a joint configuration, or at all in a plain one.
+    /// Whether it votes in the new half of a joint configuration, or at all in a plain one.
     pub fn votes_after(self) -> bool {
         matches!(self, Self::Voter | Self::Incoming)
     }

@@ -174,8 +174,8 @@ impl Link {
                     );
                     self.from_kernel.clear();
                     self.to_kernel = Outgoing::default();
-                    let keep_for = shared.timeout - shared.transit_max();
-                    shared.relays[self.number].borrow_mut().closed(since_boot(), keep_for);
+                    let repeat_after = shared.timeout - shared.transit_max();
+                    shared.relays[self.number].borrow_mut().closed(since_boot(), repeat_after);
                     shared.advanced.notify_waiters();
                     match sockets.renew(self.number).await {
                         Some(kernel) => self.kernel = kernel,

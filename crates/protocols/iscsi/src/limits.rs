@@ -4,7 +4,7 @@
 pub const SEGMENT_BYTES_MAX: u32 = 256 * 1024;
 /// The largest `FirstBurstLength`: the data that a command may bring without being asked.
 pub const FIRST_BURST_BYTES_MAX: u32 = 256 * 1024;
-/// How many SCSI commands for immediate delivery may be under way, besides those of the window.
+/// How many SCSI commands for immediate delivery may be in flight, besides those of the window.
 pub const IMMEDIATE_TASKS_MAX: u32 = 4;
 /// The largest `MaxBurstLength`.
 pub(crate) const BURST_BYTES_MAX: u32 = 1024 * 1024;

@@ -24,10 +24,10 @@ impl fmt::Display for Isid {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Lun(pub u64);
 
-/// Why a text cannot begin the names of targets.
+/// Why a text is not a valid prefix for target names.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum NameError {
-    /// It is no iSCSI qualified name (4.2.7.4).
+    /// It is not an iSCSI qualified name (4.2.7.4).
     #[error("it must have the form iqn.YEAR-MONTH.REVERSED.DOMAIN, such as iqn.2026-12.org.example")]
     Form,
     /// It has a character that initiators may not accept.
@@ -75,7 +75,7 @@ pub fn target_number(prefix: &str, target_name: &str) -> Option<u64> {
 }
 
 /// A name that a peer has sent, in the form in which names are compared. Initiators in the field have names that break
-/// the rules of 4.2.7, so only those are refused that could not be shown on one line.
+/// the rules of 4.2.7, so a name is refused only if it cannot be shown on one line.
 pub(crate) fn normalize(name: &str) -> Option<String> {
     let name = name.to_lowercase();
     let is_plain = !name.chars().any(|character| character.is_control() || character.is_whitespace());

@@ -12,7 +12,7 @@ pub(crate) struct Numbering {
     exp_cmd_sn: u32,
     /// How many numbers from `exp_cmd_sn` on the initiator was promised. A promise is never taken back.
     promised: u32,
-    /// How many numbered tasks may be under way, and how many are.
+    /// How many numbered tasks may be in flight, and how many are.
     window: u32,
     occupied: u32,
 }

@@ -42,7 +42,7 @@ pub mod flag {
     pub const FINAL: u8 = 0x80;
     /// Login: on to the next stage.
     pub const TRANSIT: u8 = 0x80;
-    /// Login and text: the text goes on in the next PDU.
+    /// Login and text: the text continues in the next PDU.
     pub const CONTINUE: u8 = 0x40;
     /// Command: the initiator expects data.
     pub const READ: u8 = 0x40;

@@ -12,7 +12,7 @@ use bytes::{Buf, BufMut};
 pub struct ConnectionName {
     /// The machine that has the device, since it was started. Together with a volume, it identifies a device.
     pub client: [u8; 16],
-    /// The process that serves the device. A new process replaces all connections of the former one.
+    /// The process that serves the device. A new process replaces all connections of the previous one.
     pub process: u64,
     /// The connection's number within the process.
     pub number: u32,

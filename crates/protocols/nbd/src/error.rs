@@ -26,7 +26,7 @@ pub enum ProtocolError {
         /// The length that it states.
         len_bytes: u32,
     },
-    /// More options than [`Limits::options_max`](crate::Limits). The handshake would go on for ever.
+    /// More options than [`Limits::options_max`](crate::Limits). The handshake might never end.
     #[error("more than {0} options")]
     TooManyOptions(u32),
     /// "NBD_OPT_EXTENDED_HEADERS": after negotiating them, a client must not use `NBD_OPT_EXPORT_NAME`, which cannot be
@@ -44,8 +44,8 @@ pub enum ProtocolError {
     /// "Request message": a request does not start with `NBD_REQUEST_MAGIC`.
     #[error("a request starts with {0:#010x}, not with the request magic")]
     RequestMagic(u32),
-    /// "Size constraints": the payload is longer than [`Limits::payload_discard_bytes_max`](crate::Limits); with extended
-    /// headers, longer than the maximum payload.
+    /// "Size constraints": the payload is longer than [`Limits::payload_discard_bytes_max`](crate::Limits); with
+    /// extended headers, longer than the maximum payload.
     #[error("a request carries {0} bytes")]
     PayloadTooLong(u64),
 }

@@ -29,7 +29,7 @@ pub struct ExportInfo {
 
 /// The attachment under which an export is served, and since when no other gateway had the volume.
 ///
-/// A client that opens an export again may go on with data that it has kept only if the volume is the same, and the
+/// A client that opens an export again may keep using its cached data only if the volume is the same, and the
 /// attachment that it began with is not before `unbroken_since`. This is sent with `NBD_INFO_EXPORT`, as an information
 /// type of Quoin's own (0x5155). Only the answer to the option that opens the export cannot be outdated when
 /// transmission begins. A metadata context is no alternative: it needs structured replies, which the kernel's client

@@ -6,12 +6,12 @@
 //! export's [`BlockSizes`] bound how much a client can make a session hold.
 //!
 //! This crate uses no socket, thread, clock or random source, and knows no volumes. The gateway's shell moves bytes,
-//! looks up exports, carries out requests, limits how many are under way, and ends sessions that take too long.
+//! looks up exports, carries out requests, limits how many are in flight, and ends sessions that take too long.
 //!
 //! The shell also provides TLS itself. The session only negotiates it, and says when to start ([`Step::StartTls`]).
 //!
-//! Oldstyle negotiation and resizing are not supported; a resize is answered with `NBD_EINVAL`. `docs/reference/nbd.md` lists
-//! everything that is supported.
+//! Oldstyle negotiation and resizing are not supported; a resize is answered with `NBD_EINVAL`. `docs/reference/nbd.md`
+//! lists everything that is supported.
 //!
 //! ```
 //! use bytes::BytesMut;

@@ -21,7 +21,7 @@ pub struct Limits {
     pub option_bytes_max: u32,
     /// The most option data that is discarded in order to answer, in bytes. A longer option ends the session.
     pub option_discard_bytes_max: u32,
-    /// The most options in one handshake. One more ends the session, which would otherwise go on for ever.
+    /// The most options in one handshake. One more ends the session, which might otherwise never end.
     pub options_max: u32,
     /// The most payload of a refused write that is discarded in order to answer, in bytes. A longer payload ends the
     /// session, unless the export's maximum payload allows it. The specification asks servers to tolerate 32 MiB.

@@ -184,8 +184,8 @@ pub(crate) fn with_opcode(opcode: u8) -> &'static [Command] {
 /// Looks a CDB up (SPC-4 4.2.5.1, 4.2.5.2).
 pub(crate) fn parse(cdb: &[u8; 16]) -> Result<(Kind, Cdb<'_>), Sense> {
     let rows = with_opcode(cdb[0]);
-    let asked = SERVICE_ACTION.read(cdb) as u8;
-    match rows.iter().find(|row| row.service_action.is_none_or(|action| action == asked)) {
+    let requested = SERVICE_ACTION.read(cdb) as u8;
+    match rows.iter().find(|row| row.service_action.is_none_or(|action| action == requested)) {
         Some(row) => Ok((row.kind, Cdb(&cdb[..row.usage.len()]))),
         None if rows.is_empty() => Err(Sense::INVALID_OPCODE),
         None => Err(Sense::invalid_in_cdb(SERVICE_ACTION)),

@@ -21,7 +21,7 @@ pub(crate) const UNMAP_BLOCKS_MAX: u32 = (512 << 20) / BLOCK_BYTES;
 /// What it accepts. Version 0.2.0 reported this much, and initiators remember that when the gateway is upgraded.
 pub(crate) const UNMAP_BYTES_MAX: u64 = 4 << 30;
 pub(crate) const UNMAP_DESCRIPTORS_MAX: u32 = 256;
-/// Space is given back in extents of 64 KiB.
+/// Space is freed in extents of 64 KiB.
 pub(crate) const UNMAP_GRANULARITY_BYTES: u64 = 64 << 10;
 pub(crate) const UNMAP_GRANULARITY_BLOCKS: u32 = UNMAP_GRANULARITY_BYTES as u32 / BLOCK_BYTES;
 /// How far one GET LBA STATUS looks.

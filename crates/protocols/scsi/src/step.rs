@@ -37,7 +37,7 @@ pub enum Step {
         /// The rest of the command.
         then: Task,
     },
-    /// Wait until no other change of reservations is under way, then call
+    /// Wait until no other change of reservations is in progress, then call
     /// [`LogicalUnit::plan`](crate::LogicalUnit::plan).
     Reserve(ReserveOut),
 }
@@ -50,7 +50,7 @@ pub struct Awaited {
     pub(crate) purpose: Purpose,
 }
 
-/// What data is awaited for.
+/// What the awaited data is for.
 #[derive(Debug)]
 pub(crate) enum Purpose {
     Block(WithData),
@@ -115,7 +115,7 @@ pub enum Operation {
         length: u64,
         /// Whether it must be durable before it ends.
         durable: bool,
-        /// Whether the blocks are mapped afterwards. If not, they give their space back where they can.
+        /// Whether the blocks are mapped afterwards. If not, their space is freed where possible.
         allocate: bool,
     },
     /// Reads, and throws the data away.

@@ -73,7 +73,7 @@ struct Session {
 ///
 /// A session lasts from [`login`](Self::login) to [`logout`](Self::logout). Each of its commands goes to
 /// [`begin`](Self::begin), and then from [`Step`] to [`Step`] until it has an answer. The caller keeps the commands
-/// that are under way, so it is also the one to order and abort them.
+/// that are in flight, so it is also the one to order and abort them.
 #[derive(Debug)]
 pub struct LogicalUnit {
     identity: Identity,
@@ -260,7 +260,7 @@ impl LogicalUnit {
         cdb.forbid(THIRD_PARTY)?;
         cdb.forbid(EXTENT)?;
         match kind {
-            // This comes first, because a registration that was under way may have been committed since the RESERVE.
+            // This comes first, because a registration that was in progress may have been committed since the RESERVE.
             Kind::Release if self.reserved_by == Some(nexus) => self.reserved_by = None,
             _ if has_persistent => {}
             _ if !self.persistent.registrations.is_empty() => return Err(Status::ReservationConflict),

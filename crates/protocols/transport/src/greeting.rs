@@ -5,7 +5,7 @@ use quoin_wire::{Hello, HelloReply, Message};
 use std::io;
 use std::rc::Rc;
 
-/// Sends `hello`, and waits for the answer of the node that it names. The session goes on with the same `inbox`.
+/// Sends `hello`, and waits for the answer of the node that it names. The session continues with the same `inbox`.
 ///
 /// # Errors
 /// The connection fails, or something else answers.
@@ -15,6 +15,9 @@ pub async fn greet(stream: &Rc<Stream>, inbox: &mut Inbox, hello: Hello) -> Resu
     outbox.drain().await?;
     match inbox.receive(stream).await? {
         Message::HelloReply(reply) if reply.node == node => Ok(reply),
-        _ => Err(io::Error::new(io::ErrorKind::InvalidData, "something else answers there").into()),
+        _ => {
+            Err(io::Error::new(io::ErrorKind::InvalidData, "the peer is not the expected storage node")
+                .into())
+        }
     }
 }

@@ -88,7 +88,7 @@ impl Queue {
         Ok(true)
     }
 
-    /// Sends everything queued, and waits for the socket as needed. If the caller gives up, the rest stays queued.
+    /// Sends everything queued, and waits for the socket as needed. If the future is dropped, the rest stays queued.
     ///
     /// # Errors
     /// The socket failed.

@@ -75,7 +75,7 @@ impl Loans {
         );
         registry.register(
             "data_on_loan_bytes",
-            "Bytes of data that processes of this machine have not given back",
+            "Bytes of shared memory that processes of this machine have not returned yet",
             self.on_loan.clone(),
         );
     }
@@ -122,7 +122,7 @@ impl SharedMemory {
     /// that, this process only borrows.
     pub fn new(landing: Arc<Landing>, is_offered: bool, loans: Loans) -> Rc<Self> {
         if is_offered && let Err(error) = landing.share(SHARED_BYTES) {
-            tracing::warn!(%error, "cannot share memory with local processes; large data is sent to them");
+            tracing::warn!(%error, "cannot share memory with local processes; copying large data instead");
         }
         Rc::new(Self { landing, unreturned: RefCell::default(), loans })
     }
@@ -309,8 +309,9 @@ async fn send(stream: &UnixStream, file: Option<BorrowedFd<'_>>, lifeline: &Owne
 
 /// Receives the peer's greeting. Returns the descriptors of its memory and its pipe, if it shares any.
 async fn receive(stream: &UnixStream) -> io::Result<Option<(OwnedFd, OwnedFd)>> {
-    let wrong =
-        || io::Error::new(io::ErrorKind::InvalidData, "the peer did not greet as a local process does");
+    let wrong = || {
+        io::Error::new(io::ErrorKind::InvalidData, "the peer did not send the greeting for local connections")
+    };
     let mut greeting = [0; GREETING.len()];
     let (received, descriptors) = stream
         .async_io(Interest::READABLE, || {

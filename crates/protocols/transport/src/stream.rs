@@ -116,7 +116,7 @@ impl Stream {
     }
 
     /// Ends the connection when the peer's machine has not answered for this long. The kernel probes it while the
-    /// connection is idle, and also gives up if the peer does not take sent data for this long. A peer that is alive
+    /// connection is idle, and also ends it if the peer does not take sent data for this long. A peer that is alive
     /// but has nothing to say stays connected. Does nothing for Unix sockets, where the end of the peer shows by
     /// itself.
     ///

@@ -127,7 +127,7 @@ pub struct Open {
     pub generation: Generation,
     /// The process that the epoch belongs to (rule W4).
     pub instance: InstanceId,
-    /// A lease that is void, because its holder is proven gone or has given it up (rule R2).
+    /// A lease that is void, because its holder is proven gone or has released it (rule R2).
     pub void: Option<LeaseHolder>,
 }
 
@@ -285,7 +285,7 @@ impl From<WriteZeros> for Write {
     }
 }
 
-/// A trim or write-zeroes of whole blocks: they read as zeros, and whole extents give their space back (rule S3).
+/// A trim or write-zeroes of whole blocks: they read as zeros, and whole extents are freed (rule S3).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Zero {
     /// The replica.

@@ -1,7 +1,7 @@
 //! Reads log filters such as `info,quoin_store=debug`.
 //!
-//! `tracing` takes any word that it does not know for the name of a module, and logs nothing about modules that a filter
-//! does not name. A misspelt level would so turn logging off.
+//! `tracing` takes any word that it does not know for the name of a module, and logs nothing about modules that a
+//! filter does not name. A misspelt level would therefore turn logging off.
 
 use super::{FILTER_DEFAULT, LoggingError};
 use tracing_subscriber::EnvFilter;
@@ -15,10 +15,10 @@ const SYNONYMS: [(&str, &[&str]); 4] = [
     ("info", &["information", "informational", "notice"]),
 ];
 
-/// A filter in `tracing`'s own words.
+/// A filter in `tracing`'s own syntax.
 pub(super) struct Filter {
     text: String,
-    /// A word that stands where the level should be, but is none.
+    /// A word in the place of the level that is not a level.
     pub(super) unknown_level: Option<String>,
 }
 

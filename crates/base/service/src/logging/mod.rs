@@ -31,7 +31,7 @@ pub enum LogFormat {
 
 /// The text is not the name of a log format.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("a log format is `text` or `json`")]
+#[error("the log format must be `text` or `json`")]
 pub struct LogFormatError;
 
 impl FromStr for LogFormat {
@@ -58,7 +58,7 @@ pub enum LoggingError {
         reason: String,
     },
     /// There is already a logger.
-    #[error("a logger is installed already")]
+    #[error("a logger is already installed")]
     Installed,
 }
 
@@ -115,7 +115,7 @@ fn log_panic(panic: &std::panic::PanicHookInfo<'_>) {
     let location = panic.location().map(ToString::to_string).unwrap_or_default();
     let backtrace = std::backtrace::Backtrace::capture();
     tracing::error!(message, location, %backtrace, "panic");
-    // A release does this anyway. In other builds, too, no thread may go on with what another one left half done.
+    // A release does this anyway. In other builds, too, no thread may continue with what another one left half done.
     std::process::abort();
 }
 

@@ -70,14 +70,14 @@ enum State {
 /// One connection's login.
 ///
 /// Call [`advance`](Self::advance) until it returns a session or the end. A question is repeated until it is answered,
-/// so the answer may take its time. Answering a question that was not asked panics.
+/// so the answer may come later. Answering a question that was not asked panics.
 pub struct Login {
     state: State,
     /// The latest request, and how many there were.
     request: Header,
     requests: u32,
     stage: Stage,
-    /// The stage that the latest request wants to go on to.
+    /// The stage that the latest request wants to move to.
     next: Option<Stage>,
     caller: Option<Caller>,
     security: Security,
@@ -270,7 +270,8 @@ impl Login {
         Ok(())
     }
 
-    /// Sends the next answers. This is the only way to another stage, and it is shut until authentication is complete.
+    /// Sends the next answers. This is the only way to another stage, and it is blocked until authentication is
+    /// complete.
     fn respond(&mut self) {
         if self.answers.len() > SEGMENT_BYTES {
             return self.send(self.response(self.stage.flags(None) | flag::CONTINUE));

@@ -26,7 +26,7 @@ impl Negotiation {
         pairs: &Pairs,
         out: &mut BytesMut,
     ) -> Result<(), Fault> {
-        // The answer to FirstBurstLength depends on MaxBurstLength, which may stand behind it.
+        // The answer to FirstBurstLength depends on MaxBurstLength, which may follow it.
         let is_first = |(name, _): &(&str, &str)| *name == MAX_BURST_LENGTH;
         for (name, value) in pairs.iter().filter(is_first).chain(pairs.iter().filter(|pair| !is_first(pair)))
         {

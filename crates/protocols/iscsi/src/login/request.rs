@@ -1,4 +1,4 @@
-//! What a login request says (11.12): its stages, and who calls. It answers nothing.
+//! What a login request says (11.12): its stages, and who is logging in. It answers nothing.
 
 use super::refusal::{Fault, Refusal};
 use crate::keys::{INITIATOR_NAME, SESSION_TYPE, TARGET_NAME};
@@ -27,12 +27,12 @@ impl Stage {
             .find(|stage| *stage as u8 == bits & STAGE_MASK)
     }
 
-    /// The flags of a PDU in this stage that may go on to another.
+    /// The flags of a PDU in this stage that may move to another.
     pub(crate) fn flags(self, next: Option<Self>) -> u8 {
         (self as u8) << STAGE_BITS | next.map_or(0, |next| flag::TRANSIT | next as u8)
     }
 
-    /// The stage of a request, and the one that it wants to go on to.
+    /// The stage of a request, and the one that it wants to move to.
     pub(super) fn of(request: &Header) -> Result<(Self, Option<Self>), Fault> {
         let current =
             Self::from_bits(request.flags() >> STAGE_BITS).filter(|stage| *stage != Self::FullFeature);

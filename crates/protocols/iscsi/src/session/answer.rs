@@ -90,7 +90,7 @@ impl Session {
         let outcome = task.good(if is_short { available } else { transfer_bytes }, task.data_in_bytes());
         if outcome.used_bytes == 0 {
             task.conclude(outcome);
-            return self.settle(id, sink);
+            return self.advance_task(id, sink);
         }
         let (tag, expected_bytes) = (task.command.tag(), task.expected_bytes());
         self.end(id);
@@ -132,7 +132,7 @@ impl Session {
             GOOD => task.good(transfer_bytes, task.data_out_bytes()),
             _ => Outcome::new(status, sense, transfer_bytes, task.expected_bytes()),
         });
-        self.settle(id, sink);
+        self.advance_task(id, sink);
     }
 
     /// Ends a task without a response.

@@ -1,4 +1,4 @@
-//! Makes a task of a SCSI command (11.3), and keeps its place in the window.
+//! Turns a SCSI command into a task (11.3), and keeps its place in the window.
 
 use super::bursts::Bursts;
 use super::store::Store;
@@ -36,7 +36,7 @@ impl Session {
         Ok(self.tasks.insert(task))
     }
 
-    /// It is a task's turn. The caller hears of it unless it has failed or was aborted already.
+    /// It is a task's turn. The caller gets an event unless it has failed or was aborted already.
     pub(super) fn begin(&mut self, id: TaskId) {
         let Some(task) = self.tasks.get(id) else { return };
         task.has_begun = true;

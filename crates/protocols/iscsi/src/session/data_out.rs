@@ -42,7 +42,7 @@ impl Session {
         let bytes = bytes.min(task.data_out_bytes());
         task.store.grant(bytes as usize, task.bursts.unsolicited_bytes() as usize, buffer);
         task.bursts.want(bytes);
-        self.settle(id, sink);
+        self.advance_task(id, sink);
         None
     }
 
@@ -74,7 +74,7 @@ impl Session {
     }
 
     /// Does what is due for a task: R2Ts, and when no more data is to come, its response or the event with its data.
-    pub(super) fn settle(&mut self, id: TaskId, sink: &mut impl Sink) {
+    pub(super) fn advance_task(&mut self, id: TaskId, sink: &mut impl Sink) {
         let is_arriving = self.is_arriving(id);
         let Some(task) = self.tasks.get(id).filter(|task| task.has_begun) else { return };
         while let Some(r2t) = task.bursts.solicit(&task.command, &self.agreed, &mut self.transfer_tags) {

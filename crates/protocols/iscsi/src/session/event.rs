@@ -113,7 +113,7 @@ pub enum Wanted {
 pub struct Target {
     /// Its name.
     pub name: String,
-    /// Its portals, each as `host:port`. Without any, the initiator takes the one that it has asked.
+    /// Its portals, each as `host:port`. Without any, the initiator uses the one that it is connected to.
     pub addresses: Vec<String>,
 }
 

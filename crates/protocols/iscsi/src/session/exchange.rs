@@ -62,7 +62,7 @@ impl Session {
         Ok(())
     }
 
-    /// Takes the negotiation that a request continues. One without a transfer tag begins anew (11.10.4).
+    /// Takes the negotiation that a request continues. One without a transfer tag starts over (11.10.4).
     fn exchange_of(&mut self, request: &Header) -> Result<Exchange, Reject> {
         if self.exchange.as_ref().is_some_and(|exchange| exchange.awaits_targets) {
             return Err(Reject::OutOfResources);

@@ -75,7 +75,7 @@ impl Session {
         }
         input.advance(segment.trailer_bytes);
         if let Some(id) = self.segment.take().and_then(|segment| segment.task) {
-            self.settle(id, sink);
+            self.advance_task(id, sink);
         }
         Ok(true)
     }

@@ -99,7 +99,7 @@ impl Session {
         Ok(self.events.pop_front())
     }
 
-    /// Sets how many commands may be under way. What the initiator was promised before stays valid.
+    /// Sets how many commands may be in flight. What the initiator was promised before stays valid.
     pub fn set_window(&mut self, commands: u32, sink: &mut impl Sink) {
         self.numbering.set_window(commands);
         self.tell_window(sink);

@@ -1,7 +1,7 @@
 //! Lets requests take their turns in the order of their `CmdSN` (4.2.2.1).
 //!
 //! On one connection they arrive in that order. There is a gap only after a request was rejected, or dropped by the
-//! initiator. What comes behind it waits until the initiator sends that number again, or aborts it (7.3).
+//! initiator. Later requests wait until the initiator sends that number again, or aborts it (7.3).
 
 use super::control::CLOSE_SESSION;
 use super::{Reject, Session, TaskId};
@@ -55,7 +55,7 @@ impl Session {
         Ok(task)
     }
 
-    /// Goes on with one thing that has waited, if its turn has come.
+    /// Delivers the next waiting request, if its turn has come.
     pub(super) fn take_early(&mut self, sink: &mut impl Sink) -> bool {
         match self.early.remove(&self.numbering.expected()) {
             None => return false,
@@ -64,7 +64,7 @@ impl Session {
             Some(Turn::Task(id)) => {
                 self.numbering.advance();
                 self.begin(id);
-                self.settle(id, sink);
+                self.advance_task(id, sink);
             }
         }
         true

@@ -1,5 +1,5 @@
 //! Remembers the trims and zeroing that were carried out too late, so that their repetitions are answered at once. They
-//! may cover terabytes and take longer than any time-out, and would otherwise time out again and again.
+//! may cover terabytes and take longer than any timeout, and would otherwise time out again and again.
 
 use super::relay::REQUEST_BYTES;
 use crate::spec::command;
@@ -12,7 +12,7 @@ use std::ops::Range;
 ///
 /// A repeated request is the same and has the same tag, which no other request gets before this one is answered. So if
 /// a different request arrives with that tag, the old one is forgotten. With an I/O scheduler, a repeated request may
-/// get another tag, and its entry stays. So a write to its range makes it forgotten, too.
+/// get another tag, and its entry stays. So a write to that range also removes the entry.
 #[derive(Debug, Default)]
 pub struct CarriedOut(pub(super) BTreeMap<u32, [u8; REQUEST_BYTES]>);
 

@@ -216,8 +216,8 @@ impl ClientHandshake {
             return Ok(Some(ClientStep::NeedMore { missing: REPLY_HEADER_BYTES - input.len() }));
         };
         let mut header = &header[..];
-        let asked = if self.is_name_unanswered { option::CONNECTION } else { option::GO };
-        let is_reply = header.get_u64() == magic::OPTION_REPLY && header.get_u32() == asked;
+        let sent = if self.is_name_unanswered { option::CONNECTION } else { option::GO };
+        let is_reply = header.get_u64() == magic::OPTION_REPLY && header.get_u32() == sent;
         let (kind, len_bytes) = (header.get_u32(), header.get_u32() as usize);
         if !is_reply || len_bytes > REPLY_BYTES_MAX {
             return Err(OpenError::Protocol("its reply does not match the option that was sent"));

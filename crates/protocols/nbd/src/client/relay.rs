@@ -4,11 +4,11 @@
 //! connection breaks, all unanswered requests are sent again on the next one, in order. That is safe, because an
 //! unanswered request may or may not have been carried out, as with any disk.
 //!
-//! If a request exceeds the kernel's time-out, the kernel closes its end and repeats that request. The first one is
+//! If a request exceeds the kernel's timeout, the kernel closes its end and repeats that request. The first one is
 //! then disowned: it still counts as unanswered, because it may yet be carried out, but its answer is not passed on.
-//! The kernel does not repeat the connection's younger requests until their own time-outs. Until then, it takes their
+//! The kernel does not repeat the connection's younger requests until their own timeouts. Until then, it takes their
 //! answers on the socket that replaces the closed one (`nbd_xmit_timeout` and `nbd_handle_reply` in
-//! `drivers/block/nbd.c`). So they go on here as *leftovers*.
+//! `drivers/block/nbd.c`). So they continue here as *leftovers*.
 
 use super::carried_out::CarriedOut;
 use crate::spec::{command, magic};
@@ -285,18 +285,18 @@ impl Relay {
         Ok((cookie, errno, REPLY_BYTES + if errno == 0 { request.read_bytes } else { 0 }))
     }
 
-    /// The kernel has closed its end. It certainly waits for `patience` before it repeats a request.
+    /// The kernel has closed its end. It waits at least `repeat_after` before it repeats a request.
     ///
     /// There are leftovers only if a request was that old. Otherwise the kernel has closed its end for another reason,
     /// perhaps because it did not expect the answer to a leftover, and more such answers would close the next socket
     /// too.
-    pub fn closed(&mut self, now: Duration, patience: Duration) {
+    pub fn closed(&mut self, now: Duration, repeat_after: Duration) {
         let waiting = self.waiting.iter_mut().map(|batch| &mut batch.times);
         let all: Vec<_> = waiting.chain(self.unanswered.values_mut().map(|one| &mut one.times)).collect();
         let has_timed_out =
-            all.iter().any(|times| times.awaited_until.is_none() && times.arrived + patience <= now);
+            all.iter().any(|times| times.awaited_until.is_none() && times.arrived + repeat_after <= now);
         for times in all {
-            let until = times.awaited_until.unwrap_or(times.arrived + patience);
+            let until = times.awaited_until.unwrap_or(times.arrived + repeat_after);
             times.awaited_until = Some(if has_timed_out { until } else { Duration::ZERO });
         }
         self.waiting.retain(|batch| batch.times.is_awaited(now));

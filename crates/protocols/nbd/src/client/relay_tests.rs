@@ -104,7 +104,7 @@ fn changes_are_held_back_and_reads_before_them_are_not() {
     relay.take_requests(&mut input, at(8)).unwrap();
     assert_eq!((pass(&mut relay, false, at(9)), relay.oldest_change()), (read, None));
     assert!(pass(&mut relay, true, at(9)).starts_with(&write));
-    assert_eq!(relay.oldest_change(), Some(at(7)), "the kernel's time-out began with its first byte");
+    assert_eq!(relay.oldest_change(), Some(at(7)), "the kernel's timeout began with its first byte");
 }
 
 /// The first write times out. The second one was passed on, and the others are held back.
@@ -156,7 +156,7 @@ fn answers_to_disowned_requests_are_dropped() {
     assert!(relay.resend(START).is_empty() && relay.is_empty(), "they end with the gateway's connection");
 }
 
-/// The kernel does this when a request exceeds its time-out: it repeats it on any connection, with the same tag and
+/// The kernel does this when a request exceeds its timeout: it repeats it on any connection, with the same tag and
 /// another count.
 #[test]
 fn a_slow_request_is_not_repeated_once_it_was_carried_out() {

@@ -471,7 +471,7 @@ impl Handshake {
             return Ok(need(len_bytes - input.len()));
         }
         let data = input.split_to(len_bytes);
-        let asked = match option {
+        let parsed = match option {
             spec::option::CONNECTION => ConnectionName::read(&data).map(|name| {
                 self.agreed.connection = Some(name);
                 reply::ack(option, &mut self.output);
@@ -491,7 +491,7 @@ impl Handshake {
                 Some(self.ask_open(option, kind, open.name, open.requests))
             }),
         };
-        Ok(match asked {
+        Ok(match parsed {
             Ok(step) => step,
             Err(message) => {
                 self.state = State::OptionHeader;

@@ -43,7 +43,8 @@ pub(crate) fn server(option: u32, entry: &ExportSummary, out: &mut BytesMut) {
 
 /// The `NBD_REP_INFO` replies for an export.
 ///
-/// The block sizes are also sent unasked if they differ from those that a client may assume ("Size constraints").
+/// The block sizes are also sent without a request if they differ from those that a client may assume ("Size
+/// constraints").
 pub(crate) fn infos(
     option: u32,
     export: &ExportInfo,

@@ -1,7 +1,7 @@
 //! The transmission phase (proto.md, "Transmission"): decodes requests and encodes replies.
 //!
 //! A session refuses by itself what the specification says must be refused, and answers requests that need no work. The
-//! shell gets only valid requests. A session does no I/O, and neither lists nor orders the requests under way: the
+//! shell gets only valid requests. A session does no I/O, and neither lists nor orders the requests in flight: the
 //! shell limits their number, and a flush covers the writes that were *answered* before it.
 
 mod reply;
@@ -14,7 +14,7 @@ use crate::limits::Limits;
 use crate::spec::command;
 use bytes::{Buf, Bytes, BytesMut};
 pub use reply::{ReplyEncoder, StatusExtent, status_flag};
-use request::{Awaited, Refusal, RequestHeader, Rules, Verdict};
+use request::{Awaited, InvalidRequest, RequestHeader, Rules, Verdict};
 pub use request::{Cookie, Operation, Request};
 
 /// How much to read at once while a payload is being discarded: enough for progress, without growing a buffer.
@@ -52,7 +52,7 @@ pub enum Received {
     Request(Request),
     /// A request that needed no work: send this reply.
     Answered(Answered),
-    /// `NBD_CMD_DISC`: finish the requests under way and close the connection. Whatever follows is ignored.
+    /// `NBD_CMD_DISC`: finish the requests in flight and close the connection. Whatever follows is ignored.
     Disconnect,
 }
 
@@ -230,7 +230,7 @@ impl Transmission {
 
     fn judge(&self, header: &RequestHeader) -> Verdict {
         if self.shutting_down && header.command != command::DISC {
-            return Verdict::Refuse(Refusal {
+            return Verdict::Refuse(InvalidRequest {
                 errno: Errno::Shutdown,
                 message: "the server is shutting down",
             });
@@ -238,10 +238,10 @@ impl Transmission {
         self.rules.judge(header)
     }
 
-    fn answer(&self, cookie: Cookie, refusal: Option<Refusal>) -> Received {
+    fn answer(&self, cookie: Cookie, refusal: Option<InvalidRequest>) -> Received {
         let mut reply = BytesMut::new();
         match refusal {
-            Some(Refusal { errno, message }) => self.replies.error(cookie, errno, message, &mut reply),
+            Some(InvalidRequest { errno, message }) => self.replies.error(cookie, errno, message, &mut reply),
             None => self.replies.ok(cookie, &mut reply),
         }
         let errno = refusal.map(|refusal| refusal.errno);

@@ -151,7 +151,7 @@ pub enum Operation {
         len: u64,
         /// `NBD_CMD_FLAG_FUA`: answer only once it is durable.
         fua: bool,
-        /// `NBD_CMD_FLAG_NO_HOLE` is not set: the space may be given back.
+        /// `NBD_CMD_FLAG_NO_HOLE` is not set: the space may be freed.
         may_trim: bool,
     },
     /// `NBD_CMD_BLOCK_STATUS`: answer for each context with
@@ -170,7 +170,7 @@ pub enum Operation {
 
 /// A refusal that the session answers by itself.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Refusal {
+pub(super) struct InvalidRequest {
     pub(super) errno: Errno,
     pub(super) message: &'static str,
 }
@@ -185,7 +185,7 @@ pub(super) enum Verdict {
     /// There is nothing to do: answer that it succeeded.
     Nothing,
     /// Answer that it failed.
-    Refuse(Refusal),
+    Refuse(InvalidRequest),
     /// `NBD_CMD_DISC`.
     Disconnect,
 }
@@ -256,7 +256,7 @@ impl Rules {
         self.check(header).unwrap_or_else(Verdict::Refuse)
     }
 
-    fn check(&self, header: &RequestHeader) -> Result<Verdict, Refusal> {
+    fn check(&self, header: &RequestHeader) -> Result<Verdict, InvalidRequest> {
         self.check_flags(header)?;
         let RequestHeader { flags, command, cookie: Cookie { offset, .. }, len } = *header;
         let fua = flags & flag::FUA != 0;
@@ -287,7 +287,7 @@ impl Rules {
         })
     }
 
-    fn check_flags(&self, header: &RequestHeader) -> Result<(), Refusal> {
+    fn check_flags(&self, header: &RequestHeader) -> Result<(), InvalidRequest> {
         let in_chunks = self.style != ReplyStyle::Simple;
         let extended = self.style == ReplyStyle::Extended;
         let own_flags = match header.command {
@@ -307,7 +307,7 @@ impl Rules {
     }
 
     /// Limits the data that a request sends, returns or gathers in memory. Returns its length.
-    fn check_payload(&self, command: u16, len: u64) -> Result<u32, Refusal> {
+    fn check_payload(&self, command: u16, len: u64) -> Result<u32, InvalidRequest> {
         let fits = u32::try_from(len).ok().filter(|len| *len <= self.max_payload_bytes);
         match (command, fits) {
             (_, Some(len)) => Ok(len),
@@ -322,7 +322,7 @@ impl Rules {
         }
     }
 
-    fn check_range(&self, command: u16, offset: u64, len: u64) -> Result<(), Refusal> {
+    fn check_range(&self, command: u16, offset: u64, len: u64) -> Result<(), InvalidRequest> {
         let unit = u64::from(self.min_block_bytes);
         if !offset.is_multiple_of(unit) || !len.is_multiple_of(unit) {
             return refuse(Errno::Invalid, "not aligned to the minimum block size");
@@ -335,7 +335,7 @@ impl Rules {
         }
     }
 
-    fn check_zeroes(&self, flags: u16, offset: u64, len: u64) -> Result<Operation, Refusal> {
+    fn check_zeroes(&self, flags: u16, offset: u64, len: u64) -> Result<Operation, InvalidRequest> {
         let may_trim = flags & flag::NO_HOLE == 0;
         let unit = u64::from(self.preferred_block_bytes);
         let is_aligned = offset.is_multiple_of(unit) && len.is_multiple_of(unit);
@@ -348,7 +348,7 @@ impl Rules {
         Ok(Operation::WriteZeroes { offset, len, fua: flags & flag::FUA != 0, may_trim })
     }
 
-    fn check_status(&self, header: &RequestHeader) -> Result<Verdict, Refusal> {
+    fn check_status(&self, header: &RequestHeader) -> Result<Verdict, InvalidRequest> {
         const PAYLOAD: &str = "the payload must be a length and the ids of selected metadata contexts";
         if self.contexts.is_empty() {
             return refuse(Errno::Invalid, "no metadata context was selected for this export");
@@ -372,7 +372,7 @@ impl Rules {
         offset: u64,
         one: bool,
         mut payload: &[u8],
-    ) -> Result<Operation, Refusal> {
+    ) -> Result<Operation, InvalidRequest> {
         let len = payload.get_u64();
         let mut contexts: Vec<Context> = Vec::new();
         while payload.has_remaining() {
@@ -386,7 +386,13 @@ impl Rules {
         self.status(offset, len, one, contexts)
     }
 
-    fn status(&self, offset: u64, len: u64, one: bool, contexts: Vec<Context>) -> Result<Operation, Refusal> {
+    fn status(
+        &self,
+        offset: u64,
+        len: u64,
+        one: bool,
+        contexts: Vec<Context>,
+    ) -> Result<Operation, InvalidRequest> {
         self.check_range(command::BLOCK_STATUS, offset, len)?;
         if len == 0 {
             // Every extent in the reply must have a length, so there is no valid answer.
@@ -396,6 +402,6 @@ impl Rules {
     }
 }
 
-fn refuse<T>(errno: Errno, message: &'static str) -> Result<T, Refusal> {
-    Err(Refusal { errno, message })
+fn refuse<T>(errno: Errno, message: &'static str) -> Result<T, InvalidRequest> {
+    Err(InvalidRequest { errno, message })
 }

@@ -82,7 +82,7 @@ fn unmap_list(list: &[u8], capacity: u64) -> Result<Vec<Span>, Sense> {
     Ok(merged(spans))
 }
 
-/// Joins spans that touch, since an extent only gives its space back if one operation covers it.
+/// Joins spans that touch, since an extent is only freed if one operation covers it.
 fn merged(mut spans: Vec<Span>) -> Vec<Span> {
     spans.sort_unstable_by_key(|span| span.offset);
     spans.dedup_by(|next, kept| {

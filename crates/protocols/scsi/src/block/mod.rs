@@ -34,7 +34,7 @@ pub(crate) struct Span {
 }
 
 impl Span {
-    /// `count` blocks from `lba` on, if they end within `capacity` blocks. That is checked for none, too (SBC-3 4.5).
+    /// `count` blocks from `lba` on, if they end within `capacity` blocks. An empty range is checked too (SBC-3 4.5).
     fn within(lba: u64, count: u64, capacity: u64) -> Result<Self, Sense> {
         lba.checked_add(count).filter(|end| *end <= capacity).ok_or(Sense::OUT_OF_RANGE)?;
         Ok(Self { offset: lba * u64::from(BLOCK_BYTES), length: count * u64::from(BLOCK_BYTES) })
@@ -164,12 +164,12 @@ impl Command<'_> {
 
     /// SBC-3 5.4.
     pub(crate) fn get_lba_status(self) -> Result<Step, Sense> {
-        let asked = self.span(1)?.offset;
-        let offset = asked - asked % UNMAP_GRANULARITY_BYTES;
+        let start = self.span(1)?.offset;
+        let offset = start - start % UNMAP_GRANULARITY_BYTES;
         let length = (self.disk.blocks * u64::from(BLOCK_BYTES) - offset)
             .min(STATUS_BYTES_MAX - offset % STATUS_BYTES_MAX);
         Ok(Task::status(StatusQuery {
-            asked,
+            start,
             span: Span { offset, length },
             allocation_bytes: self.cdb.count(),
         }))

@@ -1,6 +1,6 @@
 //! The answer to GET LBA STATUS (SBC-3 5.4.2).
 //!
-//! It describes whole units of the unmap granularity. Windows keeps one bit for each unit, and takes a unit for
+//! It describes whole units of the unmap granularity. Windows keeps one bit for each unit, and treats a unit as
 //! unmapped unless a mapped descriptor covers all of it.
 
 use super::Span;
@@ -17,7 +17,7 @@ const DEALLOCATED: u8 = 1;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct StatusQuery {
     /// The offset of the initiator's LBA. The first descriptor begins there, even inside a unit.
-    pub(super) asked: u64,
+    pub(super) start: u64,
     /// What the volume is asked about: whole units from that one on, unless the volume ends within a unit.
     pub(super) span: Span,
     pub(super) allocation_bytes: u32,
@@ -27,7 +27,7 @@ impl StatusQuery {
     pub(super) fn answer(self, extents: &[Extent]) -> Step {
         let room = (self.allocation_bytes as usize).saturating_sub(HEADER_BYTES) / DESCRIPTOR_BYTES;
         let mut out = vec![0; HEADER_BYTES];
-        let (mut from, mut units) = (self.asked, 0);
+        let (mut from, mut units) = (self.start, 0);
         for run in self.mapped_units(extents).chunk_by(|a, b| a == b).take(room.max(1)) {
             units += run.len() as u64;
             let to = self.span.offset + self.span.length.min(units * UNIT_BYTES);

@@ -75,9 +75,9 @@ fn asked_pages(cdb: Cdb<'_>, disk: Disk) -> Result<Vec<u8>, Sense> {
     const ALL_PAGES: u8 = 0x3f;
     const ALL_SUBPAGES: u32 = 0xff;
     let code = cdb.get(PAGE_CODE) as u8;
-    let mut asked: Vec<_> =
+    let mut requested: Vec<_> =
         pages(disk).into_iter().filter(|page| code == ALL_PAGES || code == page[0]).collect();
-    if asked.is_empty() {
+    if requested.is_empty() {
         return Err(Sense::invalid_in_cdb(PAGE_CODE));
     }
     if cdb.get(SUBPAGE_CODE) != ALL_SUBPAGES {
@@ -85,10 +85,10 @@ fn asked_pages(cdb: Cdb<'_>, disk: Disk) -> Result<Vec<u8>, Sense> {
     }
     match cdb.get(PAGE_CONTROL) {
         SAVED => return Err(Sense::SAVING_NOT_SUPPORTED),
-        CHANGEABLE => asked.iter_mut().for_each(|page| page[PAGE_HEADER_BYTES..].fill(0)),
+        CHANGEABLE => requested.iter_mut().for_each(|page| page[PAGE_HEADER_BYTES..].fill(0)),
         _ => {}
     }
-    Ok(asked.concat())
+    Ok(requested.concat())
 }
 
 pub(crate) fn select(cdb: Cdb<'_>, disk: Disk, offered_bytes: u32) -> Result<Step, Sense> {
