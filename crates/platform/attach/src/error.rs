@@ -44,7 +44,7 @@ pub enum Error {
     Interrupted(String),
     /// The gateway does not say whether the kernel's cache is still valid, because it was downgraded.
     #[error("the gateway at {address} is too old to confirm that nobody else used volume {volume}")]
-    Untold {
+    Unconfirmed {
         /// The gateway's address.
         address: String,
         /// The volume's name.
@@ -138,7 +138,7 @@ impl Error {
     /// start, or another machine releases the volume.
     pub fn is_transient(&self) -> bool {
         match self {
-            Self::NoGateway { .. } | Self::Untold { .. } => true,
+            Self::NoGateway { .. } | Self::Unconfirmed { .. } => true,
             Self::Open { error, .. } => match error {
                 OpenError::Unavailable(_) | OpenError::Refused(_) | OpenError::Elsewhere { .. } => true,
                 OpenError::Unknown(_) | OpenError::Protocol(_) => false,

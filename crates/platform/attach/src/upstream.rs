@@ -76,7 +76,7 @@ impl Upstream {
         match &self.export.attachment {
             Some(now) if origin.is_continued_by(now) => Ok(self),
             Some(_) => Err(Error::Interrupted(volume.to_owned())),
-            None => Err(Error::Untold { address: address.to_owned(), volume: volume.to_owned() }),
+            None => Err(Error::Unconfirmed { address: address.to_owned(), volume: volume.to_owned() }),
         }
     }
 

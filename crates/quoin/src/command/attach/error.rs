@@ -27,7 +27,7 @@ pub(crate) fn failure(error: &Error) -> Failure {
         Error::Interrupted(volume) => failed.hint(format!(
             "run `quoin detach --force {volume}`, which discards unwritten data, and attach it again"
         )),
-        Error::Untold { .. } => Failure::unavailable(error.to_string())
+        Error::Unconfirmed { .. } => Failure::unavailable(error.to_string())
             .hint("upgrade the gateway; until then, requests wait"),
         Error::OneConnectionOnly => failed.hint("attach it with --connections 1"),
         Error::DeviceInUse(_) => failed.hint("without --device, a free one is used"),
@@ -71,7 +71,7 @@ mod tests {
             (Error::Unattended(Device(0)), Kind::Unavailable),
             (Error::NoDevice(Device(0)), Kind::NotFound),
             (Error::Interrupted("v".into()), Kind::Failed),
-            (Error::Untold { address: "a:1".into(), volume: "v".into() }, Kind::Unavailable),
+            (Error::Unconfirmed { address: "a:1".into(), volume: "v".into() }, Kind::Unavailable),
         ] {
             let failure = failure(&error);
             assert_eq!(failure.kind, kind, "{error}");
