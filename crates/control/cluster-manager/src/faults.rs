@@ -53,8 +53,9 @@ impl View<'_> {
     /// How long until a faulty node counts as lost; `None` if it has no fault. Announced maintenance does not count.
     pub(crate) fn lost_to_fault_in(&self, node: &Node) -> Option<Duration> {
         let ((_, age), replace_after) = (self.oldest_fault(node)?, self.duties.replace_after());
-        let has_had_maintenance = node.excused_until.as_millis() > 0;
-        let kept_for = has_had_maintenance.then(|| node.excused_until.after(replace_after).since(self.now()));
+        let has_had_maintenance = node.maintenance_until.as_millis() > 0;
+        let kept_for =
+            has_had_maintenance.then(|| node.maintenance_until.after(replace_after).since(self.now()));
         Some(replace_after.saturating_sub(age).max(kept_for.unwrap_or_default()))
     }
 

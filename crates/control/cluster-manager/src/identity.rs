@@ -1,6 +1,6 @@
 //! Whose data a manager's directory holds, stored beside the log.
 //!
-//! A manager is its data, not its number (rule C5): one that has lost its directory has lost its place, and its
+//! A manager is its data, not its number (rule C5): one that has lost its directory is no longer a member, and its
 //! promises. So a directory gets a random id when it is first used, and once, from the cluster, the member id that raft
 //! knows it by. Without a member id, a manager runs no raft.
 
@@ -20,7 +20,7 @@ pub(crate) struct Start {
 
 impl Start {
     /// Whether a directory at this start has forgotten something, given the last start that is known: it is a copy, or
-    /// was set back.
+    /// was rolled back.
     pub(crate) fn is_before(self, known: Self) -> bool {
         self.count < known.count || (self.count == known.count && self.process != known.process)
     }
@@ -39,8 +39,8 @@ pub(crate) struct Identity {
     pub(crate) member: Option<u64>,
     /// The history that it belongs to; `None` before format 5 of the state.
     pub(crate) history: Option<HistoryId>,
-    /// Whether it had a place and forgot what it promised. Its data is kept until it gets another place.
-    pub(crate) lapsed: bool,
+    /// Whether it was a member and has lost votes or entries. Its data is kept until it is admitted again.
+    pub(crate) was_member: bool,
     /// The last known starts of the other managers' directories.
     pub(crate) known: BTreeMap<DirectoryId, Start>,
 }
@@ -49,12 +49,12 @@ impl Identity {
     /// The identity of a directory that is used for the first time.
     pub(crate) fn new(directory: DirectoryId, number: u64) -> Self {
         let known = BTreeMap::new();
-        Self { directory, starts: 0, number, member: None, history: None, lapsed: false, known }
+        Self { directory, starts: 0, number, member: None, history: None, was_member: false, known }
     }
 
-    /// Gives up the place, because its promises are forgotten. The directory never uses its old id again.
-    pub(crate) fn lapse(&mut self, directory: DirectoryId) {
-        *self = Self { lapsed: true, starts: self.starts, ..Self::new(directory, self.number) };
+    /// Stops being a member, because votes or entries are lost. The directory never uses its old id again.
+    pub(crate) fn leave(&mut self, directory: DirectoryId) {
+        *self = Self { was_member: true, starts: self.starts, ..Self::new(directory, self.number) };
     }
 
     /// Records a start of another directory. Returns whether it was news.
@@ -75,7 +75,7 @@ impl Identity {
             member: self.member.unwrap_or_default(),
             history: self.history.map(|id| id.0.to_vec()).unwrap_or_default(),
             known_starts: known.collect(),
-            lapsed: self.lapsed,
+            was_member: self.was_member,
         }
         .encode_to_vec()
     }
@@ -90,7 +90,7 @@ impl Identity {
             number: message.number,
             member: Some(message.member).filter(|member| *member > 0),
             history: if message.history.is_empty() { None } else { Some(history?) },
-            lapsed: message.lapsed,
+            was_member: message.was_member,
             known: message.known_starts.iter().map(start_from_message).collect::<Option<_>>()?,
         })
     }

@@ -27,7 +27,7 @@ pub struct Leadership {
     pub leader: Option<u64>,
     /// Whether this member leads and has applied everything that earlier leaders committed.
     pub leading: bool,
-    /// This member's id in raft; `None` while it has no place.
+    /// This member's id in raft; `None` while it is not a member.
     pub this: Option<u64>,
     /// Whether this member has a vote.
     pub votes: bool,
@@ -69,7 +69,7 @@ impl Progress {
     }
 }
 
-/// A manager that has no place in the cluster.
+/// A manager that is not a member.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Newcomer {
     /// Its number.
@@ -78,7 +78,7 @@ pub struct Newcomer {
     pub address: String,
     /// The directory it has its data in; `None` if it does not answer.
     pub directory: Option<DirectoryId>,
-    /// Why it has no place, or how to give it one.
+    /// Why it is not a member, or how to make it one.
     pub detail: String,
 }
 
@@ -87,9 +87,9 @@ pub struct Shared {
     state: RwLock<State>,
     progress: Mutex<Progress>,
     leader: Mutex<Leader>,
-    /// What this manager waits for while it has no place in a cluster.
+    /// What this manager waits for while it belongs to no cluster.
     waits_for: Mutex<Option<String>>,
-    /// Managers without a place, as the leader knows them.
+    /// Managers that are not members, as the leader knows them.
     newcomers: Mutex<Vec<Newcomer>>,
     /// The newest history that was heard of, if it superseded the state's at that time.
     newer_history: Mutex<Option<History>>,
@@ -127,7 +127,7 @@ impl Shared {
         change(&mut self.state.write().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// What this manager waits for, if it has no place in a cluster.
+    /// What this manager waits for, if it belongs to no cluster.
     pub fn waits_for(&self) -> Option<String> {
         self.waits_for.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
@@ -137,7 +137,7 @@ impl Shared {
         let mut known = self.waits_for.lock().unwrap_or_else(PoisonError::into_inner);
         if *known != reason {
             if let Some(reason) = &reason {
-                tracing::info!(reason, "this manager has no place in a cluster yet");
+                tracing::info!(reason, "this manager is not a member of a cluster yet");
             }
             *known = reason;
         }
@@ -167,7 +167,7 @@ impl Shared {
         newer.supersedes(&self.state().ranked_history()?).then_some(newer)
     }
 
-    /// Managers without a place, as the leader knows them.
+    /// Managers that are not members, as the leader knows them.
     pub fn newcomers(&self) -> MutexGuard<'_, Vec<Newcomer>> {
         self.newcomers.lock().unwrap_or_else(PoisonError::into_inner)
     }

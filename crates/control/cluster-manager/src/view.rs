@@ -231,7 +231,7 @@ impl View<'_> {
 
     /// How much longer a node's announced maintenance lasts.
     pub(crate) fn maintenance(&self, node: &Node) -> Option<Duration> {
-        Some(node.excused_until.since(self.now())).filter(|left| !left.is_zero())
+        Some(node.maintenance_until.since(self.now())).filter(|left| !left.is_zero())
     }
 
     /// The gateways that reported recently, and have not stopped.

@@ -35,7 +35,7 @@ impl Sent {
             return None;
         }
         let former = std::mem::replace(&mut self.volumes, present.collect());
-        // A manager that has lost its place begins again with a lower revision, or from a snapshot.
+        // A manager that was admitted again begins with a lower revision, or from a snapshot.
         if !self.takes_differences
             || last.is_none_or(|last| !(state.first_revision()..=revision).contains(&last))
         {

@@ -11,9 +11,9 @@ use std::time::Duration;
 /// A moment of cluster time, which runs while somebody leads the cluster managers.
 ///
 /// Clocks of different machines cannot be compared, and wall clocks jump: after a step of an hour, every absent node
-/// would seem to have been gone for an hour. So a leader goes on from the last value in the state, using a clock that
+/// would seem to have been gone for an hour. So a leader continues from the last value in the state, using a clock that
 /// also runs during suspend, and updates that value. The time between a leader's last update and the start of the next
-/// leader is not counted. So absences may look too short but never too long, and no node is given up early. While a
+/// leader is not counted. So absences may look too short but never too long, and no node counts as lost too early. While a
 /// node is unreachable, leaders update the value every minute, which bounds the loss; otherwise nobody needs it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct ClusterTime {

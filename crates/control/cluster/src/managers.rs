@@ -1,6 +1,6 @@
 //! The cluster managers, as the state lists them.
 //!
-//! A manager is its data, not its number (rule C5). Its *number* is its place in the configuration, given by an
+//! A manager is its data, not its number (rule C5). Its *number* is its `id` in the configuration, given by an
 //! operator. Its *member id* is what raft knows it by: it belongs to one data directory and is never reused. Raft's own
 //! log entries decide who votes; the state follows them ([`crate::commands::put_manager`]).
 
@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 /// A cluster manager.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Manager {
-    /// Its place in the configuration. A manager and its replacement share it until the old one leaves.
+    /// Its `id` in the configuration. A manager and its replacement share it until the old one leaves.
     pub number: u64,
     /// Its address: `host:port`.
     pub address: String,

@@ -63,7 +63,7 @@ pub struct Node {
     /// Its labels, which volumes may ask for.
     pub labels: Labels,
     /// Until then, its absence is expected and does not count.
-    pub excused_until: ClusterTime,
+    pub maintenance_until: ClusterTime,
     /// Its last absences that are over. Only what leaders plan depends on them.
     pub absences: Absences,
 }
@@ -93,7 +93,7 @@ impl Node {
     }
 
     fn counts_from(&self, absence: Absence) -> ClusterTime {
-        absence.since.max(self.excused_until)
+        absence.since.max(self.maintenance_until)
     }
 
     /// In what time the node counts as lost: it has been absent for `limit`, together with earlier absences from which it

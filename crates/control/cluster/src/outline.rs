@@ -1,4 +1,4 @@
-//! A summary of each volume, so that a look at all volumes need not visit their segments.
+//! A summary of each volume, so that a pass over all volumes need not visit their segments.
 
 use crate::machine;
 use crate::node::Node;

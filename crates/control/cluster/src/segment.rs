@@ -33,9 +33,9 @@ pub enum Reason {
     Local,
     /// It was on its disk when the managers' state was rebuilt.
     Found,
-    /// Its segment went on without it. It is [outdated](Replica::is_outdated), and its node is expected back.
+    /// Its segment continued without it. It is [outdated](Replica::is_outdated), and its node is expected back.
     Outdated,
-    /// Its segment was salvaged from another copy, or its change was given up. It is [outdated](Replica::is_outdated),
+    /// Its segment was salvaged from another copy, or its change was aborted. It is [outdated](Replica::is_outdated),
     /// and nobody waits for its node.
     GivenUp,
     /// Its segment was salvaged from it.
@@ -75,7 +75,7 @@ impl Replica {
 /// How far a change has come.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum ChangeStage {
-    /// The added replicas are learners. The voters are still the same, and the change can be given up.
+    /// The added replicas are learners. The voters are still the same, and the change can be aborted.
     Filling,
     /// The former and the next voters both count, and a majority of each is needed. The change can only be finished.
     Joint,
@@ -199,7 +199,7 @@ impl Segment {
         meant.for_each(|replica| replica.reason = reason);
     }
 
-    /// Gives up the change if its learners are still being filled. Those that are `kept` become outdated copies.
+    /// Aborts the change if its learners are still being filled. Those that are `kept` become outdated copies.
     pub(crate) fn abort(&mut self, kept: &BTreeSet<ReplicaId>) {
         if let Some(change) = self.change.take_if(|change| change.stage == ChangeStage::Filling) {
             let (kept, dropped): (Vec<_>, Vec<_>) = change.add.iter().partition(|id| kept.contains(id));

@@ -221,7 +221,7 @@ impl State {
         node: NodeId,
         parts: impl IntoIterator<Item = (&'a VolumeId, &'a Part)>,
     ) -> impl Iterator<Item = (SegmentId, &'a Segment, &'a Replica)> {
-        // They come volume by volume, and a look at the stage is a look at all segments.
+        // They come volume by volume, and finding a volume's stage visits all its segments.
         let mut last = None;
         let here = self.replicas_in(node, parts).filter(move |(volume, ..)| match last {
             Some((id, is_ready)) if id == volume.id => is_ready,
@@ -305,7 +305,7 @@ impl State {
         self.tended_volumes().filter(|volume| self.outline(volume).is_changing)
     }
 
-    /// The volumes that may go on with one of two copies, and have one on an absent node.
+    /// The volumes that may continue with one of two copies, and have one on an absent node.
     pub fn volumes_to_shrink(&self) -> impl Iterator<Item = &Volume> {
         let shrinkable = &self.index.shrinkable;
         let absent = self.nodes.values().filter(|node| !node.health.is_online() && !shrinkable.is_empty());

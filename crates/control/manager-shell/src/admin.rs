@@ -17,7 +17,7 @@ pub(crate) async fn serve(
 ) -> std::io::Result<()> {
     let ready = Arc::new(move || {
         if let Some(reason) = shared.waits_for() {
-            return Err(format!("this manager has no place in a cluster yet: {reason}"));
+            return Err(format!("this manager is not a member of a cluster yet: {reason}"));
         }
         let leadership = *shared.leadership.borrow();
         match leadership.leader {

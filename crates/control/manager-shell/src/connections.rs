@@ -1,6 +1,6 @@
 //! Limits the connections of the gRPC port, which tonic does not.
 //!
-//! A connection must begin its first call soon. Afterwards it is only closed if it has no call under way when room is
+//! A connection must begin its first call soon. Afterwards it is only closed if it has no call in progress when room is
 //! needed, and its client then connects again for the next one.
 
 use http_body_util::BodyExt;

@@ -1,4 +1,4 @@
-//! Metrics that need a look at the whole state. They are computed when somebody asks for them.
+//! Metrics that visit the whole state. They are computed when somebody asks for them.
 
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet, EncodeMetric};

@@ -36,10 +36,10 @@ const CLIENT_GONE_AFTER: Duration = Duration::from_secs(10);
 #[derive(Debug, thiserror::Error)]
 pub enum RunError {
     /// The configuration makes no sense.
-    #[error("the configuration: {0}")]
+    #[error("the configuration is invalid: {0}")]
     Config(String),
     /// A port cannot be served.
-    #[error("listening on {address}: {error}")]
+    #[error("cannot listen on {address}: {error}")]
     Listen {
         /// The address.
         address: SocketAddr,
@@ -47,13 +47,13 @@ pub enum RunError {
         error: std::io::Error,
     },
     /// gRPC failed.
-    #[error("serving: {0}")]
+    #[error("the gRPC server failed: {0}")]
     Serve(#[from] tonic::transport::Error),
     /// The raft log or the state machine failed.
     #[error(transparent)]
     Raft(#[from] MemberError),
     /// The member's task panicked, because raft-rs found its own rules broken.
-    #[error("the member ended unexpectedly")]
+    #[error("the manager's raft task ended unexpectedly")]
     RaftPanicked,
     /// The system gave no random bytes.
     #[error("no random bytes: {0}")]

@@ -3,7 +3,7 @@
 use crate::v1::History;
 
 impl History {
-    /// Whether this history has taken the place of another one of the same cluster.
+    /// Whether this history has replaced another one of the same cluster.
     pub fn supersedes(&self, other: &Self) -> bool {
         // Equal ranks need two recoveries in one millisecond, or an older version. Any order that all agree on will do.
         self.cluster_id == other.cluster_id

@@ -147,10 +147,10 @@ impl Managers {
     /// segments, whatever was asked.
     pub async fn each_volume(
         &self,
-        asked: ListVolumesRequest,
+        filter: ListVolumesRequest,
         mut take: impl FnMut(Volume),
     ) -> Result<(), Status> {
-        let mut request = ListVolumesRequest { page_size: u32::MAX, ..asked };
+        let mut request = ListVolumesRequest { page_size: u32::MAX, ..filter };
         loop {
             let page = self.cluster(async |mut client| client.list_volumes(request.clone()).await).await?;
             let page = page.into_inner();

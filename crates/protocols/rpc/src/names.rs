@@ -69,7 +69,7 @@ impl Resolver {
         });
     }
 
-    /// Waits for the lookup that is under way, or for a new one. It has a thread of its own, because a runtime would
+    /// Waits for the lookup that is in progress, or for a new one. It has a thread of its own, because a runtime would
     /// wait for it before the program could exit.
     async fn look_up(&self) {
         let (host, mut known) = (self.0.clone(), self.0.known.subscribe());

@@ -18,7 +18,7 @@ impl Duty for NodeHealth {
     fn run(&mut self, View { state, live, .. }: View<'_>) -> Vec<Command> {
         let (nodes, at) = (state.nodes(), live.now());
         let changes: Vec<HealthChange> = nodes.values().filter_map(|node| change_of(live, node)).collect();
-        let needs_time = |node: &Node| !node.health.is_online() || node.excused_until > at;
+        let needs_time = |node: &Node| !node.health.is_online() || node.maintenance_until > at;
         let is_time_due = at.since(state.time()) >= RECORD_TIME_EVERY && nodes.values().any(needs_time);
         Vec::from_iter((is_time_due || !changes.is_empty()).then_some(ChangeHealth { at, changes }.into()))
     }

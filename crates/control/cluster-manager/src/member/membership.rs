@@ -27,7 +27,7 @@ pub(super) fn identify(
             return Err(StoreError::OtherNumber { owner: known.number, configured: number });
         }
         // An older version has used the directory since. That version ignores an identity without a member id.
-        Some(known) if known.member.is_none() && !known.lapsed && !log.is_blank() => {
+        Some(known) if known.member.is_none() && !known.was_member && !log.is_blank() => {
             Identity { number, member: Some(number), ..known }
         }
         Some(known) => Identity { number, ..known },
@@ -209,7 +209,7 @@ impl Member {
     fn join(&mut self, admission: Admission) -> Result<(), MemberError> {
         self.identity.member = Some(admission.member);
         self.identity.history = Some(admission.history);
-        self.identity.lapsed = false;
+        self.identity.was_member = false;
         self.consensus.join(&self.identity, None)?;
         tracing::info!(member = admission.member, "this manager has joined the cluster, and is catching up");
         self.announce_membership(self.now);
@@ -223,7 +223,7 @@ impl Member {
 
     /// Stops being a member. The data that is left is kept until the manager is admitted again.
     fn leave(&mut self) -> Result<(), MemberError> {
-        self.identity.lapse(DirectoryId(self.random.bytes_16()));
+        self.identity.leave(DirectoryId(self.random.bytes_16()));
         self.consensus.leave(&self.identity)?;
         self.peers.tell_peers(self.now);
         Ok(())

@@ -8,7 +8,7 @@ use super::request::{Call, Effect};
 use quoin_types::{Moment, quorum};
 
 impl Member {
-    /// Looks again for room if there was none.
+    /// Checks again for room if there was none.
     pub(super) fn look_for_room(&self) {
         let room = self.consensus.room();
         room.look_again();

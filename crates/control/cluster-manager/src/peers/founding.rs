@@ -17,19 +17,19 @@ const HEARTBEATS_LISTENED: u32 = 2;
 /// For how many heartbeats a storage node that belongs to a cluster is remembered.
 const HEARTBEATS_KEPT: u32 = 10;
 
-/// What a manager without a place waits for.
+/// What a manager that is not a member waits for.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Waits {
+pub(crate) enum Obstacle {
     /// It has just started.
-    Listening,
+    Searching,
     /// A peer does not answer.
     Silent { number: u64, address: String },
     /// A peer runs a version that does not greet.
     Older { number: u64 },
     /// A cluster exists and has not taken this manager in. Another peer may have to answer first.
     Cluster { number: u64, silent: Option<u64> },
-    /// A peer has no place, but its directory is not empty.
-    Lapsed { number: u64 },
+    /// A peer is not a member, but its directory is not empty.
+    FormerMember { number: u64 },
     /// A manager with another number than the configured one answers.
     OtherNumber { address: String, number: u64, found: u64 },
     /// A peer's configuration names other peers.
@@ -44,44 +44,44 @@ pub(crate) enum Waits {
     StorageNodes,
 }
 
-impl fmt::Display for Waits {
+impl fmt::Display for Obstacle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Waits::Listening => write!(f, "it has just started, and is looking for the other managers"),
-            Waits::Silent { number, address } => {
+            Obstacle::Searching => write!(f, "it has just started, and is looking for the other managers"),
+            Obstacle::Silent { number, address } => {
                 write!(f, "manager {number} does not answer at {address}: start it")
             }
-            Waits::Older { number } => write!(f, "manager {number} runs an older version: upgrade it"),
-            Waits::Cluster { number, silent: None } => write!(
+            Obstacle::Older { number } => write!(f, "manager {number} runs an older version: upgrade it"),
+            Obstacle::Cluster { number, silent: None } => write!(
                 f,
-                "manager {number} belongs to a cluster, which takes this one in again once it has a leader; if this is a new manager, \
+                "manager {number} belongs to a cluster, which readmits this one once it has a leader; if this is a new manager, \
                  add it with `quoin manager add`"
             ),
-            Waits::Cluster { number, silent: Some(silent) } => write!(
+            Obstacle::Cluster { number, silent: Some(silent) } => write!(
                 f,
-                "its data directory is empty, and manager {number} belongs to a cluster, which takes this one in again once it has a leader: \
-                 manager {silent} does not answer, start it"
+                "its data directory is empty, and manager {number} belongs to a cluster, which readmits this one once it has a leader: \
+                 manager {silent} does not answer, so start it"
             ),
-            Waits::Lapsed { number } => write!(
+            Obstacle::FormerMember { number } => write!(
                 f,
                 "the data directory of manager {number} is out of date: bring back another manager of its cluster"
             ),
-            Waits::OtherNumber { address, number, found } => write!(
+            Obstacle::OtherNumber { address, number, found } => write!(
                 f,
                 "manager {found} answers at {address}, where manager {number} should: correct `id` or `peers`"
             ),
-            Waits::OtherPeers { number } => {
+            Obstacle::OtherPeers { number } => {
                 write!(f, "manager {number} has other `peers` in its configuration: they must be the same")
             }
-            Waits::NotFound { number } => {
+            Obstacle::NotFound { number } => {
                 write!(f, "manager {number} does not find this one under its number: check its `peers`")
             }
-            Waits::Founder { number } => write!(f, "manager {number} is about to found the cluster"),
-            Waits::Copies => write!(
+            Obstacle::Founder { number } => write!(f, "manager {number} is about to found the cluster"),
+            Obstacle::Copies => write!(
                 f,
                 "two managers have copies of one data directory, perhaps from one image: empty them, and start again"
             ),
-            Waits::StorageNodes => write!(
+            Obstacle::StorageNodes => write!(
                 f,
                 "running storage nodes belong to a cluster: bring back the data directory of one of its managers"
             ),
@@ -101,32 +101,32 @@ impl Peers {
         identity: &Identity,
         heartbeat: Duration,
         now: Moment,
-    ) -> Result<BTreeMap<u64, Manager>, Waits> {
+    ) -> Result<BTreeMap<u64, Manager>, Obstacle> {
         // At first, the other managers have often not found each other yet.
         let is_young = now.since(self.opened) < heartbeat * HEARTBEATS_LISTENED;
         let members = self.members(identity, now);
-        if is_young { Err(Waits::Listening) } else { self.may_found(heartbeat, now).and(members) }
+        if is_young { Err(Obstacle::Searching) } else { self.may_found(heartbeat, now).and(members) }
     }
 
-    fn may_found(&self, heartbeat: Duration, now: Moment) -> Result<(), Waits> {
+    fn may_found(&self, heartbeat: Duration, now: Moment) -> Result<(), Obstacle> {
         let is_member = |address: &str| self.manager_at(address).is_some_and(|who| who.member.is_some());
         if let Some((number, _)) = self.peers.iter().find(|(_, address)| is_member(address)) {
             let is_silent = |(number, address): &(&u64, &String)| {
                 **number != self.number && self.manager_at(address).is_none()
             };
             let silent = self.peers.iter().find(is_silent).map(|(number, _)| *number);
-            return Err(Waits::Cluster { number: *number, silent });
+            return Err(Obstacle::Cluster { number: *number, silent });
         }
         if self.cluster_heard.is_some_and(|at| now.since(at) <= heartbeat * HEARTBEATS_KEPT) {
-            return Err(Waits::StorageNodes);
+            return Err(Obstacle::StorageNodes);
         }
         Ok(())
     }
 
     /// All members, if every one is as empty as this one, and this is the first of them.
-    fn members(&self, identity: &Identity, now: Moment) -> Result<BTreeMap<u64, Manager>, Waits> {
-        if identity.lapsed {
-            return Err(Waits::Lapsed { number: self.number });
+    fn members(&self, identity: &Identity, now: Moment) -> Result<BTreeMap<u64, Manager>, Obstacle> {
+        if identity.was_member {
+            return Err(Obstacle::FormerMember { number: self.number });
         }
         let mut members = BTreeMap::new();
         for (number, address) in &self.peers {
@@ -140,39 +140,44 @@ impl Peers {
         }
         let directories: BTreeSet<_> = members.values().map(|manager| manager.directory).collect();
         if directories.len() < members.len() {
-            return Err(Waits::Copies);
+            return Err(Obstacle::Copies);
         }
         match self.peers.keys().next() {
-            Some(first) if *first != self.number => Err(Waits::Founder { number: *first }),
+            Some(first) if *first != self.number => Err(Obstacle::Founder { number: *first }),
             _ => Ok(members),
         }
     }
 
     /// The directory of a peer, if that is as empty as this one.
-    fn empty_peer(&self, number: u64, address: &str, now: Moment) -> Result<quoin_types::DirectoryId, Waits> {
-        let silent = || Waits::Silent { number, address: address.to_owned() };
-        let Some(contact) = self.contacts.get(address) else { return Err(Waits::Listening) };
+    fn empty_peer(
+        &self,
+        number: u64,
+        address: &str,
+        now: Moment,
+    ) -> Result<quoin_types::DirectoryId, Obstacle> {
+        let silent = || Obstacle::Silent { number, address: address.to_owned() };
+        let Some(contact) = self.contacts.get(address) else { return Err(Obstacle::Searching) };
         let who = match &contact.found {
             Found::Manager(who) if now.since(contact.at) <= self.tick * TICKS_BETWEEN * 3 => who,
-            Found::Older => return Err(Waits::Older { number }),
+            Found::Older => return Err(Obstacle::Older { number }),
             Found::Manager(_) | Found::Outdated | Found::Nobody => return Err(silent()),
         };
         if who.number != number {
-            return Err(Waits::OtherNumber { address: address.to_owned(), number, found: who.number });
+            return Err(Obstacle::OtherNumber { address: address.to_owned(), number, found: who.number });
         }
         if who.member.is_some() {
-            return Err(Waits::Cluster { number, silent: None });
+            return Err(Obstacle::Cluster { number, silent: None });
         }
-        if who.lapsed {
-            return Err(Waits::Lapsed { number });
+        if who.was_member {
+            return Err(Obstacle::FormerMember { number });
         }
         let theirs = who.peers.keys().chain([&who.number]).collect::<BTreeSet<_>>();
         if !self.peers.keys().eq(theirs) {
-            return Err(Waits::OtherPeers { number });
+            return Err(Obstacle::OtherPeers { number });
         }
         match who.peers.get(&self.number) {
             Some(Some(process)) if *process == self.process => Ok(who.directory),
-            _ => Err(Waits::NotFound { number }),
+            _ => Err(Obstacle::NotFound { number }),
         }
     }
 }

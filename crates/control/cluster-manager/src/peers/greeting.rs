@@ -18,19 +18,19 @@ pub(crate) struct Introduction {
     pub(crate) number: u64,
     /// Its address according to its configuration.
     pub(crate) address: String,
-    /// Its member id in raft; `None` if its directory has no place in a cluster.
+    /// Its member id in raft; `None` if its directory belongs to no cluster.
     pub(crate) member: Option<u64>,
     pub(crate) history: Option<HistoryId>,
     pub(crate) cluster_id: Option<ClusterId>,
-    /// Whether its directory had a place, and is not empty.
-    pub(crate) lapsed: bool,
+    /// Whether its directory was a member once, and is not empty.
+    pub(crate) was_member: bool,
     /// The newest format of the state that it knows.
     pub(crate) format: u32,
-    /// If it has no place, its peers and the processes that answer there.
+    /// If it is not a member, its peers and the processes that answer there.
     pub(crate) peers: BTreeMap<u64, Option<InstanceId>>,
 }
 
-/// The place that a cluster has given to a directory.
+/// The membership that a cluster has given to a directory.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Admission {
     pub(crate) directory: DirectoryId,
@@ -74,7 +74,7 @@ pub(super) fn read(message: &v1::Greeting) -> Option<Introduction> {
         member: Some(message.member).filter(|member| *member > 0),
         history: HistoryId::from_slice(&message.history),
         cluster_id: ClusterId::from_slice(&message.cluster_id),
-        lapsed: message.lapsed,
+        was_member: message.was_member,
         format: message.format,
         peers: peers.collect::<Option<_>>()?,
     })
@@ -96,10 +96,10 @@ pub(super) fn write(who: &Introduction) -> v1::Greeting {
         cluster_id: who.cluster_id.map(|id| id.0.to_vec()).unwrap_or_default(),
         format: who.format,
         peers: peers.collect(),
-        lapsed: who.lapsed,
+        was_member: who.was_member,
         known_start: None,
-        seat: None,
-        let_go: false,
+        admission: None,
+        removed: false,
         newest_history: None,
         version: String::new(),
     }
@@ -107,11 +107,11 @@ pub(super) fn write(who: &Introduction) -> v1::Greeting {
 
 /// What an answer says about the manager that greeted.
 pub(super) fn about_us(message: &v1::Greeting) -> AboutUs {
-    let admission = message.seat.as_ref().and_then(|seat| {
-        let history = HistoryId::from_slice(&seat.history)?;
-        let directory = DirectoryId::from_slice(&seat.directory)?;
-        (seat.member > 0).then_some(Admission { directory, history, member: seat.member })
+    let admission = message.admission.as_ref().and_then(|admission| {
+        let history = HistoryId::from_slice(&admission.history)?;
+        let directory = DirectoryId::from_slice(&admission.directory)?;
+        (admission.member > 0).then_some(Admission { directory, history, member: admission.member })
     });
     let known_start = message.known_start.as_ref().and_then(start_from_message);
-    AboutUs { known_start, admission, is_removed: message.let_go }
+    AboutUs { known_start, admission, is_removed: message.removed }
 }

@@ -2,7 +2,7 @@
 //!
 //! Only the process that has a member's directory speaks for that member. So every manager asks the others, at their
 //! addresses, who they are. It takes raft messages only from a process that has answered there, and only if they are
-//! meant for this very process. A manager whose directory was set back, or that runs from a copy, learns that from the
+//! meant for this very process. A manager whose directory was rolled back, or that runs from a copy, learns that from the
 //! answers and stops voting. Pure: time is a parameter, and the addresses to ask are returned.
 
 mod founding;
@@ -31,7 +31,7 @@ const NAMED_MAX: usize = 64;
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum Found {
     Manager(Introduction),
-    /// A manager whose directory is at an earlier start than the last one known: a copy, or one that was set back.
+    /// A manager whose directory is at an earlier start than the last one known: a copy, or one that was rolled back.
     Outdated,
     /// A manager whose version does not greet.
     Older,
@@ -65,11 +65,11 @@ pub(crate) enum Learned {
     Nothing,
     /// A start of a member's directory that was not known. It must be noted durably before the member's messages count.
     Start(DirectoryId, Start),
-    /// This directory is an old copy, or was set back.
+    /// This directory is an old copy, or was rolled back.
     RolledBack,
     /// The member that this directory belongs to was removed.
     Removed,
-    /// The cluster has given this directory a place.
+    /// The cluster has made this directory a member.
     Admitted(Admission),
 }
 
@@ -184,7 +184,7 @@ impl Peers {
             member: identity.member,
             history: identity.history,
             cluster_id: identity.member.and(state.cluster_id()),
-            lapsed: identity.lapsed,
+            was_member: identity.was_member,
             format: Format::NEWEST as u32,
             peers: match identity.member {
                 None => peers().map(|(number, address)| (*number, found(address))).collect(),
@@ -211,13 +211,13 @@ impl Peers {
             let known = identity.known.get(&who.directory);
             answer.known_start = known.map(|start| start_to_message(who.directory, *start));
             let member = identity.history.zip(state.manager_in(who.directory));
-            answer.seat = member.map(|(history, (member, _))| v1::Seat {
+            answer.admission = member.map(|(history, (member, _))| v1::Admission {
                 history: history.0.to_vec(),
                 member,
                 directory: who.directory.0.to_vec(),
             });
             let is_of_cluster = identity.history.is_some() && who.history == identity.history;
-            answer.let_go = is_of_cluster && who.member.is_some_and(|member| is_gone(member, state));
+            answer.removed = is_of_cluster && who.member.is_some_and(|member| is_gone(member, state));
             self.hear_of(&who, state, now);
         }
         answer
@@ -284,8 +284,8 @@ impl Peers {
         let (Found::Manager(who), Some(message)) = (found, message) else { return Learned::Nothing };
         let about = greeting::about_us(message);
         let this = Start { count: identity.starts, process: self.process };
-        // Starts are noted only for directories that have a place. If this one has none and a start of it is known, it
-        // was set back to a time before it had its place.
+        // Starts are noted only for members. If this directory is not one and a start of it is known, it
+        // was rolled back to a time before it became one.
         let is_old = |(directory, known)| {
             directory == identity.directory && (identity.member.is_none() || this.is_before(known))
         };
@@ -407,7 +407,7 @@ impl Peers {
         speaks && envelope.for_process == self.process.0
     }
 
-    /// The managers without a place that answer now, with their addresses.
+    /// The managers that answer now and are not members, with their addresses.
     pub(crate) fn waiting(&self) -> impl Iterator<Item = (&str, &Introduction)> {
         self.contacts.iter().filter_map(|(address, contact)| match &contact.found {
             Found::Manager(who) if who.member.is_none() => Some((address.as_str(), who)),

@@ -77,7 +77,7 @@ impl Room {
         self.is_scarce.load(Ordering::Relaxed)
     }
 
-    /// Looks again for room if there was none.
+    /// Checks again for room if there was none.
     pub(crate) fn look_again(&self) {
         if self.is_scarce() {
             self.reserve();

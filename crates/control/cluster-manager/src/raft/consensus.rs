@@ -41,9 +41,9 @@ pub enum MemberError {
     #[error(transparent)]
     Store(#[from] StoreError),
     /// An entry or snapshot cannot be used.
-    #[error("the state machine: {0}")]
+    #[error("the managers' state cannot be read: {0}")]
     Codec(#[from] CodecError),
-    /// raft-rs refused to go on.
+    /// raft-rs refused to continue.
     #[error("raft: {0}")]
     Raft(#[from] raft::Error),
     /// It had already ended because of an error, so it is not known what is on its disk.
@@ -54,7 +54,7 @@ pub enum MemberError {
 /// Takes messages for other members, in the order in which they may be sent.
 pub(super) type Outbox<'a> = &'a mut dyn FnMut(RaftMessage);
 
-/// The id that raft-rs gets while this manager has no place. No member has it.
+/// The id that raft-rs gets while this manager is not a member. No member has it.
 const NOBODY: u64 = u64::MAX;
 
 /// Everything that raft owns.
@@ -91,7 +91,7 @@ impl Consensus {
         Ok(consensus)
     }
 
-    /// Takes a place in a cluster, or founds one with its first snapshot. The old log is removed.
+    /// Joins a cluster, or founds one with its first snapshot. The old log is removed.
     pub(crate) fn join(
         &mut self,
         identity: &Identity,
@@ -429,7 +429,12 @@ impl Consensus {
         let applied = Applied { index: self.applied, revision };
         set(&self.shared.applied, applied);
         if set(&self.shared.leadership, leadership) {
-            tracing::info!(term = leadership.term, leader, leading = leadership.leading, "leadership");
+            tracing::info!(
+                term = leadership.term,
+                leader,
+                leading = leadership.leading,
+                "the leader or the term has changed"
+            );
         }
         let metrics = &self.shared.metrics;
         let number = |value: u64| i64::try_from(value).unwrap_or(i64::MAX);

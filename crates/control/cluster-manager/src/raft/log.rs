@@ -35,7 +35,7 @@ pub(crate) struct Log {
 
 impl Log {
     /// Opens the log in `directory`, and returns the directory's identity. If nothing was ever promised from the
-    /// directory, it has no members, and its manager waits for a place.
+    /// directory, it has no members, and its manager waits to be admitted.
     pub(crate) fn open(directory: &dyn Dir) -> Result<(Self, Option<Identity>), StoreError> {
         let (store, loaded) = Store::open(directory)?;
         Self::with(Arc::new(store), loaded)
@@ -98,7 +98,7 @@ impl Log {
         self.store.write(&Batch { identity: Some(identity), ..Batch::default() })
     }
 
-    /// Removes everything and takes a place in a cluster, in one transaction: what was promised before was promised by
+    /// Removes everything and joins a cluster, in one transaction: what was promised before was promised by
     /// another member. The founder begins with a snapshot; every other manager is sent one.
     pub(crate) fn join(
         &mut self,

@@ -20,7 +20,7 @@ const VOLUMES: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("volumes")
 
 const FORMAT: &str = "format";
 /// The format of versions without identities, which run raft even from an empty directory. They ignore an identity, so
-/// it is possible to go back to them until the directory has a place that they do not know.
+/// it is possible to go back to them until the directory has a member id that they do not know.
 const FORMAT_UNPLACED: &[u8] = b"1";
 /// The identity says which place the directory has.
 const FORMAT_PLACED: &[u8] = b"2";
@@ -36,10 +36,10 @@ const IDENTITY: &str = "identity";
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
     /// The directory cannot be used, or is locked by another process.
-    #[error("the data directory: {0}")]
+    #[error("the data directory cannot be used: {0}")]
     Io(std::io::Error),
     /// The database failed. After a failed sync it is not used again.
-    #[error("the raft log: {0}")]
+    #[error("the raft log cannot be read or written: {0}")]
     Database(Box<redb::Error>),
     /// The log makes no sense.
     #[error("the raft log is damaged: {0}")]

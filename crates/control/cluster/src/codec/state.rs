@@ -139,7 +139,7 @@ fn node_to_message(node: &Node) -> v1::StateNode {
         machine: node.machine.clone(),
         labels: node.labels.clone(),
         mode: node.mode.to_message(),
-        excused_until_ms: node.excused_until.as_millis(),
+        maintenance_until_ms: node.maintenance_until.as_millis(),
         absences: node.absences.count,
         absences_ms: u64::try_from(node.absences.total.as_millis()).unwrap_or(u64::MAX),
         absences_ended_ms: node.absences.ended.as_millis(),
@@ -164,7 +164,7 @@ fn node_from_message(m: v1::StateNode) -> Result<Node, CodecError> {
         machine: m.machine,
         labels: m.labels,
         mode: Codec::from_message(m.mode)?,
-        excused_until: ClusterTime::from_millis(m.excused_until_ms),
+        maintenance_until: ClusterTime::from_millis(m.maintenance_until_ms),
         absences: Absences {
             count: m.absences,
             total: Duration::from_millis(m.absences_ms),

@@ -91,7 +91,7 @@ impl AnnounceMaintenance {
         let minutes = until.since(at).as_secs().div_ceil(60);
         for id in nodes {
             let Some(node) = state.nodes.get_mut(id) else { continue };
-            node.excused_until = until;
+            node.maintenance_until = until;
             let name = node.name.clone();
             if minutes > 0 {
                 let text = format!("storage node {name} may be away for {minutes} minutes");

@@ -202,7 +202,7 @@ fn node_of(id: NodeId, new: &RegisterNode, known: Option<&Node>, now: ClusterTim
         machine: new.machine.clone(),
         mode: known.map_or(Mode::Open, |known| mode_after(known, new)),
         labels: known.map(|known| known.labels.clone()).unwrap_or_default(),
-        excused_until: known.map_or(ClusterTime::ZERO, |known| known.excused_until),
+        maintenance_until: known.map_or(ClusterTime::ZERO, |known| known.maintenance_until),
         absences: known.map_or(Absences::default(), |known| known.absences),
     };
     node.come_back(now);

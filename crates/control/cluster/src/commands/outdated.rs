@@ -147,7 +147,7 @@ pub(super) fn check_not_last_resort(state: &State, node: &Node) -> Result<(), Re
 impl State {
     /// The volume of each outdated copy on a node whose segment has lost its majority. It may be all that is left.
     pub fn last_resorts_on(&self, node: &Node) -> impl Iterator<Item = &Volume> {
-        // An outdated copy has no vote, so the outlines spare a look at the segments of nearly all volumes.
+        // An outdated copy has no vote, so the outlines rule out nearly all volumes without visiting their segments.
         let lacks_votes =
             move |id| self.outline(&self.volumes[id]).learners.iter().any(|(_, on)| *on == node.id);
         let parts = self.parts_on(node.id).filter(move |(id, _)| lacks_votes(*id));

@@ -37,7 +37,7 @@ pub(super) fn best<'a>(copies: &[Found<'a>], wanted: usize) -> Vec<Found<'a>> {
 /// and the other `copies` are dropped.
 pub(super) fn configure(volume: &Volume, copies: &[Found<'_>], members: &[Found<'_>]) -> Segment {
     let latest = members.iter().take_while(|copy| copy.rank() == members[0].rank()).count();
-    // Either of two voters may go on alone (rule C3), so none of them may be behind.
+    // Either of two voters may continue alone (rule C3), so none of them may be behind.
     let voters = if volume.fewest_replicas() == 1 { latest } else { 2 * latest };
     let add: Vec<ReplicaId> = members.iter().skip(voters).map(|copy| ReplicaId(copy.replica.id)).collect();
     let replica = |copy: &Found<'_>| {

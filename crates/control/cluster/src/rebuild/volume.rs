@@ -114,8 +114,9 @@ fn snapshots(volume: &Volume, described: Option<&v1::Volume>, members: &[Vec<Fou
         let known = described.and_then(|volume| volume.snapshots.iter().find(|known| known.id == *id));
         let may_be_deleted = described.is_some() && known.is_none();
         let segments = members.iter().take_while(|members| {
-            let mut asked = members.iter().filter(|copy| may_be_deleted || copy.rank() == members[0].rank());
-            asked.all(|copy| copy.replica.snapshots.contains(id))
+            let mut deciding =
+                members.iter().filter(|copy| may_be_deleted || copy.rank() == members[0].rank());
+            deciding.all(|copy| copy.replica.snapshots.contains(id))
         });
         let found_bytes = segments.count() as u64 * volume.segment_bytes;
         // One that is newer than the description is at least as large as the volume was then.

@@ -26,7 +26,7 @@ impl Outage {
         let mut machines: BTreeMap<(&str, &str), bool> = BTreeMap::new();
         for node in state.nodes().values() {
             let is_online = node.health.is_online();
-            let is_missed = !is_written_off(node) && node.excused_until <= now;
+            let is_missed = !is_written_off(node) && node.maintenance_until <= now;
             if is_online || (is_missed && state.needed_count_on(node.id) > 0) {
                 let machine = if node.machine().is_empty() { node.name.as_str() } else { node.machine() };
                 *machines.entry((node.zone.as_str(), machine)).or_default() |= is_online;
