@@ -121,7 +121,7 @@ impl Duties {
 fn note(state: &State, kind: &str, subject: &str, text: String) -> Option<Command> {
     state
         .supports(Feature::MoreEvents)
-        .then(|| Note { kind: kind.to_owned(), subject: subject.to_owned(), text }.into())
+        .then(|| Note { kind: kind.to_owned(), subject: subject.to_owned(), text, always: false }.into())
 }
 
 /// Like [`note`], with words that follow a storage node's name.

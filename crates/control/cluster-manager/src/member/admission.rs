@@ -1,11 +1,11 @@
-//! The leader's work for the other managers: it raises the format, records new addresses, and readmits members that
-//! have lost their directories.
+//! The leader's work for the other managers: it announces itself, raises the format, records new addresses, and
+//! readmits members that have lost their directories.
 
 use super::Member;
 use super::request::{AdmitManager, Answer, Call, Caller, ConfirmMembers, Ticket};
 use crate::peers::Introduction;
 use crate::shared::Newcomer;
-use quoin_cluster::commands::{RaiseFormat, RelocateManager, Upgrade};
+use quoin_cluster::commands::{Note, RaiseFormat, RelocateManager, Upgrade};
 use quoin_cluster::{Command, Feature, Format, RequestId, State};
 use quoin_types::{DirectoryId, HistoryId, Moment};
 use std::collections::BTreeMap;
@@ -17,6 +17,18 @@ pub(super) const OWN_TICKET: Ticket = Ticket(u64::MAX);
 const ADMISSION_MAX: Duration = Duration::from_secs(60);
 
 impl Member {
+    /// The event that says who leads, once in each term.
+    pub(super) fn announce_leadership(&mut self) -> Option<Command> {
+        let term = self.term();
+        let is_new = std::mem::replace(&mut self.announced_term, term) != term;
+        let state = self.shared.state();
+        (is_new && state.supports(Feature::MoreEvents)).then(|| {
+            let subject = self.config.id.to_string();
+            let text = format!("manager {subject} became the leader");
+            Note { kind: "leader_changed".to_owned(), subject, text, always: true }.into()
+        })
+    }
+
     /// The next command about the managers: it records a newer format once all know it, or a new address.
     pub(super) fn manager_duties(&mut self) -> Option<Command> {
         let unused_id = self.random.bytes_16();

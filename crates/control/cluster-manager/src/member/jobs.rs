@@ -244,6 +244,7 @@ impl Member {
         self.duties_at = now + self.config.heartbeat_interval / CHECKS_PER_HEARTBEAT;
         let commands = if self.shared.state().cluster_id().is_some() {
             let mut due = self.shared.leader(now).due(&self.shared.state());
+            due.extend(self.announce_leadership());
             due.extend(self.manager_duties());
             due
         } else {

@@ -106,6 +106,8 @@ pub struct Member {
     next_check_at: Moment,
     /// The term and the members for which this leader has made sure that a majority knows them.
     confirmed: Option<(u64, Vec<u64>)>,
+    /// The last term in which it has announced that it leads.
+    announced_term: u64,
     /// Whether it has founded a cluster that has no leader yet.
     has_founded: bool,
     /// Whether the configured naming was compared with the cluster's.
@@ -159,6 +161,7 @@ impl Member {
             now,
             next_check_at: now,
             confirmed: None,
+            announced_term: 0,
             has_founded: false,
             has_compared_naming: false,
             failure: None,

@@ -1,4 +1,4 @@
-//! What `quoin events` says about moves and recoveries.
+//! What `quoin events` says about moves, leaders and recoveries.
 
 use crate::*;
 
@@ -51,4 +51,17 @@ fn a_recovery_is_recorded() {
     assert!(!is_recorded(&fleet));
     fleet.managers.recover_from_first();
     assert!(is_recorded(&fleet));
+}
+
+#[test]
+fn every_new_leader_is_recorded_once_even_if_it_has_led_before() {
+    let mut fleet = start(Layout { volumes: 0, attached: 0, ..USUAL });
+    let before = fleet.state().events().last();
+    for to in [2, 1, 2] {
+        fleet.call(v1::TransferLeaderRequest { from: 0, to }).unwrap();
+        fleet.run(5 * SECOND);
+    }
+    let state = fleet.state();
+    let changes = state.events().after(before).filter(|event| event.kind == "leader_changed");
+    assert_eq!(Vec::from_iter(changes.map(|event| event.subject.as_str())), ["2", "1", "2"]);
 }
