@@ -103,3 +103,25 @@ fn iscsi_begins_when_the_last_manager_is_upgraded() {
     fleet.managers.restart(2);
     fleet.until(MINUTE, |fleet| fleet.gateways[0].view().naming.is_some());
 }
+
+#[test]
+fn no_command_enters_the_log_before_all_managers_know_it() {
+    let root = tempfile::tempdir().unwrap();
+    let mut fleet = half_upgraded(root.path(), Layout { volumes: 2, attached: 0, ..USUAL });
+    let (volume, revision) = (crate::publications::volume(&fleet, 1), fleet.state().revision());
+    let (name, labels) =
+        ("new".to_owned(), std::collections::BTreeMap::from([("a".to_owned(), "b".to_owned())]));
+    let create = v1::CreateVolumeRequest { name: name.clone(), size_bytes: 1 << 30, ..Default::default() };
+    let requests: [Request; 5] = [
+        v1::RenameVolumeRequest { volume: volume.clone(), name }.into(),
+        v1::ModifyVolumeRequest { volume, set_labels: labels.clone(), ..Default::default() }.into(),
+        v1::LabelNodeRequest { name: "node-1".to_owned(), set: labels.clone(), remove: Vec::new() }.into(),
+        // The command is old, but these fields are not.
+        v1::CreateVolumeRequest { labels, ..create.clone() }.into(),
+        v1::CreateVolumeRequest { guarded: true, ..create }.into(),
+    ];
+    for request in requests {
+        assert_eq!(fleet.ask(&request).unwrap_err().code, "manager_too_old", "{request:?}");
+    }
+    assert_eq!(fleet.state().revision(), revision);
+}

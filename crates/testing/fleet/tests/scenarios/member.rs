@@ -546,3 +546,24 @@ fn maintenance_waits_until_the_last_machine_has_caught_up() {
     assert!(ask_with(v1::ReplicaHealth::Missing).ends_with("v (a copy on node-1 cannot be used)"));
     assert_eq!(ask_with(v1::ReplicaHealth::InSync), "");
 }
+
+#[test]
+fn only_an_answer_about_one_volume_names_its_clients_and_only_a_few() {
+    let mut group = Group::with_volume();
+    group.reply(attach("gw-a"));
+    let client = v1::Client { protocol: "nbd".to_owned(), name: "ä".repeat(10_000), connections: 1 };
+    let many = v1::AttachmentReport { client_list: vec![client; 100], ..clients(1, 100).remove(0) };
+    group.reply(report("gw-a", vec![many]));
+    let get = v1::GetVolumeRequest { name: "v".to_owned(), volume: None };
+    let Reply::GetVolume(volume) = group.reply(get.into()) else { panic!() };
+    let named = volume.attachment.unwrap().client_list;
+    assert_eq!((named.len(), named[0].name.len()), (16, 256));
+    let Reply::ListVolumes(list) = group.reply(v1::ListVolumesRequest::default().into()) else { panic!() };
+    assert_eq!(list.volumes[0].attachment.as_ref().unwrap().client_list, []);
+}
+
+#[test]
+fn nobody_else_may_make_the_leaders_own_requests() {
+    let answer = Group::of(1).ask(quoin_cluster_manager::member::ConfirmMembers.into()).unwrap();
+    assert!(matches!(&answer, Answer::Refused(refused) if refused.code == "not_allowed"), "{answer:?}");
+}
