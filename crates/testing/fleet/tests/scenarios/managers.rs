@@ -108,7 +108,7 @@ fn iscsi_begins_when_the_last_manager_is_upgraded() {
 fn no_command_enters_the_log_before_all_managers_know_it() {
     let root = tempfile::tempdir().unwrap();
     let mut fleet = half_upgraded(root.path(), Layout { volumes: 2, attached: 0, ..USUAL });
-    let (volume, revision) = (crate::publications::volume(&fleet, 1), fleet.state().revision());
+    let (volume, revision) = (publications::volume(&fleet, 1), fleet.state().revision());
     let (name, labels) =
         ("new".to_owned(), std::collections::BTreeMap::from([("a".to_owned(), "b".to_owned())]));
     let create = v1::CreateVolumeRequest { name: name.clone(), size_bytes: 1 << 30, ..Default::default() };
