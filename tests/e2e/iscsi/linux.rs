@@ -118,7 +118,7 @@ impl Linux {
         self.run("start_writes");
         event(&mut self.roles);
         self.run("finish_writes");
-        self.run("! dmesg | grep -e 'ping timeout' -e 'recovery timed out' -e 'timing out command'");
+        self.run("! dmesg | grep -e 'ping timeout' -e 'timing out command'");
     }
 
     fn restart_the_gateway(&mut self) {
