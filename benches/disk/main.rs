@@ -274,7 +274,7 @@ fn write_durable(rig: &mut Rig, next: &mut impl FnMut() -> u64, checksums: &[u32
     rig.wait_durable(0)
 }
 
-/// Makes a batch of writes without waiting until they are durable. Syncs, applying and checkpoints go on in the
+/// Makes a batch of writes without waiting until they are durable. Syncs, applying and checkpoints continue in the
 /// background.
 fn accept(rig: &mut Rig, next: &mut impl FnMut() -> u64, checksums: &[u32], data: &Bytes) -> u64 {
     (0..OUTSTANDING).for_each(|_| rig.write(next(), checksums, data));
