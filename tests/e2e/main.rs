@@ -19,6 +19,7 @@ mod dev_cluster;
 mod drain;
 mod fencing;
 mod full_disk;
+mod gateways;
 mod guest;
 mod healthy;
 mod interface;
