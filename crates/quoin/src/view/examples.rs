@@ -103,6 +103,7 @@ pub(crate) fn a_status() -> v1::ClusterStatus {
         nodes,
         gateways: vec![v1::Gateway {
             id: "gateway-1".to_owned(),
+            instance: vec![7; 16],
             online: true,
             nbd_address: "127.0.0.1:10809".to_owned(),
             attached_volumes: 1,

@@ -126,14 +126,19 @@ pub(crate) fn gateways(gateways: &[v1::Gateway], paint: Paint, indent: usize) ->
     let reported =
         |text: &str| if text.is_empty() { "-".to_owned() } else { text.escape_debug().to_string() };
     let row = |gateway: &v1::Gateway| {
-        let mood = if gateway.online { Mood::Good } else { Mood::Bad };
+        let has_reported = words::has_reported(gateway);
+        let mood = match (gateway.online, has_reported) {
+            (true, true) => Mood::Good,
+            (true, false) => Mood::Watch,
+            (false, _) => Mood::Bad,
+        };
         let mut row = vec![
             gateway.id.clone(),
             paint.mood(mood, words::gateway_state(gateway)),
             reported(&gateway.host),
             gateway.attached_volumes.to_string(),
-            if gateway.online { gateway.clients.to_string() } else { "-".to_owned() },
-            last_seen(gateway.silent_ms),
+            if mood == Mood::Good { gateway.clients.to_string() } else { "-".to_owned() },
+            if has_reported { last_seen(gateway.silent_ms) } else { "-".to_owned() },
             reported(&gateway.nbd_address),
         ];
         row.extend(has_iscsi.then(|| reported(&gateway.iscsi_addresses.join(", "))));
@@ -241,6 +246,17 @@ mod tests {
         assert_eq!(text, "gateway-1 (1 client), waiting: node-2 and node-3 are missing");
         volume.attachment.as_mut().unwrap().steward = true;
         assert_eq!(attachment(volume, Paint::none()), "gateway-1 (for repairs only)");
+    }
+
+    #[test]
+    fn a_gateway_is_not_shown_as_online_before_it_has_reported() {
+        let cells = |gateway: v1::Gateway| {
+            let text = gateways(&[gateway], Paint::none(), 0);
+            text.lines().last().unwrap().split_whitespace().skip(1).take(5).collect::<Vec<_>>().join(" ")
+        };
+        let gateway = a_status().gateways.remove(0);
+        assert_eq!(cells(gateway.clone()), "online - 1 1 now");
+        assert_eq!(cells(v1::Gateway { instance: Vec::new(), ..gateway }), "unknown - 1 - -");
     }
 
     #[test]

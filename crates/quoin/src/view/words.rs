@@ -78,12 +78,19 @@ pub(crate) const fn node_mode(mode: NodeMode) -> &'static str {
     }
 }
 
-pub(crate) const fn gateway_state(gateway: &Gateway) -> &'static str {
+pub(crate) fn gateway_state(gateway: &Gateway) -> &'static str {
     match (gateway.stopped, gateway.online) {
         (true, _) => "stopped",
-        (false, true) => "online",
         (false, false) => "unreachable",
+        (false, true) if has_reported(gateway) => "online",
+        // A new leader gives every gateway time to report, even one that is long gone.
+        (false, true) => "unknown",
     }
+}
+
+/// Whether the current leader has a report of the gateway, and does not only know it from its volumes.
+pub(crate) fn has_reported(gateway: &Gateway) -> bool {
+    !gateway.instance.is_empty()
 }
 
 /// The version that a role reports, without the commit.
