@@ -1,6 +1,7 @@
-#!/bin/sh
+#!/usr/bin/env bash
 # The compiler of the workspace's own crates in `cargo xtask test`. It is Clippy, so that the lints need no build of
 # their own. It also sets two options for single targets, which cargo's profiles can only set for whole crates.
+# It needs bash, because dash drops variables with a hyphen in their name, such as CARGO_BIN_EXE_quoin-sim.
 
 # Whether this is the integration test of a crate whose tests spend much of their time in their own code. Cargo sets
 # CARGO_TARGET_TMPDIR only for integration tests and benchmarks.
