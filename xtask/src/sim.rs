@@ -1,8 +1,7 @@
 //! `cargo xtask sim`: runs the simulator in an optimized build. Also runs the seeds for `cargo xtask test`.
 
-use crate::{threads, workspace};
+use crate::{lint, threads, workspace};
 use std::collections::BTreeSet;
-use std::fs;
 use std::num::NonZero;
 use std::path::Path;
 use std::process::Command;
@@ -79,14 +78,10 @@ fn check_marks(marks: &[String], reached: &BTreeSet<&str>) -> Result<(), String>
 
 /// The marks in all Rust files below a directory.
 fn marks_below(dir: &Path) -> Result<Vec<String>, String> {
-    let mut marks = Vec::new();
-    for entry in fs::read_dir(dir).map_err(workspace::at(dir))? {
-        let path = entry.map_err(workspace::at(dir))?.path();
-        if path.is_dir() {
-            marks.extend(marks_below(&path)?);
-        } else if path.extension().is_some_and(|extension| extension == "rs") {
-            marks.extend(marks_in(&workspace::read(&path)?));
-        }
+    let (mut files, mut marks) = (Vec::new(), Vec::new());
+    lint::list(dir, &mut files).map_err(workspace::at(dir))?;
+    for file in files.iter().filter(|file| file.extension().is_some_and(|extension| extension == "rs")) {
+        marks.extend(marks_in(&workspace::read(file)?));
     }
     Ok(marks)
 }

@@ -50,7 +50,8 @@ pub(crate) fn list(dir: &Path, files: &mut Vec<PathBuf>) -> std::io::Result<()> 
     for entry in fs::read_dir(dir)? {
         let entry = entry?;
         let name = entry.file_name();
-        if SKIPPED.iter().any(|skipped| name == *skipped) {
+        // Away from a manifest, `target` is the name of a module.
+        if SKIPPED.iter().any(|skipped| name == *skipped) && dir.join("Cargo.toml").exists() {
             continue;
         }
         match entry.file_type()? {

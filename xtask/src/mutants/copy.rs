@@ -1,14 +1,12 @@
 //! Makes a copy of the workspace with every mutant in it as a switch. Unchanged files are not written again, so that
 //! cargo rebuilds only what has changed.
 
-use crate::workspace;
+use crate::{lint, workspace};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Directories that do not contain the project's sources, if they are next to a manifest. A module may have such a name.
-const SKIPPED: [&str; 3] = [".git", "target", "quoin-dev"];
 /// An additional module of the copy, which says which mutant is switched on.
 const SWITCH_FILE: &str = "crates/base/types/src/mutant.rs";
 const SWITCH: &str = "\
@@ -78,24 +76,9 @@ fn mirror(root: &Path, to: &Path, changed: &BTreeMap<String, String>) -> io::Res
 
 /// All files below a directory, by their paths from there.
 fn list(root: &Path) -> io::Result<BTreeSet<PathBuf>> {
-    let mut files = BTreeSet::new();
-    let mut dirs = vec![PathBuf::new()];
-    while let Some(dir) = dirs.pop() {
-        for entry in fs::read_dir(root.join(&dir))? {
-            let entry = entry?;
-            let name = entry.file_name();
-            let kind = entry.file_type()?;
-            if SKIPPED.iter().any(|skipped| name == *skipped) && root.join(&dir).join(MANIFEST).exists() {
-                continue;
-            }
-            if kind.is_dir() {
-                dirs.push(dir.join(name));
-            } else if kind.is_file() {
-                files.insert(dir.join(name));
-            }
-        }
-    }
-    Ok(files)
+    let mut files = Vec::new();
+    lint::list(root, &mut files)?;
+    Ok(files.iter().filter_map(|file| file.strip_prefix(root).ok()).map(Path::to_path_buf).collect())
 }
 
 #[cfg(test)]
