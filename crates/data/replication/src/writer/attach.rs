@@ -267,9 +267,6 @@ impl Segment {
         let expect = end_point(&report.history, report.last);
         let history = started(&report.history, expect.seq, self.config.epoch);
         let base = Base { history, expect, mixed: report.mixed };
-        if base.mixed {
-            quoin_types::mark!("attach.mixed_authority");
-        }
         if self.lossy {
             quoin_types::mark!("attach.lossy");
         }
