@@ -1,5 +1,5 @@
 //! What has happened to storage nodes, gateways, volumes and managers, for people. The commands that change something
-//! record it here, so all managers have the same list.
+//! record it here, so all managers have the same list. Even a new text therefore needs a [`Feature`].
 
 use crate::format::Feature;
 use crate::state::State;

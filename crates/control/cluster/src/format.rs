@@ -50,7 +50,7 @@ pub enum Feature {
     ReplicaLimits,
     /// A snapshot records the size that its volume had when it was taken.
     SnapshotSizes,
-    /// Events also cover faults, gateways, leaders, recoveries, snapshots and moves.
+    /// Events also cover faults, gateways, leaders, recoveries, snapshots and moves. Some texts are reworded.
     MoreEvents,
     /// Managers name their history in every answer.
     NamedHistories,

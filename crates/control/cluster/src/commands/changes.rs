@@ -91,8 +91,14 @@ impl BeginChange {
         });
         move_events::begun(state, id, replicas, segments);
         for (_, name) in lost {
-            let text =
-                format!("the copies of storage node {name}, which is away, are being rebuilt on other nodes");
+            let text = match state.supports(Feature::MoreEvents) {
+                true => format!(
+                    "the copies of storage node {name}, which is away, are being rebuilt on other nodes"
+                ),
+                false => format!(
+                    "the copies of storage node {name}, which is away, are being made again elsewhere"
+                ),
+            };
             state.record_once("rebuild_begun", &name, text);
         }
         Ok(Outcome::Volume(id))
@@ -233,7 +239,12 @@ impl FinishChange {
         }
         for (node, name) in lost {
             if state.needed_count_on(node) == 0 {
-                let text = format!("all copies of storage node {name} are rebuilt; the node can be removed");
+                let text = match state.supports(Feature::MoreEvents) {
+                    true => format!("all copies of storage node {name} are rebuilt; the node can be removed"),
+                    false => {
+                        format!("all copies of storage node {name} are elsewhere now, and nobody needs it")
+                    }
+                };
                 state.record("rebuild_done", &name, text);
             }
         }
@@ -388,7 +399,10 @@ impl Shrink {
                 segment.change = None;
             }
         });
-        let text = format!("volume {name} continues with one of two copies");
+        let text = match state.supports(Feature::MoreEvents) {
+            true => format!("volume {name} continues with one of two copies"),
+            false => format!("volume {name} goes on with one of two copies"),
+        };
         state.record_once("volume_shrunk", &name, text);
         Ok(Outcome::Volume(id))
     }

@@ -14,7 +14,7 @@ pub fn put_manager(state: &mut State, id: u64, manager: Manager) {
     state.counters.manager = state.counters.manager.max(id);
     let (number, address) = (manager.number.to_string(), manager.address.clone());
     if state.managers.insert(id, manager).is_none() {
-        state.record("manager_joins", &number, format!("manager {number} at {address} joined the cluster"));
+        state.record("manager_joins", &number, format!("manager {number} at {address} joins the others"));
     }
 }
 
@@ -24,7 +24,7 @@ pub fn keep_managers(state: &mut State, members: &BTreeSet<u64>) {
     let gone: Vec<u64> = state.managers.keys().copied().filter(|id| !members.contains(id)).collect();
     for manager in gone.iter().filter_map(|id| state.managers.remove(id)).collect::<Vec<_>>() {
         let (number, address) = (manager.number.to_string(), manager.address);
-        let text = format!("manager {number} at {address} was removed");
+        let text = format!("manager {number} at {address} is no longer one of the managers");
         state.record("manager_gone", &number, text);
     }
 }

@@ -101,7 +101,9 @@ fn a_lost_node_is_told_of_once_and_not_for_each_copy() {
     }
     let lost = [("node_silent", "node-3"), ("rebuild_begun", "node-3"), ("rebuild_done", "node-3")];
     assert_eq!(told(&state, 5), lost);
-    // They are part of the state, and survive a snapshot.
+    // They are part of the state, so in format 5 they have the words of the version that introduced it.
+    let texts: Vec<&str> = state.events().after(6).map(|event| event.text.as_str()).collect();
+    assert!(texts[0].ends_with("made again elsewhere") && texts[1].ends_with("nobody needs it"), "{texts:?}");
     assert_eq!(told(&State::decode(&state.encode()).unwrap(), 5), lost);
 }
 
