@@ -7,6 +7,8 @@ use std::collections::VecDeque;
 
 /// How many events are kept.
 pub const EVENTS_MAX: usize = 2048;
+/// How many of them may be about snapshots, so that a nightly job does not push out the rare ones.
+pub const SNAPSHOT_EVENTS_MAX: usize = 512;
 /// How many of them may be [`GatewayEvent`]s, and how many of those about one gateway. Gateways come and go far more often
 /// than anything else happens, and must not push the rest out.
 pub const GATEWAY_EVENTS_MAX: usize = 256;
@@ -90,6 +92,10 @@ impl Events {
     }
 }
 
+fn is_about_snapshot(kind: &str) -> bool {
+    kind.starts_with("snapshot_")
+}
+
 fn is_about_gateway(kind: &str) -> bool {
     GatewayEvent::of(kind).is_some()
 }
@@ -125,6 +131,9 @@ impl State {
                 event.subject == subject && is_about_gateway(&event.kind)
             });
             events.limit(GATEWAY_EVENTS_MAX, |event| is_about_gateway(&event.kind));
+        }
+        if is_about_snapshot(kind) {
+            events.limit(SNAPSHOT_EVENTS_MAX, |event| is_about_snapshot(&event.kind));
         }
         while events.kept.len() > EVENTS_MAX {
             events.kept.pop_front();

@@ -209,15 +209,17 @@ impl ForceDetach {
         }
         for id in self.epochs.keys() {
             state.change_volume(*id, Volume::end_attachment);
-            let name = state.volumes[id].name.clone();
-            state.record(
-                "volume_detached",
-                &name,
-                format!("an operator detached volume {name} from gateway {gateway}"),
-            );
+            // A gateway can have thousands of volumes, which would push out all other events.
+            if !self.forget {
+                let name = state.volumes[id].name.clone();
+                let text = format!("an operator detached volume {name} from gateway {gateway}");
+                state.record("volume_detached", &name, text);
+            }
         }
         if self.forget {
-            state.record("gateway_forgotten", &gateway.0, format!("an operator removed gateway {gateway}"));
+            let text =
+                format!("an operator removed gateway {gateway}; volumes detached: {}", self.epochs.len());
+            state.record("gateway_forgotten", &gateway.0, text);
         }
         Ok(Outcome::Done)
     }

@@ -151,5 +151,10 @@ fn snapshots_are_recorded_once_all_managers_do_that() {
             apply(&mut state, &command).unwrap();
         }
         assert_eq!(told(&state, 5), expected);
+        for _ in 0..EVENTS_MAX {
+            apply(&mut state, &BeginSnapshot { volume: volume(), name: name() }.into()).unwrap();
+            apply(&mut state, &DeleteSnapshot { volume: volume(), name: name() }.into()).unwrap();
+        }
+        assert!(told(&state, 0).contains(&("volume_created", "v")), "snapshots push out no other event");
     }
 }

@@ -54,10 +54,11 @@ fn a_gateway_with_volumes_is_listed_until_it_is_forgotten() {
     assert_eq!(forget(&mut fleet, "no name"), Err("invalid"));
     fleet.gateways[0].life = Life::Dead;
     change_leader(&mut fleet);
-    fleet.run(5 * SECOND);
+    fleet.run(7 * SECOND);
     assert_eq!(listed(&mut fleet, false), ["gateway-2 true 2"]);
     assert_eq!(listed(&mut fleet, true), ["gateway-1 false 2", "gateway-2 true 2"]);
     assert_eq!(forget(&mut fleet, "gateway-1"), Ok(()));
+    assert!(fleet.state().events().after(0).all(|event| event.kind != "volume_detached"));
     fleet.until(MINUTE, is_at_rest);
     assert_eq!(listed(&mut fleet, true), ["gateway-2 true 2"]);
 
