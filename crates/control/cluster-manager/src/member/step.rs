@@ -152,6 +152,11 @@ impl Context<'_> {
         }
     }
 
+    /// Waits as long as the request's time allows, and then refuses it.
+    pub(super) fn wait_or<R>(&self, until: Until, refused: Refused) -> Next<R> {
+        if self.has_time_for(TIME_TO_ANSWER) { Ok(Step::Wait(until)) } else { Err(refused) }
+    }
+
     /// Whether the request has more time left than this.
     pub(super) fn has_time_for(&self, wait: Duration) -> bool {
         self.left > wait

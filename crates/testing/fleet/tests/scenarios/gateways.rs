@@ -87,3 +87,13 @@ fn published_volumes_are_only_taken_by_a_fence() {
     }
     assert_eq!(forget(&mut fleet, "gateway-1"), Ok(()));
 }
+
+#[test]
+fn a_gateway_has_time_to_find_a_new_leader_before_it_counts_as_gone() {
+    let mut fleet = attached();
+    fleet.gateways[0].life = Life::CutOff;
+    change_leader(&mut fleet);
+    assert_eq!(forget(&mut fleet, "gateway-1"), Err("leader_is_new"));
+    fleet.gateways[0].life = Life::Running;
+    assert_eq!(forget(&mut fleet, "gateway-1"), Err("gateway_online"));
+}

@@ -567,3 +567,23 @@ fn nobody_else_may_make_the_leaders_own_requests() {
     let answer = Group::of(1).ask(quoin_cluster_manager::member::ConfirmMembers.into()).unwrap();
     assert!(matches!(&answer, Answer::Refused(refused) if refused.code == "not_allowed"), "{answer:?}");
 }
+
+fn reference(group: &Group) -> Option<v1::VolumeRef> {
+    Some(v1::VolumeRef {
+        cluster_id: group.network.members[&1].state().cluster_id().unwrap().0.to_vec(),
+        id: 1,
+    })
+}
+
+fn code_of(answer: Option<Answer>) -> &'static str {
+    let Some(Answer::Refused(refused)) = answer else { panic!("{answer:?}") };
+    refused.code
+}
+
+#[test]
+fn a_gateway_that_has_just_attached_a_volume_is_not_gone() {
+    let mut group = Group::with_volume();
+    group.reply(attach("gw-a"));
+    let detach = v1::DetachVolumeRequest { volume: reference(&group), gateway: "gw-a".to_owned() };
+    assert_eq!(code_of(group.ask(detach.into()).ok()), "gateway_online");
+}

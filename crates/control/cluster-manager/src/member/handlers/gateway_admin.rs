@@ -51,7 +51,7 @@ pub(crate) fn forget(
     }
     let plan = |cx: &mut Context<'_>| {
         let is_known = cx.live.gateways().contains_key(&gateway) || cx.state.gateways().contains(&gateway);
-        if !is_known && cx.live.gateway_presence(&gateway) == Presence::Unreachable {
+        if !is_known && !cx.live.is_leader_new() {
             let message = format!("there is no gateway `{gateway}`");
             return Err(Refused::not_found(
                 "gateway_unknown",
@@ -77,14 +77,22 @@ fn force_detach<'a, R>(
     hint: &str,
     cx: &Context<'_>,
 ) -> Next<R> {
-    match cx.live.gateway_presence(gateway) {
-        Presence::Unknown => Ok(Step::Wait(Until::Decidable)),
-        Presence::Online => {
-            Err(Refused::precondition("gateway_online", format!("gateway {gateway} is online"), hint))
-        }
-        Presence::Unreachable => {
-            let epochs = volumes.into_iter().map(|volume| (volume.id, volume.epoch)).collect();
-            Ok(Step::propose(ForceDetach { gateway: gateway.clone(), epochs, forget }))
-        }
+    let volumes: Vec<&Volume> = volumes.into_iter().collect();
+    // A gateway that has just attached a volume is alive, even if its next report has not come yet.
+    if cx.live.gateway_presence(gateway) == Presence::Online
+        || volumes.iter().any(|volume| cx.live.is_attaching(volume, gateway))
+    {
+        return Err(Refused::precondition("gateway_online", format!("gateway {gateway} is online"), hint));
     }
+    if cx.live.is_leader_new() && !cx.live.gateways().contains_key(gateway) {
+        let message = format!(
+            "the managers' leader has just changed, and gateway {gateway} may still be looking for it"
+        );
+        return cx.wait_or(
+            Until::Decidable,
+            Refused::precondition("leader_is_new", message, "try again in a few seconds"),
+        );
+    }
+    let epochs = volumes.iter().map(|volume| (volume.id, volume.epoch)).collect();
+    Ok(Step::propose(ForceDetach { gateway: gateway.clone(), epochs, forget }))
 }
