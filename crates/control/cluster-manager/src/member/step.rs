@@ -17,6 +17,8 @@ use std::time::Duration;
 
 /// How much of a request's time is reserved for answering.
 pub(super) const TIME_TO_ANSWER: Duration = Duration::from_millis(500);
+/// How much time a request must have left to be planned again.
+const TIME_TO_RETRY: Duration = Duration::from_millis(200);
 
 /// Why a handler is called.
 #[derive(Clone, PartialEq, Debug)]
@@ -146,7 +148,11 @@ impl Context<'_> {
     ) -> Next<R> {
         match &self.trigger {
             Trigger::Arrived => Ok(Step::Read),
-            Trigger::Applied(Err(refusal)) if refusal.kind() == RefusalKind::Stale => Ok(Step::Read),
+            Trigger::Applied(Err(refusal))
+                if refusal.kind() == RefusalKind::Stale && self.has_time_for(TIME_TO_RETRY) =>
+            {
+                Ok(Step::Read)
+            }
             Trigger::Applied(result) => reply(result.clone()?, self).map(Step::Answer),
             Trigger::Current | Trigger::Recheck(_) => plan(self),
         }

@@ -587,3 +587,12 @@ fn a_gateway_that_has_just_attached_a_volume_is_not_gone() {
     let detach = v1::DetachVolumeRequest { volume: reference(&group), gateway: "gw-a".to_owned() };
     assert_eq!(code_of(group.ask(detach.into()).ok()), "gateway_online");
 }
+
+#[test]
+fn a_deletion_is_not_planned_again_if_the_volume_has_changed() {
+    let mut group = Group::with_volume();
+    group.begin(attach("gw-a"));
+    let deleting = group.begin(v1::DeleteVolumeRequest { name: "v".to_owned(), ..Default::default() }.into());
+    group.network.deliver_all();
+    assert_eq!(code_of(group.network.answers.remove(&deleting)), "attached_meanwhile");
+}

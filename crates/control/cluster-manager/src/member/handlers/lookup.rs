@@ -82,7 +82,7 @@ pub(super) fn volume_in_use(name: &str, in_use: &InUse, hint: &str) -> Refused {
             ("clients_unknown", gateway, why, "try again in a few seconds")
         }
         InUse::Silent { gateway } => {
-            let hint = "bring the gateway back; if it is gone for good, run `quoin volume detach` first";
+            let hint = "bring the gateway back; if it is gone for good, run `quoin volume detach` first, or use --force where the command has it";
             ("gateway_silent", gateway, "which no longer reports but may still serve clients", hint)
         }
     };

@@ -43,7 +43,7 @@ pub(crate) fn capacity(request: &v1::GetCapacityRequest, cx: &Context<'_>) -> Ne
     if cx.trigger == Trigger::Arrived {
         return Ok(Step::Read);
     }
-    Ok(capacity::find(&cx.view(), request.clone())?.map_or(Step::Wait(Until::Decidable), Step::Answer))
+    Ok(capacity::find(&cx.view(), request.clone())?.map_or(Step::TryAgain, Step::Answer))
 }
 
 pub(crate) fn create(request: &v1::CreateVolumeRequest, cx: &Context<'_>) -> Next<v1::Volume> {
@@ -124,6 +124,10 @@ pub(crate) fn delete(request: &v1::DeleteVolumeRequest, cx: &mut Context<'_>) ->
     }
     if request.force {
         return cx.propose(DeleteVolume { name, expected_epoch: None }, deleted);
+    }
+    // It is never planned again, because the name may belong to another volume by then.
+    if let Trigger::Applied(Err(refusal)) = &cx.trigger {
+        return Err(refusal.clone().into());
     }
     let plan = |cx: &mut Context<'_>| {
         let volume = cx.state.volume_called(&name)?;
