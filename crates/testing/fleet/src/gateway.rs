@@ -27,6 +27,8 @@ pub struct Gateway {
     pub life: Life,
     /// Whether its volumes have no clients.
     pub is_idle: bool,
+    /// Whether its watch delivers nothing, although its heartbeats arrive.
+    pub is_watch_stalled: bool,
     /// The nodes that it cannot reach, although others can.
     pub cut_off_from: BTreeSet<u64>,
     /// The replicas that it reports as failed, from the next change of their volume on.
@@ -74,6 +76,7 @@ impl Gateway {
         Self {
             life: Life::Running,
             is_idle: false,
+            is_watch_stalled: false,
             cut_off_from: BTreeSet::new(),
             failed: BTreeSet::new(),
             pending: None,
@@ -160,7 +163,9 @@ impl Gateway {
             };
             self.heartbeat.probed = reply.probe.into_iter().map(result).collect();
         }
-        if let Some(news) = managers.watch(|state| self.watch.next(state)) {
+        if !self.is_watch_stalled
+            && let Some(news) = managers.watch(|state| self.watch.next(state))
+        {
             self.see(&news, &managers.leader().state(), managers.now());
             if self.layout.checks_watches {
                 self.whole.update(news);

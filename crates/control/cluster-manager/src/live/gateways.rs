@@ -171,6 +171,21 @@ impl Live {
             .filter(|_| self.is_online(gateway) && gateway.instance == attachment.instance)
     }
 
+    /// The gateway that last had a volume for clients, if it may not have noticed yet that its attachment has ended.
+    pub(crate) fn former_holder<'a>(&self, volume: &'a Volume) -> Option<&'a GatewayId> {
+        let gateway = &volume.run.as_ref()?.gateway;
+        let present = volume.attachment.as_ref().map(|attachment| attachment.epoch);
+        let holds_it = match self.gateway_presence(gateway) {
+            Presence::Online => self.gateways[gateway]
+                .attachments
+                .get(&volume.id)
+                .is_some_and(|report| Some(report.epoch) != present),
+            Presence::Unknown => true,
+            Presence::Unreachable => false,
+        };
+        holds_it.then_some(gateway)
+    }
+
     /// Whether a gateway's process has ended: it said that it is stopping, or only another process has reported under
     /// its name for three heartbeats. While both report in turn, both are alive.
     pub(crate) fn has_ended(&self, gateway: &GatewayId, process: InstanceId) -> bool {

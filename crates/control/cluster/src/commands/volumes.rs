@@ -193,7 +193,8 @@ pub struct RenameVolume {
 codec!(RenameVolume <=> v1::RenameVolumeCommand { volume, name, expected_epoch });
 
 impl RenameVolume {
-    pub(super) fn apply(&self, state: &mut State) -> Result<Outcome, Refusal> {
+    /// Checks whether the command would be refused in this state.
+    pub fn check(&self, state: &State) -> Result<(), Refusal> {
         let Self { volume: id, ref name, expected_epoch } = *self;
         let (volume, former) = state.living(id).map(|volume| (volume, volume.name.clone()))?;
         check_epoch(volume, expected_epoch)?;
@@ -218,6 +219,12 @@ impl RenameVolume {
                 return Err(Refusal::OverQuota { prefix: prefix.clone(), limit, used });
             }
         }
+        Ok(())
+    }
+
+    pub(super) fn apply(&self, state: &mut State) -> Result<Outcome, Refusal> {
+        self.check(state)?;
+        let (id, name, former) = (self.volume, &self.name, state.volumes[&self.volume].name.clone());
         state.change_volume(id, |volume| {
             volume.name.clone_from(name);
             volume.end_attachment();

@@ -83,13 +83,20 @@ impl Control {
     /// Starts the attachment that the managers have granted, or returns their redirect.
     ///
     /// # Errors
-    /// The reply is invalid.
+    /// The reply is invalid, or the request has to be repeated.
     pub fn on_attach_reply(
         &mut self,
         core: &mut Core,
         reply: v1::AttachReply,
         now: Moment,
     ) -> Result<Option<v1::Redirect>, OpenError> {
+        // The volume was renamed while this gateway was cut off. Whoever uses the old attachment must lose it first.
+        if let Some(volume) = &reply.volume
+            && self.attached(VolumeId(volume.id)).is_some_and(|former| former.name != volume.name)
+        {
+            core.detach(VolumeId(volume.id), now);
+            return Err(OpenError::new(OpenErrorKind::Unavailable, "the volume has just been renamed"));
+        }
         if reply.redirect.is_none() && self.start_attachment(core, &reply, now).is_none() {
             let message = "the cluster manager sent an invalid description of the volume";
             return Err(OpenError::new(OpenErrorKind::Denied, message));

@@ -1,7 +1,7 @@
 //! The gateway's side of the control plane. The tests play the cluster managers.
 
 use quoin_api::v1;
-use quoin_gateway::control::{AttachFor, Clients, Control, Profile};
+use quoin_gateway::control::{AttachFor, Clients, Control, OpenErrorKind, Profile};
 use quoin_gateway::core::Core;
 use quoin_replication::Timing;
 use quoin_types::{EXTENT_BYTES, Epoch, InstanceId, Moment, VolumeId};
@@ -128,4 +128,15 @@ fn an_attachment_brings_the_next_tick_forward() {
     assert_eq!(gateway.core.next_tick(at(50)), Some(at(50)));
     gateway.core.tick(at(60));
     assert!(gateway.core.next_tick(at(61)).is_some_and(|next| next > at(61)));
+}
+
+#[test]
+fn the_attachment_under_a_former_name_ends_before_the_next_one_begins() {
+    let mut gateway = Gateway::new();
+    gateway.attach(GONE);
+    let volume = Some(v1::Volume { id: VOLUME.0, name: "renamed".into(), ..Default::default() });
+    let reply = v1::AttachReply { volume, ..Default::default() };
+    let error = gateway.control.on_attach_reply(&mut gateway.core, reply, Moment::ZERO).unwrap_err();
+    assert_eq!(error.kind, OpenErrorKind::Unavailable);
+    assert!(!gateway.core.is_attached(VOLUME));
 }

@@ -596,3 +596,13 @@ fn a_deletion_is_not_planned_again_if_the_volume_has_changed() {
     group.network.deliver_all();
     assert_eq!(code_of(group.network.answers.remove(&deleting)), "attached_meanwhile");
 }
+
+#[test]
+fn a_login_finds_a_volume_that_is_renamed_at_that_moment() {
+    let mut group = Group::with_volume();
+    group.begin(v1::RenameVolumeRequest { volume: reference(&group), name: "w".to_owned() }.into());
+    let (gateway, instance) = ("gw-a".to_owned(), vec![1; 16]);
+    let login = group.ask(v1::AttachRequest { volume_id: 1, gateway, instance, ..Default::default() }.into());
+    let Ok(Answer::Reply(Reply::Attach(reply))) = login else { panic!("{login:?}") };
+    assert_eq!(reply.volume.unwrap().name, "w");
+}

@@ -50,3 +50,18 @@ fn a_name_must_be_valid_and_free_and_fit_the_quotas() {
     fleet.call(snapshot).unwrap();
     assert_eq!(rename(&mut fleet, 2, "db"), Err("snapshot_in_progress"));
 }
+
+#[test]
+fn the_old_name_only_becomes_free_when_the_gateway_no_longer_opens_the_volume_by_it() {
+    let mut fleet = start(Layout { nodes: 3, volumes: 2, attached: 1, ..USUAL });
+    assert_eq!(
+        rename(&mut fleet, 1, "volume-2"),
+        Err("volume_exists"),
+        "before anybody disconnects a client"
+    );
+    (fleet.gateways[0].is_idle, fleet.gateways[0].is_watch_stalled) = (true, true);
+    fleet.run(2 * SECOND);
+    assert_eq!(rename(&mut fleet, 1, "db"), Err("volume_still_open"));
+    fleet.gateways[0].is_watch_stalled = false;
+    assert_eq!(rename(&mut fleet, 1, "db").as_deref(), Ok("db"));
+}

@@ -20,6 +20,10 @@ const NAME_HINT: &str =
 
 pub(crate) fn attach(request: &v1::AttachRequest, cx: &mut Context<'_>) -> Next<v1::AttachReply> {
     instance_id(&request.instance)?;
+    // The command has only the name, and the volume may have been renamed since it was planned.
+    if request.volume_id != 0 && matches!(cx.trigger, Trigger::Applied(Err(Refusal::VolumeUnknown(_)))) {
+        return Ok(Step::Read);
+    }
     cx.change(
         |cx| match claim(&request.gateway, &request.instance, &request.machine, &request.gone, cx)? {
             Claim::Free => may_attach(request, cx),

@@ -11,9 +11,10 @@ use crate::{capacity, excluded, lists};
 use quoin_api::v1;
 use quoin_cluster::codec::Codec;
 use quoin_cluster::commands::{
-    CreateVolume, DeleteUnused, DeleteVolume, ModifyVolume, RenameVolume, ResizeVolume, check_unpublished,
+    CreateVolume, DeleteUnused, DeleteVolume, Detach, ModifyVolume, RenameVolume, ResizeVolume,
+    check_unpublished,
 };
-use quoin_cluster::{Candidate, HasSettings, Outcome, VolumeStage, rules};
+use quoin_cluster::{Candidate, Command, HasSettings, Outcome, VolumeStage, rules};
 use quoin_types::VolumeId;
 use quoin_types::limits::SEGMENT_BYTES_DEFAULT;
 use std::time::Duration;
@@ -81,18 +82,40 @@ pub(crate) fn modify(request: &v1::ModifyVolumeRequest, cx: &Context<'_>) -> Nex
     cx.propose(command, changed_volume)
 }
 
+/// A gateway opens an attached volume by name without asking the managers. So an idle attachment is ended first, and the
+/// name only becomes free once that gateway has noticed.
 pub(crate) fn rename(request: &v1::RenameVolumeRequest, cx: &mut Context<'_>) -> Next<v1::Volume> {
-    rules::check_volume_name(&request.name)?;
     let plan = |cx: &mut Context<'_>| {
         let volume = referred_to(cx.state, request.volume.as_ref())?;
         if volume.name == request.name {
             return show(volume.id, cx).map(Step::Answer);
         }
-        let wait = until_unused(volume, "disconnect its clients first: they know it by its name", cx)?;
-        let command =
+        // Nobody should disconnect clients only to be refused for another reason.
+        let rename =
             RenameVolume { volume: volume.id, name: request.name.clone(), expected_epoch: volume.epoch };
-        Ok(wait.unwrap_or(Step::propose(command)))
+        rename.check(cx.state)?;
+        let rename = Command::from(rename);
+        cx.require(rename.needs())?;
+        if let Some(wait) =
+            until_unused(volume, "disconnect its clients first: they know it by its name", cx)?
+        {
+            return Ok(wait);
+        }
+        if let Some(idle) = volume.serving() {
+            let (volume, gateway) = (volume.name.clone(), idle.gateway.clone());
+            return Ok(Step::ProposeAlso(Detach { volume, gateway, epoch: idle.epoch, clean: false }.into()));
+        }
+        let Some(gateway) = cx.live.former_holder(volume) else { return Ok(Step::Propose(rename)) };
+        let message = format!("gateway {gateway} has not closed volume `{}` yet", volume.name);
+        cx.wait_or(
+            Until::Decidable,
+            Refused::precondition("volume_still_open", message, "try again in a few seconds"),
+        )
     };
+    if cx.trigger == Trigger::Applied(Ok(Outcome::Done)) {
+        // The idle attachment has ended.
+        return plan(cx);
+    }
     cx.change(plan, changed_volume)
 }
 
