@@ -72,7 +72,8 @@ async fn heartbeats(shell: &Rc<Shell>) {
         let reports = shell.core.borrow().reports();
         let clients = |volume| iscsi::clients_of(shell, volume, now);
         let request = shell.control.borrow_mut().heartbeat(&shell.core.borrow(), &reports, clients, now);
-        pause_until = now + clock::now().since(now) * (1 + PAUSE_FACTOR);
+        pause_until =
+            now + (clock::now().since(now) * (1 + PAUSE_FACTOR)).min(shell.config.heartbeat_interval);
         let Some(request) = request else { continue };
         shell.routes.memory.reclaim();
         shell.metrics.update(&reports, shell.clients.len(), shell.accounts.held());

@@ -52,7 +52,9 @@ async fn turn(
 /// Waits for the cluster managers rather than send a partial list, because initiators forget the missing targets.
 async fn targets(shell: &Shell, applicant: &Applicant, wanted: &Wanted) -> Vec<Target> {
     loop {
-        if let Ok(volumes) = volumes::list(shell).await
+        let has_names = shell.control.borrow().naming().is_some();
+        if has_names
+            && let Ok(volumes) = volumes::list(shell).await
             && let Some(targets) =
                 shell.control.borrow().discover(applicant, wanted, &shell.iscsi.access.rules(), &volumes)
         {
