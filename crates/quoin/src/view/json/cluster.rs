@@ -84,7 +84,7 @@ impl From<&v1::Gateway> for Gateway {
         Self {
             id: gateway.id.clone(),
             instance: hex::encode(&gateway.instance),
-            online: gateway.online,
+            online: gateway.online && words::has_reported(gateway),
             nbd_address: gateway.nbd_address.clone(),
             iscsi_addresses: gateway.iscsi_addresses.clone(),
             attached_volumes: gateway.attached_volumes,
