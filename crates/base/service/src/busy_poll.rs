@@ -6,7 +6,7 @@
 //! yields the processor after each look.
 //!
 //! It polls only while that pays. Work must usually have come within the polling time, as for KVM's halt polling
-//! (Linux, `Documentation/virt/kvm/halt-polling.rst`), and few requests may be under way. With many, the thread hardly
+//! (Linux, `Documentation/virt/kvm/halt-polling.rst`), and few requests may be in flight. With many, the thread hardly
 //! sleeps anyway, all replicas want the processors, and what counts is the cost of each request. Reads are an
 //! exception: only one replica answers them, and one look finds all that arrived while others had the processor,
 //! instead of one wake-up for each.
@@ -25,7 +25,7 @@ use tokio::sync::Notify;
 
 /// The highest value of [`Pace::worth`].
 const WORTH_MAX: u8 = 8;
-/// It polls while at most this many requests are under way on average, …
+/// It polls while at most this many requests are in flight on average, …
 const REQUESTS_MAX: u32 = 4;
 /// … or any number of reads, with at most this many other requests.
 const CHANGES_MAX: u32 = 1;
@@ -40,7 +40,7 @@ const LOSS_PARTS: u32 = 20;
 /// … on average over about this span.
 const LOSS_SPAN: Duration = Duration::from_millis(400);
 
-/// How many requests are under way, or arrived at once.
+/// How many requests are in flight, or arrived at once.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Load {
     /// All requests.
@@ -56,7 +56,7 @@ struct Pace {
     last: Moment,
     /// Rises when work comes soon after other work, and falls when it does not. Polling pays while it is above zero.
     worth: u8,
-    /// How many requests were under way.
+    /// How many requests were in flight.
     requests: Depth,
     changes: Depth,
     /// When enough time will have passed to make up for all long yields.
@@ -154,12 +154,12 @@ impl BusyPoll {
         }
     }
 
-    /// Call this with the number of requests that are under way, or arrived at once.
+    /// Call this with the number of requests that are in flight, or arrived at once.
     pub fn under_way(&self, load: Load) {
         self.change(|pace| pace.under_way(load));
     }
 
-    /// Whether few requests were under way lately.
+    /// Whether few requests were in flight lately.
     pub fn is_calm(&self) -> bool {
         self.pace.get().is_calm()
     }
@@ -220,7 +220,7 @@ mod tests {
         Load { requests: count, changes: count }
     }
 
-    /// The pace after work at these intervals in µs, each done at once, with so many changes under way.
+    /// The pace after work at these intervals in µs, each done at once, with so many changes in flight.
     fn pace(gaps: impl IntoIterator<Item = u64>, under_way: usize) -> Pace {
         let mut now = Moment::from_nanos(0);
         let mut pace = Pace::new(now);

@@ -179,9 +179,9 @@ fn a_disk_that_is_lost_while_a_volume_grows_is_replaced_by_a_new_one() {
     apply(&mut state, &report).unwrap();
     let before: Vec<ReplicaId> = state.replicas_on(NodeId(4)).map(|(.., replica)| replica.id).collect();
     apply(&mut state, &Command::RegisterNode(node(4, 14, 1))).unwrap();
-    let anew: Vec<_> = state.replicas_on(NodeId(4)).map(|(.., replica)| replica).collect();
-    assert_eq!(anew.len(), before.len());
-    for replica in anew {
+    let recreated: Vec<_> = state.replicas_on(NodeId(4)).map(|(.., replica)| replica).collect();
+    assert_eq!(recreated.len(), before.len());
+    for replica in recreated {
         assert!(!before.contains(&replica.id), "C2: an id dies with its disk");
         assert_eq!((replica.disk, replica.state), (DiskId([14; 16]), ReplicaState::Creating));
     }

@@ -16,7 +16,7 @@ pub(crate) const BLOCKS: [u32; 16] = [0, 1, 2, 3, 4, 14, 15, 16, 17, 18, 19, 31,
 
 /// A request of the client.
 #[derive(Clone, Debug)]
-enum Asked {
+enum Submitted {
     Write { number: u64, durable: bool },
     Flush { invoked: u64 },
     Read { first: u32, count: u32, invoked: u64 },
@@ -59,9 +59,9 @@ pub(crate) struct Gateway {
     /// The session with each node, if it is ready.
     pub(crate) sessions: Vec<Option<usize>>,
     write_through: bool,
-    /// The most requests that the client has under way at once.
+    /// The most requests that the client has in progress at once.
     pub(crate) outstanding_max: usize,
-    asked: BTreeMap<Token, Asked>,
+    submitted: BTreeMap<Token, Submitted>,
     next_token: u64,
     /// Snapshots that were placed.
     snapshots: Vec<(SnapshotId, Seq)>,
@@ -80,7 +80,7 @@ impl Gateway {
             segment: Segment::new(config, now),
             outbox: Outbox { full: vec![false; nodes], ..Outbox::default() },
             sessions: vec![None; nodes],
-            asked: BTreeMap::new(),
+            submitted: BTreeMap::new(),
             next_token: 0,
             snapshots: Vec::new(),
             zeroes: VecDeque::new(),
@@ -88,7 +88,7 @@ impl Gateway {
     }
 
     pub(crate) fn outstanding(&self) -> usize {
-        self.asked.len()
+        self.submitted.len()
     }
 
     pub(crate) fn on_message(&mut self, message: Message, now: Moment) {
@@ -159,7 +159,7 @@ impl Gateway {
         let data: Vec<u8> = (0..count).flat_map(|_| block_bytes(number)).collect();
         let offset = u64::from(first) * BLOCK_BYTES;
         let operation = Operation::Write { offset, checksums: block_checksums(&data), data: data.into() };
-        self.submit(Asked::Write { number, durable }, Request::Replicate { operation, durable }, now);
+        self.submit(Submitted::Write { number, durable }, Request::Replicate { operation, durable }, now);
     }
 
     fn zero(&mut self, checker: &mut Checker, first: u32, count: u32, durable: bool, real: u64, now: Moment) {
@@ -167,11 +167,11 @@ impl Gateway {
         let (offset, length) = (u64::from(first) * BLOCK_BYTES, u64::from(count) * BLOCK_BYTES);
         self.zeroes.push_back((number, offset, length));
         let operation = Operation::Zero { offset, length };
-        self.submit(Asked::Write { number, durable }, Request::Replicate { operation, durable }, now);
+        self.submit(Submitted::Write { number, durable }, Request::Replicate { operation, durable }, now);
     }
 
     pub(crate) fn flush(&mut self, real: u64, now: Moment) {
-        self.submit(Asked::Flush { invoked: real }, Request::Flush, now);
+        self.submit(Submitted::Flush { invoked: real }, Request::Flush, now);
     }
 
     pub(crate) fn read(&mut self, first: u32, count: u32, real: u64, now: Moment) {
@@ -180,7 +180,7 @@ impl Gateway {
             length: count * BLOCK_BYTES as u32,
             in_order: false,
         };
-        self.submit(Asked::Read { first, count, invoked: real }, request, now);
+        self.submit(Submitted::Read { first, count, invoked: real }, request, now);
     }
 
     /// Places a snapshot, if the segment is ready for it.
@@ -189,10 +189,10 @@ impl Gateway {
         self.snapshots.extend(seq.map(|seq| (id, seq)));
     }
 
-    fn submit(&mut self, asked: Asked, request: Request, now: Moment) {
+    fn submit(&mut self, submitted: Submitted, request: Request, now: Moment) {
         let token = Token(self.next_token);
         self.next_token += 1;
-        self.asked.insert(token, asked);
+        self.submitted.insert(token, submitted);
         self.segment.submit(token, request, now, &mut self.outbox);
     }
 
@@ -251,23 +251,26 @@ impl Gateway {
         let completions: Vec<Completion> = self.segment.completions().collect();
         for completion in completions {
             let token = completion.token();
-            let asked = self.asked.remove(&token).ok_or_else(|| format!("{token:?} was answered twice"))?;
-            match (asked, completion) {
-                (Asked::Write { number, durable }, Completion::Done(_)) => {
+            let submitted =
+                self.submitted.remove(&token).ok_or_else(|| format!("{token:?} was answered twice"))?;
+            match (submitted, completion) {
+                (Submitted::Write { number, durable }, Completion::Done(_)) => {
                     let write = checker.writes.get_mut(&number).expect("noted");
                     write.acked = Some(real);
                     write.durable = durable || self.write_through;
                 }
-                (Asked::Write { number, .. }, Completion::Failed(_, failure)) => {
+                (Submitted::Write { number, .. }, Completion::Failed(_, failure)) => {
                     let write = checker.writes.get_mut(&number).expect("noted");
                     write.void = failure == Failure::NoSpace;
                 }
-                (Asked::Flush { invoked }, Completion::Done(_)) => checker.flushed(self.epoch, invoked, real),
-                (Asked::Read { first, count, invoked }, Completion::Read(_, data)) => {
+                (Submitted::Flush { invoked }, Completion::Done(_)) => {
+                    checker.flushed(self.epoch, invoked, real)
+                }
+                (Submitted::Read { first, count, invoked }, Completion::Read(_, data)) => {
                     self.note_read(checker, zero_numbers, first, count, invoked, real, &data)?;
                 }
                 (_, Completion::Failed(..)) => {}
-                (asked, completion) => return Err(format!("{completion:?} answers {asked:?}")),
+                (submitted, completion) => return Err(format!("{completion:?} answers {submitted:?}")),
             }
         }
         Ok(())

@@ -552,7 +552,7 @@ fn an_extent_without_room_does_not_keep_others_from_being_pulled() {
     assert_eq!(puller.progress_bytes(), (EXTENT_BYTES, 2 * EXTENT_BYTES));
 }
 
-/// A disk may stay full for days, so a pull that runs out of room must not begin anew each time.
+/// A disk may stay full for days, so a pull that runs out of room must not start over each time.
 #[test]
 fn a_pull_that_ran_out_of_room_goes_on_where_it_ended() {
     let list = |puller: &mut Puller, extents: &[u32]| {

@@ -28,7 +28,7 @@ fn open(node: &mut Node, session: SessionId, gateway: u8, replica: u64, epoch: u
     credits(&say(node, session, Message::Open(open)))
 }
 
-fn credits(heard: &Heard) -> Vec<(SessionId, u64)> {
+fn credits(heard: &Sent) -> Vec<(SessionId, u64)> {
     heard.told.iter().map(|(session, positions)| (*session, positions.credit)).collect()
 }
 
@@ -102,21 +102,21 @@ fn with_replica(node: &mut Node, extents: u64) -> SessionId {
 
 /// The reports to gateways, in order, and the requested checkpoint. All other jobs are run at once.
 #[derive(Default)]
-struct Heard {
+struct Sent {
     told: Vec<(SessionId, Positions)>,
     checkpoint: Option<CheckpointJob>,
 }
 
-fn say(node: &mut Node, session: SessionId, message: Message) -> Heard {
+fn say(node: &mut Node, session: SessionId, message: Message) -> Sent {
     node.on_message(session, message, Moment::ZERO).unwrap();
     node.end_batch(Moment::ZERO).unwrap();
     hear(node)
 }
 
 /// Runs all jobs: data reaches its place at once, and everything else follows when nothing gathers any more.
-fn hear(node: &mut Node) -> Heard {
+fn hear(node: &mut Node) -> Sent {
     node.tick(LATER).unwrap();
-    let mut heard = Heard::default();
+    let mut heard = Sent::default();
     let mut outputs = VecDeque::from(node.outputs());
     while let Some(output) = outputs.pop_front() {
         match output {

@@ -68,7 +68,7 @@ fn it_is_refused_if_one_write_is_not_enough() {
     write(&mut engine, ONE, 2, 1, &[2]).unwrap();
     assert!(engine.submit_through().unwrap().is_none(), "what was written before it is not durable");
     let job = engine.start_sync().unwrap();
-    assert!(engine.submit_through().unwrap().is_none(), "a sync is under way");
+    assert!(engine.submit_through().unwrap().is_none(), "a sync is in progress");
     engine.finish_sync(job.run()).unwrap();
     write(&mut engine, ONE, 3, 16, &[3; 16]).unwrap();
     assert!(engine.submit_through().unwrap().is_none(), "data goes elsewhere");

@@ -199,7 +199,7 @@ proptest! {
                 Step::Sync => sync_if_needed(&mut engine),
                 Step::Apply => {
                     sync_if_needed(&mut engine);
-                    // Reads happen while a job is under way.
+                    // Reads happen while a job is in progress.
                     let job = engine.start_apply();
                     check_against(&mut engine, View::Live, &model);
                     if let Some(job) = job {

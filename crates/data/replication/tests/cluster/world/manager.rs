@@ -87,7 +87,7 @@ impl Configuration {
 }
 
 impl World {
-    /// Begins a change, if none is under way: adds a spare node, removes a voter, or both.
+    /// Begins a change, if none is in progress: adds a spare node, removes a voter, or both.
     pub(crate) fn begin_change(&mut self) {
         if self.configuration.is_changing() {
             return;
