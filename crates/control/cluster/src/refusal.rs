@@ -157,7 +157,7 @@ refusals! {
         "start {start_count} of disk {disk} of node `{name}` was made by another copy of it: the disk was cloned",
         "use the original disk as it is; a restored or copied disk must be wiped before it is used";
     DiskReplaced { name: String, disk: String, known: DiskId, replicas: usize } = Precondition, "disk_replaced",
-        "node `{name}` came with {disk}, but {replicas} of its copies are on disk {known}",
+        "node `{name}` came with {disk}, but its copies ({replicas}) are on disk {known}",
         "mount the old disk; if it is lost, run `quoin disk replace` with the node's name, and start the node \
          again: its copies are then rebuilt";
     DiskStillNeeded { name: String, volume: String } = Precondition, "disk_still_needed",

@@ -155,7 +155,7 @@ pub(crate) fn delete(request: &v1::DeleteVolumeRequest, cx: &mut Context<'_>) ->
     let plan = |cx: &mut Context<'_>| {
         let volume = cx.state.volume_called(&name)?;
         check_unpublished(volume)?;
-        let wait = until_unused(volume, "disconnect them, or delete with --force", cx)?;
+        let wait = until_unused(volume, "disconnect its clients first, or delete it with --force", cx)?;
         Ok(wait.unwrap_or(Step::propose(DeleteVolume { name, expected_epoch: Some(volume.epoch) })))
     };
     cx.change(plan, deleted)
