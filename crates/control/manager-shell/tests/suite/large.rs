@@ -9,7 +9,7 @@ use tonic::{Request, Response, Status};
 
 /// gRPC's default limit.
 const USUAL_MAX: usize = 4 << 20;
-/// If each copy has a detail, the status of four volumes of this size is longer than that.
+/// If each copy has a detail, the status of six volumes of this size is longer than that.
 const LARGEST: u64 = 64 << 40;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -17,7 +17,7 @@ async fn a_status_and_a_report_may_be_long() {
     let cluster = TestCluster::start(3);
     let managers = cluster.managers();
     let _nodes = FakeNode::start_all(&managers, 3).await;
-    for name in ["a", "b", "c", "d"] {
+    for name in ["a", "b", "c", "d", "e", "f"] {
         let name = name.to_owned();
         let request =
             v1::CreateVolumeRequest { name, size_bytes: LARGEST, replicas: 3, ..Default::default() };
@@ -25,13 +25,13 @@ async fn a_status_and_a_report_may_be_long() {
         managers.cluster(ask).await.unwrap();
     }
     eventually("all copies exist", async || {
-        get(&managers, "d").await.ok().filter(|volume| volume.state() == v1::VolumeState::Ready)
+        get(&managers, "f").await.ok().filter(|volume| volume.state() == v1::VolumeState::Ready)
     })
     .await;
     // It is forwarded by a follower, and then accepted by the client.
     let follower = cluster.member(cluster.follower().await);
     let reply = status(&follower).await.unwrap();
-    assert!(reply.encoded_len() > USUAL_MAX && reply.volumes.len() == 4, "{} bytes", reply.encoded_len());
+    assert!(reply.encoded_len() > USUAL_MAX && reply.volumes.len() == 6, "{} bytes", reply.encoded_len());
 
     let replica = |replica| v1::ReplicaReport {
         replica,
