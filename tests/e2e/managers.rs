@@ -73,7 +73,7 @@ fn a_volume_survives_a_manager_that_comes_back_with_an_empty_directory() {
         let (code, text) = http::get(admin, "/readyz")?;
         if code == 503 && text.contains("manager 2 does not answer") { Ok(text) } else { Err(text) }
     });
-    assert!(waits.contains("no place in a cluster"), "{waits}");
+    assert!(waits.contains("not a member of a cluster"), "{waits}");
     dev.control("start", &number(2)).ok();
     let after = voting(&dev, 3);
     assert_eq!(after[0]["directory"], before[0]["directory"]);
