@@ -264,7 +264,7 @@ impl Gateway {
                     write.void = failure == Failure::NoSpace;
                 }
                 (Submitted::Flush { invoked }, Completion::Done(_)) => {
-                    checker.flushed(self.epoch, invoked, real)
+                    checker.flushed(self.epoch, invoked, real);
                 }
                 (Submitted::Read { first, count, invoked }, Completion::Read(_, data)) => {
                     self.note_read(checker, zero_numbers, first, count, invoked, real, &data)?;
