@@ -17,6 +17,7 @@ pub mod purpose;
 pub mod quorum;
 pub mod random;
 pub mod role;
+pub mod snapshot_name;
 pub mod time;
 
 pub use durability::Durability;
@@ -29,4 +30,5 @@ pub use limits::{BLOCK_BYTES, BLOCKS_PER_EXTENT, EXTENT_BYTES};
 pub use number::{BlockIndex, Epoch, ExtentIndex, Generation, Seq, Version};
 pub use purpose::Purpose;
 pub use role::{ReplicaRole, joint};
+pub use snapshot_name::SnapshotName;
 pub use time::Moment;

@@ -5,8 +5,8 @@
 //!
 //! A `leader` also keeps what storage nodes and gateways have reported (`live`), and acts on it (`duties`). A [`view`]
 //! combines both with the state; `faults`, `candidates`, `remains` and `stopping` draw conclusions from it, and `problems`
-//! puts it in words. Others read what a member publishes in [`shared`], people through [`lists`], and storage nodes and
-//! gateways through [`watch`]. `quoin_manager_shell` runs it.
+//! puts it in words. Others read what a member publishes in [`shared`], people through [`lists`], storage nodes and
+//! gateways through [`watch`], and readers of snapshots through [`location`]. `quoin_manager_shell` runs it.
 
 mod candidates;
 pub mod capacity;
@@ -18,6 +18,7 @@ mod identity;
 mod leader;
 pub mod lists;
 mod live;
+pub mod location;
 pub mod member;
 pub mod metrics;
 mod peers;

@@ -30,6 +30,7 @@ fn with_disk(
         disk: disk.disk.as_bytes().to_vec(),
         capacity_bytes: disk.capacity_bytes,
         start_count,
+        knows_readers: true,
         ..process.clone()
     }
 }
@@ -90,6 +91,7 @@ impl Agent {
             disk_is_slow: self.disk_is_slow(node),
             inspected: node.contents_of(&self.last_reply.inspect),
             without_lease: node.without_lease(&self.last_reply.silent, now),
+            knows_readers: true,
         }
     }
 

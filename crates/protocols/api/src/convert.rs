@@ -2,7 +2,7 @@
 //! fail.
 
 use crate::v1;
-use quoin_types::{Durability, IscsiUsage};
+use quoin_types::{ClusterId, Durability, IscsiUsage, SnapshotId, VolumeId};
 
 impl From<Durability> for v1::Durability {
     fn from(durability: Durability) -> Self {
@@ -32,6 +32,19 @@ impl From<IscsiUsage> for v1::IscsiUsage {
 impl From<v1::IscsiUsage> for IscsiUsage {
     fn from(v1::IscsiUsage { clients, sole_initiator, logins }: v1::IscsiUsage) -> Self {
         Self { clients, sole_initiator: Some(sole_initiator).filter(|name| !name.is_empty()), logins }
+    }
+}
+
+impl v1::LocateRequest {
+    /// Asks for whichever snapshot has these names now.
+    pub fn by_names(volume: &str, snapshot: &str) -> Self {
+        Self { volume: volume.to_owned(), snapshot: snapshot.to_owned(), ..Self::default() }
+    }
+
+    /// Asks for one particular snapshot.
+    pub fn by_ids(cluster: ClusterId, volume: VolumeId, snapshot: SnapshotId) -> Self {
+        let volume_ref = Some(v1::VolumeRef { cluster_id: cluster.0.to_vec(), id: volume.0 });
+        Self { volume_ref, snapshot_id: snapshot.0, ..Self::default() }
     }
 }
 

@@ -65,6 +65,8 @@ struct Served {
     wiped: BTreeSet<u64>,
     /// When each learner is filled.
     filled: BTreeMap<u64, Moment>,
+    /// The snapshots that it was asked for, which it takes at once.
+    taken: Vec<u64>,
     /// Kept for as long as nothing changes.
     report: Option<v1::AttachmentReport>,
 }
@@ -214,7 +216,9 @@ impl Gateway {
                 state.nodes()[&NodeId(replica.node)].disk.0.as_slice() != replica.disk
                     || self.failed.contains(&replica.id)
             };
+            let taking = volume.snapshots.iter().filter(|one| one.state() == v1::SnapshotState::Taking);
             *served = Served {
+                taken: taking.map(|snapshot| snapshot.id).collect(),
                 wiped: members().filter(is_wiped).map(|replica| replica.id).collect(),
                 attachment: volume.attachment.clone().expect("it is attached here"),
                 generations: volume.segments.iter().map(|segment| segment.generation).collect(),
@@ -279,6 +283,7 @@ impl Served {
             clients: u32::from(!self.attachment.steward),
             available: true,
             exclusive: self.attachment.steward,
+            snapshots: self.taken.clone(),
             replicas: self.members.iter().map(replica).collect(),
             segments: (0..).zip(&self.generations).map(segment).collect(),
             ..Default::default()

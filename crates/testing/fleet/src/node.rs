@@ -17,6 +17,8 @@ pub struct Node {
     pub contents: v1::ReplicaContents,
     /// What is wrong with it although it reports.
     pub defect: Option<Defect>,
+    /// Whether it serves snapshots, which older versions do not.
+    pub knows_readers: bool,
     /// The id that it has, or had when it last ran.
     pub(crate) last_id: NodeId,
     /// Since when it has had that defect.
@@ -57,6 +59,7 @@ impl Node {
         Self {
             refused: None,
             defect: None,
+            knows_readers: true,
             last_id: NodeId(number),
             defect_since: Moment::ZERO,
             layout: *layout,
@@ -145,6 +148,7 @@ impl Node {
                     .map(|id| v1::ReplicaContents { replica: *id, ..self.contents.clone() })
                     .collect(),
                 without_lease: self.silent.iter().filter(has_none).cloned().collect(),
+                knows_readers: self.knows_readers,
                 ..Default::default()
             };
             self.pending.push(managers.heartbeat(&heartbeat, Request::NodeHeartbeat));
@@ -194,6 +198,7 @@ impl Node {
             zone,
             capacity_bytes,
             machine,
+            knows_readers: self.knows_readers,
             ..Default::default()
         };
         self.pending.push(managers.request(Request::RegisterNode(request)));

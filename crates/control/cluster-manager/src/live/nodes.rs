@@ -34,6 +34,8 @@ pub(crate) struct NodeReport {
     pub(crate) leaving: bool,
     /// Silent gateway processes that hold no lease on this node.
     pub(crate) without_lease: Vec<InstanceId>,
+    /// Whether it serves snapshots (rule N7).
+    pub(crate) knows_readers: bool,
 }
 
 impl NodeReport {

@@ -42,6 +42,7 @@ macro_rules! requests {
                 create_snapshot CreateSnapshot(v1::CreateSnapshotRequest) -> v1::Snapshot = snapshots::create, Admin, Grows;
                 delete_snapshot DeleteSnapshot(v1::DeleteSnapshotRequest) -> v1::DeleteSnapshotReply = snapshots::delete, Admin, Changes;
                 list_snapshots ListSnapshots(v1::ListSnapshotsRequest) -> v1::ListSnapshotsReply = snapshots::list, Viewer, Reads;
+                locate Locate(v1::LocateRequest) -> v1::Location = locate::locate, Viewer, Reads;
 
                 list_gateways ListGateways(v1::ListGatewaysRequest) -> v1::ListGatewaysReply = gateway_admin::list, Viewer, Reads;
                 detach_volume DetachVolume(v1::DetachVolumeRequest) -> v1::Volume = gateway_admin::detach, Admin, Changes;

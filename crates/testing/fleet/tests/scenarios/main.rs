@@ -9,6 +9,7 @@ mod gateway_events;
 mod gateways;
 mod iscsi;
 mod listing;
+mod locate;
 mod losses;
 mod maintenance;
 mod managers;

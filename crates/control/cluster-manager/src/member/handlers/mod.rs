@@ -4,6 +4,7 @@ pub(super) mod changes;
 pub(super) mod gateway_admin;
 pub(super) mod gateways;
 pub(super) mod iscsi;
+pub(super) mod locate;
 pub(super) mod lookup;
 pub(super) mod managers;
 pub(super) mod node_admin;

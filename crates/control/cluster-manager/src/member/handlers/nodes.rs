@@ -115,6 +115,7 @@ fn registered(
     let report = NodeReport {
         capacity_bytes: request.capacity_bytes,
         replica_limit: request.replica_limit.clone(),
+        knows_readers: request.knows_readers,
         ..NodeReport::default()
     };
     record_report(id, disk_id(&request.disk)?, request.start_count, report, cx);
@@ -181,6 +182,7 @@ pub(crate) fn heartbeat(
             disk_stuck: Duration::from_millis(request.disk_stuck_ms),
             copy_sizes: copy_sizes(&request.copy_sizes),
             leaving: request.leaving,
+            knows_readers: request.knows_readers,
             without_lease: request.without_lease.iter().filter_map(|id| InstanceId::from_slice(id)).collect(),
         };
         known = record_report(node, disk_id(&request.disk)?, start_count, report, cx);

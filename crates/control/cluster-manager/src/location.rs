@@ -1,0 +1,66 @@
+//! Where a snapshot can be read (rule N7). The state does not know which replicas have it, so all are named, and the
+//! reader finds that out.
+
+use crate::member::Refused;
+use crate::view::{cluster_id, node_addresses};
+use quoin_api::v1;
+use quoin_cluster::{ReplicaState, Segment, Snapshot, SnapshotState, State, Volume};
+use quoin_types::{NodeId, SnapshotId, VolumeId};
+use std::collections::BTreeSet;
+
+/// The location of a snapshot.
+///
+/// # Errors
+/// It is not found, which is final if the state is current, or it is not ready.
+pub fn locate(state: &State, volume: VolumeId, snapshot: SnapshotId) -> Result<v1::Location, Refused> {
+    let volume = state.living(volume)?;
+    let snapshot = volume.snapshots.iter().find(|known| known.id == snapshot).ok_or_else(|| {
+        let message = format!("volume `{}` has no snapshot with the id {snapshot}", volume.name);
+        Refused::not_found("snapshot_gone", message, "`quoin snapshot list` shows which snapshots exist")
+    })?;
+    if snapshot.state != SnapshotState::Ready {
+        let message =
+            format!("snapshot `{}` of volume `{}` is still being taken", snapshot.name, volume.name);
+        let hint = "wait until `quoin snapshot list` shows it as ready";
+        return Err(Refused::precondition("snapshot_not_ready", message, hint));
+    }
+    let levels = vec![level(volume, snapshot)];
+    let replicas = levels.iter().flat_map(|level| &level.segments).flat_map(|segment| &segment.replicas);
+    let nodes: BTreeSet<NodeId> = replicas.map(|replica| NodeId(replica.node)).collect();
+    let nodes = node_addresses(state, &Vec::from_iter(nodes));
+    let earlier = earlier(volume, snapshot);
+    Ok(v1::Location { cluster_id: cluster_id(state), revision: state.revision(), levels, nodes, earlier })
+}
+
+fn earlier(volume: &Volume, snapshot: &Snapshot) -> Vec<v1::EarlierSnapshot> {
+    let older = volume.snapshots.iter().take_while(|known| known.id < snapshot.id);
+    older
+        .filter(|known| known.state == SnapshotState::Ready)
+        .map(|known| v1::EarlierSnapshot {
+            id: known.id.0,
+            name: known.name.clone(),
+            size_bytes: known.size_bytes,
+        })
+        .collect()
+}
+
+fn level(volume: &Volume, snapshot: &Snapshot) -> v1::SnapshotLevel {
+    let count = usize::try_from(snapshot.size_bytes.div_ceil(volume.segment_bytes)).unwrap_or(usize::MAX);
+    v1::SnapshotLevel {
+        volume: volume.id.0,
+        snapshot: snapshot.id.0,
+        size_bytes: snapshot.size_bytes,
+        segment_bytes: volume.segment_bytes,
+        segments: volume.segments.iter().take(count).map(copies).collect(),
+        mark: 0,
+        mark_bytes: 0,
+    }
+}
+
+/// A member without a vote may be the only one in reach, and a snapshot is the same wherever it is found.
+fn copies(segment: &Segment) -> v1::SegmentCopies {
+    let members = segment.voters().chain(segment.non_voters());
+    let existing = members.filter(|replica| replica.state == ReplicaState::Ready);
+    let located = existing.map(|replica| v1::LocatedReplica { replica: replica.id.0, node: replica.node.0 });
+    v1::SegmentCopies { replicas: located.collect() }
+}
