@@ -16,6 +16,7 @@ mod excluded;
 mod faults;
 mod identity;
 mod leader;
+mod lineage;
 pub mod lists;
 mod live;
 pub mod location;

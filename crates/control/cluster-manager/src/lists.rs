@@ -51,6 +51,7 @@ pub fn volumes(view: &View<'_>, request: &v1::ListVolumesRequest) -> Result<v1::
         ),
     };
     let (mut page, mut items) = (v1::ListVolumesReply::default(), 0);
+    let wanted = wanted.filter(|volume| request.with_retained || volume.retained.is_none());
     for volume in wanted.filter(|volume| selectors.iter().all(|label| label.matches(&volume.settings.labels)))
     {
         let is_full =
@@ -66,12 +67,13 @@ pub fn volumes(view: &View<'_>, request: &v1::ListVolumesRequest) -> Result<v1::
     Ok(page)
 }
 
-/// A page of the snapshots of all volumes.
+/// A page of the snapshots of all volumes, without the hidden ones.
 pub fn snapshots(state: &State, request: &v1::ListSnapshotsRequest) -> v1::ListSnapshotsReply {
     let size = if request.page_size == 0 { PAGE_VOLUMES_MAX } else { request.page_size.min(PAGE_VOLUMES_MAX) }
         as usize;
     let all = state.volumes().values().flat_map(|volume| volume.snapshots.iter().map(|one| (volume.id, one)));
     let mut found: Vec<_> = all
+        .filter(|(_, one)| !one.hidden)
         .filter(|(_, one)| one.id.0 > request.after && (request.name.is_empty() || one.name == request.name))
         .collect();
     found.sort_unstable_by_key(|(_, one)| one.id);

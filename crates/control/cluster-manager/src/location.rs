@@ -4,14 +4,14 @@
 use crate::member::Refused;
 use crate::view::{cluster_id, node_addresses};
 use quoin_api::v1;
-use quoin_cluster::{ReplicaState, Segment, Snapshot, SnapshotState, State, Volume};
+use quoin_cluster::{Refusal, ReplicaState, Segment, Snapshot, SnapshotState, State, Volume};
 use quoin_types::{NodeId, SnapshotId, VolumeId};
 use std::collections::BTreeSet;
 
 /// The location of a snapshot.
 ///
 /// # Errors
-/// It is not found, which is final if the state is current, or it is not ready.
+/// It is not found, which is final if the state is current, or it is not ready, or one of its sources is lost.
 pub fn locate(state: &State, volume: VolumeId, snapshot: SnapshotId) -> Result<v1::Location, Refused> {
     let volume = state.living(volume)?;
     let snapshot = volume.snapshots.iter().find(|known| known.id == snapshot).ok_or_else(|| {
@@ -24,7 +24,13 @@ pub fn locate(state: &State, volume: VolumeId, snapshot: SnapshotId) -> Result<v
         let hint = "wait until `quoin snapshot list` shows it as ready";
         return Err(Refused::precondition("snapshot_not_ready", message, hint));
     }
-    let levels = vec![level(volume, snapshot)];
+    let mut levels = vec![level(volume, snapshot)];
+    for source in state.sources(snapshot.source) {
+        // Without that level, the reader would take what is inherited for holes.
+        let lost = || Refusal::SourceLost { volume: volume.name.clone(), name: snapshot.name.clone() };
+        let (volume, snapshot) = state.snapshot_of(&source).ok_or_else(lost)?;
+        levels.push(level(volume, snapshot));
+    }
     let replicas = levels.iter().flat_map(|level| &level.segments).flat_map(|segment| &segment.replicas);
     let nodes: BTreeSet<NodeId> = replicas.map(|replica| NodeId(replica.node)).collect();
     let nodes = node_addresses(state, &Vec::from_iter(nodes));
@@ -35,7 +41,7 @@ pub fn locate(state: &State, volume: VolumeId, snapshot: SnapshotId) -> Result<v
 fn earlier(volume: &Volume, snapshot: &Snapshot) -> Vec<v1::EarlierSnapshot> {
     let older = volume.snapshots.iter().take_while(|known| known.id < snapshot.id);
     older
-        .filter(|known| known.state == SnapshotState::Ready)
+        .filter(|known| known.state == SnapshotState::Ready && !known.incomplete)
         .map(|known| v1::EarlierSnapshot {
             id: known.id.0,
             name: known.name.clone(),

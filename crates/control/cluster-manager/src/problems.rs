@@ -3,6 +3,7 @@
 mod disks;
 mod losses;
 mod nodes;
+mod sources;
 mod triage;
 mod useless;
 mod volumes;
@@ -117,7 +118,7 @@ fn old_managers(view: &View<'_>) -> Option<Problem> {
     let unavailable = if view.state.format() < Format::V5 {
         "storage nodes cannot be labelled, cordoned, drained or removed, managers cannot be changed, and there are no iSCSI targets, quotas, events, publications, announced maintenance, `--on` and `--local`"
     } else {
-        "volumes cannot be salvaged, renamed or detached, gateways cannot be forgotten, disks cannot be refilled in place, and outdated copies are not kept"
+        "volumes cannot be cloned, rolled back, salvaged, renamed or detached, gateways cannot be forgotten, disks cannot be refilled in place, and outdated copies are not kept"
     };
     let text = format!("not all cluster managers are upgraded: until they are, {unavailable}");
     (view.state.format() < Format::NEWEST).then_some((Rank::Notable, text))

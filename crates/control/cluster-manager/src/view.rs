@@ -8,7 +8,7 @@ use quoin_api::v1;
 use quoin_cluster::codec::Codec;
 use quoin_cluster::{
     Access, Attachment, Cause, Change, ChangeStage, ClusterTime, HasSettings, Node, Replica, ReplicaState,
-    Segment, State, Volume, VolumeStage,
+    Retained, Segment, State, Volume, VolumeStage,
 };
 use quoin_types::{GatewayId, NodeId, ReplicaId, ReplicaRole};
 use std::collections::BTreeSet;
@@ -69,6 +69,7 @@ impl View<'_> {
         if !segments.is_empty() {
             message.set_remedy(Remains::of(*self, volume).remedy());
         }
+        self.fill_lineage(&mut message, volume);
         let report = self.live.attachment_report(volume);
         for segment in &mut message.segments {
             for replica in &mut segment.replicas {
@@ -324,6 +325,10 @@ pub(crate) fn stored_volume(volume: &Volume, segments: &[Segment]) -> v1::Volume
         content: volume.content.to_message(),
         successor: volume.successor.clone().unwrap_or_default().0,
         salvaged: volume.salvaged.to_message(),
+        source: volume.source.to_message(),
+        rollback: volume.rollback.to_message(),
+        retained: volume.retained.is_some(),
+        trimmed: volume.retained == Some(Retained::Trimmed),
         ..v1::Volume::from_settings(&volume.settings)
     }
 }
@@ -372,6 +377,8 @@ fn role(role: ReplicaRole) -> v1::ReplicaRole {
 /// configuration. Replicas that are still to be dropped only concern the storage nodes.
 pub(crate) fn gateway_volume(volume: &Volume) -> v1::Volume {
     let mut message = stored_volume(volume, volume.served_segments());
+    // F7: the steward that takes a mark must not fill the volume from its former source.
+    message.source.take_if(|_| volume.rollback.is_some());
     for segment in &mut message.segments {
         segment.replicas.retain(|replica| replica.state() != v1::ReplicaState::Dropping);
     }

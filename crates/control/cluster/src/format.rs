@@ -54,6 +54,8 @@ pub enum Feature {
     MoreEvents,
     /// Managers name their history in every answer.
     NamedHistories,
+    /// Volumes can have a source, and snapshots record what a clone of them begins with.
+    Sources,
 }
 
 impl Feature {
@@ -65,6 +67,7 @@ impl Feature {
             OutdatedCopies | Refill | ReplicaLimits | SnapshotSizes | MoreEvents | NamedHistories => {
                 Format::V6
             }
+            Sources => Format::V6,
         }
     }
 }

@@ -7,7 +7,7 @@ use crate::outline::Outline;
 use crate::segment::{Replica, ReplicaState};
 use crate::state::State;
 use crate::volume::{Volume, VolumeStage};
-use quoin_types::{GatewayId, InstanceId, NodeId, VolumeId};
+use quoin_types::{GatewayId, InstanceId, NodeId, SnapshotId, VolumeId};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// What a node has of one volume.
@@ -81,6 +81,12 @@ pub(crate) struct Index {
     pub(crate) entries: BTreeMap<NodeId, u64>,
     /// Volumes that keep a copy near their clients.
     pub(crate) local: BTreeSet<VolumeId>,
+    /// Each snapshot that a volume needs, with that volume.
+    pub(crate) needs: BTreeSet<(SnapshotId, VolumeId)>,
+    /// The snapshots that may have lost a need in the present command, each after its volume. Empty between commands.
+    pub(crate) released: BTreeSet<(VolumeId, SnapshotId)>,
+    /// Volumes with a snapshot that a request is about to clone.
+    pub(crate) being_cloned: BTreeSet<VolumeId>,
     /// The state's revision when the index was built. It stands for nodes and gateways without an entry: they may have
     /// had one just before, and whoever watches them through a member that caught up by a snapshot must learn that
     /// nothing is left.
@@ -112,6 +118,9 @@ impl Index {
             self.tended.extend(is_tended.then_some(volume.id));
             self.shrinkable.extend(volume.may_shrink().then_some(volume.id));
             self.local.extend(volume.settings.placement.local.then_some(volume.id));
+            self.needs.extend(volume.needs().map(|(_, snapshot)| (snapshot, volume.id)));
+            let is_being_cloned = volume.snapshots.iter().any(|snapshot| snapshot.for_clone.is_some());
+            self.being_cloned.extend(is_being_cloned.then_some(volume.id));
         }
         if let Some(attachment) = &volume.attachment {
             let at = self.by_gateway.entry(attachment.gateway.clone()).or_default();
@@ -133,6 +142,11 @@ impl Index {
         }
         for set in [&mut self.tended, &mut self.shrinkable, &mut self.local, &mut self.deleted] {
             set.remove(&volume.id);
+        }
+        self.being_cloned.remove(&volume.id);
+        for (owner, snapshot) in volume.needs() {
+            self.needs.remove(&(snapshot, volume.id));
+            self.released.insert((owner, snapshot));
         }
         if let Some(attachment) = &volume.attachment {
             let at = self.by_gateway.entry(attachment.gateway.clone()).or_default();
@@ -176,11 +190,13 @@ fn concerned(before: &Volume, after: &Volume) -> BTreeSet<NodeId> {
     #[rustfmt::skip]
     let Volume {
         name, size_bytes, settings, content, snapshots, salvaged, access,
+        source, rollback, retained,
         id: _, segment_bytes: _, created_unix_ms: _, deleting: _, growing_to_bytes: _, segments: _, revision: _,
         epoch: _, attachment: _, run: _, dirty: _, reservations: _, successor: _,
     } = before;
     let concerns_all = (name, size_bytes, settings) != (&after.name, &after.size_bytes, &after.settings)
         || (content, snapshots, salvaged) != (&after.content, &after.snapshots, &after.salvaged)
+        || (source, rollback, retained) != (&after.source, &after.rollback, &after.retained)
         || (*access == Access::Open) != (after.access == Access::Open)
         || (before.stage(), before.fewest_voters()) != (after.stage(), after.fewest_voters());
     let pairs = (0..before.segments.len().max(after.segments.len()))

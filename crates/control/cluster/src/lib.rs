@@ -13,6 +13,7 @@ mod format;
 pub mod health;
 mod index;
 pub mod labels;
+mod lineage;
 pub mod machine;
 pub mod majority;
 pub mod managers;
@@ -41,6 +42,7 @@ pub use commands::{
 pub use format::{Feature, Format};
 pub use health::{Absence, Cause, ClusterTime, Health, HealthChange};
 pub use labels::{Labels, Placement};
+pub use lineage::{Retained, Rollback, Source};
 pub use managers::Manager;
 pub use naming::Naming;
 pub use node::{Mode, Node};

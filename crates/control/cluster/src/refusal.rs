@@ -250,6 +250,39 @@ refusals! {
     SnapshotEnded = Precondition, "snapshot_ended",
         "the snapshot was cancelled because the volume's attachment ended",
         "take it again";
+    SnapshotNotReady { volume: String, name: String } = Precondition, "snapshot_not_ready",
+        "snapshot `{name}` of volume `{volume}` is still being taken",
+        "wait until `quoin snapshot list` shows it as ready";
+    TooManyHolds { volume: String, name: String } = Exhausted, "too_many_holds",
+        "snapshot `{name}` of volume `{volume}` already has the maximum number of holds",
+        "release those that are no longer needed, or use another snapshot";
+    Retained(volume: String) = Precondition, "volume_retained",
+        "volume `{volume}` was deleted, and is only kept for its snapshots",
+        "`quoin volume create NAME --from VOLUME@SNAPSHOT` makes a volume from one of them";
+    SmallerThanSource { size_bytes: u64, source_bytes: u64 } = Invalid, "smaller_than_source",
+        "a clone cannot have {size_bytes} bytes, because its source has {source_bytes}",
+        "leave the size out to get that of the source, or choose a larger one";
+    TooManySources { volume: String, name: String } = Precondition, "too_many_sources",
+        "snapshot `{name}` of volume `{volume}` ends a chain of clones that cannot get longer",
+        "wait until `quoin volume show` shows no source for that volume, then clone a new snapshot of it";
+    SourceLost { volume: String, name: String } = Precondition, "source_lost",
+        "snapshot `{name}` of volume `{volume}` inherits from a snapshot that is lost",
+        "use another snapshot; `quoin status` says which volumes are affected";
+    SourceChanged(volume: String) = Precondition, "source_changed",
+        "volume `{volume}` does not have this source, or no longer",
+        "check `quoin volume show` and try again";
+    GatewayLacksSources(gateway: GatewayId) = Precondition, "gateway_too_old",
+        "gateway {gateway} runs an older version, which cannot serve clones or volumes that are being rolled back",
+        "upgrade it, or use another gateway";
+    RollbackBeginning(volume: String) = Precondition, "rolling_back",
+        "volume `{volume}` is being rolled back, and cannot be used yet",
+        "try again in a few seconds; that needs a running gateway and a majority of the copies: see `quoin status`";
+    RollbackUnfinished(volume: String) = Precondition, "rollback_unfinished",
+        "volume `{volume}` takes no snapshots until its rollback has been copied",
+        "`quoin volume show` shows the progress";
+    HasRegistrations(volume: String) = Precondition, "has_registrations",
+        "iSCSI initiators are registered with volume `{volume}`",
+        "stop their hosts, then run `quoin volume clear-reservations`";
     ClusterExists(cluster: ClusterId) = AlreadyExists, "cluster_exists",
         "this cluster is already initialised, as {cluster}",
         "nothing needs to be done";

@@ -19,6 +19,14 @@ pub const MEMBER_NAME_BYTES_MAX: usize = 63;
 pub const TEXT_BYTES_MAX: usize = 256;
 /// The most labels of a storage node, and the most that a volume may ask for.
 pub const LABELS_MAX: usize = 64;
+/// A clone with more sources behind it than this is filled at once, so that reads pass through few.
+pub const SOURCES_UNFILLED_MAX: usize = 8;
+/// The most sources behind a volume. Only snapshots of clones that are still being filled get beyond the limit above.
+pub const SOURCES_MAX: usize = 16;
+/// The most holds on one snapshot.
+pub const HOLDS_MAX: usize = 1024;
+/// The most volumes that are rolled back together.
+pub const ROLLBACK_VOLUMES_MAX: usize = 64;
 /// The longest key or value of a label, in bytes: the longest key in Kubernetes.
 const LABEL_BYTES_MAX: usize = 317;
 
@@ -38,6 +46,13 @@ pub fn check_volume_name(name: &str) -> Result<(), Refusal> {
 /// Checks a snapshot's name: like a volume's, but at most 63 bytes and without `:` and `/`.
 pub fn check_snapshot_name(name: &str) -> Result<(), Refusal> {
     check_name(name, MEMBER_NAME_BYTES_MAX, b"._-", "a snapshot", SNAPSHOT_NAME_HINT)
+}
+
+/// Checks the name of a hold: like a volume's, but with up to 317 bytes.
+pub fn check_hold_name(name: &str) -> Result<(), Refusal> {
+    let hint =
+        "a hold's name has 1 to 317 ASCII letters, digits and . _ - : / (the first a letter, a digit or _)";
+    check_name(name, LABEL_BYTES_MAX, b"._-:/", "a hold", hint)
 }
 
 /// Checks the name of a storage node or gateway: like a volume's, but at most 63 bytes and without `:` and `/`.

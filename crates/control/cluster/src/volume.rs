@@ -1,13 +1,15 @@
 //! A volume: what clients see, who may write, and its snapshots.
 
 use crate::access::{Access, Content};
-use crate::commands::SegmentAt;
+use crate::commands::{RequestId, SegmentAt};
+use crate::lineage::{Retained, Rollback, Source};
 use crate::reservations::Reservations;
-use crate::segment::{Reason, Replica, Segment};
+use crate::segment::{Reason, Replica, ReplicaState, Segment};
 use crate::settings::VolumeSettings;
 use quoin_types::{
     Epoch, GatewayId, Generation, InstanceId, Purpose, SegmentId, SnapshotId, VolumeId, quorum,
 };
+use std::collections::BTreeSet;
 
 /// Who may write to a volume.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -44,16 +46,17 @@ pub struct Salvaged {
 }
 
 /// How far a snapshot has come.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub enum SnapshotState {
     /// Not durable everywhere yet. It ends with the attachment that takes it.
+    #[default]
     Taking,
     /// Durable on a majority of every segment.
     Ready,
 }
 
 /// A snapshot of a volume.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Snapshot {
     /// Never reused.
     pub id: SnapshotId,
@@ -67,6 +70,19 @@ pub struct Snapshot {
     pub size_bytes: u64,
     /// The time of that, in milliseconds since 1970; 0 if unknown.
     pub created_unix_ms: u64,
+    /// The volume's source at that time. It never has a mark, and is never filled.
+    pub source: Option<Source>,
+    /// The names of the holds that keep it.
+    pub holds: BTreeSet<String>,
+    /// Whether it is deleted, and only kept because it is needed. Its name ends in `~ID` then.
+    pub hidden: bool,
+    /// Whether the volume could be formatted when it was taken.
+    pub content: Content,
+    /// Whether it lacks parts of the volume: it is the mark of a rollback that interrupted another one, or its copies of
+    /// a segment were lost. It is hidden then.
+    pub incomplete: bool,
+    /// The request that has taken it to clone it, until the clone exists.
+    pub for_clone: Option<RequestId>,
 }
 
 /// How far a volume has come. Derived from its replicas and never stored.
@@ -119,6 +135,12 @@ pub struct Volume {
     pub dirty: bool,
     /// Its last salvage that may have lost writes.
     pub salvaged: Option<Salvaged>,
+    /// The snapshot that it inherits from.
+    pub source: Option<Source>,
+    /// A rollback that waits for its mark.
+    pub rollback: Option<Rollback>,
+    /// Set if it is deleted, and only kept for its snapshots. Its name ends in `~ID` then.
+    pub retained: Option<Retained>,
     /// In order. While the volume grows, they include segments that are not served yet.
     pub segments: Vec<Segment>,
     /// In the order of their ids.
@@ -220,9 +242,9 @@ impl Volume {
         self.snapshots.iter().any(|snapshot| snapshot.state == SnapshotState::Taking)
     }
 
-    /// Whether somebody waits for the volume's gateway or steward: for a snapshot, or for a fence.
+    /// Whether somebody waits for the volume's gateway or steward: for a snapshot, a fence or a rollback.
     pub fn is_awaited(&self) -> bool {
-        self.is_taking() || self.access.fencing().is_some()
+        self.is_taking() || self.access.fencing().is_some() || self.rollback.is_some()
     }
 
     /// The attachment, unless it is a steward's.
@@ -245,6 +267,26 @@ impl Volume {
         }
     }
 
+    /// Takes the volume from its clients for good: what they have cached no longer counts, even on the same gateway.
+    /// Unlike a fence, this also ends a steward's attachment.
+    pub(crate) fn shut_out(&mut self) {
+        self.end_attachment();
+        self.run = None;
+    }
+
+    /// Makes this a tombstone, whose replicas are dropped.
+    pub(crate) fn bury(&mut self) {
+        self.deleting = true;
+        self.access = Access::Open;
+        self.set_attachment(None);
+        self.snapshots.clear();
+        (self.source, self.rollback, self.retained) = (None, None, None);
+        (self.reservations, self.successor) = (None, None);
+        self.growing_to_bytes = None;
+        self.segments.iter_mut().for_each(|segment| segment.change = None);
+        self.replicas_mut().for_each(|replica| replica.state = ReplicaState::Dropping);
+    }
+
     /// Whether initiators are registered. Without that, there is no persistent reservation either.
     pub fn has_registrations(&self) -> bool {
         self.reservations.as_ref().is_some_and(|stored| !stored.table().registrations.is_empty())
@@ -256,7 +298,29 @@ impl Volume {
         let steward = self.attachment.as_ref().is_some_and(|attachment| attachment.purpose.is_steward());
         let is_shrunk = self.shrunk_segments().next().is_some();
         let has_work = steward || self.dirty || is_shrunk || self.is_awaited() || self.is_changing();
-        !self.deleting && (has_work || self.has_outdated())
+        !self.deleting && (has_work || self.has_outdated() || self.has_background_work())
+    }
+
+    /// The snapshot with this id.
+    pub fn snapshot(&self, id: SnapshotId) -> Option<&Snapshot> {
+        self.snapshots.iter().find(|snapshot| snapshot.id == id)
+    }
+
+    pub(crate) fn snapshot_mut(&mut self, id: SnapshotId) -> Option<&mut Snapshot> {
+        self.snapshots.iter_mut().find(|snapshot| snapshot.id == id)
+    }
+
+    /// Makes a snapshot ready. Its gateway has reported the size that the volume had when it was taken, unless that or
+    /// a manager is too old for it.
+    pub(crate) fn commit_snapshot(&mut self, id: SnapshotId, size_bytes: Option<u64>) {
+        let (size_now, content) = (self.size_bytes, self.content);
+        let Some(snapshot) = self.snapshot_mut(id) else { return };
+        snapshot.state = SnapshotState::Ready;
+        if let Some(size_bytes) = size_bytes {
+            // Volumes only grow, so it was taken at a size between those at its request and now.
+            snapshot.size_bytes = size_bytes.min(size_now).max(snapshot.size_bytes);
+            snapshot.content = content;
+        }
     }
 
     /// The snapshot with this name.

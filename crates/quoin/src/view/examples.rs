@@ -47,7 +47,7 @@ pub(crate) fn a_volume() -> v1::Volume {
             state: v1::SnapshotState::Ready.into(),
             epoch: 1,
             size_bytes: 4 << 30,
-            created_unix_ms: 0,
+            ..v1::Snapshot::default()
         }],
         ..v1::Volume::default()
     }

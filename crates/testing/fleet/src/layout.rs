@@ -110,6 +110,7 @@ impl Layout {
                     gateway,
                     instance: InstanceId(id(at)),
                     expected_epoch: Epoch::ZERO,
+                    knows_sources: false,
                 }),
             )
             .expect("a ready volume");

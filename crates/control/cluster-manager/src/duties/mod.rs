@@ -9,6 +9,7 @@
 
 mod abandoned;
 mod attachments;
+mod background;
 mod damage;
 mod failed;
 mod fault_events;
@@ -19,12 +20,14 @@ mod outdated;
 mod probes;
 mod repair;
 mod setbacks;
+mod sources;
 mod steps;
 mod stewards;
 #[cfg(test)]
 mod tests;
 mod troubles;
 
+pub(crate) use stewards::is_hopeless;
 pub(crate) use troubles::Trouble;
 
 use crate::live::Live;
@@ -87,6 +90,7 @@ duties! {
     setbacks: setbacks::Setbacks, every Heartbeat;
     repair: repair::Repair, every Heartbeat;
     abandoned: abandoned::AbandonedAttachments, every Heartbeat;
+    abandoned_clones: sources::AbandonedClones, every Heartbeat;
     fault_events: fault_events::FaultEvents, every Heartbeat;
 }
 

@@ -3,7 +3,7 @@
 //! A step relies only on the gateway of the current attachment, and only on its report about the current generation.
 
 use super::stewards::{Slots, Stewards};
-use super::{Duty, outdated};
+use super::{Duty, outdated, sources};
 use crate::live::AttachmentReport;
 use crate::view::View;
 use quoin_cluster::commands::{CommitSnapshot, EnterJoint, FinishChange, FinishFence, Shrink};
@@ -68,6 +68,7 @@ fn next_step(view: View<'_>, volume: &Volume) -> Option<Command> {
             || view.fault_of(&state.nodes()[&copy.node]).is_some()
     };
     end_fence(volume, attachment, report)
+        .or_else(|| sources::next_step(volume, attachment, report))
         .or_else(|| commit_snapshot(state, volume, attachment, report))
         .or_else(|| enter_joint(volume, attachment, report))
         .or_else(|| finish(volume, attachment, report))
@@ -93,7 +94,7 @@ fn commit_snapshot(
 ) -> Option<Command> {
     let taken = volume.snapshots.iter().find(|snapshot| {
         let mine = snapshot.state == SnapshotState::Taking && snapshot.epoch == Some(attachment.epoch);
-        mine && report.has_taken(snapshot.id)
+        mine && report.has_taken(snapshot.id) && !volume.is_mark(snapshot.id)
     })?;
     // The volume may have grown between the request and the moment of the snapshot.
     let size_bytes = report.size_of(taken.id).filter(|_| state.supports(Feature::SnapshotSizes));

@@ -1,10 +1,11 @@
 //! Appoints, relieves and replaces the stewards of volumes that no gateway serves (rule C4).
 //!
-//! A detached volume needs a steward for a change, a snapshot, a fence or damage, or if its last attachment ended
-//! uncleanly. A steward is relieved when all is done, or when it can do no more because the missing copies are on absent
-//! nodes. In that case nobody is appointed until something changes.
+//! A detached volume needs a steward for a change, a snapshot, a fence, a rollback, a fill, a trim or damage, or if its
+//! last attachment ended uncleanly. A steward is relieved when all is done, or when it can do no more because the missing
+//! copies are on absent nodes. In that case nobody is appointed until something changes.
 
 use super::attachments::detach;
+use super::background::Background;
 use crate::live::{AttachmentReport, Presence};
 use crate::view::View;
 use quoin_cluster::commands::AssignSteward;
@@ -14,8 +15,10 @@ use quoin_cluster::{
 use quoin_types::{Epoch, GatewayId, InstanceId, ReplicaId, VolumeId};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The most volumes that one gateway is the steward of. Fences exceed that, because pods wait for them.
+/// The most volumes that one gateway is the steward of. Fences and rollbacks exceed that, because clients wait for them.
 pub(super) const STEWARDED_MAX: usize = 4;
+/// How many of them may only be filled or trimmed. That can take hours, and must leave room for repairs.
+const BACKGROUND_MAX: usize = 2;
 /// The pause between two stewards that are cut off doubles at most this many times.
 const DOUBLINGS_MAX: u32 = 7;
 
@@ -26,6 +29,7 @@ pub(super) struct Stewards {
     impasses: BTreeMap<VolumeId, Impasse>,
     /// Volumes whose stewards were replaced because they were cut off: how often in a row, and when last.
     replaced: BTreeMap<VolumeId, (u32, ClusterTime)>,
+    background: Background,
 }
 
 /// The state of a volume when its steward could do no more.
@@ -55,6 +59,8 @@ impl Impasse {
 /// How many more volumes each gateway may take as a steward.
 pub(super) struct Slots {
     free: BTreeMap<GatewayId, (InstanceId, isize)>,
+    /// How many volumes each gateway fills or trims as their steward.
+    background: BTreeMap<GatewayId, usize>,
 }
 
 impl Slots {
@@ -62,14 +68,38 @@ impl Slots {
         let online = view.live.online_gateways();
         let mut free: BTreeMap<_, _> =
             online.map(|(id, report)| (id.clone(), (report.instance, STEWARDED_MAX.cast_signed()))).collect();
-        for steward in view.state.tended_volumes().filter_map(steward_of) {
+        let mut background = BTreeMap::new();
+        for (volume, steward) in
+            view.state.tended_volumes().filter_map(|volume| Some((volume, steward_of(volume)?)))
+        {
             if let Some((_, slots)) =
                 free.get_mut(&steward.gateway).filter(|(process, _)| *process == steward.instance)
             {
                 *slots -= 1;
+                *background.entry(steward.gateway.clone()).or_default() +=
+                    usize::from(volume.has_background_work());
             }
         }
-        Self { free }
+        Self { free, background }
+    }
+
+    /// Takes a slot for a volume that only has to be filled or trimmed.
+    fn take_background(&mut self, view: View<'_>) -> Option<(GatewayId, InstanceId)> {
+        let busy = std::mem::take(&mut self.background);
+        let has_room = |id: &GatewayId| busy.get(id).is_none_or(|count| *count < BACKGROUND_MAX);
+        let taken = self.take(None, |id, free| free > 0 && has_room(id) && view.live.knows_sources(id));
+        self.background = busy;
+        *self.background.entry(taken.as_ref()?.0.clone()).or_default() += 1;
+        taken
+    }
+
+    /// Whether a steward that has finished its other work may stay to fill or trim. If not, it no longer counts.
+    fn keeps_background(&mut self, gateway: &GatewayId) -> bool {
+        let Some(count) = self.background.get_mut(gateway).filter(|count| **count > BACKGROUND_MAX) else {
+            return true;
+        };
+        *count -= 1;
+        false
     }
 
     /// The next eligible gateway by name, so that all get their turn.
@@ -101,6 +131,7 @@ impl Slots {
 impl Stewards {
     /// Forgets volumes that have had another attachment since.
     pub(super) fn tidy(&mut self, state: &State) {
+        self.background.tidy(state);
         self.replaced.retain(|id, _| state.volumes().get(id).and_then(steward_of).is_some());
         self.impasses
             .retain(|id, then| state.volumes().get(id).is_some_and(|volume| volume.epoch == then.epoch));
@@ -116,10 +147,14 @@ impl Stewards {
         let fenced = volume.access.fencing();
         let avoid = match &volume.attachment {
             None if self.needs_steward(view, volume) => fenced.cloned(),
+            None if self.background.is_promising(view, volume) && can_be_stewarded(view.state, volume) => {
+                return slots.take_background(view).map(|next| assign(volume, next));
+            }
             Some(steward) if steward.purpose.is_steward() => {
                 if let Some(report) = view.live.current_report(volume) {
+                    self.background.observe(view, volume, report);
                     let replaced = self.replace_unfit(view, volume, steward, report, slots);
-                    return replaced.or_else(|| self.relieve(view, volume, steward, report));
+                    return replaced.or_else(|| self.relieve(view, volume, steward, report, slots));
                 }
                 if !is_lost(view, volume, steward) {
                     return None;
@@ -131,8 +166,11 @@ impl Stewards {
             }
             _ => return None,
         };
-        let is_eligible =
-            |id: &GatewayId, free| if fenced.is_some() { view.live.knows_publications(id) } else { free > 0 };
+        let is_urgent = fenced.is_some() || volume.rollback.is_some();
+        let is_eligible = |id: &GatewayId, free| {
+            let has_room = if is_urgent { view.live.knows_publications(id) } else { free > 0 };
+            has_room && may_have(view, volume, id)
+        };
         match slots.take(avoid.as_ref(), is_eligible) {
             Some(next) => Some(assign(volume, next)),
             // The volume stays detached until a gateway can take it.
@@ -147,8 +185,7 @@ impl Stewards {
             || has_lost_one_of_two(view, volume);
         let is_in_vain =
             || self.impasses.get(&volume.id).is_some_and(|then| *then == Impasse::of(view, volume));
-        volume.stage() == VolumeStage::Ready
-            && !is_hopeless(view.state, volume)
+        can_be_stewarded(view.state, volume)
             && (volume.is_awaited()
                 || view.duties.damage.needs_gateway(volume.id)
                 || (has_work && !is_in_vain()))
@@ -172,7 +209,8 @@ impl Stewards {
         if !(is_too_old || (is_due && is_cut_off(view, volume, steward, report))) {
             return None;
         }
-        let next = slots.after(&steward.gateway, |id| live.knows_publications(id))?;
+        let next =
+            slots.after(&steward.gateway, |id| live.knows_publications(id) && may_have(view, volume, id))?;
         let tries = before.map_or(1, |(tries, _)| tries.saturating_add(1));
         self.replaced.insert(volume.id, (tries, live.now()));
         Some(assign(volume, next))
@@ -185,11 +223,15 @@ impl Stewards {
         volume: &Volume,
         steward: &Attachment,
         report: &AttachmentReport,
+        slots: &mut Slots,
     ) -> Option<Command> {
         let is_done = |(at, segment)| report.is_current(at) && is_at_rest(view, volume, segment, report);
         let has_work = volume.is_awaited()
             || view.duties.damage.needs_gateway(volume.id)
-            || !volume.segments_at().all(is_done);
+            || !volume.segments_at().all(is_done)
+            || (self.background.is_promising(view, volume)
+                && view.live.knows_sources(&steward.gateway)
+                && slots.keeps_background(&steward.gateway));
         if has_work && !is_hopeless(view.state, volume) {
             return None;
         }
@@ -209,7 +251,18 @@ impl Stewards {
 }
 
 fn assign(volume: &Volume, (gateway, instance): (GatewayId, InstanceId)) -> Command {
-    AssignSteward { volume: volume.id, gateway, instance, expected_epoch: volume.epoch }.into()
+    // The gateway was chosen by `may_have`. Managers of older versions do not know the field, nor any such volume.
+    let knows_sources = volume.needs_sources();
+    AssignSteward { volume: volume.id, gateway, instance, expected_epoch: volume.epoch, knows_sources }.into()
+}
+
+/// Rule F6.
+fn may_have(view: View<'_>, volume: &Volume, gateway: &GatewayId) -> bool {
+    !volume.needs_sources() || view.live.knows_sources(gateway)
+}
+
+fn can_be_stewarded(state: &State, volume: &Volume) -> bool {
+    volume.stage() == VolumeStage::Ready && !is_hopeless(state, volume)
 }
 
 fn steward_of(volume: &Volume) -> Option<&Attachment> {
@@ -249,7 +302,7 @@ fn is_lost(view: View<'_>, volume: &Volume, steward: &Attachment) -> bool {
 
 /// Whether so many nodes are absent that a steward cannot help: some segment has no majority, and cannot continue with
 /// one of two copies either.
-pub(super) fn is_hopeless(state: &State, volume: &Volume) -> bool {
+pub(crate) fn is_hopeless(state: &State, volume: &Volume) -> bool {
     let nodes = state.outline(volume).nodes.iter();
     let absent: Vec<_> =
         nodes.filter(|node| state.nodes().get(node).is_none_or(|node| !node.health.is_online())).collect();

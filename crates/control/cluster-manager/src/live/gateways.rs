@@ -27,6 +27,8 @@ pub(crate) struct GatewayReport {
     pub(crate) left: bool,
     /// Whether it is new enough to serve publications and to fence.
     pub(crate) knows_publications: bool,
+    /// Whether it is new enough for volumes with a source (rule F6).
+    pub(crate) knows_sources: bool,
     /// Whether it is new enough to probe storage nodes.
     pub(crate) probes: bool,
     pub(crate) attachments: BTreeMap<VolumeId, AttachmentReport>,
@@ -89,6 +91,7 @@ impl Live {
             host: heartbeat.host.clone(),
             left: heartbeat.leaving,
             knows_publications: heartbeat.knows_publications,
+            knows_sources: heartbeat.knows_sources,
             probes: heartbeat.probes,
             behind: attachments
                 .iter()
@@ -145,6 +148,10 @@ impl Live {
 
     pub(crate) fn knows_publications(&self, gateway: &GatewayId) -> bool {
         self.gateways.get(gateway).is_some_and(|report| report.knows_publications)
+    }
+
+    pub(crate) fn knows_sources(&self, gateway: &GatewayId) -> bool {
+        self.gateways.get(gateway).is_some_and(|report| report.knows_sources)
     }
 
     pub(crate) fn gateway_presence(&self, gateway: &GatewayId) -> Presence {

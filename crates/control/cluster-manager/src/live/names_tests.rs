@@ -106,8 +106,17 @@ fn attach(state: &mut State, name: &str, instance: InstanceId) {
     apply(state, &Command::ReportReplicas(ReportReplicas { node, disk, created, dropped: Vec::new() }))
         .unwrap();
     let (volume, gateway) = (name.to_owned(), GatewayId("gw".to_owned()));
-    apply(state, &Command::Attach(Attach { volume, gateway, instance, expected_epoch: Epoch::ZERO }))
-        .unwrap();
+    apply(
+        state,
+        &Command::Attach(Attach {
+            volume,
+            gateway,
+            instance,
+            expected_epoch: Epoch::ZERO,
+            knows_sources: false,
+        }),
+    )
+    .unwrap();
 }
 
 /// What process `number` of `gw` is told at that time. If it may have the name, it reports.

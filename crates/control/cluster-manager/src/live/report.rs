@@ -2,7 +2,7 @@
 
 use quoin_api::packed;
 use quoin_api::v1::{self, PackedState};
-use quoin_cluster::{Outline, Replica, ReplicaState, SegmentAt};
+use quoin_cluster::{Outline, Replica, ReplicaState, SegmentAt, Volume};
 use quoin_types::{Epoch, Generation, IscsiUsage, ReplicaId, SnapshotId};
 use std::collections::BTreeMap;
 
@@ -23,6 +23,10 @@ pub(crate) struct AttachmentReport {
     pub(crate) available: bool,
     /// Whether a steward has shut out all earlier attachments (rule P2).
     pub(crate) exclusive: bool,
+    /// How far the volume is filled from a source. Boxed, because most volumes have none.
+    fill: Option<Box<v1::FillReport>>,
+    /// Whether a steward has trimmed a retained volume.
+    pub(crate) trimmed: bool,
     /// Why it is not available, for people.
     pub(crate) detail: String,
     /// The replicas that are in sync, or simply missing.
@@ -138,6 +142,13 @@ impl AttachmentReport {
         *self.snapshots.get(&snapshot)?
     }
 
+    /// How far the volume is filled, if it has to be, and the report is about its present source (rule F4).
+    pub(crate) fn fill_of(&self, volume: &Volume) -> Option<&v1::FillReport> {
+        let (source, fill) = (volume.source.filter(|_| volume.is_filling())?, self.fill.as_deref()?);
+        let present = (source.snapshot.0, source.mark.map_or(0, |mark| mark.0));
+        fill.source.is_some_and(|about| (about.snapshot, about.mark) == present).then_some(fill)
+    }
+
     fn health(&self, replica: &Replica) -> Option<Health> {
         self.replica(replica.id).map(|report| report.health)
     }
@@ -192,6 +203,8 @@ impl From<&v1::AttachmentReport> for AttachmentReport {
             lossy: message.lossy,
             available: message.available,
             exclusive: message.exclusive,
+            fill: message.fill.clone().map(Box::new),
+            trimmed: message.trimmed,
             detail: message.detail.clone(),
             usual,
             settled: message.settled.clone(),

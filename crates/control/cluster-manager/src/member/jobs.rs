@@ -113,6 +113,7 @@ impl Member {
         job.is_applied |= outcome.is_some();
         let mut context = Context {
             trigger: outcome.map_or(trigger, |outcome| Trigger::Applied(Ok(outcome))),
+            request_id: job.call.request_id,
             id: self.identity.member.unwrap_or_default(),
             state: &state,
             live,

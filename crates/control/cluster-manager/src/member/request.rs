@@ -27,6 +27,13 @@ macro_rules! requests {
                 rename_volume RenameVolume(v1::RenameVolumeRequest) -> v1::Volume = volumes::rename, Admin, Changes;
                 get_capacity GetCapacity(v1::GetCapacityRequest) -> v1::Capacity = volumes::capacity, Viewer, Reads;
 
+                retain_volume RetainVolume(v1::RetainVolumeRequest) -> v1::DeleteVolumeReply = volumes::retain, Admin, Changes;
+                clone_volume CloneVolume(v1::CloneVolumeRequest) -> v1::Volume = clones::create, Admin, Grows;
+                flatten_volume FlattenVolume(v1::FlattenVolumeRequest) -> v1::Volume = clones::flatten, Admin, Changes;
+                forget_source ForgetSource(v1::ForgetSourceRequest) -> v1::Volume = clones::forget_source, Admin, Changes;
+                roll_back RollBack(v1::RollBackRequest) -> v1::RollBackReply = rollback::roll_back, Admin, Grows;
+                hold_snapshot HoldSnapshot(v1::HoldSnapshotRequest) -> v1::HoldSnapshotReply = snapshots::hold, Admin, Changes;
+
                 publish_volume PublishVolume(v1::PublishVolumeRequest) -> v1::Volume = publications::publish, Admin, Changes;
                 fence Fence(v1::FenceRequest) -> v1::FenceReply = publications::fence, Admin, Changes;
                 set_content SetContent(v1::SetContentRequest) -> v1::Volume = publications::set_content, Admin, Changes;

@@ -11,7 +11,7 @@ use crate::live::Live;
 use crate::peers::Peers;
 use crate::raft::{Consensus, MemberChange};
 use crate::view::View;
-use quoin_cluster::{ClusterTime, Command, Format, Manager, Outcome, Refusal, RefusalKind, State};
+use quoin_cluster::{ClusterTime, Command, Format, Manager, Outcome, Refusal, RefusalKind, RequestId, State};
 use quoin_types::{Moment, NodeId, SnapshotId, VolumeId};
 use std::time::Duration;
 
@@ -95,6 +95,8 @@ pub(super) enum Until {
     Taken(SnapshotId),
     /// A withdrawn publication has ended.
     Fenced,
+    /// Volumes that are rolled back admit clients again.
+    RolledBack,
     /// A majority of the members knows who they are.
     MembersConfirmed,
     /// The state says that this start of a node is over.
@@ -104,6 +106,8 @@ pub(super) enum Until {
 /// What a decision is made from.
 pub(super) struct Context<'a> {
     pub(super) trigger: Trigger,
+    /// The same for all retries of the request.
+    pub(super) request_id: RequestId,
     /// This member's id in raft.
     pub(super) id: u64,
     pub(super) state: &'a State,

@@ -1,7 +1,7 @@
 //! Tells from outlines and reports which volumes may have a problem, without examining their segments. It may suspect a
 //! volume that is well, but never misses one that is not.
 
-use super::Rank;
+use super::{Rank, sources};
 use crate::live::GatewayReport;
 use crate::view::View;
 use quoin_cluster::{Outline, Volume, VolumeStage};
@@ -38,8 +38,11 @@ impl<'a> Triage<'a> {
     /// The volumes that may have a problem, with the rank that it probably has, worst first.
     pub(super) fn suspects(&self) -> Vec<(Rank, &'a Volume)> {
         let living = self.view.state.outlines().filter(|(volume, _)| !volume.deleting);
+        let rank = |volume: &Volume, outline: &Outline| {
+            self.suspect(volume, outline).into_iter().chain(sources::suspect(&self.view, volume)).min()
+        };
         let mut suspects: Vec<_> =
-            living.filter_map(|(volume, outline)| Some((self.suspect(volume, outline)?, volume))).collect();
+            living.filter_map(|(volume, outline)| Some((rank(volume, outline)?, volume))).collect();
         suspects.sort_by_key(|(rank, _)| *rank);
         suspects
     }

@@ -1,6 +1,6 @@
 //! What is wrong with volumes.
 
-use super::{NAMED_MAX, Problem, Rank, Scope, Triage, copies, losses};
+use super::{NAMED_MAX, Problem, Rank, Scope, Triage, copies, losses, sources};
 use crate::excluded::first_few;
 use crate::live::Presence;
 use crate::view::{View, awaited};
@@ -53,6 +53,7 @@ fn of_volume(view: &View<'_>, volume: &Volume, message: &v1::Volume) -> Vec<Prob
         unavailable(message),
         losses::salvaged(volume).or_else(|| lossy(volume)),
         fencing(view, volume),
+        sources::find(view, volume, message),
         creating(view, volume),
     ];
     found.into_iter().flatten().collect()

@@ -35,6 +35,7 @@ convert!(Epoch, Generation, NodeId, ReplicaId, SnapshotId, VolumeId => u64, |thi
 convert!(ClusterTime => u64, |this| this.as_millis(), |m| Ok(Self::from_millis(m)));
 convert!(Format => u32, |this| *this as u32, |m| Self::numbered(m).ok_or(CodecError::Unknown("format")));
 convert!(BTreeSet<u64> => Vec<u64>, |this| this.iter().copied().collect(), |m| Ok(m.into_iter().collect()));
+convert!(BTreeSet<String> => Vec<String>, |this| this.iter().cloned().collect(), |m| Ok(m.into_iter().collect()));
 convert!(
     ClusterId, DirectoryId, DiskId, HistoryId, InstanceId, RequestId => Vec<u8>,
     |this| this.0.to_vec(),
@@ -58,10 +59,10 @@ macro_rules! optional {
 }
 
 optional!(u32 => u32);
-optional!(u64, Epoch => u64);
+optional!(u64, Epoch, SnapshotId => u64);
 optional!(Durability => i32);
 optional!(GatewayId => String);
-optional!(ClusterId, DirectoryId, HistoryId, InstanceId => Vec<u8>);
+optional!(ClusterId, DirectoryId, HistoryId, InstanceId, RequestId => Vec<u8>);
 
 /// Stores an enum as the protobuf enum with the same variants. The variant after a `;` is stored as `UNSPECIFIED`. The
 /// last argument is what `UNSPECIFIED` is read as.

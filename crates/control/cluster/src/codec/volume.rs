@@ -2,8 +2,8 @@
 
 use super::{Codec, CodecError, codec, segment};
 use crate::{
-    Access, Attachment, HasSettings, Placement, Publication, PublicationStage, Reservations, Run, Salvaged,
-    Snapshot, Volume,
+    Access, Attachment, HasSettings, Placement, Publication, PublicationStage, Reservations, Retained,
+    Rollback, Run, Salvaged, Snapshot, Source, Volume,
 };
 use quoin_api::v1;
 use quoin_types::{Epoch, GatewayId, Purpose, VolumeId};
@@ -11,7 +11,12 @@ use quoin_types::{Epoch, GatewayId, Purpose, VolumeId};
 codec!(Attachment <=> v1::StateAttachment { gateway, instance, epoch, lossy; purpose: steward });
 codec!(Run <=> v1::StateRun { gateway, since });
 codec!(Salvaged <=> v1::Salvaged { unix_ms, reopened_in });
-codec!(Snapshot <=> v1::Snapshot { id, name, state, epoch, size_bytes, created_unix_ms });
+codec!(Snapshot <=> v1::Snapshot {
+    id, name, state, epoch, size_bytes, created_unix_ms,
+    source, holds, hidden, content, incomplete, for_clone
+});
+codec!(Source <=> v1::Source { volume, snapshot, size_bytes, mark, mark_bytes, fill, has_source, then_flatten });
+codec!(Rollback <=> v1::Rollback { to, mark_name });
 
 impl Codec<bool> for Purpose {
     fn to_message(&self) -> bool {
@@ -98,6 +103,10 @@ pub(super) fn to_message(volume: &Volume, is_record: bool) -> v1::StateVolume {
         snapshots: volume.snapshots.to_message(),
         dirty: volume.dirty,
         salvaged: volume.salvaged.to_message(),
+        source: volume.source.to_message(),
+        rollback: volume.rollback.to_message(),
+        retained: volume.retained.is_some(),
+        trimmed: volume.retained == Some(Retained::Trimmed),
         run: volume.run.to_message(),
         ..HasSettings::from_settings(&volume.settings)
     }
@@ -120,6 +129,9 @@ pub(super) fn from_message(m: v1::StateVolume) -> Result<Volume, CodecError> {
         run: Codec::from_message(m.run)?,
         dirty: m.dirty,
         salvaged: Codec::from_message(m.salvaged)?,
+        source: Codec::from_message(m.source)?,
+        rollback: Codec::from_message(m.rollback)?,
+        retained: Retained::of(m.retained, m.trimmed),
         created_unix_ms: m.created_unix_ms,
         access: access(m.guarded, m.publication),
         content: Codec::from_message(m.content)?,

@@ -19,13 +19,15 @@ pub struct Attach {
     pub instance: InstanceId,
     /// Refused unless this is still the last epoch: the proposer checked the clients of that attachment.
     pub expected_epoch: Epoch,
+    /// Whether the gateway can serve a volume with a source. Since format 6.
+    pub knows_sources: bool,
 }
 
-codec!(Attach <=> v1::AttachCommand { volume, gateway, instance, expected_epoch });
+codec!(Attach <=> v1::AttachCommand { volume, gateway, instance, expected_epoch, knows_sources });
 
 impl Attach {
     pub(super) fn apply(&self, state: &mut State) -> Result<Outcome, Refusal> {
-        let Self { volume: name, gateway, instance, expected_epoch } = self;
+        let Self { volume: name, gateway, instance, expected_epoch, knows_sources } = self;
         rules::check_member_name(&gateway.0, "a gateway")?;
         let volume = state.volume_called(name)?;
         if volume.stage() != VolumeStage::Ready {
@@ -33,6 +35,7 @@ impl Attach {
         }
         check_epoch(volume, *expected_epoch)?;
         super::check_admitted(volume, gateway)?;
+        check_knows_sources(volume, gateway, *knows_sources)?;
         Ok(begin_epoch(state, volume.id, gateway, *instance, Purpose::Clients))
     }
 }
@@ -48,14 +51,16 @@ pub struct AssignSteward {
     pub instance: InstanceId,
     /// Refused unless this is still the last epoch.
     pub expected_epoch: Epoch,
+    /// As in [`Attach`].
+    pub knows_sources: bool,
 }
 
-codec!(AssignSteward <=> v1::AssignStewardCommand { volume, gateway, instance, expected_epoch });
+codec!(AssignSteward <=> v1::AssignStewardCommand { volume, gateway, instance, expected_epoch, knows_sources });
 
 impl AssignSteward {
     /// Rule C4. This never ends an attachment that serves clients; only a detach or another attachment does.
     pub(super) fn apply(&self, state: &mut State) -> Result<Outcome, Refusal> {
-        let Self { volume: id, ref gateway, instance, expected_epoch } = *self;
+        let Self { volume: id, ref gateway, instance, expected_epoch, knows_sources } = *self;
         rules::check_member_name(&gateway.0, "a gateway")?;
         let volume = state.living(id)?;
         if volume.stage() != VolumeStage::Ready {
@@ -65,7 +70,19 @@ impl AssignSteward {
         if volume.serving().is_some() {
             return Err(Refusal::NoStewardNeeded(id));
         }
-        Ok(begin_epoch(state, id, gateway, instance, Purpose::Steward))
+        check_knows_sources(volume, gateway, knows_sources)?;
+        let outcome = begin_epoch(state, id, gateway, instance, Purpose::Steward);
+        super::rollback::begin_mark(state, id);
+        Ok(outcome)
+    }
+}
+
+/// Rule F6: an older gateway would serve zeros instead of what the volume inherits.
+pub fn check_knows_sources(volume: &Volume, gateway: &GatewayId, knows_sources: bool) -> Result<(), Refusal> {
+    if volume.needs_sources() && !knows_sources {
+        Err(Refusal::GatewayLacksSources(gateway.clone()))
+    } else {
+        Ok(())
     }
 }
 

@@ -84,6 +84,7 @@ impl HandOver {
         rules::check_member_name(&gateway.0, "a gateway")?;
         let volume = state.living(id)?;
         let name = volume.name.clone();
+        volume.check_open_to_clients()?;
         if volume.access != Access::Open {
             return Err(Refusal::Guarded(name));
         }

@@ -6,6 +6,8 @@
 
 mod attachments;
 mod changes;
+mod clones;
+mod deletion;
 mod health;
 mod iscsi;
 mod managers;
@@ -19,12 +21,15 @@ mod quotas;
 mod remove_node;
 mod replicas;
 mod retire;
+mod rollback;
 mod salvage;
 mod snapshots;
 mod volumes;
 
 pub use attachments::*;
 pub use changes::*;
+pub use clones::*;
+pub use deletion::*;
 pub use health::*;
 pub use iscsi::*;
 pub use managers::*;
@@ -37,6 +42,7 @@ pub use quotas::*;
 pub use remove_node::*;
 pub use replicas::*;
 pub use retire::*;
+pub use rollback::*;
 pub use salvage::*;
 pub use snapshots::*;
 pub use volumes::*;
@@ -140,13 +146,17 @@ commands! {
     ResizeVolume(command) = ResizeVolume, command.needs();
     RenameVolume(_) = RenameVolume, V6;
     DeleteVolume(_) = DeleteVolume, V4;
+    RetainVolume(_) = RetainVolume, V6;
+    CloneVolume(_) = CloneVolume, V6;
+    BeginCloneSnapshot(_) = BeginCloneSnapshot, V6;
+    BeginRollback(_) = BeginRollback, V6;
     SetQuota(_) = SetQuota, V5;
     SetOvercommit(_) = SetOvercommit, V5;
 
-    Attach(_) = Attach, V4;
+    Attach(command) = Attach, if command.knows_sources { V6 } else { V4 };
     Detach(_) = Detach, V4;
     ForceDetach(_) = ForceDetach, V6;
-    AssignSteward(_) = AssignSteward, V4;
+    AssignSteward(command) = AssignSteward, if command.knows_sources { V6 } else { V4 };
     MarkLossy(_) = MarkLossy, V4;
 
     BeginChange(_) = BeginChange, V4;
@@ -172,6 +182,14 @@ commands! {
     DropOutdated = DropOutdated, V6;
     Salvage = Salvage, V6;
     PlaceAgain = PlaceAgain, V6;
+    HoldSnapshot = Hold, V6;
+    RetainUnused = RetainUnused, V6;
+    MarkTrimmed = MarkTrimmed, V6;
+    AbandonClone = AbandonCloneOf, V6;
+    Flatten = Flatten, V6;
+    FinishFill = FinishFill, V6;
+    ForgetSource = ForgetSource, V6;
+    FinishRollback = FinishRollback, V6;
 }
 
 /// The random id of a request. If it is proposed twice, it is carried out once.
@@ -254,7 +272,9 @@ pub fn apply_proposal(state: &mut State, proposal: &Proposal) -> Result<Outcome,
 pub fn apply(state: &mut State, command: &Command) -> Result<Outcome, Refusal> {
     // Changes are marked with the new revision; a refused command gives it back.
     state.revision += 1;
-    command.dispatch(state).inspect_err(|_| state.revision -= 1)
+    let outcome = command.dispatch(state).inspect_err(|_| state.revision -= 1)?;
+    state.drop_released();
+    Ok(outcome)
 }
 
 /// Refuses a command if the volume has been attached again since its proposer looked.

@@ -18,6 +18,7 @@ pub fn check_unpublished(volume: &Volume) -> Result<(), Refusal> {
 
 /// Checks that a gateway may open a volume for clients (rule P1).
 pub fn check_admitted(volume: &Volume, gateway: &GatewayId) -> Result<(), Refusal> {
+    volume.check_open_to_clients()?;
     if volume.access.admits(gateway) {
         return Ok(());
     }
@@ -51,6 +52,7 @@ impl PublishVolume {
         let (gateway, read_only) = (self.gateway.clone(), self.read_only);
         rules::check_member_name(&gateway.0, "a gateway")?;
         let volume = state.living(id)?;
+        volume.check_open_to_clients()?;
         // Nobody knows what clients did before the volume was guarded.
         let had_clients = volume.access == Access::Open && volume.run.is_some();
         let stage = match volume.access.publication().filter(|_| volume.access.admits(&gateway)) {

@@ -62,7 +62,11 @@ impl Salvage {
             // No gateway may meet the new voters in an epoch that has started with the old ones.
             volume.set_attachment(None);
             volume.dirty = true;
-            volume.snapshots.retain(|snapshot| !self.lost_snapshots.contains(&snapshot.id));
+            volume.rollback.take_if(|rollback| self.lost_snapshots.contains(&rollback.to));
+            // D3: one that is needed stays for its other segments, of which a clone may have no other copy.
+            let lost =
+                volume.snapshots.iter_mut().filter(|snapshot| self.lost_snapshots.contains(&snapshot.id));
+            lost.for_each(|snapshot| snapshot.incomplete = true);
             if self.lossy {
                 // What clients have cached no longer fits the volume.
                 volume.run = None;
@@ -72,6 +76,7 @@ impl Salvage {
                 continue_from(&mut volume.segments[at.index as usize], *chosen, &gone);
             }
         });
+        state.delete_snapshots(id, &self.lost_snapshots);
         state.record("volume_salvaged", &name, in_words(&name, self));
         Ok(())
     }

@@ -1,9 +1,9 @@
 //! Snapshots: created, taken by an attachment, kept or deleted.
 
 use super::Outcome;
-use crate::codec::codec;
-use crate::{Feature, Format, Refusal, Snapshot, SnapshotState, State, VolumeStage, rules};
-use quoin_api::v1;
+use crate::codec::{amendment_codec, codec};
+use crate::{Feature, Format, Refusal, Snapshot, SnapshotState, State, Volume, VolumeStage, rules};
+use quoin_api::v1::{self, amend_volume_command as stored};
 use quoin_types::limits::SNAPSHOTS_MAX;
 use quoin_types::{Epoch, SnapshotId, VolumeId};
 
@@ -19,36 +19,68 @@ pub struct BeginSnapshot {
 codec!(BeginSnapshot <=> v1::BeginSnapshotCommand { volume, name });
 
 impl BeginSnapshot {
-    /// The present attachment takes the snapshot. If the volume is detached, the next one does: the leader appoints a
-    /// steward.
-    pub(super) fn apply(&self, state: &mut State) -> Result<Outcome, Refusal> {
+    /// Checks whether the command would be refused in this state, and returns its volume.
+    pub fn check<'a>(&self, state: &'a State) -> Result<&'a Volume, Refusal> {
         let Self { volume, name } = self;
         rules::check_snapshot_name(name)?;
         let found = state.volume_called(volume)?;
+        found.check_not_retained()?;
         if found.stage() != VolumeStage::Ready {
             return Err(Refusal::VolumeNotReady(volume.to_owned()));
         }
         if found.snapshot_named(name).is_some() {
             return Err(Refusal::SnapshotExists { volume: volume.to_owned(), name: name.to_owned() });
         }
+        // F5
+        if found.is_rolling_back() {
+            return Err(Refusal::RollbackUnfinished(volume.to_owned()));
+        }
         if found.snapshots.len() >= SNAPSHOTS_MAX {
             return Err(Refusal::TooManySnapshots(volume.to_owned()));
         }
-        let (volume, size_bytes) = (found.id, found.size_bytes);
-        let epoch = found.attachment.as_ref().map(|attachment| attachment.epoch);
-        let id = state.next_snapshot();
-        let (name, created_unix_ms) = (name.to_owned(), state.unix_ms());
-        state.change_volume(volume, |volume| {
-            volume.snapshots.push(Snapshot {
-                id,
-                name,
-                state: SnapshotState::Taking,
-                epoch,
-                size_bytes,
-                created_unix_ms,
-            });
-        });
+        Ok(found)
+    }
+
+    /// The present attachment takes the snapshot. If the volume is detached, the next one does: the leader appoints a
+    /// steward.
+    pub(super) fn apply(&self, state: &mut State) -> Result<Outcome, Refusal> {
+        let volume = self.check(state)?.id;
+        let snapshot = state.new_snapshot(volume, self.name.clone());
+        let id = snapshot.id;
+        state.change_volume(volume, |volume| volume.snapshots.push(snapshot));
         Ok(Outcome::Snapshot(id))
+    }
+}
+
+impl State {
+    /// A snapshot of a volume that exists, which its present or next attachment has yet to take.
+    pub(super) fn new_snapshot(&mut self, volume: VolumeId, name: String) -> Snapshot {
+        let id = self.next_snapshot();
+        let volume = &self.volumes[&volume];
+        Snapshot {
+            id,
+            name,
+            epoch: volume.attachment.as_ref().map(|attachment| attachment.epoch),
+            size_bytes: volume.size_bytes,
+            created_unix_ms: self.unix_ms(),
+            source: volume.source_for_snapshot(),
+            ..Snapshot::default()
+        }
+    }
+
+    /// Changes a snapshot, if it exists. A hidden one that is no longer needed afterwards goes.
+    pub(super) fn change_snapshot(
+        &mut self,
+        volume: VolumeId,
+        id: SnapshotId,
+        change: impl FnOnce(&mut Snapshot),
+    ) {
+        self.change_volume(volume, |volume| {
+            if let Some(snapshot) = volume.snapshot_mut(id) {
+                change(snapshot);
+            }
+        });
+        self.index.released.insert((volume, id));
     }
 }
 
@@ -76,26 +108,20 @@ impl CommitSnapshot {
     pub(super) fn apply(&self, state: &mut State) -> Result<Outcome, Refusal> {
         let Self { volume, snapshot: id, epoch, size_bytes } = *self;
         let found = state.living(volume)?;
-        let snapshot = found.snapshots.iter().find(|snapshot| snapshot.id == id);
+        // A mark is only committed together with its rollback.
+        let snapshot = found.snapshot(id).filter(|_| !found.is_mark(id));
         let known =
             snapshot.filter(|snapshot| snapshot.epoch == Some(epoch)).ok_or(Refusal::SnapshotEnded)?;
         if known.state == SnapshotState::Taking {
-            // Volumes only grow, so it was taken at a size between those at its request and now.
-            let size_bytes = size_bytes.unwrap_or_default().min(found.size_bytes).max(known.size_bytes);
             let (subject, name) = (found.name.clone(), known.name.clone());
             record(state, "snapshot_created", &subject, &name, "taken");
-            state.change_volume(volume, |volume| {
-                let taken = volume.snapshots.iter_mut().filter(|snapshot| snapshot.id == id);
-                taken.for_each(|snapshot| {
-                    (snapshot.state, snapshot.size_bytes) = (SnapshotState::Ready, size_bytes);
-                });
-            });
+            state.change_volume(volume, |volume| volume.commit_snapshot(id, size_bytes));
         }
         Ok(Outcome::Snapshot(id))
     }
 }
 
-/// Deletes a snapshot, even while it is being taken.
+/// Deletes a snapshot, even while it is being taken. One that is needed is only hidden.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct DeleteSnapshot {
     /// The volume's name.
@@ -112,9 +138,46 @@ impl DeleteSnapshot {
         let found = state.volume_called(volume)?;
         let unknown = || Refusal::SnapshotUnknown { volume: volume.to_owned(), name: name.to_owned() };
         let (id, snapshot) = (found.id, found.snapshot_named(name).ok_or_else(unknown)?.id);
-        state.change_volume(id, |volume| volume.snapshots.retain(|known| known.id != snapshot));
+        state.delete_snapshots(id, &[snapshot]);
         record(state, "snapshot_deleted", volume, name, "deleted");
         Ok(Outcome::Snapshot(snapshot))
+    }
+}
+
+/// Places or releases a hold, which keeps a snapshot even if it is deleted.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct HoldSnapshot {
+    /// The volume.
+    pub volume: VolumeId,
+    /// The snapshot.
+    pub snapshot: SnapshotId,
+    /// The hold's name.
+    pub hold: String,
+    /// Whether the hold ends.
+    pub release: bool,
+}
+
+amendment_codec!(HoldSnapshot <=> stored::Hold { snapshot, hold, release });
+
+impl HoldSnapshot {
+    /// Idempotent, even if the snapshot was deleted after the hold was placed.
+    pub(super) fn apply(&self, state: &mut State) -> Result<(), Refusal> {
+        let Self { volume, snapshot: id, ref hold, release } = *self;
+        rules::check_hold_name(hold)?;
+        let found = state.volumes.get(&volume).and_then(|volume| volume.snapshot(id));
+        if found.is_some_and(|snapshot| snapshot.holds.contains(hold)) != release {
+            return Ok(());
+        }
+        if release {
+            state.change_snapshot(volume, id, |snapshot| snapshot.holds.retain(|known| known != hold));
+            return Ok(());
+        }
+        let (found, snapshot) = super::usable(state, volume, id)?;
+        if snapshot.holds.len() >= rules::HOLDS_MAX {
+            return Err(Refusal::TooManyHolds { volume: found.name.clone(), name: snapshot.name.clone() });
+        }
+        state.change_snapshot(volume, id, |snapshot| snapshot.holds.extend([hold.clone()]));
+        Ok(())
     }
 }
 

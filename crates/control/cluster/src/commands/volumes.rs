@@ -1,12 +1,10 @@
-//! Creates, grows and deletes volumes.
+//! Creates, changes and grows volumes.
 
 use super::{Outcome, check_epoch, publications, quotas};
 use crate::codec::{amendment_codec, codec};
 use crate::planner::placement;
 use crate::volume::{Volume, VolumeStage, segment_count};
-use crate::{
-    Access, Feature, Format, Labels, Reason, Refusal, ReplicaState, Segment, State, VolumeSettings, rules,
-};
+use crate::{Access, Feature, Format, Labels, Reason, Refusal, Segment, State, VolumeSettings, rules};
 use quoin_api::v1::{self, amend_volume_command as stored};
 use quoin_types::{Durability, Epoch, Generation, NodeId, VolumeId};
 
@@ -54,8 +52,9 @@ impl CreateVolume {
         self.settings.needs().max(guard).max(format_of(&self.candidates))
     }
 
-    pub(super) fn apply(&self, state: &mut State) -> Result<Outcome, Refusal> {
-        let Self { ref name, size_bytes, segment_bytes, ref settings, guarded, ref candidates } = *self;
+    /// Checks whether the command would be refused in this state, and returns the nodes for each segment.
+    pub fn check(&self, state: &State) -> Result<Vec<Vec<NodeId>>, Refusal> {
+        let Self { ref name, size_bytes, segment_bytes, ref settings, ref candidates, .. } = *self;
         rules::check_volume_name(name)?;
         rules::check_size(size_bytes, segment_bytes)?;
         settings.check()?;
@@ -63,9 +62,23 @@ impl CreateVolume {
             return Err(Refusal::VolumeExists(name.clone()));
         }
         quotas::check(state, name, 0, size_bytes, settings.replicas)?;
-        let placed = plan(state, candidates, settings, &segment_sizes(size_bytes, segment_bytes, 0))?;
+        plan(state, candidates, settings, &segment_sizes(size_bytes, segment_bytes, 0))
+    }
+
+    pub(super) fn apply(&self, state: &mut State) -> Result<Outcome, Refusal> {
+        let volume = self.volume(state)?;
+        let (id, name) = (volume.id, &self.name);
+        state.insert_volume(volume);
+        state.record("volume_created", name, format!("volume {name} was created"));
+        Ok(Outcome::Volume(id))
+    }
+
+    /// Places the volume and gives out its ids, unless it is refused.
+    pub(super) fn volume(&self, state: &mut State) -> Result<Volume, Refusal> {
+        let Self { ref name, size_bytes, segment_bytes, ref settings, guarded, .. } = *self;
+        let placed = self.check(state)?;
         let (segments, id) = (new_segments(state, &placed), state.next_volume());
-        state.insert_volume(Volume {
+        Ok(Volume {
             id,
             name: name.clone(),
             size_bytes,
@@ -75,69 +88,7 @@ impl CreateVolume {
             access: Access::unpublished(guarded),
             segments,
             ..Volume::default()
-        });
-        state.record("volume_created", name, format!("volume {name} was created"));
-        Ok(Outcome::Volume(id))
-    }
-}
-
-/// Turns a volume into a tombstone; its name is free at once.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct DeleteVolume {
-    /// The volume.
-    pub name: String,
-    /// Refused unless this is still the last epoch: the proposer checked the clients of that attachment, not of a later
-    /// one. Without it, even a published volume is deleted.
-    pub expected_epoch: Option<Epoch>,
-}
-
-codec!(DeleteVolume <=> v1::DeleteVolumeCommand { name, expected_epoch });
-
-impl DeleteVolume {
-    pub(super) fn apply(&self, state: &mut State) -> Result<Outcome, Refusal> {
-        let Self { ref name, expected_epoch } = *self;
-        let volume = state.volume_called(name)?;
-        if let Some(expected) = expected_epoch {
-            check_epoch(volume, expected)?;
-            publications::check_unpublished(volume)?;
-        }
-        let id = volume.id;
-        state.change_volume(id, |volume| {
-            volume.deleting = true;
-            volume.access = Access::Open;
-            volume.set_attachment(None);
-            volume.snapshots.clear();
-            (volume.reservations, volume.successor) = (None, None);
-            volume.growing_to_bytes = None;
-            volume.segments.iter_mut().for_each(|segment| segment.change = None);
-            volume.replicas_mut().for_each(|replica| replica.state = ReplicaState::Dropping);
-        });
-        state.record("volume_deleted", name, format!("volume {name} was deleted"));
-        Ok(Outcome::Volume(id))
-    }
-}
-
-/// Deletes a volume, unless it is published, attached for clients, or has snapshots.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct DeleteUnused {
-    /// The volume.
-    pub volume: VolumeId,
-}
-
-amendment_codec!(DeleteUnused <=> stored::DeleteUnused {  });
-
-impl DeleteUnused {
-    pub(super) fn apply(&self, state: &mut State) -> Result<(), Refusal> {
-        let volume = state.living(self.volume)?;
-        let name = volume.name.clone();
-        publications::check_unpublished(volume)?;
-        if let Some(attachment) = volume.serving() {
-            return Err(Refusal::Attached(name, attachment.gateway.clone()));
-        }
-        if !volume.snapshots.is_empty() {
-            return Err(Refusal::HasSnapshots(name));
-        }
-        DeleteVolume { name, expected_epoch: None }.apply(state).map(drop)
+        })
     }
 }
 
@@ -198,6 +149,7 @@ impl RenameVolume {
         let Self { volume: id, ref name, expected_epoch } = *self;
         let (volume, former) = state.living(id).map(|volume| (volume, volume.name.clone()))?;
         check_epoch(volume, expected_epoch)?;
+        volume.check_open_to_clients()?;
         rules::check_volume_name(name)?;
         if state.volume_named(name).is_some() {
             return Err(Refusal::VolumeExists(name.clone()));
@@ -255,6 +207,7 @@ impl ResizeVolume {
     pub(super) fn apply(&self, state: &mut State) -> Result<Outcome, Refusal> {
         let Self { ref name, size_bytes, ref candidates } = *self;
         let volume = state.volume_called(name)?;
+        volume.check_not_retained()?;
         rules::check_size(size_bytes, volume.segment_bytes)?;
         check_growth(volume, size_bytes)?;
         let (id, replicas) = (volume.id, volume.settings.replicas);

@@ -5,7 +5,8 @@
 
 use crate::commands::SegmentChange;
 use crate::segment::{Replica, Segment};
-use crate::volume::Volume;
+use crate::state::State;
+use crate::volume::{Snapshot, Volume};
 use quoin_types::{NodeId, ReplicaId, SegmentId};
 use std::collections::BTreeMap;
 
@@ -85,4 +86,45 @@ pub fn overfilled(
         add.iter().for_each(|node| *needs.entry(*node).or_default() += bytes);
     }
     needs.into_iter().find(|(node, bytes)| *bytes > free_bytes(*node))
+}
+
+/// The most that a rollback to a snapshot adds.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub struct Growth {
+    /// To one copy of the whole volume.
+    pub bytes: u64,
+    /// To each node.
+    pub on: BTreeMap<NodeId, u64>,
+}
+
+/// Bounds what a rollback writes. The managers do not know what has changed since the snapshot, but no more can be
+/// written than the snapshot has data, and that is within the copies of its volume and of its sources.
+pub fn rollback_growth(state: &State, sizes: &Sizes<'_>, volume: &Volume, to: &Snapshot) -> Growth {
+    let sources = state.sources(to.source).filter_map(|source| state.snapshot_of(&source));
+    let inherited = sources.flat_map(|(volume, snapshot)| parts(sizes, volume, snapshot)).map(|part| part.2);
+    let inherited = inherited.fold(0, u64::saturating_add);
+    // The lengths of the parts, and their own data.
+    let (mut all, mut on) = ((0, 0), BTreeMap::<NodeId, (u64, u64)>::new());
+    for (segment, length, own) in parts(sizes, volume, to) {
+        let add = |sum: &mut (u64, u64)| *sum = (sum.0 + length, sum.1 + own);
+        add(&mut all);
+        segment.members().for_each(|(replica, _)| add(on.entry(replica.node).or_default()));
+    }
+    let bound = |(length, own): (u64, u64)| length.min(own.saturating_add(inherited));
+    Growth { bytes: bound(all), on: on.into_iter().map(|(node, sum)| (node, bound(sum))).collect() }
+}
+
+/// Each segment of a snapshot, with its length and the most data that it can have of its own.
+fn parts<'a>(
+    sizes: &'a Sizes<'_>,
+    volume: &'a Volume,
+    snapshot: &'a Snapshot,
+) -> impl Iterator<Item = (&'a Segment, u64, u64)> {
+    volume.segments_at().map(move |(at, segment)| {
+        let before = u64::from(at.index) * volume.segment_bytes;
+        let length = snapshot.size_bytes.saturating_sub(before).min(volume.segment_bytes);
+        let id = SegmentId { volume: volume.id, index: at.index };
+        let reported = segment.voters().filter_map(|voter| sizes.of(id, voter)).max();
+        (segment, length, reported.map_or(length, |bytes| bytes.min(length)))
+    })
 }

@@ -133,6 +133,7 @@ fn snapshots(volume: &Volume, described: Option<&v1::Volume>, members: &[Vec<Fou
                 known.filter(|known| known.epoch > 0).map_or(volume.epoch, |known| Epoch(known.epoch)),
             ),
             size_bytes,
+            ..Snapshot::default()
         })
     });
     let mut kept: Vec<Snapshot> = kept.collect();

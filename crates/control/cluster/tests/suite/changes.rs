@@ -32,7 +32,13 @@ fn attached(replicas: u32, min_replicas: Option<u32>) -> State {
 fn attach(state: &mut State) {
     let expected_epoch = volume(state).epoch;
     let (gateway, instance) = (GatewayId("gw".to_owned()), InstanceId([1; 16]));
-    let command = Command::Attach(Attach { volume: "v".to_owned(), gateway, instance, expected_epoch });
+    let command = Command::Attach(Attach {
+        volume: "v".to_owned(),
+        gateway,
+        instance,
+        expected_epoch,
+        knows_sources: false,
+    });
     apply(state, &command).unwrap();
 }
 

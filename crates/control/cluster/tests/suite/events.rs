@@ -50,10 +50,17 @@ fn a_loss_that_a_steward_finds_is_still_known_when_clients_return() {
             gateway: gateway.clone(),
             instance,
             expected_epoch: Epoch(0),
+            knows_sources: false,
         }),
         Command::MarkLossy(MarkLossy { volume, epoch: Epoch(1) }),
         Command::MarkLossy(MarkLossy { volume, epoch: Epoch(1) }),
-        Command::Attach(Attach { volume: "v".to_owned(), gateway, instance, expected_epoch: Epoch(1) }),
+        Command::Attach(Attach {
+            volume: "v".to_owned(),
+            gateway,
+            instance,
+            expected_epoch: Epoch(1),
+            knows_sources: false,
+        }),
     ];
     for command in commands {
         apply(&mut state, &command).unwrap();
@@ -71,8 +78,17 @@ fn a_lost_node_is_told_of_once_and_not_for_each_copy() {
     settle(&mut state);
     let (volume, gateway) = (VolumeId(1), GatewayId("gw".to_owned()));
     let (instance, expected_epoch) = (InstanceId([1; 16]), Epoch(0));
-    apply(&mut state, &Command::Attach(Attach { volume: "v".to_owned(), gateway, instance, expected_epoch }))
-        .unwrap();
+    apply(
+        &mut state,
+        &Command::Attach(Attach {
+            volume: "v".to_owned(),
+            gateway,
+            instance,
+            expected_epoch,
+            knows_sources: false,
+        }),
+    )
+    .unwrap();
     let gone = gone_or_back(&state, 3);
     apply(&mut state, &gone).unwrap();
     let epoch = Epoch(1);
@@ -141,7 +157,8 @@ fn snapshots_are_recorded_once_all_managers_do_that() {
             size_bytes: None,
         };
         let commands: [Command; 5] = [
-            Attach { volume: volume(), gateway, instance, expected_epoch: Epoch(0) }.into(),
+            Attach { volume: volume(), gateway, instance, expected_epoch: Epoch(0), knows_sources: false }
+                .into(),
             BeginSnapshot { volume: volume(), name: name() }.into(),
             commit.clone().into(),
             commit.into(),

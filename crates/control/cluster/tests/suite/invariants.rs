@@ -295,6 +295,7 @@ fn a_refused_command_can_be_repeated() {
         gateway: GatewayId("gw".to_owned()),
         instance: quoin_types::InstanceId([1; 16]),
         expected_epoch: Epoch::ZERO,
+        knows_sources: false,
     });
     assert!(apply(&mut state, &attach).is_err());
     assert!(apply(&mut state, &attach).is_err());

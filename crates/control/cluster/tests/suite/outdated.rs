@@ -29,7 +29,13 @@ fn shrunk() -> State {
     let (gateway, instance) = (GatewayId("gw-a".to_owned()), InstanceId([1; 16]));
     apply(
         &mut state,
-        &Command::Attach(Attach { volume: "a".to_owned(), gateway, instance, expected_epoch: Epoch::ZERO }),
+        &Command::Attach(Attach {
+            volume: "a".to_owned(),
+            gateway,
+            instance,
+            expected_epoch: Epoch::ZERO,
+            knows_sources: false,
+        }),
     )
     .unwrap();
     let gone = gone_or_back(&state, 1);

@@ -427,6 +427,7 @@ fn a_volume_that_continues_with_one_of_two_copies_gets_another_one() {
         gateway,
         instance: InstanceId([1; 16]),
         expected_epoch: Epoch(0),
+        knows_sources: false,
     });
     apply(&mut state, &attach).unwrap();
     lose(&mut state, &[2]);
@@ -509,8 +510,17 @@ fn finish(state: &mut State, removed: &[ReplicaId]) {
     let volume = VolumeId(1);
     let (gateway, instance) = (GatewayId("gw".to_owned()), InstanceId([1; 16]));
     let expected_epoch = state.volumes()[&volume].epoch;
-    apply(state, &Command::Attach(Attach { volume: "v".to_owned(), gateway, instance, expected_epoch }))
-        .unwrap();
+    apply(
+        state,
+        &Command::Attach(Attach {
+            volume: "v".to_owned(),
+            gateway,
+            instance,
+            expected_epoch,
+            knows_sources: false,
+        }),
+    )
+    .unwrap();
     let epoch = state.volumes()[&volume].epoch;
     let changing = |state: &State| -> Vec<SegmentAt> {
         let segments = state.volumes()[&volume].segments_at();

@@ -33,6 +33,7 @@ fn attach(state: &mut State, gateway: &str, expected: u64) -> Result<Outcome, Re
             gateway,
             instance,
             expected_epoch: Epoch(expected),
+            knows_sources: false,
         }),
     )
 }
@@ -85,7 +86,13 @@ fn a_run_ends_when_another_gateway_serves_the_volume_or_writes_are_lost() {
         let expected_epoch = Epoch(expected);
         apply(
             state,
-            &Command::AssignSteward(AssignSteward { volume: id, gateway, instance, expected_epoch }),
+            &Command::AssignSteward(AssignSteward {
+                volume: id,
+                gateway,
+                instance,
+                expected_epoch,
+                knows_sources: false,
+            }),
         )
         .unwrap();
     };

@@ -34,7 +34,13 @@ fn attach(state: &mut State) -> Result<Outcome, Refusal> {
     let (expected_epoch, instance) = (volume(state).epoch, InstanceId([1; 16]));
     apply(
         state,
-        &Command::Attach(Attach { volume: "v".to_owned(), gateway: gateway(), instance, expected_epoch }),
+        &Command::Attach(Attach {
+            volume: "v".to_owned(),
+            gateway: gateway(),
+            instance,
+            expected_epoch,
+            knows_sources: false,
+        }),
     )
 }
 
@@ -43,7 +49,13 @@ fn assign(state: &mut State) -> Result<Outcome, Refusal> {
     let volume = VolumeId(1);
     apply(
         state,
-        &Command::AssignSteward(AssignSteward { volume, gateway: gateway(), instance, expected_epoch }),
+        &Command::AssignSteward(AssignSteward {
+            volume,
+            gateway: gateway(),
+            instance,
+            expected_epoch,
+            knows_sources: false,
+        }),
     )
 }
 
@@ -129,6 +141,7 @@ fn a_steward_yields_to_everyone_and_takes_from_nobody() {
         gateway: gateway(),
         instance: InstanceId([2; 16]),
         expected_epoch: Epoch(2),
+        knows_sources: false,
     });
     assert!(matches!(apply(&mut state, &late), Err(Refusal::AttachedMeanwhile(_))));
 }

@@ -240,6 +240,7 @@ fn attach(leader: &mut Leader, gateway: &GatewayId, second: u32) {
         gateway: gateway.clone(),
         instance: InstanceId([1; 16]),
         expected_epoch: Epoch::ZERO,
+        knows_sources: false,
     });
     apply(&mut leader.state, &attach).unwrap();
 }

@@ -88,7 +88,13 @@ impl Leader {
         let id = self.volume().id;
         advance(&mut self.live, second).attaching(id, gateway(name));
         let (gateway, instance, expected_epoch) = (gateway(name), process(number), self.volume().epoch);
-        self.apply(&Command::Attach(Attach { volume: "v".to_owned(), gateway, instance, expected_epoch }));
+        self.apply(&Command::Attach(Attach {
+            volume: "v".to_owned(),
+            gateway,
+            instance,
+            expected_epoch,
+            knows_sources: false,
+        }));
     }
 
     fn detach(&mut self, name: &str, clean: bool) {

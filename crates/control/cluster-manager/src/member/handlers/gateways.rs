@@ -6,7 +6,7 @@ use super::{Context, Next, Refused, Step, Trigger, Until, iscsi, other_request};
 use crate::live::{Claim, GatewayClaimant, InUse};
 use crate::view;
 use quoin_api::v1;
-use quoin_cluster::commands::{Attach, Detach, MarkLossy, check_admitted};
+use quoin_cluster::commands::{Attach, Detach, MarkLossy, check_admitted, check_knows_sources};
 use quoin_cluster::rules::check_member_name;
 use quoin_cluster::{Feature, Outcome, Previous, Refusal, State, Volume};
 use quoin_types::{Epoch, GatewayId, InstanceId, VolumeId};
@@ -68,7 +68,12 @@ fn may_attach(request: &v1::AttachRequest, cx: &mut Context<'_>) -> Next<v1::Att
     {
         return Ok(step);
     }
+    // A rollback admits clients again within seconds.
+    if volume.rollback.is_some() && cx.has_time_for(TIME_TO_ATTACH) {
+        return Ok(Step::Wait(Until::RolledBack));
+    }
     check_admitted(volume, &gateway)?;
+    check_knows_sources(volume, &gateway, request.knows_sources)?;
     if volume.access.publication().is_some_and(|known| known.read_only) && !request.knows_publications {
         let message =
             format!("gateway {gateway} runs an older version, which cannot keep a volume read-only");
@@ -88,6 +93,7 @@ fn may_attach(request: &v1::AttachRequest, cx: &mut Context<'_>) -> Next<v1::Att
                 gateway,
                 instance: instance_id(&request.instance)?,
                 expected_epoch: volume.epoch,
+                knows_sources: request.knows_sources && cx.state.supports(Feature::Sources),
             }))
         }
     }

@@ -4,8 +4,8 @@ use super::{Context, Refused, Step, TIME_TO_ANSWER, Trigger, Until, other_reques
 use crate::live::InUse;
 use crate::view::cluster_id;
 use quoin_api::v1;
-use quoin_cluster::{Node, Outcome, State, Volume};
-use quoin_types::{InstanceId, NodeId, VolumeId};
+use quoin_cluster::{Node, Outcome, Refusal, Snapshot, State, Volume};
+use quoin_types::{InstanceId, NodeId, SnapshotId, VolumeId};
 
 /// The volume that a request refers to, unless it is deleted or belongs to another cluster.
 pub(crate) fn referred_to<'a>(
@@ -13,6 +13,43 @@ pub(crate) fn referred_to<'a>(
     volume: Option<&v1::VolumeRef>,
 ) -> Result<&'a Volume, Refused> {
     Ok(state.living(id_of(state, volume)?)?)
+}
+
+/// The volume of the snapshot that a request refers to.
+pub(super) fn owner_of<'a>(state: &'a State, snapshot: &v1::SnapshotRef) -> Result<&'a Volume, Refused> {
+    match &snapshot.volume {
+        Some(volume) => referred_to(state, Some(volume)),
+        None => Ok(state.volume_called(&snapshot.volume_name)?),
+    }
+}
+
+/// The snapshot that a request refers to, even if it is hidden.
+pub(super) fn snapshot_referred_to<'a>(
+    state: &'a State,
+    wanted: Option<&v1::SnapshotRef>,
+) -> Result<(&'a Volume, &'a Snapshot), Refused> {
+    let wanted = wanted.ok_or_else(|| Refused::invalid("the request names no snapshot"))?;
+    let volume = owner_of(state, wanted)?;
+    let (found, name) = match wanted.id {
+        0 => (volume.snapshot_named(&wanted.name), wanted.name.escape_debug().to_string()),
+        id => (volume.snapshot(SnapshotId(id)), id.to_string()),
+    };
+    Ok((volume, found.ok_or_else(|| Refusal::SnapshotUnknown { volume: volume.name.clone(), name })?))
+}
+
+/// Like [`snapshot_referred_to`], for a snapshot that is not deleted.
+pub(super) fn visible_snapshot<'a>(
+    state: &'a State,
+    wanted: Option<&v1::SnapshotRef>,
+) -> Result<(&'a Volume, &'a Snapshot), Refused> {
+    let (volume, snapshot) = snapshot_referred_to(state, wanted)?;
+    if snapshot.hidden {
+        let message = format!("snapshot `{}` of volume `{}` was deleted", snapshot.name, volume.name);
+        let hint =
+            "it is only kept for what already needs it; `quoin snapshot list` shows those that can be used";
+        return Err(Refused::not_found("snapshot_unknown", message, hint));
+    }
+    Ok((volume, snapshot))
 }
 
 pub(super) fn id_of(state: &State, volume: Option<&v1::VolumeRef>) -> Result<VolumeId, Refused> {

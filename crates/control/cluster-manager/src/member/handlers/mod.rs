@@ -1,6 +1,7 @@
 //! The handlers of requests, by subject. `super::step` explains how they work.
 
 pub(super) mod changes;
+pub(super) mod clones;
 pub(super) mod gateway_admin;
 pub(super) mod gateways;
 pub(super) mod iscsi;
@@ -11,6 +12,7 @@ pub(super) mod node_admin;
 pub(super) mod nodes;
 pub(super) mod publications;
 pub(super) mod quotas;
+pub(super) mod rollback;
 pub(super) mod salvage;
 pub(super) mod snapshots;
 pub(super) mod status;

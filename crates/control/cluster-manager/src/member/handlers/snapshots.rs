@@ -1,12 +1,13 @@
 //! Operators' requests about snapshots.
 
+use super::lookup::snapshot_referred_to;
 use super::{Context, Next, Refused, Step, TIME_TO_ANSWER, Trigger, Until, other_request};
 use crate::lists;
 use quoin_api::v1;
 use quoin_cluster::codec::Codec;
-use quoin_cluster::commands::{BeginSnapshot, DeleteSnapshot};
+use quoin_cluster::commands::{BeginSnapshot, DeleteSnapshot, HoldSnapshot};
 use quoin_cluster::planner::capacity::snapshots_with_another;
-use quoin_cluster::{Outcome, Refusal, RefusalKind, SnapshotState};
+use quoin_cluster::{Feature, Outcome, Refusal, RefusalKind, SnapshotState, Volume};
 use quoin_types::SnapshotId;
 
 /// Answered when the snapshot is ready. If the caller does not want to wait or time runs out, the answer says how far
@@ -16,7 +17,10 @@ pub(crate) fn create(request: &v1::CreateSnapshotRequest, cx: &Context<'_>) -> N
         Trigger::Applied(result) => snapshot_of(result?)?,
         Trigger::Recheck(Until::Taken(id)) => id,
         Trigger::Arrived | Trigger::Current | Trigger::Recheck(_) => {
-            check_memory(request, cx)?;
+            let volume = cx.state.volume_named(&request.volume);
+            if let Some(volume) = volume.filter(|volume| volume.snapshot_named(&request.name).is_none()) {
+                check_memory(volume, cx)?;
+            }
             let (volume, name) = (request.volume.clone(), request.name.clone());
             return Ok(Step::propose(BeginSnapshot { volume, name }));
         }
@@ -31,11 +35,7 @@ pub(crate) fn create(request: &v1::CreateSnapshotRequest, cx: &Context<'_>) -> N
 }
 
 /// Every snapshot takes memory for each copy of each segment, even if nothing is written afterwards.
-fn check_memory(request: &v1::CreateSnapshotRequest, cx: &Context<'_>) -> Result<(), Refused> {
-    let volume = cx.state.volume_named(&request.volume);
-    let Some(volume) = volume.filter(|volume| volume.snapshot_named(&request.name).is_none()) else {
-        return Ok(());
-    };
+pub(super) fn check_memory(volume: &Volume, cx: &Context<'_>) -> Result<(), Refused> {
     for node in cx.state.outline(volume).nodes.iter().filter_map(|node| cx.state.nodes().get(node)) {
         if let Some(limit) = cx.live.node_report(node).and_then(|report| report.replica_limit.as_ref())
             && snapshots_with_another(cx.state, node.id, volume) > limit.snapshots_max
@@ -57,6 +57,26 @@ fn check_memory(request: &v1::CreateSnapshotRequest, cx: &Context<'_>) -> Result
 pub(crate) fn delete(request: &v1::DeleteSnapshotRequest, cx: &Context<'_>) -> Next<v1::DeleteSnapshotReply> {
     let command = DeleteSnapshot { volume: request.volume.clone(), name: request.name.clone() };
     cx.propose(command, |outcome, _| snapshot_of(outcome).map(|_| v1::DeleteSnapshotReply {}))
+}
+
+pub(crate) fn hold(request: &v1::HoldSnapshotRequest, cx: &mut Context<'_>) -> Next<v1::HoldSnapshotReply> {
+    let plan = |cx: &mut Context<'_>| {
+        cx.require(Feature::Sources.since())?;
+        match snapshot_referred_to(cx.state, request.snapshot.as_ref()) {
+            Err(refused) if request.release && refused.kind == RefusalKind::NotFound => {
+                Ok(Step::Answer(v1::HoldSnapshotReply::default()))
+            }
+            Err(refused) => Err(refused),
+            Ok((volume, snapshot)) => {
+                let (hold, release) = (request.hold.clone(), request.release);
+                Ok(Step::propose(HoldSnapshot { volume: volume.id, snapshot: snapshot.id, hold, release }))
+            }
+        }
+    };
+    cx.change(plan, |_, cx| {
+        let found = snapshot_referred_to(cx.state, request.snapshot.as_ref()).ok();
+        Ok(v1::HoldSnapshotReply { snapshot: found.map(|(_, snapshot)| snapshot.to_message()) })
+    })
 }
 
 pub(crate) fn list(request: &v1::ListSnapshotsRequest, cx: &Context<'_>) -> Next<v1::ListSnapshotsReply> {

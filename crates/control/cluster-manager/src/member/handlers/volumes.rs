@@ -11,10 +11,10 @@ use crate::{capacity, excluded, lists};
 use quoin_api::v1;
 use quoin_cluster::codec::Codec;
 use quoin_cluster::commands::{
-    CreateVolume, DeleteUnused, DeleteVolume, Detach, ModifyVolume, RenameVolume, ResizeVolume,
-    check_unpublished,
+    CreateVolume, DeleteUnused, DeleteVolume, Detach, ModifyVolume, RenameVolume, ResizeVolume, RetainUnused,
+    RetainVolume, check_unpublished,
 };
-use quoin_cluster::{Candidate, Command, HasSettings, Outcome, VolumeStage, rules};
+use quoin_cluster::{Candidate, Command, Feature, HasSettings, Outcome, VolumeSettings, VolumeStage, rules};
 use quoin_types::VolumeId;
 use quoin_types::limits::SEGMENT_BYTES_DEFAULT;
 use std::time::Duration;
@@ -48,23 +48,34 @@ pub(crate) fn capacity(request: &v1::GetCapacityRequest, cx: &Context<'_>) -> Ne
 }
 
 pub(crate) fn create(request: &v1::CreateVolumeRequest, cx: &Context<'_>) -> Next<v1::Volume> {
-    let mut settings = request.settings().map_err(|_| Refused::invalid("a setting has an unknown value"))?;
-    settings.replicas = replicas_or_default(settings.replicas);
+    let settings = settings_of(request)?;
     match cx.trigger.clone() {
         Trigger::Applied(Err(refusal)) => Err(excluded::explain(&cx.view(), refusal, &settings.placement)),
         Trigger::Applied(Ok(outcome)) => until_created(volume_of(outcome)?, cx),
         Trigger::Recheck(Until::Created(id)) => until_created(id, cx),
         Trigger::Arrived | Trigger::Current | Trigger::Recheck(_) => {
-            settings.check()?;
-            let Some(candidates) = candidates(settings.replicas, cx)? else {
-                return Ok(Step::Wait(Until::Decidable));
-            };
-            let v1::CreateVolumeRequest { size_bytes, segment_bytes, guarded, .. } = *request;
-            let segment_bytes = if segment_bytes == 0 { SEGMENT_BYTES_DEFAULT } else { segment_bytes };
-            let name = request.name.clone();
-            Ok(Step::propose(CreateVolume { name, size_bytes, segment_bytes, settings, guarded, candidates }))
+            Ok(plan_creation(request, cx)?.map_or(Step::Wait(Until::Decidable), Step::propose))
         }
     }
+}
+
+pub(super) fn settings_of(request: &v1::CreateVolumeRequest) -> Result<VolumeSettings, Refused> {
+    let settings = request.settings().map_err(|_| Refused::invalid("a setting has an unknown value"))?;
+    Ok(VolumeSettings { replicas: replicas_or_default(settings.replicas), ..settings })
+}
+
+/// The command for a new volume; `None` while it is worth waiting to learn more about the nodes.
+pub(super) fn plan_creation(
+    request: &v1::CreateVolumeRequest,
+    cx: &Context<'_>,
+) -> Result<Option<CreateVolume>, Refused> {
+    let settings = settings_of(request)?;
+    settings.check()?;
+    let Some(candidates) = candidates(settings.replicas, cx)? else { return Ok(None) };
+    let v1::CreateVolumeRequest { size_bytes, segment_bytes, guarded, .. } = *request;
+    let segment_bytes = if segment_bytes == 0 { SEGMENT_BYTES_DEFAULT } else { segment_bytes };
+    let name = request.name.clone();
+    Ok(Some(CreateVolume { name, size_bytes, segment_bytes, settings, guarded, candidates }))
 }
 
 pub(crate) fn modify(request: &v1::ModifyVolumeRequest, cx: &Context<'_>) -> Next<v1::Volume> {
@@ -141,22 +152,46 @@ pub(crate) fn resize(request: &v1::ResizeVolumeRequest, cx: &Context<'_>) -> Nex
 }
 
 pub(crate) fn delete(request: &v1::DeleteVolumeRequest, cx: &mut Context<'_>) -> Next<v1::DeleteVolumeReply> {
-    let (name, deleted) = (request.name.clone(), |_: Outcome, _: &Context<'_>| Ok(v1::DeleteVolumeReply {}));
+    delete_with(request, false, cx)
+}
+
+pub(crate) fn retain(request: &v1::RetainVolumeRequest, cx: &mut Context<'_>) -> Next<v1::DeleteVolumeReply> {
+    cx.require(Feature::Sources.since())?;
+    let request = request.delete.as_ref().ok_or_else(|| Refused::invalid("the request names no volume"))?;
+    delete_with(request, true, cx)
+}
+
+fn delete_with(
+    request: &v1::DeleteVolumeRequest,
+    keeps_snapshots: bool,
+    cx: &mut Context<'_>,
+) -> Next<v1::DeleteVolumeReply> {
+    let deleted = |_: Outcome, _: &Context<'_>| Ok(v1::DeleteVolumeReply {});
     if request.unused.is_some() {
-        return cx.propose(DeleteUnused { volume: id_of(cx.state, request.unused.as_ref())? }, deleted);
+        let volume = id_of(cx.state, request.unused.as_ref())?;
+        let command: Command =
+            if keeps_snapshots { RetainUnused { volume }.into() } else { DeleteUnused { volume }.into() };
+        return cx.propose(command, deleted);
     }
+    let command = |expected_epoch| -> Command {
+        let name = request.name.clone();
+        match keeps_snapshots {
+            true => RetainVolume { name, expected_epoch }.into(),
+            false => DeleteVolume { name, expected_epoch }.into(),
+        }
+    };
     if request.force {
-        return cx.propose(DeleteVolume { name, expected_epoch: None }, deleted);
+        return cx.propose(command(None), deleted);
     }
     // It is never planned again, because the name may belong to another volume by then.
     if let Trigger::Applied(Err(refusal)) = &cx.trigger {
         return Err(refusal.clone().into());
     }
     let plan = |cx: &mut Context<'_>| {
-        let volume = cx.state.volume_called(&name)?;
+        let volume = cx.state.volume_called(&request.name)?;
         check_unpublished(volume)?;
         let wait = until_unused(volume, "disconnect its clients first, or delete it with --force", cx)?;
-        Ok(wait.unwrap_or(Step::propose(DeleteVolume { name, expected_epoch: Some(volume.epoch) })))
+        Ok(wait.unwrap_or(Step::Propose(command(Some(volume.epoch)))))
     };
     cx.change(plan, deleted)
 }
@@ -184,7 +219,7 @@ pub(super) fn candidates(replicas: u32, cx: &Context<'_>) -> Result<Option<Vec<C
     Err(Refused::precondition("nodes_unknown", message, "try again in a few seconds"))
 }
 
-fn until_created(id: VolumeId, cx: &Context<'_>) -> Next<v1::Volume> {
+pub(super) fn until_created(id: VolumeId, cx: &Context<'_>) -> Next<v1::Volume> {
     let creating = cx.state.volumes().get(&id).is_some_and(|volume| volume.stage() == VolumeStage::Creating);
     wait_or_show(id, creating, Until::Created(id), cx)
 }

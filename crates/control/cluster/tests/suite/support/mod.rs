@@ -126,7 +126,13 @@ fn attachments() -> impl Strategy<Value = Command> {
     let epoch = || (0..4_u64).prop_map(Epoch);
     let attach =
         (name(), gateway(), 0..3_u8, epoch()).prop_map(|(volume, gateway, instance, expected_epoch)| {
-            Command::Attach(Attach { volume, gateway, instance: InstanceId([instance; 16]), expected_epoch })
+            Command::Attach(Attach {
+                volume,
+                gateway,
+                instance: InstanceId([instance; 16]),
+                expected_epoch,
+                knows_sources: false,
+            })
         });
     let detach = (name(), gateway(), epoch(), any::<bool>()).prop_map(|(volume, gateway, epoch, clean)| {
         Command::Detach(Detach { volume, gateway, epoch, clean })
@@ -269,12 +275,20 @@ impl Fitting {
                 Command::DeleteSnapshot(DeleteSnapshot { volume: volume.name.clone(), name })
             }
             _ if self.node.is_multiple_of(7) => Command::MarkLossy(MarkLossy { volume: id, epoch }),
-            _ if self.node.is_multiple_of(2) => {
-                Command::Attach(Attach { volume: name, gateway, instance, expected_epoch: epoch })
-            }
-            _ => {
-                Command::AssignSteward(AssignSteward { volume: id, gateway, instance, expected_epoch: epoch })
-            }
+            _ if self.node.is_multiple_of(2) => Command::Attach(Attach {
+                volume: name,
+                gateway,
+                instance,
+                expected_epoch: epoch,
+                knows_sources: false,
+            }),
+            _ => Command::AssignSteward(AssignSteward {
+                volume: id,
+                gateway,
+                instance,
+                expected_epoch: epoch,
+                knows_sources: false,
+            }),
         }
     }
 

@@ -1,0 +1,68 @@
+//! What people are told about a volume's source, and about the volumes that need its snapshots.
+
+use crate::view::View;
+use quoin_api::v1;
+use quoin_cluster::{Segment, Source, Volume};
+
+/// How many of a snapshot's dependents are named.
+const DEPENDENTS_MAX: usize = 16;
+
+impl View<'_> {
+    /// Adds what only the managers' answers say about sources.
+    pub(crate) fn fill_lineage(&self, message: &mut v1::Volume, volume: &Volume) {
+        for snapshot in &volume.snapshots {
+            let dependents = self.state.dependents(snapshot.id).take(DEPENDENTS_MAX);
+            let named =
+                dependents.map(|other| v1::Dependent { snapshot: snapshot.id.0, volume: other.name.clone() });
+            message.dependents.extend(named);
+        }
+        let Some(source) = volume.source else { return };
+        message.source_name = self.source_name(&source).unwrap_or_default();
+        message.source_trouble = self.source_trouble(volume).unwrap_or_default();
+        message.fill = volume.is_filling().then(|| self.fill(volume));
+    }
+
+    /// `VOLUME@SNAPSHOT`, unless that is gone.
+    fn source_name(&self, source: &Source) -> Option<String> {
+        let (volume, snapshot) = self.state.snapshot_of(source)?;
+        Some(format!("{}@{}", volume.name, snapshot.name))
+    }
+
+    fn fill(&self, volume: &Volume) -> v1::Fill {
+        match self.live.current_report(volume).and_then(|report| report.fill_of(volume)) {
+            Some(report) => v1::Fill {
+                done_bytes: report.done_bytes.min(report.total_bytes),
+                total_bytes: report.total_bytes,
+                detail: report.detail.clone(),
+            },
+            None if volume.attachment.is_some() => v1::Fill::default(),
+            None => v1::Fill { detail: "it waits for a gateway".to_owned(), ..v1::Fill::default() },
+        }
+    }
+
+    /// Why some of what a volume inherits cannot be read, in words; `None` if all of it can.
+    pub(crate) fn source_trouble(&self, volume: &Volume) -> Option<String> {
+        if !self.state.is_whole(volume.source) {
+            return Some(format!(
+                "its source is lost, at least in part; `quoin volume set {} --forget-source` continues without it",
+                volume.name
+            ));
+        }
+        // N7: one copy is enough, even if its segment has no majority.
+        let is_away = |segment: &Segment| !segment.members().any(|(replica, _)| self.state.is_there(replica));
+        self.state.sources(volume.source).find_map(|source| {
+            let (from, _) = self.state.snapshot_of(&source).filter(|(from, _)| from.id != volume.id)?;
+            let is_online = |node| self.state.nodes().get(node).is_some_and(|node| node.health.is_online());
+            let outline = self.state.outline(from);
+            if !outline.is_wiped && outline.nodes.iter().all(is_online) {
+                return None;
+            }
+            let needed = source.size_bytes.div_ceil(from.segment_bytes) as usize;
+            let name =
+                self.source_name(&source).filter(|_| from.segments.iter().take(needed).any(is_away))?;
+            Some(format!(
+                "no copy of a part of its source {name} is online: what is inherited from there has to wait"
+            ))
+        })
+    }
+}

@@ -1,0 +1,156 @@
+//! Requests to clone a volume or a snapshot, and to free a clone from its source.
+
+use super::lookup::{
+    changed_volume, id_of, owner_of, referred_to, until_unused, visible_snapshot, volume_of,
+};
+use super::snapshots::check_memory;
+use super::volumes::{plan_creation, settings_of, until_created};
+use super::{Context, Next, Refused, Step, Trigger, Until};
+use crate::duties::is_hopeless;
+use crate::excluded;
+use quoin_api::v1;
+use quoin_cluster::codec::Codec;
+use quoin_cluster::commands::{BeginCloneSnapshot, CloneVolume, Flatten, ForgetSource, check_clone};
+use quoin_cluster::{Feature, Node, Outcome, Refusal, Snapshot, SnapshotState, Volume};
+use quoin_types::SnapshotId;
+
+/// A clone of a volume takes two commands: one for a hidden snapshot, and one for the clone. Only the second has the
+/// request's id.
+pub(crate) fn create(request: &v1::CloneVolumeRequest, cx: &mut Context<'_>) -> Next<v1::Volume> {
+    let (Some(wanted), Some(from)) = (&request.volume, &request.from) else {
+        return Err(Refused::invalid("the request names no volume, or no source"));
+    };
+    let placement = settings_of(wanted)?.placement;
+    let explain = |refusal: Refusal, cx: &Context<'_>| excluded::explain(&cx.view(), refusal, &placement);
+    match cx.trigger.clone() {
+        Trigger::Arrived => return Ok(Step::Read),
+        Trigger::Applied(Err(refusal)) => return Err(explain(refusal, cx)),
+        Trigger::Applied(Ok(Outcome::Snapshot(_))) => cx.hurry = true,
+        Trigger::Applied(Ok(outcome)) => return until_created(volume_of(outcome)?, cx),
+        Trigger::Recheck(Until::Created(id)) => return until_created(id, cx),
+        Trigger::Current | Trigger::Recheck(_) => {}
+    }
+    check_upgraded(cx)?;
+    let (volume, snapshot) = if from.id == 0 && from.name.is_empty() {
+        let volume = owner_of(cx.state, from)?;
+        (volume, volume.snapshots.iter().find(|snapshot| snapshot.for_clone == Some(cx.request_id)))
+    } else {
+        visible_snapshot(cx.state, Some(from)).map(|(volume, snapshot)| (volume, Some(snapshot)))?
+    };
+    let size_bytes = snapshot.map_or(volume.size_bytes, |snapshot| snapshot.size_bytes);
+    let Some(create) = plan_creation(&with_defaults(wanted, volume, size_bytes), cx)? else {
+        return Ok(Step::Wait(Until::Decidable));
+    };
+    match snapshot {
+        Some(taking) if taking.hidden && taking.state == SnapshotState::Taking => {
+            has_gateway(volume, cx)?;
+            Ok(Step::Wait(Until::Taken(taking.id)))
+        }
+        Some(snapshot) => Ok(Step::propose(CloneVolume {
+            create,
+            from: volume.id,
+            snapshot: snapshot.id,
+            flatten: request.flatten,
+        })),
+        None => {
+            // No snapshot is taken for a clone that would be refused.
+            let (name, source) = ("(new)".to_owned(), volume.source);
+            check_clone(
+                cx.state,
+                volume,
+                &Snapshot { name, size_bytes, source, ..Snapshot::default() },
+                create.size_bytes,
+            )?;
+            create.check(cx.state).map_err(|refusal| explain(refusal, cx))?;
+            check_memory(volume, cx)?;
+            if !has_gateway(volume, cx)? {
+                return Ok(Step::Wait(Until::Decidable));
+            }
+            Ok(Step::ProposeAlso(BeginCloneSnapshot { volume: volume.id, request_id: cx.request_id }.into()))
+        }
+    }
+}
+
+/// What a request leaves open is as in the source.
+fn with_defaults(
+    wanted: &v1::CreateVolumeRequest,
+    from: &Volume,
+    size_bytes: u64,
+) -> v1::CreateVolumeRequest {
+    let mut wanted = wanted.clone();
+    if wanted.size_bytes == 0 {
+        wanted.size_bytes = size_bytes;
+    }
+    if wanted.replicas == 0 {
+        wanted.replicas = from.settings.replicas;
+    }
+    if wanted.durability == 0 {
+        wanted.durability = from.settings.durability.to_message();
+    }
+    wanted
+}
+
+/// Refuses unless all managers and storage nodes know sources. An older node cannot say what a volume inherits, and would
+/// leave the source out of its catalog.
+pub(super) fn check_upgraded(cx: &Context<'_>) -> Result<(), Refused> {
+    cx.require(Feature::Sources.since())?;
+    let is_older = |node: &&Node| match cx.live.node_report(node) {
+        Some(report) => !report.knows_readers,
+        // It would come back as what it was.
+        None => ["0.1.", "0.2."].iter().any(|older| node.version.starts_with(older)),
+    };
+    let older: Vec<String> =
+        cx.state.nodes().values().filter(is_older).map(|node| node.name.clone()).collect();
+    if older.is_empty() {
+        return Ok(());
+    }
+    let message = format!(
+        "not all storage nodes are upgraded; an older version runs on {}",
+        excluded::first_few(&older)
+    );
+    Err(Refused::precondition("nodes_too_old", message, "upgrade them first, or remove those that are gone"))
+}
+
+/// Refuses unless a gateway can take a snapshot of the volume now; `false` while a new leader cannot tell yet.
+pub(super) fn has_gateway(volume: &Volume, cx: &Context<'_>) -> Result<bool, Refused> {
+    let name = &volume.name;
+    if is_hopeless(cx.state, volume) {
+        let message = format!("volume `{name}` has lost the majority of its copies");
+        return Err(Refused::precondition("no_majority", message, "`quoin status` says what can be done"));
+    }
+    if let Some(attachment) = volume.serving().filter(|attachment| cx.view().is_silent(&attachment.gateway)) {
+        let message =
+            format!("volume `{name}` is attached to gateway {}, which no longer reports", attachment.gateway);
+        let hint = "bring the gateway back; if it is gone for good, run `quoin volume detach` first";
+        return Err(Refused::precondition("gateway_silent", message, hint));
+    }
+    if cx.live.online_gateways().any(|(_, gateway)| gateway.knows_sources) {
+        return Ok(true);
+    }
+    if cx.live.is_leader_new() && cx.has_time_for(super::TIME_TO_ANSWER) {
+        return Ok(false);
+    }
+    let message = "no gateway is online that is new enough for clones and rollbacks";
+    Err(Refused::precondition("no_gateway", message, "start or upgrade one: see `quoin gateway list`"))
+}
+
+pub(crate) fn flatten(request: &v1::FlattenVolumeRequest, cx: &Context<'_>) -> Next<v1::Volume> {
+    cx.propose(Flatten { volume: id_of(cx.state, request.volume.as_ref())? }, changed_volume)
+}
+
+pub(crate) fn forget_source(request: &v1::ForgetSourceRequest, cx: &mut Context<'_>) -> Next<v1::Volume> {
+    let plan = |cx: &mut Context<'_>| {
+        let (volume, snapshot) =
+            (referred_to(cx.state, request.volume.as_ref())?, SnapshotId(request.snapshot));
+        if volume.source.is_none_or(|source| source.snapshot != snapshot) {
+            return Err(Refusal::SourceChanged(volume.name.clone()).into());
+        }
+        let wait = until_unused(volume, "disconnect its clients first: what it contains will change", cx)?;
+        Ok(wait.unwrap_or(Step::propose(ForgetSource {
+            volume: volume.id,
+            snapshot,
+            expected_epoch: volume.epoch,
+        })))
+    };
+    cx.change(plan, changed_volume)
+}

@@ -1,0 +1,112 @@
+//! An operator's request to roll volumes back (rule F7). It only takes the first step; the leader's duties take the
+//! others, whether or not anybody waits.
+
+use super::clones::{check_upgraded, has_gateway};
+use super::lookup::{owner_of, snapshot_referred_to, until_unused, visible_snapshot};
+use super::snapshots::check_memory;
+use super::{Context, Next, Refused, Step, TIME_TO_ANSWER, Trigger, Until};
+use crate::view::cluster_id;
+use quoin_api::v1;
+use quoin_cluster::codec::Codec;
+use quoin_cluster::commands::{BeginRollback, RollbackTarget};
+use quoin_cluster::planner::sizes::rollback_growth;
+use quoin_cluster::{RefusalKind, Volume, rules};
+use quoin_types::NodeId;
+use std::collections::BTreeMap;
+
+pub(crate) fn roll_back(request: &v1::RollBackRequest, cx: &mut Context<'_>) -> Next<v1::RollBackReply> {
+    if request.to.len() > rules::ROLLBACK_VOLUMES_MAX {
+        return Err(Refused::invalid("at most 64 volumes can be rolled back together"));
+    }
+    match cx.trigger {
+        Trigger::Applied(Ok(_)) | Trigger::Recheck(Until::RolledBack) => until_done(request, cx),
+        _ => cx.change(|cx| plan(request, cx), |_, _| Err(super::other_request())),
+    }
+}
+
+fn plan(request: &v1::RollBackRequest, cx: &Context<'_>) -> Next<v1::RollBackReply> {
+    check_upgraded(cx)?;
+    let found = request.to.iter().map(|to| visible_snapshot(cx.state, Some(to)));
+    let found = found.collect::<Result<Vec<_>, _>>()?;
+    let targets = found.iter().map(|(volume, to)| RollbackTarget {
+        volume: volume.id,
+        snapshot: to.id,
+        expected_epoch: volume.epoch,
+    });
+    let command = BeginRollback { targets: targets.collect() };
+    command.check(cx.state)?;
+
+    let (sizes, mut needs, mut volumes) = (cx.live.copy_sizes(), BTreeMap::new(), Vec::new());
+    for (volume, to) in &found {
+        check_memory(volume, cx)?;
+        let growth = rollback_growth(cx.state, &sizes, volume, to);
+        growth.on.into_iter().for_each(|(node, bytes)| *needs.entry(node).or_default() += bytes);
+        let (to, undoable) = (Some(to.to_message()), !volume.is_rolling_back());
+        volumes.push(v1::RollbackPlan { to, space_bytes: growth.bytes, undoable, ..about(volume, cx) });
+    }
+    if !request.despite_space {
+        check_room(&needs, cx)?;
+    }
+    for (volume, _) in &found {
+        if let Some(wait) = until_unused(volume, "unmount it, and disconnect its clients first", cx)? {
+            return Ok(wait);
+        }
+        // Without a steward, the volume would admit no clients for good.
+        if !has_gateway(volume, cx)? {
+            return Ok(Step::Wait(Until::Decidable));
+        }
+    }
+    if request.plan_only {
+        return Ok(Step::Answer(v1::RollBackReply { volumes, done: false }));
+    }
+    Ok(Step::propose(command))
+}
+
+fn about(volume: &Volume, cx: &Context<'_>) -> v1::RollbackPlan {
+    let reference = v1::VolumeRef { cluster_id: cluster_id(cx.state), id: volume.id.0 };
+    v1::RollbackPlan { volume: Some(reference), volume_name: volume.name.clone(), ..Default::default() }
+}
+
+/// A fill that finds no room stops until there is some, and takes it from the writes of other volumes.
+fn check_room(needs: &BTreeMap<NodeId, u64>, cx: &Context<'_>) -> Result<(), Refused> {
+    for (node, bytes) in needs.iter().filter_map(|(id, bytes)| Some((cx.state.nodes().get(id)?, *bytes))) {
+        let Some(free) = cx.live.node_report(node).map(|report| report.room_bytes()) else { continue };
+        if bytes > free {
+            let (name, mib) = (&node.name, |bytes: u64| bytes.div_ceil(1 << 20));
+            let message = format!(
+                "the rollback may need up to {} MiB on storage node {name}, which has {} MiB free",
+                mib(bytes),
+                free >> 20
+            );
+            let hint = "it only needs as much as has changed since the snapshot; free some space, or use --ignore-space if you know that this fits";
+            return Err(Refused::new(RefusalKind::Exhausted, "no_room", message, hint));
+        }
+    }
+    Ok(())
+}
+
+/// Answers once all volumes admit clients again, or when the request's time is nearly up.
+fn until_done(request: &v1::RollBackRequest, cx: &mut Context<'_>) -> Next<v1::RollBackReply> {
+    cx.hurry = matches!(cx.trigger, Trigger::Applied(_));
+    let volumes = request.to.iter().map(|to| owner_of(cx.state, to)).collect::<Result<Vec<_>, _>>()?;
+    let done = volumes.iter().all(|volume| volume.rollback.is_none());
+    if !done && cx.has_time_for(TIME_TO_ANSWER) {
+        return Ok(Step::Wait(Until::RolledBack));
+    }
+    let report = |(volume, to): (&Volume, &v1::SnapshotRef)| {
+        let mark_name = mark_name(volume).unwrap_or_default();
+        let to = snapshot_referred_to(cx.state, Some(to)).ok().map(|(_, to)| to.to_message());
+        v1::RollbackPlan { to, undoable: !mark_name.is_empty(), mark_name, ..about(volume, cx) }
+    };
+    let volumes = volumes.into_iter().zip(&request.to).map(report).collect();
+    Ok(Step::Answer(v1::RollBackReply { volumes, done }))
+}
+
+/// The snapshot that undoes the rollback that a volume is in, if there is or will be one.
+fn mark_name(volume: &Volume) -> Option<String> {
+    let mark = volume.source.and_then(|source| source.mark);
+    match &volume.rollback {
+        Some(rollback) => mark.is_none().then(|| rollback.mark_name.clone()),
+        None => volume.snapshot(mark?).filter(|taken| !taken.hidden).map(|taken| taken.name.clone()),
+    }
+}

@@ -1,0 +1,249 @@
+//! Creates clones, and frees volumes from their sources (rule F4).
+
+use super::{BeginSnapshot, CreateVolume, Outcome, RequestId, check_epoch};
+use crate::codec::{Codec, CodecError, amendment_codec, codec};
+use crate::{Content, Refusal, Snapshot, SnapshotState, Source, State, Volume, rules};
+use quoin_api::v1::{self, amend_volume_command as stored};
+use quoin_types::{Epoch, SnapshotId, VolumeId};
+
+/// Creates a volume that inherits everything from a snapshot.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct CloneVolume {
+    /// The new volume.
+    pub create: CreateVolume,
+    /// The snapshot's volume.
+    pub from: VolumeId,
+    /// The snapshot.
+    pub snapshot: SnapshotId,
+    /// Whether the clone is filled at once.
+    pub flatten: bool,
+}
+
+codec!(CloneVolume <=> v1::CloneVolumeCommand { create, from, snapshot, flatten });
+
+impl Codec<Option<v1::CreateVolumeCommand>> for CreateVolume {
+    fn to_message(&self) -> Option<v1::CreateVolumeCommand> {
+        Some(Codec::<v1::CreateVolumeCommand>::to_message(self))
+    }
+
+    fn from_message(message: Option<v1::CreateVolumeCommand>) -> Result<Self, CodecError> {
+        Codec::from_message(message.ok_or(CodecError::Field("a clone"))?)
+    }
+}
+
+impl CloneVolume {
+    pub(super) fn apply(&self, state: &mut State) -> Result<Outcome, Refusal> {
+        let (from, snapshot) = usable(state, self.from, self.snapshot)?;
+        check_clone(state, from, snapshot, self.create.size_bytes)?;
+        let source = Source::new(from.id, snapshot);
+        let fill = self.flatten || state.sources(Some(source)).count() > rules::SOURCES_UNFILLED_MAX;
+        // P3: the snapshot may have more than an unfinished filesystem, if that was finished just before.
+        let content =
+            if snapshot.content == Content::Formatting { Content::Unknown } else { snapshot.content };
+        let origin =
+            if snapshot.hidden { from.name.clone() } else { format!("{}@{}", from.name, snapshot.name) };
+        let is_awaited = snapshot.for_clone.is_some();
+        let volume =
+            Volume { source: Some(Source { fill, ..source }), content, ..self.create.volume(state)? };
+        let (id, name) = (volume.id, &self.create.name);
+        state.insert_volume(volume);
+        if is_awaited {
+            state.change_snapshot(self.from, self.snapshot, |snapshot| snapshot.for_clone = None);
+        }
+        state.record("volume_created", name, format!("volume {name} was created from {origin}"));
+        Ok(Outcome::Volume(id))
+    }
+}
+
+/// Checks that a snapshot can be the source of a new volume of this size.
+pub fn check_clone(
+    state: &State,
+    from: &Volume,
+    snapshot: &Snapshot,
+    size_bytes: u64,
+) -> Result<(), Refusal> {
+    if size_bytes < snapshot.size_bytes {
+        return Err(Refusal::SmallerThanSource { size_bytes, source_bytes: snapshot.size_bytes });
+    }
+    if state.sources(snapshot.source).count() >= rules::SOURCES_MAX {
+        return Err(Refusal::TooManySources { volume: from.name.clone(), name: snapshot.name.clone() });
+    }
+    Ok(())
+}
+
+/// A snapshot that may become a source: it is ready, not deleted, and has all that it inherits.
+pub fn usable(state: &State, volume: VolumeId, id: SnapshotId) -> Result<(&Volume, &Snapshot), Refusal> {
+    let found = state.living(volume)?;
+    let volume = found.name.clone();
+    let Some(snapshot) = found.snapshot(id).filter(|one| !one.hidden || one.for_clone.is_some()) else {
+        return Err(Refusal::SnapshotUnknown { volume, name: id.to_string() });
+    };
+    let name = snapshot.name.clone();
+    if snapshot.state != SnapshotState::Ready {
+        return Err(Refusal::SnapshotNotReady { volume, name });
+    }
+    if snapshot.incomplete || !state.is_whole(snapshot.source) {
+        return Err(Refusal::SourceLost { volume, name });
+    }
+    Ok((found, snapshot))
+}
+
+/// Begins the hidden snapshot through which a request clones a volume as it is now. A repeated request finds it by its
+/// id, and another request never does, because it may have to see later writes.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct BeginCloneSnapshot {
+    /// The volume.
+    pub volume: VolumeId,
+    /// The request.
+    pub request_id: RequestId,
+}
+
+codec!(BeginCloneSnapshot <=> v1::BeginCloneSnapshotCommand { volume, request_id });
+
+impl BeginCloneSnapshot {
+    pub(super) fn apply(&self, state: &mut State) -> Result<Outcome, Refusal> {
+        let volume = state.living(self.volume)?;
+        let name = unused_name(&[volume], "clone");
+        let outcome = BeginSnapshot { volume: volume.name.clone(), name }.apply(state)?;
+        if let Outcome::Snapshot(id) = outcome {
+            state.change_snapshot(self.volume, id, |snapshot| {
+                snapshot.for_clone = Some(self.request_id);
+                snapshot.hide();
+            });
+        }
+        Ok(outcome)
+    }
+}
+
+/// This name, with a number if one of the volumes has a snapshot that is called so.
+pub(super) fn unused_name(volumes: &[&Volume], wanted: &str) -> String {
+    let is_taken = |name: &str| volumes.iter().any(|volume| volume.snapshot_named(name).is_some());
+    let (mut name, mut number) = (wanted.to_owned(), 1);
+    while is_taken(&name) {
+        number += 1;
+        name = format!("{wanted}-{number}");
+    }
+    name
+}
+
+/// Gives up the snapshot of a request that has not made its clone.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct AbandonClone {
+    /// The snapshot's volume.
+    pub volume: VolumeId,
+    /// The snapshot.
+    pub snapshot: SnapshotId,
+}
+
+amendment_codec!(AbandonClone <=> u64 as snapshot);
+
+impl AbandonClone {
+    /// If the clone has been made meanwhile, it needs the snapshot, which therefore stays.
+    pub(super) fn apply(&self, state: &mut State) -> Result<(), Refusal> {
+        state.living(self.volume)?;
+        state.change_snapshot(self.volume, self.snapshot, |snapshot| snapshot.for_clone = None);
+        Ok(())
+    }
+}
+
+/// Has a volume filled until it needs no source.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Flatten {
+    /// The volume.
+    pub volume: VolumeId,
+}
+
+amendment_codec!(Flatten <=> stored::Flatten {  });
+
+impl Flatten {
+    /// Idempotent, also once the source is gone.
+    pub(super) fn apply(&self, state: &mut State) -> Result<(), Refusal> {
+        let volume = state.living(self.volume)?;
+        volume.check_open_to_clients()?;
+        let Some(source) = volume.source else { return Ok(()) };
+        let wanted = Source { fill: true, then_flatten: source.mark.is_some(), ..source };
+        if wanted != source {
+            let name = volume.name.clone();
+            state.change_volume(self.volume, |volume| volume.source = Some(wanted));
+            state.record("volume_flattening", &name, format!("volume {name} is being flattened"));
+        }
+        Ok(())
+    }
+}
+
+/// Removes a source whose extents are all filled (rule F4).
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct FinishFill {
+    /// The volume.
+    pub volume: VolumeId,
+    /// The attachment that has reported that the fills are durable. Refused if it has ended.
+    pub epoch: Epoch,
+    /// The source that the report was about.
+    pub snapshot: SnapshotId,
+    /// Its mark.
+    pub mark: Option<SnapshotId>,
+}
+
+amendment_codec!(FinishFill <=> stored::FinishFill { epoch, snapshot, mark });
+
+impl FinishFill {
+    pub(super) fn apply(&self, state: &mut State) -> Result<(), Refusal> {
+        let volume = state.living(self.volume)?;
+        let name = volume.name.clone();
+        if volume.attachment.as_ref().is_none_or(|attachment| attachment.epoch != self.epoch) {
+            return Err(Refusal::AttachedMeanwhile(name));
+        }
+        let is_meant = |source: Source| (source.snapshot, source.mark) == (self.snapshot, self.mark);
+        if !volume.is_filling() || !volume.source.is_some_and(is_meant) {
+            return Err(Refusal::SourceChanged(name));
+        }
+        state.change_volume(self.volume, |volume| volume.source = volume.next_source());
+        match self.mark {
+            Some(_) => {
+                state.record(
+                    "volume_filled",
+                    &name,
+                    format!("the rollback of volume {name} has been copied"),
+                );
+            }
+            None => {
+                state.record("volume_flattened", &name, format!("volume {name} no longer needs its source"));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Removes a source that an operator has declared lost.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ForgetSource {
+    /// The volume.
+    pub volume: VolumeId,
+    /// The source that the operator meant.
+    pub snapshot: SnapshotId,
+    /// Refused unless this is still the last epoch: the proposer checked the clients of that attachment.
+    pub expected_epoch: Epoch,
+}
+
+amendment_codec!(ForgetSource <=> stored::ForgetSource { snapshot, expected_epoch });
+
+impl ForgetSource {
+    /// The volume's snapshots keep their sources, because what a snapshot contains never changes.
+    pub(super) fn apply(&self, state: &mut State) -> Result<(), Refusal> {
+        let volume = state.living(self.volume)?;
+        let name = volume.name.clone();
+        check_epoch(volume, self.expected_epoch)?;
+        volume.check_open_to_clients()?;
+        if volume.source.is_none_or(|source| source.snapshot != self.snapshot) {
+            return Err(Refusal::SourceChanged(name));
+        }
+        state.change_volume(self.volume, |volume| {
+            volume.shut_out();
+            volume.source = volume.next_source();
+        });
+        let text =
+            format!("an operator removed the source of volume {name}; what was not copied from it is lost");
+        state.record("volume_source_forgotten", &name, text);
+        Ok(())
+    }
+}

@@ -1,0 +1,147 @@
+//! Rolls volumes back to their snapshots (rule F7). Each step is one command, so a crash leaves a state from which any
+//! leader continues: [`BeginRollback`], a steward's appointment with its mark, [`FinishRollback`], and the fill.
+
+use super::clones::unused_name;
+use super::{Outcome, check_epoch, check_unpublished, usable};
+use crate::codec::{amendment_codec, codec};
+use crate::{Refusal, Rollback, Snapshot, Source, State, Volume, rules};
+use quoin_api::v1::{self, amend_volume_command as stored};
+use quoin_types::limits::SNAPSHOTS_MAX;
+use quoin_types::{Epoch, SnapshotId, VolumeId};
+use std::collections::BTreeSet;
+
+/// A volume, and the snapshot that it goes back to.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct RollbackTarget {
+    /// The volume.
+    pub volume: VolumeId,
+    /// The snapshot.
+    pub snapshot: SnapshotId,
+    /// Refused unless this is still the last epoch: the proposer checked the clients of that attachment.
+    pub expected_epoch: Epoch,
+}
+
+codec!(RollbackTarget <=> v1::RollbackTarget { volume, snapshot, expected_epoch });
+
+impl RollbackTarget {
+    fn check<'a>(&self, state: &'a State) -> Result<&'a Volume, Refusal> {
+        let (volume, snapshot) = usable(state, self.volume, self.snapshot)?;
+        let name = volume.name.clone();
+        check_epoch(volume, self.expected_epoch)?;
+        volume.check_open_to_clients()?;
+        check_unpublished(volume)?;
+        if snapshot.hidden {
+            Err(Refusal::SnapshotUnknown { volume: name, name: snapshot.name.clone() })
+        } else if volume.has_registrations() {
+            Err(Refusal::HasRegistrations(name))
+        } else if volume.is_taking() {
+            Err(Refusal::SnapshotInProgress(name))
+        } else if volume.snapshots.len() >= SNAPSHOTS_MAX {
+            Err(Refusal::TooManySnapshots(name))
+        } else {
+            Ok(volume)
+        }
+    }
+}
+
+/// Takes volumes from their gateways, all of them or none, and admits no clients until each has its mark.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct BeginRollback {
+    /// One for each volume.
+    pub targets: Vec<RollbackTarget>,
+}
+
+codec!(BeginRollback <=> v1::BeginRollbackCommand { targets });
+
+impl BeginRollback {
+    /// Checks whether the command would be refused in this state, and returns its volumes.
+    pub fn check<'a>(&self, state: &'a State) -> Result<Vec<&'a Volume>, Refusal> {
+        let different: BTreeSet<VolumeId> = self.targets.iter().map(|target| target.volume).collect();
+        if different.len() != self.targets.len()
+            || !(1..=rules::ROLLBACK_VOLUMES_MAX).contains(&different.len())
+        {
+            let message = "a rollback takes 1 to 64 volumes, and each only once".to_owned();
+            return Err(Refusal::Invalid(message, "check the list of volumes"));
+        }
+        self.targets.iter().map(|target| target.check(state)).collect()
+    }
+
+    pub(super) fn apply(&self, state: &mut State) -> Result<Outcome, Refusal> {
+        // All marks get the same name, so that one command undoes the whole rollback.
+        let mark_name = unused_name(&self.check(state)?, &mark_name(state.unix_ms()));
+        for target in &self.targets {
+            state.change_volume(target.volume, |volume| {
+                // A steward goes, too: whatever it filled after the mark would count as the volume's own data.
+                volume.shut_out();
+                volume.successor = None;
+                volume.rollback = Some(Rollback { to: target.snapshot, mark_name: mark_name.clone() });
+            });
+        }
+        Ok(Outcome::Done)
+    }
+}
+
+/// The time is in UTC.
+fn mark_name(unix_ms: u64) -> String {
+    let time = i64::try_from(unix_ms).ok().and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
+    format!("before-rollback-{}", time.unwrap_or_default().strftime("%Y%m%d-%H%M%S"))
+}
+
+/// Gives the steward that was just appointed a mark to take, if the volume waits for one. That of an earlier steward
+/// has ended with its epoch (rule N1).
+pub(super) fn begin_mark(state: &mut State, id: VolumeId) {
+    let volume = &state.volumes[&id];
+    let Some(rollback) = &volume.rollback else { return };
+    let name = unused_name(&[volume], &rollback.mark_name);
+    // F5: in the middle of an earlier rollback, the volume's own extents are a mixture of two moments.
+    let incomplete = volume.source.is_some_and(|source| source.mark.is_some());
+    let mut mark = Snapshot { incomplete, ..state.new_snapshot(id, name) };
+    if incomplete {
+        mark.hide();
+    }
+    state.change_volume(id, |volume| volume.snapshots.push(mark));
+}
+
+/// Commits a rollback's mark, makes its snapshot the volume's source, and admits clients again.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct FinishRollback {
+    /// The volume.
+    pub volume: VolumeId,
+    /// The steward that has reported that the mark is durable, and that all earlier attachments are shut out.
+    pub epoch: Epoch,
+    /// The mark.
+    pub mark: SnapshotId,
+    /// The volume's size when that was taken.
+    pub mark_bytes: u64,
+}
+
+amendment_codec!(FinishRollback <=> stored::FinishRollback { epoch, mark, mark_bytes });
+
+impl FinishRollback {
+    /// The steward's attachment ends, so no gateway ever sees a mark appear.
+    pub(super) fn apply(&self, state: &mut State) -> Result<(), Refusal> {
+        let Self { volume: id, epoch, mark, mark_bytes } = *self;
+        let volume = state.living(id)?;
+        let name = volume.name.clone();
+        let taken = volume.snapshot(mark).filter(|taken| volume.is_mark(mark) && taken.epoch == Some(epoch));
+        let to = volume.rollback.as_ref().and_then(|rollback| volume.snapshot(rollback.to));
+        let Some((taken, to)) = taken.zip(to) else { return Err(Refusal::SnapshotEnded) };
+        let undo = match taken.hidden {
+            true => "what it contained before is not kept".to_owned(),
+            false => format!("snapshot {} has what it contained before", taken.name),
+        };
+        let text = format!("volume {name} was rolled back to {}; {undo}", to.name);
+        // A flatten that the rollback has interrupted continues after it.
+        let then_flatten =
+            volume.source.is_some_and(|old| old.then_flatten || (old.fill && old.mark.is_none()));
+        let source = Source { mark: Some(mark), fill: true, then_flatten, ..Source::new(id, to) };
+        state.change_volume(id, |volume| {
+            volume.commit_snapshot(mark, Some(mark_bytes));
+            let mark_bytes = volume.snapshot(mark).map_or(mark_bytes, |taken| taken.size_bytes);
+            (volume.rollback, volume.source) = (None, Some(Source { mark_bytes, ..source }));
+            volume.shut_out();
+        });
+        state.record("volume_rolled_back", &name, text);
+        Ok(())
+    }
+}
