@@ -19,6 +19,16 @@ fn epoch_end(history: &[EpochStart], last: Seq, epoch: Epoch) -> Option<Seq> {
     Some(history.get(next).map_or(last, |start| start.first.previous()))
 }
 
+/// Whether a history that ends at `last` has all the writes up to a point, and so once was in that state.
+pub(crate) fn contains(history: &[EpochStart], last: Seq, point: Point) -> bool {
+    epoch_end(history, last, point.epoch).is_some_and(|end| point.seq <= end)
+}
+
+/// The point of one of a history's writes. `None` if the history has lost that entry.
+pub(crate) fn point_of(history: &[EpochStart], seq: Seq) -> Option<Point> {
+    history.iter().rfind(|start| start.first <= seq).map(|start| Point { epoch: start.epoch, seq })
+}
+
 /// The common point of two states (attach, step 4): the lower end, in the two histories, of the greatest epoch that
 /// both contain. Up to there both have the same writes. Beyond it, nothing is known.
 pub fn common_point(a: (&[EpochStart], Seq), b: (&[EpochStart], Seq)) -> Point {
@@ -78,6 +88,21 @@ mod tests {
         assert_eq!(common_point((&authority, Seq(20)), (&divergent, Seq(15))), point(1, 10));
         let other = history(&[(1, 1), (2, 6)]);
         assert_eq!(common_point((&authority, Seq(20)), (&other, Seq(90))), point(1, 5));
+    }
+
+    #[test]
+    fn a_point_belongs_to_the_epoch_that_wrote_it() {
+        let history = history(&[(2, 5), (3, 11), (6, 21)]);
+        let points = [4, 5, 10, 11, 20].map(|seq| point_of(&history, Seq(seq)));
+        assert_eq!(
+            points,
+            [None, Some(point(2, 5)), Some(point(2, 10)), Some(point(3, 11)), Some(point(3, 20))]
+        );
+        assert!(points.into_iter().flatten().all(|point| contains(&history, Seq(20), point)));
+        assert!(contains(&history, Seq(20), point(0, 0)));
+        for other in [point(2, 11), point(1, 3), point(4, 12), point(6, 21), point(0, 1)] {
+            assert!(!contains(&history, Seq(20), other), "{other:?}");
+        }
     }
 
     #[test]

@@ -117,7 +117,8 @@ async fn receive(
                             shell.brief_syncs.note_messages(Some(id));
                         }
                         load.requests += 1;
-                        load.changes += usize::from(!matches!(message, Message::Read(_)));
+                        load.changes +=
+                            usize::from(!matches!(message, Message::Read(_) | Message::ReadSnapshot(_)));
                         node.on_message(id, message, now)?;
                     }
                     Ok(None) => {

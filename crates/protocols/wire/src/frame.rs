@@ -2,6 +2,7 @@
 
 use crate::fields::{Fields, PutFields};
 use crate::message::*;
+use crate::reader::{Changes, ChangesReply, ReadSnapshot};
 use bytes::{BufMut, Bytes, BytesMut};
 use quoin_types::block::{BlockRun, BlockState};
 use quoin_types::limits::{BLOCK_RUNS_MAX, READ_BYTES_MAX, WRITE_BYTES_MAX};
@@ -82,6 +83,10 @@ pub(crate) mod kind {
     pub(super) const BLOCK_STATUS_REPLY: u8 = 30;
     pub(crate) const RETURNED: u8 = 31;
     pub(super) const WRITE_ZEROS: u8 = 32;
+    pub(super) const READ_SNAPSHOT: u8 = 33;
+    pub(super) const READ_SNAPSHOT_REPLY: u8 = 34;
+    pub(super) const CHANGES: u8 = 35;
+    pub(super) const CHANGES_REPLY: u8 = 36;
 }
 
 /// Appends a message's header and meta to `out`. Returns the data to send behind them; it may be empty.
@@ -133,7 +138,8 @@ fn put_meta(message: &Message, out: &mut BytesMut) -> (u8, Bytes) {
     match message {
         Message::Write(write) => return put_write(write, out),
         Message::Zero(zero) => return (put_zero(zero, out), Bytes::new()),
-        Message::ReadReply(reply) => return put_read_reply(reply, out),
+        Message::ReadReply(reply) => return (kind::READ_REPLY, put_read_reply(reply, out)),
+        Message::ReadSnapshotReply(reply) => return (kind::READ_SNAPSHOT_REPLY, put_read_reply(reply, out)),
         Message::FetchReply(reply) => return put_fetch_reply(reply, out),
         _ => {}
     }
@@ -228,7 +234,23 @@ fn put_meta(message: &Message, out: &mut BytesMut) -> (u8, Bytes) {
         Message::Fetch(fetch) => put_fetch(fetch, out),
         Message::BlockStatus(status) => put_block_status(status, out),
         Message::BlockStatusReply(reply) => put_block_status_reply(reply, out),
-        Message::Write(_) | Message::Zero(_) | Message::ReadReply(_) | Message::FetchReply(_) => {
+        Message::ReadSnapshot(read) => {
+            read.put(out);
+            kind::READ_SNAPSHOT
+        }
+        Message::Changes(changes) => {
+            changes.put(out);
+            kind::CHANGES
+        }
+        Message::ChangesReply(reply) => {
+            reply.put(out);
+            kind::CHANGES_REPLY
+        }
+        Message::Write(_)
+        | Message::Zero(_)
+        | Message::ReadReply(_)
+        | Message::ReadSnapshotReply(_)
+        | Message::FetchReply(_) => {
             unreachable!("encoded above")
         }
     };
@@ -247,6 +269,7 @@ fn put_hello(hello: &Hello, out: &mut BytesMut) -> u8 {
             out.put_u8(2);
             out.put_u64_le(node.0);
         }
+        Speaker::Reader => out.put_u8(3),
     }
     kind::HELLO
 }
@@ -257,6 +280,7 @@ fn put_hello_reply(reply: &HelloReply, out: &mut BytesMut) -> u8 {
     out.put_u64_le(reply.session.0);
     out.put_slice(reply.boot.as_bytes());
     out.flag(reply.knows_write_zeros);
+    out.flag(reply.knows_readers);
     kind::HELLO_REPLY
 }
 
@@ -354,7 +378,7 @@ fn put_read(read: &Read, out: &mut BytesMut) -> u8 {
     kind::READ
 }
 
-fn put_read_reply(reply: &ReadReply, out: &mut BytesMut) -> (u8, Bytes) {
+fn put_read_reply(reply: &ReadReply, out: &mut BytesMut) -> Bytes {
     out.put_u64_le(reply.id);
     out.put_u64_le(reply.replica.0);
     let mut data = Bytes::new();
@@ -374,7 +398,7 @@ fn put_read_reply(reply: &ReadReply, out: &mut BytesMut) -> (u8, Bytes) {
             out.known_version(*version);
         }
     }
-    (kind::READ_REPLY, data)
+    data
 }
 
 fn put_block_status(status: &BlockStatus, out: &mut BytesMut) -> u8 {
@@ -392,20 +416,22 @@ fn put_block_status(status: &BlockStatus, out: &mut BytesMut) -> u8 {
 fn put_block_status_reply(reply: &BlockStatusReply, out: &mut BytesMut) -> u8 {
     out.put_u64_le(reply.id);
     out.put_u64_le(reply.replica.0);
-    out.result(&reply.result, |out, runs| {
-        out.list(runs, |out, run| {
-            out.put_u32_le(run.blocks);
-            out.put_u8(match run.state {
-                BlockState::Data => 0,
-                BlockState::Zero => 1,
-                BlockState::Hole => 2,
-                BlockState::Changed => 3,
-                BlockState::Unchanged => 4,
-                BlockState::InPlace => 5,
-            });
+    out.result(&reply.result, |out, runs| put_block_runs(runs, out));
+    kind::BLOCK_STATUS_REPLY
+}
+
+pub(crate) fn put_block_runs(runs: &[BlockRun], out: &mut BytesMut) {
+    out.list(runs, |out, run| {
+        out.put_u32_le(run.blocks);
+        out.put_u8(match run.state {
+            BlockState::Data => 0,
+            BlockState::Zero => 1,
+            BlockState::Hole => 2,
+            BlockState::Changed => 3,
+            BlockState::Unchanged => 4,
+            BlockState::InPlace => 5,
         });
     });
-    kind::BLOCK_STATUS_REPLY
 }
 
 fn put_held(replicas: &[(ReplicaId, Epoch)], out: &mut BytesMut) {
@@ -491,7 +517,9 @@ fn put_fetch_reply(reply: &FetchReply, out: &mut BytesMut) -> (u8, Bytes) {
 
 pub(crate) fn get_message(kind: u8, mut fields: Fields, data: Bytes) -> Result<Message, FrameError> {
     let f = &mut fields;
-    if !data.is_empty() && !matches!(kind, kind::WRITE | kind::READ_REPLY | kind::FETCH_REPLY) {
+    if !data.is_empty()
+        && !matches!(kind, kind::WRITE | kind::READ_REPLY | kind::READ_SNAPSHOT_REPLY | kind::FETCH_REPLY)
+    {
         return Err(FrameError::Value("amount of data"));
     }
     Ok(match kind {
@@ -537,6 +565,7 @@ pub(crate) fn get_message(kind: u8, mut fields: Fields, data: Bytes) -> Result<M
             session: SessionId(f.u64()?),
             boot: BootId(f.id16()?),
             knows_write_zeros: !f.is_empty() && f.flag()?,
+            knows_readers: !f.is_empty() && f.flag()?,
         }),
         kind::OPEN => Message::Open(get_open(f)?),
         kind::OPEN_REPLY => Message::OpenReply(OpenReply {
@@ -612,6 +641,10 @@ pub(crate) fn get_message(kind: u8, mut fields: Fields, data: Bytes) -> Result<M
             replica: f.replica()?,
             result: f.result(get_block_runs)?,
         }),
+        kind::READ_SNAPSHOT => Message::ReadSnapshot(ReadSnapshot::get(f)?),
+        kind::READ_SNAPSHOT_REPLY => Message::ReadSnapshotReply(get_read_reply(f, data)?),
+        kind::CHANGES => Message::Changes(Changes::get(f)?),
+        kind::CHANGES_REPLY => Message::ChangesReply(ChangesReply::get(f)?),
         other => return Err(FrameError::Kind(other)),
     })
 }
@@ -622,6 +655,7 @@ fn get_hello(f: &mut Fields) -> Result<Hello, FrameError> {
     let speaker = match f.u8()? {
         1 => Speaker::Gateway(InstanceId(f.id16()?)),
         2 => Speaker::Peer(NodeId(f.u64()?)),
+        3 => Speaker::Reader,
         _ => return Err(FrameError::Value("speaker")),
     };
     Ok(Hello { cluster, speaker, node })
@@ -697,7 +731,7 @@ fn get_read(f: &mut Fields) -> Result<Read, FrameError> {
 
 /// Checks that a range covers whole blocks and its end does not overflow. Only the storage node knows whether it is
 /// within the segment.
-fn check_blocks(offset: u64, length: u64) -> Result<(), FrameError> {
+pub(crate) fn check_blocks(offset: u64, length: u64) -> Result<(), FrameError> {
     if !offset.is_multiple_of(BLOCK_BYTES) || !length.is_multiple_of(BLOCK_BYTES) {
         Err(FrameError::Value("alignment"))
     } else if offset.checked_add(length).is_none() {
@@ -738,7 +772,7 @@ fn get_block_status(f: &mut Fields) -> Result<BlockStatus, FrameError> {
     Ok(status)
 }
 
-fn get_block_runs(f: &mut Fields) -> Result<Vec<BlockRun>, FrameError> {
+pub(crate) fn get_block_runs(f: &mut Fields) -> Result<Vec<BlockRun>, FrameError> {
     let runs = f.list(5, |f| {
         let blocks = f.u32()?;
         let state = match f.u8()? {

@@ -14,10 +14,12 @@ mod decoder;
 mod fields;
 pub mod frame;
 pub mod message;
+mod reader;
 
 pub use decoder::{Decoder, Frame, Head};
 pub use frame::{DATA_BYTES_MAX, FrameError, HEADER_BYTES, encode, encode_lending, encode_returned};
 pub use message::*;
+pub use reader::{ChangedBlocks, Changes, ChangesReply, READER_BYTES_MAX, ReadSnapshot, Since, Subject};
 
 use bytes::Bytes;
 use quoin_types::BLOCK_BYTES;

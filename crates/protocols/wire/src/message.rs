@@ -3,6 +3,7 @@
 //! Rules (W1, R0, A3 …) are explained in `docs/internals/replication.md`.
 
 use crate::ZERO_BLOCK_CHECKSUM;
+use crate::reader::{Changes, ChangesReply, ReadSnapshot};
 use bytes::Bytes;
 use quoin_types::block::{BlockRun, is_zeros};
 #[cfg(doc)]
@@ -50,6 +51,10 @@ pub enum Message {
     FetchReply(FetchReply),
     BlockStatus(BlockStatus),
     BlockStatusReply(BlockStatusReply),
+    ReadSnapshot(ReadSnapshot),
+    ReadSnapshotReply(ReadReply),
+    Changes(Changes),
+    ChangesReply(ChangesReply),
 }
 
 /// The side that opened a connection.
@@ -59,6 +64,8 @@ pub enum Speaker {
     Gateway(InstanceId),
     /// Another storage node, pulling extents.
     Peer(NodeId),
+    /// A program that only reads snapshots (rule N7). Older storage nodes end the connection.
+    Reader,
 }
 
 /// The first frame from the side that connects.
@@ -85,6 +92,8 @@ pub struct HelloReply {
     pub boot: BootId,
     /// Whether the node understands [`Message::WriteZeros`]. Older nodes do not send this field.
     pub knows_write_zeros: bool,
+    /// The same for [`Message::ReadSnapshot`] and [`Message::Changes`].
+    pub knows_readers: bool,
 }
 
 /// A point in a segment's history: a seq within an epoch.
@@ -369,7 +378,7 @@ pub struct Read {
     pub length: u32,
 }
 
-/// Answer to [`Read`].
+/// Answer to [`Read`] or [`ReadSnapshot`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ReadReply {
     /// The id from the request.

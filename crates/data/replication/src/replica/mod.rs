@@ -18,7 +18,7 @@ pub use meta::{MetaError, ReplicaMeta};
 pub use repair::{Repairer, Verdict};
 pub use resync::{PullError, PulledExtent, Puller, Rest, Stage};
 
-use crate::history::{end_point, truncated};
+use crate::history::{contains, end_point, point_of, truncated};
 use crate::timing::Timing;
 use quoin_types::{Epoch, InstanceId, Moment, ReplicaId, Seq, SessionId};
 use quoin_wire::{
@@ -291,6 +291,24 @@ impl Replica {
             return Err(Refusal::HigherEpoch(self.meta.promise.epoch));
         }
         if self.role != Role::Member || self.appended < after { Err(Refusal::Behind) } else { Ok(()) }
+    }
+
+    /// N7: checks whether it may answer for the snapshots that it has. Epochs and leases do not matter.
+    ///
+    /// # Errors
+    /// It is mixed. Its snapshots may then be of a discarded history, or be changed by the resync.
+    pub fn may_read_snapshots(&self) -> Result<(), Refusal> {
+        if self.meta.mixed.is_some() { Err(Refusal::Behind) } else { Ok(()) }
+    }
+
+    /// Whether its state has developed from the one at this point, so that the versions tell what has changed since.
+    pub fn has_passed(&self, point: Point) -> bool {
+        self.meta.mixed.is_none() && contains(&self.meta.history, self.appended, point)
+    }
+
+    /// The point of one of its writes or snapshots. `None` if its history no longer reaches back that far.
+    pub fn point_of(&self, seq: Seq) -> Option<Point> {
+        point_of(&self.meta.history, seq)
     }
 
     /// S1, S2: checks whether a peer may pull from it.

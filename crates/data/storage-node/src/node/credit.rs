@@ -12,7 +12,7 @@ const SCARCE: u64 = 16;
 /// Credit is granted again when it has fallen by this much, so that not every answer carries some.
 const STEP_EXTENTS: u64 = WINDOW_EXTENTS / 4;
 
-/// A connection from a gateway or a peer.
+/// A connection from a gateway, a peer or a reader.
 #[derive(Debug)]
 pub(super) struct Session {
     pub(super) speaker: Speaker,

@@ -190,6 +190,18 @@ impl Node {
         tracing::error!(volume = %segment.volume, segment = segment.index, offset, ?version, "{what}");
     }
 
+    /// Lists an extent whose data or map entry a reader has found damaged. It counts as certain at once: inspections
+    /// wait for an attachment, and a detached volume gets one only for certain damage.
+    pub(super) fn met_damage(&mut self, site: Site) {
+        self.counters.damaged += 1;
+        let Ok(version) = self.own_version(site) else { return };
+        // If a snapshot shares the extent with the present state, the repair of that fixes both.
+        let live = Site::live(site.replica, site.extent);
+        let site = if self.own_version(live) == Ok(version) { live } else { site };
+        let part = if version.is_some() { "a block in" } else { "the map entry of" };
+        self.found_damage(site, version, format!("{part} {site} is damaged"));
+    }
+
     /// Lists an extent that must be inspected.
     pub(super) fn suspect(&mut self, site: Site) {
         if let Some(item) = self.listed(site) {

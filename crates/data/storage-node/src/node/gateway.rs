@@ -30,6 +30,7 @@ impl Node {
                 Ok(())
             }
             Message::BlockStatus(request) => self.on_block_status(session, &request),
+            Message::Changes(asked) => self.answer_changes(session, &asked),
             Message::Heartbeat(heartbeat) => {
                 self.on_heartbeat(session, &heartbeat, now);
                 Ok(())
@@ -195,7 +196,7 @@ impl Node {
     fn instance_of(&self, session: SessionId) -> Option<InstanceId> {
         match self.sessions.get(&session)?.speaker {
             Speaker::Gateway(instance) => Some(instance),
-            Speaker::Peer(_) => None,
+            Speaker::Peer(_) | Speaker::Reader => None,
         }
     }
 

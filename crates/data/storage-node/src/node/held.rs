@@ -11,7 +11,7 @@ use super::{Fatal, Node, refusal_or_fatal};
 use quoin_replication::replica::Take;
 use quoin_store::{Engine, PlaceId};
 use quoin_types::{EXTENT_BYTES, Moment, ReplicaId, Seq, SessionId};
-use quoin_wire::{FetchReply, Message, Refusal};
+use quoin_wire::{BlockStatus, Changes, FetchReply, Message, Refusal, Subject};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 
@@ -119,7 +119,10 @@ impl HeldMessages {
                 Some((_, changed)) if changed.start < range.end && range.start < changed.end => return None,
                 Some((seq, _)) if seq >= after => return Some(position),
                 Some(_) => {}
-                None if matches!(waiting.message, Message::Read(_) | Message::BlockStatus(_)) => {}
+                None if matches!(
+                    waiting.message,
+                    Message::Read(_) | Message::BlockStatus(_) | Message::Changes(_)
+                ) => {}
                 None => return None,
             }
         }
@@ -177,10 +180,12 @@ impl Node {
                 let range = read.offset..read.offset + u64::from(read.length);
                 self.is_read_held(read.replica, read.after, &range).then_some(read.replica)
             }
-            Message::BlockStatus(request) => {
-                let range = request.offset..request.offset.saturating_add(request.length);
-                (needs_device || self.is_read_held(request.replica, request.after, &range))
-                    .then_some(request.replica)
+            &Message::BlockStatus(BlockStatus { replica, after, offset, length, .. })
+            | &Message::Changes(Changes {
+                replica, of: Subject::Live { after, .. }, offset, length, ..
+            }) => {
+                let range = offset..offset.saturating_add(length);
+                (needs_device || self.is_read_held(replica, after, &range)).then_some(replica)
             }
             message => ordered(message).filter(|id| needs_device || self.held.has(Stream::Replica(*id))),
         };

@@ -7,6 +7,7 @@
 
 mod accepting;
 mod blocks;
+mod changes;
 mod credit;
 mod damage;
 mod disk_watch;
@@ -19,6 +20,7 @@ mod peer;
 mod placement;
 mod pull;
 mod rate;
+mod readers;
 mod reads;
 mod repair;
 mod scrub;
@@ -52,6 +54,7 @@ use quoin_types::{
     BootId, ClusterId, DiskId, EXTENT_BYTES, InstanceId, Moment, NodeId, ReplicaId, SessionId,
 };
 use quoin_wire::{DiskFault, Hello, HelloReply, Message, Refusal, Source, Speaker};
+use readers::Readers;
 use scrub::Scrubber;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -189,6 +192,7 @@ pub struct Node {
     held: HeldMessages,
     effects: Effects,
     pulls: Pulls,
+    readers: Readers,
     damages: Damages,
     scrubber: Scrubber,
     disk_watch: DiskWatch,
@@ -242,6 +246,7 @@ impl Node {
             held: HeldMessages::default(),
             effects: Effects::default(),
             pulls: Pulls::new(limits.resync_bytes_per_second),
+            readers: Readers::default(),
             damages: Damages::default(),
             scrubber: Scrubber::new(limits.scrub_bytes_per_second, limits.scrub_interval, now),
             disk_watch: DiskWatch::default(),
@@ -376,6 +381,7 @@ impl Node {
                 _ => {}
             }
         }
+        self.readers.answers_are_taken();
         std::mem::take(&mut self.outputs)
     }
 
@@ -410,6 +416,7 @@ impl Node {
                 session: id,
                 boot: self.identity.boot,
                 knows_write_zeros: true,
+                knows_readers: true,
             }),
         ));
         id
@@ -429,6 +436,19 @@ impl Node {
     pub fn on_message(&mut self, session: SessionId, message: Message, now: Moment) -> Result<(), Fatal> {
         let Some(speaker) = self.sessions.get(&session).map(|session| session.speaker) else { return Ok(()) };
         match (speaker, message) {
+            // Snapshots never change, so these need not keep their order with a gateway's writes.
+            (Speaker::Gateway(_) | Speaker::Reader, Message::ReadSnapshot(read)) => {
+                self.on_read_snapshot(session, read)
+            }
+            (Speaker::Gateway(_) | Speaker::Reader, Message::Changes(asked))
+                if asked.of.snapshot().is_some() =>
+            {
+                self.on_snapshot_changes(session, &asked)
+            }
+            (Speaker::Reader, _) => {
+                self.close(session, "a reader may only read snapshots");
+                Ok(())
+            }
             (Speaker::Gateway(_), message) => self.on_gateway_message(session, message, now),
             (Speaker::Peer(_), Message::ListSnapshots(header)) => {
                 self.on_list_snapshots(session, header);

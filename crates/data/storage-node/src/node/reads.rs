@@ -8,7 +8,9 @@ use super::{Fatal, Node, Output, refusal_or_fatal};
 use quoin_store::{Error, ExtentOutcome, ExtentPlan, MapRead, ReadOutcome, ReadPlan, View};
 use quoin_types::limits::READ_BYTES_MAX;
 use quoin_types::{EXTENT_BYTES, Epoch, ReplicaId, Seq, SessionId};
-use quoin_wire::{Fetch, FetchReply, FetchedExtent, Message, Read, ReadReply, ReadResult, Refusal};
+use quoin_wire::{
+    Fetch, FetchReply, FetchedExtent, Message, Read, ReadReply, ReadResult, ReadSnapshot, Refusal,
+};
 use std::ops::Range;
 
 /// A read that needs the disk. Call [`ReadJob::run`] on any thread, then [`Node::on_read_done`].
@@ -23,6 +25,8 @@ pub struct ReadJob {
 pub(super) enum PendingPlan {
     /// Blocks, for a gateway.
     Blocks(Read, ReadPlan),
+    /// Blocks of a snapshot, for a reader.
+    Snapshot(ReadSnapshot, ReadPlan),
     /// An extent, for a peer.
     Extent(Fetch, ExtentPlan),
     /// An extent that may be damaged, for the node itself.
@@ -42,7 +46,7 @@ impl ReadJob {
     /// Reads from the disk; may block.
     pub fn run(&mut self) {
         match &mut self.plan {
-            PendingPlan::Blocks(_, plan) => plan.run(),
+            PendingPlan::Blocks(_, plan) | PendingPlan::Snapshot(_, plan) => plan.run(),
             PendingPlan::Extent(_, plan) | PendingPlan::Inspect(_, plan) => plan.run(),
             PendingPlan::Entries(entries, _) => entries.run(),
         }
@@ -51,7 +55,7 @@ impl ReadJob {
     /// Reads from the page cache. Returns whether that had everything.
     fn try_cached(&mut self) -> Result<bool, Error> {
         match &mut self.plan {
-            PendingPlan::Blocks(_, plan) => plan.try_cached(),
+            PendingPlan::Blocks(_, plan) | PendingPlan::Snapshot(_, plan) => plan.try_cached(),
             PendingPlan::Extent(_, plan) | PendingPlan::Inspect(_, plan) => plan.try_cached(),
             PendingPlan::Entries(..) => Ok(false),
         }
@@ -123,6 +127,7 @@ impl Node {
         let session = job.session;
         match job.plan {
             PendingPlan::Blocks(read, plan) => self.finish_blocks(session, read, plan),
+            PendingPlan::Snapshot(read, plan) => self.finish_snapshot_read(session, read, plan),
             PendingPlan::Extent(fetch, plan) => self.finish_extent(session, fetch, plan),
             PendingPlan::Inspect(site, plan) => {
                 let outcome = self.engine.finish_extent(plan);

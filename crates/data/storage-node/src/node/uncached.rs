@@ -8,7 +8,7 @@ use super::reads::PendingPlan;
 use super::{Fatal, Node, Output, ReadJob};
 use quoin_store::{MapRead, View};
 use quoin_types::{EXTENT_BYTES, ExtentIndex, SessionId};
-use quoin_wire::{Fetch, List, Message, Read};
+use quoin_wire::{Changes, Fetch, List, Message, Read, ReadSnapshot};
 
 /// Names the entries that a held message waits for.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -19,6 +19,8 @@ pub(super) struct Ticket(pub(super) u64);
 pub(super) enum Then {
     Release(Ticket),
     Read(Read),
+    ReadSnapshot(ReadSnapshot),
+    SnapshotChanges(Changes),
     Fetch(Fetch),
     List(List),
     Fold,
@@ -37,6 +39,8 @@ impl Node {
                 Ok(())
             }
             Then::Read(read) => self.plan_read(session, read),
+            Then::ReadSnapshot(read) => self.plan_snapshot_read(session, read),
+            Then::SnapshotChanges(asked) => self.finish_snapshot_changes(session, &asked),
             Then::Fetch(fetch) => self.plan_fetch(session, &fetch),
             Then::List(list) => self.answer_list(session, &list),
             Then::Fold => self.fold(),
@@ -53,6 +57,7 @@ impl Node {
             Message::BlockStatus(request) => {
                 self.engine.uncached_for_runs(request.replica, request.since, request.offset, request.length)
             }
+            Message::Changes(asked) => self.uncached_for_changes(asked),
             _ => None,
         };
         entries.map(|entries| self.hold_for(entries))

@@ -6,6 +6,7 @@ mod damage;
 mod held;
 mod orders;
 mod placement;
+mod readers;
 mod reports;
 mod resuming;
 mod snapshots;

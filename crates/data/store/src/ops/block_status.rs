@@ -1,14 +1,16 @@
-//! Tells which blocks have data, zeros or nothing, from the maps alone.
+//! Tells which blocks have data, zeros or nothing, and which have changed, from the maps alone.
 
 use crate::Error;
 use crate::engine::Engine;
-use crate::format::entry::MapId;
+use crate::format::entry::{Entry, MapId};
 use crate::maps::pool::CHUNK_ENTRIES;
 use crate::maps::uncached::{MapRead, touched};
+use crate::maps::view::View;
 use crate::ops::write::parts;
 use quoin_types::block::{BlockRun, BlockRuns, BlockState};
 use quoin_types::limits::BLOCK_RUNS_MAX;
-use quoin_types::{BLOCK_BYTES, EXTENT_BYTES, ExtentIndex, ReplicaId, Seq, SnapshotId};
+use quoin_types::{BLOCK_BYTES, EXTENT_BYTES, ExtentIndex, ReplicaId, Seq, SnapshotId, Version};
+use std::ops::Range;
 
 /// The most entries that one call checks, which takes half a millisecond. Those that it can skip together do not count.
 const EXAMINED_MAX: u32 = 8192;
@@ -31,13 +33,57 @@ impl Engine {
         self.check_range(id, offset_bytes, length_bytes, u64::MAX)?;
         let since = since.map(|snapshot| self.snapshot_seq(id, snapshot)).transpose()?;
         let untouched = if since.is_some() { BlockState::Unchanged } else { BlockState::Hole };
-        let map = MapId::live(id);
+        let state = |entry: Option<&Entry>, block| {
+            Some(match (entry, since) {
+                (Some(entry), Some(since)) if entry.version <= since => BlockState::Unchanged,
+                (_, Some(_)) => BlockState::Changed,
+                (Some(entry), None) => allocation(entry, block),
+                (None, None) => BlockState::Data,
+            })
+        };
+        let range = offset_bytes..offset_bytes + length_bytes;
+        self.runs(MapId::live(id), since.unwrap_or(Seq::ZERO), range, untouched, state)
+    }
+
+    /// Which extents of a view have a version above `since`. Their blocks are data, zeros or holes, and all others
+    /// unchanged. The answer may end early, like that of [`Engine::block_runs`].
+    ///
+    /// It also ends before a damaged entry, and is [`Error::Corrupt`] if that is the first. Those who ask decide by it
+    /// where an extent's data is, so a guess would make them read the wrong data (rule N7).
+    pub fn changes(
+        &self,
+        id: ReplicaId,
+        view: View,
+        since: Version,
+        offset_bytes: u64,
+        length_bytes: u64,
+    ) -> Result<Vec<BlockRun>, Error> {
+        self.check_range(id, offset_bytes, length_bytes, u64::MAX)?;
+        let state = |entry: Option<&Entry>, block| match entry {
+            Some(entry) if entry.version <= since => Some(BlockState::Unchanged),
+            Some(entry) => Some(allocation(entry, block)),
+            None => None,
+        };
+        let range = offset_bytes..offset_bytes + length_bytes;
+        self.runs(self.map_of(id, view)?, since, range, BlockState::Unchanged, state)
+    }
+
+    /// The runs from the start of a range. Chunks without a version above `since` are `untouched`. For the others,
+    /// `state` judges each block by its extent's entry, which is `None` if damaged. It ends the runs by returning `None`.
+    fn runs(
+        &self,
+        map: MapId,
+        since: Version,
+        bytes: Range<u64>,
+        untouched: BlockState,
+        state: impl Fn(Option<&Entry>, u32) -> Option<BlockState>,
+    ) -> Result<Vec<BlockRun>, Error> {
         let chain = self.links(map);
         let mut runs = BlockRuns::default();
         let (mut examined, mut skip, mut is_first) = (0, false, true);
-        for (extent, blocks) in parts(offset_bytes, length_bytes) {
+        for (extent, blocks) in parts(bytes.start, bytes.end - bytes.start) {
             if is_first || extent.0.is_multiple_of(CHUNK_ENTRIES) {
-                (skip, is_first) = (!chain.may_exceed(extent, since.unwrap_or(Seq::ZERO)), false);
+                (skip, is_first) = (!chain.may_exceed(extent, since), false);
             }
             if skip {
                 runs.push(blocks.len() as u32, untouched);
@@ -50,19 +96,11 @@ impl Engine {
             examined += 1;
             let entry = match self.look_up(map, extent) {
                 Ok(entry) => Some(entry),
-                Err(Error::Corrupt { .. }) => None,
+                Err(Error::Corrupt { .. }) if state(None, blocks.start).is_some() => None,
+                Err(Error::Corrupt { .. }) if !runs.is_empty() => break,
                 Err(error) => return Err(error),
             };
-            for block in blocks {
-                let state = match (&entry, since) {
-                    (Some(entry), Some(since)) if entry.version <= since => BlockState::Unchanged,
-                    (_, Some(_)) => BlockState::Changed,
-                    (Some(entry), None) if entry.slot.is_none() => BlockState::Hole,
-                    (Some(entry), None) if entry.is_zero(block) => BlockState::Zero,
-                    (_, None) => BlockState::Data,
-                };
-                runs.push(1, state);
-            }
+            blocks.filter_map(|block| state(entry.as_ref(), block)).for_each(|state| runs.push(1, state));
         }
         Ok(runs.into_vec())
     }
@@ -98,8 +136,27 @@ impl Engine {
         length_bytes: u64,
     ) -> Option<MapRead> {
         let since = since.map(|snapshot| self.snapshot_seq(id, snapshot)).transpose().ok()?;
-        let (map, all) = (MapId::live(id), touched(offset_bytes, length_bytes));
-        let (chain, end) = (self.links(map), all.end.min(self.replica_ref(id).ok()?.map.extents()));
+        self.uncached_to_examine(MapId::live(id), since, touched(offset_bytes, length_bytes))
+    }
+
+    /// The same before [`Engine::changes`].
+    pub fn uncached_for_changes(
+        &self,
+        id: ReplicaId,
+        view: View,
+        since: Version,
+        offset_bytes: u64,
+        length_bytes: u64,
+    ) -> Option<MapRead> {
+        self.uncached_to_examine(
+            self.map_of(id, view).ok()?,
+            Some(since),
+            touched(offset_bytes, length_bytes),
+        )
+    }
+
+    fn uncached_to_examine(&self, map: MapId, since: Option<Version>, all: Range<u32>) -> Option<MapRead> {
+        let (chain, end) = (self.links(map), all.end.min(self.replica_ref(map.replica).ok()?.map.extents()));
         let is_skipped =
             |chunk: &u32| !chain.may_exceed(ExtentIndex(chunk * CHUNK_ENTRIES), since.unwrap_or(Seq::ZERO));
         let mut examined =
@@ -111,9 +168,18 @@ impl Engine {
         read.if_any()
     }
 
-    fn snapshot_seq(&self, id: ReplicaId, snapshot: SnapshotId) -> Result<Seq, Error> {
+    /// The replica's position when it made a snapshot.
+    pub fn snapshot_seq(&self, id: ReplicaId, snapshot: SnapshotId) -> Result<Seq, Error> {
         let layers = &self.replica_ref(id)?.live.layers;
         let info = layers.iter().find(|info| info.snapshot == snapshot && !info.deleted);
         Ok(info.ok_or(Error::UnknownSnapshot { replica: id, snapshot })?.seq)
+    }
+}
+
+fn allocation(entry: &Entry, block: u32) -> BlockState {
+    match entry.slot {
+        None => BlockState::Hole,
+        Some(_) if entry.is_zero(block) => BlockState::Zero,
+        Some(_) => BlockState::Data,
     }
 }

@@ -2,9 +2,10 @@
 //! expectation.
 
 use bytes::{Bytes, BytesMut};
+use quoin_types::block::{BlockRun, BlockState};
 use quoin_types::limits::SNAPSHOTS_MAX;
 use quoin_types::{
-    BLOCK_BYTES, BootId, DiskId, Epoch, ExtentIndex, NodeId, ReplicaId, Seq, SessionId, SnapshotId,
+    BLOCK_BYTES, BootId, ClusterId, DiskId, Epoch, ExtentIndex, NodeId, ReplicaId, Seq, SessionId, SnapshotId,
 };
 use quoin_wire::*;
 
@@ -56,7 +57,7 @@ fn a_write_of_zeros() {
     }
 }
 
-/// Older storage nodes do not know writes of zeros. They greet with a shorter frame, and are not sent any.
+/// Older storage nodes know neither writes of zeros nor readers. They greet with a shorter frame, and are not sent any.
 #[test]
 fn a_greeting_of_an_older_version() {
     let mut bytes = BytesMut::from(&unhex(include_str!("golden/hello-reply-old.hex"))[..]);
@@ -66,10 +67,41 @@ fn a_greeting_of_an_older_version() {
         session: SessionId(4),
         boot: BootId([5; 16]),
         knows_write_zeros: false,
+        knows_readers: false,
     };
     assert_eq!(Decoder::default().next(&mut bytes), Ok(Some(Message::HelloReply(reply))));
     let reply = HelloReply { knows_write_zeros: true, ..reply };
-    expect(&Message::HelloReply(reply), include_str!("golden/hello-reply.hex"), 0);
+    let mut bytes = BytesMut::from(&unhex(include_str!("golden/hello-reply.hex"))[..]);
+    assert_eq!(Decoder::default().next(&mut bytes), Ok(Some(Message::HelloReply(reply))));
+    let reply = HelloReply { knows_readers: true, ..reply };
+    expect(&Message::HelloReply(reply), include_str!("golden/hello-reply-readers.hex"), 0);
+}
+
+#[test]
+fn a_read_of_a_snapshot() {
+    let hello = Hello { cluster: ClusterId([7; 16]), speaker: Speaker::Reader, node: NodeId(0x0102) };
+    expect(&Message::Hello(hello), include_str!("golden/hello-reader.hex"), 0);
+    let (id, replica, snapshot) = (0xabcd, ReplicaId(2), SnapshotId(0x0607));
+    let read = ReadSnapshot { id, replica, snapshot, offset: 65_536, length: 12_288 };
+    expect(&Message::ReadSnapshot(read), include_str!("golden/read-snapshot.hex"), 0);
+    let result = ReadResult::Data { checksums: block_checksums(&block()), data: block() };
+    let reply = Message::ReadSnapshotReply(ReadReply { id, replica, result });
+    expect(&reply, include_str!("golden/read-snapshot-reply.hex"), 4096);
+}
+
+#[test]
+fn changes() {
+    let (id, replica, epoch, snapshot) = (0xabcd, ReplicaId(2), Epoch(3), SnapshotId(0x0608));
+    let (of, since) = (Subject::Live { epoch, after: Seq(77) }, Since::Snapshot(SnapshotId(0x0607)));
+    let live = Changes { id, replica, of, since, offset: 65_536, length: 1 << 32 };
+    expect(&Message::Changes(live), include_str!("golden/changes-live.hex"), 0);
+    let (of, since) = (Subject::Snapshot(snapshot), Since::Point(Point { epoch, seq: Seq(0x11) }));
+    expect(&Message::Changes(Changes { of, since, ..live }), include_str!("golden/changes-snapshot.hex"), 0);
+    let runs = [(32, BlockState::Unchanged), (16, BlockState::Hole)];
+    let runs = runs.map(|(blocks, state)| BlockRun { blocks, state }).to_vec();
+    let result = Ok(ChangedBlocks { runs, point: Some(Point { epoch, seq: Seq(0x22) }) });
+    let reply = ChangesReply { id, replica, snapshot: Some(snapshot), result };
+    expect(&Message::ChangesReply(reply), include_str!("golden/changes-reply.hex"), 0);
 }
 
 fn unhex(text: &str) -> Vec<u8> {

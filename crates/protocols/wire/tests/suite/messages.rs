@@ -91,21 +91,23 @@ fn session_messages() -> impl Strategy<Value = Message> {
     let speaker = prop_oneof![
         any::<[u8; 16]>().prop_map(|id| Speaker::Gateway(InstanceId(id))),
         any::<u64>().prop_map(|node| Speaker::Peer(NodeId(node))),
+        Just(Speaker::Reader),
     ];
     let hello = (any::<[u8; 16]>(), speaker, any::<u64>());
-    let hello_reply = any::<(u64, [u8; 16], u64, [u8; 16], bool)>();
+    let hello_reply = any::<(u64, [u8; 16], u64, [u8; 16], bool, bool)>();
     let held = || vec((replica(), epoch()), 0..5);
     prop_oneof![
         hello.prop_map(|(cluster, speaker, node)| {
             Message::Hello(Hello { cluster: ClusterId(cluster), speaker, node: NodeId(node) })
         }),
-        hello_reply.prop_map(|(node, disk, session, boot, knows_write_zeros)| {
+        hello_reply.prop_map(|(node, disk, session, boot, knows_write_zeros, knows_readers)| {
             Message::HelloReply(HelloReply {
                 node: NodeId(node),
                 disk: DiskId(disk),
                 session: SessionId(session),
                 boot: BootId(boot),
                 knows_write_zeros,
+                knows_readers,
             })
         }),
         (any::<u64>(), any::<[u8; 16]>(), held()).prop_map(|(stamp, instance, replicas)| {
@@ -191,11 +193,10 @@ fn io_messages() -> impl Strategy<Value = Message> {
         read.prop_map(|(id, replica, epoch, after, offset, blocks)| {
             Message::Read(Read { id, replica, epoch, after, offset, length: blocks * BLOCK_BYTES as u32 })
         }),
-        (any::<u64>(), replica(), result).prop_map(|(id, replica, result)| Message::ReadReply(ReadReply {
-            id,
-            replica,
-            result
-        })),
+        (any::<u64>(), replica(), result, any::<bool>()).prop_map(|(id, replica, result, is_live)| {
+            let reply = ReadReply { id, replica, result };
+            if is_live { Message::ReadReply(reply) } else { Message::ReadSnapshotReply(reply) }
+        }),
     ]
 }
 
@@ -298,8 +299,45 @@ fn resync_messages() -> impl Strategy<Value = Message> {
     ]
 }
 
+fn reader_messages() -> impl Strategy<Value = Message> {
+    let snapshot = || any::<u64>().prop_map(SnapshotId);
+    let subject = prop_oneof![
+        (epoch(), seq()).prop_map(|(epoch, after)| Subject::Live { epoch, after }),
+        snapshot().prop_map(Subject::Snapshot),
+    ];
+    let since = prop_oneof![
+        Just(Since::Beginning),
+        snapshot().prop_map(Since::Snapshot),
+        point().prop_map(Since::Point)
+    ];
+    let changed = (vec(block_run(), 1..20), proptest::option::of(point()))
+        .prop_map(|(runs, point)| ChangedBlocks { runs, point });
+    let result = proptest::result::maybe_ok(changed, refusal());
+    prop_oneof![
+        (any::<u64>(), replica(), snapshot(), offset(), 1_u32..=256).prop_map(
+            |(id, replica, snapshot, offset, blocks)| {
+                let length = blocks * BLOCK_BYTES as u32;
+                Message::ReadSnapshot(ReadSnapshot { id, replica, snapshot, offset, length })
+            }
+        ),
+        (any::<u64>(), replica(), subject, since, offset(), 1_u64..1 << 30).prop_map(
+            |(id, replica, of, since, offset, blocks)| {
+                Message::Changes(Changes { id, replica, of, since, offset, length: blocks * BLOCK_BYTES })
+            }
+        ),
+        (any::<u64>(), replica(), proptest::option::of(snapshot()), result).prop_map(
+            |(id, replica, snapshot, result)| Message::ChangesReply(ChangesReply {
+                id,
+                replica,
+                snapshot,
+                result
+            })
+        ),
+    ]
+}
+
 fn message() -> impl Strategy<Value = Message> {
-    prop_oneof![session_messages(), attach_messages(), io_messages(), resync_messages()]
+    prop_oneof![session_messages(), attach_messages(), io_messages(), resync_messages(), reader_messages()]
 }
 
 fn frame(message: &Message) -> BytesMut {
@@ -426,19 +464,20 @@ proptest! {
     /// Frames with a valid checksum, which anyone can compute: any kind with any meta and some data.
     #[test]
     fn garbage_with_a_good_checksum_never_panics(
-        kind in 0_u8..34, meta in vec(prop_oneof![Just(0_u8), Just(1), any::<u8>()], 0..200), data_blocks in 0_usize..3,
+        kind in 0_u8..38, meta in vec(prop_oneof![Just(0_u8), Just(1), any::<u8>()], 0..200), data_blocks in 0_usize..3,
     ) {
         let _ = Decoder::default().next(&mut sealed(kind, &meta, data_blocks * BLOCK_BYTES as usize));
     }
 
     /// Meta that ends early is an error, wherever it ends.
     #[test]
-    fn a_truncated_message_is_short(message in prop_oneof![session_messages(), attach_messages(), resync_messages()]) {
+    fn a_truncated_message_is_short(message in prop_oneof![session_messages(), attach_messages(), resync_messages(), reader_messages()]) {
         let mut bytes = BytesMut::new();
         let data = encode(&message, &mut bytes);
         // A field that a later version added may be missing.
         let added = match &message {
-            Message::HelloReply(_) | Message::BlockStatus(_) | Message::HeartbeatReply(_) => 1,
+            Message::HelloReply(_) => 2,
+            Message::BlockStatus(_) | Message::HeartbeatReply(_) => 1,
             Message::Damaged(Damaged { snapshot, .. }) | Message::Repair(Repair { snapshot, .. }) => {
                 snapshot.map_or(1, |_| 9)
             }
