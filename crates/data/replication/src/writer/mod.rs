@@ -116,8 +116,10 @@ pub enum Failure {
     Damaged,
     /// No replica in reach has a good copy, but one that is out of reach may.
     DamagedInReach,
-    /// The snapshot no longer exists.
+    /// The snapshot to compare with no longer exists.
     NoSnapshot,
+    /// The snapshot to read from no longer exists.
+    SnapshotDeleted,
 }
 
 /// The sessions with the storage nodes, shared by all segments.

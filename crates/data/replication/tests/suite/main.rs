@@ -2,6 +2,7 @@
 
 mod any_message;
 mod configuration;
+mod reader;
 mod reports;
 mod room;
 mod rules;

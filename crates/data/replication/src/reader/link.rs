@@ -1,0 +1,97 @@
+//! The reader's session with one storage node: what waits to be sent, what is unanswered, and whether the node is late.
+
+use crate::timing::Timing;
+use quoin_types::{Moment, ReplicaId};
+use quoin_wire::READER_BYTES_MAX;
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+/// A session that leaves all requests unanswered for this long is ended. Its connection may have broken unnoticed.
+const SILENCE_MAX: Duration = Duration::from_secs(10);
+
+/// A fetch, asked of one copy.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Attempt {
+    pub(super) fetch: u64,
+    pub(super) replica: ReplicaId,
+    /// What it counts towards [`READER_BYTES_MAX`].
+    pub(super) bytes: u64,
+}
+
+/// A session with a node that knows readers.
+#[derive(Debug)]
+pub(super) struct Link {
+    pub(super) local: bool,
+    queue: VecDeque<Attempt>,
+    queued_bytes: u64,
+    /// By the id of the message, which rises. An attempt stays until it is answered, even if nobody waits for it any
+    /// more, because the node counts it, too.
+    sent: BTreeMap<u64, (Attempt, Moment)>,
+    sent_bytes: u64,
+    latency: Duration,
+    answered_at: Moment,
+}
+
+impl Link {
+    pub(super) fn new(local: bool, now: Moment) -> Self {
+        let (queue, sent) = (VecDeque::new(), BTreeMap::new());
+        Self { local, queue, queued_bytes: 0, sent, sent_bytes: 0, latency: Duration::ZERO, answered_at: now }
+    }
+
+    /// How many bytes it has yet to deliver.
+    pub(super) fn load_bytes(&self) -> u64 {
+        self.queued_bytes + self.sent_bytes
+    }
+
+    pub(super) fn push(&mut self, attempt: Attempt) {
+        self.queued_bytes += attempt.bytes;
+        self.queue.push_back(attempt);
+    }
+
+    /// The next attempt, if there is room for it. Pass it to [`Link::sent`] unless it is dropped.
+    pub(super) fn pop(&mut self) -> Option<Attempt> {
+        let attempt = self.queue.pop_front_if(|next| self.sent_bytes + next.bytes <= READER_BYTES_MAX)?;
+        self.queued_bytes -= attempt.bytes;
+        Some(attempt)
+    }
+
+    /// Takes back the attempts that are not sent yet.
+    pub(super) fn take_queue(&mut self) -> VecDeque<Attempt> {
+        self.queued_bytes = 0;
+        std::mem::take(&mut self.queue)
+    }
+
+    pub(super) fn sent(&mut self, id: u64, attempt: Attempt, now: Moment) {
+        self.sent_bytes += attempt.bytes;
+        self.sent.insert(id, (attempt, now));
+    }
+
+    /// The attempt that an answer belongs to.
+    pub(super) fn answered(&mut self, id: u64, now: Moment, timing: &Timing) -> Option<Attempt> {
+        let (attempt, sent_at) = self.sent.remove(&id)?;
+        self.sent_bytes -= attempt.bytes;
+        self.latency = (self.latency * 7 + now.since(sent_at).min(timing.unanswered_max)) / 8;
+        self.answered_at = now;
+        Some(attempt)
+    }
+
+    /// Whether its oldest request has taken far longer than usual. The bounds are above those for a volume's reads,
+    /// because snapshots are often read in bulk, where asking twice would halve the speed.
+    pub(super) fn is_late(&self, now: Moment, timing: &Timing) -> bool {
+        let patience = (self.latency * 4).min(timing.unanswered_max).max(timing.hedge_max);
+        self.oldest().is_some_and(|sent_at| now.since(sent_at) >= patience)
+    }
+
+    /// Whether it has been silent for too long. The time is then counted afresh.
+    pub(super) fn take_silence(&mut self, now: Moment) -> bool {
+        let is_silent = self.oldest().is_some_and(|at| now.since(at.max(self.answered_at)) >= SILENCE_MAX);
+        if is_silent {
+            self.answered_at = now;
+        }
+        is_silent
+    }
+
+    fn oldest(&self) -> Option<Moment> {
+        self.sent.first_key_value().map(|(_, (_, sent_at))| *sent_at)
+    }
+}
