@@ -327,6 +327,7 @@ impl Shell {
                     );
                     self.clients.lossy(id);
                 }
+                Output::Locate(_) => {}
                 Output::Resized(id, size_bytes) => {
                     self.clients.resized(id);
                     self.iscsi.resized(id, size_bytes);

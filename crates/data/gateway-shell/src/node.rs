@@ -86,7 +86,11 @@ async fn greet(
     let (mut inbox, hello) =
         (Inbox::new(&stream), Hello { cluster, speaker: Speaker::Gateway(instance), node: id });
     let reply = quoin_transport::greet(&stream, &mut inbox, hello).await?;
-    let kind = NodeKind { local: stream.is_local(), knows_write_zeros: reply.knows_write_zeros };
+    let kind = NodeKind {
+        local: stream.is_local(),
+        knows_write_zeros: reply.knows_write_zeros,
+        knows_readers: reply.knows_readers,
+    };
     Ok((stream, inbox, kind))
 }
 

@@ -156,6 +156,7 @@ fn nbd_error(failure: Failure) -> (Errno, &'static str) {
             (Errno::Io, "every reachable copy of this data is damaged, but a missing copy may be intact")
         }
         Failure::NoSnapshot => (Errno::Invalid, "the metadata context's snapshot no longer exists"),
+        Failure::SnapshotDeleted => (Errno::Io, "the snapshot has been deleted"),
     }
 }
 

@@ -23,6 +23,8 @@ pub struct NodeKind {
     pub local: bool,
     /// Whether its version understands [`Message::WriteZeros`].
     pub knows_write_zeros: bool,
+    /// The same for [`Message::ReadSnapshot`] and [`Message::Changes`].
+    pub knows_readers: bool,
 }
 
 #[derive(Debug, Default)]

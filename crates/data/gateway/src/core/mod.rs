@@ -5,6 +5,7 @@
 //! `on_…` functions, and clients' requests with [`Core::submit`]. After each batch of calls, carry out
 //! [`Core::outputs`], and set the timer for [`Core::tick`] to [`Core::next_tick`].
 
+mod exports;
 mod links;
 mod pieces;
 mod reply;
@@ -15,18 +16,20 @@ mod view;
 mod volume;
 
 pub use links::{CONNECT_MAX, NodeKind, RETRY_MAX, RETRY_MIN};
+pub use quoin_replication::reader::{Located, Location, SizedSnapshot, SnapshotRef};
 pub use reply::{ANSWER_BYTES_MIN, ClientOperation, Reply, StatusExtent, Ticket};
 pub use report::{ReplicaStatus, SegmentStatus, VolumeReport};
-pub use snapshots::SizedSnapshot;
 pub use view::{View, ViewedVolume};
 pub use volume::{Attachment, VolumeSpec};
 
+use exports::{Asker, Exports};
 use links::LinkTable;
 use quoin_replication::Timing;
+use quoin_replication::reader::{Reader, Session};
 use quoin_replication::writer::Failure;
 use quoin_types::collections::HashMap;
 use quoin_types::{Epoch, InstanceId, Moment, NodeId, ReplicaId, SnapshotId, VolumeId, mark};
-use quoin_wire::{DiskFault, Heartbeat, Message};
+use quoin_wire::{ChangesReply, DiskFault, Heartbeat, Message};
 use std::time::Duration;
 use volume::Volume;
 
@@ -48,6 +51,9 @@ pub enum Output {
     Lossy(VolumeId),
     /// The volume has grown to this size, in bytes: tell its clients.
     Resized(VolumeId, u64),
+    /// Ask the managers once where a snapshot is, and pass their answer to [`Core::on_located`]. If there is none, do
+    /// nothing: this comes again.
+    Locate(SnapshotRef),
 }
 
 /// One gateway.
@@ -59,6 +65,9 @@ pub struct Core {
     links: LinkTable,
     volumes: HashMap<VolumeId, Volume>,
     routes: HashMap<ReplicaId, (VolumeId, usize)>,
+    /// Reads snapshots over the same links.
+    reader: Reader<Asker>,
+    exports: Exports,
     /// The last epoch of each volume for which this gateway was the steward. An older view must not start it again.
     stewarded: HashMap<VolumeId, Epoch>,
     /// The managers' last view. It may be newer than an attachment that is about to begin.
@@ -84,6 +93,8 @@ impl Core {
             links: LinkTable::default(),
             volumes: HashMap::default(),
             routes: HashMap::default(),
+            reader: Reader::new(timing),
+            exports: Exports::default(),
             stewarded: HashMap::default(),
             view: View::default(),
             heartbeat_at: Moment::ZERO,
@@ -196,6 +207,12 @@ impl Core {
     pub fn on_session_up(&mut self, node: NodeId, kind: NodeKind, now: Moment) {
         self.busy = true;
         self.links.session_up(node, kind, now);
+        self.reader.on_session_up(
+            node,
+            Session { local: kind.local, knows_readers: kind.knows_readers },
+            now,
+        );
+        self.collect_reader(now);
         for id in self.volume_ids() {
             if let Some(volume) = self.volumes.get_mut(&id) {
                 volume.session_up(node, kind.local, now, &mut self.links);
@@ -209,6 +226,8 @@ impl Core {
     pub fn on_session_down(&mut self, node: NodeId, now: Moment) {
         self.busy = true;
         self.links.session_down(node);
+        self.reader.on_session_down(node, now);
+        self.collect_reader(now);
         for id in self.volume_ids() {
             if let Some(volume) = self.volumes.get_mut(&id) {
                 volume.session_down(node, now, &mut self.links);
@@ -280,6 +299,10 @@ impl Core {
                     segment.on_resync_report(&report, now, links);
                 });
             }
+            Message::ReadSnapshotReply(_) | Message::ChangesReply(ChangesReply { snapshot: Some(_), .. }) => {
+                self.reader.on_message(node, message, now);
+                self.collect_reader(now);
+            }
             _ => self.links.protocol_error(node),
         }
     }
@@ -317,8 +340,12 @@ impl Core {
     }
 
     /// When [`Core::tick`] is needed next, if the last one ended at `ticked_at`. Any event may bring it forward. `None`
-    /// while there is no volume and no session.
+    /// while there is no volume, no open snapshot and no session.
     pub fn next_tick(&self, ticked_at: Moment) -> Option<Moment> {
+        self.next_tick_of_volumes(ticked_at).into_iter().chain(self.reader.next_tick()).min()
+    }
+
+    fn next_tick_of_volumes(&self, ticked_at: Moment) -> Option<Moment> {
         match self.busy {
             true if !self.was_busy_at_tick => Some(ticked_at),
             // Counted from the end of a tick, so that there is time for other work even if ticks are slow.
@@ -348,6 +375,8 @@ impl Core {
             }
             self.collect(id, now);
         }
+        self.reader.tick(now);
+        self.collect_reader(now);
         self.busy = self.volumes.values().any(Volume::is_busy);
         self.was_busy_at_tick = self.busy;
         self.calm = self.calm && !self.had_requests && self.volumes.values().all(Volume::is_whole);

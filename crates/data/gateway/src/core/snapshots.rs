@@ -1,18 +1,10 @@
 //! The snapshots of one attached volume. Each is placed in all segments at the same moment (rules N1, N2).
 
 use super::links::LinkTable;
+use quoin_replication::reader::SizedSnapshot;
 use quoin_replication::writer::Segment;
 use quoin_types::{Moment, Seq, SnapshotId};
 use std::collections::{BTreeMap, BTreeSet};
-
-/// A snapshot, and the size that its volume had.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct SizedSnapshot {
-    /// The snapshot.
-    pub id: SnapshotId,
-    /// The size, in bytes.
-    pub size_bytes: u64,
-}
 
 /// The requested and the placed snapshots. Ids rise, because the cluster managers assign each one once.
 #[derive(Debug, Default)]

@@ -12,10 +12,11 @@ use super::links::LinkTable;
 use super::pieces::{Piece, cut};
 use super::reply::{ClientOperation, Reply, StatusExtent, Ticket};
 use super::report::{ReplicaStatus, SegmentStatus, VolumeReport};
-use super::snapshots::{SizedSnapshot, Snapshots};
+use super::snapshots::Snapshots;
 use super::status::{About, Question};
 use bytes::Bytes;
 use quoin_replication::Timing;
+use quoin_replication::reader::SizedSnapshot;
 use quoin_replication::writer::{
     Completion, Failure, Operation, Request, Segment, SegmentConfig, Statistics, Token, VoterConfig,
     VoterHealth,

@@ -39,7 +39,9 @@ pub(super) fn outcome(reply: Result<Reply, Failure>) -> Option<Result<Outcome, q
         Err(Failure::NoSpace) => Err(quoin_scsi::Failure::NoSpace),
         Err(Failure::Damaged) => Err(quoin_scsi::Failure::Damaged),
         Err(Failure::DamagedInReach) => Err(quoin_scsi::Failure::Busy),
-        Ok(Reply::Withdrawn) | Err(Failure::Fenced | Failure::NoSnapshot) => return None,
+        Ok(Reply::Withdrawn) | Err(Failure::Fenced | Failure::NoSnapshot | Failure::SnapshotDeleted) => {
+            return None;
+        }
     })
 }
 

@@ -55,6 +55,7 @@ pub(super) fn brief(message: &Message) -> String {
             write.data.len()
         ),
         Message::ReadReply(reply) => format!("ReadReply {}", reply.replica),
+        Message::ReadSnapshotReply(reply) => format!("ReadSnapshotReply {} {}", reply.replica, reply.id),
         Message::FetchReply(reply) => format!("FetchReply {}", reply.replica),
         message => format!("{message:?}"),
     }

@@ -316,6 +316,7 @@ impl World {
                 Output::Fenced(volume) => self.lose_volume(index, volume),
                 // These clients do not ask which attachment they use, and cache nothing.
                 Output::Lossy(_) => {}
+                Output::Locate(_) => {}
                 // NBD has no message for a new size.
                 Output::Resized(volume, size_bytes) => {
                     running

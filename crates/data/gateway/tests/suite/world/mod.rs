@@ -290,7 +290,7 @@ impl World {
         slot.session = Some(node.on_session(hello.speaker));
         // The last node has an older version.
         let knows_write_zeros = index + 1 < self.slots.len();
-        let kind = NodeKind { local: false, knows_write_zeros };
+        let kind = NodeKind { local: false, knows_write_zeros, knows_readers: true };
         self.core.on_session_up(NodeId(index as u64 + 1), kind, self.now);
         self.carry_out(index);
         self.carry_out_core();
@@ -474,7 +474,7 @@ impl World {
         let mut turned_lossy = false;
         for output in self.core.outputs() {
             match output {
-                Output::Connect(..) => {}
+                Output::Connect(..) | Output::Locate(_) => {}
                 Output::Send(node, message) => {
                     let slot = &mut self.slots[node.0 as usize - 1];
                     if slot.session.is_some() {

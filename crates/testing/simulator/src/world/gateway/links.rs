@@ -110,7 +110,11 @@ impl World {
                     let peer = link.peer;
                     let local =
                         peer.is_some_and(|peer| self.nodes[peer].machine == self.gateways[index].machine);
-                    let kind = NodeKind { local, knows_write_zeros: reply.knows_write_zeros };
+                    let kind = NodeKind {
+                        local,
+                        knows_write_zeros: reply.knows_write_zeros,
+                        knows_readers: reply.knows_readers,
+                    };
                     self.gateway_event(index, |running, now| running.core.on_session_up(node, kind, now));
                 }
                 Some(_) => return self.disconnect_node(index, conn),
