@@ -1,8 +1,10 @@
 //! Converts between the cluster managers' messages and the types of the core.
 
 mod iscsi;
+mod location;
 
 pub use iscsi::{hand_overs, identity, reservations, set_reservations};
+pub use location::location;
 
 use crate::core::{
     ReplicaStatus, SegmentStatus, SizedSnapshot, View, ViewedVolume, VolumeReport, VolumeSpec,

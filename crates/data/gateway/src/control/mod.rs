@@ -12,7 +12,7 @@ pub use clients::Clients;
 pub use open::{AttachmentInfo, Description, OpenError, OpenErrorKind, is_read_only};
 
 use crate::convert;
-use crate::core::Core;
+use crate::core::{Core, SnapshotRef};
 use crate::iscsi::Redirects;
 use heartbeat::Heartbeats;
 use quoin_api::v1;
@@ -94,6 +94,11 @@ impl Control {
             .filter(|(id, epoch)| self.attached(*id).is_some_and(|own| own.epoch == *epoch))
             .map(|(id, _)| id)
             .collect()
+    }
+
+    /// The request for the core's [`Output::Locate`](crate::core::Output::Locate), once the cluster is known.
+    pub fn locate_request(&self, of: SnapshotRef) -> Option<v1::LocateRequest> {
+        Some(v1::LocateRequest::by_ids(self.cluster?, of.volume, of.snapshot))
     }
 
     fn gone(&self) -> Vec<Vec<u8>> {
