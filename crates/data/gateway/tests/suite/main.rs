@@ -2,6 +2,7 @@
 
 mod compare_and_write;
 mod control;
+mod exports;
 mod iscsi;
 mod long_requests;
 mod snapshots;

@@ -39,8 +39,12 @@ impl Test {
         let monday = [write(1, 0, 1), write(2, 1, 1), write(3, 2, 1), snapshot(4, MONDAY)];
         let later = [trim, write(6, 1, 2), snapshot(7, TUESDAY), write(8, 1, 3), Message::Sync];
         monday.into_iter().chain(later).for_each(|message| rig.say(message));
-        // Everything gets applied, so that it is only in the files.
-        rig.now = rig.now + Duration::from_millis(100);
+        // Everything gets applied and written back, so that it is only in the files.
+        for _ in 0..2 {
+            rig.now = rig.now + Duration::from_secs(20);
+            rig.node.tick(rig.now).unwrap();
+            rig.pump();
+        }
         let reader = rig.node.on_session(Speaker::Reader);
         rig.end_batch();
         Self { rig, reader }
@@ -216,7 +220,8 @@ fn damage_that_a_reader_meets_is_reported_without_an_attachment() {
     let dir = MemDir::new();
     let mut test = Test::new(dir.clone());
     test.rig.node.on_session_closed(test.rig.session);
-    (0..8).for_each(|slot| flip(&dir, "data", slot * EXTENT_BYTES + 77));
+    let bytes = dir.open("data", OpenMode::Existing).unwrap().len().unwrap();
+    (77..bytes).step_by(EXTENT_BYTES as usize).for_each(|at| flip(&dir, "data", at));
     // The first is only Monday's. The last is shared with Tuesday and the present state.
     for (snapshot, extent, version) in [(MONDAY, 0, 1), (MONDAY, 2, 3), (TUESDAY, 2, 3)] {
         let mismatch = ReadResult::Mismatch { extent: ExtentIndex(extent), version: Some(Seq(version)) };
