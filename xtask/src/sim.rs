@@ -20,6 +20,8 @@ pub(crate) const SEEDS: &[(&str, &str)] = &[
     ("repairs", "50"),
     ("shrink", "50"),
     ("snapshots", "50"),
+    ("readers", "50"),
+    ("rotten-readers", "20"),
     ("backups", "30"),
     ("stewards", "30"),
     ("rebuilds", "30"),

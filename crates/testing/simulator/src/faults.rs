@@ -59,6 +59,8 @@ pub(crate) enum Kind {
     Reconfigure,
     /// A snapshot is taken or deleted.
     Snapshot,
+    /// A client reads a snapshot for a while, at any gateway.
+    ReadSnapshot,
     /// A volume grows.
     Resize,
     /// A bit flips on a disk.
@@ -105,6 +107,7 @@ impl Kind {
                 | Kind::AttachRace
                 | Kind::Reconfigure
                 | Kind::Snapshot
+                | Kind::ReadSnapshot
                 | Kind::Resize
                 | Kind::LeaveUnread
                 | Kind::HandOver
@@ -269,6 +272,7 @@ impl World {
             Kind::SetBackManager => self.set_back_manager(manager, time),
             Kind::Reconfigure => self.reconfigure(volume),
             Kind::Snapshot => self.snapshot(volume),
+            Kind::ReadSnapshot => self.read_snapshot(volume, gateway),
             Kind::Resize => self.resize(volume),
             Kind::Rot => self.rot(volume),
             Kind::RotTail => self.rot_tail(node, time),

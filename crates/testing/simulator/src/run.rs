@@ -104,6 +104,8 @@ fn play(world: &mut World, healed_ns: &mut Nanos) -> Result<(), String> {
     until(world, HEALING_MAX, "not everything works again", is_well)?;
     world.workload.active = false;
     until(world, HEALING_MAX, "not everything is quiet", is_quiet)?;
+    until(world, HEALING_MAX, "snapshots cannot be read", |world| snapshot_clients(world).is_empty())
+        .map_err(|problem| format!("{problem}, clients of snapshots {:?}", snapshot_clients(world)))?;
     if world.setup.scrub_bytes_per_second.is_some() {
         await_scrub(world)?;
     }
@@ -229,6 +231,12 @@ fn in_sync(world: &World) -> bool {
 
 fn is_quiet(world: &mut World) -> bool {
     is_well(world) && world.clients.iter().all(|client| client.is_idle())
+}
+
+/// The clients of snapshots that have not finished.
+fn snapshot_clients(world: &World) -> Vec<String> {
+    let running = world.gateways.iter().filter_map(|process| process.running.as_ref());
+    running.flat_map(|running| running.snapshot_clients()).map(|client| format!("{client:?}")).collect()
 }
 
 /// Waits until every disk has been scrubbed completely and no damage is left.

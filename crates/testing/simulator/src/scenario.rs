@@ -60,6 +60,29 @@ const POWER: [(Kind, u64); 7] = [
     (Kind::BreakConnections, 4),
 ];
 
+/// What is added to [`DEFAULT`] to read snapshots under all those faults.
+const READERS: [(Kind, u64); 7] = [
+    (Kind::ReadSnapshot, 40),
+    (Kind::ReadSnapshot, 40),
+    (Kind::Snapshot, 20),
+    (Kind::Reconfigure, 8),
+    (Kind::Resize, 4),
+    (Kind::Leave, 4),
+    (Kind::PowerAllNodes, 1),
+];
+
+/// The scenario whose snapshots are read while their blocks and map entries rot.
+const ROTTEN_READERS: &str = "rotten-readers";
+const ROTTEN: [(Kind, u64); 7] = [
+    (Kind::ReadSnapshot, 8),
+    (Kind::ReadSnapshot, 8),
+    (Kind::Rot, 4),
+    (Kind::Rot, 4),
+    (Kind::Snapshot, 6),
+    (Kind::BreakConnections, 2),
+    (Kind::TakeOver, 1),
+];
+
 /// Scenarios with one family of faults each.
 const FAMILIES: [(&str, &[Kind]); 29] = [
     ("calm", &[]),
@@ -379,6 +402,8 @@ impl Scenario {
                 weights
             }
             "power" => POWER.to_vec(),
+            "readers" => [&DEFAULT[..], &READERS].concat(),
+            ROTTEN_READERS => ROTTEN.to_vec(),
             name => match FAMILIES.iter().find(|(family, _)| *family == name) {
                 Some((_, kinds)) => kinds.iter().map(|kind| (*kind, 4)).collect(),
                 None => {
@@ -393,12 +418,13 @@ impl Scenario {
             "rot" | "tails" | "wipes" | "rollbacks" | "trouble" | REPAIRS | DEFECTS | REFILLS => {
                 vec![3, 3, 5]
             }
+            ROTTEN_READERS => vec![3],
             "shrink" => vec![2],
             _ => vec![1, 2, 3, 3, 3, 3, 3, 5],
         };
         let volumes = match name {
             // These need all requests of a run in one place: a plan, a rotten extent, or a queue that grows.
-            MOMENTS | SLOW | "rot" | "tails" | "outages" => vec![1],
+            MOMENTS | SLOW | "rot" | "tails" | "outages" | ROTTEN_READERS => vec![1],
             DEFECTS => vec![1, 1, 1, 2],
             _ => vec![1, 1, 2, 3],
         };
@@ -425,7 +451,7 @@ impl Scenario {
     /// All names.
     pub fn names() -> Vec<&'static str> {
         let families = FAMILIES.iter().map(|(name, _)| *name);
-        ["default", "power"].into_iter().chain(families).collect()
+        ["default", "power", "readers", ROTTEN_READERS].into_iter().chain(families).collect()
     }
 
     /// Whether clients want more space than the disks have.
@@ -491,7 +517,7 @@ impl Scenario {
 
     /// Whether snapshots may be taken. They need space.
     pub(crate) fn has_snapshots(&self) -> bool {
-        self.weights.iter().any(|(kind, _)| *kind == Kind::Snapshot)
+        self.weights.iter().any(|(kind, _)| matches!(kind, Kind::Snapshot | Kind::ReadSnapshot))
     }
 
     /// Whether there is only one gateway, so that no takeover loses the writes that it alone remembers (rule W2).

@@ -17,6 +17,7 @@ mod replicas_converge;
 pub(crate) mod rolled_back_disks_stay_out;
 mod single_writer;
 mod snapshot_is_a_cut;
+mod snapshots_never_change;
 pub(crate) mod space_is_decided_early;
 mod stewards_serve_nobody;
 mod survivors_are_whole;
@@ -300,7 +301,8 @@ impl Observer {
 pub(crate) fn check_volumes(world: &mut World) -> Result<(), String> {
     let mut engines = replicas_converge::open_disks(world);
     for volume in world.managers.volumes().cloned().collect::<Vec<_>>() {
-        let checked = replicas_converge::check(world, &mut engines, &volume).and_then(|snapshots| {
+        let checked = replicas_converge::check(world, &mut engines, &volume).and_then(|mut snapshots| {
+            world.observer.of(volume.id).readings.check(&mut snapshots)?;
             world.observer.memory.check_members(&volume)?;
             world.observer.of(volume.id).check(&snapshots)
         });

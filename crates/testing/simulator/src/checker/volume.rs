@@ -7,6 +7,7 @@ use super::registrations_persist::Registrations;
 use super::replicas_converge::Shown;
 use super::single_writer::Writers;
 use super::snapshot_is_a_cut::{Windows, Writes};
+use super::snapshots_never_change::Readings;
 use super::stewards_serve_nobody::Stewards;
 use super::swaps_are_atomic::{self, Swap};
 use crate::queue::Nanos;
@@ -21,6 +22,7 @@ pub(crate) struct VolumeObserver {
     pub(crate) abandoned: AbandonedWrites,
     pub(crate) swaps: Vec<Swap>,
     pub(crate) registrations: Registrations,
+    pub(crate) readings: Readings,
     pub(super) unflushed: Unflushed,
     pub(super) writers: Writers,
     pub(super) stewards: Stewards,

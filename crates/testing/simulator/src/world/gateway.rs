@@ -5,6 +5,7 @@ mod links;
 mod login;
 mod manager;
 mod nbd;
+mod snapshots;
 mod target;
 
 pub(super) use login::writes_back;
@@ -26,6 +27,7 @@ use quoin_types::collections::HashMap;
 use quoin_types::random::Random;
 use quoin_types::{Epoch, GatewayId, Generation, InstanceId, Moment, NodeId, VolumeId};
 use quoin_wire::Message;
+use snapshots::SnapshotClient;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use target::Served;
 
@@ -50,6 +52,8 @@ pub(crate) enum Due {
     Deadline(VolumeId),
     /// The peer's TCP reacts to the probe on this connection.
     Probe(ConnId, Probe),
+    /// A client of a snapshot may act.
+    SnapshotClient(u64),
 }
 
 /// A volume that is attached for clients.
@@ -72,6 +76,7 @@ pub(crate) struct Running {
     attaching: Option<ConnId>,
     nbd_sessions: BTreeMap<ConnId, NbdSession>,
     nbd_requests: HashMap<Ticket, NbdRequest>,
+    snapshot_clients: BTreeMap<u64, SnapshotClient>,
     logins: BTreeMap<ConnId, PendingLogin>,
     targets: BTreeMap<VolumeId, Served>,
     /// The last number given to a ticket or timer.
@@ -183,6 +188,7 @@ impl World {
             attaching: None,
             nbd_sessions: BTreeMap::new(),
             nbd_requests: HashMap::default(),
+            snapshot_clients: BTreeMap::new(),
             logins: BTreeMap::new(),
             targets: BTreeMap::new(),
             last_number: 0,
@@ -283,6 +289,7 @@ impl World {
             Due::LoginTimeout(conn) => self.on_login_timeout(index, conn),
             Due::Deadline(volume) => self.target_event(index, volume, |served, now| served.target.tick(now)),
             Due::Probe(conn, probe) => self.on_probe_result(index, conn, probe),
+            Due::SnapshotClient(number) => self.snapshot_client_acts(index, number),
         }
     }
 
@@ -309,6 +316,8 @@ impl World {
                         self.answer_nbd(index, request, reply, &mut answers);
                     } else if let Some(served) = running.targets.values_mut().find(|one| one.awaits(ticket)) {
                         served.on_reply(ticket, reply, now);
+                    } else {
+                        self.answer_snapshot_client(index, ticket, reply);
                     }
                 }
                 Output::Connect(node, address) => self.keep_session(index, node, &address),
@@ -316,7 +325,7 @@ impl World {
                 Output::Fenced(volume) => self.lose_volume(index, volume),
                 // These clients do not ask which attachment they use, and cache nothing.
                 Output::Lossy(_) => {}
-                Output::Locate(_) => {}
+                Output::Locate(of) => self.locate(index, of),
                 // NBD has no message for a new size.
                 Output::Resized(volume, size_bytes) => {
                     running

@@ -99,6 +99,7 @@ impl World {
     ) {
         match request {
             Request::Attach(_) => self.on_attach_answer(index, answer),
+            Request::Locate(request) => self.on_locate_answer(index, request, answer.map(|answer| *answer)),
             Request::AnnounceLogin(request) => {
                 self.on_announced(index, *request, is_refused(answer.as_deref()));
             }
