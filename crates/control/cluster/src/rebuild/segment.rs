@@ -33,12 +33,17 @@ pub(super) fn best<'a>(copies: &[Found<'a>], wanted: usize) -> Vec<Found<'a>> {
     best
 }
 
-/// A configuration in which every majority has a replica with the latest state. The other `members` become learners,
-/// and the other `copies` are dropped.
+/// A configuration in which every majority has a replica with the latest state. The other `members` are added by a
+/// change, and the other `copies` are dropped.
 pub(super) fn configure(volume: &Volume, copies: &[Found<'_>], members: &[Found<'_>]) -> Segment {
     let latest = members.iter().take_while(|copy| copy.rank() == members[0].rank()).count();
-    // Either of two voters may continue alone (rule C3), so none of them may be behind.
-    let voters = if volume.fewest_replicas() == 1 { latest } else { 2 * latest };
+    // Either of two voters may continue alone (rule C3), so none of them may be behind. The owner can allow that at any
+    // time. A joint configuration still needs a second copy for each write, but only the latest may continue alone.
+    let (voters, stage) = match latest {
+        _ if volume.fewest_replicas() == 1 => (latest, ChangeStage::Filling),
+        1 => (latest, ChangeStage::Joint),
+        _ => (2 * latest, ChangeStage::Filling),
+    };
     let add: Vec<ReplicaId> = members.iter().skip(voters).map(|copy| ReplicaId(copy.replica.id)).collect();
     let replica = |copy: &Found<'_>| {
         let is_member = members.iter().any(|member| member.replica.id == copy.replica.id);
@@ -54,7 +59,7 @@ pub(super) fn configure(volume: &Volume, copies: &[Found<'_>], members: &[Found<
     Segment {
         generation: Generation(copies.iter().map(|copy| copy.replica.generation).max().unwrap_or(0) + JUMP),
         replicas: copies.iter().map(replica).collect(),
-        change: (!add.is_empty()).then(|| Change { add, remove: Vec::new(), stage: ChangeStage::Filling }),
+        change: (!add.is_empty()).then(|| Change { add, remove: Vec::new(), stage }),
     }
 }
 

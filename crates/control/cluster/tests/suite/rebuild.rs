@@ -6,8 +6,8 @@ use quoin_api::v1::{self, Catalog, FoundReplica, Inventory, Roster, RosterNode};
 use quoin_cluster::commands::{AbortChange, RegisterNode};
 use quoin_cluster::planner::repair::plan;
 use quoin_cluster::rebuild::{Condition, Unfit, rebuild};
-use quoin_cluster::{Command, Manager, Node, State, apply};
-use quoin_types::{ClusterId, DiskId, HistoryId, NodeId, ReplicaId, quorum};
+use quoin_cluster::{Command, Manager, Node, Replica, State, apply};
+use quoin_types::{ClusterId, DiskId, HistoryId, NodeId, ReplicaId, ReplicaRole};
 
 const SEGMENT: u64 = 1 << 16;
 
@@ -82,9 +82,16 @@ proptest! {
         let state = rebuild(&disks, 0).unwrap().state;
         let segment = &state.volume_named("db").unwrap().segments[0];
         let latest = points.iter().max();
-        let behind = segment.voters().filter(|voter| points.get(voter.id.0 as usize - 1) != latest).count();
-        let enough = if min_replicas == 1 { 1 } else { quorum::majority(segment.voters().count()) };
-        prop_assert!(behind < enough);
+        let is_behind = |voter: &Replica| points.get(voter.id.0 as usize - 1) != latest;
+        prop_assert!(!segment.is_majority(is_behind));
+        if min_replicas == 1 || segment.voters().count() == 2 {
+            // Rule C3, which the owner can still allow after the rebuild.
+            let mut may_be_left = segment.members().filter(|(_, role)| *role == ReplicaRole::Voter);
+            prop_assert!(!may_be_left.any(|(voter, _)| is_behind(voter)));
+        }
+        if min_replicas == 0 && replicas > 1 && points.len() > 1 {
+            prop_assert!(segment.voters().all(|alone| !segment.is_majority(|voter| voter.id == alone.id)));
+        }
         prop_assert_eq!(segment.next_voters().count(), points.len().min(replicas as usize));
         let decoded = State::decode(&state.encode()).unwrap();
         prop_assert_eq!(decoded.volumes(), state.volumes());
@@ -192,8 +199,8 @@ fn a_snapshot_without_a_catalog_is_kept_though_a_copy_is_behind_and_the_volume_h
 
 #[test]
 fn a_learner_whose_node_never_starts_is_aborted_and_its_copy_is_still_wanted() {
-    let mut disks = disks(3, 3);
-    disks[0].replicas[0].seq += 1;
+    let mut disks = disks(5, 5);
+    disks[..2].iter_mut().for_each(|disk| disk.replicas[0].seq += 1);
     let mut state = rebuild(&disks, 0).unwrap().state;
     let nodes: Vec<_> = state.volume_named("db").unwrap().segments[0]
         .voters()
