@@ -27,7 +27,8 @@ pub(crate) const SEEDS: u64 = 1000;
 const CANARY_SEEDS: u64 = 30;
 
 /// Parts of the simulator's messages, and the checkers that they come from. The first match counts.
-const CHECKERS: [(&str, &str); 30] = [
+const CHECKERS: [(&str, &str); 31] = [
+    ("nothing has rotted", "only rot damages"),
     ("but shows up in volume", "volumes are isolated"),
     ("no order explains", "linearizable"),
     ("zeroes were read", "linearizable"),

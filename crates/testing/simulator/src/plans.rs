@@ -102,6 +102,12 @@ pub(crate) enum Action {
     RotUnderWrite,
     /// All clients use only that extent, the one being repaired, or the segment being pulled.
     KeepClientsThere,
+    /// No client writes there again, so a wrong block is still there when the replicas are compared.
+    SparePlace,
+    /// Every second client only reads. Waiting writes would soon hold up all its reads (R1).
+    SomeClientsOnlyRead,
+    /// The gateway keeps one storage node and those clients, for longer than a lease. A new gateway gets the others.
+    SplitOffReaders,
     /// Clients read the block behind the end that was written across.
     ReadAcross,
     /// All clients have as many requests open as they may.
@@ -133,7 +139,7 @@ pub(crate) struct Plan {
 const MS: Nanos = MILLISECOND;
 
 /// Prepared plans, each with the rule that it tests (`docs/internals/replication.md`).
-const PLANS: [Plan; 11] = [
+const PLANS: [Plan; 14] = [
     // S2: a node has writes that no other has, and misses the beginning of an epoch, so it must pull. Now the source
     // gets writes that no other node has, gives them to the joining node, and is lost together with the gateway.
     Plan {
@@ -180,8 +186,35 @@ const PLANS: [Plan; 11] = [
             ),
             (
                 At::Its(Moment::ReceivesExtent, 150 * MS),
-                &[Action::EndGateway, Action::IsolateSource, Action::ClientsAway],
+                &[Action::EndGateway, Action::IsolateSource, Action::ClientsAway, Action::SparePlace],
             ),
+        ],
+    },
+    // R3: clients write to an extent while the peer's answer is on its way.
+    Plan {
+        needs: Some(Kind::Rot),
+        steps: &[
+            (At::Next(Moment::Repairs), &[Action::SlowPull, Action::KeepClientsThere]),
+            (At::Its(Moment::ReceivesExtent, 150 * MS), &[Action::SparePlace]),
+        ],
+    },
+    // S5: a pull breaks while extents are on their way, and continues in the same epoch.
+    Plan {
+        needs: None,
+        steps: &[
+            (At::Once, &[Action::PickSource, Action::IsolateSource, Action::ClientsAway]),
+            (At::Next(Moment::IsAcknowledged), &[Action::FillQueues]),
+            (At::After(100 * MS), &[Action::Reconnect]),
+            (At::Next(Moment::Joins), &[Action::SlowPull, Action::SparePlace]),
+            (At::Its(Moment::ReceivesExtent, 150 * MS), &[Action::BreakSession]),
+        ],
+    },
+    // R2: clients keep reading from a gateway that was replaced and cannot learn of it.
+    Plan {
+        needs: None,
+        steps: &[
+            (At::Once, &[Action::SomeClientsOnlyRead]),
+            (At::After(40 * MS), &[Action::SplitOffReaders]),
         ],
     },
     // C1: at the last step, the next voters lack what the former ones have.

@@ -50,7 +50,7 @@ const DEFAULT: [(Kind, u64); 27] = [
     (Kind::Resize, 2),
 ];
 
-const POWER: [(Kind, u64); 7] = [
+const POWER: [(Kind, u64); 8] = [
     (Kind::PowerNode, 10),
     (Kind::PowerGateway, 4),
     (Kind::PowerAllNodes, 3),
@@ -58,6 +58,7 @@ const POWER: [(Kind, u64); 7] = [
     (Kind::KillNode, 4),
     (Kind::TakeOver, 2),
     (Kind::BreakConnections, 4),
+    (Kind::Snapshot, 4),
 ];
 
 /// What is added to [`DEFAULT`] to read snapshots under all those faults.

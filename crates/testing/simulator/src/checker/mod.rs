@@ -11,6 +11,7 @@ pub(crate) mod never_stalled;
 mod no_amnesia;
 mod no_space_leak;
 mod nothing_is_dropped_early;
+pub(crate) mod only_rot_damages;
 mod registrations_persist;
 pub(crate) mod repairs_end;
 mod replicas_converge;

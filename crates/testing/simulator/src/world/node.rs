@@ -410,7 +410,9 @@ impl World {
             return self.restart_node_later(index);
         }
         node.check_invariants();
-        let outputs = node.outputs();
+        let (outputs, is_whole) =
+            (node.outputs(), crate::checker::only_rot_damages::check(&self.setup, node));
+        self.fail_if(is_whole);
         self.arm_node_tick(index);
         self.carry_out_node(index, outputs);
     }

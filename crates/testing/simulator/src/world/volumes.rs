@@ -20,6 +20,8 @@ pub(crate) struct UsedVolume {
     pub(crate) clients: Range<usize>,
     /// The blocks that are used most.
     pub(super) hot: Vec<u64>,
+    /// The blocks that a plan keeps clients from writing: the first one and a count.
+    pub(super) spared: Option<(u64, u64)>,
     /// The value that a client last saw in the cell for which initiators compete.
     pub(super) lock: u64,
     /// Extents that clients must be able to overwrite.
@@ -77,6 +79,7 @@ impl World {
         let volume = UsedVolume {
             clients: self.add_clients(id, &setup),
             hot: (0..self.setup.hot_blocks).map(|_| self.workload.random.below(blocks)).collect(),
+            spared: None,
             lock: 0,
             allocated: Allocated::default(),
             away_until: 0,

@@ -91,6 +91,8 @@ pub(crate) struct Client {
     pub(crate) target: usize,
     /// The blocks that it may use, if they are limited: the first one and a count.
     pub(super) bounds: Option<(u64, u64)>,
+    /// Whether a plan keeps it from writing.
+    pub(super) only_reads: bool,
     conn: Option<ConnId>,
     gateway: usize,
     protocol: Protocol,
@@ -108,6 +110,7 @@ impl Client {
             volume,
             target,
             bounds: None,
+            only_reads: false,
             conn: None,
             gateway: 0,
             protocol,

@@ -26,6 +26,12 @@ impl World {
         let several = random.pick(&[1, 1, 1, 1, 1, 1, 2, 3]) * BLOCK_BYTES;
         let several = several.min(left);
         let (extent, extent_bytes) = (offset / EXTENT_BYTES * EXTENT_BYTES, EXTENT_BYTES);
+        let spared = self.volumes[&self.clients[index].volume].spared;
+        if self.clients[index].only_reads
+            || spared.is_some_and(|(first, count)| (first..first + count).contains(&block))
+        {
+            return self.ask_read(index, offset, several, false);
+        }
         if self.setup.fills && random.permille(200) {
             let extent = random.below(size_bytes / EXTENT_BYTES) * EXTENT_BYTES;
             return self.ask_write(index, extent, EXTENT_BYTES, fua, false);

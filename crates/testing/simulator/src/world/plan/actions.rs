@@ -42,6 +42,16 @@ impl World {
             Action::SplitSegments => self.split_segments(volume, gateway, time),
             Action::RotUnderWrite => self.rot_under_write(volume),
             Action::KeepClientsThere => self.keep_clients_there(volume),
+            Action::SparePlace => {
+                self.volume_mut(volume).spared = self.plan.as_ref().and_then(|plan| plan.place)
+            }
+            Action::SomeClientsOnlyRead => {
+                self.clients_of(volume)
+                    .skip(1)
+                    .step_by(2)
+                    .for_each(|client| self.clients[client].only_reads = true);
+            }
+            Action::SplitOffReaders => self.split_beyond_lease(volume, &[some], gateway + 1, time),
             Action::ReadAcross => self.read_what_was_written(volume),
             Action::FillQueues => self.fill_queues(volume),
             Action::ClientsAway => self.send_clients_to(volume, gateway + 1),
@@ -209,15 +219,18 @@ impl World {
         let mut kept = self.voter_nodes(known, at);
         kept.truncate(kept.len() / 2 + 1);
         let new = (gateway + 1) % self.setup.gateways;
-        let lease = self.setup.timing.lease.as_nanos() as Nanos;
-        let time = time.max(lease);
-        self.split_take_over(volume, &kept, new, time, false);
-        if let Some(plan) = &mut self.plan {
-            plan.hold = 2 * time;
-        }
+        self.split_beyond_lease(volume, &kept, new, time);
         for client in self.clients_of(volume) {
             let segment = if self.clients[client].target == new { (at + 1) % count } else { at };
             self.clients[client].bounds = Some((segment as u64 * blocks, blocks));
+        }
+    }
+
+    fn split_beyond_lease(&mut self, volume: VolumeId, kept: &[usize], new: usize, time: Nanos) {
+        let time = time.max(self.setup.timing.lease.as_nanos() as Nanos);
+        self.split_take_over(volume, kept, new % self.setup.gateways, time, false);
+        if let Some(plan) = &mut self.plan {
+            plan.hold = 2 * time;
         }
     }
 

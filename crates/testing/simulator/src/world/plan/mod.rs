@@ -76,7 +76,7 @@ impl World {
     /// Ends the plan, if there is one, and everything that it cut or limited.
     pub(crate) fn end_plan(&mut self) {
         self.reconnect_cuts();
-        self.clients.iter_mut().for_each(|client| client.bounds = None);
+        self.clients.iter_mut().for_each(|client| (client.bounds, client.only_reads) = (None, false));
         self.plan = None;
     }
 
