@@ -4,6 +4,7 @@ use quoin_api::v1::{Catalog, ReplicaAssignments};
 use quoin_disk::Dir;
 use quoin_rpc::sealed;
 use quoin_storage_node::catalog;
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,28 +16,62 @@ const MAGIC: &[u8; 8] = b"QUOINCAT";
 const TRY_AGAIN: Duration = Duration::from_secs(10);
 
 /// Takes the managers' lists. If several come while one is written, only the last of them follows.
-pub(super) struct Cataloguer(watch::Sender<Catalog>);
+pub(super) struct Cataloguer {
+    latest: watch::Sender<Catalog>,
+    /// The [heirs](catalog::heirs) in the last catalog that this process has written.
+    durable: watch::Receiver<BTreeSet<u64>>,
+}
 
 impl Cataloguer {
     /// Must be called within a `LocalSet`.
     pub(super) fn start(dir: Arc<dyn Dir>) -> Self {
-        let (sender, latest) = watch::channel(load(&*dir).unwrap_or_default());
-        tokio::task::spawn_local(write(dir, latest));
-        Self(sender)
+        let (latest, mut unwritten) = watch::channel(load(&*dir).unwrap_or_default());
+        // The last process may have ended before it had synced what was just read.
+        if !catalog::heirs(&latest.borrow()).is_empty() {
+            unwritten.mark_changed();
+        }
+        let (written, durable) = watch::channel(BTreeSet::new());
+        tokio::task::spawn_local(write(dir, unwritten, written));
+        Self { latest, durable }
     }
 
     pub(super) fn take(&self, list: &ReplicaAssignments) {
-        self.0.send_if_modified(|known| catalog::update(known, list));
+        self.latest.send_if_modified(|known| catalog::update(known, list));
+    }
+
+    /// Waits until the sources of all volumes that are known now would survive a loss of power.
+    pub(super) async fn until_sources_are_durable(&self) {
+        let (mut durable, mut awaited) = (self.durable.clone(), catalog::heirs(&self.latest.borrow()));
+        loop {
+            // A volume that is gone again may never be written.
+            awaited = &(&awaited & &catalog::heirs(&self.latest.borrow())) - &*durable.borrow_and_update();
+            if awaited.is_empty() {
+                return;
+            }
+            if durable.changed().await.is_err() {
+                // The writer only ends with the node.
+                return std::future::pending().await;
+            }
+        }
     }
 }
 
-async fn write(dir: Arc<dyn Dir>, mut latest: watch::Receiver<Catalog>) {
+async fn write(
+    dir: Arc<dyn Dir>,
+    mut latest: watch::Receiver<Catalog>,
+    written: watch::Sender<BTreeSet<u64>>,
+) {
     while latest.changed().await.is_ok() {
         let (dir, catalog) = (dir.clone(), latest.borrow_and_update().clone());
-        if let Ok(Err(error)) = tokio::task::spawn_blocking(move || save(&*dir, &catalog)).await {
-            tracing::warn!(%error, "cannot write the catalog of volumes; trying again");
-            tokio::time::sleep(TRY_AGAIN).await;
-            latest.mark_changed();
+        let heirs = catalog::heirs(&catalog);
+        match tokio::task::spawn_blocking(move || save(&*dir, &catalog)).await {
+            Ok(Ok(())) => drop(written.send_replace(heirs)),
+            Ok(Err(error)) => {
+                tracing::warn!(%error, "cannot write the catalog of volumes; trying again");
+                tokio::time::sleep(TRY_AGAIN).await;
+                latest.mark_changed();
+            }
+            Err(_) => {}
         }
     }
 }
@@ -63,5 +98,25 @@ mod tests {
         assert_eq!(load(&dir), None);
         save(&dir, &catalog).unwrap();
         (0..16).for_each(|seed| assert_eq!(load(&dir.crash(seed)).as_ref(), Some(&catalog)));
+    }
+
+    #[tokio::test]
+    async fn a_clone_is_only_reported_once_a_catalog_with_its_source_survives_a_loss_of_power() {
+        use quoin_api::v1::{Roster, Source, Volume};
+        let dir = Arc::new(MemDir::new());
+        let volumes = vec![Volume { id: 7, source: Some(Source::default()), ..Volume::default() }];
+        let list = ReplicaAssignments {
+            revision: 1,
+            roster: Some(Roster::default()),
+            volumes,
+            ..Default::default()
+        };
+        let wait = async {
+            let cataloguer = Cataloguer::start(dir.clone());
+            cataloguer.take(&list);
+            cataloguer.until_sources_are_durable().await;
+            (0..16).for_each(|seed| assert_eq!(load(&dir.crash(seed)).unwrap().volumes, list.volumes));
+        };
+        tokio::task::LocalSet::new().run_until(wait).await;
     }
 }

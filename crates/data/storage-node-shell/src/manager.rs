@@ -22,7 +22,11 @@ const GOODBYE_MAX: Duration = Duration::from_millis(500);
 /// Talks to the cluster managers until the node stops.
 pub(super) async fn run(shell: Rc<Shell>, heartbeat_interval: Duration, cataloguer: Cataloguer) {
     let all = async {
-        tokio::join!(heartbeats(&shell, heartbeat_interval), watch(&shell, &cataloguer), report(&shell))
+        tokio::join!(
+            heartbeats(&shell, heartbeat_interval),
+            watch(&shell, &cataloguer),
+            report(&shell, &cataloguer)
+        )
     };
     shell.stopping.run_until_cancelled(all).await;
 }
@@ -91,10 +95,13 @@ async fn watch_once(shell: &Shell, cataloguer: &Cataloguer) -> Result<(), Status
 }
 
 /// Reports which replicas were created and dropped. Tries again until a cluster manager has the report.
-async fn report(shell: &Shell) {
+async fn report(shell: &Shell, cataloguer: &Cataloguer) {
     loop {
         shell.has_report.notified().await;
         let Some(request) = with_agent(shell, Agent::take_report).flatten() else { continue };
+        if !request.created.is_empty() {
+            cataloguer.until_sources_are_durable().await;
+        }
         let reply = loop {
             match shell.managers.agent(async |mut client| client.report_replicas(request.clone()).await).await
             {

@@ -2,7 +2,8 @@
 //!
 //! It is only needed if all cluster managers are lost. It may be behind, so it does not say which replicas count.
 
-use quoin_api::v1::{Catalog, ReplicaAssignments};
+use quoin_api::v1::{Catalog, ReplicaAssignments, Volume};
+use std::collections::BTreeSet;
 
 /// Brings a catalog up to date with the managers' whole list, and returns whether it has changed. Older managers send
 /// nothing for it, and one that lags must not set it back.
@@ -20,6 +21,14 @@ pub fn update(catalog: &mut Catalog, list: &ReplicaAssignments) -> bool {
         };
     }
     is_news
+}
+
+/// The volumes that inherit from a source, themselves or in a snapshot. A node reports no new replica before a catalog
+/// with all of these is durable: without one, a rebuild would take what they inherit for holes.
+pub fn heirs(catalog: &Catalog) -> BTreeSet<u64> {
+    let inherits =
+        |volume: &&Volume| volume.source.is_some() || volume.snapshots.iter().any(|one| one.source.is_some());
+    catalog.volumes.iter().filter(inherits).map(|volume| volume.id).collect()
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 //! Names and settings come from the newest catalog that has them. Which replicas count follows from what they contain
 //! (`segment`), so a catalog that is behind cannot lose a write.
 
+mod lineage;
 mod nodes;
 mod segment;
 mod volume;
@@ -11,7 +12,7 @@ use crate::format::Format;
 use crate::recovery::Recovery;
 use crate::state::{Counters, State};
 use quoin_api::v1::{self, Catalog, FoundReplica, Inventory};
-use quoin_types::VolumeId;
+use quoin_types::{SnapshotId, VolumeId};
 use segment::Found;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -48,6 +49,8 @@ pub enum Condition {
     Whole,
     /// Its last writes may be only on missing disks.
     Doubtful,
+    /// What it has written itself is there, but its source is not, at least in part. Reads of that fail or wait.
+    LacksSource,
     /// Some segment has no copy at all. The volume is left out, and the rest of it stays on the disks.
     Incomplete,
 }
@@ -99,6 +102,8 @@ pub fn rebuild(inventories: &[Inventory], unix_ms: u64) -> Result<Rebuilt, Unfit
     }
     // Without a roster, nobody knows how many disks there were.
     let unseen = roster.map_or(usize::MAX, |_| missing.len());
+    let living = described.values().filter(|volume| !deleted.contains(&volume.id));
+    let needed: BTreeSet<SnapshotId> = living.flat_map(|volume| lineage::needs(volume)).collect();
     let mut volumes = Vec::new();
     // The newest first: if two have the same name, the older one was deleted.
     for (id, copies) in copies.into_iter().rev() {
@@ -106,7 +111,12 @@ pub fn rebuild(inventories: &[Inventory], unix_ms: u64) -> Result<Rebuilt, Unfit
         if deleted.contains(&id) {
             state.insert_volume(remains.tombstone());
         } else {
-            volumes.push(remains.restore(&mut state, unseen));
+            volumes.push(remains.restore(&mut state, unseen, &needed));
+        }
+    }
+    for found in volumes.iter_mut().filter(|found| found.condition != Condition::Incomplete) {
+        if state.volume_named(&found.name).is_some_and(|volume| !state.is_whole(volume.source)) {
+            found.condition = Condition::LacksSource;
         }
     }
     volumes.sort_by(|one, other| one.name.cmp(&other.name));

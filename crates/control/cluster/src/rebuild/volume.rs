@@ -1,7 +1,7 @@
 //! Puts one volume together from its description and its replicas.
 
 use super::segment::{self, Found};
-use super::{Condition, Finding};
+use super::{Condition, Finding, lineage};
 use crate::access::Access;
 use crate::codec::Codec;
 use crate::rules;
@@ -11,6 +11,7 @@ use crate::volume::{Snapshot, SnapshotState, Volume, segment_count};
 use quoin_api::v1;
 use quoin_types::limits::REPLICAS_MAX;
 use quoin_types::{Durability, Epoch, SnapshotId, VolumeId};
+use std::collections::BTreeSet;
 
 /// What the disks have of a volume.
 pub(super) struct Remains<'a> {
@@ -70,12 +71,18 @@ impl<'a> Remains<'a> {
         Volume { deleting: true, segments, ..self.volume }
     }
 
-    /// Adds the volume to the state, unless it is incomplete. So many disks are `unseen`.
-    pub(super) fn restore(self, state: &mut State, unseen: usize) -> Finding {
+    /// Adds the volume to the state, unless it is incomplete. So many disks are `unseen`, and other volumes have
+    /// `needed` some snapshots.
+    pub(super) fn restore(self, state: &mut State, unseen: usize, needed: &BTreeSet<SnapshotId>) -> Finding {
         let Self { mut volume, described, segments } = self;
         let voters = described.map_or(1, |known| known.fewest_voters.max(1) as usize);
-        let is_free =
-            |name: &String| rules::check_volume_name(name).is_ok() && state.volume_named(name).is_none();
+        let suffix = described
+            .filter(|known| known.retained)
+            .map(|known| format!("~{}", known.id))
+            .unwrap_or_default();
+        let is_valid =
+            |name: &str| name.strip_suffix(&suffix).is_some_and(|own| rules::check_volume_name(own).is_ok());
+        let is_free = |name: &String| is_valid(name) && state.volume_named(name).is_none();
         if !is_free(&volume.name) {
             volume.name = format!("recovered-{}", volume.id);
             while state.volume_named(&volume.name).is_some() {
@@ -100,7 +107,10 @@ impl<'a> Remains<'a> {
                 .zip(&members)
                 .map(|(copies, members)| segment::configure(&volume, copies, members))
                 .collect();
-            volume.snapshots = snapshots(&volume, described, &members);
+            volume.snapshots = snapshots(&volume, described, &members, needed);
+            if let Some(described) = described {
+                lineage::restore(&mut volume, described);
+            }
             state.insert_volume(volume);
         }
         finding
@@ -109,8 +119,14 @@ impl<'a> Remains<'a> {
 
 /// The snapshots to keep. A replica with the latest state that lacks one has deleted it. One that is behind may only have
 /// missed it, but if the description lacks it as well, it counts as deleted.
-fn snapshots(volume: &Volume, described: Option<&v1::Volume>, members: &[Vec<Found<'_>>]) -> Vec<Snapshot> {
-    let kept = members[0][0].replica.snapshots.iter().filter_map(|id| {
+fn snapshots(
+    volume: &Volume,
+    described: Option<&v1::Volume>,
+    members: &[Vec<Found<'_>>],
+    needed: &BTreeSet<SnapshotId>,
+) -> Vec<Snapshot> {
+    let found = members.iter().flatten().flat_map(|copy| &copy.replica.snapshots);
+    let kept = found.collect::<BTreeSet<_>>().into_iter().filter_map(|id| {
         let known = described.and_then(|volume| volume.snapshots.iter().find(|known| known.id == *id));
         let may_be_deleted = described.is_some() && known.is_none();
         let segments = members.iter().take_while(|members| {
@@ -123,20 +139,18 @@ fn snapshots(volume: &Volume, described: Option<&v1::Volume>, members: &[Vec<Fou
         let least_bytes = described.map_or(0, |volume| volume.size_bytes);
         let size_bytes =
             known.map_or(found_bytes.min(volume.size_bytes).max(least_bytes), |known| known.size_bytes);
-        let is_there = size_bytes <= found_bytes;
-        is_there.then(|| Snapshot {
-            id: SnapshotId(*id),
-            name: known.map_or_else(|| format!("recovered-{id}"), |known| known.name.clone()),
-            state: SnapshotState::Ready,
-            created_unix_ms: known.map_or(0, |known| known.created_unix_ms),
-            epoch: Some(
-                known.filter(|known| known.epoch > 0).map_or(volume.epoch, |known| Epoch(known.epoch)),
-            ),
-            size_bytes,
+        let ready = v1::SnapshotState::Ready.into();
+        let stored = known
+            .and_then(|known| Snapshot::from_message(v1::Snapshot { state: ready, ..known.clone() }).ok());
+        let stored = stored.unwrap_or_else(|| Snapshot {
+            name: format!("recovered-{id}"),
+            source: described.and_then(lineage::later_source),
             ..Snapshot::default()
-        })
+        });
+        let (id, epoch) = (SnapshotId(*id), stored.epoch.or(Some(volume.epoch)));
+        let mut snapshot = Snapshot { id, state: SnapshotState::Ready, epoch, size_bytes, ..stored };
+        let is_there = found_bytes > 0 && size_bytes <= found_bytes;
+        (is_there || lineage::keep_remains(&mut snapshot, needed.contains(&id))).then_some(snapshot)
     });
-    let mut kept: Vec<Snapshot> = kept.collect();
-    kept.sort_by_key(|snapshot| snapshot.id);
-    kept
+    kept.collect()
 }

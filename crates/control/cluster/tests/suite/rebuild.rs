@@ -301,3 +301,65 @@ fn each_recovery_supersedes_all_that_came_before() {
         }
     }
 }
+
+/// `db` was deleted, and its hidden snapshot 4 is the source of volume 2, `test`.
+fn with_clone() -> Vec<Inventory> {
+    let mut disks = disks(3, 3);
+    for disk in &mut disks {
+        let clone = FoundReplica { id: disk.replicas[0].id + 3, volume: 2, ..disk.replicas[0].clone() };
+        disk.replicas[0].snapshots = vec![4];
+        disk.replicas.push(clone);
+    }
+    let volumes = &mut newest(&mut disks[0]).volumes;
+    let source = Some(v1::Source { volume: 1, snapshot: 4, size_bytes: SEGMENT, ..Default::default() });
+    volumes.push(v1::Volume { id: 2, name: "test".to_owned(), source, ..volumes[0].clone() });
+    let (name, holds) = ("monday~4".to_owned(), vec!["backup".to_owned()]);
+    volumes[0].snapshots =
+        vec![v1::Snapshot { id: 4, name, holds, hidden: true, size_bytes: SEGMENT, ..Default::default() }];
+    (volumes[0].name, volumes[0].retained) = ("db~1".to_owned(), true);
+    disks
+}
+
+#[test]
+fn sources_holds_and_hidden_names_are_restored() {
+    let mut disks = with_clone();
+    assert_eq!(found(&disks), ["db~1 1 Whole", "test 1 Whole"]);
+    disks.iter_mut().for_each(|disk| disk.replicas[1].snapshots = vec![5]);
+    let state = recovered(&disks, 1);
+    let (db, test) = (state.volume_named("db~1").unwrap(), state.volume_named("test").unwrap());
+    let monday = db.snapshot_named("monday~4").unwrap();
+    assert!(db.retained.is_some() && monday.hidden && monday.holds.contains("backup"));
+    assert_eq!(Vec::from_iter(state.dependents(monday.id)), [test]);
+    assert!(test.source.is_some() && test.snapshot_named("recovered-5").unwrap().source == test.source);
+}
+
+#[test]
+fn a_clone_is_not_whole_without_its_source_and_keeps_what_is_left_of_that() {
+    let mut disks = with_clone();
+    disks.iter_mut().for_each(|disk| drop(disk.replicas.remove(0)));
+    assert_eq!(found(&disks), ["test 1 LacksSource"]);
+
+    let mut disks = with_clone();
+    for disk in &mut disks {
+        let second = FoundReplica { id: disk.replicas[0].id + 6, segment: 1, ..disk.replicas[0].clone() };
+        disk.replicas[0].snapshots.clear();
+        disk.replicas.push(second);
+    }
+    let db = &mut newest(&mut disks[0]).volumes[0];
+    (db.size_bytes, db.snapshots[0].size_bytes, db.snapshots[0].holds) =
+        (2 * SEGMENT, 2 * SEGMENT, Vec::new());
+    assert_eq!(found(&disks), ["db~1 2 Whole", "test 1 LacksSource"]);
+    assert!(recovered(&disks, 1).volume_named("db~1").unwrap().snapshots[0].incomplete);
+}
+
+#[test]
+fn a_rollback_that_had_begun_still_keeps_clients_out() {
+    let mut disks = disks(3, 3);
+    disks.iter_mut().for_each(|disk| disk.replicas[0].snapshots = vec![4]);
+    let db = &mut newest(&mut disks[0]).volumes[0];
+    db.snapshots =
+        vec![v1::Snapshot { id: 4, name: "monday".to_owned(), size_bytes: SEGMENT, ..Default::default() }];
+    db.rollback = Some(v1::Rollback { to: 4, mark_name: "mark".to_owned() });
+    let state = recovered(&disks, 1);
+    assert!(state.volume_named("db").unwrap().check_open_to_clients().is_err());
+}

@@ -90,6 +90,7 @@ fn word(condition: Condition) -> (&'static str, &'static str) {
     match condition {
         Condition::Whole => ("whole", ""),
         Condition::Doubtful => ("doubtful", ": its last writes may be only on missing disks"),
+        Condition::LacksSource => ("lacks_source", ": part of what it inherits from a snapshot has no copy"),
         Condition::Incomplete => ("incomplete", ": part of it has no copy, so it is left out"),
     }
 }

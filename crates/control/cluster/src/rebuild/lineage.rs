@@ -1,0 +1,41 @@
+//! Restores what a catalog says about a volume's source and about the needs of its snapshots (rule D3).
+
+use crate::codec::Codec;
+use crate::lineage::{Retained, Rollback, Source};
+use crate::volume::{Snapshot, Volume};
+use quoin_api::v1;
+use quoin_types::SnapshotId;
+
+/// The snapshots that a volume needs.
+pub(super) fn needs(described: &v1::Volume) -> impl Iterator<Item = SnapshotId> {
+    let sources = described.snapshots.iter().filter_map(|snapshot| snapshot.source).chain(described.source);
+    let to = described.rollback.as_ref().map(|rollback| rollback.to);
+    sources.flat_map(|source| [source.snapshot, source.mark]).chain(to).map(SnapshotId)
+}
+
+/// Adds the volume's own part. Its snapshots must be restored already.
+pub(super) fn restore(volume: &mut Volume, described: &v1::Volume) {
+    volume.source = described.source.and_then(|source| Source::from_message(source).ok());
+    // The lost managers may have finished it. Taking the step again loses nothing, because a new mark keeps what is
+    // there, but leaving it out could serve a mixture of two moments.
+    let rollback = described.rollback.clone().and_then(|rollback| Rollback::from_message(rollback).ok());
+    volume.rollback =
+        rollback.filter(|rollback| volume.snapshot(rollback.to).is_some_and(|to| !to.incomplete));
+    volume.retained = Retained::of(described.retained, described.trimmed);
+}
+
+/// The source of a snapshot that is newer than the description: any rollback had been filled by then (rule F5).
+pub(super) fn later_source(described: &v1::Volume) -> Option<Source> {
+    let source = match described.source? {
+        clone if clone.mark == 0 => clone,
+        rollback => described.snapshots.iter().find(|snapshot| snapshot.id == rollback.snapshot)?.source?,
+    };
+    Source::from_message(v1::Source { fill: false, ..source }).ok()
+}
+
+/// Whether a snapshot is kept although a part of it is lost, because somebody may have no other copy of the rest.
+pub(super) fn keep_remains(snapshot: &mut Snapshot, is_a_source: bool) -> bool {
+    snapshot.incomplete = true;
+    snapshot.hide();
+    is_a_source || !snapshot.holds.is_empty()
+}
