@@ -1,6 +1,7 @@
 //! A gateway whose copies are in sync whenever it reaches their nodes, and whose new copies take a fixed time to fill.
 
 use crate::layout::id;
+use crate::sources::Work;
 use crate::{Layout, Managers};
 use quoin_api::v1::{self, ReplicaHealth, ReplicaRole};
 use quoin_cluster::State;
@@ -33,6 +34,10 @@ pub struct Gateway {
     pub cut_off_from: BTreeSet<u64>,
     /// The replicas that it reports as failed, from the next change of their volume on.
     pub failed: BTreeSet<u64>,
+    /// The volumes whose fills stand still.
+    pub stalled_fills: BTreeSet<u64>,
+    /// Whether, as a steward, it still waits for the leases of earlier gateways.
+    pub awaits_leases: bool,
     layout: Layout,
     /// The heartbeat of the last step.
     pending: Option<Ticket>,
@@ -61,6 +66,7 @@ struct Served {
     generations: Vec<u64>,
     /// The members of all segments, with their nodes.
     members: Vec<(u64, u64)>,
+    work: Work,
     /// The members that have failed, or were on disks which their nodes have replaced.
     wiped: BTreeSet<u64>,
     /// When each learner is filled.
@@ -82,6 +88,8 @@ impl Gateway {
             cut_off_from: BTreeSet::new(),
             failed: BTreeSet::new(),
             pending: None,
+            stalled_fills: BTreeSet::new(),
+            awaits_leases: false,
             layout: *layout,
             watch: GatewayWatch::new(GatewayId(gateway.clone()), true),
             heartbeat: v1::GatewayHeartbeatRequest {
@@ -90,6 +98,7 @@ impl Gateway {
                 machine,
                 knows_publications: true,
                 probes: true,
+                knows_sources: true,
                 ..Default::default()
             },
             whole: v1::GatewayView::default(),
@@ -120,6 +129,7 @@ impl Gateway {
             gateway,
             instance,
             take_over: true,
+            knows_sources: self.heartbeat.knows_sources,
             ..Default::default()
         })
     }
@@ -128,6 +138,11 @@ impl Gateway {
     pub fn serve_iscsi(&mut self, address: &str) {
         self.heartbeat.iscsi_addresses = vec![address.to_owned()];
         self.heartbeat.host.clone_from(&self.heartbeat.machine);
+    }
+
+    /// From now on it speaks as a version that knows no sources, or as one that does.
+    pub fn set_knows_sources(&mut self, knows_sources: bool) {
+        self.heartbeat.knows_sources = knows_sources;
     }
 
     /// The request that it makes when an initiator logs in.
@@ -198,6 +213,12 @@ impl Gateway {
                     report.iscsi = Some(v1::IscsiUsage { clients: report.clients, ..Default::default() });
                 }
             }
+            for (served, report) in self.volumes.values().zip(&mut self.heartbeat.attachments) {
+                let fill_time =
+                    Some(self.layout.copy_time).filter(|_| !self.stalled_fills.contains(&report.volume));
+                served.work.report(report, fill_time, managers.now());
+                report.exclusive &= !self.awaits_leases;
+            }
             self.pending = Some(managers.heartbeat(&self.heartbeat, Request::GatewayHeartbeat));
             self.heartbeat.probed.clear();
         }
@@ -221,6 +242,7 @@ impl Gateway {
                 taken: taking.map(|snapshot| snapshot.id).collect(),
                 wiped: members().filter(is_wiped).map(|replica| replica.id).collect(),
                 attachment: volume.attachment.clone().expect("it is attached here"),
+                work: served.work.next(volume, now),
                 generations: volume.segments.iter().map(|segment| segment.generation).collect(),
                 members: members().map(|replica| (replica.id, replica.node)).collect(),
                 filled: learners.map(|replica| (replica.id, filled(replica.id))).collect(),

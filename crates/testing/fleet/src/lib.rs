@@ -12,6 +12,7 @@ mod managers;
 pub mod network;
 mod node;
 mod sizes;
+mod sources;
 
 pub use gateway::{Gateway, Life};
 pub use layout::Layout;

@@ -5,6 +5,7 @@ mod events;
 mod health;
 mod invariants;
 mod limits;
+mod lineage;
 mod machines;
 mod outdated;
 mod placement;

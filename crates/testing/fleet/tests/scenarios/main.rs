@@ -2,12 +2,14 @@
 
 mod answers;
 mod balance;
+mod clones;
 mod consensus;
 mod deletion;
 mod events;
 mod gateway_events;
 mod gateways;
 mod iscsi;
+mod lineage;
 mod listing;
 mod locate;
 mod losses;
@@ -21,6 +23,8 @@ mod publications;
 mod refill;
 mod renaming;
 mod repair;
+mod retention;
+mod rollback;
 mod sizes;
 mod status;
 mod useless;

@@ -50,6 +50,15 @@ fn new_commands_wait_for_the_last_manager_but_repairs_do_not() {
     let quota = Request::SetQuota(v1::SetQuotaRequest { prefix: "a".to_owned(), bytes: Some(1 << 40) });
     let refused = fleet.ask(&quota).unwrap_err();
     assert!(refused.message.contains("manager 3"), "{refused:?}");
+    let to = vec![lineage::at("volume-1@monday")];
+    let delete = Some(v1::DeleteVolumeRequest { name: "volume-1".to_owned(), force: true, unused: None });
+    for request in [
+        Request::CloneVolume(lineage::cloning("test", "volume-1")),
+        v1::RollBackRequest { to, ..Default::default() }.into(),
+        v1::RetainVolumeRequest { delete }.into(),
+    ] {
+        assert_eq!(lineage::refusal(&mut fleet, request), "manager_too_old");
+    }
     create(&mut fleet, "new", 3, None).unwrap();
     fleet.nodes[0].kill();
     fleet.until(15 * MINUTE, |fleet| copies_on(fleet, 1) == 0 && is_at_rest(fleet));

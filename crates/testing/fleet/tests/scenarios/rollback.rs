@@ -1,0 +1,212 @@
+//! Volumes that go back to a snapshot (rules F5, F7).
+
+use crate::lineage::*;
+use crate::*;
+use quoin_fleet::Life;
+
+fn to(snapshots: &[&str]) -> v1::RollBackRequest {
+    v1::RollBackRequest { to: snapshots.iter().copied().map(at).collect(), ..Default::default() }
+}
+
+#[track_caller]
+fn roll_back(fleet: &mut Fleet, snapshot: &str) -> v1::RollbackPlan {
+    let mut reply = fleet.call(to(&[snapshot])).unwrap();
+    assert!(reply.done);
+    reply.volumes.remove(0)
+}
+
+fn set_awaits_leases(fleet: &mut Fleet, awaits: bool) {
+    fleet.gateways.iter_mut().for_each(|gateway| gateway.awaits_leases = awaits);
+}
+
+#[test]
+fn a_rollback_ends_the_run_keeps_a_mark_and_can_be_undone() {
+    let mut fleet = with_monday(SMALL);
+    fleet.ask(&fleet.gateways[0].attach("db")).unwrap();
+    fleet.call(v1::ResizeVolumeRequest { name: "db".into(), size_bytes: 80 << 30 }).unwrap();
+    fleet.gateways[0].is_idle = true;
+    fleet.run(2 * SECOND);
+    let since = named(&fleet, "db").unbroken_since();
+    let plan =
+        fleet.call(v1::RollBackRequest { plan_only: true, ..to(&["db@monday"]) }).unwrap().volumes.remove(0);
+    assert_eq!(
+        (plan.space_bytes, plan.undoable, named(&fleet, "db").unbroken_since()),
+        (4 << 30, true, since)
+    );
+
+    let mark = roll_back(&mut fleet, "db@monday").mark_name;
+    assert!(mark.starts_with("before-rollback-"), "{mark}");
+    fleet.ask(&fleet.gateways[0].attach("db")).unwrap();
+    let db = named(&fleet, "db");
+    let source = db.source.unwrap();
+    assert!(db.unbroken_since() > since);
+    assert_eq!((db.size_bytes, source.size_bytes, source.mark_bytes), (80 << 30, 64 << 30, 80 << 30));
+    assert_eq!(source.mark, Some(db.snapshot_named(&mark).unwrap().id));
+    assert_eq!(snapshot(&mut fleet, "db", "s").unwrap_err().code, "rollback_unfinished");
+    assert_eq!(clone(&mut fleet, "test", "db").unwrap_err().code, "rollback_unfinished");
+    fleet.until(MINUTE, |fleet| named(fleet, "db").source.is_none());
+
+    let second = roll_back(&mut fleet, &format!("db@{mark}")).mark_name;
+    rest(&mut fleet);
+    assert_eq!(
+        everything(&fleet),
+        ["db".to_owned(), "db@monday".into(), format!("db@{mark}"), format!("db@{second}")]
+    );
+    assert!(last_event(&fleet, "volume_rolled_back").unwrap().contains(&second));
+}
+
+#[test]
+fn wrong_requests_are_refused_for_all_their_volumes() {
+    let mut fleet = with_monday(SMALL);
+    create(&mut fleet, "wal", 3, None).unwrap();
+    let both = to(&["db@monday", "wal@monday"]);
+    assert_eq!(refusal(&mut fleet, both.clone()), "snapshot_unknown");
+    assert_eq!(refusal(&mut fleet, to(&["db@monday", "db@monday"])), "invalid");
+    assert_eq!(refusal(&mut fleet, to(&[])), "invalid");
+    fleet.ask(&fleet.gateways[0].attach("wal")).unwrap();
+    snapshot(&mut fleet, "wal", "monday").unwrap();
+    assert_eq!(refusal(&mut fleet, both.clone()), "volume_in_use");
+    fleet.gateways[0].life = Life::CutOff;
+    fleet.run(5 * SECOND);
+    assert_eq!(refusal(&mut fleet, both.clone()), "gateway_silent");
+    (fleet.gateways[0].life, fleet.gateways[0].is_idle) = (Life::Running, true);
+
+    fleet.nodes[0].knows_readers = false;
+    fleet.run(2 * SECOND);
+    assert_eq!(refusal(&mut fleet, both.clone()), "nodes_too_old");
+    fleet.nodes[0].knows_readers = true;
+    fleet.gateways.iter_mut().for_each(|gateway| gateway.set_knows_sources(false));
+    fleet.run(10 * SECOND);
+    assert_eq!(refusal(&mut fleet, both.clone()), "no_gateway");
+    fleet.gateways[1].set_knows_sources(true);
+
+    let wal = named(&fleet, "wal");
+    let registration = v1::Registration {
+        initiator: "iqn.2026-01.example:a".into(),
+        isid: vec![1; 6],
+        key: 1,
+        ..Default::default()
+    };
+    let reservations =
+        Some(v1::Reservations { version: 1, registrations: vec![registration], ..Default::default() });
+    fleet.call(v1::SetReservationsRequest { volume: wal.id.0, epoch: wal.epoch.0, reservations }).unwrap();
+    assert_eq!(refusal(&mut fleet, both.clone()), "has_registrations");
+    fleet.call(v1::ClearReservationsRequest { volume: reference(&fleet, "wal"), force: true }).unwrap();
+    rest(&mut fleet);
+    publications::publish(&mut fleet, wal.id.0, 1).unwrap();
+    assert_eq!(refusal(&mut fleet, both.clone()), "published");
+    fleet.call(v1::FenceRequest { volume: reference(&fleet, "wal"), ..Default::default() }).unwrap();
+
+    let reply = fleet.call(both).unwrap();
+    assert!(reply.done && reply.volumes[0].mark_name == reply.volumes[1].mark_name, "{reply:?}");
+}
+
+#[test]
+fn a_rollback_that_may_not_fit_needs_the_operators_word() {
+    let mut fleet = with_monday(Layout { capacity_bytes: 100 << 30, ..SMALL });
+    fleet.set_copy_bytes("db", 14 << 30);
+    fleet.run(2 * SECOND);
+    assert_eq!(refusal(&mut fleet, to(&["db@monday"])), "no_room");
+    assert!(fleet.call(v1::RollBackRequest { despite_space: true, ..to(&["db@monday"]) }).unwrap().done);
+}
+
+#[test]
+fn clients_wait_for_an_exclusive_mark_through_changes_of_steward_and_leader() {
+    let mut fleet = with_monday(SMALL);
+    set_awaits_leases(&mut fleet, true);
+    let reply = fleet.call(to(&["db@monday"])).unwrap();
+    assert!(!reply.done);
+    assert_says(
+        &fleet,
+        "volume db admits no clients until its rollback has begun: its leases have not ended",
+    );
+    for request in [fleet.gateways[0].attach("db"), to(&["db@monday"]).into()] {
+        assert_eq!(refusal(&mut fleet, request), "rolling_back");
+    }
+    delete_snapshot(&mut fleet, "db", "monday");
+    let db = named(&fleet, "db");
+    let (first, steward) = (db.snapshots[1].id, db.attachment.unwrap().gateway);
+    fleet.gateways[usize::from(steward.0 == "gateway-2")].life = Life::Dead;
+    next_leader(&mut fleet);
+    set_awaits_leases(&mut fleet, false);
+    fleet.until(MINUTE, |fleet| named(fleet, "db").rollback.is_none());
+    let db = named(&fleet, "db");
+    let mark = db.snapshot(db.source.unwrap().mark.unwrap()).unwrap();
+    assert!(mark.id != first && mark.name == reply.volumes[0].mark_name && db.snapshots.len() == 2, "{db:?}");
+
+    delete_snapshot(&mut fleet, "db", &mark.name);
+    assert_eq!(named(&fleet, "db").snapshots.len(), 2, "the fill needs both");
+    next_leader(&mut fleet);
+    fleet.until(MINUTE, |fleet| everything(fleet) == ["db"]);
+}
+
+#[test]
+fn a_rollback_is_finished_whenever_the_leader_crashes() {
+    for tenths in (1..30).step_by(3) {
+        let mut fleet = with_monday(SMALL);
+        fleet.managers.request(to(&["db@monday"]).into());
+        fleet.run(SECOND / 10 * tenths);
+        let has_begun = named(&fleet, "db").is_rolling_back();
+        let leader = fleet.managers.network.leader().unwrap();
+        fleet.managers.restart(leader as usize - 1);
+        fleet.run(10 * SECOND);
+        rest(&mut fleet);
+        let db = named(&fleet, "db");
+        assert!(!db.is_rolling_back() && db.snapshots.len() <= 2, "{db:?}");
+        assert!(
+            !has_begun || (db.snapshots.len() == 2 && last_event(&fleet, "volume_filled").is_some()),
+            "{tenths}"
+        );
+    }
+}
+
+#[test]
+fn a_rollback_during_another_stops_that_fill_and_has_a_mark_that_nobody_can_use() {
+    let mut fleet = with_monday(Layout { checks_watches: true, ..SMALL });
+    let mark = roll_back(&mut fleet, "db@monday").mark_name;
+    fleet.run(3 * SECOND);
+    set_awaits_leases(&mut fleet, true);
+    let undo = to(&[&format!("db@{mark}")]);
+    assert!(
+        !fleet.call(v1::RollBackRequest { plan_only: true, ..undo.clone() }).unwrap().volumes[0].undoable
+    );
+    assert_eq!(fleet.call(undo).unwrap().volumes[0].mark_name, "");
+    let viewed = Vec::from_iter(fleet.gateways.iter().flat_map(|gateway| &gateway.view().volumes));
+    assert!(viewed.len() == 1 && viewed[0].source.is_none(), "{viewed:?}");
+    set_awaits_leases(&mut fleet, false);
+    fleet.until(MINUTE, |fleet| named(fleet, "db").rollback.is_none());
+    let hidden = named(&fleet, "db").snapshots.pop().unwrap();
+    assert!(hidden.hidden && hidden.incomplete);
+    assert_eq!(fleet.call(to(&[&format!("db@{}", hidden.name)])).unwrap_err().code, "snapshot_unknown");
+    rest(&mut fleet);
+    assert_eq!(everything(&fleet), ["db".to_owned(), "db@monday".into(), format!("db@{mark}")]);
+}
+
+#[test]
+fn a_volume_gets_the_source_of_the_snapshot_that_it_went_back_to() {
+    let mut fleet = with_monday(SMALL);
+    let source = clone(&mut fleet, "test", "db@monday").unwrap().source;
+    snapshot(&mut fleet, "test", "thin").unwrap();
+    flatten(&mut fleet, "test").unwrap();
+    rest(&mut fleet);
+    roll_back(&mut fleet, "test@thin");
+    assert!(named(&fleet, "test").source.unwrap().has_source);
+    rest(&mut fleet);
+    assert_eq!(shown(&mut fleet, "test").source, source);
+
+    roll_back(&mut fleet, "test@thin");
+    flatten(&mut fleet, "test").unwrap();
+    rest(&mut fleet);
+    assert_eq!(named(&fleet, "test").source, None);
+}
+
+#[test]
+fn a_volume_can_be_deleted_at_any_step_of_its_rollback() {
+    for is_waiting in [true, false] {
+        let mut fleet = with_monday(SMALL);
+        set_awaits_leases(&mut fleet, is_waiting);
+        fleet.call(to(&["db@monday"])).unwrap();
+        delete(&mut fleet, "db");
+        assert_eq!(everything(&fleet), [""; 0]);
+    }
+}
