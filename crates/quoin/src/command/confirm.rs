@@ -1,7 +1,7 @@
 //! Asks the user before something that cannot be undone.
 
 use crate::failure::Failure;
-use std::io::{self, BufRead, Write};
+use std::io::{self, BufRead, IsTerminal, Write};
 
 /// Asks for confirmation on the terminal. `otherwise` says what has happened if the answer is no.
 pub(super) fn confirm(question: &str, otherwise: &str) -> Result<(), Failure> {
@@ -15,4 +15,13 @@ pub(super) fn confirm(question: &str, otherwise: &str) -> Result<(), Failure> {
         "y" | "yes" => Ok(()),
         _ => Err(Failure::failed(format!("not confirmed, {otherwise}")).hint("--yes skips the question")),
     }
+}
+
+/// Shows what is about to happen, and asks. Without a terminal the answer is no, so scripts have to say `--yes`.
+pub(super) fn insist(consequences: &str, question: &str) -> Result<(), Failure> {
+    if !io::stdin().is_terminal() {
+        let message = format!("not confirmed, nothing was changed\n{consequences}");
+        return Err(Failure::failed(message).hint("--yes confirms it"));
+    }
+    confirm(&format!("{consequences}{question} [y/N] "), "nothing was changed")
 }

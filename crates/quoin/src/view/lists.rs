@@ -2,7 +2,7 @@
 
 use super::paint::{Mood, Paint};
 use super::table::table;
-use super::{placement, words};
+use super::{lineage, placement, words};
 use crate::units::duration::human;
 use crate::units::size::Size;
 use quoin_api::v1;
@@ -92,6 +92,7 @@ pub(crate) fn node_health(node: &v1::Node, paint: Paint) -> String {
 
 /// A table of volumes.
 pub(crate) fn volumes(volumes: &[v1::Volume], with_labels: bool, paint: Paint, indent: usize) -> String {
+    let has_retained = volumes.iter().any(|volume| volume.retained);
     let row = |volume: &v1::Volume| {
         let mut row = vec![
             volume.id.to_string(),
@@ -103,10 +104,14 @@ pub(crate) fn volumes(volumes: &[v1::Volume], with_labels: bool, paint: Paint, i
             attachment(volume, paint),
         ];
         row.extend(with_labels.then(|| placement::labels(&volume.labels)));
+        row.extend(
+            has_retained.then(|| if volume.retained { lineage::kept_for(volume) } else { "-".to_owned() }),
+        );
         row
     };
     let mut heading = vec!["ID", "NAME", "SIZE", "COPIES", "DURABILITY", "STATE", "ATTACHED TO"];
     heading.extend(with_labels.then_some("LABELS"));
+    heading.extend(has_retained.then_some("RETAINED FOR"));
     let empty = "no volumes: `quoin volume create NAME --size 10GiB` creates one";
     table(&heading, volumes.iter().map(row).collect(), indent, empty)
 }
@@ -162,13 +167,12 @@ fn last_seen(silent_ms: u64) -> String {
 /// A table of the snapshots of these volumes.
 pub(crate) fn snapshots(volumes: &[v1::Volume], paint: Paint, indent: usize) -> String {
     let row = |volume: &v1::Volume, snapshot: &v1::Snapshot| {
-        let mood = if snapshot.state() == v1::SnapshotState::Ready { Mood::Good } else { Mood::Watch };
         vec![
             snapshot.id.to_string(),
             volume.name.clone(),
             snapshot.name.clone(),
             Size(snapshot.size_bytes).to_string(),
-            paint.mood(mood, words::snapshot_state(snapshot.state())),
+            snapshot_state(volume, snapshot, paint),
         ]
     };
     let of = |volume: &v1::Volume| -> Vec<Vec<String>> {
@@ -179,8 +183,24 @@ pub(crate) fn snapshots(volumes: &[v1::Volume], paint: Paint, indent: usize) -> 
     table(&["ID", "VOLUME", "NAME", "SIZE", "STATE"], rows, indent, empty)
 }
 
+/// A snapshot's state, coloured, and who needs it.
+fn snapshot_state(volume: &v1::Volume, snapshot: &v1::Snapshot, paint: Paint) -> String {
+    let state = match snapshot.state() {
+        _ if snapshot.hidden => paint.mood(Mood::Watch, "hidden"),
+        v1::SnapshotState::Ready => paint.mood(Mood::Good, words::snapshot_state(snapshot.state())),
+        other => paint.mood(Mood::Watch, words::snapshot_state(other)),
+    };
+    match lineage::needed_by(volume, snapshot).as_str() {
+        "" => state,
+        others => format!("{state}, needed by {others}"),
+    }
+}
+
 /// A volume's state, coloured.
 pub(crate) fn volume_state(volume: &v1::Volume, paint: Paint) -> String {
+    if let Some(activity) = lineage::activity(volume).filter(|_| volume.state() == v1::VolumeState::Ready) {
+        return paint.mood(if volume.source_trouble.is_empty() { Mood::Watch } else { Mood::Bad }, &activity);
+    }
     let mood = if volume.state() == v1::VolumeState::Ready { Mood::Good } else { Mood::Watch };
     paint.mood(mood, words::volume_state(volume.state()))
 }
@@ -189,7 +209,12 @@ pub(crate) fn volume_state(volume: &v1::Volume, paint: Paint) -> String {
 pub(crate) fn attachment(volume: &v1::Volume, paint: Paint) -> String {
     let Some(attachment) = &volume.attachment else { return "-".to_owned() };
     if attachment.steward {
-        return format!("{} (for repairs only)", attachment.gateway);
+        let is_repair = volume.fill.is_none() && volume.rollback.is_none();
+        return format!(
+            "{} ({})",
+            attachment.gateway,
+            if is_repair { "for repairs only" } else { "no clients" }
+        );
     }
     if attachment.silent {
         return paint.mood(Mood::Watch, &format!("{} (not reporting)", attachment.gateway));

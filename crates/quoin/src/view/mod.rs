@@ -7,6 +7,7 @@ pub(crate) mod examples;
 mod fold;
 pub(crate) mod iscsi;
 pub(crate) mod json;
+pub(crate) mod lineage;
 pub(crate) mod lists;
 pub(crate) mod paint;
 pub(crate) mod placement;

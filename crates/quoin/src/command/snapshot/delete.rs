@@ -18,6 +18,7 @@ pub(crate) struct DeleteArgs {
 pub(crate) async fn run(client: &Client, args: DeleteArgs) -> Result<Report, Failure> {
     let request = DeleteSnapshotRequest { volume: args.volume.clone(), name: args.name.clone() };
     lookup::ask_about(client, &args.volume, Cluster::delete_snapshot, request).await?;
-    let text = format!("deleted snapshot {} of {}\n", args.name, args.volume);
+    let text = format!("deleted snapshot {} of {}\n", args.name, args.volume)
+        + &super::hold::still_needed(client, &args.volume, &args.name).await;
     Ok(Report::new(text, serde_json::json!({ "volume": args.volume, "deleted": args.name })))
 }

@@ -10,6 +10,9 @@ use clap::Args;
 pub(crate) struct ListArgs {
     /// Only list the snapshots of this volume
     volume: Option<String>,
+    /// Also list deleted snapshots that are hidden until nothing needs them
+    #[arg(long)]
+    all: bool,
 }
 
 pub(crate) async fn run(client: &Client, args: ListArgs) -> Result<Report, Failure> {
@@ -17,6 +20,9 @@ pub(crate) async fn run(client: &Client, args: ListArgs) -> Result<Report, Failu
         Some(name) => vec![lookup::get(client, name).await?],
         None => lookup::without_segments(client).await?,
     };
+    for volume in &mut volumes {
+        volume.snapshots.retain(|snapshot| args.all || !snapshot.hidden);
+    }
     volumes.sort_by(|a, b| a.name.cmp(&b.name));
     let of = |volume: &quoin_api::v1::Volume| -> Vec<json::Snapshot> {
         volume.snapshots.iter().map(|snapshot| json::Snapshot::of(&volume.name, snapshot)).collect()

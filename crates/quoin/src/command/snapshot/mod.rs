@@ -2,6 +2,7 @@
 
 mod create;
 mod delete;
+mod hold;
 mod list;
 
 use super::answer;
@@ -17,6 +18,10 @@ pub(crate) enum Command {
     List(list::ListArgs),
     /// Delete a snapshot
     Delete(delete::DeleteArgs),
+    /// Keep a snapshot until the hold is released, even if it is deleted meanwhile
+    Hold(hold::HoldArgs),
+    /// Release a hold on a snapshot
+    Release(hold::HoldArgs),
 }
 
 pub(super) fn run(args: WithClient<Command>) -> Result<(), Failure> {
@@ -24,5 +29,7 @@ pub(super) fn run(args: WithClient<Command>) -> Result<(), Failure> {
         Command::Create(args) => create::run(client, args).await,
         Command::List(args) => list::run(client, args).await,
         Command::Delete(args) => delete::run(client, args).await,
+        Command::Hold(args) => hold::run(client, args, false).await,
+        Command::Release(args) => hold::run(client, args, true).await,
     })
 }

@@ -11,7 +11,6 @@ use crate::units::size::Size;
 use crate::view::{Report, json, words};
 use clap::Args;
 use quoin_api::v1::{self, CreateVolumeRequest, ReplicaState, Volume, VolumeState};
-use quoin_cluster::rules::REPLICAS_DEFAULT;
 use quoin_types::Durability;
 use quoin_types::limits::REPLICAS_MAX;
 use tokio::time::Instant;
@@ -22,17 +21,23 @@ pub(crate) struct CreateArgs {
     /// The volume's name, which is also the name of its NBD export
     name: String,
     /// Its size, for example 10GiB. It is rounded up to whole blocks of 4 KiB
-    #[arg(long)]
-    size: Size,
-    /// How many copies to keep, each on a different storage node
-    #[arg(long, alias = "replicas", value_name = "N", default_value_t = REPLICAS_DEFAULT, value_parser = clap::value_parser!(u32).range(1..=REPLICAS_MAX as i64))]
-    copies: u32,
+    #[arg(long, required_unless_present = "from")]
+    size: Option<Size>,
+    /// Begin with the contents of this snapshot, or of this volume as it is now. Size, copies and durability default to its own
+    #[arg(long, value_name = "VOLUME[@SNAPSHOT]", value_parser = origin)]
+    from: Option<v1::SnapshotRef>,
+    /// Copy those contents in the background, so that the volume does not need its source afterwards
+    #[arg(long, requires = "from")]
+    flatten: bool,
+    /// How many copies to keep, each on a different storage node [default: 3]
+    #[arg(long, alias = "replicas", value_name = "N", value_parser = clap::value_parser!(u32).range(1..=REPLICAS_MAX as i64))]
+    copies: Option<u32>,
     /// The fewest copies it needs to stay available; 1 lets a volume with two copies survive the loss of one [default: a majority]
     #[arg(long, alias = "min-replicas", value_name = "N", value_parser = clap::value_parser!(u32).range(1..=REPLICAS_MAX as i64))]
     min_copies: Option<u32>,
-    /// When writes survive a power failure: after the client's next flush (`flush`), or at once (`write-through`)
-    #[arg(long, default_value_t)]
-    durability: Durability,
+    /// When writes survive a power failure: after the client's next flush (`flush`), or at once (`write-through`) [default: flush]
+    #[arg(long)]
+    durability: Option<Durability>,
     /// Place copies only on storage nodes with these labels, for example ssd=true
     #[arg(long, value_name = "KEY=VALUE", value_delimiter = ',')]
     on: Vec<String>,
@@ -50,12 +55,27 @@ pub(crate) struct CreateArgs {
     wait: Period,
 }
 
+fn origin(text: &str) -> Result<v1::SnapshotRef, &'static str> {
+    let (volume, snapshot) = text.split_once('@').map_or((text, None), |(volume, name)| (volume, Some(name)));
+    if volume.is_empty() || snapshot == Some("") {
+        return Err("write VOLUME@SNAPSHOT, or only VOLUME for what it contains now");
+    }
+    let (volume_name, name) = (volume.to_owned(), snapshot.unwrap_or_default().to_owned());
+    Ok(v1::SnapshotRef { volume_name, name, ..Default::default() })
+}
+
 pub(crate) async fn run(client: &Client, args: CreateArgs) -> Result<Report, Failure> {
     let message = format!("creating the copies of {}", args.name);
     let volume = Progress::spinner(client.output).during(message, create_and_wait(client, &args)).await?;
-    let size = size_text(args.size, Size(volume.size_bytes));
+    let size = size_text(args.size.unwrap_or(Size(volume.size_bytes)), Size(volume.size_bytes));
     let copies = words::count(volume.replicas as usize, "copy", "copies");
-    let text = format!("created {}: {size}, {copies}\n", volume.name);
+    let from = match &args.from {
+        None => String::new(),
+        Some(from) if from.name.is_empty() => format!(" from {}", from.volume_name),
+        Some(from) => format!(" from {}@{}", from.volume_name, from.name),
+    };
+    let filling = if volume.fill.is_some() { "; it is being flattened in the background" } else { "" };
+    let text = format!("created {}{from}: {size}, {copies}{filling}\n", volume.name);
     Ok(Report::new(text, json::Volume::from(&volume)))
 }
 
@@ -71,13 +91,13 @@ async fn create_and_wait(client: &Client, args: &CreateArgs) -> Result<Volume, F
 }
 
 async fn create(client: &Client, args: &CreateArgs) -> Result<(), Failure> {
-    let size = whole_blocks(args.size)?;
+    let size = args.size.map(whole_blocks).transpose()?;
     let placement = v1::Placement { on: labels::parse(&args.on)?, local: args.local };
     let request = CreateVolumeRequest {
         name: args.name.clone(),
-        size_bytes: size.0,
-        replicas: args.copies,
-        durability: v1::Durability::from(args.durability).into(),
+        size_bytes: size.map_or(0, |size| size.0),
+        replicas: args.copies.unwrap_or(0),
+        durability: args.durability.map(v1::Durability::from).unwrap_or_default().into(),
         segment_bytes: 0,
         min_replicas: args.min_copies.unwrap_or(0),
         placement: Some(placement).filter(|wanted| *wanted != v1::Placement::default()),
@@ -88,7 +108,14 @@ async fn create(client: &Client, args: &CreateArgs) -> Result<(), Failure> {
         // An older manager would ignore these fields. It refuses this call, which came with the same version.
         client.ask(Cluster::get_quotas, v1::GetQuotasRequest {}).await?;
     }
-    match client.ask(Cluster::create_volume, request).await {
+    let created = match args.from.clone() {
+        None => client.ask(Cluster::create_volume, request).await,
+        from => {
+            let request = v1::CloneVolumeRequest { volume: Some(request), from, flatten: args.flatten };
+            client.ask(Cluster::clone_volume, request).await
+        }
+    };
+    match created {
         Ok(_) => Ok(()),
         Err(status) if status.code() == Code::AlreadyExists => {
             Err(Failure::failed(format!("volume {} already exists", args.name))

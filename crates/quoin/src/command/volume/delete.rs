@@ -5,9 +5,9 @@ use crate::client::{Client, Cluster};
 use crate::command::confirm::confirm;
 use crate::failure::Failure;
 use crate::units::size::Size;
-use crate::view::Report;
+use crate::view::{Report, lineage};
 use clap::Args;
-use quoin_api::v1::DeleteVolumeRequest;
+use quoin_api::v1::{DeleteVolumeRequest, GetVolumeRequest, RetainVolumeRequest};
 use std::io::{self, IsTerminal};
 use tonic::Code;
 
@@ -21,17 +21,28 @@ pub(crate) struct DeleteArgs {
     /// Delete it even while clients use it, or its gateway does not answer
     #[arg(long)]
     force: bool,
+    /// Keep its snapshots, under the volume name NAME~ID
+    #[arg(long)]
+    keep_snapshots: bool,
 }
 
 pub(crate) async fn run(client: &Client, args: DeleteArgs) -> Result<Report, Failure> {
+    let volume = lookup::get(client, &args.name).await?;
     if !args.yes && io::stdin().is_terminal() {
-        let volume = lookup::get(client, &args.name).await?;
-        let question =
-            format!("Delete {} ({}) and all its data? [y/N] ", volume.name, Size(volume.size_bytes));
+        let what = match (args.keep_snapshots, volume.snapshots.iter().any(|snapshot| !snapshot.hidden)) {
+            (true, true) => ", but not its snapshots",
+            (false, true) => ", all its data and its snapshots",
+            (_, false) => " and all its data",
+        };
+        let question = format!("Delete {} ({}){what}? [y/N] ", volume.name, Size(volume.size_bytes));
         confirm(&question, "nothing was deleted")?;
     }
     let request = DeleteVolumeRequest { name: args.name.clone(), force: args.force, unused: None };
-    match client.ask(Cluster::delete_volume, request).await {
+    let deleted = match args.keep_snapshots {
+        true => client.ask(Cluster::retain_volume, RetainVolumeRequest { delete: Some(request) }).await,
+        false => client.ask(Cluster::delete_volume, request).await,
+    };
+    match deleted {
         Ok(_) => {}
         Err(status) if status.code() == Code::NotFound => {
             return Err(lookup::not_found(client, &args.name).await);
@@ -45,6 +56,20 @@ pub(crate) async fn run(client: &Client, args: DeleteArgs) -> Result<Report, Fai
         }
         Err(status) => return Err(status.into()),
     }
-    let text = format!("deleted {}\n", args.name);
-    Ok(Report::new(text, serde_json::json!({ "deleted": args.name })))
+    // It is deleted, so a failure to look again is no failure of the command.
+    let request = GetVolumeRequest { name: String::new(), volume: Some(volume.reference()) };
+    let kept = client.ask(Cluster::get_volume, request).await.ok().filter(|kept| kept.retained);
+    let text = match &kept {
+        None => format!("deleted {}\n", args.name),
+        Some(kept) => format!(
+            "deleted {}; it is retained as {} for {}\n",
+            args.name,
+            kept.name,
+            lineage::kept_for(kept)
+        ),
+    };
+    Ok(Report::new(
+        text,
+        serde_json::json!({ "deleted": args.name, "retained_as": kept.map(|kept| kept.name) }),
+    ))
 }

@@ -17,6 +17,9 @@ pub(crate) struct ListArgs {
     /// List only volumes with this label, or with any value for this key. With several, all must match
     #[arg(long, value_name = "KEY=VALUE|KEY", value_delimiter = ',', value_parser = selector)]
     label: Vec<Selector>,
+    /// Also list deleted volumes that are retained for their snapshots, and who needs those
+    #[arg(long)]
+    all: bool,
     /// Add a column with the labels, as --label does
     #[arg(long)]
     show_labels: bool,
@@ -39,6 +42,8 @@ pub(crate) async fn run(client: &Client, args: ListArgs) -> Result<Report, Failu
         node: node.unwrap_or(0),
         without_segments: !with_segments && node.is_none(),
         labels: args.label.iter().map(ToString::to_string).collect(),
+        // They keep a node from being removed, like any other.
+        with_retained: args.all || node.is_some(),
         ..Default::default()
     };
     // Older managers ignore the filters.

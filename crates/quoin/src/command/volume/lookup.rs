@@ -17,6 +17,16 @@ pub(crate) async fn get(client: &Client, name: &str) -> Result<Volume, Failure> 
     }
 }
 
+/// A volume as it is now, even if it was renamed. One that was deleted is an error.
+pub(super) async fn get_again(client: &Client, volume: &Volume) -> Result<Volume, Failure> {
+    let request = GetVolumeRequest { name: String::new(), volume: Some(volume.reference()) };
+    match client.ask(Cluster::get_volume, request).await {
+        Ok(now) if !now.retained => Ok(now),
+        Err(status) if status.code() != Code::NotFound => Err(status.into()),
+        _ => Err(Failure::not_found(format!("volume {} was deleted in the meantime", volume.name))),
+    }
+}
+
 /// Like [`Client::ask`], for a request that names a volume. Older managers send no code with a refusal, so their own
 /// message is shown.
 pub(crate) async fn ask_about<Q: Clone, T>(
@@ -45,14 +55,23 @@ pub(super) async fn not_found(client: &Client, name: &str) -> Failure {
     }
 }
 
-/// All volumes, without their segments.
+/// All volumes, including retained ones, without their segments.
 pub(crate) async fn without_segments(client: &Client) -> Result<Vec<Volume>, Failure> {
-    client.volumes(ListVolumesRequest { without_segments: true, ..Default::default() }, |_| true).await
+    client
+        .volumes(
+            ListVolumesRequest { without_segments: true, with_retained: true, ..Default::default() },
+            |_| true,
+        )
+        .await
 }
 
 /// The volumes with copies on a node.
 pub(crate) async fn on_node(client: &Client, node: u64) -> Result<Vec<Volume>, Failure> {
-    client.volumes(ListVolumesRequest { node, ..Default::default() }, |volume| is_on(volume, node)).await
+    client
+        .volumes(ListVolumesRequest { node, with_retained: true, ..Default::default() }, |volume| {
+            is_on(volume, node)
+        })
+        .await
 }
 
 pub(super) fn is_on(volume: &Volume, node: u64) -> bool {

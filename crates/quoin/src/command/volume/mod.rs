@@ -6,6 +6,8 @@ mod clear_reservations;
 mod create;
 mod delete;
 mod detach;
+mod flatten;
+mod forget_source;
 mod hand_over;
 mod list;
 pub(crate) mod lookup;
@@ -13,6 +15,7 @@ mod move_copies;
 mod publish;
 mod rename;
 mod resize;
+mod rollback;
 mod salvage;
 mod set;
 mod set_copies;
@@ -27,7 +30,7 @@ use clap::Subcommand;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Create a volume; it takes space only as it is written
+    /// Create an empty volume, or a clone; it takes space only as it is written
     Create(create::CreateArgs),
     /// List all volumes, or those with certain labels
     List(list::ListArgs),
@@ -41,6 +44,10 @@ pub(crate) enum Command {
     Rename(rename::RenameArgs),
     /// Change a volume's durability or labels, even while it is in use
     Set(set::SetArgs),
+    /// Copy what a clone inherits, so that it no longer needs its source
+    Flatten(flatten::FlattenArgs),
+    /// Give volumes the contents of one of their snapshots; this can be undone
+    Rollback(rollback::RollbackArgs),
     /// Let only one gateway open a volume
     Publish(publish::PublishArgs),
     /// Revoke a gateway's access to a published volume, even if it does not answer; its clients get errors
@@ -73,6 +80,8 @@ pub(super) fn run(args: WithClient<Command>) -> Result<(), Failure> {
         Command::Resize(args) => resize::run(client, args).await,
         Command::Rename(args) => rename::run(client, args).await,
         Command::Set(args) => set::run(client, args).await,
+        Command::Flatten(args) => flatten::run(client, args).await,
+        Command::Rollback(args) => rollback::run(client, args).await,
         Command::Publish(args) => publish::publish(client, args).await,
         Command::Unpublish(args) => publish::unpublish(client, args).await,
         Command::Detach(args) => detach::run(client, args).await,

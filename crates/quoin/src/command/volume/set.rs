@@ -1,6 +1,6 @@
 //! `quoin volume set`.
 
-use super::lookup;
+use super::{forget_source, lookup};
 use crate::client::{Client, Cluster};
 use crate::command::labels;
 use crate::failure::Failure;
@@ -26,9 +26,18 @@ pub(crate) struct SetArgs {
     /// Let any gateway open it again, without `quoin volume publish`
     #[arg(long, group = "change")]
     unguarded: bool,
+    /// Continue without a source that is lost for good. Whatever was not copied from it is lost too
+    #[arg(long, group = "change", conflicts_with_all = ["durability", "label", "remove_label", "unguarded"])]
+    forget_source: bool,
+    /// With --forget-source: do not ask for confirmation
+    #[arg(long, requires = "forget_source")]
+    yes: bool,
 }
 
 pub(crate) async fn run(client: &Client, args: SetArgs) -> Result<Report, Failure> {
+    if args.forget_source {
+        return forget_source::run(client, &args.name, args.yes).await;
+    }
     let request = v1::ModifyVolumeRequest {
         set_labels: labels::parse(&args.label)?,
         remove_labels: args.remove_label,

@@ -5,7 +5,7 @@ use crate::client::Client;
 use crate::command::node;
 use crate::failure::Failure;
 use crate::units::size::Size;
-use crate::view::{Report, iscsi, json, lists, placement, status, table, words};
+use crate::view::{Report, iscsi, json, lineage, lists, placement, status, table, words};
 use clap::Args;
 use quoin_api::v1::Volume;
 use std::collections::BTreeMap;
@@ -36,6 +36,7 @@ pub(crate) async fn run(client: &Client, args: ShowArgs) -> Result<Report, Failu
         ("epoch", volume.epoch.to_string()),
         ("attached to", lists::attachment(&volume, paint)),
     ];
+    fields.extend(lineage::fields(&volume));
     fields.extend(volume.guarded.then(|| ("published to", publication(&volume))));
     fields.extend(target.iter().flat_map(iscsi::Target::fields));
     fields.extend(words::time(volume.created_unix_ms).map(|time| ("created", time)));

@@ -17,6 +17,7 @@ fn the_shape_of_a_volume() {
             "attachment",
             "created",
             "csi_handle",
+            "dependents",
             "durability",
             "epoch",
             "guarded",
@@ -29,12 +30,15 @@ fn the_shape_of_a_volume() {
             "on",
             "publication",
             "replicas",
+            "retained",
             "revision",
+            "rolling_back",
             "salvaged",
             "segment_bytes",
             "segments",
             "size_bytes",
             "snapshots",
+            "source",
             "state"
         ]
     );
@@ -65,7 +69,7 @@ fn the_shape_of_a_volume() {
     assert!(json["segments"][0]["change"].is_null() && json["min_replicas"].is_null());
     assert_eq!(
         keys(&json["snapshots"][0]),
-        ["created", "epoch", "id", "name", "size_bytes", "state", "volume"]
+        ["created", "epoch", "hidden", "holds", "id", "name", "size_bytes", "state", "volume"]
     );
     assert_eq!((&json["attachment"]["steward"], &replica["role"]), (&false.into(), &"voter".into()));
     let changing = serde_json::to_value(Volume::from(&a_changing_volume())).unwrap();

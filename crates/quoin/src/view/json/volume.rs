@@ -32,6 +32,47 @@ pub(crate) struct Volume {
     attachment: Option<Attachment>,
     segments: Vec<Segment>,
     snapshots: Vec<Snapshot>,
+    source: Option<Source>,
+    rolling_back: bool,
+    retained: bool,
+    dependents: Vec<Dependent>,
+}
+
+#[derive(Serialize)]
+struct Source {
+    name: Option<String>,
+    volume_id: u64,
+    snapshot_id: u64,
+    fill: Option<Fill>,
+    problem: Option<String>,
+}
+
+#[derive(Serialize)]
+struct Fill {
+    done_bytes: u64,
+    total_bytes: u64,
+    detail: String,
+}
+
+#[derive(Serialize)]
+struct Dependent {
+    snapshot_id: u64,
+    volume: String,
+}
+
+impl Source {
+    fn of(volume: &v1::Volume) -> Option<Self> {
+        let (source, said) =
+            (volume.source?, |text: &String| Some(text.clone()).filter(|text| !text.is_empty()));
+        let fill = |v1::Fill { done_bytes, total_bytes, detail }| Fill { done_bytes, total_bytes, detail };
+        Some(Self {
+            name: said(&volume.source_name),
+            volume_id: source.volume,
+            snapshot_id: source.snapshot,
+            fill: volume.fill.clone().map(fill),
+            problem: said(&volume.source_trouble),
+        })
+    }
 }
 
 #[derive(Serialize)]
@@ -51,6 +92,8 @@ pub(crate) struct Snapshot {
     epoch: u64,
     size_bytes: u64,
     created: Option<String>,
+    hidden: bool,
+    holds: Vec<String>,
 }
 
 impl Snapshot {
@@ -64,6 +107,8 @@ impl Snapshot {
             epoch: snapshot.epoch,
             size_bytes: snapshot.size_bytes,
             created: words::time(snapshot.created_unix_ms),
+            hidden: snapshot.hidden,
+            holds: snapshot.holds.clone(),
         }
     }
 }
@@ -152,6 +197,14 @@ impl From<&v1::Volume> for Volume {
             attachment: volume.attachment.as_ref().map(Attachment::from),
             segments: volume.segments.iter().map(Segment::from).collect(),
             snapshots: volume.snapshots.iter().map(|s| Snapshot::of(&volume.name, s)).collect(),
+            source: Source::of(volume),
+            rolling_back: volume.rollback.is_some() || volume.source.is_some_and(|source| source.mark != 0),
+            retained: volume.retained,
+            dependents: volume
+                .dependents
+                .iter()
+                .map(|one| Dependent { snapshot_id: one.snapshot, volume: one.volume.clone() })
+                .collect(),
         }
     }
 }

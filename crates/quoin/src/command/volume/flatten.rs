@@ -1,0 +1,56 @@
+//! `quoin volume flatten`, and waiting until a volume is filled.
+
+use super::lookup;
+use crate::client::{Client, Cluster};
+use crate::command::wait::{Progress, wait_until};
+use crate::failure::Failure;
+use crate::view::{Report, json, lineage};
+use clap::Args;
+use quoin_api::v1::{FlattenVolumeRequest, Volume};
+
+#[derive(Debug, Args)]
+pub(crate) struct FlattenArgs {
+    /// The volume's name
+    name: String,
+    /// Wait until everything is copied, and show the progress
+    #[arg(long)]
+    wait: bool,
+}
+
+pub(crate) async fn run(client: &Client, args: FlattenArgs) -> Result<Report, Failure> {
+    let (name, volume) = (&args.name, lookup::get(client, &args.name).await?);
+    if volume.source.is_none() && volume.rollback.is_none() {
+        return Ok(Report::new(
+            format!("{name} has no source, so there is nothing to copy\n"),
+            json::Volume::from(&volume),
+        ));
+    }
+    let request = FlattenVolumeRequest { volume: Some(volume.reference()) };
+    let mut volume = client.ask(Cluster::flatten_volume, request).await?;
+    if args.wait {
+        volume = until_filled(client, &volume).await?;
+    }
+    let text = match volume.source {
+        None => format!("flattened {name}: it no longer needs its source\n"),
+        Some(_) => format!("flattening {name}; `quoin volume show {name}` shows the progress\n"),
+    };
+    Ok(Report::new(text, json::Volume::from(&volume)))
+}
+
+/// Waits until nothing is left to copy. If the command is interrupted, the copying continues.
+pub(super) async fn until_filled(client: &Client, volume: &Volume) -> Result<Volume, Failure> {
+    let mut bar = Progress::new(client.output, "{bar:30} {elapsed} {msg}");
+    wait_until(async || {
+        let now = lookup::get_again(client, volume).await?;
+        if !now.source_trouble.is_empty() {
+            let message = format!("volume {} cannot be filled now: {}", now.name, now.source_trouble);
+            return Err(
+                Failure::unavailable(message).hint("it continues as soon as it can: see `quoin status`")
+            );
+        }
+        let Some(fill) = &now.fill else { return Ok(Some(now)) };
+        bar.show(fill.done_bytes, fill.total_bytes.max(1), lineage::progress(fill));
+        Ok(None)
+    })
+    .await
+}

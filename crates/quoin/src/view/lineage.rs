@@ -1,0 +1,120 @@
+//! A volume's source, and who needs its snapshots, in words.
+
+use super::words;
+use crate::units::size::Size;
+use quoin_api::v1::{Fill, Snapshot, Volume};
+use std::collections::BTreeSet;
+
+/// How many of those who need something are named.
+const NAMED_MAX: usize = 4;
+
+/// What `volume show` says about them.
+pub(crate) fn fields(volume: &Volume) -> Vec<(&'static str, String)> {
+    let mut fields = Vec::new();
+    if let Some(source) = &volume.source {
+        let name = if volume.source_name.is_empty() { "lost" } else { &volume.source_name };
+        let why = if source.mark == 0 { "" } else { ", until the rollback is copied" };
+        fields.push(("source", format!("{name}{why}")));
+    }
+    fields.extend(volume.fill.as_ref().map(|fill| ("copied", progress(fill))));
+    fields.extend((!volume.source_trouble.is_empty()).then(|| ("problem", volume.source_trouble.clone())));
+    fields.extend(volume.retained.then(|| ("retained for", kept_for(volume))));
+    fields
+}
+
+/// What a volume that is ready is busy with, if anything.
+pub(crate) fn activity(volume: &Volume) -> Option<String> {
+    if volume.retained {
+        return Some("retained".to_owned());
+    }
+    if volume.rollback.is_some() {
+        return Some("rolling back".to_owned());
+    }
+    if !volume.source_trouble.is_empty() {
+        return Some("lacks its source".to_owned());
+    }
+    let percent = percent(volume.fill.as_ref()?).map(|percent| format!(" {percent} %"));
+    Some(format!("ready, filling{}", percent.unwrap_or_default()))
+}
+
+fn percent(fill: &Fill) -> Option<u128> {
+    (u128::from(fill.done_bytes) * 100).checked_div(u128::from(fill.total_bytes))
+}
+
+/// How far a fill is, and what holds it up.
+pub(crate) fn progress(fill: &Fill) -> String {
+    let done = percent(fill)
+        .map(|percent| format!("{} of {} ({percent} %)", Size(fill.done_bytes), Size(fill.total_bytes)));
+    match (done, fill.detail.as_str()) {
+        (None, "") => "starting".to_owned(),
+        (None, detail) => detail.to_owned(),
+        (Some(done), "") => done,
+        (Some(done), detail) => format!("{done}: {detail}"),
+    }
+}
+
+/// Why a retained volume is still there.
+pub(crate) fn kept_for(volume: &Volume) -> String {
+    let visible = volume.snapshots.iter().filter(|snapshot| !snapshot.hidden).count();
+    let needs: BTreeSet<String> =
+        volume.snapshots.iter().flat_map(|snapshot| needs(volume, snapshot)).collect();
+    let own = (visible > 0).then(|| words::count(visible, "snapshot", "snapshots"));
+    first_few(own.into_iter().chain(needs).collect())
+}
+
+/// Who needs a snapshot; empty if nobody does.
+pub(crate) fn needed_by(volume: &Volume, snapshot: &Snapshot) -> String {
+    first_few(needs(volume, snapshot).collect())
+}
+
+fn needs<'a>(volume: &'a Volume, snapshot: &'a Snapshot) -> impl Iterator<Item = String> {
+    let dependents = volume.dependents.iter().filter(|dependent| dependent.snapshot == snapshot.id);
+    let dependents = dependents.map(|dependent| match dependent.volume == volume.name {
+        true => "a rollback".to_owned(),
+        false => format!("volume {}", dependent.volume),
+    });
+    let holds = snapshot.holds.iter().map(|hold| format!("hold {hold}"));
+    dependents.chain(holds).chain((!snapshot.for_clone.is_empty()).then(|| "a new clone".to_owned()))
+}
+
+fn first_few(mut all: Vec<String>) -> String {
+    if all.len() > NAMED_MAX {
+        all.truncate(NAMED_MAX);
+        all.push("and others".to_owned());
+    }
+    all.join(", ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::view::examples::a_volume;
+    use quoin_api::v1::{Dependent, Source};
+
+    #[test]
+    fn a_retained_volume_says_for_whom() {
+        let mut volume = Volume { retained: true, ..a_volume() };
+        assert_eq!(kept_for(&volume), "1 snapshot");
+        (volume.snapshots[0].hidden, volume.snapshots[0].holds) = (true, vec!["backup".to_owned()]);
+        volume.dependents = vec![Dependent { snapshot: 6, volume: "test".to_owned() }];
+        assert_eq!(kept_for(&volume), "hold backup, volume test");
+        volume.dependents = (0..9).map(|n| Dependent { snapshot: 6, volume: format!("v{n}") }).collect();
+        assert_eq!(
+            needed_by(&volume, &volume.snapshots[0]),
+            "volume v0, volume v1, volume v2, volume v3, and others"
+        );
+    }
+
+    #[test]
+    fn a_fill_shows_its_progress_and_what_holds_it_up() {
+        let fill = Fill { done_bytes: 1 << 30, total_bytes: 4 << 30, detail: "no room".to_owned() };
+        let (source, source_name) = (Some(Source::default()), "db@monday".to_owned());
+        let volume = Volume { source, source_name, fill: Some(fill), ..a_volume() };
+        assert_eq!(activity(&volume).unwrap(), "ready, filling 25 %");
+        assert_eq!(
+            fields(&volume),
+            [("source", "db@monday".to_owned()), ("copied", "1 GiB of 4 GiB (25 %): no room".to_owned())]
+        );
+        assert_eq!(progress(&Fill::default()), "starting");
+    }
+}
