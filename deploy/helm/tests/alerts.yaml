@@ -70,3 +70,20 @@ tests:
           - {labels: '{cronjob="backup-fails"}', value: 1}
           - {labels: '{cronjob="backup-new"}', value: 1}
           - {labels: '{cronjob="backup-stuck"}', value: 1}
+  - interval: 1m
+    input_series:
+      # The leader changes after 20 minutes, and the next one first takes the age for the interval.
+      - {series: 'quoin_manager_policy_snapshot_age_seconds{pod="a",policy="stuck"}', values: 3600+60x19 stale}
+      - {series: 'quoin_manager_policy_snapshot_age_seconds{pod="b",policy="stuck"}', values: _x20 3600 4860+60x9}
+      - {series: 'quoin_manager_policy_interval_seconds{pod="a",policy="stuck"}', values: 3600+0x19 stale}
+      - {series: 'quoin_manager_policy_interval_seconds{pod="b",policy="stuck"}', values: _x20 3600+0x10}
+      - {series: 'quoin_manager_policy_snapshot_age_seconds{policy="daily"}', values: 80000+60x30}
+      - {series: 'quoin_manager_policy_interval_seconds{policy="daily"}', values: 86400+0x30}
+      - {series: 'quoin_manager_policy_snapshot_age_seconds{policy="unused"}', values: 0+0x30}
+      - {series: 'quoin_manager_policy_interval_seconds{policy="unused"}', values: 60+0x30}
+      - {series: 'quoin_manager_policy_snapshot_age_seconds{policy="woken"}', values: 0+0x20 9e6 9e6 0+0x8}
+      - {series: 'quoin_manager_policy_interval_seconds{policy="woken"}', values: 3600+0x30}
+    promql_expr_test:
+      - expr: count by (policy) (ALERTS{alertname="QuoinPolicyLate", alertstate="firing"})
+        eval_time: 24m
+        exp_samples: [{labels: '{policy="stuck"}', value: 1}]

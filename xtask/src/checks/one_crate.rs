@@ -10,9 +10,10 @@ const END_TO_END: &str = "quoin-e2e";
 /// The end-to-end tests that need only the program, as a filter of nextest.
 const WITHOUT_PACKAGES: &str = "not test(/^(packages|upgrade)::/)";
 /// Unoptimized, the longest randomized tests would take many minutes, so they try only their first cases here.
-const FEWER_CASES: [(&str, &str, &str); 3] = [
+const FEWER_CASES: [(&str, &str, &str); 4] = [
     ("quoin-fuzz-bodies", "QUOIN_FUZZ_INPUTS", "100"),
     ("quoin-replication", "QUOIN_SEEDS", "200"),
+    ("quoin-fleet", "QUOIN_VOLUMES", "1000"),
     ("quoin-store", "PROPTEST_CASES", "200"),
 ];
 

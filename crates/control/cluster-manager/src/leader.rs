@@ -2,7 +2,7 @@
 //! start empty in each term.
 
 use crate::duties::Duties;
-use crate::live::Live;
+use crate::live::{Live, Surroundings};
 use crate::view::View;
 use quoin_cluster::{ClusterTime, Command, State};
 use quoin_types::Moment;
@@ -43,7 +43,8 @@ impl Leader {
     }
 
     /// The commands that the duties want to have proposed now.
-    pub(crate) fn due(&mut self, state: &State) -> Vec<Command> {
+    pub(crate) fn due(&mut self, state: &State, surroundings: Surroundings) -> Vec<Command> {
+        self.live.set_surroundings(surroundings);
         self.live.tidy(state);
         let commands = self.duties.run_due(state, &self.live);
         commands.iter().for_each(|command| self.live.proposing(command));

@@ -23,6 +23,7 @@ pub mod location;
 pub mod member;
 pub mod metrics;
 mod peers;
+mod policies;
 mod problems;
 mod raft;
 mod remains;

@@ -63,6 +63,8 @@ pub(crate) fn find(view: &View<'_>, managers: &[v1::Manager], scope: Scope) -> P
     found.extend(disks::slow(view));
     found.extend(disks::filling(view));
     found.extend(disks::at_limit(view));
+    let of_policies = view.policy_problems().into_iter().map(|text| (Rank::Notable, text));
+    found.extend(worst(of_policies.collect(), "policies", scope));
     found.extend(managers.iter().filter_map(manager));
     found.extend(worst(gateways(view), "gateways", scope));
     let strangers = view.live.refused_strangers(view.state).into_iter();

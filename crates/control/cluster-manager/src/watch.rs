@@ -182,6 +182,7 @@ fn roster<'a>(state: &State, nodes: impl Iterator<Item = &'a Node>) -> v1::Roste
         nodes: nodes.map(node).collect(),
         quotas: state.quotas().clone(),
         overcommit_percent: state.overcommit_percent(),
+        policies: state.policies().values().map(Codec::to_message).collect(),
         naming: state.chosen_naming().to_message(),
     }
 }

@@ -46,6 +46,8 @@ pub enum Feature {
     OutdatedCopies,
     /// A storage node may come back with an empty disk, and copies that nobody has written to may move.
     Refill,
+    /// Policies take snapshots on a schedule.
+    Policies,
     /// Placement knows how many copies a storage node can hold.
     ReplicaLimits,
     /// A snapshot records the size that its volume had when it was taken.
@@ -64,6 +66,7 @@ impl Feature {
         use Feature::*;
         match self {
             Directories | VolumeRecords | Events | Machines | Iscsi | PackedReports => Format::V5,
+            Policies => Format::V6,
             OutdatedCopies | Refill | ReplicaLimits | SnapshotSizes | MoreEvents | NamedHistories => {
                 Format::V6
             }

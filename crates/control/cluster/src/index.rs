@@ -192,6 +192,7 @@ fn concerned(before: &Volume, after: &Volume) -> BTreeSet<NodeId> {
         name, size_bytes, settings, content, snapshots, salvaged, access,
         source, rollback, retained,
         id: _, segment_bytes: _, created_unix_ms: _, deleting: _, growing_to_bytes: _, segments: _, revision: _,
+        unused_since: _,
         epoch: _, attachment: _, run: _, dirty: _, reservations: _, successor: _,
     } = before;
     let concerns_all = (name, size_bytes, settings) != (&after.name, &after.size_bytes, &after.settings)
@@ -244,7 +245,7 @@ impl State {
         }
     }
 
-    /// What storage nodes keep about the cluster has changed: a quota, or the entry of this node.
+    /// What storage nodes keep about the cluster has changed: a quota, a policy, or the entry of this node.
     pub(crate) fn roster_changed(&mut self, node: Option<NodeId>) {
         self.index.roster = self.revision;
         self.index.entries.extend(node.map(|node| (node, self.revision)));

@@ -21,6 +21,7 @@ mod naming;
 pub mod node;
 mod outline;
 pub mod planner;
+pub mod policy;
 pub mod rebuild;
 mod recovery;
 mod refill;

@@ -68,6 +68,8 @@ impl Snapshot {
     pub(crate) fn hide(&mut self) {
         if !std::mem::replace(&mut self.hidden, true) {
             self.name = format!("{}~{}", self.name, self.id);
+            // It is deleted, so it no longer counts among those that its policy keeps.
+            self.policy.clear();
         }
     }
 }

@@ -132,6 +132,15 @@ refusals! {
         "too few storage nodes without a copy of that segment: {replicas} are needed, and {candidates} can take \
          one now",
         "start more storage nodes, or bring back those that are unreachable or cordoned";
+    PolicyUnknown(name: String) = NotFound, "policy_unknown",
+        "there is no policy `{name}`",
+        "`quoin policy list` shows which policies exist";
+    PolicyKeepsNothing(name: String) = Invalid, "policy_keeps_nothing",
+        "policy `{name}` would keep no snapshots",
+        "say which to keep, for example `--keep last=24` or `--keep daily=7,weekly=4`";
+    PolicyKeepsTooMany { name: String, most: u64 } = Invalid, "policy_keeps_too_many",
+        "policy `{name}` would keep up to {most} snapshots of a volume, but at most 1000 are allowed",
+        "thin out the older ones, for example with `--keep last=60,hourly=48,daily=30`";
     TooManyCopies = Exhausted, "too_many_copies",
         "the storage nodes cannot hold so many copies",
         "each segment (16 GiB by default) has its own copies, even while it is empty; ask for less, delete \

@@ -10,6 +10,7 @@ use crate::managers::Manager;
 use crate::naming::Naming;
 use crate::node::Node;
 use crate::outline::Outline;
+use crate::policy::Policy;
 use crate::recovery::Recovery;
 use crate::refusal::Refusal;
 use crate::requests::AnsweredRequests;
@@ -60,6 +61,7 @@ pub struct State {
     pub(crate) events: Events,
     pub(crate) quotas: BTreeMap<String, u64>,
     pub(crate) overcommit_percent: Option<u32>,
+    pub(crate) policies: BTreeMap<String, Policy>,
     pub(crate) index: Index,
 }
 
@@ -113,6 +115,11 @@ impl State {
     /// The most that all copies may take together, in percent of the size of all disks.
     pub fn overcommit_percent(&self) -> Option<u32> {
         self.overcommit_percent
+    }
+
+    /// The policies, by name.
+    pub fn policies(&self) -> &BTreeMap<String, Policy> {
+        &self.policies
     }
 
     /// The last cluster time on record.
@@ -330,7 +337,7 @@ impl State {
         self.index.by_node.get(&node).map_or(self.index.built, |on_node| on_node.revision)
     }
 
-    /// The revision at which a node or disk last came or went, or labels, modes or quotas changed.
+    /// The revision at which a node or disk last came or went, or labels, modes, quotas or policies changed.
     pub fn roster_revision(&self) -> u64 {
         self.index.roster
     }

@@ -83,6 +83,8 @@ pub struct Snapshot {
     pub incomplete: bool,
     /// The request that has taken it to clone it, until the clone exists.
     pub for_clone: Option<RequestId>,
+    /// The name of the policy that took it; empty if none did.
+    pub policy: String,
 }
 
 /// How far a volume has come. Derived from its replicas and never stored.
@@ -133,6 +135,8 @@ pub struct Volume {
     /// Whether the last attachment ended without confirming that every replica is complete, so that a steward has to
     /// check.
     pub dirty: bool,
+    /// A steward's epoch in which a policy took a snapshot, if nothing can have changed the volume's data since.
+    pub unused_since: Option<Epoch>,
     /// Its last salvage that may have lost writes.
     pub salvaged: Option<Salvaged>,
     /// The snapshot that it inherits from.
@@ -270,6 +274,7 @@ impl Volume {
     /// Takes the volume from its clients for good: what they have cached no longer counts, even on the same gateway.
     /// Unlike a fence, this also ends a steward's attachment.
     pub(crate) fn shut_out(&mut self) {
+        self.unused_since = None;
         self.end_attachment();
         self.run = None;
     }
@@ -321,6 +326,7 @@ impl Volume {
             snapshot.size_bytes = size_bytes.min(size_now).max(snapshot.size_bytes);
             snapshot.content = content;
         }
+        self.note_unused(id);
     }
 
     /// The snapshot with this name.
@@ -355,6 +361,7 @@ impl Volume {
         self.snapshots.retain(|snapshot| snapshot.state == SnapshotState::Ready || snapshot.epoch.is_none());
         if let Some(next) = &next {
             self.epoch = next.epoch;
+            self.unused_since = self.unused_since.filter(|_| next.purpose.is_steward());
             let waiting = self.snapshots.iter_mut().filter(|snapshot| snapshot.epoch.is_none());
             waiting.for_each(|snapshot| snapshot.epoch = Some(next.epoch));
             let continues =

@@ -5,6 +5,7 @@ use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet, EncodeMetri
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
+use quoin_api::v1::{ListedPolicy, Policy, PolicyStatus};
 use quoin_cluster::VolumeStage;
 use quoin_cluster_manager::shared::Shared;
 use quoin_cluster_manager::view::View;
@@ -64,8 +65,35 @@ impl Collector for Figures {
             let encoder = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
             ConstGauge::new(figure).encode(encoder)?;
         }
+        if leading {
+            encode_policies(&self.0.view(clock::now(), |view| view.policies()), &mut encoder)?;
+        }
         volumes.encode(encoder.encode_descriptor("volumes", "Volumes by state", None, MetricType::Gauge)?)
     }
+}
+
+/// Volumes have no series of their own, because there may be a hundred thousand.
+fn encode_policies(policies: &[ListedPolicy], encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+    type Figure = fn(&Policy, &PolicyStatus) -> u64;
+    let figures: [(&str, &str, Figure); 4] = [
+        ("policy_interval_seconds", "How often a policy runs", |policy, _| policy.every_seconds),
+        (
+            "policy_snapshot_age_seconds",
+            "The longest time since a policy took a snapshot of one of its volumes, except unused ones",
+            |_, status| status.age_seconds,
+        ),
+        ("policy_volumes", "Volumes that a policy applies to", |_, status| status.volumes),
+        ("policy_late_volumes", "Volumes whose scheduled snapshot is overdue", |_, status| status.late),
+    ];
+    for (name, help, figure) in figures {
+        let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
+        for (policy, status) in policies.iter().filter_map(|one| one.policy.as_ref().zip(one.status.as_ref()))
+        {
+            let value = i64::try_from(figure(policy, status)).unwrap_or(i64::MAX);
+            ConstGauge::new(value).encode(family.encode_family(&[("policy", policy.name.as_str())])?)?;
+        }
+    }
+    Ok(())
 }
 
 fn count(number: usize) -> i64 {

@@ -112,6 +112,7 @@ pub fn attachment_report(report: &VolumeReport) -> v1::AttachmentReport {
         replicas: report.replicas.iter().map(replica_report).collect(),
         segments: (0..).zip(&report.segments).map(segment_report).collect(),
         snapshots: report.snapshots.iter().map(|taken| taken.id.0).collect(),
+        unchanged_since: report.unchanged_since.unwrap_or_default().0,
         snapshot_bytes: report.snapshots.iter().map(|taken| (taken.id.0, taken.size_bytes)).collect(),
         ..v1::AttachmentReport::default()
     }

@@ -12,6 +12,7 @@ mod labels;
 pub(crate) mod man_pages;
 pub(crate) mod manager;
 pub(crate) mod node;
+pub(crate) mod policy;
 pub(crate) mod quota;
 pub(crate) mod snapshot;
 pub(crate) mod status;
@@ -33,6 +34,7 @@ pub(crate) fn run(cli: Cli, matches: &ArgMatches) -> Result<(), Failure> {
         Command::Dev(args) => block_on(dev::run(args)),
         Command::Volume(args) => volume::run(args),
         Command::Snapshot(args) => snapshot::run(args),
+        Command::Policy(args) => policy::run(args),
         Command::Node(args) => node::run(args),
         Command::Quota(args) => quota::run(args),
         Command::Events(args) => block_on(events::run(args)),

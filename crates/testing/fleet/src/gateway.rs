@@ -63,6 +63,8 @@ pub(crate) struct Obstacles {
 #[derive(Default)]
 struct Served {
     attachment: v1::Attachment,
+    /// The first snapshot that it has taken since the volume had clients.
+    unchanged_since: Option<u64>,
     generations: Vec<u64>,
     /// The members of all segments, with their nodes.
     members: Vec<(u64, u64)>,
@@ -208,6 +210,11 @@ impl Gateway {
             if self.is_idle {
                 self.heartbeat.attachments.iter_mut().for_each(|report| report.clients = 0);
             }
+            for (served, report) in self.volumes.values_mut().zip(&mut self.heartbeat.attachments) {
+                let since = served.unchanged_since.or(served.taken.first().copied());
+                served.unchanged_since = since.filter(|_| report.clients == 0);
+                report.unchanged_since = served.unchanged_since.unwrap_or_default();
+            }
             if !self.heartbeat.iscsi_addresses.is_empty() {
                 for report in &mut self.heartbeat.attachments {
                     report.iscsi = Some(v1::IscsiUsage { clients: report.clients, ..Default::default() });
@@ -240,6 +247,7 @@ impl Gateway {
             let taking = volume.snapshots.iter().filter(|one| one.state() == v1::SnapshotState::Taking);
             *served = Served {
                 taken: taking.map(|snapshot| snapshot.id).collect(),
+                unchanged_since: served.unchanged_since.filter(|_| served.attachment.epoch == volume.epoch),
                 wiped: members().filter(is_wiped).map(|replica| replica.id).collect(),
                 attachment: volume.attachment.clone().expect("it is attached here"),
                 work: served.work.next(volume, now),

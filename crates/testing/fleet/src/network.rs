@@ -12,11 +12,17 @@ use quoin_disk::Dir;
 use quoin_os::clock;
 use quoin_types::Moment;
 use quoin_types::random::Random;
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 /// How long a manager may take for a request.
 pub const ANSWER_WITHIN: Duration = Duration::from_secs(5);
+
+thread_local! {
+    /// The wall clock of the manager that is being called, which reads it through a plain function.
+    static WALL_CLOCK: Cell<u64> = const { Cell::new(0) };
+}
 
 /// The address of the machine with this number.
 pub fn address(machine: u64) -> String {
@@ -55,6 +61,8 @@ enum Parcel {
 pub struct Network {
     /// The virtual time.
     pub now: Moment,
+    /// By how many milliseconds each machine's wall clock is ahead of that. Without an entry, it always says 0.
+    pub wall_clocks: BTreeMap<u64, u64>,
     /// The managers that run, by machine. Removing one kills its process.
     pub members: BTreeMap<u64, Member>,
     /// The answers that nobody has taken yet.
@@ -83,6 +91,7 @@ impl Network {
     pub fn new(seed: u64) -> Self {
         Self {
             now: Moment::ZERO,
+            wall_clocks: BTreeMap::new(),
             members: BTreeMap::new(),
             answers: BTreeMap::new(),
             faults: Faults::default(),
@@ -108,7 +117,7 @@ impl Network {
             heartbeat_interval: Duration::from_secs(1),
             replace_after: Duration::from_secs(600),
             naming: Default::default(),
-            wall_clock: || 0,
+            wall_clock: || WALL_CLOCK.get(),
             version: String::new(),
         }
     }
@@ -243,6 +252,8 @@ impl Network {
 
     /// Calls a manager if it runs, and measures the time if it leads.
     fn with_member<T>(&mut self, machine: u64, call: impl FnOnce(&mut Member, Moment) -> T) -> Option<T> {
+        WALL_CLOCK
+            .set(self.wall_clocks.get(&machine).map_or(0, |ahead| ahead + self.now.as_nanos() / 1_000_000));
         let (member, begun) = (self.members.get_mut(&machine)?, clock::now());
         let result = call(member, self.now);
         if member.leads() {

@@ -126,6 +126,18 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Snapshots keep failing, so scheduled snapshots and backups may be late.
+      # Volumes that are skipped because they had no clients do not count towards the age. A new leader needs a minute
+      # or two to find an old snapshot again, which must not end the alert.
+      - alert: QuoinPolicyLate
+        expr: |-
+          max by (policy) (max_over_time(quoin_manager_policy_snapshot_age_seconds[3m]))
+            > max by (policy) (max_over_time(quoin_manager_policy_interval_seconds[3m])) + 600
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            A volume has had no snapshot of policy {{ $labels.policy }} for {{ $value | humanizeDuration }}.
+            `quoin policy show {{ $labels.policy }}` says why.
       # A backup is a CronJob with that word in its name, in a namespace with Quoin's volumes. It is late if a run is
       # due and does not start, or if none has succeeded since the last start.
       - alert: QuoinBackupLate

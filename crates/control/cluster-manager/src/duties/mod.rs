@@ -17,6 +17,7 @@ mod gateway_events;
 mod health;
 mod needless;
 mod outdated;
+mod policies;
 mod probes;
 mod repair;
 mod setbacks;
@@ -28,6 +29,7 @@ mod tests;
 mod troubles;
 
 pub(crate) use stewards::is_hopeless;
+pub(crate) use policies::{Delay, Findings};
 pub(crate) use troubles::Trouble;
 
 use crate::live::Live;
@@ -85,6 +87,7 @@ duties! {
     steps: steps::Steps, every Check;
     needless: needless::NeedlessCopies, every Check;
     gateway_events: gateway_events::GatewayEvents, every Check;
+    policies: policies::Policies, every Check;
     probes: probes::Probes, every Heartbeat;
     troubles: troubles::Troubles, every Heartbeat;
     setbacks: setbacks::Setbacks, every Heartbeat;

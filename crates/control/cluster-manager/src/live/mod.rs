@@ -4,6 +4,7 @@
 //! [`ClusterTime`], which stands still while the leader does not run, so a pause never counts as anybody's silence.
 
 mod arrivals;
+mod filesystems;
 mod gateways;
 mod inspections;
 mod maintenance;
@@ -21,6 +22,7 @@ pub(crate) use nodes::{Liveness, NodeReport};
 pub(crate) use report::{AttachmentReport, Health, ReplicaReport};
 
 use arrivals::Arrival;
+use filesystems::Filesystems;
 use inspections::Inspections;
 use names::Newcomer;
 use nodes::Contact;
@@ -46,6 +48,15 @@ pub(crate) enum Presence {
     Unreachable,
 }
 
+/// What the leader's own machine and raft tell the duties before each run.
+#[derive(Clone, Copy, Default, Debug)]
+pub(crate) struct Surroundings {
+    /// The wall clock, in milliseconds since 1970. It may jump, so only schedules go by it.
+    pub(crate) unix_ms: u64,
+    /// Whether too few managers have room for the state to grow.
+    pub(crate) are_managers_full: bool,
+}
+
 /// Everything that was reported recently.
 #[derive(Debug, Default)]
 pub(crate) struct Live {
@@ -69,6 +80,8 @@ pub(crate) struct Live {
     /// Processes that asked for a name that they did not have.
     newcomers: BTreeMap<InstanceId, Newcomer>,
     inspections: Inspections,
+    filesystems: Filesystems,
+    surroundings: Surroundings,
 }
 
 impl Live {
@@ -90,6 +103,14 @@ impl Live {
     /// The time.
     pub(crate) fn now(&self) -> ClusterTime {
         self.since.after(self.led_for)
+    }
+
+    pub(crate) fn surroundings(&self) -> Surroundings {
+        self.surroundings
+    }
+
+    pub(crate) fn set_surroundings(&mut self, surroundings: Surroundings) {
+        self.surroundings = surroundings;
     }
 
     /// How often nodes and gateways report.

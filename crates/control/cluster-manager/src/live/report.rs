@@ -27,6 +27,8 @@ pub(crate) struct AttachmentReport {
     fill: Option<Box<v1::FillReport>>,
     /// Whether a steward has trimmed a retained volume.
     pub(crate) trimmed: bool,
+    /// A snapshot of this attachment after which nothing was written.
+    pub(crate) unchanged_since: Option<SnapshotId>,
     /// Why it is not available, for people.
     pub(crate) detail: String,
     /// The replicas that are in sync, or simply missing.
@@ -205,6 +207,7 @@ impl From<&v1::AttachmentReport> for AttachmentReport {
             exclusive: message.exclusive,
             fill: message.fill.clone().map(Box::new),
             trimmed: message.trimmed,
+            unchanged_since: (message.unchanged_since > 0).then_some(SnapshotId(message.unchanged_since)),
             detail: message.detail.clone(),
             usual,
             settled: message.settled.clone(),

@@ -7,6 +7,7 @@ use super::request::{Answer, Call, Effect, Reply, Ticket};
 use super::step::{Context, Next, Step, Trigger, Until, check_format};
 use crate::duties::CHECKS_PER_HEARTBEAT;
 use crate::leader::Leader;
+use crate::live::Surroundings;
 use crate::raft::{RaftAnswer, Token};
 use quoin_cluster::commands::{BeginChange, ChangeHealth, InitCluster};
 use quoin_cluster::{Cause, Command, Proposal, RequestId, State};
@@ -244,7 +245,10 @@ impl Member {
         self.admit_newcomers(now);
         self.duties_at = now + self.config.heartbeat_interval / CHECKS_PER_HEARTBEAT;
         let commands = if self.shared.state().cluster_id().is_some() {
-            let mut due = self.shared.leader(now).due(&self.shared.state());
+            let (unix_ms, are_managers_full) =
+                ((self.config.wall_clock)(), self.full_managers(now).is_some());
+            let surroundings = Surroundings { unix_ms, are_managers_full };
+            let mut due = self.shared.leader(now).due(&self.shared.state(), surroundings);
             due.extend(self.announce_leadership());
             due.extend(self.manager_duties());
             due

@@ -73,7 +73,7 @@ pub struct MemberConfig {
     pub replace_after: Duration,
     /// How volumes are named for iSCSI, if this manager founds the cluster.
     pub naming: Naming,
-    /// The wall clock, in milliseconds since 1970. It is only shown to people.
+    /// The wall clock, in milliseconds since 1970. It is shown to people, and policies follow it.
     pub wall_clock: fn() -> u64,
     /// The program's version. It is only shown to people.
     pub version: String,

@@ -73,6 +73,12 @@ macro_rules! requests {
                 get_quotas GetQuotas(v1::GetQuotasRequest) -> v1::Quotas = quotas::get, Viewer, Reads;
                 set_quota SetQuota(v1::SetQuotaRequest) -> v1::Quotas = quotas::set, Admin, Changes;
                 set_overcommit SetOvercommit(v1::SetOvercommitRequest) -> v1::Quotas = quotas::set_overcommit, Admin, Changes;
+
+                list_policies ListPolicies(v1::ListPoliciesRequest) -> v1::ListPoliciesReply = policies::list, Viewer, Reads;
+                set_policy SetPolicy(v1::SetPolicyRequest) -> v1::SetPolicyReply = policies::set, Admin, Changes;
+                delete_policy DeletePolicy(v1::DeletePolicyRequest) -> v1::DeletePolicyReply = policies::delete, Admin, Changes;
+                report_filesystem ReportFilesystem(v1::ReportFilesystemRequest) -> v1::ReportFilesystemReply = filesystems::report, Admin, Changes;
+                get_filesystems GetFilesystems(v1::GetFilesystemsRequest) -> v1::GetFilesystemsReply = filesystems::get, Viewer, Reads;
             }
             Agent {
                 register_node RegisterNode(v1::RegisterNodeRequest) -> v1::RegisterNodeReply = nodes::register, Node, Changes;

@@ -29,11 +29,8 @@ impl Member {
         }
     }
 
-    /// Why a request cannot be carried out if too few members have room for it.
-    pub(super) fn room_refusal(&self, call: &Call, now: Moment) -> Option<Refused> {
-        if call.request.effect() != Effect::Grows {
-            return None;
-        }
+    /// The members whose logs cannot grow, if too few others answer.
+    pub(super) fn full_managers(&self, now: Moment) -> Option<Vec<u64>> {
         let progress = self.shared.progress();
         let (full, others): (Vec<u64>, Vec<u64>) =
             progress.voters.iter().partition(|voter| progress.without_room.contains(*voter));
@@ -42,10 +39,15 @@ impl Member {
             Some(**voter) == self.identity.member || progress.heard_within(**voter, patience, now)
         };
         let with_room = others.iter().filter(answers).count();
-        if full.is_empty() || with_room >= quorum::majority(progress.voters.len()) {
+        (!full.is_empty() && with_room < quorum::majority(progress.voters.len())).then_some(full)
+    }
+
+    /// Why a request cannot be carried out if too few members have room for it.
+    pub(super) fn room_refusal(&self, call: &Call, now: Moment) -> Option<Refused> {
+        if call.request.effect() != Effect::Grows {
             return None;
         }
-        drop(progress);
+        let full = self.full_managers(now)?;
         let state = self.shared.state();
         // One that was carried out before gets its answer again.
         if state.answer_to(call.request_id).is_some() {

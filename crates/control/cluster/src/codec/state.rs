@@ -5,6 +5,7 @@ use crate::commands::{Outcome, Previous, RequestId};
 use crate::events::{Event, Events};
 use crate::index::Index;
 use crate::node::{Absences, Node};
+use crate::policy::Policy;
 use crate::recovery::Recovery;
 use crate::state::{Counters, State};
 use crate::{Absence, Cause, ClusterTime, Feature, Health, Manager, Naming, Volume};
@@ -44,6 +45,7 @@ pub(crate) fn to_message(state: &State) -> v1::StateSnapshot {
         last_event: state.events.last,
         quotas: state.quotas.iter().map(quota_to_message).collect(),
         overcommit_percent: state.overcommit_percent,
+        policies: state.policies.values().map(Codec::to_message).collect(),
         naming: state.naming.to_message(),
     }
 }
@@ -83,6 +85,11 @@ pub(crate) fn from_bytes(bytes: &[u8]) -> Result<State, CodecError> {
         naming: Naming::from_message(message.naming),
         ..State::default()
     };
+    for stored in message.policies {
+        let policy = Policy::from_message(stored)?;
+        policy.check().map_err(|_| CodecError::Field("a policy"))?;
+        state.policies.insert(policy.name.clone(), policy);
+    }
     for node in message.nodes {
         state.nodes.insert(NodeId(node.id), node_from_message(node)?);
     }

@@ -13,7 +13,7 @@ codec!(Run <=> v1::StateRun { gateway, since });
 codec!(Salvaged <=> v1::Salvaged { unix_ms, reopened_in });
 codec!(Snapshot <=> v1::Snapshot {
     id, name, state, epoch, size_bytes, created_unix_ms,
-    source, holds, hidden, content, incomplete, for_clone
+    source, holds, hidden, content, incomplete, for_clone, policy
 });
 codec!(Source <=> v1::Source { volume, snapshot, size_bytes, mark, mark_bytes, fill, has_source, then_flatten });
 codec!(Rollback <=> v1::Rollback { to, mark_name });
@@ -102,6 +102,7 @@ pub(super) fn to_message(volume: &Volume, is_record: bool) -> v1::StateVolume {
         revision: volume.revision,
         snapshots: volume.snapshots.to_message(),
         dirty: volume.dirty,
+        unused_since: volume.unused_since.to_message(),
         salvaged: volume.salvaged.to_message(),
         source: volume.source.to_message(),
         rollback: volume.rollback.to_message(),
@@ -128,6 +129,7 @@ pub(super) fn from_message(m: v1::StateVolume) -> Result<Volume, CodecError> {
         attachment: Codec::from_message(m.attachment)?,
         run: Codec::from_message(m.run)?,
         dirty: m.dirty,
+        unused_since: Codec::from_message(m.unused_since)?,
         salvaged: Codec::from_message(m.salvaged)?,
         source: Codec::from_message(m.source)?,
         rollback: Codec::from_message(m.rollback)?,

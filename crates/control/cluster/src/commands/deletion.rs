@@ -45,7 +45,8 @@ impl RetainVolume {
     }
 }
 
-/// Deletes a volume, unless it is published, attached for clients, or has snapshots that are not deleted.
+/// Deletes a volume, unless it is published, attached for clients, or has snapshots that are neither deleted nor a
+/// policy's.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct DeleteUnused {
     /// The volume.
@@ -57,7 +58,7 @@ amendment_codec!(DeleteUnused <=> stored::DeleteUnused {  });
 impl DeleteUnused {
     pub(super) fn apply(&self, state: &mut State) -> Result<(), Refusal> {
         let Some(volume) = unused(state, self.volume)? else { return Ok(()) };
-        if volume.snapshots.iter().any(|snapshot| !snapshot.hidden) {
+        if volume.snapshots.iter().any(|snapshot| !snapshot.hidden && snapshot.policy.is_empty()) {
             return Err(Refusal::HasSnapshots(volume.name.clone()));
         }
         delete(state, self.volume, |_| false);
@@ -77,7 +78,8 @@ amendment_codec!(RetainUnused <=> stored::RetainUnused {  });
 impl RetainUnused {
     pub(super) fn apply(&self, state: &mut State) -> Result<(), Refusal> {
         if unused(state, self.volume)?.is_some() {
-            delete(state, self.volume, |_| true);
+            // Kubernetes does not know the snapshots of policies, so nobody would ever delete them.
+            delete(state, self.volume, |snapshot| snapshot.policy.is_empty());
         }
         Ok(())
     }

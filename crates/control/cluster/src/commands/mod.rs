@@ -16,6 +16,7 @@ mod node_modes;
 mod nodes;
 mod notes;
 mod outdated;
+mod policies;
 mod publications;
 mod quotas;
 mod remove_node;
@@ -37,6 +38,7 @@ pub use node_modes::*;
 pub use nodes::*;
 pub use notes::*;
 pub use outdated::*;
+pub use policies::*;
 pub use publications::*;
 pub use quotas::*;
 pub use remove_node::*;
@@ -152,6 +154,10 @@ commands! {
     BeginRollback(_) = BeginRollback, V6;
     SetQuota(_) = SetQuota, V5;
     SetOvercommit(_) = SetOvercommit, V5;
+
+    SetPolicy(_) = SetPolicy, V6;
+    DeletePolicy(_) = DeletePolicy, V6;
+    BeginScheduled(_) = BeginScheduled, V6;
 
     Attach(command) = Attach, if command.knows_sources { V6 } else { V4 };
     Detach(_) = Detach, V4;

@@ -70,6 +70,7 @@ impl Salvage {
             if self.lossy {
                 // What clients have cached no longer fits the volume.
                 volume.run = None;
+                volume.unused_since = None;
                 volume.salvaged = Some(Salvaged { unix_ms, reopened_in: None });
             }
             for SalvageSegment { at, replica: chosen } in &self.segments {

@@ -41,11 +41,16 @@ pub fn largest_growth(loads: Vec<NodeLoad>, volume: &Volume, sizes: &Sizes<'_>) 
     largest_volume(&loads, loads.len().min(volume.settings.replicas as usize))
 }
 
+/// How many snapshots all replicas on a node have together.
+pub fn snapshots_on(state: &State, node: NodeId) -> u64 {
+    let snapshots = |id| state.volumes().get(id).map_or(0, |volume| volume.snapshots.len() as u64);
+    state.parts_on(node).map(|(id, part)| u64::from(part.needed) * snapshots(id)).sum()
+}
+
 /// How many snapshots all replicas on a node have together, once this volume has another one.
 pub fn snapshots_with_another(state: &State, node: NodeId, volume: &Volume) -> u64 {
-    let snapshots = |id| state.volumes().get(id).map_or(0, |other| other.snapshots.len() as u64);
-    let parts = state.parts_on(node);
-    parts.map(|(id, part)| u64::from(part.needed) * (snapshots(id) + u64::from(*id == volume.id))).sum()
+    let part = state.parts_on(node).find(|(id, _)| **id == volume.id);
+    snapshots_on(state, node) + part.map_or(0, |(_, part)| u64::from(part.needed))
 }
 
 /// A place takes at most one copy. So if the k largest take one each, the others must hold the remaining copies.

@@ -1,7 +1,8 @@
-//! Where copies go. Plans depend only on their arguments.
+//! Where copies go, and when snapshots are due. Plans depend only on their arguments.
 
 pub mod capacity;
 pub mod changes;
 pub mod placement;
+pub mod policies;
 pub mod repair;
 pub mod sizes;

@@ -5,6 +5,7 @@ use crate::codec::Codec;
 use crate::health::{Absence, Cause, ClusterTime, Health};
 use crate::naming::Naming;
 use crate::node::Node;
+use crate::policy::Policy;
 use crate::rules;
 use crate::state::State;
 use quoin_api::v1::{FoundReplica, Inventory, Roster};
@@ -22,10 +23,13 @@ pub(super) fn add_all(
     inventories: &[Inventory],
     roster: Option<&Roster>,
 ) -> Result<(Vec<Place>, Vec<String>), Unfit> {
-    let Roster { nodes: mut listed, quotas, overcommit_percent, naming } =
+    let Roster { nodes: mut listed, quotas, overcommit_percent, naming, policies } =
         roster.cloned().unwrap_or_default();
     (state.quotas, state.overcommit_percent) = (quotas, overcommit_percent);
     state.naming = Naming::from_message(naming);
+    let policies = policies.into_iter().filter_map(|stored| Policy::from_message(stored).ok());
+    let policies = policies.filter(|policy| policy.check().is_ok());
+    state.policies = policies.map(|policy| (policy.name.clone(), policy)).collect();
     state.counters.node = listed.iter().map(|node| node.id.min(NUMBER_MAX)).max().unwrap_or(0);
     if let Some(other) = inventories.iter().find(|other| other.cluster_id != inventories[0].cluster_id) {
         return Err(Unfit::TwoClusters(inventories[0].name.clone(), other.name.clone()));

@@ -10,6 +10,7 @@ mod machines;
 mod outdated;
 mod placement;
 mod plans;
+mod policies;
 mod quotas;
 mod rebuild;
 mod repair;

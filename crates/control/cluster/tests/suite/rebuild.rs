@@ -99,6 +99,26 @@ proptest! {
 }
 
 #[test]
+fn policies_come_back_unless_they_make_no_sense_and_snapshots_remember_theirs() {
+    let mut disks = disks(1, 1);
+    let keep = Some(v1::Keep { last: 1, ..Default::default() });
+    let policy = |name: &str, every_seconds| v1::Policy {
+        name: name.into(),
+        every_seconds,
+        keep,
+        ..Default::default()
+    };
+    let snapshot = v1::Snapshot { id: 4, size_bytes: SEGMENT, policy: "hourly".into(), ..Default::default() };
+    disks[0].replicas[0].snapshots = vec![4];
+    let catalog = newest(&mut disks[0]);
+    catalog.roster.as_mut().unwrap().policies = vec![policy("broken", 0), policy("hourly", 3600)];
+    catalog.volumes[0].snapshots = vec![snapshot];
+    let state = State::decode(&rebuild(&disks, 0).unwrap().state.encode()).unwrap();
+    assert_eq!(Vec::from_iter(state.policies().keys()), ["hourly"]);
+    assert_eq!(state.volume_named("db").unwrap().snapshots[0].policy, "hourly");
+}
+
+#[test]
 fn missing_disks_are_named_and_so_is_what_may_be_lost_with_them() {
     let mut disks = disks(3, 3);
     let rebuilt = rebuild(&disks[..2], 0).unwrap();

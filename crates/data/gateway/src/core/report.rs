@@ -24,6 +24,8 @@ pub struct VolumeReport {
     /// Snapshots taken in this attachment that are durable on a majority of every segment, unless the managers have
     /// recorded them already.
     pub snapshots: Vec<SizedSnapshot>,
+    /// A snapshot of this attachment after which nothing was written.
+    pub unchanged_since: Option<quoin_types::SnapshotId>,
     /// Its replicas.
     pub replicas: Vec<ReplicaStatus>,
     /// How many bytes of writes are kept in memory until they are durable on a majority, in all segments (rule W2).

@@ -17,6 +17,9 @@ pub(super) struct Snapshots {
     placed: BTreeMap<SnapshotId, (u64, Vec<Seq>)>,
     /// The last snapshot placed. None up to it is placed again, even if an old view of the managers still asks for it.
     placed_to: SnapshotId,
+    /// The first of the snapshots that were placed last with no write between them, the volume's size at that time, and
+    /// each segment's next seq after the last of them.
+    latest_alike: Option<(SizedSnapshot, Vec<Seq>)>,
 }
 
 impl Snapshots {
@@ -49,12 +52,22 @@ impl Snapshots {
             return false;
         }
         for id in std::mem::take(&mut self.due) {
+            let first = self.unchanged_since(segments, size_bytes).unwrap_or(id);
             let seqs =
                 segments.iter_mut().filter_map(|segment| segment.place_snapshot(id, now, links)).collect();
+            let next = segments.iter().map(Segment::next_seq).collect();
+            self.latest_alike = Some((SizedSnapshot { id: first, size_bytes }, next));
             self.placed.insert(id, (size_bytes, seqs));
             self.placed_to = id;
         }
         true
+    }
+
+    /// The first snapshot after which nothing but snapshots got a seq, so that the volume still equals it.
+    pub(super) fn unchanged_since(&self, segments: &[Segment], size_bytes: u64) -> Option<SnapshotId> {
+        let (first, seqs) = self.latest_alike.as_ref()?;
+        let is_same = segments.iter().map(Segment::next_seq).eq(seqs.iter().copied());
+        (is_same && first.size_bytes == size_bytes).then_some(first.id)
     }
 
     /// Snapshots that are durable on a majority of every segment that existed when they were placed.

@@ -818,6 +818,7 @@ impl Volume {
             detail: self.detail(),
             segments: segments.collect(),
             snapshots: self.snapshots.durable(&self.segments),
+            unchanged_since: self.snapshots.unchanged_since(&self.segments, self.spec.size_bytes),
             replicas,
             retained_bytes: self.segments.iter().map(Segment::retained_bytes).sum(),
             statistics,

@@ -165,6 +165,25 @@ impl Gateway {
     }
 }
 
+/// Policies skip a volume on this report, so a single write in any segment must end it.
+#[test]
+fn a_volume_is_reported_as_unchanged_since_a_snapshot_until_something_is_written() {
+    let mut gateway = Gateway::with_snapshots(true);
+    let unchanged_since = |gateway: &Gateway| gateway.core.reports()[0].unchanged_since.map(|id| id.0);
+    let place = |gateway: &mut Gateway, id| {
+        gateway.core.place_snapshots(VOLUME, &[SnapshotId(id)], NOW);
+        gateway.settle();
+        unchanged_since(gateway)
+    };
+    assert_eq!(unchanged_since(&gateway), None);
+    assert_eq!([7, 8].map(|id| place(&mut gateway, id)), [Some(7); 2]);
+    let trim = ClientOperation::Trim { offset: SEGMENT_BYTES, length: 1 << 20, durable: false };
+    assert!(gateway.core.submit(VOLUME, Ticket(1), trim, NOW));
+    gateway.settle();
+    assert_eq!((gateway.zeroed.len(), unchanged_since(&gateway)), (1, None));
+    assert_eq!(place(&mut gateway, 9), Some(9));
+}
+
 /// The cluster managers commit what they are told. So they must not be told before every segment has a majority that
 /// would restore the record after a loss of power.
 #[test]

@@ -46,6 +46,11 @@ impl Segment {
         Some(seq)
     }
 
+    /// The seq that the next write or snapshot gets.
+    pub fn next_seq(&self) -> Seq {
+        self.log.next()
+    }
+
     /// Whether everything up to this seq is durable on a majority.
     pub fn is_durable(&self, seq: Seq) -> bool {
         seq <= self.durable

@@ -2,7 +2,7 @@
 
 use super::{forget_source, lookup};
 use crate::client::{Client, Cluster};
-use crate::command::labels;
+use crate::command::{labels, policy};
 use crate::failure::Failure;
 use crate::view::{Report, json};
 use clap::{ArgGroup, Args};
@@ -23,6 +23,12 @@ pub(crate) struct SetArgs {
     /// Remove the labels with these keys
     #[arg(long, value_name = "KEY", value_delimiter = ',', group = "change")]
     remove_label: Vec<String>,
+    /// Put it under these policies
+    #[arg(long, value_name = "NAME", value_delimiter = ',', group = "change")]
+    policy: Vec<String>,
+    /// Exempt it from these policies, even if its name has their prefix. Its snapshots stay
+    #[arg(long, value_name = "NAME", value_delimiter = ',', group = "change")]
+    no_policy: Vec<String>,
     /// Let any gateway open it again, without `quoin volume publish`
     #[arg(long, group = "change")]
     unguarded: bool,
@@ -38,8 +44,10 @@ pub(crate) async fn run(client: &Client, args: SetArgs) -> Result<Report, Failur
     if args.forget_source {
         return forget_source::run(client, &args.name, args.yes).await;
     }
+    let mut set_labels = labels::parse(&args.label)?;
+    set_labels.extend(policy::labels(client, &args.policy, &args.no_policy).await?);
     let request = v1::ModifyVolumeRequest {
-        set_labels: labels::parse(&args.label)?,
+        set_labels,
         remove_labels: args.remove_label,
         durability: args.durability.map(v1::Durability::from).unwrap_or_default().into(),
         unguard: args.unguarded,

@@ -69,7 +69,7 @@ fn the_shape_of_a_volume() {
     assert!(json["segments"][0]["change"].is_null() && json["min_replicas"].is_null());
     assert_eq!(
         keys(&json["snapshots"][0]),
-        ["created", "epoch", "hidden", "holds", "id", "name", "size_bytes", "state", "volume"]
+        ["created", "epoch", "hidden", "holds", "id", "name", "policy", "size_bytes", "state", "volume"]
     );
     assert_eq!((&json["attachment"]["steward"], &replica["role"]), (&false.into(), &"voter".into()));
     let changing = serde_json::to_value(Volume::from(&a_changing_volume())).unwrap();

@@ -94,6 +94,7 @@ pub(crate) struct Snapshot {
     created: Option<String>,
     hidden: bool,
     holds: Vec<String>,
+    policy: Option<String>,
 }
 
 impl Snapshot {
@@ -109,6 +110,7 @@ impl Snapshot {
             created: words::time(snapshot.created_unix_ms),
             hidden: snapshot.hidden,
             holds: snapshot.holds.clone(),
+            policy: Some(snapshot.policy.clone()).filter(|policy| !policy.is_empty()),
         }
     }
 }

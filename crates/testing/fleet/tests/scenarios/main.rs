@@ -19,6 +19,7 @@ mod member;
 mod nodes;
 mod pauses;
 mod placement;
+mod policies;
 mod publications;
 mod refill;
 mod renaming;

@@ -2,6 +2,7 @@
 
 pub(super) mod changes;
 pub(super) mod clones;
+pub(super) mod filesystems;
 pub(super) mod gateway_admin;
 pub(super) mod gateways;
 pub(super) mod iscsi;
@@ -10,6 +11,7 @@ pub(super) mod lookup;
 pub(super) mod managers;
 pub(super) mod node_admin;
 pub(super) mod nodes;
+pub(super) mod policies;
 pub(super) mod publications;
 pub(super) mod quotas;
 pub(super) mod rollback;

@@ -1,0 +1,291 @@
+//! Takes the snapshots that policies ask for, and deletes those that they no longer keep.
+//!
+//! The duty goes round all volumes, a bounded number in each run. It sets no timers, so a clock that jumps or a new
+//! leader changes nothing but what the next round finds. Volumes that are due wait in a queue, which keeps a policy for
+//! the whole cluster from flooding the log or taking all stewards.
+
+mod memory;
+mod survey;
+
+pub(crate) use survey::{Delay, Findings, Survey};
+
+use super::Duty;
+use crate::view::View;
+use memory::NodeMemory;
+use quoin_cluster::commands::{BeginScheduled, DeleteSnapshot};
+use quoin_cluster::planner::policies::{self, Standing};
+use quoin_cluster::policy::Policy;
+use quoin_cluster::rules::GROUP_MEMBERS_MAX;
+use quoin_cluster::{ClusterTime, Command, Feature, State, Volume};
+use quoin_types::{SnapshotId, VolumeId};
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+use survey::Announcer;
+
+/// About how many pairs of a volume and a policy one run examines, and how many commands it returns.
+const EXAMINED_MAX: usize = 2048;
+const COMMANDS_MAX: usize = 256;
+/// The most snapshots of attached volumes that are taken at once.
+const AT_ONCE: usize = 256;
+/// The same for detached volumes, for each gateway. That leaves half of its stewards for repairs.
+const STEWARDED_AT_ONCE: usize = super::stewards::STEWARDED_MAX / 2;
+/// A snapshot that takes longer no longer keeps others waiting.
+const STUCK_AFTER: Duration = Duration::from_secs(30);
+/// The pause after a snapshot that came to nothing. It doubles so many times.
+const RETRY_AFTER: Duration = Duration::from_secs(5);
+const DOUBLINGS_MAX: u32 = 6;
+
+/// What gets a snapshot.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+struct Job {
+    policy: String,
+    /// `None` for all volumes of the policy, as a group.
+    volume: Option<VolumeId>,
+}
+
+/// A job that is due, until its snapshot is ready.
+#[derive(Debug, Default)]
+struct Wait {
+    since: ClusterTime,
+    /// The policy's newest snapshot at that time.
+    newest: Option<SnapshotId>,
+    /// The last round that has found it due.
+    round: u64,
+    is_queued: bool,
+    attempts: u32,
+    not_before: ClusterTime,
+}
+
+/// The jobs of either attached or detached volumes.
+#[derive(Debug, Default)]
+struct Lane {
+    queue: VecDeque<Job>,
+    begun: Vec<(Job, ClusterTime)>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Policies {
+    round: u64,
+    /// The volume with which the present round continues; `None` between two rounds.
+    next: Option<VolumeId>,
+    next_round_at: ClusterTime,
+    waits: BTreeMap<Job, Wait>,
+    /// For attached volumes, and for detached ones.
+    lanes: [Lane; 2],
+    /// The volumes of each policy for a group, as the last round has found them.
+    groups: BTreeMap<String, Vec<VolumeId>>,
+    memory: NodeMemory,
+    /// What the present round has found so far.
+    partial: Survey,
+    /// What the last round has found.
+    survey: Option<Survey>,
+    announcer: Announcer,
+}
+
+impl Duty for Policies {
+    fn run(&mut self, view: View<'_>) -> Vec<Command> {
+        let mut commands = Vec::new();
+        if view.state.supports(Feature::Policies) {
+            self.follow_begun(view, &mut commands);
+            self.continue_round(view, &mut commands);
+            self.begin_queued(view, &mut commands);
+        }
+        commands
+    }
+}
+
+impl Policies {
+    /// What the last round has found; `None` until this leader has completed one.
+    pub(crate) fn survey(&self) -> Option<&Survey> {
+        self.survey.as_ref()
+    }
+
+    /// A round may take half a minute, so the snapshots that were begun are looked at more often.
+    fn follow_begun(&mut self, view: View<'_>, commands: &mut Vec<Command>) {
+        for lane in 0..self.lanes.len() {
+            let mut begun = std::mem::take(&mut self.lanes[lane].begun);
+            begun.retain(|(job, at)| {
+                self.resolve(view.state, job).is_some_and(|(policy, volumes)| {
+                    self.visit(view, job, policy, &volumes, commands).0 == Standing::Taking
+                        && view.now().since(*at) < STUCK_AFTER
+                })
+            });
+            self.lanes[lane].begun = begun;
+        }
+    }
+
+    fn continue_round(&mut self, view: View<'_>, commands: &mut Vec<Command>) {
+        let first = match self.next.take() {
+            Some(next) => next,
+            None if view.now() < self.next_round_at => return,
+            None => {
+                self.round += 1;
+                self.next_round_at = view.now().after(view.live.interval());
+                self.memory = NodeMemory::default();
+                VolumeId(0)
+            }
+        };
+        let (state, mut examined) = (view.state, 0);
+        for (id, volume) in state.volumes().range(first..) {
+            if examined >= EXAMINED_MAX || commands.len() >= COMMANDS_MAX {
+                self.next = Some(*id);
+                return;
+            }
+            // Finding that a policy does not apply is cheap.
+            examined += 1 + state.policies().len() / 16;
+            if !is_scheduled(volume) {
+                continue;
+            }
+            self.partial.check_labels(state, volume);
+            for policy in state.policies().values().filter(|policy| applies(policy, volume)) {
+                if policy.group {
+                    self.partial.add_member(policy, *id);
+                } else {
+                    examined += 1;
+                    self.examine(view, &Job { policy: policy.name.clone(), volume: Some(*id) }, commands);
+                }
+            }
+        }
+        self.end_round(view, commands);
+    }
+
+    fn end_round(&mut self, view: View<'_>, commands: &mut Vec<Command>) {
+        self.groups = std::mem::take(&mut self.partial.members);
+        for policy in self.groups.keys().cloned().collect::<Vec<_>>() {
+            self.examine(view, &Job { policy, volume: None }, commands);
+        }
+        self.waits.retain(|_, wait| wait.round == self.round);
+        let survey = std::mem::take(&mut self.partial);
+        commands.extend(self.announcer.events(view, &survey));
+        self.survey = Some(survey);
+    }
+
+    /// Visits a job as part of a round.
+    fn examine(&mut self, view: View<'_>, job: &Job, commands: &mut Vec<Command>) {
+        let Some((policy, volumes)) = self.resolve(view.state, job) else { return };
+        let (standing, delay) = self.visit(view, job, policy, &volumes, commands);
+        let waited = self.waits.get(job).map_or(Duration::ZERO, |wait| view.now().since(wait.since));
+        for volume in volumes {
+            self.partial.add(view, policy, volume, standing, delay.map(|delay| (delay, waited)));
+        }
+    }
+
+    /// Applies retention if a job's snapshot has become ready, and queues the job if it is due. Returns where it stands,
+    /// and what it waits for.
+    fn visit(
+        &mut self,
+        view: View<'_>,
+        job: &Job,
+        policy: &Policy,
+        volumes: &[&Volume],
+        commands: &mut Vec<Command>,
+    ) -> (Standing, Option<Delay>) {
+        let newest = volumes.iter().filter_map(|volume| Some(policies::newest(policy, volume)?.id)).max();
+        // Only one leader sees a snapshot become ready, and only once. If that is missed, the next one deletes two.
+        if self.waits.get(job).is_some_and(|wait| newest > wait.newest) {
+            self.waits.remove(job);
+            commands.extend(volumes.iter().flat_map(|volume| deletions(policy, volume)));
+        }
+        let standing = standing(view, policy, volumes);
+        let delay = match standing {
+            Standing::Current | Standing::Unused => {
+                self.waits.remove(job);
+                return (standing, None);
+            }
+            Standing::Taking => Some(Delay::Taking),
+            Standing::Blocked(obstacle) => Some(Delay::Blocked(obstacle)),
+            Standing::Due => self.hindrance(view, volumes),
+        };
+        let new = || Wait { since: view.now(), newest, ..Wait::default() };
+        let wait = self.waits.entry(job.clone()).or_insert_with(new);
+        wait.round = self.round;
+        if delay.is_none() && !wait.is_queued && view.now() >= wait.not_before {
+            wait.is_queued = true;
+            self.lanes[lane_of(volumes)].queue.push_back(job.clone());
+        }
+        (standing, delay.or(Some(if wait.attempts > 0 { Delay::Failed } else { Delay::Queued })))
+    }
+
+    /// What only the leader knows against a snapshot of these volumes.
+    fn hindrance(&mut self, view: View<'_>, volumes: &[&Volume]) -> Option<Delay> {
+        if volumes.len() > GROUP_MEMBERS_MAX {
+            return Some(Delay::GroupTooLarge);
+        }
+        if view.live.surroundings().are_managers_full {
+            return Some(Delay::ManagersFull);
+        }
+        if view.live.online_gateways().next().is_none() {
+            return Some(Delay::NoGateway);
+        }
+        volumes.iter().find_map(|volume| self.memory.lacking(view, volume)).map(Delay::NodeMemory)
+    }
+
+    fn begin_queued(&mut self, view: View<'_>, commands: &mut Vec<Command>) {
+        // A new leader does not know yet which volumes are idle, and how much memory the nodes have.
+        if view.live.is_leader_new() || self.lanes.iter().all(|lane| lane.queue.is_empty()) {
+            return;
+        }
+        let stewarded = AT_ONCE.min(view.live.online_gateways().count() * STEWARDED_AT_ONCE);
+        for (lane, at_once) in [AT_ONCE, stewarded].into_iter().enumerate() {
+            for _ in 0..EXAMINED_MAX {
+                let Lane { queue, begun } = &mut self.lanes[lane];
+                let Some(job) = queue.pop_front_if(|_| begun.len() < at_once) else { break };
+                if let Some(command) = self.begin(view, &job, lane) {
+                    commands.push(command);
+                    self.lanes[lane].begun.push((job, view.now()));
+                }
+            }
+        }
+    }
+
+    /// Begins a job whose turn has come, if nothing has changed meanwhile. Otherwise the next round finds it again.
+    fn begin(&mut self, view: View<'_>, job: &Job, lane: usize) -> Option<Command> {
+        self.waits.get_mut(job).filter(|wait| wait.is_queued)?.is_queued = false;
+        let ((policy, volumes), unix_ms) = (self.resolve(view.state, job)?, view.live.surroundings().unix_ms);
+        let is_due = standing(view, policy, &volumes) == Standing::Due;
+        if !is_due || lane_of(&volumes) != lane || self.hindrance(view, &volumes).is_some() {
+            return None;
+        }
+        volumes.iter().for_each(|volume| self.memory.take(view.state, volume));
+        let wait = self.waits.get_mut(job)?;
+        wait.not_before = view.now().after(RETRY_AFTER * (1 << wait.attempts.min(DOUBLINGS_MAX)));
+        wait.attempts = wait.attempts.saturating_add(1);
+        let name = policies::snapshot_name(policy, &volumes, unix_ms);
+        let volumes = volumes.iter().map(|volume| volume.id).collect();
+        Some(BeginScheduled { policy: policy.name.clone(), volumes, name }.into())
+    }
+
+    /// A job's policy and volumes, if it still has any.
+    fn resolve<'a>(&self, state: &'a State, job: &Job) -> Option<(&'a Policy, Vec<&'a Volume>)> {
+        let policy =
+            state.policies().get(&job.policy).filter(|policy| policy.group == job.volume.is_none())?;
+        let ids = if policy.group { self.groups.get(&job.policy)? } else { job.volume.as_slice() };
+        let volumes = ids.iter().filter_map(|id| state.volumes().get(id));
+        let volumes: Vec<_> =
+            volumes.filter(|volume| is_scheduled(volume) && applies(policy, volume)).collect();
+        (!volumes.is_empty()).then_some((policy, volumes))
+    }
+}
+
+fn standing(view: View<'_>, policy: &Policy, volumes: &[&Volume]) -> Standing {
+    policies::standing(policy, volumes, view.live.surroundings().unix_ms, |volume| {
+        view.live.current_report(volume).filter(|report| report.clients == 0)?.unchanged_since
+    })
+}
+
+fn is_scheduled(volume: &Volume) -> bool {
+    !volume.deleting && volume.retained.is_none()
+}
+
+fn applies(policy: &Policy, volume: &Volume) -> bool {
+    policy.applies_to(&volume.name, &volume.settings.labels)
+}
+
+fn lane_of(volumes: &[&Volume]) -> usize {
+    usize::from(volumes.iter().all(|volume| volume.serving().is_none()))
+}
+
+fn deletions(policy: &Policy, volume: &Volume) -> impl Iterator<Item = Command> {
+    let expired = policies::to_delete(policy, volume).into_iter();
+    expired.map(|snapshot| DeleteSnapshot { volume: volume.name.clone(), name: snapshot.name.clone() }.into())
+}

@@ -1,0 +1,21 @@
+//! Operators' requests about policies.
+
+use super::{Context, Next};
+use quoin_api::v1;
+use quoin_cluster::codec::Codec;
+use quoin_cluster::commands::{DeletePolicy, SetPolicy};
+use quoin_cluster::policy::Policy;
+
+pub(crate) fn set(request: &v1::SetPolicyRequest, cx: &Context<'_>) -> Next<v1::SetPolicyReply> {
+    let policy = Policy::from_message(request.policy.clone()).unwrap_or_default();
+    policy.check()?;
+    cx.propose(SetPolicy { policy }, |_, _| Ok(v1::SetPolicyReply {}))
+}
+
+pub(crate) fn delete(request: &v1::DeletePolicyRequest, cx: &Context<'_>) -> Next<v1::DeletePolicyReply> {
+    cx.propose(DeletePolicy { name: request.name.clone() }, |_, _| Ok(v1::DeletePolicyReply {}))
+}
+
+pub(crate) fn list(_: &v1::ListPoliciesRequest, cx: &Context<'_>) -> Next<v1::ListPoliciesReply> {
+    cx.read(|view| Ok(v1::ListPoliciesReply { policies: view.policies() }))
+}

@@ -1,0 +1,92 @@
+//! How people and tools see policies.
+
+use crate::duties::{Delay, Findings};
+use crate::view::View;
+use quoin_api::v1;
+use quoin_cluster::codec::Codec;
+use quoin_cluster::planner::policies::Obstacle;
+use quoin_cluster::policy::{self, KEPT_MAX};
+use quoin_cluster::rules::GROUP_MEMBERS_MAX;
+use quoin_types::VolumeId;
+
+impl View<'_> {
+    /// All policies, each with how its volumes fare if the leader knows that yet.
+    pub fn policies(&self) -> Vec<v1::ListedPolicy> {
+        let (survey, nothing) = (self.duties.policies.survey(), Findings::default());
+        let listed = self.state.policies().values().map(|policy| v1::ListedPolicy {
+            policy: policy.to_message(),
+            status: survey
+                .map(|survey| self.status_of(survey.policies.get(&policy.name).unwrap_or(&nothing))),
+        });
+        listed.collect()
+    }
+
+    fn status_of(&self, findings: &Findings) -> v1::PolicyStatus {
+        let late = findings.named.iter().map(|(volume, delay)| v1::LateVolume {
+            name: self.name_of(*volume),
+            detail: self.delay_in_words(*delay),
+        });
+        v1::PolicyStatus {
+            volumes: findings.volumes,
+            unused: findings.unused,
+            late: findings.late,
+            first_late: late.collect(),
+            age_seconds: findings.age.as_secs(),
+        }
+    }
+
+    /// What is wrong with policies, and with the labels that name them.
+    pub(crate) fn policy_problems(&self) -> Vec<String> {
+        let Some(survey) = self.duties.policies.survey() else { return Vec::new() };
+        let late = survey.policies.iter().filter_map(|(name, findings)| self.lateness(name, findings));
+        let idle = survey.idle_labels.iter().map(|(name, volume)| {
+            let (volume, label) = (self.name_of(*volume), policy::label(name));
+            if self.state.policies().contains_key(name) {
+                format!("the label {label} of volume {volume} has no effect: its value must be true or false")
+            } else {
+                format!(
+                    "volume {volume} asks for policy {name}, which does not exist: create it with `quoin policy set`, \
+                     or remove the label {label}"
+                )
+            }
+        });
+        late.chain(idle).collect()
+    }
+
+    /// Says that a policy is late, and why.
+    pub(crate) fn lateness(&self, policy: &str, findings: &Findings) -> Option<String> {
+        let (volume, delay) = findings.named.first()?;
+        let (volume, why) = (self.name_of(*volume), self.delay_in_words(*delay));
+        Some(match findings.late {
+            1 => format!("policy {policy} is late for volume {volume}: {why}"),
+            late => format!("policy {policy} is late for {late} volumes, such as {volume}: {why}"),
+        })
+    }
+
+    fn name_of(&self, volume: VolumeId) -> String {
+        self.state.volumes().get(&volume).map_or_else(|| volume.to_string(), |volume| volume.name.clone())
+    }
+
+    fn delay_in_words(&self, delay: Delay) -> String {
+        match delay {
+            Delay::Queued => {
+                "it waits for other volumes; a longer interval, or no `--at`, spreads the work".into()
+            }
+            Delay::Taking => "its snapshot needs a gateway and a majority of the copies".into(),
+            Delay::Failed => "its snapshot was cancelled, and will be tried again; see `quoin events`".into(),
+            Delay::Blocked(Obstacle::Creating) => "some copies have not been created yet".into(),
+            Delay::Blocked(Obstacle::RollingBack) => "a rollback is still copying data".into(),
+            Delay::Blocked(Obstacle::TooMany) => {
+                format!(
+                    "a volume keeps at most {KEPT_MAX} snapshots; delete some, or run `quoin policy prune`"
+                )
+            }
+            Delay::GroupTooLarge => format!("a group has at most {GROUP_MEMBERS_MAX} volumes"),
+            Delay::ManagersFull => "too few cluster managers have free disk space".into(),
+            Delay::NoGateway => "no gateway is online".into(),
+            Delay::NodeMemory(node) => {
+                format!("storage node {} has no memory for more snapshots", self.node_name(node))
+            }
+        }
+    }
+}

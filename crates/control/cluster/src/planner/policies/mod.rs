@@ -1,0 +1,142 @@
+//! What a policy asks for: when its volumes are due, and which of their snapshots it no longer keeps.
+//!
+//! Runs are not recorded anywhere. A volume is due if its newest snapshot is from before the last scheduled run, so any
+//! leader comes to the same conclusion, and a run that was missed is made up once.
+
+mod retention;
+
+pub use retention::expired;
+
+use crate::policy::{DAY_SECONDS, KEPT_MAX, Policy};
+use crate::{Snapshot, SnapshotState, Volume, VolumeStage};
+use jiff::civil::DateTime;
+use jiff::tz::Offset;
+use quoin_types::SnapshotId;
+use quoin_types::random::mix;
+
+/// The most snapshots that are deleted for each one that is taken. Two work off a surplus in time, but a wrong clock
+/// cannot wipe out the history at once.
+const DELETED_PER_TAKEN: usize = 2;
+/// A snapshot that seems to be from further in the future was taken under a wrong clock, or the present one is wrong.
+/// Waiting for that time would leave the volume without snapshots.
+const SKEW_MS_MAX: u64 = 5 * 60_000;
+/// The first Monday of 1970.
+const MONDAY_SECONDS: u64 = 4 * DAY_SECONDS;
+
+/// Where a volume or a group stands with a policy.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Standing {
+    /// It has the snapshot of the last run.
+    Current,
+    /// No client has had it since its newest snapshot, so it needs no other.
+    Unused,
+    /// A snapshot is to be begun.
+    Due,
+    /// One is being taken.
+    Taking,
+    /// It is due, but cannot take a snapshot now.
+    Blocked(Obstacle),
+}
+
+/// Why a volume takes no snapshot.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Obstacle {
+    /// Some of its copies do not exist yet.
+    Creating,
+    /// It is in the middle of a rollback (rule F5).
+    RollingBack,
+    /// It has more than [`KEPT_MAX`] snapshots.
+    TooMany,
+}
+
+/// Where `volumes` stand, which are one volume, or all of a group. A gateway keeps a volume after its clients have left,
+/// so `idle_since` names a snapshot after which the gateway has written nothing, if it has no clients now.
+pub fn standing(
+    policy: &Policy,
+    volumes: &[&Volume],
+    unix_ms: u64,
+    idle_since: impl Fn(&Volume) -> Option<SnapshotId>,
+) -> Standing {
+    if volumes.iter().any(|volume| is_taking(policy, volume)) {
+        return Standing::Taking;
+    }
+    if volumes.iter().all(|volume| is_unused(policy, volume, idle_since(volume))) {
+        return Standing::Unused;
+    }
+    if !volumes.iter().any(|volume| is_due(policy, volume, unix_ms)) {
+        return Standing::Current;
+    }
+    volumes.iter().find_map(|volume| obstacle(volume)).map_or(Standing::Due, Standing::Blocked)
+}
+
+/// Whether a snapshot of this policy is being taken.
+pub fn is_taking(policy: &Policy, volume: &Volume) -> bool {
+    own(policy, volume).next_back().is_some_and(|snapshot| snapshot.state == SnapshotState::Taking)
+}
+
+/// The policy's newest ready snapshot of a volume. Ids tell that, whatever the clocks said.
+pub fn newest<'a>(policy: &Policy, volume: &'a Volume) -> Option<&'a Snapshot> {
+    own(policy, volume).rfind(|snapshot| snapshot.state == SnapshotState::Ready)
+}
+
+/// The snapshots to delete after one was taken, oldest first.
+pub fn to_delete<'a>(policy: &Policy, volume: &'a Volume) -> Vec<&'a Snapshot> {
+    let ready: Vec<_> =
+        own(policy, volume).filter(|snapshot| snapshot.state == SnapshotState::Ready).collect();
+    let times: Vec<u64> = ready.iter().map(|snapshot| snapshot.created_unix_ms).collect();
+    expired(policy.keep, &times).into_iter().take(DELETED_PER_TAKEN).map(|index| ready[index]).collect()
+}
+
+/// A name such as `hourly-20270105-0200` that none of the volumes has yet.
+pub fn snapshot_name(policy: &Policy, volumes: &[&Volume], unix_ms: u64) -> String {
+    let usual = format!("{}-{}", policy.name, utc(unix_ms).strftime("%Y%m%d-%H%M"));
+    let (mut name, mut number) = (usual.clone(), 1);
+    while volumes.iter().any(|volume| volume.snapshot_named(&name).is_some()) {
+        number += 1;
+        name = format!("{usual}-{number}");
+    }
+    name
+}
+
+/// When the policy's next run for the volume with this id is scheduled, in milliseconds since 1970.
+pub fn next_run(policy: &Policy, volume: u64, unix_ms: u64) -> u64 {
+    let every = policy.every_seconds;
+    let of_name = || policy.name.bytes().fold(0, |hash, byte| mix(hash ^ u64::from(byte)));
+    let spread = || mix(of_name() ^ if policy.group { 0 } else { volume });
+    let offset = policy.at_seconds.map_or_else(spread, |at| MONDAY_SECONDS + at) % every;
+    let seconds = unix_ms / 1000;
+    (seconds + every - (seconds + every - offset) % every).saturating_mul(1000)
+}
+
+fn own<'a>(policy: &Policy, volume: &'a Volume) -> impl DoubleEndedIterator<Item = &'a Snapshot> {
+    volume.snapshots.iter().filter(|snapshot| snapshot.policy == policy.name)
+}
+
+fn is_unused(policy: &Policy, volume: &Volume, idle_since: Option<SnapshotId>) -> bool {
+    newest(policy, volume).is_some_and(|snapshot| {
+        volume.unused_since.is_some_and(|since| snapshot.epoch >= Some(since))
+            || idle_since.is_some_and(|since| snapshot.id >= since && snapshot.epoch == Some(volume.epoch))
+    })
+}
+
+fn is_due(policy: &Policy, volume: &Volume, unix_ms: u64) -> bool {
+    newest(policy, volume).is_none_or(|snapshot| {
+        let (taken, skew) = (snapshot.created_unix_ms, SKEW_MS_MAX.min(policy.every_seconds * 1000));
+        unix_ms >= next_run(policy, volume.id.0, taken) || taken.saturating_sub(unix_ms) > skew
+    })
+}
+
+fn obstacle(volume: &Volume) -> Option<Obstacle> {
+    if volume.stage() != VolumeStage::Ready {
+        return Some(Obstacle::Creating);
+    }
+    if volume.is_rolling_back() {
+        return Some(Obstacle::RollingBack);
+    }
+    (volume.snapshots.len() > KEPT_MAX).then_some(Obstacle::TooMany)
+}
+
+fn utc(unix_ms: u64) -> DateTime {
+    let time = i64::try_from(unix_ms).ok().and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
+    Offset::UTC.to_datetime(time.unwrap_or(jiff::Timestamp::MAX))
+}

@@ -1,0 +1,179 @@
+//! Policies: when volumes get snapshots, and which of those are kept. What follows from them is decided in
+//! [`planner::policies`](crate::planner::policies).
+
+use crate::codec::{Codec, CodecError, codec};
+use crate::{Labels, Refusal, Volume, rules};
+use quoin_api::v1;
+use quoin_types::SnapshotId;
+
+/// What the labels begin with that put a volume under a policy, or exempt it.
+pub const LABEL_PREFIX: &str = "policy/";
+/// The most policies that a cluster may have.
+pub const POLICIES_MAX: usize = 256;
+/// The most snapshots that policies let a volume keep. Storage nodes allow a few more, because they count deleted ones
+/// until those are folded, and a snapshot above their limit would stall all writes behind it.
+pub const KEPT_MAX: usize = 1000;
+/// The seconds of a day.
+pub const DAY_SECONDS: u64 = 86_400;
+/// The seconds of a week.
+pub const WEEK_SECONDS: u64 = 7 * DAY_SECONDS;
+
+/// Every snapshot aborts the joins of copies that are catching up (rule N3).
+const EVERY_SECONDS_MIN: u64 = 60;
+const EVERY_SECONDS_MAX: u64 = 366 * DAY_SECONDS;
+/// It leaves room for the time in the names of snapshots.
+const NAME_BYTES_MAX: usize = 40;
+
+/// A schedule for snapshots.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub struct Policy {
+    /// Unique.
+    pub name: String,
+    /// The time from one run to the next.
+    pub every_seconds: u64,
+    /// The time of one run, counted from Monday at 00:00 UTC. Without it, the volumes are spread over the interval.
+    pub at_seconds: Option<u64>,
+    /// Which snapshots it keeps.
+    pub keep: Keep,
+    /// It applies to the volumes whose names begin like this, unless they are exempt.
+    pub prefix: Option<String>,
+    /// Whether its volumes are taken at one instant.
+    pub group: bool,
+    /// When it was first set, in milliseconds since 1970.
+    pub created_unix_ms: u64,
+}
+
+codec!(Policy <=> v1::Policy { name, every_seconds, at_seconds, keep, prefix, group, created_unix_ms });
+
+/// Which snapshots a policy keeps: all that any of these asks for. Hours, days and so on are those of UTC, and only
+/// count if they have a snapshot.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct Keep {
+    /// The newest so many.
+    pub last: u32,
+    /// The last one of each of so many hours.
+    pub hourly: u32,
+    /// The same for days.
+    pub daily: u32,
+    /// The same for weeks, which begin on Monday.
+    pub weekly: u32,
+    /// The same for months.
+    pub monthly: u32,
+    /// The same for years.
+    pub yearly: u32,
+    /// All that are at most this much older than the newest.
+    pub within_seconds: u64,
+}
+
+codec!(Keep <=> v1::Keep { last, hourly, daily, weekly, monthly, yearly, within_seconds });
+
+impl Codec<Option<v1::Keep>> for Keep {
+    fn to_message(&self) -> Option<v1::Keep> {
+        Some(Codec::to_message(self))
+    }
+
+    fn from_message(message: Option<v1::Keep>) -> Result<Self, CodecError> {
+        Codec::from_message(message.unwrap_or_default())
+    }
+}
+
+impl Codec<Option<v1::Policy>> for Policy {
+    fn to_message(&self) -> Option<v1::Policy> {
+        Some(Codec::to_message(self))
+    }
+
+    fn from_message(message: Option<v1::Policy>) -> Result<Self, CodecError> {
+        Codec::from_message(message.unwrap_or_default())
+    }
+}
+
+/// The label that puts a volume under a policy (`true`), or exempts it (`false`).
+pub fn label(policy: &str) -> String {
+    format!("{LABEL_PREFIX}{policy}")
+}
+
+/// The policies that labels name, each with the label's value.
+pub fn named_in(labels: &Labels) -> impl Iterator<Item = (&str, &str)> {
+    labels.iter().filter_map(|(key, value)| Some((key.strip_prefix(LABEL_PREFIX)?, value.as_str())))
+}
+
+/// Checks a policy's name: like a snapshot's, but shorter.
+pub fn check_name(name: &str) -> Result<(), Refusal> {
+    if name.len() <= NAME_BYTES_MAX && rules::check_snapshot_name(name).is_ok() {
+        return Ok(());
+    }
+    Err(Refusal::Invalid(
+        format!("`{}` is not a valid name for a policy", name.escape_debug()),
+        "a policy's name has 1 to 40 ASCII letters, digits and . _ - (the first a letter, a digit or _)",
+    ))
+}
+
+impl Policy {
+    /// Whether it applies to a volume with this name and these labels.
+    pub fn applies_to(&self, volume: &str, labels: &Labels) -> bool {
+        match named_in(labels).find(|(policy, _)| *policy == self.name) {
+            Some((_, "true")) => true,
+            Some((_, "false")) => false,
+            _ => self.prefix.as_ref().is_some_and(|prefix| volume.starts_with(prefix)),
+        }
+    }
+
+    /// Refuses a policy that cannot be followed.
+    pub fn check(&self) -> Result<(), Refusal> {
+        check_name(&self.name)?;
+        if let Some(prefix) = self.prefix.as_ref().filter(|prefix| !prefix.is_empty())
+            && rules::check_volume_name(prefix).is_err()
+        {
+            let message = format!("no volume's name can begin with `{}`", prefix.escape_debug());
+            return Err(Refusal::Invalid(message, "give the beginning of the names, without wildcards"));
+        }
+        self.check_schedule()?;
+        if self.group {
+            return Err(Refusal::Invalid("policies cannot take groups".to_owned(), "leave that out"));
+        }
+        if self.keep == Keep::default() {
+            return Err(Refusal::PolicyKeepsNothing(self.name.clone()));
+        }
+        let Keep { last, hourly, daily, weekly, monthly, yearly, within_seconds } = self.keep;
+        let counts = [last, hourly, daily, weekly, monthly, yearly].map(u64::from);
+        let most = counts.into_iter().fold(within_seconds / self.every_seconds, u64::saturating_add);
+        if most > KEPT_MAX as u64 {
+            return Err(Refusal::PolicyKeepsTooMany { name: self.name.clone(), most });
+        }
+        Ok(())
+    }
+
+    fn check_schedule(&self) -> Result<(), Refusal> {
+        let every = self.every_seconds;
+        if !(EVERY_SECONDS_MIN..=EVERY_SECONDS_MAX).contains(&every) {
+            let message = format!("a policy cannot run every {every} s");
+            return Err(Refusal::Invalid(message, "choose an interval from one minute to 366 days"));
+        }
+        let Some(at) = self.at_seconds else { return Ok(()) };
+        let fits = if at < DAY_SECONDS {
+            DAY_SECONDS.is_multiple_of(every) || every.is_multiple_of(DAY_SECONDS)
+        } else {
+            at < WEEK_SECONDS && every.is_multiple_of(WEEK_SECONDS)
+        };
+        if fits {
+            return Ok(());
+        }
+        Err(Refusal::Invalid(
+            "with this interval, the runs would not keep to that time".to_owned(),
+            "a time of day needs an interval of whole days, or one that divides a day; a weekday needs whole weeks",
+        ))
+    }
+}
+
+impl Volume {
+    /// A snapshot has become ready. If a steward took it for a policy, no other is needed until clients come.
+    pub(crate) fn note_unused(&mut self, snapshot: SnapshotId) {
+        let taken = self.snapshots.iter().find(|known| known.id == snapshot && !known.policy.is_empty());
+        let steward = self.attachment.as_ref().filter(|attachment| attachment.purpose.is_steward());
+        if let (Some(taken), Some(steward)) = (taken, steward)
+            && taken.epoch == Some(steward.epoch)
+        {
+            self.unused_since.get_or_insert(steward.epoch);
+        }
+    }
+}

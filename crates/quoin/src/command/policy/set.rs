@@ -1,0 +1,84 @@
+//! `quoin policy set`.
+
+use super::terms::{self, At};
+use super::{Listed, all};
+use crate::client::{Client, Cluster};
+use crate::failure::Failure;
+use crate::units::duration::Period;
+use crate::view::Report;
+use clap::Args;
+use quoin_api::v1::{ListVolumesRequest, SetPolicyRequest};
+use quoin_cluster::codec::Codec;
+use quoin_cluster::policy::{Policy, WEEK_SECONDS};
+use quoin_cluster::rules::GROUP_MEMBERS_MAX;
+
+const KEEP_HINT: &str = "write for example --keep last=24,daily=7; the rules are last, hourly, daily, weekly, monthly \
+                         and yearly with a number, and within with a duration";
+
+#[derive(Debug, Args)]
+pub(crate) struct SetArgs {
+    /// The policy's name, with which its snapshots' names begin
+    name: String,
+    /// How often to take a snapshot, for example 15m or 1d
+    #[arg(long, value_name = "DURATION")]
+    every: Period,
+    /// Which snapshots to keep: last=N, hourly=N, daily=N, weekly=N, monthly=N, yearly=N, within=DURATION
+    #[arg(long, value_name = "RULE", value_delimiter = ',', required = true)]
+    keep: Vec<String>,
+    /// The time of a run in UTC, such as 02:00 or "sun 02:00" [default: the volumes are spread over the interval]
+    #[arg(long, value_name = "TIME", value_parser = terms::read_at)]
+    at: Option<At>,
+    /// Also apply it to the volumes whose names begin like this, or with "" to all
+    #[arg(long)]
+    prefix: Option<String>,
+    /// Take all its volumes at one instant
+    #[arg(skip)]
+    group: bool,
+}
+
+pub(crate) async fn run(client: &Client, args: SetArgs) -> Result<Report, Failure> {
+    let policy = read(args)?;
+    let former = all(client).await?.into_iter().find(|listed| listed.policy.name == policy.name);
+    let request = ListVolumesRequest { without_segments: true, ..Default::default() };
+    let volumes = client.volumes(request, |volume| super::show::is_under(&policy, volume)).await?.len();
+    if policy.group && volumes > GROUP_MEMBERS_MAX {
+        let message =
+            format!("the group would have {volumes} volumes, but at most {GROUP_MEMBERS_MAX} are allowed");
+        return Err(
+            Failure::failed(message).hint("give each application a policy of its own, or leave out --group")
+        );
+    }
+    client.ask(Cluster::set_policy, SetPolicyRequest { policy: policy.to_message() }).await?;
+    let (name, summary) = (&policy.name, terms::summary(&policy));
+    let mut text = format!("set policy {name}: {summary}\n");
+    if let Some(former) =
+        former.map(|former| terms::summary(&former.policy)).filter(|former| *former != summary)
+    {
+        text += &format!("it was: {former}\n");
+    }
+    text += &match volumes {
+        0 => format!("it applies to no volume yet: `quoin volume set VOLUME --policy {name}` adds one\n"),
+        1 => "it applies to 1 volume\n".to_owned(),
+        _ => format!("it applies to {volumes} volumes\n"),
+    };
+    Ok(Report::new(text, Listed { policy, status: None }.json()))
+}
+
+/// The managers check the rest.
+fn read(args: SetArgs) -> Result<Policy, Failure> {
+    let every_seconds = args.every.0.as_secs();
+    if args.at.is_some_and(|at| at.has_weekday) && !every_seconds.is_multiple_of(WEEK_SECONDS) {
+        return Err(Failure::bad_usage("a weekday needs an interval of whole weeks")
+            .hint("write --every 1w, or give --at only a time of day"));
+    }
+    Ok(Policy {
+        name: args.name,
+        every_seconds,
+        at_seconds: args.at.map(|at| at.seconds),
+        keep: terms::read_keep(&args.keep).map_err(|why| Failure::bad_usage(why).hint(KEEP_HINT))?,
+        // That is how `quoin policy list` shows it.
+        prefix: args.prefix.map(|prefix| prefix.strip_suffix('*').unwrap_or(&prefix).to_owned()),
+        group: args.group,
+        created_unix_ms: 0,
+    })
+}

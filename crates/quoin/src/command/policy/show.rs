@@ -1,0 +1,78 @@
+//! `quoin policy show`.
+
+use super::{get, snapshots_of, terms};
+use crate::client::Client;
+use crate::failure::Failure;
+use crate::view::table::table;
+use crate::view::{Report, words};
+use clap::Args;
+use quoin_api::v1::{ListVolumesRequest, Volume, VolumeState};
+use quoin_cluster::planner::policies::next_run;
+use quoin_cluster::policy::Policy;
+use quoin_os::clock;
+use serde::Serialize;
+
+#[derive(Debug, Args)]
+pub(crate) struct ShowArgs {
+    /// The policy's name
+    name: String,
+}
+
+/// A volume that is under the policy, or has snapshots from the time when it was.
+#[derive(Serialize)]
+struct Row<'a> {
+    name: &'a str,
+    snapshots: usize,
+    newest: Option<&'a str>,
+    /// `None` if the policy no longer applies.
+    next_run: Option<String>,
+    /// Why it is late.
+    late: Option<&'a str>,
+}
+
+pub(crate) async fn run(client: &Client, args: ShowArgs) -> Result<Report, Failure> {
+    let listed = get(client, &args.name).await?;
+    let policy = &listed.policy;
+    let request = ListVolumesRequest { without_segments: true, ..Default::default() };
+    let matters =
+        |volume: &Volume| is_under(policy, volume) || snapshots_of(&policy.name, volume).next().is_some();
+    let mut volumes = client.volumes(request, matters).await?;
+    volumes.sort_by(|one, other| one.name.cmp(&other.name));
+    let (late, now) = (listed.status.as_ref().map_or(&[][..], |status| &status.first_late), clock::unix_ms());
+    let rows: Vec<_> = volumes
+        .iter()
+        .map(|volume| Row {
+            name: &volume.name,
+            snapshots: snapshots_of(&policy.name, volume).count(),
+            newest: snapshots_of(&policy.name, volume).last().map(|snapshot| snapshot.name.as_str()),
+            next_run: words::time(next_run(policy, volume.id, now)).filter(|_| is_under(policy, volume)),
+            late: late.iter().find(|late| late.name == volume.name).map(|late| late.detail.as_str()),
+        })
+        .collect();
+
+    let mut text = format!("policy {}: {}\n", policy.name, terms::summary(policy));
+    if let Some(status) = listed.status.as_ref().filter(|status| status.volumes > 0) {
+        let volumes = words::count(status.volumes as usize, "volume", "volumes");
+        text += &format!("{volumes}: {} late, {} skipped while unused\n", status.late, status.unused);
+    }
+    let empty = format!("no volumes: `quoin volume set VOLUME --policy {}` adds one", policy.name);
+    text += "\n";
+    text +=
+        &table(&["VOLUME", "SNAPSHOTS", "NEWEST", "NEXT RUN"], rows.iter().map(cells).collect(), 0, &empty);
+    let mut json = listed.json();
+    json["volumes"] = serde_json::json!(rows);
+    Ok(Report::new(text, json))
+}
+
+pub(super) fn is_under(policy: &Policy, volume: &Volume) -> bool {
+    volume.state() != VolumeState::Deleting && policy.applies_to(&volume.name, &volume.labels)
+}
+
+fn cells(row: &Row<'_>) -> Vec<String> {
+    let next = match (row.late, &row.next_run) {
+        (_, None) => "none: it has left the policy".to_owned(),
+        (Some(why), _) => format!("late: {why}"),
+        (None, Some(time)) => time.clone(),
+    };
+    vec![row.name.to_owned(), row.snapshots.to_string(), row.newest.unwrap_or("-").to_owned(), next]
+}
