@@ -67,11 +67,11 @@ impl fmt::Display for VolumeHandle {
 
 /// `CLUSTER.VOLUME.SNAPSHOT`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct SnapshotHandle {
+pub struct SnapshotHandle {
     /// The volume.
-    pub(crate) volume: VolumeHandle,
+    pub volume: VolumeHandle,
     /// The snapshot's number in the cluster.
-    pub(crate) snapshot: SnapshotId,
+    pub snapshot: SnapshotId,
 }
 
 impl SnapshotHandle {

@@ -12,12 +12,11 @@ mod identity;
 pub mod node;
 mod server;
 
-pub use handle::VolumeHandle;
+pub use handle::{SnapshotHandle, VolumeHandle};
 
 use access::Access;
 use calls::{Calls, bounds, required};
 use deadline::Deadline;
-use handle::SnapshotHandle;
 
 /// Package `csi.v1`.
 #[allow(missing_docs, clippy::all, unused_qualifications, unreachable_pub)]

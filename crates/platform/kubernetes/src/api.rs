@@ -4,7 +4,9 @@
 //! of pods, and no decision rests on a watch that has silently died with its server.
 
 use crate::{Error, Result};
-use k8s_openapi::api::core::v1::{Event, EventSource, Node, ObjectReference, Pod, Volume};
+use k8s_openapi::api::core::v1::{
+    Event, EventSource, Node, ObjectReference, PersistentVolumeClaim, Pod, Volume,
+};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::{ClusterResourceScope, NamespaceResourceScope};
 use kube::api::{
@@ -27,6 +29,8 @@ const ATTEMPTS: usize = 4;
 const REQUESTS_AT_ONCE: usize = 16;
 /// Kubernetes forgets events after an hour.
 pub(crate) const REPEAT_EVENT_AFTER: Duration = Duration::from_secs(50 * 60);
+/// An object gets only one event of a kind in a minute.
+pub(crate) const UPDATE_EVENT_AFTER: Duration = Duration::from_secs(60);
 /// The annotation of a claim that names the node which the scheduler has chosen for its pod.
 pub(crate) const SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";
 
@@ -85,6 +89,10 @@ impl Kubernetes {
     }
 
     pub(crate) fn all_pods(&self) -> Api<Pod> {
+        Api::all(self.client.clone())
+    }
+
+    pub(crate) fn all_claims(&self) -> Api<PersistentVolumeClaim> {
         Api::all(self.client.clone())
     }
 

@@ -1,14 +1,17 @@
 //! The operator: everything in Quoin that talks to the Kubernetes API server. It moves pods off dead machines,
-//! creates the local volumes on which the managers and storage nodes run, and explains why pods are not scheduled.
+//! creates the local volumes on which the managers and storage nodes run, explains why pods are not scheduled, and
+//! does what the annotations of claims ask for.
 //!
 //! Any number of operators may run at once. An election would cost seconds just when the elected one has died, so
 //! every step can be repeated instead, and every change has a precondition.
 
 mod api;
+mod claims;
 mod failover;
 mod local_volumes;
 mod metrics;
 mod missing_nbd;
+mod quantity;
 mod storage;
 mod waiting_claims;
 
@@ -48,6 +51,8 @@ pub struct Duties {
     pub failover_after: Option<Duration>,
     /// The directory of each StorageClass for which it creates local volumes.
     pub local_classes: BTreeMap<String, String>,
+    /// The shortest pause between two rounds through all claims.
+    pub check_claims_every: Duration,
 }
 
 /// Why the operator cannot start, or a step has failed.
@@ -116,6 +121,7 @@ pub fn operate<'a>(
         let failover = operator.duties.failover_after.map(|after| failover::run(&operator, after));
         tokio::join!(
             OptionFuture::from(failover),
+            claims::run(&operator),
             local_volumes::run(&operator),
             missing_nbd::run(&operator),
             waiting_claims::run(&operator)

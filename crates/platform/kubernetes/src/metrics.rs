@@ -12,6 +12,7 @@ type Label = [(&'static str, &'static str); 1];
 pub(crate) const FAILOVER: &str = "failover";
 pub(crate) const LOCAL_VOLUMES: &str = "local_volumes";
 pub(crate) const CLAIMS: &str = "claims";
+pub(crate) const BOUND_CLAIMS: &str = "bound_claims";
 pub(crate) const NODE_LABELS: &str = "node_labels";
 
 #[derive(Default)]
@@ -20,6 +21,7 @@ pub(crate) struct Metrics {
     pub(crate) failovers: Counter,
     pub(crate) pods_deleted: Counter,
     pub(crate) local_volumes: Counter,
+    pub(crate) claims_grown: Counter,
     errors: Family<Label, Counter>,
 }
 
@@ -38,12 +40,13 @@ impl Metrics {
             metrics.pods_deleted.clone(),
         );
         registry.register("quoin_local_volumes", "Local volumes created", metrics.local_volumes.clone());
+        registry.register("quoin_claims_grown", "Requests of claims raised", metrics.claims_grown.clone());
         registry.register(
             "quoin_operator_errors",
             "Steps that failed and are retried",
             metrics.errors.clone(),
         );
-        for task in [FAILOVER, LOCAL_VOLUMES, CLAIMS, NODE_LABELS] {
+        for task in [FAILOVER, LOCAL_VOLUMES, CLAIMS, BOUND_CLAIMS, NODE_LABELS] {
             metrics.errors.get_or_create(&[("task", task)]).inc_by(0);
         }
         metrics

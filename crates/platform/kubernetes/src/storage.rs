@@ -1,6 +1,9 @@
 //! The operator's requests to the cluster managers.
 
-use quoin_api::v1::{FenceReply, FenceRequest, ListGatewaysReply, ListGatewaysRequest, Publication};
+use quoin_api::v1::{
+    self, Capacity, FenceReply, FenceRequest, Filesystem, ListGatewaysReply, ListGatewaysRequest, Publication,
+};
+use quoin_cluster::Labels;
 use quoin_csi::VolumeHandle;
 use quoin_rpc::Managers;
 use std::collections::BTreeMap;
@@ -24,6 +27,21 @@ pub trait Storage {
         parameters: &BTreeMap<String, String>,
         bytes: u64,
     ) -> Result<Option<String>>;
+
+    /// The names of all policies.
+    async fn policies(&self) -> Result<Vec<String>>;
+
+    /// A volume's labels. `None` if there is no such volume.
+    async fn labels(&self, volume: VolumeHandle) -> Result<Option<Labels>>;
+
+    /// Sets some of a volume's labels, and removes others.
+    async fn relabel(&self, volume: VolumeHandle, set: Labels, remove: Vec<String>) -> Result<()>;
+
+    /// How full the filesystems on these volumes are, as far as they were measured lately.
+    async fn filesystems(&self, volumes: &[VolumeHandle]) -> Result<Vec<Filesystem>>;
+
+    /// How large a volume can become.
+    async fn room_to_grow(&self, volume: VolumeHandle) -> Result<Capacity>;
 }
 
 #[tonic::async_trait(?Send)]
@@ -49,5 +67,40 @@ impl Storage for Managers {
         bytes: u64,
     ) -> Result<Option<String>> {
         quoin_csi::controller::claim_obstacle(self, parameters, bytes).await
+    }
+
+    async fn policies(&self) -> Result<Vec<String>> {
+        let listed = quoin_rpc::ask!(self, list_policies, v1::ListPoliciesRequest {}).await?.policies;
+        Ok(listed.into_iter().filter_map(|listed| Some(listed.policy?.name)).collect())
+    }
+
+    async fn labels(&self, volume: VolumeHandle) -> Result<Option<Labels>> {
+        match volume.get(self).await {
+            Err(status) if status.code() == Code::NotFound => Ok(None),
+            found => Ok(Some(found?.labels)),
+        }
+    }
+
+    async fn relabel(
+        &self,
+        volume: VolumeHandle,
+        set_labels: Labels,
+        remove_labels: Vec<String>,
+    ) -> Result<()> {
+        let volume = Some(volume.into());
+        let request = v1::ModifyVolumeRequest { volume, set_labels, remove_labels, ..Default::default() };
+        quoin_rpc::ask!(self, modify_volume, request).await.map(drop)
+    }
+
+    async fn filesystems(&self, volumes: &[VolumeHandle]) -> Result<Vec<Filesystem>> {
+        let request =
+            v1::GetFilesystemsRequest { volumes: volumes.iter().copied().map(Into::into).collect() };
+        Ok(quoin_rpc::ask!(self, get_filesystems, request).await?.filesystems)
+    }
+
+    async fn room_to_grow(&self, volume: VolumeHandle) -> Result<Capacity> {
+        let v1::Volume { name, replicas, placement, .. } = volume.get(self).await?;
+        let request = v1::GetCapacityRequest { replicas, placement, name, volume: Some(volume.into()) };
+        quoin_rpc::ask!(self, get_capacity, request).await
     }
 }

@@ -3,9 +3,9 @@
 //!
 //! Claims cannot be listed by their state, so they are found through the pods that wait for a node.
 
-use crate::api::{REPEAT_EVENT_AFTER, Reason, SELECTED_NODE, claim_name};
+use crate::api::{REPEAT_EVENT_AFTER, Reason, SELECTED_NODE, UPDATE_EVENT_AFTER, claim_name};
 use crate::metrics::CLAIMS;
-use crate::{Operator, Result};
+use crate::{Operator, Result, quantity};
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use k8s_openapi::api::storage::v1::StorageClass;
 use kube::api::ListParams;
@@ -21,8 +21,6 @@ use std::time::Duration;
 const PAUSE_MIN: Duration = Duration::from_secs(5);
 const PAUSE_PER_OBJECT: Duration = Duration::from_millis(100);
 const PAGE_PODS: u32 = 200;
-/// An object gets only one event of a kind in a minute.
-const UPDATE_AFTER: Duration = Duration::from_secs(60);
 const NO_NBD: &str = "Quoin cannot create this volume: no node can attach it. Load the kernel module nbd on some \
                       nodes, then delete their quoin-node pods";
 const ELSEWHERE: &str = "There is room for this volume, but its pod needs a node with the kernel module nbd. Such \
@@ -90,7 +88,9 @@ async fn explain_all(operator: &Operator<'_>, reported: &mut Reported) -> Result
         };
         let Some(why) = why else { continue };
         let uid = claim.uid().unwrap_or_default();
-        if reported.get(&uid).is_none_or(|(last, at)| *last != why && clock::now().since(*at) >= UPDATE_AFTER)
+        if reported
+            .get(&uid)
+            .is_none_or(|(last, at)| *last != why && clock::now().since(*at) >= UPDATE_EVENT_AFTER)
         {
             kubernetes.event(claim.object_ref(&()), Reason::Warning("ProvisioningFailed"), &why).await;
             reported.insert(uid, (why, clock::now()));
@@ -132,35 +132,6 @@ fn request<'a>(
 ) -> Option<(&'a StorageClass, u64)> {
     let spec = claim.spec.as_ref().filter(|spec| spec.volume_name.is_none())?;
     let class = classes.iter().find(|class| class.metadata.name == spec.storage_class_name)?;
-    let bytes = bytes(&spec.resources.as_ref()?.requests.as_ref()?.get("storage")?.0)?;
+    let bytes = quantity::bytes(&spec.resources.as_ref()?.requests.as_ref()?.get("storage")?.0)?;
     (class.volume_binding_mode.as_deref() == Some("WaitForFirstConsumer")).then_some((class, bytes))
-}
-
-/// Reads a quantity as the API server writes it: a whole number, and perhaps a suffix or an exponent.
-fn bytes(quantity: &str) -> Option<u64> {
-    let (number, suffix) =
-        quantity.split_at(quantity.find(|c: char| !c.is_ascii_digit()).unwrap_or(quantity.len()));
-    let number: u64 = number.parse().ok()?;
-    let power =
-        |names: [&str; 6]| names.iter().position(|name| *name == suffix).map(|index| index as u32 + 1);
-    let unit = match suffix {
-        "" => 1,
-        "m" => return Some(number.div_ceil(1000)),
-        _ => (power(["Ki", "Mi", "Gi", "Ti", "Pi", "Ei"]).map(|power| 1024_u64.pow(power)))
-            .or_else(|| power(["k", "M", "G", "T", "P", "E"]).map(|power| 1000_u64.pow(power)))
-            .or_else(|| Some(10_u64.saturating_pow(suffix.strip_prefix(['e', 'E'])?.parse().ok()?)))?,
-    };
-    Some(number.saturating_mul(unit))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn quantities_are_read() {
-        let read = ["10Ti", "1536Mi", "5G", "12e6", "4096", "1181116006400m", "99E", "1x"].map(bytes);
-        let expected = [10 << 40, 3 << 29, 5_000_000_000, 12_000_000, 4096, 1_181_116_007, u64::MAX];
-        assert_eq!((&read[..7], read[7]), (&expected.map(Some)[..], None));
-    }
 }

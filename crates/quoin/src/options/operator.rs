@@ -23,6 +23,8 @@ options! { OperatorOptions, OperatorSettings {
     failover_after: Period = "QUOIN_FAILOVER_AFTER", "DURATION", default "6s";
     /// The StorageClasses for which local volumes are created: CLASS=DIR,CLASS=DIR,…
     local_classes: List<LocalClass> = "QUOIN_LOCAL_CLASSES", "LIST";
+    /// How often claims are checked for policies and for growth; less often if there are thousands
+    check_claims_every: Period = "QUOIN_CHECK_CLAIMS_EVERY", "DURATION", default "10s";
     /// Where /healthz, /readyz and /metrics are served
     admin_listen: SocketAddr = "QUOIN_ADMIN_LISTEN", "IP:PORT", default "127.0.0.1:7451";
     /// What is logged, for example info,kube_client=debug [default: RUST_LOG, or info]
@@ -61,11 +63,15 @@ impl Settings for OperatorSettings {
         let is_good =
             |period: &Period| (Duration::from_secs(4)..=Duration::from_secs(120)).contains(&period.0);
         let after = self.failover_after.get_if(is_good, "it is 4s to 2m")?.0;
+        // Growth relies on a measurement reaching the managers within this time, or never.
+        let is_long = |period: &Period| period.0 >= Duration::from_secs(5);
+        let check_claims_every = self.check_claims_every.get_if(is_long, "it is at least 5s")?.0;
         let duties = Duties {
             namespace: self.namespace.get()?.0,
             node: self.node.optional()?.map(|name| name.0),
             failover_after: self.failover.get()?.then_some(after),
             local_classes,
+            check_claims_every,
         };
         let managers = self.managers.get()?.0.into_iter().map(|address| address.0).collect();
         let config = Config { managers, admin_listen: self.admin_listen.get()?, duties };

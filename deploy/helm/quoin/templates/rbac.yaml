@@ -12,7 +12,8 @@ kind: ClusterRole
 metadata:
   {{- include "quoin.clusterMetadata" (list . "quoin-controller") | nindent 2 }}
 rules:
-  # The sidecars. The operator needs some of these, too.
+  # The sidecars. The operator needs some of these, too: it reads claims, their volumes and their classes, patches
+  # claims to grow them, and creates events.
   - {apiGroups: [""], resources: [persistentvolumes], verbs: [get, list, watch, create, patch, delete]}
   - {apiGroups: [""], resources: [persistentvolumeclaims], verbs: [get, list, watch, update, patch]}
   - {apiGroups: [""], resources: [persistentvolumeclaims/status], verbs: [patch]}

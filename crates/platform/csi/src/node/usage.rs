@@ -5,6 +5,7 @@ use crate::node::{Node, block_on, cannot, with_timeout};
 use crate::v1::volume_usage::Unit;
 use crate::v1::*;
 use crate::{VolumeHandle, required};
+use quoin_api::v1::{FilesystemUsage, ReportFilesystemRequest};
 use quoin_attach::mounts::Mount;
 use rustix::io::Errno;
 use std::sync::Arc;
@@ -20,7 +21,22 @@ pub(super) async fn get(
     required(&request.volume_path, "volume_path")?;
     let (handle, shared) = (VolumeHandle::of_request(&request.volume_id)?, node.clone());
     let usage = query(node, handle, move || measure(&shared, handle, &request.volume_path)).await??;
+    // Only a filesystem has inodes.
+    if let [bytes, _inodes] = &usage[..] {
+        let (used_bytes, available_bytes) = (bytes.used.cast_unsigned(), bytes.available.cast_unsigned());
+        tokio::spawn(report(node.clone(), handle, FilesystemUsage { used_bytes, available_bytes }));
+    }
     Ok(NodeGetVolumeStatsResponse { usage })
+}
+
+/// Passes a measurement on to the operator, which grows claims. One that arrived late would be taken for newer than it
+/// is, so it is given up soon; kubelet asks again in a minute.
+async fn report(node: Arc<Node>, handle: VolumeHandle, usage: FilesystemUsage) {
+    let (volume, gateway) = (Some(handle.into()), node.config.name.clone());
+    let request = ReportFilesystemRequest { volume, gateway, usage: Some(usage) };
+    if let Err(status) = with_timeout(quoin_rpc::ask!(node.managers, report_filesystem, request)).await {
+        tracing::debug!(%handle, "cannot report how full the filesystem is: {}", status.message());
+    }
 }
 
 /// Whether a filesystem has stopped writing after an error.

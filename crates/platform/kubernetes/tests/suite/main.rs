@@ -1,5 +1,6 @@
 //! The operator against a fake API server, fake managers, and real sockets for kubelets and node plugins.
 
+mod claims;
 mod failover;
 mod local_volumes;
 mod node_labels;

@@ -1,5 +1,6 @@
 //! `quoin csi`: the roles that Kubernetes needs.
 
+mod manifest;
 mod zone;
 
 use super::run_role;
@@ -19,6 +20,8 @@ pub(crate) enum Command {
     Node(RoleArgs<CsiNodeOptions>),
     /// Run the operator, which moves pods off dead machines and creates local volumes for Quoin's own pods
     Operator(RoleArgs<OperatorOptions>),
+    /// Print a VolumeSnapshot and its content for a snapshot that Kubernetes did not take, such as a policy's
+    Manifest(manifest::Args),
     /// Write the zone of a Kubernetes node into a configuration file for a storage node
     Zone(zone::Args),
 }
@@ -30,6 +33,7 @@ pub(crate) fn run(command: Command, matches: &ArgMatches) -> Result<(), Failure>
         Command::Controller(args) => run_role(args, matches, roles::csi_controller),
         Command::Node(args) => run_role(args, matches, roles::csi_node),
         Command::Operator(args) => run_role(args, matches, roles::operator),
+        Command::Manifest(args) => manifest::run(&args),
         Command::Zone(args) => zone::run(&args),
     }
 }

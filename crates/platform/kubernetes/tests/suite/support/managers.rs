@@ -1,10 +1,16 @@
 //! Fake managers, whose view of the gateways a test sets.
 
-use quoin_api::v1::{FenceReply, FenceRequest, Gateway, ListGatewaysReply, Publication};
+use quoin_api::v1::{
+    Capacity, FenceReply, FenceRequest, Filesystem, FilesystemUsage, Gateway, ListGatewaysReply, Publication,
+};
+use quoin_cluster::Labels;
 use quoin_csi::VolumeHandle;
 use quoin_kubernetes::Storage;
+use quoin_os::clock;
+use quoin_types::Moment;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 use tonic::{Result, Status};
 
 /// All volumes are published to the gateway `a` until they are fenced.
@@ -20,9 +26,20 @@ pub(crate) struct Managers {
     pub(crate) stuck: RefCell<BTreeSet<u64>>,
     /// The gateway reports again just as the first fence arrives.
     pub(crate) returns_in_time: Cell<bool>,
+    pub(crate) policies: RefCell<Vec<String>>,
+    pub(crate) labels: RefCell<BTreeMap<u64, Labels>>,
+    pub(crate) label_reads: Cell<u64>,
+    /// The volumes that cannot grow to any size.
+    pub(crate) room_bytes: RefCell<BTreeMap<u64, u64>>,
+    /// How full each filesystem was, in percent, and when.
+    measured: RefCell<BTreeMap<u64, (u64, Moment)>>,
 }
 
 impl Managers {
+    pub(crate) fn measure(&self, volume: u64, percent: u64, ago: Duration) {
+        self.measured.borrow_mut().insert(volume, (percent, clock::now() - ago));
+    }
+
     pub(crate) fn hear(&self, id: &str, silent_ms: u64, stopped: bool) {
         let gateway =
             Gateway { id: id.to_owned(), online: silent_ms == 0, silent_ms, stopped, ..Default::default() };
@@ -56,6 +73,38 @@ impl Storage for Managers {
     async fn publication(&self, volume: VolumeHandle) -> Result<Option<Publication>> {
         let withdrawn = self.withdrawn.borrow().contains(&volume.volume.0);
         Ok(Some(Publication { gateway: "a".to_owned(), opened: true, withdrawn, read_only: false }))
+    }
+
+    async fn policies(&self) -> Result<Vec<String>> {
+        Ok(self.policies.borrow().clone())
+    }
+
+    async fn labels(&self, volume: VolumeHandle) -> Result<Option<Labels>> {
+        self.label_reads.update(|reads| reads + 1);
+        Ok(Some(self.labels.borrow().get(&volume.volume.0).cloned().unwrap_or_default()))
+    }
+
+    async fn relabel(&self, volume: VolumeHandle, set: Labels, remove: Vec<String>) -> Result<()> {
+        let mut all = self.labels.borrow_mut();
+        let labels = all.entry(volume.volume.0).or_default();
+        labels.retain(|key, _| !remove.contains(key));
+        labels.extend(set);
+        Ok(())
+    }
+
+    async fn filesystems(&self, volumes: &[VolumeHandle]) -> Result<Vec<Filesystem>> {
+        let of = |volume: &VolumeHandle| {
+            let (percent, at) = *self.measured.borrow().get(&volume.volume.0)?;
+            let usage = Some(FilesystemUsage { used_bytes: percent, available_bytes: 100 - percent });
+            let age_ms = clock::now().since(at).as_millis() as u64;
+            Some(Filesystem { volume: Some((*volume).into()), usage, age_ms })
+        };
+        Ok(volumes.iter().filter_map(of).collect())
+    }
+
+    async fn room_to_grow(&self, volume: VolumeHandle) -> Result<Capacity> {
+        let bytes = self.room_bytes.borrow().get(&volume.volume.0).copied().unwrap_or(u64::MAX);
+        Ok(Capacity { bytes, full: false, limit: "a quota allows no more".to_owned() })
     }
 
     async fn claim_obstacle(

@@ -26,6 +26,7 @@ pub(crate) struct World {
     pub(crate) api: Arc<Mutex<Objects>>,
     pub(crate) kubernetes: Kubernetes,
     pub(crate) managers: Managers,
+    pub(crate) check_claims_every: Duration,
     /// What the node plugin's `/readyz` answers.
     pub(crate) readyz: Arc<Mutex<StatusCode>>,
     /// That of the operator that started last.
@@ -47,7 +48,9 @@ impl World {
         let ready = axum::routing::get(move || async move { *status.lock() });
         tokio::spawn(axum::serve(open, Router::new().route("/readyz", ready)).into_future());
         let (kubernetes, (managers, registry)) = (Kubernetes::new(config).unwrap(), Default::default());
-        let world = Self { api, kubernetes, managers, readyz, registry, open_port, closed };
+        let check_claims_every = Duration::from_secs(3600);
+        let world =
+            Self { api, kubernetes, managers, check_claims_every, readyz, registry, open_port, closed };
         ["a", "b", "c"].into_iter().for_each(|name| world.node(name));
         world.pod("db", &[1]);
         world
@@ -60,6 +63,7 @@ impl World {
             node: Some("c".to_owned()),
             failover_after: Some(Duration::from_millis(AFTER_MS)),
             local_classes: [("own".to_owned(), "/var/lib/quoin/storage".to_owned())].into(),
+            check_claims_every: self.check_claims_every,
         };
         self.registry.take();
         let work = operate(duties, &self.kubernetes, &self.managers, &mut self.registry.borrow_mut());
@@ -205,7 +209,7 @@ pub(crate) fn owned_by(kind: &str) -> Value {
     json!({ "ownerReferences": [{ "kind": kind, "controller": true }] })
 }
 
-fn handle(volume: u64) -> String {
+pub(crate) fn handle(volume: u64) -> String {
     VolumeHandle { cluster: ClusterId::default(), volume: VolumeId(volume) }.to_string()
 }
 

@@ -1,0 +1,173 @@
+//! Bound claims whose labels and annotations ask for policies, or for growth.
+
+use crate::support::{World, handle};
+use quoin_csi::DRIVER;
+use serde_json::{Value, json};
+use std::time::Duration;
+
+const GROW_TO: &str = "csi.quoin.io/grow-to";
+const HOURLY: &str = "policy.csi.quoin.io/hourly";
+
+/// The class `quoin`, and the policy `hourly`.
+async fn world() -> World {
+    let mut world = World::new().await;
+    world.check_claims_every = Duration::from_millis(50);
+    world.apply("storageclasses/quoin", json!({ "provisioner": DRIVER, "allowVolumeExpansion": true }));
+    world.managers.policies.borrow_mut().push("hourly".to_owned());
+    world
+}
+
+fn key(volume: u64) -> String {
+    format!("persistentvolumeclaims/app/c{volume}")
+}
+
+/// Adds the claim `cVOLUME` of 10Gi.
+fn claim(world: &World, volume: u64, metadata: &Value) {
+    let (name, csi) = (format!("pv{volume}"), json!({ "driver": DRIVER, "volumeHandle": handle(volume) }));
+    world.apply(&format!("persistentvolumes/{name}"), json!({ "spec": { "csi": csi } }));
+    let size = json!({ "storage": "10Gi" });
+    let spec = json!({ "storageClassName": "quoin", "volumeName": name, "resources": { "requests": size } });
+    let status = json!({ "phase": "Bound", "capacity": size });
+    world.apply(&key(volume), json!({ "metadata": metadata, "spec": spec, "status": status }));
+}
+
+fn growing(world: &World, volume: u64, to: &str) {
+    claim(world, volume, &json!({ "annotations": { GROW_TO: to } }));
+}
+
+fn request(world: &World, volume: u64) -> Value {
+    world.get(&key(volume))["spec"]["resources"]["requests"]["storage"].take()
+}
+
+fn policy(world: &World, volume: u64, name: &str) -> Option<String> {
+    world.managers.labels.borrow().get(&volume)?.get(&format!("policy/{name}")).cloned()
+}
+
+/// Lets the operator go through all claims a few times, while the filesystems of these volumes are measured.
+async fn rounds(world: &World, measured: &[(u64, u64)]) {
+    let enough = world.requests("GET storageclasses") + 5;
+    world
+        .until("more rounds", || {
+            measured
+                .iter()
+                .for_each(|(volume, percent)| world.managers.measure(*volume, *percent, Duration::ZERO));
+            world.requests("GET storageclasses") >= enough
+        })
+        .await;
+}
+
+#[tokio::test]
+async fn a_volume_follows_the_policies_of_its_claim_and_keeps_those_that_were_set_by_hand() {
+    let world = world().await;
+    claim(&world, 11, &json!({ "labels": { HOURLY: "enabled" } }));
+    claim(&world, 12, &json!({ "annotations": { HOURLY: "false" } }));
+    claim(&world, 13, &json!({ "labels": { HOURLY: "true" } }));
+    world.apply("persistentvolumes/pv13", json!({ "spec": { "csi": { "driver": "disks.example" } } }));
+    world.managers.labels.borrow_mut().insert(11, [("policy/own".to_owned(), "true".to_owned())].into());
+    world.operating(rounds(&world, &[])).await;
+    let found = [11, 12, 13].map(|volume| policy(&world, volume, "hourly"));
+    assert_eq!(found, [Some("true".to_owned()), Some("false".to_owned()), None]);
+    assert!(world.event("c11", "PoliciesChanged").unwrap().contains("is under policy hourly"));
+    assert_eq!((world.managers.label_reads.get(), world.requests("GET persistentvolumes/pv")), (2, 3));
+
+    // No operator runs while the label is removed.
+    world.apply(&key(11), json!({ "metadata": { "labels": { HOURLY: null } } }));
+    world.operating(rounds(&world, &[])).await;
+    assert_eq!(Vec::from_iter(world.managers.labels.borrow()[&11].keys()), ["policy/own"]);
+}
+
+#[tokio::test]
+async fn a_mistake_is_explained_once_and_takes_no_policy_away() {
+    let world = world().await;
+    claim(&world, 11, &json!({ "labels": { HOURLY: "true" } }));
+    claim(&world, 12, &json!({ "labels": { "policy.csi.quoin.io/hourley": "true" } }));
+    growing(&world, 13, "500");
+    let script = async {
+        rounds(&world, &[(13, 99)]).await;
+        world.apply(&key(11), json!({ "metadata": { "labels": { HOURLY: "ture" } } }));
+        rounds(&world, &[(13, 99)]).await;
+    };
+    world.operating(script).await;
+    assert_eq!(policy(&world, 11, "hourly").as_deref(), Some("true"));
+    assert!(world.event("c11", "InvalidAnnotation").unwrap().contains("ture"));
+    assert!(world.event("c12", "PolicyNotApplied").unwrap().contains("name one of: hourly"));
+    assert!(world.event("c13", "InvalidAnnotation").unwrap().contains("such as 500Gi"));
+    assert_eq!((world.requests("POST events"), world.requests("PATCH")), (5, 0));
+}
+
+#[tokio::test]
+async fn a_claim_grows_once_for_each_new_measurement_until_it_has_its_maximum() {
+    let world = world().await;
+    world.apply("storageclasses/quoin", json!({ "metadata": { "annotations": { GROW_TO: "13 GiB" } } }));
+    claim(&world, 11, &json!({}));
+    let resized =
+        |size: &str| world.apply(&key(11), json!({ "status": { "capacity": { "storage": size } } }));
+    let script = async {
+        rounds(&world, &[(11, 79)]).await;
+        assert_eq!(request(&world, 11), "10Gi");
+        for _ in 0..2 {
+            rounds(&world, &[(11, 85)]).await;
+            assert_eq!(request(&world, 11), "12Gi", "Kubernetes has not resized it yet");
+        }
+        resized("12Gi");
+        rounds(&world, &[]).await;
+        assert_eq!(request(&world, 11), "12Gi", "the last measurement is from before the resize");
+        rounds(&world, &[(11, 85)]).await;
+        assert_eq!(request(&world, 11), "13Gi");
+        resized("13Gi");
+        rounds(&world, &[(11, 85)]).await;
+    };
+    world.operating(script).await;
+    assert!(world.event("c11", "GrowthLimitReached").unwrap().contains("maximum of 13Gi"));
+    let events = world.api.lock().list("events");
+    assert!(
+        events
+            .iter()
+            .any(|event| event["message"].to_string().contains("85% full, so the claim grows from 10Gi"))
+    );
+    assert_eq!((world.requests("PATCH"), world.metric("quoin_claims_grown_total")), (2, 2));
+}
+
+#[tokio::test]
+async fn a_new_operator_trusts_no_measurement_from_before_its_time() {
+    let world = world().await;
+    growing(&world, 11, "1Ti");
+    world.managers.measure(11, 99, Duration::from_secs(1));
+    world.operating(rounds(&world, &[])).await;
+    assert_eq!(world.requests("PATCH"), 0);
+}
+
+#[tokio::test]
+async fn a_request_that_somebody_has_just_raised_is_not_overwritten() {
+    let world = world().await;
+    growing(&world, 11, "1Ti");
+    world.api.lock().before(&format!("PATCH {}", key(11)), |api| {
+        api.apply(&key(11), json!({ "spec": { "resources": { "requests": { "storage": "50Gi" } } } }));
+    });
+    world.operating(rounds(&world, &[(11, 90)])).await;
+    assert_eq!((request(&world, 11), world.requests("PATCH")), (json!("50Gi"), 1));
+    assert_eq!(world.event("c11", "Growing"), None);
+}
+
+#[tokio::test]
+async fn a_claim_that_cannot_grow_is_left_alone_and_told_why() {
+    let world = world().await;
+    (11..=15).for_each(|volume| growing(&world, volume, "1Ti"));
+    world.managers.room_bytes.borrow_mut().insert(11, 11 << 30);
+    world.api.lock().forbidden = Some("PATCH persistentvolumeclaims/app/c12");
+    world.apply(&key(13), json!({ "spec": { "volumeMode": "Block" } }));
+    world.apply(&key(14), json!({ "spec": { "storageClassName": "fixed" } }));
+    let pending = json!([{ "type": "FileSystemResizePending", "status": "True" }]);
+    world.apply(&key(15), json!({ "status": { "conditions": pending } }));
+    world.operating(rounds(&world, &[11, 12, 13, 14, 15].map(|volume| (volume, 95)))).await;
+    assert!((11..=15).all(|volume| request(&world, volume) == "10Gi"));
+    for (claim, reason, words) in [
+        ("c11", "GrowthBlocked", "from 10Gi to 12Gi: a quota"),
+        ("c12", "GrowthBlocked", "Forbidden"),
+        ("c13", "InvalidAnnotation", "block device"),
+        ("c14", "InvalidAnnotation", "allowVolumeExpansion"),
+    ] {
+        assert!(world.event(claim, reason).is_some_and(|message| message.contains(words)), "{claim}");
+    }
+    assert_eq!(world.requests("POST events"), 4);
+}

@@ -1,0 +1,143 @@
+//! `quoin csi manifest`: makes a snapshot known to Kubernetes, which did not take it.
+
+use crate::cli::ClientArgs;
+use crate::client::Client;
+use crate::command::answer;
+use crate::command::volume::lookup;
+use crate::failure::Failure;
+use crate::view::Report;
+use quoin_api::v1::{Snapshot, SnapshotState, Volume};
+use quoin_csi::{DRIVER, SnapshotHandle};
+use quoin_types::SnapshotId;
+use serde_json::{Value, json};
+
+const API_VERSION: &str = "snapshot.storage.k8s.io/v1";
+/// The longest name of a namespace. Other names may be longer, but some end up in labels.
+const NAME_BYTES_MAX: usize = 63;
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Args {
+    /// The snapshot
+    #[arg(value_name = "VOLUME@SNAPSHOT")]
+    snapshot: String,
+    /// The namespace of the VolumeSnapshot [default: that of the volume's claim, or `default`]
+    #[arg(long, short, value_parser = checked)]
+    namespace: Option<String>,
+    /// Its name [default: made from the names of the claim and the snapshot]
+    #[arg(long, value_parser = checked)]
+    name: Option<String>,
+    #[command(flatten)]
+    client: ClientArgs,
+}
+
+pub(crate) fn run(args: &Args) -> Result<(), Failure> {
+    let Some((volume, name)) = args.snapshot.split_once('@') else {
+        return Err(Failure::bad_usage(format!("`{}` names no snapshot", args.snapshot.escape_debug()))
+            .hint("write VOLUME@SNAPSHOT, as in db@monday; `quoin snapshot list` shows which exist"));
+    };
+    answer(&args.client, async |client: &Client| {
+        let volume = lookup::get(client, volume).await?;
+        let hint = format!("see `quoin snapshot list {}`", volume.name);
+        match volume.snapshots.iter().find(|snapshot| snapshot.name == name) {
+            Some(snapshot) if snapshot.state() == SnapshotState::Ready => Ok(report(args, &volume, snapshot)),
+            Some(_) => Err(Failure::unavailable(format!("snapshot {name} is not ready yet")).hint(hint)),
+            None => {
+                let message = format!("volume {} has no snapshot {}", volume.name, name.escape_debug());
+                Err(Failure::not_found(message).hint(hint))
+            }
+        }
+    })
+}
+
+fn report(args: &Args, volume: &Volume, snapshot: &Snapshot) -> Report {
+    let label = |key: &str| volume.labels.get(key).map(String::as_str);
+    let namespace = args.namespace.clone().unwrap_or_else(|| fitted(label("namespace").unwrap_or("default")));
+    let owner = label("claim").unwrap_or(&volume.name);
+    let name = args.name.clone().unwrap_or_else(|| fitted(&format!("{owner}-{}", snapshot.name)));
+    let handle = SnapshotHandle { volume: volume.reference().into(), snapshot: SnapshotId(snapshot.id) };
+    // Contents belong to no namespace, and each VolumeSnapshot needs its own.
+    let content = format!("quoin-{}.{namespace}.{name}", snapshot.id);
+    let objects = [
+        json!({
+            "apiVersion": API_VERSION,
+            "kind": "VolumeSnapshotContent",
+            "metadata": { "name": content },
+            "spec": {
+                "driver": DRIVER,
+                "deletionPolicy": "Retain",
+                "source": { "snapshotHandle": handle.to_string() },
+                "volumeSnapshotRef": { "namespace": namespace, "name": name },
+            },
+        }),
+        json!({
+            "apiVersion": API_VERSION,
+            "kind": "VolumeSnapshot",
+            "metadata": { "namespace": namespace, "name": name },
+            "spec": { "source": { "volumeSnapshotContentName": content } },
+        }),
+    ];
+    let mut text = format!("# Deleting these objects does not delete {}@{}.\n", volume.name, snapshot.name);
+    if !snapshot.policy.is_empty() {
+        text +=
+            &format!("# Nor do they keep policy {} from deleting it, so restore it soon.\n", snapshot.policy);
+    }
+    for object in &objects {
+        text += "---\n";
+        write_yaml(&mut text, object, 0);
+    }
+    Report::new(text, json!({ "apiVersion": "v1", "kind": "List", "items": objects }))
+}
+
+/// Strings keep their quotes, or a namespace such as `2027` would become a number.
+fn write_yaml(text: &mut String, object: &Value, indent: usize) {
+    for (key, value) in object.as_object().into_iter().flatten() {
+        let inline = if value.is_object() { String::new() } else { format!(" {value}") };
+        *text += &format!("{:indent$}{key}:{inline}\n", "");
+        write_yaml(text, value, indent + 2);
+    }
+}
+
+/// A name that Kubernetes accepts for anything. A long one keeps its end, which has the time of a scheduled snapshot.
+fn fitted(name: &str) -> String {
+    let fit = |c: char| if c.is_ascii_alphanumeric() { c.to_ascii_lowercase() } else { '-' };
+    let name: String = name.chars().map(fit).collect();
+    let name = name[name.len().saturating_sub(NAME_BYTES_MAX)..].trim_matches('-');
+    if name.is_empty() { "snapshot" } else { name }.to_owned()
+}
+
+fn checked(name: &str) -> Result<String, String> {
+    let why =
+        "a name has 1 to 63 lower-case letters, digits and -, and begins and ends with a letter or digit";
+    Some(fitted(name)).filter(|fitted| fitted == name).ok_or_else(|| why.to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cli::Output;
+
+    #[test]
+    fn the_objects_name_each_other_and_go_to_the_namespace_of_the_claim() {
+        let labels = [("namespace", "2027"), ("claim", "db")].map(|(key, value)| (key.into(), value.into()));
+        let volume = Volume { id: 2, cluster_id: vec![1; 16], labels: labels.into(), ..Volume::default() };
+        let snapshot = Snapshot { id: 7, name: "Monday_1".to_owned(), ..Snapshot::default() };
+        let client = ClientArgs { output: Output::Table, manager: None };
+        let args = Args { snapshot: String::new(), namespace: None, name: None, client };
+        let Report { text, json } = report(&args, &volume, &snapshot);
+        let (content, object) = (&json["items"][0], &json["items"][1]);
+        assert_eq!(object["metadata"], json!({ "namespace": "2027", "name": "db-monday-1" }));
+        assert_eq!(content["spec"]["volumeSnapshotRef"], object["metadata"]);
+        assert_eq!(object["spec"]["source"]["volumeSnapshotContentName"], content["metadata"]["name"]);
+        assert_eq!(content["spec"]["source"]["snapshotHandle"], format!("{}.2.7", "01".repeat(16)));
+        assert!(text.contains("\nmetadata:\n") && text.contains("\n  namespace: \"2027\"\n"), "{text}");
+    }
+
+    #[test]
+    fn names_are_made_to_fit() {
+        let long = fitted(&format!("team/{}-hourly-20270105-0200", "x".repeat(100)));
+        assert!(long.len() == 63 && long.ends_with("-20270105-0200"));
+        assert!(
+            checked(&long).is_ok() && ["", "A", "a_b", "-a", "ä"].iter().all(|name| checked(name).is_err())
+        );
+    }
+}
