@@ -28,8 +28,8 @@ mod stewards;
 mod tests;
 mod troubles;
 
-pub(crate) use stewards::is_hopeless;
 pub(crate) use policies::{Delay, Findings};
+pub(crate) use stewards::is_hopeless;
 pub(crate) use troubles::Trouble;
 
 use crate::live::Live;

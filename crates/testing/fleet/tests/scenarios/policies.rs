@@ -139,6 +139,40 @@ fn a_stricter_rule_deletes_two_for_each_new_snapshot() {
 }
 
 #[test]
+fn a_snapshot_that_is_needed_is_only_hidden_and_does_not_count_as_kept() {
+    let mut fleet = start_on_monday(SMALL);
+    set(&mut fleet, hourly(2));
+    fleet.run(12 * SECOND);
+    let id = snapshots(&fleet, 1)[0].id.0;
+    let snapshot = Some(v1::SnapshotRef { volume: volume(&fleet, 1), id, ..Default::default() });
+    fleet.call(v1::HoldSnapshotRequest { snapshot, hold: "backup".to_owned(), release: false }).unwrap();
+    hours(&mut fleet, 3);
+    let hidden = format!("hourly-20270104-0000~{id}");
+    assert_eq!(names(&fleet, 1), [&hidden, "hourly-20270104-0200", "hourly-20270104-0300"]);
+}
+
+#[test]
+fn the_snapshots_of_policies_do_not_keep_the_volume_of_a_deleted_claim() {
+    let mut fleet = start_on_monday(Layout { volumes: 3, attached: 0, ..SMALL });
+    let by_hand =
+        v1::CreateSnapshotRequest { volume: "volume-3".into(), name: "mine".into(), no_wait: false };
+    fleet.call(by_hand).unwrap();
+    set(&mut fleet, hourly(2));
+    fleet.run(15 * SECOND);
+    assert_eq!([1, 2, 3].map(|volume| snapshots(&fleet, volume).len()), [1, 1, 2]);
+    let [first, others @ ..] =
+        [1, 2, 3].map(|id| v1::DeleteVolumeRequest { unused: volume(&fleet, id), ..Default::default() });
+    fleet.call(first).unwrap();
+    for delete in others {
+        fleet.call(v1::RetainVolumeRequest { delete: Some(delete) }).unwrap();
+    }
+    hours(&mut fleet, 1);
+    let left: Vec<_> =
+        fleet.state().volumes().values().map(|one| (one.name.clone(), one.snapshots.len())).collect();
+    assert_eq!((left, status(&mut fleet).volumes), (vec![("volume-3~3".to_owned(), 1)], 0));
+}
+
+#[test]
 fn a_late_policy_says_why_and_has_one_event_however_often_the_leader_changes() {
     let mut fleet = start_on_monday(Layout { volumes: 1, ..SMALL });
     set(&mut fleet, hourly(1));
