@@ -33,7 +33,7 @@ pub(crate) struct SetArgs {
     #[arg(long, group = "change")]
     unguarded: bool,
     /// Continue without a source that is lost for good. Whatever was not copied from it is lost too
-    #[arg(long, group = "change", conflicts_with_all = ["durability", "label", "remove_label", "unguarded"])]
+    #[arg(long, group = "change", conflicts_with_all = ["durability", "label", "remove_label", "policy", "no_policy", "unguarded"])]
     forget_source: bool,
     /// With --forget-source: do not ask for confirmation
     #[arg(long, requires = "forget_source")]
