@@ -75,11 +75,13 @@ pub fn snapshots(state: &State, request: &v1::ListSnapshotsRequest) -> v1::ListS
     let mut found: Vec<_> = all
         .filter(|(_, one)| !one.hidden)
         .filter(|(_, one)| one.id.0 > request.after && (request.name.is_empty() || one.name == request.name))
+        .filter(|(_, one)| request.group == 0 || one.group.is_some_and(|group| group.id.0 == request.group))
         .collect();
     found.sort_unstable_by_key(|(_, one)| one.id);
     let listed = found.iter().take(size).map(|(volume, one)| v1::ListedSnapshot {
         volume: Some(v1::VolumeRef { cluster_id: cluster_id(state), id: volume.0 }),
         snapshot: Some(one.to_message()),
+        volume_name: state.volumes()[volume].name.clone(),
     });
     v1::ListSnapshotsReply {
         snapshots: listed.collect(),

@@ -73,6 +73,8 @@ pub(crate) struct Index {
     pub(crate) tended: BTreeSet<VolumeId>,
     /// Volumes that may continue with one of two copies.
     pub(crate) shrinkable: BTreeSet<VolumeId>,
+    /// Volumes in a group of snapshots that is not ready yet.
+    pub(crate) grouped: BTreeSet<VolumeId>,
     /// Tombstones.
     pub(crate) deleted: BTreeSet<VolumeId>,
     /// See [`State::roster_revision`].
@@ -116,6 +118,7 @@ impl Index {
         } else {
             self.names.insert(volume.name.clone(), volume.id);
             self.tended.extend(is_tended.then_some(volume.id));
+            self.grouped.extend(volume.is_in_unfinished_group().then_some(volume.id));
             self.shrinkable.extend(volume.may_shrink().then_some(volume.id));
             self.local.extend(volume.settings.placement.local.then_some(volume.id));
             self.needs.extend(volume.needs().map(|(_, snapshot)| (snapshot, volume.id)));
@@ -132,6 +135,7 @@ impl Index {
 
     fn remove(&mut self, volume: &Volume, revision: u64) {
         self.outlines.remove(&volume.id);
+        self.grouped.remove(&volume.id);
         if let Some(publication) = volume.access.publication()
             && let Some(count @ 2..) = self.published.remove(&publication.gateway)
         {

@@ -10,6 +10,7 @@ pub mod codec;
 pub mod commands;
 pub mod events;
 mod format;
+mod group;
 pub mod health;
 mod index;
 pub mod labels;
@@ -41,6 +42,7 @@ pub use commands::{
     apply_proposal,
 };
 pub use format::{Feature, Format};
+pub use group::{Group, GroupStage};
 pub use health::{Absence, Cause, ClusterTime, Health, HealthChange};
 pub use labels::{Labels, Placement};
 pub use lineage::{Retained, Rollback, Source};

@@ -292,6 +292,12 @@ refusals! {
     HasRegistrations(volume: String) = Precondition, "has_registrations",
         "iSCSI initiators are registered with volume `{volume}`",
         "stop their hosts, then run `quoin volume clear-reservations`";
+    GroupChanged = Stale, "group_changed",
+        "the group of snapshots has changed in the meantime",
+        "check `quoin snapshot list` and try again";
+    GroupFailed(name: String) = Precondition, "group_failed",
+        "the snapshots `{name}` could not be taken together, so none was kept",
+        "`quoin events` says why";
     ClusterExists(cluster: ClusterId) = AlreadyExists, "cluster_exists",
         "this cluster is already initialised, as {cluster}",
         "nothing needs to be done";

@@ -15,10 +15,10 @@ pub const SEGMENTS_MAX: u64 = VOLUME_BYTES_MAX / SEGMENT_BYTES_DEFAULT;
 pub const REPLICAS_DEFAULT: u32 = 3;
 /// The longest name of a node, gateway or snapshot, in bytes.
 pub const MEMBER_NAME_BYTES_MAX: usize = 63;
+/// The most volumes in a group of snapshots. All of them pause until the slowest has answered.
+pub const GROUP_MEMBERS_MAX: usize = 64;
 /// The longest address, zone or version, in bytes.
 pub const TEXT_BYTES_MAX: usize = 256;
-/// The most volumes in a group.
-pub const GROUP_MEMBERS_MAX: usize = 64;
 /// The most labels of a storage node, and the most that a volume may ask for.
 pub const LABELS_MAX: usize = 64;
 /// A clone with more sources behind it than this is filled at once, so that reads pass through few.

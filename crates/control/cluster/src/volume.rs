@@ -2,6 +2,7 @@
 
 use crate::access::{Access, Content};
 use crate::commands::{RequestId, SegmentAt};
+use crate::group::Group;
 use crate::lineage::{Retained, Rollback, Source};
 use crate::reservations::Reservations;
 use crate::segment::{Reason, Replica, ReplicaState, Segment};
@@ -85,6 +86,8 @@ pub struct Snapshot {
     pub for_clone: Option<RequestId>,
     /// The name of the policy that took it; empty if none did.
     pub policy: String,
+    /// Its group, unless it was taken alone.
+    pub group: Option<Group>,
 }
 
 /// How far a volume has come. Derived from its replicas and never stored.
@@ -354,15 +357,21 @@ impl Volume {
     }
 
     /// Replaces the attachment. A snapshot that was being taken ends with it, because its records are only in that
-    /// epoch's streams. One that waited for an attachment is taken by the next.
+    /// epoch's streams. One that waited for an attachment is taken by the next. The members of groups stay as they
+    /// are: the leader places them all together, and again if one's epoch has ended (rule N8).
     ///
     /// A steward (rule C4) does not end a run: it has no clients that could write.
     pub(crate) fn set_attachment(&mut self, next: Option<Attachment>) {
-        self.snapshots.retain(|snapshot| snapshot.state == SnapshotState::Ready || snapshot.epoch.is_none());
+        self.snapshots.retain(|snapshot| {
+            snapshot.state == SnapshotState::Ready || snapshot.epoch.is_none() || snapshot.group.is_some()
+        });
         if let Some(next) = &next {
             self.epoch = next.epoch;
             self.unused_since = self.unused_since.filter(|_| next.purpose.is_steward());
-            let waiting = self.snapshots.iter_mut().filter(|snapshot| snapshot.epoch.is_none());
+            let waiting = self
+                .snapshots
+                .iter_mut()
+                .filter(|snapshot| snapshot.epoch.is_none() && snapshot.group.is_none());
             waiting.for_each(|snapshot| snapshot.epoch = Some(next.epoch));
             let continues =
                 next.purpose.is_steward() || self.run.as_ref().is_some_and(|run| run.gateway == next.gateway);

@@ -108,6 +108,8 @@ struct Shell {
     tick_sooner: Notify,
     /// Notified after each tick, by events while the core is idle, and when a client comes or goes.
     may_have_news: Notify,
+    /// Notified when the managers must hear the news without any delay.
+    has_urgent_news: Notify,
     shutdown: CancellationToken,
     stopping: CancellationToken,
 }
@@ -182,6 +184,7 @@ async fn run_local(
         tick_at: Cell::new(None),
         tick_sooner: Notify::new(),
         may_have_news: Notify::new(),
+        has_urgent_news: Notify::new(),
         shutdown: CancellationToken::new(),
         stopping: CancellationToken::new(),
         config,

@@ -63,11 +63,17 @@ async fn heartbeats(shell: &Rc<Shell>) {
     loop {
         let next = shell.control.borrow().next_heartbeat(&shell.core.borrow());
         let is_busy = shell.core.borrow().is_busy();
+        let due = async {
+            tokio::select! {
+                () = alarm.until(next) => {}
+                () = shell.may_have_news.notified(), if !is_busy => {}
+            }
+            alarm.until(pause_until).await;
+        };
         tokio::select! {
-            () = alarm.until(next) => {}
-            () = shell.may_have_news.notified(), if !is_busy => {}
+            () = due => {}
+            () = shell.has_urgent_news.notified() => {}
         }
-        alarm.until(pause_until).await;
         let now = clock::now();
         let reports = shell.core.borrow().reports();
         let clients = |volume| iscsi::clients_of(shell, volume, now);
@@ -133,6 +139,9 @@ async fn watch_once(shell: &Rc<Shell>) -> Result<(), Status> {
         view.update(next);
         for volume in shell.event(|core, now| shell.control.borrow_mut().on_view(core, &view, now)) {
             iscsi::hand_over(shell, volume);
+        }
+        if shell.control.borrow().has_urgent_news() {
+            shell.has_urgent_news.notify_one();
         }
     };
     shell.managers.follow(stream, take).await

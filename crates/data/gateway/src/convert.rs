@@ -7,7 +7,8 @@ pub use iscsi::{hand_overs, identity, reservations, set_reservations};
 pub use location::location;
 
 use crate::core::{
-    ReplicaStatus, SegmentStatus, SizedSnapshot, View, ViewedVolume, VolumeReport, VolumeSpec,
+    GroupOrder, Pause, ReplicaStatus, SegmentStatus, SizedSnapshot, View, ViewedVolume, VolumeReport,
+    VolumeSpec,
 };
 use quoin_api::v1;
 use quoin_replication::writer::{VoterConfig, VoterHealth};
@@ -85,6 +86,7 @@ pub fn view(view: &v1::GatewayView) -> View {
             instance: InstanceId::from_slice(&attachment.instance)?,
             purpose: if attachment.steward { Purpose::Steward } else { Purpose::Clients },
             lossy: attachment.lossy,
+            grouped: volume.snapshots.iter().filter(is_taking).filter_map(group_order).collect(),
             taking: volume
                 .snapshots
                 .iter()
@@ -98,6 +100,11 @@ pub fn view(view: &v1::GatewayView) -> View {
         volumes: view.volumes.iter().filter_map(volume).collect(),
         nodes: view.nodes.iter().map(|node| (NodeId(node.node), node.data_address.clone())).collect(),
     }
+}
+
+fn group_order(snapshot: &v1::Snapshot) -> Option<(SnapshotId, GroupOrder)> {
+    let is_released = snapshot.group?.stage() == v1::GroupStage::Released;
+    Some((SnapshotId(snapshot.id), if is_released { GroupOrder::Release } else { GroupOrder::Pause }))
 }
 
 /// The report on an attachment, without its clients.
@@ -114,7 +121,17 @@ pub fn attachment_report(report: &VolumeReport) -> v1::AttachmentReport {
         snapshots: report.snapshots.iter().map(|taken| taken.id.0).collect(),
         unchanged_since: report.unchanged_since.unwrap_or_default().0,
         snapshot_bytes: report.snapshots.iter().map(|taken| (taken.id.0, taken.size_bytes)).collect(),
+        pauses: report.pauses.iter().map(|(id, one)| (id.0, pause(*one).into())).collect(),
+        delays_snapshots: report.delays_snapshots,
         ..v1::AttachmentReport::default()
+    }
+}
+
+fn pause(pause: Pause) -> v1::Pause {
+    match pause {
+        Pause::Waiting(_) => v1::Pause::Waiting,
+        Pause::Waited => v1::Pause::Waited,
+        Pause::GaveUp => v1::Pause::GaveUp,
     }
 }
 

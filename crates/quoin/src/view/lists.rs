@@ -172,7 +172,7 @@ pub(crate) fn snapshots(volumes: &[v1::Volume], paint: Paint, indent: usize) -> 
             volume.name.clone(),
             snapshot.name.clone(),
             Size(snapshot.size_bytes).to_string(),
-            snapshot_state(volume, snapshot, paint),
+            snapshot_state(volume, snapshot, paint) + &snapshot.group.map(group).unwrap_or_default(),
         ]
     };
     let of = |volume: &v1::Volume| -> Vec<Vec<String>> {
@@ -194,6 +194,11 @@ fn snapshot_state(volume: &v1::Volume, snapshot: &v1::Snapshot, paint: Paint) ->
         "" => state,
         others => format!("{state}, needed by {others}"),
     }
+}
+
+/// What follows the state of a snapshot that belongs to a group.
+fn group(group: v1::SnapshotGroup) -> String {
+    format!(", in group {} ({})", group.id, words::count(group.members as usize, "volume", "volumes"))
 }
 
 /// A volume's state, coloured.

@@ -30,6 +30,8 @@ pub struct Gateway {
     pub is_idle: bool,
     /// Whether its watch delivers nothing, although its heartbeats arrive.
     pub is_watch_stalled: bool,
+    /// Whether it gives up its pauses for groups of snapshots before the release (rule N8).
+    pub is_impatient: bool,
     /// The nodes that it cannot reach, although others can.
     pub cut_off_from: BTreeSet<u64>,
     /// The replicas that it reports as failed, from the next change of their volume on.
@@ -75,6 +77,8 @@ struct Served {
     filled: BTreeMap<u64, Moment>,
     /// The snapshots that it was asked for, which it takes at once.
     taken: Vec<u64>,
+    /// The members of groups that it has placed.
+    pauses: BTreeMap<u64, v1::Pause>,
     /// Kept for as long as nothing changes.
     report: Option<v1::AttachmentReport>,
 }
@@ -87,6 +91,7 @@ impl Gateway {
             life: Life::Running,
             is_idle: false,
             is_watch_stalled: false,
+            is_impatient: false,
             cut_off_from: BTreeSet::new(),
             failed: BTreeSet::new(),
             pending: None,
@@ -99,6 +104,7 @@ impl Gateway {
                 instance,
                 machine,
                 knows_publications: true,
+                knows_groups: true,
                 probes: true,
                 knows_sources: true,
                 ..Default::default()
@@ -134,6 +140,11 @@ impl Gateway {
             knows_sources: self.heartbeat.knows_sources,
             ..Default::default()
         })
+    }
+
+    /// From now on it reports as a version that knows no groups of snapshots, or as one that does.
+    pub fn set_knows_groups(&mut self, knows_groups: bool) {
+        self.heartbeat.knows_groups = knows_groups;
     }
 
     /// From now on it serves iSCSI at this address, and all its clients are initiators.
@@ -254,10 +265,30 @@ impl Gateway {
                 generations: volume.segments.iter().map(|segment| segment.generation).collect(),
                 members: members().map(|replica| (replica.id, replica.node)).collect(),
                 filled: learners.map(|replica| (replica.id, filled(replica.id))).collect(),
+                pauses: pauses(volume, &served.pauses, self.is_impatient),
                 report: None,
             };
         }
     }
+}
+
+/// The pauses after a view of a volume. Unlike real ones, they have no time limit.
+fn pauses(
+    volume: &v1::Volume,
+    before: &BTreeMap<u64, v1::Pause>,
+    is_impatient: bool,
+) -> BTreeMap<u64, v1::Pause> {
+    let taking = volume
+        .snapshots
+        .iter()
+        .filter(|one| one.state() == v1::SnapshotState::Taking && one.epoch == volume.epoch);
+    let pause = |one: &v1::Snapshot| match (one.group?.stage(), before.get(&one.id)) {
+        (_, Some(done @ (v1::Pause::Waited | v1::Pause::GaveUp))) => Some((one.id, *done)),
+        _ if is_impatient => Some((one.id, v1::Pause::GaveUp)),
+        (v1::GroupStage::Released, _) => Some((one.id, v1::Pause::Waited)),
+        _ => Some((one.id, v1::Pause::Waiting)),
+    };
+    taking.filter_map(pause).collect()
 }
 
 impl Served {
@@ -314,6 +345,7 @@ impl Served {
             available: true,
             exclusive: self.attachment.steward,
             snapshots: self.taken.clone(),
+            pauses: self.pauses.iter().map(|(id, pause)| (*id, (*pause).into())).collect(),
             replicas: self.members.iter().map(replica).collect(),
             segments: (0..).zip(&self.generations).map(segment).collect(),
             ..Default::default()

@@ -14,6 +14,7 @@ mod damage;
 mod failed;
 mod fault_events;
 mod gateway_events;
+mod groups;
 mod health;
 mod needless;
 mod outdated;
@@ -84,6 +85,7 @@ duties! {
     health: health::NodeHealth, every Check;
     ended: attachments::EndedAttachments, every Check;
     damage: damage::Damage, every Check;
+    groups: groups::Groups, every Check;
     steps: steps::Steps, every Check;
     needless: needless::NeedlessCopies, every Check;
     gateway_events: gateway_events::GatewayEvents, every Check;

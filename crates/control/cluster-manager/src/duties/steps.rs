@@ -94,7 +94,8 @@ fn commit_snapshot(
 ) -> Option<Command> {
     let taken = volume.snapshots.iter().find(|snapshot| {
         let mine = snapshot.state == SnapshotState::Taking && snapshot.epoch == Some(attachment.epoch);
-        mine && report.has_taken(snapshot.id) && !volume.is_mark(snapshot.id)
+        // N8: the members of a group become ready together.
+        mine && snapshot.group.is_none() && report.has_taken(snapshot.id) && !volume.is_mark(snapshot.id)
     })?;
     // The volume may have grown between the request and the moment of the snapshot.
     let size_bytes = report.size_of(taken.id).filter(|_| state.supports(Feature::SnapshotSizes));

@@ -15,7 +15,8 @@ use quoin_cluster::{
 use quoin_types::{Epoch, GatewayId, InstanceId, ReplicaId, VolumeId};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The most volumes that one gateway is the steward of. Fences and rollbacks exceed that, because clients wait for them.
+/// The most volumes that one gateway is the steward of. Fences and rollbacks exceed that, because clients wait for them,
+/// and so do groups of snapshots, or a large group would wait for itself.
 pub(super) const STEWARDED_MAX: usize = 4;
 /// How many of them may only be filled or trimmed. That can take hours, and must leave room for repairs.
 const BACKGROUND_MAX: usize = 2;
@@ -166,7 +167,7 @@ impl Stewards {
             }
             _ => return None,
         };
-        let is_urgent = fenced.is_some() || volume.rollback.is_some();
+        let is_urgent = fenced.is_some() || volume.rollback.is_some() || volume.is_in_unfinished_group();
         let is_eligible = |id: &GatewayId, free| {
             let has_room = if is_urgent { view.live.knows_publications(id) } else { free > 0 };
             has_room && may_have(view, volume, id)
@@ -191,7 +192,7 @@ impl Stewards {
                 || (has_work && !is_in_vain()))
     }
 
-    /// Replaces a steward that is cut off from the copies, or whose version cannot fence.
+    /// Replaces a steward that is cut off from the copies, or whose version is too old for the work.
     fn replace_unfit(
         &mut self,
         view: View<'_>,
@@ -205,7 +206,8 @@ impl Stewards {
         let pause = |tries: u32| live.patience() * (1 << tries.saturating_sub(1).min(DOUBLINGS_MAX));
         let before = self.replaced.get(&volume.id).copied();
         let is_due = is_fencing || before.is_none_or(|(tries, at)| live.now().since(at) >= pause(tries));
-        let is_too_old = is_fencing && !live.knows_publications(&steward.gateway);
+        let is_too_old = (is_fencing && !live.knows_publications(&steward.gateway))
+            || !may_have(view, volume, &steward.gateway);
         if !(is_too_old || (is_due && is_cut_off(view, volume, steward, report))) {
             return None;
         }
@@ -256,9 +258,10 @@ fn assign(volume: &Volume, (gateway, instance): (GatewayId, InstanceId)) -> Comm
     AssignSteward { volume: volume.id, gateway, instance, expected_epoch: volume.epoch, knows_sources }.into()
 }
 
-/// Rule F6.
+/// Rules F6 and N8.
 fn may_have(view: View<'_>, volume: &Volume, gateway: &GatewayId) -> bool {
-    !volume.needs_sources() || view.live.knows_sources(gateway)
+    (!volume.needs_sources() || view.live.knows_sources(gateway))
+        && (view.live.knows_groups(gateway) || !volume.is_in_unfinished_group())
 }
 
 fn can_be_stewarded(state: &State, volume: &Volume) -> bool {

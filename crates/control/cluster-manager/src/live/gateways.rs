@@ -29,6 +29,8 @@ pub(crate) struct GatewayReport {
     pub(crate) knows_publications: bool,
     /// Whether it is new enough for volumes with a source (rule F6).
     pub(crate) knows_sources: bool,
+    /// Whether it is new enough to pause for groups of snapshots.
+    pub(crate) knows_groups: bool,
     /// Whether it is new enough to probe storage nodes.
     pub(crate) probes: bool,
     pub(crate) attachments: BTreeMap<VolumeId, AttachmentReport>,
@@ -92,6 +94,7 @@ impl Live {
             left: heartbeat.leaving,
             knows_publications: heartbeat.knows_publications,
             knows_sources: heartbeat.knows_sources,
+            knows_groups: heartbeat.knows_groups,
             probes: heartbeat.probes,
             behind: attachments
                 .iter()
@@ -152,6 +155,26 @@ impl Live {
 
     pub(crate) fn knows_sources(&self, gateway: &GatewayId) -> bool {
         self.gateways.get(gateway).is_some_and(|report| report.knows_sources)
+    }
+
+    pub(crate) fn knows_groups(&self, gateway: &GatewayId) -> bool {
+        self.gateways.get(gateway).is_some_and(|report| report.knows_groups)
+    }
+
+    /// Why a volume cannot be in a group of snapshots, if its gateway, or every possible steward, is known to be too old.
+    pub(crate) fn why_too_old_for_groups(&self, volume: &Volume) -> Option<String> {
+        let mut online = self.online_gateways();
+        let (gateway, _) = match volume.serving() {
+            Some(own) => online.find(|(id, report)| **id == own.gateway && !report.knows_groups)?,
+            None if self.is_leader_new() || self.online_gateways().any(|(_, one)| one.knows_groups) => {
+                return None;
+            }
+            None => online.next()?,
+        };
+        let volume = &volume.name;
+        Some(format!(
+            "gateway {gateway} runs an older version, which cannot take volume {volume} into a group"
+        ))
     }
 
     pub(crate) fn gateway_presence(&self, gateway: &GatewayId) -> Presence {

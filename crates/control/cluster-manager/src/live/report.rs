@@ -44,6 +44,10 @@ pub(crate) struct AttachmentReport {
     /// Those taken in this attachment, and durable on a majority of every segment.
     /// Each with the volume's size at that moment, which older gateways do not report.
     snapshots: BTreeMap<SnapshotId, Option<u64>>,
+    /// For the snapshots of groups that were placed in this attachment (rule N8).
+    pub(crate) pauses: BTreeMap<SnapshotId, v1::Pause>,
+    /// Whether a snapshot should wait a little, because a replica is about to join (rule N3).
+    pub(crate) delays_snapshots: bool,
 }
 
 /// The state of a replica, as its gateway sees it.
@@ -208,6 +212,12 @@ impl From<&v1::AttachmentReport> for AttachmentReport {
             fill: message.fill.clone().map(Box::new),
             trimmed: message.trimmed,
             unchanged_since: (message.unchanged_since > 0).then_some(SnapshotId(message.unchanged_since)),
+            pauses: message
+                .pauses
+                .keys()
+                .map(|id| (SnapshotId(*id), message.get_pauses(*id).unwrap_or_default()))
+                .collect(),
+            delays_snapshots: message.delays_snapshots,
             detail: message.detail.clone(),
             usual,
             settled: message.settled.clone(),

@@ -50,6 +50,8 @@ macro_rules! requests {
                 delete_snapshot DeleteSnapshot(v1::DeleteSnapshotRequest) -> v1::DeleteSnapshotReply = snapshots::delete, Admin, Changes;
                 list_snapshots ListSnapshots(v1::ListSnapshotsRequest) -> v1::ListSnapshotsReply = snapshots::list, Viewer, Reads;
                 locate Locate(v1::LocateRequest) -> v1::Location = locate::locate, Viewer, Reads;
+                create_snapshot_group CreateSnapshotGroup(v1::CreateSnapshotGroupRequest) -> v1::CreateSnapshotGroupReply = groups::create, Admin, Grows;
+                delete_snapshots DeleteSnapshots(v1::DeleteSnapshotsRequest) -> v1::DeleteSnapshotReply = groups::delete, Admin, Changes;
 
                 list_gateways ListGateways(v1::ListGatewaysRequest) -> v1::ListGatewaysReply = gateway_admin::list, Viewer, Reads;
                 detach_volume DetachVolume(v1::DetachVolumeRequest) -> v1::Volume = gateway_admin::detach, Admin, Changes;

@@ -2,7 +2,9 @@
 
 use super::{Codec, CodecError};
 use crate::commands::{RequestId, SegmentAt};
-use crate::{Cause, ChangeStage, ClusterTime, Content, Format, Mode, Reason, ReplicaState, SnapshotState};
+use crate::{
+    Cause, ChangeStage, ClusterTime, Content, Format, GroupStage, Mode, Reason, ReplicaState, SnapshotState,
+};
 use quoin_api::v1;
 use quoin_types::{
     ClusterId, DirectoryId, DiskId, Durability, Epoch, GatewayId, Generation, HistoryId, InstanceId, NodeId,
@@ -86,6 +88,7 @@ macro_rules! enumeration {
 enumeration!(ChangeStage <=> ChangeStage { Filling, Joint }, None);
 enumeration!(Content <=> Content { Formatting, HandedOut; Unknown }, Some(Content::Unknown));
 enumeration!(Durability <=> Durability { Flush, WriteThrough }, Some(Durability::Flush));
+enumeration!(GroupStage <=> GroupStage { Waiting, Pausing, Released }, None);
 enumeration!(Mode <=> NodeMode { Open, Cordoned, Draining }, Some(Mode::Open));
 enumeration!(ReplicaState <=> ReplicaState { Creating, Ready, Dropping }, None);
 enumeration!(SnapshotState <=> SnapshotState { Taking, Ready }, None);

@@ -8,6 +8,7 @@ mod attachments;
 mod changes;
 mod clones;
 mod deletion;
+mod groups;
 mod health;
 mod iscsi;
 mod managers;
@@ -31,6 +32,7 @@ pub use attachments::*;
 pub use changes::*;
 pub use clones::*;
 pub use deletion::*;
+pub use groups::*;
 pub use health::*;
 pub use iscsi::*;
 pub use managers::*;
@@ -174,6 +176,13 @@ commands! {
     BeginSnapshot(_) = BeginSnapshot, V4;
     CommitSnapshot(command) = CommitSnapshot, command.needs();
     DeleteSnapshot(_) = DeleteSnapshot, V4;
+
+    BeginGroup(_) = BeginGroup, V6;
+    PlaceGroup(_) = PlaceGroup, V6;
+    ReleaseGroup(_) = ReleaseGroup, V6;
+    CommitGroup(_) = CommitGroup, V6;
+    FailGroup(_) = FailGroup, V6;
+    DeleteSnapshots(_) = DeleteSnapshots, V6;
     ---
     ModifyVolume = Modify, V5;
     DeleteUnused = DeleteUnused, V5;

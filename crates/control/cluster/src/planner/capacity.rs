@@ -47,10 +47,10 @@ pub fn snapshots_on(state: &State, node: NodeId) -> u64 {
     state.parts_on(node).map(|(id, part)| u64::from(part.needed) * snapshots(id)).sum()
 }
 
-/// How many snapshots all replicas on a node have together, once this volume has another one.
-pub fn snapshots_with_another(state: &State, node: NodeId, volume: &Volume) -> u64 {
-    let part = state.parts_on(node).find(|(id, _)| **id == volume.id);
-    snapshots_on(state, node) + part.map_or(0, |(_, part)| u64::from(part.needed))
+/// How many snapshots all replicas on a node have together, once each of these volumes has another one.
+pub fn snapshots_with_another(state: &State, node: NodeId, volumes: &[&Volume]) -> u64 {
+    let parts = state.parts_on(node).filter(|(id, _)| volumes.iter().any(|volume| volume.id == **id));
+    snapshots_on(state, node) + parts.map(|(_, part)| u64::from(part.needed)).sum::<u64>()
 }
 
 /// A place takes at most one copy. So if the k largest take one each, the others must hold the remaining copies.

@@ -147,6 +147,11 @@ fn snapshots(
             source: described.and_then(lineage::later_source),
             ..Snapshot::default()
         });
+        // N8: a member of a group that was not ready may not fit the others, so it must not look like one of them.
+        let stored = match known.is_some_and(|known| known.group.is_some() && known.state != ready) {
+            true => Snapshot { name: format!("recovered-{id}"), group: None, ..stored },
+            false => stored,
+        };
         let (id, epoch) = (SnapshotId(*id), stored.epoch.or(Some(volume.epoch)));
         let mut snapshot = Snapshot { id, state: SnapshotState::Ready, epoch, size_bytes, ..stored };
         let is_there = found_bytes > 0 && size_bytes <= found_bytes;

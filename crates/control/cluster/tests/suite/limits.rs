@@ -110,7 +110,7 @@ fn a_snapshot_counts_once_for_each_replica() {
     settle(&mut state);
     apply(&mut state, &Command::BeginSnapshot(BeginSnapshot { volume: "a".into(), name: "first".into() }))
         .unwrap();
-    let with_another = |name| snapshots_with_another(&state, NodeId(1), state.volume_named(name).unwrap());
+    let with_another = |name| snapshots_with_another(&state, NodeId(1), &[state.volume_named(name).unwrap()]);
     assert_eq!(["a", "b"].map(with_another), [10, 7]);
 }
 

@@ -263,6 +263,24 @@ fn a_snapshot_that_some_copies_have_deleted_does_not_come_back() {
     assert_eq!([kept(false, 0), kept(false, 1), kept(true, 0), kept(true, 1)], [0, 0, 0, 1]);
 }
 
+/// N8: a member of a group that was not ready may not fit the others.
+#[test]
+fn a_snapshot_stays_in_its_group_only_if_that_was_ready() {
+    let kept = |state: v1::SnapshotState| {
+        let mut disks = disks(3, 3);
+        disks.iter_mut().for_each(|disk| disk.replicas[0].snapshots = vec![4]);
+        let group =
+            v1::SnapshotGroup { id: 2, members: 2, stage: v1::GroupStage::Released.into(), attempts: 1 };
+        let (name, state, group) = ("monday".to_owned(), state.into(), Some(group));
+        let listed = v1::Snapshot { id: 4, name, state, group, size_bytes: SEGMENT, ..Default::default() };
+        newest(&mut disks[0]).volumes[0].snapshots.push(listed);
+        let snapshot = recovered(&disks, 1).volume_named("db").unwrap().snapshots[0].clone();
+        (snapshot.name, snapshot.group.map(|group| group.id.0))
+    };
+    assert_eq!(kept(v1::SnapshotState::Ready), ("monday".to_owned(), Some(2)));
+    assert_eq!(kept(v1::SnapshotState::Taking), ("recovered-4".to_owned(), None));
+}
+
 fn recovered(disks: &[Inventory], history: u8) -> State {
     let mut state = rebuild(disks, 0).unwrap().state;
     state.recover(

@@ -350,7 +350,7 @@ fn a_command_with_an_unknown_field_is_refused() {
     let command = Command::SetOvercommit(SetOvercommit { percent: None });
     let mut bytes = Proposal { request: RequestId([1; 16]), unix_ms: 1, command }.encode();
     assert!(Proposal::decode(&bytes).is_ok());
-    // Field 100, with the value 1.
-    bytes.extend([0xA0, 0x06, 1]);
+    // Field 2047, with the value 1.
+    bytes.extend([0xF8, 0x7F, 1]);
     assert!(Proposal::decode(&bytes).unwrap_err().to_string().contains("later version"));
 }

@@ -3,10 +3,11 @@
 
 use super::{Clients, Control};
 use crate::convert;
-use crate::core::{Core, SegmentStatus, SizedSnapshot, VolumeReport};
+use crate::core::{Core, Pause, SegmentStatus, SizedSnapshot, VolumeReport};
 use quoin_api::v1;
 use quoin_replication::writer::VoterHealth;
-use quoin_types::{Epoch, Moment, VolumeId};
+use quoin_types::{Epoch, Moment, SnapshotId, VolumeId};
+use std::collections::BTreeMap;
 use std::mem::{Discriminant, discriminant};
 use std::time::Duration;
 
@@ -21,6 +22,8 @@ pub(super) struct Heartbeats {
     sent: Vec<Outline>,
     sent_at: Option<Moment>,
     next_check: Moment,
+    /// Whether a view with a group of snapshots has come since the last check.
+    pub(super) is_urgent: bool,
     name: NameClaim,
     /// Whether all managers understand packed reports.
     may_pack: bool,
@@ -47,6 +50,7 @@ struct Outline {
     clients: Clients,
     segments: Vec<SegmentStatus>,
     snapshots: Vec<SizedSnapshot>,
+    pauses: BTreeMap<SnapshotId, Pause>,
     replicas: Vec<(Discriminant<VoterHealth>, bool)>,
 }
 
@@ -55,7 +59,18 @@ impl Outline {
         let VolumeReport { volume, epoch, available, exclusive, lossy, .. } = *report;
         let (segments, snapshots) = (report.segments.clone(), report.snapshots.clone());
         let replicas = report.replicas.iter().map(|one| (discriminant(&one.health), one.shaken)).collect();
-        Self { volume, epoch, available, exclusive, lossy, clients, segments, snapshots, replicas }
+        Self {
+            volume,
+            epoch,
+            available,
+            exclusive,
+            lossy,
+            clients,
+            segments,
+            snapshots,
+            pauses: report.pauses.clone(),
+            replicas,
+        }
     }
 }
 
@@ -69,6 +84,12 @@ impl Control {
         }
     }
 
+    /// Whether to call [`Control::heartbeat`] at once, even if the core is busy, because clients of other gateways may be
+    /// waiting for the news (rule N8). Ask after each view.
+    pub fn has_urgent_news(&self) -> bool {
+        self.heartbeats.is_urgent
+    }
+
     /// The heartbeat to send, if one is due or something has changed. `reports` are the core's. Pass the reply to
     /// [`Control::on_heartbeat_reply`].
     pub fn heartbeat(
@@ -79,6 +100,7 @@ impl Control {
         now: Moment,
     ) -> Option<v1::GatewayHeartbeatRequest> {
         let (interval, state) = (self.profile.heartbeat_interval, &mut self.heartbeats);
+        state.is_urgent = false;
         state.next_check = (now + CHECK_EVERY).min(now.next_multiple(interval));
         let outlines: Vec<_> = reports.iter().map(|one| Outline::new(one, clients_of(one.volume))).collect();
         if state.sent_at.is_some_and(|at| now < at.next_multiple(interval)) && outlines == state.sent {
@@ -124,6 +146,7 @@ impl Control {
             version: profile.version.clone(),
             machine: profile.machine.clone(),
             knows_publications: true,
+            knows_groups: true,
             ..Default::default()
         }
     }

@@ -89,7 +89,9 @@ impl Control {
         if self.naming.is_none() {
             self.naming.clone_from(&view.naming);
         }
-        core.on_view(&convert::view(view), now);
+        let converted = convert::view(view);
+        self.heartbeats.is_urgent |= converted.volumes.iter().any(|volume| !volume.grouped.is_empty());
+        core.on_view(&converted, now);
         convert::hand_overs(view)
             .filter(|(id, epoch)| self.attached(*id).is_some_and(|own| own.epoch == *epoch))
             .map(|(id, _)| id)

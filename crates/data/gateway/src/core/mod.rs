@@ -7,6 +7,7 @@
 
 mod exports;
 mod links;
+mod pauses;
 mod pieces;
 mod reply;
 mod report;
@@ -16,6 +17,7 @@ mod view;
 mod volume;
 
 pub use links::{CONNECT_MAX, NodeKind, RETRY_MAX, RETRY_MIN};
+pub use pauses::{GroupOrder, Pause};
 pub use quoin_replication::reader::{Located, Location, SizedSnapshot, SnapshotRef};
 pub use reply::{ANSWER_BYTES_MIN, ClientOperation, Reply, StatusExtent, Ticket};
 pub use report::{ReplicaStatus, SegmentStatus, VolumeReport};

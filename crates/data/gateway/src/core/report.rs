@@ -1,8 +1,9 @@
 //! Reports on volumes, for the cluster managers and `quoin status`.
 
-use super::SizedSnapshot;
+use super::{Pause, SizedSnapshot};
 use quoin_replication::writer::{Statistics, VoterHealth};
-use quoin_types::{Epoch, Generation, ReplicaId, VolumeId};
+use quoin_types::{Epoch, Generation, ReplicaId, SnapshotId, VolumeId};
+use std::collections::BTreeMap;
 
 /// The state of an attached volume.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -26,6 +27,10 @@ pub struct VolumeReport {
     pub snapshots: Vec<SizedSnapshot>,
     /// A snapshot of this attachment after which nothing was written.
     pub unchanged_since: Option<quoin_types::SnapshotId>,
+    /// For the snapshots of groups that were placed in this attachment (rule N8).
+    pub pauses: BTreeMap<SnapshotId, Pause>,
+    /// Whether a snapshot should wait a little, because a replica is about to join (rule N3).
+    pub delays_snapshots: bool,
     /// Its replicas.
     pub replicas: Vec<ReplicaStatus>,
     /// How many bytes of writes are kept in memory until they are durable on a majority, in all segments (rule W2).

@@ -1,6 +1,7 @@
 //! The snapshots of one attached volume. Each is placed in all segments at the same moment (rules N1, N2).
 
 use super::links::LinkTable;
+use super::pauses::Pauses;
 use quoin_replication::reader::SizedSnapshot;
 use quoin_replication::writer::Segment;
 use quoin_types::{Moment, Seq, SnapshotId};
@@ -20,6 +21,8 @@ pub(super) struct Snapshots {
     /// The first of the snapshots that were placed last with no write between them, the volume's size at that time, and
     /// each segment's next seq after the last of them.
     latest_alike: Option<(SizedSnapshot, Vec<Seq>)>,
+    /// The pauses after those that belong to groups.
+    pub(super) pauses: Pauses,
 }
 
 impl Snapshots {
@@ -47,7 +50,9 @@ impl Snapshots {
         if self.due.is_empty() || !segments.iter().all(Segment::can_place_snapshot) {
             return false;
         }
-        if segments.iter().any(|segment| segment.delays_snapshot(now.since(since))) {
+        // N8: the other members of a group are paused, so the leader has done the waiting before.
+        let may_wait = !self.due.iter().any(|id| self.pauses.is_ordered(*id));
+        if may_wait && segments.iter().any(|segment| segment.delays_snapshot(now.since(since))) {
             self.delayed_since = Some(since);
             return false;
         }
@@ -59,6 +64,7 @@ impl Snapshots {
             self.latest_alike = Some((SizedSnapshot { id: first, size_bytes }, next));
             self.placed.insert(id, (size_bytes, seqs));
             self.placed_to = id;
+            self.pauses.begin(id, now);
         }
         true
     }

@@ -1,7 +1,8 @@
 //! The cluster managers' view of this gateway's volumes, and its effects.
 
-use super::{Attachment, Core, VolumeSpec};
+use super::{Attachment, Core, GroupOrder, VolumeSpec};
 use quoin_types::{Epoch, InstanceId, Moment, NodeId, Purpose, SnapshotId, VolumeId};
+use std::collections::BTreeMap;
 
 /// The volumes that the cluster manager has given to this gateway.
 #[derive(Clone, Default, Debug)]
@@ -29,6 +30,8 @@ pub struct ViewedVolume {
     pub lossy: bool,
     /// The snapshots to take in this attachment.
     pub taking: Vec<SnapshotId>,
+    /// Those of them that belong to groups (rule N8).
+    pub grouped: BTreeMap<SnapshotId, GroupOrder>,
 }
 
 impl Core {
@@ -50,7 +53,7 @@ impl Core {
                         self.loss_is_recorded(id);
                     }
                     self.update(&shown.spec, now);
-                    self.place_snapshots(id, &shown.taking, now);
+                    self.take_snapshots(shown, now);
                 }
                 _ => self.detach(id, now),
             }
@@ -71,9 +74,18 @@ impl Core {
                     revision: view.revision,
                 };
                 self.attach(shown.spec.clone(), attachment, now);
-                self.place_snapshots(id, &shown.taking, now);
+                self.take_snapshots(shown, now);
             }
         }
+    }
+
+    fn take_snapshots(&mut self, shown: &ViewedVolume, now: Moment) {
+        if let Some(volume) = self.volumes.get_mut(&shown.spec.id) {
+            volume.order_pauses(&shown.grouped);
+            // Ticks end a pause that takes too long.
+            self.busy |= !shown.grouped.is_empty();
+        }
+        self.place_snapshots(shown.spec.id, &shown.taking, now);
     }
 
     fn loss_is_recorded(&mut self, id: VolumeId) {

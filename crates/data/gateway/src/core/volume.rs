@@ -9,6 +9,7 @@ use long::{LongRequests, Sweep};
 use partial::{Edit, PartialChange};
 
 use super::links::LinkTable;
+use super::pauses::GroupOrder;
 use super::pieces::{Piece, cut};
 use super::reply::{ClientOperation, Reply, StatusExtent, Ticket};
 use super::report::{ReplicaStatus, SegmentStatus, VolumeReport};
@@ -29,8 +30,9 @@ use quoin_types::{
     SnapshotId, VolumeId,
 };
 use quoin_wire::{DiskFault, LeaseHolder, Message, Release};
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
+use std::time::Duration;
 
 /// A volume, as the cluster managers describe it.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -228,7 +230,9 @@ impl Volume {
     }
 
     pub(super) fn is_busy(&self) -> bool {
-        !self.requests.is_empty() || self.active.iter().any(|index| self.segments[*index].is_busy())
+        !self.requests.is_empty()
+            || self.snapshots.pauses.is_waiting()
+            || self.active.iter().any(|index| self.segments[*index].is_busy())
     }
 
     pub(super) fn is_whole(&self) -> bool {
@@ -407,10 +411,24 @@ impl Volume {
         self.snapshots.want(taking);
     }
 
+    /// Sets what the cluster managers want for the snapshots that belong to groups. [`Volume::advance`] does that.
+    pub(super) fn order_pauses(&mut self, orders: &BTreeMap<SnapshotId, GroupOrder>) {
+        self.snapshots.pauses.order(orders);
+    }
+
+    /// N8: clients wait for a group no longer than for a storage node that does not answer.
+    fn apply_pauses(&mut self, now: Moment, links: &mut LinkTable) {
+        if self.snapshots.pauses.apply(&mut self.segments, self.timing.unanswered_max, now, links) {
+            self.mark_all_dirty();
+        }
+    }
+
     /// Places snapshots if possible, and processes completions until there are no more.
     pub(super) fn advance(&mut self, now: Moment, links: &mut LinkTable) {
         self.allow_serving(now, links);
+        self.apply_pauses(now, links);
         if self.snapshots.place(&mut self.segments, self.spec.size_bytes, now, links) {
+            self.apply_pauses(now, links);
             self.mark_all_dirty();
         }
         self.continue_long(now, links);
@@ -819,6 +837,8 @@ impl Volume {
             segments: segments.collect(),
             snapshots: self.snapshots.durable(&self.segments),
             unchanged_since: self.snapshots.unchanged_since(&self.segments, self.spec.size_bytes),
+            pauses: self.snapshots.pauses.report(),
+            delays_snapshots: self.segments.iter().any(|segment| segment.delays_snapshot(Duration::ZERO)),
             replicas,
             retained_bytes: self.segments.iter().map(Segment::retained_bytes).sum(),
             statistics,

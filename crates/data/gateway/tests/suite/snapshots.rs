@@ -1,8 +1,8 @@
 //! Snapshots of a volume with several segments: when they count as durable (rule N2). The test plays the storage nodes.
 
 use quoin_gateway::core::{
-    Attachment, ClientOperation, Core, NodeKind, Output, Reply, SizedSnapshot, StatusExtent, Ticket, View,
-    ViewedVolume, VolumeSpec,
+    Attachment, ClientOperation, Core, GroupOrder, NodeKind, Output, Pause, Reply, SizedSnapshot,
+    StatusExtent, Ticket, View, ViewedVolume, VolumeSpec,
 };
 use quoin_replication::Timing;
 use quoin_replication::writer::{Failure, VoterConfig, VoterHealth};
@@ -220,6 +220,7 @@ fn a_snapshot_that_was_asked_for_before_the_attachment_began_is_taken() {
         purpose: Purpose::Clients,
         lossy: false,
         taking: vec![SnapshotId(7)],
+        grouped: Default::default(),
     };
     core.on_view(&View { revision: 1, volumes: vec![shown], nodes: Vec::new() }, NOW);
     let gateway = Gateway::attach(core, spec(false));
@@ -314,4 +315,67 @@ fn a_disk_fault_is_reported_through_new_sessions_until_the_node_takes_it_back() 
     assert_eq!(unusual, [(replica(0, 3).0, "its disk hangs on writes")]);
     say(&mut gateway, None);
     assert_eq!(gateway.core.reports()[0].replicas[2].health, VoterHealth::InSync);
+}
+
+const MEMBER: SnapshotId = SnapshotId(7);
+
+impl Gateway {
+    /// Shows a view with a member of a group, or without any.
+    fn order(&mut self, order: Option<GroupOrder>, now: Moment) {
+        let shown = ViewedVolume {
+            spec: spec(false),
+            epoch: EPOCH,
+            instance: INSTANCE,
+            purpose: Purpose::Clients,
+            lossy: false,
+            taking: order.iter().map(|_| MEMBER).collect(),
+            grouped: order.into_iter().map(|order| (MEMBER, order)).collect(),
+        };
+        self.core.on_view(&View { revision: 1, volumes: vec![shown], nodes: Vec::new() }, now);
+        self.settle();
+    }
+
+    /// Places the member, and then trims a block in each segment.
+    fn paused() -> Self {
+        let mut gateway = Self::new();
+        gateway.order(Some(GroupOrder::Pause), NOW);
+        let trim = ClientOperation::Trim { offset: SEGMENT_BYTES - 4096, length: 8192, durable: false };
+        gateway.core.submit(VOLUME, Ticket(1), trim, NOW);
+        gateway.core.tick(NOW + Duration::from_millis(999));
+        gateway.settle();
+        assert_eq!((gateway.placed.len(), gateway.progress()), (6, (Some(Pause::Waiting(NOW)), 0)));
+        gateway
+    }
+
+    /// The pause, and how many pieces of the trim have been sent.
+    fn progress(&self) -> (Option<Pause>, usize) {
+        (self.core.reports()[0].pauses.get(&MEMBER).copied(), self.zeroed.len())
+    }
+}
+
+#[test]
+fn writes_wait_for_the_release_of_a_group() {
+    let mut gateway = Gateway::paused();
+    // The second is the view of a manager that lags.
+    for order in [GroupOrder::Release, GroupOrder::Pause] {
+        gateway.order(Some(order), NOW + Duration::from_millis(999));
+        assert_eq!(gateway.progress(), (Some(Pause::Waited), 2));
+    }
+}
+
+#[test]
+fn a_pause_that_ended_early_never_counts_as_waited() {
+    let later = NOW + Duration::from_secs(1);
+    let (mut expired, mut cancelled) = (Gateway::paused(), Gateway::paused());
+    expired.core.tick(later);
+    expired.settle();
+    cancelled.order(None, NOW + Duration::from_millis(999));
+    for mut gateway in [expired, cancelled] {
+        assert_eq!(gateway.progress(), (Some(Pause::GaveUp), 2));
+        gateway.order(Some(GroupOrder::Release), later);
+        assert_eq!(gateway.progress(), (Some(Pause::GaveUp), 2));
+    }
+    let mut late = Gateway::new();
+    late.order(Some(GroupOrder::Release), NOW);
+    assert_eq!(late.progress(), (None, 0));
 }

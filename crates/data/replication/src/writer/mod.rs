@@ -235,6 +235,8 @@ pub struct Segment {
     reads_to_commit: Vec<(Seq, Completion)>,
     completions: Vec<Completion>,
     serving_allowed: bool,
+    /// N8: whether writes wait for the other members of a group of snapshots.
+    are_writes_paused: bool,
     /// R2: from then on, no other gateway can have leases.
     serve_from: Moment,
     lossy: bool,
@@ -285,6 +287,7 @@ impl Segment {
             reads_to_commit: Vec::new(),
             completions: Vec::new(),
             serving_allowed: false,
+            are_writes_paused: false,
             serve_from: now,
             lossy: false,
             loss_recorded,

@@ -1,4 +1,4 @@
-//! Snapshots, which are records in the stream of writes (rules N1–N3).
+//! Snapshots, which are records in the stream of writes (rules N1–N3, N8).
 
 use super::{Links, Operation, Phase, Segment, Voter};
 use quoin_types::{Moment, Seq, SnapshotId};
@@ -49,6 +49,17 @@ impl Segment {
     /// The seq that the next write or snapshot gets.
     pub fn next_seq(&self) -> Seq {
         self.log.next()
+    }
+
+    /// N8: gives no write a seq until [`Segment::resume_writes`]. Those that have one complete, and reads continue.
+    pub fn pause_writes(&mut self) {
+        self.are_writes_paused = true;
+    }
+
+    /// Starts the writes that have waited since [`Segment::pause_writes`].
+    pub fn resume_writes(&mut self, now: Moment, links: &mut dyn Links) {
+        self.are_writes_paused = false;
+        self.start_waiting(now, links);
     }
 
     /// Whether everything up to this seq is durable on a majority.

@@ -91,8 +91,9 @@ impl Segment {
         }
     }
 
-    /// W5: decides about space before an operation gets a seq. `Later` may also mean that there are too few live voters
-    /// or too much in memory, or that a voter must first be asked whether the operation needs space at all.
+    /// W5: decides about space before an operation gets a seq. `Later` may also mean that writes are paused, that there
+    /// are too few live voters or too much in memory, or that a voter must first be asked whether the operation needs space
+    /// at all.
     fn room_for(&mut self, operation: &Operation, now: Moment, links: &mut dyn Links) -> Credit {
         match self.credit_for(operation, links) {
             Credit::Full if !self.knows_room_for(operation, now, links) => Credit::Later,
@@ -101,6 +102,10 @@ impl Segment {
     }
 
     fn credit_for(&self, operation: &Operation, links: &dyn Links) -> Credit {
+        // N8: every write passes here just before it gets its seq, including those that have waited already.
+        if self.are_writes_paused {
+            return Credit::Later;
+        }
         if !self.is_majority(Voter::is_live) || self.log.bytes() > self.config.retained_bytes_max {
             return Credit::Later;
         }

@@ -1,5 +1,6 @@
 //! `quoin snapshot create`.
 
+use super::group::{self, Names};
 use crate::client::{Client, Cluster};
 use crate::command::volume::lookup;
 use crate::command::wait::wait_until;
@@ -12,10 +13,8 @@ use tokio::time::Instant;
 
 #[derive(Debug, Args)]
 pub(crate) struct CreateArgs {
-    /// The volume's name
-    volume: String,
-    /// The snapshot's name, unique within the volume
-    name: String,
+    #[command(flatten)]
+    names: Names,
     /// How long to wait until a majority of the copies has it
     #[arg(long, value_name = "DURATION", default_value = "30s", conflicts_with = "no_wait")]
     wait: Period,
@@ -25,22 +24,25 @@ pub(crate) struct CreateArgs {
 }
 
 pub(crate) async fn run(client: &Client, args: CreateArgs) -> Result<Report, Failure> {
+    let (volumes, name) = args.names.split();
+    let [volume] = volumes.as_slice() else {
+        return group::create(client, volumes, name, (!args.no_wait).then_some(args.wait.0)).await;
+    };
     let start = Instant::now();
-    let request =
-        CreateSnapshotRequest { volume: args.volume.clone(), name: args.name.clone(), no_wait: args.no_wait };
-    let mut snapshot = lookup::ask_about(client, &args.volume, Cluster::create_snapshot, request).await?;
+    let request = CreateSnapshotRequest { volume: volume.clone(), name: name.clone(), no_wait: args.no_wait };
+    let mut snapshot = lookup::ask_about(client, volume, Cluster::create_snapshot, request).await?;
     if !args.no_wait && snapshot.state() != SnapshotState::Ready {
         let started = snapshot;
-        snapshot = wait_until(async || match refresh(client, &args.volume, &started).await? {
+        snapshot = wait_until(async || match refresh(client, volume, &started).await? {
             snapshot if snapshot.state() == SnapshotState::Ready => Ok(Some(snapshot)),
-            _ if start.elapsed() >= args.wait.0 => Err(still_taking(&args)),
+            _ if start.elapsed() >= args.wait.0 => Err(still_taking(volume, &name)),
             _ => Ok(None),
         })
         .await?;
     }
     let verb = if args.no_wait { "taking" } else { "took" };
-    let text = format!("{verb} snapshot {} of {}\n", snapshot.name, args.volume);
-    Ok(Report::new(text, json::Snapshot::of(&args.volume, &snapshot)))
+    let text = format!("{verb} snapshot {} of {volume}\n", snapshot.name);
+    Ok(Report::new(text, json::Snapshot::of(volume, &snapshot)))
 }
 
 async fn refresh(client: &Client, volume: &str, started: &Snapshot) -> Result<Snapshot, Failure> {
@@ -54,8 +56,8 @@ async fn refresh(client: &Client, volume: &str, started: &Snapshot) -> Result<Sn
     })
 }
 
-fn still_taking(args: &CreateArgs) -> Failure {
-    Failure::unavailable(format!("snapshot {} of {} is not ready yet", args.name, args.volume)).hint(
+fn still_taking(volume: &str, name: &str) -> Failure {
+    Failure::unavailable(format!("snapshot {name} of {volume} is not ready yet")).hint(
         "it will become ready when a gateway is online and a majority of the copies answers: see `quoin status`",
     )
 }

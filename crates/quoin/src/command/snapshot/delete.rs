@@ -1,5 +1,6 @@
 //! `quoin snapshot delete`.
 
+use super::group::{self, Names};
 use crate::client::{Client, Cluster};
 use crate::command::volume::lookup;
 use crate::failure::Failure;
@@ -9,16 +10,28 @@ use quoin_api::v1::DeleteSnapshotRequest;
 
 #[derive(Debug, Args)]
 pub(crate) struct DeleteArgs {
-    /// The volume's name
-    volume: String,
-    /// The snapshot's name
-    name: String,
+    #[command(flatten)]
+    names: Names,
+    /// Also delete the snapshots of other volumes that were taken together with it
+    #[arg(long)]
+    group: bool,
 }
 
 pub(crate) async fn run(client: &Client, args: DeleteArgs) -> Result<Report, Failure> {
-    let request = DeleteSnapshotRequest { volume: args.volume.clone(), name: args.name.clone() };
-    lookup::ask_about(client, &args.volume, Cluster::delete_snapshot, request).await?;
-    let text = format!("deleted snapshot {} of {}\n", args.name, args.volume)
-        + &super::hold::still_needed(client, &args.volume, &args.name).await;
-    Ok(Report::new(text, serde_json::json!({ "volume": args.volume, "deleted": args.name })))
+    let (mut volumes, name) = args.names.split();
+    if args.group {
+        for volume in std::mem::take(&mut volumes) {
+            if !volumes.contains(&volume) {
+                volumes.extend(group::volumes_with(client, &volume, &name).await?);
+            }
+        }
+    }
+    let ([volume], false) = (volumes.as_slice(), args.group) else {
+        return group::delete(client, volumes, name).await;
+    };
+    let request = DeleteSnapshotRequest { volume: volume.clone(), name: name.clone() };
+    lookup::ask_about(client, volume, Cluster::delete_snapshot, request).await?;
+    let text = format!("deleted snapshot {name} of {volume}\n")
+        + &super::hold::still_needed(client, volume, &name).await;
+    Ok(Report::new(text, serde_json::json!({ "volume": volume, "deleted": name })))
 }

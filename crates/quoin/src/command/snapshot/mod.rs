@@ -2,6 +2,7 @@
 
 mod create;
 mod delete;
+mod group;
 mod hold;
 mod list;
 
@@ -12,11 +13,13 @@ use clap::Subcommand;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Take a snapshot of a volume, even while it is in use
+    /// Take a snapshot of a volume, or of several at one instant, even while they are in use
+    #[command(override_usage = "quoin snapshot create [OPTIONS] <VOLUME>... <NAME>")]
     Create(create::CreateArgs),
     /// List the snapshots of one volume, or of all
     List(list::ListArgs),
-    /// Delete a snapshot
+    /// Delete a snapshot, or those with one name of several volumes
+    #[command(override_usage = "quoin snapshot delete [OPTIONS] <VOLUME>... <NAME>")]
     Delete(delete::DeleteArgs),
     /// Keep a snapshot until the hold is released, even if it is deleted meanwhile
     Hold(hold::HoldArgs),

@@ -95,6 +95,13 @@ pub(crate) struct Snapshot {
     hidden: bool,
     holds: Vec<String>,
     policy: Option<String>,
+    group: Option<Group>,
+}
+
+#[derive(Serialize)]
+struct Group {
+    id: u64,
+    volumes: u32,
 }
 
 impl Snapshot {
@@ -111,6 +118,7 @@ impl Snapshot {
             hidden: snapshot.hidden,
             holds: snapshot.holds.clone(),
             policy: Some(snapshot.policy.clone()).filter(|policy| !policy.is_empty()),
+            group: snapshot.group.map(|group| Group { id: group.id, volumes: group.members }),
         }
     }
 }

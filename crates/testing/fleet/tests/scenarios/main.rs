@@ -8,6 +8,7 @@ mod deletion;
 mod events;
 mod gateway_events;
 mod gateways;
+mod groups;
 mod iscsi;
 mod lineage;
 mod listing;

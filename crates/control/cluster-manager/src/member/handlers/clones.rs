@@ -62,7 +62,7 @@ pub(crate) fn create(request: &v1::CloneVolumeRequest, cx: &mut Context<'_>) -> 
                 create.size_bytes,
             )?;
             create.check(cx.state).map_err(|refusal| explain(refusal, cx))?;
-            check_memory(volume, cx)?;
+            check_memory(&[volume], cx)?;
             if !has_gateway(volume, cx)? {
                 return Ok(Step::Wait(Until::Decidable));
             }

@@ -158,6 +158,10 @@ pub(crate) fn heartbeat(
             }
             cx.duties.probes.record(&gateway, &request.probed, cx.live.now());
             cx.live.record_gateway_report(instance_id(&request.instance)?, request);
+            // N8: clients wait for the leader's next step.
+            let paused = request.attachments.iter().filter(|report| !report.pauses.is_empty());
+            let mut paused = paused.filter_map(|report| cx.state.volumes().get(&VolumeId(report.volume)));
+            cx.hurry = paused.any(Volume::is_in_unfinished_group);
         }
         Trigger::Applied(result) => drop(result?),
         Trigger::Current | Trigger::Recheck(_) => {}

@@ -5,6 +5,7 @@ pub(super) mod clones;
 pub(super) mod filesystems;
 pub(super) mod gateway_admin;
 pub(super) mod gateways;
+pub(super) mod groups;
 pub(super) mod iscsi;
 pub(super) mod locate;
 pub(super) mod lookup;

@@ -38,7 +38,7 @@ fn plan(request: &v1::RollBackRequest, cx: &Context<'_>) -> Next<v1::RollBackRep
 
     let (sizes, mut needs, mut volumes) = (cx.live.copy_sizes(), BTreeMap::new(), Vec::new());
     for (volume, to) in &found {
-        check_memory(volume, cx)?;
+        check_memory(&[volume], cx)?;
         let growth = rollback_growth(cx.state, &sizes, volume, to);
         growth.on.into_iter().for_each(|(node, bytes)| *needs.entry(node).or_default() += bytes);
         let (to, undoable) = (Some(to.to_message()), !volume.is_rolling_back());

@@ -9,6 +9,7 @@ use quoin_cluster::commands::{BeginSnapshot, DeleteSnapshot, HoldSnapshot};
 use quoin_cluster::planner::capacity::snapshots_with_another;
 use quoin_cluster::{Feature, Outcome, Refusal, RefusalKind, SnapshotState, Volume};
 use quoin_types::SnapshotId;
+use std::collections::BTreeSet;
 
 /// Answered when the snapshot is ready. If the caller does not want to wait or time runs out, the answer says how far
 /// it is.
@@ -19,7 +20,7 @@ pub(crate) fn create(request: &v1::CreateSnapshotRequest, cx: &Context<'_>) -> N
         Trigger::Arrived | Trigger::Current | Trigger::Recheck(_) => {
             let volume = cx.state.volume_named(&request.volume);
             if let Some(volume) = volume.filter(|volume| volume.snapshot_named(&request.name).is_none()) {
-                check_memory(volume, cx)?;
+                check_memory(&[volume], cx)?;
             }
             let (volume, name) = (request.volume.clone(), request.name.clone());
             return Ok(Step::propose(BeginSnapshot { volume, name }));
@@ -35,10 +36,11 @@ pub(crate) fn create(request: &v1::CreateSnapshotRequest, cx: &Context<'_>) -> N
 }
 
 /// Every snapshot takes memory for each copy of each segment, even if nothing is written afterwards.
-pub(super) fn check_memory(volume: &Volume, cx: &Context<'_>) -> Result<(), Refused> {
-    for node in cx.state.outline(volume).nodes.iter().filter_map(|node| cx.state.nodes().get(node)) {
+pub(super) fn check_memory(volumes: &[&Volume], cx: &Context<'_>) -> Result<(), Refused> {
+    let nodes: BTreeSet<_> = volumes.iter().flat_map(|volume| &cx.state.outline(volume).nodes).collect();
+    for node in nodes.into_iter().filter_map(|node| cx.state.nodes().get(node)) {
         if let Some(limit) = cx.live.node_report(node).and_then(|report| report.replica_limit.as_ref())
-            && snapshots_with_another(cx.state, node.id, volume) > limit.snapshots_max
+            && snapshots_with_another(cx.state, node.id, volumes) > limit.snapshots_max
         {
             return Err(Refused {
                 kind: RefusalKind::Exhausted,
@@ -83,7 +85,7 @@ pub(crate) fn list(request: &v1::ListSnapshotsRequest, cx: &Context<'_>) -> Next
     cx.read(|view| Ok(lists::snapshots(view.state, request)))
 }
 
-fn snapshot_of(outcome: Outcome) -> Result<SnapshotId, Refused> {
+pub(super) fn snapshot_of(outcome: Outcome) -> Result<SnapshotId, Refused> {
     match outcome {
         Outcome::Snapshot(id) => Ok(id),
         _ => Err(other_request()),

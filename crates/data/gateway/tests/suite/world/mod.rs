@@ -446,6 +446,7 @@ impl World {
             purpose: Purpose::Clients,
             lossy: true,
             taking: Vec::new(),
+            grouped: Default::default(),
         };
         let view = ManagersView { revision: self.epoch, volumes: vec![shown], nodes: Vec::new() };
         self.core.on_view(&view, self.now);
