@@ -22,6 +22,8 @@ pub(crate) const SEEDS: &[(&str, &str)] = &[
     ("snapshots", "50"),
     ("readers", "50"),
     ("rotten-readers", "20"),
+    ("groups", "40"),
+    ("regroups", "10"),
     ("backups", "30"),
     ("stewards", "30"),
     ("rebuilds", "30"),

@@ -61,6 +61,8 @@ pub(crate) enum Kind {
     Snapshot,
     /// A client reads a snapshot for a while, at any gateway.
     ReadSnapshot,
+    /// A group of snapshots of several volumes is taken or deleted.
+    Group,
     /// A volume grows.
     Resize,
     /// A bit flips on a disk.
@@ -273,6 +275,7 @@ impl World {
             Kind::Reconfigure => self.reconfigure(volume),
             Kind::Snapshot => self.snapshot(volume),
             Kind::ReadSnapshot => self.read_snapshot(volume, gateway),
+            Kind::Group => self.group(volume, gateway),
             Kind::Resize => self.resize(volume),
             Kind::Rot => self.rot(volume),
             Kind::RotTail => self.rot_tail(node, time),

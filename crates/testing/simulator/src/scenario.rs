@@ -85,7 +85,7 @@ const ROTTEN: [(Kind, u64); 7] = [
 ];
 
 /// Scenarios with one family of faults each.
-const FAMILIES: [(&str, &[Kind]); 29] = [
+const FAMILIES: [(&str, &[Kind]); 30] = [
     ("calm", &[]),
     (SLOW, &[]),
     (
@@ -283,6 +283,10 @@ const FAMILIES: [(&str, &[Kind]); 29] = [
             Kind::Resize,
         ],
     ),
+    (
+        "regroups",
+        &[Kind::Group, Kind::Group, Kind::Group, Kind::LoseAllManagers, Kind::KillNode, Kind::TakeOver],
+    ),
     ("trouble", &[Kind::TroubleOne]),
     (
         "stewards",
@@ -405,6 +409,10 @@ impl Scenario {
             "power" => POWER.to_vec(),
             "readers" => [&DEFAULT[..], &READERS].concat(),
             ROTTEN_READERS => ROTTEN.to_vec(),
+            "groups" => {
+                let more = [(Kind::Group, 60), (Kind::Leave, 4), (Kind::PowerAllNodes, 1)];
+                DEFAULT.into_iter().chain(more).collect()
+            }
             name => match FAMILIES.iter().find(|(family, _)| *family == name) {
                 Some((_, kinds)) => kinds.iter().map(|kind| (*kind, 4)).collect(),
                 None => {
@@ -427,6 +435,7 @@ impl Scenario {
             // These need all requests of a run in one place: a plan, a rotten extent, or a queue that grows.
             MOMENTS | SLOW | "rot" | "tails" | "outages" | ROTTEN_READERS => vec![1],
             DEFECTS => vec![1, 1, 1, 2],
+            "groups" | "regroups" => vec![2, 2, 3],
             _ => vec![1, 1, 2, 3],
         };
         Ok(Self { name: name.into(), replicas, volumes, weights, bounds: Bounds::default() })
@@ -452,7 +461,7 @@ impl Scenario {
     /// All names.
     pub fn names() -> Vec<&'static str> {
         let families = FAMILIES.iter().map(|(name, _)| *name);
-        ["default", "power", "readers", ROTTEN_READERS].into_iter().chain(families).collect()
+        ["default", "power", "readers", ROTTEN_READERS, "groups"].into_iter().chain(families).collect()
     }
 
     /// Whether clients want more space than the disks have.
@@ -518,7 +527,13 @@ impl Scenario {
 
     /// Whether snapshots may be taken. They need space.
     pub(crate) fn has_snapshots(&self) -> bool {
-        self.weights.iter().any(|(kind, _)| matches!(kind, Kind::Snapshot | Kind::ReadSnapshot))
+        self.has_groups()
+            || self.weights.iter().any(|(kind, _)| matches!(kind, Kind::Snapshot | Kind::ReadSnapshot))
+    }
+
+    /// Whether groups of snapshots may be taken.
+    pub(crate) fn has_groups(&self) -> bool {
+        self.weights.iter().any(|(kind, _)| *kind == Kind::Group)
     }
 
     /// Whether there is only one gateway, so that no takeover loses the writes that it alone remembers (rule W2).

@@ -186,12 +186,19 @@ impl Setup {
         let setup = if scenario.fills() { setup.filled(random) } else { setup };
         let setup = if scenario.has_slow_disks() { setup.slowed(random) } else { setup };
         let setup = if scenario.has_defects() { setup.with_defects(random) } else { setup };
+        let setup = if scenario.has_groups() { setup.with_groups() } else { setup };
         let setup = if setup.refills {
             Self { nodes: setup.replicas, capacity_bytes: 128 << 20, ..setup }
         } else {
             setup
         };
         scenario.bounds.apply(setup, random)
+    }
+
+    /// The same set-up, and it surely has groups. It runs longer, because each takes several calls to the managers.
+    fn with_groups(mut self) -> Self {
+        self.faults.extend(vec![Kind::Group; self.faults.len().div_ceil(3)]);
+        Self { request_gap: 2 * self.request_gap, operations: 2 * self.operations, ..self }
     }
 
     /// The same set-up with two spare nodes, and copies that take longer to fill than a rotating snapshot lives.

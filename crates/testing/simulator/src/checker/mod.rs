@@ -7,6 +7,7 @@ mod bounded_memory;
 mod ended_sessions_do_not_count;
 mod fenced_is_shut_out;
 mod flushed_is_durable;
+mod group_is_a_cut;
 pub(crate) mod never_stalled;
 mod no_amnesia;
 mod no_space_leak;
@@ -301,13 +302,15 @@ impl Observer {
 /// Checks the replicas, snapshots and history of every volume, once everything is quiet.
 pub(crate) fn check_volumes(world: &mut World) -> Result<(), String> {
     let mut engines = replicas_converge::open_disks(world);
+    let mut shown = Vec::new();
     for volume in world.managers.volumes().cloned().collect::<Vec<_>>() {
         let checked = replicas_converge::check(world, &mut engines, &volume).and_then(|mut snapshots| {
             world.observer.of(volume.id).readings.check(&mut snapshots)?;
             world.observer.memory.check_members(&volume)?;
-            world.observer.of(volume.id).check(&snapshots)
+            world.observer.of(volume.id).check(&snapshots).map(|()| snapshots)
         });
-        checked.map_err(|problem| format!("volume {}: {problem}", volume.id))?;
+        let snapshots = checked.map_err(|problem| format!("volume {}: {problem}", volume.id))?;
+        shown.push((volume, snapshots));
     }
-    Ok(())
+    group_is_a_cut::check(&world.observer, &shown)
 }

@@ -74,6 +74,18 @@ impl<'a> Writes<'a> {
         shown: &[(u64, u64)],
         windows: &Windows,
     ) -> Result<(), String> {
+        self.check_since(id, shown, windows, 0).map(drop)
+    }
+
+    /// Like [`Writes::check`], and it must have every write that was answered before `at_least`. Returns the time before
+    /// which it has all.
+    pub(super) fn check_since(
+        &self,
+        id: SnapshotId,
+        shown: &[(u64, u64)],
+        windows: &Windows,
+        at_least: Nanos,
+    ) -> Result<Nanos, String> {
         let Some(window) = windows.0.get(&id).copied() else {
             return Err(format!("snapshot {id} is not a cut: nobody requested it"));
         };
@@ -81,7 +93,7 @@ impl<'a> Writes<'a> {
             return Err(format!("snapshot {id} is not a cut: it is kept, but was never placed"));
         };
         // The snapshot must have every write that was answered before this time.
-        let mut has_all_before = window.requested;
+        let mut has_all_before = window.requested.max(at_least);
         for (register, value) in shown.iter().copied().filter(|(_, value)| *value != 0) {
             let Some(write) = self.of_value(register, value) else {
                 return Err(format!(
@@ -99,7 +111,7 @@ impl<'a> Writes<'a> {
             self.missing(*register, *value, has_all_before, placed, window.epoch).map(|write| (*value, write))
         });
         match missing {
-            None => Ok(()),
+            None => Ok(has_all_before),
             Some((value, write)) => Err(format!(
                 "snapshot {id} is not a cut: it shows {value}, but lacks the {write}, which was answered before {has_all_before}, \
                  when it or a write that it has was requested"

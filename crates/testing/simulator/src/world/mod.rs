@@ -7,6 +7,7 @@ mod defects;
 mod frames;
 mod full;
 mod gateway;
+mod groups;
 mod iscsi_client;
 mod leave;
 mod lost;

@@ -2,6 +2,7 @@
 //! in the volume's history. `requests.rs` chooses the requests.
 
 mod initiator;
+mod relay;
 mod requests;
 
 use super::allocated::Before;
@@ -10,6 +11,7 @@ use super::nbd_client::{Command, NbdClient, ServerEvent};
 use super::network::{CALLER, ConnId};
 use super::{Event, Process, World};
 use crate::checker::{Acknowledged, never_stalled};
+use crate::faults::Kind;
 use crate::queue::{MILLISECOND, Nanos};
 use crate::setup::VolumeSetup;
 use bytes::Bytes;
@@ -17,6 +19,7 @@ use initiator::{Initiator, LOCK};
 use quoin_history::{Operation, What};
 use quoin_types::random::Random;
 use quoin_types::{BLOCK_BYTES, Durability, Generation, VolumeId};
+use relay::Relay;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
@@ -47,11 +50,20 @@ pub(crate) struct Workload {
     pub(crate) refused_for_space: u64,
     /// Requests of the last round that have not been answered.
     pub(crate) last_open: u64,
+    relay: Relay,
 }
 
 impl Workload {
     pub(crate) fn new(random: Random) -> Self {
-        Self { random, active: true, requests: 0, answered: 0, refused_for_space: 0, last_open: 0 }
+        Self {
+            random,
+            active: true,
+            requests: 0,
+            answered: 0,
+            refused_for_space: 0,
+            last_open: 0,
+            relay: Relay::default(),
+        }
     }
 }
 
@@ -144,6 +156,9 @@ impl World {
         // Volumes often begin at the same gateway, so that they share its sessions.
         let any = self.workload.random.index(self.setup.gateways);
         let target = self.workload.random.pick(&[0, any]);
+        // Groups are hardest across gateways.
+        let has_groups = self.setup.faults.contains(&Kind::Group);
+        let target = if has_groups { self.volumes.len() % self.setup.gateways } else { target };
         let indices = self.clients.len()..self.clients.len() + setup.clients;
         for index in indices.clone() {
             let protocol = if self.setup.iscsi && index - indices.start < INITIATORS_MAX {
@@ -190,6 +205,7 @@ impl World {
         }
         if self.clients[index].is_connected() && self.workload.active {
             self.initiator_act(index, conn);
+            self.continue_relay();
             let pending = self.clients[index].pending.len();
             if pending < self.setup.depth {
                 self.ask_something(index);
@@ -298,7 +314,10 @@ impl World {
             );
         }
         match answer {
-            Ok(data) => self.succeeded(index, pending, &data),
+            Ok(data) => {
+                self.succeeded(index, pending, &data);
+                self.continue_relay();
+            }
             // The request may have changed something all the same, because it can have several parts.
             Err(errno) => {
                 if pending.is_last {

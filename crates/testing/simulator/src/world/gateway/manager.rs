@@ -119,6 +119,10 @@ impl World {
 
     pub(in crate::world) fn gateway_sees(&mut self, index: usize, view: &v1::GatewayView) {
         let leaving = self.gateway_event(index, |one, now| one.control.on_view(&mut one.core, view, now));
+        if let Some(running) = self.running_gateway(index).filter(|one| one.control.has_urgent_news()) {
+            running.awaits_news = true;
+            self.gateway_may_have_news(index);
+        }
         self.note_all_generations(index);
         for volume in leaving.unwrap_or_default() {
             self.running_gateway(index).into_iter().for_each(|running| running.create_target(volume));
