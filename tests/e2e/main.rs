@@ -20,6 +20,7 @@ mod drain;
 mod fencing;
 mod full_disk;
 mod gateways;
+mod groups;
 mod guest;
 mod healthy;
 mod interface;

@@ -135,3 +135,20 @@ fn gateways_and_storage_nodes_work_with_managers_of_the_last_release() {
     assert_eq!(work.errors, Vec::<String>::new());
     work.verify(&mut Nbd::open(nbd, "db").unwrap()).unwrap();
 }
+
+/// N8: it would take its snapshot like any other, without a pause.
+#[test]
+fn a_released_gateway_cannot_be_part_of_a_group() {
+    let mut roles = Roles::start();
+    roles.start_gateway("gateway-a");
+    roles.version = Version::Released;
+    let old = roles.start_gateway("gateway-b");
+    for name in ["data", "log"] {
+        roles.quoin(&["volume", "create", name, "--size", "16MiB"]).ok();
+    }
+    let _client = Nbd::open(old, "log").unwrap();
+    let refusal = roles.quoin(&["snapshot", "create", "data", "log", "monday"]).code(1).stderr;
+    assert!(refusal.contains("gateway-b runs an older version") && refusal.contains("upgrade"), "{refusal}");
+    let listed = roles.quoin(&["snapshot", "list", "--output", "json"]).ok().json();
+    assert_eq!(listed["snapshots"], serde_json::json!([]));
+}

@@ -75,6 +75,11 @@ impl Controller {
         ControllerClient::new(self.channel.clone())
     }
 
+    /// A client of its service for groups of snapshots.
+    pub fn group_client(&self) -> group_controller_client::GroupControllerClient<Channel> {
+        group_controller_client::GroupControllerClient::new(self.channel.clone())
+    }
+
     /// Creates a volume, and returns its id.
     pub fn create(&self, name: &str, bytes: i64, capability: &VolumeCapability) -> Result<String> {
         let request = CreateVolumeRequest {

@@ -124,9 +124,9 @@ storageClass:
   fsType: ext4
 
 snapshots:
-  # auto: if the cluster has the VolumeSnapshot API now.
+  # auto: if the cluster has the VolumeSnapshot API now. Group snapshots also need the VolumeGroupSnapshot API.
   enabled: auto
-  # Makes the VolumeSnapshotClass quoin the default for Quoin's volumes.
+  # Makes the VolumeSnapshotClass and the VolumeGroupSnapshotClass quoin the default for Quoin's volumes.
   default: false
 
 sidecars:

@@ -16,7 +16,8 @@ use std::process::Command;
 /// The versions of Kubernetes that the chart supports.
 const VERSIONS: [&str; 4] = ["1.34.0", "1.35.0", "1.36.0", "1.37.0"];
 /// The chart renders some objects only if the cluster has these.
-const OPTIONAL_APIS: &str = "--api-versions=snapshot.storage.k8s.io/v1,monitoring.coreos.com/v1";
+const OPTIONAL_APIS: &str =
+    "--api-versions=snapshot.storage.k8s.io/v1,groupsnapshot.storage.k8s.io/v1,monitoring.coreos.com/v1";
 
 /// Builds the program, unless `QUOIN_BINARY` names one, and checks the chart.
 pub(crate) fn run() -> Result<(), String> {

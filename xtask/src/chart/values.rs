@@ -31,7 +31,20 @@ pub(super) fn check(scratch: &Path) -> Result<(), String> {
         ensure(is_refused, &format!("values.schema.json accepts {mistake}"))?;
     }
     println!("{} mistakes in values are refused", MISTAKES.len());
+    check_group_snapshots()?;
     check_layouts(&scratch.join("layouts"))
+}
+
+/// With its feature gate but without the API, the sidecar takes no snapshots at all.
+fn check_group_snapshots() -> Result<(), String> {
+    for (more, is_on) in [("", false), (",groupsnapshot.storage.k8s.io/v1", true)] {
+        let apis = format!("--api-versions=snapshot.storage.k8s.io/v1{more}");
+        let rendered = workspace::output(helm("template", VERSIONS[0]).arg(&apis))?;
+        let fits = rendered.contains(&format!("CSIVolumeGroupSnapshot={is_on}"))
+            && rendered.contains("groupsnapshot.storage.k8s.io") == is_on;
+        ensure(fits, &format!("group snapshots do not follow {apis}"))?;
+    }
+    Ok(())
 }
 
 /// `helm template` sees no nodes. So a chart is made whose only template calls the decision with invented ones.

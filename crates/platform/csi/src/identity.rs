@@ -23,6 +23,7 @@ impl identity_server::Identity for Identity {
     ) -> Result<Response<GetPluginCapabilitiesResponse>> {
         let capabilities = [
             Type::Service(Service { r#type: service::Type::ControllerService.into() }),
+            Type::Service(Service { r#type: service::Type::GroupControllerService.into() }),
             Type::Service(Service { r#type: service::Type::VolumeAccessibilityConstraints.into() }),
             Type::VolumeExpansion(VolumeExpansion { r#type: volume_expansion::Type::Online.into() }),
         ];

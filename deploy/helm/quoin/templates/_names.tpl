@@ -66,3 +66,10 @@ labels:
 true
 {{- end -}}
 {{- end -}}
+
+{{/* Not empty if group snapshots are offered. Without their API, the sidecar would stop taking any snapshots. */}}
+{{- define "quoin.groupSnapshots" -}}
+{{- if and (include "quoin.snapshots" .) (.Capabilities.APIVersions.Has "groupsnapshot.storage.k8s.io/v1") -}}
+true
+{{- end -}}
+{{- end -}}

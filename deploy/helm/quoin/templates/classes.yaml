@@ -33,6 +33,19 @@ metadata:
 driver: csi.quoin.io
 deletionPolicy: Delete
 {{- end }}
+{{- if include "quoin.groupSnapshots" . }}
+---
+apiVersion: groupsnapshot.storage.k8s.io/v1
+kind: VolumeGroupSnapshotClass
+metadata:
+  {{- include "quoin.clusterMetadata" (list . "quoin") | nindent 2 }}
+  {{- if .Values.snapshots.default }}
+  annotations:
+    groupsnapshot.storage.kubernetes.io/is-default-class: "true"
+  {{- end }}
+driver: csi.quoin.io
+deletionPolicy: Delete
+{{- end }}
 {{- end }}
 {{- range $role, $_ := include "quoin.localDirs" . | fromJson }}
 ---

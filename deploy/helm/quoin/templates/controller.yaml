@@ -105,7 +105,7 @@ spec:
         {{- include "quoin.sidecar" (list . "csi-snapshotter") | nindent 8 }}
             - --timeout=60s
             - --leader-election
-            - --feature-gates=CSIVolumeGroupSnapshot=false
+            - --feature-gates=CSIVolumeGroupSnapshot={{ include "quoin.groupSnapshots" . | default "false" }}
           volumeMounts: [{name: csi, mountPath: /csi}]
         {{- end }}
       volumes:

@@ -14,6 +14,7 @@
 //! | snapshot | `FAILED_PRECONDITION` | the snapshotter would never let the snapshot be deleted |
 
 mod capacity;
+mod groups;
 mod health;
 mod lists;
 mod names;
@@ -28,6 +29,7 @@ pub use capacity::claim_obstacle;
 use crate::Calls;
 use crate::server::{self, Admin};
 use crate::v1::controller_server::ControllerServer;
+use crate::v1::group_controller_server::GroupControllerServer;
 use quoin_rpc::{Managers, ask};
 use std::io;
 use std::net::SocketAddr;
@@ -62,7 +64,10 @@ pub async fn run(config: Config, stop: CancellationToken) -> io::Result<()> {
         volumes_per_node: config.volumes_per_node,
     };
     let admin = Admin { listen: config.admin_listen, registry, ready: Arc::new(|| Ok(())) };
-    server::serve(&config.endpoint, Routes::new(ControllerServer::new(service)), admin, stop).await
+    let service = Arc::new(service);
+    let routes = Routes::new(ControllerServer::from_arc(service.clone()));
+    server::serve(&config.endpoint, routes.add_service(GroupControllerServer::from_arc(service)), admin, stop)
+        .await
 }
 
 /// `None` instead of `NOT_FOUND`.

@@ -1,5 +1,6 @@
 //! Creates, lists and deletes snapshots.
 
+use super::groups::GroupHandle;
 use super::lists::Page;
 use super::parameters::check_keys;
 use super::{ask, if_found, names, refused_with};
@@ -45,7 +46,7 @@ async fn begin(managers: &Managers, volume: String, name: String) -> Result<()> 
 }
 
 /// What the managers' refusal to begin a snapshot means for the sidecar. Another call may have begun it first.
-fn not_begun(status: Status) -> Result<()> {
+pub(super) fn not_begun(status: Status) -> Result<()> {
     match status.code() {
         Code::AlreadyExists => Ok(()),
         _ => Err(refused_with(Code::FailedPrecondition)(status)),
@@ -103,7 +104,7 @@ pub(super) async fn list(
 
 async fn of_all(managers: &Managers, page: Page) -> Result<(Vec<Snapshot>, u64)> {
     let query =
-        api::ListSnapshotsRequest { name: String::new(), page_size: page.size as u32, after: page.after };
+        api::ListSnapshotsRequest { page_size: page.size as u32, after: page.after, ..Default::default() };
     let listed = ask!(managers, list_snapshots, query).await?;
     let snapshots =
         listed.snapshots.into_iter().filter_map(|one| Some(describe(one.volume?.into(), &one.snapshot?)));
@@ -118,13 +119,17 @@ async fn of_volume(managers: &Managers, source: &str, page: Page) -> Result<(Vec
     Ok((snapshots, rest.next().map_or(0, |one| one.id - 1)))
 }
 
-fn describe(volume: VolumeHandle, snapshot: &api::Snapshot) -> Snapshot {
+pub(super) fn describe(volume: VolumeHandle, snapshot: &api::Snapshot) -> Snapshot {
     Snapshot {
         snapshot_id: SnapshotHandle { volume, snapshot: SnapshotId(snapshot.id) }.to_string(),
         source_volume_id: volume.to_string(),
         size_bytes: snapshot.size_bytes.cast_signed(),
         creation_time: Some((UNIX_EPOCH + Duration::from_millis(snapshot.created_unix_ms)).into()),
         ready_to_use: snapshot.state() == api::SnapshotState::Ready,
+        group_snapshot_id: snapshot
+            .group
+            .map(|group| GroupHandle { cluster: volume.cluster, group: group.id }.to_string())
+            .unwrap_or_default(),
         ..Snapshot::default()
     }
 }
