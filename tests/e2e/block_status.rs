@@ -10,7 +10,7 @@ const MIB: u64 = 1 << 20;
 const EXTENT: u64 = 64 << 10;
 
 /// The map that `nbdinfo` prints, as offsets, lengths and flags. Neighbours with the same flags are joined.
-fn map(uri: &str, context: &str) -> Vec<(u64, u64, u64)> {
+pub(crate) fn map(uri: &str, context: &str) -> Vec<(u64, u64, u64)> {
     let ran = run(&mut program("nbdinfo", &[&format!("--map={context}"), "--json", uri]), PATIENCE);
     let mut joined: Vec<(u64, u64, u64)> = Vec::new();
     for part in ran.ok().json().as_array().expect("a map") {

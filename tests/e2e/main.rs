@@ -49,6 +49,7 @@ mod segments;
 mod shared_memory;
 mod shutdown;
 mod slow;
+mod snapshot_reads;
 mod takeover;
 mod thin;
 mod tls;

@@ -26,7 +26,16 @@ fn sha256_of_output(command: &str) -> String {
     ran.stdout.split(' ').next().unwrap().to_owned()
 }
 
-/// The SHA-256 of a snapshot on a stopped node's disk. No client can read it, so this asks the disk engine.
+/// Reads a snapshot in both ways that users have.
+#[track_caller]
+fn assert_reads_back(dev: &Dev, snapshot: &str, expected: &str) {
+    assert_eq!(sha256(dev, snapshot), expected, "{snapshot} through the gateway");
+    let path = dev.beside("exported").display().to_string();
+    dev.quoin(&["snapshot", "export", snapshot, "--to", &path, "--force"]).ok();
+    assert_eq!(sha256_of_output(&format!("cat '{path}'")), expected, "{snapshot} as a file");
+}
+
+/// The SHA-256 of a snapshot on a stopped node's disk. A client cannot choose the copy, so this asks the disk engine.
 fn snapshot_sha256(dev: &Dev, node: &str, snapshot: u64, bytes: u64) -> String {
     const PIECE: u64 = 1 << 20;
     let dir = Arc::new(OsDir::open(dev.dir().join(format!("data/storage-{node}"))).unwrap());
@@ -60,6 +69,7 @@ fn opens(archive: &str, vol1: &str) {
     assert_eq!(settings(&dev, "second"), json!(["second", 64 << 20, 2, 1, "write-through"]));
     let snapshots = dev.json(&["snapshot", "list", "vol1"]);
     assert_eq!(snapshots["snapshots"][0]["name"], "first", "{snapshots}");
+    assert_reads_back(&dev, "vol1@first", FIRST);
     until("the managers to have directories", PATIENCE, || {
         let managers = dev.json(&["manager", "list"]);
         let known = managers["managers"].as_array().unwrap();
@@ -113,6 +123,14 @@ fn has_its_facts(release: &str, state: &str) {
             extents(&dev, "vol1", &format!("x-quoin:changed-since:{snapshot}"), 1),
             *expected,
             "{snapshot}"
+        );
+    }
+    for snapshot in list(&facts["snapshots"]) {
+        let [volume, name] = ["volume", "name"].map(|key| snapshot[key].as_str().unwrap());
+        assert_reads_back(
+            &dev,
+            &format!("{volume}@{name}"),
+            facts["snapshot_sha256"][name].as_str().unwrap(),
         );
     }
     // The ids of what was deleted are not used again.

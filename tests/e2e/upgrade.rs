@@ -1,12 +1,15 @@
 //! The last release and this version in one cluster, while clients work.
 
 use crate::PATIENCE;
+use crate::snapshot_reads::assert_refused;
 use quoin_e2e::command::released_quoin;
 use quoin_e2e::load::Plan;
+use quoin_e2e::nbd::Command;
 use quoin_e2e::processes::Signal;
 use quoin_e2e::roles::Version;
 use quoin_e2e::{Load, Nbd, Roles, run, until};
 use serde_json::Value;
+use std::time::Duration;
 
 const PLAN: Plan = Plan { clients: 2, blocks: 1024, reads_of_ten: 5, flush_every: 50 };
 
@@ -122,6 +125,7 @@ fn gateways_and_storage_nodes_work_with_managers_of_the_last_release() {
     roles.quoin(&["volume", "create", "db", "--size", "64MiB"]).ok();
     let load = Load::start(nbd, "db", PLAN);
     roles.quoin(&["snapshot", "create", "db", "first"]).ok();
+    assert_refused(nbd, "db@first", "upgrade all managers");
     upgrade_nodes(&mut roles, &load);
     roles.until_healthy();
     // A storage node can go back, too.
@@ -151,4 +155,34 @@ fn a_released_gateway_cannot_be_part_of_a_group() {
     assert!(refusal.contains("gateway-b runs an older version") && refusal.contains("upgrade"), "{refusal}");
     let listed = roles.quoin(&["snapshot", "list", "--output", "json"]).ok().json();
     assert_eq!(listed["snapshots"], serde_json::json!([]));
+}
+
+/// It would take a read of a snapshot for one of the volume, if it understood it at all.
+#[test]
+fn a_storage_node_of_the_last_release_never_answers_for_a_snapshot() {
+    let mut roles = Roles::start_released();
+    (1..=3).for_each(|number| manager(&mut roles, number, Version::Current));
+    let gateway = roles.start_gateway("gateway-1");
+    roles.quoin(&["volume", "create", "db", "--size", "64MiB"]).ok();
+    let mut live = Nbd::open(gateway, "db").unwrap();
+    live.write_fua(0, &[1; 4096]).unwrap();
+    roles.quoin(&["snapshot", "create", "db", "monday"]).ok();
+    live.write_fua(0, &[2; 4096]).unwrap();
+    assert_refused(gateway, "db@monday", "upgrade the storage nodes");
+    let path = roles.beside("monday.raw");
+    let export = ["snapshot", "export", "db@monday", "--to", path.to_str().unwrap()];
+    assert!(roles.quoin(&export).code(1).stderr.contains("upgrade the storage nodes"));
+
+    restart(&mut roles, "storage-node", "node-3", Version::Current);
+    roles.quoin(&export).ok();
+    assert_eq!(std::fs::read(&path).unwrap()[..4096], [1; 4096]);
+    let mut snapshot = Nbd::open(gateway, "db@monday").unwrap();
+    assert_eq!(snapshot.read(0, 4096).unwrap(), [1; 4096]);
+
+    roles.kill("node-3");
+    snapshot.send(Command::Read(4096), 0, &[]).unwrap();
+    live.write_fua(0, &[3; 4096]).unwrap();
+    assert!(!snapshot.answers_within(Duration::from_secs(1)).unwrap());
+    roles.start_again("storage-node", "node-3");
+    assert_eq!(snapshot.receive().unwrap().1.unwrap(), [1; 4096]);
 }

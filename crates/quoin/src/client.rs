@@ -42,6 +42,11 @@ impl Client {
         reply.await.map(Response::into_inner).map_err(|status| self.name_managers(status))
     }
 
+    /// The managers, for a library that asks them by itself.
+    pub(crate) fn managers(&self) -> Managers {
+        self.managers.clone()
+    }
+
     /// The volumes that match the request and that `keep` accepts, by id.
     pub(crate) async fn volumes(
         &self,

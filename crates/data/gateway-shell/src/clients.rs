@@ -1,11 +1,11 @@
-//! The clients that have a volume open. Brings them the core's answers, and the news about their volumes.
+//! The clients that have a volume or a snapshot open. Brings them the core's answers, and the news about their volumes.
 
 use super::account::Account;
 use super::front_end::{FrontEnd, Pace};
 use super::metrics::Metrics;
 use super::socket::ClientSocket;
 use super::tickets::{Tickets, Waiting};
-use quoin_gateway::core::{ClientOperation, Core, Reply, Ticket};
+use quoin_gateway::core::{ClientOperation, Core, Reply, SnapshotRef, Ticket};
 use quoin_os::clock;
 use quoin_replication::writer::Failure;
 use quoin_service::busy_poll::Load;
@@ -28,9 +28,16 @@ pub(super) struct Clients {
     last: Cell<u64>,
 }
 
+/// What a client has open.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Opened {
+    Volume(VolumeId),
+    Snapshot(SnapshotRef),
+}
+
 /// The connection to one client.
 pub(super) struct Link {
-    pub(super) volume: VolumeId,
+    pub(super) opened: Opened,
     pub(super) nbd_peer: Option<String>,
     pub(super) identity: Option<Identity>,
     /// Whether the client was told that the attachment continues an earlier one, and may rely on that.
@@ -101,10 +108,19 @@ impl Clients {
         self.links.borrow().len()
     }
 
+    /// How many of them read snapshots.
+    pub(super) fn of_snapshots(&self) -> usize {
+        self.links.borrow().values().filter(|link| matches!(link.opened, Opened::Snapshot(_))).count()
+    }
+
     /// The peer of each NBD connection to this volume.
     pub(super) fn nbd_peers(&self, volume: VolumeId) -> Vec<String> {
         let links = self.links.borrow();
-        links.values().filter(|link| link.volume == volume).filter_map(|link| link.nbd_peer.clone()).collect()
+        links
+            .values()
+            .filter(|link| link.opened == Opened::Volume(volume))
+            .filter_map(|link| link.nbd_peer.clone())
+            .collect()
     }
 
     /// How many requests are in flight.
@@ -116,13 +132,16 @@ impl Clients {
     pub(super) fn submit(
         &self,
         core: &mut Core,
-        volume: VolumeId,
+        opened: Opened,
         waiting: Waiting,
         operation: ClientOperation,
     ) -> bool {
         let now = waiting.begun;
         let ticket = self.tickets.borrow_mut().insert(waiting);
-        let taken = core.submit(volume, ticket, operation, now);
+        let taken = match opened {
+            Opened::Volume(id) => core.submit(id, ticket, operation, now),
+            Opened::Snapshot(of) => core.submit_to_snapshot(of, ticket, operation, now),
+        };
         if !taken {
             self.tickets.borrow_mut().remove(ticket);
         }
@@ -130,10 +149,13 @@ impl Clients {
     }
 
     /// Withdraws requests from the core. The newest go first, so that none begins because an older one has gone.
-    pub(super) fn withdraw(&self, core: &mut Core, volume: VolumeId, is_meant: impl Fn(&Waiting) -> bool) {
+    pub(super) fn withdraw(&self, core: &mut Core, opened: Opened, is_meant: impl Fn(&Waiting) -> bool) {
         let now = clock::now();
         for ticket in self.tickets.borrow().select(is_meant) {
-            core.withdraw(volume, ticket, now);
+            match opened {
+                Opened::Volume(id) => core.withdraw(id, ticket, now),
+                Opened::Snapshot(_) => core.withdraw_from_snapshot(ticket, now),
+            }
         }
     }
 
@@ -163,7 +185,7 @@ impl Clients {
     /// Tells the clients of a volume that it has grown. NBD only states a size at the start, so those that name their
     /// connections are disconnected: they come back at once and repeat their requests.
     pub(super) fn resized(&self, volume: VolumeId) {
-        for link in self.links.borrow().values().filter(|link| link.volume == volume) {
+        for link in self.links.borrow().values().filter(|link| link.opened == Opened::Volume(volume)) {
             if link.identity.is_some() {
                 link.closed.cancel();
             }
@@ -173,14 +195,17 @@ impl Clients {
     /// Disconnects the clients of a volume that was given to another gateway.
     pub(super) fn fenced(&self, volume: VolumeId) {
         let links = self.links.borrow();
-        links.values().filter(|link| link.volume == volume).for_each(|link| link.closed.cancel());
+        links
+            .values()
+            .filter(|link| link.opened == Opened::Volume(volume))
+            .for_each(|link| link.closed.cancel());
     }
 
     /// Disconnects the clients that rely on an earlier attachment, because writes that it had accepted may be lost.
     pub(super) fn lossy(&self, volume: VolumeId) {
         // They are removed first, so that no later answer reaches them.
         self.links.borrow_mut().retain(|_, link| {
-            let ends = link.volume == volume && link.continues;
+            let ends = link.opened == Opened::Volume(volume) && link.continues;
             if ends {
                 link.closed.cancel();
             }
@@ -209,7 +234,7 @@ mod tests {
     fn link(volume: u64, continues: bool, identity: Option<Identity>) -> Rc<Link> {
         let (socket, _) = UnixStream::pair().unwrap();
         let link = Link {
-            volume: VolumeId(volume),
+            opened: Opened::Volume(VolumeId(volume)),
             nbd_peer: Some("local".into()),
             identity,
             continues,

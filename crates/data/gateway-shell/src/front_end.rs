@@ -2,7 +2,8 @@
 //!
 //! For each client, a front end
 //!
-//! 1. attaches the volume ([`volumes::attach`](crate::volumes::attach)) and opens it for the client ([`Client::open`]);
+//! 1. attaches the volume ([`volumes::attach`](crate::volumes::attach)) and opens it for the client ([`Client::open`]),
+//!    or opens a snapshot ([`Client::open_snapshot`]);
 //! 2. submits requests in batches ([`Client::batch`], [`Client::submit`]), each with a [`Tag`], and waits for room
 //!    before it takes more ([`Client::room`], [`Client::room_to_receive`]), or gives the client a window ([`Pace`]);
 //! 3. encodes the answers ([`FrontEnd`]);
@@ -12,13 +13,13 @@
 //! answers of a batch are sent with one system call.
 
 use super::Shell;
-use super::clients::{ClientId, Identity, Link};
+use super::clients::{ClientId, Identity, Link, Opened};
 use super::metrics::TurnedAway;
 use super::socket::ClientSocket;
 use super::tickets::Waiting;
 use bytes::Bytes;
 use quoin_gateway::control::Description;
-use quoin_gateway::core::{ANSWER_BYTES_MIN, ClientOperation, Core, Reply};
+use quoin_gateway::core::{ANSWER_BYTES_MIN, ClientOperation, Core, Location, Reply, SnapshotRef};
 use quoin_os::clock;
 use quoin_os::landing::{CHUNK_BYTES_MAX, Chunk};
 use quoin_replication::writer::Failure;
@@ -72,7 +73,7 @@ pub(super) struct Caller {
     pub(super) front_end: Rc<dyn FrontEnd>,
 }
 
-/// A client that has a volume open. Dropping it closes the volume.
+/// A client that has a volume or a snapshot open. Dropping it closes that.
 pub(super) struct Client {
     shell: Rc<Shell>,
     id: ClientId,
@@ -128,11 +129,27 @@ impl Client {
         if current.attachment != volume.attachment || missed_growth {
             return Err(Ended::Fenced);
         }
+        let continues = caller.keeps_data && volume.attachment.continues();
+        Ok(Self::new(shell, Opened::Volume(volume.id), continues, caller))
+    }
+
+    /// Opens a snapshot.
+    pub(super) fn open_snapshot(
+        shell: &Rc<Shell>,
+        of: SnapshotRef,
+        location: Location,
+        caller: Caller,
+    ) -> Self {
+        shell.event(|core, now| core.open_snapshot(of, location, now));
+        Self::new(shell, Opened::Snapshot(of), false, caller)
+    }
+
+    fn new(shell: &Rc<Shell>, opened: Opened, continues: bool, caller: Caller) -> Self {
         let link = Rc::new(Link {
-            volume: volume.id,
+            opened,
             identity: caller.identity,
             nbd_peer: caller.nbd_peer,
-            continues: caller.keeps_data && volume.attachment.continues(),
+            continues,
             pace: caller.pace,
             front_end: caller.front_end,
             outbox: Outbox::new(caller.socket.clone()),
@@ -141,7 +158,7 @@ impl Client {
         });
         let id = shell.clients.add(link.clone());
         shell.may_have_news.notify_one();
-        Ok(Self { shell: shell.clone(), id, link, socket: caller.socket, postponed: RefCell::default() })
+        Self { shell: shell.clone(), id, link, socket: caller.socket, postponed: RefCell::default() }
     }
 
     /// Lets `take` submit requests, as one batch, and sends what has been queued for the client.
@@ -209,14 +226,18 @@ impl Client {
     }
 
     fn is_volume_full(&self, core: &Core) -> bool {
-        core.in_flight_bytes(self.link.volume) > self.shell.config.in_flight_bytes_max
+        let in_flight_bytes = match self.link.opened {
+            Opened::Volume(id) => core.in_flight_bytes(id),
+            Opened::Snapshot(of) => core.snapshot_in_flight_bytes(of),
+        };
+        in_flight_bytes > self.shell.config.in_flight_bytes_max
     }
 
     /// Takes requests back: what is not ordered yet never happens. They may still be answered.
     pub(super) fn withdraw(&self, core: &mut Core, is_meant: impl Fn(Tag) -> bool) {
         self.postponed.borrow_mut().retain(|(tag, _)| !is_meant(*tag));
         let is_meant = |waiting: &Waiting| waiting.client == self.id && is_meant(waiting.tag);
-        self.shell.clients.withdraw(core, self.link.volume, is_meant);
+        self.shell.clients.withdraw(core, self.link.opened, is_meant);
     }
 
     fn pass_on(&self, core: &mut Core, tag: Tag, mut operation: ClientOperation) -> Result<(), Ended> {
@@ -233,7 +254,7 @@ impl Client {
             begun: clock::now(),
             is_read: matches!(operation, ClientOperation::Read { .. }),
         };
-        if self.shell.clients.submit(core, self.link.volume, waiting, operation) {
+        if self.shell.clients.submit(core, self.link.opened, waiting, operation) {
             Ok(())
         } else {
             Err(Ended::Fenced)
@@ -333,6 +354,12 @@ impl Client {
 impl Drop for Client {
     fn drop(&mut self) {
         self.shell.clients.remove(self.id);
+        if let Opened::Snapshot(of) = self.link.opened {
+            self.shell.handle(|core, now| {
+                self.withdraw(core, |_| true);
+                core.close_snapshot(of, now);
+            });
+        }
         self.shell.may_have_news.notify_one();
     }
 }

@@ -15,6 +15,7 @@ mod metrics;
 mod nbd;
 mod node;
 mod probe;
+mod snapshots;
 mod socket;
 mod tickets;
 mod tls;
@@ -27,7 +28,7 @@ pub use quoin_tls::ClientCertificates;
 
 use clients::Clients;
 use quoin_gateway::control::{Control, Profile};
-use quoin_gateway::core::{Core, Output};
+use quoin_gateway::core::{Core, Output, SnapshotRef};
 use quoin_os::clock;
 use quoin_replication::Timing;
 use quoin_rpc::Managers;
@@ -90,6 +91,8 @@ struct Shell {
     control: RefCell<Control>,
     /// Held while a request to attach is in flight.
     attaching: Mutex<()>,
+    /// The snapshots about which the managers are being asked.
+    locating: RefCell<HashSet<SnapshotRef>>,
     nodes: RefCell<HashMap<NodeId, node::NodeLink>>,
     clients: Clients,
     iscsi: iscsi::Portal,
@@ -167,6 +170,7 @@ async fn run_local(
         managers,
         control: RefCell::new(Control::new(profile)),
         attaching: Mutex::new(()),
+        locating: RefCell::default(),
         nodes: RefCell::default(),
         clients: Clients::default(),
         iscsi: iscsi::Portal::new(access),
@@ -330,7 +334,7 @@ impl Shell {
                     );
                     self.clients.lossy(id);
                 }
-                Output::Locate(_) => {}
+                Output::Locate(of) => snapshots::locate(self, of),
                 Output::Resized(id, size_bytes) => {
                     self.clients.resized(id);
                     self.iscsi.resized(id, size_bytes);

@@ -82,7 +82,7 @@ async fn heartbeats(shell: &Rc<Shell>) {
             now + (clock::now().since(now) * (1 + PAUSE_FACTOR)).min(shell.config.heartbeat_interval);
         let Some(request) = request else { continue };
         shell.routes.memory.reclaim();
-        shell.metrics.update(&reports, shell.clients.len(), shell.accounts.held());
+        shell.metrics.update(&reports, &shell.clients, shell.accounts.held());
         let request = v1::GatewayHeartbeatRequest { probed: probes.take(), ..with_host(request) };
         let call = async |mut client: AgentClient<_>| {
             Ok(client.gateway_heartbeat(request.clone()).await?.into_inner())

@@ -1,5 +1,6 @@
 //! Prometheus metrics of a gateway.
 
+use super::clients::Clients;
 use prometheus_client::encoding::{EncodeLabelSet, EncodeLabelValue};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -62,6 +63,7 @@ pub(super) struct Metrics {
     tls_reloads_failed: Counter,
     client_memory: Gauge,
     clients: Gauge,
+    snapshot_clients: Gauge,
     volumes: Gauge,
     unavailable: Gauge,
     retained: Gauge,
@@ -118,6 +120,7 @@ impl Metrics {
             "Bytes held for clients: incomplete requests, and answers that are in flight or not fetched",
         );
         let clients = gauge("clients", "Client connections");
+        let snapshot_clients = gauge("snapshot_clients", "Client connections that read snapshots");
         let volumes = gauge("volumes", "Attached volumes");
         let unavailable = gauge("volumes_unavailable", "Attached volumes without a majority somewhere");
         let retained =
@@ -141,6 +144,7 @@ impl Metrics {
             tls_reloads_failed,
             client_memory,
             clients,
+            snapshot_clients,
             volumes,
             unavailable,
             retained,
@@ -199,7 +203,7 @@ impl Metrics {
         (self.tls_reloads.get(), self.tls_reloads_failed.get())
     }
 
-    pub(super) fn update(&self, reports: &[VolumeReport], clients: usize, client_memory_bytes: usize) {
+    pub(super) fn update(&self, reports: &[VolumeReport], clients: &Clients, client_memory_bytes: usize) {
         let count = |health: fn(&VoterHealth) -> bool| {
             reports
                 .iter()
@@ -210,7 +214,8 @@ impl Metrics {
         let sum = |figure: fn(&Statistics) -> u64| {
             reports.iter().map(|report| figure(&report.statistics)).sum::<u64>() as i64
         };
-        self.clients.set(clients as i64);
+        self.clients.set(clients.len() as i64);
+        self.snapshot_clients.set(clients.of_snapshots() as i64);
         self.client_memory.set(client_memory_bytes as i64);
         self.volumes.set(reports.len() as i64);
         self.unavailable.set(reports.iter().filter(|report| !report.available).count() as i64);

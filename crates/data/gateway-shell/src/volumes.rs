@@ -15,7 +15,7 @@ const OPEN_MAX: Duration = Duration::from_secs(20);
 /// The pause between attempts.
 const TRY_AGAIN: Duration = Duration::from_millis(100);
 
-fn open_error(status: &Status) -> OpenError {
+pub(super) fn open_error(status: &Status) -> OpenError {
     if std::error::Error::source(status).is_some() {
         // It was made here, for a broken connection, and says little more than "http2 error".
         return OpenError::new(Unavailable, format!("no cluster manager answers ({})", status.message()));
@@ -43,26 +43,31 @@ pub(super) async fn attach(shell: &Rc<Shell>, client: &AttachFor) -> Result<Opti
     shell.event(|core, now| shell.control.borrow_mut().on_attach_reply(core, reply, now))
 }
 
-/// Attaches a volume for an NBD client, and describes it.
-pub(super) async fn open(shell: &Rc<Shell>, name: &str) -> Result<Description, OpenError> {
-    let client = AttachFor::Export(name.to_owned());
+/// Repeats an attempt while no manager answers, for as long as an NBD client may wait.
+pub(super) async fn patiently<T>(attempt: impl AsyncFn() -> Result<T, OpenError>) -> Result<T, OpenError> {
     let attempts = async {
         loop {
-            match attach(shell, &client).await {
+            match attempt().await {
                 Err(error) if error.kind == Unavailable => tokio::time::sleep(TRY_AGAIN).await,
                 result => return result,
             }
         }
     };
-    match tokio::time::timeout(OPEN_MAX, attempts).await {
-        Ok(Ok(_)) => shell.control.borrow().open(&shell.core.borrow(), name),
-        Ok(Err(error)) if error.kind == Denied => {
+    let late = |_| OpenError::new(Unavailable, "no cluster manager answers; try again later");
+    tokio::time::timeout(OPEN_MAX, attempts).await.map_err(late)?
+}
+
+/// Attaches a volume for an NBD client, and describes it.
+pub(super) async fn open(shell: &Rc<Shell>, name: &str) -> Result<Description, OpenError> {
+    let client = AttachFor::Export(name.to_owned());
+    match patiently(async || attach(shell, &client).await).await {
+        Ok(_) => shell.control.borrow().open(&shell.core.borrow(), name),
+        Err(error) if error.kind == Denied => {
             let volume = get_by_name(shell, name).await.ok();
             let elsewhere = volume.and_then(|volume| shell.control.borrow().attachment_elsewhere(&volume));
             Err(OpenError { elsewhere, ..error })
         }
-        Ok(Err(error)) => Err(error),
-        Err(_) => Err(OpenError::new(Unavailable, "no cluster manager answers; try again later")),
+        Err(error) => Err(error),
     }
 }
 

@@ -1,7 +1,7 @@
 //! The attachment that a device began with, and whether the device may continue under a later one.
 
 use quoin_nbd::AttachmentInfo;
-use quoin_types::{ClusterId, Epoch, VolumeId};
+use quoin_types::{ClusterId, Epoch, SnapshotId, SnapshotName, VolumeId};
 use std::fmt;
 use std::str::FromStr;
 
@@ -16,11 +16,22 @@ pub struct Origin {
     pub cluster: ClusterId,
     /// The volume's number in the cluster.
     pub volume: VolumeId,
-    /// The number of the attachment.
+    /// The number of the attachment; for a snapshot, its id.
     pub epoch: Epoch,
 }
 
 impl Origin {
+    /// The export to reconnect to, for a device that was attached by this name. A snapshot is found by its ids, because
+    /// its names may have changed, or passed to another one.
+    pub(crate) fn export_for(self, name: &str) -> String {
+        match SnapshotName::parse(name) {
+            Some(SnapshotName::Words(..)) => {
+                SnapshotName::Ids(self.volume, SnapshotId(self.epoch.0)).to_string()
+            }
+            Some(SnapshotName::Ids(..)) | None => name.to_owned(),
+        }
+    }
+
     /// Whether the kernel's cache is still valid under this attachment: it is the same volume, no other gateway had it
     /// for clients since, and nothing was lost (rules A2, C4).
     pub fn is_continued_by(self, now: &AttachmentInfo) -> bool {
@@ -76,6 +87,15 @@ mod tests {
         }
         assert!(!origin.is_continued_by(&AttachmentInfo { volume: 8, ..now(1, 9) }), "another volume");
         assert!(!origin.is_continued_by(&AttachmentInfo { cluster: [2; 16], ..now(1, 9) }));
+    }
+
+    #[test]
+    fn a_snapshots_device_returns_to_the_same_snapshot_and_to_no_other() {
+        let snapshot = |id| AttachmentInfo { cluster: [1; 16], volume: 7, epoch: id, unbroken_since: id };
+        let origin = Origin::from(snapshot(12));
+        assert_eq!([11, 12, 13].map(|id| origin.is_continued_by(&snapshot(id))), [false, true, false]);
+        let exports = ["db@monday", "@7.12.claim", "db"].map(|name| origin.export_for(name));
+        assert_eq!(exports, ["@7.12", "@7.12.claim", "db"]);
     }
 
     #[test]

@@ -56,7 +56,8 @@ impl Upstream {
         name: ConnectionName,
         origin: Option<Origin>,
     ) -> Result<Self, Error> {
-        match (Self::open(address, volume, name).await, origin) {
+        let export = origin.map_or_else(|| volume.to_owned(), |origin| origin.export_for(volume));
+        match (Self::open(address, &export, name).await, origin) {
             // The other gateway has the volume for its own clients, so the device cannot continue even if its own
             // gateway gets the volume back.
             (Err(Error::Open { error: OpenError::Elsewhere { message, attachment }, .. }), Some(origin))

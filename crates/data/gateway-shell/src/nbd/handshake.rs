@@ -1,15 +1,19 @@
 //! The handshake: answers a client's questions about exports, until it has chosen one.
 
-use super::{Chosen, HANDSHAKE_READ_BYTES};
+use super::{Chosen, Exported, HANDSHAKE_READ_BYTES};
 use crate::Shell;
 use crate::front_end::Ended;
 use crate::socket::ClientSocket;
-use crate::volumes;
+use crate::{snapshots, volumes};
 use bytes::BytesMut;
-use quoin_gateway::nbd::{export_info, exported_volume};
-use quoin_nbd::{ExportError, ExportSnapshot, ExportSummary, Handshake, Limits, OpenKind, Step, TlsPolicy};
+use quoin_gateway::control::OpenError;
+use quoin_gateway::nbd::{export_info, exported_volume, snapshot_info};
+use quoin_nbd::{
+    ExportError, ExportInfo, ExportSnapshot, ExportSummary, Handshake, Limits, OpenKind, Step, TlsPolicy,
+};
 use quoin_service::admission::Permit;
 use quoin_transport::Outbox;
+use quoin_types::SnapshotName;
 use std::rc::Rc;
 
 /// Runs the handshake until an export is chosen; `None` if the client leaves without one.
@@ -21,7 +25,7 @@ pub(super) async fn run(
 ) -> Result<Option<Chosen>, Ended> {
     let mut handshake = Handshake::with_tls(Limits::default(), tls_policy(shell, socket));
     let outbox = Outbox::new(socket.clone());
-    let mut attached = None;
+    let mut exported = None;
     loop {
         match handshake.advance(input)? {
             Step::NeedMore { missing } => {
@@ -49,39 +53,62 @@ pub(super) async fn run(
                 handshake.answer_list(list.as_deref().map_err(ExportError::from));
             }
             Step::MetaContexts { export, with_snapshots } => {
-                let (volume, _) = exported_volume(&export);
                 permit.set_stranger(false);
-                let snapshots = volumes::snapshots(shell, volume, with_snapshots).await;
+                let snapshots = comparable(shell, &export, with_snapshots).await;
                 permit.set_stranger(true);
-                let snapshots = snapshots.map(|all| {
-                    all.into_iter().map(|(name, id)| ExportSnapshot { name, key: id.0 }).collect::<Vec<_>>()
-                });
                 handshake.answer_contexts(snapshots.as_deref().map_err(ExportError::from));
             }
             Step::OpenExport { name, kind } => {
-                let (volume, _) = exported_volume(&name);
                 permit.set_stranger(false);
-                let answer = if kind == OpenKind::Info {
-                    volumes::info(shell, volume)
-                        .await
-                        .map(|(size_bytes, read_only)| export_info(&name, size_bytes, read_only, None))
-                } else {
-                    let volume = volumes::open(shell, volume).await;
-                    volume.map(|volume| {
-                        attached = Some(volume);
-                        export_info(&name, volume.size_bytes, volume.read_only, Some(volume.attachment))
-                    })
-                };
+                let answer = open(shell, &name, kind).await.map(|(info, opened)| {
+                    exported = opened;
+                    info
+                });
                 handshake.answer_open(answer.map_err(|error| ExportError::from(&error)));
                 permit.set_stranger(true);
             }
             Step::Transmission { export, negotiated } => {
                 permit.set_stranger(false);
-                return Ok(attached.map(|volume| Chosen { volume, export, negotiated }));
+                return Ok(exported.map(|exported| Chosen { exported, export, negotiated }));
             }
             Step::Close(_) => return Ok(None),
         }
     }
+}
+
+/// The snapshots that an export can be compared with.
+async fn comparable(
+    shell: &Shell,
+    export: &str,
+    with_snapshots: bool,
+) -> Result<Vec<ExportSnapshot>, OpenError> {
+    let (name, _) = exported_volume(export);
+    let all = match SnapshotName::parse(name) {
+        Some(snapshot) => snapshots::find(shell, snapshot).await?.earlier,
+        None => volumes::snapshots(shell, name, with_snapshots).await?,
+    };
+    Ok(all.into_iter().map(|(name, id)| ExportSnapshot { name, key: id.0 }).collect())
+}
+
+/// Describes an export. A volume is attached, unless the client only asks about it.
+async fn open(
+    shell: &Rc<Shell>,
+    export: &str,
+    kind: OpenKind,
+) -> Result<(ExportInfo, Option<Exported>), OpenError> {
+    let (name, _) = exported_volume(export);
+    if let Some(snapshot) = SnapshotName::parse(name) {
+        let found = snapshots::find(shell, snapshot).await?;
+        let info = snapshot_info(export, found.cluster, found.of, found.location.size_bytes());
+        return Ok((info, Some(Exported::Snapshot(found.of, found.location))));
+    }
+    if kind == OpenKind::Info {
+        let (size_bytes, read_only) = volumes::info(shell, name).await?;
+        return Ok((export_info(export, size_bytes, read_only, None), None));
+    }
+    let volume = volumes::open(shell, name).await?;
+    let info = export_info(export, volume.size_bytes, volume.read_only, Some(volume.attachment));
+    Ok((info, Some(Exported::Volume(volume))))
 }
 
 fn tls_policy(shell: &Shell, socket: &ClientSocket) -> TlsPolicy {

@@ -9,7 +9,7 @@ use super::front_end::{Caller, Client, Ended, FrontEnd, LEAVE_MAX, Pace, Tag};
 use super::socket::{ClientSocket, Peer, TlsStartError};
 use bytes::{Bytes, BytesMut};
 use quoin_gateway::control::Description;
-use quoin_gateway::core::Reply;
+use quoin_gateway::core::{Location, Reply, SnapshotRef};
 use quoin_gateway::nbd::{ReplyTo, Sink};
 use quoin_nbd::{ConnectionName, ExportInfo, Limits, Negotiated, ProtocolError, ReplyEncoder, Transmission};
 use quoin_replication::writer::Failure;
@@ -39,9 +39,15 @@ impl From<TlsStartError> for Ended {
     }
 }
 
+/// What an export stands for.
+enum Exported {
+    Volume(Description),
+    Snapshot(SnapshotRef, Location),
+}
+
 /// An export that a client has chosen.
 struct Chosen {
-    volume: Description,
+    exported: Exported,
     export: ExportInfo,
     negotiated: Negotiated,
 }
@@ -102,7 +108,7 @@ async fn serve_session(
         () = permit.displaced() => return Err(Ended::Displaced),
         () = shell.shutdown.cancelled() => return Ok(()),
     };
-    let Some(Chosen { volume, export, negotiated }) = chosen.map_err(|_| Ended::Slow)?? else {
+    let Some(Chosen { exported, export, negotiated }) = chosen.map_err(|_| Ended::Slow)?? else {
         return Ok(());
     };
     let (identity, keeps_data) =
@@ -117,7 +123,10 @@ async fn serve_session(
         pace: Pace::Socket,
         front_end: answers.clone(),
     };
-    let client = Client::open(shell, &volume, caller)?;
+    let client = match exported {
+        Exported::Volume(volume) => Client::open(shell, &volume, caller)?,
+        Exported::Snapshot(of, location) => Client::open_snapshot(shell, of, location, caller),
+    };
     let mut session = Session::new(shell, socket, &client, transmission, &answers);
     tokio::select! {
         result = session.run(&mut input) => result,

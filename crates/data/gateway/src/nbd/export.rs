@@ -1,13 +1,15 @@
-//! Describes volumes as NBD exports.
+//! Describes volumes and snapshots as NBD exports.
 
 use crate::control::{AttachmentInfo, OpenError, OpenErrorKind};
+use crate::core::SnapshotRef;
 use quoin_nbd::{BlockSizes, ExportError, ExportErrorKind, ExportInfo, PAYLOAD_BYTES_MAX};
-use quoin_types::BLOCK_BYTES;
+use quoin_types::{BLOCK_BYTES, ClusterId};
 
 /// Added to a volume's name, this names its read-only export. No volume's name may contain it.
 const READ_ONLY_SUFFIX: &str = "+ro";
 
-/// The volume that an export's name refers to, and whether the export is read-only.
+/// The volume or [snapshot](quoin_types::SnapshotName) that an export's name refers to, and whether it asks for
+/// reading only.
 pub fn exported_volume(name: &str) -> (&str, bool) {
     name.strip_suffix(READ_ONLY_SUFFIX).map_or((name, false), |name| (name, true))
 }
@@ -28,6 +30,22 @@ pub fn export_info(
         block_sizes: BlockSizes::new(1, BLOCK_BYTES as u32, PAYLOAD_BYTES_MAX)
             .expect("sizes that fit each other"),
         attachment: attachment.map(Into::into),
+    }
+}
+
+/// Describes the export of a snapshot. It has no attachment, so its id takes the place of the epochs: what a client has
+/// cached stays valid exactly as long as that is the same.
+pub fn snapshot_info(name: &str, cluster: ClusterId, of: SnapshotRef, size_bytes: u64) -> ExportInfo {
+    let (volume, id) = (of.volume.0, of.snapshot.0);
+    ExportInfo {
+        description: "a snapshot of a Quoin volume".into(),
+        attachment: Some(quoin_nbd::AttachmentInfo {
+            cluster: cluster.0,
+            volume,
+            epoch: id,
+            unbroken_since: id,
+        }),
+        ..export_info(name, size_bytes, true, None)
     }
 }
 

@@ -16,7 +16,7 @@ pub(crate) struct AttachArgs {
     /// The output format, also for errors
     #[arg(long, value_enum, default_value_t)]
     pub(crate) output: Output,
-    /// The volume's name
+    /// The volume's name, or VOLUME@SNAPSHOT for a read-only disk
     pub(crate) volume: String,
     #[command(flatten)]
     pub(crate) how: DiskArgs,

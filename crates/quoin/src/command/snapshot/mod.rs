@@ -2,6 +2,7 @@
 
 mod create;
 mod delete;
+mod export;
 mod group;
 mod hold;
 mod list;
@@ -18,6 +19,8 @@ pub(crate) enum Command {
     Create(create::CreateArgs),
     /// List the snapshots of one volume, or of all
     List(list::ListArgs),
+    /// Copy a snapshot into a sparse file, straight from the storage nodes
+    Export(export::ExportArgs),
     /// Delete a snapshot, or those with one name of several volumes
     #[command(override_usage = "quoin snapshot delete [OPTIONS] <VOLUME>... <NAME>")]
     Delete(delete::DeleteArgs),
@@ -31,6 +34,7 @@ pub(super) fn run(args: WithClient<Command>) -> Result<(), Failure> {
     answer(&args.client, async |client| match args.command {
         Command::Create(args) => create::run(client, args).await,
         Command::List(args) => list::run(client, args).await,
+        Command::Export(args) => export::run(client, args).await,
         Command::Delete(args) => delete::run(client, args).await,
         Command::Hold(args) => hold::run(client, args, false).await,
         Command::Release(args) => hold::run(client, args, true).await,

@@ -1,0 +1,111 @@
+//! The file that an export writes. It gets its name only when it is complete and durable.
+
+use crate::failure::Failure;
+use quoin_types::BLOCK_BYTES;
+use quoin_types::block::is_zeros;
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use tempfile::NamedTempFile;
+
+/// An unfinished image. Dropping it removes the file.
+pub(super) struct Image {
+    file: NamedTempFile,
+    path: PathBuf,
+    may_replace: bool,
+    data_bytes: u64,
+}
+
+impl Image {
+    /// An image of zeros that takes no space yet. Only its owner can read it.
+    pub(super) fn create(path: &Path, size_bytes: u64, may_replace: bool) -> Result<Self, Failure> {
+        match fs::symlink_metadata(path) {
+            // Renaming would replace a device or a link instead of writing to it.
+            Ok(found) if !found.is_file() => {
+                return Err(Failure::bad_usage(format!("{} is not a regular file", path.display()))
+                    .hint("name a new file; to write to a device or a pipe, use `nbdcopy` with a gateway"));
+            }
+            Ok(_) if !may_replace => return Err(exists(path)),
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(cannot_write(path, &error)),
+            _ => {}
+        }
+        let file =
+            tempfile::Builder::new().prefix("quoin-export-").suffix(".partial").tempfile_in(directory(path));
+        let sized = file.and_then(|file| file.as_file().set_len(size_bytes).map(|()| file));
+        let file = sized.map_err(|error| cannot_write(path, &error))?;
+        Ok(Self { file, path: path.to_owned(), may_replace, data_bytes: 0 })
+    }
+
+    /// Writes whole blocks, once each. Those with only zeros stay holes.
+    pub(super) fn write(&mut self, offset: u64, data: &[u8]) -> Result<(), Failure> {
+        let blocks: Vec<bool> = data.chunks(BLOCK_BYTES as usize).map(is_zeros).collect();
+        let mut at = 0;
+        for run in blocks.chunk_by(|one, next| one == next) {
+            let end = data.len().min(at + run.len() * BLOCK_BYTES as usize);
+            if !run[0] {
+                let written = self.file.as_file().write_all_at(&data[at..end], offset + at as u64);
+                written.map_err(|error| cannot_write(&self.path, &error))?;
+                self.data_bytes += (end - at) as u64;
+            }
+            at = end;
+        }
+        Ok(())
+    }
+
+    /// Gives the image its name, and returns how many bytes were written.
+    pub(super) fn finish(self) -> Result<u64, Failure> {
+        let Self { file, path, may_replace, data_bytes } = self;
+        let failed = |error| cannot_write(&path, &error);
+        file.as_file().sync_all().map_err(failed)?;
+        let named = if may_replace { file.persist(&path) } else { file.persist_noclobber(&path) };
+        named.map_err(|refusal| match refusal.error.kind() {
+            io::ErrorKind::AlreadyExists => exists(&path),
+            _ => failed(refusal.error),
+        })?;
+        File::open(directory(&path)).and_then(|directory| directory.sync_all()).map_err(failed)?;
+        Ok(data_bytes)
+    }
+}
+
+fn directory(path: &Path) -> &Path {
+    path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
+}
+
+fn exists(path: &Path) -> Failure {
+    Failure::failed(format!("{} already exists", path.display()))
+        .hint("choose another name, or replace it with --force")
+}
+
+fn cannot_write(path: &Path, error: &io::Error) -> Failure {
+    Failure::io(format_args!("write {}", path.display()), error)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_complete_image_gets_the_name_and_it_replaces_nothing_unasked() {
+        let directory = tempfile::tempdir().unwrap();
+        let (path, content) = (directory.path().join("image"), [[1; 4096], [0; 4096], [2; 4096]].concat());
+        let written = |may_replace| {
+            let mut image = Image::create(&path, 5 * 4096, may_replace)?;
+            image.write(4096, &content).map(|()| image)
+        };
+        drop(written(false).unwrap());
+        assert_eq!(fs::read_dir(&directory).unwrap().count(), 0);
+
+        let overtaken = written(false).unwrap();
+        fs::write(&path, "precious").unwrap();
+        assert_eq!(overtaken.finish(), Err(exists(&path)));
+        assert_eq!(written(false).err(), Some(exists(&path)));
+        let replacement = written(true).unwrap();
+        assert_eq!(fs::read(&path).unwrap(), b"precious");
+
+        assert_eq!(replacement.finish(), Ok(2 * 4096));
+        assert_eq!(fs::read(&path).unwrap(), [&[0; 4096][..], &content, &[0; 4096]].concat());
+        assert_eq!(fs::read_dir(&directory).unwrap().count(), 1);
+        assert!(Image::create(directory.path(), 4096, true).is_err());
+    }
+}
