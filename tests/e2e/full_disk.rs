@@ -144,15 +144,19 @@ fn a_full_filesystem_stops_no_reads_or_overwrites_and_free_space_is_used_again()
     dev.kill_node(2);
     dev.control("start", "storage-node-2").ok();
     overwrite_and_read(&mut nbd, &written, 4);
+    // A copy that is behind competes for the space that becomes free.
+    dev.kill_node(3);
+    overwrite_and_read(&mut nbd, &written, 5);
     fs::remove_file(small.path("filler")).unwrap();
     fs::remove_file(small.path("more")).unwrap();
+    dev.control("start", "storage-node-3").ok();
     until("room for new volumes", PATIENCE, || create().map_err(|status| status.to_string()));
     let next = (0..VOLUME_MIB).find(|mib| !written.contains(mib)).unwrap();
     until("writes to work again", PATIENCE, || {
-        nbd.write(next * MIB, &content(next, 5)).map_err(|error| error.to_string())
+        nbd.write(next * MIB, &content(next, 6)).map_err(|error| error.to_string())
     });
     dev.until_healthy(PATIENCE);
-    assert!(nbd.read(next * MIB, MIB as u32).unwrap() == content(next, 5));
+    assert!(nbd.read(next * MIB, MIB as u32).unwrap() == content(next, 6));
 }
 
 /// A copy that was away may find the disk full when it returns.

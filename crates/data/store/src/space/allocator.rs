@@ -257,7 +257,9 @@ impl Allocator {
             work.allocate = self.slots.unbacked_run(ALLOCATE_AHEAD);
         }
         self.has_punched = false;
-        let high = low + SURPLUS.min(self.slots.count() / 8);
+        // The surplus itself may have filled the filesystem: a resync takes new slots before it frees the old ones.
+        let surplus = if self.filesystem_full { ALLOCATE_AHEAD } else { SURPLUS };
+        let high = low + surplus.min(self.slots.count() / 8);
         if ready > high {
             work.punch = self.slots.take_surplus(ready - high);
             self.punching += ready - self.slots.ready();

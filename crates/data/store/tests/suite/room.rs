@@ -80,6 +80,28 @@ fn space_that_a_full_filesystem_refuses_is_not_free() {
     assert_eq!(engine.space(), Space { filesystem_full: false, free_bytes: SLOTS * EXTENT, ..full });
 }
 
+/// Otherwise a node would call its filesystem full for ever, while it keeps blocks that it does not need.
+#[test]
+fn a_full_filesystem_gets_the_blocks_of_freed_slots_back() {
+    const EXTENTS: u64 = 1700;
+    let dir = on_filesystem(16_384);
+    let (mut engine, _) = try_open(Arc::new(dir.clone()), 1).unwrap();
+    engine.create_replica(ONE, 2048 * EXTENT, Bytes::new()).unwrap();
+    for extent in (0..EXTENTS).step_by(10) {
+        if extent == 1100 {
+            dir.inject(full("data", u64::MAX));
+        }
+        fill(&mut engine, extent..extent + 10, 1);
+        checkpoint(&mut engine);
+    }
+    assert!(engine.space().filesystem_full);
+    engine.zero(ONE, Seq(EXTENTS + 1), 0, EXTENTS * EXTENT).unwrap();
+    checkpoint(&mut engine);
+    while apply_once(&mut engine) {}
+    assert!(engine.statistics().slots_punched > 0);
+    assert!(engine.promisable() > 1024, "it keeps those that it allocates in advance");
+}
+
 /// A growing map finds room even if others have filled the filesystem, and even if they take the freed space first for
 /// a while.
 #[test]
