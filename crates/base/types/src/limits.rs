@@ -20,6 +20,8 @@ pub const ZERO_BYTES_MAX: u64 = SEGMENT_BYTES_MAX;
 /// The same for a volume with snapshots. A storage node first hands the data that its snapshots must keep over to them,
 /// extent by extent, and does nothing else meanwhile. This limits how long that takes.
 pub const ZERO_BYTES_KEPT_MAX: u64 = 256 << 20;
+/// The most bytes that one replicated erasure covers. Its record has an entry for each extent.
+pub const ERASE_BYTES_MAX: u64 = 128 * EXTENT_BYTES;
 /// The most data that a gateway requests from a storage node in one read, in bytes.
 pub const READ_BYTES_MAX: u64 = 1 << 20;
 /// The most runs of blocks that a storage node reports at once.

@@ -5,10 +5,10 @@ use crate::message::*;
 use crate::reader::{Changes, ChangesReply, ReadSnapshot};
 use bytes::{BufMut, Bytes, BytesMut};
 use quoin_types::block::{BlockRun, BlockState};
-use quoin_types::limits::{BLOCK_RUNS_MAX, READ_BYTES_MAX, WRITE_BYTES_MAX};
+use quoin_types::limits::{BLOCK_RUNS_MAX, ERASE_BYTES_MAX, READ_BYTES_MAX, WRITE_BYTES_MAX};
 use quoin_types::{
-    BLOCK_BYTES, BootId, ClusterId, DiskId, Epoch, ExtentIndex, Generation, InstanceId, NodeId, ReplicaId,
-    SegmentId, SessionId, SnapshotId, VolumeId,
+    BLOCK_BYTES, BootId, ClusterId, DiskId, EXTENT_BYTES, Epoch, ExtentIndex, Generation, InstanceId, NodeId,
+    ReplicaId, SegmentId, SessionId, SnapshotId, VolumeId,
 };
 use std::time::Duration;
 
@@ -87,6 +87,7 @@ pub(crate) mod kind {
     pub(super) const READ_SNAPSHOT_REPLY: u8 = 34;
     pub(super) const CHANGES: u8 = 35;
     pub(super) const CHANGES_REPLY: u8 = 36;
+    pub(super) const ERASE: u8 = 37;
 }
 
 /// Appends a message's header and meta to `out`. Returns the data to send behind them; it may be empty.
@@ -137,7 +138,7 @@ fn seal(start: usize, kind: u8, data_bytes: usize, lent: Option<u64>, out: &mut 
 fn put_meta(message: &Message, out: &mut BytesMut) -> (u8, Bytes) {
     match message {
         Message::Write(write) => return put_write(write, out),
-        Message::Zero(zero) => return (put_zero(zero, out), Bytes::new()),
+        Message::Zero(zero) => return (put_zero(zero, kind::ZERO, out), Bytes::new()),
         Message::ReadReply(reply) => return (kind::READ_REPLY, put_read_reply(reply, out)),
         Message::ReadSnapshotReply(reply) => return (kind::READ_SNAPSHOT_REPLY, put_read_reply(reply, out)),
         Message::FetchReply(reply) => return put_fetch_reply(reply, out),
@@ -162,6 +163,7 @@ fn put_meta(message: &Message, out: &mut BytesMut) -> (u8, Bytes) {
             kind::SETTLE
         }
         Message::WriteZeros(zeros) => put_write_zeros(zeros, out),
+        Message::Erase(erase) => put_zero(erase, kind::ERASE, out),
         Message::Snapshot(snapshot) => put_snapshot(snapshot, out),
         Message::Sync => kind::SYNC,
         Message::Positions(positions) => put_positions(positions, out),
@@ -329,13 +331,13 @@ fn put_write(write: &Write, out: &mut BytesMut) -> (u8, Bytes) {
     (kind::WRITE, write.data.clone())
 }
 
-fn put_zero(zero: &Zero, out: &mut BytesMut) -> u8 {
+fn put_zero(zero: &Zero, kind: u8, out: &mut BytesMut) -> u8 {
     out.put_u64_le(zero.replica.0);
     out.put_u64_le(zero.epoch.0);
     out.put_u64_le(zero.seq.0);
     out.put_u64_le(zero.offset);
     out.put_u64_le(zero.length);
-    kind::ZERO
+    kind
 }
 
 fn put_write_zeros(zeros: &WriteZeros, out: &mut BytesMut) -> u8 {
@@ -525,6 +527,7 @@ pub(crate) fn get_message(kind: u8, mut fields: Fields, data: Bytes) -> Result<M
     Ok(match kind {
         kind::WRITE => Message::Write(get_write(f, data)?),
         kind::ZERO => Message::Zero(get_zero(f)?),
+        kind::ERASE => Message::Erase(get_erase(f)?),
         kind::WRITE_ZEROS => Message::WriteZeros(get_write_zeros(f)?),
         kind::SNAPSHOT => Message::Snapshot(Snapshot {
             replica: f.replica()?,
@@ -696,6 +699,15 @@ fn get_zero(f: &mut Fields) -> Result<Zero, FrameError> {
         return Err(FrameError::Value("length"));
     }
     Ok(zero)
+}
+
+fn get_erase(f: &mut Fields) -> Result<Zero, FrameError> {
+    let erase = get_zero(f)?;
+    let is_whole = erase.offset.is_multiple_of(EXTENT_BYTES) && erase.length.is_multiple_of(EXTENT_BYTES);
+    if !is_whole || erase.length > ERASE_BYTES_MAX {
+        return Err(FrameError::Value("range"));
+    }
+    Ok(erase)
 }
 
 fn get_write_zeros(f: &mut Fields) -> Result<WriteZeros, FrameError> {

@@ -28,6 +28,9 @@ pub enum Message {
     Write(Write),
     Zero(Zero),
     WriteZeros(WriteZeros),
+    /// Zeroes whole extents, at most [`quoin_types::limits::ERASE_BYTES_MAX`]. Unlike [`Message::Zero`], it gives each a
+    /// new version, even one without data (rule S3).
+    Erase(Zero),
     Snapshot(Snapshot),
     /// Somebody waits for the writes so far to become durable, so the node should sync now instead of gathering more.
     /// Only a hint: it soon syncs anyway.

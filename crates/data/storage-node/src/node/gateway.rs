@@ -21,7 +21,8 @@ impl Node {
     ) -> Result<(), Fatal> {
         match message {
             Message::Write(write) => self.take_write(session, write, place),
-            Message::Zero(zero) => self.on_zero(session, zero),
+            Message::Zero(zero) => self.on_zero(session, zero, Engine::zero),
+            Message::Erase(erase) => self.on_zero(session, erase, Engine::erase),
             Message::Snapshot(snapshot) => self.on_snapshot(session, snapshot),
             Message::Read(read) => self.on_read(session, read),
             Message::Sync => {
@@ -147,11 +148,16 @@ impl Node {
         Ok(())
     }
 
-    fn on_zero(&mut self, session: SessionId, zero: Zero) -> Result<(), Fatal> {
+    fn on_zero(
+        &mut self,
+        session: SessionId,
+        zero: Zero,
+        apply: impl Fn(&mut Engine, ReplicaId, Seq, u64, u64) -> Result<Lsn, quoin_store::Error>,
+    ) -> Result<(), Fatal> {
         let Zero { replica: id, epoch, seq, offset, length } = zero;
         let may_take = self.may_take(session, id, epoch, seq);
         // Zeroing a range may need new entries in the map, and these may need blocks.
-        let zero = |engine: &mut Engine| engine.with_blocks(|engine| engine.zero(id, seq, offset, length));
+        let zero = |engine: &mut Engine| engine.with_blocks(|engine| apply(engine, id, seq, offset, length));
         if self.append(session, (id, epoch, seq), (offset, length), may_take, zero)? {
             // Whatever its length, it has no data that a sync would have to write.
             self.sync_policy.took(0);

@@ -134,7 +134,9 @@ impl HeldMessages {
 fn change(message: &Message) -> Option<(Seq, Range<u64>)> {
     match message {
         Message::Write(write) => Some((write.seq, write.offset..write.offset + write.data.len() as u64)),
-        Message::Zero(zero) => Some((zero.seq, zero.offset..zero.offset.saturating_add(zero.length))),
+        Message::Zero(zero) | Message::Erase(zero) => {
+            Some((zero.seq, zero.offset..zero.offset.saturating_add(zero.length)))
+        }
         _ => None,
     }
 }
@@ -143,7 +145,7 @@ fn change(message: &Message) -> Option<(Seq, Range<u64>)> {
 fn ordered(message: &Message) -> Option<ReplicaId> {
     match message {
         Message::Write(write) => Some(write.replica),
-        Message::Zero(zero) => Some(zero.replica),
+        Message::Zero(zero) | Message::Erase(zero) => Some(zero.replica),
         Message::Snapshot(snapshot) => Some(snapshot.replica),
         Message::Open(open) => Some(open.replica),
         Message::StartEpoch(start) => Some(start.replica),

@@ -53,6 +53,9 @@ impl Node {
             Message::Write(write) => {
                 self.engine.uncached(write.replica, View::Live, write.offset, write.data.len() as u64)
             }
+            Message::Erase(erase) => {
+                self.engine.uncached(erase.replica, View::Live, erase.offset, erase.length)
+            }
             Message::Zero(zero) => self.engine.uncached_to_zero(zero.replica, zero.offset, zero.length),
             Message::BlockStatus(request) => {
                 self.engine.uncached_for_runs(request.replica, request.since, request.offset, request.length)

@@ -6,9 +6,10 @@ use crate::format::record::{Body, CHANGE_BYTES, ExtentChange, HEADER_BYTES};
 use crate::journal::append::SlotEffects;
 use crate::maps::live_map::extents_of;
 use crate::maps::view::OldExtent;
-use crate::ops::write::parts;
+use crate::ops::write::{WHOLE, parts};
 use crate::space::slots::Slot;
 use crate::{Error, Lsn};
+use quoin_types::limits::ERASE_BYTES_MAX;
 use quoin_types::{BLOCK_BYTES, EXTENT_BYTES, ExtentIndex, ReplicaId, Seq, Version};
 use std::ops::Range;
 
@@ -69,6 +70,20 @@ impl Engine {
             self.space.put_back(slots);
         }
         zeroed
+    }
+
+    /// As [`Engine::zero`], but every extent gets the version `seq`, also one without data (rule S3). None that is
+    /// zeroed as a whole takes a slot. The cost depends on the length, which is at most [`ERASE_BYTES_MAX`].
+    pub fn erase(
+        &mut self,
+        id: ReplicaId,
+        seq: Seq,
+        offset_bytes: u64,
+        length_bytes: u64,
+    ) -> Result<Lsn, Error> {
+        self.ensure_healthy()?;
+        self.check_range(id, offset_bytes, length_bytes, ERASE_BYTES_MAX)?;
+        self.zero_parts(id, seq, parts(offset_bytes, length_bytes))
     }
 
     /// Finds the room for zeroing whole extents, and returns what to record: the old entries that layers must keep, and
@@ -168,7 +183,10 @@ impl Engine {
     ) -> Result<Parts, Error> {
         let mut edits: Vec<(ExtentIndex, OldExtent, Entry)> = Vec::new();
         for (extent, blocks) in parts {
-            let old = self.old_extent(id, extent, seq)?;
+            let old = match blocks == WHOLE {
+                true => self.replaced_extent(id, extent, seq)?,
+                false => self.old_extent(id, extent, seq)?,
+            };
             let mut entry = Entry { version: old.entry.version.max(seq), ..old.entry };
             blocks.for_each(|block| entry.set_zero(block));
             edits.push((extent, old, entry));

@@ -243,3 +243,20 @@ fn sync_if_needed(engine: &mut Engine) {
         engine.finish_sync(job.run()).unwrap();
     }
 }
+
+#[test]
+fn erasing_leaves_a_version_even_without_data_and_takes_no_slot() {
+    let (dir, mut engine) = disk_of(WHOLE_SEGMENT);
+    write(&mut engine, ONE, 1, 16, &[1; 16]).unwrap();
+    engine.create_snapshot(ONE, SnapshotId(1), Seq(2)).unwrap();
+    write(&mut engine, ONE, 3, 32, &[3; 16]).unwrap();
+    engine.erase(ONE, Seq(4), 0, 128 * EXTENT).unwrap();
+    assert!(engine.erase(ONE, Seq(5), 0, 129 * EXTENT).is_err());
+    checkpoint(&mut engine);
+    assert_sound(&dir);
+    for engine in [&mut engine, &mut restart(&dir).1] {
+        assert_eq!(changed(engine, View::Live, 0), (0..128).map(|extent| (extent, 4)).collect::<Vec<_>>());
+        assert_eq!(changed(engine, View::Snapshot(SnapshotId(1)), 0), [(1, 1)]);
+        assert_eq!((read(engine, ONE, 0, 48), used_extents(engine)), (vec![0; 48], 1));
+    }
+}

@@ -175,6 +175,11 @@ fn io_messages() -> impl Strategy<Value = Message> {
                 Message::Zero(Zero { replica, epoch, seq, offset, length: blocks * BLOCK_BYTES })
             }
         ),
+        (replica(), epoch(), seq(), 0_u64..1 << 18, 1_u64..=128).prop_map(
+            |(replica, epoch, seq, first, extents)| {
+                Message::Erase(Zero { replica, epoch, seq, offset: first << 16, length: extents << 16 })
+            }
+        ),
         (replica(), epoch(), seq(), offset(), 1_u64..=256).prop_map(
             |(replica, epoch, seq, offset, blocks)| {
                 let length = blocks * BLOCK_BYTES;
@@ -464,7 +469,7 @@ proptest! {
     /// Frames with a valid checksum, which anyone can compute: any kind with any meta and some data.
     #[test]
     fn garbage_with_a_good_checksum_never_panics(
-        kind in 0_u8..38, meta in vec(prop_oneof![Just(0_u8), Just(1), any::<u8>()], 0..200), data_blocks in 0_usize..3,
+        kind in 0_u8..39, meta in vec(prop_oneof![Just(0_u8), Just(1), any::<u8>()], 0..200), data_blocks in 0_usize..3,
     ) {
         let _ = Decoder::default().next(&mut sealed(kind, &meta, data_blocks * BLOCK_BYTES as usize));
     }
