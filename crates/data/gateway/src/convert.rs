@@ -2,6 +2,7 @@
 
 mod iscsi;
 mod location;
+mod source;
 
 pub use iscsi::{hand_overs, identity, reservations, set_reservations};
 pub use location::location;
@@ -51,6 +52,8 @@ pub fn spec(volume: &v1::Volume, nodes: &[v1::NodeAddress]) -> Option<VolumeSpec
         durability: volume.durability().or_default(),
         segments,
         snapshots: volume.snapshots.iter().map(snapshot).collect(),
+        source: volume.source.map(source::source),
+        trim: source::wants_trim(volume),
     })
 }
 
@@ -123,6 +126,8 @@ pub fn attachment_report(report: &VolumeReport) -> v1::AttachmentReport {
         snapshot_bytes: report.snapshots.iter().map(|taken| (taken.id.0, taken.size_bytes)).collect(),
         pauses: report.pauses.iter().map(|(id, one)| (id.0, pause(*one).into())).collect(),
         delays_snapshots: report.delays_snapshots,
+        fill: report.fill.as_ref().map(source::fill_report),
+        trimmed: report.trimmed,
         ..v1::AttachmentReport::default()
     }
 }

@@ -74,6 +74,7 @@ impl Control {
             gateway: self.profile.name.clone(),
             instance: core.instance().as_bytes().to_vec(),
             knows_publications: true,
+            knows_sources: true,
             machine: self.profile.machine.clone(),
             gone: self.gone(),
             ..request

@@ -51,12 +51,15 @@ struct Outline {
     segments: Vec<SegmentStatus>,
     snapshots: Vec<SizedSnapshot>,
     pauses: BTreeMap<SnapshotId, Pause>,
+    is_filled: bool,
+    trimmed: bool,
     replicas: Vec<(Discriminant<VoterHealth>, bool)>,
 }
 
 impl Outline {
     fn new(report: &VolumeReport, clients: Clients) -> Self {
-        let VolumeReport { volume, epoch, available, exclusive, lossy, .. } = *report;
+        let VolumeReport { volume, epoch, available, exclusive, lossy, trimmed, .. } = *report;
+        let is_filled = report.fill.as_ref().is_some_and(|fill| fill.durable);
         let (segments, snapshots) = (report.segments.clone(), report.snapshots.clone());
         let replicas = report.replicas.iter().map(|one| (discriminant(&one.health), one.shaken)).collect();
         Self {
@@ -69,6 +72,8 @@ impl Outline {
             segments,
             snapshots,
             pauses: report.pauses.clone(),
+            is_filled,
+            trimmed,
             replicas,
         }
     }
@@ -147,6 +152,7 @@ impl Control {
             machine: profile.machine.clone(),
             knows_publications: true,
             knows_groups: true,
+            knows_sources: true,
             ..Default::default()
         }
     }

@@ -2,6 +2,7 @@
 //! sessions that the volumes use. This translates between its whole blocks and the clients' bytes.
 
 use super::reply::{ClientOperation, Reply, StatusExtent, Ticket};
+use super::sources::SourceTicket;
 use super::status::Question;
 use super::{Core, Output};
 use bytes::Bytes;
@@ -17,6 +18,8 @@ use quoin_types::{Moment, NodeId, SnapshotId};
 pub(super) enum Asker {
     /// A client of a snapshot. `index` tells the questions of one request apart.
     Client { ticket: Ticket, index: usize },
+    /// A volume that has the snapshot as its source.
+    Volume(SourceTicket),
 }
 
 /// A client's request in flight.
@@ -111,16 +114,24 @@ impl Core {
     }
 
     /// Carries out what the reader needs, and passes on its answers.
-    pub(super) fn collect_reader(&mut self, _now: Moment) {
-        for output in self.reader.outputs() {
-            match output {
-                reader::Output::Connect(node, address) => self.connect_for_reader(node, address),
-                reader::Output::Send(node, message) => self.links.push(node, message),
-                // Heartbeats notice a broken session. A slow disk is no reason to end one that volumes may need.
-                reader::Output::Disconnect(..) => {}
-                reader::Output::Locate(of) => self.outputs.push(Output::Locate(of)),
-                reader::Output::Done(Asker::Client { ticket, index }, result) => {
-                    self.answer_client(ticket, index, result);
+    pub(super) fn collect_reader(&mut self, now: Moment) {
+        // A volume that is answered may ask for more.
+        while let outputs = self.reader.outputs()
+            && !outputs.is_empty()
+        {
+            for output in outputs {
+                match output {
+                    reader::Output::Connect(node, address) => self.connect_for_reader(node, address),
+                    reader::Output::Send(node, message) => self.links.push(node, message),
+                    // Heartbeats notice a broken session. A slow disk is no reason to end one that volumes may need.
+                    reader::Output::Disconnect(..) => {}
+                    reader::Output::Locate(of) => self.outputs.push(Output::Locate(of)),
+                    reader::Output::Done(Asker::Client { ticket, index }, result) => {
+                        self.answer_client(ticket, index, result);
+                    }
+                    reader::Output::Done(Asker::Volume(ticket), result) => {
+                        self.answer_volume(ticket, result, now);
+                    }
                 }
             }
         }

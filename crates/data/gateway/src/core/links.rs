@@ -199,6 +199,10 @@ impl Links for LinkTable {
         }
     }
 
+    fn knows_changes(&self, node: NodeId) -> bool {
+        self.links.get(&node).is_some_and(|link| link.kind.knows_readers)
+    }
+
     fn cut(&mut self, node: NodeId, reason: &'static str) {
         if let Some(link) = self.links.get_mut(&node).filter(|link| link.up && link.cut.is_none()) {
             link.cut = Some(reason);

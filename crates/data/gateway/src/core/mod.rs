@@ -12,6 +12,7 @@ mod pieces;
 mod reply;
 mod report;
 mod snapshots;
+mod sources;
 mod status;
 mod view;
 mod volume;
@@ -22,7 +23,7 @@ pub use quoin_replication::reader::{Located, Location, SizedSnapshot, SnapshotRe
 pub use reply::{ANSWER_BYTES_MIN, ClientOperation, Reply, StatusExtent, Ticket};
 pub use report::{ReplicaStatus, SegmentStatus, VolumeReport};
 pub use view::{View, ViewedVolume};
-pub use volume::{Attachment, VolumeSpec};
+pub use volume::{Attachment, FillReport, SourceSpec, VolumeSpec};
 
 use exports::{Asker, Exports};
 use links::LinkTable;
@@ -305,6 +306,11 @@ impl Core {
                 self.reader.on_message(node, message, now);
                 self.collect_reader(now);
             }
+            Message::ChangesReply(reply) => {
+                self.with_segment(reply.replica, now, |segment, links| {
+                    segment.on_changes_reply(reply, now, links);
+                });
+            }
             _ => self.links.protocol_error(node),
         }
     }
@@ -463,25 +469,40 @@ impl Core {
         self.attachment(id).map(|attachment| attachment.epoch)
     }
 
-    /// Collects a volume's replies, and forgets the volume if it is fenced.
+    /// Carries out all that follows from an event of a volume.
     fn collect(&mut self, id: VolumeId, now: Moment) {
-        let Some(volume) = self.volumes.get_mut(&id) else { return };
+        if self.collect_volume(id, now) {
+            self.collect_reader(now);
+        }
+    }
+
+    /// Collects a volume's replies, and forgets the volume if it is fenced. Returns whether the reader was given
+    /// anything.
+    fn collect_volume(&mut self, id: VolumeId, now: Moment) -> bool {
+        let Some(volume) = self.volumes.get_mut(&id) else { return false };
         let was_lossy = volume.is_lossy();
         volume.advance(now, &mut self.links);
         if volume.is_lossy() && !was_lossy && !volume.attachment().purpose.is_steward() {
             self.outputs.push(Output::Lossy(id));
         }
         self.outputs.extend(volume.replies().map(|(ticket, reply)| Output::Reply(ticket, reply)));
-        if volume.is_fenced() {
-            if !volume.attachment().purpose.is_steward() {
+        let (is_fenced, attachment, orders) =
+            (volume.is_fenced(), volume.attachment(), volume.source_orders());
+        let has_orders = !orders.is_empty();
+        self.pass_source_orders(id, attachment.epoch, orders, now);
+        if is_fenced {
+            if !attachment.purpose.is_steward() {
                 self.outputs.push(Output::Fenced(id));
             }
             self.forget(id);
         }
+        has_orders
     }
 
     fn forget(&mut self, id: VolumeId) {
-        self.volumes.remove(&id);
+        if let Some(source) = self.volumes.remove(&id).and_then(|volume| volume.source()) {
+            self.close_source(id, source);
+        }
         self.routes.retain(|_, (volume, _)| *volume != id);
     }
 

@@ -3,6 +3,7 @@
 use super::reply::StatusExtent;
 use quoin_types::block::{BlockRun, BlockState};
 use quoin_types::{BLOCK_BYTES, SnapshotId};
+use std::ops::Range;
 
 /// What a question is about.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -64,6 +65,12 @@ impl Question {
         let skip = within % BLOCK_BYTES;
         let blocks_bytes = (skip + length).next_multiple_of(BLOCK_BYTES);
         Self { segment, offset: within - skip, blocks_bytes, skip, length }
+    }
+
+    /// The bytes of the volume that it is about.
+    pub(super) fn bytes(&self, segment_bytes: u64) -> Range<u64> {
+        let start = self.segment as u64 * segment_bytes + self.offset + self.skip;
+        start..start + self.length
     }
 
     /// Cuts the segment's answer to the range.

@@ -1,12 +1,20 @@
 //! One attached volume: cuts clients' requests into pieces, and applies those to its segments.
 
+mod delayed;
 mod long;
 mod partial;
+mod retained;
+mod source;
 mod withdraw;
 
+use delayed::{Delayed, DelayedChange};
 pub(super) use long::is_long;
 use long::{LongRequests, Sweep};
 use partial::{Edit, PartialChange};
+use retained::Trim;
+pub(super) use source::SourceOrder;
+pub use source::{FillReport, SourceSpec};
+use source::{Overlay, Source};
 
 use super::links::LinkTable;
 use super::pauses::GroupOrder;
@@ -17,7 +25,7 @@ use super::snapshots::Snapshots;
 use super::status::{About, Question};
 use bytes::Bytes;
 use quoin_replication::Timing;
-use quoin_replication::reader::SizedSnapshot;
+use quoin_replication::reader::{SizedSnapshot, SnapshotRef};
 use quoin_replication::writer::{
     Completion, Failure, Operation, Request, Segment, SegmentConfig, Statistics, Token, VoterConfig,
     VoterHealth,
@@ -49,12 +57,16 @@ pub struct VolumeSpec {
     pub segments: Vec<(Generation, Vec<VoterConfig>)>,
     /// Its snapshots.
     pub snapshots: Vec<SizedSnapshot>,
+    /// What it inherits from.
+    pub source: Option<SourceSpec>,
+    /// Whether it is deleted and only retained for its snapshots, and its steward must still trim it.
+    pub trim: bool,
 }
 
 impl VolumeSpec {
     /// The most bytes that one replicated write trims or zeroes.
     pub(super) fn zero_bytes_max(&self) -> u64 {
-        if self.snapshots.is_empty() { ZERO_BYTES_MAX } else { ZERO_BYTES_KEPT_MAX }
+        if self.snapshots.is_empty() && self.source.is_none() { ZERO_BYTES_MAX } else { ZERO_BYTES_KEPT_MAX }
     }
 
     /// Whether a segment was added after a snapshot, which therefore exists although the segment lacks it.
@@ -91,8 +103,8 @@ struct OpenRequest {
     failure: Option<Failure>,
     /// The answer, if it is decided before all pieces are done.
     verdict: Option<Reply>,
-    /// The data read so far, by piece; empty for other requests.
-    data: Vec<Bytes>,
+    /// The data read so far, each part with its first byte in the volume; empty for other requests.
+    data: Vec<(u64, Bytes)>,
     /// The answers about blocks so far, by question; empty for other requests.
     status: Vec<Vec<StatusExtent>>,
     memory_bytes: usize,
@@ -105,28 +117,12 @@ struct OpenRequest {
 enum Part {
     /// A piece of a request that returns no data: blocks written, zeroed or flushed, or read only to cache them.
     Change { request: u64 },
-    /// Piece `index` of a read, and the requested bytes within its blocks.
-    Read { request: u64, index: usize, from: u64, length: u64 },
+    /// A piece of a read: its first byte in the volume, and the requested bytes within its blocks.
+    Read { request: u64, at: u64, from: u64, length: u64 },
     /// Question `index` of a request for the state of blocks.
-    Status { request: u64, index: usize, question: Question, about: About },
+    Status { request: u64, index: usize, question: Question, about: About, overlay: Overlay },
     /// The read of a block that will be changed in part.
     Modify { request: u64, change: PartialChange },
-}
-
-/// A change that has to wait for earlier changes of the same blocks.
-#[derive(Debug)]
-struct Delayed {
-    request: u64,
-    segment: usize,
-    offset: u64,
-    length: u64,
-    change: DelayedChange,
-}
-
-#[derive(Debug)]
-enum DelayedChange {
-    Whole { operation: Operation, durable: bool },
-    Partial(PartialChange),
 }
 
 #[derive(Debug)]
@@ -150,6 +146,12 @@ pub(super) struct Volume {
     touched: BTreeSet<usize>,
     flushed_all: bool,
     snapshots: Snapshots,
+    /// The source in use. `spec` may have an outdated one.
+    source: Option<Box<Source>>,
+    source_orders: Vec<(SnapshotRef, SourceOrder)>,
+    /// F4: the source from which everything is filled, until the managers have removed it.
+    filled: Option<SourceSpec>,
+    trim: Trim,
     serving: bool,
     /// Whether it has ever been `serving`. Growth does not end that: no earlier attachment writes to new segments.
     pub(super) is_sole_writer: bool,
@@ -197,6 +199,10 @@ impl Volume {
             touched: BTreeSet::new(),
             flushed_all: false,
             snapshots: Snapshots::default(),
+            source: None,
+            source_orders: Vec::new(),
+            filled: None,
+            trim: Trim::default(),
             serving: false,
             is_sole_writer: false,
             fenced: false,
@@ -210,6 +216,7 @@ impl Volume {
             replies: Vec::new(),
         };
         volume.add_segments(now);
+        volume.open_source(volume.spec.source, now);
         volume
     }
 
@@ -232,6 +239,7 @@ impl Volume {
     pub(super) fn is_busy(&self) -> bool {
         !self.requests.is_empty()
             || self.snapshots.pauses.is_waiting()
+            || self.is_filling()
             || self.active.iter().any(|index| self.segments[*index].is_busy())
     }
 
@@ -301,6 +309,7 @@ impl Volume {
         for (index, segment) in self.segments.iter().enumerate().skip(before) {
             added.push((index, segment.voters().map(|voter| voter.node).collect()));
         }
+        self.follow_source(spec.source, now, links);
         self.mark_all_dirty();
         Some(added)
     }
@@ -361,6 +370,7 @@ impl Volume {
             self.active.extend(0..self.segments.len());
         }
         self.for_active(|segment| segment.tick(now, links));
+        self.tick_source(now, links);
         if self.attachment.purpose.is_steward() && !self.exclusive {
             self.exclusive = self.segments.iter().all(|segment| segment.is_exclusive(now));
         }
@@ -401,6 +411,7 @@ impl Volume {
         self.mark_all_dirty();
         let delayed: Vec<u64> = self.delayed.drain(..).map(|delayed| delayed.request).collect();
         delayed.into_iter().for_each(|request| self.piece_done(request, Err(Failure::Fenced)));
+        self.cancel_looks(|_| true, Err(Failure::Fenced));
         for request in self.long.cancel_all() {
             self.all_has_begun(request, Some(Failure::Fenced));
         }
@@ -431,6 +442,7 @@ impl Volume {
             self.apply_pauses(now, links);
             self.mark_all_dirty();
         }
+        self.continue_trim(now, links);
         self.continue_long(now, links);
         while let Some(index) = self.dirty.pop_first() {
             if self.segments[index].is_fenced() && !self.fenced {
@@ -449,20 +461,22 @@ impl Volume {
                 self.active.insert(index);
             }
         }
+        self.continue_trim(now, links);
     }
 
     fn mark_all_dirty(&mut self) {
         self.dirty.extend(0..self.segments.len());
     }
 
-    /// Attach, step 6: requests are served once all segments are promised. A steward never serves any.
+    /// Attach, step 6: requests are served once all segments are promised. A steward has only its own.
     fn allow_serving(&mut self, now: Moment, links: &mut LinkTable) {
-        if self.attachment.purpose.is_steward() {
+        let is_steward = self.attachment.purpose.is_steward();
+        if is_steward && !self.is_filling() && !self.spec.trim {
             return;
         }
         if !self.serving && self.segments.iter().all(Segment::is_promised) {
             self.serving = true;
-            self.is_sole_writer = true;
+            self.is_sole_writer = !is_steward;
             self.segments.iter_mut().for_each(|segment| segment.allow_serving(now, links));
             self.mark_all_dirty();
         }
@@ -494,9 +508,10 @@ impl Volume {
             flushes_all: false,
         };
         self.requests.insert(request, open);
+        self.note_client(now);
         match operation {
             ClientOperation::Read { offset, length } => {
-                self.read(request, offset, u64::from(length), now, links);
+                self.read(request, offset..offset + u64::from(length), now, links);
             }
             ClientOperation::Write { offset, data, durable } => {
                 self.write(request, offset, &data, durable, now, links);
@@ -529,24 +544,18 @@ impl Volume {
         self.piece_done(request, Ok(()));
     }
 
-    fn read(&mut self, request: u64, offset: u64, length: u64, now: Moment, links: &mut LinkTable) {
-        for (index, piece) in cut(offset, length, self.spec.segment_bytes, READ_BYTES_MAX).enumerate() {
-            let (segment, at, blocks, from) = match piece {
+    /// Reads bytes of the volume from its own replicas.
+    fn read_own(&mut self, request: u64, bytes: Range<u64>, now: Moment, links: &mut LinkTable) {
+        let mut at = bytes.start;
+        for piece in cut(at, bytes.end - at, self.spec.segment_bytes, READ_BYTES_MAX) {
+            let (segment, offset, blocks, from) = match piece {
                 Piece::Whole { segment, offset, length } => (segment, offset, length, 0),
                 Piece::Partial { segment, block, from, .. } => (segment, block, BLOCK_BYTES, from),
             };
-            if let Some(open) = self.requests.get_mut(&request) {
-                open.data.push(Bytes::new());
-            }
-            let part = Part::Read { request, index, from, length: piece.length() };
-            self.start(
-                request,
-                part,
-                segment,
-                Request::Read { offset: at, length: blocks as u32, in_order: false },
-                now,
-                links,
-            );
+            let part = Part::Read { request, at, from, length: piece.length() };
+            let read = Request::Read { offset, length: blocks as u32, in_order: false };
+            self.start(request, part, segment, read, now, links);
+            at += piece.length();
         }
     }
 
@@ -608,9 +617,19 @@ impl Volume {
         now: Moment,
         links: &mut LinkTable,
     ) {
+        let Some((question, overlay)) = self.overlay((request, index), question, about, now, links) else {
+            return;
+        };
         let Question { segment, offset, blocks_bytes: length, .. } = question;
         let what = Request::Status { offset, length, since: about.snapshot() };
-        self.start(request, Part::Status { request, index, question, about }, segment, what, now, links);
+        self.start(
+            request,
+            Part::Status { request, index, question, about, overlay },
+            segment,
+            what,
+            now,
+            links,
+        );
     }
 
     fn zero(
@@ -662,10 +681,11 @@ impl Volume {
     ) {
         let (offset, length) = operation.range();
         if self.must_wait(request, segment, offset, length) {
-            self.begin_piece(request);
             let change = DelayedChange::Whole { operation, durable };
-            self.delayed.push_back(Delayed { request, segment, offset, length, change });
-            return;
+            return self.delay(Delayed { request, segment, offset, length, change });
+        }
+        if self.source.is_some() {
+            return self.change_with_source(request, segment, operation, durable, now, links);
         }
         // `mkfs` discards a new disk before writing to it. Where nothing was ever written, that need not take any time
         // (rule S3).
@@ -673,28 +693,21 @@ impl Volume {
         if is_zero && self.segments.get(segment).is_some_and(|segment| segment.is_untouched(now)) {
             return;
         }
-        self.touched.insert(segment);
-        self.start(
-            request,
-            Part::Change { request },
-            segment,
-            Request::Replicate { operation, durable },
-            now,
-            links,
-        );
+        self.replicate(request, segment, operation, durable, now, links);
     }
 
-    /// Whether a change would overtake an earlier one of the same blocks that is in flight or waiting.
-    fn must_wait(&self, request: u64, segment: usize, offset: u64, length: u64) -> bool {
-        let end = offset + length;
-        self.modifying.range((segment, offset)..(segment, end)).next().is_some()
-            || self.long.will_change(request, &self.bytes_of_volume(segment, offset, length))
-            || self.delayed.iter().any(|other| {
-                other.request < request
-                    && other.segment == segment
-                    && other.offset < end
-                    && offset < other.offset + other.length
-            })
+    fn replicate(
+        &mut self,
+        request: u64,
+        segment: usize,
+        operation: Operation,
+        durable: bool,
+        now: Moment,
+        links: &mut LinkTable,
+    ) -> Token {
+        self.touched.insert(segment);
+        let what = Request::Replicate { operation, durable };
+        self.start(request, Part::Change { request }, segment, what, now, links)
     }
 
     fn begin_piece(&mut self, request: u64) {
@@ -712,25 +725,37 @@ impl Volume {
         what: Request,
         now: Moment,
         links: &mut LinkTable,
-    ) {
+    ) -> Token {
         self.begin_piece(request);
-        let token = Token(self.next_token);
-        self.next_token += 1;
+        let token = self.send(segment, what, now, links);
         self.parts.insert(token, part);
+        token
+    }
+
+    /// Submits something to a segment. Even if it completes at once, only [`Volume::advance`] looks at that.
+    fn send(&mut self, segment: usize, what: Request, now: Moment, links: &mut LinkTable) -> Token {
+        let token = self.new_token();
         self.segments[segment].submit(token, what, now, links);
         self.dirty.insert(segment);
+        token
+    }
+
+    fn new_token(&mut self) -> Token {
+        self.next_token += 1;
+        Token(self.next_token)
     }
 
     fn completed(&mut self, completion: Completion, now: Moment, links: &mut LinkTable) {
+        self.task_completed(&completion, now, links);
         let Some(part) = self.parts.remove(&completion.token()) else { return };
         let outcome = match completion {
             Completion::Done(_) => Ok(Bytes::new()),
             Completion::Read(_, data) => Ok(data),
-            Completion::Status(_, runs) => return self.status_arrived(&part, &runs),
+            Completion::Status(_, runs) => return self.status_arrived(&part, runs),
             Completion::Failed(_, failure) => Err(failure),
         };
         match part {
-            Part::Status { request, index, question, about: About::ChangesSince(snapshot) }
+            Part::Status { request, index, question, about: About::ChangesSince(snapshot), .. }
                 if outcome == Err(Failure::NoSnapshot)
                     && self.spec.is_newer_than(question.segment, snapshot) =>
             {
@@ -740,9 +765,9 @@ impl Volume {
             Part::Change { request } | Part::Status { request, .. } => {
                 self.piece_done(request, outcome.map(drop));
             }
-            Part::Read { request, index, from, length } => {
+            Part::Read { request, at, from, length } => {
                 if let (Ok(data), Some(open)) = (&outcome, self.requests.get_mut(&request)) {
-                    open.data[index] = data.slice(from as usize..(from + length) as usize);
+                    open.data.push((at, data.slice(from as usize..(from + length) as usize)));
                 }
                 self.piece_done(request, outcome.map(drop));
             }
@@ -750,28 +775,12 @@ impl Volume {
         }
     }
 
-    fn status_arrived(&mut self, part: &Part, runs: &[BlockRun]) {
-        let Part::Status { request, index, question, about } = part else { return };
+    fn status_arrived(&mut self, part: &Part, runs: Vec<BlockRun>) {
+        let Part::Status { request, index, question, about, overlay } = part else { return };
         if let Some(open) = self.requests.get_mut(request) {
-            open.status[*index] = about.answer(question.extents(runs));
+            open.status[*index] = about.answer(question.extents(&overlay.apply(question, runs)));
         }
         self.piece_done(*request, Ok(()));
-    }
-
-    fn resume_delayed(&mut self, now: Moment, links: &mut LinkTable) {
-        let mut delayed = std::mem::take(&mut self.delayed);
-        // A piece of a long request may have begun to wait after later requests that wait for it.
-        delayed.make_contiguous().sort_by_key(|delayed| delayed.request);
-        for Delayed { request, segment, change, .. } in delayed {
-            // Each one is counted again when it starts, or when it is delayed again behind earlier ones.
-            match change {
-                DelayedChange::Whole { operation, durable } => {
-                    self.change(request, segment, operation, durable, now, links);
-                }
-                DelayedChange::Partial(change) => self.change_part(request, change, now, links),
-            }
-            self.piece_done(request, Ok(()));
-        }
     }
 
     fn piece_done(&mut self, request: u64, outcome: Result<(), Failure>) {
@@ -789,7 +798,7 @@ impl Volume {
         if open.pieces > 0 || !open.has_begun {
             return;
         }
-        let Some(open) = self.requests.remove(&request) else { return };
+        let Some(mut open) = self.requests.remove(&request) else { return };
         self.in_flight_bytes -= open.memory_bytes;
         if let Some(verdict) = open.verdict {
             return self.replies.push((open.ticket, Ok(verdict)));
@@ -801,7 +810,10 @@ impl Volume {
             Some(failure) => Err(failure),
             None if !open.status.is_empty() => Ok(Reply::Status(open.status)),
             None if open.data.is_empty() => Ok(Reply::Done),
-            None => Ok(Reply::Read(open.data)),
+            None => {
+                open.data.sort_unstable_by_key(|(at, _)| *at);
+                Ok(Reply::Read(open.data.into_iter().map(|(_, data)| data).collect()))
+            }
         };
         self.replies.push((open.ticket, reply));
     }
@@ -839,6 +851,8 @@ impl Volume {
             unchanged_since: self.snapshots.unchanged_since(&self.segments, self.spec.size_bytes),
             pauses: self.snapshots.pauses.report(),
             delays_snapshots: self.segments.iter().any(|segment| segment.delays_snapshot(Duration::ZERO)),
+            fill: self.fill_report(),
+            trimmed: self.trim == Trim::Done,
             replicas,
             retained_bytes: self.segments.iter().map(Segment::retained_bytes).sum(),
             statistics,

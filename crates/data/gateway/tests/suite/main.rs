@@ -6,6 +6,7 @@ mod exports;
 mod iscsi;
 mod long_requests;
 mod snapshots;
+mod sources;
 mod volume;
 mod withdrawals;
 mod world;

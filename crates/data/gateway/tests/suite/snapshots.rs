@@ -50,6 +50,8 @@ fn spec(has_snapshots: bool) -> VolumeSpec {
     };
     let voters = |segment: u64| (1..=3).map(|node| voter(segment, 3 * segment + node)).collect();
     VolumeSpec {
+        source: None,
+        trim: false,
         id: VOLUME,
         size_bytes: 2 * SEGMENT_BYTES,
         segment_bytes: SEGMENT_BYTES,

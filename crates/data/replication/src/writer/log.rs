@@ -24,6 +24,13 @@ pub enum Operation {
         /// The length in bytes.
         length: u64,
     },
+    /// Makes whole extents read as zeros, and gives each a new version, even one without data (rule S3).
+    Erase {
+        /// The offset in the segment, in bytes.
+        offset: u64,
+        /// The length in bytes, at most [`quoin_types::limits::ERASE_BYTES_MAX`].
+        length: u64,
+    },
     /// Keeps the segment as it is at this place in the stream (rule N1). It covers no byte.
     Snapshot(SnapshotId),
 }
@@ -33,7 +40,7 @@ impl Operation {
     pub fn range(&self) -> (u64, u64) {
         match self {
             Operation::Write { offset, data, .. } => (*offset, data.len() as u64),
-            Operation::Zero { offset, length } => (*offset, *length),
+            Operation::Zero { offset, length } | Operation::Erase { offset, length } => (*offset, *length),
             Operation::Snapshot(_) => (0, 0),
         }
     }
@@ -50,7 +57,7 @@ impl Operation {
             Operation::Write { offset, data, .. } => {
                 (offset + data.len() as u64).div_ceil(EXTENT_BYTES) - offset / EXTENT_BYTES
             }
-            Operation::Zero { .. } | Operation::Snapshot(_) => 0,
+            Operation::Zero { .. } | Operation::Erase { .. } | Operation::Snapshot(_) => 0,
         }
     }
 
@@ -58,7 +65,9 @@ impl Operation {
     pub fn memory_bytes(&self) -> usize {
         match self {
             Operation::Write { data, .. } => data.len() + BLOCK_BYTES as usize / 16,
-            Operation::Zero { .. } | Operation::Snapshot(_) => BLOCK_BYTES as usize / 16,
+            Operation::Zero { .. } | Operation::Erase { .. } | Operation::Snapshot(_) => {
+                BLOCK_BYTES as usize / 16
+            }
         }
     }
 
@@ -75,6 +84,9 @@ impl Operation {
             }),
             Operation::Zero { offset, length } => {
                 Message::Zero(Zero { replica, epoch, seq, offset: *offset, length: *length })
+            }
+            Operation::Erase { offset, length } => {
+                Message::Erase(Zero { replica, epoch, seq, offset: *offset, length: *length })
             }
             Operation::Snapshot(id) => Message::Snapshot(Snapshot { replica, epoch, seq, snapshot: *id }),
         }

@@ -78,6 +78,18 @@ pub enum Request {
         /// Asks what has changed since this snapshot, or with `None`, what is allocated.
         since: Option<SnapshotId>,
     },
+    /// Asks which extents have a version from after a snapshot. Unlike [`Request::Status`], it never guesses about a
+    /// damaged map entry. It needs no lease, because the answer is about this epoch's own history and not for clients.
+    Changes {
+        /// The offset.
+        offset: u64,
+        /// The length. The answer may cover less.
+        length: u64,
+        /// The snapshot, or with `None`, the beginning.
+        since: Option<SnapshotId>,
+    },
+    /// Waits until the segment may answer reads (rule R2), for data that comes from elsewhere.
+    Lease,
 }
 
 /// How a request ended.
@@ -133,6 +145,10 @@ pub trait Links {
     /// Asks a node to sync what was sent to it without waiting for more, because a client waits for it. This is only a
     /// hint, sent once for everything that is sent with it.
     fn sync(&mut self, _node: NodeId) {}
+    /// Whether the node understands [`Message::Changes`].
+    fn knows_changes(&self, _node: NodeId) -> bool {
+        true
+    }
     /// Ends the session with a node that does not answer.
     fn cut(&mut self, node: NodeId, reason: &'static str);
 }

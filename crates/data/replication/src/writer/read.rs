@@ -4,7 +4,8 @@ use super::stream::Stream;
 use super::{Completion, Failure, Links, Request, Segment, Token, Voter};
 use quoin_types::{BLOCK_BYTES, Epoch, Moment, ReplicaId, Seq, SnapshotId};
 use quoin_wire::{
-    BlockStatus, BlockStatusReply, Damaged, Message, Read, ReadReply, ReadResult, Refusal, Repair,
+    BlockStatus, BlockStatusReply, Changes, ChangesReply, Damaged, Message, Read, ReadReply, ReadResult,
+    Refusal, Repair, Since, Subject,
 };
 use std::time::Duration;
 
@@ -30,7 +31,14 @@ pub(super) struct WaitingRead {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum ReadKind {
     Data,
-    Status { since: Option<SnapshotId> },
+    Status {
+        since: Option<SnapshotId>,
+    },
+    Changes {
+        since: Option<SnapshotId>,
+    },
+    /// Nothing: it only waits for the leases.
+    Lease,
 }
 
 /// A read that voters are being asked for.
@@ -63,8 +71,7 @@ enum Outcome {
 
 impl WaitingRead {
     pub(super) fn data(token: Token, offset: u64, length: u32) -> Self {
-        let (length, covers) = (u64::from(length), Seq::ZERO);
-        Self { token, offset, length, kind: ReadKind::Data, covers, damaged_since: None }
+        Self::new(token, offset, u64::from(length), ReadKind::Data)
     }
 
     /// A read of data that will be changed: it must see every write before it.
@@ -72,8 +79,7 @@ impl WaitingRead {
         Self { covers: last, ..Self::data(token, offset, length) }
     }
 
-    pub(super) fn status(token: Token, offset: u64, length: u64, since: Option<SnapshotId>) -> Self {
-        let kind = ReadKind::Status { since };
+    fn new(token: Token, offset: u64, length: u64, kind: ReadKind) -> Self {
         Self { token, offset, length, kind, covers: Seq::ZERO, damaged_since: None }
     }
 
@@ -81,9 +87,19 @@ impl WaitingRead {
     pub(super) fn out_of_order(token: Token, request: &Request) -> Option<Self> {
         match *request {
             Request::Read { offset, length, in_order: false } => Some(Self::data(token, offset, length)),
-            Request::Status { offset, length, since } => Some(Self::status(token, offset, length, since)),
+            Request::Status { offset, length, since } => {
+                Some(Self::new(token, offset, length, ReadKind::Status { since }))
+            }
+            Request::Changes { offset, length, since } => {
+                Some(Self::new(token, offset, length, ReadKind::Changes { since }))
+            }
+            Request::Lease => Some(Self::new(token, 0, 0, ReadKind::Lease)),
             _ => None,
         }
+    }
+
+    fn asks_for_changes(&self) -> bool {
+        matches!(self.kind, ReadKind::Changes { .. })
     }
 
     /// The request to a voter. The answer must include everything that was sent to it.
@@ -103,6 +119,15 @@ impl WaitingRead {
                 since,
                 for_write: false,
             }),
+            ReadKind::Changes { since } => Message::Changes(Changes {
+                id,
+                replica,
+                of: Subject::Live { epoch, after },
+                since: since.map_or(Since::Beginning, Since::Snapshot),
+                offset,
+                length: self.length,
+            }),
+            ReadKind::Lease => unreachable!("no voter is asked"),
         }
     }
 }
@@ -152,8 +177,12 @@ impl Segment {
 
     /// Starts a read. Returns `false` if no voter can serve it now.
     pub(super) fn start_read(&mut self, read: &WaitingRead, now: Moment, links: &mut dyn Links) -> bool {
-        if !self.has_lease(now) {
+        if !read.asks_for_changes() && !self.has_lease(now) {
             return false;
+        }
+        if read.kind == ReadKind::Lease {
+            self.completions.push(Completion::Done(read.token));
+            return true;
         }
         let id = self.next_read;
         self.reads.insert(id, PendingRead { read: *read, attempts: Vec::with_capacity(1) });
@@ -217,6 +246,26 @@ impl Segment {
             }
             _ => self.attempt_failed(reply.id, reply.replica, Outcome::Refused, now, links),
         }
+    }
+
+    /// A voter has said which extents have changed.
+    pub fn on_changes_reply(&mut self, reply: ChangesReply, now: Moment, links: &mut dyn Links) {
+        let Some((index, read, _)) = self.answered(reply.id, reply.replica) else { return };
+        let outcome = match reply.result {
+            Ok(changed) => {
+                let blocks: u64 = changed.runs.iter().map(|run| u64::from(run.blocks)).sum();
+                if read.asks_for_changes() && (1..=read.length).contains(&(blocks * BLOCK_BYTES)) {
+                    let answer = Completion::Status(read.token, changed.runs);
+                    return self.finish_read(reply.id, index, answer, now);
+                }
+                Outcome::Refused
+            }
+            Err(Refusal::HigherEpoch(epoch)) if epoch > self.config.epoch => return self.fence(),
+            // This voter cannot tell, but another one may.
+            Err(Refusal::Disk | Refusal::LacksSnapshot) => Outcome::Damaged,
+            Err(_) => Outcome::Refused,
+        };
+        self.attempt_failed(reply.id, reply.replica, outcome, now, links);
     }
 
     /// The voter, the read and the sending time of the open attempt that an answer belongs to.
@@ -289,7 +338,7 @@ impl Segment {
     fn finish_read(&mut self, id: u64, index: usize, answer: Completion, now: Moment) {
         let Some(PendingRead { read, .. }) = self.reads.remove(&id) else { return };
         // R2: the lease is checked when data arrives, not when it was asked for.
-        if !self.has_lease(now) {
+        if !read.asks_for_changes() && !self.has_lease(now) {
             quoin_types::mark!("read.lease_ended_in_flight");
             self.waiting_reads.push_front(read);
             return;
@@ -360,6 +409,7 @@ impl Segment {
                 && voter.role().votes()
                 && voter.sent() >= needed
                 && read.attempts.iter().all(|attempt| attempt.voter != voter.config.replica)
+                && (!read.read.asks_for_changes() || links.knows_changes(voter.config.node))
         };
         let candidates = || self.voters.iter().filter(may_serve);
         // Of those whose disks work, one on this machine, or else the one that answers soonest.

@@ -55,7 +55,7 @@ impl InPlace {
             Operation::Write { .. } => {
                 extents_of(operation).filter(|extent| !self.holds(*extent)).count() as u64
             }
-            Operation::Zero { .. } | Operation::Snapshot(_) => 0,
+            Operation::Zero { .. } | Operation::Erase { .. } | Operation::Snapshot(_) => 0,
         }
     }
 
@@ -72,7 +72,7 @@ impl InPlace {
         match operation {
             Operation::Write { .. } => extents.for_each(|extent| self.add(extent)),
             // These extents may have freed their place.
-            Operation::Zero { .. } => {
+            Operation::Zero { .. } | Operation::Erase { .. } => {
                 for (word, bits) in self.known.range_mut(extents.start / 64..extents.end.div_ceil(64)) {
                     let is_zeroed = |bit: &u64| extents.contains(&(word * 64 + bit));
                     (0..64).filter(is_zeroed).for_each(|bit| *bits &= !(1 << bit));

@@ -84,9 +84,8 @@ impl Segment {
                 let started = self.start_read(&read, now, links);
                 (!started).then_some(request)
             }
-            Request::Status { offset, length, since } => {
-                let started = self.start_read(&WaitingRead::status(token, offset, length, since), now, links);
-                (!started).then_some(request)
+            Request::Status { .. } | Request::Changes { .. } | Request::Lease => {
+                unreachable!("it waits among the reads")
             }
         }
     }

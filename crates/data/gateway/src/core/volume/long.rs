@@ -78,7 +78,7 @@ impl LongRequests {
     }
 }
 
-fn overlap(a: &Range<u64>, b: &Range<u64>) -> bool {
+pub(super) fn overlap(a: &Range<u64>, b: &Range<u64>) -> bool {
     a.start < b.end && b.start < a.end
 }
 
@@ -137,7 +137,7 @@ impl Volume {
             if was_last {
                 self.all_has_begun(request, None);
             }
-            self.resume_behind(&piece, now, links);
+            self.resume_within(piece, now, links);
         }
     }
 
@@ -147,16 +147,6 @@ impl Volume {
             open.has_begun = true;
         }
         self.ended(request, failure);
-    }
-
-    /// Resumes changes that waited for a long request to pass these bytes.
-    fn resume_behind(&mut self, passed: &Range<u64>, now: Moment, links: &mut LinkTable) {
-        let waits = self.delayed.iter().any(|delayed| {
-            overlap(&self.bytes_of_volume(delayed.segment, delayed.offset, delayed.length), passed)
-        });
-        if waits {
-            self.resume_delayed(now, links);
-        }
     }
 
     pub(super) fn bytes_of_volume(&self, segment: usize, offset: u64, length: u64) -> Range<u64> {

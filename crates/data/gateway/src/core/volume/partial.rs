@@ -66,11 +66,15 @@ impl Volume {
         links: &mut LinkTable,
     ) {
         let (segment, block) = (change.segment, change.block);
-        if self.must_wait(request, segment, block, BLOCK_BYTES) {
-            self.begin_piece(request);
+        let piece = |change| {
             let change = DelayedChange::Partial(change);
-            self.delayed.push_back(Delayed { request, segment, offset: block, length: BLOCK_BYTES, change });
-            return;
+            Delayed { request, segment, offset: block, length: BLOCK_BYTES, change }
+        };
+        if self.must_wait(request, segment, block, BLOCK_BYTES) {
+            return self.delay(piece(change));
+        }
+        if self.is_inherited(segment, block) {
+            return self.fill_first(piece(change), now, links);
         }
         self.modifying.insert((segment, block));
         let read = Request::Read { offset: block, length: BLOCK_BYTES as u32, in_order: true };
@@ -92,9 +96,7 @@ impl Volume {
             match change.apply(block) {
                 Err(at) => open.verdict = Some(Reply::Differs { at: at as u32 }),
                 Ok(operation) => {
-                    let replicate = Request::Replicate { operation, durable: change.durable };
-                    self.touched.insert(change.segment);
-                    self.start(request, Part::Change { request }, change.segment, replicate, now, links);
+                    self.replicate(request, change.segment, operation, change.durable, now, links);
                 }
             }
         }

@@ -2,6 +2,7 @@
 //! another copy in memory.
 
 use super::{LinkTable, Part, Reply, Ticket, Volume};
+use quoin_replication::writer::Token;
 use quoin_types::Moment;
 
 impl Part {
@@ -24,14 +25,16 @@ impl Volume {
         self.long.withdraw(request);
         let delayed = self.delayed.len();
         self.delayed.retain(|delayed| delayed.request != request);
-        let pieces = delayed - self.delayed.len() + self.withdraw_from_segments(request, now, links);
-        (0..pieces).for_each(|_| self.piece_done(request, Ok(())));
+        let tokens = self.withdraw_from_segments(request, now, links);
+        (0..delayed - self.delayed.len() + tokens.len()).for_each(|_| self.piece_done(request, Ok(())));
+        self.cancel_looks(|other| other == request, Ok(()));
         self.all_has_begun(request, None);
+        self.withdraw_claims(&tokens, now, links);
         self.resume_delayed(now, links);
     }
 
-    /// Returns how many pieces the segments gave back.
-    fn withdraw_from_segments(&mut self, request: u64, now: Moment, links: &mut LinkTable) -> usize {
+    /// Returns the pieces that the segments gave back.
+    fn withdraw_from_segments(&mut self, request: u64, now: Moment, links: &mut LinkTable) -> Vec<Token> {
         self.dirty.extend(&self.active);
         let is_chosen = |token| self.parts.get(&token).is_some_and(|part| part.request() == request);
         let tokens: Vec<_> = self
@@ -44,6 +47,6 @@ impl Volume {
                 self.modifying.remove(&(change.segment, change.block));
             }
         }
-        tokens.len()
+        tokens
     }
 }

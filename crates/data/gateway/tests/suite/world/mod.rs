@@ -1,5 +1,8 @@
 //! A world in one thread: the gateway's core and real storage nodes with disks in memory, connected by queues. A seed
 //! decides what happens next, so that a failure can be repeated.
+
+mod sources;
+
 use quoin_disk::{Dir, MemDir, OpenMode};
 use quoin_gateway::core::{
     Attachment, ClientOperation, Core, NodeKind, Output, ReplicaStatus, Reply, Ticket, View as ManagersView,
@@ -80,6 +83,7 @@ pub(crate) struct World {
     pub(crate) resized: Option<u64>,
     /// Whether the cluster managers record that when they are told.
     pub(crate) records_loss: bool,
+    pub(crate) sources: sources::Sources,
 }
 
 /// All times are shorter than in reality, so that leases begin and end within a few thousand steps.
@@ -125,6 +129,8 @@ impl World {
             durability,
             segments: (0..segments).map(voters).collect(),
             snapshots: Vec::new(),
+            source: None,
+            trim: false,
         };
         let mut world = Self {
             now: Moment::from_nanos(1_000_000_000),
@@ -141,6 +147,7 @@ impl World {
             lossy_after: None,
             resized: None,
             records_loss: true,
+            sources: sources::Sources::default(),
         };
         for index in 0..nodes {
             world.format(index);
@@ -174,7 +181,7 @@ impl World {
         let assignments: Vec<Assignment> = (0..self.spec.segments.len() as u32)
             .map(|segment| Assignment {
                 replica: self.spec.segments[segment as usize].1[index].replica,
-                segment: SegmentId { volume: VOLUME, index: segment },
+                segment: SegmentId { volume: self.spec.id, index: segment },
                 generation: Generation(1),
                 segment_bytes: self.spec.segment_bytes,
                 wanted,
@@ -198,7 +205,7 @@ impl World {
 
     /// The cluster managers want these snapshots taken.
     pub(crate) fn take_snapshots(&mut self, taking: &[SnapshotId]) {
-        self.core.place_snapshots(VOLUME, taking, self.now);
+        self.core.place_snapshots(self.spec.id, taking, self.now);
         self.carry_out_core();
     }
 
@@ -330,14 +337,14 @@ impl World {
     }
 
     pub(crate) fn withdraw(&mut self, ticket: Ticket) {
-        self.core.withdraw(VOLUME, ticket, self.now);
+        self.core.withdraw(self.spec.id, ticket, self.now);
         self.carry_out_core();
     }
 
     pub(crate) fn submit(&mut self, operation: ClientOperation) -> Ticket {
         self.next_ticket += 1;
         let ticket = Ticket(self.next_ticket);
-        assert!(self.core.submit(VOLUME, ticket, operation, self.now));
+        assert!(self.core.submit(self.spec.id, ticket, operation, self.now));
         self.carry_out_core();
         ticket
     }
@@ -472,10 +479,11 @@ impl World {
     }
 
     fn carry_out_core(&mut self) {
-        let mut turned_lossy = false;
+        let (mut turned_lossy, mut wanted) = (false, Vec::new());
         for output in self.core.outputs() {
             match output {
-                Output::Connect(..) | Output::Locate(_) => {}
+                Output::Connect(..) => {}
+                Output::Locate(of) => wanted.push(of),
                 Output::Send(node, message) => {
                     let slot = &mut self.slots[node.0 as usize - 1];
                     if slot.session.is_some() {
@@ -492,6 +500,7 @@ impl World {
                 Output::Resized(_, size_bytes) => self.resized = Some(size_bytes),
             }
         }
+        wanted.into_iter().for_each(|of| self.locate(of));
         if turned_lossy && self.records_loss {
             self.record_loss();
         }

@@ -1,0 +1,272 @@
+//! Fills a volume in the background, until it no longer needs its source (rule F4).
+//!
+//! The volume is swept from its first extent to its last, and again from the first one that needed anything, until a
+//! sweep finds nothing to do. So nothing depends on remembering which fills have failed or were overtaken.
+
+use super::facts::{REGION_EXTENTS, Topic};
+use super::{Cause, Content, LinkTable, Need, Source, SourceSpec, Task, Volume, run_of};
+use quoin_replication::writer::{Failure, Request};
+use quoin_types::limits::{ERASE_BYTES_MAX, WRITE_BYTES_MAX};
+use quoin_types::{EXTENT_BYTES, Moment, mark};
+use std::time::Duration;
+
+/// How many fills are in flight while no client works.
+const WINDOW: usize = 4;
+/// While clients work, there is one fill at a time, and then a pause that is this many times as long.
+const PAUSE_FACTOR: u32 = 3;
+/// When a fill counts as stuck, in units of [`quoin_replication::Timing::unanswered_max`].
+const PATIENCE: u32 = 5;
+
+/// How far a volume is filled.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct FillReport {
+    /// The source that this is about.
+    pub source: SourceSpec,
+    /// How much of the volume was swept in this attachment, in bytes.
+    pub done_bytes: u64,
+    /// The size of the volume, in bytes.
+    pub total_bytes: u64,
+    /// Whether everything is filled and durable on a majority, so that the source may go (rule F4).
+    pub durable: bool,
+    /// Why it does not advance, for people; empty if it does.
+    pub detail: &'static str,
+}
+
+/// The progress of the sweeps.
+#[derive(Debug)]
+pub(super) struct Background {
+    /// The next extent to look at, and the highest that it has been.
+    cursor: u64,
+    reached: u64,
+    /// The first extent that needed anything in this sweep.
+    again_from: Option<u64>,
+    /// Once a sweep has found nothing to do: how many segments are still being flushed.
+    flushing: Option<usize>,
+    /// Whether to look for work. Clients' events do not cause that, because it takes time.
+    is_due: bool,
+    resume_at: Moment,
+    began_at: Moment,
+    heard_at: Moment,
+    is_stuck: bool,
+    client_at: Option<Moment>,
+    obstacle: Option<Failure>,
+}
+
+impl Background {
+    pub(super) fn new(now: Moment) -> Self {
+        Self {
+            cursor: 0,
+            reached: 0,
+            again_from: None,
+            flushing: None,
+            is_due: false,
+            resume_at: now,
+            began_at: now,
+            heard_at: now,
+            is_stuck: false,
+            client_at: None,
+            obstacle: None,
+        }
+    }
+
+    pub(super) fn cursor(&self) -> u64 {
+        self.cursor
+    }
+
+    /// An answer has arrived that the sweep may have waited for.
+    pub(super) fn wake(&mut self, now: Moment) {
+        (self.is_due, self.heard_at) = (true, now);
+    }
+
+    /// Whether clients have sent a request within this time.
+    fn yields(&self, time: Duration, now: Moment) -> bool {
+        self.client_at.is_some_and(|at| now.since(at) < time)
+    }
+
+    /// Moves on to an extent. Those before it need another look.
+    fn skip_to(&mut self, extent: u64) {
+        self.again_from = Some(self.again_from.unwrap_or(self.cursor).min(self.cursor));
+        self.cursor = extent;
+    }
+
+    /// The fill that begins at this extent has ended. No pause is longer than `pause`.
+    pub(super) fn ended(&mut self, extent: u64, failure: Option<Failure>, pause: Duration, now: Moment) {
+        self.wake(now);
+        let Some(failure) = failure else {
+            self.obstacle.take_if(|obstacle| *obstacle == Failure::NoSpace);
+            if self.yields(pause, now) {
+                let pause = pause.min(now.since(self.began_at) * PAUSE_FACTOR);
+                self.resume_at = self.resume_at.max(now + pause);
+            }
+            return;
+        };
+        (self.obstacle, self.resume_at) = (Some(failure), now + pause);
+        // The next extents would fail as well. After damage they would not.
+        if failure == Failure::NoSpace {
+            self.cursor = self.cursor.min(extent);
+        }
+    }
+
+    fn detail(&self) -> &'static str {
+        match self.obstacle {
+            Some(Failure::NoSpace) => "its copies have no room",
+            Some(_) => "parts of its source cannot be read",
+            None if self.is_stuck => "its copies, or those of its source, do not answer",
+            None => "",
+        }
+    }
+}
+
+impl Source {
+    /// What an extent must be filled with, if the volume would read differently there without this source.
+    fn lacks(&self, extent: u64) -> Result<Option<Content>, Need> {
+        // Without a mark, the replicas have nothing in inherited extents. With one, they have what the source has,
+        // except where that was changed before the rollback.
+        let topic = if self.spec.mark.is_some() { Topic::Stale } else { Topic::Data };
+        if !self.fact(topic, extent)? {
+            return Ok(None);
+        }
+        self.content(extent).map(|content| Some(content).filter(|content| *content != Content::Own))
+    }
+
+    fn fills_in_flight(&self) -> usize {
+        let is_background = |task: &&Task| matches!(task, Task::Fetch { cause, .. } | Task::Claim { cause, .. } if *cause == Cause::Background);
+        self.tasks.values().filter(is_background).count()
+    }
+}
+
+impl Volume {
+    /// The source, if the volume is still to be filled from it.
+    fn being_filled(&self) -> Option<&Source> {
+        self.source.as_deref().filter(|source| source.spec.fill && self.filled.is_none())
+    }
+
+    pub(in crate::core::volume) fn is_filling(&self) -> bool {
+        self.being_filled().is_some()
+    }
+
+    pub(in crate::core::volume) fn note_client(&mut self, now: Moment) {
+        if let Some(source) = &mut self.source {
+            source.background.client_at = Some(now);
+        }
+    }
+
+    pub(super) fn tick_background(&mut self, now: Moment, links: &mut LinkTable) {
+        let Some(source) = &mut self.source else { return };
+        let background = &mut source.background;
+        if !source.spec.fill {
+            background.heard_at = now;
+        }
+        background.is_due = true;
+        background.is_stuck = now.since(background.heard_at) > self.timing.unanswered_max * PATIENCE;
+        self.continue_filling(now, links);
+    }
+
+    /// Sweeps on, for at most one region.
+    pub(super) fn continue_filling(&mut self, now: Moment, links: &mut LinkTable) {
+        let (is_wanted, pause) = (self.is_filling() && !self.fenced, self.timing.unanswered_max);
+        let Some(source) = self.source.as_mut().filter(|_| is_wanted) else { return };
+        let background = &mut source.background;
+        if !std::mem::take(&mut background.is_due)
+            || now < background.resume_at
+            || background.flushing.is_some()
+        {
+            return;
+        }
+        let window = if background.yields(pause, now) { 1 } else { WINDOW };
+        let end = self.spec.size_bytes.div_ceil(EXTENT_BYTES);
+        let stop = end.min(background.cursor + REGION_EXTENTS);
+        while self.source.as_ref().is_some_and(|source| source.fills_in_flight() < window)
+            && self.sweep_to(stop, now, links)
+        {}
+        let Some(source) = &mut self.source else { return };
+        let is_idle = source.fills_in_flight() == 0;
+        let background = &mut source.background;
+        background.reached = background.reached.max(background.cursor);
+        if background.cursor < end || !is_idle {
+            return;
+        }
+        match background.again_from.take() {
+            Some(extent) => background.cursor = extent,
+            None => self.flush_fills(now, links),
+        }
+    }
+
+    /// Deals with the next run of extents before `stop`. Returns whether the sweep can go on at once.
+    fn sweep_to(&mut self, stop: u64, now: Moment, links: &mut LinkTable) -> bool {
+        let Some(first) = self.source.as_ref().map(|source| source.background.cursor) else { return false };
+        let stop = stop.min(self.place_of(first).2);
+        let Some(source) = self.source.as_mut().filter(|_| first < stop) else { return false };
+        let extents_max = match source.lacks(first) {
+            Ok(None) => REGION_EXTENTS,
+            Ok(Some(Content::Hole)) => ERASE_BYTES_MAX / EXTENT_BYTES,
+            // After a failure they go one by one, so that a damaged extent does not keep its neighbours unfilled.
+            Ok(Some(_)) if source.background.obstacle.is_none() => WRITE_BYTES_MAX / EXTENT_BYTES,
+            Ok(Some(_)) | Err(_) => 1,
+        };
+        let (run, lack) = run_of(first..stop.min(first + extents_max), |extent| source.lacks(extent));
+        match lack {
+            Ok(None) => (source.background.cursor, source.background.heard_at) = (run.end, now),
+            Ok(Some(content)) => {
+                source.background.skip_to(run.end);
+                source.background.began_at = now;
+                self.fill(run, content, Cause::Background, now, links);
+            }
+            Err(Need::Wait) => source.background.skip_to(run.end),
+            Err(need) => {
+                if let (Err(failure), Some(source)) = (self.obtain(need, now, links), &mut self.source) {
+                    source.background.skip_to(run.end);
+                    source.background.ended(first, Some(failure), self.timing.unanswered_max, now);
+                }
+                return false;
+            }
+        }
+        true
+    }
+
+    /// F4: all segments, because clients' writes count as fills, too.
+    fn flush_fills(&mut self, now: Moment, links: &mut LinkTable) {
+        let Some(source) = &mut self.source else { return };
+        (source.background.flushing, source.background.obstacle) = (Some(self.segments.len()), None);
+        for segment in 0..self.segments.len() {
+            let token = self.send(segment, Request::Flush, now, links);
+            self.add_task(token, Task::Flush);
+        }
+    }
+
+    pub(super) fn fills_were_flushed(&mut self, now: Moment, links: &mut LinkTable) {
+        let Some(source) = &mut self.source else { return };
+        source.background.flushing = source.background.flushing.map(|segments| segments - 1);
+        if source.background.flushing != Some(0) {
+            return;
+        }
+        mark!("source.filled");
+        self.filled = Some(source.spec);
+        // A clone is now complete by itself, and must not stall if it misses the news that its source is deleted.
+        if source.spec.mark.is_none() {
+            self.replace_source(None, now, links);
+        }
+    }
+
+    pub(in crate::core::volume) fn fill_report(&self) -> Option<FillReport> {
+        let total_bytes = self.spec.size_bytes;
+        if let Some(source) = self.filled {
+            return Some(FillReport {
+                source,
+                done_bytes: total_bytes,
+                total_bytes,
+                durable: true,
+                detail: "",
+            });
+        }
+        let Source { spec, background, .. } = self.being_filled()?;
+        let done_bytes = total_bytes.min(background.reached * EXTENT_BYTES);
+        Some(FillReport {
+            source: *spec,
+            done_bytes,
+            total_bytes,
+            durable: false,
+            detail: background.detail(),
+        })
+    }
+}

@@ -1,0 +1,165 @@
+//! What is known about the extents of a volume with a source. It is found out by region, and can be found out again at
+//! any time, so it is only a cache.
+
+use quoin_types::collections::{HashMap, HashSet};
+use std::collections::VecDeque;
+use std::ops::Range;
+
+/// How many extents are asked about together: 256 MiB of a segment.
+pub(super) const REGION_EXTENTS: u64 = 4096;
+const WORDS: usize = REGION_EXTENTS as usize / 64;
+
+/// A question about an extent.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub(super) enum Topic {
+    /// Has it changed since the mark? This only ever turns from no to yes.
+    Own,
+    /// Does the source have data there?
+    Data,
+    /// After a rollback: has it changed since the source? Unless it is the volume's own, the replicas then have
+    /// something in it that must go.
+    Stale,
+}
+
+/// The answers to one question, for the extents of one region.
+#[derive(Debug)]
+struct Region {
+    known: [u64; WORDS],
+    yes: [u64; WORDS],
+    /// Whether a question is in flight. The region then stays, because it must remember which extents are written
+    /// meanwhile: the answer may be older than those writes.
+    is_asked: bool,
+    /// Whether a question has failed. Further ones begin with the extent that is needed, so that one damaged map entry
+    /// does not hide all that follow.
+    has_failed: bool,
+}
+
+impl Region {
+    fn get(&self, at: u64) -> Option<bool> {
+        let is_set = |bits: &[u64; WORDS]| bits[at as usize / 64] >> (at % 64) & 1 == 1;
+        is_set(&self.known).then(|| is_set(&self.yes))
+    }
+}
+
+/// The regions that were asked about, each under its first extent. None crosses the border of a segment.
+#[derive(Debug)]
+pub(super) struct Facts {
+    segment_extents: u64,
+    regions: HashMap<(Topic, u64), Box<Region>>,
+    /// Their keys, the oldest first.
+    order: VecDeque<(Topic, u64)>,
+}
+
+impl Facts {
+    pub(super) fn new(segment_extents: u64) -> Self {
+        Self { segment_extents, regions: HashMap::default(), order: VecDeque::new() }
+    }
+
+    pub(super) fn region_of(&self, extent: u64) -> Range<u64> {
+        let within = extent % self.segment_extents;
+        let first = extent - within % REGION_EXTENTS;
+        first..(first + REGION_EXTENTS).min(extent - within + self.segment_extents)
+    }
+
+    pub(super) fn get(&self, topic: Topic, extent: u64) -> Option<bool> {
+        let first = self.region_of(extent).start;
+        self.regions.get(&(topic, first))?.get(extent - first)
+    }
+
+    /// The region of an extent, and its first extent.
+    fn region(&mut self, topic: Topic, extent: u64) -> (&mut Region, u64) {
+        let first = self.region_of(extent).start;
+        let region = self.regions.entry((topic, first)).or_insert_with(|| {
+            self.order.push_back((topic, first));
+            Box::new(Region { known: [0; WORDS], yes: [0; WORDS], is_asked: false, has_failed: false })
+        });
+        (region, first)
+    }
+
+    /// Notes an answer. A yes stays, because a no may be older.
+    pub(super) fn set(&mut self, topic: Topic, extent: u64, yes: bool) {
+        let (region, first) = self.region(topic, extent);
+        let (word, bit) = ((extent - first) as usize / 64, (extent - first) % 64);
+        region.known[word] |= 1 << bit;
+        region.yes[word] |= u64::from(yes) << bit;
+    }
+
+    /// The extents to ask about in order to know this one. `None` if a question about its region is in flight.
+    pub(super) fn begin_question(&mut self, topic: Topic, extent: u64) -> Option<Range<u64>> {
+        let end = self.region_of(extent).end;
+        let (region, first) = self.region(topic, extent);
+        if std::mem::replace(&mut region.is_asked, true) {
+            return None;
+        }
+        let unknown = (first..extent).find(|other| region.get(other - first).is_none());
+        Some(unknown.filter(|_| !region.has_failed).unwrap_or(extent)..end)
+    }
+
+    pub(super) fn end_question(&mut self, topic: Topic, extent: u64, has_failed: bool) {
+        let (region, _) = self.region(topic, extent);
+        region.is_asked = false;
+        region.has_failed |= has_failed;
+    }
+
+    pub(super) fn memory_bytes(&self) -> usize {
+        self.regions.len() * size_of::<Region>()
+    }
+
+    /// Forgets the oldest regions, until the rest fits. Those with an extent in `needed` stay: a piece that needs two
+    /// answers might otherwise never have both.
+    pub(super) fn shrink_to(&mut self, bytes: usize, needed: impl Iterator<Item = u64>) {
+        let needed: HashSet<u64> = needed.map(|extent| self.region_of(extent).start).collect();
+        for _ in 0..self.order.len() {
+            let is_too_large = self.memory_bytes() > bytes;
+            let Some(key) = self.order.pop_front_if(|_| is_too_large) else { return };
+            if needed.contains(&key.1) || self.regions[&key].is_asked {
+                self.order.push_back(key);
+            } else {
+                self.regions.remove(&key);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn regions_end_with_their_segments() {
+        let facts = Facts::new(5000);
+        let regions = [0, 4095, 4096, 4999, 5000, 9096].map(|extent| facts.region_of(extent));
+        assert_eq!(regions, [0..4096, 0..4096, 4096..5000, 4096..5000, 5000..9096, 9096..10000]);
+    }
+
+    #[test]
+    fn a_write_outlasts_an_older_answer_even_if_memory_is_short() {
+        let mut facts = Facts::new(8);
+        assert_eq!(facts.begin_question(Topic::Own, 11), Some(8..16));
+        assert_eq!(facts.begin_question(Topic::Own, 12), None);
+        facts.set(Topic::Own, 9, true);
+        facts.shrink_to(0, [].into_iter());
+        (8..12).for_each(|extent| facts.set(Topic::Own, extent, false));
+        facts.end_question(Topic::Own, 8, false);
+        assert_eq!([8, 9, 12].map(|extent| facts.get(Topic::Own, extent)), [Some(false), Some(true), None]);
+        assert_eq!(facts.get(Topic::Data, 9), None);
+    }
+
+    #[test]
+    fn after_a_failure_questions_begin_with_the_needed_extent() {
+        let mut facts = Facts::new(8);
+        facts.set(Topic::Own, 0, false);
+        assert_eq!(facts.begin_question(Topic::Own, 5), Some(1..8));
+        facts.end_question(Topic::Own, 1, true);
+        assert_eq!(facts.begin_question(Topic::Own, 5), Some(5..8));
+    }
+
+    #[test]
+    fn the_oldest_regions_go_unless_they_are_needed() {
+        let mut facts = Facts::new(8);
+        [0, 8, 16, 24].into_iter().for_each(|extent| facts.set(Topic::Data, extent, true));
+        facts.shrink_to(2 * size_of::<Region>(), [3].into_iter());
+        let kept = [0, 8, 16, 24].map(|extent| facts.get(Topic::Data, extent).is_some());
+        assert_eq!(kept, [true, false, false, true]);
+    }
+}

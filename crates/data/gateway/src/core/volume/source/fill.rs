@@ -1,0 +1,127 @@
+//! Fills extents: copies them from the source with ordinary writes. That does not change what the volume contains, so a
+//! fill belongs to no request, overtakes whatever waits, and needs no lease.
+
+use super::{Cause, Content, LinkTable, Need, Task, Volume, bytes_of, run_of};
+use bytes::Bytes;
+use quoin_replication::reader;
+use quoin_replication::writer::{Failure, Operation, Request};
+use quoin_types::block::is_zeros;
+use quoin_types::{Moment, mark};
+use std::ops::Range;
+
+impl Volume {
+    pub(super) fn fill_for_change(&mut self, extent: u64, now: Moment, links: &mut LinkTable) {
+        let Some(source) = &mut self.source else { return };
+        let Ok(content) = source.content(extent) else { return };
+        if content == Content::Hole || source.fetching.insert(extent) {
+            self.fill(extent..extent + 1, content, Cause::PartialChange, now, links);
+        }
+    }
+
+    /// Fills inherited extents with the same content, as many as one operation on one segment can cover.
+    pub(super) fn fill(
+        &mut self,
+        extents: Range<u64>,
+        content: Content,
+        cause: Cause,
+        now: Moment,
+        links: &mut LinkTable,
+    ) {
+        if content == Content::Hole {
+            return self.put(extents, None, cause, now, links);
+        }
+        // They are claimed only when the data is here, so that a slow source holds up no write that replaces them.
+        let bytes = bytes_of(&extents);
+        let read = reader::Request::Read { offset: bytes.start, length: bytes.end - bytes.start };
+        self.ask_source(Task::Fetch { extents, cause }, read);
+    }
+
+    pub(super) fn fetched(
+        &mut self,
+        extents: &Range<u64>,
+        cause: Cause,
+        data: Result<Vec<Bytes>, Failure>,
+        now: Moment,
+        links: &mut LinkTable,
+    ) {
+        if let Some(source) = self.source.as_mut().filter(|_| cause == Cause::PartialChange) {
+            source.fetching.remove(&extents.start);
+        }
+        match data {
+            Ok(mut parts) => {
+                let data = if parts.len() == 1 { parts.remove(0) } else { parts.concat().into() };
+                self.put_inherited(extents, &data, cause, now, links);
+                self.resume(extents, None, now, links);
+            }
+            Err(failure) => {
+                let failure = self.unreadable(failure);
+                self.fill_ended(extents, cause, failure, now, links);
+            }
+        }
+    }
+
+    /// Stores the source's data in those of its extents that are still inherited.
+    fn put_inherited(
+        &mut self,
+        extents: &Range<u64>,
+        data: &Bytes,
+        cause: Cause,
+        now: Moment,
+        links: &mut LinkTable,
+    ) {
+        let data_of = |part: &Range<u64>| {
+            let bytes = bytes_of(&(part.start - extents.start..part.end - extents.start));
+            data.slice(bytes.start as usize..bytes.end as usize)
+        };
+        let mut rest = extents.clone();
+        while let Some(source) = self.source.as_ref().filter(|_| !rest.is_empty()) {
+            // F1: clients may have written meanwhile.
+            let is_inherited = |extent| source.content(extent) == Ok(Content::Data);
+            let has_data = |extent| is_inherited(extent).then(|| !is_zeros(&data_of(&(extent..extent + 1))));
+            let (run, has_data) = run_of(rest.clone(), has_data);
+            rest.start = run.end;
+            match has_data {
+                Some(has_data) => self.put(run.clone(), has_data.then(|| data_of(&run)), cause, now, links),
+                None => mark!("source.fill_overtaken"),
+            }
+        }
+    }
+
+    /// Replaces whole extents by this data, or else by zeros that take no space.
+    fn put(
+        &mut self,
+        extents: Range<u64>,
+        data: Option<Bytes>,
+        cause: Cause,
+        now: Moment,
+        links: &mut LinkTable,
+    ) {
+        let (bytes, (segment, offset, _)) = (bytes_of(&extents), self.place_of(extents.start));
+        let operation = match data {
+            Some(mut data) => {
+                // Blocks beyond the end of the volume could never be trimmed.
+                data.truncate((self.spec.size_bytes - bytes.start) as usize);
+                Operation::Write { offset, checksums: quoin_wire::block_checksums(&data), data }
+            }
+            None => Operation::Erase { offset, length: bytes.end - bytes.start },
+        };
+        let token = self.send(segment, Request::Replicate { operation, durable: false }, now, links);
+        self.claim(token, extents, cause);
+    }
+
+    /// A write to inherited extents has ended, or a fill has failed before its write.
+    pub(super) fn fill_ended(
+        &mut self,
+        extents: &Range<u64>,
+        cause: Cause,
+        failure: Option<Failure>,
+        now: Moment,
+        links: &mut LinkTable,
+    ) {
+        if let Some(source) = self.source.as_mut().filter(|_| cause == Cause::Background) {
+            source.background.ended(extents.start, failure, self.timing.unanswered_max, now);
+        }
+        let failure = failure.filter(|_| cause == Cause::PartialChange);
+        self.resume(extents, failure.map(|failure| (Need::Fill(extents.start), failure)), now, links);
+    }
+}

@@ -1,0 +1,124 @@
+//! Finds out the [facts](super::facts): from the volume's own replicas, or from its source.
+
+use super::facts::{REGION_EXTENTS, Topic};
+use super::{LinkTable, Need, SizedSnapshot, Task, Volume, bytes_of, extents_of};
+use quoin_replication::reader;
+use quoin_replication::writer::{Failure, Request};
+use quoin_types::block::{BlockRun, BlockState};
+use quoin_types::{BLOCKS_PER_EXTENT, EXTENT_BYTES, Moment};
+use std::ops::Range;
+
+/// The facts may take this fraction of the memory that a segment may use for writes (rule W2).
+const MEMORY_SHARE: usize = 4;
+
+/// The answer for each extent that the runs reach, from the first on.
+fn answers(topic: Topic, runs: &[BlockRun]) -> Vec<bool> {
+    let (mut answers, mut blocks) = (Vec::new(), 0_usize);
+    let per_extent = BLOCKS_PER_EXTENT as usize;
+    for run in runs {
+        let first = blocks / per_extent;
+        blocks += run.blocks as usize;
+        answers.resize(blocks.div_ceil(per_extent), false);
+        let is_yes = match topic {
+            Topic::Own | Topic::Stale => run.state != BlockState::Unchanged,
+            Topic::Data => !matches!(run.state, BlockState::Hole | BlockState::Zero),
+        };
+        if is_yes {
+            answers[first..].fill(true);
+        }
+    }
+    // An extent changes as a whole, but it may have data in the part that was not reached.
+    if let Some(last) = answers.last_mut().filter(|_| topic == Topic::Data && blocks % per_extent > 0) {
+        *last = true;
+    }
+    answers
+}
+
+impl Volume {
+    /// Asks about an extent and its region, unless a question about that is in flight.
+    pub(super) fn learn(&mut self, topic: Topic, extent: u64, now: Moment, links: &mut LinkTable) {
+        let Some(source) = &mut self.source else { return };
+        let Some(extents) = source.facts.begin_question(topic, extent) else { return };
+        let (spec, bytes) = (source.spec, bytes_of(&extents));
+        let (segment, offset, _) = self.place_of(extents.start);
+        let (task, length) = (Task::Learn { topic, extents }, bytes.end - bytes.start);
+        let since = match topic {
+            Topic::Own => spec.mark,
+            Topic::Stale => Some(SizedSnapshot { id: spec.snapshot.snapshot, size_bytes: spec.size_bytes }),
+            Topic::Data => {
+                let request = reader::Request::Status { offset: bytes.start, length, since: None };
+                return self.ask_source(task, request);
+            }
+        };
+        // A segment that was added after a snapshot lacks it, and was empty then.
+        let since = since.filter(|since| since.size_bytes > bytes.start - offset).map(|since| since.id);
+        let token = self.send(segment, Request::Changes { offset, length, since }, now, links);
+        self.add_task(token, task);
+    }
+
+    pub(super) fn learned(
+        &mut self,
+        topic: Topic,
+        extents: &Range<u64>,
+        runs: Result<&[BlockRun], Failure>,
+        now: Moment,
+        links: &mut LinkTable,
+    ) {
+        let Some(source) = &mut self.source else { return };
+        for (extent, yes) in extents.clone().zip(answers(topic, runs.unwrap_or_default())) {
+            source.facts.set(topic, extent, yes);
+        }
+        source.facts.end_question(topic, extents.start, runs.is_err());
+        source.background.wake(now);
+        let region = source.facts.region_of(extents.start);
+        let failure = runs.err().and_then(|failure| self.unreadable(failure));
+        self.resume(&region, failure.map(|failure| (Need::Fact(topic, extents.start), failure)), now, links);
+    }
+
+    /// Forgets facts if they take too much memory.
+    pub(super) fn bound_facts(&mut self) {
+        let (bytes_max, segment_bytes) = (self.retained_bytes_max / MEMORY_SHARE, self.spec.segment_bytes);
+        let Some(source) = self.source.as_mut().filter(|source| source.facts.memory_bytes() > bytes_max)
+        else {
+            return;
+        };
+        let changes = self.delayed.iter().map(|delayed| {
+            let start = delayed.segment as u64 * segment_bytes + delayed.offset;
+            extents_of(&(start..start + delayed.length))
+        });
+        let fetches = source.tasks.values().filter_map(|task| match task {
+            Task::Fetch { extents, .. } => Some(extents.clone()),
+            _ => None,
+        });
+        // None of these is longer than a region, or crosses the border of a segment.
+        const _: () = assert!(quoin_types::limits::ZERO_BYTES_KEPT_MAX <= REGION_EXTENTS * EXTENT_BYTES);
+        let ends = changes.chain(fetches).flat_map(|extents| [extents.start, extents.end - 1]);
+        let looks = source.waiting.iter().map(|(_, look)| look.extent(segment_bytes));
+        source.facts.shrink_to(bytes_max, ends.chain(looks).chain([source.background.cursor()]));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use BlockState::{Data, Hole, Unchanged, Zero};
+
+    fn of(topic: Topic, runs: &[(u32, BlockState)]) -> Vec<bool> {
+        let runs: Vec<_> = runs.iter().map(|&(blocks, state)| BlockRun { blocks, state }).collect();
+        answers(topic, &runs)
+    }
+
+    #[test]
+    fn an_erased_extent_is_the_volumes_own() {
+        assert_eq!(
+            of(Topic::Own, &[(32, Unchanged), (16, Hole), (1, Unchanged)]),
+            [false, false, true, false]
+        );
+    }
+
+    #[test]
+    fn an_extent_has_data_unless_all_its_blocks_are_known_to_have_none() {
+        let runs = [(31, Hole), (1, Data), (16, Zero), (1, Data), (15, Zero), (20, Hole)];
+        assert_eq!(of(Topic::Data, &runs), [false, true, false, true, false, true]);
+    }
+}
