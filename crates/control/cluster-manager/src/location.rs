@@ -24,6 +24,14 @@ pub fn locate(state: &State, volume: VolumeId, snapshot: SnapshotId) -> Result<v
         let hint = "wait until `quoin snapshot list` shows it as ready";
         return Err(Refused::precondition("snapshot_not_ready", message, hint));
     }
+    // A clone still needs what a salvage has left of its source. Anybody else would get wrong data from a mark that was
+    // taken during a fill.
+    let is_clone = |other: &Volume| other.source.is_some_and(|source| source.snapshot == snapshot.id);
+    if snapshot.incomplete && !state.dependents(snapshot.id).any(is_clone) {
+        let message = format!("snapshot `{}` of volume `{}` is incomplete", snapshot.name, volume.name);
+        let hint = "`quoin snapshot list` shows those that can be read";
+        return Err(Refused::precondition("snapshot_incomplete", message, hint));
+    }
     let mut levels = vec![level(volume, snapshot)];
     for source in state.sources(snapshot.source) {
         // Without that level, the reader would take what is inherited for holes.

@@ -80,3 +80,25 @@ fn every_segment_needs_one_upgraded_node() {
     fleet.run(2 * SECOND);
     fleet.call(request).unwrap();
 }
+
+#[test]
+fn a_clones_snapshot_leads_to_its_source_even_if_that_was_deleted() {
+    let mut fleet = start(SMALL);
+    let source = take(&mut fleet, "monday", false);
+    let volume = v1::CreateVolumeRequest { name: "clone".to_owned(), ..Default::default() };
+    let from =
+        v1::SnapshotRef { volume: source.volume_ref.clone(), id: source.snapshot_id, ..Default::default() };
+    fleet.call(v1::CloneVolumeRequest { volume: Some(volume), from: Some(from), flatten: false }).unwrap();
+    let request =
+        v1::CreateSnapshotRequest { volume: "clone".to_owned(), name: "tuesday".to_owned(), no_wait: false };
+    let own = fleet.call(request).unwrap().id;
+    fleet
+        .call(v1::DeleteSnapshotRequest { volume: "volume-1".to_owned(), name: "monday".to_owned() })
+        .unwrap();
+
+    let levels = fleet.call(v1::LocateRequest::by_names("clone", "tuesday")).unwrap().levels;
+    assert!(levels.iter().map(|level| level.snapshot).eq([own, source.snapshot_id]), "{levels:?}");
+    let hidden = v1::LocateRequest::by_names("volume-1", &format!("monday~{}", source.snapshot_id));
+    assert_eq!(refusal(&mut fleet, hidden), (RefusalKind::NotFound, "snapshot_unknown"));
+    assert_eq!(fleet.call(source).unwrap().levels, levels[1..]);
+}

@@ -26,7 +26,7 @@ fn meant(request: &v1::LocateRequest, state: &State) -> Result<(VolumeId, Snapsh
     let (volume, name) = (&request.volume, &request.snapshot);
     let found = state.volume_named(volume).ok_or_else(|| Refusal::VolumeUnknown(volume.clone()))?;
     let unknown = || Refusal::SnapshotUnknown { volume: volume.clone(), name: name.clone() };
-    Ok((found.id, found.snapshot_named(name).ok_or_else(unknown)?.id))
+    Ok((found.id, found.snapshot_named(name).filter(|one| !one.hidden).ok_or_else(unknown)?.id))
 }
 
 /// One upgraded node is enough. If there are only older ones, reads would wait without saying why.
