@@ -419,3 +419,74 @@ fn a_large_disk_is_zeroed_and_discarded_without_a_timeout() {
     assert_eq!(guest.line("COMPLAINTS", PATIENCE), "0");
     guest.finish(PATIENCE);
 }
+
+/// `synced` is only in the journal when the snapshot is taken, so a mount that does not replay it lacks that file.
+const SNAPSHOT: &str = r#"
+insmod /modules/nbd.ko
+mkdir -p /mnt/v /mnt/monday
+quoin mount v /mnt/v
+dd if=/tmp/block of=/mnt/v/synced conv=fsync status=none
+echo "SYNCED"; hear taken
+rm /mnt/v/synced; sync
+json UNKNOWN quoin mount v@friday /mnt/monday
+json OTHER-FS quoin mount v@monday /mnt/monday --fs xfs
+json MOUNT quoin mount v@monday /mnt/monday
+cmp /tmp/block /mnt/monday/synced
+if touch /mnt/monday/new 2>/dev/null; then exit 1; fi
+json UMOUNT quoin umount v@monday
+
+json ATTACH quoin attach v@monday --device /dev/nbd5
+sum() { dd if=/dev/nbd5 bs=1M count=4 iflag=direct status=none of=/tmp/got 2>/dev/null && sha256sum </tmp/got || echo failed; }
+before=$(sum)
+quoin umount /mnt/v
+echo "READ"; hear renamed
+[ "$before" != failed ] && [ "$before" = "$(sum)" ]
+echo "SAME"; hear replaced
+echo "NAMESAKE $(sum)"
+json DETACH quoin detach v@monday --force
+"#;
+
+#[test]
+fn a_snapshot_is_mounted_with_its_journal_and_its_disk_never_becomes_another_one() {
+    let mut roles = Roles::start();
+    roles.quoin(&["volume", "create", "v", "--size", "64MiB"]).ok();
+    let gateway = roles.start_gateway("gateway-a");
+    let managers = roles.managers.replace("127.0.0.1", HOST);
+    let mut guest = Guest::boot(&script(gateway, &format!("export QUOIN_MANAGER={managers}{SNAPSHOT}")));
+    guest.line("SYNCED", PATIENCE);
+    roles.quoin(&["snapshot", "create", "v", "monday"]).ok();
+    guest.say("taken");
+    failed(&guest.json("UNKNOWN", PATIENCE), 3, "not_found", &["friday"]);
+    failed(&guest.json("OTHER-FS", PATIENCE), 1, "failed", &["snapshot v@monday", "ext4"]);
+    let mounted = guest.json("MOUNT", PATIENCE);
+    assert_eq!(
+        (&mounted["code"], &mounted["said"]["snapshot"]),
+        (&0.into(), &"v@monday".into()),
+        "{mounted}"
+    );
+    let unmounted = guest.json("UMOUNT", PATIENCE);
+    assert_eq!(unmounted["said"]["deleted"], true, "{unmounted}");
+    until("both temporary clones to be gone", PATIENCE, || {
+        let listed = roles.quoin(&["volume", "list"]).ok().stdout;
+        if listed.contains("mounted-snapshot") { Err(listed) } else { Ok(()) }
+    });
+    let attached = guest.json("ATTACH", PATIENCE);
+    assert_eq!(attached["said"]["read_only"], true, "{attached}");
+
+    guest.line("READ", PATIENCE);
+    roles.end("gateway-a", Signal::TERM);
+    roles.quoin(&["volume", "rename", "v", "w"]).ok();
+    roles.start_again("gateway", "gateway-a");
+    guest.say("renamed");
+    guest.line("SAME", PATIENCE);
+
+    roles.quoin(&["volume", "rename", "w", "v"]).ok();
+    roles.quoin(&["snapshot", "delete", "v", "monday"]).ok();
+    roles.quoin(&["snapshot", "create", "v", "monday"]).ok();
+    roles.end("gateway-a", Signal::TERM);
+    roles.start_again("gateway", "gateway-a");
+    guest.say("replaced");
+    assert_eq!(guest.line("NAMESAKE", PATIENCE), "failed");
+    assert_eq!(guest.json("DETACH", PATIENCE)["code"], 0);
+    guest.finish(PATIENCE);
+}

@@ -25,6 +25,7 @@ mod setbacks;
 mod sources;
 mod steps;
 mod stewards;
+mod temporary;
 #[cfg(test)]
 mod tests;
 mod troubles;
@@ -97,6 +98,7 @@ duties! {
     abandoned: abandoned::AbandonedAttachments, every Heartbeat;
     abandoned_clones: sources::AbandonedClones, every Heartbeat;
     fault_events: fault_events::FaultEvents, every Heartbeat;
+    temporary: temporary::TemporaryClones, every Heartbeat;
 }
 
 impl Duties {

@@ -8,6 +8,7 @@ mod disk;
 mod error;
 mod mount;
 mod options;
+mod temporary;
 mod umount;
 
 use super::block_on;
@@ -22,7 +23,7 @@ pub(crate) enum Command {
     Detach(detach::DetachArgs),
     /// List the volumes that are attached to this machine
     Devices(devices::DevicesArgs),
-    /// Attach and mount a volume, creating a filesystem if it is empty
+    /// Attach and mount a volume, creating a filesystem if it is empty, or mount a snapshot
     Mount(mount::MountArgs),
     /// Unmount a volume and detach it
     Umount(umount::UmountArgs),

@@ -1,6 +1,8 @@
-//! `quoin mount`: attaches a volume unless it is attached, makes a filesystem if it is empty, and mounts it.
+//! `quoin mount`: attaches a volume unless it is attached, makes a filesystem if it is empty, and mounts it. A
+//! snapshot is mounted through a temporary clone.
 
 use super::options::DiskArgs;
+use super::temporary::{self, ManagerArgs};
 use super::{background, devices, error};
 use crate::cli::Output;
 use crate::failure::Failure;
@@ -16,7 +18,7 @@ pub(crate) struct MountArgs {
     /// The output format, also for errors
     #[arg(long, value_enum, default_value_t)]
     pub(crate) output: Output,
-    /// The volume's name
+    /// The volume's name, or VOLUME@SNAPSHOT to mount a snapshot read-only
     volume: String,
     /// Where to mount it
     #[arg(value_name = "DIR")]
@@ -26,6 +28,8 @@ pub(crate) struct MountArgs {
     fs: Option<Kind>,
     #[command(flatten)]
     how: DiskArgs,
+    #[command(flatten)]
+    managers: ManagerArgs,
 }
 
 pub(crate) async fn run(args: &MountArgs) -> Result<Report, Failure> {
@@ -33,21 +37,43 @@ pub(crate) async fn run(args: &MountArgs) -> Result<Report, Failure> {
     let directory = args.directory.canonicalize().ok().filter(|path| path.is_dir()).ok_or_else(|| {
         Failure::not_found(format!("{} is not a directory", args.directory.display())).hint("create it first")
     })?;
-    let former = devices::find(&args.volume)?.filter(|attached| attached.backend.volume == args.volume);
+    let Some((volume, snapshot)) = args.volume.split_once('@') else {
+        return attach_and_mount(args, &args.volume, &args.how, &directory).await;
+    };
+    let (client, mut how) = (args.managers.client(args.output)?, args.how.clone());
+    // The filesystem is read-only in any case, but replaying its journal writes to the disk.
+    how.read_only = false;
+    let clone = temporary::create(&client, volume, snapshot).await?;
+    let mounted = attach_and_mount(args, &clone.name, &how, &directory).await;
+    if mounted.is_err() {
+        // Report only the first failure. The managers delete what is left.
+        let _ = temporary::delete(&client, clone.reference()).await;
+    }
+    mounted
+}
+
+/// `volume` is the one that the user has named, or the clone of that snapshot.
+async fn attach_and_mount(
+    args: &MountArgs,
+    volume: &str,
+    how: &DiskArgs,
+    directory: &Path,
+) -> Result<Report, Failure> {
+    let former = devices::find(volume)?.filter(|attached| attached.backend.volume == volume);
     let is_attended = former.as_ref().is_some_and(|former| former.pid.is_some());
     if !is_attended {
-        background::start(&args.how, &args.volume).await?;
+        background::start(how, volume).await?;
     }
-    let attached = devices::named(&args.volume)?;
+    let attached = devices::named(volume)?;
     match tokio::task::spawn_blocking({
-        let (attached, directory, wanted) = (attached.clone(), directory.clone(), args.fs);
-        let read_only = args.how.read_only || attached.read_only;
-        move || mount(&attached, &directory, wanted, read_only)
+        let (attached, name, directory) = (attached.clone(), args.volume.clone(), directory.to_owned());
+        let (wanted, read_only) = (args.fs, how.read_only || attached.read_only || volume != args.volume);
+        move || mount(&attached, &name, &directory, wanted, read_only)
     })
     .await
     .unwrap_or_else(|panic| std::panic::resume_unwind(panic.into_panic()))
     {
-        Ok((kind, formatted)) => Ok(report(&attached, &directory, &kind, formatted)),
+        Ok((kind, formatted)) => Ok(report(&attached, &args.volume, directory, &kind, formatted)),
         Err(failure) => {
             if former.is_none() {
                 // Report only the first failure.
@@ -61,6 +87,7 @@ pub(crate) async fn run(args: &MountArgs) -> Result<Report, Failure> {
 /// Returns the filesystem, and whether it was created.
 fn mount(
     attached: &Attached,
+    name: &str,
     directory: &Path,
     wanted: Option<Kind>,
     read_only: bool,
@@ -70,7 +97,7 @@ fn mount(
     let tools = Tools::lock(&Places::default().run, &attached.backend.volume).map_err(failure)?;
     let content = filesystem::look(&device).map_err(failure)?;
     let plan =
-        filesystem::plan(&content, wanted, read_only).map_err(|refusal| refused(attached, &refusal))?;
+        filesystem::plan(&content, wanted, read_only).map_err(|refusal| refused(attached, name, &refusal))?;
     let (kind, formatted) = match plan {
         Plan::Mount(kind) => (kind, false),
         Plan::Format(kind) => {
@@ -82,7 +109,7 @@ fn mount(
     Ok((kind, formatted))
 }
 
-fn report(attached: &Attached, directory: &Path, kind: &str, formatted: bool) -> Report {
+fn report(attached: &Attached, name: &str, directory: &Path, kind: &str, formatted: bool) -> Report {
     let (volume, device) = (&attached.backend.volume, attached.device);
     let made = if formatted { "a new " } else { "" };
     let json = serde_json::json!({
@@ -91,12 +118,19 @@ fn report(attached: &Attached, directory: &Path, kind: &str, formatted: bool) ->
         "directory": directory.display().to_string(),
         "filesystem": kind,
         "formatted": formatted,
+        "snapshot": (name != volume).then_some(name),
     });
-    Report::new(format!("mounted {volume} ({made}{kind} on {device}) on {}\n", directory.display()), json)
+    Report::new(format!("mounted {name} ({made}{kind} on {device}) on {}\n", directory.display()), json)
 }
 
-fn refused(attached: &Attached, refusal: &Refusal) -> Failure {
+fn refused(attached: &Attached, name: &str, refusal: &Refusal) -> Failure {
     let (volume, device) = (&attached.backend.volume, attached.device);
+    if name != volume {
+        return Failure::failed(format!("cannot mount snapshot {name}: {refusal}")).hint(match refusal {
+            Refusal::OtherKind { .. } => "mount it without --fs".to_owned(),
+            _ => format!("`quoin attach {name}` makes it a read-only disk"),
+        });
+    }
     let failure = Failure::failed(format!("cannot mount volume {volume}: {refusal}"));
     match refusal {
         Refusal::OtherKind { found, .. } => failure.hint(format!("mount it as it is, with --fs {found} or without --fs")),

@@ -1,7 +1,8 @@
-//! `quoin umount`: unmounts a volume and detaches it.
+//! `quoin umount`: unmounts a volume and detaches it. The temporary clone of a snapshot is deleted.
 
 use super::devices::{self, named};
 use super::error::failure;
+use super::temporary::{self, ManagerArgs};
 use crate::cli::Output;
 use crate::failure::Failure;
 use crate::view::Report;
@@ -15,16 +16,19 @@ pub(crate) struct UmountArgs {
     /// The output format, also for errors
     #[arg(long, value_enum, default_value_t)]
     pub(crate) output: Output,
-    /// The mount point, the volume, or its device
+    /// The mount point, the volume or snapshot, or its device
     #[arg(value_name = "DIR|VOLUME|/dev/nbdN")]
     name: String,
     /// Keep it attached
     #[arg(long)]
     keep: bool,
+    #[command(flatten)]
+    managers: ManagerArgs,
 }
 
 pub(crate) async fn run(args: &UmountArgs) -> Result<Report, Failure> {
-    let attached = match devices::find(&args.name)? {
+    let of_snapshot = args.name.split_once('@').map(|(volume, snapshot)| temporary::find(volume, snapshot));
+    let attached = match of_snapshot.transpose()?.flatten().or(devices::find(&args.name)?) {
         Some(attached) => attached,
         // The directory may be given by another path than that of its mount point.
         None => match Path::new(&args.name).canonicalize() {
@@ -33,7 +37,7 @@ pub(crate) async fn run(args: &UmountArgs) -> Result<Report, Failure> {
         },
     };
     let (device, volume) = (attached.device, attached.backend.volume.clone());
-    let points = attached.mounted_at.clone();
+    let (points, clone) = (attached.mounted_at.clone(), temporary::behind(&attached));
     let unmounted = spawn_blocking(move || {
         for point in &points {
             mounts::unmount(point, false).map_err(|error| failure(&error))?;
@@ -44,8 +48,20 @@ pub(crate) async fn run(args: &UmountArgs) -> Result<Report, Failure> {
     if !args.keep {
         quoin_attach::detach(attached, false).await.map_err(|error| failure(&error))?;
     }
+    let deleted = match clone.filter(|_| !args.keep) {
+        Some(clone) => async { temporary::delete(&args.managers.client(args.output)?, clone).await }.await,
+        None => Ok(false),
+    };
+    if let (Err(failure), Output::Table) = (&deleted, args.output) {
+        eprintln!(
+            "warning: {volume} is left to the managers, which delete it after a day: {}",
+            failure.message
+        );
+    }
+    let deleted = deleted.unwrap_or(false);
     let text = match args.keep {
         true => format!("unmounted {volume}; it is still attached as {device}\n"),
+        false if deleted => format!("unmounted the snapshot and deleted its temporary clone {volume}\n"),
         false => format!("unmounted {volume} and detached it from {device}\n"),
     };
     let json = serde_json::json!({
@@ -53,6 +69,7 @@ pub(crate) async fn run(args: &UmountArgs) -> Result<Report, Failure> {
         "device": device.to_string(),
         "unmounted": unmounted,
         "detached": !args.keep,
+        "deleted": deleted,
     });
     Ok(Report::new(text, json))
 }

@@ -3,6 +3,7 @@
 mod health;
 mod repair;
 mod steps;
+mod temporary;
 
 use super::Duties;
 use crate::live::{InUse, Live, NodeReport, Presence};

@@ -1,0 +1,136 @@
+//! The clones through which snapshots are mounted. A snapshot of a mounted filesystem has a journal to replay, which
+//! takes a writable disk. Mounting it without that can hide files that were synced.
+
+use crate::cli::{ClientArgs, Output};
+use crate::client::{Client, Cluster};
+use crate::command::volume::lookup;
+use crate::command::wait::wait_until;
+use crate::failure::Failure;
+use clap::Args;
+use quoin_api::v1::{self, VolumeState};
+use quoin_attach::device::{Attached, Places};
+use quoin_cluster::rules::TEMPORARY_LABEL;
+use quoin_types::hex;
+use std::time::Duration;
+use tokio::time::Instant;
+use tonic::Code;
+
+/// Their names begin like this, so `quoin umount` asks no manager about other volumes.
+const PREFIX: &str = "mounted-snapshot/";
+/// How much of the snapshot's names goes into a clone's name.
+const NAMES_CHARS_MAX: usize = 64;
+/// How long storage nodes may take to create the copies.
+const CREATE_MAX: Duration = Duration::from_secs(30);
+/// How long the gateway may take to report that the clone has no clients.
+const DELETE_MAX: Duration = Duration::from_secs(10);
+
+#[derive(Debug, Args)]
+pub(super) struct ManagerArgs {
+    /// The cluster managers, which only a snapshot needs: HOST:PORT,HOST:PORT,… [default: from the dev cluster in ./quoin-dev, or the configuration in /etc/quoin]
+    #[arg(long, env = "QUOIN_MANAGER", value_name = "ADDR")]
+    manager: Option<String>,
+}
+
+impl ManagerArgs {
+    pub(super) fn client(&self, output: Output) -> Result<Client, Failure> {
+        Client::new(&ClientArgs { output, manager: self.manager.clone() })
+    }
+}
+
+/// What the names of a snapshot's clones begin with.
+fn stem(volume: &str, snapshot: &str) -> String {
+    // The name of a retained volume has a `~`, which no new name may have.
+    let names = format!("{volume}:{snapshot}").replace('~', "-");
+    format!("{PREFIX}{names:.NAMES_CHARS_MAX$}:")
+}
+
+/// Makes a clone, and returns it when it can be attached.
+pub(super) async fn create(client: &Client, volume: &str, snapshot: &str) -> Result<v1::Volume, Failure> {
+    // Without a name, the managers would take a new snapshot.
+    if snapshot.is_empty() {
+        return Err(
+            Failure::bad_usage(format!("`{volume}@` names no snapshot")).hint("write VOLUME@SNAPSHOT")
+        );
+    }
+    let mut random = [0; 4];
+    getrandom::fill(&mut random).map_err(|error| Failure::failed(format!("no random numbers: {error}")))?;
+    let wanted = v1::CreateVolumeRequest {
+        name: stem(volume, snapshot) + &hex::encode(&random),
+        labels: [(TEMPORARY_LABEL.to_owned(), "true".to_owned())].into(),
+        ..Default::default()
+    };
+    let from =
+        v1::SnapshotRef { volume_name: volume.to_owned(), name: snapshot.to_owned(), ..Default::default() };
+    let request = v1::CloneVolumeRequest { volume: Some(wanted), from: Some(from), flatten: false };
+    let (clone, start) =
+        (lookup::ask_about(client, volume, Cluster::clone_volume, request).await?, Instant::now());
+    let ready = wait_until(async || match lookup::get(client, &clone.name).await? {
+        ready if ready.state() == VolumeState::Ready => Ok(Some(ready)),
+        _ if start.elapsed() < CREATE_MAX => Ok(None),
+        _ => Err(Failure::unavailable("the storage nodes have not created the snapshot's temporary clone")
+            .hint("`quoin status` shows what is missing")),
+    })
+    .await;
+    if ready.is_err() {
+        // Report only the first failure. The managers delete what is left.
+        let _ = delete(client, clone.reference()).await;
+    }
+    ready
+}
+
+/// The volume of a disk, if its name is that of a temporary clone.
+pub(super) fn behind(attached: &Attached) -> Option<v1::VolumeRef> {
+    let origin = attached.backend.origin.filter(|_| attached.backend.volume.starts_with(PREFIX))?;
+    Some(v1::VolumeRef { cluster_id: origin.cluster.0.to_vec(), id: origin.volume.0 })
+}
+
+/// The disk through which a snapshot is mounted on this machine.
+pub(super) fn find(volume: &str, snapshot: &str) -> Result<Option<Attached>, Failure> {
+    let (mut all, stem) = (
+        Places::default().attached().map_err(|error| Failure::io("read /sys/block", &error))?,
+        stem(volume, snapshot),
+    );
+    all.retain(|attached| attached.backend.volume.starts_with(&stem));
+    // A name that was cut may be another snapshot's.
+    if all.len() > 1 || (!all.is_empty() && volume.len() + snapshot.len() >= NAMES_CHARS_MAX) {
+        return Err(Failure::bad_usage(format!("{volume}@{snapshot} may stand for several mounts"))
+            .hint("name the directory; `quoin devices` lists them"));
+    }
+    Ok(all.pop())
+}
+
+/// Deletes a clone whose disk is detached, unless somebody has decided to keep it. Returns whether it is gone.
+pub(super) async fn delete(client: &Client, volume: v1::VolumeRef) -> Result<bool, Failure> {
+    let request = v1::GetVolumeRequest { name: String::new(), volume: Some(volume) };
+    let clone = match client.ask(Cluster::get_volume, request).await {
+        Err(status) if quoin_rpc::Refusal::from(&status).code == "volume_gone" => return Ok(true),
+        found => found?,
+    };
+    let is_thin = clone.source.is_some_and(|source| !source.fill);
+    if !clone.labels.contains_key(TEMPORARY_LABEL) || !is_thin || clone.guarded || !clone.snapshots.is_empty()
+    {
+        return Ok(false);
+    }
+    // The gateway's last report may still count the disk that has just been detached.
+    let (request, start) =
+        (v1::DeleteVolumeRequest { name: clone.name, ..Default::default() }, Instant::now());
+    wait_until(async || match client.ask(Cluster::delete_volume, request.clone()).await {
+        Err(status) if status.code() == Code::FailedPrecondition && start.elapsed() < DELETE_MAX => Ok(None),
+        deleted => Ok(deleted.map(|_| Some(true))?),
+    })
+    .await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use quoin_cluster::rules::check_volume_name;
+
+    #[test]
+    fn every_snapshot_gives_a_valid_name_that_is_not_the_beginning_of_anothers() {
+        for (volume, snapshot) in [("team/db~7", "monday"), (&"v".repeat(128), &"s".repeat(63))] {
+            assert_eq!(check_volume_name(&(stem(volume, snapshot) + "0a1b2c3d")), Ok(()));
+        }
+        assert!(!stem("db", "monday").starts_with(&stem("db", "mon")));
+    }
+}
