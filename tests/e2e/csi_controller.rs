@@ -19,22 +19,22 @@ fn start(roles: &Roles) -> Controller {
     Controller::start(&roles.managers, &roles.beside("csi.sock"), &["--volumes-per-node", "1"])
 }
 
-fn block() -> VolumeCapability {
+pub(crate) fn block() -> VolumeCapability {
     capability(None, Mode::SingleNodeWriter)
 }
 
-fn map(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
+pub(crate) fn map(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
     pairs.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect()
 }
 
 #[track_caller]
-fn refused(result: Result<impl Debug>, code: Code, words: &str) {
+pub(crate) fn refused(result: Result<impl Debug>, code: Code, words: &str) {
     let status = result.unwrap_err();
     assert!(status.code() == code && status.message().contains(words), "{status}");
 }
 
 /// All volumes with their nodes, read one per page.
-fn listed(plugin: &Controller) -> BTreeMap<String, Vec<String>> {
+pub(crate) fn listed(plugin: &Controller) -> BTreeMap<String, Vec<String>> {
     let (mut all, mut starting_token) = (BTreeMap::new(), String::new());
     loop {
         let page = call(plugin.client().list_volumes(ListVolumesRequest { max_entries: 1, starting_token }))
@@ -210,7 +210,6 @@ fn snapshots(plugin: &Controller, id: &str, other: &str) {
     assert!(taken.iter().all(|one| one.ready_to_use && one.creation_time.unwrap().seconds > 0));
     assert_eq!(take(id, "a").unwrap(), taken[1]);
     refused(take(other, "a"), Code::AlreadyExists, "another volume");
-    refused(plugin.delete(id), Code::FailedPrecondition, "has snapshots");
     for (source, expected) in [("", &taken[..]), (id, &taken[1..])] {
         let mut starting_token = String::new();
         for one in expected {

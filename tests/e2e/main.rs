@@ -15,6 +15,7 @@ mod copies;
 mod crashes;
 mod csi_controller;
 mod csi_node;
+mod csi_sources;
 mod dev_cluster;
 mod drain;
 mod fencing;

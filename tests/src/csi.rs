@@ -2,6 +2,7 @@
 
 use crate::{Background, quoin, until};
 use quoin_csi::v1::controller_client::ControllerClient;
+use quoin_csi::v1::snapshot_metadata_client::SnapshotMetadataClient;
 use quoin_csi::v1::volume_capability::access_mode::Mode;
 use quoin_csi::v1::volume_capability::{AccessMode, AccessType, BlockVolume, MountVolume};
 use quoin_csi::v1::*;
@@ -49,6 +50,16 @@ pub fn at_least(required_bytes: i64) -> Option<CapacityRange> {
     Some(CapacityRange { required_bytes, limit_bytes: 0 })
 }
 
+/// The snapshot or the volume with this id, as the source of a volume.
+pub fn content_source(id: &str) -> Option<VolumeContentSource> {
+    use volume_content_source::{SnapshotSource, Type, VolumeSource};
+    let kind = match id.matches('.').count() {
+        2 => Type::Snapshot(SnapshotSource { snapshot_id: id.to_owned() }),
+        _ => Type::Volume(VolumeSource { volume_id: id.to_owned() }),
+    };
+    Some(VolumeContentSource { r#type: Some(kind) })
+}
+
 /// A running `quoin csi controller`. It is killed when this is dropped.
 pub struct Controller {
     channel: Channel,
@@ -89,6 +100,77 @@ impl Controller {
             ..Default::default()
         };
         Ok(call(self.client().create_volume(request))?.volume.expect("a volume").volume_id)
+    }
+
+    /// Creates a volume from a snapshot or a volume, whichever has the id `source`.
+    pub fn create_from(
+        &self,
+        name: &str,
+        bytes: i64,
+        capability: &VolumeCapability,
+        source: &str,
+    ) -> Result<Volume> {
+        let request = CreateVolumeRequest {
+            name: name.to_owned(),
+            capacity_range: at_least(bytes),
+            volume_capabilities: vec![capability.clone()],
+            volume_content_source: content_source(source),
+            ..Default::default()
+        };
+        Ok(call(self.client().create_volume(request))?.volume.expect("a volume"))
+    }
+
+    /// Takes a snapshot, and returns its id.
+    pub fn snapshot(&self, id: &str, name: &str) -> Result<String> {
+        let request = CreateSnapshotRequest {
+            source_volume_id: id.to_owned(),
+            name: name.to_owned(),
+            ..Default::default()
+        };
+        Ok(call(self.client().create_snapshot(request))?.snapshot.expect("a snapshot").snapshot_id)
+    }
+
+    /// Deletes a snapshot.
+    pub fn delete_snapshot(&self, id: &str) -> Result<()> {
+        call(self.client().delete_snapshot(DeleteSnapshotRequest { snapshot_id: id.to_owned() })).map(drop)
+    }
+
+    /// The offsets and lengths in each message about a snapshot: what has data, or what has changed since a base.
+    pub fn ranges(
+        &self,
+        base: Option<&str>,
+        id: &str,
+        starting_offset: i64,
+        max_results: i32,
+    ) -> Result<Vec<Vec<(i64, i64)>>> {
+        let (mut client, mut messages) = (SnapshotMetadataClient::new(self.channel.clone()), Vec::new());
+        let mut note = |blocks: Vec<BlockMetadata>| {
+            messages.push(blocks.iter().map(|block| (block.byte_offset, block.size_bytes)).collect());
+        };
+        RUNTIME.block_on(async {
+            if let Some(base) = base {
+                let (base_snapshot_id, target_snapshot_id) = (base.to_owned(), id.to_owned());
+                let request = GetMetadataDeltaRequest {
+                    base_snapshot_id,
+                    target_snapshot_id,
+                    starting_offset,
+                    max_results,
+                };
+                let mut stream = client.get_metadata_delta(request).await?.into_inner();
+                while let Some(message) = stream.message().await? {
+                    note(message.block_metadata);
+                }
+            } else {
+                let request =
+                    GetMetadataAllocatedRequest { snapshot_id: id.to_owned(), starting_offset, max_results };
+                let mut stream = client.get_metadata_allocated(request).await?.into_inner();
+                while let Some(message) = stream.message().await? {
+                    note(message.block_metadata);
+                }
+            }
+            Result::<()>::Ok(())
+        })?;
+        Ok(messages)
     }
 
     /// Gives a volume to a node.

@@ -49,6 +49,7 @@ fn volumes_follow_a_csi_client_through_the_life_of_a_node() {
         a_killed_plugins_mkfs_is_waited_for,
         filesystems_are_published,
         a_block_device_is_published,
+        snapshots_are_read_in_place,
         processes_are_replaced_under_load,
         volumes_grow,
         a_broken_filesystem_is_staged_again,
@@ -195,6 +196,37 @@ fn a_block_device_is_published(World { node, block, .. }: &mut World) {
     node.plugin.stage(block).unwrap();
     node.plugin.publish(block, "block", false).unwrap();
     node.sh("[ -b /mnt/pods/block ] && echo precious | put /mnt/pods/block 0");
+}
+
+/// The ext4 volume is mounted meanwhile, so its snapshot has a journal that is not replayed.
+fn snapshots_are_read_in_place(World { node, controller, ext4, block, .. }: &mut World) {
+    node.sh("sync");
+    let [of_ext4, of_block] = [(&*ext4, Some("ext4")), (&*block, None)].map(|(claim, filesystem)| {
+        let name = format!("shared-{}", filesystem.unwrap_or("block"));
+        let (snapshot, capability) = (
+            controller.snapshot(&claim.id, &name).unwrap(),
+            capability(filesystem, Mode::MultiNodeReaderOnly),
+        );
+        let id = controller.create_from(&name, 0, &capability, &snapshot).unwrap().volume_id;
+        controller.delete_snapshot(&snapshot).unwrap();
+        Claim { id, staging: format!("/link/{name}"), capability }
+    });
+    refused(node.plugin.stage(&of_ext4), FailedPrecondition, "ReadWriteOnce clone");
+    refused(node.plugin.stage(&used_as(&of_block, None, SHARED)), InvalidArgument, "read-only");
+    assert_eq!(node.sh("disks"), "3");
+    for (claim, file) in [(&with_flag(&of_ext4, "norecovery"), "/file"), (&of_block, "")] {
+        node.plugin.stage(claim).unwrap();
+        for pod in ["one", "two"] {
+            node.plugin.publish(claim, pod, false).unwrap();
+            assert_eq!(node.sh(&format!("get /mnt/pods/{pod}{file} 0")), "precious");
+        }
+        node.sh(&format!("! echo no | put /mnt/pods/one{file} 0"));
+        node.plugin.until_health(claim, &[]);
+        ["one", "two"].into_iter().for_each(|pod| node.plugin.unpublish(claim, pod).unwrap());
+        node.plugin.unstage(claim).unwrap();
+        controller.delete(&claim.id).unwrap();
+    }
+    assert_eq!(node.sh("disks"), "3");
 }
 
 fn processes_are_replaced_under_load(World { node, roles, ext4, .. }: &mut World) {

@@ -10,7 +10,7 @@ use tonic::Status;
 pub(crate) struct Access {
     /// `None` for a block device.
     pub(crate) mount: Option<Mount>,
-    /// One of the modes for a single node.
+    /// One of the modes for a single node, unless it is for a snapshot.
     pub(crate) mode: Mode,
 }
 
@@ -24,22 +24,39 @@ pub(crate) struct Mount {
 }
 
 impl Access {
-    /// Checks a request's capability.
+    /// Checks a request's capability for a volume.
     ///
     /// # Errors
     /// `INVALID_ARGUMENT` if it is missing, incomplete or not supported.
     pub(crate) fn of(capability: Option<&VolumeCapability>) -> Result<Self, Status> {
+        let access = Self::read(capability)?;
+        match access.mode {
+            Mode::MultiNodeReaderOnly | Mode::MultiNodeSingleWriter | Mode::MultiNodeMultiWriter => {
+                Err(Status::invalid_argument(
+                    "a Quoin volume is used on one node at a time: ask for ReadWriteOnce or ReadWriteOncePod; \
+                     ReadOnlyMany needs a VolumeSnapshot as its `dataSource`, and no other mode beside it",
+                ))
+            }
+            _ => Ok(access),
+        }
+    }
+
+    /// The same for a snapshot that is read in place.
+    pub(crate) fn of_snapshot(capability: Option<&VolumeCapability>) -> Result<Self, Status> {
+        let refusal =
+            "this volume is a snapshot, which is read-only: for a writable clone, ask for ReadWriteOnce";
+        Some(Self::read(capability)?)
+            .filter(Self::is_read_only)
+            .ok_or_else(|| Status::invalid_argument(refusal))
+    }
+
+    fn read(capability: Option<&VolumeCapability>) -> Result<Self, Status> {
         let capability =
             capability.ok_or_else(|| Status::invalid_argument("`volume_capability` is missing"))?;
-        let mode = match capability.access_mode.unwrap_or_default().mode() {
-            Mode::Unknown => return Err(Status::invalid_argument("the access mode is missing or unknown")),
-            Mode::MultiNodeReaderOnly | Mode::MultiNodeSingleWriter | Mode::MultiNodeMultiWriter => {
-                return Err(Status::invalid_argument(
-                    "a Quoin volume is used on one node at a time: ask for ReadWriteOnce or ReadWriteOncePod",
-                ));
-            }
-            mode => mode,
-        };
+        let mode = capability.access_mode.unwrap_or_default().mode();
+        if mode == Mode::Unknown {
+            return Err(Status::invalid_argument("the access mode is missing or unknown"));
+        }
         let mount = match &capability.access_type {
             None => return Err(Status::invalid_argument("the access type (block or mount) is missing")),
             Some(AccessType::Block(_)) => None,
@@ -57,6 +74,6 @@ impl Access {
 
     /// Whether the mode forbids writing.
     pub(crate) fn is_read_only(&self) -> bool {
-        self.mode == Mode::SingleNodeReaderOnly
+        matches!(self.mode, Mode::SingleNodeReaderOnly | Mode::MultiNodeReaderOnly)
     }
 }

@@ -1,7 +1,7 @@
 //! The ids under which Kubernetes knows volumes and snapshots. They include the cluster's id, so that an id from an
 //! earlier installation never names a new volume.
 
-use quoin_api::v1::{GetVolumeRequest, Volume, VolumeRef};
+use quoin_api::v1::{GetVolumeRequest, Snapshot, SnapshotRef, Volume, VolumeRef};
 use quoin_rpc::Managers;
 use quoin_types::{ClusterId, SnapshotId, VolumeId};
 use std::fmt;
@@ -39,6 +39,16 @@ impl VolumeHandle {
     /// # Errors
     /// `NOT_FOUND`, or `UNAVAILABLE` if no manager answers.
     pub async fn get(self, managers: &Managers) -> Result<Volume, Status> {
+        let volume = self.get_even_if_retained(managers).await?;
+        if volume.retained {
+            Err(Status::not_found(format!("volume {self} was deleted")))
+        } else {
+            Ok(volume)
+        }
+    }
+
+    /// Also finds a volume that is deleted, and only kept for its snapshots.
+    pub(crate) async fn get_even_if_retained(self, managers: &Managers) -> Result<Volume, Status> {
         let request = GetVolumeRequest { volume: Some(self.into()), ..Default::default() };
         quoin_rpc::ask!(managers, get_volume, request).await
     }
@@ -79,6 +89,35 @@ impl SnapshotHandle {
     pub(crate) fn parse(id: &str) -> Option<Self> {
         let (volume, snapshot) = id.rsplit_once('.')?;
         Some(Self { volume: VolumeHandle::parse(volume)?, snapshot: SnapshotId(snapshot.parse().ok()?) })
+    }
+
+    /// The id in a request whose snapshot has to exist.
+    pub(crate) fn of_request(id: &str, field: &str) -> Result<Self, Status> {
+        Self::parse(crate::required(id, field)?)
+            .ok_or_else(|| Status::not_found(format!("{id:?} is not the id of a Quoin snapshot")))
+    }
+
+    /// Asks the managers for the snapshot, and finds it even if it is deleted but still needed.
+    pub(crate) async fn get_even_if_hidden(self, managers: &Managers) -> Result<Snapshot, Status> {
+        let snapshots = self.volume.get_even_if_retained(managers).await?.snapshots;
+        snapshots.into_iter().find(|known| known.id == self.snapshot.0).ok_or_else(|| self.not_found())
+    }
+
+    /// Asks the managers for the snapshot.
+    pub(crate) async fn get(self, managers: &Managers) -> Result<Snapshot, Status> {
+        Some(self.get_even_if_hidden(managers).await?)
+            .filter(|found| !found.hidden)
+            .ok_or_else(|| self.not_found())
+    }
+
+    fn not_found(self) -> Status {
+        Status::not_found(format!("there is no snapshot {self}"))
+    }
+}
+
+impl From<SnapshotHandle> for SnapshotRef {
+    fn from(handle: SnapshotHandle) -> Self {
+        Self { volume: Some(handle.volume.into()), id: handle.snapshot.0, ..Self::default() }
     }
 }
 

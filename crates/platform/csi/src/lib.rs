@@ -5,6 +5,7 @@
 
 mod access;
 mod calls;
+mod claim;
 pub mod controller;
 mod deadline;
 mod handle;
@@ -16,6 +17,7 @@ pub use handle::{SnapshotHandle, VolumeHandle};
 
 use access::Access;
 use calls::{Calls, bounds, required};
+use claim::{Claim, HoldHandle};
 use deadline::Deadline;
 
 /// Package `csi.v1`.

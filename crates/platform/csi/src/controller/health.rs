@@ -1,9 +1,9 @@
 //! The health of volumes, as the managers see it.
 
 use super::lists::Page;
-use crate::VolumeHandle;
 use crate::v1::volume_health::VolumeHealthEntry;
 use crate::v1::*;
+use crate::{HoldHandle, VolumeHandle};
 use quoin_api::v1::{self as api, ReplicaHealth};
 use quoin_cluster::majority::{Tally, halves};
 use quoin_rpc::Managers;
@@ -13,6 +13,13 @@ pub(super) async fn get(
     managers: &Managers,
     request: ControllerGetVolumeHealthRequest,
 ) -> Result<ControllerGetVolumeHealthResponse> {
+    if let Some(hold) = HoldHandle::parse(&request.volume_id) {
+        let bytes = hold.get(managers).await?.size_bytes;
+        let volume = hold.snapshot.volume.get_even_if_retained(managers).await?;
+        let health_statuses = copies_of_snapshot(&volume, bytes).into_iter().collect();
+        let health = VolumeHealth { volume_id: request.volume_id, health_statuses };
+        return Ok(ControllerGetVolumeHealthResponse { volume_health: Some(health) });
+    }
     let volume = VolumeHandle::of_request(&request.volume_id)?.get(managers).await?;
     Ok(ControllerGetVolumeHealthResponse { volume_health: Some(health(&volume)) })
 }
@@ -42,9 +49,23 @@ fn health(volume: &api::Volume) -> VolumeHealth {
     }
 }
 
+fn is_usable(copy: &api::Replica) -> bool {
+    matches!(copy.health(), ReplicaHealth::InSync | ReplicaHealth::Unknown)
+}
+
+/// A snapshot needs no majority, only one copy of each of its segments.
+fn copies_of_snapshot(volume: &api::Volume, size_bytes: u64) -> Option<VolumeHealthEntry> {
+    let segments =
+        volume.segments.iter().filter(|segment| u64::from(segment.index) * volume.segment_bytes < size_bytes);
+    let good = segments.flat_map(halves).map(|half| Tally::of(half, is_usable).good).min()?;
+    let status =
+        if good == 0 { VolumeHealthErrorType::Inaccessible } else { VolumeHealthErrorType::Degraded };
+    let message =
+        format!("{good} of {} copies are usable: see `quoin volume show {}`", volume.replicas, volume.name);
+    (good < volume.replicas as usize).then(|| entry(status, "CopiesMissing", message))
+}
+
 fn copies(volume: &api::Volume) -> Option<VolumeHealthEntry> {
-    let is_usable =
-        |copy: &api::Replica| matches!(copy.health(), ReplicaHealth::InSync | ReplicaHealth::Unknown);
     let tallies = volume.segments.iter().flat_map(halves).map(|half| Tally::of(half, is_usable));
     let worst @ Tally { good, .. } = tallies.min_by_key(|tally| (tally.has_majority(), tally.good))?;
     let message =

@@ -1,8 +1,9 @@
 //! Describes and lists volumes.
 
-use super::ask;
+use super::source::Source;
+use super::{ask, read_only};
 use crate::v1::*;
-use crate::{TOPOLOGY_ATTACH, VolumeHandle};
+use crate::{HoldHandle, TOPOLOGY_ATTACH, VolumeHandle};
 use quoin_api::v1 as api;
 use quoin_rpc::Managers;
 use tonic::{Result, Status};
@@ -72,6 +73,7 @@ pub(super) fn describe(volume: &api::Volume) -> Volume {
     Volume {
         volume_id: VolumeHandle::from(volume.reference()).to_string(),
         capacity_bytes: volume.size_bytes.cast_signed(),
+        content_source: Source::of_volume(volume).map(Into::into),
         accessible_topology: vec![crate::attach_topology()],
         ..Volume::default()
     }
@@ -103,6 +105,10 @@ pub(super) async fn volume(
     managers: &Managers,
     request: ControllerGetVolumeRequest,
 ) -> Result<ControllerGetVolumeResponse> {
+    if let Some(hold) = HoldHandle::parse(&request.volume_id) {
+        let volume = read_only::describe(&hold, &hold.get(managers).await?);
+        return Ok(ControllerGetVolumeResponse { volume: Some(volume), status: Some(Default::default()) });
+    }
     let volume = VolumeHandle::of_request(&request.volume_id)?.get(managers).await?;
     let status = controller_get_volume_response::VolumeStatus { published_node_ids: published_to(&volume) };
     Ok(ControllerGetVolumeResponse { volume: Some(describe(&volume)), status: Some(status) })

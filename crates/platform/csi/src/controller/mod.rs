@@ -17,11 +17,14 @@ mod capacity;
 mod groups;
 mod health;
 mod lists;
+mod metadata;
 mod names;
 mod parameters;
 mod publications;
+mod read_only;
 mod service;
 mod snapshots;
+mod source;
 mod volumes;
 
 pub use capacity::claim_obstacle;
@@ -30,6 +33,7 @@ use crate::Calls;
 use crate::server::{self, Admin};
 use crate::v1::controller_server::ControllerServer;
 use crate::v1::group_controller_server::GroupControllerServer;
+use crate::v1::snapshot_metadata_server::SnapshotMetadataServer;
 use quoin_rpc::{Managers, ask};
 use std::io;
 use std::net::SocketAddr;
@@ -64,10 +68,12 @@ pub async fn run(config: Config, stop: CancellationToken) -> io::Result<()> {
         volumes_per_node: config.volumes_per_node,
     };
     let admin = Admin { listen: config.admin_listen, registry, ready: Arc::new(|| Ok(())) };
+    let metadata = metadata::Service { managers: service.managers.clone(), calls: service.calls.clone() };
     let service = Arc::new(service);
-    let routes = Routes::new(ControllerServer::from_arc(service.clone()));
-    server::serve(&config.endpoint, routes.add_service(GroupControllerServer::from_arc(service)), admin, stop)
-        .await
+    let routes = Routes::new(ControllerServer::from_arc(service.clone()))
+        .add_service(GroupControllerServer::from_arc(service))
+        .add_service(SnapshotMetadataServer::new(metadata));
+    server::serve(&config.endpoint, routes, admin, stop).await
 }
 
 /// `None` instead of `NOT_FOUND`.

@@ -10,7 +10,7 @@ use std::ops::RangeInclusive;
 use std::str::FromStr;
 use tonic::{Result, Status};
 
-const ALL: [&str; 5] = ["replicas", "durability", "minReplicas", "on", "local"];
+const ALL: [&str; 6] = ["replicas", "durability", "minReplicas", "on", "local", "clone"];
 const MUTABLE: [&str; 2] = ["replicas", "durability"];
 
 /// What a class asks for.
@@ -20,6 +20,8 @@ pub(super) struct Parameters {
     pub(super) durability: Option<Durability>,
     pub(super) min_replicas: Option<u32>,
     pub(super) placement: Option<Placement>,
+    /// Whether a clone gets its own copy of everything in the background.
+    pub(super) flatten: bool,
 }
 
 impl Parameters {
@@ -37,6 +39,7 @@ impl Parameters {
             durability: parse(given("durability"), "flush or write-through")?,
             min_replicas: parse(given("minReplicas"), "a number")?,
             placement: Some(placement).filter(|wanted| *wanted != Placement::default()),
+            flatten: given("clone").map_or(Ok(false), |(_, text)| is_full(text))?,
         };
         let replicas = read.replicas.unwrap_or(rules::REPLICAS_DEFAULT);
         valid(rules::check_replicas(replicas).and(rules::check_min_replicas(read.min_replicas, replicas)))?;
@@ -74,6 +77,16 @@ fn parse<T: FromStr>(given: Option<(&String, &String)>, expected: &str) -> Resul
     let refused =
         |_| Status::invalid_argument(format!("the parameter `{key}` must be {expected}, not {value:?}"));
     value.trim().parse().map(Some).map_err(refused)
+}
+
+fn is_full(text: &str) -> Result<bool> {
+    match text.trim() {
+        "thin" => Ok(false),
+        "full" => Ok(true),
+        _ => {
+            Err(Status::invalid_argument(format!("the parameter `clone` must be thin or full, not {text:?}")))
+        }
+    }
 }
 
 fn labels(text: &str) -> Result<Labels> {
@@ -133,6 +146,7 @@ mod tests {
             (("minReplicas", "4"), "minimum"),
             (("durability", "always"), "write-through"),
             (("local", "yes"), "true or false"),
+            (("clone", "true"), "thin or full"),
             (("on", "ssd"), "ssd=true"),
             (("on", "a=1,a=2"), "once"),
             (("on", "a=b c"), "label"),

@@ -2,7 +2,7 @@
 
 use super::ask;
 use crate::v1::*;
-use crate::{Access, Deadline, VolumeHandle, required};
+use crate::{Access, Deadline, HoldHandle, VolumeHandle, required};
 use quoin_api::v1 as api;
 use quoin_rpc::Managers;
 use tonic::Result;
@@ -12,8 +12,13 @@ pub(super) async fn publish(
     request: ControllerPublishVolumeRequest,
     volumes_max: u32,
 ) -> Result<ControllerPublishVolumeResponse> {
+    let gateway = required(&request.node_id, "node_id")?.to_owned();
+    if let Some(hold) = HoldHandle::parse(&request.volume_id) {
+        Access::of_snapshot(request.volume_capability.as_ref())?;
+        return hold.get(&managers).await.map(|_| ControllerPublishVolumeResponse::default());
+    }
     let publication = api::PublishVolumeRequest {
-        gateway: required(&request.node_id, "node_id")?.to_owned(),
+        gateway,
         read_only: Access::of(request.volume_capability.as_ref())?.is_read_only() || request.readonly,
         volume: Some(VolumeHandle::of_request(&request.volume_id)?.into()),
         sets_content: true,

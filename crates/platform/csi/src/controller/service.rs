@@ -15,6 +15,7 @@ const CAPABILITIES: &[Type] = &[
     Type::GetCapacity,
     Type::CreateDeleteSnapshot,
     Type::ListSnapshots,
+    Type::CloneVolume,
     Type::PublishReadonly,
     Type::ExpandVolume,
     Type::ListVolumesPublishedNodes,

@@ -27,12 +27,13 @@ pub(super) async fn create(
     }
     let deadline = Deadline::start();
     loop {
-        let volume = source.get(&managers).await?;
+        let volume = source.get_even_if_retained(&managers).await?;
         match volume.snapshots.iter().find(|known| known.name == name).map(|known| describe(source, known)) {
             Some(snapshot) if snapshot.ready_to_use => {
                 return Ok(CreateSnapshotResponse { snapshot: Some(snapshot) });
             }
             Some(_) => {}
+            None if volume.retained => return Err(Status::not_found(format!("volume {source} was deleted"))),
             // It is new, or it was aborted when the attachment that was taking it ended.
             None => begin(&managers, volume.name, name.clone()).await?,
         }
@@ -57,15 +58,12 @@ pub(super) async fn delete(
     managers: Managers,
     request: DeleteSnapshotRequest,
 ) -> Result<DeleteSnapshotResponse> {
-    if let Some((volume, snapshot)) = find(&managers, &request.snapshot_id).await? {
-        if_found(
-            ask!(
-                managers,
-                delete_snapshot,
-                api::DeleteSnapshotRequest { volume: volume.name, name: snapshot.name }
-            )
-            .await,
-        )?;
+    // The volume gets another name if it is deleted meanwhile, so only its id can prove that the snapshot is gone.
+    while let Some((volume, snapshot)) = find(&managers, &request.snapshot_id).await? {
+        let named = api::DeleteSnapshotRequest { volume: volume.name, name: snapshot.name };
+        if if_found(ask!(managers, delete_snapshot, named).await)?.is_some() {
+            break;
+        }
     }
     Ok(DeleteSnapshotResponse {})
 }
@@ -79,8 +77,9 @@ pub(super) async fn get(managers: &Managers, request: GetSnapshotRequest) -> Res
 
 async fn find(managers: &Managers, id: &str) -> Result<Option<(api::Volume, api::Snapshot)>> {
     let Some(handle) = SnapshotHandle::parse(required(id, "snapshot_id")?) else { return Ok(None) };
-    let Some(volume) = if_found(handle.volume.get(managers).await)? else { return Ok(None) };
-    let snapshot = volume.snapshots.iter().find(|known| known.id == handle.snapshot.0).cloned();
+    let Some(volume) = if_found(handle.volume.get_even_if_retained(managers).await)? else { return Ok(None) };
+    let snapshot =
+        volume.snapshots.iter().find(|known| known.id == handle.snapshot.0 && !known.hidden).cloned();
     Ok(snapshot.map(|snapshot| (volume, snapshot)))
 }
 
@@ -113,8 +112,8 @@ async fn of_all(managers: &Managers, page: Page) -> Result<(Vec<Snapshot>, u64)>
 
 async fn of_volume(managers: &Managers, source: &str, page: Page) -> Result<(Vec<Snapshot>, u64)> {
     let Some(source) = VolumeHandle::parse(source) else { return Ok(Default::default()) };
-    let volume = if_found(source.get(managers).await)?.unwrap_or_default();
-    let mut rest = volume.snapshots.iter().filter(|one| one.id > page.after);
+    let volume = if_found(source.get_even_if_retained(managers).await)?.unwrap_or_default();
+    let mut rest = volume.snapshots.iter().filter(|one| one.id > page.after && !one.hidden);
     let snapshots = rest.by_ref().take(page.size).map(|one| describe(source, one)).collect();
     Ok((snapshots, rest.next().map_or(0, |one| one.id - 1)))
 }

@@ -1,12 +1,13 @@
 //! Creates, grows, modifies and deletes volumes.
 
 use super::parameters::{Parameters, sizes, valid};
-use super::{ask, capacity, if_found, lists, names, refused_with};
+use super::source::Source;
+use super::{ask, capacity, if_found, lists, names, read_only, refused_with};
 use crate::v1::*;
-use crate::{Access, Deadline, VolumeHandle, required};
+use crate::{Access, Claim, Deadline, HoldHandle, VolumeHandle, required};
 use quoin_api::v1 as api;
 use quoin_cluster::rules;
-use quoin_rpc::Managers;
+use quoin_rpc::{Managers, Refusal};
 use tonic::{Code, Result, Status};
 
 /// The size of a volume whose request gives none.
@@ -17,12 +18,27 @@ const XFS_BYTES_MIN: u64 = 300 << 20;
 
 pub(super) async fn create(managers: Managers, request: CreateVolumeRequest) -> Result<CreateVolumeResponse> {
     let parameters = Parameters::read(&request.parameters, &request.mutable_parameters)?;
+    let source = Source::of_request(request.volume_content_source.as_ref())?;
+    if let (Some(Source::Snapshot(snapshot)), true) =
+        (&source, read_only::is_wanted(&request.volume_capabilities))
+    {
+        check_topology(&request)?;
+        return Ok(CreateVolumeResponse {
+            volume: Some(read_only::create(&managers, &request, *snapshot).await?),
+        });
+    }
     let wanted = wanted(&request, &parameters)?;
-    let mut volume = find_or_create(&managers, wanted).await?;
+    let mut volume = find_or_create(&managers, &request, wanted, source.as_ref(), parameters.flatten).await?;
     let has_size = sizes(request.capacity_range.unwrap_or_default())?.contains(&volume.size_bytes);
     if !has_size || !parameters.match_with_defaults(&volume) || !volume.guarded {
         return Err(Status::already_exists(format!(
             "volume `{}` already exists, with a different size or different settings",
+            volume.name
+        )));
+    }
+    if Source::of_volume(&volume) != source {
+        return Err(Status::already_exists(format!(
+            "volume `{}` already exists, with another source",
             volume.name
         )));
     }
@@ -37,28 +53,29 @@ pub(super) async fn create(managers: Managers, request: CreateVolumeRequest) -> 
 fn wanted(request: &CreateVolumeRequest, parameters: &Parameters) -> Result<api::CreateVolumeRequest> {
     let name = names::name(&request.name, rules::check_volume_name)?;
     let size_bytes = size(request)?;
-    if request.volume_content_source.is_some() {
-        return Err(Status::invalid_argument(
-            "Quoin cannot create a volume from a snapshot or another volume: remove `dataSource`",
-        ));
-    }
-    let requisite = request.accessibility_requirements.as_ref().map_or(&[][..], |wanted| &wanted.requisite);
-    if !requisite.is_empty() && !requisite.iter().any(lists::can_attach) {
-        return Err(Status::resource_exhausted(
-            "none of the requested nodes can attach volumes: they need the kernel module nbd",
-        ));
-    }
+    check_topology(request)?;
+    // The defaults are spelled out, because a clone would otherwise get the settings of its source.
     Ok(api::CreateVolumeRequest {
         name,
         size_bytes,
-        replicas: parameters.replicas.unwrap_or_default(),
-        durability: parameters.durability.map(api::Durability::from).unwrap_or_default().into(),
+        replicas: parameters.replicas.unwrap_or(rules::REPLICAS_DEFAULT),
+        durability: api::Durability::from(parameters.durability.unwrap_or_default()).into(),
         segment_bytes: 0,
         min_replicas: parameters.min_replicas.unwrap_or_default(),
         placement: parameters.placement.clone(),
         labels: names::labels(&request.parameters),
         guarded: true,
     })
+}
+
+fn check_topology(request: &CreateVolumeRequest) -> Result<()> {
+    let requisite = request.accessibility_requirements.as_ref().map_or(&[][..], |wanted| &wanted.requisite);
+    if !requisite.is_empty() && !requisite.iter().any(lists::can_attach) {
+        return Err(Status::resource_exhausted(
+            "none of the requested nodes can attach volumes: they need the kernel module nbd",
+        ));
+    }
+    Ok(())
 }
 
 /// The smallest size that the request and its filesystems allow.
@@ -83,11 +100,35 @@ fn accesses(capabilities: &[VolumeCapability]) -> Result<Vec<Access>> {
     capabilities.iter().map(|capability| Access::of(Some(capability))).collect()
 }
 
-/// Looks the volume up first, so that a retry finds it even if the cluster is full by now.
-async fn find_or_create(managers: &Managers, wanted: api::CreateVolumeRequest) -> Result<api::Volume> {
+/// The size of a clone: that of its source, unless more is asked for.
+fn clone_size(range: CapacityRange, wanted_bytes: u64, source_bytes: u64) -> Result<u64> {
+    if source_bytes > *sizes(range)?.end() {
+        return Err(Status::out_of_range(format!(
+            "the volume cannot be smaller than its source, which has {source_bytes} bytes"
+        )));
+    }
+    Ok(if range.required_bytes == 0 { source_bytes } else { source_bytes.max(wanted_bytes) })
+}
+
+/// Looks the volume up first, so that a retry finds it even if the cluster is full or the source is deleted by now.
+async fn find_or_create(
+    managers: &Managers,
+    request: &CreateVolumeRequest,
+    mut wanted: api::CreateVolumeRequest,
+    source: Option<&Source>,
+    flatten: bool,
+) -> Result<api::Volume> {
     let named = api::GetVolumeRequest { name: wanted.name.clone(), volume: None };
     if let Some(volume) = if_found(ask!(managers, get_volume, named.clone()).await)? {
         return Ok(volume);
+    }
+    let mut from = None;
+    if let Some(source) = source {
+        let (found, source_bytes) = source.find(managers).await?;
+        wanted.size_bytes =
+            clone_size(request.capacity_range.unwrap_or_default(), wanted.size_bytes, source_bytes)?;
+        source.add_to(&mut wanted.labels);
+        from = Some(found);
     }
     let query = api::GetCapacityRequest {
         replicas: wanted.replicas,
@@ -98,24 +139,44 @@ async fn find_or_create(managers: &Managers, wanted: api::CreateVolumeRequest) -
     if let Some(why) = capacity::obstacle(managers, query, wanted.size_bytes).await? {
         return Err(Status::resource_exhausted(why));
     }
-    match ask!(managers, create_volume, wanted).await {
+    let created = match from {
+        Some(_) => {
+            ask!(managers, clone_volume, api::CloneVolumeRequest { volume: Some(wanted), from, flatten })
+                .await
+        }
+        None => ask!(managers, create_volume, wanted).await,
+    };
+    match created {
         Err(status) if status.code() == Code::AlreadyExists => ask!(managers, get_volume, named).await,
         created => created.map_err(refused_with(Code::ResourceExhausted)),
     }
 }
 
 pub(super) async fn delete(managers: Managers, request: DeleteVolumeRequest) -> Result<DeleteVolumeResponse> {
-    if let Some(handle) = VolumeHandle::parse(required(&request.volume_id, "volume_id")?) {
-        let unused = api::DeleteVolumeRequest { unused: Some(handle.into()), ..Default::default() };
-        if_found(ask!(managers, delete_volume, unused).await)?;
+    match Claim::parse(required(&request.volume_id, "volume_id")?) {
+        Some(Claim::Volume(handle)) => if_found(delete_unused(&managers, handle).await).map(drop)?,
+        Some(Claim::ReadOnly(hold)) => read_only::delete(&managers, &hold).await?,
+        None => {}
     }
     Ok(DeleteVolumeResponse {})
+}
+
+/// Snapshots outlive their volume. Older managers cannot retain one, so that is only asked for when it is needed.
+async fn delete_unused(managers: &Managers, handle: VolumeHandle) -> Result<api::DeleteVolumeReply> {
+    let unused = api::DeleteVolumeRequest { unused: Some(handle.into()), ..Default::default() };
+    match ask!(managers, delete_volume, unused.clone()).await {
+        Err(status) if Refusal::from(&status).code == "has_snapshots" => {
+            ask!(managers, retain_volume, api::RetainVolumeRequest { delete: Some(unused) }).await
+        }
+        deleted => deleted,
+    }
 }
 
 pub(super) async fn expand(
     managers: Managers,
     request: ControllerExpandVolumeRequest,
 ) -> Result<ControllerExpandVolumeResponse> {
+    read_only::refuse_change(&request.volume_id, Code::OutOfRange)?;
     let range =
         request.capacity_range.ok_or_else(|| Status::invalid_argument("`capacity_range` is missing"))?;
     request.volume_capability.as_ref().map(|capability| Access::of(Some(capability))).transpose()?;
@@ -147,6 +208,7 @@ pub(super) async fn modify(
     managers: Managers,
     request: ControllerModifyVolumeRequest,
 ) -> Result<ControllerModifyVolumeResponse> {
+    read_only::refuse_change(&request.volume_id, Code::InvalidArgument)?;
     let handle = VolumeHandle::of_request(&request.volume_id)?;
     let mut volume = handle.get(&managers).await?;
     let wanted = Parameters::read(&Default::default(), &request.mutable_parameters)?;
@@ -218,12 +280,15 @@ pub(super) async fn validate(
         }
         checked => checked.and_then(|_| Parameters::read(&parameters, &mutable_parameters)),
     };
-    let volume = VolumeHandle::of_request(&volume_id)?.get(managers).await?;
-    let message = match supported {
-        Ok(wanted) if wanted.match_given(&volume) => String::new(),
-        Ok(_) => format!("volume `{}` has different settings", volume.name),
-        Err(status) => status.message().to_owned(),
+    let refusal = if let Some(hold) = HoldHandle::parse(&volume_id) {
+        hold.get(managers).await?;
+        volume_capabilities.iter().find_map(|one| Access::of_snapshot(Some(one)).err())
+    } else {
+        let volume = VolumeHandle::of_request(&volume_id)?.get(managers).await?;
+        let differs = || Status::invalid_argument(format!("volume `{}` has different settings", volume.name));
+        supported.map_or_else(Some, |wanted| (!wanted.match_given(&volume)).then(differs))
     };
+    let message = refusal.map_or_else(String::new, |status| status.message().to_owned());
     let confirmed = validate_volume_capabilities_response::Confirmed {
         volume_context,
         volume_capabilities,

@@ -4,7 +4,7 @@
 //! both kinds a mount proves that staging was completed. Every other mount of the volume counts as a target.
 
 use crate::node::{Node, cannot};
-use crate::{VolumeHandle, required};
+use crate::{Claim, required};
 use quoin_attach::device::Attached;
 use quoin_attach::mounts::{Mount, Table};
 use std::path::{Path, PathBuf};
@@ -22,9 +22,11 @@ pub(super) struct Disk {
 }
 
 impl Disk {
-    pub(super) fn find(node: &Node, handle: VolumeHandle) -> Result<Option<Self>> {
+    pub(super) fn find(node: &Node, handle: &Claim) -> Result<Option<Self>> {
         let all = node.places.attached().map_err(cannot("read", &node.places.sys_block))?;
-        let Some(attached) = all.into_iter().find(|one| handle_of(one) == Some(handle)) else {
+        let Some(attached) =
+            all.into_iter().find(|one| Claim::of_device(&one.backend).as_ref() == Some(handle))
+        else {
             return Ok(None);
         };
         let table = table(node)?;
@@ -32,7 +34,7 @@ impl Disk {
     }
 
     /// The disk and its mount, for a `volume_path`: a target or the staging directory.
-    pub(super) fn at_volume_path(node: &Node, handle: VolumeHandle, path: &str) -> Result<(Self, Mount)> {
+    pub(super) fn at_volume_path(node: &Node, handle: &Claim, path: &str) -> Result<(Self, Mount)> {
         let found = Self::find(node, handle)?.and_then(|disk| {
             let mount = disk.staged(&resolve(path))?.clone();
             Some((disk, mount))
@@ -66,10 +68,6 @@ impl Disk {
 
 pub(super) fn table(node: &Node) -> Result<Table> {
     Table::read(&node.places.mounts).map_err(cannot("read", &node.places.mounts))
-}
-
-pub(super) fn handle_of(attached: &Attached) -> Option<VolumeHandle> {
-    attached.backend.origin.map(|origin| VolumeHandle { cluster: origin.cluster, volume: origin.volume })
 }
 
 /// A request's path to mount something on.

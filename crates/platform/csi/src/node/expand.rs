@@ -3,19 +3,20 @@
 use super::disk::Disk;
 use crate::node::{self, Node, block_on, failed, with_retries, with_timeout};
 use crate::v1::*;
-use crate::{Access, VolumeHandle, required};
+use crate::{Access, Claim, VolumeHandle, required};
 use quoin_attach::State;
 use tonic::{Result, Status};
 
 pub(super) fn expand(node: &Node, request: &NodeExpandVolumeRequest) -> Result<NodeExpandVolumeResponse> {
     let path = required(&request.volume_path, "volume_path")?;
-    let handle = VolumeHandle::of_request(&request.volume_id)?;
+    let handle = &Claim::of_request(&request.volume_id)?;
+    let Claim::Volume(volume) = handle else { return Err(Status::out_of_range("a snapshot cannot grow")) };
     if request.volume_capability.is_some() {
         Access::of(request.volume_capability.as_ref())?;
     }
     let tools = node.lock(handle)?;
     let (_, mount) = Disk::at_volume_path(node, handle, path)?;
-    let size_bytes = expected_bytes(node, handle, request.capacity_range.unwrap_or_default())?;
+    let size_bytes = expected_bytes(node, *volume, request.capacity_range.unwrap_or_default())?;
     let disk = with_retries(|| {
         let (disk, _) = Disk::at_volume_path(node, handle, path)?;
         let (device, now_bytes) = (disk.attached.device, disk.attached.size_bytes);

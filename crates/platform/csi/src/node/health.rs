@@ -2,7 +2,7 @@
 
 use super::disk::{self, Disk};
 use super::usage;
-use crate::VolumeHandle;
+use crate::Claim;
 use crate::node::{self, Node, block_on, with_timeout};
 use crate::v1::node_get_storage_health_response::StorageBackendHealth;
 use crate::v1::volume_health::VolumeHealthEntry;
@@ -15,11 +15,17 @@ pub(super) fn of_volume(
     node: &Node,
     request: &NodeGetVolumeHealthRequest,
 ) -> Result<NodeGetVolumeHealthResponse> {
-    let handle = VolumeHandle::of_request(&request.volume_id)?;
+    let handle = &Claim::of_request(&request.volume_id)?;
     let disk = Disk::find(node, handle)?;
-    let attachment = match block_on(with_timeout(handle.get(&node.managers))) {
+    let attachment = async {
+        match handle {
+            Claim::Volume(volume) => Ok(volume.get(&node.managers).await?.attachment),
+            Claim::ReadOnly(hold) => hold.get(&node.managers).await.map(|_| None),
+        }
+    };
+    let attachment = match block_on(with_timeout(attachment)) {
         Err(status) if status.code() == Code::NotFound && disk.is_none() => return Err(status),
-        answer => answer.ok().and_then(|volume| volume.attachment),
+        answer => answer.ok().flatten(),
     };
     let stalled =
         attachment.filter(|now| now.gateway == node.config.name && now.clients > 0 && !now.available);
@@ -42,7 +48,7 @@ pub(super) fn of_volume(
     Ok(NodeGetVolumeHealthResponse { volume_health: Some(health) })
 }
 
-fn of_disk(node: &Node, handle: VolumeHandle, disk: &Disk) -> Option<(&'static str, String)> {
+fn of_disk(node: &Node, handle: &Claim, disk: &Disk) -> Option<(&'static str, String)> {
     let (reason, words) = match node::state(&disk.attached) {
         Err(status) => return Some(("NoAttachDaemon", status.message().to_owned())),
         Ok(State::Failed) => (

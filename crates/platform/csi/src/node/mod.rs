@@ -19,7 +19,7 @@ mod usage;
 
 use crate::server::{self, Admin};
 use crate::v1::node_server::NodeServer;
-use crate::{Calls, Deadline, VolumeHandle};
+use crate::{Calls, Claim, Deadline};
 use parking_lot::Mutex;
 use quoin_attach::daemon::{self, Cause, RequestError};
 use quoin_attach::device::{Attached, Places};
@@ -109,7 +109,7 @@ impl Node {
     }
 
     /// Waits for earlier plugin processes, and for the programs that they left running.
-    fn lock(&self, handle: VolumeHandle) -> Result<Tools> {
+    fn lock(&self, handle: &Claim) -> Result<Tools> {
         Tools::lock(&self.places.run, &handle.to_string()).map_err(failed)
     }
 }

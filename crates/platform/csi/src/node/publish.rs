@@ -6,7 +6,7 @@ use super::stage::{self, Staging};
 use crate::node::{self, Node, failed, with_retries};
 use crate::v1::volume_capability::access_mode::Mode;
 use crate::v1::*;
-use crate::{Access, VolumeHandle, required};
+use crate::{Access, Claim, required};
 use quoin_attach::mounts::{self, Mount};
 use quoin_attach::{Error, State};
 use tonic::{Result, Status};
@@ -14,7 +14,7 @@ use tonic::{Result, Status};
 pub(super) fn publish(node: &Node, request: &NodePublishVolumeRequest) -> Result<NodePublishVolumeResponse> {
     required(&request.volume_id, "volume_id")?;
     let target = &disk::mount_point(&request.target_path, "target_path")?;
-    let access = &rules::access(request.volume_capability.as_ref())?;
+    let access = &rules::access(&request.volume_id, request.volume_capability.as_ref())?;
     if request.staging_target_path.is_empty() {
         return Err(Status::failed_precondition("`staging_target_path` is missing"));
     }
@@ -22,7 +22,7 @@ pub(super) fn publish(node: &Node, request: &NodePublishVolumeRequest) -> Result
     if path.starts_with(target) {
         return Err(Status::invalid_argument("`target_path` would cover `staging_target_path`"));
     }
-    let handle = VolumeHandle::of_request(&request.volume_id)?;
+    let handle = &Claim::of_request(&request.volume_id)?;
     let tools = &node.lock(handle)?;
     // Kubelet sometimes leaves out staging. Binding the bare directory would let the pod write to the node's own disk.
     let (disk, staged) = Staging { node, tools, handle, path, access }.ensure()?;
@@ -55,6 +55,7 @@ fn obstacle(disk: &Disk, staged: &Mount, access: &Access, read_only: bool) -> Op
     }
     let other = disk.target(Some(staged))?;
     let why = match access.mode {
+        Mode::MultiNodeReaderOnly => return None,
         Mode::SingleNodeMultiWriter if access.mount.is_some() || other.has("ro") == read_only => return None,
         Mode::SingleNodeMultiWriter => "a block device cannot be read-only and writable at once",
         _ => "its access mode allows only one target",
@@ -68,7 +69,7 @@ pub(super) fn unpublish(
     request: &NodeUnpublishVolumeRequest,
 ) -> Result<NodeUnpublishVolumeResponse> {
     let target = disk::resolve(required(&request.target_path, "target_path")?);
-    let Some(handle) = VolumeHandle::parse(required(&request.volume_id, "volume_id")?) else {
+    let Some(handle) = &Claim::parse(required(&request.volume_id, "volume_id")?) else {
         return Ok(NodeUnpublishVolumeResponse {});
     };
     let _tools = node.lock(handle)?;

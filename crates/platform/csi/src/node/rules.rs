@@ -1,8 +1,8 @@
 //! The plugin's decisions, without any I/O.
 
-use crate::Access;
 use crate::v1::VolumeCapability;
 use crate::v1::volume_capability::access_mode::Mode;
+use crate::{Access, HoldHandle};
 use quoin_api::v1::{Content, Volume};
 use quoin_attach::Origin;
 use quoin_attach::filesystem::{self, Content as Found, Kind, Plan};
@@ -19,9 +19,10 @@ const FORBIDDEN: [&str; 7] = ["bind", "rbind", "move", "remount", "loop", "offse
 const VOLUME_MEMORY_BYTES: u64 = 128 << 20;
 
 /// Checks a request's capability.
-pub(super) fn access(capability: Option<&VolumeCapability>) -> Result<Access> {
+pub(super) fn access(volume_id: &str, capability: Option<&VolumeCapability>) -> Result<Access> {
     let mode = capability.and_then(|capability| capability.access_mode).unwrap_or_default().mode();
-    let access = Access::of(capability).map_err(|status| match mode {
+    let check = if HoldHandle::parse(volume_id).is_some() { Access::of_snapshot } else { Access::of };
+    let access = check(capability).map_err(|status| match mode {
         // "Exceeds capabilities" has another code on the node than on the controller.
         Mode::MultiNodeReaderOnly | Mode::MultiNodeSingleWriter | Mode::MultiNodeMultiWriter => {
             Status::failed_precondition(status.message())
@@ -83,6 +84,17 @@ pub(super) fn plan(
         return Err(refuse("it has no filesystem, but it was in use before, so it is never formatted"));
     }
     filesystem::plan(&found, wanted, read_only).map_err(|refusal| refuse(&refusal.to_string()))
+}
+
+/// Explains why a snapshot's filesystem could not be mounted. The kernel refuses a journal that it cannot replay.
+pub(super) fn snapshot_not_mounted(access: &Access, error: &str) -> Status {
+    if flags(access).any(|flag| ["norecovery", "noload"].contains(&flag)) {
+        return Status::internal(error);
+    }
+    Status::failed_precondition(format!(
+        "{error}; if the filesystem was mounted when the snapshot was taken, its journal cannot be replayed read-only: \
+         make a ReadWriteOnce clone of the snapshot, or add the mount option `norecovery`, which may hide synced files"
+    ))
 }
 
 pub(super) fn is_published_to(volume: &Volume, gateway: &str) -> bool {

@@ -4,7 +4,7 @@ use super::disk::{self, DEVICE_FILE, Disk};
 use super::{rules, usage};
 use crate::node::{self, Node, block_on, cannot, failed, refused, with_retries, with_timeout};
 use crate::v1::*;
-use crate::{Access, VolumeHandle, required};
+use crate::{Access, Claim, VolumeHandle, required};
 use quoin_api::v1::{Content, SetContentRequest, Volume};
 use quoin_attach::device::Attached;
 use quoin_attach::filesystem::{self, Plan};
@@ -15,8 +15,8 @@ use tonic::{Code, Result, Status};
 
 pub(super) fn stage(node: &Node, request: &NodeStageVolumeRequest) -> Result<NodeStageVolumeResponse> {
     let path = &disk::mount_point(&request.staging_target_path, "staging_target_path")?;
-    let access = &rules::access(request.volume_capability.as_ref())?;
-    let handle = VolumeHandle::of_request(&request.volume_id)?;
+    let access = &rules::access(&request.volume_id, request.volume_capability.as_ref())?;
+    let handle = &Claim::of_request(&request.volume_id)?;
     let (disk, mount) = Staging { node, tools: &node.lock(handle)?, handle, path, access }.ensure()?;
     let read_only = rules::is_read_only(access) || (disk.attached.read_only && mount.has("ro"));
     match rules::difference(&mount, access, read_only) {
@@ -28,7 +28,7 @@ pub(super) fn stage(node: &Node, request: &NodeStageVolumeRequest) -> Result<Nod
 /// Does not ask the managers. The staging directory stays, because the caller created it.
 pub(super) fn unstage(node: &Node, request: &NodeUnstageVolumeRequest) -> Result<NodeUnstageVolumeResponse> {
     let path = disk::resolve(required(&request.staging_target_path, "staging_target_path")?);
-    let Some(handle) = VolumeHandle::parse(required(&request.volume_id, "volume_id")?) else {
+    let Some(handle) = &Claim::parse(required(&request.volume_id, "volume_id")?) else {
         return Ok(NodeUnstageVolumeResponse {});
     };
     let _tools = node.lock(handle)?;
@@ -92,7 +92,7 @@ pub(super) fn remove(disk: &Disk, path: Option<&Path>, is_stale: bool) -> Result
 pub(super) struct Staging<'a> {
     pub(super) node: &'a Node,
     pub(super) tools: &'a Tools,
-    pub(super) handle: VolumeHandle,
+    pub(super) handle: &'a Claim,
     pub(super) path: &'a Path,
     pub(super) access: &'a Access,
 }
@@ -132,8 +132,11 @@ impl Staging<'_> {
 
     fn is_dead(&self, attached: &Attached) -> Result<bool> {
         // The managers may know it before the gateway does. But a staged volume stays usable without them.
-        let known =
-            block_on(with_timeout(self.handle.get(&self.node.managers))).ok().zip(attached.backend.origin);
+        let known = match self.handle {
+            Claim::Volume(handle) => block_on(with_timeout(handle.get(&self.node.managers))).ok(),
+            Claim::ReadOnly(_) => None,
+        };
+        let known = known.zip(attached.backend.origin);
         let is_stale =
             known.is_some_and(|(volume, origin)| rules::is_stale(origin, &volume, &self.node.config.name));
         match node::state(attached)? {
@@ -160,8 +163,8 @@ impl Staging<'_> {
     }
 
     /// The volume, if it is published to this node.
-    fn published(&self) -> Result<Volume> {
-        let (volume, name) = (block_on(self.handle.get(&self.node.managers))?, &self.node.config.name);
+    fn published(&self, handle: VolumeHandle) -> Result<Volume> {
+        let (volume, name) = (block_on(handle.get(&self.node.managers))?, &self.node.config.name);
         if !rules::is_published_to(&volume, name) {
             return Err(Status::failed_precondition(format!(
                 "volume {} is not published to node {name}",
@@ -172,15 +175,23 @@ impl Staging<'_> {
     }
 
     fn attach(&self) -> Result<Disk> {
-        let volume = self.published()?;
+        let (export, read_only) = match self.handle {
+            Claim::Volume(handle) => {
+                let volume = self.published(*handle)?;
+                (volume.name, volume.publication.is_some_and(|publication| publication.read_only))
+            }
+            Claim::ReadOnly(hold) => {
+                block_on(hold.get(&self.node.managers)).map(|_| (hold.export(), true))?
+            }
+        };
         node::require_nbd()?;
         if Disk::find(self.node, self.handle)?.is_none() {
             let options = Options {
-                volume: volume.name,
+                volume: export,
                 gateway: self.node.config.gateway.clone(),
                 device: None,
                 connections: None,
-                read_only: volume.publication.is_some_and(|publication| publication.read_only),
+                read_only,
                 block_bytes: 512,
                 timeout: TIMEOUT_DEFAULT,
                 dead_timeout: self.node.config.dead_timeout,
@@ -205,9 +216,10 @@ impl Staging<'_> {
         disk::require_vacant(self.node, self.path)?;
         clear_point(self.node, &file)?;
         disk::require_vacant(self.node, &file)?;
+        let Claim::Volume(handle) = self.handle else { return self.mount_snapshot(&device, &file) };
         // Checked after attaching: if another node gets the volume from now on, this device fails. So the answer holds
         // for as long as the device can write.
-        let volume = with_retries(|| self.published())?;
+        let volume = with_retries(|| self.published(*handle))?;
         let read_only = attached.read_only || rules::is_read_only(self.access);
         let Some(wanted) = &self.access.mount else {
             self.record(&volume, Content::HandedOut)?;
@@ -223,6 +235,25 @@ impl Staging<'_> {
             tracing::warn!(volume = volume.name, %error, "cannot grow the filesystem");
         }
         Ok(())
+    }
+
+    /// A snapshot is never formatted, checked or grown.
+    fn mount_snapshot(&self, device: &Path, file: &Path) -> Result<()> {
+        let Some(wanted) = &self.access.mount else {
+            disk::make_point(file, true)?;
+            return mounts::bind(device, file, true).map_err(failed);
+        };
+        disk::make_point(self.path, false)?;
+        let found = filesystem::look(device).map_err(failed)?;
+        let filesystem = match filesystem::plan(&found, wanted.filesystem.parse().ok(), true) {
+            Ok(Plan::Mount(filesystem)) => filesystem,
+            Ok(Plan::Format(_)) => unreachable!("nothing read-only is formatted"),
+            Err(why) => {
+                return Err(Status::failed_precondition(format!("the snapshot cannot be mounted: {why}")));
+            }
+        };
+        let mounted = self.tools.mount(device, &filesystem, self.path, true, &wanted.flags);
+        mounted.map_err(|error| rules::snapshot_not_mounted(self.access, &error.to_string()))
     }
 
     /// Creates or checks the filesystem, and returns its type.
@@ -252,7 +283,7 @@ impl Staging<'_> {
         if content == Content::HandedOut && (read_only || volume.content() == content) {
             return Ok(());
         }
-        let (volume, gateway) = (Some(self.handle.into()), self.node.config.name.clone());
+        let (volume, gateway) = (Some(volume.reference()), self.node.config.name.clone());
         let request = SetContentRequest { volume, gateway, content: content.into() };
         let set = || quoin_rpc::ask!(self.node.managers, set_content, request.clone());
         with_retries(|| block_on(set())).map(drop)

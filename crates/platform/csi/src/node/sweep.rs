@@ -4,9 +4,9 @@
 //! restarts would write to the node's own disk, and the number of a block device could pass to another volume while a
 //! pod still has it.
 
-use super::disk::{self, Disk};
+use super::disk::Disk;
 use super::{rules, stage};
-use crate::VolumeHandle;
+use crate::Claim;
 use crate::node::{self, Node, refused, with_timeout};
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
@@ -62,14 +62,20 @@ async fn sweep(node: &Arc<Node>, devices: &Devices) -> Result<(), String> {
 
 /// Begins to clean up a device if it is stale. Returns why it keeps the node from being ready.
 async fn examine(node: Arc<Node>, attached: Attached, state: Option<State>) -> Option<String> {
-    let (handle, origin) = (disk::handle_of(&attached)?, attached.backend.origin?);
+    let (handle, origin) = (Claim::of_device(&attached.backend)?, attached.backend.origin?);
     let name = format!("{} (volume {})", attached.device, attached.backend.volume);
     let has_failed = state == Some(State::Failed);
-    let is_stale = match with_timeout(handle.get(&node.managers)).await {
-        Ok(volume) => (volume.guarded && has_failed) || rules::is_stale(origin, &volume, &node.config.name),
-        // The gateway has to agree, because these managers could be those of another cluster.
-        Err(status) if status.code() == Code::NotFound => has_failed,
-        Err(status) => return Some(format!("{name} may have been fenced: {}", status.message())),
+    let is_stale = match &handle {
+        Claim::Volume(volume) => match with_timeout(volume.get(&node.managers)).await {
+            Ok(volume) => {
+                (volume.guarded && has_failed) || rules::is_stale(origin, &volume, &node.config.name)
+            }
+            // The gateway has to agree, because these managers could be those of another cluster.
+            Err(status) if status.code() == Code::NotFound => has_failed,
+            Err(status) => return Some(format!("{name} may have been fenced: {}", status.message())),
+        },
+        // Nothing is fenced for a snapshot, so only its device can tell.
+        Claim::ReadOnly(_) => has_failed,
     };
     if !is_stale {
         return None;
@@ -77,7 +83,7 @@ async fn examine(node: Arc<Node>, attached: Attached, state: Option<State>) -> O
     // Not under the volume's lock: a call may hold that while it waits for this very device.
     if with_timeout(async { daemon::fail(&attached.backend).await.map_err(refused) }).await.is_ok() {
         tokio::task::spawn_blocking(move || {
-            if let Err(status) = clean(&node, handle, &attached) {
+            if let Err(status) = clean(&node, &handle, &attached) {
                 tracing::warn!(device = %attached.device, error = status.message(), "cannot remove the stale device");
             }
         });
@@ -85,7 +91,7 @@ async fn examine(node: Arc<Node>, attached: Attached, state: Option<State>) -> O
     Some(format!("{name} is stale, and will be removed once no pod uses it"))
 }
 
-fn clean(node: &Node, handle: VolumeHandle, stale: &Attached) -> Result<()> {
+fn clean(node: &Node, handle: &Claim, stale: &Attached) -> Result<()> {
     let Some(_tools) = Tools::try_lock(&node.places.run, &handle.to_string()) else { return Ok(()) };
     let Some(disk) = Disk::find(node, handle)?.filter(|disk| disk.attached.backend == stale.backend) else {
         return Ok(());

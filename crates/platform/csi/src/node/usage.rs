@@ -4,7 +4,7 @@ use super::disk::Disk;
 use crate::node::{Node, block_on, cannot, with_timeout};
 use crate::v1::volume_usage::Unit;
 use crate::v1::*;
-use crate::{VolumeHandle, required};
+use crate::{Claim, VolumeHandle, required};
 use quoin_api::v1::{FilesystemUsage, ReportFilesystemRequest};
 use quoin_attach::mounts::Mount;
 use rustix::io::Errno;
@@ -19,10 +19,11 @@ pub(super) async fn get(
     request: NodeGetVolumeStatsRequest,
 ) -> Result<NodeGetVolumeStatsResponse> {
     required(&request.volume_path, "volume_path")?;
-    let (handle, shared) = (VolumeHandle::of_request(&request.volume_id)?, node.clone());
-    let usage = query(node, handle, move || measure(&shared, handle, &request.volume_path)).await??;
+    let handle = Claim::of_request(&request.volume_id)?;
+    let (shared, measured) = (node.clone(), handle.clone());
+    let usage = query(node, &handle, move || measure(&shared, &measured, &request.volume_path)).await??;
     // Only a filesystem has inodes.
-    if let [bytes, _inodes] = &usage[..] {
+    if let ([bytes, _inodes], Claim::Volume(handle)) = (&usage[..], handle) {
         let (used_bytes, available_bytes) = (bytes.used.cast_unsigned(), bytes.available.cast_unsigned());
         tokio::spawn(report(node.clone(), handle, FilesystemUsage { used_bytes, available_bytes }));
     }
@@ -40,7 +41,7 @@ async fn report(node: Arc<Node>, handle: VolumeHandle, usage: FilesystemUsage) {
 }
 
 /// Whether a filesystem has stopped writing after an error.
-pub(super) fn has_stopped(node: &Node, handle: VolumeHandle, disk: &Disk) -> bool {
+pub(super) fn has_stopped(node: &Node, handle: &Claim, disk: &Disk) -> bool {
     let Some(mount) = disk.mounts().find(|mount| mount.bound_device().is_none()) else { return false };
     // XFS does not show this in `mountinfo`, nor does ext4 in some kernels. Both then refuse to look up any attribute.
     let point = mount.point.clone();
@@ -53,7 +54,7 @@ pub(super) fn has_stopped(node: &Node, handle: VolumeHandle, disk: &Disk) -> boo
 /// kubelet asks.
 async fn query<T: Send + 'static>(
     node: &Node,
-    handle: VolumeHandle,
+    handle: &Claim,
     question: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T> {
     let turn = node.query_locks.lock().share(&handle.to_string(), Default::default);
@@ -69,7 +70,7 @@ async fn query<T: Send + 'static>(
     }
 }
 
-fn measure(node: &Node, handle: VolumeHandle, path: &str) -> Result<Vec<VolumeUsage>> {
+fn measure(node: &Node, handle: &Claim, path: &str) -> Result<Vec<VolumeUsage>> {
     let (disk, mount) = Disk::at_volume_path(node, handle, path)?;
     if mount.bound_device().is_some() {
         return Ok(vec![usage(Unit::Bytes, [disk.attached.size_bytes, 0, 0])]);

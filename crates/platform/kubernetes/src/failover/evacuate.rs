@@ -70,7 +70,7 @@ impl Case<'_> {
 
     /// Returns the reason if the fence is not done after a while, so that a volume without a majority delays no others.
     async fn fence(&self, volume: &str) -> Result<(), String> {
-        // Quoin cannot have attached a volume whose handle it has not issued.
+        // Any other handle is that of a snapshot, which nobody writes to, or was not issued by Quoin.
         let Some(handle) = VolumeHandle::parse(volume) else { return Ok(()) };
         let request =
             FenceRequest { volume: Some(handle.into()), gateway: self.name.clone(), if_silent: true };

@@ -3,7 +3,7 @@
 use super::marks;
 use k8s_openapi::api::core::v1::{Node, PersistentVolumeSpec, Pod, Volume};
 use kube::ResourceExt;
-use quoin_csi::DRIVER;
+use quoin_csi::{DRIVER, VolumeHandle};
 use std::collections::BTreeSet;
 
 /// What one of a pod's volumes means for failover.
@@ -87,6 +87,7 @@ impl<'a> Plan<'a> {
         let (mut leaving, mut staying, mut kept) = (Vec::from_iter(workloads), Vec::new(), BTreeSet::new());
         leaving.retain(|workload| workload.volumes().next().is_some());
         // A pod that stays keeps its volumes. So pods that share one of them stay too, with all their volumes.
+        // A `ReadOnlyMany` volume has another kind of handle, and can be read on both nodes.
         while let Some((index, reason)) = leaving.iter().enumerate().find_map(|(index, workload)| {
             let shares = workload.volumes().any(|volume| kept.contains(volume));
             Some((
@@ -96,7 +97,7 @@ impl<'a> Plan<'a> {
                     .or(shares.then_some("it shares a volume with a pod that stays"))?,
             ))
         }) {
-            kept.extend(leaving[index].volumes());
+            kept.extend(leaving[index].volumes().filter(|volume| VolumeHandle::parse(volume).is_some()));
             staying.push((leaving.remove(index), reason));
         }
         // The node's own list also has the volumes whose pods are gone already.

@@ -115,6 +115,20 @@ async fn a_shared_volume_does_not_keep_a_pod() {
 }
 
 #[tokio::test]
+async fn a_snapshot_is_not_fenced_and_ties_no_pod_to_one_that_stays() {
+    let world = World::new().await;
+    world.pod("daemon", &[2]);
+    world.pod("wiki", &[2, 3]);
+    world.apply("pods/app/daemon", json!({ "metadata": owned_by("DaemonSet") }));
+    let csi = json!({ "volumeHandle": format!("{}.2.7.pvc-2", "0".repeat(32)) });
+    world.apply("persistentvolumes/v2", json!({ "spec": { "csi": csi, "accessModes": ["ReadOnlyMany"] } }));
+    world.set_in_use(&[]);
+    fail_over(&world).await;
+    assert_eq!(world.pods(), ["daemon"]);
+    assert_eq!(world.fenced(), [1, 3]);
+}
+
+#[tokio::test]
 async fn pods_that_stay_keep_their_volumes_and_learn_why() {
     let world = World::new().await;
     let staying = [
