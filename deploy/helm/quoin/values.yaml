@@ -128,6 +128,10 @@ snapshots:
   enabled: auto
   # Makes the VolumeSnapshotClass and the VolumeGroupSnapshotClass quoin the default for Quoin's volumes.
   default: false
+  # Turns changed block tracking on: a TLS Secret for the name quoin-snapshot-metadata.NAMESPACE, and the certificate
+  # of its authority, in PEM. The cluster needs the CRD of kubernetes-csi/external-snapshot-metadata.
+  metadataSecret: ""
+  metadataAuthority: ""
 
 sidecars:
   registry: registry.k8s.io/sig-storage
@@ -136,6 +140,7 @@ sidecars:
     csi-node-driver-registrar: v2.17.0
     csi-provisioner: v6.3.0
     csi-resizer: v2.2.1
+    csi-snapshot-metadata: v1.1.0
     csi-snapshotter: v8.6.0
   resources:
     requests: {cpu: 20m, memory: 32Mi}

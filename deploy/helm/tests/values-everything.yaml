@@ -39,7 +39,11 @@ gateway:
 node: {volumesMax: 64, maxUnavailable: 2}
 failover: {after: 1m}
 storageClass: {default: true, replicas: 5, durability: write-through, fsType: xfs}
-snapshots: {enabled: true, default: true}
+snapshots:
+  enabled: true
+  default: true
+  metadataSecret: metadata-tls
+  metadataAuthority: "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n"
 networkPolicy:
   metricsFrom: [{namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: monitoring}}}]
 monitoring:

@@ -16,6 +16,7 @@ import yaml
 
 # Kubernetes has no schemas for the kinds that other projects add.
 CUSTOM = {
+    ("cbt.storage.k8s.io/v1beta1", "SnapshotMetadataService"),
     ("groupsnapshot.storage.k8s.io/v1", "VolumeGroupSnapshotClass"),
     ("monitoring.coreos.com/v1", "PrometheusRule"),
     ("monitoring.coreos.com/v1", "ServiceMonitor"),

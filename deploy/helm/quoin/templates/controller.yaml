@@ -108,5 +108,16 @@ spec:
             - --feature-gates=CSIVolumeGroupSnapshot={{ include "quoin.groupSnapshots" . | default "false" }}
           volumeMounts: [{name: csi, mountPath: /csi}]
         {{- end }}
+        {{- if .Values.snapshots.metadataSecret }}
+        {{- include "quoin.sidecar" (list . "csi-snapshot-metadata") | nindent 8 }}
+            - --port=7460
+            - --http-endpoint=:7461
+            - --tls-cert=/tls/tls.crt
+            - --tls-key=/tls/tls.key
+          volumeMounts: [{name: csi, mountPath: /csi}, {name: metadata-tls, mountPath: /tls, readOnly: true}]
+        {{- end }}
       volumes:
         - {name: csi, emptyDir: {}}
+        {{- with .Values.snapshots.metadataSecret }}
+        - {name: metadata-tls, secret: {secretName: {{ quote . }}}}
+        {{- end }}

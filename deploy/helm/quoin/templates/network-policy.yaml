@@ -12,6 +12,10 @@ spec:
     - from:
         - podSelector:
             matchLabels: {app.kubernetes.io/name: quoin}
+    {{- if .Values.snapshots.metadataSecret }}
+    # The sidecar for changed blocks checks its callers' tokens.
+    - ports: [{port: 7460}]
+    {{- end }}
     # The admin ports only serve health and metrics.
     - ports: [{port: 7401}, {port: 7411}, {port: 7421}, {port: 7431}, {port: 7441}, {port: 7451}]
       {{- with .Values.networkPolicy.metricsFrom }}
