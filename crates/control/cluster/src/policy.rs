@@ -114,6 +114,8 @@ impl Policy {
         match named_in(labels).find(|(policy, _)| *policy == self.name) {
             Some((_, "true")) => true,
             Some((_, "false")) => false,
+            // A snapshot would keep the clone of a mounted snapshot from being deleted.
+            _ if labels.contains_key(rules::TEMPORARY_LABEL) => false,
             _ => self.prefix.as_ref().is_some_and(|prefix| volume.starts_with(prefix)),
         }
     }
