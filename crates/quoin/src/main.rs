@@ -14,11 +14,11 @@ mod options;
 #[cfg(test)]
 mod released;
 mod roles;
-mod units;
 mod view;
 
 use clap::{CommandFactory, FromArgMatches};
 use failure::Failure;
+use quoin_types::units;
 use std::ffi::OsString;
 use std::io::Write;
 use std::process::ExitCode;

@@ -19,6 +19,7 @@ pub mod random;
 pub mod role;
 pub mod snapshot_name;
 pub mod time;
+pub mod units;
 
 pub use durability::Durability;
 pub use id::{

@@ -5,13 +5,15 @@ use std::str::FromStr;
 
 /// Bytes per second.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Rate(pub(crate) u64);
+pub struct Rate(pub u64);
 
 /// The text is not a rate.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-pub(crate) enum RateError {
+pub enum RateError {
+    /// It has no known form.
     #[error("a rate is a size per second: 200MiB/s, 1Gbit/s")]
     Unknown,
+    /// Its unit is used for both bits and bytes.
     #[error("this may mean bits or bytes: write for example 200MB/s or 200Mbit/s")]
     Ambiguous,
 }

@@ -1,11 +1,11 @@
 //! Sizes, rates and durations as people write and read them.
 
-pub(crate) mod duration;
-pub(crate) mod rate;
-pub(crate) mod size;
+pub mod duration;
+pub mod rate;
+pub mod size;
 
 /// A whole number as TOML writes it, so that flags and variables take the same: `1024`, `1_024`, `0x400`.
-pub(crate) fn whole_number(text: &str) -> Result<u64, std::num::ParseIntError> {
+pub fn whole_number(text: &str) -> Result<u64, std::num::ParseIntError> {
     let digits = text.trim().replace('_', "");
     let prefixed = [("0x", 16), ("0o", 8), ("0b", 2)].into_iter().find_map(|(prefix, radix)| {
         Some((digits.strip_prefix(prefix).filter(|rest| !rest.is_empty())?, radix))

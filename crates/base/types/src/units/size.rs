@@ -8,12 +8,12 @@ const UNITS: [(&str, u64); 6] =
 
 /// A number of bytes. Read from text as people write it, shown in the largest unit that keeps it short.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) struct Size(pub(crate) u64);
+pub struct Size(pub u64);
 
 /// The text is not a size.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("a size is a number of bytes, with a unit or without: 4GiB, 512MiB, 4096")]
-pub(crate) struct SizeError;
+pub struct SizeError;
 
 impl FromStr for Size {
     type Err = SizeError;

@@ -5,19 +5,30 @@ use std::time::Duration;
 
 /// A length of time, read from text with a unit.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) struct Period(pub(crate) Duration);
+pub struct Period(pub Duration);
+
+impl Period {
+    /// In milliseconds, or as many as fit.
+    pub fn saturating_ms(self) -> u32 {
+        self.0.as_millis().try_into().unwrap_or(u32::MAX)
+    }
+}
 
 /// The text is not a duration.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-pub(crate) enum PeriodError {
+pub enum PeriodError {
+    /// It has no known form.
     #[error(
         "a duration is a number with a unit, or several from the largest unit down: 500ms, 2s, 1h30m, 7d"
     )]
     Unknown,
+    /// A number lacks its unit.
     #[error("a duration needs a unit after each number: 500ms, 2s, 1h30m, 7d")]
     NoUnit,
+    /// It counts months or years.
     #[error("months and years have no fixed length: write days (30d), or `m` for minutes")]
     Calendar,
+    /// It does not fit into 64 bits of nanoseconds.
     #[error("a duration is at most 584 years")]
     TooLong,
 }
@@ -77,7 +88,7 @@ fn unit_ns(unit: &str) -> Result<u64, PeriodError> {
 }
 
 /// A length of time in at most two units: `350 ms`, `12 s`, `2 min 10 s`, `1 h 5 min`, `3 d 4 h`.
-pub(crate) fn human(duration: Duration) -> String {
+pub fn human(duration: Duration) -> String {
     let seconds = duration.as_secs();
     let two = |large: u64, large_unit: &str, small: u64, small_unit: &str| match small {
         0 => format!("{large} {large_unit}"),
