@@ -73,7 +73,9 @@ fn volumes_are_created_changed_and_deleted_and_wrong_requests_leave_nothing_behi
     };
     refused(modify(&[("replicas", "9")]), Code::InvalidArgument, "1 to 7");
     refused(modify(&[("replicas", "5")]), Code::InvalidArgument, "too few");
-    modify(&[("replicas", "2"), ("durability", "write-through")]).unwrap();
+    refused(modify(&[("replicas", "2"), ("iops", "5")]), Code::InvalidArgument, "too low");
+    modify(&[("iops", "3000"), ("bandwidth", "125Mi")]).unwrap();
+    modify(&[("replicas", "2"), ("durability", "write-through"), ("iops", "0")]).unwrap();
     refused(plugin.create("pvc-1", SIZE, &block()), Code::AlreadyExists, "different settings");
     let shown = roles.quoin(&["volume", "set", "pvc-1", "--label", "team=a", "--output", "json"]).ok().json();
     assert!(
@@ -82,6 +84,7 @@ fn volumes_are_created_changed_and_deleted_and_wrong_requests_leave_nothing_behi
             && shown["csi_handle"] == id.as_str(),
         "{shown}"
     );
+    assert!(shown["limits"]["iops"].is_null() && shown["limits"]["bytes_per_second"] == 125 << 20, "{shown}");
     assert!(shown["labels"]["team"] == "a" && shown["created"].is_string(), "{shown}");
     for (mode, replicas, holds) in [
         (Mode::SingleNodeMultiWriter, "2", true),

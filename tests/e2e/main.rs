@@ -25,6 +25,7 @@ mod groups;
 mod guest;
 mod healthy;
 mod interface;
+mod io_limits;
 mod iscsi;
 mod kubectl;
 mod limits;

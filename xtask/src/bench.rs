@@ -20,6 +20,8 @@ pub(crate) enum Benchmark {
     Nbd(PassedOn),
     /// iSCSI, compared with NBD and tgt
     Iscsi(PassedOn),
+    /// How closely a volume keeps to its limits, over NBD and iSCSI
+    Limits(PassedOn),
     /// Sustained writes; takes 100 minutes
     Steady(PassedOn),
     /// The managers of a large cluster, simulated
@@ -46,6 +48,9 @@ impl Benchmark {
                     && build_program()
                     && measure("iscsi", &options.words())
             }
+            Self::Limits(options) => {
+                report("iSCSI tools", tools::iscsi::provide) && measure_with_tools("limits", options)
+            }
             Self::Steady(options) => measure_with_tools("steady", options),
             Self::Scale { nodes } => report("scale", || nodes.iter().copied().try_for_each(scale)),
         }
@@ -54,8 +59,9 @@ impl Benchmark {
 
 /// Runs the benchmarks that take only minutes and need no root, until one fails.
 pub(crate) fn run_all() -> bool {
-    use Benchmark::{Disk, Faults, Iscsi, Micro, Nbd};
-    Micro.run() && [Disk, Faults, Nbd, Iscsi].iter().all(|benchmark| benchmark(PassedOn::default()).run())
+    use Benchmark::{Disk, Faults, Iscsi, Limits, Micro, Nbd};
+    Micro.run()
+        && [Disk, Faults, Nbd, Iscsi, Limits].iter().all(|benchmark| benchmark(PassedOn::default()).run())
 }
 
 fn measure_with_tools(name: &str, options: &PassedOn) -> bool {

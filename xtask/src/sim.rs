@@ -32,6 +32,8 @@ pub(crate) const SEEDS: &[(&str, &str)] = &[
     ("rollbacks", "30"),
     ("full", "30"),
     ("trims", "30"),
+    ("limits", "15"),
+    ("iscsi-limits", "15"),
     ("trouble", "30"),
     ("defects", "20"),
     ("refills", "20"),

@@ -9,6 +9,7 @@ pub mod durability;
 pub mod hex;
 pub mod id;
 pub mod in_use;
+pub mod io_limits;
 pub mod iscsi_usage;
 pub mod limits;
 pub mod mark;
@@ -26,6 +27,7 @@ pub use id::{
     BootId, ClusterId, DirectoryId, DiskId, GatewayId, HistoryId, InstanceId, NodeId, ReplicaId, SegmentId,
     SessionId, SnapshotId, StartMark, VolumeId,
 };
+pub use io_limits::{IoLimits, IoLimitsChange};
 pub use iscsi_usage::IscsiUsage;
 pub use limits::{BLOCK_BYTES, BLOCKS_PER_EXTENT, EXTENT_BYTES};
 pub use number::{BlockIndex, Epoch, ExtentIndex, Generation, Seq, Version};

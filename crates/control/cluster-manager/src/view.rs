@@ -78,6 +78,7 @@ impl View<'_> {
         }
         if let (Some(attachment), Some(stored)) = (&mut message.attachment, &volume.attachment) {
             self.fill_attachment(attachment, stored, report);
+            attachment.ignores_limits = self.ignoring_limits(volume).is_some();
         }
         message
     }
@@ -138,6 +139,12 @@ impl View<'_> {
             && self.live.gateways().get(gateway).is_none_or(|report| !report.left)
     }
 
+    /// The gateway that serves a volume with limits, if it is too old to enforce them.
+    pub(crate) fn ignoring_limits<'a>(&self, volume: &'a Volume) -> Option<&'a GatewayId> {
+        let gateway = &volume.serving().filter(|_| volume.settings.limits.any())?.gateway;
+        self.live.gateways().get(gateway).is_some_and(|report| !report.knows_limits).then_some(gateway)
+    }
+
     fn fill_attachment(
         &self,
         message: &mut v1::Attachment,
@@ -156,6 +163,7 @@ impl View<'_> {
             (_, Some(report)) => {
                 message.clients = report.clients;
                 message.lossy |= report.lossy;
+                (message.held_back_ms, message.at_limit) = (report.held_back_ms, report.at_limit);
                 message.available = report.available;
                 message.detail.clone_from(&report.detail);
             }

@@ -6,7 +6,7 @@ use crate::volume::segment_count;
 use quoin_types::limits::{
     REPLICAS_MAX, SEGMENT_BYTES_DEFAULT, SEGMENT_BYTES_MAX, VOLUME_BYTES_MAX, VOLUME_NAME_BYTES_MAX,
 };
-use quoin_types::{BLOCK_BYTES, EXTENT_BYTES};
+use quoin_types::{BLOCK_BYTES, EXTENT_BYTES, IoLimits};
 
 /// The most segments that a volume may have: those of the largest volume at the default segment size. This bounds how
 /// much one request can add to the state.
@@ -33,6 +33,11 @@ pub const ROLLBACK_VOLUMES_MAX: usize = 64;
 pub const TEMPORARY_LABEL: &str = "quoin.io/temporary";
 /// The longest key or value of a label, in bytes: the longest key in Kubernetes.
 const LABEL_BYTES_MAX: usize = 317;
+/// The lowest limits. Below them, a full queue of requests would run into its client's timeout.
+const IOPS_MIN: u32 = 100;
+const BYTES_PER_SECOND_MIN: u64 = 10 << 20;
+/// The shortest burst lasts for several ticks of a busy gateway, so that no allowance is lost between them.
+const BURST_MS: std::ops::RangeInclusive<u32> = 10..=60_000;
 
 const LABEL_HINT: &str = "a label's key and value have 1 to 317 ASCII letters, digits and . _ - / each (the first a letter, a digit or _)";
 const VOLUME_NAME_HINT: &str =
@@ -74,6 +79,29 @@ pub fn check_labels(labels: &Labels) -> Result<(), Refusal> {
     }
     let mut words = labels.iter().flat_map(|(key, value)| [key, value]);
     words.try_for_each(|word| check_name(word, LABEL_BYTES_MAX, b"._-/", "a label", LABEL_HINT))
+}
+
+/// Checks the limits of a volume.
+pub fn check_limits(limits: IoLimits) -> Result<(), Refusal> {
+    let IoLimits { iops, bytes_per_second, burst_ms } = limits;
+    let (message, hint) = if (1..IOPS_MIN).contains(&iops) {
+        (
+            format!("a limit of {iops} IOPS is too low"),
+            "the lowest is 100, because clients would time out; 0 means no limit",
+        )
+    } else if (1..BYTES_PER_SECOND_MIN).contains(&bytes_per_second) {
+        (
+            format!("a limit of {bytes_per_second} bytes per second is too low"),
+            "the lowest is 10MiB/s, because clients would time out; 0 means no limit",
+        )
+    } else if limits.any() && !BURST_MS.contains(&burst_ms) {
+        ("the burst is too short or too long".to_owned(), "a burst lasts from 10ms to 60s")
+    } else if !limits.any() && burst_ms > 0 {
+        ("a burst needs a limit".to_owned(), "also give a limit on IOPS or bandwidth")
+    } else {
+        return Ok(());
+    };
+    Err(Refusal::Invalid(message, hint))
 }
 
 fn check_name(name: &str, max: usize, others: &[u8], what: &str, hint: &'static str) -> Result<(), Refusal> {

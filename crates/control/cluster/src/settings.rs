@@ -6,7 +6,7 @@
 use crate::codec::{Codec, CodecError};
 use crate::{Format, Labels, Placement, Refusal, rules};
 use quoin_api::v1;
-use quoin_types::Durability;
+use quoin_types::{Durability, IoLimits};
 
 /// A volume's settings.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -21,6 +21,8 @@ pub struct VolumeSettings {
     pub placement: Placement,
     /// Its owner's labels.
     pub labels: Labels,
+    /// How fast its clients may read and write.
+    pub limits: IoLimits,
 }
 
 impl Default for VolumeSettings {
@@ -32,22 +34,26 @@ impl Default for VolumeSettings {
 impl VolumeSettings {
     /// The defaults, with so many copies.
     pub fn with_replicas(replicas: u32) -> Self {
-        let (durability, placement, labels) = Default::default();
-        Self { replicas, min_replicas: None, durability, placement, labels }
+        let (durability, placement, labels, limits) = Default::default();
+        Self { replicas, min_replicas: None, durability, placement, labels, limits }
     }
 
     /// Checks that the settings are within their limits, and fit each other.
     pub fn check(&self) -> Result<(), Refusal> {
-        let Self { replicas, min_replicas, durability: _, placement, labels } = self;
+        let Self { replicas, min_replicas, durability: _, placement, labels, limits } = self;
         rules::check_replicas(*replicas)?;
         rules::check_labels(&placement.on)?;
         rules::check_labels(labels)?;
+        rules::check_limits(*limits)?;
         rules::check_min_replicas(*min_replicas, *replicas)
     }
 
     /// The oldest format that can store these settings.
     pub(crate) fn needs(&self) -> Format {
-        let Self { replicas: _, min_replicas: _, durability: _, placement, labels } = self;
+        let Self { replicas: _, min_replicas: _, durability: _, placement, labels, limits } = self;
+        if *limits != IoLimits::default() {
+            return Format::V6;
+        }
         if *placement == Placement::default() && labels.is_empty() { Format::V4 } else { Format::V5 }
     }
 }
@@ -80,5 +86,5 @@ macro_rules! has_settings {
 }
 
 has_settings!(CreateVolumeRequest, CreateVolumeCommand, StateVolume, Volume: {
-    replicas, min_replicas, durability, placement, labels
+    replicas, min_replicas, durability, placement, labels, limits
 });

@@ -56,6 +56,8 @@ struct State {
     /// All bytes received and sent so far.
     moved: Cell<u64>,
     moved_at_last_check: Cell<u64>,
+    /// For how many more checks an incomplete request does not count against the client.
+    excused_checks: Cell<u8>,
     evict: CancellationToken,
 }
 
@@ -116,8 +118,9 @@ impl Accounts {
         for state in self.open.borrow().values() {
             let moved = state.moved.get();
             let progress = moved - state.moved_at_last_check.replace(moved);
-            let waits_for_client =
-                state.unsent.get() + state.unread.get() > 0 || state.keeps_incomplete.get();
+            let is_excused = state.excused_checks.replace(state.excused_checks.get().saturating_sub(1)) > 0;
+            let is_incomplete = state.unread.get() > 0 || state.keeps_incomplete.get();
+            let waits_for_client = state.unsent.get() > 0 || is_incomplete && !is_excused;
             if is_short && waits_for_client && progress < PROGRESS_BYTES_MIN && !state.evict.is_cancelled() {
                 state.evict.cancel();
                 count += 1;
@@ -162,6 +165,14 @@ impl Account {
     /// Whether any request is in flight.
     pub(super) fn is_busy(&self) -> bool {
         self.requests.get() > 0
+    }
+
+    /// The volume's limits hold requests back. The gateway may not take the rest of an incomplete one until the client's
+    /// earlier ones are answered, which may be just before the check after the next.
+    pub(super) fn excuse(&self) {
+        if self.is_busy() {
+            self.state.excused_checks.set(2);
+        }
     }
 
     /// Whether as many requests as allowed are in flight.
@@ -362,6 +373,20 @@ pub(super) mod tests {
         assert!(!second.has_room(1));
         first.answered(5000, 0);
         assert!(second.has_room(5000));
+    }
+
+    #[test]
+    fn a_client_that_waits_for_its_limits_stays_unless_it_leaves_answers_unfetched() {
+        let all = accounts(1000, 1000);
+        let clients = [(); 3].map(|()| all.open());
+        let [waiting, idle, deaf] = &clients;
+        [waiting, deaf].iter().for_each(|client| client.promise(0));
+        clients.iter().for_each(|client| client.unread(200));
+        deaf.unsent(1);
+        clients.iter().for_each(Account::excuse);
+        assert_eq!(all.evict_stalled(), 2);
+        assert!(idle.state.evict.is_cancelled() && deaf.state.evict.is_cancelled());
+        assert_eq!([(); 2].map(|()| all.evict_stalled()), [0, 1], "the excuse ends");
     }
 
     #[test]

@@ -128,6 +128,13 @@ impl Clients {
         self.tickets.borrow().load()
     }
 
+    /// Tells the accounts of clients that wait for their volume's limits that their lack of progress is not their fault.
+    pub(super) fn excuse(&self, is_held_back: impl Fn(VolumeId) -> bool) {
+        let links = self.links.borrow();
+        let waits = |link: &&Rc<Link>| matches!(link.opened, Opened::Volume(volume) if is_held_back(volume));
+        links.values().filter(waits).for_each(|link| link.account.excuse());
+    }
+
     /// Passes a request to the core. `false` if the volume is no longer attached.
     pub(super) fn submit(
         &self,

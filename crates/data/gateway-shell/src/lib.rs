@@ -216,6 +216,7 @@ async fn run_local(
         }
     }
     shell.shutdown.cancel();
+    shell.event(Core::lift_limits);
     tracing::info!("answering the requests in flight");
     if tokio::time::timeout(DRAIN_MAX, clients).await.is_err() {
         tracing::warn!(

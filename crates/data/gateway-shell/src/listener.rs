@@ -153,6 +153,7 @@ pub(super) async fn accept(shell: Rc<Shell>, listeners: Vec<Listener>) {
             () = shell.shutdown.cancelled() => break,
             Some(_) = clients.join_next(), if !clients.is_empty() => continue,
             _ = check_stalled.tick() => {
+                shell.clients.excuse(|volume| shell.core.borrow().is_holding_back(volume));
                 let count = shell.accounts.evict_stalled();
                 if count > 0 {
                     tracing::warn!(count, "memory for clients is short; disconnected those without progress");

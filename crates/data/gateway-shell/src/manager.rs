@@ -83,6 +83,9 @@ async fn heartbeats(shell: &Rc<Shell>) {
         let Some(request) = request else { continue };
         shell.routes.memory.reclaim();
         shell.metrics.update(&reports, &shell.clients, shell.accounts.held());
+        shell
+            .metrics
+            .update_held_back(&reports, |id| Some(shell.control.borrow().attached(id)?.name.clone()));
         let request = v1::GatewayHeartbeatRequest { probed: probes.take(), ..with_host(request) };
         let call = async |mut client: AgentClient<_>| {
             Ok(client.gateway_heartbeat(request.clone()).await?.into_inner())

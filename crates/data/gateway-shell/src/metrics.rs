@@ -12,8 +12,9 @@ use quoin_replication::writer::{Statistics, VoterHealth};
 use quoin_service::admin::Ready;
 use quoin_service::busy_poll::BusyPoll;
 use quoin_transport::Loans;
+use quoin_types::VolumeId;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 /// The reason why the gateway refused or ended a connection.
@@ -40,6 +41,11 @@ struct Reason {
     reason: TurnedAway,
 }
 
+#[derive(Clone, PartialEq, Eq, Hash, Debug, EncodeLabelSet)]
+struct OfVolume {
+    volume: String,
+}
+
 impl TurnedAway {
     const ALL: [Self; 7] = [
         Self::Full,
@@ -58,6 +64,7 @@ pub(super) struct Metrics {
     read_seconds: Histogram,
     write_seconds: Histogram,
     failed: Counter,
+    held_back: Family<OfVolume, Counter<f64, AtomicU64>>,
     turned_away: Family<Reason, Counter>,
     tls_reloads: Counter,
     tls_reloads_failed: Counter,
@@ -92,6 +99,12 @@ impl Metrics {
         );
         let failed = Counter::default();
         registry.register("failed_requests", "Requests answered with an error", failed.clone());
+        let held_back = Family::<OfVolume, Counter<f64, AtomicU64>>::default();
+        registry.register(
+            "held_back_seconds",
+            "Time during which requests waited for the limits of a volume, in its attachment",
+            held_back.clone(),
+        );
         let turned_away = Family::<Reason, Counter>::default();
         for reason in TurnedAway::ALL {
             // Every reason exists from the start, so that alerts can refer to it.
@@ -139,6 +152,7 @@ impl Metrics {
             read_seconds,
             write_seconds,
             failed,
+            held_back,
             turned_away,
             tls_reloads,
             tls_reloads_failed,
@@ -201,6 +215,22 @@ impl Metrics {
     #[cfg(test)]
     pub(super) fn tls_reloads(&self) -> (u64, u64) {
         (self.tls_reloads.get(), self.tls_reloads_failed.get())
+    }
+
+    /// Only attached volumes with limits have a series.
+    pub(super) fn update_held_back(
+        &self,
+        reports: &[VolumeReport],
+        name_of: impl Fn(VolumeId) -> Option<String>,
+    ) {
+        self.held_back.clear();
+        for report in reports {
+            if let Some(held) = report.held_back
+                && let Some(volume) = name_of(report.volume)
+            {
+                self.held_back.get_or_create(&OfVolume { volume }).inc_by(held.time.as_secs_f64());
+            }
+        }
     }
 
     pub(super) fn update(&self, reports: &[VolumeReport], clients: &Clients, client_memory_bytes: usize) {

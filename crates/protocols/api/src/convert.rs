@@ -2,7 +2,7 @@
 //! fail.
 
 use crate::v1;
-use quoin_types::{ClusterId, Durability, IscsiUsage, SnapshotId, VolumeId};
+use quoin_types::{ClusterId, Durability, IoLimits, IoLimitsChange, IscsiUsage, SnapshotId, VolumeId};
 
 impl From<Durability> for v1::Durability {
     fn from(durability: Durability) -> Self {
@@ -20,6 +20,32 @@ impl v1::Durability {
             v1::Durability::WriteThrough => Durability::WriteThrough,
             v1::Durability::Flush | v1::Durability::Unspecified => Durability::Flush,
         }
+    }
+}
+
+impl From<v1::IoLimits> for IoLimits {
+    fn from(v1::IoLimits { iops, bytes_per_second, burst_ms }: v1::IoLimits) -> Self {
+        Self { iops, bytes_per_second, burst_ms }
+    }
+}
+
+impl v1::IoLimits {
+    /// The message for these limits. The default is left out, so that older managers meet no unknown field.
+    pub fn of(limits: IoLimits) -> Option<Self> {
+        let IoLimits { iops, bytes_per_second, burst_ms } = limits;
+        (limits != IoLimits::default()).then_some(Self { iops, bytes_per_second, burst_ms })
+    }
+}
+
+impl From<IoLimitsChange> for v1::IoLimitsChange {
+    fn from(IoLimitsChange { iops, bytes_per_second, burst_ms }: IoLimitsChange) -> Self {
+        Self { iops, bytes_per_second, burst_ms }
+    }
+}
+
+impl From<v1::IoLimitsChange> for IoLimitsChange {
+    fn from(v1::IoLimitsChange { iops, bytes_per_second, burst_ms }: v1::IoLimitsChange) -> Self {
+        Self { iops, bytes_per_second, burst_ms }
     }
 }
 
@@ -49,6 +75,11 @@ impl v1::LocateRequest {
 }
 
 impl v1::Volume {
+    /// The volume's limits.
+    pub fn io_limits(&self) -> IoLimits {
+        self.limits.unwrap_or_default().into()
+    }
+
     /// The volume's permanent identity.
     pub fn reference(&self) -> v1::VolumeRef {
         v1::VolumeRef { cluster_id: self.cluster_id.clone(), id: self.id }

@@ -230,6 +230,9 @@ pub(crate) fn attachment(volume: &v1::Volume, paint: Paint) -> String {
         let reason = if attachment.detail.is_empty() { "too few copies answer" } else { &attachment.detail };
         text = paint.mood(Mood::Bad, &format!("{text}, waiting: {reason}"));
     }
+    if attachment.at_limit {
+        text.push_str(&paint.mood(Mood::Watch, ", at its limit"));
+    }
     if attachment.lossy {
         text.push_str(&paint.mood(Mood::Watch, ", lossy"));
     }

@@ -28,6 +28,10 @@ pub struct Gateway {
     pub life: Life,
     /// Whether its volumes have no clients.
     pub is_idle: bool,
+    /// Whether it is new enough to enforce limits.
+    pub knows_limits: bool,
+    /// For how long limits have held back each of its volumes, and still do.
+    pub held_back_ms: u64,
     /// Whether its watch delivers nothing, although its heartbeats arrive.
     pub is_watch_stalled: bool,
     /// Whether it gives up its pauses for groups of snapshots before the release (rule N8).
@@ -90,6 +94,8 @@ impl Gateway {
         Self {
             life: Life::Running,
             is_idle: false,
+            knows_limits: true,
+            held_back_ms: 0,
             is_watch_stalled: false,
             is_impatient: false,
             cut_off_from: BTreeSet::new(),
@@ -218,6 +224,10 @@ impl Gateway {
                     served.report(*id, &self.obstacles, self.layout.copy_time, managers.now())
                 })
                 .collect();
+            self.heartbeat.knows_limits = self.knows_limits;
+            for report in &mut self.heartbeat.attachments {
+                (report.held_back_ms, report.at_limit) = (self.held_back_ms, self.held_back_ms > 0);
+            }
             if self.is_idle {
                 self.heartbeat.attachments.iter_mut().for_each(|report| report.clients = 0);
             }

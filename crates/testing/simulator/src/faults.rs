@@ -65,6 +65,8 @@ pub(crate) enum Kind {
     Group,
     /// A volume grows.
     Resize,
+    /// A volume's limits are set, changed or removed.
+    Limit,
     /// A bit flips on a disk.
     Rot,
     /// A bit flips in the newest record of a journal, and the process ends before the next one.
@@ -111,6 +113,7 @@ impl Kind {
                 | Kind::Snapshot
                 | Kind::ReadSnapshot
                 | Kind::Resize
+                | Kind::Limit
                 | Kind::LeaveUnread
                 | Kind::HandOver
         )
@@ -277,6 +280,7 @@ impl World {
             Kind::ReadSnapshot => self.read_snapshot(volume, gateway),
             Kind::Group => self.group(volume, gateway),
             Kind::Resize => self.resize(volume),
+            Kind::Limit => self.limit(volume),
             Kind::Rot => self.rot(volume),
             Kind::RotTail => self.rot_tail(node, time),
             Kind::Wipe => self.wipe(node, time),

@@ -85,7 +85,7 @@ const ROTTEN: [(Kind, u64); 7] = [
 ];
 
 /// Scenarios with one family of faults each.
-const FAMILIES: [(&str, &[Kind]); 30] = [
+const FAMILIES: &[(&str, &[Kind])] = &[
     ("calm", &[]),
     (SLOW, &[]),
     (
@@ -286,6 +286,38 @@ const FAMILIES: [(&str, &[Kind]); 30] = [
     (
         "regroups",
         &[Kind::Group, Kind::Group, Kind::Group, Kind::LoseAllManagers, Kind::KillNode, Kind::TakeOver],
+    ),
+    (
+        "limits",
+        &[
+            Kind::Limit,
+            Kind::Limit,
+            Kind::Limit,
+            Kind::TakeOver,
+            Kind::SplitTakeOver,
+            Kind::KillGateway,
+            Kind::PauseGateway,
+            Kind::PowerNode,
+            Kind::PowerAllNodes,
+            Kind::KillManager,
+            Kind::BreakConnections,
+            Kind::Snapshot,
+        ],
+    ),
+    (
+        "iscsi-limits",
+        &[
+            Kind::Limit,
+            Kind::Limit,
+            Kind::Limit,
+            Kind::LeaveUnread,
+            Kind::LeaveUnread,
+            Kind::HandOver,
+            Kind::TakeOver,
+            Kind::KillGateway,
+            Kind::PauseNode,
+            Kind::BreakConnections,
+        ],
     ),
     ("trouble", &[Kind::TroubleOne]),
     (

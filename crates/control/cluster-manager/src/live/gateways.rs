@@ -25,6 +25,8 @@ pub(crate) struct GatewayReport {
     pub(crate) host: String,
     /// This is the last heartbeat: the gateway has stopped.
     pub(crate) left: bool,
+    /// Whether it is new enough to enforce limits.
+    pub(crate) knows_limits: bool,
     /// Whether it is new enough to serve publications and to fence.
     pub(crate) knows_publications: bool,
     /// Whether it is new enough for volumes with a source (rule F6).
@@ -92,6 +94,7 @@ impl Live {
             machine: heartbeat.machine.clone(),
             host: heartbeat.host.clone(),
             left: heartbeat.leaving,
+            knows_limits: heartbeat.knows_limits,
             knows_publications: heartbeat.knows_publications,
             knows_sources: heartbeat.knows_sources,
             knows_groups: heartbeat.knows_groups,

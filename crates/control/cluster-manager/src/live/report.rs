@@ -20,6 +20,9 @@ pub(crate) struct AttachmentReport {
     /// Boxed, because most volumes have none.
     pub(crate) iscsi: Option<Box<IscsiUsage>>,
     pub(crate) lossy: bool,
+    /// For how long requests have waited for the volume's limits, and whether some did lately.
+    pub(crate) held_back_ms: u64,
+    pub(crate) at_limit: bool,
     pub(crate) available: bool,
     /// Whether a steward has shut out all earlier attachments (rule P2).
     pub(crate) exclusive: bool,
@@ -207,6 +210,8 @@ impl From<&v1::AttachmentReport> for AttachmentReport {
             clients: message.clients,
             iscsi: message.iscsi.clone().map(|usage| Box::new(usage.into())),
             lossy: message.lossy,
+            held_back_ms: message.held_back_ms,
+            at_limit: message.at_limit,
             available: message.available,
             exclusive: message.exclusive,
             fill: message.fill.clone().map(Box::new),

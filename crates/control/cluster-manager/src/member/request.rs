@@ -24,6 +24,7 @@ macro_rules! requests {
                 delete_volume DeleteVolume(v1::DeleteVolumeRequest) -> v1::DeleteVolumeReply = volumes::delete, Admin, Changes;
                 resize_volume ResizeVolume(v1::ResizeVolumeRequest) -> v1::Volume = volumes::resize, Admin, Grows;
                 modify_volume ModifyVolume(v1::ModifyVolumeRequest) -> v1::Volume = volumes::modify, Admin, Changes;
+                limit_volume LimitVolume(v1::LimitVolumeRequest) -> v1::Volume = volumes::limit, Admin, Changes;
                 rename_volume RenameVolume(v1::RenameVolumeRequest) -> v1::Volume = volumes::rename, Admin, Changes;
                 get_capacity GetCapacity(v1::GetCapacityRequest) -> v1::Capacity = volumes::capacity, Viewer, Reads;
 

@@ -11,6 +11,7 @@ mod deletion;
 mod groups;
 mod health;
 mod iscsi;
+mod limits;
 mod managers;
 mod move_events;
 mod node_modes;
@@ -35,6 +36,7 @@ pub use deletion::*;
 pub use groups::*;
 pub use health::*;
 pub use iscsi::*;
+pub use limits::*;
 pub use managers::*;
 pub use node_modes::*;
 pub use nodes::*;
@@ -185,6 +187,7 @@ commands! {
     DeleteSnapshots(_) = DeleteSnapshots, V6;
     ---
     ModifyVolume = Modify, V5;
+    LimitVolume = Limit, V6;
     DeleteUnused = DeleteUnused, V5;
     PublishVolume = Publish, V5;
     WithdrawPublication = WithdrawFrom, V5;

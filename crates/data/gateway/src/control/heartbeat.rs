@@ -150,6 +150,7 @@ impl Control {
             iscsi_addresses: profile.iscsi_addresses.clone(),
             version: profile.version.clone(),
             machine: profile.machine.clone(),
+            knows_limits: true,
             knows_publications: true,
             knows_groups: true,
             knows_sources: true,

@@ -6,6 +6,7 @@
 //! [`Core::outputs`], and set the timer for [`Core::tick`] to [`Core::next_tick`].
 
 mod exports;
+mod limits;
 mod links;
 mod pauses;
 mod pieces;
@@ -17,6 +18,7 @@ mod status;
 mod view;
 mod volume;
 
+pub use limits::HeldBack;
 pub use links::{CONNECT_MAX, NodeKind, RETRY_MAX, RETRY_MIN};
 pub use pauses::{GroupOrder, Pause};
 pub use quoin_replication::reader::{Located, Location, SizedSnapshot, SnapshotRef};
@@ -31,7 +33,7 @@ use quoin_replication::Timing;
 use quoin_replication::reader::{Reader, Session};
 use quoin_replication::writer::Failure;
 use quoin_types::collections::HashMap;
-use quoin_types::{Epoch, InstanceId, Moment, NodeId, ReplicaId, SnapshotId, VolumeId, mark};
+use quoin_types::{Epoch, InstanceId, IoLimits, Moment, NodeId, ReplicaId, SnapshotId, VolumeId, mark};
 use quoin_wire::{ChangesReply, DiskFault, Heartbeat, Message};
 use std::time::Duration;
 use volume::Volume;
@@ -322,7 +324,9 @@ impl Core {
         else {
             return false;
         };
-        volume.submit(ticket, operation, now, &mut self.links);
+        if let Some(operation) = volume.throttle.admit(ticket, operation) {
+            volume.submit(ticket, operation, now, &mut self.links);
+        }
         (self.busy, self.had_requests) = (true, true);
         self.collect(id, now);
         true
@@ -340,6 +344,21 @@ impl Core {
     /// How many bytes the unanswered requests of a volume's clients hold.
     pub fn in_flight_bytes(&self, id: VolumeId) -> usize {
         self.volumes.get(&id).map_or(0, Volume::in_flight_bytes)
+    }
+
+    /// Whether requests wait for a volume's limits.
+    pub fn is_holding_back(&self, id: VolumeId) -> bool {
+        self.volumes.get(&id).is_some_and(|volume| !volume.throttle.is_empty())
+    }
+
+    /// Lets all requests begin that wait for limits, so that a gateway that stops can answer them in time.
+    pub fn lift_limits(&mut self, now: Moment) {
+        for id in self.volume_ids() {
+            if let Some(volume) = self.volumes.get_mut(&id) {
+                volume.throttle.set(IoLimits::default(), now);
+            }
+            self.collect(id, now);
+        }
     }
 
     /// Whether anything may be in flight, so that ticks are frequent.

@@ -1,6 +1,6 @@
 //! Reports on volumes, for the cluster managers and `quoin status`.
 
-use super::{FillReport, Pause, SizedSnapshot};
+use super::{FillReport, HeldBack, Pause, SizedSnapshot};
 use quoin_replication::writer::{Statistics, VoterHealth};
 use quoin_types::{Epoch, Generation, ReplicaId, SnapshotId, VolumeId};
 use std::collections::BTreeMap;
@@ -16,6 +16,8 @@ pub struct VolumeReport {
     pub lossy: bool,
     /// Whether every segment has a majority.
     pub available: bool,
+    /// How much its limits have held clients back; `None` if it has none.
+    pub held_back: Option<HeldBack>,
     /// For a steward: whether no earlier attachment can read or write any more (rule P2).
     pub exclusive: bool,
     /// What is missing, for people; empty if nothing is.
@@ -26,7 +28,7 @@ pub struct VolumeReport {
     /// recorded them already.
     pub snapshots: Vec<SizedSnapshot>,
     /// A snapshot of this attachment after which nothing was written.
-    pub unchanged_since: Option<quoin_types::SnapshotId>,
+    pub unchanged_since: Option<SnapshotId>,
     /// For the snapshots of groups that were placed in this attachment (rule N8).
     pub pauses: BTreeMap<SnapshotId, Pause>,
     /// Whether a snapshot should wait a little, because a replica is about to join (rule N3).

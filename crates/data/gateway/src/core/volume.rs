@@ -16,6 +16,7 @@ pub(super) use source::SourceOrder;
 pub use source::{FillReport, SourceSpec};
 use source::{Overlay, Source};
 
+use super::limits::Throttle;
 use super::links::LinkTable;
 use super::pauses::GroupOrder;
 use super::pieces::{Piece, cut};
@@ -34,8 +35,8 @@ use quoin_types::block::BlockRun;
 use quoin_types::collections::HashMap;
 use quoin_types::limits::{READ_BYTES_MAX, WRITE_BYTES_MAX, ZERO_BYTES_KEPT_MAX, ZERO_BYTES_MAX};
 use quoin_types::{
-    BLOCK_BYTES, Durability, Epoch, Generation, InstanceId, Moment, NodeId, Purpose, ReplicaId, SegmentId,
-    SnapshotId, VolumeId,
+    BLOCK_BYTES, Durability, Epoch, Generation, InstanceId, IoLimits, Moment, NodeId, Purpose, ReplicaId,
+    SegmentId, SnapshotId, VolumeId,
 };
 use quoin_wire::{DiskFault, LeaseHolder, Message, Release};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -53,6 +54,8 @@ pub struct VolumeSpec {
     pub segment_bytes: u64,
     /// When writes without FUA are acknowledged.
     pub durability: Durability,
+    /// How fast its clients may read and write.
+    pub limits: IoLimits,
     /// The segments in order, each with the number and the members of its configuration.
     pub segments: Vec<(Generation, Vec<VoterConfig>)>,
     /// Its snapshots.
@@ -133,6 +136,8 @@ pub(super) struct Volume {
     retained_bytes_max: usize,
     timing: Timing,
     segments: Vec<Segment>,
+    /// Clients' requests that have not begun.
+    pub(super) throttle: Throttle,
     requests: HashMap<u64, OpenRequest>,
     next_request: u64,
     parts: HashMap<Token, Part>,
@@ -183,6 +188,7 @@ impl Volume {
         now: Moment,
     ) -> Self {
         let mut volume = Self {
+            throttle: Throttle::new(spec.limits, now),
             spec,
             attachment,
             instance,
@@ -233,13 +239,14 @@ impl Volume {
     }
 
     pub(super) fn in_flight_bytes(&self) -> usize {
-        self.in_flight_bytes
+        self.in_flight_bytes + self.throttle.queued_bytes()
     }
 
     pub(super) fn is_busy(&self) -> bool {
         !self.requests.is_empty()
             || self.snapshots.pauses.is_waiting()
             || self.is_filling()
+            || !self.throttle.is_empty()
             || self.active.iter().any(|index| self.segments[*index].is_busy())
     }
 
@@ -294,6 +301,7 @@ impl Volume {
         if is_older || *spec == self.spec {
             return None;
         }
+        self.throttle.set(spec.limits, now);
         let mut added = Vec::new();
         for (index, segment) in self.segments.iter_mut().enumerate() {
             let (generation, members) = &spec.segments[index];
@@ -407,6 +415,7 @@ impl Volume {
     /// Ends the attachment. Unanswered requests fail.
     pub(super) fn fence(&mut self) {
         self.fenced = true;
+        self.replies.extend(self.throttle.clear().map(|ticket| (ticket, Err(Failure::Fenced))));
         self.segments.iter_mut().for_each(Segment::fence);
         self.mark_all_dirty();
         let delayed: Vec<u64> = self.delayed.drain(..).map(|delayed| delayed.request).collect();
@@ -443,6 +452,9 @@ impl Volume {
             self.mark_all_dirty();
         }
         self.continue_trim(now, links);
+        while let Some((ticket, operation)) = self.throttle.release(now) {
+            self.submit(ticket, operation, now, links);
+        }
         self.continue_long(now, links);
         while let Some(index) = self.dirty.pop_first() {
             if self.segments[index].is_fenced() && !self.fenced {
@@ -845,6 +857,7 @@ impl Volume {
             lossy: self.segments.iter().any(Segment::is_lossy),
             available: self.segments.iter().all(Segment::is_available),
             exclusive: self.exclusive,
+            held_back: self.throttle.held_back(),
             detail: self.detail(),
             segments: segments.collect(),
             snapshots: self.snapshots.durable(&self.segments),

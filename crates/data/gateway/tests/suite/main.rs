@@ -4,6 +4,7 @@ mod compare_and_write;
 mod control;
 mod exports;
 mod iscsi;
+mod limits;
 mod long_requests;
 mod snapshots;
 mod sources;

@@ -53,6 +53,7 @@ fn spec(has_snapshots: bool) -> VolumeSpec {
         source: None,
         trim: false,
         id: VOLUME,
+        limits: Default::default(),
         size_bytes: 2 * SEGMENT_BYTES,
         segment_bytes: SEGMENT_BYTES,
         durability: Durability::Flush,

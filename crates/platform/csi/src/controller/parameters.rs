@@ -2,22 +2,27 @@
 
 use crate::v1::CapacityRange;
 use quoin_api::v1::{Placement, Volume};
+use quoin_cluster::commands::changed_limits;
 use quoin_cluster::{Labels, Refusal, rules};
 use quoin_types::limits::VOLUME_BYTES_MAX;
-use quoin_types::{BLOCK_BYTES, Durability};
+use quoin_types::units::duration::Period;
+use quoin_types::units::rate::Rate;
+use quoin_types::{BLOCK_BYTES, Durability, IoLimits, IoLimitsChange};
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::str::FromStr;
 use tonic::{Result, Status};
 
-const ALL: [&str; 6] = ["replicas", "durability", "minReplicas", "on", "local", "clone"];
-const MUTABLE: [&str; 2] = ["replicas", "durability"];
+const ALL: &[&str] =
+    &["replicas", "durability", "minReplicas", "on", "local", "clone", "iops", "bandwidth", "burst"];
+const MUTABLE: &[&str] = &["replicas", "durability", "iops", "bandwidth", "burst"];
 
 /// What a class asks for.
 #[derive(Default, PartialEq, Debug)]
 pub(super) struct Parameters {
     pub(super) replicas: Option<u32>,
     pub(super) durability: Option<Durability>,
+    pub(super) limits: IoLimitsChange,
     pub(super) min_replicas: Option<u32>,
     pub(super) placement: Option<Placement>,
     /// Whether a clone gets its own copy of everything in the background.
@@ -27,8 +32,8 @@ pub(super) struct Parameters {
 impl Parameters {
     /// Mutable parameters override fixed ones.
     pub(super) fn read(fixed: &BTreeMap<String, String>, mutable: &BTreeMap<String, String>) -> Result<Self> {
-        check_keys(fixed, &ALL, "a StorageClass")?;
-        check_keys(mutable, &MUTABLE, "a VolumeAttributesClass")?;
+        check_keys(fixed, ALL, "a StorageClass")?;
+        check_keys(mutable, MUTABLE, "a VolumeAttributesClass")?;
         let given = |key| mutable.get_key_value(key).or_else(|| fixed.get_key_value(key));
         let placement = Placement {
             on: given("on").map(|(_, text)| labels(text)).transpose()?.unwrap_or_default(),
@@ -37,6 +42,11 @@ impl Parameters {
         let read = Self {
             replicas: parse(given("replicas"), "a number")?,
             durability: parse(given("durability"), "flush or write-through")?,
+            limits: IoLimitsChange {
+                iops: parse(given("iops"), "a number")?,
+                bytes_per_second: parse(given("bandwidth"), "a rate like 125MiB")?.map(|Rate(bytes)| bytes),
+                burst_ms: parse(given("burst"), "a duration like 5s")?.map(Period::saturating_ms),
+            },
             min_replicas: parse(given("minReplicas"), "a number")?,
             placement: Some(placement).filter(|wanted| *wanted != Placement::default()),
             flatten: given("clone").map_or(Ok(false), |(_, text)| is_full(text))?,
@@ -46,10 +56,16 @@ impl Parameters {
         Ok(read)
     }
 
+    /// The limits that a volume gets if it has these now.
+    pub(super) fn limits_after(&self, limits: IoLimits) -> Result<IoLimits> {
+        valid(changed_limits(limits, self.limits))
+    }
+
     /// Whether a volume has exactly these settings, with the defaults for those that are not given.
     pub(super) fn match_with_defaults(&self, volume: &Volume) -> bool {
         self.replicas.unwrap_or(rules::REPLICAS_DEFAULT) == volume.replicas
             && self.durability.unwrap_or_default() == volume.durability().or_default()
+            && IoLimits::default().with(self.limits) == volume.io_limits()
             && self.min_replicas.unwrap_or(0) == volume.min_replicas
             && self.placement == volume.placement
     }
@@ -58,6 +74,7 @@ impl Parameters {
     pub(super) fn match_given(&self, volume: &Volume) -> bool {
         self.replicas.is_none_or(|replicas| replicas == volume.replicas)
             && self.durability.is_none_or(|durability| durability == volume.durability().or_default())
+            && volume.io_limits().with(self.limits) == volume.io_limits()
             && self.min_replicas.is_none_or(|min| min == volume.min_replicas)
             && (self.placement.is_none() || self.placement == volume.placement)
     }
@@ -105,7 +122,7 @@ fn labels(text: &str) -> Result<Labels> {
     valid(rules::check_labels(&labels)).map(|()| labels)
 }
 
-pub(super) fn valid(checked: Result<(), Refusal>) -> Result<()> {
+pub(super) fn valid<T>(checked: Result<T, Refusal>) -> Result<T> {
     checked.map_err(|refusal| Status::invalid_argument(format!("{refusal}: {}", refusal.hint())))
 }
 
@@ -147,6 +164,9 @@ mod tests {
             (("durability", "always"), "write-through"),
             (("local", "yes"), "true or false"),
             (("clone", "true"), "thin or full"),
+            (("iops", "-1"), "a number"),
+            (("bandwidth", "1Gbps"), "125MiB"),
+            (("burst", "5"), "5s"),
             (("on", "ssd"), "ssd=true"),
             (("on", "a=1,a=2"), "once"),
             (("on", "a=b c"), "label"),
@@ -158,6 +178,19 @@ mod tests {
             );
         }
         assert!(read(&[], &[("local", "true")]).unwrap_err().message().contains("VolumeAttributesClass"));
+    }
+
+    #[test]
+    fn a_limit_that_is_left_out_stays_and_zero_removes_one() {
+        let class = read(&[("iops", "3000"), ("bandwidth", "10Mi")], &[("bandwidth", "125MiB/s")]).unwrap();
+        let limits = class.limits_after(IoLimits::default()).unwrap();
+        assert_eq!(limits, IoLimits { iops: 3000, bytes_per_second: 125 << 20, burst_ms: 1000 });
+        let after = |pair| read(&[], &[pair]).unwrap().limits_after(limits);
+        assert_eq!(after(("iops", "0")).unwrap(), IoLimits { iops: 0, ..limits });
+        assert_eq!(after(("burst", "5s")).unwrap(), IoLimits { burst_ms: 5000, ..limits });
+        for wrong in [("iops", "99"), ("bandwidth", "1Mi"), ("burst", "2m")] {
+            assert_eq!(after(wrong).unwrap_err().code(), Code::InvalidArgument);
+        }
     }
 
     #[test]

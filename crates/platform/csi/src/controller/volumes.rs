@@ -8,6 +8,7 @@ use crate::{Access, Claim, Deadline, HoldHandle, VolumeHandle, required};
 use quoin_api::v1 as api;
 use quoin_cluster::rules;
 use quoin_rpc::{Managers, Refusal};
+use quoin_types::IoLimits;
 use tonic::{Code, Result, Status};
 
 /// The size of a volume whose request gives none.
@@ -28,6 +29,10 @@ pub(super) async fn create(managers: Managers, request: CreateVolumeRequest) -> 
         });
     }
     let wanted = wanted(&request, &parameters)?;
+    if wanted.limits.is_some() {
+        // Older managers would create the volume without its limits.
+        limit(&managers, None, &parameters).await?;
+    }
     let mut volume = find_or_create(&managers, &request, wanted, source.as_ref(), parameters.flatten).await?;
     let has_size = sizes(request.capacity_range.unwrap_or_default())?.contains(&volume.size_bytes);
     if !has_size || !parameters.match_with_defaults(&volume) || !volume.guarded {
@@ -63,6 +68,7 @@ fn wanted(request: &CreateVolumeRequest, parameters: &Parameters) -> Result<api:
         segment_bytes: 0,
         min_replicas: parameters.min_replicas.unwrap_or_default(),
         placement: parameters.placement.clone(),
+        limits: api::IoLimits::of(parameters.limits_after(IoLimits::default())?),
         labels: names::labels(&request.parameters),
         guarded: true,
     })
@@ -212,6 +218,7 @@ pub(super) async fn modify(
     let handle = VolumeHandle::of_request(&request.volume_id)?;
     let mut volume = handle.get(&managers).await?;
     let wanted = Parameters::read(&Default::default(), &request.mutable_parameters)?;
+    let limits = wanted.limits_after(volume.io_limits())?;
     if let Some(replicas) = wanted.replicas.filter(|replicas| !is_heading_for(&volume, *replicas)) {
         valid(rules::check_min_replicas(Some(volume.min_replicas).filter(|min| *min > 0), replicas))?;
         if volume.segments.iter().any(|segment| segment.change.is_some()) {
@@ -233,18 +240,35 @@ pub(super) async fn modify(
         };
         ask!(managers, modify_volume, change).await?;
     }
+    if limits != volume.io_limits() {
+        volume = limit(&managers, Some(handle.into()), &wanted).await?;
+    }
     let deadline = Deadline::start();
     while wanted.replicas.is_some_and(|replicas| !has_reached(&volume, replicas)) {
         deadline.pause("copies are being added or removed; `quoin volume show` shows the progress").await?;
         volume = handle.get(&managers).await?;
     }
-    while wanted.durability.is_some() && volume.silent_gateway().is_some() {
-        deadline
-            .pause("the volume's gateway is not reporting, so it may not know the new durability")
-            .await?;
+    let concerns_gateway = wanted.durability.is_some() || wanted.limits != Default::default();
+    while concerns_gateway && volume.silent_gateway().is_some() {
+        deadline.pause("the volume's gateway is not reporting, so it may not know the new settings").await?;
         volume = handle.get(&managers).await?;
     }
     Ok(ControllerModifyVolumeResponse {})
+}
+
+/// Changes a volume's limits. Without a volume, only checks that a new one could have them.
+async fn limit(
+    managers: &Managers,
+    volume: Option<api::VolumeRef>,
+    wanted: &Parameters,
+) -> Result<api::Volume> {
+    let request = api::LimitVolumeRequest { volume, change: Some(wanted.limits.into()) };
+    ask!(managers, limit_volume, request).await.map_err(|status| match status.code() {
+        Code::Unimplemented => {
+            Status::failed_precondition("volumes have no limits until all managers are upgraded")
+        }
+        _ => status,
+    })
 }
 
 /// Whether every segment has this many replicas, or will after its change. A change may have been cancelled.

@@ -1,5 +1,6 @@
 //! `quoin volume create`.
 
+use super::limit::LimitFlags;
 use super::lookup;
 use super::size::{size_text, whole_blocks};
 use crate::client::{Client, Cluster};
@@ -47,6 +48,8 @@ pub(crate) struct CreateArgs {
     /// Labels of the volume, for example team=search
     #[arg(long, value_name = "KEY=VALUE", value_delimiter = ',')]
     label: Vec<String>,
+    #[command(flatten)]
+    limits: LimitFlags,
     /// Keep gateways from opening it until `quoin volume publish` names one
     #[arg(long)]
     guarded: bool,
@@ -102,6 +105,7 @@ async fn create(client: &Client, args: &CreateArgs) -> Result<(), Failure> {
         min_replicas: args.min_copies.unwrap_or(0),
         placement: Some(placement).filter(|wanted| *wanted != v1::Placement::default()),
         labels: labels::parse(&args.label)?,
+        limits: args.limits.for_new_volume(client).await?,
         guarded: args.guarded,
     };
     if request.placement.is_some() || request.guarded || !request.labels.is_empty() {

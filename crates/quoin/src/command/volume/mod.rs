@@ -9,6 +9,7 @@ mod detach;
 mod flatten;
 mod forget_source;
 mod hand_over;
+mod limit;
 mod list;
 pub(crate) mod lookup;
 mod move_copies;
@@ -48,6 +49,8 @@ pub(crate) enum Command {
     Flatten(flatten::FlattenArgs),
     /// Give volumes the contents of one of their snapshots; this can be undone
     Rollback(rollback::RollbackArgs),
+    /// Limit how fast a volume's clients may read and write, even while it is in use
+    Limit(limit::LimitArgs),
     /// Let only one gateway open a volume
     Publish(publish::PublishArgs),
     /// Revoke a gateway's access to a published volume, even if it does not answer; its clients get errors
@@ -82,6 +85,7 @@ pub(super) fn run(args: WithClient<Command>) -> Result<(), Failure> {
         Command::Set(args) => set::run(client, args).await,
         Command::Flatten(args) => flatten::run(client, args).await,
         Command::Rollback(args) => rollback::run(client, args).await,
+        Command::Limit(args) => limit::run(client, args).await,
         Command::Publish(args) => publish::publish(client, args).await,
         Command::Unpublish(args) => publish::unpublish(client, args).await,
         Command::Detach(args) => detach::run(client, args).await,

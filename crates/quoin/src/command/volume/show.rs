@@ -4,12 +4,14 @@ use super::lookup;
 use crate::client::Client;
 use crate::command::node;
 use crate::failure::Failure;
+use crate::units::duration::human;
 use crate::units::size::Size;
 use crate::view::{Report, iscsi, json, lineage, lists, placement, status, table, words};
 use clap::Args;
 use quoin_api::v1::Volume;
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
+use std::time::Duration;
 
 #[derive(Debug, Args)]
 pub(crate) struct ShowArgs {
@@ -37,6 +39,7 @@ pub(crate) async fn run(client: &Client, args: ShowArgs) -> Result<Report, Failu
         ("attached to", lists::attachment(&volume, paint)),
     ];
     fields.extend(lineage::fields(&volume));
+    fields.extend(limits(&volume).map(|words| ("limits", words)));
     fields.extend(volume.guarded.then(|| ("published to", publication(&volume))));
     fields.extend(target.iter().flat_map(iscsi::Target::fields));
     fields.extend(words::time(volume.created_unix_ms).map(|time| ("created", time)));
@@ -74,6 +77,20 @@ fn copies(volume: &Volume) -> String {
         0 => volume.replicas.to_string(),
         min => format!("{} (minimum {min})", volume.replicas),
     }
+}
+
+fn limits(volume: &Volume) -> Option<String> {
+    let limits = Some(volume.io_limits()).filter(|limits| limits.any())?;
+    Some(match &volume.attachment {
+        Some(at) if at.ignores_limits => {
+            format!("{limits}; gateway {} is too old to enforce them", at.gateway)
+        }
+        Some(at) if at.held_back_ms > 0 => {
+            let time = human(Duration::from_millis(at.held_back_ms));
+            format!("{limits}; held back for {time} since it was attached")
+        }
+        _ => limits.to_string(),
+    })
 }
 
 fn publication(volume: &Volume) -> String {

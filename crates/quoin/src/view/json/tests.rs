@@ -24,6 +24,7 @@ fn the_shape_of_a_volume() {
             "id",
             "iscsi",
             "labels",
+            "limits",
             "local",
             "min_replicas",
             "name",

@@ -19,6 +19,7 @@ pub(crate) struct Volume {
     durability: &'static str,
     on: BTreeMap<String, String>,
     local: bool,
+    limits: Option<Limits>,
     labels: BTreeMap<String, String>,
     created: Option<String>,
     salvaged: Option<String>,
@@ -76,6 +77,13 @@ impl Source {
 }
 
 #[derive(Serialize)]
+struct Limits {
+    iops: Option<u32>,
+    bytes_per_second: Option<u64>,
+    burst_ms: u32,
+}
+
+#[derive(Serialize)]
 struct Publication {
     gateway: String,
     read_only: bool,
@@ -129,6 +137,9 @@ struct Attachment {
     instance: String,
     epoch: u64,
     lossy: bool,
+    held_back_ms: u64,
+    at_limit: bool,
+    ignores_limits: bool,
     clients: u32,
     available: bool,
     detail: String,
@@ -187,6 +198,11 @@ impl From<&v1::Volume> for Volume {
             durability: volume.durability().or_default().name(),
             on,
             local,
+            limits: volume.limits.map(|limits| Limits {
+                iops: Some(limits.iops).filter(|rate| *rate > 0),
+                bytes_per_second: Some(limits.bytes_per_second).filter(|rate| *rate > 0),
+                burst_ms: limits.burst_ms,
+            }),
             labels: volume.labels.clone(),
             created: words::time(volume.created_unix_ms),
             salvaged: volume.salvaged.and_then(|salvaged| words::time(salvaged.unix_ms)),
@@ -227,6 +243,9 @@ impl From<&v1::Attachment> for Attachment {
             instance: hex::encode(&attachment.instance),
             epoch: attachment.epoch,
             lossy: attachment.lossy,
+            held_back_ms: attachment.held_back_ms,
+            at_limit: attachment.at_limit,
+            ignores_limits: attachment.ignores_limits,
             clients: attachment.clients,
             available: attachment.available,
             detail: attachment.detail.clone(),

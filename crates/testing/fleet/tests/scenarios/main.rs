@@ -10,6 +10,7 @@ mod gateway_events;
 mod gateways;
 mod groups;
 mod iscsi;
+mod limits;
 mod lineage;
 mod listing;
 mod locate;

@@ -121,7 +121,11 @@ fn no_command_enters_the_log_before_all_managers_know_it() {
     let (name, labels) =
         ("new".to_owned(), std::collections::BTreeMap::from([("a".to_owned(), "b".to_owned())]));
     let create = v1::CreateVolumeRequest { name: name.clone(), size_bytes: 1 << 30, ..Default::default() };
-    let requests: [Request; 5] = [
+    let limits = Some(v1::IoLimits { iops: 100, bytes_per_second: 0, burst_ms: 1000 });
+    let requests: Vec<Request> = vec![
+        v1::LimitVolumeRequest { volume: volume.clone(), change: None }.into(),
+        v1::LimitVolumeRequest::default().into(),
+        v1::CreateVolumeRequest { limits, ..create.clone() }.into(),
         v1::RenameVolumeRequest { volume: volume.clone(), name }.into(),
         v1::ModifyVolumeRequest { volume, set_labels: labels.clone(), ..Default::default() }.into(),
         v1::LabelNodeRequest { name: "node-1".to_owned(), set: labels.clone(), remove: Vec::new() }.into(),

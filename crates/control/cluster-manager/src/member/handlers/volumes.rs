@@ -11,12 +11,14 @@ use crate::{capacity, excluded, lists};
 use quoin_api::v1;
 use quoin_cluster::codec::Codec;
 use quoin_cluster::commands::{
-    CreateVolume, DeleteUnused, DeleteVolume, Detach, ModifyVolume, RenameVolume, ResizeVolume, RetainUnused,
-    RetainVolume, check_unpublished,
+    CreateVolume, DeleteUnused, DeleteVolume, Detach, LimitVolume, ModifyVolume, RenameVolume, ResizeVolume,
+    RetainUnused, RetainVolume, changed_limits, check_unpublished,
 };
-use quoin_cluster::{Candidate, Command, Feature, HasSettings, Outcome, VolumeSettings, VolumeStage, rules};
-use quoin_types::VolumeId;
+use quoin_cluster::{
+    Candidate, Command, Feature, Format, HasSettings, Outcome, VolumeSettings, VolumeStage, rules,
+};
 use quoin_types::limits::SEGMENT_BYTES_DEFAULT;
+use quoin_types::{IoLimits, VolumeId};
 use std::time::Duration;
 
 /// How much of a request's time is reserved for placing the replicas and answering.
@@ -91,6 +93,16 @@ pub(crate) fn modify(request: &v1::ModifyVolumeRequest, cx: &Context<'_>) -> Nex
         unguard: request.unguard,
     };
     cx.propose(command, changed_volume)
+}
+
+pub(crate) fn limit(request: &v1::LimitVolumeRequest, cx: &Context<'_>) -> Next<v1::Volume> {
+    let change = request.change.unwrap_or_default().into();
+    if request.volume.is_none() {
+        cx.require(Format::V6)?;
+        changed_limits(IoLimits::default(), change)?;
+        return Ok(Step::Answer(v1::Volume::default()));
+    }
+    cx.propose(LimitVolume { volume: id_of(cx.state, request.volume.as_ref())?, change }, changed_volume)
 }
 
 /// A gateway opens an attached volume by name without asking the managers. So an idle attachment is ended first, and the

@@ -18,6 +18,9 @@ impl Part {
 
 impl Volume {
     pub(in crate::core) fn withdraw(&mut self, ticket: Ticket, now: Moment, links: &mut LinkTable) {
+        if self.throttle.withdraw(ticket) {
+            return self.replies.push((ticket, Ok(Reply::Withdrawn)));
+        }
         let Some((&request, open)) = self.requests.iter_mut().find(|(_, open)| open.ticket == ticket) else {
             return;
         };

@@ -16,8 +16,8 @@ use quoin_storage_node::node::{Assignment, KeptSnapshots, Limits, Node, NodeIden
 use quoin_store::{ApplyJob, CheckpointJob, Engine, Identity, Options, PlaceJob, ScrubJob, SyncJob, View};
 use quoin_types::random::Random;
 use quoin_types::{
-    BootId, ClusterId, DiskId, Durability, Epoch, Generation, InstanceId, Moment, NodeId, Purpose, ReplicaId,
-    ReplicaRole, SegmentId, SessionId, SnapshotId, VolumeId,
+    BootId, ClusterId, DiskId, Durability, Epoch, Generation, InstanceId, IoLimits, Moment, NodeId, Purpose,
+    ReplicaId, ReplicaRole, SegmentId, SessionId, SnapshotId, VolumeId,
 };
 use quoin_wire::{Hello, Message, Speaker};
 use std::collections::{BTreeMap, VecDeque};
@@ -127,6 +127,7 @@ impl World {
             size_bytes: u64::from(segments) * segment_bytes,
             segment_bytes,
             durability,
+            limits: IoLimits::default(),
             segments: (0..segments).map(voters).collect(),
             snapshots: Vec::new(),
             source: None,
@@ -465,6 +466,12 @@ impl World {
         let spec = VolumeSpec { size_bytes, ..self.spec.clone() };
         self.core.update(&spec, self.now);
         self.carry_out_core();
+    }
+
+    /// The managers show other limits.
+    pub(crate) fn show_limits(&mut self, limits: IoLimits) {
+        self.spec.limits = limits;
+        self.show_size(self.spec.size_bytes);
     }
 
     /// The managers show another durability.
