@@ -23,15 +23,6 @@ impl History {
         }
     }
 
-    /// Notes that a replica becomes a clone of another one.
-    fn copy(&mut self, from: ReplicaId, to: ReplicaId) {
-        let known = self.0.iter().filter(|((replica, _), _)| *replica == from);
-        let copies: Vec<_> = known.map(|((_, block), values)| ((to, *block), values.clone())).collect();
-        for (place, values) in copies {
-            self.0.entry(place).or_default().extend(values);
-        }
-    }
-
     /// Whether this block has ever had this content.
     pub(crate) fn knows(&self, replica: ReplicaId, block: u64, data: &[u8]) -> bool {
         let mut first = [0; 8];
@@ -110,7 +101,7 @@ fn make(is_clean: bool) -> Template {
 }
 
 fn fill(image: &MemDir, history: &mut History, is_clean: bool) -> Result<Vec<MemDir>, Error> {
-    let [one, two, three, four] = [1, 2, 3, 4].map(ReplicaId);
+    let [one, two, three] = [1, 2, 3].map(ReplicaId);
     let [early, late, gone] = [1, 2, 3].map(SnapshotId);
     let identity = Identity { cluster: CLUSTER, disk: DISK, capacity_bytes: 20 * EXTENT_BYTES };
     Engine::format(image, &identity)?;
@@ -130,8 +121,6 @@ fn fill(image: &MemDir, history: &mut History, is_clean: bool) -> Result<Vec<Mem
     write(&mut engine, history, one, 10, 32, &[1060; 16])?;
     engine.zero(one, Seq(10), 0, EXTENT_BYTES)?;
     checkpoint(&mut engine)?;
-    engine.clone_replica(four, 6 * EXTENT_BYTES + 3 * BLOCK_BYTES, Bytes::new(), one, early)?;
-    history.copy(one, four);
     engine.delete_snapshot(one, gone)?;
     earlier.push(image.process_crash());
     engine.create_replica(two, 4 * EXTENT_BYTES, Bytes::new())?;
@@ -142,7 +131,6 @@ fn fill(image: &MemDir, history: &mut History, is_clean: bool) -> Result<Vec<Mem
     earlier.push(image.process_crash());
     write(&mut engine, history, one, 11, 3, &[1100, 1101])?;
     engine.create_snapshot(one, late, Seq(11))?;
-    write(&mut engine, history, four, 11, 20, &[1110, 1111])?;
     engine.zero(one, Seq(12), 16 * BLOCK_BYTES, EXTENT_BYTES + BLOCK_BYTES)?;
     engine.commit()?;
     engine.put_meta(two, Bytes::from_static(b"other meta of some length"), Some(Seq(1)))?;
@@ -161,7 +149,6 @@ fn fill(image: &MemDir, history: &mut History, is_clean: bool) -> Result<Vec<Mem
         engine.shutdown()?;
     }
     // An outdated page of a layer may refer to a newer state of the extent, so anything ever written there may be read.
-    history.copy(one, four);
     earlier.iter().for_each(|image| drop(image.sync()));
     Ok(earlier)
 }

@@ -361,8 +361,8 @@ impl Segment {
         self.phase == Phase::Running && self.is_majority(Voter::is_live)
     }
 
-    /// Whether it is certainly all zeros, because nobody has ever written to it or is about to. (A clone begins with
-    /// the seq of its snapshot.) Without leases, another gateway may have written since (R2).
+    /// Whether it is certainly all zeros, because nobody has ever written to it or is about to. Without leases,
+    /// another gateway may have written since (R2).
     pub fn is_untouched(&self, now: Moment) -> bool {
         self.log.last() == Seq::ZERO && self.waiting.is_empty() && self.may_serve(now) && self.has_lease(now)
     }

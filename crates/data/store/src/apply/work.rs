@@ -23,7 +23,7 @@ pub(super) struct ApplyWork {
     dir: Arc<dyn Dir>,
     data: Arc<dyn File>,
     write_back: Arc<WriteBack>,
-    maps: HashMap<ReplicaId, Live>,
+    maps: HashMap<ReplicaId, MapFile>,
     pool: Arc<dyn Map>,
     salt: Salt,
     /// E1: all of them are durable.
@@ -33,13 +33,6 @@ pub(super) struct ApplyWork {
     pub(super) space: SpaceWork,
     /// Dropped replicas that no checkpoint needs. Their slots are freed, then their files removed.
     pub(super) reclaim: Vec<Reclaim>,
-}
-
-/// The live map of a replica.
-struct Live {
-    map: MapFile,
-    /// Whether the replica is a clone.
-    hides_base: bool,
 }
 
 /// The result of a job.
@@ -86,9 +79,9 @@ impl Work for ApplyWork {
         }
         applied.data_bytes += copy_blocks(blocks, &self.records);
         for record in self.records.iter() {
-            if let Some(Live { map, hides_base }) = self.maps.get(&record.replica) {
+            if let Some(map) = self.maps.get(&record.replica) {
                 let mut slots = Vec::new();
-                applied.entries += store_entries(map, *hides_base, record, &mut slots);
+                applied.entries += store_entries(map, record, &mut slots);
                 applied.zeroed.extend((!slots.is_empty()).then_some((record.replica, slots)));
                 changed_extents(record).for_each(|extents| map.changed(extents, &self.write_back));
             }
@@ -116,7 +109,7 @@ impl Work for ApplyWork {
 
 /// Stores the record's entries of the live map, and returns their number. E3: during recovery, some may already be
 /// there. Adds the slots of extents that were zeroed as a whole.
-fn store_entries(map: &MapFile, hides_base: bool, record: &Record, slots: &mut Vec<Slot>) -> u64 {
+fn store_entries(map: &MapFile, record: &Record, slots: &mut Vec<Slot>) -> u64 {
     match &record.body {
         Body::Extents { changes, .. } => {
             let live = || changes.iter().filter(|change| change.layer == Layer::LIVE);
@@ -124,7 +117,7 @@ fn store_entries(map: &MapFile, hides_base: bool, record: &Record, slots: &mut V
             live().count() as u64
         }
         Body::Zero { first, count, version, .. } => {
-            map.zero(&record.chunks, &(first.0..first.0 + count), *version, hides_base, slots)
+            map.zero(&record.chunks, &(first.0..first.0 + count), *version, slots)
         }
         _ => 0,
     }
@@ -193,12 +186,11 @@ pub(crate) fn runs_of(mask: u16) -> impl Iterator<Item = Range<u32>> {
 impl Engine {
     /// The work of applying these records.
     pub(super) fn work_on(&self, records: Arc<Vec<Record>>) -> ApplyWork {
-        let mut maps: HashMap<ReplicaId, Live> = HashMap::default();
+        let mut maps: HashMap<ReplicaId, MapFile> = HashMap::default();
         let mut kept = Vec::new();
         for record in records.iter() {
             if let Some(replica) = self.replicas.get(&record.replica) {
-                let live = || Live { map: replica.map.file().clone(), hides_base: replica.base.is_some() };
-                maps.entry(record.replica).or_insert_with(live);
+                maps.entry(record.replica).or_insert_with(|| replica.map.file().clone());
                 self.add_kept(record, &replica.layer_maps, &mut kept);
             }
         }
@@ -233,7 +225,7 @@ impl Engine {
         if let Body::Zero { first, count, keep_in: Some(layer), .. } = record.body {
             for extent in (first.0..first.0 + count).map(ExtentIndex) {
                 let map = MapId { replica: record.replica, layer };
-                add(layer, extent, Cell::AsBase.encode(self.salt, map, extent));
+                add(layer, extent, Cell::Unwritten.encode(self.salt, map, extent));
             }
         }
     }

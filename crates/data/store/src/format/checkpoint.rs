@@ -1,6 +1,6 @@
 //! A checkpoint: where the journal's live part begins, and the state of every replica there.
 
-use super::entry::{Layer, MapId};
+use super::entry::Layer;
 use super::{FORMAT_VERSION, Salt, check_version, round_up};
 use crate::maps::pool::PoolChunk;
 use crate::{Error, Lsn};
@@ -46,10 +46,6 @@ pub(crate) struct Checkpoint {
 pub(crate) struct ReplicaState {
     pub(crate) id: ReplicaId,
     pub(crate) segment_bytes: u64,
-    /// The layer that it is a clone of.
-    pub(crate) base: Option<MapId>,
-    /// Whether it was dropped, and is kept for its clones.
-    pub(crate) dropped: bool,
     pub(crate) position: Seq,
     /// The number of the layer made last.
     pub(crate) last_layer: Layer,
@@ -99,11 +95,10 @@ struct ReplicaBytes {
     id: U64,
     segment_bytes: U64,
     position: U64,
-    base_replica: U64,
-    base_layer: U32,
+    reserved: [u8; 12],
     last_layer: U32,
     layers: U32,
-    flags: U32,
+    reserved_flags: U32,
     meta_bytes: U32,
     chunk_words: U32,
 }
@@ -179,7 +174,7 @@ impl Checkpoint {
         for _ in 0..header.replicas.get() {
             let replica = decode_replica(&mut rest);
             replicas.push(
-                replica.ok_or_else(|| Error::corrupt("checkpoint", "its list of copies is too short"))?,
+                replica.ok_or_else(|| Error::corrupt("checkpoint", "its list of copies is not valid"))?,
             );
         }
         Ok(Some(Checkpoint {
@@ -198,16 +193,14 @@ impl Checkpoint {
 }
 
 fn encode_replica(replica: &ReplicaState, out: &mut Vec<u8>) {
-    let base = replica.base.unwrap_or(MapId::live(ReplicaId(0)));
     let header = ReplicaBytes {
         id: U64::new(replica.id.0),
         segment_bytes: U64::new(replica.segment_bytes),
         position: U64::new(replica.position.0),
-        base_replica: U64::new(base.replica.0),
-        base_layer: U32::new(base.layer.0),
+        reserved: [0; 12],
         last_layer: U32::new(replica.last_layer.0),
         layers: U32::new(replica.layers.len() as u32),
-        flags: U32::new(if replica.dropped { GONE } else { 0 }),
+        reserved_flags: U32::new(0),
         meta_bytes: U32::new(replica.meta.len() as u32),
         chunk_words: U32::new(replica.chunks.len() as u32),
     };
@@ -241,6 +234,7 @@ fn take(rest: &mut Buffer, bytes: usize) -> Option<Buffer> {
 fn decode_replica(rest: &mut Buffer) -> Option<ReplicaState> {
     let header = take(rest, size_of::<ReplicaBytes>())?;
     let header = ReplicaBytes::ref_from_bytes(&header).ok()?;
+    (header.reserved == [0; 12] && header.reserved_flags.get() == 0).then_some(())?;
     let words = take(rest, header.chunk_words.get() as usize * 8)?;
     let words = words.chunks_exact(8).map(|word| u64::from_le_bytes(word.try_into().unwrap_or_default()));
     let chunks = words.collect();
@@ -251,12 +245,9 @@ fn decode_replica(rest: &mut Buffer) -> Option<ReplicaState> {
     let meta_bytes = header.meta_bytes.get() as usize;
     let mut meta = take(rest, round_up(meta_bytes, 8))?;
     meta.truncate(meta_bytes);
-    let base = MapId { replica: ReplicaId(header.base_replica.get()), layer: Layer(header.base_layer.get()) };
     Some(ReplicaState {
         id: ReplicaId(header.id.get()),
         segment_bytes: header.segment_bytes.get(),
-        base: Some(base).filter(|base| base.layer != Layer::LIVE),
-        dropped: header.flags.get() & GONE != 0,
         position: Seq(header.position.get()),
         last_layer: Layer(header.last_layer.get()),
         layers,
@@ -291,8 +282,6 @@ mod tests {
         let replica = |id: u64, meta: &'static [u8]| ReplicaState {
             id: ReplicaId(id),
             segment_bytes: 1 << 30,
-            base: (id > 1).then_some(MapId { replica: ReplicaId(1), layer: Layer(3) }),
-            dropped: id == 2,
             position: Seq(id * 10),
             last_layer: Layer(5),
             layers: vec![LayerState {

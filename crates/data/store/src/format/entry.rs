@@ -15,7 +15,7 @@ const NO_SLOT: u64 = u64::MAX;
 
 const KIND_EMPTY: u8 = 1;
 const KIND_ENTRY: u8 = 2;
-const KIND_AS_BASE: u8 = 3;
+const KIND_UNWRITTEN: u8 = 3;
 const KIND_LOST: u8 = 4;
 
 #[derive(FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
@@ -73,13 +73,13 @@ pub(crate) struct Entry {
 /// What a map contains for an extent.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Cell {
-    /// No entry. In the live map: the extent was never written in this replica, and is as in the base. In a layer: it
+    /// No entry. In the live map: the extent was never written. In a layer: it
     /// did not change while this was the newest one, and is as in the next newer one.
     Empty,
     /// An entry.
     Entry(Entry),
-    /// Only in a layer: the extent had not been written in this replica yet, and was as in the base.
-    AsBase,
+    /// Only in a layer: the extent had not been written yet.
+    Unwritten,
     /// Only in a layer: the state of the extent is unknown, because its entry was damaged.
     Lost,
 }
@@ -96,11 +96,10 @@ impl Entry {
 
     /// The live entry of an extent after `version` has zeroed all of it. `stored` is its former entry; `None` if that
     /// is damaged. An extent without data stays as it is, which costs nothing, and peers learn enough from the entry
-    /// that it has or lacks (rule S3). `hides_base` is set in a clone, where an extent without an entry needs one to
-    /// hide the base's data.
-    pub(crate) fn after_zero(stored: Option<Entry>, version: Version, hides_base: bool) -> Entry {
+    /// that it has or lacks (rule S3).
+    pub(crate) fn after_zero(stored: Option<Entry>, version: Version) -> Entry {
         match stored {
-            Some(entry) if entry.slot.is_none() && (!hides_base || entry != Entry::UNTOUCHED) => entry,
+            Some(entry) if entry.slot.is_none() => entry,
             _ => Entry::zeroed(version),
         }
     }
@@ -131,7 +130,7 @@ impl Cell {
         match self {
             Cell::Empty => Some(Entry::UNTOUCHED),
             Cell::Entry(entry) => Some(entry),
-            Cell::AsBase | Cell::Lost => None,
+            Cell::Unwritten | Cell::Lost => None,
         }
     }
 
@@ -139,7 +138,7 @@ impl Cell {
     pub(crate) fn slot(&self) -> Option<Slot> {
         match self {
             Cell::Entry(entry) => entry.slot,
-            Cell::Empty | Cell::AsBase | Cell::Lost => None,
+            Cell::Empty | Cell::Unwritten | Cell::Lost => None,
         }
     }
 
@@ -147,7 +146,7 @@ impl Cell {
         let (kind, entry) = match self {
             Cell::Empty => (KIND_EMPTY, &Entry::UNTOUCHED),
             Cell::Entry(entry) => (KIND_ENTRY, entry),
-            Cell::AsBase => (KIND_AS_BASE, &Entry::UNTOUCHED),
+            Cell::Unwritten => (KIND_UNWRITTEN, &Entry::UNTOUCHED),
             Cell::Lost => (KIND_LOST, &Entry::UNTOUCHED),
         };
         let mut bytes = Bytes {
@@ -183,7 +182,7 @@ impl Cell {
                 let is_sound = exists && (entry.zero_mask == ALL_ZERO) == entry.slot.is_none();
                 is_sound.then_some(Cell::Entry(entry))
             }
-            KIND_AS_BASE => Some(Cell::AsBase),
+            KIND_UNWRITTEN => Some(Cell::Unwritten),
             KIND_LOST => Some(Cell::Lost),
             _ => None,
         }
@@ -207,7 +206,7 @@ mod tests {
         let (map, extent) = (MapId { replica: ReplicaId(4), layer: Layer(2) }, ExtentIndex(5));
         let mut entry = Entry { slot: Some(Slot(9)), ..Entry::zeroed(Seq(77)) };
         entry.set_data(3, 0xabcd);
-        for cell in [Cell::Entry(entry), Cell::Empty, Cell::AsBase, Cell::Lost] {
+        for cell in [Cell::Entry(entry), Cell::Empty, Cell::Unwritten, Cell::Lost] {
             let bytes = cell.encode(salt, map, extent);
             let decode = |map, extent| Cell::decode(&bytes, salt, map, extent);
             assert_eq!(decode(map, extent), Some(cell));

@@ -70,8 +70,7 @@ struct ChangeBytes {
     entry: EntryBytes,
 }
 
-/// Create: the layer that the replica is a clone of; layer 0 for none. Zero: the layer that keeps the extents as in the
-/// base; 0 for none.
+/// Zero: the layer that keeps the extents as unwritten; 0 for none. Create: always none.
 #[derive(FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
 #[repr(C)]
 struct LayerBytes {
@@ -104,10 +103,9 @@ pub(crate) struct Record {
 /// What a record does.
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) enum Body {
-    /// Creates a replica, empty or as a clone of its base.
+    /// Creates an empty replica.
     Create {
         segment_bytes: u64,
-        base: Option<MapId>,
         meta: Bytes,
     },
     Drop,
@@ -117,7 +115,8 @@ pub(crate) enum Body {
         runs: Vec<Run>,
     },
     /// Zeroes whole extents. Those that are already zero stay as they are ([`Entry::after_zero`]). If `keep_in` is set,
-    /// none of them was written in this replica before, and that layer remembers it.
+    /// none of them was written in this replica before, and that layer remembers it. Only version 0.1.0 set it,
+    /// so it is replayed but never appended.
     Zero {
         first: ExtentIndex,
         count: u32,
@@ -224,8 +223,8 @@ impl Record {
         let mut header = self.header();
         buffer.extend_from_slice(header.as_bytes());
         match &self.body {
-            Body::Create { base, meta, .. } => {
-                buffer.extend_from_slice(LayerBytes::of(*base).as_bytes());
+            Body::Create { meta, .. } => {
+                buffer.extend_from_slice(LayerBytes::of(None).as_bytes());
                 buffer.extend_from_slice(meta);
             }
             Body::Meta(meta) => buffer.extend_from_slice(meta),
@@ -295,11 +294,10 @@ impl Record {
         };
         let (low, high) = (header.argument.get() as u32, (header.argument.get() >> 32) as u32);
         let body = match header.kind {
-            CREATE => Body::Create {
-                segment_bytes: header.argument.get(),
-                base: LayerBytes::read(&mut own)?,
-                meta: meta(&own)?,
-            },
+            CREATE => {
+                LayerBytes::read(&mut own)?.is_none().then_some(())?;
+                Body::Create { segment_bytes: header.argument.get(), meta: meta(&own)? }
+            }
             DROP => Body::Drop,
             META => Body::Meta(meta(&own)?),
             EXTENTS => {
@@ -375,7 +373,7 @@ fn decode_changes(own: &[u8], replica: ReplicaId, disk: Salt) -> Option<Vec<Exte
         let copy_from = Some(bytes.copy_from.get()).filter(|slot| *slot != NO_SLOT).map(Slot);
         let zero_mask = match &cell {
             Cell::Entry(entry) => entry.zero_mask,
-            Cell::Empty | Cell::AsBase | Cell::Lost => ALL_ZERO,
+            Cell::Empty | Cell::Unwritten | Cell::Lost => ALL_ZERO,
         };
         if (data_mask | placed_mask) & zero_mask != 0
             || data_mask & placed_mask != 0

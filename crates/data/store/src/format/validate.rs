@@ -3,7 +3,7 @@
 use crate::Error;
 use crate::format::COUNT_MAX;
 use crate::format::checkpoint::{Checkpoint, LayerState, ReplicaState};
-use crate::format::entry::{Layer, MapId};
+use crate::format::entry::Layer;
 use crate::maps::pool::CHUNK_ENTRIES;
 use quoin_types::limits::{SEGMENT_BYTES_MAX, SNAPSHOTS_MAX};
 use quoin_types::{BLOCK_BYTES, EXTENT_BYTES};
@@ -22,7 +22,7 @@ pub(crate) fn check_checkpoint(checkpoint: &Checkpoint) -> Result<(), Error> {
         && geometry.file_bytes <= 1 << 34
         && geometry.file_bytes.is_multiple_of(BLOCK_BYTES)
         && replicas.is_sorted_by(|a, b| a.id < b.id)
-        && replicas.iter().all(|state| is_replica(state) && has_base(state, replicas));
+        && replicas.iter().all(is_replica);
     is_possible.then_some(()).ok_or_else(|| Error::corrupt("the checkpoint", "it contains impossible values"))
 }
 
@@ -37,21 +37,6 @@ fn is_replica(state: &ReplicaState) -> bool {
         && state.layers.iter().flat_map(|layer| &layer.chunks).all(|(number, _)| {
             *number < (state.segment_bytes.div_ceil(EXTENT_BYTES) as u32).div_ceil(CHUNK_ENTRIES)
         })
-}
-
-/// Whether its base exists, and whether the chain of bases ends.
-fn has_base(state: &ReplicaState, all: &[ReplicaState]) -> bool {
-    let find = |map: MapId| {
-        let base = all.iter().find(|base| base.id == map.replica)?;
-        base.layers.iter().any(|layer| layer.layer == map.layer).then_some(base)
-    };
-    let mut at = state;
-    for _ in 0..all.len() {
-        let Some(base) = at.base else { return true };
-        let Some(next) = find(base) else { return false };
-        at = next;
-    }
-    at.base.is_none()
 }
 
 /// Whether [`crate::Engine::create_replica`] accepts a segment of this size.

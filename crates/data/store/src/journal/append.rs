@@ -81,7 +81,7 @@ impl Engine {
     ) -> Lsn {
         let chunks = match (self.replicas.get(&id), &body) {
             (Some(replica), Body::Zero { first, count, .. }) => {
-                replica.chunks_to_zero(&(first.0..first.0 + count))
+                replica.map.chunks_with_data(&(first.0..first.0 + count))
             }
             _ => Vec::new(),
         };

@@ -56,8 +56,6 @@ pub(crate) struct LayerMap {
     chunks: BTreeMap<u32, Chunk>,
     /// E1: entries that are not in the pool yet, and their records.
     overlay: HashMap<ExtentIndex, (Lsn, Cell)>,
-    /// How many replicas have this layer as their base.
-    pub(crate) clones: u32,
 }
 
 #[derive(Clone, Copy)]
@@ -95,7 +93,7 @@ impl Chunk {
 
 impl LayerMap {
     pub(crate) fn new(id: MapId) -> Self {
-        Self { id, chunks: BTreeMap::new(), overlay: HashMap::default(), clones: 0 }
+        Self { id, chunks: BTreeMap::new(), overlay: HashMap::default() }
     }
 
     /// Opens a layer with the chunks that a checkpoint names. [`LayerMap::find_present`] must follow when all records

@@ -270,7 +270,6 @@ impl MapFile {
         chunks: &[u32],
         extents: &Range<u32>,
         version: Version,
-        hides_base: bool,
         slots: &mut Vec<Slot>,
     ) -> u64 {
         let mut count = 0;
@@ -283,7 +282,7 @@ impl MapFile {
             for (index, bytes) in entries.chunks_exact_mut(ENTRY_BYTES).enumerate() {
                 let extent = ExtentIndex(first + index as u32);
                 let stored = decode(bytes, self.salt, self.replica, extent);
-                let now = Entry::after_zero(stored, version, hides_base);
+                let now = Entry::after_zero(stored, version);
                 if stored != Some(now) {
                     slots.extend(stored.and_then(|entry| entry.slot));
                     let cell = Cell::Entry(now);

@@ -60,10 +60,10 @@ impl Overlay {
     }
 
     /// Zeroes these extents as a whole.
-    pub(crate) fn zero(&mut self, lsn: Lsn, extents: Range<u32>, version: Version, hides_base: bool) {
+    pub(crate) fn zero(&mut self, lsn: Lsn, extents: Range<u32>, version: Version) {
         for extent in self.known_in(extents.clone()) {
             if let Some((since, entry)) = self.extents.get_mut(&extent) {
-                let now = Entry::after_zero(Some(*entry), version, hides_base);
+                let now = Entry::after_zero(Some(*entry), version);
                 if now != *entry {
                     (*since, *entry) = (lsn, now);
                 }
@@ -125,11 +125,11 @@ mod tests {
     #[test]
     fn the_first_of_overlapping_ranges_counts_until_it_is_applied() {
         let mut overlay = Overlay::default();
-        overlay.zero(Lsn(1), 2..4, Seq(1), false);
-        overlay.zero(Lsn(2), 6..8, Seq(2), false);
-        overlay.zero(Lsn(3), 3..10, Seq(3), false);
+        overlay.zero(Lsn(1), 2..4, Seq(1));
+        overlay.zero(Lsn(2), 6..8, Seq(2));
+        overlay.zero(Lsn(3), 3..10, Seq(3));
         assert_eq!(zeroed(&overlay), [0, 0, 1, 1, 3, 3, 2, 2, 3, 3, 0, 0]);
-        overlay.zero(Lsn(4), 0..12, Seq(4), false);
+        overlay.zero(Lsn(4), 0..12, Seq(4));
         assert_eq!(zeroed(&overlay), [4, 4, 1, 1, 3, 3, 2, 2, 3, 3, 4, 4]);
         overlay.applied_zero(Lsn(2), 2..4);
         overlay.applied_zero(Lsn(2), 6..8);
@@ -147,13 +147,12 @@ mod tests {
             overlay.put(Lsn(1), ExtentIndex(0), data);
             overlay.put(Lsn(2), ExtentIndex(1), Entry::zeroed(Seq(2)));
             overlay.put(Lsn(3), ExtentIndex(2), Entry::UNTOUCHED);
-            overlay.zero(Lsn(4), range.clone(), Seq(4), false);
+            overlay.zero(Lsn(4), range.clone(), Seq(4));
             let found = [0, 1, 2].map(|extent| overlay.get(ExtentIndex(extent)).unwrap());
             assert_eq!(found, [Entry::zeroed(Seq(4)), Entry::zeroed(Seq(2)), Entry::UNTOUCHED]);
             overlay.applied_zero(Lsn(3), range.clone());
             assert_eq!(overlay.sorted_from(ExtentIndex(0)), [(ExtentIndex(0), Entry::zeroed(Seq(4)))]);
-            overlay.zero(Lsn(5), range.clone(), Seq(5), true);
-            overlay.applied_zero(Lsn(5), range);
+            overlay.applied_zero(Lsn(4), range);
             assert!(overlay.extents.is_empty() && overlay.zeroed.is_empty());
         }
     }

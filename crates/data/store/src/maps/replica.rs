@@ -6,7 +6,7 @@ use crate::format::record::{Body, Record};
 use crate::format::validate::LAYER_MAX;
 use crate::maps::layer::{LayerInfo, LayerMap};
 use crate::maps::layer_index::LayerIndex;
-use crate::maps::live_map::{ExtentMap, chunks_of};
+use crate::maps::live_map::ExtentMap;
 use crate::maps::overlay::Overlay;
 use crate::maps::pool::{Pool, PoolChunk};
 use crate::{Error, Lsn};
@@ -14,7 +14,6 @@ use bytes::Bytes;
 use quoin_types::limits::SNAPSHOTS_MAX;
 use quoin_types::{ExtentIndex, ReplicaId, Seq, Version};
 use std::collections::BTreeMap;
-use std::ops::Range;
 
 /// The state of a replica that its records determine, without its extents.
 #[derive(Clone, Default)]
@@ -63,14 +62,12 @@ impl State {
 pub(crate) struct Replica {
     pub(crate) id: ReplicaId,
     pub(crate) segment_bytes: u64,
-    /// For a clone: the layer of another replica, whose extents it has until they are written here.
-    pub(crate) base: Option<MapId>,
     /// The state after the last appended record.
     pub(crate) live: State,
     /// The state after the last applied record, which goes into checkpoints (E3). `None` before the creation.
     pub(super) applied: Option<State>,
     /// The record that dropped it. The replica stays here, invisible, until a checkpoint past that record is durable
-    /// (E2), and as long as it has clones.
+    /// (E2).
     pub(crate) dropped: Option<Lsn>,
     /// Whether the last durable checkpoint names it. Then it must exist if the disk is opened again now.
     pub(super) listed: bool,
@@ -87,11 +84,10 @@ pub(crate) struct Replica {
 }
 
 impl Replica {
-    pub(crate) fn new(id: ReplicaId, segment_bytes: u64, base: Option<MapId>, map: ExtentMap) -> Self {
+    pub(crate) fn new(id: ReplicaId, segment_bytes: u64, map: ExtentMap) -> Self {
         Self {
             id,
             segment_bytes,
-            base,
             live: State::default(),
             applied: None,
             dropped: None,
@@ -107,7 +103,7 @@ impl Replica {
 
     /// Creates the replica from a checkpoint.
     pub(crate) fn open(state: ReplicaState, map: ExtentMap, pool: &mut Pool) -> Result<Self, Error> {
-        let mut this = Self::new(state.id, state.segment_bytes, state.base, map);
+        let mut this = Self::new(state.id, state.segment_bytes, map);
         for layer in &state.layers {
             let id = MapId { replica: state.id, layer: layer.layer };
             this.layer_maps.insert(layer.layer, LayerMap::open(id, &layer.chunks, pool)?);
@@ -117,22 +113,19 @@ impl Replica {
             position: state.position,
             layers: state.layers.iter().map(LayerInfo::of).collect(),
             last_layer: state.last_layer,
-            dropped: state.dropped,
+            dropped: false,
         };
-        this.dropped = state.dropped.then_some(Lsn(0));
         this.applied = Some(this.live.clone());
         Ok(this)
     }
 
-    /// Its state for a checkpoint; `None` before its creation is applied.
+    /// Its state for a checkpoint; `None` before its creation is applied, and once its drop is.
     pub(crate) fn state(&self) -> Option<ReplicaState> {
-        let applied = self.applied.as_ref()?;
+        let applied = self.applied.as_ref().filter(|applied| !applied.dropped)?;
         let layers = applied.layers.iter().map(|info| info.state(self.layer_maps.get(&info.layer)));
         Some(ReplicaState {
             id: self.id,
             segment_bytes: self.segment_bytes,
-            base: self.base,
-            dropped: applied.dropped,
             position: applied.position,
             last_layer: applied.last_layer,
             layers: layers.collect(),
@@ -148,7 +141,7 @@ impl Replica {
             (None, None) => self.map.load(extent),
             // A job may be zeroing the entry in the map at this moment. If it cannot be read there, the extent had
             // data.
-            (None, Some(version)) => Ok(self.after_zero(self.map.load(extent).ok(), version)),
+            (None, Some(version)) => Ok(Entry::after_zero(self.map.load(extent).ok(), version)),
         }
     }
 
@@ -156,36 +149,33 @@ impl Replica {
     pub(crate) fn stored_now(&self, extent: ExtentIndex, stored: Option<Entry>) -> Option<Entry> {
         match self.overlay.zeroed_by(extent) {
             None => stored,
-            Some(version) => Some(self.after_zero(stored, version)),
+            Some(version) => Some(Entry::after_zero(stored, version)),
         }
     }
 
-    fn after_zero(&self, stored: Option<Entry>, version: Version) -> Entry {
-        Entry::after_zero(stored, version, self.base.is_some())
-    }
-
-    /// The extent's entry as seen from `layer`, which may be the live one; `None` if it is as in the base.
-    pub(crate) fn look_up(
-        &self,
-        pool: &Pool,
-        layer: Layer,
-        extent: ExtentIndex,
-    ) -> Result<Option<Entry>, Error> {
+    /// The extent's entry as seen from `layer`, which may be the live one.
+    pub(crate) fn look_up(&self, pool: &Pool, layer: Layer, extent: ExtentIndex) -> Result<Entry, Error> {
         if layer != Layer::LIVE {
             let among = self.layer_index.may_keep(layer, extent);
             for (_, map) in among.flat_map(|layers| self.layer_maps.range(layers)) {
                 match map.load(pool, extent)? {
                     Cell::Empty | Cell::Lost => {}
-                    Cell::Entry(entry) => return Ok(Some(entry)),
-                    Cell::AsBase => return Ok(None),
+                    Cell::Entry(entry) => return Ok(entry),
+                    Cell::Unwritten => return Ok(Entry::UNTOUCHED),
                 }
             }
         }
         if extent.0 >= self.map.extents() {
-            return Ok(None);
+            return Ok(Entry::UNTOUCHED);
         }
-        let own = self.own(extent)?;
-        Ok(Some(own).filter(|own| *own != Entry::UNTOUCHED))
+        self.own(extent)
+    }
+
+    /// Whether an extent in the same chunk of a layer may have a version above `since`, as seen from `layer`.
+    pub(crate) fn may_exceed(&self, layer: Layer, extent: ExtentIndex, since: Version) -> bool {
+        let kept = (layer != Layer::LIVE).then(|| self.layer_maps.range(layer..));
+        extent.0 < self.map.extents() && self.map.may_exceed(extent, since)
+            || kept.is_some_and(|mut maps| maps.any(|(_, map)| map.touches_chunk_of(extent)))
     }
 
     /// The layer that must keep the extent's live entry before a change to this version: the newest one in use that is
@@ -197,23 +187,11 @@ impl Replica {
             if map.holds(extent) {
                 return None;
             }
-            let is_in_use = !info.deleted || map.clones > 0;
-            if is_in_use && info.seq < version {
+            if !info.deleted && info.seq < version {
                 return Some(info.layer);
             }
         }
         None
-    }
-
-    /// Whether clones use the extent's live entry.
-    pub(crate) fn is_source(&self, extent: ExtentIndex) -> bool {
-        let newest_first = self.layer_maps.values().rev();
-        newest_first.take_while(|map| !map.holds(extent)).any(|map| map.clones > 0)
-    }
-
-    /// Whether other replicas are clones of its layers.
-    fn is_base(&self) -> bool {
-        self.layer_maps.values().any(|map| map.clones > 0)
     }
 
     /// Whether it has layers whose snapshots were deleted.
@@ -221,9 +199,9 @@ impl Replica {
         self.live.layers.iter().any(|info| info.deleted)
     }
 
-    /// E2: whether it is dropped, and neither the durable checkpoint at `checkpoint` nor a clone needs it.
+    /// E2: whether it is dropped, and the durable checkpoint at `checkpoint` does not need it.
     pub(super) fn is_unused(&self, checkpoint: Lsn) -> bool {
-        self.dropped.is_some_and(|by| by <= checkpoint) && !self.listed && !self.is_base()
+        self.dropped.is_some_and(|by| by <= checkpoint) && !self.listed
     }
 
     /// Ensures that the entries of these extents can be stored. A layer that was removed needs nothing.
@@ -239,25 +217,6 @@ impl Replica {
         }
         let Some(map) = self.layer_maps.get_mut(&layer) else { return Ok(()) };
         (first.0..first.0 + count).try_for_each(|extent| map.prepare_store(pool, ExtentIndex(extent)))
-    }
-
-    /// The chunks of the live map that may change when these extents are zeroed as a whole.
-    pub(crate) fn chunks_to_zero(&self, extents: &Range<u32>) -> Vec<u32> {
-        if self.base.is_some() { chunks_of(extents).collect() } else { self.map.chunks_with_data(extents) }
-    }
-
-    /// Ensures that these extents can be zeroed as a whole, and that `keep_in` can store that they were as in the base.
-    /// Without a base, extents that have no entry need none.
-    pub(crate) fn prepare_zero(
-        &mut self,
-        pool: &mut Pool,
-        first: ExtentIndex,
-        count: u32,
-        keep_in: Option<Layer>,
-    ) -> Result<(), Error> {
-        let live = self.base.map(|_| Layer::LIVE);
-        let mut layers = live.into_iter().chain(keep_in);
-        layers.try_for_each(|layer| self.prepare_store(pool, layer, first, count))
     }
 
     /// Whether this layer exists. The live one always does.
@@ -288,18 +247,15 @@ impl Replica {
             }
             let entry = match change.cell {
                 Cell::Entry(entry) => entry,
-                Cell::Empty | Cell::AsBase | Cell::Lost => Entry::UNTOUCHED,
+                Cell::Empty | Cell::Unwritten | Cell::Lost => Entry::UNTOUCHED,
             };
             self.overlay.put(record.lsn, change.extent, entry);
             self.map.note(change.extent, entry.version, entry.slot.is_some());
         }
-        if let Body::Zero { first, count, version, keep_in } = &record.body {
+        if let Body::Zero { first, count, version, .. } = &record.body {
             let extents = first.0..first.0 + count;
-            self.overlay.zero(record.lsn, extents.clone(), *version, self.base.is_some());
+            self.overlay.zero(record.lsn, extents.clone(), *version);
             self.map.note_zeroed(&record.chunks, &extents, *version);
-            if let Some(layer) = keep_in {
-                extents.for_each(|extent| self.keep(record.lsn, *layer, ExtentIndex(extent), Cell::AsBase));
-            }
         }
     }
 
@@ -336,12 +292,8 @@ impl Replica {
             }
         }
         match &record.body {
-            Body::Zero { first, count, keep_in, .. } => {
-                let extents = first.0..first.0 + count;
-                self.overlay.applied_zero(through, extents.clone());
-                if let Some(map) = keep_in.and_then(|layer| self.layer_maps.get_mut(&layer)) {
-                    extents.for_each(|extent| map.applied(through, ExtentIndex(extent)));
-                }
+            Body::Zero { first, count, .. } => {
+                self.overlay.applied_zero(through, first.0..first.0 + count);
                 self.map.set_dirty();
             }
             Body::Extents { .. } => self.map.set_dirty(),

@@ -1,8 +1,8 @@
-//! All replicas of a disk, and what ties them together: clones, and the order in which dropped ones go.
+//! All replicas of a disk, and the order in which deleted layers and dropped replicas go.
 
 use super::replica::Replica;
 use crate::format::checkpoint::ReplicaState;
-use crate::format::entry::{Layer, MapId};
+use crate::format::entry::Layer;
 use crate::format::record::{Body, Record};
 use crate::{Error, Lsn};
 use quoin_disk::Map;
@@ -13,27 +13,10 @@ use std::sync::Arc;
 
 pub(crate) struct Replicas {
     /// Dropped ones stay until their slots are reclaimed.
-    ///
-    /// Invariants: the base of each clone is here, and its layer counts the clone.
     by_id: HashMap<ReplicaId, Replica>,
     /// Invariants: these are the replicas that have deleted layers, which are to be folded.
     with_deleted: BTreeSet<ReplicaId>,
     count_max: usize,
-}
-
-/// These replicas and all that they are clones of, directly or indirectly, dropped or not.
-pub(crate) fn needed(
-    there: impl Iterator<Item = ReplicaId>,
-    base_of: impl Fn(ReplicaId) -> Option<MapId>,
-) -> BTreeSet<ReplicaId> {
-    let mut needed = BTreeSet::new();
-    for id in there {
-        let mut next = Some(id);
-        while let Some(id) = next.filter(|id| needed.insert(*id)) {
-            next = base_of(id).map(|base| base.replica);
-        }
-    }
-    needed
 }
 
 impl Replicas {
@@ -75,22 +58,12 @@ impl Replicas {
     }
 
     pub(crate) fn insert(&mut self, replica: Replica) {
-        self.count_clone(replica.base, 1);
         self.by_id.insert(replica.id, replica);
     }
 
     pub(crate) fn remove(&mut self, id: ReplicaId) -> Option<Replica> {
-        let replica = self.by_id.remove(&id)?;
-        self.count_clone(replica.base, -1);
         self.with_deleted.remove(&id);
-        Some(replica)
-    }
-
-    fn count_clone(&mut self, base: Option<MapId>, change: i32) {
-        let Some(MapId { replica, layer }) = base else { return };
-        if let Some(map) = self.get_mut(&replica).and_then(|parent| parent.layer_maps.get_mut(&layer)) {
-            map.clones = map.clones.saturating_add_signed(change);
-        }
+        self.by_id.remove(&id)
     }
 
     /// Makes an appended record visible.
@@ -106,30 +79,22 @@ impl Replicas {
         };
     }
 
-    /// Ends recovery, which inserts replicas in any order and changes them directly. Returns the dropped ones that no
-    /// clone needs.
+    /// Ends recovery, which inserts replicas in any order and changes them directly. Returns the dropped ones.
     pub(crate) fn end_recovery(&mut self) -> impl Iterator<Item = Replica> + use<> {
-        let there = self.values().filter(|replica| replica.dropped.is_none());
-        let needed = needed(there.map(|replica| replica.id), |id| self.get(&id)?.base);
         let gone: HashMap<ReplicaId, Replica>;
         (self.by_id, gone) =
-            std::mem::take(&mut self.by_id).into_iter().partition(|(id, _)| needed.contains(id));
-        let layers = self.by_id.values_mut().flat_map(|replica| replica.layer_maps.values_mut());
-        layers.for_each(|map| map.clones = 0);
-        let bases: Vec<Option<MapId>> = self.values().map(|replica| replica.base).collect();
-        bases.into_iter().for_each(|base| self.count_clone(base, 1));
+            std::mem::take(&mut self.by_id).into_iter().partition(|(_, replica)| replica.dropped.is_none());
         self.with_deleted =
             self.values().filter(|replica| replica.has_deleted()).map(|replica| replica.id).collect();
         gone.into_values()
     }
 
-    /// A replica that has a deleted layer without clones, its oldest such layer, and the next older layer.
+    /// A replica that has a deleted layer, its oldest such layer, and the next older layer.
     pub(crate) fn next_fold(&self) -> Option<(ReplicaId, Layer, Option<Layer>)> {
         self.with_deleted.iter().find_map(|id| {
             let replica = self.get(id).filter(|replica| replica.dropped.is_none())?;
             let layers = &replica.live.layers;
-            let is_unused = |layer: &Layer| replica.layer_maps.get(layer).is_some_and(|map| map.clones == 0);
-            let index = layers.iter().position(|info| info.deleted && is_unused(&info.layer))?;
+            let index = layers.iter().position(|info| info.deleted)?;
             let older = index.checked_sub(1).map(|older| layers[older].layer);
             Some((*id, layers[index].layer, older))
         })
@@ -137,10 +102,7 @@ impl Replicas {
 
     /// The content of the next checkpoint: all replicas as applied, in the order of their ids.
     pub(crate) fn applied_states(&self) -> Vec<ReplicaState> {
-        let is_there = |replica: &&Replica| replica.applied.as_ref().is_some_and(|applied| !applied.dropped);
-        let there = self.values().filter(is_there).map(|replica| replica.id);
-        let needed = needed(there, |id| self.get(&id)?.base);
-        needed.iter().filter_map(|id| self.get(id)?.state()).collect()
+        self.sorted_ids().iter().filter_map(|id| self.get(id)?.state()).collect()
     }
 
     /// The live maps that must be flushed; from now on they count as flushed.
@@ -168,7 +130,6 @@ impl Replicas {
 
     /// `is_applied`: whether all records are applied.
     pub(crate) fn check_invariants(&self, checkpoint: Lsn, is_applied: bool) {
-        let (mut clones, mut counted) = (0, 0);
         for replica in self.values() {
             replica.check_invariants(checkpoint, is_applied);
             let id = replica.id;
@@ -177,16 +138,6 @@ impl Replicas {
                 replica.has_deleted(),
                 "replica {id} is to be folded"
             );
-            if let Some(base) = replica.base {
-                let layer = self.get(&base.replica).and_then(|parent| parent.layer_maps.get(&base.layer));
-                assert!(
-                    layer.is_some_and(|map| map.clones > 0),
-                    "E2: nothing keeps the base of replica {id}"
-                );
-                clones += 1;
-            }
-            counted += replica.layer_maps.values().map(|map| map.clones).sum::<u32>();
         }
-        assert_eq!(counted, clones, "layers count each clone once");
     }
 }

@@ -66,7 +66,7 @@ impl Engine {
         let (first, last) = (all.clone().next()?, all.end - 1);
         [first, last].into_iter().for_each(|end| add(end..end + 1));
         if !replica.live.layers.is_empty() {
-            replica.chunks_to_zero(&all).into_iter().for_each(|chunk| add(extents_of(chunk, &all)));
+            replica.map.chunks_with_data(&all).into_iter().for_each(|chunk| add(extents_of(chunk, &all)));
         }
         read.if_any()
     }
@@ -85,7 +85,7 @@ impl Engine {
     }
 
     /// Adds the entries that a view may use for these extents. With `since`, leaves out chunks of live maps without a
-    /// later version. A clone's base is always included, because only the clone's entries tell whether it is needed.
+    /// later version.
     pub(crate) fn add_view(
         &self,
         from: MapId,
@@ -93,23 +93,19 @@ impl Engine {
         since: Option<Version>,
         read: &mut MapRead,
     ) {
-        let mut at = Some(from);
-        while let Some(MapId { replica, layer }) = at
-            && let Some(replica) = self.replicas.get(&replica)
-        {
-            let extents = extents.start..extents.end.min(replica.map.extents());
-            if !extents.is_empty() {
-                if layer != Layer::LIVE {
-                    self.add_layers(replica, layer, &extents, read);
-                }
-                for chunk in chunks_of(&extents) {
-                    let part = extents_of(chunk, &extents);
-                    if since.is_none_or(|since| replica.map.may_exceed(ExtentIndex(part.start), since)) {
-                        replica.map.add_uncached(part, read);
-                    }
-                }
+        let Some(replica) = self.replicas.get(&from.replica) else { return };
+        let extents = extents.start..extents.end.min(replica.map.extents());
+        if extents.is_empty() {
+            return;
+        }
+        if from.layer != Layer::LIVE {
+            self.add_layers(replica, from.layer, &extents, read);
+        }
+        for chunk in chunks_of(&extents) {
+            let part = extents_of(chunk, &extents);
+            if since.is_none_or(|since| replica.map.may_exceed(ExtentIndex(part.start), since)) {
+                replica.map.add_uncached(part, read);
             }
-            at = replica.base;
         }
     }
 

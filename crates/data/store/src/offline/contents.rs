@@ -39,8 +39,9 @@ pub fn contents(dir: &Arc<dyn Dir>) -> Result<Contents, Error> {
     let (identity, start_count) = (unopened.identity().clone(), unopened.last_start().count);
     drop(unopened);
     let mut report = Report::default();
-    let replayed = Offline::open(dir, &mut report)?.replay(&mut report)?;
-    let states = replayed.replicas.into_values().map(|found| found.state).filter(|state| !state.dropped);
+    let mut replayed = Offline::open(dir, &mut report)?.replay(&mut report)?;
+    replayed.forget_dropped();
+    let states = replayed.replicas.into_values().map(|found| found.state);
     let replicas = states.map(|state| StoredReplica {
         id: state.id,
         segment_bytes: state.segment_bytes,

@@ -8,7 +8,6 @@ use crate::format::record::{Body, Record};
 use crate::format::validate::{LAYER_MAX, is_segment};
 use crate::maps::live_map;
 use crate::maps::pool;
-use crate::maps::replicas::needed;
 use crate::offline::Offline;
 use crate::space::slots::Slot;
 use bytes::Bytes;
@@ -23,6 +22,7 @@ pub(crate) struct Replayed {
     pub(crate) state: ReplicaState,
     /// Whether it was created after the checkpoint. Its map file then says nothing.
     pub(crate) is_new: bool,
+    is_dropped: bool,
     /// Entries that the journal changes.
     changes: BTreeMap<(Layer, ExtentIndex), Cell>,
     /// Ranges of the live map that the journal zeroes as a whole, and the versions. They concern entries that are not
@@ -74,12 +74,11 @@ impl ReplayedDisk {
     /// Applies a record; `None` if it does not fit the replicas.
     pub(crate) fn replay(&mut self, record: &Record) -> Option<()> {
         let id = record.replica;
-        if let Body::Create { segment_bytes, base, .. } = record.body {
-            let is_taken = self.replicas.contains_key(&id);
-            if is_taken || !is_segment(segment_bytes) || base.is_some_and(|base| !self.has_layer(base)) {
+        if let Body::Create { segment_bytes, .. } = record.body {
+            if self.replicas.contains_key(&id) || !is_segment(segment_bytes) {
                 return None;
             }
-            let state = ReplicaState { id, segment_bytes, base, ..ReplicaState::default() };
+            let state = ReplicaState { id, segment_bytes, ..ReplicaState::default() };
             self.replicas.insert(id, Replayed::new(state, true));
         }
         let found = self.replicas.get_mut(&id)?;
@@ -99,26 +98,20 @@ impl ReplayedDisk {
         Some(())
     }
 
-    fn has_layer(&self, map: MapId) -> bool {
-        self.replicas.get(&map.replica).is_some_and(|found| found.has_layer(map.layer))
-    }
-
     /// The blocks of the slot that are not there yet.
     pub(crate) fn unapplied(&self, slot: Slot) -> u16 {
         self.unapplied.get(&slot).copied().unwrap_or(0)
     }
 
-    /// Removes replicas that were dropped and are not the base of another one.
+    /// Removes replicas that were dropped.
     pub(crate) fn forget_dropped(&mut self) {
-        let there = self.replicas.values().filter(|found| !found.state.dropped).map(|found| found.state.id);
-        let needed = needed(there, |id| self.replicas.get(&id)?.state.base);
-        self.replicas.retain(|id, _| needed.contains(id));
+        self.replicas.retain(|_, found| !found.is_dropped);
     }
 }
 
 impl Replayed {
     fn new(state: ReplicaState, is_new: bool) -> Self {
-        Self { state, is_new, changes: BTreeMap::new(), zeroed: Vec::new() }
+        Self { state, is_new, is_dropped: false, changes: BTreeMap::new(), zeroed: Vec::new() }
     }
 
     fn extents(&self) -> u32 {
@@ -137,17 +130,16 @@ impl Replayed {
             Body::Zero { first, count, version, keep_in } => {
                 let end = first.0.checked_add(*count).filter(|end| *end <= extents)?;
                 keep_in.is_none_or(|layer| self.has_layer(layer)).then_some(())?;
-                let hides_base = self.state.base.is_some();
                 let live = |extent| (Layer::LIVE, ExtentIndex(extent));
                 for (_, cell) in self.changes.range_mut(live(first.0)..live(end)) {
-                    *cell = Cell::live(Entry::after_zero(cell.as_live(), *version, hides_base));
+                    *cell = Cell::live(Entry::after_zero(cell.as_live(), *version));
                 }
                 self.zeroed.push((first.0..end, *version));
                 for extent in (first.0..end).map(ExtentIndex) {
-                    keep_in.map(|layer| self.changes.insert((layer, extent), Cell::AsBase));
+                    keep_in.map(|layer| self.changes.insert((layer, extent), Cell::Unwritten));
                 }
             }
-            Body::Drop => self.state.dropped = true,
+            Body::Drop => self.is_dropped = true,
             Body::Snapshot { layer, snapshot } => {
                 let (layer, snapshot, seq) = (*layer, *snapshot, self.state.position);
                 let is_next = layer > self.state.last_layer && layer <= LAYER_MAX;
@@ -200,9 +192,6 @@ impl Replayed {
             state.chunks.iter().map(move |(number, _)| Piece { layer, number: *number }).collect::<Vec<_>>()
         };
         let changed = self.changes.keys().map(|(layer, extent)| Piece::of(*layer, *extent));
-        let hides_base = self.zeroed.iter().filter(|_| self.state.base.is_some());
-        let hides_base = hides_base.flat_map(|(extents, _)| live_map::chunks_of(extents));
-        let live = live.chain(hides_base.map(|number| Piece { layer: Layer::LIVE, number }));
         live.chain(self.state.layers.iter().flat_map(of_layer)).chain(changed).collect()
     }
 
@@ -232,20 +221,14 @@ impl Replayed {
 
     /// Applies the journal's zeroing of whole extents to entries that the live map has stored.
     fn zero(&self, piece: Piece, cells: &mut BTreeMap<ExtentIndex, Option<Cell>>) {
-        let hides_base = self.state.base.is_some();
         for (extents, version) in &self.zeroed {
             let within = live_map::extents_of(piece.number, extents);
             if within.is_empty() {
                 continue;
             }
-            if hides_base {
-                for extent in within.clone().map(ExtentIndex) {
-                    cells.entry(extent).or_insert(Some(Cell::Empty));
-                }
-            }
             for (_, cell) in cells.range_mut(ExtentIndex(within.start)..ExtentIndex(within.end)) {
                 let stored = cell.and_then(Cell::as_live);
-                *cell = Some(Cell::live(Entry::after_zero(stored, *version, hides_base)));
+                *cell = Some(Cell::live(Entry::after_zero(stored, *version)));
             }
         }
     }

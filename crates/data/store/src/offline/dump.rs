@@ -3,7 +3,7 @@
 use crate::Error;
 use crate::format::Salt;
 use crate::format::checkpoint::{Checkpoint, LayerState, ReplicaState};
-use crate::format::entry::{Cell, Entry, Layer, MapId};
+use crate::format::entry::{Cell, Entry, Layer};
 use crate::format::record::{Body, ExtentChange, Record};
 use crate::format::starts::{self, Starts};
 use crate::offline::Offline;
@@ -62,16 +62,6 @@ pub fn dump(dir: &Arc<dyn Dir>, out: &mut dyn fmt::Write) -> Result<(), Error> {
     Ok(())
 }
 
-/// What a replica is a clone of.
-struct BaseText(Option<MapId>);
-
-impl fmt::Display for BaseText {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Some(MapId { replica, layer }) = self.0 else { return Ok(()) };
-        write!(f, "a clone of layer {} of copy {replica}, ", layer.0)
-    }
-}
-
 /// The layer of an extent, unless it is the live one.
 struct LayerPrefix(Layer);
 
@@ -95,7 +85,7 @@ impl fmt::Display for CellText {
                 write!(f, ", version {version}, zero {zero_mask:016b}")
             }
             Some(Cell::Empty) => write!(f, "never written"),
-            Some(Cell::AsBase) => write!(f, "not written then"),
+            Some(Cell::Unwritten) => write!(f, "not written then"),
             Some(Cell::Lost) => write!(f, "lost"),
             None => write!(f, "its map entry is damaged"),
         }
@@ -107,9 +97,8 @@ struct ReplicaLines<'a>(&'a ReplicaState);
 
 impl fmt::Display for ReplicaLines<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let ReplicaState { id, segment_bytes, base, dropped, position, layers, .. } = self.0;
-        let dropped = if *dropped { ", dropped, kept for its clones" } else { "" };
-        writeln!(f, "copy {id}: {segment_bytes} bytes, {}position {position}{dropped}", BaseText(*base))?;
+        let ReplicaState { id, segment_bytes, position, layers, .. } = self.0;
+        writeln!(f, "copy {id}: {segment_bytes} bytes, position {position}")?;
         for LayerState { layer, snapshot, seq, deleted, folded, .. } in layers {
             let deleted =
                 if *deleted { format!(", deleted, folded to extent {folded}") } else { String::new() };
@@ -127,8 +116,8 @@ impl fmt::Display for Line<'_> {
         let Record { lsn, replica, position, body, .. } = self.0;
         write!(f, "record {lsn}: copy {replica}, ")?;
         match body {
-            Body::Create { segment_bytes, base, meta } => {
-                write!(f, "create, {segment_bytes} bytes, {}meta of {} bytes", BaseText(*base), meta.len())?;
+            Body::Create { segment_bytes, meta } => {
+                write!(f, "create, {segment_bytes} bytes, meta of {} bytes", meta.len())?;
             }
             Body::Drop => write!(f, "drop")?,
             Body::Meta(meta) => write!(f, "meta of {} bytes", meta.len())?,

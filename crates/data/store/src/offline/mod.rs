@@ -195,7 +195,7 @@ impl Offline {
             let damage = |version, harm| Damage { replica, snapshot, extent, version, harm };
             let entry = match cell {
                 Some(Cell::Entry(entry)) => entry,
-                Some(Cell::Empty | Cell::AsBase) => continue,
+                Some(Cell::Empty | Cell::Unwritten) => continue,
                 Some(Cell::Lost) | None => {
                     report.problems.push(Problem::new(Part::Map, damage(None, Harm::Entry)));
                     continue;

@@ -78,12 +78,12 @@ impl Engine {
         untouched: BlockState,
         state: impl Fn(Option<&Entry>, u32) -> Option<BlockState>,
     ) -> Result<Vec<BlockRun>, Error> {
-        let chain = self.links(map);
+        let replica = self.replica_ref(map.replica)?;
         let mut runs = BlockRuns::default();
         let (mut examined, mut skip, mut is_first) = (0, false, true);
         for (extent, blocks) in parts(bytes.start, bytes.end - bytes.start) {
             if is_first || extent.0.is_multiple_of(CHUNK_ENTRIES) {
-                (skip, is_first) = (!chain.may_exceed(extent, since), false);
+                (skip, is_first) = (!replica.may_exceed(map.layer, extent, since), false);
             }
             if skip {
                 runs.push(blocks.len() as u32, untouched);
@@ -156,9 +156,11 @@ impl Engine {
     }
 
     fn uncached_to_examine(&self, map: MapId, since: Option<Version>, all: Range<u32>) -> Option<MapRead> {
-        let (chain, end) = (self.links(map), all.end.min(self.replica_ref(map.replica).ok()?.map.extents()));
-        let is_skipped =
-            |chunk: &u32| !chain.may_exceed(ExtentIndex(chunk * CHUNK_ENTRIES), since.unwrap_or(Seq::ZERO));
+        let replica = self.replica_ref(map.replica).ok()?;
+        let end = all.end.min(replica.map.extents());
+        let is_skipped = |chunk: &u32| {
+            !replica.may_exceed(map.layer, ExtentIndex(chunk * CHUNK_ENTRIES), since.unwrap_or(Seq::ZERO))
+        };
         let mut examined =
             (all.start / CHUNK_ENTRIES..end.div_ceil(CHUNK_ENTRIES)).filter(|chunk| !is_skipped(chunk));
         let last = examined.nth((EXAMINED_MAX / CHUNK_ENTRIES) as usize);

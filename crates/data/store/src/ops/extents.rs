@@ -3,7 +3,7 @@
 
 use crate::Error;
 use crate::engine::Engine;
-use crate::format::entry::{Entry, Layer, MapId};
+use crate::format::entry::{Entry, MapId};
 use crate::maps::pool::CHUNK_ENTRIES;
 use crate::maps::replica::Replica;
 use crate::maps::view::View;
@@ -131,15 +131,15 @@ impl Engine {
         visit: impl FnMut(ExtentIndex, Version) -> bool,
     ) -> Result<(), Error> {
         let (replica, map) = (self.replica_ref(id)?, self.map_of(id, view)?);
-        if view == View::Live && replica.base.is_none() {
+        if view == View::Live {
             scan_live(replica, since, from, visit);
             return Ok(());
         }
-        self.scan_chain(replica, map, since, from, visit)
+        self.scan_snapshot(replica, map, since, from, visit)
     }
 
     /// Checks all extents one by one, but skips chunks for which no map has anything new.
-    fn scan_chain(
+    fn scan_snapshot(
         &self,
         replica: &Replica,
         map: MapId,
@@ -147,12 +147,11 @@ impl Engine {
         from: ExtentIndex,
         mut visit: impl FnMut(ExtentIndex, Version) -> bool,
     ) -> Result<(), Error> {
-        let chain = self.links(map);
         let mut skip = false;
         for extent in (from.0..replica.map.extents()).map(ExtentIndex) {
             // `may_exceed` has one answer for all extents of a layer's chunk. The chunks of live maps are larger.
             if extent == from || extent.0.is_multiple_of(CHUNK_ENTRIES) {
-                skip = !chain.may_exceed(extent, since);
+                skip = !replica.may_exceed(map.layer, extent, since);
             }
             if skip {
                 continue;
@@ -169,12 +168,6 @@ impl Engine {
         Ok(())
     }
 
-    /// The maps that a view uses, to find chunks without changes.
-    pub(crate) fn links(&self, from: MapId) -> Chain<'_> {
-        let link = |map: MapId| Some((self.replicas.get(&map.replica)?, map.layer));
-        Chain(self.chain(from).into_iter().filter_map(link).collect())
-    }
-
     /// How many new slots a write to this range takes (rule W5). An extent with a damaged entry counts as taking one.
     pub fn touched(&self, id: ReplicaId, offset_bytes: u64, length_bytes: u64) -> u32 {
         let Ok(replica) = self.replica_ref(id) else { return 0 };
@@ -188,26 +181,10 @@ impl Engine {
         extents.filter(|(extent, _)| !self.is_in_place(id, *extent)).count() as u32
     }
 
-    /// Whether writes to an extent need no new slot. They do if a layer must keep the old data, or if the data is that
-    /// of a clone's base.
+    /// Whether writes to an extent need no new slot. They do if a layer must keep the old data.
     pub(crate) fn is_in_place(&self, id: ReplicaId, extent: ExtentIndex) -> bool {
         let old = self.old_extent(id, extent, Seq(u64::MAX));
-        old.is_ok_and(|old| old.is_writable() && old.entry.slot.is_some())
-    }
-}
-
-/// The maps that a view uses, in order.
-pub(crate) struct Chain<'a>(Vec<(&'a Replica, Layer)>);
-
-impl Chain<'_> {
-    /// Whether an extent in the same chunk (of [`CHUNK_ENTRIES`]) may have a version above `since`, according to the
-    /// maps.
-    pub(crate) fn may_exceed(&self, extent: ExtentIndex, since: Version) -> bool {
-        self.0.iter().any(|(replica, layer)| {
-            let kept = (*layer != Layer::LIVE).then(|| replica.layer_maps.range(*layer..));
-            extent.0 < replica.map.extents() && replica.map.may_exceed(extent, since)
-                || kept.is_some_and(|mut maps| maps.any(|(_, map)| map.touches_chunk_of(extent)))
-        })
+        old.is_ok_and(|old| old.is_private() && old.entry.slot.is_some())
     }
 }
 

@@ -117,7 +117,7 @@ impl Engine {
         if entry.zero_mask == ALL_ZERO {
             return Ok(SlotEffects { taken: 0, freed });
         }
-        if let Some(slot) = old.entry.slot.filter(|_| old.is_writable()) {
+        if let Some(slot) = old.entry.slot.filter(|_| old.is_private()) {
             entry.slot = Some(slot);
             return Ok(SlotEffects::default());
         }

@@ -236,7 +236,7 @@ impl Engine {
                     _ if map.is_pending(extent) => job.skip(),
                     Some(Cell::Lost) | None => job.add_damaged(id, extent),
                     Some(Cell::Entry(entry)) => job.add(id, extent, entry),
-                    Some(Cell::Empty | Cell::AsBase) => job.add_entry(),
+                    Some(Cell::Empty | Cell::Unwritten) => job.add_entry(),
                 }
             }
         }

@@ -1,5 +1,4 @@
-//! Snapshots and clones. Each is created by one record and read like any replica. Deleted snapshots are removed in the
-//! background.
+//! Snapshots. Each is created by one record and read like any replica. Deleted ones are removed in the background.
 
 use crate::engine::Engine;
 use crate::format::entry::{Cell, Layer, MapId};
@@ -10,7 +9,6 @@ use crate::maps::pool::CHUNK_ENTRIES;
 use crate::maps::uncached::MapRead;
 use crate::maps::view::View;
 use crate::{Error, Lsn};
-use bytes::Bytes;
 use quoin_types::limits::SNAPSHOTS_MAX;
 use quoin_types::{ExtentIndex, ReplicaId, Seq, SnapshotId};
 
@@ -24,8 +22,6 @@ pub struct Snapshot {
     /// How many extents are kept for it, because they were changed between it and the next snapshot. Older snapshots
     /// may use them, too.
     pub extents_kept: u64,
-    /// How many clones it has.
-    pub clones: u32,
 }
 
 impl Engine {
@@ -44,33 +40,11 @@ impl Engine {
         self.append(id, Some(seq), Body::Snapshot { layer, snapshot }, SlotEffects::default())
     }
 
-    /// Deletes a snapshot, which cannot be read any more. Once it has no clones, [`Engine::fold`] removes what was kept
-    /// for it. Its clones do not change.
+    /// Deletes a snapshot, which cannot be read any more. [`Engine::fold`] removes what was kept for it.
     pub fn delete_snapshot(&mut self, id: ReplicaId, snapshot: SnapshotId) -> Result<Lsn, Error> {
         self.ensure_healthy()?;
         let layer = self.map_of(id, View::Snapshot(snapshot))?.layer;
         self.append(id, None, Body::Delete { layer }, SlotEffects::default())
-    }
-
-    /// Creates a replica that begins as a snapshot of another one on this disk, with the snapshot's position. It must
-    /// be at least as large. It costs one record, and shares extents until either side changes them.
-    pub fn clone_replica(
-        &mut self,
-        id: ReplicaId,
-        segment_bytes: u64,
-        meta: Bytes,
-        source: ReplicaId,
-        snapshot: SnapshotId,
-    ) -> Result<Lsn, Error> {
-        self.ensure_healthy()?;
-        let base = self.map_of(source, View::Snapshot(snapshot))?;
-        let parent = self.replica_ref(source)?;
-        if segment_bytes < parent.segment_bytes {
-            return Err(Error::OutOfRange { offset: 0, length: segment_bytes });
-        }
-        let info = parent.live.layers.iter().find(|info| info.layer == base.layer);
-        let seq = info.map(|info| info.seq);
-        self.create(id, segment_bytes, Some(base), seq, meta)
     }
 
     /// The replica's snapshots, from the oldest to the newest.
@@ -79,12 +53,7 @@ impl Engine {
         let layers = replica.live.layers.iter().filter(|info| !info.deleted);
         let snapshots = layers.map(|info| {
             let map = replica.layer_maps.get(&info.layer);
-            Snapshot {
-                id: info.snapshot,
-                seq: info.seq,
-                extents_kept: map.map_or(0, |map| map.count()),
-                clones: map.map_or(0, |map| map.clones),
-            }
+            Snapshot { id: info.snapshot, seq: info.seq, extents_kept: map.map_or(0, |map| map.count()) }
         });
         Ok(snapshots.collect())
     }

@@ -48,18 +48,6 @@ impl Engine {
     /// Creates an empty replica of a segment of whole blocks, at most 16 GiB.
     pub fn create_replica(&mut self, id: ReplicaId, segment_bytes: u64, meta: Bytes) -> Result<Lsn, Error> {
         self.ensure_healthy()?;
-        self.create(id, segment_bytes, None, None, meta)
-    }
-
-    /// Creates a replica. If it has a base, that counts it as a clone.
-    pub(crate) fn create(
-        &mut self,
-        id: ReplicaId,
-        segment_bytes: u64,
-        base: Option<MapId>,
-        position: Option<Seq>,
-        meta: Bytes,
-    ) -> Result<Lsn, Error> {
         if !segment_bytes.is_multiple_of(BLOCK_BYTES) {
             return Err(Error::Misaligned { what: "the segment" });
         }
@@ -67,7 +55,7 @@ impl Engine {
             return Err(Error::OutOfRange { offset: 0, length: segment_bytes });
         }
         self.replicas.check_new(id)?;
-        let body = Body::Create { segment_bytes, base, meta };
+        let body = Body::Create { segment_bytes, meta };
         self.check_record(body.own_bytes())?;
         // Now, so that nothing can fail once the replica exists in memory.
         self.begin_change(body.own_bytes())?;
@@ -81,10 +69,10 @@ impl Engine {
             created => created?,
         };
         self.checkpoints.directory_changed();
-        let replica = Replica::new(id, segment_bytes, base, map);
+        let replica = Replica::new(id, segment_bytes, map);
         self.space.add_growth(&replica);
         self.replicas.insert(replica);
-        self.append(id, position, body, SlotEffects::default())
+        self.append(id, None, body, SlotEffects::default())
     }
 
     /// Drops a replica. Its slots are freed, and its map file is removed, when a checkpoint past this record is durable
@@ -256,7 +244,7 @@ fn copy_if_small(part: Bytes, whole_bytes: u64) -> Bytes {
 
 /// Whether the extent needs a new slot to be written.
 pub(crate) fn wants_slot(old: &OldExtent) -> bool {
-    old.entry.slot.is_none() || !old.is_writable()
+    old.entry.slot.is_none() || !old.is_private()
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! Trim and write-zeroes.
 
 use crate::engine::Engine;
-use crate::format::entry::{ALL_ZERO, Entry, Layer};
+use crate::format::entry::{ALL_ZERO, Entry};
 use crate::format::record::{Body, CHANGE_BYTES, ExtentChange, HEADER_BYTES};
 use crate::journal::append::SlotEffects;
 use crate::maps::live_map::extents_of;
@@ -95,30 +95,18 @@ impl Engine {
         extents: &Range<u32>,
     ) -> Result<Vec<Body>, Error> {
         let mut bodies = self.prepare_kept(id, version, extents)?;
-        if !self.replica_ref(id)?.chunks_to_zero(extents).is_empty() {
-            bodies.push(self.prepare_zero(id, version, extents, None)?);
+        if !self.replica_ref(id)?.map.chunks_with_data(extents).is_empty() {
+            bodies.push(Body::Zero {
+                first: ExtentIndex(extents.start),
+                count: extents.len() as u32,
+                version,
+                keep_in: None,
+            });
         }
         Ok(bodies)
     }
 
-    /// Prepares one record that zeroes all these extents. If `keep_in` is set, all of them are as in the base, and that
-    /// layer must remember it.
-    fn prepare_zero(
-        &mut self,
-        id: ReplicaId,
-        version: Version,
-        extents: &Range<u32>,
-        keep_in: Option<Layer>,
-    ) -> Result<Body, Error> {
-        let (first, count) = (ExtentIndex(extents.start), extents.len() as u32);
-        self.with_blocks(|engine| {
-            let replica = engine.replicas.get_mut(&id).ok_or(Error::UnknownReplica(id))?;
-            replica.prepare_zero(&mut engine.pool, first, count, keep_in)
-        })?;
-        Ok(Body::Zero { first, count, version, keep_in })
-    }
-
-    /// The same for the extents whose old entries layers must keep.
+    /// Prepares the records for the extents whose old entries layers must keep.
     fn prepare_kept(
         &mut self,
         id: ReplicaId,
@@ -130,23 +118,11 @@ impl Engine {
         if replica.live.layers.is_empty() {
             return Ok(bodies);
         }
-        let is_clone = replica.base.is_some();
-        for chunk in replica.chunks_to_zero(extents) {
-            let (mut kept, mut as_base) = (Vec::new(), Vec::new());
-            for extent in extents_of(chunk, extents) {
-                let old = self.replaced_extent(id, ExtentIndex(extent), version)?;
-                match old.keeps_nothing_in() {
-                    Some(layer) if is_clone => as_base.push((layer, extent)),
-                    None if old.kept().is_some() && !old.is_zero() => {
-                        kept.push((ExtentIndex(extent), old));
-                    }
-                    _ => {}
-                }
-            }
-            for run in as_base.chunk_by(|(a, extent), (b, next)| a == b && extent + 1 == *next) {
-                let (layer, first) = run[0];
-                let extents = first..first + run.len() as u32;
-                bodies.push(self.prepare_zero(id, version, &extents, Some(layer))?);
+        for chunk in replica.map.chunks_with_data(extents) {
+            let mut kept = Vec::new();
+            for extent in extents_of(chunk, extents).map(ExtentIndex) {
+                let old = self.replaced_extent(id, extent, version)?;
+                kept.extend(old.has_data_to_keep().then_some((extent, old)));
             }
             for kept in kept.chunks(KEPT_EXTENTS_MAX) {
                 self.prepare_maps(id, kept.iter().map(|(extent, old)| (*extent, old)))?;
@@ -160,7 +136,7 @@ impl Engine {
         Ok(bodies)
     }
 
-    /// Zeroes parts of extents. Extents without a slot do not get one. Data that snapshots or clones use is copied
+    /// Zeroes parts of extents. Extents without a slot do not get one. Data that snapshots use is copied
     /// first. May use the reserve (W5).
     fn zero_parts(
         &mut self,

@@ -5,7 +5,6 @@ use crate::checkpoint::replay_cost::Cost;
 use crate::engine::Engine;
 use crate::format::Salt;
 use crate::format::checkpoint::Checkpoint;
-use crate::format::entry::MapId;
 use crate::format::record::{Body, Record};
 use crate::format::validate::{check_checkpoint, is_segment};
 use crate::journal::reader::Reader;
@@ -99,16 +98,14 @@ impl Engine {
         let id = record.replica;
         let damaged =
             || Error::corrupt("the journal", format!("record {} does not fit its copy", record.lsn));
-        if let Body::Create { segment_bytes, base, .. } = &record.body {
+        if let Body::Create { segment_bytes, .. } = &record.body {
             // The records that follow store everything in this map again (E3). A dropped replica is known as long as a
-            // checkpoint or a clone needs it, and its id is not used again before. So no replica is its own base.
-            let is_taken = self.replicas.get(&id).is_some();
-            let has_base = base.is_none_or(|base| self.has_layer(base));
-            if is_taken || !is_segment(*segment_bytes) || !has_base {
+            // checkpoint needs it, and its id is not used again before.
+            if self.replicas.get(&id).is_some() || !is_segment(*segment_bytes) {
                 return Err(damaged());
             }
             let map = ExtentMap::create(&*self.dir, self.salt, id, *segment_bytes)?;
-            self.replicas.insert(Replica::new(id, *segment_bytes, *base, map));
+            self.replicas.insert(Replica::new(id, *segment_bytes, map));
         }
         let capacity = self.space.slots().count();
         let replica = self.replicas.get_mut(&id).ok_or_else(damaged)?;
@@ -128,7 +125,9 @@ impl Engine {
             if first.0.checked_add(*count).is_none_or(|end| end > extents) || !has_layer {
                 return Err(damaged());
             }
-            replica.prepare_zero(&mut self.pool, *first, *count, *keep_in)?;
+            if let Some(layer) = keep_in {
+                replica.prepare_store(&mut self.pool, *layer, *first, *count)?;
+            }
             record.chunks = replica.map.chunks_in_use(&(first.0..first.0 + count));
         }
         if !replica.allows(&record.body) {
@@ -136,10 +135,6 @@ impl Engine {
         }
         replica.change_state(record);
         Ok(())
-    }
-
-    fn has_layer(&self, map: MapId) -> bool {
-        self.replicas.get(&map.replica).is_some_and(|replica| replica.has_layer(map.layer))
     }
 
     /// Reads all maps to find the used slots and the damaged entries.
@@ -198,5 +193,38 @@ impl Engine {
             }
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::format::entry::Layer;
+    use crate::journal::append::SlotEffects;
+    use crate::{Identity, Options};
+    use quoin_disk::MemDir;
+    use quoin_types::{BootId, ClusterId, DiskId, EXTENT_BYTES, ReplicaId, Seq, SnapshotId};
+    use std::sync::Arc;
+
+    /// Version 0.1.0 recorded so a trim of unwritten extents, and then kept nothing when they were written.
+    #[test]
+    fn a_trim_that_names_a_layer_is_replayed_into_it() {
+        let (dir, id) = (MemDir::new(), ReplicaId(1));
+        let identity =
+            Identity { cluster: ClusterId([1; 16]), disk: DiskId([1; 16]), capacity_bytes: 1 << 20 };
+        Engine::format(&dir, &identity).unwrap();
+        let open = |dir: MemDir| {
+            let options = Options { journal_file_bytes: 64 << 10, journal_files: 4, reserve_bytes: 0 };
+            Engine::open(Arc::new(dir), None, BootId([1; 16]), options).unwrap().0
+        };
+        let mut engine = open(dir.clone());
+        engine.create_replica(id, 8 * EXTENT_BYTES, bytes::Bytes::new()).unwrap();
+        engine.create_snapshot(id, SnapshotId(1), Seq(1)).unwrap();
+        let trim = Body::Zero { first: ExtentIndex(2), count: 3, version: Seq(2), keep_in: Some(Layer(1)) };
+        engine.append(id, Some(Seq(2)), trim, SlotEffects::default()).unwrap();
+        engine.commit().unwrap();
+        let engine = open(dir.process_crash());
+        assert_eq!(engine.replica(id).unwrap().position, Seq(2));
+        assert_eq!(engine.snapshots(id).unwrap()[0].extents_kept, 3);
     }
 }

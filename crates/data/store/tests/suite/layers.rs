@@ -1,4 +1,4 @@
-//! Snapshots and clones: what they cost, what they keep, and how they survive crashes, damage and full disks.
+//! Snapshots: what they cost, what they keep, and how they survive crashes, damage and full disks.
 
 use crate::common::*;
 use bytes::Bytes;
@@ -6,10 +6,9 @@ use quoin_disk::{Dir, Effect, Fault, FaultyDir, MemDir, Operation};
 use quoin_store::{
     Damage, Engine, Error, ExtentContent, ExtentOutcome, Harm, ReadOutcome, Scrub, Snapshot, View, check,
 };
-use quoin_types::{ExtentIndex, ReplicaId, Seq, SnapshotId};
+use quoin_types::{ExtentIndex, Seq, SnapshotId};
 use std::sync::Arc;
 
-const CLONE: ReplicaId = ReplicaId(7);
 const SEGMENT: u64 = 64 * EXTENT;
 const S1: View = View::Snapshot(SnapshotId(1));
 const S2: View = View::Snapshot(SnapshotId(2));
@@ -50,7 +49,7 @@ fn a_snapshot_is_one_record_whatever_it_holds() {
     assert_eq!((after.data_bytes, after.entries_stored), (before.data_bytes, before.entries_stored));
     assert_eq!(engine.space(), space);
     assert_eq!(engine.replica(ONE).unwrap().position, Seq(3));
-    let made = Snapshot { id: SnapshotId(1), seq: Seq(3), extents_kept: 0, clones: 0 };
+    let made = Snapshot { id: SnapshotId(1), seq: Seq(3), extents_kept: 0 };
     assert_eq!(engine.snapshots(ONE).unwrap(), [made]);
     assert!(matches!(
         engine.create_snapshot(ONE, SnapshotId(1), Seq(4)),
@@ -185,82 +184,6 @@ fn resync_also_changes_snapshots_that_are_not_older() {
     assert_eq!(read_view(&mut engine, View::Live, 0, 32), [7; 32]);
     checkpoint(&mut engine);
     assert_eq!(used_extents(&engine), 3);
-}
-
-/// Extents that a clone has not written are as in its base. So the clone also gets late data of the base, or learns
-/// that the base was never written there. Extents that it has written do not change.
-#[test]
-fn resync_also_changes_the_clones_of_such_snapshots() {
-    let (_, mut engine) = disk(64);
-    fill(&mut engine, 1, 0, 48, 1);
-    snapshot(&mut engine, 1, 10);
-    engine.clone_replica(CLONE, SEGMENT, Bytes::from_static(b"clone"), ONE, SnapshotId(1)).unwrap();
-    engine.create_snapshot(CLONE, SnapshotId(9), Seq(11)).unwrap();
-    write(&mut engine, CLONE, 12, 16, &[5; 16]).unwrap();
-    checkpoint(&mut engine);
-    let (sums, data) = blocks(&[7; 16]);
-    let sums: [u32; 16] = sums.try_into().unwrap();
-    for extent in [0, 1] {
-        engine.put_extent(ONE, ExtentIndex(extent), Seq(9), 0, &sums, 0, data.clone()).unwrap();
-    }
-    engine.put_extent(ONE, ExtentIndex(2), Seq(0), 0, &[0; 16], !0, Bytes::new()).unwrap();
-    checkpoint(&mut engine);
-    assert_eq!(read_view(&mut engine, S1, 0, 48), [[7; 16], [7; 16], [0; 16]].concat());
-    assert_eq!(read(&mut engine, CLONE, 0, 48), [[7; 16], [5; 16], [0; 16]].concat());
-    let nine = View::Snapshot(SnapshotId(9));
-    let seen = try_read_view(&mut engine, CLONE, nine, 0, 48).unwrap();
-    assert_eq!(seen, [[7; 16], [7; 16], [0; 16]].concat());
-}
-
-#[test]
-fn a_clone_shares_extents_until_it_writes_and_outlives_its_base() {
-    let (dir, mut engine) = disk(64);
-    fill(&mut engine, 1, 0, 40, 1);
-    snapshot(&mut engine, 1, 2);
-    write(&mut engine, ONE, 3, 0, &[2; 16]).unwrap();
-    engine.clone_replica(CLONE, 2 * SEGMENT, Bytes::from_static(b"clone"), ONE, SnapshotId(1)).unwrap();
-    checkpoint(&mut engine);
-    assert_eq!((used_extents(&engine), engine.replica(CLONE).unwrap().position), (4, Seq(2)));
-    assert_eq!(read(&mut engine, CLONE, 0, 48), [vec![1; 40], vec![0; 8]].concat());
-    assert_eq!(read(&mut engine, CLONE, 64 * 16, 2), [0; 2]);
-    let all = engine.changed_since(CLONE, View::Live, Seq(0), ExtentIndex(0), 9).unwrap();
-    assert_eq!(all, [0, 1, 2].map(|extent| (ExtentIndex(extent), Seq(1))));
-    write(&mut engine, CLONE, 3, 17, &[5]).unwrap();
-    engine.create_snapshot(CLONE, SnapshotId(9), Seq(4)).unwrap();
-    write(&mut engine, CLONE, 5, 0, &[6; 16]).unwrap();
-    let changed = engine.changed_since(CLONE, View::Live, Seq(2), ExtentIndex(0), 9).unwrap();
-    assert_eq!(changed, [(ExtentIndex(0), Seq(5)), (ExtentIndex(1), Seq(3))]);
-    let expected = [vec![6; 16], vec![1], vec![5], vec![1; 14]].concat();
-    let kept = [vec![1; 16], vec![1], vec![5], vec![1; 14]].concat();
-    assert_eq!(engine.snapshots(ONE).unwrap()[0].clones, 1);
-    engine.delete_snapshot(ONE, SnapshotId(1)).unwrap();
-    assert_eq!(fold_all(&mut engine), 0);
-    engine.drop_replica(ONE).unwrap();
-    checkpoint(&mut engine);
-    checkpoint(&mut engine);
-    let (dir, mut engine) = restart(&dir);
-    assert!(engine.replica(ONE).is_none());
-    assert!(matches!(engine.create_replica(ONE, SEGMENT, Bytes::new()), Err(Error::ReplicaExists(_))));
-    assert_eq!(read(&mut engine, CLONE, 0, 32), expected);
-    let nine = View::Snapshot(SnapshotId(9));
-    assert_eq!(try_read_view(&mut engine, CLONE, nine, 0, 32).unwrap(), kept);
-    assert_sound(&dir);
-    engine.drop_replica(CLONE).unwrap();
-    for _ in 0..3 {
-        write_anything(&mut engine);
-        checkpoint(&mut engine);
-    }
-    assert_eq!(used_extents(&engine), 1);
-    assert_eq!(restart(&dir).1.replicas().count(), 1);
-}
-
-/// Writes something, because a checkpoint is only made if there is something new.
-fn write_anything(engine: &mut Engine) {
-    let other = ReplicaId(99);
-    if engine.replica(other).is_none() {
-        engine.create_replica(other, EXTENT, Bytes::new()).unwrap();
-    }
-    write(engine, other, 1, 0, &[1]).unwrap();
 }
 
 #[test]

@@ -39,7 +39,6 @@ enum Op {
     ReadExtent { id: u64, extent: u32 },
     Snapshot { id: u64, snapshot: u64 },
     DeleteSnapshot { id: u64, snapshot: u64 },
-    Clone { id: u64, source: u64, snapshot: u64 },
     Fold,
     Shutdown,
     ProcessCrash,
@@ -76,8 +75,6 @@ fn ops() -> impl Strategy<Value = Op> {
             .prop_map(|(id, snapshot, block, count)| Op::PlanRead { id, snapshot, block, count }),
         3 => (id.clone(), 1..5u64).prop_map(|(id, snapshot)| Op::Snapshot { id, snapshot }),
         2 => (id.clone(), 1..5u64).prop_map(|(id, snapshot)| Op::DeleteSnapshot { id, snapshot }),
-        2 => (id.clone(), id.clone(), 1..5u64)
-            .prop_map(|(id, source, snapshot)| Op::Clone { id, source, snapshot }),
         4 => Just(Op::Fold),
         3 => Just(Op::FinishRead),
         2 => (id, 0..6u32).prop_map(|(id, extent)| Op::ReadExtent { id, extent }),
@@ -94,10 +91,6 @@ struct TwinReplica {
     now: TwinState,
     /// By their ids. Each has a complete state.
     snapshots: BTreeMap<u64, TwinSnapshot>,
-    /// Deleted snapshots, which may still have clones.
-    deleted: Vec<TwinSnapshot>,
-    /// The seq of the snapshot that it is a clone of. No two snapshots have the same seq.
-    base: Option<u64>,
 }
 
 #[derive(Clone, PartialEq, Debug)]
@@ -113,45 +106,23 @@ struct TwinState {
     /// The numbers of the blocks. Blocks of zeros are left out.
     blocks: BTreeMap<u64, u64>,
     versions: BTreeMap<u32, u64>,
-    /// In a clone: the extents that are no longer as in the base.
-    own: BTreeSet<u32>,
 }
 
 /// A change of an extent.
 type Change<'a> = &'a dyn Fn(&mut TwinState);
 
 /// Changes an extent to a version. Older snapshots keep the old state. For the others this is late data of their own
-/// state, so they and their clones change, too.
+/// state, so they change, too.
 fn change(twin: &mut Twin, id: u64, extent: u32, version: u64, change: Change) {
-    let mut late = Vec::new();
     let replica = twin.get_mut(&id).unwrap();
-    for snapshot in replica.snapshots.values_mut().chain(&mut replica.deleted) {
+    for snapshot in replica.snapshots.values_mut() {
         if snapshot.seq < version {
             snapshot.parted.insert(extent);
         } else if !snapshot.parted.contains(&extent) {
-            snapshot.state.change(extent, change);
-            late.push(snapshot.seq);
+            change(&mut snapshot.state);
         }
     }
-    replica.now.change(extent, change);
-    late.into_iter().for_each(|base| inherit(twin, base, extent, change));
-}
-
-/// Changes the clones of a snapshot where they are still as the snapshot, and then their clones.
-fn inherit(twin: &mut Twin, base: u64, extent: u32, change: Change) {
-    let mut changed = Vec::new();
-    for clone in twin.values_mut().filter(|replica| replica.base == Some(base)) {
-        for snapshot in clone.snapshots.values_mut().chain(&mut clone.deleted) {
-            if !snapshot.state.own.contains(&extent) {
-                change(&mut snapshot.state);
-                changed.push(snapshot.seq);
-            }
-        }
-        if !clone.now.own.contains(&extent) {
-            change(&mut clone.now);
-        }
-    }
-    changed.into_iter().for_each(|base| inherit(twin, base, extent, change));
+    change(&mut replica.now);
 }
 
 impl TwinReplica {
@@ -164,11 +135,6 @@ impl TwinReplica {
 }
 
 impl TwinState {
-    fn change(&mut self, extent: u32, change: Change) {
-        change(self);
-        self.own.insert(extent);
-    }
-
     fn block(&self, block: u64) -> u64 {
         self.blocks.get(&block).copied().unwrap_or(0)
     }
@@ -187,10 +153,9 @@ impl TwinState {
     }
 
     /// Whether zeroing all of the extent changes anything.
-    fn is_changed_by_zero(&self, extent: u32, is_clone: bool) -> bool {
+    fn is_changed_by_zero(&self, extent: u32) -> bool {
         let first = u64::from(extent) * 16;
-        let is_as_base = is_clone && !self.own.contains(&extent);
-        is_as_base || (first..first + 16).any(|block| self.block(block) != 0)
+        (first..first + 16).any(|block| self.block(block) != 0)
     }
 
     fn allocated(&self) -> u64 {
@@ -208,10 +173,6 @@ struct World {
     twin: Twin,
     /// The twin after each record that may be the last one found after a crash. It is one of these.
     history: BTreeMap<Lsn, Vec<Twin>>,
-    /// All replicas that have ever existed.
-    known_ids: BTreeSet<u64>,
-    /// The existing clones.
-    clones: BTreeSet<u64>,
     /// Replicas that have, or had, anything to do with snapshots.
     layered: BTreeSet<u64>,
     accepted: Lsn,
@@ -234,8 +195,6 @@ impl World {
             engine,
             twin: Twin::new(),
             history,
-            known_ids: BTreeSet::new(),
-            clones: BTreeSet::new(),
             layered: BTreeSet::new(),
             accepted: Lsn(0),
             seq: 0,
@@ -273,7 +232,6 @@ impl World {
                 {
                     let new = TwinReplica { meta, ..TwinReplica::default() };
                     assert!(self.twin.insert(id, new).is_none());
-                    self.known_ids.insert(id);
                     self.record(lsn);
                 }
             }
@@ -320,18 +278,15 @@ impl World {
             Op::Snapshot { id, snapshot } => self.snapshot(id, snapshot),
             Op::DeleteSnapshot { id, snapshot } => {
                 let deleted = self.engine.delete_snapshot(ReplicaId(id), SnapshotId(snapshot));
-                let known = self.twin.get_mut(&id).is_some_and(|replica| {
-                    let known = replica.snapshots.remove(&snapshot);
-                    let is_known = known.is_some();
-                    replica.deleted.extend(known);
-                    is_known
-                });
+                let known = self
+                    .twin
+                    .get_mut(&id)
+                    .is_some_and(|replica| replica.snapshots.remove(&snapshot).is_some());
                 assert_eq!(deleted.is_ok(), known);
                 if let Ok(lsn) = deleted {
                     self.record(lsn);
                 }
             }
-            Op::Clone { id, source, snapshot } => self.clone_replica(id, source, snapshot),
             Op::Fold => {
                 if self.engine.fold().unwrap() {
                     self.record(Lsn(self.last().0 + 1));
@@ -396,30 +351,6 @@ impl World {
         self.record(lsn);
     }
 
-    fn clone_replica(&mut self, id: u64, source: u64, snapshot: u64) {
-        let meta = Bytes::from_static(b"clone");
-        let made = self.engine.clone_replica(
-            ReplicaId(id),
-            SEGMENT_BLOCKS * BLOCK as u64,
-            meta.clone(),
-            ReplicaId(source),
-            SnapshotId(snapshot),
-        );
-        let parent = self.twin.get(&source).and_then(|replica| replica.snapshots.get(&snapshot));
-        assert!(made.is_err() || (parent.is_some() && !self.twin.contains_key(&id)));
-        // The id of a dropped replica may still be known.
-        assert!(made.is_ok() || parent.is_none() || self.known_ids.contains(&id));
-        let (Ok(lsn), Some(parent)) = (made, parent) else { return };
-        let now = TwinState { own: BTreeSet::new(), ..parent.state.clone() };
-        let new =
-            TwinReplica { meta, position: parent.seq, now, base: Some(parent.seq), ..TwinReplica::default() };
-        self.twin.insert(id, new);
-        self.known_ids.insert(id);
-        self.clones.insert(id);
-        self.layered.extend([id, source]);
-        self.record(lsn);
-    }
-
     fn zero(&mut self, id: u64, block: u64, count: u64) {
         let count = count.min(SEGMENT_BLOCKS - block);
         let before = self.last();
@@ -441,7 +372,7 @@ impl World {
         extents.dedup();
         let (wholes, parts): (Vec<u32>, Vec<u32>) = extents.into_iter().partition(is_whole);
         let replica = &self.twin[&id];
-        let is_changed = |extent: &u32| replica.now.is_changed_by_zero(*extent, replica.base.is_some());
+        let is_changed = |extent: &u32| replica.now.is_changed_by_zero(*extent);
         let wholes: Vec<u32> = wholes.into_iter().filter(is_changed).collect();
         let zero = |twin: &mut Twin, extent: u32, version: u64| {
             change(twin, id, extent, seq, &|state| {
@@ -479,11 +410,6 @@ impl World {
         };
         if version == 0 {
             zero_mask = 0xffff;
-            // In a clone, "never touched" means "as in the base". No peer reports that for an extent that differs from
-            // the base.
-            if self.clones.contains(&id) {
-                return;
-            }
         }
         let first = u64::from(extent) * 16;
         let value_of = |i: u64| if zero_mask >> i & 1 == 1 { 0 } else { (value ^ i).max(1) };
@@ -621,21 +547,17 @@ impl World {
         }
     }
 
-    /// Checks the used slots. Without snapshots, clones and running jobs, and after a checkpoint, they must be exactly
+    /// Checks the used slots. Without snapshots and running jobs, and after a checkpoint, they must be exactly
     /// those of the twin's extents.
     fn check_space(&mut self) {
         let image: Arc<dyn Dir> = Arc::new(self.dir.process_crash());
         assert_eq!(quoin_store::check(&image, &mut |_| ()).unwrap().problems, vec![]);
-        while let Some(id) = self.clones.pop_last() {
-            self.run(&Op::Drop { id });
-        }
         for id in self.twin.keys().copied().collect::<Vec<_>>() {
             for snapshot in 1..5 {
                 self.run(&Op::DeleteSnapshot { id, snapshot });
             }
         }
-        // The first round removes dropped replicas, the second one their bases, and so on.
-        for _ in 0..6 {
+        for _ in 0..2 {
             while self.engine.fold().unwrap() {
                 self.record(Lsn(self.last().0 + 1));
             }
