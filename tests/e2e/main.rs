@@ -52,6 +52,7 @@ mod shared_memory;
 mod shutdown;
 mod slow;
 mod snapshot_reads;
+mod space;
 mod takeover;
 mod thin;
 mod tls;

@@ -63,6 +63,7 @@ impl View<'_> {
         let mut message = v1::Volume {
             cluster_id: cluster_id(self.state),
             naming: self.state.naming(),
+            space: self.live.space_of(self.state, volume),
             unchecked: volume.dirty && volume.attachment.is_none(),
             ..stored_volume(volume, segments)
         };

@@ -2,6 +2,7 @@
 //! itself.
 
 use crate::node::Node;
+use crate::space_reports::SpaceReports;
 use quoin_api::v1::{HeartbeatReply, NodeHeartbeatRequest, RegisterNodeRequest, ReportReplicasRequest};
 use quoin_store::{Engine, Unopened};
 use quoin_types::{Moment, ReplicaId};
@@ -41,6 +42,9 @@ pub struct Agent {
     registration: RegisterNodeRequest,
     heartbeat_interval: Duration,
     next_heartbeat: Moment,
+    /// How many heartbeats there were.
+    heartbeats: u64,
+    space: SpaceReports,
     /// It has questions that the next heartbeat answers.
     last_reply: HeartbeatReply,
     /// How many batches of writes there were at the last heartbeat, and how many of them were held back.
@@ -56,6 +60,8 @@ impl Agent {
             registration,
             heartbeat_interval,
             next_heartbeat: Moment::ZERO,
+            heartbeats: 0,
+            space: SpaceReports::default(),
             last_reply: HeartbeatReply::default(),
             batches: (0, 0),
             created: BTreeSet::new(),
@@ -71,6 +77,7 @@ impl Agent {
     /// The heartbeat to send now.
     pub fn heartbeat(&mut self, node: &Node, now: Moment) -> NodeHeartbeatRequest {
         self.next_heartbeat = now.next_multiple(self.heartbeat_interval);
+        self.heartbeats += 1;
         let space = node.engine().space();
         NodeHeartbeatRequest {
             node: node.identity().node.0,
@@ -83,6 +90,8 @@ impl Agent {
             damaged_volumes: node.damaged_volumes(),
             disk_stuck_ms: node.disk_stuck_for().as_millis() as u64,
             copy_sizes: node.copy_sizes(now),
+            number: self.heartbeats,
+            space: self.space.next(node, self.heartbeats),
             leaving: false,
             machine: self.registration.machine.clone(),
             reserve_bytes: space.reserve_bytes,
@@ -100,6 +109,7 @@ impl Agent {
         if !reply.known {
             return Some(self.registration.clone());
         }
+        self.space.on_reply(reply.space_since);
         self.last_reply = reply;
         None
     }

@@ -9,3 +9,4 @@ pub mod catalog;
 pub mod convert;
 pub mod inventory;
 pub mod node;
+mod space_reports;

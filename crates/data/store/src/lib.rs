@@ -32,6 +32,7 @@ pub use checkpoint::state::{CheckpointDone, CheckpointJob};
 pub use engine::{Engine, ReplicaView};
 pub use error::Error;
 pub use journal::sync::{SyncDone, SyncJob};
+pub use maps::layer_space::{ReplicaSpace, SnapshotSpace};
 pub use maps::uncached::MapRead;
 pub use maps::view::View;
 pub use offline::check;

@@ -75,6 +75,12 @@ impl v1::LocateRequest {
 }
 
 impl v1::Volume {
+    /// The figures of one of its snapshots, if they are known.
+    pub fn space_of(&self, snapshot: &v1::Snapshot) -> Option<v1::SnapshotSpace> {
+        let all = &self.space.as_ref()?.snapshots;
+        Some(all[all.binary_search_by_key(&snapshot.id, |one| one.id).ok()?])
+    }
+
     /// The volume's limits.
     pub fn io_limits(&self) -> IoLimits {
         self.limits.unwrap_or_default().into()

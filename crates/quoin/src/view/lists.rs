@@ -99,6 +99,8 @@ pub(crate) fn volumes(volumes: &[v1::Volume], with_labels: bool, paint: Paint, i
             volume.name.clone(),
             Size(volume.size_bytes).to_string(),
             volume.replicas.to_string(),
+            known(volume.space.as_ref().map(|space| space.used_bytes)),
+            known(volume.space.as_ref().map(|space| space.snapshot_bytes)),
             volume.durability().or_default().to_string(),
             volume_state(volume, paint),
             attachment(volume, paint),
@@ -109,11 +111,30 @@ pub(crate) fn volumes(volumes: &[v1::Volume], with_labels: bool, paint: Paint, i
         );
         row
     };
-    let mut heading = vec!["ID", "NAME", "SIZE", "COPIES", "DURABILITY", "STATE", "ATTACHED TO"];
+    let mut heading =
+        vec!["ID", "NAME", "SIZE", "COPIES", "USED", "BY SNAPSHOTS", "DURABILITY", "STATE", "ATTACHED TO"];
     heading.extend(with_labels.then_some("LABELS"));
     heading.extend(has_retained.then_some("RETAINED FOR"));
     let empty = "no volumes: `quoin volume create NAME --size 10GiB` creates one";
     table(&heading, volumes.iter().map(row).collect(), indent, empty)
+}
+
+/// A figure that storage nodes may not have reported yet.
+fn known(bytes: Option<u64>) -> String {
+    bytes.map_or_else(|| "unknown".to_owned(), |bytes| Size(bytes).to_string())
+}
+
+/// What all copies of a volume take.
+pub(crate) fn space(volume: &v1::Volume) -> String {
+    let Some(space) = &volume.space else {
+        return "unknown: not all of its storage nodes have reported it".to_owned();
+    };
+    match space.snapshot_bytes {
+        0 => format!("{} in all copies", Size(space.used_bytes)),
+        kept => {
+            format!("{} in all copies, of which only snapshots keep {}", Size(space.used_bytes), Size(kept))
+        }
+    }
 }
 
 /// A table of a volume's clients. They choose their own names, so these are escaped.
@@ -172,6 +193,7 @@ pub(crate) fn snapshots(volumes: &[v1::Volume], paint: Paint, indent: usize) -> 
             volume.name.clone(),
             snapshot.name.clone(),
             Size(snapshot.size_bytes).to_string(),
+            known(volume.space_of(snapshot).map(|space| space.freed_bytes)),
             snapshot_state(volume, snapshot, paint) + &snapshot.group.map(group).unwrap_or_default(),
         ]
     };
@@ -180,7 +202,12 @@ pub(crate) fn snapshots(volumes: &[v1::Volume], paint: Paint, indent: usize) -> 
     };
     let rows = volumes.iter().flat_map(of).collect();
     let empty = "no snapshots: `quoin snapshot create VOLUME NAME` takes one";
-    table(&["ID", "VOLUME", "NAME", "SIZE", "STATE"], rows, indent, empty)
+    let mut text = table(&["ID", "VOLUME", "NAME", "SIZE", "FREES", "STATE"], rows, indent, empty);
+    if volumes.iter().any(|volume| volume.space.is_some() && volume.snapshots.len() > 1) {
+        let note = "FREES is what deleting only that snapshot would free. Snapshots share data, so several may free more.";
+        text.push_str(&format!("{:indent$}{note}\n", ""));
+    }
+    text
 }
 
 /// A snapshot's state, coloured, and who needs it.
@@ -306,7 +333,7 @@ mod tests {
     fn snapshots_are_listed_with_their_volume() {
         let text = snapshots(&a_status().volumes, Paint::none(), 0);
         let last = text.lines().last().unwrap().split_whitespace().collect::<Vec<_>>();
-        assert_eq!(last, ["6", "vol1", "monday", "4", "GiB", "ready"]);
+        assert_eq!(last, ["6", "vol1", "monday", "4", "GiB", "unknown", "ready"]);
         assert!(snapshots(&[], Paint::none(), 0).contains("quoin snapshot create"));
     }
 }

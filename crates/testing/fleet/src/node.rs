@@ -8,6 +8,7 @@ use quoin_cluster_manager::member::{Answer, Reply, Request, Ticket};
 use quoin_cluster_manager::watch::NodeWatch;
 use quoin_types::limits::COPY_SIZES_MAX;
 use quoin_types::{Moment, NodeId};
+use std::collections::BTreeMap;
 
 /// The model of a storage node.
 pub struct Node {
@@ -15,6 +16,12 @@ pub struct Node {
     pub refused: Option<String>,
     /// What it says of each replica that the managers ask about.
     pub contents: v1::ReplicaContents,
+    /// The figures of volumes that its next heartbeat carries.
+    pub space: BTreeMap<u64, v1::VolumeSpace>,
+    /// The number of its last heartbeat.
+    pub heartbeats: u64,
+    /// Since which one the leader says that it has them all.
+    pub space_since: u64,
     /// What is wrong with it although it reports.
     pub defect: Option<Defect>,
     /// Whether it serves snapshots, which older versions do not.
@@ -60,6 +67,9 @@ impl Node {
             refused: None,
             defect: None,
             knows_readers: true,
+            space: BTreeMap::new(),
+            heartbeats: 0,
+            space_since: 0,
             last_id: NodeId(number),
             defect_since: Moment::ZERO,
             layout: *layout,
@@ -133,12 +143,15 @@ impl Node {
                 let state = managers.leader().state();
                 (sizes.used(&state, id), sizes.some(&state, id, now).take(COPY_SIZES_MAX).collect())
             };
+            self.heartbeats += 1;
             let heartbeat = v1::NodeHeartbeatRequest {
                 node: id.0,
                 disk: self.who.disk.0.to_vec(),
                 start_count: self.who.start_count,
                 used_bytes: used_bytes.min(self.who.capacity_bytes),
                 copy_sizes,
+                number: self.heartbeats,
+                space: std::mem::take(&mut self.space),
                 disk_stuck_ms: if hangs { now.since(self.defect_since).as_millis() as u64 } else { 0 },
                 capacity_bytes: self.who.capacity_bytes,
                 machine: self.who.machine.clone(),
@@ -159,6 +172,7 @@ impl Node {
         match answer {
             Some(Answer::Reply(Reply::RegisterNode(reply))) => self.watch_as(NodeId(reply.node)),
             Some(Answer::Reply(Reply::NodeHeartbeat(reply))) => {
+                self.space_since = reply.space_since;
                 (self.silent, self.inspect) = (reply.silent, reply.inspect);
             }
             Some(Answer::Reply(_)) => {}

@@ -15,6 +15,7 @@ mod nodes;
 mod refusals;
 mod report;
 mod restarts;
+mod space;
 
 pub(crate) use gateways::{GatewayReport, InUse};
 pub(crate) use names::{Claim, GatewayClaimant, NodeClaimant};
@@ -30,6 +31,7 @@ use quoin_cluster::{ClusterTime, State};
 use quoin_types::{GatewayId, InstanceId, Moment, NodeId, VolumeId};
 use refusals::Refusals;
 use restarts::Restart;
+use space::DiskSpace;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -69,6 +71,7 @@ pub(crate) struct Live {
     advanced_at: Moment,
     nodes: BTreeMap<NodeId, Contact>,
     restarts: BTreeMap<NodeId, Restart>,
+    space: BTreeMap<NodeId, DiskSpace>,
     gateways: BTreeMap<GatewayId, GatewayReport>,
     /// When an attachment of each volume to each gateway was last proposed.
     attaching: BTreeMap<(VolumeId, GatewayId), ClusterTime>,
@@ -139,6 +142,7 @@ impl Live {
         self.attaching.retain(|_, at| now.since(*at) <= patience);
         self.arrivals.retain(|_, arrival| now.since(arrival.at) <= patience);
         self.gateways.retain(|_, report| now.since(report.at) < gateways::GATEWAY_SHOWN);
+        self.space.retain(|node, _| state.nodes().contains_key(node));
         state.nodes().values().for_each(|node| self.expect_report(node));
     }
 }

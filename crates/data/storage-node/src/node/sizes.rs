@@ -1,12 +1,39 @@
-//! The sizes of the node's copies, for the managers. They need them to find room for new copies.
+//! The sizes of the node's copies, for the managers. They need them to find room for new copies, and
+//! show them to people.
 
 use super::Node;
-use quoin_api::v1::CopySize;
-use quoin_types::Moment;
+use quoin_api::v1::{CopySize, SnapshotSpace, VolumeSpace};
 use quoin_types::limits::{COPY_SIZES_MAX, EXTENT_BYTES};
 use quoin_types::random::Random;
+use quoin_types::{Moment, ReplicaId, VolumeId};
+use std::collections::BTreeMap;
 
 impl Node {
+    /// The copies of each volume.
+    pub(crate) fn copies_by_volume(&self) -> BTreeMap<VolumeId, Vec<ReplicaId>> {
+        let mut volumes = BTreeMap::<VolumeId, Vec<ReplicaId>>::new();
+        for (id, replica) in &self.replicas {
+            volumes.entry(replica.meta().segment.volume).or_default().push(*id);
+        }
+        volumes
+    }
+
+    /// What these copies of a volume take together.
+    pub(crate) fn space_of(&self, copies: &[ReplicaId]) -> VolumeSpace {
+        let (mut all, mut snapshots) = (VolumeSpace::default(), BTreeMap::new());
+        for copy in copies.iter().filter_map(|id| self.engine.replica_space(*id).ok()) {
+            all.used_bytes += copy.used * EXTENT_BYTES;
+            all.snapshot_bytes += copy.kept * EXTENT_BYTES;
+            for snapshot in copy.snapshots {
+                let id = snapshot.id.0;
+                let sum = snapshots.entry(id).or_insert(SnapshotSpace { id, ..SnapshotSpace::default() });
+                sum.freed_bytes += snapshot.freed * EXTENT_BYTES;
+                sum.changed_bytes += snapshot.changed * EXTENT_BYTES;
+            }
+        }
+        VolumeSpace { snapshots: snapshots.into_values().collect(), ..all }
+    }
+
     /// What copies take of the disk, for a heartbeat. If they are too many, each heartbeat has others.
     pub fn copy_sizes(&self, now: Moment) -> Vec<CopySize> {
         let count = self.replicas.len();

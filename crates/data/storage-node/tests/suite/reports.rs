@@ -3,7 +3,9 @@
 
 use crate::support::rig::{GATEWAY, ID, Rig};
 use crate::support::{OFF, assignment, node};
+use quoin_api::v1::{HeartbeatReply, RegisterNodeRequest};
 use quoin_disk::{Effect, Fault, FaultyDir, MemDir, Operation};
+use quoin_storage_node::agent::Agent;
 use quoin_storage_node::node::{Assignment, Node, Output, Wanted};
 use quoin_types::{Epoch, InstanceId, Moment, ReplicaId};
 use quoin_wire::{Heartbeat, Message};
@@ -78,4 +80,20 @@ fn a_gateway_is_reported_as_without_a_lease_only_when_its_last_one_has_ended() {
     let asked = [vec![GATEWAY; 16], vec![0xEE; 16]];
     assert_eq!(rig.node.without_lease(&asked, rig.now + Duration::from_secs(1)), asked[1..]);
     assert_eq!(rig.node.without_lease(&asked, rig.now + Duration::from_secs(3)), asked);
+}
+
+#[test]
+fn the_space_of_each_volume_is_sent_once_in_small_parts_and_again_if_the_leader_lacks_it() {
+    let mut node = node(100);
+    let all: Vec<Assignment> = (1..=40).map(|id| assignment(ReplicaId(id), 1)).collect();
+    node.on_assignments(&all, NOW).unwrap();
+    let mut agent = Agent::new(RegisterNodeRequest::default(), Duration::from_secs(1));
+    let mut beat = |space_since| {
+        let volumes = agent.heartbeat(&node, NOW).space.len();
+        agent.on_heartbeat_reply(HeartbeatReply { known: true, space_since, ..HeartbeatReply::default() });
+        volumes
+    };
+    assert_eq!([1; 6].map(&mut beat), [16, 16, 8, 0, 0, 0]);
+    // The next leader hears the seventh heartbeat, and a late answer of the former one changes nothing.
+    assert_eq!([7, 1, 7, 7, 7, 7].map(&mut beat), [0, 16, 8, 16, 0, 0]);
 }

@@ -8,6 +8,7 @@
 use crate::format::Salt;
 use crate::format::checkpoint::LayerState;
 use crate::format::entry::{Cell, ENTRY_BYTES, Layer, MapId};
+use crate::maps::layer_space::FreedCache;
 use crate::maps::pool::{self, CHUNK_ENTRIES, Pool, PoolChunk, bit};
 use crate::maps::uncached::MapRead;
 use crate::{Error, Lsn};
@@ -56,6 +57,11 @@ pub(crate) struct LayerMap {
     chunks: BTreeMap<u32, Chunk>,
     /// E1: entries that are not in the pool yet, and their records.
     overlay: HashMap<ExtentIndex, (Lsn, Cell)>,
+    /// How many of its entries have a slot.
+    slot_count: u64,
+    /// The record that last added or replaced an entry.
+    pub(super) changed_at: Lsn,
+    pub(super) freed: FreedCache,
 }
 
 #[derive(Clone, Copy)]
@@ -63,6 +69,8 @@ struct Chunk {
     place: PoolChunk,
     /// Which of its entries, stored or in the overlay, are not empty.
     present: u128,
+    /// Which of those have a slot.
+    slots: u128,
 }
 
 /// A chunk of a layer. Any thread may read it, once its entries are in the pool.
@@ -85,6 +93,13 @@ impl LayerChunk {
 }
 
 impl Chunk {
+    /// Notes an entry that is not empty, and adjusts the layer's count of slots.
+    fn note(&mut self, extent: ExtentIndex, has_slot: bool, slot_count: &mut u64) {
+        *slot_count = *slot_count + u64::from(has_slot) - u64::from(self.slots & bit(extent) != 0);
+        self.slots = if has_slot { self.slots | bit(extent) } else { self.slots & !bit(extent) };
+        self.present |= bit(extent);
+    }
+
     fn extents(self, number: u32) -> impl Iterator<Item = ExtentIndex> {
         let present = (0..CHUNK_ENTRIES).filter(move |index| self.present >> index & 1 == 1);
         present.map(move |index| ExtentIndex(number * CHUNK_ENTRIES + index))
@@ -93,7 +108,14 @@ impl Chunk {
 
 impl LayerMap {
     pub(crate) fn new(id: MapId) -> Self {
-        Self { id, chunks: BTreeMap::new(), overlay: HashMap::default() }
+        Self {
+            id,
+            chunks: BTreeMap::new(),
+            overlay: HashMap::default(),
+            slot_count: 0,
+            changed_at: Lsn(0),
+            freed: FreedCache::default(),
+        }
     }
 
     /// Opens a layer with the chunks that a checkpoint names. [`LayerMap::find_present`] must follow when all records
@@ -107,7 +129,7 @@ impl LayerMap {
                     format!("its chunk {} belongs to another layer, or does not exist", place.0),
                 ));
             }
-            this.chunks.insert(*chunk, Chunk { place: *place, present: 0 });
+            this.chunks.insert(*chunk, Chunk { place: *place, present: 0, slots: 0 });
         }
         Ok(this)
     }
@@ -127,7 +149,7 @@ impl LayerMap {
             for extent in (number * CHUNK_ENTRIES..(number + 1) * CHUNK_ENTRIES).map(ExtentIndex) {
                 let cell = pool.load(chunk.place, self.id, extent);
                 if extent >= from && cell != Some(Cell::Empty) {
-                    chunk.present |= bit(extent);
+                    chunk.note(extent, cell.is_some_and(|cell| cell.slot().is_some()), &mut self.slot_count);
                     visit(extent, cell);
                 }
             }
@@ -167,6 +189,21 @@ impl LayerMap {
     /// How many extents it keeps.
     pub(crate) fn count(&self) -> u64 {
         self.chunks.values().map(|chunk| u64::from(chunk.present.count_ones())).sum()
+    }
+
+    /// How many of them have a slot.
+    pub(super) fn slot_count(&self) -> u64 {
+        self.slot_count
+    }
+
+    /// Its chunks that have slots, each with the extents that do.
+    pub(super) fn slots(&self) -> impl Iterator<Item = (u32, u128)> {
+        self.chunks.iter().map(|(number, chunk)| (*number, chunk.slots)).filter(|(_, slots)| *slots != 0)
+    }
+
+    /// The extents of a chunk that it keeps, as bits.
+    pub(super) fn present_in(&self, number: u32) -> u128 {
+        self.chunks.get(&number).map_or(0, |chunk| chunk.present)
     }
 
     /// The entry that it keeps for the extent; `None` if that is damaged.
@@ -226,7 +263,7 @@ impl LayerMap {
         let number = extent.0 / CHUNK_ENTRIES;
         if !self.chunks.contains_key(&number) {
             let place = pool.take(self.id, ExtentIndex(number * CHUNK_ENTRIES))?;
-            self.chunks.insert(number, Chunk { place, present: 0 });
+            self.chunks.insert(number, Chunk { place, present: 0, slots: 0 });
         }
         Ok(())
     }
@@ -234,7 +271,8 @@ impl LayerMap {
     /// Adds an entry, whose place was prepared.
     pub(crate) fn put(&mut self, lsn: Lsn, extent: ExtentIndex, cell: Cell) {
         if let Some(chunk) = self.chunks.get_mut(&(extent.0 / CHUNK_ENTRIES)) {
-            chunk.present |= bit(extent);
+            chunk.note(extent, cell.slot().is_some(), &mut self.slot_count);
+            self.changed_at = lsn;
             self.overlay.insert(extent, (lsn, cell));
         }
     }
@@ -249,7 +287,10 @@ impl LayerMap {
     /// A fold has removed the extents up to this one, or all of them.
     pub(crate) fn forget(&mut self, through: Option<ExtentIndex>) {
         let end = through.map_or(u32::MAX, |extent| extent.0 / CHUNK_ENTRIES + 1);
-        self.chunks.range_mut(..end).for_each(|(_, chunk)| chunk.present = 0);
+        for (_, chunk) in self.chunks.range_mut(..end) {
+            self.slot_count -= u64::from(chunk.slots.count_ones());
+            (chunk.present, chunk.slots) = (0, 0);
+        }
     }
 
     /// The chunks that keep something, from this one on.

@@ -2,6 +2,7 @@
 
 pub(crate) mod layer;
 pub(crate) mod layer_index;
+pub(crate) mod layer_space;
 pub(crate) mod live_map;
 pub(crate) mod overlay;
 pub(crate) mod pool;

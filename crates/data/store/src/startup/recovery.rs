@@ -185,6 +185,8 @@ impl Engine {
                 ));
             }
             replica.extents_allocated = allocated;
+            // Counts all layers now, rather than later while clients wait.
+            replica.space();
             for (extent, known) in found {
                 match known {
                     Some((version, has_data)) => replica.map.note(extent, version, has_data),

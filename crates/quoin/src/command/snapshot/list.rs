@@ -25,7 +25,7 @@ pub(crate) async fn run(client: &Client, args: ListArgs) -> Result<Report, Failu
     }
     volumes.sort_by(|a, b| a.name.cmp(&b.name));
     let of = |volume: &quoin_api::v1::Volume| -> Vec<json::Snapshot> {
-        volume.snapshots.iter().map(|snapshot| json::Snapshot::of(&volume.name, snapshot)).collect()
+        volume.snapshots.iter().map(|snapshot| json::Snapshot::within(volume, snapshot)).collect()
     };
     let shapes: Vec<json::Snapshot> = volumes.iter().flat_map(of).collect();
     let text = lists::snapshots(&volumes, client.paint, 0);

@@ -33,6 +33,7 @@ pub(crate) async fn run(client: &Client, args: ShowArgs) -> Result<Report, Failu
         ("size", Size(volume.size_bytes).to_string()),
         ("segments", format!("{}, of up to {} each", volume.segments.len(), Size(volume.segment_bytes))),
         ("copies", copies(&volume)),
+        ("used", lists::space(&volume)),
         ("durability", volume.durability().or_default().to_string()),
         ("state", lists::volume_state(&volume, paint)),
         ("epoch", volume.epoch.to_string()),

@@ -38,9 +38,11 @@ fn the_shape_of_a_volume() {
             "segment_bytes",
             "segments",
             "size_bytes",
+            "snapshot_bytes",
             "snapshots",
             "source",
-            "state"
+            "state",
+            "used_bytes"
         ]
     );
     assert_eq!(json["durability"], "write-through");
@@ -70,7 +72,21 @@ fn the_shape_of_a_volume() {
     assert!(json["segments"][0]["change"].is_null() && json["min_replicas"].is_null());
     assert_eq!(
         keys(&json["snapshots"][0]),
-        ["created", "epoch", "hidden", "holds", "id", "name", "policy", "size_bytes", "state", "volume"]
+        [
+            "changed_bytes",
+            "created",
+            "epoch",
+            "freed_bytes",
+            "group",
+            "hidden",
+            "holds",
+            "id",
+            "name",
+            "policy",
+            "size_bytes",
+            "state",
+            "volume"
+        ]
     );
     assert_eq!((&json["attachment"]["steward"], &replica["role"]), (&false.into(), &"voter".into()));
     let changing = serde_json::to_value(Volume::from(&a_changing_volume())).unwrap();

@@ -14,6 +14,8 @@ pub(crate) struct Volume {
     name: String,
     size_bytes: u64,
     segment_bytes: u64,
+    used_bytes: Option<u64>,
+    snapshot_bytes: Option<u64>,
     replicas: u32,
     min_replicas: Option<u32>,
     durability: &'static str,
@@ -99,6 +101,8 @@ pub(crate) struct Snapshot {
     state: &'static str,
     epoch: u64,
     size_bytes: u64,
+    freed_bytes: Option<u64>,
+    changed_bytes: Option<u64>,
     created: Option<String>,
     hidden: bool,
     holds: Vec<String>,
@@ -113,6 +117,16 @@ struct Group {
 }
 
 impl Snapshot {
+    /// A snapshot of this volume, with its figures.
+    pub(crate) fn within(volume: &v1::Volume, snapshot: &v1::Snapshot) -> Self {
+        let space = volume.space_of(snapshot);
+        Self {
+            freed_bytes: space.map(|space| space.freed_bytes),
+            changed_bytes: space.map(|space| space.changed_bytes),
+            ..Self::of(&volume.name, snapshot)
+        }
+    }
+
     /// A snapshot of this volume.
     pub(crate) fn of(volume: &str, snapshot: &v1::Snapshot) -> Self {
         Self {
@@ -122,6 +136,8 @@ impl Snapshot {
             state: words::snapshot_state(snapshot.state()),
             epoch: snapshot.epoch,
             size_bytes: snapshot.size_bytes,
+            freed_bytes: None,
+            changed_bytes: None,
             created: words::time(snapshot.created_unix_ms),
             hidden: snapshot.hidden,
             holds: snapshot.holds.clone(),
@@ -193,6 +209,8 @@ impl From<&v1::Volume> for Volume {
             name: volume.name.clone(),
             size_bytes: volume.size_bytes,
             segment_bytes: volume.segment_bytes,
+            used_bytes: volume.space.as_ref().map(|space| space.used_bytes),
+            snapshot_bytes: volume.space.as_ref().map(|space| space.snapshot_bytes),
             replicas: volume.replicas,
             min_replicas: Some(volume.min_replicas).filter(|min| *min > 0),
             durability: volume.durability().or_default().name(),
@@ -222,7 +240,7 @@ impl From<&v1::Volume> for Volume {
             revision: volume.revision,
             attachment: volume.attachment.as_ref().map(Attachment::from),
             segments: volume.segments.iter().map(Segment::from).collect(),
-            snapshots: volume.snapshots.iter().map(|s| Snapshot::of(&volume.name, s)).collect(),
+            snapshots: volume.snapshots.iter().map(|s| Snapshot::within(volume, s)).collect(),
             source: Source::of(volume),
             rolling_back: volume.rollback.is_some() || volume.source.is_some_and(|source| source.mark != 0),
             retained: volume.retained,

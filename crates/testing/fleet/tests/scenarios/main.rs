@@ -29,6 +29,7 @@ mod repair;
 mod retention;
 mod rollback;
 mod sizes;
+mod space;
 mod status;
 mod useless;
 mod world;

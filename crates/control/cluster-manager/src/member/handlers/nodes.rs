@@ -168,7 +168,7 @@ pub(crate) fn heartbeat(
     cx: &mut Context<'_>,
 ) -> Next<v1::HeartbeatReply> {
     let (node, start_count) = (NodeId(request.node), request.start_count);
-    let mut known = true;
+    let (mut known, mut space_since) = (true, 0);
     if cx.trigger == Trigger::Arrived {
         let report = NodeReport {
             used_bytes: request.used_bytes,
@@ -187,6 +187,9 @@ pub(crate) fn heartbeat(
         };
         known = record_report(node, disk_id(&request.disk)?, start_count, report, cx);
         cx.hurry = known && request.leaving;
+        if let Some(node) = cx.state.nodes().get(&node).filter(|_| known) {
+            space_since = cx.live.record_space(cx.state, node, request);
+        }
     }
     // The state lacks the node's machine, because it registered with older managers: it must register again.
     let is_elsewhere = |node: &Node| !request.machine.is_empty() && node.machine != request.machine;
@@ -199,7 +202,7 @@ pub(crate) fn heartbeat(
     }
     let silent = cx.duties.abandoned.to_check().map(|instance| instance.0.to_vec()).collect();
     let inspect = if known { cx.live.inspected(node, &request.inspected) } else { Vec::new() };
-    Ok(Step::Answer(v1::HeartbeatReply { known, silent, inspect, ..heartbeat_reply(cx) }))
+    Ok(Step::Answer(v1::HeartbeatReply { known, silent, inspect, space_since, ..heartbeat_reply(cx) }))
 }
 
 /// What every reply to a heartbeat has: the leader's address. Storage nodes and gateways at rest send nothing else, and
