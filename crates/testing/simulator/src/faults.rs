@@ -278,7 +278,7 @@ impl World {
             Kind::Reconfigure => self.reconfigure(volume),
             Kind::Snapshot => self.snapshot(volume),
             Kind::ReadSnapshot => self.read_snapshot(volume, gateway),
-            Kind::Group => self.group(volume, gateway),
+            Kind::Group => self.group(volume),
             Kind::Resize => self.resize(volume),
             Kind::Limit => self.limit(volume),
             Kind::Rot => self.rot(volume),

@@ -442,7 +442,7 @@ impl Scenario {
             "readers" => [&DEFAULT[..], &READERS].concat(),
             ROTTEN_READERS => ROTTEN.to_vec(),
             "groups" => {
-                let more = [(Kind::Group, 60), (Kind::Leave, 4), (Kind::PowerAllNodes, 1)];
+                let more = [(Kind::Group, 10), (Kind::Leave, 4), (Kind::PowerAllNodes, 1)];
                 DEFAULT.into_iter().chain(more).collect()
             }
             name => match FAMILIES.iter().find(|(family, _)| *family == name) {

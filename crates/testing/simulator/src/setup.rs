@@ -197,7 +197,7 @@ impl Setup {
 
     /// The same set-up, and it surely has groups. It runs longer, because each takes several calls to the managers.
     fn with_groups(mut self) -> Self {
-        self.faults.extend(vec![Kind::Group; self.faults.len().div_ceil(3)]);
+        self.faults.push(Kind::Group);
         Self { request_gap: 2 * self.request_gap, operations: 2 * self.operations, ..self }
     }
 

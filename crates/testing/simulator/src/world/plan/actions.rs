@@ -43,7 +43,7 @@ impl World {
             Action::RotUnderWrite => self.rot_under_write(volume),
             Action::KeepClientsThere => self.keep_clients_there(volume),
             Action::SparePlace => {
-                self.volume_mut(volume).spared = self.plan.as_ref().and_then(|plan| plan.place)
+                self.volume_mut(volume).spared = self.plan.as_ref().and_then(|plan| plan.place);
             }
             Action::SomeClientsOnlyRead => {
                 self.clients_of(volume)
@@ -114,6 +114,10 @@ impl World {
 
     fn delay_views(&mut self, to: Machine) {
         let wait = self.fault_random.pick(&[20, 60, 200]) * MILLISECOND;
+        self.delay_views_by(to, wait);
+    }
+
+    pub(in crate::world) fn delay_views_by(&mut self, to: Machine, wait: Nanos) {
         for member in 0..self.managers.members.len() {
             let from = self.managers.members[member].machine;
             self.block(from, to);
