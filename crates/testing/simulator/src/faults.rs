@@ -7,6 +7,8 @@ use serde::Deserialize;
 
 /// Time enough for clients to connect and make a few requests.
 const TURN_BACK_AFTER: Nanos = 200 * MILLISECOND;
+/// How many clients read snapshots in one series, which lasts through several other faults.
+const SERIES_CLIENTS: usize = 12;
 
 /// A kind of fault. Scenario files write the names in kebab case: `kill-node`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Deserialize)]
@@ -59,7 +61,7 @@ pub(crate) enum Kind {
     Reconfigure,
     /// A snapshot is taken or deleted.
     Snapshot,
-    /// A client reads a snapshot for a while, at any gateway.
+    /// A series of clients reads snapshots, each at any gateway.
     ReadSnapshot,
     /// A group of snapshots of several volumes is taken or deleted.
     Group,
@@ -144,6 +146,7 @@ pub(crate) enum Fault {
     TurnBack(VolumeId),
     CrashLoop,
     Rotation,
+    Readers(VolumeId),
 }
 
 impl World {
@@ -277,8 +280,8 @@ impl World {
             Kind::SetBackManager => self.set_back_manager(manager, time),
             Kind::Reconfigure => self.reconfigure(volume),
             Kind::Snapshot => self.snapshot(volume),
-            Kind::ReadSnapshot => self.read_snapshot(volume, gateway),
             Kind::Group => self.group(volume),
+            Kind::ReadSnapshot => self.read_snapshots(volume, SERIES_CLIENTS),
             Kind::Resize => self.resize(volume),
             Kind::Limit => self.limit(volume),
             Kind::Rot => self.rot(volume),
@@ -447,6 +450,7 @@ impl World {
             Fault::TurnBack(volume) => self.turn_back(volume, a, b),
             Fault::CrashLoop => self.crash_again(a),
             Fault::Rotation => self.rotate(),
+            Fault::Readers(volume) => self.read_snapshots(volume, a),
             Fault::Race(volume) => {
                 if !self.healed {
                     self.send_clients_to(volume, a);

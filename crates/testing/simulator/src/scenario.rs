@@ -62,12 +62,13 @@ const POWER: [(Kind, u64); 8] = [
 ];
 
 /// What is added to [`DEFAULT`] to read snapshots under all those faults.
-const READERS: [(Kind, u64); 7] = [
-    (Kind::ReadSnapshot, 40),
-    (Kind::ReadSnapshot, 40),
+const READERS: [(Kind, u64); 8] = [
+    (Kind::ReadSnapshot, 15),
+    (Kind::ReadSnapshot, 15),
+    (Kind::ReadSnapshot, 15),
     (Kind::Snapshot, 20),
     (Kind::Reconfigure, 8),
-    (Kind::Resize, 4),
+    (Kind::Resize, 10),
     (Kind::Leave, 4),
     (Kind::PowerAllNodes, 1),
 ];
@@ -75,8 +76,8 @@ const READERS: [(Kind, u64); 7] = [
 /// The scenario whose snapshots are read while their blocks and map entries rot.
 const ROTTEN_READERS: &str = "rotten-readers";
 const ROTTEN: [(Kind, u64); 7] = [
-    (Kind::ReadSnapshot, 8),
-    (Kind::ReadSnapshot, 8),
+    (Kind::ReadSnapshot, 4),
+    (Kind::ReadSnapshot, 4),
     (Kind::Rot, 4),
     (Kind::Rot, 4),
     (Kind::Snapshot, 6),
@@ -586,7 +587,12 @@ impl Scenario {
 
     /// How many times as long clients wait between their requests.
     pub(crate) fn slowness(&self) -> u64 {
-        if self.name == MOMENTS { SLOWER } else { 1 }
+        match self.name.as_str() {
+            MOMENTS => SLOWER,
+            // Snapshots must be taken before they can be read.
+            "readers" | ROTTEN_READERS => 3,
+            _ => 1,
+        }
     }
 
     /// Its name.

@@ -8,6 +8,7 @@ mod ended_sessions_do_not_count;
 mod fenced_is_shut_out;
 mod flushed_is_durable;
 mod group_is_a_cut;
+mod mixed_copies_serve_nobody;
 pub(crate) mod never_stalled;
 mod no_amnesia;
 mod no_space_leak;
@@ -37,6 +38,7 @@ use crate::queue::Nanos;
 use crate::world::{NodeProcess, World};
 use acknowledged_is_on_a_majority::Positions;
 use ended_sessions_do_not_count::Counted;
+use mixed_copies_serve_nobody::Mixed;
 use no_amnesia::Memory;
 use nothing_is_dropped_early::Copies;
 use quoin_cluster::Volume;
@@ -114,6 +116,7 @@ pub(crate) struct Observer {
     counted: Counted,
     survivors: Survivors,
     memory: Memory,
+    mixed: Mixed,
     problem: Option<String>,
 }
 
@@ -202,7 +205,9 @@ impl Observer {
     }
 
     /// A storage node sends a message.
-    pub(crate) fn node_sends(&mut self, process: &NodeProcess, message: &Message) {
+    pub(crate) fn node_sends(&mut self, process: &NodeProcess, message: &Message, now: Nanos) {
+        let result = process.node.as_ref().map_or(Ok(()), |node| self.mixed.node_sends(node, message, now));
+        self.note(result);
         self.copies.node_sends(message);
         match message {
             Message::Positions(positions) => {

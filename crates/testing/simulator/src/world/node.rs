@@ -422,7 +422,7 @@ impl World {
         for output in outputs {
             match output {
                 storage::Output::Send(session, message) => {
-                    self.observer.node_sends(&self.nodes[index], &message);
+                    self.observer.node_sends(&self.nodes[index], &message, self.now);
                     self.plan_sees_sent(index, &message);
                     self.trace.line(self.now, || format!("node {index} on {session}: {}", brief(&message)));
                     if let Some(conn) = self.nodes[index].volatile.sessions.get(&session) {

@@ -1,6 +1,7 @@
 //! Bit rot.
 
 use super::World;
+use crate::faults::Kind;
 use quoin_cluster::Replica;
 use quoin_disk::{Dir, File, OpenMode};
 use quoin_types::VolumeId;
@@ -38,12 +39,13 @@ impl World {
     pub(crate) fn rot_entry(&mut self, id: VolumeId) -> Option<(usize, u64)> {
         const TRIES: usize = 8;
         let volume = self.managers.volume(id)?;
+        let is_spread = self.spreads_rot();
         let mut places = (0..TRIES).map(|_| {
             let segment = self.fault_random.index(volume.segments.len());
             (segment, self.fault_random.below((volume.segment_bytes >> 16) - 1))
         });
         let is_read = |(segment, extent): &(usize, u64)| {
-            let victim = victim(&volume.segments[*segment].replicas, *segment, *extent);
+            let victim = victim(&volume.segments[*segment].replicas, *segment, *extent, is_spread);
             Some(victim.node) == self.last_reader
         };
         let first = places.next()?;
@@ -61,11 +63,17 @@ impl World {
     /// The map and data files of the one node on which an extent rots.
     fn files_of(&self, id: VolumeId, segment: usize, extent: u64) -> Option<(Arc<dyn File>, Arc<dyn File>)> {
         let replicas = &self.managers.volume(id)?.segments[segment].replicas;
-        let victim = victim(replicas, segment, extent);
+        let victim = victim(replicas, segment, extent, self.spreads_rot());
         let process = self.nodes.iter().find(|process| process.id() == victim.node)?;
         let dir = process.disk.files();
         let map = dir.open(&format!("map.{}", victim.id), OpenMode::Existing).ok()?;
         Some((map, dir.open("data", OpenMode::Existing).ok()?))
+    }
+
+    /// Whether all replicas of a segment may rot, in different extents. Readers of snapshots cause so much rot that an
+    /// attach would often find it on two voters of three, and then waits (docs/internals/replication.md, "Damage").
+    fn spreads_rot(&self) -> bool {
+        !self.setup.faults.contains(&Kind::ReadSnapshot)
     }
 
     fn flip(&mut self, file: &dyn File, at: u64) -> bool {
@@ -77,6 +85,6 @@ impl World {
 }
 
 /// The one replica on which an extent rots.
-fn victim(replicas: &[Replica], segment: usize, extent: u64) -> &Replica {
-    &replicas[(segment + extent as usize) % replicas.len()]
+fn victim(replicas: &[Replica], segment: usize, extent: u64, is_spread: bool) -> &Replica {
+    &replicas[if is_spread { (segment + extent as usize) % replicas.len() } else { 0 }]
 }

@@ -2,7 +2,7 @@
 //! straight to the core, and end with its process.
 
 use super::{Due, Running};
-use crate::faults::Kind;
+use crate::faults::{Fault, Kind};
 use crate::world::{Process, World};
 use quoin_api::v1;
 use quoin_cluster::{RefusalKind, SnapshotState};
@@ -67,12 +67,22 @@ impl World {
         );
     }
 
-    /// A client asks this gateway for one of a volume's snapshots. If there is none, the operator takes one.
-    pub(crate) fn read_snapshot(&mut self, volume: VolumeId, index: usize) {
+    /// Starts the first of so many clients now, and the others later.
+    pub(crate) fn read_snapshots(&mut self, volume: VolumeId, clients: usize) {
+        if clients > 0 && !self.healed {
+            let (gateway, wait) =
+                (self.fault_random.index(self.setup.gateways), self.fault_random.wait(self.setup.fault_gap));
+            self.read_snapshot(volume, gateway);
+            self.end_later(Fault::Readers(volume), clients - 1, 0, wait);
+        }
+    }
+
+    /// A client asks this gateway for one of a volume's snapshots. Without two to compare, the operator may take one.
+    fn read_snapshot(&mut self, volume: VolumeId, index: usize) {
         let snapshots = self.managers.volume(volume).into_iter().flat_map(|volume| &volume.snapshots);
         let ready: Vec<_> =
             snapshots.filter(|one| one.state == SnapshotState::Ready).map(|one| one.id).collect();
-        if ready.is_empty() {
+        if ready.is_empty() || (ready.len() == 1 && self.fault_random.one_in(3)) {
             return self.snapshot(volume);
         }
         let of = SnapshotRef { volume, snapshot: self.fault_random.pick(&ready) };
