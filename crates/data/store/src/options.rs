@@ -145,6 +145,6 @@ pub struct Statistics {
     pub read_retries: u64,
     /// Bytes of maps and data that scrubs have checked.
     pub scrubbed_bytes: u64,
-    /// Damaged blocks found by reads, and damaged extents found by scrubs.
+    /// Wrong checksums: of blocks in reads, and of extents in scrubs. What the device fails to read is not counted.
     pub mismatches: u64,
 }

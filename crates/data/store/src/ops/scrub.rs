@@ -287,7 +287,8 @@ impl Engine {
             }
         }
         self.statistics.scrubbed_bytes += report.bytes;
-        self.statistics.mismatches += report.damaged.len() as u64;
+        let mismatches = report.damaged.iter().filter(|damage| damage.harm != Harm::Unreadable);
+        self.statistics.mismatches += mismatches.count() as u64;
         report
     }
 
