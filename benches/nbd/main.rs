@@ -5,6 +5,7 @@
 mod counts;
 mod fio;
 mod servers;
+mod snapshots;
 mod table;
 mod workload;
 
@@ -40,7 +41,8 @@ fn main() -> Result<(), String> {
         .filter(|(mode, workload)| options.selection.wants(&workload.line(*mode)))
         .collect();
     let (counts, idle) = (options.selection.wants("counts"), options.selection.wants("idle"));
-    if wanted.is_empty() && !counts && !idle {
+    let snapshots = options.selection.wants("snapshots");
+    if wanted.is_empty() && !counts && !idle && !snapshots {
         return Err(options.selection.no_match());
     }
     let load = load_average();
@@ -71,6 +73,9 @@ fn main() -> Result<(), String> {
     if idle {
         come_to_rest(&dev.dir());
         counts::idle(&dev);
+    }
+    if snapshots {
+        snapshots::measure(&options, &dev);
     }
     println!("load average {load} before, {} after", load_average());
     Ok(())

@@ -31,7 +31,12 @@ pub(crate) struct Server {
 impl Server {
     /// A volume of the cluster.
     pub(crate) fn quoin(dev: &Dev, mode: Mode) -> Self {
-        let target = Target::Nbd(dev.uri_of(mode.volume()));
+        Self::export(dev, mode.volume())
+    }
+
+    /// Any volume or snapshot of the cluster.
+    pub(crate) fn export(dev: &Dev, name: &str) -> Self {
+        let target = Target::Nbd(dev.uri_of(name));
         let files = page_cache::data_files(dev);
         Self { name: "quoin ×3", target, pids: Usage::pids(&dev.dir()), files, _served: None }
     }
