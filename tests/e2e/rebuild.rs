@@ -66,6 +66,7 @@ fn settings(roles: &Roles) -> Vec<Value> {
         .to_vec();
     settings.extend([
         json(&["quota", "list"])["quotas"].take(),
+        json(&["policy", "list"])["policies"][0]["keep"].take(),
         json(&["node", "show", "node-1"])["labels"].take(),
         roles.status()["cluster_id"].take(),
     ]);
@@ -84,6 +85,13 @@ fn all_managers_are_lost_while_clients_write_and_one_copy_is_behind() {
     Nbd::open(address, "db").unwrap().write(17 << 30, &[7; 65536]).unwrap();
     let load = Load::start(address, "db", Plan { clients: 4, blocks: 512, reads_of_ten: 2, flush_every: 0 });
     roles.quoin(&["snapshot", "create", "db", "monday"]).ok();
+    // Its next run is far off, so the snapshots are the same after the rebuild.
+    roles.quoin(&["policy", "set", "rare", "--every", "366d", "--keep", "yearly=3"]).ok();
+    roles.quoin(&["volume", "set", "db", "--policy", "rare"]).ok();
+    until("the policy's first snapshot", PATIENCE, || {
+        let shown = roles.quoin(&["policy", "show", "rare", "--output", "json"]).ok().json();
+        if shown["volumes"][0]["snapshots"] == 1 { Ok(()) } else { Err(shown.to_string()) }
+    });
     roles.kill("node-3");
     roles.quoin(&["volume", "delete", "deleted", "--yes"]).ok();
     until_catalogued(&roles, &NODES[..2]);

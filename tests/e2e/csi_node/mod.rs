@@ -5,10 +5,11 @@
 mod machine;
 
 use machine::{Claim, Machine, NODE};
-use quoin_csi::TOPOLOGY_ATTACH;
+use quoin_api::v1::GetFilesystemsRequest;
 use quoin_csi::v1::volume_capability::AccessType;
 use quoin_csi::v1::volume_capability::access_mode::Mode;
 use quoin_csi::v1::{ControllerPublishVolumeRequest, NodeGetInfoRequest};
+use quoin_csi::{TOPOLOGY_ATTACH, VolumeHandle};
 use quoin_e2e::csi::{Controller, call, capability};
 use quoin_e2e::guest::RECENT;
 use quoin_e2e::{Roles, clock};
@@ -48,6 +49,7 @@ fn volumes_follow_a_csi_client_through_the_life_of_a_node() {
         wrong_requests_are_refused,
         a_killed_plugins_mkfs_is_waited_for,
         filesystems_are_published,
+        measurements_reach_the_managers,
         a_block_device_is_published,
         snapshots_are_read_in_place,
         processes_are_replaced_under_load,
@@ -181,6 +183,23 @@ fn filesystems_are_published(World { node, ext4, xfs, .. }: &mut World) {
     refused(node.plugin.unpublish(ext4, "reader"), FailedPrecondition, "busy");
     node.sh("exec 7<&-");
     node.plugin.unpublish(ext4, "reader").unwrap();
+}
+
+/// The operator grows claims by them.
+fn measurements_reach_the_managers(World { node, roles, ext4, .. }: &mut World) {
+    let addresses: Vec<_> = roles.managers.split(',').map(str::to_owned).collect();
+    let request = GetFilesystemsRequest { volumes: vec![VolumeHandle::parse(&ext4.id).unwrap().into()] };
+    quoin_e2e::until("the managers to know how full the filesystem is", crate::PATIENCE, || {
+        let used = node.plugin.usage(ext4, "ext4").unwrap()[0].used.cast_unsigned();
+        let known = call(async {
+            let managers = quoin_rpc::Managers::new(&addresses).unwrap();
+            managers.cluster(async |mut to| to.get_filesystems(request.clone()).await).await
+        });
+        match known.unwrap().filesystems.pop().and_then(|filesystem| filesystem.usage) {
+            Some(usage) if usage.used_bytes == used => Result::Ok(()),
+            other => Err(format!("{other:?}, not {used}")),
+        }
+    });
 }
 
 fn a_block_device_is_published(World { node, block, .. }: &mut World) {

@@ -130,9 +130,6 @@ impl Policy {
             return Err(Refusal::Invalid(message, "give the beginning of the names, without wildcards"));
         }
         self.check_schedule()?;
-        if self.group {
-            return Err(Refusal::Invalid("policies cannot take groups".to_owned(), "leave that out"));
-        }
         if self.keep == Keep::default() {
             return Err(Refusal::PolicyKeepsNothing(self.name.clone()));
         }

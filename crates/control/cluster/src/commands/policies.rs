@@ -1,6 +1,6 @@
 //! Policies, and the snapshots that they take.
 
-use super::{BeginSnapshot, Outcome};
+use super::{BeginGroup, BeginSnapshot, Outcome};
 use crate::codec::codec;
 use crate::planner::policies;
 use crate::policy::{POLICIES_MAX, Policy};
@@ -86,7 +86,7 @@ impl BeginScheduled {
             [id] => {
                 BeginSnapshot { volume: state.volumes[&id].name.clone(), name: name.clone() }.apply(state)?
             }
-            _ => return Err(Refusal::Invalid("a snapshot is of one volume".to_owned(), "")),
+            _ => BeginGroup { volumes: volumes.clone(), name: name.clone() }.apply(state)?,
         };
         for id in volumes {
             state.change_volume(*id, |volume| {

@@ -38,7 +38,7 @@ pub(crate) fn run(args: &Args) -> Result<(), Failure> {
     answer(&args.client, async |client: &Client| {
         let volume = lookup::get(client, volume).await?;
         let hint = format!("see `quoin snapshot list {}`", volume.name);
-        match volume.snapshots.iter().find(|snapshot| snapshot.name == name) {
+        match volume.snapshots.iter().find(|snapshot| snapshot.name == name && !snapshot.hidden) {
             Some(snapshot) if snapshot.state() == SnapshotState::Ready => Ok(report(args, &volume, snapshot)),
             Some(_) => Err(Failure::unavailable(format!("snapshot {name} is not ready yet")).hint(hint)),
             None => {

@@ -32,7 +32,7 @@ pub(crate) struct SetArgs {
     #[arg(long)]
     prefix: Option<String>,
     /// Take all its volumes at one instant
-    #[arg(skip)]
+    #[arg(long)]
     group: bool,
 }
 

@@ -194,6 +194,39 @@ fn a_late_policy_says_why_and_has_one_event_however_often_the_leader_changes() {
 }
 
 #[test]
+fn a_group_gets_its_snapshots_together_or_not_at_all() {
+    let mut fleet = start_on_monday(Layout { volumes: 3, attached: 2, ..SMALL });
+    set(&mut fleet, v1::Policy { group: true, at_seconds: None, ..hourly(2) });
+    fleet.run(15 * SECOND);
+    hours(&mut fleet, 3);
+    let groups = |fleet: &Fleet, volume| -> Vec<_> {
+        let ready = snapshots(fleet, volume).into_iter().filter(|one| one.state == SnapshotState::Ready);
+        ready.map(|one| (one.name, one.group.unwrap().id)).collect()
+    };
+    let before = groups(&fleet, 1);
+    // The third volume has no clients, but is not skipped while the others have.
+    assert!(before.len() == 2 && groups(&fleet, 2) == before && groups(&fleet, 3) == before, "{before:?}");
+
+    fleet.gateways[1].is_impatient = true;
+    hours(&mut fleet, 2);
+    fleet.run(2 * MINUTE);
+    assert_says(&fleet, "policy hourly is late for 3 volumes");
+    assert!((1..=3).all(|volume| groups(&fleet, volume) == before));
+    fleet.gateways[1].is_impatient = false;
+    fleet.until(10 * MINUTE, |fleet| groups(fleet, 3)[0] == before[1]);
+    assert!((1..=3).all(|volume| groups(&fleet, volume) == groups(&fleet, 3)));
+}
+
+#[test]
+fn a_group_that_has_outgrown_its_limit_is_not_taken_in_part() {
+    let mut fleet = start_on_monday(Layout { volumes: 70, attached: 70, copy_bytes: 1 << 20, ..SMALL });
+    set(&mut fleet, v1::Policy { group: true, every_seconds: 60, ..hourly(1) });
+    fleet.run(70 * SECOND);
+    assert_says(&fleet, "late for 70 volumes, such as volume-1: a group has at most 64 volumes");
+    assert_eq!((status(&mut fleet).volumes, snapshots(&fleet, 1)), (70, Vec::new()));
+}
+
+#[test]
 fn a_label_that_has_no_effect_is_a_problem() {
     let mut fleet = start_on_monday(SMALL);
     set(&mut fleet, v1::Policy { prefix: None, ..hourly(1) });

@@ -154,6 +154,7 @@ impl Policies {
         for policy in self.groups.keys().cloned().collect::<Vec<_>>() {
             self.examine(view, &Job { policy, volume: None }, commands);
         }
+        self.partial.add_surplus();
         self.waits.retain(|_, wait| wait.round == self.round);
         let survey = std::mem::take(&mut self.partial);
         commands.extend(self.announcer.events(view, &survey));

@@ -55,6 +55,8 @@ pub(crate) struct Survey {
     pub(crate) idle_labels: BTreeMap<String, VolumeId>,
     /// The volumes of each policy for a group; one too many if it is too large.
     pub(super) members: BTreeMap<String, Vec<VolumeId>>,
+    /// How many more it has.
+    surplus: BTreeMap<String, u64>,
 }
 
 impl Survey {
@@ -73,8 +75,16 @@ impl Survey {
         if members.len() <= GROUP_MEMBERS_MAX {
             members.push(volume);
         } else {
-            let findings = self.policies.entry(policy.name.clone()).or_default();
-            findings.volumes += 1;
+            *self.surplus.entry(policy.name.clone()).or_default() += 1;
+        }
+    }
+
+    /// Counts the volumes that groups had too many. They are late when the others are.
+    pub(super) fn add_surplus(&mut self) {
+        for (policy, count) in std::mem::take(&mut self.surplus) {
+            let findings = self.policies.entry(policy).or_default();
+            findings.volumes += count;
+            findings.late += if findings.late > 0 { count } else { 0 };
         }
     }
 
