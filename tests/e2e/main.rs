@@ -38,6 +38,7 @@ mod network;
 mod packages;
 mod partitions;
 mod placement;
+mod postgres;
 mod real_image;
 mod rebuild;
 mod released;

@@ -14,6 +14,8 @@ use steps::{Outcome, check, step, summarize};
 
 /// The tests that need the last release, as a filter of nextest.
 const UPGRADES: &str = "(package(quoin-e2e) & test(/^upgrade::/))";
+/// The tests that mount filesystems on this machine.
+const AS_ROOT: &str = "(package(quoin-e2e) & test(/::as_root_/))";
 
 /// Runs all steps, even if one fails, unless the others need it. Returns `true` if none failed.
 pub(crate) fn run() -> bool {
@@ -66,7 +68,7 @@ fn test() -> Outcome {
         check("doc tests", || workspace::run(&mut doc_tests))
             .and(check("chart", || chart::check(&workspace::built("quoin"))))
             .and(check("packages", || package::run(Build::Debug)))
-            .and(step("tests", || tests(&format!("not {UPGRADES}"))))
+            .and(step("tests", most_tests))
             .and(upgrade(release))
             .and(check("simulator", || {
                 let (output, result) = join(simulator);
@@ -74,6 +76,15 @@ fn test() -> Outcome {
                 result
             }))
     })
+}
+
+/// All but the upgrade tests, as far as this machine can run them.
+fn most_tests() -> Outcome {
+    if tools::may_mount() {
+        return tests(&format!("not {UPGRADES}"));
+    }
+    let left_out = "the test with PostgreSQL, which needs root, /dev/fuse and loop devices".to_owned();
+    tests(&format!("not {UPGRADES} and not {AS_ROOT}")).and(Outcome::not_run(left_out))
 }
 
 fn tests(filter: &str) -> Outcome {

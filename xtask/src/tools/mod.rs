@@ -34,8 +34,17 @@ pub(crate) fn for_full_run() -> Result<(), String> {
 
 pub(crate) fn for_end_to_end() -> Result<(), String> {
     system::provide(system::FOR_TESTS, "the end-to-end tests")?;
+    if may_mount() {
+        system::provide(system::FOR_POSTGRES, "the test with PostgreSQL")?;
+    }
     iscsi::provide()?;
     guest::fetch()
+}
+
+/// Whether a test can mount a volume without a guest: as root, through FUSE and a loop device.
+pub(crate) fn may_mount() -> bool {
+    system::is_root()
+        && ["/dev/fuse", "/dev/loop-control"].iter().all(|device| fs::File::open(device).is_ok())
 }
 
 pub(crate) fn for_benchmarks() -> Result<(), String> {

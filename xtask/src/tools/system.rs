@@ -46,6 +46,8 @@ pub(super) const FOR_TESTS: &[Tool] = &[
     movable("psktool", "gnutls-bin"),
 ];
 
+pub(super) const FOR_POSTGRES: &[Tool] = &[movable("nbdfuse", "libnbd-bin"), fixed("initdb", "postgresql")];
+
 pub(super) const FOR_BENCHMARKS: &[Tool] = &[
     movable("fio", "fio"),
     fixed("nbdkit", "nbdkit"),
@@ -100,10 +102,14 @@ fn missing(tools: &'static [Tool]) -> Vec<&'static Tool> {
 }
 
 /// Whether a program is unpacked, in `PATH`, or in a directory that is only in root's, as filesystem tools often are.
+/// Debian keeps PostgreSQL's programs in a directory for each version.
 pub(super) fn is_installed(program: &str) -> bool {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let root_dirs = ["/usr/local/sbin", "/usr/sbin", "/sbin"].map(PathBuf::from);
-    let mut paths = std::env::split_paths(&path).chain(root_dirs).map(|dir| dir.join(program));
+    let postgres = std::fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
+    let postgres = postgres.map(|version| version.path().join("bin"));
+    let mut paths =
+        std::env::split_paths(&path).chain(root_dirs).chain(postgres).map(|dir| dir.join(program));
     unpacked::programs().join(program).is_file()
         || paths.find(|path| path.is_file()).is_some_and(|path| program != "fio" || has_nbd_engine(&path))
 }
@@ -145,7 +151,7 @@ fn install(packages: &[&str]) -> Result<(), String> {
     }
 }
 
-fn is_root() -> bool {
+pub(super) fn is_root() -> bool {
     let output = Command::new("id").arg("-u").output();
     output.is_ok_and(|output| output.stdout.trim_ascii() == b"0")
 }

@@ -1,0 +1,208 @@
+//! A real database across two volumes (rule N8): PostgreSQL has its data at one gateway and its log at another, and the
+//! clones of a group of snapshots must give a database that recovers, and is consistent.
+//!
+//! The volumes are mounted through `nbdfuse` and loop devices, which needs root but no NBD driver in the kernel.
+
+use crate::PATIENCE;
+use quoin_e2e::processes::{self, Signal};
+use quoin_e2e::{Background, Roles, program, run, until};
+use std::fs::{self, Permissions};
+use std::net::SocketAddr;
+use std::os::unix::fs::{PermissionsExt, chown, symlink};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use tempfile::TempDir;
+
+/// PostgreSQL refuses to run as root.
+const NOBODY: u32 = 65534;
+/// Each of pgbench's transactions adds one amount to an account, a teller and a branch, and records it.
+const IS_BALANCED: &str = "SELECT count(DISTINCT total) = 1 FROM (
+    SELECT sum(abalance) AS total FROM pgbench_accounts UNION ALL SELECT sum(tbalance) FROM pgbench_tellers
+    UNION ALL SELECT sum(bbalance) FROM pgbench_branches UNION ALL SELECT sum(delta) FROM pgbench_history) AS totals";
+
+#[test]
+fn as_root_the_clones_of_a_group_give_a_consistent_database() {
+    let mut roles = Roles::start();
+    let gateways = ["gateway-a", "gateway-b"].map(|name| roles.start_gateway(name));
+    for name in ["db-data", "db-wal"] {
+        roles.quoin(&["volume", "create", name, "--size", "256MiB"]).ok();
+    }
+    let database = Database::create(gateways, "db");
+    run(database.client("pgbench").args(["--initialize", "--quiet"]), PATIENCE).ok();
+    // Frequent checkpoints keep both volumes changing, so that snapshots from different moments would not fit together.
+    let checkpoint = database.dir.path().join("checkpoint.sql");
+    fs::write(&checkpoint, "CHECKPOINT;").unwrap();
+    let mut pgbench = database.client("pgbench");
+    pgbench.args(["--client=4", "--time=600", "--builtin=tpcb-like@10", "--file"]).arg(&checkpoint);
+    let mut load = Background::start(&mut pgbench);
+    let mut committed = 0;
+    let groups = ["one", "two", "three"].map(|name| {
+        committed = database.until_more_than(committed + 30);
+        roles.quoin(&["snapshot", "create", "db-data", "db-wal", name]).ok();
+        (name, committed..=database.transactions() + 4)
+    });
+    database.until_more_than(committed + 30);
+    assert!(load.is_running(), "{:?}", load.finish(PATIENCE));
+    drop((load, database));
+
+    for (name, expected) in groups {
+        for part in ["data", "wal"] {
+            roles
+                .quoin(&[
+                    "volume",
+                    "create",
+                    &format!("{name}-{part}"),
+                    "--from",
+                    &format!("db-{part}@{name}"),
+                ])
+                .ok();
+        }
+        let mut clone = Database::mount(gateways, name, false);
+        clone.start();
+        assert!(clone.log().contains("automatic recovery in progress"), "{}", clone.log());
+        let found = clone.transactions();
+        assert!(expected.contains(&found), "group {name} has {found} transactions, not {expected:?}");
+        assert_eq!(clone.query(IS_BALANCED), "t", "group {name}");
+        let checks = ["--install-missing", "--heapallindexed", "--parent-check", "--schema=public"];
+        run(clone.client("pg_amcheck").args(checks), PATIENCE).ok();
+    }
+}
+
+/// A server on the volumes `NAME-data` and `NAME-wal`. Dropping it ends the server, and then the mounts.
+struct Database {
+    server: Option<Background>,
+    _mounts: [Mount; 2],
+    dir: TempDir,
+}
+
+impl Database {
+    fn mount(gateways: [SocketAddr; 2], name: &str, is_new: bool) -> Self {
+        let dir = TempDir::new().unwrap();
+        chown(dir.path(), Some(NOBODY), Some(NOBODY)).unwrap();
+        let mount = |gateway, part| {
+            Mount::new(&format!("nbd://{gateway}/{name}-{part}"), dir.path().join(part), is_new)
+        };
+        Self { server: None, _mounts: [mount(gateways[0], "data"), mount(gateways[1], "wal")], dir }
+    }
+
+    fn create(gateways: [SocketAddr; 2], name: &str) -> Self {
+        let mut database = Self::mount(gateways, name, true);
+        let [data, wal] = ["data/pg", "wal/pg"].map(|path| database.dir.path().join(path));
+        let mut initdb = database.client("initdb");
+        initdb.args([
+            "--data-checksums",
+            "--wal-segsize=1",
+            "--auth=trust",
+            "--locale=C",
+            "--no-sync",
+            "--waldir",
+        ]);
+        run(initdb.arg(wal), PATIENCE).ok();
+        // The link must also lead to the log where a clone is mounted.
+        fs::remove_file(data.join("pg_wal")).unwrap();
+        symlink("../../wal/pg", data.join("pg_wal")).unwrap();
+        run(program("sync", &["--file-system"]).arg(&data).arg(data.join("pg_wal")), PATIENCE).ok();
+        database.start();
+        database
+    }
+
+    fn start(&mut self) {
+        let log = fs::File::create(self.dir.path().join("log")).unwrap();
+        let mut postgres = self.client("postgres");
+        postgres.args(["--listen_addresses=", "--shared_buffers=2MB", "-k"]).arg(self.dir.path());
+        self.server = Some(Background::start_with_stderr(&mut postgres, log));
+        until("PostgreSQL to start", PATIENCE, || {
+            let is_ready = run(&mut self.client("pg_isready"), PATIENCE).code == Some(0);
+            assert!(self.server.as_mut().is_some_and(Background::is_running), "{}", self.log());
+            is_ready.then_some(()).ok_or_else(|| self.log())
+        });
+    }
+
+    /// One of PostgreSQL's programs, which reaches no other server than this.
+    fn client(&self, name: &str) -> Command {
+        let ids = [format!("--reuid={NOBODY}"), format!("--regid={NOBODY}")];
+        let mut command = program("setpriv", &[&ids[0], &ids[1], "--clear-groups", "--reset-env", "env"]);
+        let dir = self.dir.path().display();
+        command.args([
+            format!("PGHOST={dir}"),
+            format!("PGDATA={dir}/data/pg"),
+            "PGDATABASE=postgres".to_owned(),
+        ]);
+        command.arg(find(name)).current_dir(self.dir.path());
+        command
+    }
+
+    fn query(&self, sql: &str) -> String {
+        run(self.client("psql").args(["-XAtc", sql]), PATIENCE).ok().stdout.trim().to_owned()
+    }
+
+    fn transactions(&self) -> u64 {
+        self.query("SELECT count(*) FROM pgbench_history").parse().unwrap()
+    }
+
+    fn until_more_than(&self, least: u64) -> u64 {
+        until("more transactions", PATIENCE, || match self.transactions() {
+            count if count > least => Ok(count),
+            count => Err(format!("{count} so far")),
+        })
+    }
+
+    fn log(&self) -> String {
+        fs::read_to_string(self.dir.path().join("log")).unwrap_or_default()
+    }
+}
+
+impl Drop for Database {
+    fn drop(&mut self) {
+        // Unlike a kill, this also ends the server's children, which keep the filesystems busy.
+        if let Some(mut server) = self.server.take()
+            && server.is_running()
+        {
+            processes::send(server.pid(), Signal::QUIT);
+            server.finish(PATIENCE);
+        }
+    }
+}
+
+/// Debian keeps PostgreSQL's programs outside the path, in a directory for each version.
+fn find(name: &str) -> PathBuf {
+    let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
+    let complete =
+        versions.map(|version| version.path().join("bin")).filter(|bin| bin.join("initdb").exists());
+    complete.max().unwrap_or_default().join(name)
+}
+
+/// A volume with ext4, mounted until this is dropped.
+struct Mount {
+    path: PathBuf,
+    _nbdfuse: Background,
+}
+
+impl Mount {
+    fn new(uri: &str, path: PathBuf, is_new: bool) -> Self {
+        let image = path.with_extension("nbd").join("nbd");
+        [&path, &path.with_extension("nbd")].into_iter().for_each(|dir| fs::create_dir(dir).unwrap());
+        let mut nbdfuse = Background::start(program("nbdfuse", &["--connections=1"]).arg(&image).arg(uri));
+        let has_started = until("nbdfuse to start", PATIENCE, || match image.exists() {
+            false if nbdfuse.is_running() => Err("its file is missing".to_owned()),
+            exists => Ok(exists),
+        });
+        assert!(has_started, "this test needs root and /dev/fuse: {:?}", nbdfuse.finish(PATIENCE));
+        let mount = Self { path, _nbdfuse: nbdfuse };
+        if is_new {
+            run(program("mkfs.ext4", &["-q", "-b", "4096"]).arg(&image), PATIENCE).ok();
+        }
+        run(program("mount", &["-o", "loop"]).arg(&image).arg(&mount.path), PATIENCE).ok();
+        fs::set_permissions(&mount.path, Permissions::from_mode(0o777)).unwrap();
+        mount
+    }
+}
+
+impl Drop for Mount {
+    fn drop(&mut self) {
+        let umount = |options: &[&str], path: &Path| run(program("umount", options).arg(path), PATIENCE);
+        umount(&[], &self.path);
+        // The loop device may let go of the file only a moment later.
+        umount(&["--lazy"], &self.path.with_extension("nbd"));
+    }
+}
