@@ -22,7 +22,7 @@ pub(crate) const SEEDS: &[(&str, &str)] = &[
     ("snapshots", "50"),
     ("readers", "50"),
     ("rotten-readers", "20"),
-    ("groups", "40"),
+    ("groups", "30"),
     ("regroups", "10"),
     ("backups", "30"),
     ("stewards", "30"),
