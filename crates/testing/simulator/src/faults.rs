@@ -2,7 +2,7 @@
 
 use crate::queue::{MILLISECOND, Nanos, SECOND};
 use crate::world::{Event, Process, World};
-use quoin_types::VolumeId;
+use quoin_types::{SnapshotId, VolumeId};
 use serde::Deserialize;
 
 /// Time enough for clients to connect and make a few requests.
@@ -147,6 +147,9 @@ pub(crate) enum Fault {
     CrashLoop,
     Rotation,
     Readers(VolumeId),
+    Sources,
+    Deletion(VolumeId),
+    Rollback(VolumeId, SnapshotId),
 }
 
 impl World {
@@ -451,6 +454,9 @@ impl World {
             Fault::CrashLoop => self.crash_again(a),
             Fault::Rotation => self.rotate(),
             Fault::Readers(volume) => self.read_snapshots(volume, a),
+            Fault::Sources => self.act_on_sources(),
+            Fault::Rollback(volume, snapshot) => self.roll_back_volume(volume, snapshot),
+            Fault::Deletion(volume) => self.insist_on_deletion(volume),
             Fault::Race(volume) => {
                 if !self.healed {
                     self.send_clients_to(volume, a);

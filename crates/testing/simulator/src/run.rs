@@ -82,6 +82,9 @@ fn play(world: &mut World, healed_ns: &mut Nanos) -> Result<(), String> {
     start_volumes(world)?;
     world.steady_since = Some(world.now);
     world.arm_fault();
+    if world.setup.has_sources {
+        world.act_on_sources();
+    }
     let enough = world.setup.operations;
     let end = world.now + FAULTS_MAX;
     while world.now < end && world.workload.requests < enough {
@@ -195,7 +198,8 @@ fn until(
 
 /// Whether all clients are connected, all replicas are in sync, and all managers are members.
 fn is_well(world: &mut World) -> bool {
-    world.clients.iter().all(|client| client.is_connected())
+    world.clients.iter().all(|client| client.is_connected() || client.is_retired)
+        && (!world.setup.has_sources || world.sources_are_settled())
         && is_in_order(world)
         && world.managers.are_complete()
 }
@@ -293,13 +297,18 @@ fn last_round(world: &mut World) -> Result<(), String> {
     until(world, LAST_ROUND_MAX, "the storage nodes do not come to rest", at_rest)?;
     checker::check_volumes(world)?;
     checker::bounded_memory(world)?;
+    if world.setup.has_sources {
+        until(world, HEALING_MAX, "not everything is deleted", World::delete_everything)?;
+    }
     until(world, LAST_ROUND_MAX, "the snapshots are not deleted", World::delete_snapshots)?;
     if world.entries_rotted > 0 {
         // The slot that a damaged map entry named is freed at the next start.
         world.restart_nodes();
         until(world, HEALING_MAX, "not everything works again after a restart", is_quiet)?;
     }
-    repeat_until_answered(world, "the trims are not answered", World::trim_everything, is_quiet)?;
+    if !world.volumes.is_empty() {
+        repeat_until_answered(world, "the trims are not answered", World::trim_everything, is_quiet)?;
+    }
     // A checkpoint frees the space: the second one from now, if one has just begun.
     let is_freed = |world: &mut World| checker::no_space_leak(world).is_ok();
     until(world, World::TWO_CHECKPOINTS, "", is_freed).or_else(|_| checker::no_space_leak(world))?;

@@ -16,6 +16,8 @@ pub struct Scenario {
     weights: Vec<(Kind, u64)>,
     /// The set-ups that a scenario file allows.
     pub(crate) bounds: Bounds,
+    /// Whether volumes are cloned, rolled back and deleted meanwhile (`world/sources.rs`).
+    pub(crate) has_sources: bool,
 }
 
 /// Nearly all kinds of faults. Each run draws how often each kind comes, so some runs are full of one kind and others
@@ -427,12 +429,31 @@ const REFILLS: &str = "refills";
 /// The scenario whose disks are all slower than its clients.
 const SLOW: &str = "slow";
 
+/// Scenarios with clones and rollbacks, each with the one whose faults it has.
+const WITH_SOURCES: [(&str, &str); 12] = [
+    ("clones", "default"),
+    ("clones-readers", "readers"),
+    ("clones-rot", ROTTEN_READERS),
+    ("clones-power", "power"),
+    ("clones-takeovers", "takeovers"),
+    ("clones-changes", "changes"),
+    ("clones-stewards", "stewards"),
+    ("clones-repairs", REPAIRS),
+    ("clones-trims", TRIMS),
+    ("clones-iscsi", "iscsi"),
+    ("clones-disks", "disks"),
+    ("clones-wipes", "wipes"),
+];
+
 impl Scenario {
     /// The scenario with this name.
     ///
     /// # Errors
     /// There is no such scenario; the error lists all names.
     pub fn named(name: &str) -> Result<Self, String> {
+        if let Some((_, faults)) = WITH_SOURCES.iter().find(|(own, _)| *own == name) {
+            return Ok(Self { has_sources: true, ..Self::named(faults)? });
+        }
         let weights: Vec<(Kind, u64)> = match name {
             "default" => {
                 let mut weights = DEFAULT.to_vec();
@@ -471,7 +492,14 @@ impl Scenario {
             "groups" | "regroups" => vec![2, 2, 3],
             _ => vec![1, 1, 2, 3],
         };
-        Ok(Self { name: name.into(), replicas, volumes, weights, bounds: Bounds::default() })
+        Ok(Self {
+            name: name.into(),
+            replicas,
+            volumes,
+            weights,
+            bounds: Bounds::default(),
+            has_sources: false,
+        })
     }
 
     /// The scenario with this name, or the one in this file if the name ends with `.toml`.
@@ -488,13 +516,18 @@ impl Scenario {
         let or = |given: &[usize], usual| if given.is_empty() { usual } else { given.to_vec() };
         let (replicas, volumes) = (or(&bounds.replicas, usual.replicas), or(&bounds.volumes, usual.volumes));
         let weights = faults.into_iter().filter(|(_, weight)| *weight > 0).collect();
-        Ok(Self { name: name.into(), replicas, volumes, weights, bounds })
+        Ok(Self { name: name.into(), replicas, volumes, weights, bounds, has_sources: false })
     }
 
     /// All names.
     pub fn names() -> Vec<&'static str> {
         let families = FAMILIES.iter().map(|(name, _)| *name);
-        ["default", "power", "readers", ROTTEN_READERS, "groups"].into_iter().chain(families).collect()
+        let with_sources = WITH_SOURCES.map(|(name, _)| name);
+        ["default", "power", "readers", ROTTEN_READERS, "groups"]
+            .into_iter()
+            .chain(families)
+            .chain(with_sources)
+            .collect()
     }
 
     /// Whether clients want more space than the disks have.
@@ -597,7 +630,8 @@ impl Scenario {
 
     /// Its name.
     pub fn name(&self) -> &str {
-        &self.name
+        let own = WITH_SOURCES.iter().find(|(_, faults)| self.has_sources && *faults == self.name);
+        own.map_or(&self.name, |(name, _)| name)
     }
 
     /// Draws the kinds of faults of a run, each listed as often as its weight says.

@@ -77,6 +77,10 @@ pub(crate) struct Setup {
     pub(crate) troubles_one: bool,
     /// Whether nodes have defects that last until their copies are replaced.
     pub(crate) has_defects: bool,
+    /// Whether volumes are cloned, rolled back and deleted.
+    pub(crate) has_sources: bool,
+    /// Whether the last gateway does not know sources, until the faults end.
+    pub(crate) has_old_gateway: bool,
     /// Whether there is no spare node, so that lost disks are refilled in place.
     pub(crate) refills: bool,
     /// How long a storage node must be absent before the managers rebuild its copies elsewhere.
@@ -180,6 +184,8 @@ impl Setup {
             guarded: scenario.guards(),
             troubles_one: scenario.troubles_one(),
             has_defects: scenario.has_defects(),
+            has_sources: false,
+            has_old_gateway: false,
             refills: scenario.refills(),
             replace_after: if scenario.repairs() { Duration::from_secs(1) } else { Duration::from_secs(600) },
         };
@@ -187,6 +193,7 @@ impl Setup {
         let setup = if scenario.has_slow_disks() { setup.slowed(random) } else { setup };
         let setup = if scenario.has_defects() { setup.with_defects(random) } else { setup };
         let setup = if scenario.has_groups() { setup.with_groups() } else { setup };
+        let setup = if scenario.has_sources { setup.with_sources(random) } else { setup };
         let setup = if setup.refills {
             Self { nodes: setup.replicas, capacity_bytes: 128 << 20, ..setup }
         } else {
@@ -199,6 +206,22 @@ impl Setup {
     fn with_groups(mut self) -> Self {
         self.faults.push(Kind::Group);
         Self { request_gap: 2 * self.request_gap, operations: 2 * self.operations, ..self }
+    }
+
+    /// The same set-up for clones and rollbacks. These take the managers a while, and must leave clients something to
+    /// inherit.
+    fn with_sources(mut self, random: &mut Random) -> Self {
+        self.volumes.truncate(1);
+        self.volumes[0].segment_bytes *= 2;
+        Self {
+            has_sources: true,
+            has_old_gateway: self.gateways > 1 && random.permille(200),
+            capacity_bytes: 256 << 20,
+            hot_blocks: 2 * self.hot_blocks,
+            request_gap: random.pick(&[10, 20]) * MILLISECOND,
+            fault_gap: 2 * self.fault_gap,
+            ..self
+        }
     }
 
     /// The same set-up with two spare nodes, and copies that take longer to fill than a rotating snapshot lives.

@@ -51,13 +51,14 @@ impl Positions {
         Ok(())
     }
 
+    pub(super) fn has(&self, replica: ReplicaId, sent: &Sent, durable: bool) -> bool {
+        let known = self.told.get(&(replica, sent.epoch)).copied().unwrap_or_default();
+        (if durable { known.1 } else { known.0 }) >= sent.seq
+    }
+
     pub(super) fn has_majority(&self, sent: &Sent, durable: bool, since: Nanos, run: Run<'_>) -> bool {
-        let has = |replica: ReplicaId| {
-            let known = self.told.get(&(replica, sent.epoch)).copied().unwrap_or_default();
-            (if durable { known.1 } else { known.0 }) >= sent.seq
-        };
         run.any_since(since, sent.segment, |members| {
-            joint::is_majority(members, |(_, role)| *role, |(replica, _)| has(*replica))
+            joint::is_majority(members, |(_, role)| *role, |(replica, _)| self.has(*replica, sent, durable))
         })
     }
 }

@@ -6,6 +6,7 @@ mod acknowledged_is_on_a_majority;
 mod bounded_memory;
 mod ended_sessions_do_not_count;
 mod fenced_is_shut_out;
+mod fills_are_durable;
 mod flushed_is_durable;
 mod group_is_a_cut;
 mod mixed_copies_serve_nobody;
@@ -21,6 +22,7 @@ pub(crate) mod rolled_back_disks_stay_out;
 mod single_writer;
 mod snapshot_is_a_cut;
 mod snapshots_never_change;
+pub(crate) mod sources_are_inherited;
 pub(crate) mod space_is_decided_early;
 mod stewards_serve_nobody;
 mod survivors_are_whole;
@@ -38,13 +40,15 @@ use crate::queue::Nanos;
 use crate::world::{NodeProcess, World};
 use acknowledged_is_on_a_majority::Positions;
 use ended_sessions_do_not_count::Counted;
+use fills_are_durable::Fills;
 use mixed_copies_serve_nobody::Mixed;
 use no_amnesia::Memory;
 use nothing_is_dropped_early::Copies;
-use quoin_cluster::Volume;
+use quoin_cluster::{Volume, VolumeStage};
 use quoin_types::collections::HashMap;
 use quoin_types::{BLOCK_BYTES, Epoch, Generation, NodeId, ReplicaId, ReplicaRole, SegmentId, Seq, VolumeId};
 use quoin_wire::Message;
+use sources_are_inherited::Contents;
 use std::collections::BTreeMap;
 use survivors_are_whole::Survivors;
 use volume::VolumeObserver;
@@ -112,6 +116,8 @@ pub(crate) struct Observer {
     segments: HashMap<ReplicaId, SegmentId>,
     configurations: Configurations,
     sent: HashMap<u64, Sent>,
+    fills: Fills,
+    contents: Contents,
     positions: Positions,
     counted: Counted,
     survivors: Survivors,
@@ -169,13 +175,22 @@ impl Observer {
                 for block in write.data.chunks(BLOCK_BYTES as usize) {
                     let value = u64::from_le_bytes(block[..8].try_into().unwrap_or_default());
                     if value != 0 {
-                        self.sent.entry(value).or_insert(sent);
+                        // Only a fill sends several blocks that were sent before.
+                        if *self.sent.entry(value).or_insert(sent) != sent && write.checksums.len() > 1 {
+                            self.fills.sent(sent);
+                        }
                         self.found_in(segment.volume, value);
                     }
                 }
             }
             _ => {}
         }
+    }
+
+    /// A gateway reports that a clone is filled.
+    pub(crate) fn reports_filled(&mut self, volume: VolumeId, epoch: Epoch) {
+        let result = self.fills.reported((volume, epoch), &self.positions, &self.configurations);
+        self.note(result);
     }
 
     /// A value is read from a volume, or sent to one of its replicas.
@@ -252,6 +267,10 @@ impl Observer {
 
     /// The managers' state of a volume may have changed.
     pub(crate) fn volume_is(&mut self, volume: &Volume, keep_outdated: bool, now: Nanos) {
+        if volume.stage() == VolumeStage::Deleting {
+            return self.copies.forget(volume.id);
+        }
+        self.values.volume_is(volume);
         let result = self.copies.volume_is(volume, keep_outdated);
         self.note(result);
         self.of(volume.id).volume_is(volume, now);
@@ -310,12 +329,19 @@ pub(crate) fn check_volumes(world: &mut World) -> Result<(), String> {
     let mut shown = Vec::new();
     for volume in world.managers.volumes().cloned().collect::<Vec<_>>() {
         let checked = replicas_converge::check(world, &mut engines, &volume).and_then(|mut snapshots| {
-            world.observer.of(volume.id).readings.check(&mut snapshots)?;
             world.observer.memory.check_members(&volume)?;
+            if world.setup.has_sources {
+                // The disks do not show what a snapshot inherits.
+                return Ok(snapshots);
+            }
+            world.observer.of(volume.id).readings.check(&mut snapshots)?;
             world.observer.of(volume.id).check(&snapshots).map(|()| snapshots)
         });
         let snapshots = checked.map_err(|problem| format!("volume {}: {problem}", volume.id))?;
         shown.push((volume, snapshots));
+    }
+    if world.setup.has_sources {
+        return sources_are_inherited::check(world, &mut engines);
     }
     group_is_a_cut::check(&world.observer, &shown)
 }

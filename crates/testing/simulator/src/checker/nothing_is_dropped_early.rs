@@ -55,6 +55,11 @@ impl Copies {
         self.last.clear();
     }
 
+    /// The operator has deleted a volume.
+    pub(super) fn forget(&mut self, volume: VolumeId) {
+        self.last.remove(&volume);
+    }
+
     /// The managers' state of a volume may have changed. Before format 6 they did not `keep_outdated` copies.
     pub(super) fn volume_is(&mut self, volume: &Volume, keep_outdated: bool) -> Result<(), String> {
         if self.last.get(&volume.id).is_some_and(|last| last.revision == volume.revision) {

@@ -49,6 +49,11 @@ pub(super) fn check(
                         .map_err(|problem| format!("segment {index}, {view:?}: {problem}"))?,
                 }
             }
+            let has_data =
+                first.iter().flat_map(|(_, extents)| extents).any(|extent| !extent.data.is_empty());
+            if view == View::Live && volume.retained.is_some() && has_data {
+                return Err(format!("it is retained and trimmed, but segment {index} has data"));
+            }
             if let (View::Snapshot(id), Some((_, content))) = (view, first) {
                 let values = shown.entry(id).or_default();
                 for content in content {
@@ -62,16 +67,20 @@ pub(super) fn check(
 
 /// The registers of an extent, with their values.
 fn values_of(segment_from: u64, content: &ExtentContent) -> Result<Vec<(u64, u64)>, String> {
+    registers(segment_from + content.extent.byte_offset(), &bytes_of(content)?)
+}
+
+pub(super) fn bytes_of(content: &ExtentContent) -> Result<Vec<u8>, String> {
     let mut whole = vec![0; EXTENT_BYTES as usize];
     let (block_bytes, mut data) = (BLOCK_BYTES as usize, content.data.chunks(BLOCK_BYTES as usize));
     for block in (0..BLOCKS_PER_EXTENT as usize).filter(|block| content.zero_mask >> block & 1 == 0) {
         let stored = data.next().ok_or("an extent has less data than it says")?;
         whole[block * block_bytes..][..block_bytes].copy_from_slice(stored);
     }
-    registers(segment_from + content.extent.byte_offset(), &whole)
+    Ok(whole)
 }
 
-fn content(
+pub(super) fn content(
     engine: &mut Engine,
     replica: ReplicaId,
     view: View,

@@ -35,6 +35,11 @@ impl Windows {
         }
     }
 
+    /// The attachment that took a snapshot.
+    pub(super) fn epoch_of(&self, id: SnapshotId) -> u64 {
+        self.0.get(&id).map_or(0, |window| window.epoch)
+    }
+
     pub(super) fn placed(&mut self, id: SnapshotId, now: Nanos) {
         if let Some(window) = self.0.get_mut(&id) {
             window.placed.get_or_insert(now);

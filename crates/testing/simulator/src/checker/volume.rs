@@ -8,11 +8,13 @@ use super::replicas_converge::Shown;
 use super::single_writer::Writers;
 use super::snapshot_is_a_cut::{Windows, Writes};
 use super::snapshots_never_change::Readings;
+use super::sources_are_inherited::{Contents, Eras};
 use super::stewards_serve_nobody::Stewards;
 use super::swaps_are_atomic::{self, Swap};
 use crate::queue::Nanos;
 use quoin_cluster::Volume;
 use quoin_history::History;
+use quoin_types::VolumeId;
 
 /// What the observer knows about one volume.
 #[derive(Default)]
@@ -27,6 +29,7 @@ pub(crate) struct VolumeObserver {
     pub(super) writers: Writers,
     pub(super) stewards: Stewards,
     pub(super) windows: Windows,
+    eras: Eras,
 }
 
 impl VolumeObserver {
@@ -35,6 +38,7 @@ impl VolumeObserver {
         self.stewards.volume_is(volume);
         self.fences.volume_is(volume, now);
         self.windows.volume_is(volume, now);
+        self.eras.volume_is(volume, now);
         // Only a loss that users can learn of excuses a missing write, whether a steward found it or a client's gateway.
         if let Some(lossy) = volume.attachment.as_ref().filter(|attachment| attachment.lossy) {
             if lossy.purpose.is_steward() {
@@ -47,13 +51,25 @@ impl VolumeObserver {
     /// Checks the complete history, and the snapshots against it. Clients must have seen what a single disk would show
     /// them, across takeovers and losses of power.
     pub(super) fn check(&mut self, snapshots: &Shown) -> Result<(), String> {
-        self.abandoned.add_to(&mut self.history);
-        swaps_are_atomic::check(&self.swaps, &self.history)?;
-        self.registrations.check()?;
+        self.check_initiators()?;
         if !snapshots.is_empty() {
             let writes = Writes::of(&self.history);
             snapshots.iter().try_for_each(|(id, values)| writes.check(*id, values, &self.windows))?;
         }
         quoin_history::check(&self.history).map_err(|violation| violation.to_string())
+    }
+
+    /// The same in a run with clones and rollbacks.
+    pub(super) fn check_eras(&mut self, id: VolumeId, contents: &Contents) -> Result<(), String> {
+        self.check_initiators()?;
+        let mut snapshots = contents.shown_by(id)?;
+        self.readings.check(&mut snapshots)?;
+        self.eras.check(&self.history, (&snapshots, &self.windows), contents)
+    }
+
+    fn check_initiators(&mut self) -> Result<(), String> {
+        self.abandoned.add_to(&mut self.history);
+        swaps_are_atomic::check(&self.swaps, &self.history)?;
+        self.registrations.check()
     }
 }

@@ -139,6 +139,11 @@ impl Managers {
         self.calls.get(&call).map(|call| call.member)
     }
 
+    /// Whether a process waits for an answer.
+    pub(super) fn is_called_by(&self, caller: Process) -> bool {
+        self.calls.values().any(|call| call.caller == caller)
+    }
+
     /// The manager with this member id, if there is one.
     pub(super) fn index_of(&self, id: u64) -> Option<usize> {
         let is_meant =
@@ -258,6 +263,9 @@ impl World {
                 self.observer.volume_is(volume, self.managers.keep_outdated, self.now);
             }
             self.use_ready_volumes();
+            if self.setup.has_sources {
+                self.follow_sources();
+            }
         }
         self.check_readmission();
         self.watch_configurations();
@@ -326,7 +334,8 @@ impl World {
     // Calls.
 
     /// Sends a request to the managers.
-    pub(super) fn call_manager(&mut self, caller: Process, request: Request) {
+    pub(super) fn call_manager(&mut self, caller: Process, mut request: Request) {
+        self.before_call(caller, &mut request);
         self.managers.next_call += 1;
         let number = self.managers.next_call;
         let call = Call {
@@ -415,10 +424,11 @@ impl World {
         self.queue.push(self.now, Event::FromManagers { caller, incarnation, delivery });
     }
 
-    pub(super) fn on_delivery(&mut self, who: Process, incarnation: u64, delivery: Delivery) {
+    pub(super) fn on_delivery(&mut self, who: Process, incarnation: u64, mut delivery: Delivery) {
         if self.incarnation_of(who) != incarnation {
             return;
         }
+        self.before_delivery(who, &mut delivery);
         match (who, delivery) {
             (Process::Node(index), Delivery::Answer(request, answer)) => {
                 self.node_is_answered(index, &request, answer);

@@ -23,6 +23,7 @@ mod rebuilt;
 mod rolled_back;
 mod rot;
 mod rot_tail;
+mod sources;
 mod volumes;
 
 pub(crate) use client::{Client, Workload, registers};
@@ -45,6 +46,7 @@ use plan::ActivePlan;
 use quoin_cluster_manager::member::{Answer, Greeted, OutboundMessage};
 use quoin_types::random::Random;
 use quoin_types::{NodeId, VolumeId};
+use sources::Clones;
 use std::collections::BTreeMap;
 use volumes::UsedVolume;
 
@@ -152,6 +154,7 @@ pub(crate) struct World {
     pub(crate) volumes: BTreeMap<VolumeId, UsedVolume>,
     /// Volumes that are not ready yet.
     pub(crate) awaited_volumes: Vec<VolumeSetup>,
+    clones: Clones,
     lost_disks: LostDisks,
     pub(crate) plan: Option<ActivePlan>,
     plan_number: u64,
@@ -194,6 +197,7 @@ impl World {
             managers: Managers::new(machines - 1 - MEMBERS, Random::split(seed, 7)),
             volumes: BTreeMap::new(),
             awaited_volumes: Vec::new(),
+            clones: Clones::default(),
             lost_disks: LostDisks::default(),
             plan: None,
             plan_number: 0,

@@ -10,7 +10,7 @@ impl World {
         self.call_manager(Process::Operator, request);
     }
 
-    fn volume_ref(&self, volume: VolumeId) -> Option<v1::VolumeRef> {
+    pub(super) fn volume_ref(&self, volume: VolumeId) -> Option<v1::VolumeRef> {
         Some(v1::VolumeRef { cluster_id: self.state()?.cluster_id()?.0.to_vec(), id: volume.0 })
     }
 
@@ -94,9 +94,8 @@ impl World {
     pub(crate) fn delete_snapshots(&mut self) -> bool {
         let mut requests = Vec::new();
         for volume in self.managers.volumes() {
-            requests.extend(volume.snapshots.iter().map(|snapshot| v1::DeleteSnapshotRequest {
-                volume: volume.name.clone(),
-                name: snapshot.name.clone(),
+            requests.extend(volume.snapshots.iter().filter(|snapshot| !snapshot.hidden).map(|snapshot| {
+                v1::DeleteSnapshotRequest { volume: volume.name.clone(), name: snapshot.name.clone() }
             }));
         }
         let none = requests.is_empty();

@@ -50,8 +50,13 @@ impl World {
         if self.managers.volume_named(&name).is_some() {
             return;
         }
-        self.operate(Request::CreateVolume(v1::CreateVolumeRequest {
-            name: name.clone(),
+        self.operate(Request::CreateVolume(self.request_for(setup)));
+        self.queue.push(self.now + CHECK_AGAIN, Event::CreateVolume { name });
+    }
+
+    pub(super) fn request_for(&self, setup: &VolumeSetup) -> v1::CreateVolumeRequest {
+        v1::CreateVolumeRequest {
+            name: setup.name.clone(),
             size_bytes: setup.size_bytes(),
             replicas: setup.replicas as u32,
             durability: v1::Durability::from(setup.durability).into(),
@@ -59,8 +64,7 @@ impl World {
             min_replicas: setup.min_replicas,
             guarded: self.setup.guarded,
             ..Default::default()
-        }));
-        self.queue.push(self.now + CHECK_AGAIN, Event::CreateVolume { name });
+        }
     }
 
     /// Starts the clients of the volumes that have become ready.
@@ -73,7 +77,7 @@ impl World {
         }
     }
 
-    fn use_volume(&mut self, id: VolumeId, setup: VolumeSetup) {
+    pub(super) fn use_volume(&mut self, id: VolumeId, setup: VolumeSetup) {
         self.trace.line(self.now, || format!("{} is ready as volume {id}", setup.name));
         let blocks = setup.size_bytes() / BLOCK_BYTES;
         let volume = UsedVolume {
@@ -98,8 +102,9 @@ impl World {
         self.volumes.get_mut(&id).expect("only volumes with clients are asked for")
     }
 
+    /// The indices of a volume's clients; none if it is deleted.
     pub(crate) fn clients_of(&self, volume: VolumeId) -> Range<usize> {
-        self.volumes[&volume].clients.clone()
+        self.volumes.get(&volume).map_or(0..0, |volume| volume.clients.clone())
     }
 
     /// The gateway that should serve a volume: the one that its first client wants to use.

@@ -114,6 +114,8 @@ pub(crate) struct Client {
     next_cookie: u64,
     timer: u64,
     opened_at: Nanos,
+    /// Whether its volume is deleted, so that it does nothing any more.
+    pub(crate) is_retired: bool,
 }
 
 impl Client {
@@ -132,6 +134,7 @@ impl Client {
             next_cookie: 0,
             timer: 0,
             opened_at: 0,
+            is_retired: false,
         }
     }
 
@@ -179,7 +182,7 @@ impl World {
     }
 
     pub(super) fn client_act(&mut self, index: usize, timer: u64) {
-        if self.clients[index].timer != timer {
+        if self.clients[index].timer != timer || self.clients[index].is_retired {
             return;
         }
         let client_timeout = self.setup.client_timeout;
@@ -230,6 +233,12 @@ impl World {
                 self.client_conn_ended(index, conn);
             }
         }
+    }
+
+    /// Disconnects a volume's clients for good.
+    pub(super) fn retire_clients(&mut self, volume: VolumeId) {
+        self.send_clients_away(volume, Nanos::MAX);
+        self.clients_of(volume).for_each(|index| self.clients[index].is_retired = true);
     }
 
     fn open_export(&mut self, index: usize) {

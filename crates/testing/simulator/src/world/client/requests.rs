@@ -42,6 +42,10 @@ impl World {
             let command = random.pick(&[Command::Trim, Command::Trim, Command::WriteZeroes]);
             return self.ask_zero(index, command, offset, length, fua, false);
         }
+        if self.setup.has_sources && random.permille(60) {
+            let length = (random.between(1, 3) * EXTENT_BYTES).min(size_bytes - extent);
+            return self.ask_zero(index, Command::Trim, extent, length, fua, false);
+        }
         match random.below(100) {
             0..=39 => self.ask_write(index, offset, several, fua, false),
             40..=44 => self.ask_write(index, extent, extent_bytes.min(size_bytes - extent), fua, false),

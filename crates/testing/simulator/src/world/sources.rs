@@ -1,0 +1,213 @@
+//! The operator clones, flattens, rolls back and deletes volumes while the faults go on. In some runs, one gateway is too
+//! old to know sources (rule F6) until they end.
+
+use super::manager::Delivery;
+use super::{CHECK_AGAIN, Process, World};
+use crate::checker::sources_are_inherited;
+use crate::faults::Fault;
+use crate::queue::{MILLISECOND, Nanos};
+use crate::setup::VolumeSetup;
+use quoin_api::v1;
+use quoin_cluster::{Retained, SnapshotState, Volume, VolumeStage};
+use quoin_cluster_manager::member::{Answer, Reply, Request};
+use quoin_types::{EXTENT_BYTES, Epoch, SnapshotId, VolumeId, mark};
+
+/// The average time between the operator's actions.
+const ACTION_GAP: Nanos = 120 * MILLISECOND;
+/// With this many volumes in use, one is deleted before another is made.
+const VOLUMES_MAX: usize = 3;
+
+/// What the operator has asked for.
+#[derive(Default)]
+pub(super) struct Clones {
+    /// Clones that are not ready, and may have been refused.
+    requested: Vec<VolumeSetup>,
+    count: u64,
+    /// The latest mark of a rollback.
+    mark: Option<SnapshotId>,
+}
+
+impl World {
+    /// Does one thing to a volume, and schedules the next.
+    pub(crate) fn act_on_sources(&mut self) {
+        if self.healed {
+            return;
+        }
+        let wait = self.fault_random.wait(ACTION_GAP);
+        self.end_later(Fault::Sources, 0, 0, wait);
+        let id = self.fault_random.pick(&self.volume_ids());
+        self.act_on(id);
+    }
+
+    fn act_on(&mut self, id: VolumeId) {
+        let is_used = |_: &&Volume| !self.healed && self.volumes.contains_key(&id);
+        let Some(volume) = self.managers.volume(id).filter(is_used).cloned() else { return };
+        let usable = volume.snapshots.iter().filter(|one| one.state == SnapshotState::Ready && !one.hidden);
+        let usable: Vec<u64> = usable.map(|snapshot| snapshot.id.0).collect();
+        let snapshot = if usable.is_empty() { 0 } else { self.fault_random.pick(&usable) };
+        let of = v1::SnapshotRef { volume_name: volume.name.clone(), id: snapshot, ..Default::default() };
+        match self.fault_random.below(14) {
+            0..=2 if self.volumes.len() < VOLUMES_MAX => self.clone_volume(&volume, of),
+            0..=3 if self.volumes.len() > 1 => self.delete_volume(id),
+            4 if volume.source.is_some() => {
+                self.operate(Request::FlattenVolume(v1::FlattenVolumeRequest {
+                    volume: self.volume_ref(id),
+                }));
+            }
+            4..=10 if snapshot != 0 => self.prepare_rollback(id, snapshot, volume.attachment.is_none()),
+            _ => self.snapshot(id),
+        }
+    }
+
+    fn clone_volume(&mut self, volume: &Volume, mut from: v1::SnapshotRef) {
+        self.clones.count += 1;
+        let random = &mut self.fault_random;
+        if random.permille(300) {
+            from.id = 0;
+        }
+        let segment_bytes = EXTENT_BYTES * random.pick(&[4, 8, 16]);
+        let setup = VolumeSetup {
+            name: format!("clone-{}", self.clones.count),
+            segments: volume.size_bytes.div_ceil(segment_bytes) as u32 + u32::from(random.permille(100)),
+            segment_bytes,
+            clients: random.between(1, 3) as usize,
+            ..self.volumes[&volume.id].setup.clone()
+        };
+        let flatten = random.permille(200);
+        let volume = Some(self.request_for(&setup));
+        self.operate(Request::CloneVolume(v1::CloneVolumeRequest { volume, from: Some(from), flatten }));
+        self.clones.requested.push(setup);
+    }
+
+    /// The managers learn in the meantime that the clients have left. Those come back at any step.
+    fn prepare_rollback(&mut self, id: VolumeId, snapshot: u64, at_once: bool) {
+        let wait = if at_once { 0 } else { self.fault_random.between(50, 200) * MILLISECOND };
+        let away = wait + self.fault_random.between(30, 300) * MILLISECOND;
+        self.send_clients_away(id, self.now + away);
+        self.end_later(Fault::Rollback(id, SnapshotId(snapshot)), 0, 0, wait);
+    }
+
+    pub(crate) fn roll_back_volume(&mut self, id: VolumeId, snapshot: SnapshotId) {
+        let to = v1::SnapshotRef { volume: self.volume_ref(id), id: snapshot.0, ..Default::default() };
+        self.operate(Request::RollBack(v1::RollBackRequest { to: vec![to], ..Default::default() }));
+    }
+
+    fn delete_volume(&mut self, id: VolumeId) {
+        self.retire_clients(id);
+        self.volumes.remove(&id);
+        self.insist_on_deletion(id);
+    }
+
+    /// Asks the managers to delete a volume, and again until they have.
+    pub(crate) fn insist_on_deletion(&mut self, id: VolumeId) {
+        let is_there =
+            |volume: &&Volume| volume.retained.is_none() && volume.stage() != VolumeStage::Deleting;
+        let Some(volume) = self.managers.volume(id).filter(is_there) else { return };
+        let delete = v1::DeleteVolumeRequest { name: volume.name.clone(), force: true, ..Default::default() };
+        let request = match self.fault_random.permille(200) {
+            true => Request::RetainVolume(v1::RetainVolumeRequest { delete: Some(delete) }),
+            false => Request::DeleteVolume(delete),
+        };
+        self.operate(request);
+        self.end_later(Fault::Deletion(id), 0, 0, CHECK_AGAIN);
+    }
+
+    /// Deletes all volumes and snapshots, for the last round; `true` once there are none.
+    pub(crate) fn delete_everything(&mut self) -> bool {
+        self.volume_ids().into_iter().for_each(|id| self.delete_volume(id));
+        if !self.managers.is_called_by(Process::Operator) {
+            self.delete_snapshots();
+        }
+        self.managers.volumes().next().is_none()
+    }
+
+    /// The managers' state has changed.
+    pub(super) fn follow_sources(&mut self) {
+        sources_are_inherited::read_new_snapshots(self);
+        for setup in std::mem::take(&mut self.clones.requested) {
+            match self.managers.volume_named(&setup.name) {
+                Some(volume) if volume.stage() == VolumeStage::Ready => self.use_volume(volume.id, setup),
+                _ => self.clones.requested.push(setup),
+            }
+        }
+        // These volumes are filled so quickly that chance would hardly bring a request in between.
+        let latest = self
+            .managers
+            .volumes()
+            .map(|volume| (volume.source.and_then(|source| source.mark), volume.id))
+            .max();
+        if let Some((mark, id)) = latest.filter(|(mark, _)| *mark > self.clones.mark) {
+            self.clones.mark = mark;
+            self.act_on(id);
+        }
+        for volume in self.managers.volumes() {
+            let source = volume.source.as_ref();
+            let parent = source.and_then(|source| self.managers.volume(source.volume));
+            let snapshot = source.and_then(|source| parent?.snapshot(source.snapshot));
+            if snapshot.is_some_and(|snapshot| snapshot.source.is_some()) {
+                mark!("source.has_a_source");
+            }
+            if parent.is_some_and(|parent| parent.retained == Some(Retained::Trimmed)) {
+                mark!("source.deleted_and_trimmed");
+            }
+            if source.is_some_and(|source| source.mark.is_some()) {
+                mark!("source.rolled_back");
+                if volume.rollback.is_some() {
+                    mark!("source.rolled_back_during_fill");
+                }
+            }
+        }
+    }
+
+    /// Whether no volume is being filled, rolled back, deleted or trimmed, or about to be.
+    pub(crate) fn sources_are_settled(&self) -> bool {
+        let is_settled = |volume: &Volume| match volume.retained {
+            Some(retained) => retained == Retained::Trimmed,
+            None => {
+                self.volumes.contains_key(&volume.id)
+                    && volume.rollback.is_none()
+                    && volume.source.as_ref().is_none_or(|source| !source.fill)
+            }
+        };
+        !self.managers.is_called_by(Process::Operator) && self.managers.volumes().all(is_settled)
+    }
+
+    fn is_old(&self, process: Process) -> bool {
+        self.setup.has_old_gateway && !self.healed && process == Process::Gateway(self.setup.gateways - 1)
+    }
+
+    /// A process is about to call the managers.
+    pub(super) fn before_call(&mut self, caller: Process, request: &mut Request) {
+        match request {
+            Request::Attach(attach) => attach.knows_sources &= !self.is_old(caller),
+            Request::GatewayHeartbeat(heartbeat) => {
+                heartbeat.knows_sources &= !self.is_old(caller);
+                let is_flat = |fill: &v1::FillReport| {
+                    fill.durable && fill.source.is_some_and(|source| source.mark == 0)
+                };
+                for report in
+                    heartbeat.attachments.iter().filter(|report| report.fill.as_ref().is_some_and(is_flat))
+                {
+                    self.observer.reports_filled(VolumeId(report.volume), Epoch(report.epoch));
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// An old gateway ignores the fields that it does not know.
+    pub(super) fn before_delivery(&self, to: Process, delivery: &mut Delivery) {
+        let volumes: Vec<&mut v1::Volume> = match delivery {
+            _ if !self.is_old(to) => return,
+            Delivery::GatewayView(view) => view.volumes.iter_mut().collect(),
+            Delivery::Answer(_, Some(answer)) => match &mut **answer {
+                Answer::Reply(Reply::Attach(reply)) => reply.volume.iter_mut().collect(),
+                _ => return,
+            },
+            _ => return,
+        };
+        for volume in volumes {
+            (volume.source, volume.retained) = (None, false);
+        }
+    }
+}
