@@ -53,6 +53,7 @@ mod shared_memory;
 mod shutdown;
 mod slow;
 mod snapshot_reads;
+mod sources;
 mod space;
 mod takeover;
 mod thin;
