@@ -274,6 +274,22 @@ fn only_what_is_inherited_waits_for_the_source() {
 }
 
 #[test]
+fn nothing_inherited_is_answered_without_a_lease() {
+    let mut run = Run::cloned(3);
+    run.check_all();
+    // The source can still be read.
+    (0..2).for_each(|node| run.world.kill(node, false));
+    run.steps(5000);
+    let reads = [0..BLOCK, 6 * EXTENT..7 * EXTENT].map(|range| (run.begin_read(&range), range));
+    let trim = run.world.submit(ClientOperation::Trim { offset: 7 * EXTENT, length: EXTENT, durable: false });
+    run.steps(5000);
+    assert_eq!(run.world.replies, []);
+    run.world.start(0);
+    reads.iter().for_each(|(ticket, range)| run.end_read(*ticket, range));
+    assert_eq!(run.world.answer(trim), Ok(Reply::Done));
+}
+
+#[test]
 fn a_source_that_is_gone_gives_errors_and_no_zeros() {
     let mut run = Run::cloned(1);
     run.write(0..EXTENT, 9);

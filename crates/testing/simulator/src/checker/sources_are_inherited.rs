@@ -55,6 +55,7 @@ impl Eras {
         (snapshots, windows): (&Shown, &Windows),
         contents: &Contents,
     ) -> Result<(), String> {
+        replaced_gateways_show_nothing(history)?;
         // The epoch that took a mark is the last of its era.
         let era_of = |epoch| self.rollbacks.iter().filter(|one| windows.epoch_of(one.mark) < epoch).count();
         for operation in
@@ -78,6 +79,23 @@ impl Eras {
         }
         Ok(())
     }
+}
+
+/// F2: once an attachment has answered anything, no earlier one answers a later read, whatever it would show. Clients
+/// rarely read the very block that would prove it wrong.
+fn replaced_gateways_show_nothing(history: &History) -> Result<(), String> {
+    let answered = || history.operations().iter().filter_map(|it| Some((it, it.end_ns?)));
+    let mut first_answers = BTreeMap::new();
+    for (operation, end) in answered() {
+        let first = first_answers.entry(operation.epoch).or_insert(end);
+        *first = end.min(*first);
+    }
+    for (read, _) in answered().filter(|(it, _)| matches!(it.what, What::Read { .. })) {
+        if let Some((epoch, _)) = first_answers.range(read.epoch + 1..).find(|(_, at)| **at < read.start_ns) {
+            return Err(format!("the {read} began after epoch {epoch} had answered"));
+        }
+    }
+    Ok(())
 }
 
 impl Contents {

@@ -4,7 +4,7 @@
 use super::manager::Delivery;
 use super::{CHECK_AGAIN, Process, World};
 use crate::checker::sources_are_inherited;
-use crate::faults::Fault;
+use crate::faults::{Fault, Kind};
 use crate::queue::{MILLISECOND, Nanos};
 use crate::setup::VolumeSetup;
 use quoin_api::v1;
@@ -55,8 +55,18 @@ impl World {
                 }));
             }
             4..=10 if snapshot != 0 => self.prepare_rollback(id, snapshot, volume.attachment.is_none()),
+            11 if volume.source.is_some() && self.setup.faults.contains(&Kind::SplitTakeOver) => {
+                self.split_clone(id)
+            }
             _ => self.snapshot(id),
         }
+    }
+
+    /// F2: the gateway keeps some clients and a copy, for longer than its leases, and is not told that it is replaced.
+    fn split_clone(&mut self, id: VolumeId) {
+        let (kept, new) = (self.fault_random.index(self.setup.nodes), self.wanted_gateway(id) + 1);
+        let lease = self.setup.timing.lease.as_nanos() as Nanos;
+        self.split_take_over(id, &[kept], new % self.setup.gateways, lease, false);
     }
 
     fn clone_volume(&mut self, volume: &Volume, mut from: v1::SnapshotRef) {
