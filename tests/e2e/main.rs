@@ -29,6 +29,7 @@ mod io_limits;
 mod iscsi;
 mod kubectl;
 mod limits;
+mod lineage;
 mod long_requests;
 mod majority;
 mod managers;

@@ -126,6 +126,7 @@ fn a_disk_that_is_lost_with_the_managers_must_be_named_and_its_copies_are_made_a
     let address = roles.start_gateway("gateway-1");
     roles.quoin(&["volume", "create", "db", "--size", "64MiB"]).ok();
     Nbd::open(address, "db").unwrap().write_fua(0, &[7; 65536]).unwrap();
+    roles.quoin(&["volume", "create", "clone", "--from", "db"]).ok();
     until_catalogued(&roles, &NODES);
     lose_managers(&mut roles);
     NODES.iter().chain(&["gateway-1"]).for_each(|process| roles.kill(process));
@@ -146,4 +147,5 @@ fn a_disk_that_is_lost_with_the_managers_must_be_named_and_its_copies_are_made_a
     roles.until_healthy();
     roles.kill("node-1");
     assert!(nbd.read(0, 65536).unwrap() == [7; 65536]);
+    assert!(Nbd::open(address, "clone").unwrap().read(0, 65536).unwrap() == [7; 65536]);
 }

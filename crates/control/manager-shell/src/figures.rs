@@ -6,7 +6,7 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use quoin_api::v1::{ListedPolicy, Policy, PolicyStatus};
-use quoin_cluster::VolumeStage;
+use quoin_cluster::{Volume, VolumeStage};
 use quoin_cluster_manager::shared::Shared;
 use quoin_cluster_manager::view::View;
 use quoin_os::clock;
@@ -35,7 +35,7 @@ impl Collector for Figures {
         let (lost, faulty) = if leading { self.0.view(clock::now(), counts) } else { (0, 0) };
         let (lost, faulty) = (count(lost), count(faulty));
         let volumes = Family::<StateLabel, Gauge>::default();
-        let (nodes, online) = {
+        let (nodes, online, [retained, filling, sourceless]) = {
             let state = self.0.state();
             for (label, stage) in [
                 ("creating", VolumeStage::Creating),
@@ -46,7 +46,15 @@ impl Collector for Figures {
                 volumes.get_or_create(&StateLabel { state: label }).set(count(of_stage.count()));
             }
             let online = state.nodes().values().filter(|node| node.health.is_online());
-            (count(state.nodes().len()), count(online.count()))
+            let of = |is_so: &dyn Fn(&Volume) -> bool| {
+                count(state.volumes().values().filter(|one| is_so(one)).count())
+            };
+            let lineage = [
+                of(&|volume| volume.retained.is_some()),
+                of(&Volume::is_filling),
+                of(&|volume| !state.is_whole(volume.source)),
+            ];
+            (count(state.nodes().len()), count(online.count()), lineage)
         };
         for (name, help, figure) in [
             (
@@ -55,6 +63,9 @@ impl Collector for Figures {
                 if leading { online } else { 0 },
             ),
             ("nodes_faulty", "Storage nodes that report but do not work (0 on followers)", faulty),
+            ("volumes_retained", "Deleted volumes that are kept for their snapshots", retained),
+            ("volumes_filling", "Volumes that are being flattened, or copied after a rollback", filling),
+            ("volumes_lacking_source", "Volumes whose source is lost, at least in part", sourceless),
             ("nodes", "Storage nodes that are registered", nodes),
             (
                 "lost_copies",
