@@ -10,6 +10,9 @@ use quoin_types::limits::SNAPSHOTS_MAX;
 use quoin_types::{Epoch, SnapshotId, VolumeId};
 use std::collections::BTreeSet;
 
+/// How the names of marks begin. The time of the request follows, in UTC.
+pub const MARK_PREFIX: &str = "before-rollback-";
+
 /// A volume, and the snapshot that it goes back to.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct RollbackTarget {
@@ -81,10 +84,9 @@ impl BeginRollback {
     }
 }
 
-/// The time is in UTC.
 fn mark_name(unix_ms: u64) -> String {
     let time = i64::try_from(unix_ms).ok().and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
-    format!("before-rollback-{}", time.unwrap_or_default().strftime("%Y%m%d-%H%M%S"))
+    format!("{MARK_PREFIX}{}", time.unwrap_or_default().strftime("%Y%m%d-%H%M%S"))
 }
 
 /// Gives the steward that was just appointed a mark to take, if the volume waits for one. That of an earlier steward

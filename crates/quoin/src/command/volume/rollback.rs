@@ -8,7 +8,8 @@ use crate::failure::Failure;
 use crate::units::size::Size;
 use crate::view::Report;
 use clap::Args;
-use quoin_api::v1::{RollBackRequest, RollbackPlan, SnapshotRef, Volume};
+use quoin_api::v1::{RollBackRequest, RollbackPlan, Snapshot, SnapshotRef, Volume};
+use quoin_cluster::commands::MARK_PREFIX;
 use serde_json::{Value, json};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -119,7 +120,26 @@ fn in_words(plans: &[RollbackPlan], snapshot: &str) -> String {
         text += &format!("{name} goes back to {snapshot}; {kept}\n");
         text += &format!("  each copy grows by what has changed since then, which is at most {space}\n");
     }
+    if let Some(warning) = misfit(plans) {
+        text += &format!("{warning}, so the volumes may not fit together afterwards\n");
+    }
     text + "stop any virtual machine or iSCSI host that is only disconnected: it would write its old caches back\n"
+}
+
+/// Why the snapshots may not be of one instant (rule N8). Marks are, because their volumes had no clients.
+fn misfit(plans: &[RollbackPlan]) -> Option<&'static str> {
+    let snapshots: Vec<&Snapshot> = plans.iter().filter_map(|plan| plan.to.as_ref()).collect();
+    let first = snapshots.first()?;
+    let group = |snapshot: &Snapshot| snapshot.group.map(|group| group.id);
+    match first.group {
+        _ if first.name.starts_with(MARK_PREFIX) => None,
+        None if snapshots.len() == 1 => None,
+        Some(known) if snapshots.iter().all(|snapshot| group(snapshot) == Some(known.id)) => {
+            (known.members as usize > snapshots.len())
+                .then_some("the snapshot was taken of other volumes too")
+        }
+        _ => Some("these snapshots were not taken together"),
+    }
 }
 
 /// The command that undoes the rollback, as far as there is one.
@@ -140,4 +160,28 @@ fn to_json(plans: &[RollbackPlan], snapshot: &str, is_done: bool) -> Value {
         })
     };
     json!({ "snapshot": snapshot, "rolled_back": is_done, "volumes": plans.iter().map(volume).collect::<Vec<_>>() })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use quoin_api::v1::SnapshotGroup;
+
+    #[test]
+    fn snapshots_of_different_instants_and_parts_of_a_group_get_a_warning() {
+        let warns = |name: &str, groups: &[Option<u64>]| {
+            let plan = |id: &Option<u64>| {
+                let group = id.map(|id| SnapshotGroup { id, members: 2, ..Default::default() });
+                RollbackPlan {
+                    to: Some(Snapshot { name: name.to_owned(), group, ..Default::default() }),
+                    ..Default::default()
+                }
+            };
+            misfit(&Vec::from_iter(groups.iter().map(plan))).is_some()
+        };
+        assert!(
+            !warns("a", &[None]) && !warns("a", &[Some(1), Some(1)]) && !warns(MARK_PREFIX, &[None, None])
+        );
+        assert!(warns("a", &[Some(1)]) && warns("a", &[None, None]) && warns("a", &[Some(1), Some(2)]));
+    }
 }
