@@ -53,8 +53,11 @@ fn with_monday(nodes: &str) -> (Dev, Image) {
     (dev, image)
 }
 
-fn restart_gateway(dev: &Dev) {
+fn restart_gateway(dev: &Dev, volume: &str) {
     dev.replace("gateway-1", Signal::KILL);
+    until("the gateway to serve again", PATIENCE, || {
+        dev.try_nbd(volume).map_err(|error| format!("{error:?}"))
+    });
     dev.until_healthy(PATIENCE);
 }
 
@@ -85,7 +88,7 @@ fn a_clone_outlives_its_source_the_moves_of_both_and_its_gateway_and_is_then_fla
         quoin(&dev, &format!("node drain {node}")).ok();
         quoin(&dev, &format!("node uncordon {node}")).ok();
     }
-    restart_gateway(&dev);
+    restart_gateway(&dev, "test");
     image.assert_is_in(&dev, "test");
 
     quoin(&dev, "volume create other --from test --copies 1").ok();
@@ -96,7 +99,7 @@ fn a_clone_outlives_its_source_the_moves_of_both_and_its_gateway_and_is_then_fla
         let volumes = dev.json(&["volume", "list", "--all"])["volumes"].take();
         if volumes.as_array().unwrap().len() == 1 { Ok(()) } else { Err(volumes.to_string()) }
     });
-    restart_gateway(&dev);
+    restart_gateway(&dev, "test");
     image.assert_is_in(&dev, "test");
 }
 
@@ -115,10 +118,10 @@ fn a_rollback_survives_its_gateway_and_all_managers_and_can_be_undone() {
 
     let said = quoin(&dev, "volume rollback vol1 monday --yes").ok().stdout;
     monday.write(&mut dev.nbd(), 5 * MIB..5 * MIB + 4096, 3);
-    for manager in ["manager-1", "manager-2", "manager-3"] {
+    for manager in ["cluster-manager-1", "cluster-manager-2", "cluster-manager-3"] {
         dev.replace(manager, Signal::KILL);
     }
-    restart_gateway(&dev);
+    restart_gateway(&dev, "vol1");
     monday.assert_is_in(&dev, "vol1");
     until("the rollback to be copied", PATIENCE, || {
         let volume = dev.json(&["volume", "show", "vol1"]);

@@ -144,8 +144,9 @@ fn a_disk_that_is_lost_with_the_managers_must_be_named_and_its_copies_are_made_a
     rebuild(&roles, &NODES[..2], &["--yes", "--lost", "node-3"]).ok();
     start_all(&mut roles, &NODES);
     let mut nbd = Nbd::open(address, "db").unwrap();
+    let mut clone = Nbd::open(address, "clone").unwrap();
     roles.until_healthy();
     roles.kill("node-1");
     assert!(nbd.read(0, 65536).unwrap() == [7; 65536]);
-    assert!(Nbd::open(address, "clone").unwrap().read(0, 65536).unwrap() == [7; 65536]);
+    assert!(clone.read(0, 65536).unwrap() == [7; 65536]);
 }

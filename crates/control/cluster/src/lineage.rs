@@ -24,17 +24,14 @@ pub struct Source {
     pub mark_bytes: u64,
     /// Whether the inherited extents are being copied. With a mark, they always are.
     pub fill: bool,
-    /// Whether the snapshot has a source itself.
-    pub has_source: bool,
-    /// Whether that source is copied next, after a rollback.
+    /// Whether the snapshot's own source is copied next, after a rollback.
     pub then_flatten: bool,
 }
 
 impl Source {
     /// The source of a new clone.
     pub(crate) fn new(volume: VolumeId, snapshot: &Snapshot) -> Self {
-        let (size_bytes, has_source) = (snapshot.size_bytes, snapshot.source.is_some());
-        Self { volume, snapshot: snapshot.id, size_bytes, has_source, ..Self::default() }
+        Self { volume, snapshot: snapshot.id, size_bytes: snapshot.size_bytes, ..Self::default() }
     }
 }
 

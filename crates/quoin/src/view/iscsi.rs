@@ -41,7 +41,7 @@ struct Registration {
 impl Target {
     /// `None` if the managers do not know iSCSI.
     pub(crate) fn of(volume: &v1::Volume) -> Option<Self> {
-        let cluster = ClusterId::from_slice(&volume.cluster_id)?;
+        let cluster = ClusterId::from_slice(&volume.cluster_id).filter(|_| !volume.retained)?;
         let identity = convert::identity(cluster, volume.naming.as_ref()?, VolumeId(volume.id), &volume.name);
         Some(Self {
             naa: hex::encode(&identity.naa()),

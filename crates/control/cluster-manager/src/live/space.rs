@@ -4,7 +4,7 @@
 use super::Live;
 use quoin_api::v1::{NodeHeartbeatRequest, SnapshotSpace, VolumeSpace};
 use quoin_cluster::{Node, State, Volume};
-use quoin_types::{DiskId, NodeId, VolumeId};
+use quoin_types::{DiskId, NodeId, SnapshotId, VolumeId};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The figures of one disk. They stay while its node is away, because its copies cannot change meanwhile.
@@ -48,6 +48,20 @@ impl Live {
             known.volumes.retain(|volume, _| state.replicas_of(*volume, node.id).next().is_some());
         }
         known.first
+    }
+
+    /// How much of a snapshot's data on a node has been overwritten or trimmed since, at most; `None` unless the node
+    /// has said.
+    pub(crate) fn changed_since(
+        &self,
+        state: &State,
+        node: NodeId,
+        volume: VolumeId,
+        snapshot: SnapshotId,
+    ) -> Option<u64> {
+        let disk = state.nodes().get(&node)?.disk;
+        let part = self.space.get(&node).filter(|known| known.disk == disk)?.volumes.get(&volume)?;
+        Some(part.snapshots.iter().find(|known| known.id == snapshot.0)?.changed_bytes)
     }
 
     /// What all copies of a volume take together; `None` unless each of their nodes has said.

@@ -15,7 +15,7 @@ codec!(Snapshot <=> v1::Snapshot {
     id, name, state, epoch, size_bytes, created_unix_ms,
     source, holds, hidden, content, incomplete, for_clone, policy, group
 });
-codec!(Source <=> v1::Source { volume, snapshot, size_bytes, mark, mark_bytes, fill, has_source, then_flatten });
+codec!(Source <=> v1::Source { volume, snapshot, size_bytes, mark, mark_bytes, fill, then_flatten });
 codec!(Rollback <=> v1::Rollback { to, mark_name });
 
 impl Codec<bool> for Purpose {

@@ -88,30 +88,31 @@ pub fn overfilled(
     needs.into_iter().find(|(node, bytes)| *bytes > free_bytes(*node))
 }
 
-/// The most that a rollback to a snapshot adds.
-#[derive(Clone, PartialEq, Eq, Default, Debug)]
-pub struct Growth {
-    /// To one copy of the whole volume.
-    pub bytes: u64,
-    /// To each node.
-    pub on: BTreeMap<NodeId, u64>,
-}
-
-/// Bounds what a rollback writes. The managers do not know what has changed since the snapshot, but no more can be
-/// written than the snapshot has data, and that is within the copies of its volume and of its sources.
-pub fn rollback_growth(state: &State, sizes: &Sizes<'_>, volume: &Volume, to: &Snapshot) -> Growth {
+/// The most that a rollback to a snapshot writes to each node.
+///
+/// Of the snapshot's own data, that is what the node has reported as `changed` since, or else all that its copies hold.
+/// Nobody counts how much of the inherited data has changed, so all that the sources hold is added.
+pub fn rollback_growth(
+    state: &State,
+    sizes: &Sizes<'_>,
+    (volume, to): (&Volume, &Snapshot),
+    changed: impl Fn(NodeId) -> Option<u64>,
+) -> BTreeMap<NodeId, u64> {
     let sources = state.sources(to.source).filter_map(|source| state.snapshot_of(&source));
     let inherited = sources.flat_map(|(volume, snapshot)| parts(sizes, volume, snapshot)).map(|part| part.2);
     let inherited = inherited.fold(0, u64::saturating_add);
-    // The lengths of the parts, and their own data.
-    let (mut all, mut on) = ((0, 0), BTreeMap::<NodeId, (u64, u64)>::new());
+    let mut sums: BTreeMap<NodeId, (u64, u64)> = BTreeMap::new();
     for (segment, length, own) in parts(sizes, volume, to) {
-        let add = |sum: &mut (u64, u64)| *sum = (sum.0 + length, sum.1 + own);
-        add(&mut all);
-        segment.members().for_each(|(replica, _)| add(on.entry(replica.node).or_default()));
+        for (replica, _) in segment.members() {
+            let sum = sums.entry(replica.node).or_default();
+            *sum = (sum.0 + length, sum.1 + own);
+        }
     }
-    let bound = |(length, own): (u64, u64)| length.min(own.saturating_add(inherited));
-    Growth { bytes: bound(all), on: on.into_iter().map(|(node, sum)| (node, bound(sum))).collect() }
+    let bound = |(node, (length, own)): (NodeId, (u64, u64))| {
+        let own = changed(node).map_or(own, |bytes| bytes.min(own));
+        (node, length.min(own.saturating_add(inherited)))
+    };
+    sums.into_iter().map(bound).collect()
 }
 
 /// Each segment of a snapshot, with its length and the most data that it can have of its own.

@@ -107,7 +107,17 @@ fn a_rollback_that_may_not_fit_needs_the_operators_word() {
     fleet.set_copy_bytes("db", 14 << 30);
     fleet.run(2 * SECOND);
     assert_eq!(refusal(&mut fleet, to(&["db@monday"])), "no_room");
-    assert!(fleet.call(v1::RollBackRequest { despite_space: true, ..to(&["db@monday"]) }).unwrap().done);
+    let plan = v1::RollBackRequest { plan_only: true, ..to(&["db@monday"]) };
+    let reply = fleet.call(v1::RollBackRequest { despite_space: true, ..plan.clone() }).unwrap();
+    assert_eq!(reply.volumes[0].space_bytes, 56 << 30);
+
+    let db = named(&fleet, "db");
+    let monday = v1::SnapshotSpace { id: db.snapshots[0].id.0, changed_bytes: 1 << 30, ..Default::default() };
+    for node in &mut fleet.nodes {
+        node.space.insert(db.id.0, v1::VolumeSpace { snapshots: vec![monday], ..Default::default() });
+    }
+    fleet.run(2 * SECOND);
+    assert_eq!(fleet.call(plan).unwrap().volumes[0].space_bytes, 1 << 30, "only what has changed counts");
 }
 
 #[test]
@@ -190,7 +200,6 @@ fn a_volume_gets_the_source_of_the_snapshot_that_it_went_back_to() {
     flatten(&mut fleet, "test").unwrap();
     rest(&mut fleet);
     roll_back(&mut fleet, "test@thin");
-    assert!(named(&fleet, "test").source.unwrap().has_source);
     rest(&mut fleet);
     assert_eq!(shown(&mut fleet, "test").source, source);
 

@@ -39,10 +39,12 @@ fn plan(request: &v1::RollBackRequest, cx: &Context<'_>) -> Next<v1::RollBackRep
     let (sizes, mut needs, mut volumes) = (cx.live.copy_sizes(), BTreeMap::new(), Vec::new());
     for (volume, to) in &found {
         check_memory(&[volume], cx)?;
-        let growth = rollback_growth(cx.state, &sizes, volume, to);
-        growth.on.into_iter().for_each(|(node, bytes)| *needs.entry(node).or_default() += bytes);
+        let changed = |node| cx.live.changed_since(cx.state, node, volume.id, to.id);
+        let growth = rollback_growth(cx.state, &sizes, (volume, to), changed);
+        let space_bytes = growth.values().sum::<u64>().div_ceil(volume.settings.replicas.into());
+        growth.into_iter().for_each(|(node, bytes)| *needs.entry(node).or_default() += bytes);
         let (to, undoable) = (Some(to.to_message()), !volume.is_rolling_back());
-        volumes.push(v1::RollbackPlan { to, space_bytes: growth.bytes, undoable, ..about(volume, cx) });
+        volumes.push(v1::RollbackPlan { to, space_bytes, undoable, ..about(volume, cx) });
     }
     if !request.despite_space {
         check_room(&needs, cx)?;
