@@ -53,6 +53,8 @@ pub struct Snapshot {
     of: SnapshotRef,
     size_bytes: u64,
     patience: Duration,
+    /// When the wait for the next answer fails, once it has begun.
+    deadline: Option<Moment>,
     /// One for each storage node, and one for a call to the managers.
     tasks: FuturesUnordered<LocalBoxFuture<'static, ()>>,
     answers: VecDeque<(u64, Result<Answer, Failure>)>,
@@ -95,7 +97,7 @@ impl Snapshot {
             has_outputs: Notify::new(),
         });
         let (tasks, answers) = Default::default();
-        Self { shared, of, size_bytes, patience, tasks, answers, alarm: Alarm::new() }
+        Self { shared, of, size_bytes, patience, deadline: None, tasks, answers, alarm: Alarm::new() }
     }
 
     /// Its size.
@@ -109,12 +111,19 @@ impl Snapshot {
         self.shared.event(|reader, now| reader.submit(self.of, offset, request, now));
     }
 
-    /// Waits for the answer to any request, and returns it with the request's offset. May be cancelled.
+    /// Waits for the answer to any request, and returns it with the request's offset. If this is cancelled, the next call
+    /// continues the same wait.
     ///
     /// # Errors
     /// A request has failed, or none was answered in time.
     pub async fn next(&mut self) -> Result<(u64, Answer), Error> {
-        let deadline = clock::now() + self.patience;
+        let answer = self.wait_for_answer().await;
+        self.deadline = None;
+        answer
+    }
+
+    async fn wait_for_answer(&mut self) -> Result<(u64, Answer), Error> {
+        let deadline = *self.deadline.get_or_insert(clock::now() + self.patience);
         loop {
             self.carry_out();
             match self.answers.pop_front() {

@@ -17,10 +17,13 @@ use quoin_types::block::BlockState;
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 /// The size of a read, and how many are in flight.
 const READ_BYTES: u64 = 1 << 20;
 const READS_MAX: usize = 32;
+/// After how long without an answer the progress line says so.
+const QUIET_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Args)]
 pub(crate) struct ExportArgs {
@@ -105,7 +108,12 @@ async fn copy(snapshot: &mut Snapshot, image: &mut Image, mut bar: Progress) -> 
         if reads == 0 && !is_mapping {
             return Ok(());
         }
-        match snapshot.next().await.map_err(|error| failure(&error))? {
+        let done = unread.front().map_or(mapped_to, |next| next.start);
+        let Ok(answer) = tokio::time::timeout(QUIET_MAX, snapshot.next()).await else {
+            bar.show(done, size_bytes, "waiting for a copy to answer".to_owned());
+            continue;
+        };
+        match answer.map_err(|error| failure(&error))? {
             (offset, Answer::Status(runs)) => {
                 let (found, end) =
                     ranges(offset, &runs, |state| !matches!(state, BlockState::Hole | BlockState::Zero));
@@ -121,7 +129,6 @@ async fn copy(snapshot: &mut Snapshot, image: &mut Image, mut bar: Progress) -> 
                 reads -= 1;
             }
         }
-        let done = unread.front().map_or(mapped_to, |next| next.start);
         bar.show(done, size_bytes, format!("{} read", Size(read_bytes)));
     }
 }
