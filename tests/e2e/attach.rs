@@ -440,7 +440,8 @@ sum() { dd if=/dev/nbd5 bs=1M count=4 iflag=direct status=none of=/tmp/got 2>/de
 before=$(sum)
 quoin umount /mnt/v
 echo "READ"; hear renamed
-[ "$before" != failed ] && [ "$before" = "$(sum)" ]
+[ "$before" != failed ]
+[ "$before" = "$(sum)" ]
 echo "SAME"; hear replaced
 echo "NAMESAKE $(sum)"
 json DETACH quoin detach v@monday --force
