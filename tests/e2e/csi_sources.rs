@@ -65,6 +65,7 @@ fn claims_are_cloned_and_restored_even_after_their_source_is_deleted() {
     refused(plugin.create_from("none", SIZE, &block(), &id), Code::NotFound, "deleted");
     refused(plugin.snapshot(&id, "tuesday"), Code::NotFound, "deleted");
     refused(plugin.publish(&id, "gateway-a", &block()), Code::NotFound, "");
+    plugin.unpublish(&id, "gateway-a").unwrap();
 
     let restore = |capacity_range| {
         let request = CreateVolumeRequest {

@@ -4,8 +4,8 @@ use super::ask;
 use crate::v1::*;
 use crate::{Access, Deadline, HoldHandle, VolumeHandle, required};
 use quoin_api::v1 as api;
-use quoin_rpc::Managers;
-use tonic::Result;
+use quoin_rpc::{Managers, Refusal};
+use tonic::{Result, Status};
 
 pub(super) async fn publish(
     managers: Managers,
@@ -24,7 +24,13 @@ pub(super) async fn publish(
         sets_content: true,
         volumes_max,
     };
-    ask!(managers, publish_volume, publication).await?;
+    ask!(managers, publish_volume, publication).await.map_err(|status| {
+        match Refusal::from(&status).code.as_str() {
+            // The managers only keep it for its snapshots.
+            "volume_retained" => Status::not_found(status.message()),
+            _ => status,
+        }
+    })?;
     Ok(ControllerPublishVolumeResponse::default())
 }
 
