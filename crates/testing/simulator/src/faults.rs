@@ -149,6 +149,7 @@ pub(crate) enum Fault {
     Readers(VolumeId),
     Sources,
     Deletion(VolumeId),
+    ReadEachExtent(VolumeId),
     Rollback(VolumeId, SnapshotId),
 }
 
@@ -456,6 +457,7 @@ impl World {
             Fault::Readers(volume) => self.read_snapshots(volume, a),
             Fault::Sources => self.act_on_sources(),
             Fault::Rollback(volume, snapshot) => self.roll_back_volume(volume, snapshot),
+            Fault::ReadEachExtent(volume) => self.read_each_extent(volume),
             Fault::Deletion(volume) => self.insist_on_deletion(volume),
             Fault::Race(volume) => {
                 if !self.healed {

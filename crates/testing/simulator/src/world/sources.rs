@@ -16,6 +16,8 @@ use quoin_types::{EXTENT_BYTES, Epoch, SnapshotId, VolumeId, mark};
 const ACTION_GAP: Nanos = 120 * MILLISECOND;
 /// With this many volumes in use, one is deleted before another is made.
 const VOLUMES_MAX: usize = 3;
+/// The same for the snapshots of a volume, of which each rollback adds one.
+const SNAPSHOTS_MAX: usize = 4;
 
 /// What the operator has asked for.
 #[derive(Default)]
@@ -47,6 +49,14 @@ impl World {
         let snapshot = if usable.is_empty() { 0 } else { self.fault_random.pick(&usable) };
         let of = v1::SnapshotRef { volume_name: volume.name.clone(), id: snapshot, ..Default::default() };
         match self.fault_random.below(14) {
+            _ if usable.len() > SNAPSHOTS_MAX => {
+                let name =
+                    volume.snapshot(SnapshotId(snapshot)).map(|one| one.name.clone()).unwrap_or_default();
+                self.operate(Request::DeleteSnapshot(v1::DeleteSnapshotRequest {
+                    volume: volume.name,
+                    name,
+                }));
+            }
             0..=2 if self.volumes.len() < VOLUMES_MAX => self.clone_volume(&volume, of),
             0..=3 if self.volumes.len() > 1 => self.delete_volume(id),
             4 if volume.source.is_some() => {
@@ -54,10 +64,10 @@ impl World {
                     volume: self.volume_ref(id),
                 }));
             }
-            4..=10 if snapshot != 0 => self.prepare_rollback(id, snapshot, volume.attachment.is_none()),
-            11 if volume.source.is_some() && self.setup.faults.contains(&Kind::SplitTakeOver) => {
-                self.split_clone(id)
+            10 | 11 if volume.source.is_some() && self.setup.faults.contains(&Kind::SplitTakeOver) => {
+                self.split_clone(id);
             }
+            4..=10 if snapshot != 0 => self.prepare_rollback(id, snapshot, volume.attachment.is_none()),
             _ => self.snapshot(id),
         }
     }
@@ -66,7 +76,10 @@ impl World {
     fn split_clone(&mut self, id: VolumeId) {
         let (kept, new) = (self.fault_random.index(self.setup.nodes), self.wanted_gateway(id) + 1);
         let lease = self.setup.timing.lease.as_nanos() as Nanos;
+        self.read_each_extent(id);
         self.split_take_over(id, &[kept], new % self.setup.gateways, lease, false);
+        // By then, the clients' queues are full of requests that wait for a majority.
+        self.end_later(Fault::ReadEachExtent(id), 0, 0, lease / 4 * 7);
     }
 
     fn clone_volume(&mut self, volume: &Volume, mut from: v1::SnapshotRef) {

@@ -116,6 +116,16 @@ impl World {
         }
     }
 
+    /// Lets every second client of a volume read a block of each extent, however many requests it has open.
+    pub(crate) fn read_each_extent(&mut self, volume: VolumeId) {
+        let connected = self.connected_clients(volume);
+        for client in self.clients_of(volume).skip(1).step_by(2).filter(|client| connected.contains(client)) {
+            for offset in (0..self.clients[client].size_bytes).step_by(EXTENT_BYTES as usize) {
+                self.ask_read(client, offset, BLOCK_BYTES, false);
+            }
+        }
+    }
+
     /// Lets a volume's clients open as many requests as they may.
     pub(in crate::world) fn fill_queues(&mut self, volume: VolumeId) {
         for client in self.connected_clients(volume) {
