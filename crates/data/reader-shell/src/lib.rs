@@ -159,7 +159,7 @@ impl Snapshot {
                 }
                 Output::Send(id, message) => links.get(&id).into_iter().for_each(|link| link.send(&message)),
                 Output::Disconnect(id, why) => {
-                    links.get(&id).into_iter().for_each(|link| link.disconnect(why))
+                    links.get(&id).into_iter().for_each(|link| link.disconnect(why));
                 }
                 Output::Locate(of) => {
                     if !self.shared.is_locating.replace(true) {

@@ -132,9 +132,9 @@ fn writes_keep_their_order_when_the_limits_go() {
         let mut tickets: Vec<Ticket> = (1..=20).map(|fill| world.submit(write(0, fill, 4096))).collect();
         assert_eq!(world.core.in_flight_bytes(VOLUME), 20 * 4096);
         if stops {
-            world.core.lift_limits(world.now)
+            world.core.lift_limits(world.now);
         } else {
-            world.show_limits(IoLimits::default())
+            world.show_limits(IoLimits::default());
         }
         tickets.push(world.submit(write(0, 21, 2048)));
         assert!(!world.core.is_holding_back(VOLUME));
