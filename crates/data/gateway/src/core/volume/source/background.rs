@@ -255,7 +255,7 @@ impl Volume {
                 source,
                 done_bytes: total_bytes,
                 total_bytes,
-                durable: true,
+                durable: self.may_report_done(),
                 detail: "",
             });
         }
