@@ -156,7 +156,8 @@ impl Damages {
         let late = |step: &Step| matches!(step, Step::Reported(at) if now.since(*at) >= ANSWER_MAX);
         for (_, (site, _)) in self.steps.extract_if(|_, (_, step)| late(step)) {
             if let Some(item) = self.items.get_mut(&site) {
-                item.retry_at = now + ASK_AGAIN;
+                // If no peer was named at all, the attachment may just have begun, and a steward does not stay long.
+                item.retry_at = now + if item.tried.is_empty() { ANSWER_MAX } else { ASK_AGAIN };
                 item.is_fresh = false;
                 item.tried.clear();
             }
