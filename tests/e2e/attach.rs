@@ -420,6 +420,36 @@ fn a_large_disk_is_zeroed_and_discarded_without_a_timeout() {
     guest.finish(PATIENCE);
 }
 
+const ROLLED_BACK: &str = r#"
+insmod /modules/nbd.ko
+put() { dd if=/tmp/block of=/dev/nbd0 oflag=direct bs=4k conv=notrunc status=none 2>/dev/null && echo "$1 acknowledged" || echo "$1 failed"; }
+quoin attach v
+put BEFORE; hear rolled-back
+put AFTER
+echo "WHY $(grep -c 'was rolled back' /run/quoin/attach.log)"
+quoin detach v --force
+"#;
+
+/// The disk's own gateway returns, and no other has served clients, so only the rollback can have ended the run.
+#[test]
+fn a_disk_that_was_attached_before_a_rollback_fails() {
+    let mut roles = Roles::start();
+    roles.quoin(&["volume", "create", "v", "--size", "64MiB"]).ok();
+    let gateway = roles.start_gateway("gateway-a");
+    roles.start_gateway("gateway-b");
+    roles.quoin(&["snapshot", "create", "v", "empty"]).ok();
+    let mut guest = Guest::boot(&script(gateway, ROLLED_BACK));
+    assert_eq!(guest.line("BEFORE", PATIENCE), "acknowledged");
+    roles.end("gateway-a", Signal::TERM);
+    roles.quoin(&["volume", "rollback", "v", "empty", "--yes"]).ok();
+    roles.start_again("gateway", "gateway-a");
+    guest.say("rolled-back");
+    assert_eq!(guest.line("AFTER", PATIENCE), "failed");
+    assert!(guest.line("WHY", PATIENCE).parse::<u32>().is_ok_and(|times| times > 0), "the log says why");
+    guest.finish(PATIENCE);
+    assert_eq!(Nbd::open(gateway, "v").unwrap().read(0, 4096).unwrap(), [0; 4096]);
+}
+
 /// `synced` is only in the journal when the snapshot is taken, so a mount that does not replay it lacks that file.
 const SNAPSHOT: &str = r#"
 insmod /modules/nbd.ko

@@ -38,8 +38,8 @@ pub enum Error {
     },
     /// The gateway has the volume, but the kernel's cache of it may be wrong.
     #[error(
-        "volume {0} was served by another gateway meanwhile, has lost writes, or was replaced: this \
-         machine's cache of it may be stale"
+        "volume {0} was served by another gateway meanwhile, has lost writes, or was rolled back or replaced: \
+         this machine's cache of it may be stale"
     )]
     Interrupted(String),
     /// The gateway does not say whether the kernel's cache is still valid, because it was downgraded.
