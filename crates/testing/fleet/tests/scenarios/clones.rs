@@ -58,6 +58,18 @@ fn wrong_requests_are_refused_and_take_no_snapshot() {
 }
 
 #[test]
+fn an_older_storage_node_is_admitted_only_while_nothing_has_a_source() {
+    let mut fleet = with_monday(SMALL);
+    let node =
+        |knows_readers| v1::RegisterNodeRequest { name: "new".into(), knows_readers, ..Default::default() };
+    clone(&mut fleet, "test", "db@monday").unwrap();
+    assert_eq!(refusal(&mut fleet, node(false)), "nodes_too_old");
+    fleet.call(node(true)).unwrap();
+    delete(&mut fleet, "test");
+    fleet.call(node(false)).unwrap();
+}
+
+#[test]
 fn a_clone_of_a_volume_has_a_hidden_snapshot_that_goes_with_it() {
     let mut fleet = with_monday(SMALL);
     fleet.ask(&fleet.gateways[0].attach("db")).unwrap();

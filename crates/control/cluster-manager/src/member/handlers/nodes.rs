@@ -47,6 +47,11 @@ fn try_register(request: &v1::RegisterNodeRequest, cx: &mut Context<'_>) -> Next
     if let Some(disk_of) = given.filter(|given| *given != this) {
         return Err(Refusal::OtherCluster { disk_of, this }.into());
     }
+    // D3: its catalog would lack the sources, so a rebuild could take an empty clone for a whole volume.
+    if !request.knows_readers && cx.state.has_sources() {
+        let message = "this storage node is too old for a cluster with clones or rollbacks";
+        return Err(Refused::precondition("nodes_too_old", message, "upgrade it to version 0.3.0 or later"));
+    }
     if let Some(next) = name_conflict(request, cx)? {
         return Ok(next);
     }
