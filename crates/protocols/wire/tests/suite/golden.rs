@@ -183,6 +183,13 @@ fn a_list_of_snapshots() {
 }
 
 #[test]
+fn an_erasure() {
+    let (replica, epoch, seq) = (ReplicaId(2), Epoch(3), Seq(0x0405));
+    let erase = Zero { replica, epoch, seq, offset: 1 << 16, length: 2 << 16 };
+    expect(&Message::Erase(erase), include_str!("golden/erase.hex"), 0);
+}
+
+#[test]
 fn a_fetch_from_a_snapshot() {
     let fetch = Fetch {
         header: PullHeader {
