@@ -60,7 +60,11 @@ fn start_all(roles: &mut Roles, nodes: &[&str]) {
 /// Everything that operators have set.
 fn settings(roles: &Roles) -> Vec<Value> {
     let json = |command: &[&str]| roles.quoin(&[command, &["--output", "json"]].concat()).ok().json();
-    let volume = json(&["volume", "show", "db"]);
+    let mut volume = json(&["volume", "show", "db"]);
+    for snapshot in volume["snapshots"].as_array_mut().unwrap() {
+        // These follow the clients' writes.
+        (snapshot["changed_bytes"], snapshot["freed_bytes"]) = (Value::Null, Value::Null);
+    }
     let mut settings = ["id", "size_bytes", "replicas", "durability", "snapshots", "local", "iscsi"]
         .map(|key| volume[key].clone())
         .to_vec();
