@@ -430,7 +430,7 @@ const REFILLS: &str = "refills";
 const SLOW: &str = "slow";
 
 /// Scenarios with clones and rollbacks, each with the one whose faults it has.
-const WITH_SOURCES: [(&str, &str); 12] = [
+const WITH_SOURCES: [(&str, &str); 14] = [
     ("clones", "default"),
     ("clones-readers", "readers"),
     ("clones-rot", ROTTEN_READERS),
@@ -443,6 +443,8 @@ const WITH_SOURCES: [(&str, &str); 12] = [
     ("clones-iscsi", "iscsi"),
     ("clones-disks", "disks"),
     ("clones-wipes", "wipes"),
+    ("clones-moments", MOMENTS),
+    ("clones-managers", "managers"),
 ];
 
 impl Scenario {

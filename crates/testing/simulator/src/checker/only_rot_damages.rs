@@ -6,7 +6,9 @@ use crate::setup::Setup;
 use quoin_storage_node::node::Node;
 
 pub(crate) fn check(setup: &Setup, node: &Node) -> Result<(), String> {
-    if node.engine().statistics().mismatches == 0 || setup.faults.contains(&Kind::Rot) {
+    // A block that a defective disk cannot read for a snapshot's sake is copied as zeros, so that it gets repaired.
+    let may_be_damaged = setup.faults.contains(&Kind::Rot) || setup.has_defects;
+    if may_be_damaged || node.engine().statistics().mismatches == 0 {
         return Ok(());
     }
     Err("a block fails its checksum, although nothing has rotted".into())
