@@ -42,7 +42,7 @@ pub(super) async fn start(config: &Config, address: &str, budget: &Budget) -> Re
     let process = registration(config, address, instance, budget);
     let unopened = match Engine::look_at(dir.clone(), None) {
         Err(quoin_store::Error::NotFormatted) => {
-            format(config, &managers, &process, dir.as_ref()).await?;
+            format(config, &managers, &agent::ask_to_format(&process), dir.as_ref()).await?;
             Engine::look_at(dir.clone(), None)
         }
         looked_at => looked_at,

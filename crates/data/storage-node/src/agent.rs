@@ -9,8 +9,12 @@ use quoin_types::{Moment, ReplicaId};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+/// The request for permission to format an empty disk. `process` describes everything but the disk.
+pub fn ask_to_format(process: &RegisterNodeRequest) -> RegisterNodeRequest {
+    RegisterNodeRequest { knows_readers: true, ..process.clone() }
+}
+
 /// The request for permission to start a disk. Nothing on the disk may change before it is granted (rule C2).
-/// `process` describes everything but the disk.
 pub fn ask_to_start(process: &RegisterNodeRequest, disk: &Unopened) -> RegisterNodeRequest {
     let (asks, last_mark) = (true, disk.last_start().mark.0.to_vec());
     RegisterNodeRequest { asks, last_mark, ..with_disk(process, disk.identity(), disk.next_start_count()) }
@@ -31,8 +35,7 @@ fn with_disk(
         disk: disk.disk.as_bytes().to_vec(),
         capacity_bytes: disk.capacity_bytes,
         start_count,
-        knows_readers: true,
-        ..process.clone()
+        ..ask_to_format(process)
     }
 }
 
