@@ -40,6 +40,7 @@ pub(crate) const SEEDS: &[(&str, &str)] = &[
     ("clones-takeovers", "15"),
     ("clones-stewards", "10"),
     ("clones-iscsi", "10"),
+    ("clones-wipes", "10"),
     ("clones-moments", "10"),
     ("clones-managers", "10"),
     ("defects", "20"),

@@ -12,6 +12,8 @@ const WINDOW_BYTES: usize = 16 << 20;
 const SLACK_BYTES: usize = 2 << 20;
 /// The write that may exceed the bound on kept writes: clients write 40 blocks at most.
 const LARGEST_WRITE_BYTES: usize = 256 << 10;
+/// The same where volumes are filled from their sources: a write of 1 MiB with its checksums.
+const LARGEST_FILL_BYTES: usize = 1025 << 10;
 
 /// The most that any process has held so far.
 #[derive(Clone, Copy, Debug, Default)]
@@ -52,7 +54,8 @@ pub(crate) fn check(world: &World) -> Result<(), String> {
         queued,
         (WINDOW_BYTES + SLACK_BYTES) * segments().sum::<usize>(),
     )?;
-    let kept = (world.setup.retained_bytes_max + LARGEST_WRITE_BYTES) * segments().max().unwrap_or(1);
+    let largest = if world.setup.has_sources { LARGEST_FILL_BYTES } else { LARGEST_WRITE_BYTES };
+    let kept = (world.setup.retained_bytes_max + largest) * segments().max().unwrap_or(1);
     below("of writes were kept by a gateway", world.memory_peak.retained_bytes, kept)?;
     let options = options(&world.setup);
     let journal = (options.journal_file_bytes * u64::from(options.journal_files)) as usize;

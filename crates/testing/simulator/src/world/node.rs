@@ -172,7 +172,8 @@ impl NodeProcess {
     pub(crate) fn is_quiet(&self) -> bool {
         let gathers = self.node.as_ref().is_some_and(|node| node.engine().has_uncommitted());
         let is_idle = self.volatile.jobs.values().all(|job| matches!(job, Job::Scrub(_)));
-        is_idle && !gathers && self.volatile.pulls.is_empty()
+        let catches_up = self.node.as_ref().is_some_and(|node| node.replica_counts().1 > 0);
+        is_idle && !gathers && !catches_up && self.volatile.pulls.is_empty()
     }
 }
 
@@ -213,7 +214,7 @@ impl World {
         let registration = match (&process.volatile.opened, &process.volatile.unopened) {
             (Some((engine, _)), _) => agent::report_start(&own, engine),
             (None, Some(disk)) => agent::ask_to_start(&own, disk),
-            (None, None) => own,
+            (None, None) => agent::ask_to_format(&own),
         };
         self.call_manager(Process::Node(index), Request::RegisterNode(registration));
     }
