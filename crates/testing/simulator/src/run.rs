@@ -268,7 +268,9 @@ fn at_rest(world: &mut World) -> bool {
         let positions: Vec<_> = segment.members().map(|(replica, _)| position(replica)).collect();
         positions[0].is_some() && positions.iter().all(|other| *other == positions[0])
     });
-    agree && world.nodes.iter().all(|node| node.is_quiet())
+    // A retained volume has no clients that would have waited for its copies. One that joins has the position at once.
+    let is_repaired = |volume: &Volume| volume.retained.is_none() || volume.attachment.is_none();
+    agree && world.managers.volumes().all(is_repaired) && world.nodes.iter().all(|node| node.is_quiet())
 }
 
 /// Repeats requests until all are answered: an attachment that was requested before the healing may still disconnect

@@ -172,8 +172,7 @@ impl NodeProcess {
     pub(crate) fn is_quiet(&self) -> bool {
         let gathers = self.node.as_ref().is_some_and(|node| node.engine().has_uncommitted());
         let is_idle = self.volatile.jobs.values().all(|job| matches!(job, Job::Scrub(_)));
-        let catches_up = self.node.as_ref().is_some_and(|node| node.replica_counts().1 > 0);
-        is_idle && !gathers && !catches_up && self.volatile.pulls.is_empty()
+        is_idle && !gathers && self.volatile.pulls.is_empty()
     }
 }
 
