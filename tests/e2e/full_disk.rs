@@ -5,8 +5,9 @@
 use crate::PATIENCE;
 use quoin_csi::v1::volume_capability::access_mode::Mode;
 use quoin_e2e::csi::{Controller, capability};
+use quoin_e2e::dev::healths;
 use quoin_e2e::nbd::NbdError;
-use quoin_e2e::{Dev, Nbd, program, run, until};
+use quoin_e2e::{Dev, Nbd, http, program, run, until};
 use std::fs::{self, File};
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -116,6 +117,26 @@ fn until_status(dev: &Dev, is_full: bool) {
     });
 }
 
+/// The nodes compete for the filesystem, so one may have had no room for what the other two took. Its copy stays behind.
+#[track_caller]
+fn node_that_writes_can_do_without(dev: &Dev) -> u32 {
+    until("the status to have the gateway's news", PATIENCE, || {
+        let count = |state| http::metric(dev.admin("gateway-1"), &format!("quoin_gateway_replicas_{state}"));
+        let not_in_sync = count("catching_up")? + count("missing")?;
+        let status = dev.status();
+        let mut behind = healths(&status);
+        behind.retain(|(.., health)| health != "in_sync");
+        match behind[..] {
+            [] if not_in_sync < 1.0 => Ok(3),
+            [(_, id, _)] => {
+                let node = status["nodes"].as_array().unwrap().iter().find(|node| node["id"] == id).unwrap();
+                Ok(node["name"].as_str().unwrap().trim_start_matches("node-").parse().unwrap())
+            }
+            _ => Err(format!("{behind:?}")),
+        }
+    })
+}
+
 #[test]
 fn a_full_filesystem_stops_no_reads_or_overwrites_and_free_space_is_used_again() {
     let mut dev = Dev::start(&["--size", &format!("{VOLUME_MIB}MiB")]);
@@ -145,11 +166,12 @@ fn a_full_filesystem_stops_no_reads_or_overwrites_and_free_space_is_used_again()
     dev.control("start", "storage-node-2").ok();
     overwrite_and_read(&mut nbd, &written, 4);
     // A copy that is behind competes for the space that becomes free.
-    dev.kill_node(3);
+    let node = node_that_writes_can_do_without(&dev);
+    dev.kill_node(node);
     overwrite_and_read(&mut nbd, &written, 5);
     fs::remove_file(small.path("filler")).unwrap();
     fs::remove_file(small.path("more")).unwrap();
-    dev.control("start", "storage-node-3").ok();
+    dev.control("start", &format!("storage-node-{node}")).ok();
     until("room for new volumes", PATIENCE, || create().map_err(|status| status.to_string()));
     let next = (0..VOLUME_MIB).find(|mib| !written.contains(mib)).unwrap();
     until("writes to work again", PATIENCE, || {

@@ -1,8 +1,7 @@
 //! What the commands for clones and rollbacks say and refuse. `sources` checks the data through crashes and moves.
 
 use crate::PATIENCE;
-use quoin_e2e::roles::Version;
-use quoin_e2e::{Dev, Nbd, Ran, Roles, until};
+use quoin_e2e::{Dev, Ran, until};
 
 /// Runs a command, once the gateway has reported that the clients of the test are gone.
 fn quoin(dev: &Dev, command: &str) -> Ran {
@@ -50,19 +49,4 @@ fn a_rollback_asks_first_and_says_how_to_undo_it_and_a_deleted_source_says_who_n
             other => Err(format!("{:?}", other.map(|data| data[0]))),
         }
     });
-}
-
-#[test]
-fn a_gateway_of_the_last_release_is_refused_a_clone() {
-    let mut roles = Roles::start();
-    let new = roles.start_gateway("gateway-1");
-    roles.quoin(&["volume", "create", "db", "--size", "16MiB"]).ok();
-    Nbd::open(new, "db").unwrap().write_fua(0, &[7; 4096]).unwrap();
-    roles.quoin(&["volume", "create", "test", "--from", "db"]).ok();
-    roles.quoin(&["volume", "create", "plain", "--size", "16MiB"]).ok();
-    roles.version = Version::Released;
-    let old = roles.start_gateway("gateway-2");
-    Nbd::open(old, "plain").unwrap();
-    assert!(Nbd::open(old, "test").is_err());
-    assert!(Nbd::open(new, "test").unwrap().read(0, 4096).unwrap() == [7; 4096]);
 }

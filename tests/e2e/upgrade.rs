@@ -186,3 +186,19 @@ fn a_storage_node_of_the_last_release_never_answers_for_a_snapshot() {
     roles.start_again("storage-node", "node-3");
     assert_eq!(snapshot.receive().unwrap().1.unwrap(), [1; 4096]);
 }
+
+/// F6: it would serve zeros.
+#[test]
+fn a_gateway_of_the_last_release_is_refused_a_clone() {
+    let mut roles = Roles::start();
+    let new = roles.start_gateway("gateway-1");
+    roles.quoin(&["volume", "create", "db", "--size", "16MiB"]).ok();
+    Nbd::open(new, "db").unwrap().write_fua(0, &[7; 4096]).unwrap();
+    roles.quoin(&["volume", "create", "test", "--from", "db"]).ok();
+    roles.quoin(&["volume", "create", "plain", "--size", "16MiB"]).ok();
+    roles.version = Version::Released;
+    let old = roles.start_gateway("gateway-2");
+    Nbd::open(old, "plain").unwrap();
+    assert!(Nbd::open(old, "test").is_err());
+    assert!(Nbd::open(new, "test").unwrap().read(0, 4096).unwrap() == [7; 4096]);
+}

@@ -173,8 +173,11 @@ pub fn quoin(arguments: &[&str]) -> Command {
 /// The same as [`quoin`], for the last release.
 ///
 /// # Panics
-/// If it has not been built.
+/// If it has not been built, or the caller is not in the module `upgrade`. On a clean checkout, the other tests run
+/// while the release is still being built.
 pub fn released_quoin(arguments: &[&str]) -> Command {
+    let test = std::thread::current().name().unwrap_or_default().to_owned();
+    assert!(test.starts_with("upgrade::"), "{test} uses the last release: move it to the module `upgrade`");
     let path = target().join("released/quoin");
     assert!(path.exists(), "{} does not exist: run `cargo xtask released`", path.display());
     without_settings(path, arguments)
