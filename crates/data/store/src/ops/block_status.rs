@@ -85,13 +85,13 @@ impl Engine {
             if is_first || extent.0.is_multiple_of(CHUNK_ENTRIES) {
                 (skip, is_first) = (!replica.may_exceed(map.layer, extent, since), false);
             }
+            // An extent adds at most one run for each of its blocks.
+            if runs.len() + blocks.len() > BLOCK_RUNS_MAX || (!skip && examined == EXAMINED_MAX) {
+                break;
+            }
             if skip {
                 runs.push(blocks.len() as u32, untouched);
                 continue;
-            }
-            // An extent adds at most one run for each of its blocks.
-            if examined == EXAMINED_MAX || runs.len() + blocks.len() > BLOCK_RUNS_MAX {
-                break;
             }
             examined += 1;
             let entry = match self.look_up(map, extent) {

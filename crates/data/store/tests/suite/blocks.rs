@@ -4,7 +4,7 @@ use crate::common::*;
 use bytes::Bytes;
 use proptest::prelude::*;
 use quoin_disk::MemDir;
-use quoin_store::{Engine, Error};
+use quoin_store::{Engine, Error, View};
 use quoin_types::block::{BlockRun, BlockState};
 use quoin_types::{Seq, SnapshotId};
 
@@ -158,4 +158,20 @@ proptest! {
             }
         }
     }
+}
+
+/// A longer answer is an invalid frame, which ends the session. Every copy would give the same one.
+#[test]
+fn an_answer_that_is_full_at_the_end_of_a_chunk_gets_no_run_for_the_next() {
+    let (_, mut engine) = disk_with(400, SEGMENT);
+    let (first, end) = (768 * 16, 1024 * 16);
+    for (seq, block) in (1..).zip((first..end).step_by(2)) {
+        write(&mut engine, ONE, seq, block, &[7]).unwrap();
+        if seq % 64 == 0 {
+            checkpoint(&mut engine);
+        }
+    }
+    let (offset, length) = (first * 4096, SEGMENT - first * 4096);
+    assert_eq!(engine.block_runs(ONE, None, offset, length).unwrap().len(), 4096);
+    assert_eq!(engine.changes(ONE, View::Live, Seq::ZERO, offset, length).unwrap().len(), 4096);
 }
