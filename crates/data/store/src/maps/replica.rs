@@ -173,7 +173,10 @@ impl Replica {
 
     /// Whether an extent in the same chunk of a layer may have a version above `since`, as seen from `layer`.
     pub(crate) fn may_exceed(&self, layer: Layer, extent: ExtentIndex, since: Version) -> bool {
-        let kept = (layer != Layer::LIVE).then(|| self.layer_maps.range(layer..));
+        let kept = (layer != Layer::LIVE).then(|| {
+            let among = self.layer_index.may_keep_any(layer, extent.0 / CHUNK_ENTRIES, u128::MAX);
+            among.flat_map(|layers| self.layer_maps.range(layers))
+        });
         extent.0 < self.map.extents() && self.map.may_exceed(extent, since)
             || kept.is_some_and(|mut maps| maps.any(|(_, map)| map.touches_chunk_of(extent)))
     }

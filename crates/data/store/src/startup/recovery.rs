@@ -208,7 +208,7 @@ mod tests {
     use quoin_types::{BootId, ClusterId, DiskId, EXTENT_BYTES, ReplicaId, Seq, SnapshotId};
     use std::sync::Arc;
 
-    /// Version 0.1.0 recorded so a trim of unwritten extents, and then kept nothing when they were written.
+    /// Version 0.1.0 recorded a trim of unwritten extents like this, and then kept nothing when they were written.
     #[test]
     fn a_trim_that_names_a_layer_is_replayed_into_it() {
         let (dir, id) = (MemDir::new(), ReplicaId(1));
