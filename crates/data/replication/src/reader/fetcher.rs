@@ -69,6 +69,15 @@ impl<P> Fetch<P> {
     fn in_stage(&self, stage: Stage) -> impl Iterator<Item = &Candidate> {
         self.copies.iter().filter(move |copy| copy.stage == stage)
     }
+
+    fn is_asked(&self) -> bool {
+        self.in_stage(Stage::Asked).next().is_some()
+    }
+
+    /// Whether it has found nothing but damage for too long.
+    fn is_hopeless(&self, now: Moment, timing: &Timing) -> bool {
+        self.damaged_since.is_some_and(|since| now.since(since) >= timing.unanswered_max * REPAIR_WAIT_MAX)
+    }
 }
 
 /// All pieces on their way. Invariant: a copy is `Asked` only while its node has a link, which has the attempt.
@@ -164,7 +173,9 @@ impl<P: Copy> Fetcher<P> {
     pub(super) fn tick(&mut self, now: Moment) {
         self.shunned.retain(|_, until| *until > now);
         for fetch in self.fetches.values_mut() {
-            if fetch.retry_at.take_if(|at| *at <= now).is_some() {
+            // Copies that are slow to report their damage would otherwise take turns for ever.
+            let awaits_last_answers = fetch.is_asked() && fetch.is_hopeless(now, &self.timing);
+            if fetch.retry_at.take_if(|at| *at <= now && !awaits_last_answers).is_some() {
                 let failed = fetch.copies.iter_mut().filter(|copy| copy.stage != Stage::Asked);
                 failed.for_each(|copy| copy.stage = Stage::Untried);
             }
@@ -197,7 +208,7 @@ impl<P: Copy> Fetcher<P> {
         if fetch.in_stage(Stage::Asked).filter_map(link_of).any(|link| !is_late(link)) {
             return;
         }
-        let is_second = fetch.in_stage(Stage::Asked).next().is_some();
+        let is_second = fetch.is_asked();
         let untried = fetch.copies.iter_mut().filter(|copy| copy.stage == Stage::Untried);
         let best = untried.filter_map(|copy| Some((link_of(copy)?, copy))).min_by_key(|(link, copy)| {
             let is_shunned = self.shunned.get(&copy.replica).is_some_and(|until| *until > now);
@@ -224,11 +235,13 @@ impl<P: Copy> Fetcher<P> {
         }
         let damaged = fetch.in_stage(Stage::Failed(Setback::Damaged)).count();
         if damaged == 0 {
-            fetch.damaged_since = None;
+            if !fetch.is_asked() {
+                fetch.damaged_since = None;
+            }
             return;
         }
-        let waited = now.since(*fetch.damaged_since.get_or_insert(now));
-        let is_hopeless = waited >= self.timing.unanswered_max * REPAIR_WAIT_MAX;
+        fetch.damaged_since.get_or_insert(now);
+        let is_hopeless = fetch.is_hopeless(now, &self.timing);
         let event = match fetch.in_stage(Stage::Asked).next() {
             None if fetch.piece.is_divisible() => Event::Divide(fetch.purpose),
             None if is_hopeless && damaged == fetch.copies.len() => {

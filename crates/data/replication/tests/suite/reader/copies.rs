@@ -200,3 +200,25 @@ fn damage_on_all_copies_in_reach_fails_a_read_after_a_while() {
         rig.reader.on_session_down(NODES[2], rig.now);
     }
 }
+
+/// A disk may take seconds to give up on a sector.
+#[test]
+fn damage_that_is_reported_slowly_fails_a_read_too() {
+    for copies in 1..=3 {
+        let mut rig = Rig::new(vec![Model::full(1)], Vec::new());
+        NODES[..copies].iter().for_each(|node| rig.up(*node));
+        rig.submit(1, FIRST_BLOCK);
+        let mut owed = Vec::new();
+        rig.pass_with(20 * SECOND, |rig| {
+            let due = |node: NodeId| rig.now + Duration::from_millis(1300 + 470 * node.0);
+            owed.extend(rig.sent.iter().map(|(node, message)| (due(*node), *node, mismatch(message))));
+            rig.sent.clear();
+            for (_, node, reply) in owed.extract_if(.., |(due, ..)| *due <= rig.now) {
+                rig.reader.on_message(node, reply, rig.now);
+            }
+            rig.collect();
+        });
+        let failure = if copies == 3 { Failure::Damaged } else { Failure::DamagedInReach };
+        assert_eq!(rig.done, [(1, Err(failure))]);
+    }
+}
