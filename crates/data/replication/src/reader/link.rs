@@ -1,13 +1,15 @@
 //! The reader's session with one storage node: what waits to be sent, what is unanswered, and whether the node is late.
 
 use crate::timing::Timing;
-use quoin_types::{Moment, ReplicaId};
+use quoin_types::{EXTENT_BYTES, Moment, ReplicaId};
 use quoin_wire::READER_BYTES_MAX;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 /// A session that leaves all requests unanswered for this long is ended. Its connection may have broken unnoticed.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
+/// How much may overtake a large attempt, so that a stream of small ones cannot keep it waiting.
+const OVERTAKEN_BYTES_MAX: u64 = 1 << 20;
 
 /// A fetch, asked of one copy.
 #[derive(Clone, Copy, Debug)]
@@ -22,7 +24,11 @@ pub(super) struct Attempt {
 #[derive(Debug)]
 pub(super) struct Link {
     pub(super) local: bool,
-    queue: VecDeque<Attempt>,
+    /// Attempts of at most an extent, which a client usually waits for. They overtake those of bulk readers.
+    small: VecDeque<Attempt>,
+    large: VecDeque<Attempt>,
+    /// How much has overtaken the first large attempt.
+    overtaken_bytes: u64,
     queued_bytes: u64,
     /// By the id of the message, which rises. An attempt stays until it is answered, even if nobody waits for it any
     /// more, because the node counts it, too.
@@ -34,8 +40,17 @@ pub(super) struct Link {
 
 impl Link {
     pub(super) fn new(local: bool, now: Moment) -> Self {
-        let (queue, sent) = (VecDeque::new(), BTreeMap::new());
-        Self { local, queue, queued_bytes: 0, sent, sent_bytes: 0, latency: Duration::ZERO, answered_at: now }
+        Self {
+            local,
+            small: VecDeque::new(),
+            large: VecDeque::new(),
+            overtaken_bytes: 0,
+            queued_bytes: 0,
+            sent: BTreeMap::new(),
+            sent_bytes: 0,
+            latency: Duration::ZERO,
+            answered_at: now,
+        }
     }
 
     /// How many bytes it has yet to deliver.
@@ -45,20 +60,24 @@ impl Link {
 
     pub(super) fn push(&mut self, attempt: Attempt) {
         self.queued_bytes += attempt.bytes;
-        self.queue.push_back(attempt);
+        if attempt.bytes <= EXTENT_BYTES { &mut self.small } else { &mut self.large }.push_back(attempt);
     }
 
     /// The next attempt, if there is room for it. Pass it to [`Link::sent`] unless it is dropped.
     pub(super) fn pop(&mut self) -> Option<Attempt> {
-        let attempt = self.queue.pop_front_if(|next| self.sent_bytes + next.bytes <= READER_BYTES_MAX)?;
+        let overtakes = !self.small.is_empty() && self.overtaken_bytes < OVERTAKEN_BYTES_MAX;
+        let queue = if overtakes || self.large.is_empty() { &mut self.small } else { &mut self.large };
+        let attempt = queue.pop_front_if(|next| self.sent_bytes + next.bytes <= READER_BYTES_MAX)?;
+        self.overtaken_bytes =
+            if overtakes && !self.large.is_empty() { self.overtaken_bytes + attempt.bytes } else { 0 };
         self.queued_bytes -= attempt.bytes;
         Some(attempt)
     }
 
     /// Takes back the attempts that are not sent yet.
-    pub(super) fn take_queue(&mut self) -> VecDeque<Attempt> {
-        self.queued_bytes = 0;
-        std::mem::take(&mut self.queue)
+    pub(super) fn take_queue(&mut self) -> impl Iterator<Item = Attempt> {
+        (self.queued_bytes, self.overtaken_bytes) = (0, 0);
+        self.small.drain(..).chain(self.large.drain(..))
     }
 
     pub(super) fn sent(&mut self, id: u64, attempt: Attempt, now: Moment) {

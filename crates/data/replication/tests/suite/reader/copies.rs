@@ -51,6 +51,20 @@ fn a_node_is_asked_for_no_more_than_it_allows() {
 }
 
 #[test]
+fn small_reads_overtake_a_bulk_reader_but_do_not_stop_it() {
+    let mut rig = rig();
+    rig.submit(0, Request::Read { offset: 0, length: 2 * READER_BYTES_MAX });
+    (1..=40).for_each(|token| rig.submit(token, Request::Read { offset: 0, length: EXTENT_BYTES }));
+    let mut extents = Vec::new();
+    rig.answer_with(|rig, _, message| {
+        let Message::ReadSnapshot(read) = message else { unreachable!() };
+        extents.push(u64::from(read.length) / EXTENT_BYTES);
+        rig.reply(message, u64::MAX)
+    });
+    assert_eq!(extents, [&[16; 4][..], &[1; 16], &[16], &[1; 16], &[16], &[1; 8], &[16; 2]].concat());
+}
+
+#[test]
 fn what_waits_for_a_late_node_is_fetched_elsewhere_and_only_once() {
     let mut rig = rig();
     rig.submit(1, Request::Read { offset: 0, length: 2 * READER_BYTES_MAX });
