@@ -107,6 +107,12 @@ impl Background {
         }
     }
 
+    /// Whether to fill single extents, so that one that is damaged, or does not fit, keeps no neighbour unfilled. After
+    /// damage, the first sweep goes on at full speed; later ones meet only what it has left.
+    fn goes_one_by_one(&self) -> bool {
+        self.obstacle.is_some_and(|obstacle| obstacle == Failure::NoSpace || self.cursor < self.reached)
+    }
+
     fn detail(&self) -> &'static str {
         match self.obstacle {
             Some(Failure::NoSpace) => "its copies have no room",
@@ -200,8 +206,7 @@ impl Volume {
         let extents_max = match source.lacks(first) {
             Ok(None) => REGION_EXTENTS,
             Ok(Some(Content::Hole)) => ERASE_BYTES_MAX / EXTENT_BYTES,
-            // After a failure they go one by one, so that a damaged extent does not keep its neighbours unfilled.
-            Ok(Some(_)) if source.background.obstacle.is_none() => WRITE_BYTES_MAX / EXTENT_BYTES,
+            Ok(Some(_)) if !source.background.goes_one_by_one() => WRITE_BYTES_MAX / EXTENT_BYTES,
             Ok(Some(_)) | Err(_) => 1,
         };
         let (run, lack) = run_of(first..stop.min(first + extents_max), |extent| source.lacks(extent));
@@ -268,5 +273,19 @@ impl Volume {
             durable: false,
             detail: background.detail(),
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn damage_slows_down_only_the_sweeps_that_come_back_for_it() {
+        let mut background = Background { cursor: 64, reached: 64, ..Background::new(Moment::ZERO) };
+        background.ended(16, Some(Failure::Damaged), Duration::ZERO, Moment::ZERO);
+        assert!(!background.goes_one_by_one());
+        background.cursor = 16;
+        assert!(background.goes_one_by_one());
     }
 }
