@@ -1,6 +1,6 @@
 //! Tells the leader what each volume takes of this node's disk.
 //!
-//! Each heartbeat examines the next few volumes, so that a round takes half a minute at most, and carries those whose
+//! Each heartbeat examines the next few copies, so that a round takes half a minute at most, and carries those whose
 //! figures the leader lacks. The leader says since which heartbeat it has missed none. So a new leader, or one that
 //! has missed a heartbeat, gets everything again in the next round, and at rest nothing is sent.
 
@@ -20,6 +20,8 @@ const SNAPSHOTS_MAX: usize = 20_000;
 pub(crate) struct SpaceReports {
     /// What this round has not examined yet.
     rest: BTreeMap<VolumeId, Vec<ReplicaId>>,
+    /// The sum so far, if the first volume of `rest` has too many copies for one heartbeat.
+    partial: VolumeSpace,
     copies_per_heartbeat: usize,
     /// What was last sent for each volume, with the number of that heartbeat.
     sent: BTreeMap<VolumeId, (u64, VolumeSpace)>,
@@ -39,10 +41,16 @@ impl SpaceReports {
         let (mut news, mut examined, mut snapshots) = (BTreeMap::new(), 0, 0);
         while examined < self.copies_per_heartbeat
             && snapshots < SNAPSHOTS_MAX
-            && let Some((volume, copies)) = self.rest.pop_first()
+            && let Some((volume, mut copies)) = self.rest.pop_first()
         {
+            let later = copies.split_off(copies.len().min(self.copies_per_heartbeat));
             examined += copies.len();
-            let space = node.space_of(&copies);
+            let space = node.add_space(std::mem::take(&mut self.partial), &copies);
+            if !later.is_empty() {
+                self.partial = space;
+                self.rest.insert(volume, later);
+                break;
+            }
             let is_known =
                 |(sent_in, sent): &(u64, VolumeSpace)| *sent_in >= self.received_since && *sent == space;
             if !self.sent.get(&volume).is_some_and(is_known) {

@@ -18,9 +18,9 @@ impl Node {
         volumes
     }
 
-    /// What these copies of a volume take together.
-    pub(crate) fn space_of(&self, copies: &[ReplicaId]) -> VolumeSpace {
-        let (mut all, mut snapshots) = (VolumeSpace::default(), BTreeMap::new());
+    /// Adds what these copies of a volume take to what others do.
+    pub(crate) fn add_space(&self, mut all: VolumeSpace, copies: &[ReplicaId]) -> VolumeSpace {
+        let mut snapshots: BTreeMap<_, _> = all.snapshots.drain(..).map(|sum| (sum.id, sum)).collect();
         for copy in copies.iter().filter_map(|id| self.engine.replica_space(*id).ok()) {
             all.used_bytes += copy.used * EXTENT_BYTES;
             all.snapshot_bytes += copy.kept * EXTENT_BYTES;

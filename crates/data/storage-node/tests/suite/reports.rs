@@ -7,7 +7,7 @@ use quoin_api::v1::{HeartbeatReply, RegisterNodeRequest};
 use quoin_disk::{Effect, Fault, FaultyDir, MemDir, Operation};
 use quoin_storage_node::agent::Agent;
 use quoin_storage_node::node::{Assignment, Node, Output, Wanted};
-use quoin_types::{Epoch, InstanceId, Moment, ReplicaId};
+use quoin_types::{Epoch, InstanceId, Moment, ReplicaId, SegmentId, VolumeId};
 use quoin_wire::{Heartbeat, Message};
 use std::sync::Arc;
 use std::time::Duration;
@@ -96,4 +96,18 @@ fn the_space_of_each_volume_is_sent_once_in_small_parts_and_again_if_the_leader_
     assert_eq!([1; 6].map(&mut beat), [16, 16, 8, 0, 0, 0]);
     // The next leader hears the seventh heartbeat, and a late answer of the former one changes nothing.
     assert_eq!([7, 1, 7, 7, 7, 7].map(&mut beat), [0, 16, 8, 16, 0, 0]);
+}
+
+/// Its copies may have a thousand snapshots each, and the node's clients wait while they are examined.
+#[test]
+fn the_space_of_a_large_volume_is_added_up_over_several_heartbeats() {
+    let mut node = node(100);
+    let segment = |id| {
+        let mut assignment = assignment(ReplicaId(id), 1);
+        assignment.segment = SegmentId { volume: VolumeId(1), index: id as u32 };
+        assignment
+    };
+    node.on_assignments(&Vec::from_iter((1..=40).map(segment)), NOW).unwrap();
+    let mut agent = Agent::new(RegisterNodeRequest::default(), Duration::from_secs(1));
+    assert_eq!([(); 3].map(|()| agent.heartbeat(&node, NOW).space.len()), [0, 0, 1]);
 }
