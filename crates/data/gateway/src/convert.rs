@@ -5,7 +5,7 @@ mod location;
 mod source;
 
 pub use iscsi::{hand_overs, identity, reservations, set_reservations};
-pub use location::location;
+pub use location::{location, means_deleted};
 
 use crate::core::{
     GroupOrder, Pause, ReplicaStatus, SegmentStatus, SizedSnapshot, View, ViewedVolume, VolumeReport,

@@ -51,8 +51,6 @@ impl TryFrom<v1::Location> for Found {
 pub async fn refresh(managers: &Managers, cluster: ClusterId, of: SnapshotRef) -> Option<Located> {
     match Found::ask(managers, v1::LocateRequest::by_ids(cluster, of.volume, of.snapshot)).await {
         Ok(found) => Some(Located::At(found.location)),
-        // The managers of another cluster do not find it either, so the kind of refusal is not enough.
-        Err(status) => matches!(Refusal::from(&status).code.as_str(), "snapshot_gone" | "volume_gone")
-            .then_some(Located::Deleted),
+        Err(status) => convert::means_deleted(&Refusal::from(&status).code).then_some(Located::Deleted),
     }
 }

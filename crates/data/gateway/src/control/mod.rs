@@ -98,11 +98,6 @@ impl Control {
             .collect()
     }
 
-    /// The request for the core's [`Output::Locate`](crate::core::Output::Locate), once the cluster is known.
-    pub fn locate_request(&self, of: SnapshotRef) -> Option<v1::LocateRequest> {
-        Some(v1::LocateRequest::by_ids(self.cluster?, of.volume, of.snapshot))
-    }
-
     fn gone(&self) -> Vec<Vec<u8>> {
         self.profile.gone.iter().map(|instance| instance.as_bytes().to_vec()).collect()
     }

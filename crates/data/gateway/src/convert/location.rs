@@ -26,3 +26,9 @@ pub fn location(location: &v1::Location) -> Option<Location> {
     let earlier = location.earlier.iter().map(|earlier| sized(earlier.id, earlier.size_bytes)).collect();
     Some(Location { levels, earlier }).filter(Location::is_valid)
 }
+
+/// Whether a refusal of `Locate` with this code proves that the snapshot is deleted. The managers of another cluster do
+/// not find it either, so the kind of refusal is not enough.
+pub fn means_deleted(code: &str) -> bool {
+    matches!(code, "snapshot_gone" | "volume_gone")
+}

@@ -37,8 +37,11 @@ impl Running {
 
 impl World {
     pub(super) fn locate(&mut self, index: usize, of: SnapshotRef) {
-        match self.running_gateway(index).and_then(|running| running.control.locate_request(of)) {
-            Some(request) => self.call_manager(Process::Gateway(index), Request::Locate(request)),
+        match self.running_gateway(index).and_then(|running| running.control.cluster()) {
+            Some(cluster) => {
+                let request = v1::LocateRequest::by_ids(cluster, of.volume, of.snapshot);
+                self.call_manager(Process::Gateway(index), Request::Locate(request));
+            }
             None => self.open_snapshot(index, of, None),
         }
     }
@@ -56,7 +59,7 @@ impl World {
                 Some(location) => Located::At(location),
                 None => return self.fail(format!("the managers give an invalid location: {reply:?}")),
             },
-            Some(Answer::Refused(refused)) if refused.kind == RefusalKind::NotFound => Located::Deleted,
+            Some(Answer::Refused(refused)) if convert::means_deleted(refused.code) => Located::Deleted,
             _ => return self.open_snapshot(index, of, None),
         };
         self.gateway_event(index, |running, now| running.core.on_located(of, located.clone(), now));
