@@ -66,8 +66,6 @@ fn level(volume: &Volume, snapshot: &Snapshot) -> v1::SnapshotLevel {
         size_bytes: snapshot.size_bytes,
         segment_bytes: volume.segment_bytes,
         segments: volume.segments.iter().take(count).map(copies).collect(),
-        mark: 0,
-        mark_bytes: 0,
     }
 }
 

@@ -12,7 +12,7 @@ pub use clients::Clients;
 pub use open::{AttachmentInfo, Description, OpenError, OpenErrorKind, is_read_only};
 
 use crate::convert;
-use crate::core::{Core, SnapshotRef};
+use crate::core::Core;
 use crate::iscsi::Redirects;
 use heartbeat::Heartbeats;
 use quoin_api::v1;

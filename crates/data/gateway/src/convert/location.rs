@@ -19,7 +19,6 @@ pub fn location(location: &v1::Location) -> Option<Location> {
         snapshot: SnapshotId(level.snapshot),
         size_bytes: level.size_bytes,
         segment_bytes: level.segment_bytes,
-        mark: (level.mark != 0).then(|| sized(level.mark, level.mark_bytes)),
         segments: level.segments.iter().map(|one| one.replicas.iter().filter_map(holder).collect()).collect(),
     };
     let levels = location.levels.iter().map(level).collect();

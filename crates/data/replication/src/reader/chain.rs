@@ -147,8 +147,7 @@ impl Chain {
                     Origin::Own => progress.needs.push(self.data(part)),
                     Origin::Inherited => parts.push(Part { level: level + 1, ..part }),
                     Origin::Unknown => {
-                        let mark = self.location.mark(level);
-                        progress.needs.push(self.changes(part, mark, start + LOOK_AHEAD_BYTES));
+                        progress.needs.push(self.changes(part, None, start + LOOK_AHEAD_BYTES))
                     }
                 }
                 end
@@ -167,15 +166,13 @@ impl Chain {
         if self.location.levels.get(level).is_none_or(|own| start >= end.min(own.size_bytes)) {
             return progress.finish_runs(BlockState::Hole);
         }
-        let since = self.compared_with(request).or(self.location.mark(level));
-        progress.needs.push(self.changes(Part { level, start, end }, since, end));
+        progress.needs.push(self.changes(Part { level, start, end }, self.compared_with(request), end));
     }
 
-    /// The snapshot that a question compares with, if the versions tell what has changed since. They do not across a
-    /// mark, where inherited extents change without getting one. Everything then counts as changed.
+    /// The snapshot that a question compares with.
     fn compared_with(&self, request: Request) -> Option<SizedSnapshot> {
         let Request::Status { since: Some(id), .. } = request else { return None };
-        self.location.earlier(id).filter(|_| self.location.mark(0).is_none_or(|mark| mark.id < id))
+        self.location.earlier(id)
     }
 
     fn data(&self, part: Part) -> (Part, Piece) {

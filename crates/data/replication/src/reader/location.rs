@@ -40,7 +40,7 @@ pub struct Location {
     pub earlier: Vec<SizedSnapshot>,
 }
 
-/// One snapshot in a chain of sources.
+/// One snapshot in a chain of sources. Extents without a version come from the next level, if there is one (rule F5).
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Level {
     /// The snapshot.
@@ -49,9 +49,6 @@ pub struct Level {
     pub size_bytes: u64,
     /// The size of its volume's segments, in bytes.
     pub segment_bytes: u64,
-    /// Extents that have not changed since this snapshot of the same volume come from the next level, if there is one.
-    /// `None` stands for the beginning.
-    pub mark: Option<SizedSnapshot>,
     /// The copies of each segment. Not all of them need to have the snapshot yet.
     pub segments: Vec<Vec<Holder>>,
 }
@@ -80,7 +77,7 @@ impl Location {
 
     /// Whether both differ at most in their copies and in what they can be compared with.
     pub(super) fn has_chain_of(&self, other: &Location) -> bool {
-        let shape = |level: &Level| (level.snapshot, level.size_bytes, level.segment_bytes, level.mark);
+        let shape = |level: &Level| (level.snapshot, level.size_bytes, level.segment_bytes);
         self.levels.iter().map(shape).eq(other.levels.iter().map(shape))
     }
 
@@ -90,11 +87,6 @@ impl Location {
 
     pub(super) fn has_source(&self, level: usize) -> bool {
         level + 1 < self.levels.len()
-    }
-
-    /// Since when an extent must have changed to be this level's own; `None` for the beginning.
-    pub(super) fn mark(&self, level: usize) -> Option<SizedSnapshot> {
-        self.levels[level].mark.filter(|_| self.has_source(level))
     }
 }
 

@@ -32,7 +32,7 @@ pub(super) struct Origins {
 }
 
 impl Origins {
-    /// Notes what a level has changed since its mark, from this byte of the volume on.
+    /// Notes which extents are a level's own, from this byte of the volume on.
     pub(super) fn learn(&mut self, level: usize, mut at: u64, runs: &[BlockRun]) {
         if self.chunks.len() >= CHUNKS_MAX {
             self.chunks.clear();

@@ -8,7 +8,7 @@ use crate::maps::layer::{LayerInfo, LayerMap};
 use crate::maps::layer_index::LayerIndex;
 use crate::maps::live_map::ExtentMap;
 use crate::maps::overlay::Overlay;
-use crate::maps::pool::{Pool, PoolChunk};
+use crate::maps::pool::{CHUNK_ENTRIES, Pool, PoolChunk};
 use crate::{Error, Lsn};
 use bytes::Bytes;
 use quoin_types::limits::SNAPSHOTS_MAX;

@@ -56,7 +56,7 @@ impl World {
         let (size_bytes, segment_bytes) = (self.spec.size_bytes, self.spec.segment_bytes);
         let segments = self.spec.segments.iter().take(size_bytes.div_ceil(segment_bytes) as usize);
         let segments = segments.map(|(_, voters)| voters.iter().map(holder).collect()).collect();
-        let mut levels = vec![Level { snapshot: id, size_bytes, segment_bytes, mark: None, segments }];
+        let mut levels = vec![Level { snapshot: id, size_bytes, segment_bytes, segments }];
         levels.extend(
             self.spec.source.iter().flat_map(|of| self.sources.locations[&of.snapshot].levels.clone()),
         );

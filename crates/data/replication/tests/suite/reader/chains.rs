@@ -3,21 +3,16 @@
 use super::*;
 use quoin_types::random::Random;
 
-const MARK: u64 = 50;
-
 fn chain(random: &mut Random) -> Vec<Model> {
     let level = |_| {
         let size_bytes = random.between(1, 24 * 16) * BLOCK_BYTES;
-        let mark_bytes = random.between(1, size_bytes / BLOCK_BYTES) * BLOCK_BYTES;
-        let mark = random.one_in(3).then_some(SizedSnapshot { id: SnapshotId(MARK), size_bytes: mark_bytes });
         let mut extents = BTreeMap::new();
         for extent in 0..size_bytes.div_ceil(EXTENT_BYTES) {
-            // What the volume has gained by growing was written after the mark.
-            let version = if extent * EXTENT_BYTES < mark_bytes { random.pick(&[10, 60, 80]) } else { 80 };
+            let version = random.pick(&[10, 60, 80]);
             let fill = if random.one_in(4) { 0 } else { random.between(1, 255) as u8 };
             extents.extend(random.one_in(2).then_some((extent, (version, fill))));
         }
-        Model { size_bytes, segment_bytes: random.pick(&[1, 3, 8, 64]) * EXTENT_BYTES, mark, extents }
+        Model { size_bytes, segment_bytes: random.pick(&[1, 3, 8, 64]) * EXTENT_BYTES, extents }
     };
     (0..4).map(level).collect()
 }
@@ -26,7 +21,7 @@ fn fill_at(levels: &[Model], at: u64) -> u8 {
     let [own, sources @ ..] = levels else { unreachable!("the last level inherits nothing") };
     match own.extent(at) {
         _ if at >= own.size_bytes => 0,
-        (version, fill) if sources.is_empty() || version > own.mark.map_or(0, |mark| mark.id.0) => fill,
+        (version, fill) if sources.is_empty() || version > 0 => fill,
         _ => fill_at(sources, at),
     }
 }
@@ -37,7 +32,7 @@ fn every_block_comes_from_the_first_level_that_has_changed_it() {
         let random = &mut Random::new(seed);
         let levels = chain(random)[..random.between(1, 4) as usize].to_vec();
         let first = levels[0].clone();
-        // One from before any mark, and one from after it.
+        // The first lacks most segments.
         let earlier = [(20, BLOCK_BYTES), (70, first.size_bytes)];
         let earlier = earlier.map(|(id, size_bytes)| SizedSnapshot { id: SnapshotId(id), size_bytes });
         let mut rig = Rig::connected(levels.clone(), earlier.to_vec());
@@ -54,10 +49,9 @@ fn every_block_comes_from_the_first_level_that_has_changed_it() {
             for since in [None, Some(earlier[0]), Some(earlier[1])] {
                 ask(&mut rig, Request::Status { offset, length, since: since.map(|since| since.id) });
                 let is_unchanged = |since: SizedSnapshot, at: u64| {
-                    let crosses_mark = levels.len() > 1 && first.mark.is_some() && since.id.0 < MARK;
                     let was_empty = at - at % first.segment_bytes >= since.size_bytes;
                     let is_older = first.extent(at).0 <= if was_empty { 0 } else { since.id.0 };
-                    offset >= first.size_bytes || (is_older && !crosses_mark)
+                    offset >= first.size_bytes || is_older
                 };
                 let state = |at| match since {
                     Some(since) if is_unchanged(since, at) => BlockState::Unchanged,

@@ -24,7 +24,6 @@ const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 struct Model {
     size_bytes: u64,
     segment_bytes: u64,
-    mark: Option<SizedSnapshot>,
     /// The version of each extent that has one, and the byte that fills it; 0 for a hole.
     extents: BTreeMap<u64, (u64, u8)>,
 }
@@ -34,7 +33,7 @@ impl Model {
     fn full(extents: u64) -> Self {
         let bytes = extents * EXTENT_BYTES;
         let extents = (0..extents).map(|extent| (extent, (1, extent as u8 + 1))).collect();
-        Self { size_bytes: bytes, segment_bytes: bytes, mark: None, extents }
+        Self { size_bytes: bytes, segment_bytes: bytes, extents }
     }
 
     fn extent(&self, at: u64) -> (u64, u8) {
@@ -80,9 +79,9 @@ impl Rig {
                     .map(|node| Holder { replica: replica(node), node: *node, address: node.to_string() })
                     .collect()
             };
-            let Model { size_bytes, segment_bytes, mark, .. } = *model;
+            let Model { size_bytes, segment_bytes, .. } = *model;
             let segments = (0..size_bytes.div_ceil(segment_bytes)).map(holders).collect();
-            Level { snapshot: SnapshotId(SNAPSHOT.0 + index), size_bytes, segment_bytes, mark, segments }
+            Level { snapshot: SnapshotId(SNAPSHOT.0 + index), size_bytes, segment_bytes, segments }
         };
         Location { levels: (0..).zip(&self.levels).map(level).collect(), earlier: self.earlier.clone() }
     }
@@ -166,7 +165,7 @@ impl Rig {
                 let (model, start, blocks) = find(asked.replica, snapshot, asked.offset, asked.length);
                 let since = match asked.since {
                     Since::Snapshot(id) => {
-                        let mut known = model.mark.iter().chain(&self.earlier);
+                        let mut known = self.earlier.iter();
                         assert!(
                             known.any(|one| one.id == id && start < one.size_bytes),
                             "the segment lacks it"

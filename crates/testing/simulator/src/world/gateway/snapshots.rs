@@ -5,7 +5,7 @@ use super::{Due, Running};
 use crate::faults::{Fault, Kind};
 use crate::world::{Process, World};
 use quoin_api::v1;
-use quoin_cluster::{RefusalKind, SnapshotState};
+use quoin_cluster::SnapshotState;
 use quoin_cluster_manager::member::{self, Answer, Request};
 use quoin_gateway::convert;
 use quoin_gateway::core::{ClientOperation, Located, Location, Reply, SnapshotRef, Ticket};
