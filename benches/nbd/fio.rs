@@ -55,6 +55,13 @@ impl Measured {
             others_cores_max: turns.iter().map(|turn| turn.others_cores).fold(0.0, f64::max),
         }
     }
+
+    /// A cell of a table: its rate, also as a share of another's, its tail, and its servers' CPU time for each I/O.
+    pub(crate) fn beside(&self, other: &Self) -> String {
+        let Self { per_second, latencies_us: [_, tail_us, _], cpu_us: (cpu_us, _), .. } = *self;
+        let percent = 100.0 * per_second / other.per_second;
+        format!("{per_second:.0}/s ({percent:.0} %), p99 {tail_us:.0} µs, CPU {cpu_us:.1} µs")
+    }
 }
 
 fn job(server: &Server, workload: &[String]) -> std::process::Command {

@@ -7,6 +7,7 @@ mod fio;
 mod servers;
 mod snapshots;
 mod table;
+mod versions;
 mod workload;
 
 use benches::Selection;
@@ -14,6 +15,7 @@ use benches::usage::{self, come_to_rest, load_average};
 use clap::{Parser, value_parser};
 use quoin_e2e::Dev;
 use servers::{Against, Server};
+use std::path::PathBuf;
 use table::Table;
 use workload::{Mode, WORKLOADS, Workload};
 
@@ -29,6 +31,9 @@ struct Options {
     /// How many turns each server gets
     #[arg(long, default_value_t = 3, value_parser = value_parser!(u32).range(1..))]
     rounds: u32,
+    /// Compare with a cluster of this `quoin`, such as the last release, instead of with other servers
+    #[arg(long, value_name = "PROGRAM")]
+    beside: Option<PathBuf>,
     #[command(flatten)]
     selection: Selection,
 }
@@ -48,18 +53,14 @@ fn main() -> Result<(), String> {
     let load = load_average();
     let dev = Dev::start(&["--size", SIZE]);
     println!("machine: {}", usage::machine());
-    dev.quoin(&[
-        "volume",
-        "create",
-        Mode::WriteThrough.volume(),
-        "--size",
-        SIZE,
-        "--durability",
-        "write-through",
-    ])
-    .ok();
-    let against = (!wanted.is_empty()).then(|| Against::start(&dev.beside("others")));
-    prefill(&dev, against.as_ref());
+    let against =
+        (!wanted.is_empty() && options.beside.is_none()).then(|| Against::start(&dev.beside("others")));
+    prepare(&dev, against.as_ref());
+    if let Some(program) = &options.beside {
+        let other = dev.start_beside(program.clone(), &["--size", SIZE]);
+        prepare(&other, None);
+        versions::measure(&options, [&other, &dev], &wanted);
+    }
     if let Some(against) = &against {
         let mut table = Table::default();
         for (mode, workload) in wanted {
@@ -81,8 +82,11 @@ fn main() -> Result<(), String> {
     Ok(())
 }
 
-/// Writes every byte once, so that no line measures first allocations, and waits until the cluster is idle.
-fn prefill(dev: &Dev, against: Option<&Against>) {
+/// Adds the second volume, and writes every byte once, so that no line measures first allocations. Then it waits until
+/// the cluster is idle.
+fn prepare(dev: &Dev, against: Option<&Against>) {
+    let mode = Mode::WriteThrough;
+    dev.quoin(&["volume", "create", mode.volume(), "--size", SIZE, "--durability", mode.name()]).ok();
     let quoin = [Mode::Flush, Mode::WriteThrough].map(|mode| Server::quoin(dev, mode));
     let others = against.into_iter().flat_map(Against::all);
     for server in quoin.iter().chain(others) {
@@ -104,6 +108,12 @@ fn measure(
     let quoin = Server::quoin(dev, mode);
     let mut servers = vec![&quoin];
     servers.extend(against.beside(mode, workload));
+    let measured = servers.iter().map(|server| server.name).zip(in_turns(options, &servers, workload));
+    table.add(mode, workload, measured.collect());
+}
+
+/// Measures a workload on each server. They take turns, because the machine's speed changes.
+fn in_turns(options: &Options, servers: &[&Server], workload: &Workload) -> Vec<fio::Measured> {
     let mut turns: Vec<Vec<fio::Turn>> = servers.iter().map(|_| Vec::new()).collect();
     for _ in 0..options.rounds {
         for (server, turns) in servers.iter().zip(&mut turns) {
@@ -114,6 +124,5 @@ fn measure(
             server.write_back();
         }
     }
-    let measured = servers.iter().zip(turns).map(|(server, turns)| (server.name, fio::Measured::of(turns)));
-    table.add(mode, workload, measured.collect());
+    turns.into_iter().map(fio::Measured::of).collect()
 }

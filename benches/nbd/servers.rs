@@ -37,7 +37,10 @@ impl Server {
     /// Any volume or snapshot of the cluster.
     pub(crate) fn export(dev: &Dev, name: &str) -> Self {
         let target = Target::Nbd(dev.uri_of(name));
-        let files = page_cache::data_files(dev);
+        // The maps of snapshots count, too: otherwise whoever reads first after a thousand of them pays for all.
+        let files =
+            page_cache::data_files(dev).into_iter().flat_map(|data| [data.with_file_name("layers"), data]);
+        let files = files.collect();
         Self { name: "quoin ×3", target, pids: Usage::pids(&dev.dir()), files, _served: None }
     }
 

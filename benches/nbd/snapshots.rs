@@ -2,7 +2,7 @@
 
 use crate::servers::{Server, bytes};
 use crate::workload::{Mode, Workload};
-use crate::{Options, SIZE, fio};
+use crate::{Options, SIZE, in_turns};
 use benches::usage::come_to_rest;
 use benches::{BLOCK, milliseconds, owned, percentile, print_table};
 use quoin_e2e::Dev;
@@ -44,19 +44,9 @@ fn take_snapshots(dev: &Dev, volume: &str) {
 
 /// One line of the table. Its ratios refer to the first server.
 fn compare(options: &Options, servers: &[Server; 3], workload: &Workload) -> Vec<String> {
-    let mut turns = [const { Vec::new() }; 3];
-    for _ in 0..options.rounds {
-        for (server, turns) in servers.iter().zip(&mut turns) {
-            server.warm();
-            turns.push(fio::run(server, workload, options.seconds));
-        }
-    }
-    let measured = turns.map(fio::Measured::of);
-    let cell = |one: &fio::Measured| {
-        let (percent, tail_us) = (100.0 * one.per_second / measured[0].per_second, one.latencies_us[1]);
-        format!("{:.0}/s ({percent:.0} %), p99 {tail_us:.0} µs", one.per_second)
-    };
-    [workload.name.to_owned()].into_iter().chain(measured.iter().map(cell)).collect()
+    let measured = in_turns(options, &servers.each_ref(), workload);
+    let cells = measured.iter().map(|one| one.beside(&measured[0]));
+    [workload.name.to_owned()].into_iter().chain(cells).collect()
 }
 
 fn create_large_volumes(dev: &Dev) {

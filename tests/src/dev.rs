@@ -23,7 +23,7 @@ pub struct Dev {
     parent: TempDir,
     supervisor: Option<Background>,
     starts: u32,
-    _turn: Turn,
+    _turn: Option<Turn>,
 }
 
 impl Dev {
@@ -36,13 +36,20 @@ impl Dev {
     /// The same as [`Dev::start`], with this `quoin` instead of the one that the other tests use.
     #[track_caller]
     pub fn start_program(program: PathBuf, options: &[&str]) -> Self {
-        let mut dev = Self::prepare(program);
+        let mut dev = Self::prepare(program, Some(Turn::take()));
         dev.start_again(options);
         dev
     }
 
-    fn prepare(program: PathBuf) -> Self {
-        let turn = Turn::take();
+    /// Starts a second cluster with another `quoin`, to compare the two.
+    #[track_caller]
+    pub fn start_beside(&self, program: PathBuf, options: &[&str]) -> Self {
+        let mut dev = Self::prepare(program, None);
+        dev.start_again(options);
+        dev
+    }
+
+    fn prepare(program: PathBuf, turn: Option<Turn>) -> Self {
         let parent = tempfile::Builder::new().prefix("quoin-e2e-").tempdir().expect("a temporary directory");
         Self { program, parent, supervisor: None, starts: 0, _turn: turn }
     }
@@ -50,7 +57,7 @@ impl Dev {
     /// The same as [`Dev::start`], but with data that a released version wrote: an archive in `tests/data/released`.
     #[track_caller]
     pub fn start_with(archive: &str, options: &[&str]) -> Self {
-        let mut dev = Self::prepare(binary());
+        let mut dev = Self::prepare(binary(), Some(Turn::take()));
         let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("data/released").join(archive);
         run(program("tar", &["-xf"]).arg(archive).arg("-C").arg(dev.parent.path()), PATIENCE).ok();
         fs::rename(dev.beside("q"), dev.beside("dev")).expect("the archive holds q");
