@@ -51,6 +51,17 @@ fn a_node_is_asked_for_no_more_than_it_allows() {
 }
 
 #[test]
+fn small_reads_stay_with_one_of_several_remote_copies_and_large_ones_use_all() {
+    let mut rig = Rig::new(vec![Model::full(128)], Vec::new());
+    NODES[1..].iter().for_each(|node| rig.up(*node));
+    (0..32).for_each(|token| rig.submit(token, FIRST_BLOCK));
+    assert_eq!(rig.asked(), [NODES[1]; 32]);
+    rig.answer();
+    rig.submit(32, Request::Read { offset: 0, length: 2 << 20 });
+    assert_eq!(rig.asked(), NODES[1..]);
+}
+
+#[test]
 fn small_reads_overtake_a_bulk_reader_but_do_not_stop_it() {
     let mut rig = rig();
     rig.submit(0, Request::Read { offset: 0, length: 2 * READER_BYTES_MAX });
