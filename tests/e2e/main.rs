@@ -39,6 +39,7 @@ mod network;
 mod packages;
 mod partitions;
 mod placement;
+mod policies;
 mod postgres;
 mod real_image;
 mod rebuild;

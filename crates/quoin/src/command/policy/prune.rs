@@ -1,5 +1,6 @@
 //! `quoin policy prune`.
 
+use super::show::is_under;
 use super::{get, snapshots_of};
 use crate::client::{Client, Cluster};
 use crate::command::confirm::confirm;
@@ -36,8 +37,8 @@ pub(super) struct Doomed {
 pub(crate) async fn run(client: &Client, args: PruneArgs) -> Result<Report, Failure> {
     let policy = get(client, &args.name).await?.policy;
     let mut doomed = Vec::new();
-    for volume in lookup::without_segments(client).await? {
-        let snapshots: Vec<_> = snapshots_of(&policy.name, &volume).collect();
+    for volume in lookup::without_segments(client).await?.iter().filter(|one| is_under(&policy, one)) {
+        let snapshots: Vec<_> = snapshots_of(&policy.name, volume).collect();
         let times: Vec<_> = snapshots.iter().map(|snapshot| snapshot.created_unix_ms).collect();
         let of = |index: usize| Doomed { volume: volume.name.clone(), name: snapshots[index].name.clone() };
         doomed.extend(expired(policy.keep, &times).into_iter().map(of));

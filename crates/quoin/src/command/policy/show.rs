@@ -64,8 +64,11 @@ pub(crate) async fn run(client: &Client, args: ShowArgs) -> Result<Report, Failu
     Ok(Report::new(text, json))
 }
 
+/// Whether the policy takes and deletes snapshots of this volume.
 pub(super) fn is_under(policy: &Policy, volume: &Volume) -> bool {
-    volume.state() != VolumeState::Deleting && policy.applies_to(&volume.name, &volume.labels)
+    volume.state() != VolumeState::Deleting
+        && !volume.retained
+        && policy.applies_to(&volume.name, &volume.labels)
 }
 
 fn cells(row: &Row<'_>) -> Vec<String> {
