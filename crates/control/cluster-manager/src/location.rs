@@ -19,10 +19,9 @@ pub fn locate(state: &State, volume: VolumeId, snapshot: SnapshotId) -> Result<v
         Refused::not_found("snapshot_gone", message, "`quoin snapshot list` shows which snapshots exist")
     })?;
     if snapshot.state != SnapshotState::Ready {
-        let message =
-            format!("snapshot `{}` of volume `{}` is still being taken", snapshot.name, volume.name);
-        let hint = "wait until `quoin snapshot list` shows it as ready";
-        return Err(Refused::precondition("snapshot_not_ready", message, hint));
+        return Err(
+            Refusal::SnapshotNotReady { volume: volume.name.clone(), name: snapshot.name.clone() }.into()
+        );
     }
     // A clone still needs what a salvage has left of its source. Anybody else would get wrong data from a mark that was
     // taken during a fill.

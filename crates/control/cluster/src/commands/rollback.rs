@@ -4,7 +4,8 @@
 use super::clones::unused_name;
 use super::{Outcome, check_epoch, check_unpublished, usable};
 use crate::codec::{amendment_codec, codec};
-use crate::{Refusal, Rollback, Snapshot, Source, State, Volume, rules};
+use crate::rules::ROLLBACK_VOLUMES_MAX;
+use crate::{Refusal, Rollback, Snapshot, Source, State, Volume};
 use quoin_api::v1::{self, amend_volume_command as stored};
 use quoin_types::limits::SNAPSHOTS_MAX;
 use quoin_types::{Epoch, SnapshotId, VolumeId};
@@ -57,14 +58,21 @@ pub struct BeginRollback {
 codec!(BeginRollback <=> v1::BeginRollbackCommand { targets });
 
 impl BeginRollback {
+    /// Checks how many volumes a request names.
+    pub fn check_count(count: usize) -> Result<(), Refusal> {
+        if (1..=ROLLBACK_VOLUMES_MAX).contains(&count) {
+            return Ok(());
+        }
+        let message = format!("a rollback takes 1 to {ROLLBACK_VOLUMES_MAX} volumes, not {count}");
+        Err(Refusal::Invalid(message, "check the list of volumes"))
+    }
+
     /// Checks whether the command would be refused in this state, and returns its volumes.
     pub fn check<'a>(&self, state: &'a State) -> Result<Vec<&'a Volume>, Refusal> {
+        Self::check_count(self.targets.len())?;
         let different: BTreeSet<VolumeId> = self.targets.iter().map(|target| target.volume).collect();
-        if different.len() != self.targets.len()
-            || !(1..=rules::ROLLBACK_VOLUMES_MAX).contains(&different.len())
-        {
-            let message = "a rollback takes 1 to 64 volumes, and each only once".to_owned();
-            return Err(Refusal::Invalid(message, "check the list of volumes"));
+        if different.len() != self.targets.len() {
+            return Err(Refusal::Invalid("a volume is named twice".to_owned(), "check the list of volumes"));
         }
         self.targets.iter().map(|target| target.check(state)).collect()
     }

@@ -63,6 +63,7 @@ fn wrong_requests_are_refused_for_all_their_volumes() {
     assert_eq!(refusal(&mut fleet, both.clone()), "snapshot_unknown");
     assert_eq!(refusal(&mut fleet, to(&["db@monday", "db@monday"])), "invalid");
     assert_eq!(refusal(&mut fleet, to(&[])), "invalid");
+    assert_eq!(refusal(&mut fleet, to(&["unknown@monday"; 65])), "invalid");
     fleet.ask(&fleet.gateways[0].attach("wal")).unwrap();
     snapshot(&mut fleet, "wal", "monday").unwrap();
     assert_eq!(refusal(&mut fleet, both.clone()), "volume_in_use");

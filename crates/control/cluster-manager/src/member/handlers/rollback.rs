@@ -10,14 +10,12 @@ use quoin_api::v1;
 use quoin_cluster::codec::Codec;
 use quoin_cluster::commands::{BeginRollback, RollbackTarget};
 use quoin_cluster::planner::sizes::rollback_growth;
-use quoin_cluster::{RefusalKind, Volume, rules};
+use quoin_cluster::{RefusalKind, Volume};
 use quoin_types::NodeId;
 use std::collections::BTreeMap;
 
 pub(crate) fn roll_back(request: &v1::RollBackRequest, cx: &mut Context<'_>) -> Next<v1::RollBackReply> {
-    if request.to.len() > rules::ROLLBACK_VOLUMES_MAX {
-        return Err(Refused::invalid("at most 64 volumes can be rolled back together"));
-    }
+    BeginRollback::check_count(request.to.len())?;
     match cx.trigger {
         Trigger::Applied(Ok(_)) | Trigger::Recheck(Until::RolledBack) => until_done(request, cx),
         _ => cx.change(|cx| plan(request, cx), |_, _| Err(super::other_request())),
