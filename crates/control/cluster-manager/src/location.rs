@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 /// It is not found, which is final if the state is current, or it is not ready, or one of its sources is lost.
 pub fn locate(state: &State, volume: VolumeId, snapshot: SnapshotId) -> Result<v1::Location, Refused> {
     let volume = state.living(volume)?;
-    let snapshot = volume.snapshots.iter().find(|known| known.id == snapshot).ok_or_else(|| {
+    let snapshot = volume.snapshot(snapshot).ok_or_else(|| {
         let message = format!("volume `{}` has no snapshot with the id {snapshot}", volume.name);
         Refused::not_found("snapshot_gone", message, "`quoin snapshot list` shows which snapshots exist")
     })?;

@@ -167,7 +167,7 @@ impl Policy {
 impl Volume {
     /// A snapshot has become ready. If a steward took it for a policy, no other is needed until clients come.
     pub(crate) fn note_unused(&mut self, snapshot: SnapshotId) {
-        let taken = self.snapshots.iter().find(|known| known.id == snapshot && !known.policy.is_empty());
+        let taken = self.snapshot(snapshot).filter(|known| !known.policy.is_empty());
         let steward = self.attachment.as_ref().filter(|attachment| attachment.purpose.is_steward());
         if let (Some(taken), Some(steward)) = (taken, steward)
             && taken.epoch == Some(steward.epoch)

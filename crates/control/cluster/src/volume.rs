@@ -150,7 +150,7 @@ pub struct Volume {
     pub retained: Option<Retained>,
     /// In order. While the volume grows, they include segments that are not served yet.
     pub segments: Vec<Segment>,
-    /// In the order of their ids.
+    /// In the order of their ids, on which [`Volume::snapshot`] relies.
     pub snapshots: Vec<Snapshot>,
     /// The state's revision when the volume last changed.
     pub revision: u64,
@@ -311,11 +311,15 @@ impl Volume {
 
     /// The snapshot with this id.
     pub fn snapshot(&self, id: SnapshotId) -> Option<&Snapshot> {
-        self.snapshots.iter().find(|snapshot| snapshot.id == id)
+        self.snapshots.get(self.position_of(id)?)
     }
 
     pub(crate) fn snapshot_mut(&mut self, id: SnapshotId) -> Option<&mut Snapshot> {
-        self.snapshots.iter_mut().find(|snapshot| snapshot.id == id)
+        self.position_of(id).map(|position| &mut self.snapshots[position])
+    }
+
+    fn position_of(&self, id: SnapshotId) -> Option<usize> {
+        self.snapshots.binary_search_by_key(&id, |snapshot| snapshot.id).ok()
     }
 
     /// Makes a snapshot ready. Its gateway has reported the size that the volume had when it was taken, unless that or

@@ -117,8 +117,12 @@ pub(super) fn from_message(m: v1::StateVolume) -> Result<Volume, CodecError> {
     if m.segment_bytes == 0 {
         return Err(CodecError::Field("segment_bytes"));
     }
+    let settings = m.settings()?;
+    let mut snapshots: Vec<Snapshot> = Codec::from_message(m.snapshots)?;
+    // The rebuild of an older version kept the order that an inventory had.
+    snapshots.sort_by_key(|snapshot| snapshot.id);
     Ok(Volume {
-        settings: m.settings()?,
+        settings,
         id: VolumeId(m.id),
         name: m.name,
         size_bytes: m.size_bytes,
@@ -143,7 +147,23 @@ pub(super) fn from_message(m: v1::StateVolume) -> Result<Volume, CodecError> {
             Some(packed) => segment::unpack(packed)?,
             None => Codec::from_message(m.segments)?,
         },
-        snapshots: Codec::from_message(m.snapshots)?,
+        snapshots,
         revision: m.revision,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use quoin_types::SnapshotId;
+
+    #[test]
+    fn snapshots_are_found_in_whatever_order_they_were_stored() {
+        let ids = [7, 9, 2].map(SnapshotId);
+        let snapshots = ids.map(|id| Snapshot { id, ..Snapshot::default() }).into();
+        let settings = crate::VolumeSettings::with_replicas(1);
+        let stored = Volume { segment_bytes: 1, snapshots, settings, ..Volume::default() };
+        let volume = from_message(to_message(&stored, false)).unwrap();
+        assert_eq!(ids.map(|id| volume.snapshot(id).map(|found| found.id)), ids.map(Some));
+    }
 }

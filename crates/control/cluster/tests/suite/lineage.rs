@@ -76,6 +76,7 @@ fn is_needed(state: &State, snapshot: &Snapshot) -> bool {
 
 fn check(state: &State) {
     for volume in state.volumes().values() {
+        assert!(volume.snapshots.is_sorted_by_key(|snapshot| snapshot.id));
         assert!(state.is_whole(volume.source), "a source or mark is gone");
         assert!(volume.rollback.as_ref().is_none_or(|rollback| volume.snapshot(rollback.to).is_some()));
         assert!(volume.retained.is_none() || !volume.snapshots.is_empty(), "it is retained for nothing");

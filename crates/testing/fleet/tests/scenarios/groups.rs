@@ -195,3 +195,18 @@ fn a_group_that_loses_a_member_or_cannot_go_on_is_given_up() {
     );
     fleet.until(MINUTE, |fleet| fleet.state().volume_named("volume-3").unwrap().attachment.is_none());
 }
+
+#[test]
+fn a_member_that_gets_a_new_id_moves_behind_the_snapshots_that_were_begun_meanwhile() {
+    let mut fleet = lineage::with_monday(lineage::SMALL);
+    fleet.gateways.iter_mut().for_each(|gateway| gateway.life = Life::CutOff);
+    let (volume, name) = ("db".to_owned(), "group".to_owned());
+    fleet
+        .call(v1::CreateSnapshotGroupRequest { volumes: vec![volume.clone()], name, no_wait: true })
+        .unwrap();
+    fleet.call(v1::CreateSnapshotRequest { volume, name: "single".to_owned(), no_wait: true }).unwrap();
+    fleet.gateways.iter_mut().for_each(|gateway| gateway.life = Life::Running);
+    lineage::rest(&mut fleet);
+    assert_eq!(lineage::everything(&fleet), ["db", "db@monday", "db@single", "db@group"]);
+    assert!(lineage::named(&fleet, "db").snapshots.is_sorted_by_key(|snapshot| snapshot.id));
+}

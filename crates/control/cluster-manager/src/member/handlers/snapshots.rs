@@ -27,7 +27,7 @@ pub(crate) fn create(request: &v1::CreateSnapshotRequest, cx: &Context<'_>) -> N
         }
     };
     let volume = cx.state.volume_named(&request.volume);
-    let known = volume.and_then(|volume| volume.snapshots.iter().find(|snapshot| snapshot.id == id));
+    let known = volume.and_then(|volume| volume.snapshot(id));
     let known = known.ok_or(Refusal::SnapshotEnded)?;
     if known.state != SnapshotState::Ready && !request.no_wait && cx.has_time_for(TIME_TO_ANSWER) {
         return Ok(Step::Wait(Until::Taken(id)));
