@@ -109,7 +109,25 @@ async fn create(
         if group.ready_to_use {
             return Ok(CreateVolumeGroupSnapshotResponse { group_snapshot: Some(group) });
         }
+        until_ended(&managers, VolumeHandle::of_request(&sources[0])?, &name, &deadline).await?;
+    }
+}
+
+/// Waits until a group is ready or given up. That happens to all members at once, so one is enough to watch, which
+/// spares the leader a search through all snapshots of the cluster.
+async fn until_ended(
+    managers: &Managers,
+    member: VolumeHandle,
+    name: &str,
+    deadline: &Deadline,
+) -> Result<()> {
+    let is_taking = |one: &api::Snapshot| one.name == name && one.state() == api::SnapshotState::Taking;
+    loop {
         deadline.pause("each volume needs its gateway and a majority of its copies").await?;
+        let volume = if_found(member.get_even_if_retained(managers).await)?;
+        if !volume.is_some_and(|volume| volume.snapshots.iter().any(is_taking)) {
+            return Ok(());
+        }
     }
 }
 
