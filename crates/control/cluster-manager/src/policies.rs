@@ -78,7 +78,7 @@ impl View<'_> {
             Delay::Blocked(Obstacle::RollingBack) => "a rollback is still copying data".into(),
             Delay::Blocked(Obstacle::TooMany) => {
                 format!(
-                    "a volume keeps at most {KEPT_MAX} snapshots; delete some, or run `quoin policy prune`"
+                    "a volume keeps at most {KEPT_MAX} snapshots; delete some, or let policies keep fewer"
                 )
             }
             Delay::GroupTooLarge => format!("a group has at most {GROUP_MEMBERS_MAX} volumes"),

@@ -135,7 +135,10 @@ impl Policy {
         }
         let Keep { last, hourly, daily, weekly, monthly, yearly, within_seconds } = self.keep;
         let counts = [last, hourly, daily, weekly, monthly, yearly].map(u64::from);
-        let most = counts.into_iter().fold(within_seconds / self.every_seconds, u64::saturating_add);
+        // Between two runs there is at most one snapshot, but at any time: the first is off schedule, and any may be
+        // late. So the span can reach into one more interval than it is long.
+        let within = within_seconds.div_ceil(self.every_seconds) + u64::from(within_seconds > 0);
+        let most = counts.into_iter().fold(within, u64::saturating_add);
         if most > KEPT_MAX as u64 {
             return Err(Refusal::PolicyKeepsTooMany { name: self.name.clone(), most });
         }

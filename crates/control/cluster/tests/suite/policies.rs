@@ -50,6 +50,7 @@ fn a_policy_that_cannot_be_followed_is_refused_and_changes_nothing() {
         (hourly(Keep::default()), "policy_keeps_nothing"),
         (hourly(Keep { daily: 1, ..last(1000) }), "policy_keeps_too_many"),
         (hourly(Keep { within_seconds: u64::MAX, ..last(u32::MAX) }), "policy_keeps_too_many"),
+        (hourly(Keep { within_seconds: 999 * 3600 + 1, ..Keep::default() }), "policy_keeps_too_many"),
         (Policy { every_seconds: 0, ..good() }, "invalid"),
         (Policy { every_seconds: 59, at_seconds: None, ..good() }, "invalid"),
         (Policy { every_seconds: 7 * 3600, ..good() }, "invalid"),
@@ -63,6 +64,16 @@ fn a_policy_that_cannot_be_followed_is_refused_and_changes_nothing() {
     assert_eq!(state, State::default());
     apply(&mut state, &SetPolicy { policy: good() }.into()).unwrap();
     assert_eq!(State::decode(&state.encode()).unwrap().policies()["hourly"], good());
+}
+
+#[test]
+fn the_longest_span_that_is_accepted_just_fits_if_the_first_snapshot_is_off_schedule() {
+    let policy = hourly(Keep { within_seconds: 999 * 3600, ..Keep::default() });
+    policy.check().unwrap();
+    let times = [MONDAY - MINUTE].into_iter().chain((0..999).map(|hour| MONDAY + hour * HOUR));
+    let volume = taken_at(times);
+    assert_eq!((volume.snapshots.len(), to_delete(&policy, &volume).len()), (1000, 0));
+    assert_eq!(stands(&volume, MONDAY + 999 * HOUR), Standing::Due);
 }
 
 #[test]

@@ -13,7 +13,7 @@ use super::Duty;
 use crate::view::View;
 use memory::NodeMemory;
 use quoin_cluster::commands::{BeginScheduled, DeleteSnapshot};
-use quoin_cluster::planner::policies::{self, Standing};
+use quoin_cluster::planner::policies::{self, Obstacle, Standing};
 use quoin_cluster::policy::Policy;
 use quoin_cluster::rules::GROUP_MEMBERS_MAX;
 use quoin_cluster::{ClusterTime, Command, Feature, State, Volume};
@@ -171,8 +171,8 @@ impl Policies {
         }
     }
 
-    /// Applies retention if a job's snapshot has become ready, and queues the job if it is due. Returns where it stands,
-    /// and what it waits for.
+    /// Applies retention if a job's snapshot has become ready or finds no room, and queues the job if it is due.
+    /// Returns where it stands, and what it waits for.
     fn visit(
         &mut self,
         view: View<'_>,
@@ -182,12 +182,16 @@ impl Policies {
         commands: &mut Vec<Command>,
     ) -> (Standing, Option<Delay>) {
         let newest = volumes.iter().filter_map(|volume| Some(policies::newest(policy, volume)?.id)).max();
+        let standing = standing(view, policy, volumes);
         // Only one leader sees a snapshot become ready, and only once. If that is missed, the next one deletes two.
         if self.waits.get(job).is_some_and(|wait| newest > wait.newest) {
             self.waits.remove(job);
             commands.extend(volumes.iter().flat_map(|volume| deletions(policy, volume)));
+        } else if standing == Standing::Blocked(Obstacle::TooMany) {
+            // There is no next one then. This ends at the limit, so a wrong clock still cannot wipe out the history.
+            let full = volumes.iter().filter(|volume| policies::has_too_many(volume));
+            commands.extend(full.flat_map(|volume| deletions(policy, volume)));
         }
-        let standing = standing(view, policy, volumes);
         let delay = match standing {
             Standing::Current | Standing::Unused => {
                 self.waits.remove(job);

@@ -1,6 +1,7 @@
 //! Single duties on made-up reports. `quoin_fleet` tests all of them together.
 
 mod health;
+mod policies;
 mod repair;
 mod steps;
 mod temporary;

@@ -79,7 +79,12 @@ pub fn newest<'a>(policy: &Policy, volume: &'a Volume) -> Option<&'a Snapshot> {
     own(policy, volume).rfind(|snapshot| snapshot.state == SnapshotState::Ready)
 }
 
-/// The snapshots to delete after one was taken, oldest first.
+/// Whether a volume has too many snapshots to get a scheduled one.
+pub fn has_too_many(volume: &Volume) -> bool {
+    volume.snapshots.len() > KEPT_MAX
+}
+
+/// The snapshots to delete after one was taken, or to make room for one, oldest first.
 pub fn to_delete<'a>(policy: &Policy, volume: &'a Volume) -> Vec<&'a Snapshot> {
     let ready: Vec<_> =
         own(policy, volume).filter(|snapshot| snapshot.state == SnapshotState::Ready).collect();
@@ -133,7 +138,7 @@ fn obstacle(volume: &Volume) -> Option<Obstacle> {
     if volume.is_rolling_back() {
         return Some(Obstacle::RollingBack);
     }
-    (volume.snapshots.len() > KEPT_MAX).then_some(Obstacle::TooMany)
+    has_too_many(volume).then_some(Obstacle::TooMany)
 }
 
 fn utc(unix_ms: u64) -> DateTime {
