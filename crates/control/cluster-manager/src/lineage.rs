@@ -10,7 +10,8 @@ const DEPENDENTS_MAX: usize = 16;
 impl View<'_> {
     /// Adds what only the managers' answers say about sources.
     pub(crate) fn fill_lineage(&self, message: &mut v1::Volume, volume: &Volume) {
-        for snapshot in &volume.snapshots {
+        for (snapshot, shown) in volume.snapshots.iter().zip(&mut message.snapshots) {
+            shown.incomplete = !self.state.is_complete(snapshot);
             let dependents = self.state.dependents(snapshot.id).take(DEPENDENTS_MAX);
             let named =
                 dependents.map(|other| v1::Dependent { snapshot: snapshot.id.0, volume: other.name.clone() });

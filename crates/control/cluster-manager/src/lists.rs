@@ -80,7 +80,7 @@ pub fn snapshots(state: &State, request: &v1::ListSnapshotsRequest) -> v1::ListS
     found.sort_unstable_by_key(|(_, one)| one.id);
     let listed = found.iter().take(size).map(|(volume, one)| v1::ListedSnapshot {
         volume: Some(v1::VolumeRef { cluster_id: cluster_id(state), id: volume.0 }),
-        snapshot: Some(one.to_message()),
+        snapshot: Some(v1::Snapshot { incomplete: !state.is_complete(one), ..one.to_message() }),
         volume_name: state.volumes()[volume].name.clone(),
     });
     v1::ListSnapshotsReply {

@@ -75,6 +75,9 @@ impl View<'_> {
             Delay::Taking => "its snapshot needs a gateway and a majority of the copies".into(),
             Delay::Failed => "its snapshot was cancelled, and will be tried again; see `quoin events`".into(),
             Delay::Blocked(Obstacle::Creating) => "some copies have not been created yet".into(),
+            Delay::Blocked(Obstacle::SourceLost) => {
+                "a volume that has lost its source takes no snapshots".into()
+            }
             Delay::Blocked(Obstacle::RollingBack) => "a rollback is still copying data".into(),
             Delay::Blocked(Obstacle::TooMany) => {
                 format!(

@@ -161,6 +161,11 @@ impl State {
         })
     }
 
+    /// Whether nothing is known to be missing of a snapshot, and of what it inherits.
+    pub fn is_complete(&self, snapshot: &Snapshot) -> bool {
+        !snapshot.incomplete && self.is_whole(snapshot.source)
+    }
+
     /// Whether any volume or snapshot has a source, or is about to get one.
     pub fn has_sources(&self) -> bool {
         !self.index.needs.is_empty()

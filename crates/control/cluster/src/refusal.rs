@@ -276,7 +276,10 @@ refusals! {
         "wait until `quoin volume show` shows no source for that volume, then clone a new snapshot of it";
     SourceLost { volume: String, name: String } = Precondition, "source_lost",
         "snapshot `{name}` of volume `{volume}` inherits from a snapshot that is lost",
-        "use another snapshot; `quoin status` says which volumes are affected";
+        "use a snapshot that `quoin snapshot list` shows as ready";
+    VolumeLacksSource(volume: String) = Precondition, "source_lost",
+        "volume `{volume}` has lost its source, at least in part, so a snapshot of it would be incomplete",
+        "`quoin volume set VOLUME --forget-source` continues without the source";
     SourceChanged(volume: String) = Precondition, "source_changed",
         "volume `{volume}` does not have this source, or no longer",
         "check `quoin volume show` and try again";

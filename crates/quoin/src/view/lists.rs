@@ -214,8 +214,9 @@ pub(crate) fn snapshots(volumes: &[v1::Volume], paint: Paint, indent: usize) -> 
 fn snapshot_state(volume: &v1::Volume, snapshot: &v1::Snapshot, paint: Paint) -> String {
     let state = match snapshot.state() {
         _ if snapshot.hidden => paint.mood(Mood::Watch, "hidden"),
-        v1::SnapshotState::Ready => paint.mood(Mood::Good, words::snapshot_state(snapshot.state())),
-        other => paint.mood(Mood::Watch, words::snapshot_state(other)),
+        _ if snapshot.incomplete => paint.mood(Mood::Bad, "incomplete: its source is lost"),
+        v1::SnapshotState::Ready => paint.mood(Mood::Good, words::snapshot_state(snapshot)),
+        _ => paint.mood(Mood::Watch, words::snapshot_state(snapshot)),
     };
     match lineage::needed_by(volume, snapshot).as_str() {
         "" => state,
@@ -327,6 +328,14 @@ mod tests {
         for text in [clients(&[client], 0), gateways(&[gateway], Paint::none(), 0)] {
             assert!(text.contains(r"a\u{1b}[2J\nb\u{9b}") && text.lines().count() == 2, "{text}");
         }
+    }
+
+    #[test]
+    fn a_snapshot_whose_source_is_lost_is_not_ready() {
+        let mut volumes = a_status().volumes;
+        volumes[0].snapshots[0].incomplete = true;
+        assert!(snapshots(&volumes, Paint::none(), 0).contains("incomplete: its source is lost"));
+        assert_eq!(words::snapshot_state(&volumes[0].snapshots[0]), "incomplete");
     }
 
     #[test]

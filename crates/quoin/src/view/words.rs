@@ -52,8 +52,9 @@ pub(crate) const fn replica_role(role: ReplicaRole) -> &'static str {
     }
 }
 
-pub(crate) const fn snapshot_state(state: SnapshotState) -> &'static str {
-    match state {
+pub(crate) fn snapshot_state(snapshot: &quoin_api::v1::Snapshot) -> &'static str {
+    match snapshot.state() {
+        _ if snapshot.incomplete => "incomplete",
         SnapshotState::Unspecified => "unknown",
         SnapshotState::Taking => "taking",
         SnapshotState::Ready => "ready",

@@ -82,7 +82,7 @@ pub fn usable(state: &State, volume: VolumeId, id: SnapshotId) -> Result<(&Volum
     if snapshot.state != SnapshotState::Ready {
         return Err(Refusal::SnapshotNotReady { volume, name });
     }
-    if snapshot.incomplete || !state.is_whole(snapshot.source) {
+    if !state.is_complete(snapshot) {
         return Err(Refusal::SourceLost { volume, name });
     }
     Ok((found, snapshot))

@@ -31,6 +31,9 @@ impl BeginSnapshot {
         if found.snapshot_named(name).is_some() {
             return Err(Refusal::SnapshotExists { volume: volume.to_owned(), name: name.to_owned() });
         }
+        if !state.is_whole(found.source) {
+            return Err(Refusal::VolumeLacksSource(volume.to_owned()));
+        }
         // F5
         if found.is_rolling_back() {
             return Err(Refusal::RollbackUnfinished(volume.to_owned()));

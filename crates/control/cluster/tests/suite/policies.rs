@@ -39,7 +39,7 @@ fn taken_at(times: impl IntoIterator<Item = u64>) -> Volume {
 }
 
 fn stands(volume: &Volume, unix_ms: u64) -> Standing {
-    standing(&hourly(last(1)), &[volume], unix_ms, |_| None)
+    standing(&State::default(), &hourly(last(1)), &[volume], unix_ms, |_| None)
 }
 
 #[test]
@@ -109,10 +109,10 @@ fn a_volume_is_only_skipped_if_the_policys_own_snapshot_has_its_last_write() {
     let (policy, volume) = (hourly(last(1)), taken_at([0]));
     let unused = |epoch| Volume { unused_since: Some(Epoch(epoch)), ..volume.clone() };
     assert_eq!([1, 2].map(|epoch| stands(&unused(epoch), MONDAY)), [Standing::Unused, Standing::Due]);
-    let idle = |since| standing(&policy, &[&volume], MONDAY, |_| Some(SnapshotId(since)));
+    let idle = |since| standing(&State::default(), &policy, &[&volume], MONDAY, |_| Some(SnapshotId(since)));
     assert_eq!([1, 2].map(idle), [Standing::Unused, Standing::Due]);
     assert_eq!(
-        standing(&policy, &[&unused(1), &volume], MONDAY, |_| None),
+        standing(&State::default(), &policy, &[&unused(1), &volume], MONDAY, |_| None),
         Standing::Due,
         "a group stays whole"
     );

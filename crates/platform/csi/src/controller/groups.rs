@@ -2,7 +2,7 @@
 
 use super::parameters::check_keys;
 use super::service::Service;
-use super::snapshots::{describe, not_begun};
+use super::snapshots::{describe, not_begun, source_lost};
 use super::{ask, if_found, names};
 use crate::v1::group_controller_service_capability as capability;
 use crate::v1::*;
@@ -96,7 +96,8 @@ async fn create(
         let failed = || {
             Status::failed_precondition("the snapshots could not be taken together: `quoin events` says why")
         };
-        let group = whole(&named().await?).ok_or_else(failed)?;
+        let members = named().await?;
+        let group = whole(&members).ok_or_else(failed)?;
         let is_asked_for = |one: &Snapshot| {
             sources.contains(&one.source_volume_id) && one.group_snapshot_id == group.group_snapshot_id
         };
@@ -105,6 +106,9 @@ async fn create(
             || !group.snapshots.iter().all(is_asked_for)
         {
             return Err(Status::already_exists(format!("other snapshots are named `{name}`")));
+        }
+        if let Some(member) = members.iter().find(|member| member.incomplete) {
+            return Err(source_lost(&member.volume));
         }
         if group.ready_to_use {
             return Ok(CreateVolumeGroupSnapshotResponse { group_snapshot: Some(group) });
@@ -178,6 +182,7 @@ async fn get(
 struct Member {
     volume: String,
     name: String,
+    incomplete: bool,
     described: Snapshot,
 }
 
@@ -185,7 +190,12 @@ async fn list(managers: &Managers, request: api::ListSnapshotsRequest) -> Result
     let member = |listed: api::ListedSnapshot| {
         let snapshot = listed.snapshot?;
         let described = describe(listed.volume?.into(), &snapshot);
-        Some(Member { volume: listed.volume_name, name: snapshot.name, described })
+        Some(Member {
+            volume: listed.volume_name,
+            name: snapshot.name,
+            incomplete: snapshot.incomplete,
+            described,
+        })
     };
     Ok(ask!(managers, list_snapshots, request).await?.snapshots.into_iter().filter_map(member).collect())
 }

@@ -28,7 +28,11 @@ pub(super) async fn create(
     let deadline = Deadline::start();
     loop {
         let volume = source.get_even_if_retained(&managers).await?;
-        match volume.snapshots.iter().find(|known| known.name == name).map(|known| describe(source, known)) {
+        let known = volume.snapshots.iter().find(|known| known.name == name);
+        if known.is_some_and(|known| known.incomplete) {
+            return Err(source_lost(&volume.name));
+        }
+        match known.map(|known| describe(source, known)) {
             Some(snapshot) if snapshot.ready_to_use => {
                 return Ok(CreateSnapshotResponse { snapshot: Some(snapshot) });
             }
@@ -44,6 +48,11 @@ pub(super) async fn create(
 async fn begin(managers: &Managers, volume: String, name: String) -> Result<()> {
     let request = api::CreateSnapshotRequest { volume, name, no_wait: true };
     ask!(managers, create_snapshot, request).await.map(drop).or_else(not_begun)
+}
+
+/// The snapshot exists, but will never be ready.
+pub(super) fn source_lost(volume: &str) -> Status {
+    Status::failed_precondition(format!("the snapshot of volume `{volume}` inherits from one that is lost"))
 }
 
 /// What the managers' refusal to begin a snapshot means for the sidecar. Another call may have begun it first.
@@ -124,7 +133,7 @@ pub(super) fn describe(volume: VolumeHandle, snapshot: &api::Snapshot) -> Snapsh
         source_volume_id: volume.to_string(),
         size_bytes: snapshot.size_bytes.cast_signed(),
         creation_time: Some((UNIX_EPOCH + Duration::from_millis(snapshot.created_unix_ms)).into()),
-        ready_to_use: snapshot.state() == api::SnapshotState::Ready,
+        ready_to_use: snapshot.state() == api::SnapshotState::Ready && !snapshot.incomplete,
         group_snapshot_id: snapshot
             .group
             .map(|group| GroupHandle { cluster: volume.cluster, group: group.id }.to_string())
@@ -136,6 +145,16 @@ pub(super) fn describe(volume: VolumeHandle, snapshot: &api::Snapshot) -> Snapsh
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_snapshot_whose_source_is_lost_is_not_ready_to_use() {
+        let is_ready = |incomplete| {
+            let state = api::SnapshotState::Ready.into();
+            let snapshot = api::Snapshot { state, incomplete, ..Default::default() };
+            describe(api::VolumeRef::default().into(), &snapshot).ready_to_use
+        };
+        assert_eq!([false, true].map(is_ready), [true, false]);
+    }
 
     /// After any other code, the snapshotter assumes that the snapshot may exist, and never lets users delete it.
     #[test]

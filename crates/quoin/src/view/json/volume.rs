@@ -133,7 +133,7 @@ impl Snapshot {
             id: snapshot.id,
             volume: volume.to_owned(),
             name: snapshot.name.clone(),
-            state: words::snapshot_state(snapshot.state()),
+            state: words::snapshot_state(snapshot),
             epoch: snapshot.epoch,
             size_bytes: snapshot.size_bytes,
             freed_bytes: None,

@@ -233,3 +233,31 @@ fn a_clone_is_only_healthy_while_a_copy_of_its_source_is_online() {
     assert_eq!(fleet.call(forget).unwrap().source, None);
     assert_eq!((everything(&fleet), named(&fleet, "test").run), (vec!["test".to_owned()], None));
 }
+
+#[test]
+fn a_clone_that_has_lost_its_source_takes_no_snapshots_and_those_that_it_has_are_incomplete() {
+    let mut fleet = with_monday(SMALL);
+    let source = clone(&mut fleet, "test", "db@monday").unwrap().source.unwrap().snapshot;
+    snapshot(&mut fleet, "test", "old").unwrap();
+    rest(&mut fleet);
+    lose_snapshots(&mut fleet, "db");
+    fleet.until(MINUTE, |fleet| fleet.state().tended_volumes().next().is_none());
+    let (volume, name) = ("test".to_owned(), "new".to_owned());
+    let single = v1::CreateSnapshotRequest { volume: volume.clone(), name: name.clone(), no_wait: false };
+    let group = v1::CreateSnapshotGroupRequest { volumes: vec!["db".into(), volume], name, no_wait: false };
+    for request in [Request::from(single), group.into(), cloning("more", "test").into()] {
+        assert_eq!(refusal(&mut fleet, request), "source_lost");
+    }
+    let (keep, prefix) = (Some(v1::Keep { last: 1, ..Default::default() }), Some("test".to_owned()));
+    let policy = v1::Policy { name: "p".into(), every_seconds: 60, keep, prefix, ..Default::default() };
+    fleet.call(v1::SetPolicyRequest { policy: Some(policy) }).unwrap();
+    fleet.run(70 * SECOND);
+    assert_says(&fleet, "policy p is late for volume test: a volume that has lost its source takes no");
+
+    fleet.call(v1::ForgetSourceRequest { volume: reference(&fleet, "test"), snapshot: source }).unwrap();
+    fleet.run(20 * SECOND);
+    let listed = fleet.call(v1::ListSnapshotsRequest::default()).unwrap().snapshots;
+    let listed = Vec::from_iter(listed.into_iter().filter_map(|one| one.snapshot));
+    assert_eq!(Vec::from_iter(listed.iter().map(|one| one.incomplete)), [true, false]);
+    assert_eq!(shown(&mut fleet, "test").snapshots, listed);
+}

@@ -2,6 +2,7 @@
 
 use crate::*;
 use quoin_cluster::Volume;
+use quoin_cluster::commands::Salvage;
 
 /// Watches send only the volume that gets a snapshot, so they differ from fresh ones in the others' `snapshots_to`.
 pub(crate) const SMALL: Layout = Layout {
@@ -115,4 +116,19 @@ pub(crate) fn next_leader(fleet: &mut Fleet) {
 
 pub(crate) fn last_event(fleet: &Fleet, kind: &str) -> Option<String> {
     fleet.state().events().after(0).rev().find(|event| event.kind == kind).map(|event| event.text.clone())
+}
+
+/// Does to a volume's snapshots what a salvage from a copy without them does.
+#[track_caller]
+pub(crate) fn lose_snapshots(fleet: &mut Fleet, name: &str) {
+    let volume = named(fleet, name);
+    let lost_snapshots = volume.snapshots.iter().map(|snapshot| snapshot.id).collect();
+    let salvage = Salvage {
+        volume: volume.id,
+        expected_epoch: volume.epoch,
+        segments: Vec::new(),
+        lost_snapshots,
+        lossy: false,
+    };
+    fleet.ask(&Request::Propose(salvage.into())).unwrap();
 }

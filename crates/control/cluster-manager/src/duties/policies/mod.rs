@@ -273,7 +273,7 @@ impl Policies {
 }
 
 fn standing(view: View<'_>, policy: &Policy, volumes: &[&Volume]) -> Standing {
-    policies::standing(policy, volumes, view.live.surroundings().unix_ms, |volume| {
+    policies::standing(view.state, policy, volumes, view.live.surroundings().unix_ms, |volume| {
         view.live.current_report(volume).filter(|report| report.clients == 0)?.unchanged_since
     })
 }

@@ -1,6 +1,6 @@
 //! Operators' requests about groups of snapshots. `duties::groups` takes the steps in between.
 
-use super::snapshots::{check_memory, snapshot_of};
+use super::snapshots::{check_complete, check_memory, snapshot_of};
 use super::{Context, Next, Refused, Step, TIME_TO_ANSWER, Trigger, Until};
 use quoin_api::v1;
 use quoin_cluster::codec::Codec;
@@ -26,6 +26,7 @@ pub(crate) fn create(
     let member = |name: &String| cx.state.volume_named(name)?.snapshots.iter().find(is_member);
     let members: Option<Vec<_>> = request.volumes.iter().map(member).collect();
     let members = members.ok_or_else(|| Refusal::GroupFailed(request.name.clone()))?;
+    request.volumes.iter().zip(&members).try_for_each(|(volume, one)| check_complete(volume, one, cx))?;
     let is_ready = members.iter().all(|snapshot| snapshot.state == SnapshotState::Ready);
     if !is_ready && !request.no_wait && cx.has_time_for(TIME_TO_ANSWER) {
         return Ok(Step::Wait(Until::Taken(id)));

@@ -7,7 +7,7 @@ use quoin_api::v1;
 use quoin_cluster::codec::Codec;
 use quoin_cluster::commands::{BeginSnapshot, DeleteSnapshot, HoldSnapshot};
 use quoin_cluster::planner::capacity::snapshots_with_another;
-use quoin_cluster::{Feature, Outcome, Refusal, RefusalKind, SnapshotState, Volume};
+use quoin_cluster::{Feature, Outcome, Refusal, RefusalKind, Snapshot, SnapshotState, Volume};
 use quoin_types::SnapshotId;
 use std::collections::BTreeSet;
 
@@ -29,10 +29,17 @@ pub(crate) fn create(request: &v1::CreateSnapshotRequest, cx: &Context<'_>) -> N
     let volume = cx.state.volume_named(&request.volume);
     let known = volume.and_then(|volume| volume.snapshot(id));
     let known = known.ok_or(Refusal::SnapshotEnded)?;
+    check_complete(&request.volume, known, cx)?;
     if known.state != SnapshotState::Ready && !request.no_wait && cx.has_time_for(TIME_TO_ANSWER) {
         return Ok(Step::Wait(Until::Taken(id)));
     }
     Ok(Step::Answer(known.to_message()))
+}
+
+/// A volume can lose its source while its snapshot is being taken.
+pub(super) fn check_complete(volume: &str, snapshot: &Snapshot, cx: &Context<'_>) -> Result<(), Refusal> {
+    let lost = || Refusal::SourceLost { volume: volume.to_owned(), name: snapshot.name.clone() };
+    cx.state.is_complete(snapshot).then_some(()).ok_or_else(lost)
 }
 
 /// Every snapshot takes memory for each copy of each segment, even if nothing is written afterwards.

@@ -8,7 +8,7 @@ mod retention;
 pub use retention::expired;
 
 use crate::policy::{DAY_SECONDS, KEPT_MAX, Policy};
-use crate::{Snapshot, SnapshotState, Volume, VolumeStage};
+use crate::{Snapshot, SnapshotState, State, Volume, VolumeStage};
 use jiff::civil::DateTime;
 use jiff::tz::Offset;
 use quoin_types::SnapshotId;
@@ -43,6 +43,8 @@ pub enum Standing {
 pub enum Obstacle {
     /// Some of its copies do not exist yet.
     Creating,
+    /// Its source is lost, at least in part.
+    SourceLost,
     /// It is in the middle of a rollback (rule F5).
     RollingBack,
     /// It has more than [`KEPT_MAX`] snapshots.
@@ -52,6 +54,7 @@ pub enum Obstacle {
 /// Where `volumes` stand, which are one volume, or all of a group. A gateway keeps a volume after its clients have left,
 /// so `idle_since` names a snapshot after which the gateway has written nothing, if it has no clients now.
 pub fn standing(
+    state: &State,
     policy: &Policy,
     volumes: &[&Volume],
     unix_ms: u64,
@@ -66,7 +69,7 @@ pub fn standing(
     if !volumes.iter().any(|volume| is_due(policy, volume, unix_ms)) {
         return Standing::Current;
     }
-    volumes.iter().find_map(|volume| obstacle(volume)).map_or(Standing::Due, Standing::Blocked)
+    volumes.iter().find_map(|volume| obstacle(state, volume)).map_or(Standing::Due, Standing::Blocked)
 }
 
 /// Whether a snapshot of this policy is being taken.
@@ -131,9 +134,12 @@ fn is_due(policy: &Policy, volume: &Volume, unix_ms: u64) -> bool {
     })
 }
 
-fn obstacle(volume: &Volume) -> Option<Obstacle> {
+fn obstacle(state: &State, volume: &Volume) -> Option<Obstacle> {
     if volume.stage() != VolumeStage::Ready {
         return Some(Obstacle::Creating);
+    }
+    if !state.is_whole(volume.source) {
+        return Some(Obstacle::SourceLost);
     }
     if volume.is_rolling_back() {
         return Some(Obstacle::RollingBack);
