@@ -14,9 +14,12 @@ pub(super) async fn get(
     request: ControllerGetVolumeHealthRequest,
 ) -> Result<ControllerGetVolumeHealthResponse> {
     if let Some(hold) = HoldHandle::parse(&request.volume_id) {
-        let bytes = hold.get(managers).await?.size_bytes;
+        let snapshot = hold.get(managers).await?;
         let volume = hold.snapshot.volume.get_even_if_retained(managers).await?;
-        let health_statuses = copies_of_snapshot(&volume, bytes).into_iter().collect();
+        let health_statuses = copies_of_snapshot(&volume, snapshot.size_bytes)
+            .into_iter()
+            .chain(source_of_snapshot(&volume, &snapshot))
+            .collect();
         let health = VolumeHealth { volume_id: request.volume_id, health_statuses };
         return Ok(ControllerGetVolumeHealthResponse { volume_health: Some(health) });
     }
@@ -45,8 +48,23 @@ fn health(volume: &api::Volume) -> VolumeHealth {
     });
     VolumeHealth {
         volume_id: VolumeHandle::from(volume.reference()).to_string(),
-        health_statuses: copies(volume).into_iter().chain(lossy).collect(),
+        health_statuses: copies(volume).into_iter().chain(source(volume)).chain(lossy).collect(),
     }
+}
+
+fn source(volume: &api::Volume) -> Option<VolumeHealthEntry> {
+    let trouble = Some(&volume.source_trouble).filter(|trouble| !trouble.is_empty())?;
+    Some(entry(VolumeHealthErrorType::Inaccessible, "SourceUnavailable", trouble.clone()))
+}
+
+/// The managers only say whether a source is offline while the volume itself still has it.
+fn source_of_snapshot(volume: &api::Volume, snapshot: &api::Snapshot) -> Option<VolumeHealthEntry> {
+    if snapshot.incomplete {
+        let message = "a part of the snapshot or of its source is lost".to_owned();
+        return Some(entry(VolumeHealthErrorType::DataLoss, "SnapshotIncomplete", message));
+    }
+    source(volume)
+        .filter(|_| snapshot.source.map(|its| its.snapshot) == volume.source.map(|its| its.snapshot))
 }
 
 fn is_usable(copy: &api::Replica) -> bool {
@@ -89,4 +107,27 @@ fn copies(volume: &api::Volume) -> Option<VolumeHealthEntry> {
 
 fn entry(status: VolumeHealthErrorType, reason: &str, message: String) -> VolumeHealthEntry {
     VolumeHealthEntry { status: status.into(), reason: reason.to_owned(), message }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_cannot_read_its_source_is_not_healthy() {
+        let source = Some(api::Source { snapshot: 1, ..Default::default() });
+        let mut volume = api::Volume { source, ..Default::default() };
+        assert_eq!(health(&volume).health_statuses, []);
+        volume.source_trouble = "no copy is online".to_owned();
+        let expected =
+            entry(VolumeHealthErrorType::Inaccessible, "SourceUnavailable", volume.source_trouble.clone());
+        assert_eq!(health(&volume).health_statuses, [expected]);
+
+        let reason = |source, incomplete| {
+            let snapshot = api::Snapshot { source, incomplete, ..Default::default() };
+            source_of_snapshot(&volume, &snapshot).unwrap_or_default().reason
+        };
+        let reasons = [reason(None, false), reason(source, false), reason(source, true)];
+        assert_eq!(reasons, ["", "SourceUnavailable", "SnapshotIncomplete"]);
+    }
 }
