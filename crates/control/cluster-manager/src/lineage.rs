@@ -20,6 +20,7 @@ impl View<'_> {
         let Some(source) = volume.source else { return };
         message.source_name = self.source_name(&source).unwrap_or_default();
         message.source_trouble = self.source_trouble(volume).unwrap_or_default();
+        message.temporary = volume.is_temporary();
         message.fill = volume.is_filling().then(|| self.fill(volume));
     }
 

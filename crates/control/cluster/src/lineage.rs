@@ -4,7 +4,9 @@
 //! *retained*. Both go in the command that ends their last need. This module does not say when that may happen: the
 //! commands do.
 
+use crate::Access;
 use crate::refusal::Refusal;
+use crate::rules::TEMPORARY_LABEL;
 use crate::state::State;
 use crate::volume::{Snapshot, SnapshotState, Volume};
 use quoin_types::{SnapshotId, VolumeId};
@@ -75,6 +77,16 @@ impl Volume {
     /// Whether its gateway has to fill it from its source now.
     pub fn is_filling(&self) -> bool {
         self.rollback.is_none() && self.source.is_some_and(|source| source.fill)
+    }
+
+    /// Whether it is the clone of a mounted snapshot, which may be deleted once it has no clients (rule D1). Whoever
+    /// has flattened, guarded or snapshotted one wants to keep it.
+    pub fn is_temporary(&self) -> bool {
+        self.settings.labels.contains_key(TEMPORARY_LABEL)
+            && !self.deleting
+            && self.source.is_some_and(|source| !source.fill)
+            && self.access == Access::Open
+            && self.snapshots.is_empty()
     }
 
     /// Whether a rollback is at any of its steps.

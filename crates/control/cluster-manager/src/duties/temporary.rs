@@ -6,8 +6,7 @@
 use super::Duty;
 use crate::view::View;
 use quoin_cluster::commands::DeleteVolume;
-use quoin_cluster::rules::TEMPORARY_LABEL;
-use quoin_cluster::{Access, ClusterTime, Command, Volume};
+use quoin_cluster::{ClusterTime, Command, Volume};
 use quoin_types::VolumeId;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -34,7 +33,7 @@ impl Duty for TemporaryClones {
         self.next_look = now.after(LOOK_EVERY);
         let before = std::mem::take(&mut self.unused_since);
         for volume in
-            view.state.volumes().values().filter(|volume| is_temporary(volume) && is_unused(view, volume))
+            view.state.volumes().values().filter(|volume| volume.is_temporary() && is_unused(view, volume))
         {
             let since = before.get(&volume.id).copied().unwrap_or(now);
             self.unused_since.insert(volume.id, since);
@@ -46,15 +45,6 @@ impl Duty for TemporaryClones {
         }
         commands
     }
-}
-
-/// Whoever has flattened, guarded or snapshotted one wants to keep it.
-fn is_temporary(volume: &Volume) -> bool {
-    volume.settings.labels.contains_key(TEMPORARY_LABEL)
-        && !volume.deleting
-        && volume.source.is_some_and(|source| !source.fill)
-        && volume.access == Access::Open
-        && volume.snapshots.is_empty()
 }
 
 /// A silent gateway may have clients.

@@ -36,7 +36,10 @@ impl CloneVolume {
         let (from, snapshot) = usable(state, self.from, self.snapshot)?;
         check_clone(state, from, snapshot, self.create.size_bytes)?;
         let source = Source::new(from.id, snapshot);
-        let fill = self.flatten || state.sources(Some(source)).count() > rules::SOURCES_UNFILLED_MAX;
+        let is_deep = state.sources(Some(source)).count() > rules::SOURCES_UNFILLED_MAX;
+        // A temporary clone is not worth a copy, and would count as wanted if it had one.
+        let fill =
+            self.flatten || (is_deep && !self.create.settings.labels.contains_key(rules::TEMPORARY_LABEL));
         // P3: the snapshot may have more than an unfinished filesystem, if that was finished just before.
         let content =
             if snapshot.content == Content::Formatting { Content::Unknown } else { snapshot.content };

@@ -106,9 +106,7 @@ pub(super) async fn delete(client: &Client, volume: v1::VolumeRef) -> Result<boo
         Err(status) if quoin_rpc::Refusal::from(&status).code == "volume_gone" => return Ok(true),
         found => found?,
     };
-    let is_thin = clone.source.is_some_and(|source| !source.fill);
-    if !clone.labels.contains_key(TEMPORARY_LABEL) || !is_thin || clone.guarded || !clone.snapshots.is_empty()
-    {
+    if !clone.temporary {
         return Ok(false);
     }
     // The gateway's last report may still count the disk that has just been detached.

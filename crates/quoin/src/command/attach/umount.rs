@@ -49,8 +49,10 @@ pub(crate) async fn run(args: &UmountArgs) -> Result<Report, Failure> {
         quoin_attach::detach(attached, false).await.map_err(|error| failure(&error))?;
     }
     let deleted = match clone.filter(|_| !args.keep) {
-        Some(clone) => async { temporary::delete(&args.managers.client(args.output)?, clone).await }.await,
-        None => Ok(false),
+        Some(clone) => {
+            async { temporary::delete(&args.managers.client(args.output)?, clone).await }.await.map(Some)
+        }
+        None => Ok(None),
     };
     if let (Err(failure), Output::Table) = (&deleted, args.output) {
         eprintln!(
@@ -58,18 +60,40 @@ pub(crate) async fn run(args: &UmountArgs) -> Result<Report, Failure> {
             failure.message
         );
     }
-    let deleted = deleted.unwrap_or(false);
+    let deleted = deleted.unwrap_or(None);
     let text = match args.keep {
         true => format!("unmounted {volume}; it is still attached as {device}\n"),
-        false if deleted => format!("unmounted the snapshot and deleted its temporary clone {volume}\n"),
-        false => format!("unmounted {volume} and detached it from {device}\n"),
+        false => detached(&volume, &device.to_string(), deleted),
     };
     let json = serde_json::json!({
         "volume": volume,
         "device": device.to_string(),
         "unmounted": unmounted,
         "detached": !args.keep,
-        "deleted": deleted,
+        "deleted": deleted == Some(true),
     });
     Ok(Report::new(text, json))
+}
+
+/// `deleted` says whether a snapshot's clone was deleted or is wanted, if the managers were asked about one.
+fn detached(volume: &str, device: &str, deleted: Option<bool>) -> String {
+    match deleted {
+        None => format!("unmounted {volume} and detached it from {device}\n"),
+        Some(true) => format!("unmounted the snapshot and deleted its temporary clone {volume}\n"),
+        Some(false) => format!(
+            "unmounted the snapshot; its clone stays, because it was flattened, guarded or snapshotted, or has \
+             lost its label\nto delete it: quoin volume delete {volume}\n"
+        ),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_clone_that_stays_is_pointed_out() {
+        let says = |deleted| detached("clone", "/dev/nbd0", deleted).contains("quoin volume delete clone");
+        assert_eq!([None, Some(true), Some(false)].map(says), [false, false, true]);
+    }
 }

@@ -3,6 +3,7 @@
 use crate::lineage::*;
 use crate::*;
 use quoin_cluster::Content;
+use quoin_cluster::rules::TEMPORARY_LABEL;
 use quoin_fleet::Life;
 
 fn sized(name: &str, from: &str, size_bytes: u64) -> v1::CloneVolumeRequest {
@@ -193,6 +194,14 @@ fn a_deep_clone_is_filled_at_once_and_a_chain_has_an_end() {
         fleet.gateways.iter_mut().for_each(|gateway| gateway.stalled_fills.extend([volume.id]));
         snapshot(&mut fleet, &name, "s").unwrap();
         from = format!("{name}@s");
+        if depth == 8 {
+            let mut request = cloning("mounted", &from);
+            request.volume.as_mut().unwrap().labels =
+                [(TEMPORARY_LABEL.to_owned(), "true".to_owned())].into();
+            assert!(fleet.call(request).unwrap().temporary, "a fill would keep it from being deleted");
+            assert!(!flatten(&mut fleet, "mounted").unwrap().temporary);
+            delete(&mut fleet, "mounted");
+        }
     }
     let request = v1::LocateRequest { volume: "clone-16".into(), snapshot: "s".into(), ..Default::default() };
     assert_eq!(fleet.call(request).unwrap().levels.len(), 17);
