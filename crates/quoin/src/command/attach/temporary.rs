@@ -11,6 +11,7 @@ use quoin_api::v1::{self, VolumeState};
 use quoin_attach::device::{Attached, Places};
 use quoin_cluster::rules::TEMPORARY_LABEL;
 use quoin_types::hex;
+use sha2::{Digest, Sha256};
 use std::time::Duration;
 use tokio::time::Instant;
 use tonic::Code;
@@ -37,11 +38,17 @@ impl ManagerArgs {
     }
 }
 
-/// What the names of a snapshot's clones begin with.
+/// The name of a snapshot's clones, apart from their random ends.
 fn stem(volume: &str, snapshot: &str) -> String {
     // The name of a retained volume has a `~`, which no new name may have.
     let names = format!("{volume}:{snapshot}").replace('~', "-");
-    format!("{PREFIX}{names:.NAMES_CHARS_MAX$}:")
+    // Those names are only for people. Other snapshots can have the same, but no volume's name has an `@`.
+    let hash = Sha256::digest(format!("{volume}@{snapshot}"));
+    format!("{PREFIX}{names:.NAMES_CHARS_MAX$}:{}", hex::encode(&hash[..8]))
+}
+
+fn has_stem(clone: &str, stem: &str) -> bool {
+    clone.rsplit_once('-').is_some_and(|(its, _)| its == stem)
 }
 
 /// Makes a clone, and returns it when it can be attached.
@@ -55,7 +62,7 @@ pub(super) async fn create(client: &Client, volume: &str, snapshot: &str) -> Res
     let mut random = [0; 4];
     getrandom::fill(&mut random).map_err(|error| Failure::failed(format!("no random numbers: {error}")))?;
     let wanted = v1::CreateVolumeRequest {
-        name: stem(volume, snapshot) + &hex::encode(&random),
+        name: format!("{}-{}", stem(volume, snapshot), hex::encode(&random)),
         labels: [(TEMPORARY_LABEL.to_owned(), "true".to_owned())].into(),
         ..Default::default()
     };
@@ -90,10 +97,9 @@ pub(super) fn find(volume: &str, snapshot: &str) -> Result<Option<Attached>, Fai
         Places::default().attached().map_err(|error| Failure::io("read /sys/block", &error))?,
         stem(volume, snapshot),
     );
-    all.retain(|attached| attached.backend.volume.starts_with(&stem));
-    // A name that was cut may be another snapshot's.
-    if all.len() > 1 || (!all.is_empty() && volume.len() + snapshot.len() >= NAMES_CHARS_MAX) {
-        return Err(Failure::bad_usage(format!("{volume}@{snapshot} may stand for several mounts"))
+    all.retain(|attached| has_stem(&attached.backend.volume, &stem));
+    if all.len() > 1 {
+        return Err(Failure::bad_usage(format!("{volume}@{snapshot} is mounted several times"))
             .hint("name the directory; `quoin devices` lists them"));
     }
     Ok(all.pop())
@@ -125,10 +131,22 @@ mod tests {
     use quoin_cluster::rules::check_volume_name;
 
     #[test]
-    fn every_snapshot_gives_a_valid_name_that_is_not_the_beginning_of_anothers() {
-        for (volume, snapshot) in [("team/db~7", "monday"), (&"v".repeat(128), &"s".repeat(63))] {
-            assert_eq!(check_volume_name(&(stem(volume, snapshot) + "0a1b2c3d")), Ok(()));
+    fn every_snapshot_gives_a_valid_name_that_is_not_taken_for_anothers() {
+        let (long, longest) = ("v".repeat(128), "s".repeat(63));
+        let snapshots = [
+            ("db", "mon"),
+            ("db", "monday"),
+            ("db:monday", "x"),
+            ("team/db~7", "s"),
+            ("team/db-7", "s"),
+            (&long, "s"),
+            (&long, &longest),
+        ];
+        for snapshot in snapshots {
+            let clone = stem(snapshot.0, snapshot.1) + "-0a1b2c3d";
+            assert_eq!(check_volume_name(&clone), Ok(()));
+            let found = snapshots.into_iter().filter(|other| has_stem(&clone, &stem(other.0, other.1)));
+            assert_eq!(Vec::from_iter(found), [snapshot]);
         }
-        assert!(!stem("db", "monday").starts_with(&stem("db", "mon")));
     }
 }
