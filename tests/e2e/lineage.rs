@@ -31,7 +31,9 @@ fn a_rollback_asks_first_and_says_how_to_undo_it_and_a_deleted_source_says_who_n
     assert!(quoin(&dev, "volume rollback vol1 monday").code(1).stderr.contains("not confirmed"));
     quoin(&dev, "volume rollback vol1 monday --dry-run").ok();
     assert_eq!(first_byte(&dev, "vol1"), 2);
-    let said = quoin(&dev, "volume rollback vol1 monday --yes --wait").ok().stdout;
+    let Ran { stdout: said, stderr: warned, .. } =
+        quoin(&dev, "volume rollback vol1 monday --yes --wait").ok();
+    assert!(warned.contains("vol1 goes back to monday"), "{warned}");
     assert_eq!(first_byte(&dev, "vol1"), 1);
     let undo = said.lines().find_map(|line| line.strip_prefix("to undo this: quoin ")).unwrap();
     quoin(&dev, &format!("{undo} --yes")).ok();

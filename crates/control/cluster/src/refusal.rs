@@ -292,6 +292,9 @@ refusals! {
     RollbackUnfinished(volume: String) = Precondition, "rollback_unfinished",
         "volume `{volume}` takes no snapshots until its rollback has been copied",
         "`quoin volume show` shows the progress";
+    RollbackLoses { volume: String, why: &'static str } = Precondition, "rollback_loses_data",
+        "a rollback cannot keep what volume `{volume}` contains now, because {why}",
+        "try again when `quoin volume show` no longer says so, or accept the loss with --allow-data-loss";
     HasRegistrations(volume: String) = Precondition, "has_registrations",
         "iSCSI initiators are registered with volume `{volume}`",
         "stop their hosts, then run `quoin volume clear-reservations`";

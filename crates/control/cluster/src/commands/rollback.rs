@@ -23,9 +23,20 @@ pub struct RollbackTarget {
     pub snapshot: SnapshotId,
     /// Refused unless this is still the last epoch: the proposer checked the clients of that attachment.
     pub expected_epoch: Epoch,
+    /// Whether the operator has accepted that what the volume contains is [lost](why_not_undoable).
+    pub accepts_loss: bool,
 }
 
-codec!(RollbackTarget <=> v1::RollbackTarget { volume, snapshot, expected_epoch });
+codec!(RollbackTarget <=> v1::RollbackTarget { volume, snapshot, expected_epoch, accepts_loss });
+
+/// Why nobody could go back to the mark of a volume's next rollback, or of the one that it waits for.
+pub fn why_not_undoable(state: &State, volume: &Volume) -> Option<&'static str> {
+    if !state.is_whole(volume.source) {
+        return Some("its source is lost");
+    }
+    // F5
+    volume.source?.mark.map(|_| "its last rollback is still being copied")
+}
 
 impl RollbackTarget {
     fn check<'a>(&self, state: &'a State) -> Result<&'a Volume, Refusal> {
@@ -42,6 +53,8 @@ impl RollbackTarget {
             Err(Refusal::SnapshotInProgress(name))
         } else if volume.snapshots.len() >= SNAPSHOTS_MAX {
             Err(Refusal::TooManySnapshots(name))
+        } else if let Some(why) = why_not_undoable(state, volume).filter(|_| !self.accepts_loss) {
+            Err(Refusal::RollbackLoses { volume: name, why })
         } else {
             Ok(volume)
         }

@@ -47,9 +47,15 @@ fn command(state: &State, [verb, which, other, flag]: [u8; 4]) -> Command {
         11..=13 => CloneVolume { create: creation(flag), from: volume, snapshot, flatten: is_so }.into(),
         14..=17 => AssignSteward { volume, gateway, instance, expected_epoch: epoch, knows_sources }.into(),
         18 => Attach { volume: name, gateway, instance, expected_epoch: epoch, knows_sources }.into(),
-        19 | 20 => {
-            BeginRollback { targets: vec![RollbackTarget { volume, snapshot, expected_epoch: epoch }] }.into()
+        19 | 20 => BeginRollback {
+            targets: vec![RollbackTarget {
+                volume,
+                snapshot,
+                expected_epoch: epoch,
+                accepts_loss: flag % 4 != 0,
+            }],
         }
+        .into(),
         21..=23 => FinishRollback { volume, epoch, mark: last, mark_bytes: 65536 }.into(),
         24 | 25 => FinishFill { volume, epoch, snapshot: source.snapshot, mark: source.mark }.into(),
         26 => HoldSnapshot { volume, snapshot, hold: "h".to_owned(), release: is_so }.into(),

@@ -1,6 +1,7 @@
 //! `quoin volume rollback`.
 
 use super::{flatten, lookup};
+use crate::cli::Output;
 use crate::client::{Client, Cluster};
 use crate::command::confirm::insist;
 use crate::command::wait::{Progress, wait_until};
@@ -27,6 +28,9 @@ pub(crate) struct RollbackArgs {
     /// Do not ask for confirmation
     #[arg(long)]
     yes: bool,
+    /// With --yes: continue even if what a volume contains now cannot be kept, so that there is no way back
+    #[arg(long, requires = "yes")]
+    allow_data_loss: bool,
     /// Only check, and show what would happen
     #[arg(long, conflicts_with_all = ["yes", "wait"])]
     dry_run: bool,
@@ -45,8 +49,8 @@ pub(crate) async fn run(client: &Client, args: RollbackArgs) -> Result<Report, F
         ..Default::default()
     };
     let (to, despite_space) = (args.volumes.iter().map(named).collect(), args.ignore_space);
-    let mut plans =
-        client.ask(Cluster::roll_back, RollBackRequest { to, plan_only: true, despite_space }).await?.volumes;
+    let request = RollBackRequest { to, plan_only: true, despite_space, ..Default::default() };
+    let mut plans = client.ask(Cluster::roll_back, request).await?.volumes;
     let summary = in_words(&plans, &args.snapshot);
     if args.dry_run {
         return Ok(Report::new(
@@ -56,9 +60,12 @@ pub(crate) async fn run(client: &Client, args: RollbackArgs) -> Result<Report, F
     }
     if !args.yes {
         insist(&summary, &format!("Roll back {}?", args.volumes.join(", ")))?;
+    } else if client.output == Output::Table {
+        eprint!("{summary}");
     }
+    let request = confirmed(&plans, &args);
     let volumes = Progress::spinner(client.output)
-        .during("rolling back".to_owned(), carry_out(client, &mut plans, despite_space));
+        .during("rolling back".to_owned(), carry_out(client, &mut plans, request));
     let volumes = volumes.await?;
     let mut text = format!("rolled back {} to {}\n", args.volumes.join(", "), args.snapshot);
     text += &undo(&plans);
@@ -70,22 +77,33 @@ pub(crate) async fn run(client: &Client, args: RollbackArgs) -> Result<Report, F
     Ok(Report::new(text, to_json(&plans, &args.snapshot, true)))
 }
 
-/// Rolls back exactly what was confirmed, even if names have changed since, and adds the marks to the plans.
-async fn carry_out(
-    client: &Client,
-    plans: &mut [RollbackPlan],
-    despite_space: bool,
-) -> Result<Vec<Volume>, Failure> {
+/// Asks for exactly what was confirmed, even if names have changed since. `--yes` is given before the plan is known, so
+/// it accepts no loss.
+fn confirmed(plans: &[RollbackPlan], args: &RollbackArgs) -> RollBackRequest {
     let by_ids = |plan: &RollbackPlan| SnapshotRef {
         volume: plan.volume.clone(),
         id: plan.to.as_ref().map_or(0, |to| to.id),
         ..Default::default()
     };
-    let request = RollBackRequest { to: plans.iter().map(by_ids).collect(), plan_only: false, despite_space };
+    let lossy = plans.iter().filter(|plan| !plan.undoable && (!args.yes || args.allow_data_loss));
+    RollBackRequest {
+        to: plans.iter().map(by_ids).collect(),
+        despite_space: args.ignore_space,
+        accept_loss: lossy.filter_map(|plan| Some(plan.volume.as_ref()?.id)).collect(),
+        ..Default::default()
+    }
+}
+
+/// Rolls back, and adds the marks to the plans.
+async fn carry_out(
+    client: &Client,
+    plans: &mut [RollbackPlan],
+    request: RollBackRequest,
+) -> Result<Vec<Volume>, Failure> {
     let (reply, start) = (client.ask(Cluster::roll_back, request).await?, Instant::now());
     let mut volumes = Vec::new();
     for (plan, done) in plans.iter_mut().zip(reply.volumes) {
-        plan.mark_name = done.mark_name;
+        (plan.undoable, plan.mark_name) = (done.undoable, done.mark_name);
         let reference = plan.volume.clone().unwrap_or_default();
         let name = &plan.volume_name;
         let known = Volume {
@@ -111,27 +129,27 @@ async fn carry_out(
 
 fn in_words(plans: &[RollbackPlan], snapshot: &str) -> String {
     let mut text = String::new();
-    for RollbackPlan { volume_name: name, space_bytes, undoable, .. } in plans {
+    for RollbackPlan { volume_name: name, space_bytes, undoable, why_not_undoable, .. } in plans {
         let kept = match undoable {
-            true => "a new snapshot keeps what it contains now",
-            false => "WHAT IT CONTAINS NOW IS LOST, because its last rollback is still being copied",
+            true => "a new snapshot keeps what it contains now".to_owned(),
+            false => format!("WHAT IT CONTAINS NOW IS LOST, because {why_not_undoable}"),
         };
         let space = Size(*space_bytes);
         text += &format!("{name} goes back to {snapshot}; {kept}\n");
         text += &format!("  each copy grows by what has changed since then, which is at most {space}\n");
     }
     if let Some(warning) = misfit(plans) {
-        text += &format!("{warning}, so the volumes may not fit together afterwards\n");
+        text += &format!("{warning}\n");
     }
     text + "stop any virtual machine or iSCSI host that is only disconnected: it would write its old caches back\n"
 }
 
 /// Why the snapshots may not be of one instant (rule N8). Marks are, because their volumes had no clients.
-fn misfit(plans: &[RollbackPlan]) -> Option<&'static str> {
+fn misfit(plans: &[RollbackPlan]) -> Option<String> {
     let snapshots: Vec<&Snapshot> = plans.iter().filter_map(|plan| plan.to.as_ref()).collect();
     let first = snapshots.first()?;
     let group = |snapshot: &Snapshot| snapshot.group.map(|group| group.id);
-    match first.group {
+    let why = match first.group {
         _ if first.name.starts_with(MARK_PREFIX) => None,
         None if snapshots.len() == 1 => None,
         Some(known) if snapshots.iter().all(|snapshot| group(snapshot) == Some(known.id)) => {
@@ -139,7 +157,8 @@ fn misfit(plans: &[RollbackPlan]) -> Option<&'static str> {
                 .then_some("the snapshot was taken of other volumes too")
         }
         _ => Some("these snapshots were not taken together"),
-    }
+    };
+    why.map(|why| format!("{why}, so the volumes may not fit together afterwards"))
 }
 
 /// The command that undoes the rollback, as far as there is one.
@@ -159,13 +178,57 @@ fn to_json(plans: &[RollbackPlan], snapshot: &str, is_done: bool) -> Value {
             "undo_snapshot": Some(&plan.mark_name).filter(|name| !name.is_empty()),
         })
     };
-    json!({ "snapshot": snapshot, "rolled_back": is_done, "volumes": plans.iter().map(volume).collect::<Vec<_>>() })
+    let loss = |plan: &RollbackPlan| format!("the rollback of {} cannot be undone", plan.volume_name);
+    let losses = plans.iter().filter(|plan| !plan.undoable).map(loss);
+    let warnings: Vec<String> = losses.chain(misfit(plans)).collect();
+    let volumes: Vec<Value> = plans.iter().map(volume).collect();
+    json!({ "snapshot": snapshot, "rolled_back": is_done, "warnings": warnings, "volumes": volumes })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quoin_api::v1::SnapshotGroup;
+    use quoin_api::v1::{SnapshotGroup, VolumeRef};
+
+    /// Volumes 1 and 2, of which the second loses what it contains. Their snapshots were not taken together.
+    fn one_of_two_loses() -> [RollbackPlan; 2] {
+        [1, 2].map(|id| RollbackPlan {
+            volume: Some(VolumeRef { id, ..Default::default() }),
+            volume_name: format!("v{id}"),
+            to: Some(Snapshot::default()),
+            undoable: id == 1,
+            ..Default::default()
+        })
+    }
+
+    #[test]
+    fn only_a_loss_that_the_plan_names_is_accepted_and_not_by_yes_alone() {
+        let accepted = |yes, allow_data_loss| {
+            let (volumes, snapshot) = Default::default();
+            let args = RollbackArgs {
+                volumes,
+                snapshot,
+                yes,
+                allow_data_loss,
+                dry_run: false,
+                ignore_space: false,
+                wait: false,
+            };
+            confirmed(&one_of_two_loses(), &args).accept_loss
+        };
+        assert_eq!(
+            [accepted(false, false), accepted(true, false), accepted(true, true)],
+            [vec![2], vec![], vec![2]]
+        );
+    }
+
+    #[test]
+    fn json_has_both_warnings() {
+        let misfit =
+            "these snapshots were not taken together, so the volumes may not fit together afterwards";
+        let warnings = to_json(&one_of_two_loses(), "s", true)["warnings"].take();
+        assert_eq!(warnings, json!(["the rollback of v2 cannot be undone", misfit]));
+    }
 
     #[test]
     fn snapshots_of_different_instants_and_parts_of_a_group_get_a_warning() {

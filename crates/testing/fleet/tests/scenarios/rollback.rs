@@ -181,6 +181,14 @@ fn a_rollback_during_another_stops_that_fill_and_has_a_mark_that_nobody_can_use(
     assert!(
         !fleet.call(v1::RollBackRequest { plan_only: true, ..undo.clone() }).unwrap().volumes[0].undoable
     );
+    let id = named(&fleet, "db").id.0;
+    for accept_loss in [vec![], vec![id + 1]] {
+        assert_eq!(
+            refusal(&mut fleet, v1::RollBackRequest { accept_loss, ..undo.clone() }),
+            "rollback_loses_data"
+        );
+    }
+    let undo = v1::RollBackRequest { accept_loss: vec![id], ..undo };
     assert_eq!(fleet.call(undo).unwrap().volumes[0].mark_name, "");
     let viewed = Vec::from_iter(fleet.gateways.iter().flat_map(|gateway| &gateway.view().volumes));
     assert!(viewed.len() == 1 && viewed[0].source.is_none(), "{viewed:?}");
@@ -208,6 +216,23 @@ fn a_volume_gets_the_source_of_the_snapshot_that_it_went_back_to() {
     flatten(&mut fleet, "test").unwrap();
     rest(&mut fleet);
     assert_eq!(named(&fleet, "test").source, None);
+}
+
+#[test]
+fn no_mark_is_promised_that_would_inherit_from_a_lost_source() {
+    let mut fleet = with_monday(SMALL);
+    let id = clone(&mut fleet, "test", "db@monday").unwrap().id;
+    snapshot(&mut fleet, "test", "thin").unwrap();
+    flatten(&mut fleet, "test").unwrap();
+    rest(&mut fleet);
+    snapshot(&mut fleet, "test", "flat").unwrap();
+    roll_back(&mut fleet, "test@thin");
+    rest(&mut fleet);
+    lose_snapshots(&mut fleet, "db");
+    fleet.until(MINUTE, |fleet| fleet.state().tended_volumes().next().is_none());
+    assert_eq!(refusal(&mut fleet, to(&["test@flat"])), "rollback_loses_data");
+    let reply = fleet.call(v1::RollBackRequest { accept_loss: vec![id], ..to(&["test@flat"]) }).unwrap();
+    assert!(reply.done);
 }
 
 #[test]

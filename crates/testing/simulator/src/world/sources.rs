@@ -112,7 +112,11 @@ impl World {
 
     pub(crate) fn roll_back_volume(&mut self, id: VolumeId, snapshot: SnapshotId) {
         let to = v1::SnapshotRef { volume: self.volume_ref(id), id: snapshot.0, ..Default::default() };
-        self.operate(Request::RollBack(v1::RollBackRequest { to: vec![to], ..Default::default() }));
+        self.operate(Request::RollBack(v1::RollBackRequest {
+            to: vec![to],
+            accept_loss: vec![id.0],
+            ..Default::default()
+        }));
     }
 
     fn delete_volume(&mut self, id: VolumeId) {

@@ -8,7 +8,7 @@ use super::{Context, Next, Refused, Step, TIME_TO_ANSWER, Trigger, Until};
 use crate::view::cluster_id;
 use quoin_api::v1;
 use quoin_cluster::codec::Codec;
-use quoin_cluster::commands::{BeginRollback, RollbackTarget};
+use quoin_cluster::commands::{BeginRollback, RollbackTarget, why_not_undoable};
 use quoin_cluster::planner::sizes::rollback_growth;
 use quoin_cluster::{RefusalKind, Volume};
 use quoin_types::NodeId;
@@ -30,6 +30,7 @@ fn plan(request: &v1::RollBackRequest, cx: &Context<'_>) -> Next<v1::RollBackRep
         volume: volume.id,
         snapshot: to.id,
         expected_epoch: volume.epoch,
+        accepts_loss: request.plan_only || request.accept_loss.contains(&volume.id.0),
     });
     let command = BeginRollback { targets: targets.collect() };
     command.check(cx.state)?;
@@ -41,8 +42,14 @@ fn plan(request: &v1::RollBackRequest, cx: &Context<'_>) -> Next<v1::RollBackRep
         let growth = rollback_growth(cx.state, &sizes, (volume, to), changed);
         let space_bytes = growth.values().sum::<u64>().div_ceil(volume.settings.replicas.into());
         growth.into_iter().for_each(|(node, bytes)| *needs.entry(node).or_default() += bytes);
-        let (to, undoable) = (Some(to.to_message()), !volume.is_rolling_back());
-        volumes.push(v1::RollbackPlan { to, space_bytes, undoable, ..about(volume, cx) });
+        let why = why_not_undoable(cx.state, volume);
+        volumes.push(v1::RollbackPlan {
+            to: Some(to.to_message()),
+            space_bytes,
+            undoable: why.is_none(),
+            why_not_undoable: why.unwrap_or_default().to_owned(),
+            ..about(volume, cx)
+        });
     }
     if !request.despite_space {
         check_room(&needs, cx)?;
