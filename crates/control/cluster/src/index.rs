@@ -196,7 +196,7 @@ fn concerned(before: &Volume, after: &Volume) -> BTreeSet<NodeId> {
         name, size_bytes, settings, content, snapshots, salvaged, access,
         source, rollback, retained,
         id: _, segment_bytes: _, created_unix_ms: _, deleting: _, growing_to_bytes: _, segments: _, revision: _,
-        unused_since: _,
+        unused_since: _, rolled_back: _,
         epoch: _, attachment: _, run: _, dirty: _, reservations: _, successor: _,
     } = before;
     let concerns_all = (name, size_bytes, settings) != (&after.name, &after.size_bytes, &after.settings)

@@ -37,12 +37,14 @@ impl Source {
     }
 }
 
-/// A rollback that waits for its mark. Until it has one, the volume admits no clients and is not filled.
+/// A rollback of one volume. Until it has its mark, the volume admits no clients and is not filled.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Rollback {
+    /// The same for all volumes of one request. Drawn from the ids of snapshots, so it is never reused.
+    pub id: SnapshotId,
     /// The snapshot to go back to.
     pub to: SnapshotId,
-    /// The name that the mark gets.
+    /// The name of the mark.
     pub mark_name: String,
 }
 

@@ -146,6 +146,8 @@ pub struct Volume {
     pub source: Option<Source>,
     /// A rollback that waits for its mark.
     pub rollback: Option<Rollback>,
+    /// The last rollback that has taken effect. It outlives the fill, so that its request can still be answered.
+    pub rolled_back: Option<Rollback>,
     /// Set if it is deleted, and only kept for its snapshots. Its name ends in `~ID` then.
     pub retained: Option<Retained>,
     /// In order. While the volume grows, they include segments that are not served yet.

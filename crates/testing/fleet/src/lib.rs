@@ -23,7 +23,7 @@ use gateway::Obstacles;
 use quoin_api::v1;
 use quoin_cluster::State;
 use quoin_cluster_manager::lists;
-use quoin_cluster_manager::member::{Answer, Method, Refused, Reply, Request};
+use quoin_cluster_manager::member::{Answer, Method, Refused, Reply, Request, Ticket};
 use quoin_disk::Dir;
 use sizes::CopyBytes;
 use std::collections::BTreeSet;
@@ -119,8 +119,26 @@ impl Fleet {
     /// # Errors
     /// The managers refuse the request.
     pub fn ask(&mut self, request: &Request) -> Result<Reply, Refused> {
+        self.until_answered(request, |managers| managers.request(request.clone()))
+    }
+
+    /// Like [`Fleet::ask`], with an id under which the request can be repeated.
+    ///
+    /// # Errors
+    /// The managers refuse the request.
+    pub fn ask_as(&mut self, id: quoin_cluster::RequestId, request: &Request) -> Result<Reply, Refused> {
+        self.until_answered(request, |Managers { network, .. }| {
+            network.request(network.leader().unwrap_or(1), id, request.clone()).expect("a running manager")
+        })
+    }
+
+    fn until_answered(
+        &mut self,
+        request: &Request,
+        send: impl Fn(&mut Managers) -> Ticket,
+    ) -> Result<Reply, Refused> {
         for _ in 0..100 {
-            let ticket = self.managers.request(request.clone());
+            let ticket = send(&mut self.managers);
             let answer = loop {
                 self.step();
                 if let Some(answer) = self.managers.answer(ticket) {

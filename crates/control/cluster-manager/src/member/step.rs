@@ -95,8 +95,8 @@ pub(super) enum Until {
     Taken(SnapshotId),
     /// A withdrawn publication has ended.
     Fenced,
-    /// Volumes that are rolled back admit clients again.
-    RolledBack,
+    /// The volumes of the rollback with this id admit clients again.
+    RolledBack(SnapshotId),
     /// A majority of the members knows who they are.
     MembersConfirmed,
     /// The state says that this start of a node is over.

@@ -16,7 +16,7 @@ codec!(Snapshot <=> v1::Snapshot {
     source, holds, hidden, content, incomplete, for_clone, policy, group
 });
 codec!(Source <=> v1::Source { volume, snapshot, size_bytes, mark, mark_bytes, fill, then_flatten });
-codec!(Rollback <=> v1::Rollback { to, mark_name });
+codec!(Rollback <=> v1::Rollback { id, to, mark_name });
 
 impl Codec<bool> for Purpose {
     fn to_message(&self) -> bool {
@@ -106,6 +106,7 @@ pub(super) fn to_message(volume: &Volume, is_record: bool) -> v1::StateVolume {
         salvaged: volume.salvaged.to_message(),
         source: volume.source.to_message(),
         rollback: volume.rollback.to_message(),
+        rolled_back: volume.rolled_back.to_message(),
         retained: volume.retained.is_some(),
         trimmed: volume.retained == Some(Retained::Trimmed),
         run: volume.run.to_message(),
@@ -137,6 +138,7 @@ pub(super) fn from_message(m: v1::StateVolume) -> Result<Volume, CodecError> {
         salvaged: Codec::from_message(m.salvaged)?,
         source: Codec::from_message(m.source)?,
         rollback: Codec::from_message(m.rollback)?,
+        rolled_back: Codec::from_message(m.rolled_back)?,
         retained: Retained::of(m.retained, m.trimmed),
         created_unix_ms: m.created_unix_ms,
         access: access(m.guarded, m.publication),

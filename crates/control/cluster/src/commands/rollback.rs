@@ -61,7 +61,8 @@ impl RollbackTarget {
     }
 }
 
-/// Takes volumes from their gateways, all of them or none, and admits no clients until each has its mark.
+/// Takes volumes from their gateways, all of them or none, and admits no clients until each has its mark. The outcome
+/// is the rollback's id.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct BeginRollback {
     /// One for each volume.
@@ -93,15 +94,16 @@ impl BeginRollback {
     pub(super) fn apply(&self, state: &mut State) -> Result<Outcome, Refusal> {
         // All marks get the same name, so that one command undoes the whole rollback.
         let mark_name = unused_name(&self.check(state)?, &mark_name(state.unix_ms()));
+        let id = state.next_snapshot();
         for target in &self.targets {
             state.change_volume(target.volume, |volume| {
                 // A steward goes, too: whatever it filled after the mark would count as the volume's own data.
                 volume.shut_out();
                 volume.successor = None;
-                volume.rollback = Some(Rollback { to: target.snapshot, mark_name: mark_name.clone() });
+                volume.rollback = Some(Rollback { id, to: target.snapshot, mark_name: mark_name.clone() });
             });
         }
-        Ok(Outcome::Done)
+        Ok(Outcome::Snapshot(id))
     }
 }
 
@@ -158,10 +160,12 @@ impl FinishRollback {
         let then_flatten =
             volume.source.is_some_and(|old| old.then_flatten || (old.fill && old.mark.is_none()));
         let source = Source { mark: Some(mark), fill: true, then_flatten, ..Source::new(id, to) };
+        let mark_name = taken.name.clone();
         state.change_volume(id, |volume| {
             volume.commit_snapshot(mark, Some(mark_bytes));
             let mark_bytes = volume.snapshot(mark).map_or(mark_bytes, |taken| taken.size_bytes);
-            (volume.rollback, volume.source) = (None, Some(Source { mark_bytes, ..source }));
+            volume.source = Some(Source { mark_bytes, ..source });
+            volume.rolled_back = volume.rollback.take().map(|rollback| Rollback { mark_name, ..rollback });
             volume.shut_out();
         });
         state.record("volume_rolled_back", &name, text);

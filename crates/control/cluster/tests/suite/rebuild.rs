@@ -397,7 +397,7 @@ fn a_rollback_that_had_begun_still_keeps_clients_out() {
     let db = &mut newest(&mut disks[0]).volumes[0];
     db.snapshots =
         vec![v1::Snapshot { id: 4, name: "monday".to_owned(), size_bytes: SEGMENT, ..Default::default() }];
-    db.rollback = Some(v1::Rollback { to: 4, mark_name: "mark".to_owned() });
+    db.rollback = Some(v1::Rollback { id: 5, to: 4, mark_name: "mark".to_owned() });
     let state = recovered(&disks, 1);
     assert!(state.volume_named("db").unwrap().check_open_to_clients().is_err());
 }

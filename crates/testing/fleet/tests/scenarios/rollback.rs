@@ -2,6 +2,8 @@
 
 use crate::lineage::*;
 use crate::*;
+use quoin_cluster::RequestId;
+use quoin_cluster_manager::member::Method;
 use quoin_fleet::Life;
 
 fn to(snapshots: &[&str]) -> v1::RollBackRequest {
@@ -13,6 +15,14 @@ fn roll_back(fleet: &mut Fleet, snapshot: &str) -> v1::RollbackPlan {
     let mut reply = fleet.call(to(&[snapshot])).unwrap();
     assert!(reply.done);
     reply.volumes.remove(0)
+}
+
+fn ask_as(
+    fleet: &mut Fleet,
+    id: RequestId,
+    request: v1::RollBackRequest,
+) -> Result<v1::RollBackReply, Refused> {
+    Ok(v1::RollBackRequest::reply(fleet.ask_as(id, &request.into())?).unwrap())
 }
 
 fn set_awaits_leases(fleet: &mut Fleet, awaits: bool) {
@@ -232,7 +242,7 @@ fn no_mark_is_promised_that_would_inherit_from_a_lost_source() {
     fleet.until(MINUTE, |fleet| fleet.state().tended_volumes().next().is_none());
     assert_eq!(refusal(&mut fleet, to(&["test@flat"])), "rollback_loses_data");
     let reply = fleet.call(v1::RollBackRequest { accept_loss: vec![id], ..to(&["test@flat"]) }).unwrap();
-    assert!(reply.done);
+    assert!(reply.done && !reply.volumes[0].undoable, "{reply:?}");
 }
 
 #[test]
@@ -244,4 +254,14 @@ fn a_volume_can_be_deleted_at_any_step_of_its_rollback() {
         delete(&mut fleet, "db");
         assert_eq!(everything(&fleet), [""; 0]);
     }
+}
+
+#[test]
+fn a_request_that_is_repeated_after_the_fill_still_names_the_mark() {
+    let mut fleet = with_monday(SMALL);
+    let request_id = fleet.managers.network.request_id();
+    let first = ask_as(&mut fleet, request_id, to(&["db@monday"])).unwrap();
+    rest(&mut fleet);
+    assert!(named(&fleet, "db").source.is_none() && first.done && first.volumes[0].undoable);
+    assert_eq!(ask_as(&mut fleet, request_id, to(&["db@monday"])).unwrap(), first);
 }

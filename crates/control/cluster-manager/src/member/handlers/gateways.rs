@@ -69,8 +69,8 @@ fn may_attach(request: &v1::AttachRequest, cx: &mut Context<'_>) -> Next<v1::Att
         return Ok(step);
     }
     // A rollback admits clients again within seconds.
-    if volume.rollback.is_some() && cx.has_time_for(TIME_TO_ATTACH) {
-        return Ok(Step::Wait(Until::RolledBack));
+    if let Some(rollback) = volume.rollback.as_ref().filter(|_| cx.has_time_for(TIME_TO_ATTACH)) {
+        return Ok(Step::Wait(Until::RolledBack(rollback.id)));
     }
     check_admitted(volume, &gateway)?;
     check_knows_sources(volume, &gateway, request.knows_sources)?;

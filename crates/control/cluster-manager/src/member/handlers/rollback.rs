@@ -3,21 +3,22 @@
 
 use super::clones::{check_upgraded, has_gateway};
 use super::lookup::{owner_of, snapshot_referred_to, until_unused, visible_snapshot};
-use super::snapshots::check_memory;
+use super::snapshots::{check_memory, snapshot_of};
 use super::{Context, Next, Refused, Step, TIME_TO_ANSWER, Trigger, Until};
 use crate::view::cluster_id;
 use quoin_api::v1;
 use quoin_cluster::codec::Codec;
 use quoin_cluster::commands::{BeginRollback, RollbackTarget, why_not_undoable};
 use quoin_cluster::planner::sizes::rollback_growth;
-use quoin_cluster::{RefusalKind, Volume};
-use quoin_types::NodeId;
+use quoin_cluster::{RefusalKind, State, Volume};
+use quoin_types::{NodeId, SnapshotId};
 use std::collections::BTreeMap;
 
 pub(crate) fn roll_back(request: &v1::RollBackRequest, cx: &mut Context<'_>) -> Next<v1::RollBackReply> {
     BeginRollback::check_count(request.to.len())?;
     match cx.trigger {
-        Trigger::Applied(Ok(_)) | Trigger::Recheck(Until::RolledBack) => until_done(request, cx),
+        Trigger::Applied(Ok(outcome)) => until_done(snapshot_of(outcome)?, request, cx),
+        Trigger::Recheck(Until::RolledBack(id)) => until_done(id, request, cx),
         _ => cx.change(|cx| plan(request, cx), |_, _| Err(super::other_request())),
     }
 }
@@ -93,15 +94,19 @@ fn check_room(needs: &BTreeMap<NodeId, u64>, cx: &Context<'_>) -> Result<(), Ref
 }
 
 /// Answers once all volumes admit clients again, or when the request's time is nearly up.
-fn until_done(request: &v1::RollBackRequest, cx: &mut Context<'_>) -> Next<v1::RollBackReply> {
+fn until_done(
+    id: SnapshotId,
+    request: &v1::RollBackRequest,
+    cx: &mut Context<'_>,
+) -> Next<v1::RollBackReply> {
     cx.hurry = matches!(cx.trigger, Trigger::Applied(_));
     let volumes = request.to.iter().map(|to| owner_of(cx.state, to)).collect::<Result<Vec<_>, _>>()?;
     let done = volumes.iter().all(|volume| volume.rollback.is_none());
     if !done && cx.has_time_for(TIME_TO_ANSWER) {
-        return Ok(Step::Wait(Until::RolledBack));
+        return Ok(Step::Wait(Until::RolledBack(id)));
     }
     let report = |(volume, to): (&Volume, &v1::SnapshotRef)| {
-        let mark_name = mark_name(volume).unwrap_or_default();
+        let mark_name = undone_by(cx.state, volume, id).unwrap_or_default().to_owned();
         let to = snapshot_referred_to(cx.state, Some(to)).ok().map(|(_, to)| to.to_message());
         v1::RollbackPlan { to, undoable: !mark_name.is_empty(), mark_name, ..about(volume, cx) }
     };
@@ -109,11 +114,11 @@ fn until_done(request: &v1::RollBackRequest, cx: &mut Context<'_>) -> Next<v1::R
     Ok(Step::Answer(v1::RollBackReply { volumes, done }))
 }
 
-/// The snapshot that undoes the rollback that a volume is in, if there is or will be one.
-fn mark_name(volume: &Volume) -> Option<String> {
-    let mark = volume.source.and_then(|source| source.mark);
-    match &volume.rollback {
-        Some(rollback) => mark.is_none().then(|| rollback.mark_name.clone()),
-        None => volume.snapshot(mark?).filter(|taken| !taken.hidden).map(|taken| taken.name.clone()),
+/// The name of the snapshot that undoes a volume's rollback, if there is or will be one.
+fn undone_by<'a>(state: &State, volume: &'a Volume, id: SnapshotId) -> Option<&'a str> {
+    if let Some(waiting) = volume.rollback.as_ref().filter(|rollback| rollback.id == id) {
+        return why_not_undoable(state, volume).is_none().then_some(waiting.mark_name.as_str());
     }
+    let name = &volume.rolled_back.as_ref().filter(|rollback| rollback.id == id)?.mark_name;
+    volume.snapshot_named(name).filter(|mark| !mark.hidden && state.is_complete(mark)).map(|_| name.as_str())
 }
