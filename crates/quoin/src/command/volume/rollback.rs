@@ -1,6 +1,6 @@
 //! `quoin volume rollback`.
 
-use super::{flatten, lookup};
+use super::flatten;
 use crate::cli::Output;
 use crate::client::{Client, Cluster};
 use crate::command::confirm::insist;
@@ -9,7 +9,7 @@ use crate::failure::Failure;
 use crate::units::size::Size;
 use crate::view::Report;
 use clap::Args;
-use quoin_api::v1::{RollBackRequest, RollbackPlan, Snapshot, SnapshotRef, Volume};
+use quoin_api::v1::{RollBackRequest, RollbackPlan, Snapshot, SnapshotRef, Volume, VolumeRef};
 use quoin_cluster::commands::MARK_PREFIX;
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -64,14 +64,16 @@ pub(crate) async fn run(client: &Client, args: RollbackArgs) -> Result<Report, F
         eprint!("{summary}");
     }
     let request = confirmed(&plans, &args);
-    let volumes = Progress::spinner(client.output)
-        .during("rolling back".to_owned(), carry_out(client, &mut plans, request));
-    let volumes = volumes.await?;
+    Progress::spinner(client.output)
+        .during("rolling back".to_owned(), carry_out(client, &mut plans, request))
+        .await?;
     let mut text = format!("rolled back {} to {}\n", args.volumes.join(", "), args.snapshot);
     text += &undo(&plans);
     if args.wait {
-        for volume in &volumes {
-            flatten::until_filled(client, volume).await?;
+        for plan in &plans {
+            let VolumeRef { cluster_id, id } = plan.volume.clone().unwrap_or_default();
+            let volume = Volume { cluster_id, id, name: plan.volume_name.clone(), ..Default::default() };
+            flatten::until_filled(client, &volume).await?;
         }
     }
     Ok(Report::new(text, to_json(&plans, &args.snapshot, true)))
@@ -94,37 +96,28 @@ fn confirmed(plans: &[RollbackPlan], args: &RollbackArgs) -> RollBackRequest {
     }
 }
 
-/// Rolls back, and adds the marks to the plans.
+/// Rolls back, waits until that has taken effect, and adds the marks to the plans.
 async fn carry_out(
     client: &Client,
     plans: &mut [RollbackPlan],
     request: RollBackRequest,
-) -> Result<Vec<Volume>, Failure> {
-    let (reply, start) = (client.ask(Cluster::roll_back, request).await?, Instant::now());
-    let mut volumes = Vec::new();
-    for (plan, done) in plans.iter_mut().zip(reply.volumes) {
-        (plan.undoable, plan.mark_name) = (done.undoable, done.mark_name);
-        let reference = plan.volume.clone().unwrap_or_default();
-        let name = &plan.volume_name;
-        let known = Volume {
-            cluster_id: reference.cluster_id,
-            id: reference.id,
-            name: name.clone(),
-            ..Default::default()
-        };
-        let usable = wait_until(async || match lookup::get_again(client, &known).await? {
-            volume if volume.rollback.is_none() => Ok(Some(volume)),
+) -> Result<(), Failure> {
+    let (mut reply, start) = (client.ask(Cluster::roll_back, request.clone()).await?, Instant::now());
+    if !reply.done {
+        let request = RollBackRequest { wait_for: reply.id, ..request };
+        reply = wait_until(async || match client.ask(Cluster::roll_back, request.clone()).await? {
+            reply if reply.done => Ok(Some(reply)),
             _ if start.elapsed() < USABLE_WITHIN => Ok(None),
-            _ => Err(Failure::unavailable(format!(
-                "the rollback of {name} has begun, but the volume admits no clients yet"
-            ))
-            .hint(
+            _ => Err(Failure::unavailable("the rollback has begun, but has not taken effect yet").hint(
                 "it continues by itself when a gateway reaches a majority of the copies: see `quoin status`",
             )),
-        });
-        volumes.push(usable.await?);
+        })
+        .await?;
     }
-    Ok(volumes)
+    for (plan, done) in plans.iter_mut().zip(reply.volumes) {
+        (plan.undoable, plan.mark_name) = (done.undoable, done.mark_name);
+    }
+    Ok(())
 }
 
 fn in_words(plans: &[RollbackPlan], snapshot: &str) -> String {
@@ -188,7 +181,7 @@ fn to_json(plans: &[RollbackPlan], snapshot: &str, is_done: bool) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quoin_api::v1::{SnapshotGroup, VolumeRef};
+    use quoin_api::v1::SnapshotGroup;
 
     /// Volumes 1 and 2, of which the second loses what it contains. Their snapshots were not taken together.
     fn one_of_two_loses() -> [RollbackPlan; 2] {

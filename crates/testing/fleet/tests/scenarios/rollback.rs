@@ -265,3 +265,34 @@ fn a_request_that_is_repeated_after_the_fill_still_names_the_mark() {
     assert!(named(&fleet, "db").source.is_none() && first.done && first.volumes[0].undoable);
     assert_eq!(ask_as(&mut fleet, request_id, to(&["db@monday"])).unwrap(), first);
 }
+
+#[test]
+fn a_rollback_that_a_salvage_cancels_fails_and_says_how_to_undo_that_of_the_others() {
+    let mut fleet = with_monday(SMALL);
+    create(&mut fleet, "wal", 3, None).unwrap();
+    snapshot(&mut fleet, "wal", "monday").unwrap();
+    // An earlier rollback must not be taken for this one.
+    roll_back(&mut fleet, "wal@monday");
+    rest(&mut fleet);
+    set_awaits_leases(&mut fleet, true);
+    let (request_id, both) = (fleet.managers.network.request_id(), to(&["db@monday", "wal@monday"]));
+    let begun = ask_as(&mut fleet, request_id, both.clone()).unwrap();
+    let wait = v1::RollBackRequest { wait_for: begun.id, ..both.clone() };
+    assert!(!begun.done && fleet.call(wait.clone()).unwrap() == begun);
+
+    lose_snapshots(&mut fleet, "wal");
+    set_awaits_leases(&mut fleet, false);
+    rest(&mut fleet);
+    for refused in [fleet.call(wait).unwrap_err(), ask_as(&mut fleet, request_id, both).unwrap_err()] {
+        assert!(
+            refused.message.contains("`wal` was cancelled: a salvage has lost its snapshot"),
+            "{refused:?}"
+        );
+        assert!(
+            refused.hint.ends_with(&format!("rollback db {}", begun.volumes[0].mark_name)),
+            "{refused:?}"
+        );
+    }
+    let done = fleet.call(v1::RollBackRequest { wait_for: begun.id, ..to(&["db@monday"]) }).unwrap();
+    assert!(done.done && done.volumes[0] == begun.volumes[0], "{done:?}");
+}

@@ -10,7 +10,7 @@ use quoin_api::v1;
 use quoin_cluster::codec::Codec;
 use quoin_cluster::commands::{BeginRollback, RollbackTarget, why_not_undoable};
 use quoin_cluster::planner::sizes::rollback_growth;
-use quoin_cluster::{RefusalKind, State, Volume};
+use quoin_cluster::{RefusalKind, Rollback, State, Volume};
 use quoin_types::{NodeId, SnapshotId};
 use std::collections::BTreeMap;
 
@@ -19,6 +19,7 @@ pub(crate) fn roll_back(request: &v1::RollBackRequest, cx: &mut Context<'_>) -> 
     match cx.trigger {
         Trigger::Applied(Ok(outcome)) => until_done(snapshot_of(outcome)?, request, cx),
         Trigger::Recheck(Until::RolledBack(id)) => until_done(id, request, cx),
+        Trigger::Current if request.wait_for != 0 => until_done(SnapshotId(request.wait_for), request, cx),
         _ => cx.change(|cx| plan(request, cx), |_, _| Err(super::other_request())),
     }
 }
@@ -65,7 +66,7 @@ fn plan(request: &v1::RollBackRequest, cx: &Context<'_>) -> Next<v1::RollBackRep
         }
     }
     if request.plan_only {
-        return Ok(Step::Answer(v1::RollBackReply { volumes, done: false }));
+        return Ok(Step::Answer(v1::RollBackReply { volumes, done: false, id: 0 }));
     }
     Ok(Step::propose(command))
 }
@@ -101,7 +102,11 @@ fn until_done(
 ) -> Next<v1::RollBackReply> {
     cx.hurry = matches!(cx.trigger, Trigger::Applied(_));
     let volumes = request.to.iter().map(|to| owner_of(cx.state, to)).collect::<Result<Vec<_>, _>>()?;
-    let done = volumes.iter().all(|volume| volume.rollback.is_none());
+    let is_this = |rollback: &Option<Rollback>| rollback.as_ref().is_some_and(|rollback| rollback.id == id);
+    if let Some(volume) = volumes.iter().find(|one| !is_this(&one.rollback) && !is_this(&one.rolled_back)) {
+        return Err(not_rolled_back(cx.state, volume, &volumes, id));
+    }
+    let done = volumes.iter().all(|volume| is_this(&volume.rolled_back));
     if !done && cx.has_time_for(TIME_TO_ANSWER) {
         return Ok(Step::Wait(Until::RolledBack(id)));
     }
@@ -111,7 +116,33 @@ fn until_done(
         v1::RollbackPlan { to, undoable: !mark_name.is_empty(), mark_name, ..about(volume, cx) }
     };
     let volumes = volumes.into_iter().zip(&request.to).map(report).collect();
-    Ok(Step::Answer(v1::RollBackReply { volumes, done }))
+    Ok(Step::Answer(v1::RollBackReply { volumes, done, id: id.0 }))
+}
+
+/// Why a volume no longer has a rollback, and how to undo that of the others, which goes on without it.
+fn not_rolled_back(state: &State, volume: &Volume, all: &[&Volume], id: SnapshotId) -> Refused {
+    let name = &volume.name;
+    let message = if volume.retained.is_some() {
+        format!("volume `{name}` was deleted during its rollback")
+    } else if volume.rolled_back.as_ref().is_some_and(|later| later.id > id) {
+        format!("volume `{name}` was rolled back by another request in the meantime")
+    } else {
+        format!(
+            "the rollback of volume `{name}` was cancelled: a salvage has lost its snapshot, \
+             or the managers were recovered"
+        )
+    };
+    let marks = all.iter().filter_map(|other| Some((other.name.as_str(), undone_by(state, other, id)?)));
+    let (others, marks): (Vec<_>, Vec<_>) = marks.unzip();
+    let hint = match marks.first() {
+        Some(mark) => format!(
+            "the other volumes are rolled back; to undo that: quoin volume rollback {} {mark}",
+            others.join(" ")
+        ),
+        None => "`quoin events` says what has happened, and `quoin snapshot list` which snapshots are left"
+            .to_owned(),
+    };
+    Refused::precondition("rollback_cancelled", message, &hint)
 }
 
 /// The name of the snapshot that undoes a volume's rollback, if there is or will be one.
