@@ -32,6 +32,7 @@ pub mod reservations;
 pub mod rules;
 pub mod segment;
 mod settings;
+mod snapshot_names;
 pub mod space;
 pub mod state;
 pub mod volume;

@@ -2,6 +2,7 @@
 
 use super::{BeginSnapshot, CreateVolume, Outcome, RequestId, check_epoch};
 use crate::codec::{Codec, CodecError, amendment_codec, codec};
+use crate::snapshot_names::unused_name;
 use crate::{Content, Refusal, Snapshot, SnapshotState, Source, State, Volume, rules};
 use quoin_api::v1::{self, amend_volume_command as stored};
 use quoin_types::{Epoch, SnapshotId, VolumeId};
@@ -116,17 +117,6 @@ impl BeginCloneSnapshot {
         }
         Ok(outcome)
     }
-}
-
-/// This name, with a number if one of the volumes has a snapshot that is called so.
-pub(super) fn unused_name(volumes: &[&Volume], wanted: &str) -> String {
-    let is_taken = |name: &str| volumes.iter().any(|volume| volume.snapshot_named(name).is_some());
-    let (mut name, mut number) = (wanted.to_owned(), 1);
-    while is_taken(&name) {
-        number += 1;
-        name = format!("{wanted}-{number}");
-    }
-    name
 }
 
 /// Gives up the snapshot of a request that has not made its clone.

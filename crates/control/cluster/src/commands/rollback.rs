@@ -1,10 +1,10 @@
 //! Rolls volumes back to their snapshots (rule F7). Each step is one command, so a crash leaves a state from which any
 //! leader continues: [`BeginRollback`], a steward's appointment with its mark, [`FinishRollback`], and the fill.
 
-use super::clones::unused_name;
 use super::{Outcome, check_epoch, check_unpublished, usable};
 use crate::codec::{amendment_codec, codec};
 use crate::rules::ROLLBACK_VOLUMES_MAX;
+use crate::snapshot_names::{unused_name, utc};
 use crate::{Refusal, Rollback, Snapshot, Source, State, Volume};
 use quoin_api::v1::{self, amend_volume_command as stored};
 use quoin_types::limits::SNAPSHOTS_MAX;
@@ -93,7 +93,8 @@ impl BeginRollback {
 
     pub(super) fn apply(&self, state: &mut State) -> Result<Outcome, Refusal> {
         // All marks get the same name, so that one command undoes the whole rollback.
-        let mark_name = unused_name(&self.check(state)?, &mark_name(state.unix_ms()));
+        let wanted = format!("{MARK_PREFIX}{}", utc(state.unix_ms()).strftime("%Y%m%d-%H%M%S"));
+        let mark_name = unused_name(&self.check(state)?, &wanted);
         let id = state.next_snapshot();
         for target in &self.targets {
             state.change_volume(target.volume, |volume| {
@@ -105,11 +106,6 @@ impl BeginRollback {
         }
         Ok(Outcome::Snapshot(id))
     }
-}
-
-fn mark_name(unix_ms: u64) -> String {
-    let time = i64::try_from(unix_ms).ok().and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
-    format!("{MARK_PREFIX}{}", time.unwrap_or_default().strftime("%Y%m%d-%H%M%S"))
 }
 
 /// Gives the steward that was just appointed a mark to take, if the volume waits for one. That of an earlier steward

@@ -8,9 +8,8 @@ mod retention;
 pub use retention::expired;
 
 use crate::policy::{DAY_SECONDS, KEPT_MAX, Policy};
+use crate::snapshot_names::{unused_name, utc};
 use crate::{Snapshot, SnapshotState, State, Volume, VolumeStage};
-use jiff::civil::DateTime;
-use jiff::tz::Offset;
 use quoin_types::SnapshotId;
 use quoin_types::random::mix;
 
@@ -97,13 +96,7 @@ pub fn to_delete<'a>(policy: &Policy, volume: &'a Volume) -> Vec<&'a Snapshot> {
 
 /// A name such as `hourly-20270105-0200` that none of the volumes has yet.
 pub fn snapshot_name(policy: &Policy, volumes: &[&Volume], unix_ms: u64) -> String {
-    let usual = format!("{}-{}", policy.name, utc(unix_ms).strftime("%Y%m%d-%H%M"));
-    let (mut name, mut number) = (usual.clone(), 1);
-    while volumes.iter().any(|volume| volume.snapshot_named(&name).is_some()) {
-        number += 1;
-        name = format!("{usual}-{number}");
-    }
-    name
+    unused_name(volumes, &format!("{}-{}", policy.name, utc(unix_ms).strftime("%Y%m%d-%H%M")))
 }
 
 /// When the policy's next run for the volume with this id is scheduled, in milliseconds since 1970.
@@ -145,9 +138,4 @@ fn obstacle(state: &State, volume: &Volume) -> Option<Obstacle> {
         return Some(Obstacle::RollingBack);
     }
     has_too_many(volume).then_some(Obstacle::TooMany)
-}
-
-fn utc(unix_ms: u64) -> DateTime {
-    let time = i64::try_from(unix_ms).ok().and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
-    Offset::UTC.to_datetime(time.unwrap_or(jiff::Timestamp::MAX))
 }

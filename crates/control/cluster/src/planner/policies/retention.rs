@@ -1,7 +1,7 @@
 //! Which of a series of snapshots are kept. The present time plays no part, so nothing expires while none is taken.
 
-use super::utc;
 use crate::policy::Keep;
+use crate::snapshot_names::utc;
 use jiff::civil::DateTime;
 
 /// Gives all times of one hour, day, week, month or year the same value.
