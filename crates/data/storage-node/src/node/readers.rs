@@ -107,11 +107,7 @@ impl Node {
             return Ok(());
         }
         let result = match self.engine.finish_read(plan) {
-            Ok(ReadOutcome::Data { data, checksums }) => {
-                self.counters.reads += 1;
-                self.counters.read_bytes += data.len() as u64;
-                ReadResult::Data { checksums, data }
-            }
+            Ok(ReadOutcome::Data { data, checksums }) => self.served(checksums, data),
             Ok(ReadOutcome::Retry(plan)) => {
                 return self.start_read(ReadJob::new(session, PendingPlan::Snapshot(read, plan)));
             }

@@ -5,6 +5,7 @@ use super::disk_watch::Lane;
 use super::snapshots::view;
 use super::uncached::Then;
 use super::{Fatal, Node, Output, refusal_or_fatal};
+use bytes::Bytes;
 use quoin_store::{Error, ExtentOutcome, ExtentPlan, MapRead, ReadOutcome, ReadPlan, View};
 use quoin_types::limits::READ_BYTES_MAX;
 use quoin_types::{EXTENT_BYTES, Epoch, ReplicaId, Seq, SessionId};
@@ -154,11 +155,7 @@ impl Node {
             return self.read_refused(session, &read, refusal);
         }
         let result = match self.engine.finish_read(plan) {
-            Ok(ReadOutcome::Data { data, checksums }) => {
-                self.counters.reads += 1;
-                self.counters.read_bytes += data.len() as u64;
-                ReadResult::Data { checksums, data }
-            }
+            Ok(ReadOutcome::Data { data, checksums }) => self.served(checksums, data),
             Ok(ReadOutcome::Retry(plan)) => {
                 return self.start_read(ReadJob::new(session, PendingPlan::Blocks(read, plan)));
             }
@@ -173,6 +170,13 @@ impl Node {
         };
         self.reply_to_read(session, &read, result);
         Ok(())
+    }
+
+    /// Counts a read of the present state or of a snapshot, and returns its result.
+    pub(super) fn served(&mut self, checksums: Vec<u32>, data: Bytes) -> ReadResult {
+        self.counters.reads += 1;
+        self.counters.read_bytes += data.len() as u64;
+        ReadResult::Data { checksums, data }
     }
 
     /// Answers a read that the engine could not serve. If it is damage, the gateway reads elsewhere at once.
