@@ -57,12 +57,14 @@ impl Salvage {
         }
         let disks = volume.replicas().map(|(.., replica)| replica.disk);
         let gone: BTreeSet<DiskId> = disks.filter(|disk| state.retired_disks.contains_key(disk)).collect();
+        let target = volume.rollback.as_ref().and_then(|rollback| volume.snapshot(rollback.to));
+        let lost_target = target.filter(|to| self.lost_snapshots.contains(&to.id)).map(|to| to.name.clone());
         let unix_ms = state.unix_ms();
         state.change_volume(id, |volume| {
             // No gateway may meet the new voters in an epoch that has started with the old ones.
             volume.set_attachment(None);
             volume.dirty = true;
-            volume.rollback.take_if(|rollback| self.lost_snapshots.contains(&rollback.to));
+            volume.rollback.take_if(|_| lost_target.is_some());
             // D3: one that is needed stays for its other segments, of which a clone may have no other copy.
             let lost =
                 volume.snapshots.iter_mut().filter(|snapshot| self.lost_snapshots.contains(&snapshot.id));
@@ -79,6 +81,11 @@ impl Salvage {
         });
         state.delete_snapshots(id, &self.lost_snapshots);
         state.record("volume_salvaged", &name, in_words(&name, self));
+        if let Some(to) = lost_target {
+            let text =
+                format!("volume {name} is not rolled back, because its salvage has lost snapshot {to}");
+            state.record("volume_rollback_cancelled", &name, text);
+        }
         Ok(())
     }
 }

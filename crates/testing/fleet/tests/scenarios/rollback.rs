@@ -246,6 +246,26 @@ fn no_mark_is_promised_that_would_inherit_from_a_lost_source() {
 }
 
 #[test]
+fn a_salvage_cancels_a_waiting_rollback_only_if_it_loses_its_snapshot_and_says_so() {
+    for is_lost in [true, false] {
+        let mut fleet = with_monday(SMALL);
+        let snapshots = if is_lost { Vec::new() } else { vec![named(&fleet, "db").snapshots[0].id.0] };
+        fleet.nodes[2].contents =
+            v1::ReplicaContents { exists: true, epoch: 1, snapshots, ..Default::default() };
+        set_awaits_leases(&mut fleet, true);
+        assert!(!fleet.call(to(&["db@monday"])).unwrap().done);
+        (0..2).for_each(|index| fleet.nodes[index].kill());
+        fleet.run(15 * SECOND);
+        let volume = reference(&fleet, "db");
+        let plan = fleet.call(v1::SalvageVolumeRequest { volume: volume.clone(), accepted: None }).unwrap();
+        fleet.call(v1::SalvageVolumeRequest { volume, accepted: Some(plan) }).unwrap();
+        let text = "volume db is not rolled back, because its salvage has lost snapshot monday";
+        assert_eq!(last_event(&fleet, "volume_rollback_cancelled").as_deref(), is_lost.then_some(text));
+        assert_eq!(named(&fleet, "db").rollback.is_none(), is_lost);
+    }
+}
+
+#[test]
 fn a_volume_can_be_deleted_at_any_step_of_its_rollback() {
     for is_waiting in [true, false] {
         let mut fleet = with_monday(SMALL);
