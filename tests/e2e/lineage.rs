@@ -44,11 +44,5 @@ fn a_rollback_asks_first_and_says_how_to_undo_it_and_a_deleted_source_says_who_n
     assert!(dev.try_nbd("vol1~1").is_err());
     assert_eq!(first_byte(&dev, "test"), 2);
     quoin(&dev, "volume set test --forget-source --yes").ok();
-    // Unlike a rollback, this does not wait for the gateway. A client that is too quick is disconnected.
-    until("the clone to read as zeros", PATIENCE, || {
-        match dev.try_nbd("test").and_then(|mut nbd| nbd.read(0, 4096)) {
-            Ok(data) if data == [0; 4096] => Ok(()),
-            other => Err(format!("{:?}", other.map(|data| data[0]))),
-        }
-    });
+    assert_eq!(first_byte(&dev, "test"), 0);
 }

@@ -237,8 +237,12 @@ fn a_clone_is_only_healthy_while_a_copy_of_its_source_is_online() {
     let forget = v1::ForgetSourceRequest { volume, snapshot: source };
     fleet.ask(&fleet.gateways[0].attach("test")).unwrap();
     assert_eq!(refusal(&mut fleet, forget.clone()), "volume_in_use");
-    fleet.gateways[0].is_idle = true;
+    (fleet.gateways[0].is_idle, fleet.gateways[0].is_watch_stalled) = (true, true);
     fleet.run(2 * SECOND);
+    // The gateway would let a client in, and disconnect it when it hears the news.
+    assert_eq!(fleet.call(forget.clone()).unwrap_err().code, "volume_still_open");
+    assert!(named(&fleet, "test").source.is_some());
+    fleet.gateways[0].is_watch_stalled = false;
     assert_eq!(fleet.call(forget).unwrap().source, None);
     assert_eq!((everything(&fleet), named(&fleet, "test").run), (vec!["test".to_owned()], None));
 }

@@ -1,7 +1,7 @@
 //! Requests to clone a volume or a snapshot, and to free a clone from its source.
 
 use super::lookup::{
-    changed_volume, id_of, owner_of, referred_to, until_unused, visible_snapshot, volume_of,
+    change_closed, changed_volume, id_of, owner_of, referred_to, until_closed, visible_snapshot, volume_of,
 };
 use super::snapshots::check_memory;
 use super::volumes::{plan_creation, settings_of, until_created};
@@ -145,12 +145,14 @@ pub(crate) fn forget_source(request: &v1::ForgetSourceRequest, cx: &mut Context<
         if volume.source.is_none_or(|source| source.snapshot != snapshot) {
             return Err(Refusal::SourceChanged(volume.name.clone()).into());
         }
-        let wait = until_unused(volume, "disconnect its clients first: what it contains will change", cx)?;
+        // Nobody should disconnect clients only to be refused for another reason.
+        volume.check_open_to_clients()?;
+        let wait = until_closed(volume, "disconnect its clients first: what it contains will change", cx)?;
         Ok(wait.unwrap_or(Step::propose(ForgetSource {
             volume: volume.id,
             snapshot,
             expected_epoch: volume.epoch,
         })))
     };
-    cx.change(plan, changed_volume)
+    change_closed(plan, cx)
 }

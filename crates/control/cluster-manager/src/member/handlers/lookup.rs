@@ -1,9 +1,10 @@
 //! Finds what requests name, and says why a volume cannot be taken from its clients.
 
-use super::{Context, Refused, Step, TIME_TO_ANSWER, Trigger, Until, other_request};
+use super::{Context, Next, Refused, Step, TIME_TO_ANSWER, Trigger, Until, other_request};
 use crate::live::InUse;
 use crate::view::cluster_id;
 use quoin_api::v1;
+use quoin_cluster::commands::Detach;
 use quoin_cluster::{Node, Outcome, Refusal, Snapshot, State, Volume};
 use quoin_types::{InstanceId, NodeId, SnapshotId, VolumeId};
 
@@ -105,6 +106,37 @@ pub(super) fn until_unused<R>(
         }
         Some(in_use) => Err(volume_in_use(&volume.name, &in_use, hint)),
     }
+}
+
+/// Like [`until_unused`], but also ends an idle attachment, and waits until its gateway has noticed: a gateway opens an
+/// attached volume without asking the managers. Only for plans of [`change_closed`].
+pub(super) fn until_closed<R>(
+    volume: &Volume,
+    hint: &str,
+    cx: &Context<'_>,
+) -> Result<Option<Step<R>>, Refused> {
+    if let Some(wait) = until_unused(volume, hint, cx)? {
+        return Ok(Some(wait));
+    }
+    if let Some(idle) = volume.serving() {
+        let (volume, gateway) = (volume.name.clone(), idle.gateway.clone());
+        return Ok(Some(Step::ProposeAlso(
+            Detach { volume, gateway, epoch: idle.epoch, clean: false }.into(),
+        )));
+    }
+    let Some(gateway) = cx.live.former_holder(volume) else { return Ok(None) };
+    let message = format!("gateway {gateway} has not closed volume `{}` yet", volume.name);
+    let refused = Refused::precondition("volume_still_open", message, "try again in a few seconds");
+    cx.wait_or(Until::Decidable, refused).map(Some)
+}
+
+/// Handles a request that changes a volume after [`until_closed`].
+pub(super) fn change_closed(
+    plan: impl FnOnce(&mut Context<'_>) -> Next<v1::Volume>,
+    cx: &mut Context<'_>,
+) -> Next<v1::Volume> {
+    let has_detached = cx.trigger == Trigger::Applied(Ok(Outcome::Done));
+    if has_detached { plan(cx) } else { cx.change(plan, changed_volume) }
 }
 
 /// The refusal to take a volume away from clients that use it.

@@ -5,13 +5,15 @@
 //! zones that the copies should be spread over. That takes one heartbeat, or three if a node is gone. If the request
 //! has too little time left, the leader uses the nodes that are online, if there are enough.
 
-use super::lookup::{changed_volume, id_of, referred_to, show, until_unused, volume_of};
+use super::lookup::{
+    change_closed, changed_volume, id_of, referred_to, show, until_closed, until_unused, volume_of,
+};
 use super::{Context, Next, Refused, Step, TIME_TO_ANSWER, Trigger, Until};
 use crate::{capacity, excluded, lists};
 use quoin_api::v1;
 use quoin_cluster::codec::Codec;
 use quoin_cluster::commands::{
-    CreateVolume, DeleteUnused, DeleteVolume, Detach, LimitVolume, ModifyVolume, RenameVolume, ResizeVolume,
+    CreateVolume, DeleteUnused, DeleteVolume, LimitVolume, ModifyVolume, RenameVolume, ResizeVolume,
     RetainUnused, RetainVolume, changed_limits, check_unpublished,
 };
 use quoin_cluster::{
@@ -105,8 +107,7 @@ pub(crate) fn limit(request: &v1::LimitVolumeRequest, cx: &Context<'_>) -> Next<
     cx.propose(LimitVolume { volume: id_of(cx.state, request.volume.as_ref())?, change }, changed_volume)
 }
 
-/// A gateway opens an attached volume by name without asking the managers. So an idle attachment is ended first, and the
-/// name only becomes free once that gateway has noticed.
+/// The name only becomes free once no gateway opens the volume by it any more.
 pub(crate) fn rename(request: &v1::RenameVolumeRequest, cx: &mut Context<'_>) -> Next<v1::Volume> {
     let plan = |cx: &mut Context<'_>| {
         let volume = referred_to(cx.state, request.volume.as_ref())?;
@@ -119,27 +120,10 @@ pub(crate) fn rename(request: &v1::RenameVolumeRequest, cx: &mut Context<'_>) ->
         rename.check(cx.state)?;
         let rename = Command::from(rename);
         cx.require(rename.needs())?;
-        if let Some(wait) =
-            until_unused(volume, "disconnect its clients first: they know it by its name", cx)?
-        {
-            return Ok(wait);
-        }
-        if let Some(idle) = volume.serving() {
-            let (volume, gateway) = (volume.name.clone(), idle.gateway.clone());
-            return Ok(Step::ProposeAlso(Detach { volume, gateway, epoch: idle.epoch, clean: false }.into()));
-        }
-        let Some(gateway) = cx.live.former_holder(volume) else { return Ok(Step::Propose(rename)) };
-        let message = format!("gateway {gateway} has not closed volume `{}` yet", volume.name);
-        cx.wait_or(
-            Until::Decidable,
-            Refused::precondition("volume_still_open", message, "try again in a few seconds"),
-        )
+        let wait = until_closed(volume, "disconnect its clients first: they know it by its name", cx)?;
+        Ok(wait.unwrap_or(Step::Propose(rename)))
     };
-    if cx.trigger == Trigger::Applied(Ok(Outcome::Done)) {
-        // The idle attachment has ended.
-        return plan(cx);
-    }
-    cx.change(plan, changed_volume)
+    change_closed(plan, cx)
 }
 
 pub(crate) fn resize(request: &v1::ResizeVolumeRequest, cx: &Context<'_>) -> Next<v1::Volume> {
