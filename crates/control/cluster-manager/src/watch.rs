@@ -7,6 +7,7 @@ use quoin_cluster::Format;
 use quoin_cluster::codec::Codec;
 use quoin_cluster::{Node, State, Volume};
 use quoin_types::{DiskId, GatewayId, NodeId, VolumeId};
+use std::collections::BTreeMap;
 
 /// What a stream has sent.
 #[derive(Clone, Debug)]
@@ -59,11 +60,35 @@ fn compare<Id: Copy + Ord>(former: Vec<(Id, u64)>, present: &[(Id, u64)]) -> (Ve
     (changed, removed.into_iter().chain(former).map(|(id, _)| id).collect())
 }
 
+/// The nodes that have members of a gateway's volumes. Each snapshot is news, so this follows the volumes that have
+/// changed instead of visiting all.
+#[derive(Clone, Default, Debug)]
+struct UsedNodes {
+    by_volume: BTreeMap<VolumeId, Vec<NodeId>>,
+    /// How many of those lists have each node.
+    uses: BTreeMap<NodeId, usize>,
+}
+
+impl UsedNodes {
+    fn add(&mut self, volume: VolumeId, nodes: Vec<NodeId>) {
+        nodes.iter().for_each(|node| *self.uses.entry(*node).or_default() += 1);
+        self.by_volume.insert(volume, nodes);
+    }
+
+    fn remove(&mut self, volume: VolumeId) {
+        for node in self.by_volume.remove(&volume).unwrap_or_default() {
+            let left = self.uses.remove(&node).expect("it was counted") - 1;
+            self.uses.extend((left > 0).then_some((node, left)));
+        }
+    }
+}
+
 /// The stream of the volumes that are attached to a gateway.
 #[derive(Clone, Debug)]
 pub struct GatewayWatch {
     gateway: GatewayId,
     sent: Sent,
+    used: UsedNodes,
     /// The nodes whose addresses the gateway has, with their revisions.
     nodes: Vec<(NodeId, u64)>,
     /// The state's format at the last message.
@@ -73,7 +98,8 @@ pub struct GatewayWatch {
 impl GatewayWatch {
     /// A stream that has sent nothing yet.
     pub fn new(gateway: GatewayId, takes_differences: bool) -> Self {
-        Self { gateway, sent: Sent::new(takes_differences), nodes: Vec::new(), format: Format::default() }
+        let (sent, used) = (Sent::new(takes_differences), UsedNodes::default());
+        Self { gateway, sent, used, nodes: Vec::new(), format: Format::default() }
     }
 
     /// The next message, if there is news. Finding that there is none is cheap.
@@ -85,7 +111,12 @@ impl GatewayWatch {
         let present = state.volumes_attached_to(&self.gateway).map(|volume| (volume.id, volume.revision));
         let (volumes, mut difference) =
             self.sent.next(state, state.gateway_revision(&self.gateway), present)?;
-        let mut nodes = nodes_of(state, state.volumes_attached_to(&self.gateway));
+        match &difference {
+            Some(difference) => difference.volumes.iter().for_each(|id| self.used.remove(VolumeId(*id))),
+            None => self.used = UsedNodes::default(),
+        }
+        volumes.iter().for_each(|id| self.used.add(*id, nodes_of(state, [&state.volumes()[id]])));
+        let mut nodes: Vec<NodeId> = self.used.uses.keys().copied().collect();
         let present = nodes.iter().map(|node| (*node, state.entry_revision(*node))).collect();
         let former = std::mem::replace(&mut self.nodes, present);
         if let Some(difference) = &mut difference {

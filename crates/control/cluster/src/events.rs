@@ -59,7 +59,9 @@ pub struct Event {
 /// The last events, oldest first.
 #[derive(Clone, Default, Debug)]
 pub struct Events {
-    pub(crate) kept: VecDeque<Event>,
+    kept: VecDeque<Event>,
+    /// How many of them are about snapshots. Policies record thousands in a row, too many to count them each time.
+    about_snapshots: usize,
     /// The number of the last event.
     pub(crate) last: u64,
     /// The wall clock of the command that is being carried out.
@@ -67,6 +69,12 @@ pub struct Events {
 }
 
 impl Events {
+    /// Those that were stored.
+    pub(crate) fn restored(kept: VecDeque<Event>, last: u64) -> Self {
+        let about_snapshots = kept.iter().filter(|event| is_about_snapshot(&event.kind)).count();
+        Self { kept, about_snapshots, last, unix_ms: 0 }
+    }
+
     /// The events after this number, oldest first.
     pub fn after(&self, number: u64) -> impl DoubleEndedIterator<Item = &Event> {
         self.kept.iter().skip(self.kept.partition_point(|event| event.number <= number))
@@ -84,11 +92,14 @@ impl Events {
 
     /// Drops the oldest of some events if there are too many of them.
     fn limit(&mut self, most: usize, is_counted: impl Fn(&Event) -> bool) {
-        if self.kept.iter().filter(|event| is_counted(event)).count() > most
-            && let Some(oldest) = self.kept.iter().position(is_counted)
-        {
-            self.kept.remove(oldest);
+        if self.kept.iter().filter(|event| is_counted(event)).count() > most {
+            self.drop_oldest(is_counted);
         }
+    }
+
+    fn drop_oldest(&mut self, is_meant: impl Fn(&Event) -> bool) {
+        let dropped = self.kept.iter().position(is_meant).and_then(|oldest| self.kept.remove(oldest));
+        self.about_snapshots -= usize::from(dropped.is_some_and(|event| is_about_snapshot(&event.kind)));
     }
 }
 
@@ -133,10 +144,13 @@ impl State {
             events.limit(GATEWAY_EVENTS_MAX, |event| is_about_gateway(&event.kind));
         }
         if is_about_snapshot(kind) {
-            events.limit(SNAPSHOT_EVENTS_MAX, |event| is_about_snapshot(&event.kind));
+            events.about_snapshots += 1;
+            if events.about_snapshots > SNAPSHOT_EVENTS_MAX {
+                events.drop_oldest(|event| is_about_snapshot(&event.kind));
+            }
         }
         while events.kept.len() > EVENTS_MAX {
-            events.kept.pop_front();
+            events.drop_oldest(|_| true);
         }
     }
 
@@ -150,5 +164,27 @@ impl State {
         if last.is_none_or(|event| event.kind != kind) {
             self.record(kind, subject, text);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Format;
+
+    #[test]
+    fn events_about_snapshots_keep_their_share_when_others_push_them_out_and_after_a_restart() {
+        let mut state = State { format: Format::V6, ..State::default() };
+        let mut record = |kind, count| {
+            (0..count).for_each(|_| state.record(kind, "", String::new()));
+            let events = &mut state.events;
+            let counted = events.about_snapshots;
+            *events = Events::restored(events.kept.clone(), events.last);
+            assert_eq!(events.about_snapshots, counted);
+            counted
+        };
+        assert_eq!(record("snapshot_created", SNAPSHOT_EVENTS_MAX + 9), SNAPSHOT_EVENTS_MAX);
+        assert_eq!(record("volume_created", EVENTS_MAX - 5), 5);
+        assert_eq!(record("snapshot_created", EVENTS_MAX), SNAPSHOT_EVENTS_MAX);
     }
 }
