@@ -210,3 +210,36 @@ fn a_member_that_gets_a_new_id_moves_behind_the_snapshots_that_were_begun_meanwh
     assert_eq!(lineage::everything(&fleet), ["db", "db@monday", "db@single", "db@group"]);
     assert!(lineage::named(&fleet, "db").snapshots.is_sorted_by_key(|snapshot| snapshot.id));
 }
+
+#[test]
+fn a_group_of_clones_keeps_their_sources_and_is_rolled_back_as_one() {
+    use crate::lineage::{SMALL, at, clone, delete, everything, flatten, named, rest, with_monday};
+    let (mut fleet, clones) = (with_monday(SMALL), ["data", "wal"]);
+    clone(&mut fleet, "data", "db@monday").unwrap();
+    clone(&mut fleet, "wal", "data").unwrap();
+    rest(&mut fleet);
+    let sources = clones.map(|name| named(&fleet, name).source);
+    // F6: both need the same steward then.
+    fleet.gateways[0].set_knows_sources(false);
+    fleet.run(2 * SECOND);
+    let (volumes, name) = (clones.map(String::from).to_vec(), "both".to_owned());
+    let group = fleet.call(v1::CreateSnapshotGroupRequest { volumes, name, no_wait: false }).unwrap().id;
+    for (name, source) in clones.into_iter().zip(sources) {
+        let member = named(&fleet, name).snapshot_named("both").unwrap().clone();
+        assert_eq!((member.state, member.source), (SnapshotState::Ready, source));
+        assert_eq!(member.group.unwrap().id.0, group);
+        flatten(&mut fleet, name).unwrap();
+    }
+    delete(&mut fleet, "db");
+    rest(&mut fleet);
+    assert_eq!(clones.map(|name| named(&fleet, name).source), [None; 2]);
+    assert_eq!(
+        everything(&fleet),
+        ["db~", "db~@monday~", "data", "data@clone~", "data@both", "wal", "wal@both"]
+    );
+
+    let to = vec![at("data@both"), at("wal@both")];
+    assert!(fleet.call(v1::RollBackRequest { to, ..Default::default() }).unwrap().done);
+    rest(&mut fleet);
+    assert_eq!(clones.map(|name| named(&fleet, name).source), sources);
+}

@@ -194,6 +194,34 @@ fn a_late_policy_says_why_and_has_one_event_however_often_the_leader_changes() {
 }
 
 #[test]
+fn a_policy_waits_for_the_fill_of_a_rollback_and_prunes_nothing_meanwhile() {
+    let mut fleet = start_on_monday(Layout { volumes: 1, copy_bytes: 1 << 30, ..SMALL });
+    set(&mut fleet, hourly(1));
+    fleet.run(12 * SECOND);
+    let target = names(&fleet, 1).remove(0);
+    for gateway in &mut fleet.gateways {
+        (gateway.is_idle, gateway.stalled_fills) = (true, [1].into());
+    }
+    fleet.run(2 * SECOND);
+    let to = vec![lineage::at(&format!("volume-1@{target}"))];
+    let mark =
+        fleet.call(v1::RollBackRequest { to, ..Default::default() }).unwrap().volumes.remove(0).mark_name;
+    fleet.gateways[0].is_idle = false;
+    fleet.ask(&fleet.gateways[0].attach("volume-1")).unwrap();
+    hours(&mut fleet, 2);
+    fleet.run(40 * SECOND);
+    assert_eq!(names(&fleet, 1), [target.clone(), mark.clone()], "F5");
+    assert_says(&fleet, "policy hourly is late for volume volume-1: a rollback is still copying data");
+
+    fleet.gateways[0].stalled_fills.clear();
+    fleet.until(MINUTE, |fleet| !names(fleet, 1).contains(&target));
+    fleet.run(12 * SECOND);
+    let left = snapshots(&fleet, 1);
+    assert!(matches!(&left[..], [one, next] if one.name == mark && next.policy == "hourly"), "{left:?}");
+    assert_eq!(events(&fleet), ["policy_created", "policy_late", "policy_caught_up"]);
+}
+
+#[test]
 fn a_group_gets_its_snapshots_together_or_not_at_all() {
     let mut fleet = start_on_monday(Layout { volumes: 3, attached: 2, ..SMALL });
     set(&mut fleet, v1::Policy { group: true, at_seconds: None, ..hourly(2) });
