@@ -325,8 +325,12 @@ const MEMBER: SnapshotId = SnapshotId(7);
 impl Gateway {
     /// Shows a view with a member of a group, or without any.
     fn order(&mut self, order: Option<GroupOrder>, now: Moment) {
+        self.show(spec(false), order, now);
+    }
+
+    fn show(&mut self, spec: VolumeSpec, order: Option<GroupOrder>, now: Moment) {
         let shown = ViewedVolume {
-            spec: spec(false),
+            spec,
             epoch: EPOCH,
             instance: INSTANCE,
             purpose: Purpose::Clients,
@@ -381,4 +385,25 @@ fn a_pause_that_ended_early_never_counts_as_waited() {
     let mut late = Gateway::new();
     late.order(Some(GroupOrder::Release), NOW);
     assert_eq!(late.progress(), (None, 0));
+}
+
+#[test]
+fn a_segment_that_is_added_during_a_pause_waits_too_and_is_no_part_of_the_snapshot() {
+    let mut small = VolumeSpec { size_bytes: SEGMENT_BYTES, ..spec(false) };
+    small.segments.truncate(1);
+    let mut gateway = Gateway::attach(Core::new(INSTANCE, 1 << 20, Timing::default()), small.clone());
+    gateway.show(small, Some(GroupOrder::Pause), NOW);
+    gateway.order(Some(GroupOrder::Pause), NOW);
+    let trim = ClientOperation::Trim { offset: SEGMENT_BYTES, length: 4096, durable: false };
+    assert!(gateway.core.submit(VOLUME, Ticket(1), trim, NOW));
+    gateway.settle();
+    assert!(gateway.core.reports()[0].available);
+    assert_eq!(gateway.progress(), (Some(Pause::Waiting(NOW)), 0));
+    gateway.order(Some(GroupOrder::Release), NOW);
+    assert_eq!((gateway.placed.len(), gateway.progress()), (3, (Some(Pause::Waited), 1)));
+    (1..=2).for_each(|node| gateway.told(0, node, 1, 1));
+    assert_eq!(
+        gateway.core.reports()[0].snapshots,
+        [SizedSnapshot { id: MEMBER, size_bytes: SEGMENT_BYTES }]
+    );
 }

@@ -342,6 +342,38 @@ fn a_steward_flattens_thinly_and_durably() {
 }
 
 #[test]
+fn a_fill_yields_to_clients_and_still_ends() {
+    let [alone, beside_a_client] = [false, true].map(|has_client| {
+        let mut run = Run::new(1, 1, 16, 1);
+        (0..16).for_each(|extent| run.write(extent * EXTENT..extent * EXTENT + BLOCK, extent as u8 + 1));
+        let source = run.world.freeze();
+        run.world.clone_from(source);
+        run.write(0..EXTENT, 99);
+        // Until that write no longer counts as work.
+        run.steps(20_000);
+        let begun = run.world.now;
+        if has_client {
+            run.check(0..BLOCK);
+        }
+        run.world.begin_filling();
+        // So few requests that they do not slow the fill down by themselves.
+        for _ in 0..1000 {
+            if run.world.is_filled() {
+                break;
+            }
+            if has_client {
+                run.check(0..BLOCK);
+            }
+            run.steps(200);
+        }
+        let time = run.world.now.since(begun);
+        assert!(run.world.is_filled() && run.world.contents()[0] == run.bytes);
+        time
+    });
+    assert!(beside_a_client > 3 * alone, "{beside_a_client:?} with a client, and {alone:?} without");
+}
+
+#[test]
 fn a_flattened_clone_needs_neither_its_source_nor_the_news_that_it_is_gone() {
     let mut run = Run::cloned(1);
     run.fill();
