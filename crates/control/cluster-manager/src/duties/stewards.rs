@@ -242,9 +242,10 @@ impl Stewards {
         if has_lost_one && view.live.is_attaching(volume, &steward.gateway) {
             return None;
         }
-        let in_sync = |segment: &Segment| segment.members().all(|(replica, _)| report.in_sync(replica));
+        let is_safe =
+            |segment: &Segment| segment.members().all(|(replica, _)| has_all_durably(report, replica));
         let is_clean =
-            !volume.is_changing() && !volume.has_outdated() && volume.served_segments().iter().all(in_sync);
+            !volume.is_changing() && !volume.has_outdated() && volume.served_segments().iter().all(is_safe);
         if !is_clean || has_lost_one {
             self.impasses.insert(volume.id, Impasse::of(view, volume));
         }
@@ -318,10 +319,17 @@ pub(crate) fn is_hopeless(state: &State, volume: &Volume) -> bool {
         })
 }
 
-/// Whether every member of a segment is in sync or out of reach, and nothing more will happen by itself.
+/// Whether a copy stays in sync even if it loses power now. Once the steward has left, nobody would notice if it did not.
+fn has_all_durably(report: &AttachmentReport, copy: &Replica) -> bool {
+    report.in_sync(copy) && report.is_whole(copy)
+}
+
+/// Whether every member of a segment has everything or is out of reach, and nothing more will happen by itself.
 fn is_at_rest(view: View<'_>, volume: &Volume, segment: &Segment, report: &AttachmentReport) -> bool {
     let is_final = |copy: &Replica| {
-        report.in_sync(copy) || report.has_failed(copy) || is_out_of_reach(view, volume, copy)
+        // A fill that has to make way keeps writing until then. The steward that finishes it checks the copies.
+        let is_done = has_all_durably(report, copy) || (report.in_sync(copy) && volume.is_filling());
+        is_done || report.has_failed(copy) || is_out_of_reach(view, volume, copy)
     };
     let is_joint = segment.change.as_ref().is_some_and(|change| change.stage == ChangeStage::Joint);
     let is_about_to_finish = is_joint && segment.is_majority(|voter| report.in_sync(voter));

@@ -53,13 +53,17 @@ struct Outline {
     pauses: BTreeMap<SnapshotId, Pause>,
     is_filled: bool,
     trimmed: bool,
+    /// Whether a steward's replicas are all whole, so that it can be relieved. Writes would keep changing that.
+    is_whole: bool,
     replicas: Vec<(Discriminant<VoterHealth>, bool)>,
 }
 
 impl Outline {
-    fn new(report: &VolumeReport, clients: Clients) -> Self {
+    fn new(report: &VolumeReport, clients: Clients, core: &Core) -> Self {
         let VolumeReport { volume, epoch, available, exclusive, lossy, trimmed, .. } = *report;
         let is_filled = report.fill.as_ref().is_some_and(|fill| fill.durable);
+        let is_steward = core.attachment(volume).is_some_and(|own| own.purpose.is_steward());
+        let only_waits = is_steward && (is_filled || report.fill.is_none());
         let (segments, snapshots) = (report.segments.clone(), report.snapshots.clone());
         let replicas = report.replicas.iter().map(|one| (discriminant(&one.health), one.shaken)).collect();
         Self {
@@ -74,6 +78,7 @@ impl Outline {
             pauses: report.pauses.clone(),
             is_filled,
             trimmed,
+            is_whole: only_waits && report.replicas.iter().all(|one| one.whole),
             replicas,
         }
     }
@@ -107,7 +112,8 @@ impl Control {
         let (interval, state) = (self.profile.heartbeat_interval, &mut self.heartbeats);
         state.is_urgent = false;
         state.next_check = (now + CHECK_EVERY).min(now.next_multiple(interval));
-        let outlines: Vec<_> = reports.iter().map(|one| Outline::new(one, clients_of(one.volume))).collect();
+        let outlines: Vec<_> =
+            reports.iter().map(|one| Outline::new(one, clients_of(one.volume), core)).collect();
         if state.sent_at.is_some_and(|at| now < at.next_multiple(interval)) && outlines == state.sent {
             return None;
         }

@@ -865,17 +865,11 @@ impl Volume {
             pauses: self.snapshots.pauses.report(),
             delays_snapshots: self.segments.iter().any(|segment| segment.delays_snapshot(Duration::ZERO)),
             fill: self.fill_report(),
-            trimmed: self.trim == Trim::Done && self.may_report_done(),
+            trimmed: self.trim == Trim::Done,
             replicas,
             retained_bytes: self.segments.iter().map(Segment::retained_bytes).sum(),
             statistics,
         }
-    }
-
-    /// Whether the end of a fill or a trim may be reported. That relieves a steward, and nobody would then notice a
-    /// replica that lacks the last writes although it was reported as in sync.
-    fn may_report_done(&self) -> bool {
-        !self.attachment.purpose.is_steward() || self.segments.iter().all(Segment::is_durable_where_in_sync)
     }
 
     fn detail(&self) -> String {

@@ -388,12 +388,6 @@ impl Segment {
             && self.voters.iter().all(|voter| !voter.is_live() || voter.accepted() == last)
     }
 
-    /// Whether every voter that counts as in sync has all writes durably.
-    pub fn is_durable_where_in_sync(&self) -> bool {
-        let mut in_sync = self.voters.iter().filter(|voter| voter.is_live() && voter.disk_fault.is_none());
-        in_sync.all(|voter| voter.durable() == self.log.last())
-    }
-
     /// Whether it is served and every voter is live.
     pub fn is_whole(&self) -> bool {
         self.phase == Phase::Running && self.voters.iter().all(Voter::is_live)

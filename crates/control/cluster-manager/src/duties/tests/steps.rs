@@ -151,6 +151,7 @@ impl Leader {
                 .map(|(replica, _)| v1::ReplicaReport {
                     replica: replica.id.0,
                     health: health(replica.node).into(),
+                    whole: !behind.contains(&replica.node.0),
                     ..v1::ReplicaReport::default()
                 })
                 .collect(),
@@ -288,7 +289,7 @@ fn a_volume_continues_with_one_of_two_copies_if_that_is_whole() {
     let mut report = leader.good_report(&[2]);
     let of_node_1 = leader.volume().segments[0].replicas.iter().find(|replica| replica.node.0 == 1);
     let id = of_node_1.unwrap().id.0;
-    report.replicas.iter_mut().filter(|told| told.replica == id).for_each(|told| told.whole = true);
+    report.replicas.iter_mut().for_each(|told| told.whole = told.replica == id);
     leader.hear("gw", 1, 101, Some(report.clone()));
     assert_eq!(leader.look(101), [], "both nodes are online");
     leader.lose(2);
@@ -372,6 +373,44 @@ fn a_detached_volume_is_changed_and_snapshotted_by_a_steward() {
     assert!(matches!(&leader.look(103)[..], [Command::FinishChange(_)]));
     leader.hear("gw", 1, 104, Some(leader.good_report(&[])));
     assert!(matches!(&leader.look(104)[..], [Command::Detach(Detach { clean: true, .. })]));
+}
+
+impl Leader {
+    /// A steward has taken a snapshot, which is ready. Returns its report: the last copy has not synced the snapshot.
+    fn with_unsynced_snapshot() -> (Self, v1::AttachmentReport) {
+        let mut leader = Self::of(3, None);
+        leader.hear("gw", 1, 101, None);
+        leader.apply(&Command::BeginSnapshot(BeginSnapshot { volume: "v".to_owned(), name: "s".to_owned() }));
+        leader.look(101);
+        let mut report = v1::AttachmentReport { snapshots: vec![1], ..leader.good_report(&[]) };
+        report.replicas.last_mut().unwrap().whole = false;
+        leader.hear("gw", 1, 102, Some(report.clone()));
+        assert!(
+            matches!(&leader.look(102)[..], [Command::CommitSnapshot(_)]),
+            "a majority is enough for that"
+        );
+        (leader, report)
+    }
+}
+
+#[test]
+fn a_steward_stays_until_its_work_is_durable_on_every_copy() {
+    let (mut leader, _) = Leader::with_unsynced_snapshot();
+    assert_eq!(leader.look(102), []);
+    leader.hear("gw", 1, 103, Some(leader.good_report(&[])));
+    assert!(matches!(&leader.look(103)[..], [Command::Detach(Detach { clean: true, .. })]));
+}
+
+#[test]
+fn a_copy_that_never_syncs_keeps_no_steward_and_is_checked_when_its_node_returns() {
+    let (mut leader, report) = Leader::with_unsynced_snapshot();
+    let node = leader.volume().segments[1].replicas.last().unwrap().node.0;
+    leader.lose(node);
+    leader.hear("gw", 1, 103, Some(report));
+    assert!(matches!(&leader.look(103)[..], [Command::Detach(Detach { clean: false, .. })]));
+    assert_eq!(leader.look(103), []);
+    leader.bring_back(node);
+    assert!(matches!(&leader.look(103)[..], [Command::AssignSteward(_)]));
 }
 
 #[test]

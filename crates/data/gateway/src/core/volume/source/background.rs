@@ -260,7 +260,7 @@ impl Volume {
                 source,
                 done_bytes: total_bytes,
                 total_bytes,
-                durable: self.may_report_done(),
+                durable: true,
                 detail: "",
             });
         }
