@@ -2,6 +2,7 @@
 
 use crate::codec::Codec;
 use crate::lineage::{Retained, Rollback, Source};
+use crate::state::State;
 use crate::volume::{Snapshot, Volume};
 use quoin_api::v1;
 use quoin_types::SnapshotId;
@@ -38,4 +39,14 @@ pub(super) fn keep_remains(snapshot: &mut Snapshot, is_a_source: bool) -> bool {
     snapshot.incomplete = true;
     snapshot.hide();
     is_a_source || !snapshot.holds.is_empty()
+}
+
+/// Removes the hidden snapshots whose last need was not restored, because a newer catalog knew that it had ended. No
+/// command would ever end it again.
+pub(super) fn drop_needless(state: &mut State) {
+    let all = state.volumes().values().flat_map(|volume| volume.snapshots.iter().map(|one| (volume.id, one)));
+    let needless = all.filter(|(_, one)| one.hidden && !state.is_needed(one));
+    let needless: Vec<_> = needless.map(|(volume, one)| (volume, one.id)).collect();
+    state.index.released.extend(needless);
+    state.drop_released();
 }

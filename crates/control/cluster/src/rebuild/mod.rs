@@ -105,6 +105,8 @@ pub fn rebuild(inventories: &[Inventory], unix_ms: u64) -> Result<Rebuilt, Unfit
     let living = described.values().filter(|volume| !deleted.contains(&volume.id));
     let needed: BTreeSet<SnapshotId> = living.flat_map(|volume| lineage::needs(volume)).collect();
     let mut volumes = Vec::new();
+    let is_opened = |copies: &[Found<'_>]| copies.iter().any(|copy| copy.replica.promised_epoch > 0);
+    let opened: Vec<u64> = copies.iter().filter(|(_, copies)| is_opened(copies)).map(|(id, _)| *id).collect();
     // The newest first: if two have the same name, the older one was deleted.
     for (id, copies) in copies.into_iter().rev() {
         let remains = volume::Remains::new(VolumeId(id), described.get(&id).copied(), copies);
@@ -126,6 +128,13 @@ pub fn rebuild(inventories: &[Inventory], unix_ms: u64) -> Result<Rebuilt, Unfit
         "",
         format!("the managers' state was rebuilt from {} disks", inventories.len()),
     );
+    // D1: a volume that is left out, on a missing disk or in no catalog may still need a snapshot.
+    let is_known = |id: &u64| {
+        deleted.contains(id) || (described.contains_key(id) && state.volumes().contains_key(&VolumeId(*id)))
+    };
+    if unseen == 0 && opened.iter().all(is_known) {
+        lineage::drop_needless(&mut state);
+    }
     Ok(Rebuilt { state, missing, volumes })
 }
 

@@ -372,6 +372,24 @@ fn sources_holds_and_hidden_names_are_restored() {
 }
 
 #[test]
+fn a_hidden_snapshot_goes_only_if_it_is_certain_that_nothing_needs_it() {
+    let stays = |change: fn(&mut Vec<Inventory>)| {
+        let mut disks = with_clone();
+        newest(&mut disks[0]).volumes[0].snapshots[0].holds.clear();
+        change(&mut disks);
+        recovered(&disks, 1).volume_named("db~1").is_some_and(|db| !db.snapshots.is_empty())
+    };
+    assert!(stays(|_| {}));
+    assert!(!stays(|disks| newest(&mut disks[0]).deleted = vec![2]));
+    assert!(stays(|disks| newest(&mut disks[0]).volumes.truncate(1)), "volume 2 may be a clone");
+    let with_a_missing_disk = |disks: &mut Vec<Inventory>| {
+        newest(&mut disks[0]).deleted = vec![2];
+        disks.truncate(2);
+    };
+    assert!(stays(with_a_missing_disk));
+}
+
+#[test]
 fn a_clone_is_not_whole_without_its_source_and_keeps_what_is_left_of_that() {
     let mut disks = with_clone();
     disks.iter_mut().for_each(|disk| drop(disk.replicas.remove(0)));
