@@ -130,6 +130,11 @@ impl SimDisk {
         self.with(|switches| switches.filesystem.set_filling(full));
     }
 
+    /// Makes the filesystem large enough for everything.
+    pub(crate) fn grow_filesystem(&self) {
+        self.with(|switches| switches.filesystem.grow());
+    }
+
     /// Allocates the blocks of a range of a file.
     fn take_blocks(&self, name: &str, offset: u64, length: u64) -> io::Result<()> {
         self.check(false)?;

@@ -65,6 +65,8 @@ pub(crate) enum Kind {
     ReadSnapshot,
     /// A group of snapshots of several volumes is taken or deleted.
     Group,
+    /// The policy for all volumes is changed.
+    Policy,
     /// A volume grows.
     Resize,
     /// A volume's limits are set, changed or removed.
@@ -285,6 +287,7 @@ impl World {
             Kind::Reconfigure => self.reconfigure(volume),
             Kind::Snapshot => self.snapshot(volume),
             Kind::Group => self.group(volume),
+            Kind::Policy => self.set_policy(),
             Kind::ReadSnapshot => self.read_snapshots(volume, SERIES_CLIENTS),
             Kind::Resize => self.resize(volume),
             Kind::Limit => self.limit(volume),

@@ -33,6 +33,11 @@ impl Filesystem {
         self.others = if is_filling { self.free() } else { 0 };
     }
 
+    /// From now on, the filesystem is large enough for everything.
+    pub(crate) fn grow(&mut self) {
+        self.blocks = None;
+    }
+
     fn free(&self) -> u64 {
         self.blocks.map_or(u64::MAX, |blocks| blocks - self.used - self.others)
     }

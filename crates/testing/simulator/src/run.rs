@@ -85,6 +85,9 @@ fn play(world: &mut World, healed_ns: &mut Nanos) -> Result<(), String> {
     if world.setup.has_sources {
         world.act_on_sources();
     }
+    if world.setup.has_policy {
+        world.set_policy();
+    }
     let enough = world.setup.operations;
     let end = world.now + FAULTS_MAX;
     while world.now < end && world.workload.requests < enough {
@@ -101,6 +104,9 @@ fn play(world: &mut World, healed_ns: &mut Nanos) -> Result<(), String> {
     }
     rebuild(world)?;
     world.start_lost_nodes();
+    if world.setup.has_policy {
+        until(world, HEALING_MAX, "the policy is not deleted", World::delete_policy)?;
+    }
     if world.setup.fills {
         make_room(world)?;
     }
@@ -314,7 +320,7 @@ fn last_round(world: &mut World) -> Result<(), String> {
     // A checkpoint frees the space: the second one from now, if one has just begun.
     let is_freed = |world: &mut World| checker::no_space_leak(world).is_ok();
     until(world, World::TWO_CHECKPOINTS, "", is_freed).or_else(|_| checker::no_space_leak(world))?;
-    if world.setup.fills {
+    if world.setup.fills && !world.volumes.is_empty() {
         repeat_until_answered(
             world,
             "writes are not answered although there is room",
@@ -326,8 +332,12 @@ fn last_round(world: &mut World) -> Result<(), String> {
 }
 
 /// Trims half of each volume: on full disks, lagging copies may have no room to catch up, and trims must work all the
-/// same.
+/// same. Trims free nothing that snapshots keep, so with clones the filesystems grow instead, and fills must continue.
 fn make_room(world: &mut World) -> Result<(), String> {
+    if world.setup.has_sources {
+        world.nodes.iter().for_each(|node| node.disk.grow_filesystem());
+        return Ok(());
+    }
     world.workload.active = false;
     until(world, HEALING_MAX, "the clients' requests are not answered", World::clients_are_idle)?;
     repeat_until_answered(world, "full disks cannot be trimmed", World::trim_half, World::clients_are_idle)

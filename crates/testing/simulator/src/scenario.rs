@@ -9,6 +9,8 @@ use std::path::Path;
 #[derive(Clone, Debug)]
 pub struct Scenario {
     name: String,
+    /// The scenario whose faults and set-ups it has: its name without `clones-`.
+    base: String,
     /// Numbers of replicas, each listed as often as its weight says.
     pub(crate) replicas: Vec<usize>,
     /// Numbers of volumes, likewise.
@@ -429,23 +431,11 @@ const REFILLS: &str = "refills";
 /// The scenario whose disks are all slower than its clients.
 const SLOW: &str = "slow";
 
-/// Scenarios with clones and rollbacks, each with the one whose faults it has.
-const WITH_SOURCES: [(&str, &str); 14] = [
-    ("clones", "default"),
-    ("clones-readers", "readers"),
-    ("clones-rot", ROTTEN_READERS),
-    ("clones-power", "power"),
-    ("clones-takeovers", "takeovers"),
-    ("clones-changes", "changes"),
-    ("clones-stewards", "stewards"),
-    ("clones-repairs", REPAIRS),
-    ("clones-trims", TRIMS),
-    ("clones-iscsi", "iscsi"),
-    ("clones-disks", "disks"),
-    ("clones-wipes", "wipes"),
-    ("clones-moments", MOMENTS),
-    ("clones-managers", "managers"),
-];
+/// The scenario whose policy takes and prunes snapshots.
+const POLICIES: &str = "policies";
+
+/// The scenario with clones and rollbacks among the faults of `default`. `clones-NAME` has those of another one.
+const CLONES: &str = "clones";
 
 impl Scenario {
     /// The scenario with this name.
@@ -453,8 +443,11 @@ impl Scenario {
     /// # Errors
     /// There is no such scenario; the error lists all names.
     pub fn named(name: &str) -> Result<Self, String> {
-        if let Some((_, faults)) = WITH_SOURCES.iter().find(|(own, _)| *own == name) {
-            return Ok(Self { has_sources: true, ..Self::named(faults)? });
+        let faults = if name == CLONES { Some("default") } else { name.strip_prefix("clones-") };
+        if let Some(faults) = faults {
+            let mut scenario = Self { has_sources: true, ..Self::named(faults)? };
+            scenario.weights.push((Kind::ReadSnapshot, 4));
+            return Ok(Self { name: name.into(), ..scenario });
         }
         let weights: Vec<(Kind, u64)> = match name {
             "default" => {
@@ -465,6 +458,9 @@ impl Scenario {
             "power" => POWER.to_vec(),
             "readers" => [&DEFAULT[..], &READERS].concat(),
             ROTTEN_READERS => ROTTEN.to_vec(),
+            POLICIES => {
+                [&DEFAULT[..], &[(Kind::Policy, 4), (Kind::ReadSnapshot, 4), (Kind::Leave, 4)]].concat()
+            }
             "groups" => {
                 let more = [(Kind::Group, 10), (Kind::Leave, 4), (Kind::PowerAllNodes, 1)];
                 DEFAULT.into_iter().chain(more).collect()
@@ -473,7 +469,7 @@ impl Scenario {
                 Some((_, kinds)) => kinds.iter().map(|kind| (*kind, 4)).collect(),
                 None => {
                     return Err(format!(
-                        "there is no scenario {name}; the scenarios are {}",
+                        "there is no scenario {name}; the scenarios are {}, and clones-NAME for each",
                         Self::names().join(", ")
                     ));
                 }
@@ -496,6 +492,7 @@ impl Scenario {
         };
         Ok(Self {
             name: name.into(),
+            base: name.into(),
             replicas,
             volumes,
             weights,
@@ -518,17 +515,23 @@ impl Scenario {
         let or = |given: &[usize], usual| if given.is_empty() { usual } else { given.to_vec() };
         let (replicas, volumes) = (or(&bounds.replicas, usual.replicas), or(&bounds.volumes, usual.volumes));
         let weights = faults.into_iter().filter(|(_, weight)| *weight > 0).collect();
-        Ok(Self { name: name.into(), replicas, volumes, weights, bounds, has_sources: false })
+        Ok(Self {
+            name: name.into(),
+            base: name.into(),
+            replicas,
+            volumes,
+            weights,
+            bounds,
+            has_sources: false,
+        })
     }
 
     /// All names.
     pub fn names() -> Vec<&'static str> {
         let families = FAMILIES.iter().map(|(name, _)| *name);
-        let with_sources = WITH_SOURCES.map(|(name, _)| name);
-        ["default", "power", "readers", ROTTEN_READERS, "groups"]
+        ["default", "power", "readers", ROTTEN_READERS, "groups", POLICIES, CLONES]
             .into_iter()
             .chain(families)
-            .chain(with_sources)
             .collect()
     }
 
@@ -554,32 +557,32 @@ impl Scenario {
 
     /// Whether many requests trim or zero long ranges.
     pub(crate) fn trims(&self) -> bool {
-        self.name == TRIMS
+        self.base == TRIMS
     }
 
     /// Whether volumes can only be opened under a publication.
     pub(crate) fn guards(&self) -> bool {
-        self.name == FENCES
+        self.base == FENCES
     }
 
     /// Whether all disks are slower than the clients.
     pub(crate) fn has_slow_disks(&self) -> bool {
-        self.name == SLOW
+        self.base == SLOW
     }
 
     /// Whether the managers soon rebuild the copies of storage nodes that are away.
     pub(crate) fn repairs(&self) -> bool {
-        self.name == REPAIRS
+        self.base == REPAIRS
     }
 
     /// Whether nodes have defects that last until their copies are replaced.
     pub(crate) fn has_defects(&self) -> bool {
-        self.name == DEFECTS
+        self.base == DEFECTS
     }
 
     /// Whether lost disks are refilled in place.
     pub(crate) fn refills(&self) -> bool {
-        self.name == REFILLS
+        self.base == REFILLS
     }
 
     /// Whether faults hit one storage node only.
@@ -596,7 +599,18 @@ impl Scenario {
     /// Whether snapshots may be taken. They need space.
     pub(crate) fn has_snapshots(&self) -> bool {
         self.has_groups()
+            || self.has_policy()
             || self.weights.iter().any(|(kind, _)| matches!(kind, Kind::Snapshot | Kind::ReadSnapshot))
+    }
+
+    /// Whether all managers may be lost.
+    pub(crate) fn has_rebuilds(&self) -> bool {
+        self.weights.iter().any(|(kind, _)| *kind == Kind::LoseAllManagers)
+    }
+
+    /// Whether a policy takes snapshots.
+    pub(crate) fn has_policy(&self) -> bool {
+        self.weights.iter().any(|(kind, _)| *kind == Kind::Policy)
     }
 
     /// Whether groups of snapshots may be taken.
@@ -606,7 +620,7 @@ impl Scenario {
 
     /// Whether there is only one gateway, so that no takeover loses the writes that it alone remembers (rule W2).
     pub(crate) fn has_one_gateway(&self) -> bool {
-        self.name == "outages"
+        self.base == "outages"
     }
 
     /// Whether a volume may continue with one of two copies (rule C3).
@@ -616,24 +630,23 @@ impl Scenario {
 
     /// The number of spare nodes, on which lost copies can be rebuilt.
     pub(crate) fn spares(&self) -> usize {
-        let rebuilds = self.name == MOMENTS || self.repairs();
+        let rebuilds = self.base == MOMENTS || self.repairs();
         usize::from(self.weights.iter().any(|(kind, _)| kind.loses_disks()) || rebuilds)
     }
 
     /// How many times as long clients wait between their requests.
     pub(crate) fn slowness(&self) -> u64 {
-        match self.name.as_str() {
+        match self.base.as_str() {
             MOMENTS => SLOWER,
             // Snapshots must be taken before they can be read.
-            "readers" | ROTTEN_READERS => 3,
+            "readers" | ROTTEN_READERS | POLICIES => 3,
             _ => 1,
         }
     }
 
     /// Its name.
     pub fn name(&self) -> &str {
-        let own = WITH_SOURCES.iter().find(|(_, faults)| self.has_sources && *faults == self.name);
-        own.map_or(&self.name, |(name, _)| name)
+        &self.name
     }
 
     /// Draws the kinds of faults of a run, each listed as often as its weight says.

@@ -79,6 +79,8 @@ pub(crate) struct Setup {
     pub(crate) has_defects: bool,
     /// Whether volumes are cloned, rolled back and deleted.
     pub(crate) has_sources: bool,
+    /// Whether a policy takes and prunes snapshots, until the faults end.
+    pub(crate) has_policy: bool,
     /// Whether the last gateway does not know sources, until the faults end.
     pub(crate) has_old_gateway: bool,
     /// Whether there is no spare node, so that lost disks are refilled in place.
@@ -185,6 +187,7 @@ impl Setup {
             troubles_one: scenario.troubles_one(),
             has_defects: scenario.has_defects(),
             has_sources: false,
+            has_policy: scenario.has_policy(),
             has_old_gateway: false,
             refills: scenario.refills(),
             replace_after: if scenario.repairs() { Duration::from_secs(1) } else { Duration::from_secs(600) },
@@ -193,7 +196,11 @@ impl Setup {
         let setup = if scenario.has_slow_disks() { setup.slowed(random) } else { setup };
         let setup = if scenario.has_defects() { setup.with_defects(random) } else { setup };
         let setup = if scenario.has_groups() { setup.with_groups() } else { setup };
-        let setup = if scenario.has_sources { setup.with_sources(random) } else { setup };
+        let mut setup = if scenario.has_sources { setup.with_sources(random) } else { setup };
+        if setup.has_sources && scenario.has_rebuilds() {
+            // Half of the runs would have none.
+            setup.faults.extend([Kind::LoseAllManagers; 4]);
+        }
         let setup = if setup.refills {
             Self { nodes: setup.replicas, capacity_bytes: 128 << 20, ..setup }
         } else {
@@ -212,9 +219,17 @@ impl Setup {
     /// inherit.
     fn with_sources(mut self, random: &mut Random) -> Self {
         self.volumes.truncate(1);
-        self.volumes[0].segment_bytes *= 2;
+        let first = &mut self.volumes[0];
+        first.segment_bytes = (2 * first.segment_bytes).min(16 * EXTENT_BYTES);
+        // The first volume fits, but not all that its snapshots and clones come to need.
+        let has_room_for = |_| first.size_bytes() / 2 * random.between(2, 6);
+        let filesystem_bytes =
+            self.filesystem_bytes.map(has_room_for).map(|room| FILESYSTEM_BYTES_MIN + room);
         Self {
             has_sources: true,
+            filesystem_bytes,
+            // Two laps over all clones and snapshots must fit into a run.
+            scrub_bytes_per_second: self.scrub_bytes_per_second.map(|rate| rate.max(1 << 20)),
             has_old_gateway: self.gateways > 1 && random.permille(200),
             capacity_bytes: 256 << 20,
             hot_blocks: 2 * self.hot_blocks,

@@ -14,7 +14,7 @@ pub(crate) fn check(world: &World) -> Result<(), String> {
         let replicas =
             world.managers.volumes().flat_map(|volume| volume.replicas().map(|(.., replica)| replica));
         let wanted: BTreeSet<ReplicaId> = replicas.filter(is_here).map(|replica| replica.id).collect();
-        let is_orphan = |id: &ReplicaId| !wanted.contains(id);
+        let is_orphan = |id: &ReplicaId| !wanted.contains(id) && !world.is_left_out(*id);
         if let Some(id) = node.engine().replicas().map(|(id, _)| id).find(is_orphan) {
             return Err(format!("node {} has replica {id}, which nobody wants", process.index));
         }

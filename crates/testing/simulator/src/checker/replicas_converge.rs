@@ -10,10 +10,10 @@ use std::sync::Arc;
 /// The registers of each snapshot, with their values.
 pub(crate) type Shown = BTreeMap<SnapshotId, Vec<(u64, u64)>>;
 
-/// Opens each node's disk as the node would find it at a start.
+/// Opens each node's disk as the node would find it at a start, but without its faults, and without taking its space.
 pub(super) fn open_disks(world: &World) -> Vec<Option<Engine>> {
     let open = |process: &NodeProcess| {
-        let disk = Arc::new(process.disk.process_crash());
+        let disk = Arc::new(process.disk.files().process_crash());
         Engine::open(disk, None, BootId([0; 16]), options(&world.setup)).ok().map(|(engine, _)| engine)
     };
     world.nodes.iter().map(open).collect()

@@ -32,6 +32,7 @@ impl World {
             may_take_space: matches!(pending.command, Command::Write | Command::WriteZeroes | Command::Trim),
             may_lack: self.setup.fills,
             is_in_place: pending.command == Command::Write
+                && !self.setup.has_sources
                 && !self.setup.faults.iter().any(|kind| matches!(kind, Kind::Snapshot | Kind::Group))
                 && volume.allocated.was_in_place(pending.offset, pending.length, pending.before),
             values: if is_one { &pending.values } else { &[] },

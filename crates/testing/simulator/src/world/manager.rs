@@ -83,6 +83,8 @@ pub(crate) struct Managers {
     revision: u64,
     /// Whether that state keeps outdated copies.
     keep_outdated: bool,
+    /// Whether it has a policy.
+    pub(super) has_policy: bool,
 }
 
 impl Managers {
@@ -109,6 +111,7 @@ impl Managers {
             volumes: BTreeMap::new(),
             revision: 0,
             keep_outdated: false,
+            has_policy: false,
         }
     }
 
@@ -163,14 +166,14 @@ impl Managers {
         self.members.iter().position(leads).unwrap_or_default()
     }
 
-    /// Takes over a manager's state if it is the latest; `true` if it is.
-    fn update_from(&mut self, index: usize) -> bool {
+    /// Takes over a manager's state if it is the latest, and then returns the volumes as they were before.
+    fn update_from(&mut self, index: usize) -> Option<BTreeMap<VolumeId, Volume>> {
         let state = self.members[index].member.as_ref().map(Member::state);
-        let Some(state) = state.filter(|state| state.revision() > self.revision) else { return false };
+        let state = state.filter(|state| state.revision() > self.revision)?;
         self.revision = state.revision();
         self.keep_outdated = state.supports(quoin_cluster::Feature::OutdatedCopies);
-        self.volumes = state.volumes().clone();
-        true
+        self.has_policy = !state.policies().is_empty();
+        Some(std::mem::replace(&mut self.volumes, state.volumes().clone()))
     }
 }
 
@@ -202,7 +205,7 @@ impl World {
             heartbeat_interval: HEARTBEAT,
             replace_after: self.setup.replace_after,
             naming: Default::default(),
-            wall_clock: || 0,
+            wall_clock: super::policy::wall_clock,
             version: String::new(),
         };
         let now = process.clock.at(self.now);
@@ -258,7 +261,8 @@ impl World {
         if let Err(error) = result {
             return self.fail(format!("manager {index} failed: {error}"));
         }
-        if self.managers.update_from(index) {
+        if let Some(before) = self.managers.update_from(index) {
+            self.follow_policy(&before);
             for volume in self.managers.volumes() {
                 self.observer.volume_is(volume, self.managers.keep_outdated, self.now);
             }

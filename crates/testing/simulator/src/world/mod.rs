@@ -18,6 +18,7 @@ mod network;
 mod node;
 mod operator;
 mod plan;
+mod policy;
 mod power;
 mod rebuilt;
 mod rolled_back;
@@ -257,6 +258,7 @@ impl World {
         while self.problem.is_none() {
             let Some((at, event)) = self.queue.pop(until) else { break };
             self.now = self.now.max(at);
+            self.set_wall_clock();
             self.trace.event(self.now, &event);
             self.dispatch(event);
         }

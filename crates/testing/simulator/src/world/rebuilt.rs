@@ -4,12 +4,14 @@ use super::lost::CHECK_AGAIN;
 use super::{NodeProcess, Process, World};
 use crate::faults::Fault;
 use crate::queue::Nanos;
-use quoin_api::v1::Inventory;
-use quoin_cluster::rebuild::{Condition, rebuild};
+use quoin_api::v1::{Inventory, Source};
+use quoin_cluster::rebuild::{Condition, Finding, rebuild};
 use quoin_cluster_manager::Survivor;
 use quoin_cluster_manager::member::{Member, Request};
 use quoin_disk::{Dir, MemDir};
 use quoin_storage_node::inventory;
+use quoin_types::{SnapshotId, VolumeId};
+use std::collections::BTreeMap;
 use std::error::Error;
 use std::sync::Arc;
 
@@ -17,7 +19,7 @@ impl World {
     /// Ends every process wherever it is. The storage nodes come back one by one, so that the first attach may have to
     /// do without the best replica.
     pub(crate) fn lose_all_managers(&mut self, away: Nanos) {
-        if !self.managers.are_complete() {
+        if !self.managers.are_complete() || !self.catalogs_know_sources() {
             return;
         }
         for index in 0..self.nodes.len() {
@@ -37,6 +39,41 @@ impl World {
         self.add_managers();
     }
 
+    /// Whether the disks have heard of every finished rollback, and name no source that is gone. Rule D3 does not cover
+    /// the moments in between, after which an operator has to step in.
+    fn catalogs_know_sources(&self) -> bool {
+        let mut catalogs: Vec<_> = self.nodes.iter().map(|process| &process.catalog).collect();
+        catalogs.sort_by_key(|catalog| catalog.revision);
+        let described: BTreeMap<_, _> =
+            catalogs.iter().flat_map(|catalog| &catalog.volumes).map(|one| (VolumeId(one.id), one)).collect();
+        let exists = |source: &Source| {
+            let owner = self.managers.volume(VolumeId(source.volume));
+            let has = |id| owner.is_some_and(|owner| owner.snapshot(SnapshotId(id)).is_some());
+            has(source.snapshot) && (source.mark == 0 || has(source.mark))
+        };
+        described.iter().all(|(id, known)| {
+            let Some(volume) = self.managers.volume(*id).filter(|volume| !volume.deleting) else {
+                return true;
+            };
+            let mark = volume.source.and_then(|source| source.mark);
+            known.source.iter().all(exists)
+                && mark.is_none_or(|mark| known.source.is_some_and(|source| source.mark == mark.0))
+        })
+    }
+
+    /// All disks are there, so every volume with clients must be whole, and so must its sources. Only those that were
+    /// being cloned or deleted may be found besides, in any condition.
+    fn check_found(&self, found: &[Finding]) -> Result<(), String> {
+        let is_whole =
+            |name: &str| found.iter().any(|one| one.name == name && one.condition == Condition::Whole);
+        if self.volumes.values().all(|volume| is_whole(&volume.setup.name))
+            && (self.setup.has_sources || found.len() == self.volumes.len())
+        {
+            return Ok(());
+        }
+        Err(format!("all disks are there, but they have {found:?}"))
+    }
+
     fn rebuild_first_manager(&mut self) -> Result<(), Box<dyn Error>> {
         let take = |process: &NodeProcess| {
             let disk: Arc<dyn Dir> = Arc::new(process.disk.clone());
@@ -46,10 +83,8 @@ impl World {
         let inventories: Vec<Inventory> = self.nodes.iter().map(take).collect::<Result<_, _>>()?;
         let rebuilt = rebuild(&inventories, 0)?;
         self.trace.line(self.now, || format!("rebuilt {:?} from {inventories:?}", rebuilt.state.volumes()));
-        let whole = rebuilt.volumes.iter().filter(|found| found.condition == Condition::Whole);
-        if !whole.map(|found| &found.name).eq(self.setup.volumes.iter().map(|volume| &volume.name)) {
-            return Err(format!("all disks are there, but they have {:?}", rebuilt.volumes).into());
-        }
+        self.check_found(&rebuilt.volumes)?;
+        self.note_rebuild(&rebuilt.state, &inventories);
         let ids = [self.id_random.bytes_16(), self.id_random.bytes_16()];
         Ok(Survivor::with_state(&self.managers.members[0].directory, rebuilt.state)?.recover(1, ids, 0)?)
     }

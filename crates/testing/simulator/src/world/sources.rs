@@ -8,9 +8,10 @@ use crate::faults::{Fault, Kind};
 use crate::queue::{MILLISECOND, Nanos};
 use crate::setup::VolumeSetup;
 use quoin_api::v1;
-use quoin_cluster::{Retained, SnapshotState, Volume, VolumeStage};
+use quoin_cluster::{Retained, SnapshotState, State, Volume, VolumeStage};
 use quoin_cluster_manager::member::{Answer, Reply, Request};
-use quoin_types::{EXTENT_BYTES, Epoch, SnapshotId, VolumeId, mark};
+use quoin_types::{EXTENT_BYTES, Epoch, ReplicaId, SnapshotId, VolumeId, mark};
+use std::collections::BTreeSet;
 
 /// The average time between the operator's actions.
 const ACTION_GAP: Nanos = 120 * MILLISECOND;
@@ -27,6 +28,10 @@ pub(super) struct Clones {
     count: u64,
     /// The latest mark of a rollback.
     mark: Option<SnapshotId>,
+    /// Volumes whose deletion was lost with the managers.
+    undeleted: Vec<VolumeId>,
+    /// Replicas that a rebuild has left on the disks, because other parts of their clones did not exist yet.
+    left_out: BTreeSet<ReplicaId>,
 }
 
 impl World {
@@ -48,6 +53,8 @@ impl World {
         let usable: Vec<u64> = usable.map(|snapshot| snapshot.id.0).collect();
         let snapshot = if usable.is_empty() { 0 } else { self.fault_random.pick(&usable) };
         let of = v1::SnapshotRef { volume_name: volume.name.clone(), id: snapshot, ..Default::default() };
+        // On full disks, clones wait for their copies, and would pile up.
+        let creating = self.managers.volumes().filter(|one| one.stage() == VolumeStage::Creating).count();
         match self.fault_random.below(14) {
             _ if usable.len() > SNAPSHOTS_MAX => {
                 let name =
@@ -57,7 +64,7 @@ impl World {
                     name,
                 }));
             }
-            0..=2 if self.volumes.len() < VOLUMES_MAX => self.clone_volume(&volume, of),
+            0..=2 if self.volumes.len() + creating < VOLUMES_MAX => self.clone_volume(&volume, of),
             0..=3 if self.volumes.len() > 1 => self.delete_volume(id),
             4 if volume.source.is_some() => {
                 self.operate(Request::FlattenVolume(v1::FlattenVolumeRequest {
@@ -148,8 +155,30 @@ impl World {
         self.managers.volumes().next().is_none()
     }
 
+    /// The managers will continue from a state that was rebuilt from the disks.
+    pub(super) fn note_rebuild(&mut self, state: &State, inventories: &[v1::Inventory]) {
+        if state.volumes().values().any(Volume::is_rolling_back) {
+            mark!("source.rebuilt_during_rollback");
+        }
+        let is_wanted = |volume: &&Volume| {
+            self.volumes.contains_key(&volume.id)
+                || self.clones.requested.iter().any(|setup| setup.name == volume.name)
+        };
+        let undeleted = state.volumes().values().filter(|volume| !is_wanted(volume));
+        self.clones.undeleted = undeleted.map(|volume| volume.id).collect();
+        let found = inventories.iter().flat_map(|disk| &disk.replicas);
+        let left_out = found.filter(|replica| !state.volumes().contains_key(&VolumeId(replica.volume)));
+        self.clones.left_out.extend(left_out.map(|replica| ReplicaId(replica.id)));
+    }
+
+    /// Whether a replica stays on its disk although the managers do not know it (rule D1).
+    pub(crate) fn is_left_out(&self, replica: ReplicaId) -> bool {
+        self.clones.left_out.contains(&replica)
+    }
+
     /// The managers' state has changed.
     pub(super) fn follow_sources(&mut self) {
+        std::mem::take(&mut self.clones.undeleted).into_iter().for_each(|id| self.insist_on_deletion(id));
         sources_are_inherited::read_new_snapshots(self);
         for setup in std::mem::take(&mut self.clones.requested) {
             match self.managers.volume_named(&setup.name) {

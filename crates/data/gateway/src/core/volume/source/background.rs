@@ -93,7 +93,9 @@ impl Background {
     pub(super) fn ended(&mut self, extent: u64, failure: Option<Failure>, pause: Duration, now: Moment) {
         self.wake(now);
         let Some(failure) = failure else {
-            self.obstacle.take_if(|obstacle| *obstacle == Failure::NoSpace);
+            if self.obstacle.take_if(|obstacle| *obstacle == Failure::NoSpace).is_some() {
+                mark!("source.fill_has_room_again");
+            }
             if self.yields(pause, now) {
                 let pause = pause.min(now.since(self.began_at) * PAUSE_FACTOR);
                 self.resume_at = self.resume_at.max(now + pause);
@@ -103,6 +105,7 @@ impl Background {
         (self.obstacle, self.resume_at) = (Some(failure), now + pause);
         // The next extents would fail as well. After damage they would not.
         if failure == Failure::NoSpace {
+            mark!("source.fill_out_of_room");
             self.cursor = self.cursor.min(extent);
         }
     }
