@@ -11,7 +11,7 @@ use quoin_replication::writer::Failure;
 use quoin_types::block::{BlockRun, BlockRuns, BlockState};
 use quoin_types::collections::HashMap;
 use quoin_types::limits::VOLUME_BYTES_MAX;
-use quoin_types::{Moment, NodeId, SnapshotId};
+use quoin_types::{Moment, NodeId, SnapshotId, mark};
 
 /// Whom a request to the reader is for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -141,7 +141,13 @@ impl Core {
         // The view follows every change, but a location may have been on its way for long.
         let viewed = self.view.nodes.iter().find(|(other, _)| *other == node);
         let address = viewed.map_or(address, |(_, address)| address.clone());
-        if self.links.need(node, &address) || self.links.set_address(node, &address) {
+        let has_moved = self.links.set_address(node, &address);
+        if has_moved {
+            // Volumes use the new session at once, and tell other nodes where to pull from.
+            mark!("reader.learns_address_first");
+            self.volumes.values_mut().for_each(|volume| volume.set_address(node, &address));
+        }
+        if has_moved || self.links.need(node, &address) {
             self.outputs.push(Output::Connect(node, address));
         }
     }
