@@ -459,6 +459,13 @@ impl World {
         self.queue.push(self.now, Event::Watch { who, incarnation });
     }
 
+    /// Sends a process its view again, although nothing has changed.
+    pub(crate) fn repeat_view(&mut self, who: Process) {
+        if let Some(watcher) = self.managers.watchers.get_mut(&who) {
+            watcher.seen = None;
+        }
+    }
+
     pub(super) fn on_watch(&mut self, who: Process, incarnation: u64) {
         if self.incarnation_of(who) != incarnation {
             return;
