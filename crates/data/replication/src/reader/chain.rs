@@ -147,7 +147,7 @@ impl Chain {
                     Origin::Own => progress.needs.push(self.data(part)),
                     Origin::Inherited => parts.push(Part { level: level + 1, ..part }),
                     Origin::Unknown => {
-                        progress.needs.push(self.changes(part, None, start + LOOK_AHEAD_BYTES))
+                        progress.needs.push(self.changes(part, None, start + LOOK_AHEAD_BYTES));
                     }
                 }
                 end
