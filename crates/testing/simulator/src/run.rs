@@ -115,8 +115,8 @@ fn play(world: &mut World, healed_ns: &mut Nanos) -> Result<(), String> {
     until(world, HEALING_MAX, "not everything is quiet", is_quiet)?;
     until(world, HEALING_MAX, "snapshots cannot be read", |world| snapshot_clients(world).is_empty())
         .map_err(|problem| format!("{problem}, clients of snapshots {:?}", snapshot_clients(world)))?;
-    if world.setup.scrub_bytes_per_second.is_some() {
-        await_scrub(world)?;
+    if let Some(rate) = world.setup.scrub_bytes_per_second {
+        await_scrub(world, rate)?;
     }
     last_round(world)
 }
@@ -250,12 +250,16 @@ fn snapshot_clients(world: &World) -> Vec<String> {
 }
 
 /// Waits until every disk has been scrubbed completely and no damage is left.
-fn await_scrub(world: &mut World) -> Result<(), String> {
+fn await_scrub(world: &mut World, bytes_per_second: u64) -> Result<(), String> {
+    let nodes = world.nodes.iter().filter_map(|process| process.node.as_ref());
+    let fullest_bytes = nodes.map(|node| node.engine().space().used_bytes).max().unwrap_or(0);
+    // Clones and their snapshots can make a lap take longer than any repair.
+    let lap = if world.setup.has_sources { fullest_bytes * SECOND / bytes_per_second } else { 0 };
     let laps = |world: &World| -> Vec<u64> {
         world.nodes.iter().map(|node| node.node.as_ref().map_or(0, |node| node.scrub_laps().0)).collect()
     };
     let before = laps(world);
-    until(world, HEALING_MAX, "damage is not repaired", |world| {
+    until(world, HEALING_MAX + 2 * lap, "damage is not repaired", |world| {
         let looked_at = laps(world).iter().zip(&before).all(|(now, then)| *now >= then + 2);
         let is_whole = |process: &crate::world::NodeProcess| {
             process.node.as_ref().is_some_and(|node| node.damaged_extents() == 0)
@@ -302,7 +306,9 @@ fn repeat_until_answered(
 /// Reads everything, compares the replicas, and frees all space.
 fn last_round(world: &mut World) -> Result<(), String> {
     repeat_until_answered(world, "the last reads are not answered", World::read_everything, is_quiet)?;
-    until(world, LAST_ROUND_MAX, "the storage nodes do not come to rest", at_rest)?;
+    // No steward repairs a retained volume's copy while its node counts as one that keeps crashing.
+    let patience = if world.setup.has_sources { HEALING_MAX } else { LAST_ROUND_MAX };
+    until(world, patience, "the storage nodes do not come to rest", at_rest)?;
     checker::check_volumes(world)?;
     checker::bounded_memory(world)?;
     if world.setup.has_sources {

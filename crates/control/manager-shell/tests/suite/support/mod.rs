@@ -462,6 +462,7 @@ pub(crate) fn all_well(volume: &v1::Volume) -> v1::AttachmentReport {
             .map(|replica| v1::ReplicaReport {
                 replica: replica.id,
                 health: v1::ReplicaHealth::InSync.into(),
+                whole: true,
                 ..v1::ReplicaReport::default()
             })
             .collect(),
