@@ -45,6 +45,8 @@ pub(crate) const SEEDS: &[(&str, &str)] = &[
     ("clones-managers", "10"),
     ("clones-full", "15"),
     ("clones-rebuilds", "15"),
+    ("clones-defects", "3"),
+    ("clones-slow", "2"),
     ("policies", "15"),
     ("defects", "20"),
     ("refills", "20"),

@@ -276,7 +276,8 @@ fn at_rest(world: &mut World) -> bool {
     };
     let agree = world.managers.segments().all(|segment| {
         let positions: Vec<_> = segment.members().map(|(replica, _)| position(replica)).collect();
-        positions[0].is_some() && positions.iter().all(|other| *other == positions[0])
+        // The segments of a volume that is being deleted may have no members left.
+        positions.first().is_some_and(|first| first.is_some() && positions.iter().all(|other| other == first))
     });
     // A retained volume has no clients that would have waited for its copies. One that joins has the position at once.
     let is_repaired = |volume: &Volume| volume.retained.is_none() || volume.attachment.is_none();

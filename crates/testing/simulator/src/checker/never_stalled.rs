@@ -49,7 +49,8 @@ pub(crate) fn nodes_kept_answering(world: &World) -> Result<(), String> {
 /// Checks how long a client waited for an answer.
 pub(crate) fn answered(setup: &Setup, waited: Nanos) -> Result<(), String> {
     let bound = bound(setup);
-    let is_bounded = setup.troubles_one || setup.disk_writes_per_second.is_some();
+    // After a clone or a rollback, requests also wait for an attach and for fills, each with syncs of its own.
+    let is_bounded = setup.troubles_one || (setup.disk_writes_per_second.is_some() && !setup.has_sources);
     if !is_bounded || waited <= bound {
         return Ok(());
     }

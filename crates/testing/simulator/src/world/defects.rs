@@ -82,7 +82,8 @@ impl World {
         self.begin_defect(victim, defect);
         let useless = self.fault_random.pick(&USELESS);
         let defects = [None, Some(useless), Some(useless), Some(Defect::DeafToPeers), Some(Defect::TinyDisk)];
-        if let Some(defect) = self.fault_random.pick(&defects) {
+        // A clone may have copies on both nodes, and then no majority to repair them from.
+        if let Some(defect) = self.fault_random.pick(&defects).filter(|_| !self.setup.has_sources) {
             self.begin_defect(late, defect);
         }
         self.start_lost_nodes();

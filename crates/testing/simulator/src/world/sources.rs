@@ -28,8 +28,8 @@ pub(super) struct Clones {
     count: u64,
     /// The latest mark of a rollback.
     mark: Option<SnapshotId>,
-    /// Volumes whose deletion was lost with the managers.
-    undeleted: Vec<VolumeId>,
+    /// The volumes that the operator has seen since the managers were last rebuilt.
+    seen: BTreeSet<VolumeId>,
     /// Replicas that a rebuild has left on the disks, because other parts of their clones did not exist yet.
     left_out: BTreeSet<ReplicaId>,
 }
@@ -160,12 +160,7 @@ impl World {
         if state.volumes().values().any(Volume::is_rolling_back) {
             mark!("source.rebuilt_during_rollback");
         }
-        let is_wanted = |volume: &&Volume| {
-            self.volumes.contains_key(&volume.id)
-                || self.clones.requested.iter().any(|setup| setup.name == volume.name)
-        };
-        let undeleted = state.volumes().values().filter(|volume| !is_wanted(volume));
-        self.clones.undeleted = undeleted.map(|volume| volume.id).collect();
+        self.clones.seen.clear();
         let found = inventories.iter().flat_map(|disk| &disk.replicas);
         let left_out = found.filter(|replica| !state.volumes().contains_key(&VolumeId(replica.volume)));
         self.clones.left_out.extend(left_out.map(|replica| ReplicaId(replica.id)));
@@ -176,9 +171,24 @@ impl World {
         self.clones.left_out.contains(&replica)
     }
 
+    /// Rebuilt managers forget deletions, and which requests they have answered. So a deleted clone may be back, or be
+    /// made a second time.
+    fn delete_strays(&mut self) {
+        let Clones { seen, requested, .. } = &mut self.clones;
+        let is_wanted = |volume: &Volume| {
+            self.volumes.is_empty()
+                || self.volumes.contains_key(&volume.id)
+                || requested.iter().any(|setup| setup.name == volume.name)
+        };
+        let strays = self.managers.volumes().filter(|volume| seen.insert(volume.id) && !is_wanted(volume));
+        for id in strays.map(|volume| volume.id).collect::<Vec<_>>() {
+            self.insist_on_deletion(id);
+        }
+    }
+
     /// The managers' state has changed.
     pub(super) fn follow_sources(&mut self) {
-        std::mem::take(&mut self.clones.undeleted).into_iter().for_each(|id| self.insist_on_deletion(id));
+        self.delete_strays();
         sources_are_inherited::read_new_snapshots(self);
         for setup in std::mem::take(&mut self.clones.requested) {
             match self.managers.volume_named(&setup.name) {
