@@ -16,10 +16,9 @@ pub(crate) fn is_repaired(world: &World) -> bool {
             && segment.voters().count() == replicas as usize
             && !segment.voters().any(is_useless)
     };
-    world
-        .managers
-        .volumes()
-        .all(|volume| volume.segments.iter().all(|segment| is_whole(segment, volume.settings.replicas)))
+    // A deleted volume stays in the state until the defective node has dropped its copies, too.
+    let mut living = world.managers.volumes().filter(|volume| !volume.deleting);
+    living.all(|volume| volume.segments.iter().all(|segment| is_whole(segment, volume.settings.replicas)))
 }
 
 /// The numbers of all configurations, which rise with every step of a change.
