@@ -45,7 +45,6 @@ pub(crate) const SEEDS: &[(&str, &str)] = &[
     ("clones-managers", "10"),
     ("clones-full", "15"),
     ("clones-rebuilds", "15"),
-    ("clones-defects", "3"),
     ("clones-slow", "2"),
     ("policies", "15"),
     ("defects", "20"),
