@@ -9,8 +9,6 @@ use std::path::Path;
 #[derive(Clone, Debug)]
 pub struct Scenario {
     name: String,
-    /// The scenario whose faults and set-ups it has: its name without `clones-`.
-    base: String,
     /// Numbers of replicas, each listed as often as its weight says.
     pub(crate) replicas: Vec<usize>,
     /// Numbers of volumes, likewise.
@@ -492,7 +490,6 @@ impl Scenario {
         };
         Ok(Self {
             name: name.into(),
-            base: name.into(),
             replicas,
             volumes,
             weights,
@@ -515,15 +512,7 @@ impl Scenario {
         let or = |given: &[usize], usual| if given.is_empty() { usual } else { given.to_vec() };
         let (replicas, volumes) = (or(&bounds.replicas, usual.replicas), or(&bounds.volumes, usual.volumes));
         let weights = faults.into_iter().filter(|(_, weight)| *weight > 0).collect();
-        Ok(Self {
-            name: name.into(),
-            base: name.into(),
-            replicas,
-            volumes,
-            weights,
-            bounds,
-            has_sources: false,
-        })
+        Ok(Self { name: name.into(), replicas, volumes, weights, bounds, has_sources: false })
     }
 
     /// All names.
@@ -557,32 +546,32 @@ impl Scenario {
 
     /// Whether many requests trim or zero long ranges.
     pub(crate) fn trims(&self) -> bool {
-        self.base == TRIMS
+        self.base() == TRIMS
     }
 
     /// Whether volumes can only be opened under a publication.
     pub(crate) fn guards(&self) -> bool {
-        self.base == FENCES
+        self.base() == FENCES
     }
 
     /// Whether all disks are slower than the clients.
     pub(crate) fn has_slow_disks(&self) -> bool {
-        self.base == SLOW
+        self.base() == SLOW
     }
 
     /// Whether the managers soon rebuild the copies of storage nodes that are away.
     pub(crate) fn repairs(&self) -> bool {
-        self.base == REPAIRS
+        self.base() == REPAIRS
     }
 
     /// Whether nodes have defects that last until their copies are replaced.
     pub(crate) fn has_defects(&self) -> bool {
-        self.base == DEFECTS
+        self.base() == DEFECTS
     }
 
     /// Whether lost disks are refilled in place.
     pub(crate) fn refills(&self) -> bool {
-        self.base == REFILLS
+        self.base() == REFILLS
     }
 
     /// Whether faults hit one storage node only.
@@ -620,7 +609,7 @@ impl Scenario {
 
     /// Whether there is only one gateway, so that no takeover loses the writes that it alone remembers (rule W2).
     pub(crate) fn has_one_gateway(&self) -> bool {
-        self.base == "outages"
+        self.base() == "outages"
     }
 
     /// Whether a volume may continue with one of two copies (rule C3).
@@ -630,18 +619,23 @@ impl Scenario {
 
     /// The number of spare nodes, on which lost copies can be rebuilt.
     pub(crate) fn spares(&self) -> usize {
-        let rebuilds = self.base == MOMENTS || self.repairs();
+        let rebuilds = self.base() == MOMENTS || self.repairs();
         usize::from(self.weights.iter().any(|(kind, _)| kind.loses_disks()) || rebuilds)
     }
 
     /// How many times as long clients wait between their requests.
     pub(crate) fn slowness(&self) -> u64 {
-        match self.base.as_str() {
+        match self.base() {
             MOMENTS => SLOWER,
             // Snapshots must be taken before they can be read.
             "readers" | ROTTEN_READERS | POLICIES => 3,
             _ => 1,
         }
+    }
+
+    /// The name of the scenario whose faults and set-ups it has.
+    fn base(&self) -> &str {
+        self.name.trim_start_matches("clones-")
     }
 
     /// Its name.
