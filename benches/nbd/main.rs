@@ -112,6 +112,13 @@ fn measure(
     table.add(mode, workload, measured.collect());
 }
 
+/// A line of a table that compares servers with the first of them.
+fn compare(options: &Options, name: String, servers: &[&Server], workload: &Workload) -> Vec<String> {
+    let measured = in_turns(options, servers, workload);
+    let cells = measured.iter().map(|one| one.beside(&measured[0]));
+    [name].into_iter().chain(cells).collect()
+}
+
 /// Measures a workload on each server. They take turns, because the machine's speed changes.
 fn in_turns(options: &Options, servers: &[&Server], workload: &Workload) -> Vec<fio::Measured> {
     let mut turns: Vec<Vec<fio::Turn>> = servers.iter().map(|_| Vec::new()).collect();

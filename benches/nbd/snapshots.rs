@@ -2,7 +2,7 @@
 
 use crate::servers::{Server, bytes};
 use crate::workload::{Mode, Workload};
-use crate::{Options, SIZE, in_turns};
+use crate::{Options, SIZE, compare};
 use benches::usage::come_to_rest;
 use benches::{BLOCK, milliseconds, owned, percentile, print_table};
 use quoin_e2e::Dev;
@@ -25,7 +25,9 @@ pub(crate) fn measure(options: &Options, dev: &Dev) {
     let servers = [volume, &oldest, "clone"].map(|export| Server::export(dev, export));
     let heading = format!("oldest of {SNAPSHOTS} snapshots");
     let mut table = vec![owned(&[&format!("reads of {SIZE}"), "volume", &heading, "its clone"])];
-    table.extend(READS.map(|name| compare(options, &servers, Workload::named(name))));
+    table.extend(
+        READS.map(|name| compare(options, name.to_owned(), &servers.each_ref(), Workload::named(name))),
+    );
     println!();
     print_table(&table);
     create_large_volumes(dev);
@@ -40,13 +42,6 @@ fn take_snapshots(dev: &Dev, volume: &str) {
             nbd.write(offset, &[1; BLOCK]).expect("a write");
         }
     }
-}
-
-/// One line of the table. Its ratios refer to the first server.
-fn compare(options: &Options, servers: &[Server; 3], workload: &Workload) -> Vec<String> {
-    let measured = in_turns(options, &servers.each_ref(), workload);
-    let cells = measured.iter().map(|one| one.beside(&measured[0]));
-    [workload.name.to_owned()].into_iter().chain(cells).collect()
 }
 
 fn create_large_volumes(dev: &Dev) {
