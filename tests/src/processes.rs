@@ -15,9 +15,18 @@ pub fn send(pid: u32, signal: Signal) {
     }
 }
 
-/// Whether a process with this pid runs. A zombie does not.
+/// Whether a process with this pid runs. A zombie does not. Its command line does not tell that: a killed process
+/// loses it first, and keeps its ports and locks until its last thread has ended.
 pub fn runs(pid: u32) -> bool {
-    command_line(pid).is_some_and(|line| !line.is_empty())
+    let has_ended =
+        |stat: String| stat.rsplit_once(") ").is_none_or(|(_, rest)| rest.starts_with(['Z', 'X']));
+    !thread_stats(pid).all(has_ended)
+}
+
+/// The line of `stat` for each of a process's threads; none if it is gone.
+fn thread_stats(pid: u32) -> impl Iterator<Item = String> {
+    let threads = fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
+    threads.filter_map(|thread| fs::read_to_string(thread.path().join("stat")).ok())
 }
 
 /// Waits until a process has ended.
@@ -69,9 +78,8 @@ pub fn batch_threads(pid: u32) -> Vec<String> {
         let (name, fields) = stat.split_once('(')?.1.rsplit_once(") ")?;
         (fields.split(' ').nth(41 - 3)? == "3").then(|| name.to_owned())
     };
-    let threads = fs::read_dir(format!("/proc/{pid}/task")).expect("a process").flatten();
-    let stats = threads.filter_map(|thread| fs::read_to_string(thread.path().join("stat")).ok());
-    let mut names: Vec<String> = stats.filter_map(name_if_batch).collect();
+    assert!(runs(pid), "process {pid} does not run");
+    let mut names: Vec<String> = thread_stats(pid).filter_map(name_if_batch).collect();
     names.sort();
     names
 }
