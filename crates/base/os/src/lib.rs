@@ -1,10 +1,10 @@
 //! What only the operating system can provide: the machine's clock, memory that devices and other processes can read,
 //! sockets that outlive a process, what their other ends have read, read-only mounts, the process's limits, and the
-//! scheduling of threads. Files are in `quoin_disk`.
+//! scheduling of threads. Files are in `quoin_disk`. The one cipher that has no safe binding is here, too.
 
 #![allow(
     unsafe_code,
-    reason = "shared memory, inherited descriptors and some system calls need it; outside of this crate and `quoin_disk` it is denied"
+    reason = "shared memory, inherited descriptors, some system calls and XTS need it; outside of this crate and `quoin_disk` it is denied"
 )]
 
 pub mod clock;
@@ -15,3 +15,5 @@ pub mod resources;
 pub mod scheduling;
 pub mod shared;
 pub mod unread;
+#[cfg(feature = "xts")]
+pub mod xts;

@@ -85,6 +85,11 @@ random_id!(
     ClusterId
 );
 random_id!(
+    /// The data key of an encrypted volume. It is derived from that key, reveals nothing about it, and stays the same
+    /// when the key is wrapped anew.
+    DataKeyId
+);
+random_id!(
     /// A formatted disk. A wiped disk gets a new one (rule C2).
     DiskId
 );

@@ -11,6 +11,7 @@ pub mod id;
 pub mod in_use;
 pub mod io_limits;
 pub mod iscsi_usage;
+pub mod key;
 pub mod limits;
 pub mod mark;
 pub mod number;
@@ -24,11 +25,12 @@ pub mod units;
 
 pub use durability::Durability;
 pub use id::{
-    BootId, ClusterId, DirectoryId, DiskId, GatewayId, HistoryId, InstanceId, NodeId, ReplicaId, SegmentId,
-    SessionId, SnapshotId, StartMark, VolumeId,
+    BootId, ClusterId, DataKeyId, DirectoryId, DiskId, GatewayId, HistoryId, InstanceId, NodeId, ReplicaId,
+    SegmentId, SessionId, SnapshotId, StartMark, VolumeId,
 };
 pub use io_limits::{IoLimits, IoLimitsChange};
 pub use iscsi_usage::IscsiUsage;
+pub use key::{KeyName, WrappedKey};
 pub use limits::{BLOCK_BYTES, BLOCKS_PER_EXTENT, EXTENT_BYTES};
 pub use number::{BlockIndex, Epoch, ExtentIndex, Generation, Seq, Version};
 pub use purpose::Purpose;
