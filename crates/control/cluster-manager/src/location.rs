@@ -4,6 +4,7 @@
 use crate::member::Refused;
 use crate::view::{cluster_id, node_addresses};
 use quoin_api::v1;
+use quoin_cluster::codec::Codec;
 use quoin_cluster::{Refusal, ReplicaState, Segment, Snapshot, SnapshotState, State, Volume};
 use quoin_types::{NodeId, SnapshotId, VolumeId};
 use std::collections::BTreeSet;
@@ -42,7 +43,8 @@ pub fn locate(state: &State, volume: VolumeId, snapshot: SnapshotId) -> Result<v
     let nodes: BTreeSet<NodeId> = replicas.map(|replica| NodeId(replica.node)).collect();
     let nodes = node_addresses(state, &Vec::from_iter(nodes));
     let earlier = earlier(volume, snapshot);
-    Ok(v1::Location { cluster_id: cluster_id(state), revision: state.revision(), levels, nodes, earlier })
+    let (cluster_id, wrapped_key) = (cluster_id(state), volume.settings.wrapped_key.to_message());
+    Ok(v1::Location { cluster_id, revision: state.revision(), levels, nodes, earlier, wrapped_key })
 }
 
 fn earlier(volume: &Volume, snapshot: &Snapshot) -> Vec<v1::EarlierSnapshot> {

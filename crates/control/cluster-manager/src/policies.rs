@@ -79,6 +79,7 @@ impl View<'_> {
                 "a volume that has lost its source takes no snapshots".into()
             }
             Delay::Blocked(Obstacle::RollingBack) => "a rollback is still copying data".into(),
+            Delay::Blocked(Obstacle::Rekeying) => "it is still being encrypted with its own key".into(),
             Delay::Blocked(Obstacle::TooMany) => {
                 format!(
                     "a volume keeps at most {KEPT_MAX} snapshots; delete some, or let policies keep fewer"

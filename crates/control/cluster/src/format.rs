@@ -58,6 +58,8 @@ pub enum Feature {
     NamedHistories,
     /// Volumes can have a source, and snapshots record what a clone of them begins with.
     Sources,
+    /// Volumes can be encrypted.
+    Encryption,
 }
 
 impl Feature {
@@ -70,7 +72,7 @@ impl Feature {
             OutdatedCopies | Refill | ReplicaLimits | SnapshotSizes | MoreEvents | NamedHistories => {
                 Format::V6
             }
-            Sources => Format::V6,
+            Sources | Encryption => Format::V6,
         }
     }
 }

@@ -194,7 +194,7 @@ fn concerned(before: &Volume, after: &Volume) -> BTreeSet<NodeId> {
     #[rustfmt::skip]
     let Volume {
         name, size_bytes, settings, content, snapshots, salvaged, access,
-        source, rollback, retained,
+        source, rollback, rekeying, retained,
         id: _, segment_bytes: _, created_unix_ms: _, deleting: _, growing_to_bytes: _, segments: _, revision: _,
         unused_since: _, rolled_back: _,
         epoch: _, attachment: _, run: _, dirty: _, reservations: _, successor: _,
@@ -202,6 +202,7 @@ fn concerned(before: &Volume, after: &Volume) -> BTreeSet<NodeId> {
     let concerns_all = (name, size_bytes, settings) != (&after.name, &after.size_bytes, &after.settings)
         || (content, snapshots, salvaged) != (&after.content, &after.snapshots, &after.salvaged)
         || (source, rollback, retained) != (&after.source, &after.rollback, &after.retained)
+        || *rekeying != after.rekeying
         || (*access == Access::Open) != (after.access == Access::Open)
         || (before.stage(), before.fewest_voters()) != (after.stage(), after.fewest_voters());
     let pairs = (0..before.segments.len().max(after.segments.len()))

@@ -8,6 +8,7 @@
 mod access;
 pub mod codec;
 pub mod commands;
+mod encryption;
 pub mod events;
 mod format;
 mod group;
@@ -42,6 +43,7 @@ pub use commands::{
     Candidate, Command, Outcome, Previous, Proposal, RequestId, SegmentAt, SegmentChange, apply,
     apply_proposal,
 };
+pub use encryption::Rekeying;
 pub use format::{Feature, Format};
 pub use group::{Group, GroupStage};
 pub use health::{Absence, Cause, ClusterTime, Health, HealthChange};

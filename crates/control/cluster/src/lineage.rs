@@ -106,9 +106,9 @@ impl Volume {
         self.source.is_some() || self.rollback.is_some()
     }
 
-    /// Whether it may get another snapshot (rule F5).
+    /// Whether it may get another snapshot (rules F5, K3).
     pub fn may_take_snapshots(&self) -> bool {
-        self.retained.is_none() && !self.is_rolling_back()
+        self.retained.is_none() && !self.is_rolling_back() && self.rekeying.is_none()
     }
 
     /// Whether a snapshot is the mark that a rollback waits for. No other one can be in progress then.
@@ -137,6 +137,11 @@ impl Volume {
     pub(crate) fn next_source(&self) -> Option<Source> {
         let present = self.source.filter(|source| source.mark.is_some())?;
         Some(Source { fill: present.then_flatten, ..self.snapshot(present.snapshot)?.source? })
+    }
+
+    /// Does without the present source.
+    pub(crate) fn end_source(&mut self) {
+        (self.source, self.rekeying) = (self.next_source(), None);
     }
 
     /// The snapshots that it needs, each with its volume. Some may come several times.

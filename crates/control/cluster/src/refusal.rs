@@ -295,6 +295,18 @@ refusals! {
     RollbackLoses { volume: String, why: &'static str } = Precondition, "rollback_loses_data",
         "a rollback cannot keep what volume `{volume}` contains now, because {why}",
         "try again when `quoin volume show` no longer says so, or accept the loss with --allow-data-loss";
+    RekeyingUnfinished(volume: String) = Precondition, "rekeying_unfinished",
+        "volume `{volume}` takes no snapshots until all of it has been encrypted with its own key",
+        "`quoin volume show` shows the progress";
+    NotEncrypted(volume: String) = Precondition, "not_encrypted",
+        "volume `{volume}` is not encrypted",
+        "`quoin volume create NEW --from VOLUME --encrypt KEY` makes an encrypted copy";
+    OtherDataKey(volume: String) = Precondition, "other_data_key",
+        "this is not the data key of volume `{volume}`",
+        "only the key that wraps it can change; a clone can get a new data key";
+    GatewayLacksEncryption(gateway: GatewayId) = Precondition, "gateway_too_old",
+        "gateway {gateway} runs an older version, which cannot serve encrypted volumes",
+        "upgrade it, or use another gateway";
     HasRegistrations(volume: String) = Precondition, "has_registrations",
         "iSCSI initiators are registered with volume `{volume}`",
         "stop their hosts, then run `quoin volume clear-reservations`";

@@ -6,7 +6,7 @@
 use crate::codec::{Codec, CodecError};
 use crate::{Format, Labels, Placement, Refusal, rules};
 use quoin_api::v1;
-use quoin_types::{Durability, IoLimits};
+use quoin_types::{Durability, IoLimits, WrappedKey};
 
 /// A volume's settings.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -23,6 +23,8 @@ pub struct VolumeSettings {
     pub labels: Labels,
     /// How fast its clients may read and write.
     pub limits: IoLimits,
+    /// Its data key, if it is encrypted. Only the wrapping can change.
+    pub wrapped_key: Option<WrappedKey>,
 }
 
 impl Default for VolumeSettings {
@@ -35,12 +37,12 @@ impl VolumeSettings {
     /// The defaults, with so many copies.
     pub fn with_replicas(replicas: u32) -> Self {
         let (durability, placement, labels, limits) = Default::default();
-        Self { replicas, min_replicas: None, durability, placement, labels, limits }
+        Self { replicas, min_replicas: None, durability, placement, labels, limits, wrapped_key: None }
     }
 
     /// Checks that the settings are within their limits, and fit each other.
     pub fn check(&self) -> Result<(), Refusal> {
-        let Self { replicas, min_replicas, durability: _, placement, labels, limits } = self;
+        let Self { replicas, min_replicas, durability: _, placement, labels, limits, wrapped_key: _ } = self;
         rules::check_replicas(*replicas)?;
         rules::check_labels(&placement.on)?;
         rules::check_labels(labels)?;
@@ -50,8 +52,9 @@ impl VolumeSettings {
 
     /// The oldest format that can store these settings.
     pub(crate) fn needs(&self) -> Format {
-        let Self { replicas: _, min_replicas: _, durability: _, placement, labels, limits } = self;
-        if *limits != IoLimits::default() {
+        let Self { replicas: _, min_replicas: _, durability: _, placement, labels, limits, wrapped_key } =
+            self;
+        if *limits != IoLimits::default() || wrapped_key.is_some() {
             return Format::V6;
         }
         if *placement == Placement::default() && labels.is_empty() { Format::V4 } else { Format::V5 }
@@ -86,5 +89,5 @@ macro_rules! has_settings {
 }
 
 has_settings!(CreateVolumeRequest, CreateVolumeCommand, StateVolume, Volume: {
-    replicas, min_replicas, durability, placement, labels, limits
+    replicas, min_replicas, durability, placement, labels, limits, wrapped_key
 });

@@ -2,6 +2,7 @@
 
 use crate::access::{Access, Content};
 use crate::commands::{RequestId, SegmentAt};
+use crate::encryption::Rekeying;
 use crate::group::Group;
 use crate::lineage::{Retained, Rollback, Source};
 use crate::reservations::Reservations;
@@ -148,6 +149,8 @@ pub struct Volume {
     pub rollback: Option<Rollback>,
     /// The last rollback that has taken effect. It outlives the fill, so that its request can still be answered.
     pub rolled_back: Option<Rollback>,
+    /// Set as long as it has a source with another data key, or none.
+    pub rekeying: Option<Rekeying>,
     /// Set if it is deleted, and only kept for its snapshots. Its name ends in `~ID` then.
     pub retained: Option<Retained>,
     /// In order. While the volume grows, they include segments that are not served yet.
@@ -290,7 +293,7 @@ impl Volume {
         self.access = Access::Open;
         self.set_attachment(None);
         self.snapshots.clear();
-        (self.source, self.rollback, self.retained) = (None, None, None);
+        (self.source, self.rollback, self.rekeying, self.retained) = (None, None, None, None);
         (self.reservations, self.successor) = (None, None);
         self.growing_to_bytes = None;
         self.segments.iter_mut().for_each(|segment| segment.change = None);

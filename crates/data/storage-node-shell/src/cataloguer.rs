@@ -18,7 +18,7 @@ const TRY_AGAIN: Duration = Duration::from_secs(10);
 /// Takes the managers' lists. If several come while one is written, only the last of them follows.
 pub(super) struct Cataloguer {
     latest: watch::Sender<Catalog>,
-    /// The [heirs](catalog::heirs) in the last catalog that this process has written.
+    /// The [dependents](catalog::dependents) in the last catalog that this process has written.
     durable: watch::Receiver<BTreeSet<u64>>,
 }
 
@@ -27,7 +27,7 @@ impl Cataloguer {
     pub(super) fn start(dir: Arc<dyn Dir>) -> Self {
         let (latest, mut unwritten) = watch::channel(load(&*dir).unwrap_or_default());
         // The last process may have ended before it had synced what was just read.
-        if !catalog::heirs(&latest.borrow()).is_empty() {
+        if !catalog::dependents(&latest.borrow()).is_empty() {
             unwritten.mark_changed();
         }
         let (written, durable) = watch::channel(BTreeSet::new());
@@ -39,12 +39,13 @@ impl Cataloguer {
         self.latest.send_if_modified(|known| catalog::update(known, list));
     }
 
-    /// Waits until the sources of all volumes that are known now would survive a loss of power.
-    pub(super) async fn until_sources_are_durable(&self) {
-        let (mut durable, mut awaited) = (self.durable.clone(), catalog::heirs(&self.latest.borrow()));
+    /// Waits until the sources and keys of all volumes that are known now would survive a loss of power.
+    pub(super) async fn until_dependents_are_durable(&self) {
+        let (mut durable, mut awaited) = (self.durable.clone(), catalog::dependents(&self.latest.borrow()));
         loop {
             // A volume that is gone again may never be written.
-            awaited = &(&awaited & &catalog::heirs(&self.latest.borrow())) - &*durable.borrow_and_update();
+            awaited =
+                &(&awaited & &catalog::dependents(&self.latest.borrow())) - &*durable.borrow_and_update();
             if awaited.is_empty() {
                 return;
             }
@@ -63,9 +64,9 @@ async fn write(
 ) {
     while latest.changed().await.is_ok() {
         let (dir, catalog) = (dir.clone(), latest.borrow_and_update().clone());
-        let heirs = catalog::heirs(&catalog);
+        let dependents = catalog::dependents(&catalog);
         match tokio::task::spawn_blocking(move || save(&*dir, &catalog)).await {
-            Ok(Ok(())) => drop(written.send_replace(heirs)),
+            Ok(Ok(())) => drop(written.send_replace(dependents)),
             Ok(Err(error)) => {
                 tracing::warn!(%error, "cannot write the catalog of volumes; trying again");
                 tokio::time::sleep(TRY_AGAIN).await;
@@ -90,6 +91,7 @@ fn save(dir: &dyn Dir, catalog: &Catalog) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use quoin_api::v1::{Roster, Source, Volume};
     use quoin_disk::MemDir;
 
     #[test]
@@ -102,9 +104,17 @@ mod tests {
 
     #[tokio::test]
     async fn a_clone_is_only_reported_once_a_catalog_with_its_source_survives_a_loss_of_power() {
-        use quoin_api::v1::{Roster, Source, Volume};
-        let dir = Arc::new(MemDir::new());
-        let volumes = vec![Volume { id: 7, source: Some(Source::default()), ..Volume::default() }];
+        is_durable_before_its_report(Volume { id: 7, source: Some(Source::default()), ..Volume::default() })
+            .await;
+    }
+
+    #[tokio::test]
+    async fn an_encrypted_volume_is_only_reported_once_a_catalog_with_its_key_does() {
+        is_durable_before_its_report(Volume { id: 7, wrapped_key: vec![1], ..Volume::default() }).await;
+    }
+
+    async fn is_durable_before_its_report(volume: Volume) {
+        let (dir, volumes) = (Arc::new(MemDir::new()), vec![volume]);
         let list = ReplicaAssignments {
             revision: 1,
             roster: Some(Roster::default()),
@@ -114,7 +124,7 @@ mod tests {
         let wait = async {
             let cataloguer = Cataloguer::start(dir.clone());
             cataloguer.take(&list);
-            cataloguer.until_sources_are_durable().await;
+            cataloguer.until_dependents_are_durable().await;
             (0..16).for_each(|seed| assert_eq!(load(&dir.crash(seed)).unwrap().volumes, list.volumes));
         };
         tokio::task::LocalSet::new().run_until(wait).await;

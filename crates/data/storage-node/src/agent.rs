@@ -11,7 +11,7 @@ use std::time::Duration;
 
 /// The request for permission to format an empty disk. `process` describes everything but the disk.
 pub fn ask_to_format(process: &RegisterNodeRequest) -> RegisterNodeRequest {
-    RegisterNodeRequest { knows_readers: true, ..process.clone() }
+    RegisterNodeRequest { knows_readers: true, knows_encryption: true, ..process.clone() }
 }
 
 /// The request for permission to start a disk. Nothing on the disk may change before it is granted (rule C2).
@@ -104,6 +104,7 @@ impl Agent {
             inspected: node.contents_of(&self.last_reply.inspect),
             without_lease: node.without_lease(&self.last_reply.silent, now),
             knows_readers: true,
+            knows_encryption: true,
         }
     }
 

@@ -23,12 +23,15 @@ pub fn update(catalog: &mut Catalog, list: &ReplicaAssignments) -> bool {
     is_news
 }
 
-/// The volumes that inherit from a source, themselves or in a snapshot. A node reports no new replica before a catalog
-/// with all of these is durable: without one, a rebuild would take what they inherit for holes.
-pub fn heirs(catalog: &Catalog) -> BTreeSet<u64> {
+/// The volumes that cannot be read from their replicas alone. A node reports no new replica before a catalog with all
+/// of these is durable. Without one, a rebuild would take what they inherit for holes (rule D3), or lose their keys
+/// (rule K4).
+pub fn dependents(catalog: &Catalog) -> BTreeSet<u64> {
     let inherits =
-        |volume: &&Volume| volume.source.is_some() || volume.snapshots.iter().any(|one| one.source.is_some());
-    catalog.volumes.iter().filter(inherits).map(|volume| volume.id).collect()
+        |volume: &Volume| volume.source.is_some() || volume.snapshots.iter().any(|one| one.source.is_some());
+    let dependents =
+        catalog.volumes.iter().filter(|volume| inherits(volume) || !volume.wrapped_key.is_empty());
+    dependents.map(|volume| volume.id).collect()
 }
 
 #[cfg(test)]

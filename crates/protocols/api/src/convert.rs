@@ -2,7 +2,9 @@
 //! fail.
 
 use crate::v1;
-use quoin_types::{ClusterId, Durability, IoLimits, IoLimitsChange, IscsiUsage, SnapshotId, VolumeId};
+use quoin_types::{
+    ClusterId, Durability, IoLimits, IoLimitsChange, IscsiUsage, SnapshotId, VolumeId, WrappedKey,
+};
 
 impl From<Durability> for v1::Durability {
     fn from(durability: Durability) -> Self {
@@ -62,15 +64,16 @@ impl From<v1::IscsiUsage> for IscsiUsage {
 }
 
 impl v1::LocateRequest {
-    /// Asks for whichever snapshot has these names now.
+    /// Asks for whichever snapshot has these names now. The caller must heed the answer's `wrapped_key`.
     pub fn by_names(volume: &str, snapshot: &str) -> Self {
-        Self { volume: volume.to_owned(), snapshot: snapshot.to_owned(), ..Self::default() }
+        let (volume, snapshot) = (volume.to_owned(), snapshot.to_owned());
+        Self { volume, snapshot, knows_encryption: true, ..Self::default() }
     }
 
-    /// Asks for one particular snapshot.
+    /// The same for one particular snapshot.
     pub fn by_ids(cluster: ClusterId, volume: VolumeId, snapshot: SnapshotId) -> Self {
         let volume_ref = Some(v1::VolumeRef { cluster_id: cluster.0.to_vec(), id: volume.0 });
-        Self { volume_ref, snapshot_id: snapshot.0, ..Self::default() }
+        Self { volume_ref, snapshot_id: snapshot.0, knows_encryption: true, ..Self::default() }
     }
 }
 
@@ -84,6 +87,12 @@ impl v1::Volume {
     /// The volume's limits.
     pub fn io_limits(&self) -> IoLimits {
         self.limits.unwrap_or_default().into()
+    }
+
+    /// The volume's wrapped key, for showing it. Whoever reads or writes data must not take one that is invalid for
+    /// none.
+    pub fn key(&self) -> Option<WrappedKey> {
+        WrappedKey::parse(&self.wrapped_key).ok()
     }
 
     /// The volume's permanent identity.

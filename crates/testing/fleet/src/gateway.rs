@@ -1,5 +1,6 @@
 //! A gateway whose copies are in sync whenever it reaches their nodes, and whose new copies take a fixed time to fill.
 
+use crate::keys::Keys;
 use crate::layout::id;
 use crate::sources::Work;
 use crate::{Layout, Managers};
@@ -44,6 +45,8 @@ pub struct Gateway {
     pub stalled_fills: BTreeSet<u64>,
     /// Whether, as a steward, it still waits for the leases of earlier gateways.
     pub awaits_leases: bool,
+    /// Its keys.
+    pub keys: Keys,
     layout: Layout,
     /// The heartbeat of the last step.
     pending: Option<Ticket>,
@@ -103,6 +106,7 @@ impl Gateway {
             pending: None,
             stalled_fills: BTreeSet::new(),
             awaits_leases: false,
+            keys: Keys::new(number),
             layout: *layout,
             watch: GatewayWatch::new(GatewayId(gateway.clone()), true),
             heartbeat: v1::GatewayHeartbeatRequest {
@@ -113,6 +117,7 @@ impl Gateway {
                 knows_groups: true,
                 probes: true,
                 knows_sources: true,
+                knows_encryption: true,
                 ..Default::default()
             },
             whole: v1::GatewayView::default(),
@@ -144,6 +149,7 @@ impl Gateway {
             instance,
             take_over: true,
             knows_sources: self.heartbeat.knows_sources,
+            knows_encryption: self.heartbeat.knows_encryption,
             ..Default::default()
         })
     }
@@ -162,6 +168,11 @@ impl Gateway {
     /// From now on it speaks as a version that knows no sources, or as one that does.
     pub fn set_knows_sources(&mut self, knows_sources: bool) {
         self.heartbeat.knows_sources = knows_sources;
+    }
+
+    /// The same for encryption.
+    pub fn set_knows_encryption(&mut self, knows_encryption: bool) {
+        self.heartbeat.knows_encryption = knows_encryption;
     }
 
     /// The request that it makes when an initiator logs in.
@@ -198,6 +209,8 @@ impl Gateway {
                 v1::ProbeResult { node, address, error: if is_closed { "no answer" } else { "" }.to_owned() }
             };
             self.heartbeat.probed = reply.probe.into_iter().map(result).collect();
+            self.heartbeat.key_results =
+                reply.key_orders.iter().filter_map(|order| self.keys.answer(order)).collect();
         }
         if !self.is_watch_stalled
             && let Some(news) = managers.watch(|state| self.watch.next(state))
@@ -244,11 +257,12 @@ impl Gateway {
             for (served, report) in self.volumes.values().zip(&mut self.heartbeat.attachments) {
                 let fill_time =
                     Some(self.layout.copy_time).filter(|_| !self.stalled_fills.contains(&report.volume));
-                served.work.report(report, fill_time, managers.now());
+                served.work.report(report, fill_time, &self.keys, managers.now());
                 report.exclusive &= !self.awaits_leases;
             }
             self.pending = Some(managers.heartbeat(&self.heartbeat, Request::GatewayHeartbeat));
             self.heartbeat.probed.clear();
+            self.heartbeat.key_results.clear();
         }
     }
 

@@ -7,6 +7,7 @@
 //! Everything here panics if the managers do something that no caller expects.
 
 mod gateway;
+mod keys;
 mod layout;
 mod managers;
 pub mod network;
@@ -15,6 +16,7 @@ mod sizes;
 mod sources;
 
 pub use gateway::{Gateway, Life};
+pub use keys::Keys;
 pub use layout::Layout;
 pub use managers::{Managers, Meter};
 pub use node::{Defect, Node};

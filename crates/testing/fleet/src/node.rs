@@ -26,6 +26,8 @@ pub struct Node {
     pub defect: Option<Defect>,
     /// Whether it serves snapshots, which older versions do not.
     pub knows_readers: bool,
+    /// Whether it is new enough to keep wrapped keys.
+    pub knows_encryption: bool,
     /// The id that it has, or had when it last ran.
     pub(crate) last_id: NodeId,
     /// Since when it has had that defect.
@@ -67,6 +69,7 @@ impl Node {
             refused: None,
             defect: None,
             knows_readers: true,
+            knows_encryption: true,
             space: BTreeMap::new(),
             heartbeats: 0,
             space_since: 0,
@@ -162,6 +165,7 @@ impl Node {
                     .collect(),
                 without_lease: self.silent.iter().filter(has_none).cloned().collect(),
                 knows_readers: self.knows_readers,
+                knows_encryption: self.knows_encryption,
                 ..Default::default()
             };
             self.pending.push(managers.heartbeat(&heartbeat, Request::NodeHeartbeat));
@@ -213,6 +217,7 @@ impl Node {
             capacity_bytes,
             machine,
             knows_readers: self.knows_readers,
+            knows_encryption: self.knows_encryption,
             ..Default::default()
         };
         self.pending.push(managers.request(Request::RegisterNode(request)));

@@ -1,8 +1,9 @@
 //! What the model of a gateway does for snapshots and sources. Snapshots and trims take no time, and a fill takes as long
 //! as a new copy.
 
+use crate::keys::Keys;
 use quoin_api::v1;
-use quoin_types::Moment;
+use quoin_types::{Moment, WrappedKey};
 use std::time::Duration;
 
 /// The work that a view has asked for.
@@ -14,6 +15,8 @@ pub(crate) struct Work {
     /// The source to fill from, and since when.
     filling: Option<(v1::Source, Moment)>,
     trims: bool,
+    /// The keys that the fill needs.
+    keys: Vec<WrappedKey>,
 }
 
 impl Work {
@@ -26,16 +29,27 @@ impl Work {
                 .filter(|(known, _)| known.snapshot == source.snapshot && self.epoch == volume.epoch);
             (source, before.map_or(now, |(_, since)| since))
         });
+        let rekeying =
+            volume.rekeying.iter().flat_map(|rekeying| [&volume.wrapped_key, &rekeying.source_key]);
         Self {
             epoch: volume.epoch,
             taking: taking.map(|one| (one.id, volume.size_bytes)).collect(),
             filling,
             trims: volume.retained && !volume.trimmed,
+            keys: rekeying.filter_map(|key| WrappedKey::parse(key).ok()).collect(),
         }
     }
 
     /// Adds it to a report. Without a `fill_time`, fills stand still.
-    pub(crate) fn report(&self, report: &mut v1::AttachmentReport, fill_time: Option<Duration>, now: Moment) {
+    pub(crate) fn report(
+        &self,
+        report: &mut v1::AttachmentReport,
+        fill_time: Option<Duration>,
+        keys: &Keys,
+        now: Moment,
+    ) {
+        let lacks_key = !self.keys.iter().all(|key| keys.names.contains(key.name().as_str()));
+        let fill_time = fill_time.filter(|_| !lacks_key);
         report.snapshots = self.taking.iter().map(|(id, _)| *id).collect();
         report.snapshot_bytes = self.taking.iter().copied().collect();
         report.trimmed = self.trims;
@@ -50,6 +64,7 @@ impl Work {
                 total_bytes: 100,
                 durable: done_bytes == 100,
                 detail,
+                lacks_key,
             }
         });
     }

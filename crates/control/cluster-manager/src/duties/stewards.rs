@@ -85,10 +85,11 @@ impl Slots {
     }
 
     /// Takes a slot for a volume that only has to be filled or trimmed.
-    fn take_background(&mut self, view: View<'_>) -> Option<(GatewayId, InstanceId)> {
+    fn take_background(&mut self, view: View<'_>, volume: &Volume) -> Option<(GatewayId, InstanceId)> {
         let busy = std::mem::take(&mut self.background);
         let has_room = |id: &GatewayId| busy.get(id).is_none_or(|count| *count < BACKGROUND_MAX);
-        let taken = self.take(None, |id, free| free > 0 && has_room(id) && view.live.knows_sources(id));
+        let is_able = |id: &GatewayId| view.live.knows_sources(id) && may_have(view, volume, id);
+        let taken = self.take(None, |id, free| free > 0 && has_room(id) && is_able(id));
         self.background = busy;
         *self.background.entry(taken.as_ref()?.0.clone()).or_default() += 1;
         taken
@@ -149,7 +150,7 @@ impl Stewards {
         let avoid = match &volume.attachment {
             None if self.needs_steward(view, volume) => fenced.cloned(),
             None if self.background.is_promising(view, volume) && can_be_stewarded(view.state, volume) => {
-                return slots.take_background(view).map(|next| assign(volume, next));
+                return slots.take_background(view, volume).map(|next| assign(volume, next));
             }
             Some(steward) if steward.purpose.is_steward() => {
                 if let Some(report) = view.live.current_report(volume) {
@@ -192,7 +193,7 @@ impl Stewards {
                 || (has_work && !is_in_vain()))
     }
 
-    /// Replaces a steward that is cut off from the copies, or whose version is too old for the work.
+    /// Replaces a steward that is cut off from the copies, lacks a key, or whose version is too old for the work.
     fn replace_unfit(
         &mut self,
         view: View<'_>,
@@ -208,7 +209,8 @@ impl Stewards {
         let is_due = is_fencing || before.is_none_or(|(tries, at)| live.now().since(at) >= pause(tries));
         let is_too_old = (is_fencing && !live.knows_publications(&steward.gateway))
             || !may_have(view, volume, &steward.gateway);
-        if !(is_too_old || (is_due && is_cut_off(view, volume, steward, report))) {
+        let lacks_key = report.fill_of(volume).is_some_and(|fill| fill.lacks_key);
+        if !(is_too_old || (is_due && (lacks_key || is_cut_off(view, volume, steward, report)))) {
             return None;
         }
         let next =
@@ -259,9 +261,10 @@ fn assign(volume: &Volume, (gateway, instance): (GatewayId, InstanceId)) -> Comm
     AssignSteward { volume: volume.id, gateway, instance, expected_epoch: volume.epoch, knows_sources }.into()
 }
 
-/// Rules F6 and N8.
+/// Rules F6, K2 and N8.
 fn may_have(view: View<'_>, volume: &Volume, gateway: &GatewayId) -> bool {
     (!volume.needs_sources() || view.live.knows_sources(gateway))
+        && (!volume.is_encrypted() || view.live.knows_encryption(gateway))
         && (view.live.knows_groups(gateway) || !volume.is_in_unfinished_group())
 }
 

@@ -31,6 +31,8 @@ pub(crate) struct GatewayReport {
     pub(crate) knows_publications: bool,
     /// Whether it is new enough for volumes with a source (rule F6).
     pub(crate) knows_sources: bool,
+    /// Whether it is new enough for encrypted volumes (rule K2).
+    pub(crate) knows_encryption: bool,
     /// Whether it is new enough to pause for groups of snapshots.
     pub(crate) knows_groups: bool,
     /// Whether it is new enough to probe storage nodes.
@@ -97,6 +99,7 @@ impl Live {
             knows_limits: heartbeat.knows_limits,
             knows_publications: heartbeat.knows_publications,
             knows_sources: heartbeat.knows_sources,
+            knows_encryption: heartbeat.knows_encryption,
             knows_groups: heartbeat.knows_groups,
             probes: heartbeat.probes,
             behind: attachments
@@ -131,7 +134,7 @@ impl Live {
         self.gateways.iter().filter(|(_, report)| self.is_online(report))
     }
 
-    fn is_online(&self, report: &GatewayReport) -> bool {
+    pub(super) fn is_online(&self, report: &GatewayReport) -> bool {
         !report.left && self.is_recent(report.at)
     }
 
@@ -158,6 +161,10 @@ impl Live {
 
     pub(crate) fn knows_sources(&self, gateway: &GatewayId) -> bool {
         self.gateways.get(gateway).is_some_and(|report| report.knows_sources)
+    }
+
+    pub(crate) fn knows_encryption(&self, gateway: &GatewayId) -> bool {
+        self.gateways.get(gateway).is_some_and(|report| report.knows_encryption)
     }
 
     pub(crate) fn knows_groups(&self, gateway: &GatewayId) -> bool {

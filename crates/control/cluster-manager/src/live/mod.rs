@@ -7,6 +7,7 @@ mod arrivals;
 mod filesystems;
 mod gateways;
 mod inspections;
+mod key_orders;
 mod maintenance;
 mod names;
 #[cfg(test)]
@@ -18,6 +19,7 @@ mod restarts;
 mod space;
 
 pub(crate) use gateways::{GatewayReport, InUse};
+pub(crate) use key_orders::{KeyWish, Wrapping};
 pub(crate) use names::{Claim, GatewayClaimant, NodeClaimant};
 pub(crate) use nodes::{Liveness, NodeReport};
 pub(crate) use report::{AttachmentReport, Health, ReplicaReport};
@@ -25,6 +27,7 @@ pub(crate) use report::{AttachmentReport, Health, ReplicaReport};
 use arrivals::Arrival;
 use filesystems::Filesystems;
 use inspections::Inspections;
+use key_orders::KeyOrders;
 use names::Newcomer;
 use nodes::Contact;
 use quoin_cluster::{ClusterTime, State};
@@ -83,6 +86,7 @@ pub(crate) struct Live {
     /// Processes that asked for a name that they did not have.
     newcomers: BTreeMap<InstanceId, Newcomer>,
     inspections: Inspections,
+    key_orders: KeyOrders,
     filesystems: Filesystems,
     surroundings: Surroundings,
 }
@@ -143,6 +147,7 @@ impl Live {
         self.arrivals.retain(|_, arrival| now.since(arrival.at) <= patience);
         self.gateways.retain(|_, report| now.since(report.at) < gateways::GATEWAY_SHOWN);
         self.space.retain(|node, _| state.nodes().contains_key(node));
+        self.key_orders.retain(|_, order| now < order.until);
         state.nodes().values().for_each(|node| self.expect_report(node));
     }
 }

@@ -36,6 +36,8 @@ pub(crate) struct NodeReport {
     pub(crate) without_lease: Vec<InstanceId>,
     /// Whether it serves snapshots (rule N7).
     pub(crate) knows_readers: bool,
+    /// Whether its catalog keeps wrapped keys (rule K4).
+    pub(crate) knows_encryption: bool,
 }
 
 impl NodeReport {

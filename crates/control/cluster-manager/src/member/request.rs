@@ -25,6 +25,7 @@ macro_rules! requests {
                 resize_volume ResizeVolume(v1::ResizeVolumeRequest) -> v1::Volume = volumes::resize, Admin, Grows;
                 modify_volume ModifyVolume(v1::ModifyVolumeRequest) -> v1::Volume = volumes::modify, Admin, Changes;
                 limit_volume LimitVolume(v1::LimitVolumeRequest) -> v1::Volume = volumes::limit, Admin, Changes;
+                rewrap_volume RewrapVolume(v1::RewrapVolumeRequest) -> v1::Volume = encryption::rewrap, Admin, Changes;
                 rename_volume RenameVolume(v1::RenameVolumeRequest) -> v1::Volume = volumes::rename, Admin, Changes;
                 get_capacity GetCapacity(v1::GetCapacityRequest) -> v1::Capacity = volumes::capacity, Viewer, Reads;
 

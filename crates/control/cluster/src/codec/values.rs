@@ -8,7 +8,7 @@ use crate::{
 use quoin_api::v1;
 use quoin_types::{
     ClusterId, DirectoryId, DiskId, Durability, Epoch, GatewayId, Generation, HistoryId, InstanceId, NodeId,
-    ReplicaId, SnapshotId, VolumeId,
+    ReplicaId, SnapshotId, VolumeId, WrappedKey,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -49,6 +49,12 @@ convert!(
     |m| Codec::from_message(m.ok_or(CodecError::Field("a segment"))?)
 );
 
+convert!(
+    WrappedKey => Vec<u8>,
+    |this| this.to_bytes(),
+    |m| Self::parse(&m).map_err(|_| CodecError::Field("a wrapped key"))
+);
+
 /// Stores `None` as protobuf's default: zero, or empty.
 macro_rules! optional {
     ($($name:ty),* => $message:ty) => {
@@ -64,7 +70,7 @@ optional!(u32 => u32);
 optional!(u64, Epoch, SnapshotId => u64);
 optional!(Durability => i32);
 optional!(GatewayId => String);
-optional!(ClusterId, DirectoryId, HistoryId, InstanceId, RequestId => Vec<u8>);
+optional!(ClusterId, DirectoryId, HistoryId, InstanceId, RequestId, WrappedKey => Vec<u8>);
 
 /// Stores an enum as the protobuf enum with the same variants. The variant after a `;` is stored as `UNSPECIFIED`. The
 /// last argument is what `UNSPECIFIED` is read as.

@@ -3,14 +3,14 @@
 use super::{BeginSnapshot, CreateVolume, Outcome, RequestId, check_epoch};
 use crate::codec::{Codec, CodecError, amendment_codec, codec};
 use crate::snapshot_names::unused_name;
-use crate::{Content, Refusal, Snapshot, SnapshotState, Source, State, Volume, rules};
+use crate::{Content, Refusal, Rekeying, Snapshot, SnapshotState, Source, State, Volume, rules};
 use quoin_api::v1::{self, amend_volume_command as stored};
 use quoin_types::{Epoch, SnapshotId, VolumeId};
 
 /// Creates a volume that inherits everything from a snapshot.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct CloneVolume {
-    /// The new volume.
+    /// The new volume. Without a key of its own, it gets that of the snapshot's volume.
     pub create: CreateVolume,
     /// The snapshot's volume.
     pub from: VolumeId,
@@ -37,18 +37,25 @@ impl CloneVolume {
         let (from, snapshot) = usable(state, self.from, self.snapshot)?;
         check_clone(state, from, snapshot, self.create.size_bytes)?;
         let source = Source::new(from.id, snapshot);
+        let key = self.create.settings.wrapped_key.clone().or_else(|| from.settings.wrapped_key.clone());
+        let rekeying = Rekeying::between(from, key.as_ref());
         let is_deep = state.sources(Some(source)).count() > rules::SOURCES_UNFILLED_MAX;
         // A temporary clone is not worth a copy, and would count as wanted if it had one.
-        let fill =
-            self.flatten || (is_deep && !self.create.settings.labels.contains_key(rules::TEMPORARY_LABEL));
+        let is_temporary = self.create.settings.labels.contains_key(rules::TEMPORARY_LABEL);
+        let fill = self.flatten || (is_deep && !is_temporary) || rekeying.is_some();
         // P3: the snapshot may have more than an unfinished filesystem, if that was finished just before.
         let content =
             if snapshot.content == Content::Formatting { Content::Unknown } else { snapshot.content };
         let origin =
             if snapshot.hidden { from.name.clone() } else { format!("{}@{}", from.name, snapshot.name) };
         let is_awaited = snapshot.for_clone.is_some();
-        let volume =
-            Volume { source: Some(Source { fill, ..source }), content, ..self.create.volume(state)? };
+        let mut volume = Volume {
+            source: Some(Source { fill, ..source }),
+            rekeying,
+            content,
+            ..self.create.volume(state)?
+        };
+        volume.settings.wrapped_key = key;
         let (id, name) = (volume.id, &self.create.name);
         state.insert_volume(volume);
         if is_awaited {
@@ -190,7 +197,7 @@ impl FinishFill {
         if !volume.is_filling() || !volume.source.is_some_and(is_meant) {
             return Err(Refusal::SourceChanged(name));
         }
-        state.change_volume(self.volume, |volume| volume.source = volume.next_source());
+        state.change_volume(self.volume, Volume::end_source);
         match self.mark {
             Some(_) => {
                 state.record(
@@ -232,7 +239,7 @@ impl ForgetSource {
         }
         state.change_volume(self.volume, |volume| {
             volume.shut_out();
-            volume.source = volume.next_source();
+            volume.end_source();
         });
         let text =
             format!("an operator removed the source of volume {name}; what was not copied from it is lost");

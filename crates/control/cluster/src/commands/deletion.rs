@@ -128,7 +128,9 @@ fn unused(state: &State, id: VolumeId) -> Result<Option<&Volume>, Refusal> {
 fn delete(state: &mut State, id: VolumeId, keep: impl Fn(&Snapshot) -> bool) {
     // This comes first, because a volume in a rollback needs its own snapshots.
     if state.volumes[&id].needs_sources() {
-        state.change_volume(id, |volume| (volume.source, volume.rollback) = (None, None));
+        state.change_volume(id, |volume| {
+            (volume.source, volume.rollback, volume.rekeying) = (None, None, None)
+        });
     }
     let volume = &state.volumes[&id];
     let (name, was_retained) = (volume.name.clone(), volume.retained.is_some());

@@ -8,6 +8,7 @@ mod attachments;
 mod changes;
 mod clones;
 mod deletion;
+mod encryption;
 mod groups;
 mod health;
 mod iscsi;
@@ -33,6 +34,7 @@ pub use attachments::*;
 pub use changes::*;
 pub use clones::*;
 pub use deletion::*;
+pub use encryption::*;
 pub use groups::*;
 pub use health::*;
 pub use iscsi::*;
@@ -188,6 +190,7 @@ commands! {
     ---
     ModifyVolume = Modify, V5;
     LimitVolume = Limit, V6;
+    Rewrap = Rewrap, V6;
     DeleteUnused = DeleteUnused, V5;
     PublishVolume = Publish, V5;
     WithdrawPublication = WithdrawFrom, V5;

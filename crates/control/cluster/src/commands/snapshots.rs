@@ -38,6 +38,10 @@ impl BeginSnapshot {
         if found.is_rolling_back() {
             return Err(Refusal::RollbackUnfinished(volume.to_owned()));
         }
+        // K3
+        if found.rekeying.is_some() {
+            return Err(Refusal::RekeyingUnfinished(volume.to_owned()));
+        }
         if found.snapshots.len() >= SNAPSHOTS_MAX {
             return Err(Refusal::TooManySnapshots(volume.to_owned()));
         }

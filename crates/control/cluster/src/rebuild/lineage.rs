@@ -17,6 +17,11 @@ pub(super) fn needs(described: &v1::Volume) -> impl Iterator<Item = SnapshotId> 
 /// Adds the volume's own part. Its snapshots must be restored already.
 pub(super) fn restore(volume: &mut Volume, described: &v1::Volume) {
     volume.source = described.source.and_then(|source| Source::from_message(source).ok());
+    volume.rekeying = described.rekeying.clone().and_then(|rekeying| Codec::from_message(rekeying).ok());
+    // K3: it could only take a snapshot once it had copied everything.
+    if volume.rekeying.is_some() && !volume.snapshots.is_empty() {
+        volume.end_source();
+    }
     // The lost managers may have finished it. Taking the step again loses nothing, because a new mark keeps what is
     // there, but leaving it out could serve a mixture of two moments.
     let rollback = described.rollback.clone().and_then(|rollback| Rollback::from_message(rollback).ok());
@@ -25,9 +30,10 @@ pub(super) fn restore(volume: &mut Volume, described: &v1::Volume) {
     volume.retained = Retained::of(described.retained, described.trimmed);
 }
 
-/// The source of a snapshot that is newer than the description: any rollback had been filled by then (rule F5).
+/// The source of a snapshot that is newer than the description: any rollback had been filled by then (rule F5), and so
+/// had a clone with a new data key (rule K3).
 pub(super) fn later_source(described: &v1::Volume) -> Option<Source> {
-    let source = match described.source? {
+    let source = match described.source.filter(|_| described.rekeying.is_none())? {
         clone if clone.mark == 0 => clone,
         rollback => described.snapshots.iter().find(|snapshot| snapshot.id == rollback.snapshot)?.source?,
     };

@@ -26,6 +26,8 @@ impl<'a> Remains<'a> {
     /// There is at least one copy. Without a description, the settings are the safest that fit the copies.
     pub(super) fn new(id: VolumeId, described: Option<&'a v1::Volume>, copies: Vec<Found<'a>>) -> Self {
         let segment_bytes = copies[0].replica.segment_bytes;
+        // K4: this is all that can decrypt the volume, so it is kept even if the rest of the description is of no use.
+        let wrapped_key = described.and_then(v1::Volume::key);
         let described = described.filter(|known| {
             rules::check_size(known.size_bytes, segment_bytes).is_ok()
                 && rules::check_replicas(known.replicas).is_ok()
@@ -45,8 +47,11 @@ impl<'a> Remains<'a> {
         }
         let most =
             segments.iter().map(|copies| segment::best(copies, REPLICAS_MAX).len() as u32).max().unwrap_or(1);
-        let safest =
-            || VolumeSettings { durability: Durability::WriteThrough, ..VolumeSettings::with_replicas(most) };
+        let safest = || VolumeSettings {
+            durability: Durability::WriteThrough,
+            wrapped_key,
+            ..VolumeSettings::with_replicas(most)
+        };
         let volume = Volume {
             id,
             name: described.map(|known| known.name.clone()).unwrap_or_default(),

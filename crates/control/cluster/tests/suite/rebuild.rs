@@ -7,7 +7,7 @@ use quoin_cluster::commands::{AbortChange, RegisterNode};
 use quoin_cluster::planner::repair::plan;
 use quoin_cluster::rebuild::{Condition, Unfit, rebuild};
 use quoin_cluster::{Command, Manager, Node, Replica, State, apply};
-use quoin_types::{ClusterId, DiskId, HistoryId, NodeId, ReplicaId, ReplicaRole};
+use quoin_types::{ClusterId, DataKeyId, DiskId, HistoryId, NodeId, ReplicaId, ReplicaRole, WrappedKey};
 
 const SEGMENT: u64 = 1 << 16;
 
@@ -418,4 +418,34 @@ fn a_rollback_that_had_begun_still_keeps_clients_out() {
     db.rollback = Some(v1::Rollback { id: 5, to: 4, mark_name: "mark".to_owned() });
     let state = recovered(&disks, 1);
     assert!(state.volume_named("db").unwrap().check_open_to_clients().is_err());
+}
+
+fn wrapped_key(id: u8) -> WrappedKey {
+    WrappedKey::new(1, DataKeyId([id; 16]), "key".parse().unwrap(), vec![0])
+}
+
+#[test]
+fn a_wrapped_key_is_kept_even_if_the_other_settings_make_no_sense() {
+    for (replicas, durability) in [(3, 0), (0, 0), (3, 99)] {
+        let mut disks = disks(3, 3);
+        let db = &mut newest(&mut disks[0]).volumes[0];
+        (db.wrapped_key, db.replicas, db.durability) = (wrapped_key(1).to_bytes(), replicas, durability);
+        let state = recovered(&disks, 1);
+        assert_eq!(state.volumes().values().next().unwrap().settings.wrapped_key, Some(wrapped_key(1)));
+    }
+}
+
+#[test]
+fn a_clone_with_a_new_key_keeps_its_sources_key_unless_a_snapshot_shows_that_it_is_filled() {
+    let mut disks = with_clone();
+    let test = &mut newest(&mut disks[0]).volumes[1];
+    test.wrapped_key = wrapped_key(2).to_bytes();
+    test.rekeying = Some(v1::Rekeying { source_key: wrapped_key(1).to_bytes() });
+    let state = recovered(&disks, 1);
+    assert!(state.volume_named("test").unwrap().wrapped_keys().eq(&[wrapped_key(2), wrapped_key(1)]));
+
+    disks.iter_mut().for_each(|disk| disk.replicas[1].snapshots = vec![5]);
+    let state = recovered(&disks, 1);
+    let test = state.volume_named("test").unwrap();
+    assert_eq!((test.source, &test.rekeying, test.snapshots[0].source), (None, &None, None));
 }

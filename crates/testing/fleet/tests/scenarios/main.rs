@@ -5,6 +5,7 @@ mod balance;
 mod clones;
 mod consensus;
 mod deletion;
+mod encryption;
 mod events;
 mod gateway_events;
 mod gateways;

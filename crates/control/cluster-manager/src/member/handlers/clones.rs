@@ -8,6 +8,7 @@ use super::volumes::{plan_creation, settings_of, until_created};
 use super::{Context, Next, Refused, Step, Trigger, Until};
 use crate::duties::is_hopeless;
 use crate::excluded;
+use crate::live::NodeReport;
 use quoin_api::v1;
 use quoin_cluster::codec::Codec;
 use quoin_cluster::commands::{BeginCloneSnapshot, CloneVolume, Flatten, ForgetSource, check_clone};
@@ -38,7 +39,7 @@ pub(crate) fn create(request: &v1::CloneVolumeRequest, cx: &mut Context<'_>) -> 
         visible_snapshot(cx.state, Some(from)).map(|(volume, snapshot)| (volume, Some(snapshot)))?
     };
     let size_bytes = snapshot.map_or(volume.size_bytes, |snapshot| snapshot.size_bytes);
-    let Some(create) = plan_creation(&with_defaults(wanted, volume, size_bytes), cx)? else {
+    let Some(create) = plan_creation(&with_defaults(wanted, volume, size_bytes), Some(volume), cx)? else {
         return Ok(Step::Wait(Until::Decidable));
     };
     match snapshot {
@@ -94,8 +95,13 @@ fn with_defaults(
 /// leave the source out of its catalog.
 pub(super) fn check_upgraded(cx: &Context<'_>) -> Result<(), Refused> {
     cx.require(Feature::Sources.since())?;
+    check_nodes(cx, |report| report.knows_readers)
+}
+
+/// Refuses unless all storage nodes know something that came with version 0.3.0.
+pub(super) fn check_nodes(cx: &Context<'_>, knows: impl Fn(&NodeReport) -> bool) -> Result<(), Refused> {
     let is_older = |node: &&Node| match cx.live.node_report(node) {
-        Some(report) => !report.knows_readers,
+        Some(report) => !knows(report),
         // It would come back as what it was.
         None => ["0.1.", "0.2."].iter().any(|older| node.version.starts_with(older)),
     };

@@ -6,10 +6,12 @@ use super::{Context, Next, Refused, Step, Trigger, Until, iscsi, other_request};
 use crate::live::{Claim, GatewayClaimant, InUse};
 use crate::view;
 use quoin_api::v1;
-use quoin_cluster::commands::{Attach, Detach, MarkLossy, check_admitted, check_knows_sources};
+use quoin_cluster::commands::{
+    Attach, Detach, MarkLossy, check_admitted, check_knows_encryption, check_knows_sources,
+};
 use quoin_cluster::rules::check_member_name;
 use quoin_cluster::{Feature, Outcome, Previous, Refusal, State, Volume};
-use quoin_types::{Epoch, GatewayId, InstanceId, VolumeId};
+use quoin_types::{Epoch, GatewayId, InstanceId, VolumeId, WrappedKey};
 use std::time::Duration;
 
 /// How much of a request's time is reserved for attaching, once it is known that it may be done.
@@ -35,7 +37,9 @@ pub(crate) fn attach(request: &v1::AttachRequest, cx: &mut Context<'_>) -> Next<
             Outcome::Attached { volume, .. } if ![0, volume.0].contains(&request.volume_id) => {
                 Err(Refusal::VolumeGone(VolumeId(request.volume_id)).into())
             }
-            Outcome::Attached { volume, epoch, previous } => attached(volume, epoch, previous, cx.state),
+            Outcome::Attached { volume, epoch, previous } => {
+                attached(request, volume, epoch, previous, cx.state)
+            }
             _ => Err(other_request()),
         },
     )
@@ -74,6 +78,7 @@ fn may_attach(request: &v1::AttachRequest, cx: &mut Context<'_>) -> Next<v1::Att
     }
     check_admitted(volume, &gateway)?;
     check_knows_sources(volume, &gateway, request.knows_sources)?;
+    check_knows_encryption(volume, &gateway, request.knows_encryption)?;
     if volume.access.publication().is_some_and(|known| known.read_only) && !request.knows_publications {
         let message =
             format!("gateway {gateway} runs an older version, which cannot keep a volume read-only");
@@ -85,6 +90,11 @@ fn may_attach(request: &v1::AttachRequest, cx: &mut Context<'_>) -> Next<v1::Att
             Ok(Step::Wait(Until::Decidable))
         }
         Some(in_use) if !takes_over => Err(volume_in_use(&volume.name, &in_use, hint)),
+        // K2: a gateway that cannot serve the volume must not take it from one that can.
+        _ if !has_keys(request, volume) => {
+            let wrapped_keys = volume.wrapped_keys().map(WrappedKey::to_bytes).collect();
+            Ok(Step::Answer(v1::AttachReply { wrapped_keys, ..v1::AttachReply::default() }))
+        }
         _ => {
             cx.live.attaching(volume.id, gateway.clone());
             cx.live.client_arrives(volume, gateway.clone());
@@ -99,6 +109,10 @@ fn may_attach(request: &v1::AttachRequest, cx: &mut Context<'_>) -> Next<v1::Att
     }
 }
 
+fn has_keys(request: &v1::AttachRequest, volume: &Volume) -> bool {
+    volume.wrapped_keys().all(|key| request.data_keys.iter().any(|id| id == key.id().as_bytes()))
+}
+
 /// The volume that a gateway asks for, by its id or by its name.
 fn wanted<'a>(request: &v1::AttachRequest, state: &'a State) -> Result<&'a Volume, Refusal> {
     match VolumeId(request.volume_id) {
@@ -108,6 +122,7 @@ fn wanted<'a>(request: &v1::AttachRequest, state: &'a State) -> Result<&'a Volum
 }
 
 fn attached(
+    request: &v1::AttachRequest,
     id: VolumeId,
     epoch: Epoch,
     previous: Option<Previous>,
@@ -119,7 +134,10 @@ fn attached(
         let message = format!("the attachment of epoch {epoch} has already been replaced");
         Refused::precondition("attached_meanwhile", message, "check `quoin volume show` and try again")
     })?;
+    // The command has only the name, which an encrypted volume may have by now.
+    check_knows_encryption(volume, &GatewayId(request.gateway.clone()), request.knows_encryption)?;
     Ok(v1::AttachReply {
+        wrapped_keys: Vec::new(),
         volume: Some(view::with_reservations(view::gateway_volume(volume), volume)),
         naming: state.naming(),
         redirect: None,
@@ -158,6 +176,7 @@ pub(crate) fn heartbeat(
             }
             cx.duties.probes.record(&gateway, &request.probed, cx.live.now());
             cx.live.record_gateway_report(instance_id(&request.instance)?, request);
+            cx.live.record_key_results(&gateway, &request.key_results);
             // N8: clients wait for the leader's next step.
             let paused = request.attachments.iter().filter(|report| !report.pauses.is_empty());
             let mut paused = paused.filter_map(|report| cx.state.volumes().get(&VolumeId(report.volume)));
@@ -174,6 +193,7 @@ pub(crate) fn heartbeat(
             known: true,
             takes_packed: cx.state.supports(Feature::PackedReports),
             probe: cx.duties.probes.take_assigned(&GatewayId(request.gateway.clone())),
+            key_orders: cx.live.key_orders_for(&GatewayId(request.gateway.clone())),
             ..heartbeat_reply(cx)
         })),
     }

@@ -13,6 +13,15 @@ pub(crate) fn locate(request: &v1::LocateRequest, cx: &Context<'_>) -> Next<v1::
     cx.read(|view| {
         let (volume, snapshot) = meant(request, view.state)?;
         let location = location::locate(view.state, volume, snapshot)?;
+        // K2
+        if !location.wrapped_key.is_empty() && !request.knows_encryption {
+            let message = "the snapshot is encrypted, and an older version cannot read it";
+            return Err(Refused::precondition(
+                "reader_too_old",
+                message,
+                "upgrade the gateway or command that reads it",
+            ));
+        }
         let mut segments = location.levels.iter().flat_map(|level| &level.segments);
         segments.try_for_each(|segment| check_nodes(segment, view))?;
         Ok(location)

@@ -2,6 +2,7 @@
 
 pub(super) mod changes;
 pub(super) mod clones;
+pub(super) mod encryption;
 pub(super) mod filesystems;
 pub(super) mod gateway_admin;
 pub(super) mod gateways;

@@ -52,6 +52,11 @@ fn try_register(request: &v1::RegisterNodeRequest, cx: &mut Context<'_>) -> Next
         let message = "this storage node is too old for a cluster with clones or rollbacks";
         return Err(Refused::precondition("nodes_too_old", message, "upgrade it to version 0.3.0 or later"));
     }
+    // K4: likewise for the wrapped keys, without which a rebuild would take ciphertext for data.
+    if !request.knows_encryption && cx.state.has_encrypted_volumes() {
+        let message = "this storage node is too old for a cluster with encrypted volumes";
+        return Err(Refused::precondition("nodes_too_old", message, "upgrade it to version 0.3.0 or later"));
+    }
     if let Some(next) = name_conflict(request, cx)? {
         return Ok(next);
     }
@@ -121,6 +126,7 @@ fn registered(
         capacity_bytes: request.capacity_bytes,
         replica_limit: request.replica_limit.clone(),
         knows_readers: request.knows_readers,
+        knows_encryption: request.knows_encryption,
         ..NodeReport::default()
     };
     record_report(id, disk_id(&request.disk)?, request.start_count, report, cx);
@@ -188,6 +194,7 @@ pub(crate) fn heartbeat(
             copy_sizes: copy_sizes(&request.copy_sizes),
             leaving: request.leaving,
             knows_readers: request.knows_readers,
+            knows_encryption: request.knows_encryption,
             without_lease: request.without_lease.iter().filter_map(|id| InstanceId::from_slice(id)).collect(),
         };
         known = record_report(node, disk_id(&request.disk)?, start_count, report, cx);

@@ -5,7 +5,9 @@ use super::{Context, Next, Refused, Step, TIME_TO_ANSWER, Trigger, Until};
 use crate::live::{InUse, Presence};
 use quoin_api::v1;
 use quoin_cluster::codec::Codec;
-use quoin_cluster::commands::{PublishVolume, SetContent, WithdrawPublication, check_knows_sources};
+use quoin_cluster::commands::{
+    PublishVolume, SetContent, WithdrawPublication, check_knows_encryption, check_knows_sources,
+};
 use quoin_cluster::{Access, Content, RefusalKind, rules};
 use quoin_types::GatewayId;
 
@@ -33,6 +35,7 @@ fn plan_publication(request: &v1::PublishVolumeRequest, cx: &Context<'_>) -> Nex
         }
         check_gateway(&gateway, cx)?;
         check_knows_sources(volume, &gateway, cx.live.knows_sources(&gateway))?;
+        check_knows_encryption(volume, &gateway, cx.live.knows_encryption(&gateway))?;
     }
     let may_stay = Some(&gateway).filter(|_| !request.read_only);
     match cx.live.in_use(volume, may_stay).filter(|_| volume.access == Access::Open) {

@@ -5,6 +5,7 @@
 //! zones that the copies should be spread over. That takes one heartbeat, or three if a node is gone. If the request
 //! has too little time left, the leader uses the nodes that are online, if there are enough.
 
+use super::encryption::with_key;
 use super::lookup::{
     change_closed, changed_volume, id_of, referred_to, show, until_closed, until_unused, volume_of,
 };
@@ -17,7 +18,7 @@ use quoin_cluster::commands::{
     RetainUnused, RetainVolume, changed_limits, check_unpublished,
 };
 use quoin_cluster::{
-    Candidate, Command, Feature, Format, HasSettings, Outcome, VolumeSettings, VolumeStage, rules,
+    Candidate, Command, Feature, Format, HasSettings, Outcome, Volume, VolumeSettings, VolumeStage, rules,
 };
 use quoin_types::limits::SEGMENT_BYTES_DEFAULT;
 use quoin_types::{IoLimits, VolumeId};
@@ -51,14 +52,15 @@ pub(crate) fn capacity(request: &v1::GetCapacityRequest, cx: &Context<'_>) -> Ne
     Ok(capacity::find(&cx.view(), request.clone())?.map_or(Step::TryAgain, Step::Answer))
 }
 
-pub(crate) fn create(request: &v1::CreateVolumeRequest, cx: &Context<'_>) -> Next<v1::Volume> {
+pub(crate) fn create(request: &v1::CreateVolumeRequest, cx: &mut Context<'_>) -> Next<v1::Volume> {
     let settings = settings_of(request)?;
     match cx.trigger.clone() {
         Trigger::Applied(Err(refusal)) => Err(excluded::explain(&cx.view(), refusal, &settings.placement)),
         Trigger::Applied(Ok(outcome)) => until_created(volume_of(outcome)?, cx),
         Trigger::Recheck(Until::Created(id)) => until_created(id, cx),
+        Trigger::Arrived if !request.encrypt.is_empty() => Ok(Step::Read),
         Trigger::Arrived | Trigger::Current | Trigger::Recheck(_) => {
-            Ok(plan_creation(request, cx)?.map_or(Step::Wait(Until::Decidable), Step::propose))
+            Ok(plan_creation(request, None, cx)?.map_or(Step::Wait(Until::Decidable), Step::propose))
         }
     }
 }
@@ -68,13 +70,16 @@ pub(super) fn settings_of(request: &v1::CreateVolumeRequest) -> Result<VolumeSet
     Ok(VolumeSettings { replicas: replicas_or_default(settings.replicas), ..settings })
 }
 
-/// The command for a new volume; `None` while it is worth waiting to learn more about the nodes.
+/// The command for a new volume, which may be a clone `from` another. `None` while it is worth waiting for its key, or
+/// to learn more about the nodes.
 pub(super) fn plan_creation(
     request: &v1::CreateVolumeRequest,
-    cx: &Context<'_>,
+    from: Option<&Volume>,
+    cx: &mut Context<'_>,
 ) -> Result<Option<CreateVolume>, Refused> {
+    settings_of(request)?.check()?;
+    let Some(request) = &with_key(request, from, cx)? else { return Ok(None) };
     let settings = settings_of(request)?;
-    settings.check()?;
     let Some(candidates) = candidates(settings.replicas, cx)? else { return Ok(None) };
     let v1::CreateVolumeRequest { size_bytes, segment_bytes, guarded, .. } = *request;
     let segment_bytes = if segment_bytes == 0 { SEGMENT_BYTES_DEFAULT } else { segment_bytes };

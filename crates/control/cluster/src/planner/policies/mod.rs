@@ -46,6 +46,8 @@ pub enum Obstacle {
     SourceLost,
     /// It is in the middle of a rollback (rule F5).
     RollingBack,
+    /// It is a clone that is still being encrypted with its own key (rule K3).
+    Rekeying,
     /// It has more than [`KEPT_MAX`] snapshots.
     TooMany,
 }
@@ -136,6 +138,9 @@ fn obstacle(state: &State, volume: &Volume) -> Option<Obstacle> {
     }
     if volume.is_rolling_back() {
         return Some(Obstacle::RollingBack);
+    }
+    if volume.rekeying.is_some() {
+        return Some(Obstacle::Rekeying);
     }
     has_too_many(volume).then_some(Obstacle::TooMany)
 }

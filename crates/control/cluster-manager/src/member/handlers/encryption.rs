@@ -1,0 +1,97 @@
+//! Gets the data keys of new volumes from gateways, and has them wrapped anew.
+
+use super::clones::check_nodes;
+use super::lookup::{changed_volume, referred_to};
+use super::{Context, Next, Refused, Step, TIME_TO_ANSWER, Until};
+use crate::live::{KeyWish, Wrapping};
+use quoin_api::v1;
+use quoin_cluster::commands::{Rewrap, key_of};
+use quoin_cluster::{Feature, Refusal, Volume};
+use quoin_types::{GatewayId, KeyName, WrappedKey};
+
+pub(crate) fn rewrap(request: &v1::RewrapVolumeRequest, cx: &mut Context<'_>) -> Next<v1::Volume> {
+    cx.require(Feature::Encryption.since())?;
+    let name = key_name(&request.key)?;
+    if request.volume.is_none() {
+        return Ok(Step::Answer(v1::Volume::default()));
+    }
+    let plan = |cx: &mut Context<'_>| {
+        let volume = referred_to(cx.state, request.volume.as_ref())?;
+        let existing = Some(key_of(volume)?.clone());
+        let wish = KeyWish { volume: volume.name.clone(), name, existing, keeps_data_key: true };
+        let command = |key| Step::propose(Rewrap { volume: volume.id, key });
+        Ok(wrap(&wish, cx)?.map_or(Step::Wait(Until::Decidable), command))
+    };
+    cx.change(plan, changed_volume)
+}
+
+/// The request with the data key that the new volume gets in `wrapped_key`, unless it gets none, or that of its source.
+/// `None` while gateways are being asked.
+pub(super) fn with_key(
+    request: &v1::CreateVolumeRequest,
+    from: Option<&Volume>,
+    cx: &mut Context<'_>,
+) -> Result<Option<v1::CreateVolumeRequest>, Refused> {
+    let existing = from.and_then(|from| from.settings.wrapped_key.clone());
+    let mut request = request.clone();
+    if existing.is_some() || !request.encrypt.is_empty() || !request.wrapped_key.is_empty() {
+        cx.require(Feature::Encryption.since())?;
+        // K4: an older node would leave the key out of its catalog.
+        check_nodes(cx, |report| report.knows_encryption)?;
+    }
+    if request.encrypt.is_empty() {
+        return Ok(Some(request));
+    }
+    if !request.wrapped_key.is_empty() {
+        return Err(Refused::invalid("the request names a key, and also brings a wrapped one"));
+    }
+    let name = key_name(&request.encrypt)?;
+    if existing.as_ref().is_some_and(|existing| *existing.name() == name) {
+        return Ok(Some(request));
+    }
+    // No key service is bothered for a request that is bound to fail.
+    quoin_cluster::rules::check_volume_name(&request.name)?;
+    if cx.state.volume_named(&request.name).is_some() {
+        return Err(Refusal::VolumeExists(request.name).into());
+    }
+    let wish = KeyWish { volume: request.name.clone(), name, existing, keeps_data_key: false };
+    let Some(key) = wrap(&wish, cx)? else { return Ok(None) };
+    request.wrapped_key = key.to_bytes();
+    Ok(Some(request))
+}
+
+fn key_name(text: &str) -> Result<KeyName, Refused> {
+    text.parse::<KeyName>().map_err(|error| Refused::invalid(&error.to_string()))
+}
+
+/// `None` while it is worth waiting.
+fn wrap(wish: &KeyWish, cx: &mut Context<'_>) -> Result<Option<WrappedKey>, Refused> {
+    match cx.live.wrap_key(wish, cx.request_id) {
+        Wrapping::Done(key) => Ok(Some(key)),
+        Wrapping::Pending if cx.has_time_for(TIME_TO_ANSWER) => Ok(None),
+        Wrapping::Pending => {
+            let message = format!("no gateway has fetched key `{}` yet", wish.name);
+            Err(Refused::precondition("key_pending", message, "try again; their `key_command` may be slow"))
+        }
+        Wrapping::Failed(errors) => Err(no_gateway_has(wish, &errors)),
+    }
+}
+
+fn no_gateway_has(wish: &KeyWish, errors: &[(GatewayId, String)]) -> Refused {
+    let Some(((gateway, error), others)) = errors.split_first() else {
+        let message = "no gateway is online that is new enough for encrypted volumes";
+        return Refused::precondition(
+            "no_gateway",
+            message,
+            "start or upgrade one: see `quoin gateway list`",
+        );
+    };
+    let keys = match wish.existing.as_ref().map(WrappedKey::name).filter(|name| **name != wish.name) {
+        Some(existing) => format!("both of the keys `{existing}` and `{}`", wish.name),
+        None => format!("key `{}`", wish.name),
+    };
+    let others = if others.is_empty() { "" } else { "; the logs of the others have their reasons" };
+    let message = format!("no gateway can use {keys}. Gateway {gateway} says: {error}{others}");
+    let hint = "a key is a file with 64 hexadecimal digits in a gateway's `keys_dir`, or is printed by its `key_command`";
+    Refused::precondition("key_unavailable", message, hint)
+}
