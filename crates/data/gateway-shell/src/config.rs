@@ -1,6 +1,7 @@
 //! The configuration of a gateway.
 
 use crate::listen::ListenAddress;
+use quoin_keys::KeyStore;
 use quoin_tls::ClientCertificates;
 use quoin_transport::LocalSockets;
 use std::net::SocketAddr;
@@ -29,6 +30,8 @@ pub struct Config {
     pub tls: Option<Tls>,
     /// The settings for iSCSI.
     pub iscsi: Iscsi,
+    /// Where the keys of encrypted volumes are found.
+    pub keys: KeyStore,
     /// The limits on what clients can make it hold.
     pub limits: ClientLimits,
     /// The most bytes of requests in flight on one volume, before its clients have to wait.

@@ -18,6 +18,7 @@ use super::metrics::TurnedAway;
 use super::socket::ClientSocket;
 use super::tickets::Waiting;
 use bytes::Bytes;
+use quoin_cipher::Cipher;
 use quoin_gateway::control::Description;
 use quoin_gateway::core::{ANSWER_BYTES_MIN, ClientOperation, Core, Location, Reply, SnapshotRef};
 use quoin_os::clock;
@@ -81,6 +82,8 @@ pub(super) struct Client {
     socket: Rc<ClientSocket>,
     /// Requests that wait because there was no room for them.
     postponed: RefCell<VecDeque<(Tag, ClientOperation)>>,
+    /// Whether what it has open is encrypted.
+    is_secret: bool,
 }
 
 /// Why the gateway ends a client's connection, or the connection broke.
@@ -130,7 +133,7 @@ impl Client {
             return Err(Ended::Fenced);
         }
         let continues = caller.keeps_data && volume.attachment.continues();
-        Ok(Self::new(shell, Opened::Volume(volume.id), continues, caller))
+        Ok(Self::new(shell, Opened::Volume(volume.id), continues, volume.is_encrypted, caller))
     }
 
     /// Opens a snapshot.
@@ -138,13 +141,15 @@ impl Client {
         shell: &Rc<Shell>,
         of: SnapshotRef,
         location: Location,
+        cipher: Option<Cipher>,
         caller: Caller,
     ) -> Self {
-        shell.event(|core, now| core.open_snapshot(of, location, now));
-        Self::new(shell, Opened::Snapshot(of), false, caller)
+        let is_secret = cipher.is_some();
+        shell.event(|core, now| core.open_snapshot(of, location, cipher, now));
+        Self::new(shell, Opened::Snapshot(of), false, is_secret, caller)
     }
 
-    fn new(shell: &Rc<Shell>, opened: Opened, continues: bool, caller: Caller) -> Self {
+    fn new(shell: &Rc<Shell>, opened: Opened, continues: bool, is_secret: bool, caller: Caller) -> Self {
         let link = Rc::new(Link {
             opened,
             identity: caller.identity,
@@ -158,7 +163,14 @@ impl Client {
         });
         let id = shell.clients.add(link.clone());
         shell.may_have_news.notify_one();
-        Self { shell: shell.clone(), id, link, socket: caller.socket, postponed: RefCell::default() }
+        Self {
+            shell: shell.clone(),
+            id,
+            link,
+            socket: caller.socket,
+            postponed: RefCell::default(),
+            is_secret,
+        }
     }
 
     /// Lets `take` submit requests, as one batch, and sends what has been queued for the client.
@@ -276,10 +288,15 @@ impl Client {
         self.link.account.room_to_receive(request_bytes, is_volume_full).await;
     }
 
-    /// Memory for the data of a large write, where storage nodes on this machine can read it.
+    /// Memory for the data of a large write, where storage nodes on this machine can read it, unless the volume is
+    /// encrypted (rule K1).
     pub(super) fn landing(&self, bytes: usize) -> Option<Chunk> {
         let may_land = (LARGE_BYTES_MIN..=CHUNK_BYTES_MAX).contains(&bytes) && !self.socket.is_encrypted();
-        may_land.then(|| self.shell.routes.memory.landing().take_shared(bytes)).flatten()
+        match (may_land, self.is_secret) {
+            (false, _) => None,
+            (true, true) => Some(self.shell.private_memory.take(bytes)),
+            (true, false) => self.shell.routes.memory.landing().take_shared(bytes),
+        }
     }
 
     /// This many bytes of data are kept for a client with a window.

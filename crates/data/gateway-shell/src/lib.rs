@@ -8,6 +8,7 @@ mod config;
 mod front_end;
 mod instance_lock;
 mod iscsi;
+mod keys;
 mod listen;
 mod listener;
 mod manager;
@@ -28,8 +29,9 @@ pub use quoin_tls::ClientCertificates;
 
 use clients::Clients;
 use quoin_gateway::control::{Control, Profile};
-use quoin_gateway::core::{Core, Output, SnapshotRef};
+use quoin_gateway::core::{Buffers, Core, Output, SnapshotRef};
 use quoin_os::clock;
+use quoin_os::landing::Landing;
 use quoin_replication::Timing;
 use quoin_rpc::Managers;
 use quoin_service::alarm::Alarm;
@@ -100,6 +102,8 @@ struct Shell {
     /// The connections to storage nodes. Large writes are received in their shared memory, so that nodes on this
     /// machine can read them there.
     routes: Routes,
+    /// Where the large plain data of encrypted volumes goes instead (rule K1).
+    private_memory: Arc<Landing>,
     tls: Option<tls::Credentials>,
     _instance_lock: quoin_disk::LockedFile,
     metrics: metrics::Metrics,
@@ -165,8 +169,12 @@ async fn run_local(
     let profile = profile(&config, gone);
     let portals = Some(profile.iscsi_addresses.join(", ")).filter(|portals| !portals.is_empty());
     tracing::info!(%instance, nbd = profile.nbd_address, iscsi = portals, "the gateway starts");
+    let (lent_memory, private_memory) = <(Arc<Landing>, Arc<Landing>)>::default();
+    let buffers = Buffers { lent: Some(lent_memory.clone()), private: Some(private_memory.clone()) };
     let shell = Rc::new(Shell {
-        core: RefCell::new(Core::new(instance, config.retained_bytes_max, Timing::default())),
+        core: RefCell::new(
+            Core::new(instance, config.retained_bytes_max, Timing::default()).with_buffers(buffers),
+        ),
         managers,
         control: RefCell::new(Control::new(profile)),
         attaching: Mutex::new(()),
@@ -176,10 +184,11 @@ async fn run_local(
         iscsi: iscsi::Portal::new(access),
         accounts: account::Accounts::new(&config.limits),
         routes: Routes {
-            memory: SharedMemory::new(Arc::default(), config.local_sockets.is_some(), loans),
+            memory: SharedMemory::new(lent_memory, config.local_sockets.is_some(), loans),
             local_sockets: config.local_sockets.clone(),
             tcp_congestion_control: config.tcp_congestion_control.clone(),
         },
+        private_memory,
         _instance_lock: instance_lock,
         metrics,
         busy_poll,
@@ -336,6 +345,7 @@ impl Shell {
                     self.clients.lossy(id);
                 }
                 Output::Locate(of) => snapshots::locate(self, of),
+                Output::Unwrap(id, keys) => keys::unlock(self, id, keys),
                 Output::Resized(id, size_bytes) => {
                     self.clients.resized(id);
                     self.iscsi.resized(id, size_bytes);

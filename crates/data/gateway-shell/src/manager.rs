@@ -2,7 +2,7 @@
 //! path.
 
 use super::probe::Probes;
-use super::{Shell, iscsi};
+use super::{Shell, iscsi, keys};
 use quoin_api::v1;
 use quoin_gateway::iscsi::locate::ANNOUNCE_MAX;
 use quoin_os::clock;
@@ -93,6 +93,8 @@ async fn heartbeats(shell: &Rc<Shell>) {
         match shell.managers.heartbeat(shell.config.heartbeat_interval, call).await {
             Ok(reply) => {
                 shell.control.borrow_mut().on_heartbeat_reply(&reply);
+                let orders = shell.control.borrow_mut().take_key_orders(&reply);
+                orders.into_iter().for_each(|order| keys::begin_order(shell, order));
                 if reply.known {
                     shell.metrics.set_ready();
                     probes.begin(shell, reply.probe);

@@ -1,9 +1,10 @@
 //! The calls to the cluster managers that clients cause: attaching volumes, and questions about them.
 
-use super::Shell;
+use super::{Shell, keys};
 use quoin_api::v1;
 use quoin_gateway::control::OpenErrorKind::{Denied, Unavailable, Unknown};
 use quoin_gateway::control::{AttachFor, Description, OpenError, is_read_only};
+use quoin_gateway::convert;
 use quoin_rpc::is_unreachable;
 use quoin_types::{SnapshotId, VolumeId};
 use std::rc::Rc;
@@ -30,17 +31,26 @@ pub(super) fn open_error(status: &Status) -> OpenError {
 
 /// Tries once to attach a client's volume, unless it already is. Only a login can get a redirect instead.
 pub(super) async fn attach(shell: &Rc<Shell>, client: &AttachFor) -> Result<Option<v1::Redirect>, OpenError> {
-    let request = || shell.control.borrow().attach_request(&shell.core.borrow(), client);
-    // First without the lock, whose holder may be waiting for a manager.
-    if request().is_none() {
-        return Ok(None);
+    let mut ciphers = Vec::new();
+    loop {
+        let request = || shell.control.borrow().attach_request(&shell.core.borrow(), client, &ciphers);
+        // First without the lock, whose holder may be waiting for a manager.
+        if request().is_none() {
+            return Ok(None);
+        }
+        let one_at_a_time = shell.attaching.lock().await;
+        let Some(request) = request() else { return Ok(None) };
+        let call =
+            shell.managers.agent(async |mut client| Ok(client.attach(request.clone()).await?.into_inner()));
+        let reply = call.await.map_err(|status| open_error(&status))?;
+        let Some(wrapped) = convert::wrapped_keys(&reply) else {
+            return shell
+                .event(|core, now| shell.control.borrow_mut().on_attach_reply(core, reply, &ciphers, now));
+        };
+        // A slow key service must not hold up other volumes.
+        drop(one_at_a_time);
+        ciphers = keys::unwrap(shell, &wrapped).await?;
     }
-    let _one_at_a_time = shell.attaching.lock().await;
-    let Some(request) = request() else { return Ok(None) };
-    let call =
-        shell.managers.agent(async |mut client| Ok(client.attach(request.clone()).await?.into_inner()));
-    let reply = call.await.map_err(|status| open_error(&status))?;
-    shell.event(|core, now| shell.control.borrow_mut().on_attach_reply(core, reply, now))
 }
 
 /// Repeats an attempt while no manager answers, for as long as an NBD client may wait.

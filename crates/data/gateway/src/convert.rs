@@ -1,9 +1,11 @@
 //! Converts between the cluster managers' messages and the types of the core.
 
+mod encryption;
 mod iscsi;
 mod location;
 mod source;
 
+pub use encryption::{key_order, wrapped_keys};
 pub use iscsi::{hand_overs, identity, reservations, set_reservations};
 pub use location::{location, means_deleted};
 
@@ -41,7 +43,7 @@ pub fn spec(volume: &v1::Volume, nodes: &[v1::NodeAddress]) -> Option<VolumeSpec
             Some((Generation(segment.generation), members))
         })
         .collect();
-    let segments = segments?;
+    let (segments, encryption) = (segments?, encryption::encryption(volume).ok()?);
     let fits = volume.segment_bytes > 0
         && volume.segment_bytes.is_multiple_of(quoin_types::EXTENT_BYTES)
         && volume.size_bytes <= volume.segment_bytes.checked_mul(segments.len() as u64)?;
@@ -55,6 +57,7 @@ pub fn spec(volume: &v1::Volume, nodes: &[v1::NodeAddress]) -> Option<VolumeSpec
         snapshots: volume.snapshots.iter().map(snapshot).collect(),
         source: volume.source.map(source::source),
         trim: source::wants_trim(volume),
+        encryption,
     })
 }
 

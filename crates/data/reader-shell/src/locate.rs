@@ -4,7 +4,7 @@ use quoin_api::v1;
 use quoin_gateway::convert;
 use quoin_replication::reader::{Located, Location, SnapshotRef};
 use quoin_rpc::{Managers, Refusal};
-use quoin_types::{ClusterId, SnapshotId, VolumeId};
+use quoin_types::{ClusterId, SnapshotId, VolumeId, WrappedKey};
 use tonic::Status;
 
 /// A snapshot that the managers have found.
@@ -18,6 +18,8 @@ pub struct Found {
     pub location: Location,
     /// The earlier snapshots of its volume, with their names.
     pub earlier: Vec<(String, SnapshotId)>,
+    /// Its data key, if it is encrypted. What is read from it is then ciphertext.
+    pub wrapped_key: Option<WrappedKey>,
 }
 
 impl Found {
@@ -43,7 +45,9 @@ impl TryFrom<v1::Location> for Found {
         };
         let of = SnapshotRef { volume: VolumeId(first.volume), snapshot: SnapshotId(first.snapshot) };
         let earlier = message.earlier.into_iter().map(|one| (one.name, SnapshotId(one.id))).collect();
-        Ok(Self { cluster, of, location, earlier })
+        let wrapped_key = WrappedKey::parse_optional(&message.wrapped_key)
+            .map_err(|error| Status::internal(error.to_string()))?;
+        Ok(Self { cluster, of, location, earlier, wrapped_key })
     }
 }
 

@@ -4,7 +4,7 @@ use super::{Chosen, Exported, HANDSHAKE_READ_BYTES};
 use crate::Shell;
 use crate::front_end::Ended;
 use crate::socket::ClientSocket;
-use crate::{snapshots, volumes};
+use crate::{keys, snapshots, volumes};
 use bytes::BytesMut;
 use quoin_gateway::control::OpenError;
 use quoin_gateway::nbd::{export_info, exported_volume, snapshot_info};
@@ -100,7 +100,12 @@ async fn open(
     if let Some(snapshot) = SnapshotName::parse(name) {
         let found = snapshots::find(shell, snapshot).await?;
         let info = snapshot_info(export, found.cluster, found.of, found.location.size_bytes());
-        return Ok((info, Some(Exported::Snapshot(found.of, found.location))));
+        // A client that only asks needs no key, and opens nothing.
+        if kind == OpenKind::Info {
+            return Ok((info, None));
+        }
+        let cipher = keys::unwrap(shell, found.wrapped_key.as_slice()).await?.pop();
+        return Ok((info, Some(Exported::Snapshot(found.of, found.location, cipher))));
     }
     if kind == OpenKind::Info {
         let (size_bytes, read_only) = volumes::info(shell, name).await?;

@@ -8,6 +8,7 @@ use super::clients::Identity;
 use super::front_end::{Caller, Client, Ended, FrontEnd, LEAVE_MAX, Pace, Tag};
 use super::socket::{ClientSocket, Peer, TlsStartError};
 use bytes::{Bytes, BytesMut};
+use quoin_cipher::Cipher;
 use quoin_gateway::control::Description;
 use quoin_gateway::core::{Location, Reply, SnapshotRef};
 use quoin_gateway::nbd::{ReplyTo, Sink};
@@ -42,7 +43,7 @@ impl From<TlsStartError> for Ended {
 /// What an export stands for.
 enum Exported {
     Volume(Description),
-    Snapshot(SnapshotRef, Location),
+    Snapshot(SnapshotRef, Location, Option<Cipher>),
 }
 
 /// An export that a client has chosen.
@@ -125,7 +126,9 @@ async fn serve_session(
     };
     let client = match exported {
         Exported::Volume(volume) => Client::open(shell, &volume, caller)?,
-        Exported::Snapshot(of, location) => Client::open_snapshot(shell, of, location, caller),
+        Exported::Snapshot(of, location, cipher) => {
+            Client::open_snapshot(shell, of, location, cipher, caller)
+        }
     };
     let mut session = Session::new(shell, socket, &client, transmission, &answers);
     tokio::select! {

@@ -101,7 +101,7 @@ impl<'a> Session<'a> {
         Ok(read > 0)
     }
 
-    /// Arranges for the payload of a large write to be received in memory that storage nodes on this machine can read.
+    /// Arranges for the payload of a large write to be received [where it can stay](Client::landing).
     fn begin_landing(&mut self, input: &mut BytesMut) {
         let Some(bytes) = self.transmission.awaited_write() else { return };
         if self.arriving.is_none()

@@ -5,6 +5,7 @@ use super::{Control, OpenError, OpenErrorKind};
 use crate::convert;
 use crate::core::{Attachment, Core};
 use quoin_api::v1;
+use quoin_cipher::Cipher;
 use quoin_scsi::Reservations;
 use quoin_types::{ClusterId, Epoch, InstanceId, Moment, NodeId, Purpose, VolumeId};
 use quoin_wire::LeaseHolder;
@@ -57,8 +58,14 @@ impl Control {
     /// The request that attaches a client's volume; `None` if it is attached already.
     ///
     /// Only one such request may be in flight, so that a second client of the same volume finds it attached. Pass the
-    /// reply to [`Control::on_attach_reply`].
-    pub fn attach_request(&self, core: &Core, client: &AttachFor) -> Option<v1::AttachRequest> {
+    /// reply to [`Control::on_attach_reply`], unless it has [wrapped keys](convert::wrapped_keys). Then unwrap those,
+    /// and ask again with their `ciphers`.
+    pub fn attach_request(
+        &self,
+        core: &Core,
+        client: &AttachFor,
+        ciphers: &[Cipher],
+    ) -> Option<v1::AttachRequest> {
         let request = match client {
             AttachFor::Export(name) if self.attached_by_name(name).is_some() => return None,
             AttachFor::Export(name) => v1::AttachRequest { volume: name.clone(), ..Default::default() },
@@ -75,6 +82,8 @@ impl Control {
             instance: core.instance().as_bytes().to_vec(),
             knows_publications: true,
             knows_sources: true,
+            knows_encryption: true,
+            data_keys: ciphers.iter().map(|cipher| cipher.id().0.to_vec()).collect(),
             machine: self.profile.machine.clone(),
             gone: self.gone(),
             ..request
@@ -89,6 +98,7 @@ impl Control {
         &mut self,
         core: &mut Core,
         reply: v1::AttachReply,
+        ciphers: &[Cipher],
         now: Moment,
     ) -> Result<Option<v1::Redirect>, OpenError> {
         // The volume was renamed while this gateway was cut off. Whoever uses the old attachment must lose it first.
@@ -98,16 +108,26 @@ impl Control {
             core.detach(VolumeId(volume.id), now);
             return Err(OpenError::new(OpenErrorKind::Unavailable, "the volume has just been renamed"));
         }
-        if reply.redirect.is_none() && self.start_attachment(core, &reply, now).is_none() {
+        if reply.redirect.is_none() && self.start_attachment(core, &reply, ciphers, now).is_none() {
             let message = "the cluster manager sent an invalid description of the volume";
             return Err(OpenError::new(OpenErrorKind::Denied, message));
         }
         Ok(reply.redirect)
     }
 
-    fn start_attachment(&mut self, core: &mut Core, reply: &v1::AttachReply, now: Moment) -> Option<()> {
+    fn start_attachment(
+        &mut self,
+        core: &mut Core,
+        reply: &v1::AttachReply,
+        ciphers: &[Cipher],
+        now: Moment,
+    ) -> Option<()> {
         let volume = reply.volume.as_ref()?;
         let (spec, reservations) = (convert::spec(volume, &reply.nodes)?, convert::reservations(volume)?);
+        // K2
+        if spec.encryption.as_ref().is_some_and(|encryption| !encryption.is_unlocked_by(ciphers)) {
+            return None;
+        }
         let granted = volume.attachment.as_ref()?;
         let (id, epoch, unbroken_since) = (spec.id, Epoch(granted.epoch), convert::unbroken_since(granted));
         self.cluster = Some(ClusterId::from_slice(&reply.cluster_id)?);
@@ -127,6 +147,7 @@ impl Control {
             Attachment { epoch, unbroken_since, void, purpose: Purpose::Clients, revision },
             now,
         );
+        core.unlock(id, ciphers);
         Some(())
     }
 

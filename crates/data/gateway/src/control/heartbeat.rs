@@ -22,7 +22,7 @@ pub(super) struct Heartbeats {
     sent: Vec<Outline>,
     sent_at: Option<Moment>,
     next_check: Moment,
-    /// Whether a view with a group of snapshots has come since the last check.
+    /// Whether a view with a group of snapshots has come since the last check, or a key order has been carried out.
     pub(super) is_urgent: bool,
     name: NameClaim,
     /// Whether all managers understand packed reports.
@@ -114,7 +114,9 @@ impl Control {
         state.next_check = (now + CHECK_EVERY).min(now.next_multiple(interval));
         let outlines: Vec<_> =
             reports.iter().map(|one| Outline::new(one, clients_of(one.volume), core)).collect();
-        if state.sent_at.is_some_and(|at| now < at.next_multiple(interval)) && outlines == state.sent {
+        let key_results = self.key_orders.take_results();
+        let is_same = outlines == state.sent && key_results.is_empty();
+        if state.sent_at.is_some_and(|at| now < at.next_multiple(interval)) && is_same {
             return None;
         }
         (state.sent, state.sent_at) = (outlines, Some(now));
@@ -124,7 +126,12 @@ impl Control {
             if state.may_pack { report.packed() } else { report }
         });
         let gone = if state.name == NameClaim::Granted { Vec::new() } else { self.gone() };
-        Some(v1::GatewayHeartbeatRequest { attachments: attachments.collect(), gone, ..self.introduce(core) })
+        Some(v1::GatewayHeartbeatRequest {
+            attachments: attachments.collect(),
+            gone,
+            key_results,
+            ..self.introduce(core)
+        })
     }
 
     /// Takes the managers' reply to a heartbeat. If they refuse the gateway's name, each heartbeat asks for it again.
@@ -160,6 +167,7 @@ impl Control {
             knows_publications: true,
             knows_groups: true,
             knows_sources: true,
+            knows_encryption: true,
             ..Default::default()
         }
     }

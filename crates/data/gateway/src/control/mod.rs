@@ -5,16 +5,19 @@
 mod attach;
 mod clients;
 mod heartbeat;
+mod key_orders;
 mod open;
 
 pub use attach::{AttachFor, Attached};
 pub use clients::Clients;
+pub use key_orders::KeyOrder;
 pub use open::{AttachmentInfo, Description, OpenError, OpenErrorKind, is_read_only};
 
 use crate::convert;
 use crate::core::Core;
 use crate::iscsi::Redirects;
 use heartbeat::Heartbeats;
+use key_orders::KeyOrders;
 use quoin_api::v1;
 use quoin_types::{ClusterId, InstanceId, Moment, VolumeId};
 use std::collections::BTreeMap;
@@ -51,6 +54,7 @@ pub struct Control {
     naming: Option<v1::Naming>,
     attached: BTreeMap<VolumeId, Attached>,
     heartbeats: Heartbeats,
+    key_orders: KeyOrders,
     pub(crate) redirects: Redirects,
 }
 
@@ -63,6 +67,7 @@ impl Control {
             naming: None,
             attached: BTreeMap::new(),
             heartbeats: Heartbeats::default(),
+            key_orders: KeyOrders::default(),
             redirects: Redirects::default(),
         }
     }

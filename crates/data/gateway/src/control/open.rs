@@ -15,6 +15,8 @@ pub struct Description {
     pub size_bytes: u64,
     /// Whether its publication forbids writing (rule P1).
     pub read_only: bool,
+    /// Whether it is encrypted, so that storage nodes must not see what its clients write (rule K1).
+    pub is_encrypted: bool,
     /// Its attachment.
     pub attachment: AttachmentInfo,
 }
@@ -76,7 +78,13 @@ impl Control {
         let own = core.attachment(id).filter(|attachment| !attachment.purpose.is_steward())?;
         let (epoch, unbroken_since) = (own.epoch, own.unbroken_since);
         let attachment = AttachmentInfo { cluster: self.cluster?, volume: id, epoch, unbroken_since };
-        Some(Description { id, size_bytes: core.size_bytes(id)?, read_only, attachment })
+        Some(Description {
+            id,
+            size_bytes: core.size_bytes(id)?,
+            read_only,
+            is_encrypted: core.is_encrypted(id),
+            attachment,
+        })
     }
 
     /// The same by name.

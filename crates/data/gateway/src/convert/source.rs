@@ -21,12 +21,19 @@ pub(super) fn wants_trim(volume: &v1::Volume) -> bool {
 }
 
 pub(super) fn fill_report(report: &FillReport) -> v1::FillReport {
-    let FillReport { source, done_bytes, total_bytes, durable, detail } = *report;
+    let FillReport { source, done_bytes, total_bytes, durable, detail, lacks_key } = *report;
     let source = v1::Source {
         volume: source.snapshot.volume.0,
         snapshot: source.snapshot.snapshot.0,
         mark: source.mark.map_or(0, |mark| mark.id.0),
         ..v1::Source::default()
     };
-    v1::FillReport { source: Some(source), done_bytes, total_bytes, durable, detail: detail.to_owned() }
+    v1::FillReport {
+        source: Some(source),
+        done_bytes,
+        total_bytes,
+        durable,
+        detail: detail.to_owned(),
+        lacks_key,
+    }
 }

@@ -6,6 +6,7 @@ use super::sources::SourceTicket;
 use super::status::Question;
 use super::{Core, Output};
 use bytes::Bytes;
+use quoin_cipher::Cipher;
 use quoin_replication::reader::{self, Answer, Located, Location, Request, SnapshotRef};
 use quoin_replication::writer::Failure;
 use quoin_types::block::{BlockRun, BlockRuns, BlockState};
@@ -27,6 +28,7 @@ pub(super) enum Asker {
 struct OpenRequest {
     of: SnapshotRef,
     range: Question,
+    cipher: Option<Cipher>,
     /// Its questions about blocks, and the answers so far; empty for a read.
     about: Vec<Option<SnapshotId>>,
     answers: Vec<Option<Vec<StatusExtent>>>,
@@ -38,17 +40,37 @@ struct OpenRequest {
 pub(super) struct Exports {
     requests: HashMap<Ticket, OpenRequest>,
     in_flight_bytes: HashMap<SnapshotRef, usize>,
+    /// For each encrypted snapshot, one for each of its clients.
+    ciphers: HashMap<SnapshotRef, Vec<Cipher>>,
 }
 
 impl Core {
-    /// A client has opened a snapshot, for which the managers have just given this location.
-    pub fn open_snapshot(&mut self, of: SnapshotRef, location: Location, now: Moment) {
+    /// A client has opened a snapshot, for which the managers have just given this location. If they have
+    /// also given a wrapped key, `cipher` must be that key's.
+    pub fn open_snapshot(
+        &mut self,
+        of: SnapshotRef,
+        location: Location,
+        cipher: Option<Cipher>,
+        now: Moment,
+    ) {
+        if let Some(cipher) = cipher {
+            self.exports.ciphers.entry(of).or_default().push(cipher);
+        }
         self.reader.open(of, Some(location), now);
         self.collect_reader(now);
     }
 
     /// That client has left.
     pub fn close_snapshot(&mut self, of: SnapshotRef, now: Moment) {
+        if self
+            .exports
+            .ciphers
+            .get_mut(&of)
+            .is_some_and(|ciphers| ciphers.pop().is_some() && ciphers.is_empty())
+        {
+            self.exports.ciphers.remove(&of);
+        }
         self.reader.close(of);
         self.collect_reader(now);
     }
@@ -96,7 +118,8 @@ impl Core {
             self.reader.submit(of, Asker::Client { ticket, index }, request, now);
         }
         let answers = vec![None; about.len()];
-        self.exports.requests.insert(ticket, OpenRequest { of, range, about, answers, memory_bytes });
+        let cipher = self.exports.ciphers.get(&of).and_then(|ciphers| ciphers.first()).cloned();
+        self.exports.requests.insert(ticket, OpenRequest { of, range, cipher, about, answers, memory_bytes });
         *self.exports.in_flight_bytes.entry(of).or_default() += memory_bytes;
         self.collect_reader(now);
         true
@@ -155,7 +178,10 @@ impl Core {
     fn answer_client(&mut self, ticket: Ticket, index: usize, result: Result<Answer, Failure>) {
         let Some(request) = self.exports.requests.get_mut(&ticket) else { return };
         let reply = match result {
-            Ok(Answer::Read(blocks)) => Ok(Reply::Read(cut(blocks, request.range))),
+            Ok(Answer::Read(blocks)) => {
+                let blocks = self.buffers.decrypt_all(request.cipher.as_ref(), request.range.offset, blocks);
+                Ok(Reply::Read(cut(blocks, request.range)))
+            }
             Ok(Answer::Status(runs)) => {
                 let runs = if request.about[index].is_some() { changed_or_not(&runs) } else { runs };
                 request.answers[index] = Some(request.range.extents(&runs));
@@ -170,7 +196,7 @@ impl Core {
     }
 
     fn end_request(&mut self, ticket: Ticket, reply: Result<Reply, Failure>) {
-        let Exports { requests, in_flight_bytes } = &mut self.exports;
+        let Exports { requests, in_flight_bytes, .. } = &mut self.exports;
         let Some(OpenRequest { of, memory_bytes, .. }) = requests.remove(&ticket) else { return };
         let left = in_flight_bytes.remove(&of).map_or(0, |bytes| bytes - memory_bytes);
         in_flight_bytes.extend((left > 0).then_some((of, left)));

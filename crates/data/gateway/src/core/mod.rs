@@ -5,6 +5,7 @@
 //! `on_…` functions, and clients' requests with [`Core::submit`]. After each batch of calls, carry out
 //! [`Core::outputs`], and set the timer for [`Core::tick`] to [`Core::next_tick`].
 
+mod buffers;
 mod exports;
 mod limits;
 mod links;
@@ -18,6 +19,7 @@ mod status;
 mod view;
 mod volume;
 
+pub use buffers::Buffers;
 pub use limits::HeldBack;
 pub use links::{CONNECT_MAX, NodeKind, RETRY_MAX, RETRY_MIN};
 pub use pauses::{GroupOrder, Pause};
@@ -25,15 +27,18 @@ pub use quoin_replication::reader::{Located, Location, SizedSnapshot, SnapshotRe
 pub use reply::{ANSWER_BYTES_MIN, ClientOperation, Reply, StatusExtent, Ticket};
 pub use report::{ReplicaStatus, SegmentStatus, VolumeReport};
 pub use view::{View, ViewedVolume};
-pub use volume::{Attachment, FillReport, SourceSpec, VolumeSpec};
+pub use volume::{Attachment, Encryption, FillReport, SourceKey, SourceSpec, VolumeSpec};
 
 use exports::{Asker, Exports};
 use links::LinkTable;
+use quoin_cipher::Cipher;
 use quoin_replication::Timing;
 use quoin_replication::reader::{Reader, Session};
 use quoin_replication::writer::Failure;
 use quoin_types::collections::HashMap;
-use quoin_types::{Epoch, InstanceId, IoLimits, Moment, NodeId, ReplicaId, SnapshotId, VolumeId, mark};
+use quoin_types::{
+    Epoch, InstanceId, IoLimits, Moment, NodeId, ReplicaId, SnapshotId, VolumeId, WrappedKey, mark,
+};
 use quoin_wire::{ChangesReply, DiskFault, Heartbeat, Message};
 use std::time::Duration;
 use volume::Volume;
@@ -59,6 +64,8 @@ pub enum Output {
     /// Ask the managers once where a snapshot is, and pass their answer to [`Core::on_located`]. If there is none, do
     /// nothing: this comes again.
     Locate(SnapshotRef),
+    /// A steward needs these keys. Unwrap them, and call [`Core::unlock`] with those that could be.
+    Unwrap(VolumeId, Vec<WrappedKey>),
 }
 
 /// One gateway.
@@ -68,6 +75,7 @@ pub struct Core {
     timing: Timing,
     retained_bytes_max: usize,
     links: LinkTable,
+    buffers: Buffers,
     volumes: HashMap<VolumeId, Volume>,
     routes: HashMap<ReplicaId, (VolumeId, usize)>,
     /// Reads snapshots over the same links.
@@ -96,6 +104,7 @@ impl Core {
             timing,
             retained_bytes_max,
             links: LinkTable::default(),
+            buffers: Buffers::default(),
             volumes: HashMap::default(),
             routes: HashMap::default(),
             reader: Reader::new(timing),
@@ -111,12 +120,19 @@ impl Core {
         }
     }
 
+    /// Sets the memory for the data of encrypted volumes.
+    #[must_use]
+    pub fn with_buffers(self, buffers: Buffers) -> Self {
+        Self { buffers, ..self }
+    }
+
     /// The id of this process.
     pub fn instance(&self) -> InstanceId {
         self.instance
     }
 
     /// Begins an attachment. A former one of the same volume must have ended, unless this gateway was only its steward.
+    /// An encrypted volume takes no requests before [`Core::unlock`].
     pub fn attach(&mut self, spec: VolumeSpec, attachment: Attachment, now: Moment) {
         self.busy = true;
         let id = spec.id;
@@ -124,7 +140,15 @@ impl Core {
         if attachment.purpose.is_steward() {
             self.stewarded.insert(id, attachment.epoch);
         }
-        let volume = Volume::new(spec, attachment, self.instance, self.retained_bytes_max, self.timing, now);
+        let volume = Volume::new(
+            spec,
+            attachment,
+            self.instance,
+            self.retained_bytes_max,
+            self.timing,
+            &self.buffers,
+            now,
+        );
         let all = volume.segments().map(|segment| segment.voters().map(|voter| voter.node).collect());
         let members: Vec<(usize, Vec<NodeId>)> = all.enumerate().collect();
         self.volumes.insert(id, volume);
@@ -139,6 +163,18 @@ impl Core {
             let view = std::mem::take(&mut self.view);
             self.on_view(&view, now);
         }
+    }
+
+    /// Gives an encrypted volume its data keys. It stays locked if one is missing.
+    pub fn unlock(&mut self, id: VolumeId, ciphers: &[Cipher]) {
+        if let Some(volume) = self.volumes.get_mut(&id) {
+            volume.unlock(ciphers);
+        }
+    }
+
+    /// Whether an attached volume is encrypted.
+    pub fn is_encrypted(&self, id: VolumeId) -> bool {
+        self.volumes.get(&id).is_some_and(Volume::is_encrypted)
     }
 
     /// Ends an attachment: unanswered requests fail, and leases are given back.
@@ -319,11 +355,8 @@ impl Core {
 
     /// Takes a client's request. Returns `false`, and never replies, if the volume is not attached for clients.
     pub fn submit(&mut self, id: VolumeId, ticket: Ticket, operation: ClientOperation, now: Moment) -> bool {
-        let Some(volume) =
-            self.volumes.get_mut(&id).filter(|volume| !volume.attachment().purpose.is_steward())
-        else {
-            return false;
-        };
+        let serves = |volume: &&mut Volume| !volume.attachment().purpose.is_steward() && !volume.is_locked();
+        let Some(volume) = self.volumes.get_mut(&id).filter(serves) else { return false };
         if let Some(operation) = volume.throttle.admit(ticket, operation) {
             volume.submit(ticket, operation, now, &mut self.links);
         }
@@ -399,6 +432,7 @@ impl Core {
         for id in self.volume_ids() {
             if let Some(volume) = self.volumes.get_mut(&id) {
                 volume.tick(now, &mut self.links);
+                self.outputs.extend(volume.keys_due(now).map(|keys| Output::Unwrap(id, keys)));
             }
             self.collect(id, now);
         }

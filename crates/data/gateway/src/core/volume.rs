@@ -1,6 +1,7 @@
 //! One attached volume: cuts clients' requests into pieces, and applies those to its segments.
 
 mod delayed;
+mod encryption;
 mod long;
 mod partial;
 mod retained;
@@ -8,6 +9,8 @@ mod source;
 mod withdraw;
 
 use delayed::{Delayed, DelayedChange};
+use encryption::Keys;
+pub use encryption::{Encryption, SourceKey};
 pub(super) use long::is_long;
 use long::{LongRequests, Sweep};
 use partial::{Edit, PartialChange};
@@ -16,6 +19,7 @@ pub(super) use source::SourceOrder;
 pub use source::{FillReport, SourceSpec};
 use source::{Overlay, Source};
 
+use super::buffers::Buffers;
 use super::limits::Throttle;
 use super::links::LinkTable;
 use super::pauses::GroupOrder;
@@ -64,6 +68,8 @@ pub struct VolumeSpec {
     pub source: Option<SourceSpec>,
     /// Whether it is deleted and only retained for its snapshots, and its steward must still trim it.
     pub trim: bool,
+    /// Its keys, if it is encrypted.
+    pub encryption: Option<Encryption>,
 }
 
 impl VolumeSpec {
@@ -156,6 +162,8 @@ pub(super) struct Volume {
     source_orders: Vec<(SnapshotRef, SourceOrder)>,
     /// F4: the source from which everything is filled, until the managers have removed it.
     filled: Option<SourceSpec>,
+    /// `None` unless it is encrypted.
+    keys: Option<Box<Keys>>,
     trim: Trim,
     serving: bool,
     /// Whether it has ever been `serving`. Growth does not end that: no earlier attachment writes to new segments.
@@ -185,10 +193,12 @@ impl Volume {
         instance: InstanceId,
         retained_bytes_max: usize,
         timing: Timing,
+        buffers: &Buffers,
         now: Moment,
     ) -> Self {
         let mut volume = Self {
             throttle: Throttle::new(spec.limits, now),
+            keys: spec.encryption.as_ref().map(|encryption| Keys::new(encryption, buffers, now)),
             spec,
             attachment,
             instance,
@@ -586,8 +596,7 @@ impl Volume {
             at += piece.length() as usize;
             match piece {
                 Piece::Whole { segment, offset, .. } => {
-                    let checksums = quoin_wire::block_checksums(&bytes);
-                    let operation = Operation::Write { offset, checksums, data: bytes };
+                    let operation = self.write_of(segment, offset, bytes);
                     self.change(request, segment, operation, durable, now, links);
                 }
                 Piece::Partial { segment, block, from, length } => {
@@ -778,6 +787,7 @@ impl Volume {
                 self.piece_done(request, outcome.map(drop));
             }
             Part::Read { request, at, from, length } => {
+                let outcome = outcome.map(|stored| self.decrypt(at - from, stored));
                 if let (Ok(data), Some(open)) = (&outcome, self.requests.get_mut(&request)) {
                     open.data.push((at, data.slice(from as usize..(from + length) as usize)));
                 }

@@ -59,7 +59,7 @@ impl Gateway {
             previous_instance: previous.0.into(),
             ..Default::default()
         };
-        assert_eq!(self.control.on_attach_reply(&mut self.core, reply, Moment::ZERO), Ok(None));
+        assert_eq!(self.control.on_attach_reply(&mut self.core, reply, &[], Moment::ZERO), Ok(None));
     }
 
     pub(crate) fn heartbeat(&mut self, at_ms: u64, clients: &Clients) -> Option<v1::GatewayHeartbeatRequest> {
@@ -85,16 +85,16 @@ fn only_the_lease_of_a_process_that_is_proven_gone_is_void() {
 #[test]
 fn a_volume_is_attached_once_until_it_is_released() {
     let (mut gateway, client) = (Gateway::new(), AttachFor::Export("volume".into()));
-    assert_eq!(gateway.control.attach_request(&gateway.core, &client).unwrap().gone, [GONE.0]);
+    assert_eq!(gateway.control.attach_request(&gateway.core, &client, &[]).unwrap().gone, [GONE.0]);
     gateway.attach(GONE);
     let Gateway { core, control } = &mut gateway;
-    assert_eq!(control.attach_request(core, &client), None);
+    assert_eq!(control.attach_request(core, &client, &[]), None);
     assert_eq!(control.open(core, "volume").unwrap().attachment.epoch, Epoch(5));
     let detach = control.release(core, VOLUME, Moment::ZERO).unwrap();
     assert_eq!((detach.epoch, detach.clean), (5, false), "its only copy has never answered");
     assert!(control.open(core, "volume").is_err());
     control.forget(VOLUME);
-    assert!(control.attach_request(core, &client).is_some());
+    assert!(control.attach_request(core, &client, &[]).is_some());
 }
 
 #[test]
@@ -136,7 +136,7 @@ fn the_attachment_under_a_former_name_ends_before_the_next_one_begins() {
     gateway.attach(GONE);
     let volume = Some(v1::Volume { id: VOLUME.0, name: "renamed".into(), ..Default::default() });
     let reply = v1::AttachReply { volume, ..Default::default() };
-    let error = gateway.control.on_attach_reply(&mut gateway.core, reply, Moment::ZERO).unwrap_err();
+    let error = gateway.control.on_attach_reply(&mut gateway.core, reply, &[], Moment::ZERO).unwrap_err();
     assert_eq!(error.kind, OpenErrorKind::Unavailable);
     assert!(!gateway.core.is_attached(VOLUME));
 }

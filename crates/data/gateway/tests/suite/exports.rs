@@ -25,7 +25,7 @@ fn location(address: &str) -> Location {
 
 fn core() -> Core {
     let mut core = Core::new(InstanceId([1; 16]), 1 << 20, Timing::default());
-    core.open_snapshot(OF, location("here"), NOW);
+    core.open_snapshot(OF, location("here"), None, NOW);
     core.on_session_up(NODE, NodeKind { knows_readers: true, ..NodeKind::default() }, NOW);
     core
 }
@@ -110,7 +110,7 @@ fn a_snapshot_takes_no_changes_and_no_requests_after_its_last_client() {
     let mut core = core();
     let trim = ClientOperation::Trim { offset: 0, length: 4096, durable: false };
     assert!(!core.submit_to_snapshot(OF, TICKET, trim, NOW));
-    core.open_snapshot(OF, location("here"), NOW);
+    core.open_snapshot(OF, location("here"), None, NOW);
     for is_open in [true, false] {
         core.close_snapshot(OF, NOW);
         assert_eq!(core.submit_to_snapshot(OF, TICKET, ClientOperation::Flush, NOW), is_open);

@@ -2,6 +2,7 @@
 
 mod compare_and_write;
 mod control;
+mod encryption;
 mod exports;
 mod iscsi;
 mod limits;

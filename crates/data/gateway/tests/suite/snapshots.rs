@@ -52,6 +52,7 @@ fn spec(has_snapshots: bool) -> VolumeSpec {
     VolumeSpec {
         source: None,
         trim: false,
+        encryption: None,
         id: VOLUME,
         limits: Default::default(),
         size_bytes: 2 * SEGMENT_BYTES,

@@ -11,13 +11,13 @@ use quoin_types::{BLOCK_BYTES as BLOCK, Durability, EXTENT_BYTES as EXTENT, Snap
 use std::ops::Range;
 
 /// A volume, and what it must contain.
-struct Run {
-    world: World,
-    bytes: Vec<u8>,
+pub(crate) struct Run {
+    pub(crate) world: World,
+    pub(crate) bytes: Vec<u8>,
 }
 
 impl Run {
-    fn new(seed: u64, nodes: usize, segments: u32, segment_extents: u64) -> Self {
+    pub(crate) fn new(seed: u64, nodes: usize, segments: u32, segment_extents: u64) -> Self {
         let world = World::new(seed, nodes, segments, segment_extents * EXTENT, Durability::Flush);
         Self { world, bytes: vec![0; (u64::from(segments) * segment_extents * EXTENT) as usize] }
     }
@@ -39,7 +39,7 @@ impl Run {
         &mut self.bytes[range.start as usize..range.end as usize]
     }
 
-    fn ask(&mut self, operation: ClientOperation) -> Result<Reply, Failure> {
+    pub(crate) fn ask(&mut self, operation: ClientOperation) -> Result<Reply, Failure> {
         let ticket = self.world.submit(operation);
         self.world.answer(ticket)
     }
@@ -49,7 +49,7 @@ impl Run {
         self.world.submit(ClientOperation::Write { offset: range.start, data, durable: false })
     }
 
-    fn write(&mut self, range: Range<u64>, value: u8) {
+    pub(crate) fn write(&mut self, range: Range<u64>, value: u8) {
         let ticket = self.begin_write(&range, value);
         assert_eq!(self.world.answer(ticket), Ok(Reply::Done));
         self.at(&range).fill(value);
@@ -82,7 +82,7 @@ impl Run {
     }
 
     #[track_caller]
-    fn check_all(&mut self) {
+    pub(crate) fn check_all(&mut self) {
         self.check(0..self.size());
     }
 
@@ -101,22 +101,22 @@ impl Run {
     }
 
     /// The extents whose first block is in this state.
-    fn extents_in(&mut self, state: BlockState, since: Option<SnapshotId>) -> Vec<usize> {
+    pub(crate) fn extents_in(&mut self, state: BlockState, since: Option<SnapshotId>) -> Vec<usize> {
         let firsts = self.states(since).into_iter().step_by(16).enumerate();
         firsts.filter(|(_, found)| *found == state).map(|(extent, _)| extent).collect()
     }
 
-    fn steps(&mut self, steps: u32) {
+    pub(crate) fn steps(&mut self, steps: u32) {
         (0..steps).for_each(|_| self.world.step());
     }
 
-    fn fill(&mut self) {
+    pub(crate) fn fill(&mut self) {
         self.world.begin_filling();
         self.world.until("the fill", World::is_filled);
     }
 
     /// Makes several requests at once. Their bytes differ, but they often share extents and blocks.
-    fn work(&mut self, random: &mut Random) {
+    pub(crate) fn work(&mut self, random: &mut Random) {
         let (mut begun, mut offset) = (Vec::new(), random.below(self.size()));
         for _ in 0..6 {
             let grain = random.pick(&[1, BLOCK, BLOCK, EXTENT]);

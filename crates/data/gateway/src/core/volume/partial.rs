@@ -35,8 +35,9 @@ impl PartialChange {
         Self { segment, block, from, length, edit: Edit::Swap { expected, data }, durable: true }
     }
 
-    /// What makes the change, given the block; or the index of the first byte that is not as expected.
-    fn apply(&self, block: &[u8]) -> Result<Operation, usize> {
+    /// The block after the change, or `None` if it is to be trimmed; or the index of the first byte that is not as
+    /// expected.
+    fn apply(&self, block: &[u8]) -> Result<Option<Bytes>, usize> {
         let mut new = BytesMut::from(block);
         let target = &mut new[self.from as usize..(self.from + self.length) as usize];
         match &self.edit {
@@ -48,11 +49,8 @@ impl PartialChange {
             },
         }
         // Giving space back must not take any, which a write of zeros would.
-        if matches!(self.edit, Edit::Zero) && new.iter().all(|byte| *byte == 0) {
-            return Ok(Operation::Zero { offset: self.block, length: BLOCK_BYTES });
-        }
-        let checksums = quoin_wire::block_checksums(&new);
-        Ok(Operation::Write { offset: self.block, checksums, data: new.freeze() })
+        let is_trim = matches!(self.edit, Edit::Zero) && new.iter().all(|byte| *byte == 0);
+        Ok((!is_trim).then(|| new.freeze()))
     }
 }
 
@@ -91,11 +89,15 @@ impl Volume {
         links: &mut LinkTable,
     ) {
         self.modifying.remove(&(change.segment, change.block));
+        let at = self.bytes_of_volume(change.segment, change.block, 0).start;
+        let outcome = outcome.map(|stored| self.decrypt(at, stored));
         let wanted = self.requests.get_mut(&request).filter(|open| open.verdict.is_none());
         if let (Ok(block), Some(open)) = (&outcome, wanted) {
             match change.apply(block) {
                 Err(at) => open.verdict = Some(Reply::Differs { at: at as u32 }),
-                Ok(operation) => {
+                Ok(new) => {
+                    let trim = Operation::Zero { offset: change.block, length: BLOCK_BYTES };
+                    let operation = new.map_or(trim, |new| self.write_of(change.segment, change.block, new));
                     self.replicate(request, change.segment, operation, change.durable, now, links);
                 }
             }

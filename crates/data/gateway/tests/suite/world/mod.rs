@@ -1,6 +1,7 @@
 //! A world in one thread: the gateway's core and real storage nodes with disks in memory, connected by queues. A seed
 //! decides what happens next, so that a failure can be repeated.
 
+mod keys;
 mod sources;
 
 use quoin_disk::{Dir, MemDir, OpenMode};
@@ -84,6 +85,7 @@ pub(crate) struct World {
     /// Whether the cluster managers record that when they are told.
     pub(crate) records_loss: bool,
     pub(crate) sources: sources::Sources,
+    pub(crate) keys: keys::Keys,
 }
 
 /// All times are shorter than in reality, so that leases begin and end within a few thousand steps.
@@ -132,6 +134,7 @@ impl World {
             snapshots: Vec::new(),
             source: None,
             trim: false,
+            encryption: None,
         };
         let mut world = Self {
             now: Moment::from_nanos(1_000_000_000),
@@ -149,6 +152,7 @@ impl World {
             resized: None,
             records_loss: true,
             sources: sources::Sources::default(),
+            keys: keys::Keys::default(),
         };
         for index in 0..nodes {
             world.format(index);
@@ -321,7 +325,7 @@ impl World {
             self.disconnect(index);
         }
         let instance = InstanceId([self.epoch as u8 + 2; 16]);
-        self.core = Core::new(instance, RETAINED_BYTES, timing);
+        self.core = Core::new(instance, RETAINED_BYTES, timing).with_buffers(self.keys.buffers.clone());
         self.replies.clear();
         self.lossy_after = None;
         self.attach();
@@ -334,6 +338,7 @@ impl World {
         let attachment =
             Attachment { epoch, unbroken_since, void: None, purpose: Purpose::Clients, revision: self.epoch };
         self.core.attach(self.spec.clone(), attachment, self.now);
+        self.unlock();
         self.carry_out_core();
     }
 
@@ -491,6 +496,7 @@ impl World {
             match output {
                 Output::Connect(..) => {}
                 Output::Locate(of) => wanted.push(of),
+                Output::Unwrap(..) => self.keys.asked += 1,
                 Output::Send(node, message) => {
                     let slot = &mut self.slots[node.0 as usize - 1];
                     if slot.session.is_some() {

@@ -30,6 +30,8 @@ pub struct FillReport {
     pub durable: bool,
     /// Why it does not advance, for people; empty if it does.
     pub detail: &'static str,
+    /// Whether it needs a key that this gateway cannot get (rule K3).
+    pub lacks_key: bool,
 }
 
 /// The progress of the sweeps.
@@ -173,7 +175,8 @@ impl Volume {
 
     /// Sweeps on, for at most one region.
     pub(super) fn continue_filling(&mut self, now: Moment, links: &mut LinkTable) {
-        let (is_wanted, pause) = (self.is_filling() && !self.fenced, self.timing.unanswered_max);
+        let (is_wanted, pause) =
+            (self.is_filling() && !self.fenced && !self.awaits_keys(), self.timing.unanswered_max);
         let Some(source) = self.source.as_mut().filter(|_| is_wanted) else { return };
         let background = &mut source.background;
         if !std::mem::take(&mut background.is_due)
@@ -265,16 +268,23 @@ impl Volume {
                 total_bytes,
                 durable: true,
                 detail: "",
+                lacks_key: false,
             });
         }
         let Source { spec, background, .. } = self.being_filled()?;
+        let lacks_key = self.lacks_keys();
         let done_bytes = total_bytes.min(background.reached * EXTENT_BYTES);
         Some(FillReport {
             source: *spec,
             done_bytes,
             total_bytes,
             durable: false,
-            detail: background.detail(),
+            detail: if lacks_key {
+                "its gateway lacks a key: see that gateway's log"
+            } else {
+                background.detail()
+            },
+            lacks_key,
         })
     }
 }

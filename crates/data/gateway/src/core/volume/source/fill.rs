@@ -50,6 +50,7 @@ impl Volume {
         match data {
             Ok(mut parts) => {
                 let data = if parts.len() == 1 { parts.remove(0) } else { parts.concat().into() };
+                let data = self.rekey(bytes_of(extents).start, data);
                 self.put_inherited(extents, &data, cause, now, links);
                 self.resume(extents, None, now, links);
             }

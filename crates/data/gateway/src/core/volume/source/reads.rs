@@ -122,13 +122,8 @@ impl Volume {
     ) {
         match data.map_err(|failure| self.unreadable(failure)) {
             Ok(data) => {
-                self.source_was_seen(
-                    request,
-                    &bytes,
-                    (bytes.start - bytes.start % BLOCK_BYTES, data),
-                    now,
-                    links,
-                );
+                let at = bytes.start - bytes.start % BLOCK_BYTES;
+                self.source_was_seen(request, &bytes, (at, self.decrypt_inherited(at, data)), now, links);
             }
             Err(Some(failure)) => self.ended(request, Some(failure)),
             Err(None) => self.look_later(request, Look::Read(bytes), Need::Wait, now, links),
