@@ -1,4 +1,5 @@
-//! What commands learn from the configuration files of the roles on this machine: where the managers and the gateway are.
+//! What commands learn from the configuration files of the roles on this machine: where the managers, the gateway and
+//! the keys are.
 
 use crate::failure::Failure;
 use crate::options::file;
@@ -6,6 +7,7 @@ use crate::options::manager::PeerAddress;
 use crate::options::setting::Text;
 use crate::options::value::{HostPort, List, TlsMode, Value};
 use quoin_gateway_shell::ListenAddress;
+use quoin_keys::KeyStore;
 use serde::Deserialize;
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
@@ -24,6 +26,8 @@ struct Known {
     peers: Option<Text>,
     listen: Option<Text>,
     tls: Option<Text>,
+    keys_dir: Option<Text>,
+    key_command: Option<Text>,
 }
 
 /// The managers that one file names.
@@ -101,6 +105,13 @@ fn have_one_in_common(one: &[String], other: &[String]) -> bool {
         list.iter().filter_map(|address| address.to_socket_addrs().ok()).flatten().collect()
     };
     one.iter().any(|address| other.contains(address)) || !resolved(one).is_disjoint(&resolved(other))
+}
+
+/// Where the gateway of `dir` finds keys; nowhere if its file cannot be read.
+pub(crate) fn keys(dir: &Path) -> KeyStore {
+    let Ok(known) = file::read::<Known>(&dir.join("gateway.toml")) else { return KeyStore::default() };
+    let path = |given: Option<Text>| given.map(|Text(text)| text.into());
+    KeyStore { dir: path(known.keys_dir), command: path(known.key_command) }
 }
 
 /// Where the gateway of `dir` serves NBD without TLS, if its file can be read and says so. TCP comes first.

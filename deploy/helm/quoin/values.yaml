@@ -122,6 +122,13 @@ storageClass:
   replicas: auto
   durability: flush
   fsType: ext4
+  # Encrypts their volumes with the key of this name in encryption.secret.
+  encrypt: ""
+
+# See docs/operations/encryption.md.
+encryption:
+  # A Secret of yours in the release's namespace, with an entry for each key. Only the gateways mount it.
+  secret: ""
 
 snapshots:
   # auto: if the cluster has the VolumeSnapshot API now. Group snapshots also need the VolumeGroupSnapshot API.

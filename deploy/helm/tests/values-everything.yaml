@@ -38,7 +38,8 @@ gateway:
     tcp_congestion_control: reno
 node: {volumesMax: 64, maxUnavailable: 2}
 failover: {after: 1m}
-storageClass: {default: true, replicas: 5, durability: write-through, fsType: xfs}
+storageClass: {default: true, replicas: 5, durability: write-through, fsType: xfs, encrypt: "2027"}
+encryption: {secret: "123"}
 snapshots:
   enabled: true
   default: true

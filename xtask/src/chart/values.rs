@@ -5,7 +5,7 @@ use crate::tools::conda;
 use crate::workspace;
 use std::path::Path;
 
-const MISTAKES: [&str; 15] = [
+const MISTAKES: [&str; 16] = [
     "kubeletdir=/var/lib/k0s/kubelet",
     "dataDir=var/lib/quoin",
     "dataDir=/",
@@ -20,6 +20,7 @@ const MISTAKES: [&str; 15] = [
     "attach.updateStrategy=Recreate",
     "failover.after=6",
     "storageClass.durability=writethrough",
+    "storageClass.encrypt=true",
     "monitoring.rules.enable=true",
 ];
 

@@ -49,6 +49,7 @@ fn table(layout: &Layout, state: &State, member: &MemberState) -> Table {
         }
         Role::Gateway => {
             set("name", member.name.clone());
+            set("keys_dir", layout.keys().display().to_string());
             if let Some((file, advertise)) = state.portal.access_file(layout).zip(state.portal.advertise()) {
                 set("iscsi_access_file", file.display().to_string());
                 set("iscsi_advertise", advertise);

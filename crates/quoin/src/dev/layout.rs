@@ -12,6 +12,9 @@ use std::path::{Path, PathBuf};
 /// What `--reset` removes. The state file goes last: while it exists, the directory is known to be a dev cluster's.
 const RESET: [&str; 5] = ["data", "config", "log", "run/local", "cluster.json"];
 
+/// The gateway's `keys_dir`. The user fills it, so `--reset` leaves it alone.
+pub(crate) const KEYS_DIR: &str = "keys";
+
 /// Filesystems allocate at least this much at once.
 const BLOCK_BYTES: usize = 4096;
 
@@ -86,6 +89,10 @@ impl Layout {
         self.dir.join(format!("config/{member}.toml"))
     }
 
+    pub(crate) fn keys(&self) -> PathBuf {
+        self.dir.join(KEYS_DIR)
+    }
+
     pub(crate) fn iscsi_access(&self) -> PathBuf {
         self.dir.join("config/iscsi-access.toml")
     }
@@ -104,7 +111,7 @@ impl Layout {
 
     /// Creates the directories for configuration, data and logs.
     pub(crate) fn make_dirs(&self) -> Result<(), Failure> {
-        ["config", "data", "log"].iter().try_for_each(|name| make_dir(&self.dir.join(name)))
+        ["config", "data", "log", KEYS_DIR].iter().try_for_each(|name| make_dir(&self.dir.join(name)))
     }
 
     /// Locks the directory for this process, for as long as the file is held.

@@ -4,7 +4,7 @@ mod bring_up;
 mod config_file;
 mod control;
 mod iscsi;
-mod layout;
+pub(crate) mod layout;
 mod leftovers;
 mod listeners;
 mod member;

@@ -14,6 +14,7 @@ use quoin_gateway_shell::AccessFile;
 use quoin_gateway_shell::{
     ClientCertificates, ClientLimits, Config, Iscsi, ListenAddress, Tls, TlsCredentials,
 };
+use quoin_keys::KeyStore;
 use quoin_service::logging::LogFormat;
 use quoin_transport::LocalSockets;
 use std::net::SocketAddr;
@@ -51,6 +52,10 @@ options! { GatewayOptions, GatewaySettings {
     iscsi_access_file: PathBuf = "QUOIN_ISCSI_ACCESS_FILE", "FILE";
     /// Where iSCSI initiators reach this gateway: HOST:PORT,… [default: the iSCSI addresses in listen]
     iscsi_advertise: List<HostPort> = "QUOIN_ISCSI_ADVERTISE", "LIST";
+    /// The keys of encrypted volumes: a file for each, named like the key, with 64 hexadecimal digits. Read at each use
+    keys_dir: PathBuf = "QUOIN_KEYS_DIR", "DIR";
+    /// A program that prints the key named by its one argument; asked for keys that keys_dir lacks
+    key_command: PathBuf = "QUOIN_KEY_COMMAND", "PROGRAM";
     /// The most client connections at once
     connections_max: u32 = "QUOIN_CONNECTIONS_MAX", "N", default "1024";
     /// The most connections from one IP address [default: the same as connections_max]
@@ -107,6 +112,7 @@ impl Settings for GatewaySettings {
             machine: self.machine.optional()?.map(|name| name.0),
             tls: self.tls()?,
             iscsi: self.iscsi()?,
+            keys: KeyStore { dir: self.keys_dir.optional()?, command: self.key_command.optional()? },
             limits: self.limits()?,
             in_flight_bytes_max: memory(&self.in_flight_max)?,
             retained_bytes_max: memory(&self.retained_max)?,

@@ -18,6 +18,9 @@ volumeBindingMode: WaitForFirstConsumer
 parameters:
   replicas: {{ quote $copies }}
   durability: {{ $class.durability }}
+  {{- with $class.encrypt }}
+  encrypt: {{ quote . }}
+  {{- end }}
   csi.storage.k8s.io/fstype: {{ $class.fsType }}
 {{- end }}
 {{- if include "quoin.snapshots" . }}

@@ -2,6 +2,7 @@
 {{- $kubelet := clean .Values.kubeletDir -}}
 {{- $plugin := print $kubelet "/plugins/csi.quoin.io" -}}
 {{- $localDirs := include "quoin.localDirs" . | fromJson -}}
+{{- $keys := (.Values.encryption).secret -}}
 apiVersion: apps/v1
 kind: DaemonSet
 metadata:
@@ -54,11 +55,18 @@ spec:
             - --listen=unix:///run/quoin/nbd.sock
             - --socket-mode=0600
             - --admin-listen={{ $any }}:7421
+            {{- if $keys }}
+            - --keys-dir=/etc/quoin/keys
+            {{- end }}
             {{- include "quoin.settings" .Values.gateway.settings | indent 12 }}
           ports: [{name: admin, containerPort: 7421}]
           {{- include "quoin.probes" "admin" | nindent 10 }}
           {{- include "quoin.confined" . | nindent 10 }}
-          volumeMounts: [{name: run, mountPath: /run/quoin}]
+          volumeMounts:
+            - {name: run, mountPath: /run/quoin}
+            {{- if $keys }}
+            - {name: keys, mountPath: /etc/quoin/keys, readOnly: true}
+            {{- end }}
         - name: node
           {{- include "quoin.container" (list . .Values.node) | nindent 10 }}
           args:
@@ -100,6 +108,10 @@ spec:
         - {name: csi, hostPath: {path: {{ toJson $plugin }}, type: DirectoryOrCreate}}
         # This one has to exist, so that a wrong kubeletDir shows in the pod's events.
         - {name: registration, hostPath: {path: {{ print $kubelet "/plugins_registry" | toJson }}, type: Directory}}
+        {{- if $keys }}
+        # Optional, so that volumes without encryption work even if the Secret is lost.
+        - {name: keys, secret: {secretName: {{ toJson $keys }}, defaultMode: 256, optional: true}}
+        {{- end }}
         {{- if .Values.node.loadModule }}
         - {name: modules, hostPath: {path: /lib/modules}}
         {{- end }}

@@ -7,14 +7,24 @@ use quoin_cluster::{Labels, Refusal, rules};
 use quoin_types::limits::VOLUME_BYTES_MAX;
 use quoin_types::units::duration::Period;
 use quoin_types::units::rate::Rate;
-use quoin_types::{BLOCK_BYTES, Durability, IoLimits, IoLimitsChange};
+use quoin_types::{BLOCK_BYTES, Durability, IoLimits, IoLimitsChange, KeyName};
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::str::FromStr;
 use tonic::{Result, Status};
 
-const ALL: &[&str] =
-    &["replicas", "durability", "minReplicas", "on", "local", "clone", "iops", "bandwidth", "burst"];
+const ALL: &[&str] = &[
+    "replicas",
+    "durability",
+    "minReplicas",
+    "on",
+    "local",
+    "clone",
+    "encrypt",
+    "iops",
+    "bandwidth",
+    "burst",
+];
 const MUTABLE: &[&str] = &["replicas", "durability", "iops", "bandwidth", "burst"];
 
 /// What a class asks for.
@@ -27,6 +37,8 @@ pub(super) struct Parameters {
     pub(super) placement: Option<Placement>,
     /// Whether a clone gets its own copy of everything in the background.
     pub(super) flatten: bool,
+    /// The key to encrypt with. Without one, a clone is encrypted as its source is.
+    pub(super) encrypt: Option<KeyName>,
 }
 
 impl Parameters {
@@ -50,6 +62,7 @@ impl Parameters {
             min_replicas: parse(given("minReplicas"), "a number")?,
             placement: Some(placement).filter(|wanted| *wanted != Placement::default()),
             flatten: given("clone").map_or(Ok(false), |(_, text)| is_full(text))?,
+            encrypt: parse(given("encrypt"), "the name of a key, like tenant-a")?,
         };
         let replicas = read.replicas.unwrap_or(rules::REPLICAS_DEFAULT);
         valid(rules::check_replicas(replicas).and(rules::check_min_replicas(read.min_replicas, replicas)))?;
@@ -68,6 +81,7 @@ impl Parameters {
             && IoLimits::default().with(self.limits) == volume.io_limits()
             && self.min_replicas.unwrap_or(0) == volume.min_replicas
             && self.placement == volume.placement
+            && self.is_encrypted_enough(volume)
     }
 
     /// Whether a volume has the settings that are given, whatever its others are.
@@ -77,6 +91,12 @@ impl Parameters {
             && volume.io_limits().with(self.limits) == volume.io_limits()
             && self.min_replicas.is_none_or(|min| min == volume.min_replicas)
             && (self.placement.is_none() || self.placement == volume.placement)
+            && self.is_encrypted_enough(volume)
+    }
+
+    /// The name of the key is not compared, because the volume may have been rewrapped since.
+    fn is_encrypted_enough(&self, volume: &Volume) -> bool {
+        self.encrypt.is_none() || !volume.wrapped_key.is_empty()
     }
 }
 
@@ -164,6 +184,8 @@ mod tests {
             (("durability", "always"), "write-through"),
             (("local", "yes"), "true or false"),
             (("clone", "true"), "thin or full"),
+            (("encrypt", "../a"), "the name of a key"),
+            (("encrypt", ""), "the name of a key"),
             (("iops", "-1"), "a number"),
             (("bandwidth", "1Gbps"), "125MiB"),
             (("burst", "5"), "5s"),

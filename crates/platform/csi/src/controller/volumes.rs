@@ -33,6 +33,11 @@ pub(super) async fn create(managers: Managers, request: CreateVolumeRequest) -> 
         // Older managers would create the volume without its limits.
         limit(&managers, None, &parameters).await?;
     }
+    if !wanted.encrypt.is_empty() {
+        // Or without encryption.
+        let check = api::RewrapVolumeRequest { volume: None, key: wanted.encrypt.clone() };
+        ask!(managers, rewrap_volume, check).await.map_err(needs_upgrade("volumes cannot be encrypted"))?;
+    }
     let mut volume = find_or_create(&managers, &request, wanted, source.as_ref(), parameters.flatten).await?;
     let has_size = sizes(request.capacity_range.unwrap_or_default())?.contains(&volume.size_bytes);
     if !has_size || !parameters.match_with_defaults(&volume) || !volume.guarded {
@@ -71,6 +76,8 @@ fn wanted(request: &CreateVolumeRequest, parameters: &Parameters) -> Result<api:
         limits: api::IoLimits::of(parameters.limits_after(IoLimits::default())?),
         labels: names::labels(&request.parameters),
         guarded: true,
+        encrypt: parameters.encrypt.as_ref().map(ToString::to_string).unwrap_or_default(),
+        wrapped_key: Vec::new(),
     })
 }
 
@@ -263,12 +270,14 @@ async fn limit(
     wanted: &Parameters,
 ) -> Result<api::Volume> {
     let request = api::LimitVolumeRequest { volume, change: Some(wanted.limits.into()) };
-    ask!(managers, limit_volume, request).await.map_err(|status| match status.code() {
-        Code::Unimplemented => {
-            Status::failed_precondition("volumes have no limits until all managers are upgraded")
-        }
+    ask!(managers, limit_volume, request).await.map_err(needs_upgrade("volumes have no limits"))
+}
+
+fn needs_upgrade(what: &'static str) -> impl FnOnce(Status) -> Status {
+    move |status| match status.code() {
+        Code::Unimplemented => Status::failed_precondition(format!("{what} until all managers are upgraded")),
         _ => status,
-    })
+    }
 }
 
 /// Whether every segment has this many replicas, or will after its change. A change may have been cancelled.

@@ -2,6 +2,7 @@
 
 use super::limit::LimitFlags;
 use super::lookup;
+use super::rewrap::until_key_is_fetched;
 use super::size::{size_text, whole_blocks};
 use crate::client::{Client, Cluster};
 use crate::command::labels;
@@ -12,8 +13,8 @@ use crate::units::size::Size;
 use crate::view::{Report, json, words};
 use clap::Args;
 use quoin_api::v1::{self, CreateVolumeRequest, ReplicaState, Volume, VolumeState};
-use quoin_types::Durability;
 use quoin_types::limits::REPLICAS_MAX;
+use quoin_types::{Durability, KeyName};
 use tokio::time::Instant;
 use tonic::Code;
 
@@ -30,6 +31,9 @@ pub(crate) struct CreateArgs {
     /// Copy those contents in the background, so that the volume does not need its source afterwards
     #[arg(long, requires = "from")]
     flatten: bool,
+    /// Encrypt it, with the key of this name at the gateways. A clone copies all its data unless this is its source's key [default: as its source]
+    #[arg(long, value_name = "KEY")]
+    encrypt: Option<KeyName>,
     /// How many copies to keep, each on a different storage node [default: 3]
     #[arg(long, alias = "replicas", value_name = "N", value_parser = clap::value_parser!(u32).range(1..=REPLICAS_MAX as i64))]
     copies: Option<u32>,
@@ -78,7 +82,9 @@ pub(crate) async fn run(client: &Client, args: CreateArgs) -> Result<Report, Fai
         Some(from) => format!(" from {}@{}", from.volume_name, from.name),
     };
     let filling = if volume.fill.is_some() { "; it is being flattened in the background" } else { "" };
-    let text = format!("created {}{from}: {size}, {copies}{filling}\n", volume.name);
+    let encrypted =
+        volume.key().map(|key| format!(", encrypted with key {}", key.name())).unwrap_or_default();
+    let text = format!("created {}{from}: {size}, {copies}{encrypted}{filling}\n", volume.name);
     Ok(Report::new(text, json::Volume::from(&volume)))
 }
 
@@ -107,19 +113,27 @@ async fn create(client: &Client, args: &CreateArgs) -> Result<(), Failure> {
         labels: labels::parse(&args.label)?,
         limits: args.limits.for_new_volume(client).await?,
         guarded: args.guarded,
+        encrypt: args.encrypt.as_ref().map(KeyName::to_string).unwrap_or_default(),
+        wrapped_key: Vec::new(),
     };
+    if args.encrypt.is_some() {
+        // An older manager would create the volume without encryption.
+        let check = v1::RewrapVolumeRequest { volume: None, key: request.encrypt.clone() };
+        client.ask(Cluster::rewrap_volume, check).await?;
+    }
     if request.placement.is_some() || request.guarded || !request.labels.is_empty() {
         // An older manager would ignore these fields. It refuses this call, which came with the same version.
         client.ask(Cluster::get_quotas, v1::GetQuotasRequest {}).await?;
     }
-    let created = match args.from.clone() {
-        None => client.ask(Cluster::create_volume, request).await,
+    let ask = async || match args.from.clone() {
+        None => client.ask(Cluster::create_volume, request.clone()).await,
         from => {
-            let request = v1::CloneVolumeRequest { volume: Some(request), from, flatten: args.flatten };
+            let request =
+                v1::CloneVolumeRequest { volume: Some(request.clone()), from, flatten: args.flatten };
             client.ask(Cluster::clone_volume, request).await
         }
     };
-    match created {
+    match until_key_is_fetched(ask).await {
         Ok(_) => Ok(()),
         Err(status) if status.code() == Code::AlreadyExists => {
             Err(Failure::failed(format!("volume {} already exists", args.name))

@@ -16,6 +16,7 @@ mod move_copies;
 mod publish;
 mod rename;
 mod resize;
+mod rewrap;
 mod rollback;
 mod salvage;
 mod set;
@@ -51,6 +52,8 @@ pub(crate) enum Command {
     Rollback(rollback::RollbackArgs),
     /// Limit how fast a volume's clients may read and write, even while it is in use
     Limit(limit::LimitArgs),
+    /// Change the key that an encrypted volume needs, even while it is in use; no data is rewritten
+    Rewrap(rewrap::RewrapArgs),
     /// Let only one gateway open a volume
     Publish(publish::PublishArgs),
     /// Revoke a gateway's access to a published volume, even if it does not answer; its clients get errors
@@ -86,6 +89,7 @@ pub(super) fn run(args: WithClient<Command>) -> Result<(), Failure> {
         Command::Flatten(args) => flatten::run(client, args).await,
         Command::Rollback(args) => rollback::run(client, args).await,
         Command::Limit(args) => limit::run(client, args).await,
+        Command::Rewrap(args) => rewrap::run(client, args).await,
         Command::Publish(args) => publish::publish(client, args).await,
         Command::Unpublish(args) => publish::unpublish(client, args).await,
         Command::Detach(args) => detach::run(client, args).await,

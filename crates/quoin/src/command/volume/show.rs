@@ -39,6 +39,7 @@ pub(crate) async fn run(client: &Client, args: ShowArgs) -> Result<Report, Failu
         ("epoch", volume.epoch.to_string()),
         ("attached to", lists::attachment(&volume, paint)),
     ];
+    fields.extend(encryption(&volume).map(|words| ("encrypted", words)));
     fields.extend(lineage::fields(&volume));
     fields.extend(limits(&volume).map(|words| ("limits", words)));
     fields.extend(volume.guarded.then(|| ("published to", publication(&volume))));
@@ -78,6 +79,12 @@ fn copies(volume: &Volume) -> String {
         0 => volume.replicas.to_string(),
         min => format!("{} (minimum {min})", volume.replicas),
     }
+}
+
+fn encryption(volume: &Volume) -> Option<String> {
+    let json::Encryption { key, source_key, .. } = json::Encryption::of(volume)?;
+    let also = source_key.map(|key| format!("; until it is copied, it also needs key {key}"));
+    Some(format!("with key {key}{}", also.unwrap_or_default()))
 }
 
 fn limits(volume: &Volume) -> Option<String> {

@@ -8,4 +8,4 @@ mod volume;
 
 pub(crate) use cluster::{Gateway, Manager, Status};
 pub(crate) use node::{Node, NodeDetail, placements};
-pub(crate) use volume::{Snapshot, Volume};
+pub(crate) use volume::{Encryption, Snapshot, Volume};

@@ -19,6 +19,7 @@ fn the_shape_of_a_volume() {
             "csi_handle",
             "dependents",
             "durability",
+            "encryption",
             "epoch",
             "guarded",
             "id",

@@ -3,7 +3,7 @@
 use crate::view::{iscsi, words};
 use quoin_api::v1;
 use quoin_csi::VolumeHandle;
-use quoin_types::hex;
+use quoin_types::{WrappedKey, hex};
 use serde::Serialize;
 use std::collections::BTreeMap;
 
@@ -22,6 +22,7 @@ pub(crate) struct Volume {
     on: BTreeMap<String, String>,
     local: bool,
     limits: Option<Limits>,
+    encryption: Option<Encryption>,
     labels: BTreeMap<String, String>,
     created: Option<String>,
     salvaged: Option<String>,
@@ -83,6 +84,23 @@ struct Limits {
     iops: Option<u32>,
     bytes_per_second: Option<u64>,
     burst_ms: u32,
+}
+
+/// The keys that a volume needs.
+#[derive(Serialize)]
+pub(crate) struct Encryption {
+    pub(crate) key: String,
+    data_key_id: String,
+    pub(crate) source_key: Option<String>,
+}
+
+impl Encryption {
+    pub(crate) fn of(volume: &v1::Volume) -> Option<Self> {
+        let key = volume.key()?;
+        let source = volume.rekeying.as_ref().and_then(|one| WrappedKey::parse(&one.source_key).ok());
+        let source_key = source.map(|source| source.name().to_string());
+        Some(Self { key: key.name().to_string(), data_key_id: key.id().to_string(), source_key })
+    }
 }
 
 #[derive(Serialize)]
@@ -216,6 +234,7 @@ impl From<&v1::Volume> for Volume {
             durability: volume.durability().or_default().name(),
             on,
             local,
+            encryption: Encryption::of(volume),
             limits: volume.limits.map(|limits| Limits {
                 iops: Some(limits.iops).filter(|rate| *rate > 0),
                 bytes_per_second: Some(limits.bytes_per_second).filter(|rate| *rate > 0),

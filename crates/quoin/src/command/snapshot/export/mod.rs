@@ -3,6 +3,7 @@
 mod image;
 
 use crate::client::{Client, Cluster};
+use crate::command::keys::KeyFlags;
 use crate::command::volume::lookup;
 use crate::command::wait::Progress;
 use crate::failure::{Failure, Kind};
@@ -12,6 +13,7 @@ use crate::view::Report;
 use clap::Args;
 use image::Image;
 use quoin_api::v1::LocateRequest;
+use quoin_cipher::Cipher;
 use quoin_reader_shell::{Answer, Error, Found, Request, Snapshot, ranges};
 use quoin_types::block::BlockState;
 use std::collections::VecDeque;
@@ -40,6 +42,8 @@ pub(crate) struct ExportArgs {
     /// How long to wait while no copy answers
     #[arg(long, value_name = "DURATION", default_value = "60s")]
     wait: Period,
+    #[command(flatten)]
+    keys: KeyFlags,
 }
 
 pub(crate) async fn run(client: &Client, args: ExportArgs) -> Result<Report, Failure> {
@@ -58,11 +62,12 @@ pub(crate) async fn run(client: &Client, args: ExportArgs) -> Result<Report, Fai
     let located = lookup::ask_about(client, volume, Cluster::locate, LocateRequest::by_names(volume, name));
     let found = Found::try_from(located.await?)?;
     let id = found.of.snapshot.0;
+    let cipher = args.keys.cipher(found.wrapped_key.as_ref()).await?;
     let mut snapshot = Snapshot::open(client.managers(), found, args.wait.0);
     let (size_bytes, interrupted) = (snapshot.size_bytes(), quoin_service::shutdown::on_signal());
     let mut image = Image::create(&args.to, size_bytes, args.force)?;
     let bar = Progress::new(client.output, "{bar:30} {percent:>3} %, {msg}, {elapsed}");
-    let copied = interrupted.run_until_cancelled(copy(&mut snapshot, &mut image, bar)).await;
+    let copied = interrupted.run_until_cancelled(copy(&mut snapshot, cipher.as_ref(), &mut image, bar)).await;
     copied.ok_or_else(|| Failure::failed("the export was interrupted; no file was created"))??;
     let (data_bytes, file) = (image.finish()?, args.to.display().to_string());
     let text = format!(
@@ -82,9 +87,14 @@ pub(crate) async fn run(client: &Client, args: ExportArgs) -> Result<Report, Fai
 }
 
 /// Reads only what has data. The next part of the map is fetched while the last reads of this one are in flight.
-async fn copy(snapshot: &mut Snapshot, image: &mut Image, mut bar: Progress) -> Result<(), Failure> {
+async fn copy(
+    snapshot: &mut Snapshot,
+    cipher: Option<&Cipher>,
+    image: &mut Image,
+    mut bar: Progress,
+) -> Result<(), Failure> {
     let size_bytes = snapshot.size_bytes();
-    let mut unread = VecDeque::<Range<u64>>::new();
+    let (mut unread, mut plain) = (VecDeque::<Range<u64>>::new(), Vec::new());
     let (mut mapped_to, mut is_mapping, mut reads, mut read_bytes) = (0, false, 0, 0);
     loop {
         while reads < READS_MAX
@@ -122,7 +132,11 @@ async fn copy(snapshot: &mut Snapshot, image: &mut Image, mut bar: Progress) -> 
             }
             (mut offset, Answer::Read(pieces)) => {
                 for piece in pieces {
-                    image.write(offset, &piece)?;
+                    if let Some(cipher) = cipher {
+                        plain.resize(piece.len(), 0);
+                        cipher.decrypt(offset, &piece, &mut plain);
+                    }
+                    image.write(offset, if cipher.is_some() { &plain[..] } else { &piece[..] })?;
                     offset += piece.len() as u64;
                     read_bytes += piece.len() as u64;
                 }
