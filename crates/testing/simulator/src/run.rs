@@ -88,6 +88,9 @@ fn play(world: &mut World, healed_ns: &mut Nanos) -> Result<(), String> {
     if world.setup.has_policy {
         world.set_policy();
     }
+    if world.setup.has_keys {
+        world.rewrap();
+    }
     let enough = world.setup.operations;
     let end = world.now + FAULTS_MAX;
     while world.now < end && world.workload.requests < enough {

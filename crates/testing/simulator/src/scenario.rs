@@ -18,6 +18,8 @@ pub struct Scenario {
     pub(crate) bounds: Bounds,
     /// Whether volumes are cloned, rolled back and deleted meanwhile (`world/sources.rs`).
     pub(crate) has_sources: bool,
+    /// Whether volumes are encrypted.
+    pub(crate) has_keys: bool,
 }
 
 /// Nearly all kinds of faults. Each run draws how often each kind comes, so some runs are full of one kind and others
@@ -435,12 +437,19 @@ const POLICIES: &str = "policies";
 /// The scenario with clones and rollbacks among the faults of `default`. `clones-NAME` has those of another one.
 const CLONES: &str = "clones";
 
+/// The scenario with encrypted volumes among the faults of `default`. `encrypted-NAME` is like another one.
+const ENCRYPTED: &str = "encrypted";
+
 impl Scenario {
     /// The scenario with this name.
     ///
     /// # Errors
     /// There is no such scenario; the error lists all names.
     pub fn named(name: &str) -> Result<Self, String> {
+        let plain = if name == ENCRYPTED { Some("default") } else { name.strip_prefix("encrypted-") };
+        if let Some(plain) = plain {
+            return Ok(Self { name: name.into(), has_keys: true, ..Self::named(plain)? });
+        }
         let faults = if name == CLONES { Some("default") } else { name.strip_prefix("clones-") };
         if let Some(faults) = faults {
             let mut scenario = Self { has_sources: true, ..Self::named(faults)? };
@@ -467,7 +476,7 @@ impl Scenario {
                 Some((_, kinds)) => kinds.iter().map(|kind| (*kind, 4)).collect(),
                 None => {
                     return Err(format!(
-                        "there is no scenario {name}; the scenarios are {}, and clones-NAME for each",
+                        "there is no scenario {name}; the scenarios are {}, and clones-NAME and encrypted-NAME for each",
                         Self::names().join(", ")
                     ));
                 }
@@ -495,6 +504,7 @@ impl Scenario {
             weights,
             bounds: Bounds::default(),
             has_sources: false,
+            has_keys: false,
         })
     }
 
@@ -512,13 +522,13 @@ impl Scenario {
         let or = |given: &[usize], usual| if given.is_empty() { usual } else { given.to_vec() };
         let (replicas, volumes) = (or(&bounds.replicas, usual.replicas), or(&bounds.volumes, usual.volumes));
         let weights = faults.into_iter().filter(|(_, weight)| *weight > 0).collect();
-        Ok(Self { name: name.into(), replicas, volumes, weights, bounds, has_sources: false })
+        Ok(Self { name: name.into(), replicas, volumes, weights, bounds, has_sources: false, has_keys: false })
     }
 
     /// All names.
     pub fn names() -> Vec<&'static str> {
         let families = FAMILIES.iter().map(|(name, _)| *name);
-        ["default", "power", "readers", ROTTEN_READERS, "groups", POLICIES, CLONES]
+        ["default", "power", "readers", ROTTEN_READERS, "groups", POLICIES, CLONES, ENCRYPTED]
             .into_iter()
             .chain(families)
             .collect()
@@ -635,7 +645,7 @@ impl Scenario {
 
     /// The name of the scenario whose faults and set-ups it has.
     fn base(&self) -> &str {
-        self.name.trim_start_matches("clones-")
+        self.name.trim_start_matches("encrypted-").trim_start_matches("clones-")
     }
 
     /// Its name.

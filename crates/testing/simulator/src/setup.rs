@@ -3,6 +3,7 @@
 use crate::faults::Kind;
 use crate::queue::{MICROSECOND, MILLISECOND, Nanos, SECOND};
 use crate::scenario::Scenario;
+use crate::world::KEY_NAMES;
 use quoin_replication::Timing;
 use quoin_types::random::Random;
 use quoin_types::{Durability, EXTENT_BYTES};
@@ -24,6 +25,8 @@ pub(crate) struct VolumeSetup {
     pub(crate) clients: usize,
     /// Whether it is created only when the faults have begun.
     pub(crate) is_late: bool,
+    /// The key to encrypt it with. Without one, a clone gets its source's.
+    pub(crate) key: Option<&'static str>,
 }
 
 impl VolumeSetup {
@@ -44,6 +47,7 @@ impl VolumeSetup {
             durability: if random.permille(300) { Durability::WriteThrough } else { Durability::Flush },
             clients: random.between(1, if count == 1 { 4 } else { 3 }) as usize,
             is_late: index > 0 && scenario.has_late_volumes() && random.permille(300),
+            key: None,
         }
     }
 
@@ -81,6 +85,8 @@ pub(crate) struct Setup {
     pub(crate) has_sources: bool,
     /// Whether a policy takes and prunes snapshots, until the faults end.
     pub(crate) has_policy: bool,
+    /// Whether volumes are encrypted, and rewrapped.
+    pub(crate) has_keys: bool,
     /// Whether the last gateway does not know sources, until the faults end.
     pub(crate) has_old_gateway: bool,
     /// Whether there is no spare node, so that lost disks are refilled in place.
@@ -188,6 +194,7 @@ impl Setup {
             has_defects: scenario.has_defects(),
             has_sources: false,
             has_policy: scenario.has_policy(),
+            has_keys: false,
             has_old_gateway: false,
             refills: scenario.refills(),
             replace_after: if scenario.repairs() { Duration::from_secs(1) } else { Duration::from_secs(600) },
@@ -201,6 +208,7 @@ impl Setup {
             // Half of the runs would have none.
             setup.faults.extend([Kind::LoseAllManagers; 4]);
         }
+        let setup = if scenario.has_keys { setup.encrypted(random) } else { setup };
         let setup = if setup.refills {
             Self { nodes: setup.replicas, capacity_bytes: 128 << 20, ..setup }
         } else {
@@ -237,6 +245,15 @@ impl Setup {
             fault_gap: 2 * self.fault_gap,
             ..self
         }
+    }
+
+    /// The same set-up with most volumes encrypted. A plain one may share their disks, or be the source of their data.
+    fn encrypted(mut self, random: &mut Random) -> Self {
+        for (index, volume) in self.volumes.iter_mut().enumerate() {
+            let is_plain = (index > 0 || self.has_sources) && random.permille(300);
+            volume.key = (!is_plain).then(|| random.pick(&KEY_NAMES));
+        }
+        Self { has_keys: true, ..self }
     }
 
     /// The same set-up with two spare nodes, and copies that take longer to fill than a rotating snapshot lives.

@@ -12,6 +12,7 @@ mod group_is_a_cut;
 mod mixed_copies_serve_nobody;
 pub(crate) mod never_stalled;
 mod no_amnesia;
+mod no_disk_has_plain_data;
 mod no_space_leak;
 mod nothing_is_dropped_early;
 pub(crate) mod only_rot_damages;
@@ -43,6 +44,7 @@ use ended_sessions_do_not_count::Counted;
 use fills_are_durable::Fills;
 use mixed_copies_serve_nobody::Mixed;
 use no_amnesia::Memory;
+use no_disk_has_plain_data::Keys;
 use nothing_is_dropped_early::Copies;
 use quoin_cluster::{Volume, VolumeStage};
 use quoin_types::collections::HashMap;
@@ -117,6 +119,7 @@ pub(crate) struct Observer {
     configurations: Configurations,
     sent: HashMap<u64, Sent>,
     fills: Fills,
+    keys: Keys,
     contents: Contents,
     positions: Positions,
     counted: Counted,
@@ -172,7 +175,11 @@ impl Observer {
             Message::Write(write) => {
                 let Some(segment) = self.segment_of(write.replica) else { return };
                 let sent = Sent { segment, epoch: write.epoch, seq: write.seq };
-                for block in write.data.chunks(BLOCK_BYTES as usize) {
+                let plain = match self.keys.sent(segment, write.offset, &write.data) {
+                    Ok(plain) => plain,
+                    Err(problem) => return self.note(Err(problem)),
+                };
+                for block in plain.chunks(BLOCK_BYTES as usize) {
                     let value = u64::from_le_bytes(block[..8].try_into().unwrap_or_default());
                     if value != 0 {
                         // Only a fill sends several blocks that were sent before.
@@ -271,6 +278,8 @@ impl Observer {
             return self.copies.forget(volume.id);
         }
         self.values.volume_is(volume);
+        let result = self.keys.volume_is(volume);
+        self.note(result);
         let result = self.copies.volume_is(volume, keep_outdated);
         self.note(result);
         self.of(volume.id).volume_is(volume, now);
@@ -325,6 +334,9 @@ impl Observer {
 
 /// Checks the replicas, snapshots and history of every volume, once everything is quiet.
 pub(crate) fn check_volumes(world: &mut World) -> Result<(), String> {
+    if world.setup.has_keys {
+        no_disk_has_plain_data::check(world)?;
+    }
     let mut engines = replicas_converge::open_disks(world);
     let mut shown = Vec::new();
     for volume in world.managers.volumes().cloned().collect::<Vec<_>>() {

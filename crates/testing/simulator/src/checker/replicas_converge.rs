@@ -57,17 +57,13 @@ pub(super) fn check(
             if let (View::Snapshot(id), Some((_, content))) = (view, first) {
                 let values = shown.entry(id).or_default();
                 for content in content {
-                    values.extend(values_of(from, &content)?);
+                    let (at, stored) = (from + content.extent.byte_offset(), bytes_of(&content)?);
+                    values.extend(registers(at, &world.observer.keys.plain(volume.id, at, &stored))?);
                 }
             }
         }
     }
     Ok(shown)
-}
-
-/// The registers of an extent, with their values.
-fn values_of(segment_from: u64, content: &ExtentContent) -> Result<Vec<(u64, u64)>, String> {
-    registers(segment_from + content.extent.byte_offset(), &bytes_of(content)?)
 }
 
 pub(super) fn bytes_of(content: &ExtentContent) -> Result<Vec<u8>, String> {

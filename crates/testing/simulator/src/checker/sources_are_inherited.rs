@@ -127,7 +127,8 @@ impl Contents {
         let mut bytes = source.map_or(Some(Vec::new()), Option::<&Vec<u8>>::cloned)?;
         let segments = snapshot.size_bytes.div_ceil(volume.segment_bytes);
         bytes.resize((segments * volume.segment_bytes) as usize, 0);
-        for (segment, bytes) in volume.segments.iter().zip(bytes.chunks_mut(volume.segment_bytes as usize)) {
+        let parts = volume.segments.iter().zip(bytes.chunks_mut(volume.segment_bytes as usize));
+        for (index, (segment, bytes)) in (0..).zip(parts) {
             let extents = segment.members().find_map(|(replica, _)| {
                 let engine = engines[world.node_index(replica.node)?].as_mut()?;
                 ReplicaMeta::decode(engine.replica(replica.id)?.meta)
@@ -137,7 +138,8 @@ impl Contents {
             })?;
             for (extent, bytes) in extents.iter().zip(bytes.chunks_mut(EXTENT_BYTES as usize)) {
                 if extent.version > Seq::ZERO {
-                    bytes.copy_from_slice(&bytes_of(extent).ok()?);
+                    let at = index * volume.segment_bytes + extent.extent.byte_offset();
+                    bytes.copy_from_slice(&world.observer.keys.plain(volume.id, at, &bytes_of(extent).ok()?));
                 }
             }
         }

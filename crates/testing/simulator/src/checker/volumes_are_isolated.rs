@@ -21,6 +21,11 @@ impl Values {
         self.owners.len() as u64
     }
 
+    /// The volume that a value was written to.
+    pub(super) fn owner(&self, value: u64) -> Option<VolumeId> {
+        self.owners.get(value.checked_sub(1)? as usize).copied()
+    }
+
     pub(super) fn volume_is(&mut self, volume: &Volume) {
         let parent = volume.source.as_ref().map(|source| source.volume).filter(|parent| *parent != volume.id);
         self.parents.extend(parent.map(|parent| (volume.id, parent)));
@@ -29,8 +34,8 @@ impl Values {
     /// Checks a value that was found in a volume. The history's checker reports values that nobody wrote.
     pub(super) fn found_in(&self, volume: VolumeId, value: u64) -> Result<(), String> {
         let mut line = std::iter::successors(Some(&volume), |volume| self.parents.get(volume));
-        match value.checked_sub(1).and_then(|index| self.owners.get(index as usize)) {
-            Some(owner) if !line.any(|ancestor| ancestor == owner) => {
+        match self.owner(value) {
+            Some(owner) if !line.any(|ancestor| *ancestor == owner) => {
                 Err(format!("{value} was written to volume {owner}, but shows up in volume {volume}"))
             }
             _ => Ok(()),

@@ -1,6 +1,7 @@
 //! A gateway's process. It stands in for the gateway's shell, with virtual time instead of sockets and timers. All
 //! decisions are made by `quoin_gateway`.
 
+mod keys;
 mod links;
 mod login;
 mod manager;
@@ -17,9 +18,11 @@ use super::{Event, Machine, Process, World};
 use crate::clock::Clock;
 use crate::queue::{MILLISECOND, Nanos};
 use bytes::{Bytes, BytesMut};
+use keys::KeyWork;
 use links::NodeLinks;
 use login::PendingLogin;
 use nbd::{NbdRequest, NbdSession};
+use quoin_cipher::Cipher;
 use quoin_gateway::control::{AttachFor, Control, Profile};
 use quoin_gateway::core::{Core, Output, Ticket};
 use quoin_gateway::iscsi::Probe;
@@ -54,6 +57,8 @@ pub(crate) enum Due {
     Probe(ConnId, Probe),
     /// A client of a snapshot may act.
     SnapshotClient(u64),
+    /// Keys have been fetched, or could not be.
+    Keys(u64),
 }
 
 /// A volume that is attached for clients.
@@ -66,14 +71,22 @@ pub(crate) struct Export {
 /// The generations that a gateway has used for a volume, one for each segment, with the time until which it used them.
 type UsedGenerations = Vec<(Nanos, Vec<Generation>)>;
 
+/// A client that waits for its volume, with the keys that have been unwrapped for that.
+struct Attaching {
+    conn: ConnId,
+    client: AttachFor,
+    ciphers: Vec<Cipher>,
+}
+
 /// State that is lost when the process ends.
 pub(crate) struct Running {
     pub(crate) core: Core,
     control: Control,
     links: NodeLinks,
     /// The clients that wait for their turn to attach a volume, and the one whose request is in flight.
-    attach_queue: VecDeque<(ConnId, AttachFor)>,
-    attaching: Option<ConnId>,
+    attach_queue: VecDeque<Attaching>,
+    attaching: Option<Attaching>,
+    key_work: BTreeMap<u64, KeyWork>,
     nbd_sessions: BTreeMap<ConnId, NbdSession>,
     nbd_requests: HashMap<Ticket, NbdRequest>,
     snapshot_clients: BTreeMap<u64, SnapshotClient>,
@@ -186,6 +199,7 @@ impl World {
             links: NodeLinks::default(),
             attach_queue: VecDeque::new(),
             attaching: None,
+            key_work: BTreeMap::new(),
             nbd_sessions: BTreeMap::new(),
             nbd_requests: HashMap::default(),
             snapshot_clients: BTreeMap::new(),
@@ -290,6 +304,7 @@ impl World {
             Due::Deadline(volume) => self.target_event(index, volume, |served, now| served.target.tick(now)),
             Due::Probe(conn, probe) => self.on_probe_result(index, conn, probe),
             Due::SnapshotClient(number) => self.snapshot_client_acts(index, number),
+            Due::Keys(number) => self.keys_have_come(index, number),
         }
     }
 
@@ -326,6 +341,7 @@ impl World {
                 // These clients do not ask which attachment they use, and cache nothing.
                 Output::Lossy(_) => {}
                 Output::Locate(of) => self.locate(index, of),
+                Output::Unwrap(volume, keys) => self.fetch_keys(index, KeyWork::Steward(volume, keys)),
                 // NBD has no message for a new size.
                 Output::Resized(volume, size_bytes) => {
                     running

@@ -9,6 +9,7 @@ mod full;
 mod gateway;
 mod groups;
 mod iscsi_client;
+mod keys;
 mod leave;
 mod lost;
 mod manager;
@@ -29,6 +30,7 @@ mod volumes;
 
 pub(crate) use client::{Client, Workload, registers};
 pub(crate) use defects::Defect;
+pub(crate) use keys::{KEY_NAMES, unwrap_key};
 pub(crate) use network::{Machine, Process};
 pub(crate) use node::{NodeProcess, options};
 

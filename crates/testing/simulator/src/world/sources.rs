@@ -1,8 +1,8 @@
 //! The operator clones, flattens, rolls back and deletes volumes while the faults go on. In some runs, one gateway is too
-//! old to know sources (rule F6) until they end.
+//! old to know sources (rule F6) or encryption (rule K2) until they end.
 
 use super::manager::Delivery;
-use super::{CHECK_AGAIN, Process, World};
+use super::{CHECK_AGAIN, KEY_NAMES, Process, World};
 use crate::checker::sources_are_inherited;
 use crate::faults::{Fault, Kind};
 use crate::queue::{MILLISECOND, Nanos};
@@ -101,6 +101,7 @@ impl World {
             segments: volume.size_bytes.div_ceil(segment_bytes) as u32 + u32::from(random.permille(100)),
             segment_bytes,
             clients: random.between(1, 3) as usize,
+            key: (self.setup.has_keys && random.permille(700)).then(|| random.pick(&KEY_NAMES)),
             ..self.volumes[&volume.id].setup.clone()
         };
         let flatten = random.permille(200);
@@ -245,9 +246,13 @@ impl World {
     /// A process is about to call the managers.
     pub(super) fn before_call(&mut self, caller: Process, request: &mut Request) {
         match request {
-            Request::Attach(attach) => attach.knows_sources &= !self.is_old(caller),
+            Request::Attach(attach) if self.is_old(caller) => {
+                (attach.knows_sources, attach.knows_encryption) = (false, false);
+            }
+            Request::Locate(locate) => locate.knows_encryption &= !self.is_old(caller),
             Request::GatewayHeartbeat(heartbeat) => {
                 heartbeat.knows_sources &= !self.is_old(caller);
+                heartbeat.knows_encryption &= !self.is_old(caller);
                 let is_flat = |fill: &v1::FillReport| {
                     fill.durable && fill.source.is_some_and(|source| source.mark == 0)
                 };
@@ -268,12 +273,14 @@ impl World {
             Delivery::GatewayView(view) => view.volumes.iter_mut().collect(),
             Delivery::Answer(_, Some(answer)) => match &mut **answer {
                 Answer::Reply(Reply::Attach(reply)) => reply.volume.iter_mut().collect(),
+                Answer::Reply(Reply::Locate(location)) => return location.wrapped_key.clear(),
                 _ => return,
             },
             _ => return,
         };
         for volume in volumes {
             (volume.source, volume.retained) = (None, false);
+            (volume.wrapped_key, volume.rekeying) = (Vec::new(), None);
         }
     }
 }

@@ -1,12 +1,14 @@
 //! A gateway's calls to the cluster managers, and their answers and views.
 
-use super::{Due, Running};
+use super::keys::KeyWork;
+use super::{Attaching, Due, Running};
 use crate::world::manager::{is_refused, reply};
 use crate::world::network::ConnId;
 use crate::world::{Process, World};
 use quoin_api::v1;
 use quoin_cluster_manager::member::{Answer, Reply, Request};
 use quoin_gateway::control::{AttachFor, Clients, OpenError, OpenErrorKind};
+use quoin_gateway::convert;
 use quoin_gateway::iscsi::locate::Event as LoginEvent;
 use quoin_types::VolumeId;
 
@@ -14,25 +16,31 @@ impl World {
     /// Attaches the volume of a client, unless it is attached, and then continues with that client.
     pub(super) fn attach_for(&mut self, index: usize, conn: ConnId, client: AttachFor) {
         let Some(running) = self.running_gateway(index) else { return };
-        if running.control.attach_request(&running.core, &client).is_none() {
+        if running.control.attach_request(&running.core, &client, &[]).is_none() {
             return self.continue_after_attach(index, conn, Ok(None));
         }
-        running.attach_queue.push_back((conn, client));
+        self.queue_attach(index, Attaching { conn, client, ciphers: Vec::new() });
+    }
+
+    pub(super) fn queue_attach(&mut self, index: usize, attaching: Attaching) {
+        let Some(running) = self.running_gateway(index) else { return };
+        running.attach_queue.push_back(attaching);
         self.attach_next(index);
     }
 
     fn attach_next(&mut self, index: usize) {
         while let Some(running) = self.running_gateway(index).filter(|running| running.attaching.is_none())
-            && let Some((conn, client)) = running.attach_queue.pop_front()
+            && let Some(attaching) = running.attach_queue.pop_front()
         {
+            let Attaching { conn, ref client, ref ciphers } = attaching;
             if !running.nbd_sessions.contains_key(&conn) && !running.logins.contains_key(&conn) {
                 continue;
             }
-            let Some(request) = running.control.attach_request(&running.core, &client) else {
+            let Some(request) = running.control.attach_request(&running.core, client, ciphers) else {
                 self.continue_after_attach(index, conn, Ok(None));
                 continue;
             };
-            running.attaching = Some(conn);
+            running.attaching = Some(attaching);
             let known = self.managers.volume(VolumeId(request.volume_id));
             let name = known.map_or(&request.volume, |volume| &volume.name).clone();
             self.before_attach(index, &name);
@@ -51,16 +59,22 @@ impl World {
     }
 
     fn on_attach_answer(&mut self, index: usize, answer: Option<Box<Answer>>) {
+        let reply = if let Some(Reply::Attach(reply)) = reply(answer) { Some(reply) } else { None };
+        if let Some(keys) = reply.as_ref().and_then(convert::wrapped_keys)
+            && let Some(attaching) = self.running_gateway(index).and_then(|one| one.attaching.take())
+        {
+            self.fetch_keys(index, KeyWork::Client(attaching, keys));
+            return self.attach_next(index);
+        }
         let result = self.gateway_event(index, |running, now| {
-            let Some(Reply::Attach(reply)) = reply(answer) else {
-                return Err(OpenError::new(OpenErrorKind::Unavailable, "not attached"));
-            };
+            let reply = reply.ok_or_else(|| OpenError::new(OpenErrorKind::Unavailable, "not attached"))?;
+            let ciphers = running.attaching.as_ref().map_or(&[][..], |attaching| &attaching.ciphers);
             let volume = reply.volume.as_ref().map(|volume| VolumeId(volume.id));
             running.unchecked.extend(volume);
-            running.control.on_attach_reply(&mut running.core, reply, now)
+            running.control.on_attach_reply(&mut running.core, reply, ciphers, now)
         });
         self.note_all_generations(index);
-        if let Some((conn, result)) =
+        if let Some((Attaching { conn, .. }, result)) =
             self.running_gateway(index).and_then(|one| one.attaching.take()).zip(result)
         {
             self.continue_after_attach(index, conn, result);
@@ -68,7 +82,7 @@ impl World {
         self.attach_next(index);
     }
 
-    fn continue_after_attach(
+    pub(super) fn continue_after_attach(
         &mut self,
         index: usize,
         conn: ConnId,
@@ -111,6 +125,9 @@ impl World {
                     (self.running_gateway(index), reply(answer))
                 {
                     running.control.on_heartbeat_reply(&reply);
+                    for order in running.control.take_key_orders(&reply) {
+                        self.fetch_keys(index, KeyWork::Order(order));
+                    }
                 }
             }
             _ => {}

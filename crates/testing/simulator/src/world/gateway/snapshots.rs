@@ -3,15 +3,16 @@
 
 use super::{Due, Running};
 use crate::faults::{Fault, Kind};
-use crate::world::{Process, World};
+use crate::world::{Process, World, unwrap_key};
 use quoin_api::v1;
+use quoin_cipher::Cipher;
 use quoin_cluster::SnapshotState;
 use quoin_cluster_manager::member::{self, Answer, Request};
 use quoin_gateway::convert;
 use quoin_gateway::core::{ClientOperation, Located, Location, Reply, SnapshotRef, Ticket};
 use quoin_replication::writer::Failure;
 use quoin_types::random::Random;
-use quoin_types::{BLOCK_BYTES, EXTENT_BYTES, SnapshotId, VolumeId};
+use quoin_types::{BLOCK_BYTES, EXTENT_BYTES, SnapshotId, VolumeId, WrappedKey};
 use std::collections::BTreeMap;
 
 /// The most clients of snapshots at one gateway, and the most open requests of each.
@@ -54,20 +55,19 @@ impl World {
     ) {
         let volume = VolumeId(request.volume_ref.as_ref().map_or(0, |volume| volume.id));
         let of = SnapshotRef { volume, snapshot: SnapshotId(request.snapshot_id) };
-        let located = match answer {
+        let (located, key) = match answer {
             Some(Answer::Reply(member::Reply::Locate(reply))) => match convert::location(&reply) {
-                Some(location) => Located::At(location),
+                Some(location) => (Located::At(location), WrappedKey::parse(&reply.wrapped_key).ok()),
                 None => return self.fail(format!("the managers give an invalid location: {reply:?}")),
             },
-            Some(Answer::Refused(refused)) if convert::means_deleted(refused.code) => Located::Deleted,
+            Some(Answer::Refused(refused)) if convert::means_deleted(refused.code) => (Located::Deleted, None),
             _ => return self.open_snapshot(index, of, None),
         };
         self.gateway_event(index, |running, now| running.core.on_located(of, located.clone(), now));
-        self.open_snapshot(
-            index,
-            of,
-            if let Located::At(location) = &located { Some(location) } else { None },
-        );
+        let cipher = key.map(|key| unwrap_key(&key).cipher());
+        let found =
+            if let Located::At(location) = &located { Some((location, cipher.as_ref())) } else { None };
+        self.open_snapshot(index, of, found);
     }
 
     /// Starts the first of so many clients now, and the others later.
@@ -101,18 +101,18 @@ impl World {
     }
 
     /// The clients that wait for a snapshot's location begin, or give up.
-    fn open_snapshot(&mut self, index: usize, of: SnapshotRef, location: Option<&Location>) {
+    fn open_snapshot(&mut self, index: usize, of: SnapshotRef, found: Option<(&Location, Option<&Cipher>)>) {
         let Some(running) = self.running_gateway(index) else { return };
         let waiting =
             running.snapshot_clients.extract_if(.., |_, one| one.of == of && one.location.is_none());
         let waiting: Vec<_> = waiting.collect();
-        let Some(location) = location else { return };
+        let Some((location, cipher)) = found else { return };
         for (number, client) in waiting {
             self.gateway_event(index, |running, now| {
                 running
                     .snapshot_clients
                     .insert(number, SnapshotClient { location: Some(location.clone()), ..client });
-                running.core.open_snapshot(of, location.clone(), now);
+                running.core.open_snapshot(of, location.clone(), cipher.cloned(), now);
             });
             self.arm_gateway_at(index, self.now, Due::SnapshotClient(number));
         }
