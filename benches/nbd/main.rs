@@ -3,6 +3,7 @@
 //! lines.
 
 mod counts;
+mod encryption;
 mod fio;
 mod servers;
 mod snapshots;
@@ -22,7 +23,7 @@ use workload::{Mode, WORKLOADS, Workload};
 /// The size of every volume and file. All of it is written before anything is measured.
 const SIZE: &str = "1GiB";
 
-/// Compares a volume with a local file behind other NBD servers. Needs about 10 GiB in TMPDIR
+/// Compares a volume with a local file behind other NBD servers. Needs about 13 GiB in TMPDIR
 #[derive(Parser)]
 struct Options {
     /// How long one turn takes
@@ -46,8 +47,9 @@ fn main() -> Result<(), String> {
         .filter(|(mode, workload)| options.selection.wants(&workload.line(*mode)))
         .collect();
     let (counts, idle) = (options.selection.wants("counts"), options.selection.wants("idle"));
-    let snapshots = options.selection.wants("snapshots");
-    if wanted.is_empty() && !counts && !idle && !snapshots {
+    let (snapshots, encryption) =
+        (options.selection.wants("snapshots"), options.selection.wants("encryption"));
+    if wanted.is_empty() && !counts && !idle && !snapshots && !encryption {
         return Err(options.selection.no_match());
     }
     let load = load_average();
@@ -74,6 +76,10 @@ fn main() -> Result<(), String> {
     if idle {
         come_to_rest(&dev.dir());
         counts::idle(&dev);
+    }
+    // Before the plain volume gets its snapshots.
+    if encryption {
+        encryption::measure(&options, &dev);
     }
     if snapshots {
         snapshots::measure(&options, &dev);

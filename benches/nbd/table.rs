@@ -75,7 +75,7 @@ impl Table {
     }
 }
 
-fn rate(workload: &Workload, measured: &Measured) -> String {
+pub(crate) fn rate(workload: &Workload, measured: &Measured) -> String {
     if workload.is_sequential() {
         format!("{:.0} MB/s", measured.bytes_per_second / 1e6)
     } else {

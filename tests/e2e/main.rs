@@ -18,6 +18,7 @@ mod csi_node;
 mod csi_sources;
 mod dev_cluster;
 mod drain;
+mod encryption;
 mod fencing;
 mod full_disk;
 mod gateways;

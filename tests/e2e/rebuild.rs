@@ -2,7 +2,7 @@
 
 use crate::PATIENCE;
 use quoin_e2e::load::Plan;
-use quoin_e2e::{Load, Nbd, Ran, Roles, until};
+use quoin_e2e::{Load, Nbd, Ran, Roles, keys, until};
 use serde_json::Value;
 use std::fs;
 
@@ -127,7 +127,10 @@ fn all_managers_are_lost_while_clients_write_and_one_copy_is_behind() {
 #[test]
 fn a_disk_that_is_lost_with_the_managers_must_be_named_and_its_copies_are_made_again() {
     let mut roles = Roles::start();
-    let address = roles.start_gateway("gateway-1");
+    let setting = keys::provide(&roles.beside("keys"), &["tenant-a"]);
+    let address = roles.start_gateway_with("gateway-1", &setting);
+    roles.quoin(&["volume", "create", "secret", "--size", "64MiB", "--encrypt", "tenant-a"]).ok();
+    Nbd::open(address, "secret").unwrap().write_fua(0, &[8; 65536]).unwrap();
     roles.quoin(&["volume", "create", "db", "--size", "64MiB"]).ok();
     Nbd::open(address, "db").unwrap().write_fua(0, &[7; 65536]).unwrap();
     roles.quoin(&["volume", "create", "clone", "--from", "db"]).ok();
@@ -149,8 +152,10 @@ fn a_disk_that_is_lost_with_the_managers_must_be_named_and_its_copies_are_made_a
     start_all(&mut roles, &NODES);
     let mut nbd = Nbd::open(address, "db").unwrap();
     let mut clone = Nbd::open(address, "clone").unwrap();
+    let mut secret = Nbd::open(address, "secret").unwrap();
     roles.until_healthy();
     roles.kill("node-1");
     assert!(nbd.read(0, 65536).unwrap() == [7; 65536]);
     assert!(clone.read(0, 65536).unwrap() == [7; 65536]);
+    assert!(secret.read(0, 65536).unwrap() == [8; 65536]);
 }

@@ -10,7 +10,7 @@ use std::ops::Range;
 const MIB: usize = 1 << 20;
 const SIZE: usize = 64 * MIB;
 
-fn open(dev: &Dev, volume: &str) -> Nbd {
+pub(crate) fn open(dev: &Dev, volume: &str) -> Nbd {
     until("the volume to open", PATIENCE, || dev.try_nbd(volume).map_err(|error| error.to_string()))
 }
 
@@ -25,14 +25,14 @@ fn write(nbd: &mut Nbd, expected: &mut [u8], range: Range<usize>, value: u8) {
     }
 }
 
-fn trim(nbd: &mut Nbd, expected: &mut [u8], range: Range<usize>) {
+pub(crate) fn trim(nbd: &mut Nbd, expected: &mut [u8], range: Range<usize>) {
     nbd.trim(range.start as u64, range.len() as u32).unwrap();
     expected[range].fill(0);
 }
 
 /// Compares a volume with what `nbdcopy` makes of it, which skips whatever is reported as a hole.
 #[track_caller]
-fn assert_contains(dev: &Dev, volume: &str, expected: &[u8]) {
+pub(crate) fn assert_contains(dev: &Dev, volume: &str, expected: &[u8]) {
     drop(open(dev, volume));
     let file = dev.beside("copy.raw");
     run(&mut program("nbdcopy", &[&dev.uri_of(volume), &file.display().to_string()]), PATIENCE).ok();
@@ -48,7 +48,7 @@ fn until_shown(dev: &Dev, volume: &str, what: &str, is_so: impl Fn(&Value) -> bo
     });
 }
 
-fn until_unused(dev: &Dev, volume: &str) {
+pub(crate) fn until_unused(dev: &Dev, volume: &str) {
     until_shown(dev, volume, "the clients to leave", |volume| {
         volume["attachment"]["clients"].as_u64().is_none_or(|clients| clients == 0)
     });

@@ -7,7 +7,7 @@ use quoin_e2e::load::Plan;
 use quoin_e2e::nbd::Command;
 use quoin_e2e::processes::Signal;
 use quoin_e2e::roles::Version;
-use quoin_e2e::{Load, Nbd, Roles, run, until};
+use quoin_e2e::{Load, Nbd, Roles, keys, run, until};
 use serde_json::Value;
 use std::time::Duration;
 
@@ -126,6 +126,10 @@ fn gateways_and_storage_nodes_work_with_managers_of_the_last_release() {
     let load = Load::start(nbd, "db", PLAN);
     roles.quoin(&["snapshot", "create", "db", "first"]).ok();
     assert_refused(nbd, "db@first", "upgrade all managers");
+    let refusal =
+        roles.quoin(&["volume", "create", "secret", "--size", "64MiB", "--encrypt", "a"]).code(1).stderr;
+    assert!(refusal.contains("upgrade all managers"), "{refusal}");
+    roles.quoin(&["volume", "show", "secret"]).code(3);
     upgrade_nodes(&mut roles, &load);
     roles.until_healthy();
     // A storage node can go back, too.
@@ -155,6 +159,18 @@ fn a_released_gateway_cannot_be_part_of_a_group() {
     assert!(refusal.contains("gateway-b runs an older version") && refusal.contains("upgrade"), "{refusal}");
     let listed = roles.quoin(&["snapshot", "list", "--output", "json"]).ok().json();
     assert_eq!(listed["snapshots"], serde_json::json!([]));
+}
+
+/// K2: it would serve ciphertext, and store plain data.
+#[test]
+fn a_released_gateway_gets_no_encrypted_volume() {
+    let mut roles = Roles::start();
+    let setting = keys::provide(&roles.beside("keys"), &["tenant-a"]);
+    roles.start_gateway_with("gateway-a", &setting);
+    roles.version = Version::Released;
+    let old = roles.start_gateway("gateway-b");
+    roles.quoin(&["volume", "create", "db", "--size", "16MiB", "--encrypt", "tenant-a"]).ok();
+    assert_refused(old, "db", "cannot serve encrypted volumes");
 }
 
 /// It would take a read of a snapshot for one of the volume, if it understood it at all.

@@ -17,6 +17,7 @@ pub mod guest;
 pub mod http;
 pub mod image;
 pub mod iscsi;
+pub mod keys;
 pub mod load;
 pub mod manual;
 pub mod nbd;
