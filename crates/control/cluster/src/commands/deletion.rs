@@ -129,7 +129,7 @@ fn delete(state: &mut State, id: VolumeId, keep: impl Fn(&Snapshot) -> bool) {
     // This comes first, because a volume in a rollback needs its own snapshots.
     if state.volumes[&id].needs_sources() {
         state.change_volume(id, |volume| {
-            (volume.source, volume.rollback, volume.rekeying) = (None, None, None)
+            (volume.source, volume.rollback, volume.rekeying) = (None, None, None);
         });
     }
     let volume = &state.volumes[&id];

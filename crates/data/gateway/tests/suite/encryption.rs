@@ -97,9 +97,9 @@ fn stewarded(has_new_key: bool) -> Run {
     run.write(BLOCK..4 * EXTENT, 9);
     let source = run.world.freeze();
     if has_new_key {
-        run.world.rekey_from(source)
+        run.world.rekey_from(source);
     } else {
-        run.world.clone_from(source)
+        run.world.clone_from(source);
     }
     run.world.hand_to_steward(false);
     run.world.begin_filling();
