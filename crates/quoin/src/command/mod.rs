@@ -8,6 +8,7 @@ pub(crate) mod csi;
 pub(crate) mod disk;
 pub(crate) mod events;
 pub(crate) mod gateway;
+mod image;
 mod keys;
 mod labels;
 pub(crate) mod man_pages;

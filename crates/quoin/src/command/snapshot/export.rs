@@ -1,8 +1,7 @@
 //! `quoin snapshot export`.
 
-mod image;
-
 use crate::client::{Client, Cluster};
+use crate::command::image::Image;
 use crate::command::keys::KeyFlags;
 use crate::command::volume::lookup;
 use crate::command::wait::Progress;
@@ -11,7 +10,6 @@ use crate::units::duration::Period;
 use crate::units::size::Size;
 use crate::view::Report;
 use clap::Args;
-use image::Image;
 use quoin_api::v1::LocateRequest;
 use quoin_cipher::Cipher;
 use quoin_reader_shell::{Answer, Error, Found, Request, Snapshot, ranges};
