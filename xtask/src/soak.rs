@@ -21,7 +21,7 @@ struct Part {
     amount: (&'static str, u64),
 }
 
-const PARTS: [Part; 7] = [
+const PARTS: [Part; 8] = [
     Part {
         name: "the disk engine and its twin",
         test: &["--package", "quoin-store", "--test", "suite", "twin::"],
@@ -57,6 +57,12 @@ const PARTS: [Part; 7] = [
         test: &["--package", "quoin-gateway", "--test", "suite", "volume::"],
         seed: ("QUOIN_TEST_SEED_FROM", 1 << 40),
         amount: ("QUOIN_TEST_SEEDS", 20),
+    },
+    Part {
+        name: "backups beside collections",
+        test: &["--package", "quoin-backup", "--test", "backup", "races::no_listed"],
+        seed: ("QUOIN_SEED_FROM", 1 << 40),
+        amount: ("QUOIN_SEEDS", 200),
     },
     Part {
         name: "the fuzz targets on random inputs",

@@ -1,0 +1,110 @@
+//! Runs a backup job, and answers its questions from the storage nodes.
+
+use crate::secrets::random;
+use bytes::Bytes;
+use quoin_backup::{
+    Accepted, Calls, Changes, Description, Error, JobId, Order, Outcome, Progress, Reply, Repository, Series,
+    Source, SourceCall, Subject, Tuning,
+};
+use quoin_reader_shell::{Answer, Error as ReadError, Found, Request, Snapshot};
+use quoin_rpc::Managers;
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::time::Duration;
+
+/// An attempt to back up a snapshot.
+#[derive(Clone, Debug)]
+pub struct Job {
+    /// B1: higher than that of every earlier attempt in the volume's series, which are all superseded by it.
+    pub number: u64,
+    /// The last head that was accepted before that.
+    pub accepted: Option<Accepted>,
+    /// The snapshot. It must be held until the job has ended.
+    pub snapshot: Found,
+    /// Any text that changes whenever the cluster's ids of snapshots may have been used again.
+    pub history: String,
+    /// What to record about the backup.
+    pub about: Description,
+    /// The limits of its memory.
+    pub tuning: Tuning,
+    /// How long to wait while no copy of the snapshot answers.
+    pub patience: Duration,
+}
+
+impl Job {
+    /// Runs the job, and returns the head to accept. It compresses on the calling thread, so give each job its own.
+    ///
+    /// # Errors
+    /// Those of [`quoin_backup::back_up`].
+    pub async fn run(
+        self,
+        repository: &Repository,
+        managers: Managers,
+        progress: &Progress,
+    ) -> Result<(JobId, Outcome), Error> {
+        let Self { number, accepted, snapshot: found, history, about, tuning, patience } = self;
+        let job = JobId { number, random: random() };
+        let order =
+            Order { series: Series { cluster: found.cluster, volume: found.of.volume }, job, accepted };
+        let Some((own, sources)) = found.location.levels.split_first() else {
+            return Err(Error::Source("its location is not known".to_owned()));
+        };
+        // `--forget-source` changes what inherited extents read as, but not their versions. It does change the sources.
+        let lineage =
+            sources.iter().fold(history, |lineage, source| format!("{lineage}/{}", source.snapshot));
+        let subject = Subject {
+            snapshot: own.snapshot,
+            size_bytes: own.size_bytes,
+            segment_bytes: own.segment_bytes,
+            lineage,
+            about,
+        };
+        let (source, calls) = Source::new();
+        tokio::select! {
+            outcome = quoin_backup::back_up(repository, order, &subject, &source, tuning, progress) => Ok((job, outcome?)),
+            error = answer(calls, Snapshot::open(managers, found, patience)) => Err(Error::Source(error.to_string())),
+        }
+    }
+}
+
+/// Answers calls until the snapshot fails.
+async fn answer(mut calls: Calls<SourceCall>, mut snapshot: Snapshot) -> ReadError {
+    let mut reads = BTreeMap::<u64, Reply<Result<Vec<Bytes>, String>>>::new();
+    let mut question = None;
+    let status = |range: &Range<u64>, since| Request::Status {
+        offset: range.start,
+        length: range.end - range.start,
+        since,
+    };
+    loop {
+        tokio::select! {
+            biased;
+            Some(call) = calls.next() => match call {
+                SourceCall::Read { range, reply } => {
+                    snapshot.submit(Request::Read { offset: range.start, length: range.end - range.start });
+                    reads.insert(range.start, reply);
+                }
+                SourceCall::Changes { range, since, reply } => {
+                    snapshot.submit(status(&range, since.map(|since| since.snapshot)));
+                    question = Some((range, reply));
+                }
+            },
+            answer = snapshot.next(), if question.is_some() || !reads.is_empty() => match answer {
+                Ok((offset, Answer::Read(data))) => {
+                    if let Some(reply) = reads.remove(&offset) {
+                        reply.send(Ok(data));
+                    }
+                }
+                // The reader knows no points, so it can only compare with a snapshot that still exists.
+                Ok((_, Answer::Status(runs))) => {
+                    if let Some((_, reply)) = question.take() {
+                        reply.send(Ok(Changes { runs, point: None }));
+                    }
+                }
+                Err(ReadError::NoBase) => question.iter().for_each(|(range, _)| snapshot.submit(status(range, None))),
+                Err(error) => return error,
+            },
+            else => std::future::pending().await,
+        }
+    }
+}

@@ -1,0 +1,185 @@
+//! The tables `[repositories.NAME]` of a mover's configuration file. It leaves the rest of that file to the mover.
+//!
+//! No message quotes a line of the file or a value that it refuses, because somebody may have put a secret there.
+
+use crate::Error;
+use crate::secrets::read_text;
+use serde::Deserialize;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use url::{Host, Url};
+
+const FILE_BYTES_MAX: u64 = 1 << 20;
+const NAME_BYTES_MAX: usize = 63;
+const HOST_BYTES_MAX: usize = 253;
+/// S3 allows 1,024 bytes in a name, and ours take up to 150.
+const PREFIX_BYTES_MAX: usize = 800;
+const HINT: &str = "docs/operations/backups.md lists a repository's settings";
+
+/// The settings of a repository. They name the files with its secrets, and contain none.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Settings {
+    /// Where it is, as it was written.
+    pub url: String,
+    /// Where it is.
+    pub location: Location,
+    /// The file with its key.
+    pub key_file: PathBuf,
+}
+
+/// Where a repository is.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Location {
+    /// In a directory.
+    Directory(PathBuf),
+    /// In a bucket.
+    S3(S3),
+}
+
+/// A place in a bucket, and how to get there.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct S3 {
+    pub(crate) bucket: String,
+    pub(crate) prefix: String,
+    pub(crate) region: String,
+    /// With `virtual_hosted`, it includes the bucket.
+    pub(crate) endpoint: String,
+    pub(crate) access: Access,
+    pub(crate) ca_file: Option<PathBuf>,
+    pub(crate) virtual_hosted: bool,
+    pub(crate) upload_checksums: bool,
+}
+
+/// Where the credentials for a bucket come from. There is no default, so that nothing is ever asked unbidden.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Access {
+    /// From this file.
+    File(PathBuf),
+    /// From the cloud: the role of the pod, the container or the machine.
+    InstanceRole,
+}
+
+#[derive(Deserialize)]
+struct File {
+    #[serde(default)]
+    repositories: BTreeMap<String, Written>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Written {
+    url: String,
+    key_file: PathBuf,
+    region: Option<String>,
+    endpoint: Option<String>,
+    credentials_file: Option<PathBuf>,
+    instance_role: Option<bool>,
+    ca_file: Option<PathBuf>,
+    virtual_hosted: Option<bool>,
+    upload_checksums: Option<bool>,
+}
+
+impl Settings {
+    /// The repositories in a file, by their names. Relative paths start at the file's directory.
+    ///
+    /// # Errors
+    /// The file cannot be read, or a setting is wrong.
+    pub fn load(path: &Path) -> Result<BTreeMap<String, Self>, Error> {
+        let text = read_text(path, FILE_BYTES_MAX, HINT)?;
+        let refusal = |why: &str| Error::settings(format!("{}: {why}", path.display()), HINT);
+        let file: File = toml::from_str(&text).map_err(|error| {
+            let before = text.get(..error.span().map_or(0, |span| span.start)).unwrap_or_default();
+            // Serde puts a string that it refuses in double quotes.
+            let why = error.message().split('"').next().unwrap_or_default().trim_end();
+            refusal(&format!("line {}: {}", 1 + before.matches('\n').count(), why.escape_debug()))
+        })?;
+        let dir = path.parent().unwrap_or(Path::new(""));
+        let checked = file.repositories.into_iter().map(|(name, written)| {
+            if !is_word(&name) || name.len() > NAME_BYTES_MAX {
+                return Err(refusal("a repository's name has up to 63 letters, digits, `-`, `.` and `_`"));
+            }
+            let settings = written.check(dir).map_err(|why| refusal(&format!("repository {name}: {why}")))?;
+            Ok((name, settings))
+        });
+        checked.collect()
+    }
+}
+
+impl Written {
+    fn check(self, dir: &Path) -> Result<Settings, &'static str> {
+        let location = match self.url.split_once("://") {
+            _ if self.url.contains(char::is_control) => return Err("`url` has a control character"),
+            Some(("s3", rest)) => Location::S3(self.s3(rest, dir)?),
+            Some(("file", _)) if self.has_s3_settings() => {
+                return Err("a directory has only `url` and `key_file`");
+            }
+            Some(("file", path)) if path.starts_with('/') => Location::Directory(path.into()),
+            _ => return Err("`url` must be s3://BUCKET/PREFIX or file:///DIRECTORY"),
+        };
+        Ok(Settings { url: self.url, location, key_file: dir.join(self.key_file) })
+    }
+
+    fn has_s3_settings(&self) -> bool {
+        self.region.is_some()
+            || self.endpoint.is_some()
+            || self.credentials_file.as_ref().or(self.ca_file.as_ref()).is_some()
+            || self.instance_role.or(self.virtual_hosted).or(self.upload_checksums).is_some()
+    }
+
+    fn s3(&self, bucket_and_prefix: &str, dir: &Path) -> Result<S3, &'static str> {
+        let (bucket, prefix) = bucket_and_prefix.split_once('/').unwrap_or((bucket_and_prefix, ""));
+        let prefix = prefix.strip_suffix('/').unwrap_or(prefix);
+        if !is_word(bucket) || bucket.len() > 255 {
+            return Err("the bucket in `url` may only have letters, digits, `-`, `.` and `_`");
+        }
+        if prefix.len() > PREFIX_BYTES_MAX || object_store::path::Path::parse(prefix).is_err() {
+            return Err("the prefix in `url` is too long, or has an empty part, `.` or `..`");
+        }
+        let region = match (&self.region, &self.endpoint) {
+            (Some(region), _) if is_word(region) && region.len() <= NAME_BYTES_MAX => region.clone(),
+            (Some(_), _) => return Err("`region` may only have letters, digits, `-`, `.` and `_`"),
+            (None, Some(_)) => "us-east-1".to_owned(),
+            (None, None) => return Err("set `region` for Amazon S3, or `endpoint` for another server"),
+        };
+        let virtual_hosted = self.virtual_hosted.unwrap_or(false);
+        let server = self.endpoint.clone().unwrap_or_else(|| format!("https://s3.{region}.amazonaws.com"));
+        let server =
+            origin(&server).ok_or("`endpoint` must be https://HOST or http://HOST, with an optional port")?;
+        let endpoint = match virtual_hosted {
+            true => origin(&server.replacen("://", &format!("://{bucket}."), 1))
+                .ok_or("with `virtual_hosted`, the bucket and `endpoint` must make up a host's name")?,
+            false => server,
+        };
+        let access = match (&self.credentials_file, self.instance_role.unwrap_or(false)) {
+            (Some(file), false) => Access::File(dir.join(file)),
+            (None, true) => Access::InstanceRole,
+            _ => return Err("set either `credentials_file` or `instance_role = true`"),
+        };
+        Ok(S3 {
+            bucket: bucket.to_owned(),
+            prefix: prefix.to_owned(),
+            region,
+            endpoint,
+            access,
+            ca_file: self.ca_file.as_ref().map(|file| dir.join(file)),
+            virtual_hosted,
+            upload_checksums: self.upload_checksums.unwrap_or(false),
+        })
+    }
+}
+
+fn is_word(text: &str) -> bool {
+    text.starts_with(|c: char| c.is_ascii_alphanumeric())
+        && text.chars().all(|c| c.is_ascii_alphanumeric() || "-._".contains(c))
+}
+
+/// The usual spelling of a URL that names only a server. `object_store` panics on one that it cannot parse.
+fn origin(text: &str) -> Option<String> {
+    let url = Url::parse(text).ok().filter(|url| ["http", "https"].contains(&url.scheme()))?;
+    let is_plain = match url.host()? {
+        Host::Domain(name) => is_word(name) && name.len() <= HOST_BYTES_MAX,
+        Host::Ipv4(_) | Host::Ipv6(_) => true,
+    };
+    let origin = url.origin().ascii_serialization();
+    (is_plain && url.as_str() == format!("{origin}/")).then_some(origin)
+}

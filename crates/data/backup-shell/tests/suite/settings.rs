@@ -1,0 +1,114 @@
+//! Settings and secrets. No test here sends a request.
+
+use crate::{Home, PATIENCE, SECRET};
+use quoin_backup_shell::{Store, generate_key};
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+
+const BUCKET: &str = "url = 's3://bucket/a/b/'\nregion = 'eu-central-1'\n";
+
+fn client(home: &Home, lines: &str) -> Result<String, String> {
+    let store = home
+        .settings(&format!("{BUCKET}{lines}"))
+        .and_then(|settings| Store::new(&settings.location, PATIENCE));
+    store.map(|store| format!("{store:?}")).map_err(|error| error.to_string())
+}
+
+#[test]
+fn only_a_client_that_was_told_to_use_an_instance_role_knows_the_metadata_service() {
+    let home = Home::new();
+    let with_keys = client(&home, "credentials_file = 'credentials'\ninstance_role = false").unwrap();
+    assert_eq!(with_keys.matches("credentials: StaticCredentialProvider").count(), 2, "{with_keys}");
+    assert!(!with_keys.contains("169.254.") && !with_keys.contains(SECRET), "{with_keys}");
+    assert!(!client(&home, "instance_role = true").unwrap().contains("StaticCredentialProvider"));
+
+    for lines in ["", "instance_role = false", "instance_role = true\ncredentials_file = 'credentials'"] {
+        assert!(
+            client(&home, lines).unwrap_err().contains("either `credentials_file` or `instance_role = true`")
+        );
+    }
+    assert!(client(&home, "credentials_file = 'missing'").unwrap_err().contains("cannot read"));
+    for text in
+        ["", "[default]\n", "aws_access_key_id = me", "aws_access_key_id =\naws_secret_access_key =\n"]
+    {
+        home.write("credentials", text);
+        assert!(client(&home, "credentials_file = 'credentials'").is_err(), "{text}");
+    }
+}
+
+#[test]
+fn the_bucket_is_in_the_path_unless_it_is_asked_for_in_the_host() {
+    for (lines, expected) in [
+        ("", "https://s3.eu-central-1.amazonaws.com/bucket"),
+        ("virtual_hosted = true", "https://bucket.s3.eu-central-1.amazonaws.com"),
+        ("endpoint = 'HTTP://Example.com:81/'\nvirtual_hosted = true", "http://bucket.example.com:81"),
+    ] {
+        let client = client(&Home::new(), &format!("credentials_file = 'credentials'\n{lines}")).unwrap();
+        assert!(client.contains(&format!("bucket_endpoint: {expected:?}")), "{client}");
+    }
+}
+
+#[test]
+fn credentials_are_read_as_other_tools_write_them_and_never_shown() {
+    let home = Home::new();
+    let with = |text: String| {
+        home.write("credentials", &text);
+        client(&home, "credentials_file = 'credentials'")
+    };
+    with(format!(
+        "\u{feff}[default]\r\n# note\r\nAWS_ACCESS_KEY_ID=me\r\nAWS_SECRET_ACCESS_KEY=\"{SECRET}==\"\r\n"
+    ))
+    .unwrap();
+    let profile = format!("aws_access_key_id = me\naws_secret_access_key = {SECRET}\n");
+    for (text, words) in [
+        (SECRET.to_owned(), "line 1"),
+        (format!("{profile}aws_session_token = {SECRET} ü"), "line 3"),
+        (profile.repeat(2), "only one profile"),
+        (SECRET.repeat(10_000), "more than 65536 bytes"),
+    ] {
+        let error = with(text).unwrap_err();
+        assert!(error.contains(words) && !error.contains(SECRET), "{error}");
+    }
+}
+
+#[test]
+fn a_wrong_setting_is_named_but_its_value_is_not_shown() {
+    let home = Home::new();
+    let s3 = |line: &str| format!("url = 's3://bucket'\ncredentials_file = 'credentials'\n{line}");
+    for (lines, words) in [
+        (s3(&format!("secret_access_key = '{SECRET}'")), "line 6: unknown field `secret_access_key`"),
+        (s3(&format!("instance_role = '{SECRET}'")), "line 6: invalid type"),
+        (s3(&format!("region = {SECRET}")), "line 6"),
+        (s3(""), "set `region`"),
+        (s3("region = 'a/b'"), "`region` may only"),
+        (s3(&format!("endpoint = 'https://me:{SECRET}@host'")), "`endpoint` must be"),
+        (s3("endpoint = 'http://127.0.0.999'"), "`endpoint` must be"),
+        (s3("endpoint = 'http://127.0.0.1:+1'"), "`endpoint` must be"),
+        (s3("endpoint = 'https://host/bucket'"), "`endpoint` must be"),
+        (s3("endpoint = 'http://127.0.0.1'\nvirtual_hosted = true"), "must make up a host's name"),
+        (s3("endpoint = 'http://[::1]'\nvirtual_hosted = true"), "must make up a host's name"),
+        (s3("endpoint = 'host:9000'"), "`endpoint` must be"),
+        (s3("endpoint = 'http://host:99999'"), "`endpoint` must be"),
+        (format!("url = 's3://me:{SECRET}@bucket'"), "the bucket in `url`"),
+        ("url = 's3://bucket/a/../b'".to_owned(), "the prefix in `url`"),
+        ("url = 'file://relative'".to_owned(), "`url` must be"),
+        ("url = 'file:///a'\nregion = 'b'".to_owned(), "a directory has only"),
+    ] {
+        let error = home.settings(&lines).unwrap_err().to_string();
+        assert!(error.contains(words) && !error.contains(SECRET), "{lines}: {error}");
+    }
+    for endpoint in ["http://[::1]:9000/", "https://s3.example.com", "http://10.0.0.1:80"] {
+        home.settings(&s3(&format!("endpoint = '{endpoint}'"))).unwrap();
+    }
+}
+
+#[test]
+fn a_key_file_is_private_and_never_replaced() {
+    let home = Home::new();
+    let (path, other) = (home.0.path().join("key"), home.0.path().join("other"));
+    let before = fs::read(&path).unwrap();
+    assert_eq!(generate_key(&path).unwrap_err().kind(), std::io::ErrorKind::AlreadyExists);
+    generate_key(&other).unwrap();
+    assert!(fs::read(&path).unwrap() == before && fs::read(&other).unwrap() != before);
+    assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
+}

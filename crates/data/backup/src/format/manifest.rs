@@ -1,0 +1,94 @@
+//! The root of an index, with what the next job needs in order to build on it.
+
+use super::head::Backup;
+use super::index::{self, Entries, Level};
+use bytes::BufMut;
+use quoin_types::limits::{SEGMENT_BYTES_DEFAULT, SEGMENT_BYTES_MAX, VOLUME_BYTES_MAX};
+use quoin_types::{BLOCK_BYTES, EXTENT_BYTES, Epoch, Seq, SnapshotId};
+use quoin_wire::Point;
+use serde::{Deserialize, Serialize};
+
+const SEGMENTS_MAX: u64 = VOLUME_BYTES_MAX / SEGMENT_BYTES_DEFAULT;
+
+/// The state of a segment that an index holds.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(from = "StoredBasis", into = "StoredBasis")]
+pub struct Basis {
+    /// The snapshot that it was read from, which may have been deleted since.
+    pub snapshot: SnapshotId,
+    /// That snapshot's point in the segment's history, if the source has told it.
+    pub point: Option<Point>,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct StoredBasis {
+    snapshot: u64,
+    point: Option<(u64, u64)>,
+}
+
+impl From<StoredBasis> for Basis {
+    fn from(stored: StoredBasis) -> Self {
+        let point = stored.point.map(|(epoch, seq)| Point { epoch: Epoch(epoch), seq: Seq(seq) });
+        Self { snapshot: SnapshotId(stored.snapshot), point }
+    }
+}
+
+impl From<Basis> for StoredBasis {
+    fn from(basis: Basis) -> Self {
+        Self { snapshot: basis.snapshot.0, point: basis.point.map(|point| (point.epoch.0, point.seq.0)) }
+    }
+}
+
+#[derive(Clone, Default, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Manifest {
+    /// A copy of the head's entry, for when the head is lost. A partial manifest has none.
+    pub(crate) backup: Option<Backup>,
+    pub(crate) size_bytes: u64,
+    pub(crate) segment_bytes: u64,
+    pub(crate) lineage: String,
+    pub(crate) segments: Vec<Option<Basis>>,
+    /// How many extents have an entry.
+    pub(crate) extents: u64,
+    /// What its job has uploaded of extents that had changed.
+    pub(crate) changed_bytes: u64,
+    #[serde(skip)]
+    pub(crate) directories: Entries,
+}
+
+/// The numbers of segments and of directories in a volume; `None` if no volume has these sizes.
+pub(crate) fn shape(size_bytes: u64, segment_bytes: u64) -> Option<(usize, usize)> {
+    let is_possible = (1..=VOLUME_BYTES_MAX).contains(&size_bytes)
+        && size_bytes.is_multiple_of(BLOCK_BYTES)
+        && (1..=SEGMENT_BYTES_MAX).contains(&segment_bytes)
+        && segment_bytes.is_multiple_of(EXTENT_BYTES)
+        && size_bytes.div_ceil(segment_bytes) <= SEGMENTS_MAX;
+    let directory_bytes = u64::from(Level::Directory.extents()) * EXTENT_BYTES;
+    is_possible
+        .then(|| (size_bytes.div_ceil(segment_bytes) as usize, size_bytes.div_ceil(directory_bytes) as usize))
+}
+
+impl Manifest {
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        let json = serde_json::to_vec(self).expect("all keys are strings");
+        let mut out = Vec::new();
+        out.put_u32_le(json.len() as u32);
+        out.put_slice(&json);
+        index::encode(&self.directories, &mut out);
+        out
+    }
+
+    pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
+        let (length, rest) = bytes.split_first_chunk()?;
+        let (json, entries) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;
+        let mut manifest: Self = serde_json::from_slice(json).ok()?;
+        let (segments, directories) = shape(manifest.size_bytes, manifest.segment_bytes)?;
+        manifest.directories = index::decode(entries, directories, Level::Directory)?;
+        let fits = |backup: &Backup| backup.size_bytes == manifest.size_bytes && backup.about.check().is_ok();
+        let is_valid = manifest.segments.len() == segments
+            && manifest.extents <= manifest.size_bytes.div_ceil(EXTENT_BYTES)
+            && manifest.backup.as_ref().is_none_or(fits);
+        is_valid.then_some(manifest)
+    }
+}

@@ -1,0 +1,136 @@
+//! Objects as a header and pieces, each of which is compressed and sealed by itself.
+
+use super::keys::Key;
+use super::{Kind, VERSION};
+use crate::error::Error;
+use aws_lc_rs::aead::{Aad, LessSafeKey, Nonce};
+use bytes::{BufMut, Bytes};
+
+const MAGIC: &[u8; 8] = b"QUOINBAK";
+pub(crate) const HEADER_BYTES: usize = 12;
+/// What sealing adds to a piece at most: its encoding and the tag.
+pub(crate) const OVERHEAD_BYTES: usize = 1 + 16;
+
+const PLAIN: u8 = 0;
+const ZSTD: u8 = 1;
+const ZSTD_LEVEL: i32 = 1;
+
+pub(crate) fn header(kind: Kind) -> [u8; HEADER_BYTES] {
+    let mut header = [0; HEADER_BYTES];
+    header[..8].copy_from_slice(MAGIC);
+    header[8..10].copy_from_slice(&(kind as u16).to_le_bytes());
+    header[10..].copy_from_slice(&VERSION.to_le_bytes());
+    header
+}
+
+/// Checks the header of an object, and returns what follows it.
+pub(crate) fn body<'a>(name: &str, kind: Kind, object: &'a [u8]) -> Result<&'a [u8], Error> {
+    let found =
+        object.split_first_chunk::<HEADER_BYTES>().filter(|(found, _)| found[..10] == header(kind)[..10]);
+    match found.map(|(found, body)| (u16::from_le_bytes([found[10], found[11]]), body)) {
+        Some((VERSION, body)) => Ok(body),
+        Some((version, _)) if version > VERSION => Err(Error::Newer { object: name.to_owned(), version }),
+        _ => Err(Error::damaged(name, "its header is wrong")),
+    }
+}
+
+fn nonce(offset: usize) -> Nonce {
+    let mut nonce = [0; 12];
+    nonce[..8].copy_from_slice(&(offset as u64).to_le_bytes());
+    Nonce::assume_unique_for_key(nonce)
+}
+
+/// An object that is being put together. Pieces can only be appended, so no offset is used as a nonce twice.
+pub(crate) struct Sealer {
+    kind: Kind,
+    cipher: LessSafeKey,
+    compressor: zstd::bulk::Compressor<'static>,
+    bytes: Vec<u8>,
+}
+
+impl Sealer {
+    pub(crate) fn new(key: &Key, name: &str, kind: Kind) -> Self {
+        let compressor = zstd::bulk::Compressor::new(ZSTD_LEVEL).expect("the level is valid");
+        Self { kind, cipher: key.cipher(name), compressor, bytes: header(kind).to_vec() }
+    }
+
+    /// The offset of the next piece.
+    pub(crate) fn offset(&self) -> usize {
+        self.bytes.len()
+    }
+
+    /// Appends a piece, and returns its length.
+    pub(crate) fn push(&mut self, content: &[u8]) -> usize {
+        let offset = self.offset();
+        // A key is random, and no copy of it should stay in the compressor's memory.
+        let compressed = (self.kind != Kind::Key).then(|| self.compressor.compress(content).ok()).flatten();
+        let (encoding, encoded) = match &compressed {
+            Some(compressed) if compressed.len() < content.len() => (ZSTD, &compressed[..]),
+            _ => (PLAIN, content),
+        };
+        self.bytes.reserve(encoded.len() + OVERHEAD_BYTES);
+        self.bytes.put_u8(encoding);
+        self.bytes.put_slice(encoded);
+        let (aad, piece) = (Aad::from(header(self.kind)), &mut self.bytes[offset..]);
+        let tag =
+            self.cipher.seal_in_place_separate_tag(nonce(offset), aad, piece).expect("a piece is short");
+        self.bytes.put_slice(tag.as_ref());
+        self.offset() - offset
+    }
+
+    /// The object, with these bytes behind its last piece.
+    pub(crate) fn finish(mut self, footer: &[u8]) -> Bytes {
+        self.bytes.put_slice(footer);
+        self.bytes.shrink_to_fit();
+        self.bytes.into()
+    }
+}
+
+/// Opens the pieces of one object.
+pub(crate) struct Opener {
+    pub(crate) name: String,
+    kind: Kind,
+    cipher: LessSafeKey,
+}
+
+impl Opener {
+    pub(crate) fn new(key: &Key, name: String, kind: Kind) -> Self {
+        Self { cipher: key.cipher(&name), name, kind }
+    }
+
+    /// Verifies a piece, and only then decompresses it.
+    pub(crate) fn open(&self, offset: usize, piece: &[u8]) -> Result<Vec<u8>, Error> {
+        let damaged = |why| Error::damaged(&self.name, why);
+        let mut opened = piece.to_vec();
+        let verified = self.cipher.open_in_place(nonce(offset), Aad::from(header(self.kind)), &mut opened);
+        let length = verified.map_err(|_| damaged("its content fails verification"))?.len();
+        opened.truncate(length);
+        let max = self.kind.content_bytes_max();
+        let content = match opened.split_first() {
+            Some((&PLAIN, content)) if content.len() <= max => {
+                opened.remove(0);
+                Some(opened)
+            }
+            Some((&ZSTD, frame)) => decompress(frame, max),
+            _ => None,
+        };
+        content.ok_or_else(|| damaged("its content cannot be decoded"))
+    }
+
+    /// Opens an object that consists of one piece.
+    pub(crate) fn open_whole(&self, object: &[u8]) -> Result<Vec<u8>, Error> {
+        match body(&self.name, self.kind, object) {
+            Ok(piece) => self.open(HEADER_BYTES, piece),
+            // The tag covers the header as it was written. So if it fits ours, a bit of the version has flipped.
+            Err(Error::Newer { .. }) if self.open(HEADER_BYTES, &object[HEADER_BYTES..]).is_ok() => {
+                Err(Error::damaged(&self.name, "its header is wrong"))
+            }
+            Err(error) => Err(error),
+        }
+    }
+}
+
+fn decompress(frame: &[u8], bytes_max: usize) -> Option<Vec<u8>> {
+    let bytes = zstd::zstd_safe::get_frame_content_size(frame).ok()??;
+    zstd::bulk::decompress(frame, usize::try_from(bytes).ok().filter(|bytes| *bytes <= bytes_max)?).ok()
+}

@@ -1,0 +1,99 @@
+//! Fills packs with pieces, and uploads each when it is full.
+
+use super::{Order, Tuning};
+use crate::bucket::Pending;
+use crate::error::Error;
+use crate::format::index::{Entry, Place};
+use crate::format::keys::Hash;
+use crate::format::names::PackId;
+use crate::format::seal::{OVERHEAD_BYTES, Sealer};
+use crate::format::{Kind, PACK_BYTES_MAX};
+use crate::repository::Repository;
+use bytes::BufMut;
+use std::collections::VecDeque;
+
+/// The most pieces in a pack. It limits the list of contents if they compress very well.
+const PIECES_MAX: usize = 32_768;
+const CONTENTS_ROW_BYTES: usize = 9;
+
+struct Pack {
+    id: PackId,
+    name: String,
+    sealer: Sealer,
+    contents: Vec<u8>,
+}
+
+pub(super) struct Packer<'a> {
+    repository: &'a Repository,
+    order: Order,
+    tuning: Tuning,
+    next_number: u32,
+    /// The packs of data and of the index that are being filled.
+    open: [Option<Pack>; 2],
+    uploads: VecDeque<(u64, Pending<()>)>,
+    /// The size of the packs that are known to be durable.
+    pub(super) uploaded_bytes: u64,
+}
+
+impl<'a> Packer<'a> {
+    pub(super) fn new(repository: &'a Repository, order: Order, tuning: Tuning) -> Self {
+        let (open, uploads) = Default::default();
+        Self { repository, order, tuning, next_number: 0, open, uploads, uploaded_bytes: 0 }
+    }
+
+    /// Adds a piece. Its entry may only be named by a manifest after [`Self::flush`].
+    pub(super) async fn push(&mut self, place: Place, content: &[u8], hash: Hash) -> Result<Entry, Error> {
+        let kind = place.level.kind();
+        let (slot, bytes_max) =
+            (usize::from(kind == Kind::Index), self.tuning.pack_bytes.min(PACK_BYTES_MAX));
+        let is_full = |pack: &mut Pack| {
+            pack.sealer.offset() + content.len() + OVERHEAD_BYTES > bytes_max as usize
+                || pack.contents.len() == PIECES_MAX * CONTENTS_ROW_BYTES
+        };
+        if let Some(full) = self.open[slot].take_if(is_full) {
+            self.upload(full).await?;
+        }
+        let pack = self.open[slot].get_or_insert_with(|| {
+            let id = PackId { job: self.order.job, number: self.next_number };
+            self.next_number += 1;
+            let name = self.order.series.object(kind, id);
+            Pack { id, sealer: Sealer::new(self.repository.key(), &name, kind), name, contents: Vec::new() }
+        });
+        let (offset, length) = (pack.sealer.offset() as u32, pack.sealer.push(content) as u32);
+        pack.contents.put_u8(place.level as u8);
+        pack.contents.put_u32_le(place.number);
+        pack.contents.put_u32_le(length);
+        Ok(Entry { pack: pack.id, offset, length, hash })
+    }
+
+    /// Uploads what is left, and waits until everything is durable.
+    pub(super) async fn flush(&mut self) -> Result<(), Error> {
+        for pack in std::mem::take(&mut self.open).into_iter().flatten() {
+            self.upload(pack).await?;
+        }
+        self.wait_until(0).await
+    }
+
+    /// Forgets the packs that are not full. Their numbers are not used again.
+    pub(super) fn discard(&mut self) {
+        self.open = Default::default();
+    }
+
+    async fn upload(&mut self, mut pack: Pack) -> Result<(), Error> {
+        self.wait_until(self.tuning.uploads.saturating_sub(1)).await?;
+        let contents_bytes = pack.sealer.push(&pack.contents) as u32;
+        let object = pack.sealer.finish(&contents_bytes.to_le_bytes());
+        self.uploads.push_back((object.len() as u64, self.repository.bucket.put(&pack.name, object)));
+        Ok(())
+    }
+
+    async fn wait_until(&mut self, in_flight: usize) -> Result<(), Error> {
+        while self.uploads.len() > in_flight
+            && let Some((bytes, upload)) = self.uploads.pop_front()
+        {
+            upload.await?;
+            self.uploaded_bytes += bytes;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,65 @@
+//! Backups of snapshots in a repository: the format, and everything that writes, reads, checks and deletes them.
+//! `docs/internals/backup-format.md` describes the format, and `docs/internals/backups.md` the rules B1 to B4.
+//!
+//! This crate uses no socket, clock, thread, runtime or random source. Each operation is an `async` function, which
+//! here is only a way to write a state machine: it puts calls into a queue ([`Calls`]), and continues when they are
+//! answered. A [`Bucket`] has the calls for objects, and a [`Source`] those for the snapshot that is backed up. A shell
+//! awaits the operation while it answers them. An event loop, such as the simulator's, wraps it in a [`Task`].
+//!
+//! Operations do not retry and have no timeouts; that is up to whoever answers. Dropping one at any moment is harmless.
+//!
+//! | to | use |
+//! |---|---|
+//! | create or open a repository, and list its backups | [`Repository`] |
+//! | make a backup | [`back_up`] |
+//! | delete backups, or note damage | [`edit`] |
+//! | delete the objects that nothing needs | [`collect`] |
+//! | keep a backup from being collected | [`pin`], [`unpin`], [`pins`] |
+//! | read a backup anywhere, or compare two | [`Image`] |
+//! | read or verify all of a backup | [`Scan`], [`check`] |
+//!
+//! ```
+//! use quoin_backup::{Bucket, Key, MemoryBucket, Repository, Task};
+//!
+//! let (bucket, mut calls) = Bucket::new();
+//! let (key_file, random) = (Key::new([1; 32]), Key::new([2; 32]));
+//! let mut task = Task::new(async move { Repository::init(bucket, &key_file, random, [3; 16]).await });
+//! let mut objects = MemoryBucket::default();
+//! while task.poll().is_none() {
+//!     objects.carry_out(calls.take().unwrap());
+//! }
+//! assert!(objects.objects.contains_key("format"));
+//! ```
+
+mod bucket;
+mod calls;
+mod check;
+mod collect;
+mod error;
+mod format;
+mod image;
+mod job;
+mod memory;
+mod pieces;
+mod pin;
+mod repository;
+mod scan;
+mod source;
+
+pub use bucket::{Action, Bucket, BucketCall, Cause, Listed, Trouble};
+pub use calls::{Calls, Reply, Task};
+pub use check::{Findings, check};
+pub use collect::{Collected, collect};
+pub use error::Error;
+pub use format::head::{BACKUPS_MAX, Backup, Description, Group, Head, Volume, WrappedKey};
+pub use format::keys::{Hash, Key};
+pub use format::manifest::Basis;
+pub use format::names::{BadName, JobId, PackId, PinId, Series};
+pub use format::{PACK_BYTES_MAX, VERSION};
+pub use image::{Image, READ_AHEAD_BYTES};
+pub use job::{Accepted, Draft, Order, Outcome, Progress, Subject, Tuning, back_up, edit};
+pub use memory::MemoryBucket;
+pub use pin::{Pin, pin, pins, read_pin, unpin};
+pub use repository::{Listing, Repository};
+pub use scan::{Content, Sample, Scan, Scanned};
+pub use source::{Changes, Source, SourceCall};

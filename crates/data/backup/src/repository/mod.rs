@@ -1,0 +1,181 @@
+//! An open repository: its key, its series and their heads.
+
+mod setup;
+
+use crate::bucket::Bucket;
+use crate::error::Error;
+use crate::format::Kind;
+use crate::format::head::{BACKUPS_MAX, Backup, Head};
+use crate::format::keys::{Hash, Hasher, Key};
+use crate::format::manifest::Manifest;
+use crate::format::names::{self, JobId, Series};
+use crate::format::seal::{HEADER_BYTES, OVERHEAD_BYTES, Opener, Sealer};
+use crate::format::usage::Usage;
+use std::collections::BTreeSet;
+use std::fmt;
+use std::sync::Arc;
+
+/// How often the heads are listed if the highest one is collected before it is read.
+const LISTINGS_MAX: usize = 3;
+
+/// A repository whose key is known. Clones are cheap, and may go to other threads.
+#[derive(Clone)]
+pub struct Repository {
+    pub(crate) bucket: Bucket,
+    keys: Arc<(Key, Hasher)>,
+}
+
+impl fmt::Debug for Repository {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Repository")
+            .field("id", &quoin_types::hex::encode(&self.id()))
+            .finish_non_exhaustive()
+    }
+}
+
+/// The backups of a series, for somebody who wants to restore one.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Listing {
+    /// In the order of their jobs.
+    pub backups: Vec<Backup>,
+    /// Why the head could not be read. The backups were then found by their manifests, and may include deleted ones.
+    pub damage: Option<Error>,
+}
+
+impl Repository {
+    fn new(bucket: Bucket, key: Key) -> Self {
+        let hasher = key.hasher();
+        Self { bucket, keys: Arc::new((key, hasher)) }
+    }
+
+    /// Its id, which is the same under any name and URL.
+    pub fn id(&self) -> [u8; 16] {
+        self.key().id()
+    }
+
+    /// The hash that an extent with this content has. Pad a volume's last extent with zeros to 64 KiB first.
+    pub fn hash(&self, content: &[u8]) -> Hash {
+        self.keys.1.hash(content)
+    }
+
+    pub(crate) fn key(&self) -> &Key {
+        &self.keys.0
+    }
+
+    /// All series, even those that have lost their heads.
+    ///
+    /// # Errors
+    /// The store fails.
+    pub async fn series(&self) -> Result<BTreeSet<Series>, Error> {
+        let mut series = BTreeSet::new();
+        for listing in [Kind::Head, Kind::Manifest].map(|kind| self.bucket.list(kind.folder())) {
+            series.extend(
+                listing.await?.iter().filter_map(|found| Some(names::parse::<JobId>(&found.name)?.0)),
+            );
+        }
+        Ok(series)
+    }
+
+    /// The highest head of a series, and its job. `None` if there is none.
+    ///
+    /// # Errors
+    /// It cannot be read. A lower head is no substitute: it may list what has been collected.
+    pub async fn head(&self, series: Series) -> Result<Option<(JobId, Head)>, Error> {
+        self.chosen_head(series, |heads| Ok(heads.last().copied())).await
+    }
+
+    /// Lists the heads, and reads the one that `choose` picks.
+    pub(crate) async fn chosen_head(
+        &self,
+        series: Series,
+        choose: impl Fn(&BTreeSet<JobId>) -> Result<Option<JobId>, Error>,
+    ) -> Result<Option<(JobId, Head)>, Error> {
+        let mut listings = 0;
+        loop {
+            listings += 1;
+            let Some(job) = choose(&self.jobs(series, Kind::Head).await?)? else { return Ok(None) };
+            match self.head_of(series, job).await {
+                Err(Error::Missing { .. }) if listings < LISTINGS_MAX => {}
+                head => return head.map(|head| Some((job, head))),
+            }
+        }
+    }
+
+    /// The backups of a series, even if its head is damaged or missing.
+    ///
+    /// # Errors
+    /// The store fails, or the format is newer.
+    pub async fn backups(&self, series: Series) -> Result<Listing, Error> {
+        let damage = match self.head(series).await {
+            Ok(Some((_, head))) => return Ok(Listing { backups: head.backups, damage: None }),
+            Ok(None) => Error::Missing { object: series.object(Kind::Head, "*") },
+            Err(error) if error.is_damage() => error,
+            Err(error) => return Err(error),
+        };
+        let (manifests, mut backups) = (self.jobs(series, Kind::Manifest).await?, Vec::new());
+        for job in manifests.iter().rev().take(2 * BACKUPS_MAX) {
+            match self.manifest(series, *job).await {
+                Ok(manifest) => backups.extend(manifest.backup),
+                Err(error) if error.is_damage() => {}
+                Err(error) => return Err(error),
+            }
+        }
+        backups.reverse();
+        let is_unknown = manifests.is_empty() && matches!(damage, Error::Missing { .. });
+        Ok(Listing { backups, damage: (!is_unknown).then_some(damage) })
+    }
+
+    async fn jobs(&self, series: Series, kind: Kind) -> Result<BTreeSet<JobId>, Error> {
+        let listed = self.bucket.list(&series.folder(kind)).await?;
+        Ok(listed.iter().filter_map(|found| Some(names::parse(&found.name)?.1)).collect())
+    }
+
+    pub(crate) async fn head_of(&self, series: Series, job: JobId) -> Result<Head, Error> {
+        let is_own = |head: &Head| head.manifests().all(|manifest| manifest.number <= job.number);
+        self.get(series, Kind::Head, job, |bytes| Head::decode(bytes).filter(is_own)).await
+    }
+
+    pub(crate) async fn manifest(&self, series: Series, job: JobId) -> Result<Manifest, Error> {
+        let is_own = |manifest: &Manifest| manifest.backup.as_ref().is_none_or(|backup| backup.id == job);
+        self.get(series, Kind::Manifest, job, |bytes| Manifest::decode(bytes).filter(is_own)).await
+    }
+
+    pub(crate) async fn usage(&self, series: Series, job: JobId) -> Result<Usage, Error> {
+        self.get(series, Kind::Usage, job, Usage::decode).await
+    }
+
+    /// Reads an object that consists of one piece.
+    pub(crate) async fn get<T>(
+        &self,
+        series: Series,
+        kind: Kind,
+        id: impl fmt::Display,
+        decode: impl FnOnce(&[u8]) -> Option<T>,
+    ) -> Result<T, Error> {
+        let opener = Opener::new(self.key(), series.object(kind, id), kind);
+        let content = opener.open_whole(&self.bucket.get(&opener.name, whole(kind)).await?)?;
+        decode(&content).ok_or_else(|| Error::damaged(&opener.name, "its content makes no sense"))
+    }
+
+    /// Writes an object that consists of one piece, unless it would be too large to read.
+    pub(crate) async fn put(
+        &self,
+        series: Series,
+        kind: Kind,
+        id: impl fmt::Display,
+        content: &[u8],
+    ) -> Result<(), Error> {
+        let (name, max) = (series.object(kind, id), kind.content_bytes_max());
+        if content.len() > max {
+            return Err(Error::Refused(format!("the object {name} would have more than {max} bytes")));
+        }
+        let mut sealer = Sealer::new(self.key(), &name, kind);
+        sealer.push(content);
+        self.bucket.put(&name, sealer.finish(&[])).await
+    }
+}
+
+/// The range that covers any valid object of one piece. A longer one is cut off, and so fails verification.
+fn whole(kind: Kind) -> std::ops::Range<u64> {
+    0..(HEADER_BYTES + kind.content_bytes_max() + OVERHEAD_BYTES) as u64
+}

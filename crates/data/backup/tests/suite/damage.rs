@@ -1,0 +1,135 @@
+//! Objects that are damaged or missing.
+
+use crate::model::{DIRECTORY, EXTENT, Fill, GIB, MIB, Model, PAGE};
+use crate::reading::open;
+use crate::rig::{Rig, SERIES};
+use quoin_backup::*;
+
+const NO_DATA: Sample = Sample { per_million: 0, seed: 0 };
+
+/// A backup whose pieces each have their own pack.
+fn scattered() -> (Rig, Model, Backup) {
+    let (mut rig, mut volume) = (Rig::new(), Model::new(4 * GIB + MIB, 16 * GIB));
+    rig.tuning.pack_bytes = 1;
+    volume.write([0, 1, PAGE, DIRECTORY], Fill::Text);
+    let backup = rig.back_up(&volume.take_snapshot());
+    (rig, volume, backup)
+}
+
+#[test]
+fn damage_to_any_pack_is_reported_and_the_next_backup_does_not_inherit_it() {
+    let harms: [fn(&mut Rig, &str); 3] = [
+        |rig, name| rig.alter(name, |bytes| bytes[20] ^= 1),
+        |rig, name| rig.alter(name, |bytes| bytes.truncate(5)),
+        |rig, name| drop(rig.store.objects.remove(name)),
+    ];
+    let (rig, ..) = scattered();
+    let names = [rig.names("data/"), rig.names("index/"), rig.names("usage/")].concat();
+    assert_eq!(names.len(), 4 + 5 + 1);
+    for (name, harm) in names.iter().flat_map(|name| harms.map(|harm| (name, harm))) {
+        let (mut rig, volume, backup) = scattered();
+        harm(&mut rig, name);
+        let findings = rig.check(&backup, Sample::ALL).unwrap();
+        assert!(matches!(&findings.problems[..], [only] if only.to_string().contains(name)), "{findings:?}");
+        assert!(rig.edit(|draft| draft.note(&findings)).backups[0].is_damaged);
+        let next = rig.back_up(&volume);
+        rig.verify(&next, &volume).unwrap();
+        rig.keep_only(&[&next]).unwrap();
+        rig.verify(&next, &volume).unwrap();
+        assert_eq!(rig.edit(|_| {}).damaged.len(), 0);
+    }
+}
+
+#[test]
+fn a_damaged_extent_spoils_only_itself() {
+    let (mut rig, mut volume) = (Rig::new(), Model::new(MIB, MIB));
+    volume.write(0..3, Fill::Noise);
+    let backup = rig.back_up(&volume);
+    rig.alter(&rig.names("data/")[0], |bytes| bytes[100_000] ^= 0x10);
+    let findings = rig.check(&backup, Sample::ALL).unwrap();
+    assert_eq!((findings.lost.first(), findings.lost_bytes), (Some(&(EXTENT..2 * EXTENT)), EXTENT));
+    assert_eq!(findings.verified_bytes, 2 * EXTENT);
+    let image = open(&mut rig, &backup);
+    let reads =
+        [0, 1, 2].map(|extent| rig.run(async |_| image.read(extent * EXTENT..extent * EXTENT + 1).await));
+    assert!(matches!(reads, [Ok(_), Err(Error::Damaged { .. }), Ok(_)]));
+}
+
+#[test]
+fn packs_that_were_swapped_fail_verification() {
+    let (mut rig, _, backup) = scattered();
+    let names = rig.names("data/");
+    rig.store.objects.insert(names[0].clone(), rig.store.objects[&names[1]].clone());
+    assert_eq!(rig.check(&backup, Sample::ALL).unwrap().lost_bytes, EXTENT);
+}
+
+#[test]
+fn a_sample_reads_its_share_but_notices_every_missing_or_short_pack() {
+    let (mut rig, mut volume) = (Rig::new(), Model::new(GIB, GIB));
+    volume.write(0..3200, Fill::Text);
+    let backup = rig.back_up(&volume);
+    let verified = rig.check(&backup, Sample { per_million: 100_000, seed: 5 }).unwrap().verified_bytes;
+    assert!((160..=480).contains(&(verified / EXTENT)), "{verified}");
+
+    let (mut rig, _, backup) = scattered();
+    let names = rig.names("data/");
+    rig.store.objects.remove(&names[0]);
+    rig.alter(&names[2], |bytes| bytes.truncate(100));
+    assert_eq!(rig.check(&backup, NO_DATA).unwrap().lost, [0..EXTENT, PAGE * EXTENT..(PAGE + 1) * EXTENT]);
+    assert_eq!(rig.count(Action::Read, "data/").0, 0);
+}
+
+#[test]
+fn a_job_that_meets_a_damaged_index_mends_all_of_it() {
+    let (mut rig, mut volume, _) = scattered();
+    // The job needs the first page, and has no reason to read the last directory.
+    let index = rig.names("index/");
+    rig.store.objects.remove(&index[0]);
+    rig.store.objects.remove(&index[4]);
+    volume.write([1], Fill::Text);
+    let next = rig.back_up(&volume);
+    rig.verify(&next, &volume).unwrap();
+}
+
+#[test]
+fn a_job_without_its_manifest_makes_a_full_backup_but_a_refusal_is_not_taken_for_damage() {
+    let (mut rig, mut volume, _) = scattered();
+    volume.write([1], Fill::Text);
+    for folder in ["manifests/", "usage/", "index/"] {
+        rig.refused = Some((Action::Read, folder));
+        assert!(matches!(
+            rig.attempt(&volume, &volume.subject(), &Progress::default()),
+            Err(Error::Bucket { .. })
+        ));
+    }
+    rig.refused = None;
+    rig.alter(&rig.names("manifests/")[0], |bytes| bytes[30] ^= 1);
+    let next = rig.back_up(&volume);
+    rig.verify(&next, &volume).unwrap();
+}
+
+#[test]
+fn when_too_many_packs_are_damaged_none_is_trusted() {
+    let (mut rig, volume, backup) = scattered();
+    rig.edit(|draft| draft.note(&Findings { has_more_packs: true, ..Findings::new(backup.id) }));
+    let old = [rig.names("data/"), rig.names("index/")].concat();
+    let next = rig.back_up(&volume);
+    let needed = rig.verify(&next, &volume).unwrap();
+    assert!(old.iter().all(|name| !needed.contains(name)));
+}
+
+#[test]
+fn without_a_head_backups_are_found_by_their_manifests_but_no_job_builds_on_a_guess() {
+    let (mut rig, volume, first) = scattered();
+    let second = rig.back_up(&volume);
+    let heads = rig.names("heads/");
+    rig.alter(&heads[1], |bytes| bytes[30] ^= 1);
+    assert!(rig.attempt(&volume, &volume.subject(), &Progress::default()).unwrap_err().is_damage());
+    for _ in 0..2 {
+        assert_eq!(rig.run(async |repository| repository.series().await), Ok([SERIES].into()));
+        let listing = rig.run(async |repository| repository.backups(SERIES).await).unwrap();
+        assert_eq!(listing.backups, [first.clone(), second.clone()]);
+        assert!(listing.damage.is_some());
+        rig.store.objects.retain(|name, _| !heads.contains(name));
+    }
+}
