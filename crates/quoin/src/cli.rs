@@ -23,6 +23,8 @@ pub(crate) enum Command {
     Volume(WithClient<command::volume::Command>),
     /// Create, list and delete snapshots of volumes
     Snapshot(WithClient<command::snapshot::Command>),
+    /// List, export, serve and check the backups in a repository, without a cluster
+    Backup(command::backup::BackupArgs),
     /// Take snapshots on a schedule, and delete old ones
     Policy(WithClient<command::policy::Command>),
     /// List, show, label, cordon, drain and remove storage nodes

@@ -2,6 +2,7 @@
 //! command returns a [`Report`] to print, or a [`Failure`].
 
 pub(crate) mod attach;
+pub(crate) mod backup;
 pub(crate) mod completions;
 mod confirm;
 pub(crate) mod csi;
@@ -36,6 +37,7 @@ pub(crate) fn run(cli: Cli, matches: &ArgMatches) -> Result<(), Failure> {
         Command::Dev(args) => block_on(dev::run(args)),
         Command::Volume(args) => volume::run(args),
         Command::Snapshot(args) => snapshot::run(args),
+        Command::Backup(args) => backup::run(args),
         Command::Policy(args) => policy::run(args),
         Command::Node(args) => node::run(args),
         Command::Quota(args) => quota::run(args),

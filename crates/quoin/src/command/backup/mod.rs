@@ -1,0 +1,121 @@
+//! `quoin backup`. These commands need only a repository's settings and its key. They take no pin, so they also work with
+//! credentials that can only read.
+
+mod check;
+mod export;
+mod list;
+mod lookup;
+mod serve;
+mod setup;
+
+use super::block_on;
+use crate::cli::Output;
+use crate::failure::{Failure, Kind};
+use crate::units::duration::Period;
+use clap::{Args, Subcommand};
+use quoin_backup::{Cause, Error, Repository};
+use quoin_backup_shell::Settings;
+use std::path::PathBuf;
+use std::time::Duration;
+
+/// With less, even a nearby server's answers would count as late.
+const WAIT_MIN: Duration = Duration::from_secs(1);
+
+#[derive(Debug, Args)]
+pub(crate) struct BackupArgs {
+    /// The output format, also for errors
+    #[arg(long, value_enum, default_value_t, global = true, help_heading = "Common options")]
+    output: Output,
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    /// Write a new key file for a repository
+    GenerateKey(setup::KeyArgs),
+    /// Create a repository, and try every permission that it needs
+    Init(RepositoryArgs),
+    /// List the backups of one volume, or of all
+    List(list::ListArgs),
+    /// Copy a backup into a sparse file
+    Export(export::ExportArgs),
+    /// Serve a backup over NBD, read-only, until interrupted
+    Serve(serve::ServeArgs),
+    /// Verify a backup's index and its data, or a sample of the data
+    Check(check::CheckArgs),
+}
+
+pub(super) fn run(BackupArgs { output, command }: BackupArgs) -> Result<(), Failure> {
+    block_on(async {
+        match command {
+            Command::GenerateKey(args) => setup::generate_key(&args)?.print(output),
+            Command::Init(args) => setup::init(&args).await?.print(output),
+            Command::List(args) => list::run(&args, output).await?.print(output),
+            Command::Export(args) => export::run(&args, output).await,
+            Command::Serve(args) => serve::run(&args, output).await,
+            Command::Check(args) => check::run(&args, output).await,
+        }
+    })
+}
+
+#[derive(Debug, Args)]
+struct RepositoryArgs {
+    /// The file with the repository's settings
+    #[arg(long, value_name = "FILE")]
+    config: PathBuf,
+    /// The repository's name in that file [default: the only one]
+    #[arg(long, value_name = "NAME")]
+    repository: Option<String>,
+    /// How long to repeat a request while the repository does not answer
+    #[arg(long, value_name = "DURATION", default_value = "60s")]
+    wait: Period,
+}
+
+impl RepositoryArgs {
+    fn settings(&self) -> Result<(String, Settings), Failure> {
+        let (mut all, file) = (Settings::load(&self.config)?, self.config.display());
+        let names = all.keys().cloned().collect::<Vec<_>>().join(", ");
+        match &self.repository {
+            _ if all.is_empty() => Err(Failure::bad_usage(format!("{file} has no repository"))
+                .hint("add a table [repositories.NAME] with `url` and `key_file`")),
+            Some(name) => all.remove_entry(name).ok_or_else(|| {
+                Failure::not_found(format!("{file} has no repository {name}")).hint(format!("it has {names}"))
+            }),
+            None => all.pop_first().filter(|_| all.is_empty()).ok_or_else(|| {
+                Failure::bad_usage(format!("{file} has several repositories"))
+                    .hint(format!("choose one with --repository: {names}"))
+            }),
+        }
+    }
+
+    fn patience(&self) -> Duration {
+        self.wait.0.max(WAIT_MIN)
+    }
+
+    async fn open(&self) -> Result<Repository, Failure> {
+        Ok(self.settings()?.1.open(self.patience()).await?)
+    }
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        let kind = match &error {
+            Error::Bucket { trouble, .. } if trouble.cause == Cause::Unreachable => Kind::Unavailable,
+            Error::Bucket { trouble, .. } if trouble.cause == Cause::NoBucket => Kind::NotFound,
+            Error::NoRepository | Error::NotListed => Kind::NotFound,
+            Error::Missing { .. } | Error::Damaged { .. } => Kind::Damaged,
+            _ => Kind::Failed,
+        };
+        Self { kind, message: error.to_string(), hint: error.hint().map(str::to_owned) }
+    }
+}
+
+impl From<quoin_backup_shell::Error> for Failure {
+    fn from(error: quoin_backup_shell::Error) -> Self {
+        match error {
+            quoin_backup_shell::Error::Settings { message, hint } => Self::bad_usage(message).hint(hint),
+            quoin_backup_shell::Error::Repository(error) => error.into(),
+        }
+    }
+}

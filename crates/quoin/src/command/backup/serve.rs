@@ -1,0 +1,46 @@
+//! `quoin backup serve`.
+
+use super::lookup::BackupName;
+use crate::cli::Output;
+use crate::failure::Failure;
+use crate::view::Report;
+use clap::Args;
+use quoin_backup::{Error, Image, READ_AHEAD_BYTES};
+use std::cell::RefCell;
+use std::net::SocketAddr;
+use tokio::net::TcpListener;
+
+#[derive(Debug, Args)]
+pub(super) struct ServeArgs {
+    #[command(flatten)]
+    backup: BackupName,
+    /// Where to listen; whoever can connect to it can read the backup
+    #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:10809")]
+    listen: SocketAddr,
+}
+
+pub(super) async fn run(args: &ServeArgs, output: Output) -> Result<(), Failure> {
+    let found = args.backup.find(output).await?;
+    found.require_plain()?;
+    let image = Image::open(&found.repository, found.series, found.backup.id, READ_AHEAD_BYTES).await?;
+    let cannot_listen = |error| {
+        Failure::io(format_args!("listen on {}", args.listen), &error)
+            .hint("choose another address with --listen")
+    };
+    let listener = TcpListener::bind(args.listen).await.map_err(cannot_listen)?;
+    let uri = format!("nbd://{}", listener.local_addr().map_err(cannot_listen)?);
+    let interrupted = quoin_service::shutdown::on_signal();
+    let text = format!("serving {} at {uri}; stop with Ctrl-C\n", found.name);
+    Report::new(text, found.json(serde_json::json!({ "uri": uri }))).print(output)?;
+
+    // A client that retries must not flood the terminal.
+    let last = RefCell::new(None);
+    let warn = |error: &Error| {
+        if last.replace(Some(error.clone())).as_ref() != Some(error) {
+            eprintln!("warning: {error}");
+        }
+    };
+    let served =
+        interrupted.run_until_cancelled(quoin_backup_shell::serve(listener, &image, &found.name, warn));
+    served.await.map_or(Ok(()), |error| Err(Failure::io("accept a connection", &error)))
+}
