@@ -2,9 +2,10 @@
 //! with the corpus and some thousand random inputs.
 //!
 //! Each takes any bytes, panics if a promise is broken, and uses no disk, clock or network. To get past a checksum, a
-//! target computes it from the tables in `docs/internals/disk-format.md` (`layout`). So the code under test needs no hooks, and
-//! the document is checked against it.
+//! target computes it from the tables in `docs/internals/disk-format.md` (`layout`) or in
+//! `backup-format.md` (`backup::layout`). So the code under test needs no hooks, and the documents are checked against it.
 
+mod backup;
 mod disk;
 mod edits;
 mod exercise;
@@ -21,7 +22,7 @@ mod template;
 pub type Body = fn(&[u8]);
 
 /// All targets, by the names of the files in `/fuzz/fuzz_targets` and of the directories in `/fuzz/corpus`.
-pub const TARGETS: [(&str, Body); 11] = [
+pub const TARGETS: [(&str, Body); 13] = [
     ("superblock", disk::superblock),
     ("checkpoint", disk::checkpoint),
     ("journal", disk::journal),
@@ -33,6 +34,8 @@ pub const TARGETS: [(&str, Body); 11] = [
     ("iscsi_login", iscsi_login::login),
     ("iscsi_session", iscsi_session::session),
     ("scsi_commands", scsi::commands),
+    ("backup_forged", backup::forged),
+    ("backup_damage", backup::damage),
 ];
 
 /// Runs one target on one input.

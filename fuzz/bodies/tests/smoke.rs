@@ -127,6 +127,16 @@ fn scsi_commands() {
 }
 
 #[test]
+fn backup_forged() {
+    smoke("backup_forged", 1500);
+}
+
+#[test]
+fn backup_damage() {
+    smoke("backup_damage", 1000);
+}
+
+#[test]
 fn each_target_has_a_program() {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../fuzz_targets");
     for (target, _) in TARGETS {
