@@ -8,6 +8,7 @@
 
 mod admission;
 mod attach;
+mod backups;
 mod block_status;
 mod clients;
 mod command_line;

@@ -11,11 +11,16 @@ const PATIENCE: Duration = Duration::from_secs(30);
 /// # Errors
 /// There is no valid HTTP answer.
 pub fn get(address: SocketAddr, path: &str) -> Result<(u16, String), String> {
+    request("GET", address, path)
+}
+
+/// The same as [`get`] for any method, with an empty body.
+pub(crate) fn request(method: &str, address: SocketAddr, path: &str) -> Result<(u16, String), String> {
     let ask = || -> std::io::Result<String> {
         let mut stream = TcpStream::connect_timeout(&address, PATIENCE)?;
         stream.set_read_timeout(Some(PATIENCE))?;
         stream.write_all(
-            format!("GET {path} HTTP/1.1\r\nHost: quoin\r\nConnection: close\r\n\r\n").as_bytes(),
+            format!("{method} {path} HTTP/1.1\r\nHost: quoin\r\nConnection: close\r\n\r\n").as_bytes(),
         )?;
         let mut answer = String::new();
         stream.read_to_string(&mut answer)?;

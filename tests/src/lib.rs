@@ -28,6 +28,7 @@ pub mod qemu;
 pub mod record;
 pub mod released;
 pub mod roles;
+pub mod s3;
 pub mod sockets;
 
 pub use clock::until;

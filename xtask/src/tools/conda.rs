@@ -8,6 +8,7 @@ use std::process::Command;
 pub(crate) const DENY: Program = Program { name: "cargo-deny", package: "cargo-deny=0.19.0" };
 pub(crate) const HELM: Program = Program { name: "helm", package: "kubernetes-helm=4.2.0" };
 pub(crate) const NEXTEST: Program = Program { name: "cargo-nextest", package: "cargo-nextest=0.9.132" };
+pub(super) const SEAWEEDFS: Program = Program { name: "weed", package: "seaweedfs=4.18" };
 
 /// The client for conda-forge on machines without micromamba, from PyPI.
 const RATTLER: &str = "py-rattler==0.30.0";
@@ -31,6 +32,20 @@ impl Program {
             }
             Err(reason) => Err(format!("cannot fetch {name}; install it in a directory of PATH\n  {reason}")),
         }
+    }
+
+    /// Fetches the pinned version, and keeps it only if the program has this SHA-256. No other version will do.
+    pub(super) fn provide_exactly(&self, sha256: &str) -> Result<(), String> {
+        let download = |dir: &Path| {
+            let program = self.download(dir)?;
+            let printed = workspace::output(Command::new("sha256sum").arg(&program))?;
+            match printed.trim_start_matches('\\').split(' ').next().unwrap_or_default() {
+                found if found == sha256 => Ok(program),
+                found => Err(format!("its SHA-256 is {found}, but {sha256} is pinned")),
+            }
+        };
+        super::fetch(&self.path(), download)
+            .map_err(|reason| format!("cannot fetch {}\n  {reason}", self.package))
     }
 
     pub(crate) fn command(&self) -> Command {

@@ -4,6 +4,7 @@
 //! Everything is fetched by its package's name, through clients that follow the machine's settings for mirrors.
 
 pub(crate) mod apt;
+mod backups;
 pub(crate) mod chart;
 pub(crate) mod conda;
 mod guest;
@@ -37,6 +38,7 @@ pub(crate) fn for_end_to_end() -> Result<(), String> {
     if may_mount() {
         system::provide(system::FOR_POSTGRES, "the test with PostgreSQL")?;
     }
+    backups::provide()?;
     iscsi::provide()?;
     guest::fetch()
 }
