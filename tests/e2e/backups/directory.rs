@@ -9,7 +9,7 @@ use quoin_e2e::{Dev, Nbd, command, files, program, run, target, until};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-fn in_directory(site: &Site) -> PathBuf {
+pub(super) fn in_directory(site: &Site) -> PathBuf {
     let root = site.path("repository");
     fs::create_dir(&root).unwrap();
     site.configure(&format!("url = 'file://{}'", root.display()));
@@ -17,7 +17,7 @@ fn in_directory(site: &Site) -> PathBuf {
 }
 
 /// A backup as the independent decoder reads it.
-fn decode(site: &Site, name: &str) -> Vec<u8> {
+pub(super) fn decode(site: &Site, name: &str) -> Vec<u8> {
     let mut python = program("python3", &[concat!(env!("CARGO_MANIFEST_DIR"), "/decoder/decode_backup.py")]);
     python.args(["repository", "key", name, "decoded"]).current_dir(site.dir.path());
     run(python.env("PYTHONPATH", target().join("quoin-tools/backup-decoder")), PATIENCE).ok();
@@ -88,7 +88,7 @@ fn backups_outlive_their_cluster_and_damage_is_named() {
         fs::read(site.path("saved")).unwrap() == [&[0; EXTENT as usize], &monday[EXTENT as usize..]].concat()
     );
 
-    let (_server, address) = site.serve("team/db@monday");
+    let (_server, address) = site.serve("team/db@monday", &[]);
     let mut served = Nbd::open(address, "team/db@monday").unwrap();
     assert!(matches!(served.read(4096, 4096), Err(NbdError::Answer(5))));
     assert!(matches!(served.write(0, &[1; 4096]), Err(NbdError::Answer(1))));

@@ -2,6 +2,7 @@
 //! of a mover and of the managers that number and accept its jobs.
 
 mod directory;
+mod encrypted;
 mod s3;
 
 use crate::PATIENCE;
@@ -66,9 +67,10 @@ impl Site {
         fs::read(self.path("image")).unwrap()
     }
 
-    fn serve(&self, name: &str) -> (Background, SocketAddr) {
+    fn serve(&self, name: &str, flags: &[&str]) -> (Background, SocketAddr) {
         let address = free_address();
-        let server = Background::start(&mut self.command(&["serve", name, "--listen", &address.to_string()]));
+        let server =
+            Background::start(self.command(&["serve", name, "--listen", &address.to_string()]).args(flags));
         until("the backup to be served", PATIENCE, || {
             Nbd::open(address, "").map_err(|error| error.to_string())
         });

@@ -69,7 +69,7 @@ fn increments_upload_what_has_changed_and_a_collection_keeps_what_is_listed_or_p
     assert!(listed.contains("db@monday  a restore") && !listed.contains("tuesday"), "{listed}");
     assert!(site.export("db@latest") == content);
     site.backup(&["check", "db@wednesday", "--sample", "20%"]).ok();
-    let (_server, address) = site.serve("db@latest");
+    let (_server, address) = site.serve("db@latest", &[]);
     run(program("nbdcopy", &[&format!("nbd://{address}")]).arg(site.path("copy")), PATIENCE).ok();
     assert!(fs::read(site.path("copy")).unwrap() == content);
 }

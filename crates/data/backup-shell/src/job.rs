@@ -23,7 +23,7 @@ pub struct Job {
     pub snapshot: Found,
     /// Any text that changes whenever the cluster's ids of snapshots may have been used again.
     pub history: String,
-    /// What to record about the backup.
+    /// What to record about the backup. The data key is taken from the snapshot, whose data is useless without it.
     pub about: Description,
     /// The limits of its memory.
     pub tuning: Tuning,
@@ -42,7 +42,8 @@ impl Job {
         managers: Managers,
         progress: &Progress,
     ) -> Result<(JobId, Outcome), Error> {
-        let Self { number, accepted, snapshot: found, history, about, tuning, patience } = self;
+        let Self { number, accepted, snapshot: found, history, mut about, tuning, patience } = self;
+        about.volume.data_key = found.wrapped_key.as_ref().map(Into::into);
         let job = JobId { number, random: random() };
         let order =
             Order { series: Series { cluster: found.cluster, volume: found.of.volume }, job, accepted };

@@ -3,6 +3,7 @@
 use bytes::{Bytes, BytesMut};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use quoin_backup::Image;
+use quoin_cipher::Cipher;
 use quoin_nbd::{
     BlockSizes, Errno, ExportError, ExportErrorKind, ExportInfo, ExportSummary, Handshake, Limits, Operation,
     Received, ReplyEncoder, Request, StatusExtent, Step, Transmission, status_flag,
@@ -23,11 +24,12 @@ const READ_BYTES_MAX: u64 = 16 << 20;
 const HANDSHAKE_MAX: Duration = Duration::from_secs(30);
 const RECEIVE_BYTES: usize = 16 << 10;
 
-/// Serves the backup under this name and as the default export. `on_error` learns why requests fail. Returns only if no
-/// connection can be accepted any more.
+/// Serves the backup under this name and as the default export. That of an encrypted volume needs its `cipher`.
+/// `on_error` learns why requests fail. Returns only if no connection can be accepted any more.
 pub async fn serve(
     listener: TcpListener,
     image: &Image,
+    cipher: Option<&Cipher>,
     name: &str,
     on_error: impl Fn(&quoin_backup::Error),
 ) -> io::Error {
@@ -40,7 +42,7 @@ pub async fn serve(
         block_sizes: BlockSizes::default(),
         attachment: None,
     };
-    let server = Server { image, export, on_error: &on_error };
+    let server = Server { image, cipher, export, on_error: &on_error };
     let mut connections = FuturesUnordered::new();
     loop {
         tokio::select! {
@@ -57,6 +59,7 @@ pub async fn serve(
 
 struct Server<'a> {
     image: &'a Image,
+    cipher: Option<&'a Cipher>,
     export: ExportInfo,
     on_error: &'a dyn Fn(&quoin_backup::Error),
 }
@@ -146,7 +149,7 @@ impl Server<'_> {
         let (cookie, mut header) = (request.cookie, BytesMut::new());
         let data = match request.operation {
             Operation::Read { offset, len, .. } => {
-                let data = self.image.read(offset..offset + u64::from(len)).await;
+                let data = self.read(offset..offset + u64::from(len)).await;
                 data.inspect(|_| replies.read_header(cookie, offset, len, &mut header))
             }
             Operation::BlockStatus { offset, len, one, contexts } => {
@@ -173,6 +176,16 @@ impl Server<'_> {
             Vec::new()
         });
         std::iter::once(header.freeze()).chain(data).collect()
+    }
+
+    async fn read(&self, range: Range<u64>) -> Result<Vec<Bytes>, quoin_backup::Error> {
+        let Some(cipher) = self.cipher else { return self.image.read(range).await };
+        // Only whole blocks can be decrypted.
+        let start = range.start - range.start % BLOCK_BYTES;
+        let stored = self.image.read(start..range.end.next_multiple_of(BLOCK_BYTES)).await?.concat();
+        let mut plain = vec![0; stored.len()];
+        cipher.decrypt(start, &stored, &mut plain);
+        Ok(vec![Bytes::from(plain).slice((range.start - start) as usize..(range.end - start) as usize)])
     }
 
     async fn status(&self, range: Range<u64>) -> Result<Vec<StatusExtent>, quoin_backup::Error> {

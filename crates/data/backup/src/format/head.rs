@@ -96,8 +96,23 @@ pub struct Volume {
 pub struct WrappedKey {
     /// The name of the key that wraps it.
     pub key_name: String,
-    /// The wrapped key, as text.
+    /// The wrapped key, in hexadecimal.
     pub wrapped: String,
+}
+
+impl From<&quoin_types::WrappedKey> for WrappedKey {
+    fn from(key: &quoin_types::WrappedKey) -> Self {
+        Self { key_name: key.name().to_string(), wrapped: quoin_types::hex::encode(&key.to_bytes()) }
+    }
+}
+
+impl WrappedKey {
+    /// The key as its volume had it. `None` if it is no such key.
+    pub fn parse(&self) -> Option<quoin_types::WrappedKey> {
+        let pairs = (0..self.wrapped.len()).step_by(2).map(|at| self.wrapped.get(at..at + 2));
+        let bytes: Option<Vec<u8>> = pairs.map(|pair| u8::from_str_radix(pair?, 16).ok()).collect();
+        quoin_types::WrappedKey::parse(&bytes?).ok()
+    }
 }
 
 impl Description {

@@ -4,12 +4,14 @@ use super::check::{BAR, damage_json, damage_text, lost_or_deleted};
 use super::lookup::{BackupName, Found};
 use crate::cli::Output;
 use crate::command::image::Image;
+use crate::command::keys::KeyFlags;
 use crate::command::wait::Progress;
 use crate::failure::{Failure, Kind};
 use crate::units::size::Size;
 use crate::view::Report;
 use clap::Args;
 use quoin_backup::{Content, Findings, Sample, Scan};
+use quoin_cipher::Cipher;
 use std::path::{Path, PathBuf};
 
 #[derive(Debug, Args)]
@@ -25,6 +27,8 @@ pub(super) struct ExportArgs {
     /// Write zeros in place of what is damaged, and list those ranges
     #[arg(long)]
     skip_damaged: bool,
+    #[command(flatten)]
+    keys: KeyFlags,
 }
 
 pub(super) async fn run(args: &ExportArgs, output: Output) -> Result<(), Failure> {
@@ -33,12 +37,12 @@ pub(super) async fn run(args: &ExportArgs, output: Output) -> Result<(), Failure
             .hint("`quoin backup serve` and `nbdcopy nbd://localhost -` can stream it"));
     }
     let found = args.backup.find(output).await?;
-    found.require_plain()?;
+    let cipher = found.cipher(&args.keys).await?;
     let scan = Scan::open(&found.repository, found.series, found.backup.id, Sample::ALL).await?;
     let (size_bytes, interrupted) = (scan.size_bytes(), quoin_service::shutdown::on_signal());
     let mut image = Image::create(&args.to, size_bytes, args.force)?;
-    let copied =
-        interrupted.run_until_cancelled(copy(&found, scan, &mut image, args.skip_damaged, output)).await;
+    let copying = copy(&found, scan, cipher.as_ref(), &mut image, args.skip_damaged, output);
+    let copied = interrupted.run_until_cancelled(copying).await;
     let findings =
         copied.ok_or_else(|| Failure::failed("the export was interrupted; no file was created"))??;
     let (data_bytes, file) = (image.finish()?, args.to.display().to_string());
@@ -61,6 +65,7 @@ pub(super) async fn run(args: &ExportArgs, output: Output) -> Result<(), Failure
 async fn copy(
     found: &Found,
     mut scan: Scan,
+    cipher: Option<&Cipher>,
     image: &mut Image,
     may_skip: bool,
     output: Output,
@@ -69,7 +74,14 @@ async fn copy(
     while let Some(scanned) = scan.next().await? {
         findings.add(&scanned);
         match scanned.content {
-            Content::Data(data) => image.write(scanned.range.start, &data)?,
+            Content::Data(data) => match cipher {
+                Some(cipher) => {
+                    let mut plain = vec![0; data.len()];
+                    cipher.decrypt(scanned.range.start, &data, &mut plain);
+                    image.write(scanned.range.start, &plain)?;
+                }
+                None => image.write(scanned.range.start, &data)?,
+            },
             Content::Lost(error) if !may_skip => {
                 lost_or_deleted(found).await?;
                 return Err(Failure::new(Kind::Damaged, format!("{error}; no file was created"))

@@ -35,7 +35,7 @@ pub(super) async fn run(args: &ListArgs, output: Output) -> Result<Report, Failu
     backups
         .sort_by_key(|(series, backup)| (&backup.about.volume.name, *series, backup.about.created_unix_ms));
 
-    let heading = ["VOLUME", "BACKUP", "CREATED", "SIZE", "DATA", "UPLOADED", "STATE", "SERIES"];
+    let heading = ["VOLUME", "BACKUP", "CREATED", "SIZE", "DATA", "UPLOADED", "STATE", "KEY", "SERIES"];
     let mut text = table(&heading, backups.iter().map(row).collect(), 0, "no backups");
     if !pins.is_empty() {
         text += &format!(
@@ -89,7 +89,9 @@ fn row(&(series, backup): &(Series, &Backup)) -> Vec<String> {
     row.extend(
         [backup.size_bytes, backup.data_bytes, backup.uploaded_bytes].map(|bytes| Size(bytes).to_string()),
     );
-    row.extend([if backup.is_damaged { "damaged" } else { "complete" }.to_owned(), series.to_string()]);
+    let key = about.volume.data_key.as_ref().map_or("-", |key| &key.key_name);
+    row.extend([if backup.is_damaged { "damaged" } else { "complete" }, key].map(str::to_owned));
+    row.push(series.to_string());
     row
 }
 

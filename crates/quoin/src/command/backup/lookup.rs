@@ -2,12 +2,15 @@
 
 use super::RepositoryArgs;
 use crate::cli::Output;
+use crate::command::keys::KeyFlags;
 use crate::command::wait::Progress;
 use crate::failure::Failure;
 use crate::view::words;
 use clap::Args;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use quoin_backup::{Backup, Description, Error, Listing, Repository, Series};
+use quoin_cipher::Cipher;
+use quoin_types::WrappedKey;
 
 /// How many series are read at once.
 pub(super) const SERIES_AT_ONCE: usize = 16;
@@ -33,6 +36,8 @@ pub(super) struct Found {
     pub(super) name: String,
     /// Why the series' head could not be read.
     pub(super) head_damage: Option<Error>,
+    /// The data key in the last backup of the series, which `volume rewrap` may have wrapped anew.
+    last_key: Option<WrappedKey>,
 }
 
 /// The backups of one series or of all, and only of those whose volume has ever had this name. A volume's name is in its
@@ -92,7 +97,8 @@ impl BackupName {
         };
         let backup = backup.cloned().ok_or_else(|| none(self.backup.clone()))?;
         let name = format!("{volume}@{}", backup.about.name);
-        Ok(Found { repository, series, backup, name, head_damage: listing.damage })
+        let last_key = listing.backups.last().and_then(|last| last.about.volume.data_key.as_ref()?.parse());
+        Ok(Found { repository, series, backup, name, head_damage: listing.damage, last_key })
     }
 }
 
@@ -107,14 +113,20 @@ impl Found {
         fields
     }
 
-    /// Refuses a backup whose data is ciphertext.
-    pub(super) fn require_plain(&self) -> Result<(), Failure> {
-        let Some(key) = &self.backup.about.volume.data_key else { return Ok(()) };
-        Err(Failure::failed(format!(
-            "{} is of a volume that is encrypted with the key {}",
-            self.name, key.key_name
-        ))
-        .hint("use a version of Quoin that has encrypted volumes"))
+    /// The cipher for its data, if its volume is encrypted.
+    pub(super) async fn cipher(&self, keys: &KeyFlags) -> Result<Option<Cipher>, Failure> {
+        let Some(stored) = &self.backup.about.volume.data_key else { return Ok(None) };
+        let own = stored.parse().ok_or_else(|| {
+            Failure::failed(format!("the data key of {} has an unknown form", self.name))
+                .hint("use the version of Quoin that made the backup, or a later one")
+        })?;
+        // The key that wrapped it then may have been retired since.
+        if let Some(last) = self.last_key.as_ref().filter(|last| last.id() == own.id() && **last != own)
+            && let Ok(cipher) = keys.cipher(Some(last)).await
+        {
+            return Ok(cipher);
+        }
+        keys.cipher(Some(&own)).await
     }
 }
 

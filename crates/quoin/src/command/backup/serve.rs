@@ -2,6 +2,7 @@
 
 use super::lookup::BackupName;
 use crate::cli::Output;
+use crate::command::keys::KeyFlags;
 use crate::failure::Failure;
 use crate::view::Report;
 use clap::Args;
@@ -17,11 +18,13 @@ pub(super) struct ServeArgs {
     /// Where to listen; whoever can connect to it can read the backup
     #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:10809")]
     listen: SocketAddr,
+    #[command(flatten)]
+    keys: KeyFlags,
 }
 
 pub(super) async fn run(args: &ServeArgs, output: Output) -> Result<(), Failure> {
     let found = args.backup.find(output).await?;
-    found.require_plain()?;
+    let cipher = found.cipher(&args.keys).await?;
     let image = Image::open(&found.repository, found.series, found.backup.id, READ_AHEAD_BYTES).await?;
     let cannot_listen = |error| {
         Failure::io(format_args!("listen on {}", args.listen), &error)
@@ -40,7 +43,7 @@ pub(super) async fn run(args: &ServeArgs, output: Output) -> Result<(), Failure>
             eprintln!("warning: {error}");
         }
     };
-    let served =
-        interrupted.run_until_cancelled(quoin_backup_shell::serve(listener, &image, &found.name, warn));
+    let serving = quoin_backup_shell::serve(listener, &image, cipher.as_ref(), &found.name, warn);
+    let served = interrupted.run_until_cancelled(serving);
     served.await.map_or(Ok(()), |error| Err(Failure::io("accept a connection", &error)))
 }
