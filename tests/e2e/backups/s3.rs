@@ -43,10 +43,11 @@ fn increments_upload_what_has_changed_and_a_collection_keeps_what_is_listed_or_p
         "{tuesday:?}"
     );
 
-    // Without the last snapshot, everything is read, but no more is uploaded.
+    // The last snapshot is not needed to find the changes.
     dev.quoin(&["snapshot", "delete", "db", "tuesday"]).ok();
     (0..4).for_each(|at| write(&mut nbd, &mut content, at * 100..at * 100 + 1, 3));
-    let (_, wednesday, _) = site.back_up(&dev, "db", "wednesday");
+    let (_, wednesday, read_bytes) = site.back_up(&dev, "db", "wednesday");
+    assert_eq!(read_bytes, 4 * EXTENT);
     assert!(wednesday.uploaded_bytes < monday.uploaded_bytes / 80, "{wednesday:?}");
     drop((nbd, dev));
 

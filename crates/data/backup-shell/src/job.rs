@@ -9,7 +9,6 @@ use quoin_backup::{
 use quoin_reader_shell::{Answer, Error as ReadError, Found, Request, Snapshot};
 use quoin_rpc::Managers;
 use std::collections::BTreeMap;
-use std::ops::Range;
 use std::time::Duration;
 
 /// An attempt to back up a snapshot.
@@ -71,12 +70,7 @@ impl Job {
 /// Answers calls until the snapshot fails.
 async fn answer(mut calls: Calls<SourceCall>, mut snapshot: Snapshot) -> ReadError {
     let mut reads = BTreeMap::<u64, Reply<Result<Vec<Bytes>, String>>>::new();
-    let mut question = None;
-    let status = |range: &Range<u64>, since| Request::Status {
-        offset: range.start,
-        length: range.end - range.start,
-        since,
-    };
+    let mut question: Option<Reply<Result<Changes, String>>> = None;
     loop {
         tokio::select! {
             biased;
@@ -86,8 +80,9 @@ async fn answer(mut calls: Calls<SourceCall>, mut snapshot: Snapshot) -> ReadErr
                     reads.insert(range.start, reply);
                 }
                 SourceCall::Changes { range, since, reply } => {
-                    snapshot.submit(status(&range, since.map(|since| since.snapshot)));
-                    question = Some((range, reply));
+                    let (offset, since) = (range.start, since.and_then(|since| since.point));
+                    snapshot.submit(Request::Changes { offset, length: range.end - offset, since });
+                    question = Some(reply);
                 }
             },
             answer = snapshot.next(), if question.is_some() || !reads.is_empty() => match answer {
@@ -96,13 +91,12 @@ async fn answer(mut calls: Calls<SourceCall>, mut snapshot: Snapshot) -> ReadErr
                         reply.send(Ok(data));
                     }
                 }
-                // The reader knows no points, so it can only compare with a snapshot that still exists.
-                Ok((_, Answer::Status(runs))) => {
-                    if let Some((_, reply)) = question.take() {
-                        reply.send(Ok(Changes { runs, point: None }));
+                Ok((_, Answer::Changes { runs, point })) => {
+                    if let Some(reply) = question.take() {
+                        reply.send(Ok(Changes { runs, point }));
                     }
                 }
-                Err(ReadError::NoBase) => question.iter().for_each(|(range, _)| snapshot.submit(status(range, None))),
+                Ok((_, Answer::Status(_))) => unreachable!("that was not asked"),
                 Err(error) => return error,
             },
             else => std::future::pending().await,

@@ -107,7 +107,7 @@ impl Snapshot {
 
     /// Begins a request. The caller limits how many are in flight.
     pub fn submit(&mut self, request: Request) {
-        let (Request::Read { offset, .. } | Request::Status { offset, .. }) = request;
+        let offset = request.range().start;
         self.shared.event(|reader, now| reader.submit(self.of, offset, request, now));
     }
 

@@ -182,7 +182,7 @@ impl Core {
                 let blocks = self.buffers.decrypt_all(request.cipher.as_ref(), request.range.offset, blocks);
                 Ok(Reply::Read(cut(blocks, request.range)))
             }
-            Ok(Answer::Status(runs)) => {
+            Ok(Answer::Status(runs) | Answer::Changes { runs, .. }) => {
                 let runs = if request.about[index].is_some() { changed_or_not(&runs) } else { runs };
                 request.answers[index] = Some(request.range.extents(&runs));
                 if request.answers.contains(&None) {

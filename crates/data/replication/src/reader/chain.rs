@@ -1,7 +1,7 @@
 //! Follows a request through the levels of a snapshot: cuts it into pieces, and puts their answers together. It does not
 //! know which copy a piece comes from.
 
-use super::location::{Location, SizedSnapshot};
+use super::location::Location;
 use super::origins::{Origin, Origins};
 use super::piece::{Content, Piece, bytes_of};
 use super::{Answer, Request};
@@ -9,6 +9,7 @@ use bytes::Bytes;
 use quoin_types::block::{BlockRun, BlockRuns, BlockState};
 use quoin_types::limits::{BLOCK_RUNS_MAX, READ_BYTES_MAX, SEGMENT_BYTES_MAX, WRITE_BYTES_MAX};
 use quoin_types::{BLOCK_BYTES, EXTENT_BYTES};
+use quoin_wire::{Point, Since};
 use std::collections::BTreeMap;
 use std::ops::Range;
 
@@ -39,6 +40,10 @@ pub(super) struct Progress {
     /// For a question: the runs from its offset on. While a level is being asked, `Unchanged` means inherited.
     runs: Vec<BlockRun>,
     has_all_runs: bool,
+    /// What the first level is compared with. The levels below it are not asked then.
+    since: Option<Since>,
+    /// The first level's own point.
+    point: Option<Point>,
 }
 
 impl Progress {
@@ -50,6 +55,9 @@ impl Progress {
             Request::Status { .. } => {
                 self.has_all_runs.then(|| Answer::Status(std::mem::take(&mut self.runs)))
             }
+            Request::Changes { .. } => self
+                .has_all_runs
+                .then(|| Answer::Changes { runs: std::mem::take(&mut self.runs), point: self.point }),
         }
     }
 
@@ -82,13 +90,13 @@ impl Chain {
     }
 
     pub(super) fn begin(&self, request: Request) -> Progress {
-        let mut progress = Progress::default();
+        let mut progress = Progress { since: self.compared_with(request), ..Progress::default() };
         match request {
             Request::Read { offset, length } => self.read(0, offset..offset + length, &mut progress),
-            Request::Status { offset, length, since } => {
+            Request::Status { offset, length, .. } | Request::Changes { offset, length, .. } => {
                 let blocks = (length.min(SEGMENT_BYTES_MAX) / BLOCK_BYTES) as u32;
                 progress.runs = vec![BlockRun { blocks, state: BlockState::Unchanged }];
-                if since.is_some() && offset >= self.location.size_bytes() {
+                if progress.since.is_some() && offset >= self.location.size_bytes() {
                     progress.finish_runs(BlockState::Unchanged);
                 } else {
                     self.ask_level(0, request, &mut progress);
@@ -102,13 +110,20 @@ impl Chain {
     pub(super) fn take(&mut self, request: Request, part: Part, content: Content, progress: &mut Progress) {
         match (request, content) {
             (_, Content::Data(data)) => progress.add_data(part.start, data),
-            (Request::Read { .. }, Content::Runs(runs)) => {
-                self.origins.learn(part.level, part.start, &runs);
+            (Request::Read { .. }, Content::Runs(changed)) => {
+                self.origins.learn(part.level, part.start, &changed.runs);
                 self.read(part.level, part.start..part.end, progress);
             }
-            (Request::Status { .. }, Content::Runs(runs)) => {
-                progress.runs = fill_in(&progress.runs, &runs);
-                match self.compared_with(request) {
+            (_, Content::UnknownPoint) => {
+                progress.since = None;
+                self.ask_level(0, request, progress);
+            }
+            (Request::Status { .. } | Request::Changes { .. }, Content::Runs(changed)) => {
+                progress.runs = fill_in(&progress.runs, &changed.runs);
+                if part.level == 0 {
+                    progress.point = changed.point;
+                }
+                match progress.since {
                     Some(_) => progress.finish_runs(BlockState::Unchanged),
                     None => self.ask_level(part.level + 1, request, progress),
                 }
@@ -147,7 +162,7 @@ impl Chain {
                     Origin::Own => progress.needs.push(self.data(part)),
                     Origin::Inherited => parts.push(Part { level: level + 1, ..part }),
                     Origin::Unknown => {
-                        progress.needs.push(self.changes(part, None, start + LOOK_AHEAD_BYTES));
+                        progress.needs.push(self.changes(part, Since::Beginning, start + LOOK_AHEAD_BYTES));
                     }
                 }
                 end
@@ -160,19 +175,25 @@ impl Chain {
 
     /// Asks a level about the blocks that those before it inherit, or ends the question if there are none.
     fn ask_level(&self, level: usize, request: Request, progress: &mut Progress) {
-        let (Request::Read { offset, .. } | Request::Status { offset, .. }) = request;
+        let offset = request.range().start;
         let known = progress.runs.iter().take_while(|run| run.state != BlockState::Unchanged).count();
         let (start, end) = (offset + bytes_of(&progress.runs[..known]), offset + bytes_of(&progress.runs));
         if self.location.levels.get(level).is_none_or(|own| start >= end.min(own.size_bytes)) {
             return progress.finish_runs(BlockState::Hole);
         }
-        progress.needs.push(self.changes(Part { level, start, end }, self.compared_with(request), end));
+        let since = progress.since.unwrap_or(Since::Beginning);
+        progress.needs.push(self.changes(Part { level, start, end }, since, end));
     }
 
-    /// The snapshot that a question compares with.
-    fn compared_with(&self, request: Request) -> Option<SizedSnapshot> {
-        let Request::Status { since: Some(id), .. } = request else { return None };
-        self.location.earlier(id)
+    /// What a question compares with, as its segment knows it.
+    fn compared_with(&self, request: Request) -> Option<Since> {
+        match request {
+            Request::Read { .. } => None,
+            Request::Status { offset, since, .. } => {
+                since.map(|id| self.location.levels[0].since(self.location.earlier(id), offset))
+            }
+            Request::Changes { since, .. } => since.map(Since::Point),
+        }
     }
 
     fn data(&self, part: Part) -> (Part, Piece) {
@@ -182,10 +203,10 @@ impl Chain {
     }
 
     /// Asks what has changed from the start of a part up to `end`, or to the end of its segment.
-    fn changes(&self, part: Part, earlier: Option<SizedSnapshot>, end: u64) -> (Part, Piece) {
+    fn changes(&self, part: Part, since: Since, end: u64) -> (Part, Piece) {
         let level = &self.location.levels[part.level];
         let (_, piece) = self.data(Part { end: end.min(level.segment_end(part.start)), ..part });
-        (part, Piece { since: Some(level.since(earlier, part.start)), ..piece })
+        (part, Piece { since: Some(since), ..piece })
     }
 }
 

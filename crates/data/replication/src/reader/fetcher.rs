@@ -228,10 +228,16 @@ impl<P: Copy> Fetcher<P> {
         self.send_queued(node, now);
     }
 
-    /// There is no copy left to ask. Only damage ends the wait: a copy that is away or refuses says nothing about the
-    /// snapshot.
+    /// There is no copy left to ask. Only damage or an unknown point ends the wait: a copy that is away or refuses says
+    /// nothing about the snapshot.
     fn wait(&mut self, id: u64, now: Moment) {
         let Some(fetch) = self.fetches.get_mut(&id) else { return };
+        // A copy that is late is not waited for, because it may never answer.
+        if fetch.in_stage(Stage::Failed(Setback::UnknownPoint)).next().is_some() {
+            self.events.push_back(Event::Fetched(fetch.purpose, Content::UnknownPoint));
+            self.fetches.remove(&id);
+            return;
+        }
         if fetch.retry_at.is_none() {
             fetch.retry_at = Some(now + self.timing.retry);
             self.events.push_back(Event::Doubt(fetch.purpose));

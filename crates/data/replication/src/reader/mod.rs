@@ -25,8 +25,9 @@ use link::Link;
 use quoin_types::block::BlockRun;
 use quoin_types::collections::HashMap;
 use quoin_types::{BLOCK_BYTES, Moment, NodeId, SnapshotId};
-use quoin_wire::Message;
+use quoin_wire::{Message, Point};
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 
 /// How often the managers are asked where a snapshot is, because repair, drain and balance move copies.
@@ -54,6 +55,26 @@ pub enum Request {
         /// One of [`Location::earlier`]. Blocks whose extents have not changed since then are reported as `Unchanged`.
         since: Option<SnapshotId>,
     },
+    /// Like [`Request::Status`], but compares with a snapshot that may have been deleted since.
+    Changes {
+        /// The offset.
+        offset: u64,
+        /// The length. The answer may cover less, and ends with the segment.
+        length: u64,
+        /// What an earlier snapshot of the volume has answered for this segment. If no copy in reach knows that point,
+        /// no block is reported as `Unchanged`.
+        since: Option<Point>,
+    },
+}
+
+impl Request {
+    /// The bytes that it is about.
+    pub fn range(self) -> Range<u64> {
+        let (Self::Read { offset, length }
+        | Self::Status { offset, length, .. }
+        | Self::Changes { offset, length, .. }) = self;
+        offset..offset.saturating_add(length)
+    }
 }
 
 /// The answer to a [`Request`].
@@ -63,6 +84,13 @@ pub enum Answer {
     Read(Vec<Bytes>),
     /// The blocks from the first on, at least one: `Data`, `Zero` or `Hole`, unless they are `Unchanged`.
     Status(Vec<BlockRun>),
+    /// The answer to [`Request::Changes`].
+    Changes {
+        /// As in [`Answer::Status`].
+        runs: Vec<BlockRun>,
+        /// The snapshot's own point in this segment, if the copy still knows it.
+        point: Option<Point>,
+    },
 }
 
 /// What the shell must do.
@@ -241,8 +269,8 @@ impl<T> Reader<T> {
     /// # Panics
     /// If it is not for one or more whole blocks.
     pub fn submit(&mut self, of: SnapshotRef, token: T, request: Request, now: Moment) {
-        let (Request::Read { offset, length } | Request::Status { offset, length, .. }) = request;
-        assert!(length > 0 && (offset | length).is_multiple_of(BLOCK_BYTES), "not whole blocks: {request:?}");
+        let Range { start, end } = request.range();
+        assert!(start < end && (start | end).is_multiple_of(BLOCK_BYTES), "not whole blocks: {request:?}");
         self.last_job += 1;
         self.jobs.insert(self.last_job, Job { of, token, request, progress: Progress::default() });
         self.begin(self.last_job, now);

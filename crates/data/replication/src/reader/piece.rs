@@ -3,7 +3,9 @@
 use bytes::Bytes;
 use quoin_types::block::{BlockRun, BlockState};
 use quoin_types::{BLOCK_BYTES, EXTENT_BYTES, ReplicaId, SnapshotId};
-use quoin_wire::{Changes, Message, ReadResult, ReadSnapshot, Refusal, Since, Subject, first_mismatch};
+use quoin_wire::{
+    ChangedBlocks, Changes, Message, ReadResult, ReadSnapshot, Refusal, Since, Subject, first_mismatch,
+};
 
 /// Whole blocks of a snapshot within one segment.
 #[derive(Clone, Copy, Debug)]
@@ -21,7 +23,9 @@ pub(super) enum Content {
     /// All the blocks, verified.
     Data(Bytes),
     /// The state of the first blocks: unchanged, data, zeros or holes.
-    Runs(Vec<BlockRun>),
+    Runs(ChangedBlocks),
+    /// The copies in reach do not know the point to compare with.
+    UnknownPoint,
 }
 
 /// Why a copy has not delivered.
@@ -29,6 +33,7 @@ pub(super) enum Content {
 pub(super) enum Setback {
     Refused,
     Damaged,
+    UnknownPoint,
 }
 
 impl Piece {
@@ -72,8 +77,10 @@ impl Piece {
                 | ReadResult::Refused(Refusal::Disk) => Err(Setback::Damaged),
                 ReadResult::Refused(_) => Err(Setback::Refused),
             },
-            (Message::ChangesReply(reply), Some(_)) => match reply.result {
-                Ok(changed) if self.is_described_by(&changed.runs) => Ok(Content::Runs(changed.runs)),
+            (Message::ChangesReply(reply), Some(since)) => match reply.result {
+                Ok(changed) if self.is_described_by(&changed.runs) => Ok(Content::Runs(changed)),
+                // A copy can have other reasons for this refusal. Doing without the comparison is never wrong.
+                Err(Refusal::WrongState) if matches!(since, Since::Point(_)) => Err(Setback::UnknownPoint),
                 Err(Refusal::Disk) => Err(Setback::Damaged),
                 Ok(_) | Err(_) => Err(Setback::Refused),
             },

@@ -122,7 +122,7 @@ async fn copy(
             continue;
         };
         match answer.map_err(|error| failure(&error))? {
-            (offset, Answer::Status(runs)) => {
+            (offset, Answer::Status(runs) | Answer::Changes { runs, .. }) => {
                 let (found, end) =
                     ranges(offset, &runs, |state| !matches!(state, BlockState::Hole | BlockState::Zero));
                 unread.extend(found);

@@ -324,7 +324,7 @@ impl Volume {
         let Some(task) = self.source.as_mut().and_then(|source| source.tasks.remove(&token)) else { return };
         let (data, runs) = match answer {
             Ok(Answer::Read(data)) => (Ok(data), Err(Failure::Damaged)),
-            Ok(Answer::Status(runs)) => (Err(Failure::Damaged), Ok(runs)),
+            Ok(Answer::Status(runs) | Answer::Changes { runs, .. }) => (Err(Failure::Damaged), Ok(runs)),
             Err(failure) => (Err(failure), Err(failure)),
         };
         match task {

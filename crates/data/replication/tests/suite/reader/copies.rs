@@ -172,6 +172,26 @@ fn a_comparison_fails_once_the_earlier_snapshot_is_gone() {
 }
 
 #[test]
+fn a_point_is_compared_with_if_any_copy_knows_it_and_otherwise_all_levels_are_asked() {
+    use BlockState::{Data, Unchanged};
+    let clone = Model { extents: [(1, (5, 9)), (2, (8, 9))].into(), ..Model::full(3) };
+    let mut rig = Rig::connected(vec![clone, Model::full(3)], Vec::new());
+    let blocks = (EXTENT_BYTES / BLOCK_BYTES) as u32;
+    for (knowing, expected) in [(Some(NODES[2]), vec![(2, Unchanged), (1, Data)]), (None, vec![(3, Data)])] {
+        rig.submit(1, Request::Changes { offset: 0, length: 3 * EXTENT_BYTES, since: Some(point(7)) });
+        rig.answer_with(|rig, node, message| match message {
+            Message::Changes(asked) if matches!(asked.since, Since::Point(_)) && Some(node) != knowing => {
+                refusal(message, Refusal::WrongState)
+            }
+            _ => rig.reply(message, u64::MAX),
+        });
+        let runs = expected.into_iter().map(|(extents, state)| BlockRun { blocks: extents * blocks, state });
+        let answer = Answer::Changes { runs: runs.collect(), point: Some(point(SNAPSHOT.0)) };
+        assert_eq!(std::mem::take(&mut rig.done), [(1, Ok(answer))]);
+    }
+}
+
+#[test]
 fn wrong_answers_are_not_passed_on() {
     let mut rig = rig();
     rig.submit(1, FIRST_BLOCK);

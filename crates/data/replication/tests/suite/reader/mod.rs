@@ -172,7 +172,8 @@ impl Rig {
                         );
                         id.0
                     }
-                    _ => 0,
+                    Since::Point(point) => point.seq.0,
+                    Since::Beginning => 0,
                 };
                 let first = (start + asked.offset) / EXTENT_BYTES;
                 let mut runs = BlockRuns::default();
@@ -180,7 +181,7 @@ impl Rig {
                     let (version, fill) = model.extent(at);
                     runs.push(1, if version <= since { BlockState::Unchanged } else { state_of(fill) });
                 }
-                let result = Ok(ChangedBlocks { runs: runs.into_vec(), point: None });
+                let result = Ok(ChangedBlocks { runs: runs.into_vec(), point: Some(point(snapshot.0)) });
                 let (id, replica) = (asked.id, asked.replica);
                 Message::ChangesReply(ChangesReply { id, replica, snapshot: Some(snapshot), result })
             }
@@ -207,6 +208,10 @@ impl Rig {
         assert!(!runs.is_empty() && runs.windows(2).all(|pair| pair[0].state != pair[1].state), "{runs:?}");
         runs.iter().flat_map(|BlockRun { blocks, state }| vec![*state; *blocks as usize]).collect()
     }
+}
+
+fn point(seq: u64) -> quoin_wire::Point {
+    quoin_wire::Point { epoch: quoin_types::Epoch(1), seq: quoin_types::Seq(seq) }
 }
 
 fn state_of(fill: u8) -> BlockState {
