@@ -1,5 +1,6 @@
 //! What is wrong with the cluster, in words, worst first.
 
+mod backups;
 mod disks;
 mod limits;
 mod losses;
@@ -69,6 +70,7 @@ pub(crate) fn find(view: &View<'_>, managers: &[v1::Manager], scope: Scope) -> P
     found.extend(managers.iter().filter_map(manager));
     found.extend(worst(gateways(view), "gateways", scope));
     found.extend(worst(limits::find(view), "limits", scope));
+    found.extend(worst(backups::find(view), "backups", scope));
     let strangers = view.live.refused_strangers(view.state).into_iter();
     found.extend(strangers.map(|(who, why)| (Rank::Notable, format!("{who} is refused: {why}"))));
     found.sort_by_key(|(rank, _)| *rank);

@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 
 /// How many events are kept.
 pub const EVENTS_MAX: usize = 2048;
-/// How many of them may be about snapshots, so that a nightly job does not push out the rare ones.
+/// How many of them may be about snapshots and backups, so that a nightly job does not push out the rare ones.
 pub const SNAPSHOT_EVENTS_MAX: usize = 512;
 /// How many of them may be [`GatewayEvent`]s, and how many of those about one gateway. Gateways come and go far more often
 /// than anything else happens, and must not push the rest out.
@@ -104,7 +104,7 @@ impl Events {
 }
 
 fn is_about_snapshot(kind: &str) -> bool {
-    kind.starts_with("snapshot_")
+    kind.starts_with("snapshot_") || kind.starts_with("backup_")
 }
 
 fn is_about_gateway(kind: &str) -> bool {

@@ -60,6 +60,8 @@ pub enum Feature {
     Sources,
     /// Volumes can be encrypted.
     Encryption,
+    /// Movers get jobs in repositories of backups.
+    Backups,
 }
 
 impl Feature {
@@ -72,7 +74,7 @@ impl Feature {
             OutdatedCopies | Refill | ReplicaLimits | SnapshotSizes | MoreEvents | NamedHistories => {
                 Format::V6
             }
-            Sources | Encryption => Format::V6,
+            Sources | Encryption | Backups => Format::V6,
         }
     }
 }

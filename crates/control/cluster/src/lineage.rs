@@ -200,6 +200,7 @@ impl State {
     pub fn is_needed(&self, snapshot: &Snapshot) -> bool {
         !snapshot.holds.is_empty()
             || snapshot.for_clone.is_some()
+            || self.backups.needs(snapshot.id)
             || self.dependents(snapshot.id).next().is_some()
     }
 

@@ -53,6 +53,7 @@ impl State {
         counters.node += JUMP;
         counters.manager += JUMP;
         self.recoveries.push(recovery);
+        self.backups.recover(unix_ms);
         // P2, P3: a gateway may have opened the volume since, and clients may have used the filesystem.
         for volume in self.volumes.values_mut() {
             volume.access.note_opened();

@@ -316,6 +316,18 @@ refusals! {
     GroupFailed(name: String) = Precondition, "group_failed",
         "the snapshots `{name}` could not be taken together, so none was kept",
         "`quoin events` says why";
+    BackupPending { volume: String, name: String } = AlreadyExists, "backup_pending",
+        "backup `{name}` of volume `{volume}` is already being made",
+        "`quoin backup jobs` shows how far it is";
+    TooManyBackupJobs(most: usize) = Exhausted, "too_many_backup_jobs",
+        "{most} backup jobs are pending, and no more are allowed",
+        "`quoin backup jobs` shows what they wait for";
+    BackupJobNotPending(job: u64) = Precondition, "backup_job_not_pending",
+        "there is no backup job {job}, or it has already ended",
+        "`quoin backup jobs` shows the jobs";
+    BackupJobChanged = Stale, "backup_job_changed",
+        "the backup job has changed in the meantime",
+        "check `quoin backup jobs` and try again";
     ClusterExists(cluster: ClusterId) = AlreadyExists, "cluster_exists",
         "this cluster is already initialised, as {cluster}",
         "nothing needs to be done";

@@ -1,5 +1,6 @@
 //! Everything that the cluster managers store permanently.
 
+use crate::backups::Backups;
 use crate::codec;
 use crate::commands::{Outcome, RequestId};
 use crate::events::Events;
@@ -62,6 +63,7 @@ pub struct State {
     pub(crate) quotas: BTreeMap<String, u64>,
     pub(crate) overcommit_percent: Option<u32>,
     pub(crate) policies: BTreeMap<String, Policy>,
+    pub(crate) backups: Backups,
     pub(crate) index: Index,
 }
 

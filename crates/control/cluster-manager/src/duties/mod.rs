@@ -10,6 +10,7 @@
 mod abandoned;
 mod attachments;
 mod background;
+mod backups;
 mod damage;
 mod failed;
 mod fault_events;
@@ -91,6 +92,7 @@ duties! {
     needless: needless::NeedlessCopies, every Check;
     gateway_events: gateway_events::GatewayEvents, every Check;
     policies: policies::Policies, every Check;
+    backups: backups::BackupJobs, every Check;
     probes: probes::Probes, every Heartbeat;
     troubles: troubles::Troubles, every Heartbeat;
     setbacks: setbacks::Setbacks, every Heartbeat;

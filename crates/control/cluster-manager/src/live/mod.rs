@@ -9,6 +9,7 @@ mod gateways;
 mod inspections;
 mod key_orders;
 mod maintenance;
+mod movers;
 mod names;
 #[cfg(test)]
 mod names_tests;
@@ -20,6 +21,7 @@ mod space;
 
 pub(crate) use gateways::{GatewayReport, InUse};
 pub(crate) use key_orders::{KeyWish, Wrapping};
+pub(crate) use movers::{MOVERS_MAX, MoverReport, Reach};
 pub(crate) use names::{Claim, GatewayClaimant, NodeClaimant};
 pub(crate) use nodes::{Liveness, NodeReport};
 pub(crate) use report::{AttachmentReport, Health, ReplicaReport};
@@ -87,6 +89,7 @@ pub(crate) struct Live {
     newcomers: BTreeMap<InstanceId, Newcomer>,
     inspections: Inspections,
     key_orders: KeyOrders,
+    movers: BTreeMap<InstanceId, MoverReport>,
     filesystems: Filesystems,
     surroundings: Surroundings,
 }
@@ -146,6 +149,7 @@ impl Live {
         self.attaching.retain(|_, at| now.since(*at) <= patience);
         self.arrivals.retain(|_, arrival| now.since(arrival.at) <= patience);
         self.gateways.retain(|_, report| now.since(report.at) < gateways::GATEWAY_SHOWN);
+        self.movers.retain(|_, report| now.since(report.at) < movers::MOVER_SHOWN);
         self.space.retain(|node, _| state.nodes().contains_key(node));
         self.key_orders.retain(|_, order| now < order.until);
         state.nodes().values().for_each(|node| self.expect_report(node));

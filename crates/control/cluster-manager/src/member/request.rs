@@ -83,6 +83,12 @@ macro_rules! requests {
                 delete_policy DeletePolicy(v1::DeletePolicyRequest) -> v1::DeletePolicyReply = policies::delete, Admin, Changes;
                 report_filesystem ReportFilesystem(v1::ReportFilesystemRequest) -> v1::ReportFilesystemReply = filesystems::report, Admin, Changes;
                 get_filesystems GetFilesystems(v1::GetFilesystemsRequest) -> v1::GetFilesystemsReply = filesystems::get, Viewer, Reads;
+
+                create_backup CreateBackup(v1::CreateBackupRequest) -> v1::BackupJobStatus = backups::create, Admin, Grows;
+                delete_backup DeleteBackup(v1::DeleteBackupRequest) -> v1::BackupJobStatus = backups::delete, Admin, Changes;
+                list_backup_jobs ListBackupJobs(v1::ListBackupJobsRequest) -> v1::ListBackupJobsReply = backups::jobs, Viewer, Reads;
+                cancel_backup_job CancelBackupJob(v1::CancelBackupJobRequest) -> v1::BackupJobStatus = backups::cancel, Admin, Changes;
+                find_repository FindRepository(v1::FindRepositoryRequest) -> v1::FindRepositoryReply = backups::find, Viewer, Reads;
             }
             Agent {
                 register_node RegisterNode(v1::RegisterNodeRequest) -> v1::RegisterNodeReply = nodes::register, Node, Changes;
@@ -94,6 +100,8 @@ macro_rules! requests {
                 gateway_heartbeat GatewayHeartbeat(v1::GatewayHeartbeatRequest) -> v1::HeartbeatReply = gateways::heartbeat, Gateway, Changes;
                 set_reservations SetReservations(v1::SetReservationsRequest) -> v1::SetReservationsReply = iscsi::set_reservations, Gateway, Changes;
                 announce_login AnnounceLogin(v1::AnnounceLoginRequest) -> v1::AnnounceLoginReply = iscsi::announce_login, Gateway, Changes;
+
+                mover_heartbeat MoverHeartbeat(v1::MoverHeartbeatRequest) -> v1::HeartbeatReply = movers::heartbeat, Mover, Changes;
             }
             // No service offers these.
             Internal {
@@ -212,6 +220,8 @@ pub enum Role {
     Node,
     /// A gateway.
     Gateway,
+    /// A mover.
+    Mover,
     /// The leader itself.
     Leader,
 }

@@ -47,6 +47,7 @@ pub(crate) fn to_message(state: &State) -> v1::StateSnapshot {
         overcommit_percent: state.overcommit_percent,
         policies: state.policies.values().map(Codec::to_message).collect(),
         naming: state.naming.to_message(),
+        backups: state.backups.to_message(),
     }
 }
 
@@ -82,6 +83,7 @@ pub(crate) fn from_bytes(bytes: &[u8]) -> Result<State, CodecError> {
         quotas: message.quotas.into_iter().map(|quota| (quota.prefix, quota.bytes)).collect(),
         overcommit_percent: message.overcommit_percent,
         naming: Naming::from_message(message.naming),
+        backups: Codec::from_message(message.backups)?,
         ..State::default()
     };
     for stored in message.policies {
@@ -186,6 +188,7 @@ fn answered_to_message((request, outcome): (RequestId, Outcome)) -> v1::Answered
         Outcome::Node(node) => Message::Node(v1::NodeOutcome { node: node.0 }),
         Outcome::Volume(volume) => Message::Volume(v1::VolumeOutcome { volume: volume.0 }),
         Outcome::Snapshot(snapshot) => Message::Snapshot(v1::SnapshotOutcome { snapshot: snapshot.0 }),
+        Outcome::BackupJob(job) => Message::BackupJob(job),
         Outcome::Attached { volume, epoch, previous } => Message::Attached(v1::AttachedOutcome {
             volume: volume.0,
             epoch: epoch.0,
@@ -204,6 +207,7 @@ fn answered_from_message(m: v1::AnsweredRequest) -> Result<(RequestId, Outcome),
         Message::Node(m) => Outcome::Node(NodeId(m.node)),
         Message::Volume(m) => Outcome::Volume(VolumeId(m.volume)),
         Message::Snapshot(m) => Outcome::Snapshot(SnapshotId(m.snapshot)),
+        Message::BackupJob(job) => Outcome::BackupJob(job),
         Message::Attached(m) => Outcome::Attached {
             volume: VolumeId(m.volume),
             epoch: Epoch(m.epoch),

@@ -1,7 +1,8 @@
 //! How numbers, ids, enums and collections are stored in the fields of messages.
 
 use super::{Codec, CodecError};
-use crate::commands::{RequestId, SegmentAt};
+use crate::backups::{JobStage, RepositoryId};
+use crate::commands::{AttemptEnd, RequestId, SegmentAt};
 use crate::{
     Cause, ChangeStage, ClusterTime, Content, Format, GroupStage, Mode, Reason, ReplicaState, SnapshotState,
 };
@@ -38,8 +39,9 @@ convert!(ClusterTime => u64, |this| this.as_millis(), |m| Ok(Self::from_millis(m
 convert!(Format => u32, |this| *this as u32, |m| Self::numbered(m).ok_or(CodecError::Unknown("format")));
 convert!(BTreeSet<u64> => Vec<u64>, |this| this.iter().copied().collect(), |m| Ok(m.into_iter().collect()));
 convert!(BTreeSet<String> => Vec<String>, |this| this.iter().cloned().collect(), |m| Ok(m.into_iter().collect()));
+convert!([u8; 16] => Vec<u8>, |this| this.to_vec(), |m| m.try_into().map_err(|_| CodecError::Field("an id")));
 convert!(
-    ClusterId, DirectoryId, DiskId, HistoryId, InstanceId, RequestId => Vec<u8>,
+    ClusterId, DirectoryId, DiskId, HistoryId, InstanceId, RepositoryId, RequestId => Vec<u8>,
     |this| this.0.to_vec(),
     |m| m.try_into().map(Self).map_err(|_| CodecError::Field("an id"))
 );
@@ -70,7 +72,7 @@ optional!(u32 => u32);
 optional!(u64, Epoch, SnapshotId => u64);
 optional!(Durability => i32);
 optional!(GatewayId => String);
-optional!(ClusterId, DirectoryId, HistoryId, InstanceId, RequestId, WrappedKey => Vec<u8>);
+optional!(ClusterId, DirectoryId, HistoryId, InstanceId, RequestId, WrappedKey, [u8; 16] => Vec<u8>);
 
 /// Stores an enum as the protobuf enum with the same variants. The variant after a `;` is stored as `UNSPECIFIED`. The
 /// last argument is what `UNSPECIFIED` is read as.
@@ -91,6 +93,8 @@ macro_rules! enumeration {
     };
 }
 
+enumeration!(AttemptEnd <=> AttemptEnd { Done, Partial, Failed, Refused }, None);
+enumeration!(JobStage <=> BackupJobStage { Pending, Done, Failed, Cancelled }, None);
 enumeration!(ChangeStage <=> ChangeStage { Filling, Joint }, None);
 enumeration!(Content <=> Content { Formatting, HandedOut; Unknown }, Some(Content::Unknown));
 enumeration!(Durability <=> Durability { Flush, WriteThrough }, Some(Durability::Flush));

@@ -5,6 +5,7 @@
 //! result in every version that knows the state's format: a change to what it does needs a [`Feature`](crate::Feature).
 
 mod attachments;
+mod backups;
 mod changes;
 mod clones;
 mod deletion;
@@ -31,6 +32,7 @@ mod snapshots;
 mod volumes;
 
 pub use attachments::*;
+pub use backups::*;
 pub use changes::*;
 pub use clones::*;
 pub use deletion::*;
@@ -187,6 +189,12 @@ commands! {
     CommitGroup(_) = CommitGroup, V6;
     FailGroup(_) = FailGroup, V6;
     DeleteSnapshots(_) = DeleteSnapshots, V6;
+
+    BeginBackup(_) = BeginBackup, V6;
+    BeginBackupJob(_) = BeginBackupJob, V6;
+    BeginAttempt(_) = BeginAttempt, V6;
+    EndAttempt(_) = EndAttempt, V6;
+    AbandonBackupJob(_) = AbandonBackupJob, V6;
     ---
     ModifyVolume = Modify, V5;
     LimitVolume = Limit, V6;
@@ -267,6 +275,8 @@ pub enum Outcome {
     Volume(VolumeId),
     /// The snapshot that was created, kept or deleted.
     Snapshot(SnapshotId),
+    /// The job in a repository of backups that was begun or ended.
+    BackupJob(u64),
     /// The volume is attached.
     Attached {
         /// The volume.

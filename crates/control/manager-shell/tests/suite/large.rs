@@ -72,6 +72,7 @@ tells_copies_alone! {
     register_node: RegisterNodeRequest -> v1::RegisterNodeReply;
     node_heartbeat: NodeHeartbeatRequest -> v1::HeartbeatReply;
     report_replicas: ReportReplicasRequest -> v1::ReportReplicasReply;
+    mover_heartbeat: MoverHeartbeatRequest -> v1::HeartbeatReply;
     attach: AttachRequest -> v1::AttachReply;
     detach: DetachRequest -> v1::DetachReply;
     set_reservations: SetReservationsRequest -> v1::SetReservationsReply;

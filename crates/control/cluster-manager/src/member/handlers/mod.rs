@@ -1,5 +1,6 @@
 //! The handlers of requests, by subject. `super::step` explains how they work.
 
+pub(super) mod backups;
 pub(super) mod changes;
 pub(super) mod clones;
 pub(super) mod encryption;
@@ -11,6 +12,7 @@ pub(super) mod iscsi;
 pub(super) mod locate;
 pub(super) mod lookup;
 pub(super) mod managers;
+pub(super) mod movers;
 pub(super) mod node_admin;
 pub(super) mod nodes;
 pub(super) mod policies;

@@ -1,0 +1,148 @@
+//! Combines the jobs in repositories of backups with what movers report: orders for movers, and progress for people.
+
+use crate::live::{MoverReport, Reach};
+use crate::member::Refused;
+use crate::view::{View, cluster_id};
+use quoin_api::v1;
+use quoin_cluster::backups::{Job, JobStage, RepositoryId};
+use quoin_cluster::codec::Codec;
+use quoin_cluster::{Snapshot, SnapshotState, State, Volume};
+use quoin_types::InstanceId;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The snapshot of a job, unless it has none or that is lost.
+pub(crate) fn subject<'a>(state: &'a State, job: &Job) -> Option<(&'a Volume, &'a Snapshot)> {
+    let volume = state.volumes().get(&job.volume_id)?;
+    let snapshot = volume.snapshot(job.task.snapshot()?)?;
+    state.is_complete(snapshot).then_some((volume, snapshot))
+}
+
+/// Whether a job's snapshot is still being taken.
+pub(crate) fn awaits_snapshot(state: &State, job: &Job) -> bool {
+    subject(state, job).is_some_and(|(_, snapshot)| snapshot.state != SnapshotState::Ready)
+}
+
+pub(crate) fn can_do(mover: &MoverReport, job: &Job) -> bool {
+    mover.kinds.contains(&job.task.kind()) && mover.has_open(job.repository_id)
+}
+
+/// All the attempts that a mover is to make.
+pub(crate) fn orders(state: &State, mover: InstanceId) -> Vec<v1::BackupOrder> {
+    let order = |job: &Job| {
+        let attempt = job.attempt.as_ref().filter(|attempt| attempt.instance == mover)?;
+        Some(v1::BackupOrder {
+            number: attempt.number,
+            repository_id: job.repository_id.0.to_vec(),
+            cluster_id: cluster_id(state),
+            volume_id: job.volume_id.0,
+            volume: job.volume.clone(),
+            accepted: state.backups().accepted(job.series()).map(|head| head.to_message()),
+            task: job.task.to_message(),
+            subject: subject(state, job).map(|(volume, snapshot)| describe(state, volume, snapshot)),
+        })
+    };
+    state.backups().pending().filter_map(order).collect()
+}
+
+/// The keys of the settings are part of the format: docs/internals/backup-format.md.
+fn describe(state: &State, volume: &Volume, snapshot: &Snapshot) -> v1::BackupSubject {
+    let own = &volume.settings;
+    let settings = [("replicas", own.replicas.to_string()), ("durability", own.durability.to_string())];
+    v1::BackupSubject {
+        history: state.history().map(|history| history.0.to_vec()).unwrap_or_default(),
+        created_unix_ms: snapshot.created_unix_ms,
+        settings: settings.into_iter().map(|(key, value)| (key.to_owned(), value)).collect(),
+        labels: own.labels.clone(),
+    }
+}
+
+impl View<'_> {
+    pub(crate) fn backup_job(&self, job: &Job) -> v1::BackupJobStatus {
+        let done_bytes = job.attempt.as_ref().and_then(|attempt| {
+            self.live.movers().get(&attempt.instance)?.done_bytes.get(&attempt.number).copied()
+        });
+        v1::BackupJobStatus {
+            job: Some(job.to_message()),
+            detail: self.activity(job),
+            done_bytes: done_bytes.unwrap_or(0),
+            total_bytes: subject(self.state, job).map_or(0, |(_, snapshot)| snapshot.size_bytes),
+        }
+    }
+
+    /// What a job does now, in words that follow its title.
+    fn activity(&self, job: &Job) -> String {
+        match &job.attempt {
+            _ if job.stage != JobStage::Pending => String::new(),
+            Some(attempt) => format!("runs on mover {}", attempt.mover),
+            None if awaits_snapshot(self.state, job) => "waits for its snapshot".to_owned(),
+            None if !self.live.online_movers().any(|(_, mover)| can_do(mover, job)) => {
+                "waits for a mover that can reach the repository".to_owned()
+            }
+            None if job.failures > 0 => "waits to be tried again".to_owned(),
+            None => "waits for its turn".to_owned(),
+        }
+    }
+
+    /// What the movers that are online say about the repositories with this name, or about all if it is empty.
+    fn reaches<'a>(
+        &'a self,
+        name: &'a str,
+    ) -> impl Iterator<Item = (&'a MoverReport, &'a String, &'a Reach)> {
+        let all = self
+            .live
+            .online_movers()
+            .flat_map(|(_, mover)| mover.repositories.iter().map(move |(own, reach)| (mover, own, reach)));
+        all.filter(move |(_, own, _)| name.is_empty() || own.as_str() == name)
+    }
+
+    /// Whether [`View::repository`] may soon know more.
+    pub(crate) fn is_opening(&self, name: &str) -> bool {
+        self.live.is_leader_new() || self.reaches(name).any(|(.., reach)| *reach == Reach::Opening)
+    }
+
+    /// The repository with this name, or the only one if that is empty.
+    pub(crate) fn repository(&self, name: &str) -> Result<(RepositoryId, v1::FindRepositoryReply), Refused> {
+        let known: BTreeSet<&str> = self.reaches("").map(|(_, own, _)| own.as_str()).collect();
+        let listed = Vec::from_iter(known.iter().copied()).join(", ");
+        let name = match known.first() {
+            None => {
+                let hint = "start `quoin mover` with the repository's settings";
+                return Err(Refused::precondition("no_mover", "no mover is online", hint));
+            }
+            Some(only) if name.is_empty() && known.len() == 1 => *only,
+            Some(_) if name.is_empty() => {
+                let (message, hint) =
+                    ("the movers have several repositories", format!("choose one: {listed}"));
+                return Err(Refused::precondition("repository_ambiguous", message, &hint));
+            }
+            Some(_) if known.contains(name) => name,
+            Some(_) => {
+                let message = format!("no mover that is online has a repository `{}`", name.escape_debug());
+                return Err(Refused::not_found(
+                    "repository_unknown",
+                    message,
+                    &format!("they have {listed}"),
+                ));
+            }
+        };
+        let mut open = BTreeMap::<RepositoryId, Vec<String>>::new();
+        let mut trouble = "it is still being opened";
+        for (mover, _, reach) in self.reaches(name) {
+            match reach {
+                Reach::Open(id) => open.entry(*id).or_default().push(mover.address.clone()),
+                Reach::Failed(why) => trouble = why.as_str(),
+                Reach::Opening => {}
+            }
+        }
+        let Some((id, addresses)) = open.pop_first() else {
+            let hint = "`quoin backup init --config FILE` tries a mover's settings, and creates a repository";
+            let message = format!("no mover can use repository {name}: {trouble}");
+            return Err(Refused::precondition("repository_unusable", message, hint));
+        };
+        if !open.is_empty() {
+            let message = format!("the movers have different repositories under the name {name}");
+            return Err(Refused::precondition("repository_ambiguous", message, "give them the same `url`"));
+        }
+        Ok((id, v1::FindRepositoryReply { name: name.to_owned(), id: id.0.to_vec(), addresses }))
+    }
+}

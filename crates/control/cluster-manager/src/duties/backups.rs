@@ -1,0 +1,97 @@
+//! Gives jobs to movers, accepts their heads, and takes the jobs of silent movers back (rule B1).
+
+use super::Duty;
+use crate::backups::{awaits_snapshot, can_do, subject};
+use crate::view::View;
+use quoin_cluster::backups::{Attempt, Job};
+use quoin_cluster::commands::{AbandonBackupJob, AttemptResult, BeginAttempt, EndAttempt};
+use quoin_cluster::{ClusterTime, Command};
+use quoin_types::InstanceId;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The most commands of one run.
+const AT_ONCE: usize = 64;
+
+#[derive(Debug, Default)]
+pub(crate) struct BackupJobs {
+    /// Since when this leader has seen each job wait after so many failures.
+    failed_at: BTreeMap<(u64, u32), ClusterTime>,
+}
+
+impl Duty for BackupJobs {
+    fn run(&mut self, view: View<'_>) -> Vec<Command> {
+        let (backups, mut commands) = (view.state.backups(), Vec::new());
+        let mut room: BTreeMap<InstanceId, usize> =
+            view.live.online_movers().map(|(instance, mover)| (instance, mover.jobs_max)).collect();
+        for attempt in backups.pending().filter_map(|job| job.attempt.as_ref()) {
+            room.entry(attempt.instance).and_modify(|room| *room = room.saturating_sub(1));
+        }
+        let (before, mut busy) = (std::mem::take(&mut self.failed_at), BTreeSet::new());
+        for job in backups.pending() {
+            // The jobs of a series keep their order, even if the first one has to wait.
+            let is_next = busy.insert(job.series());
+            let command = match &job.attempt {
+                Some(attempt) => ended(view, job, attempt).or_else(|| without_snapshot(view, job)),
+                None => without_snapshot(view, job).or_else(|| {
+                    let may_begin =
+                        is_next && self.has_paused(view, job, &before) && commands.len() < AT_ONCE;
+                    if may_begin { assign(view, job, &mut room) } else { None }
+                }),
+            };
+            if commands.len() < AT_ONCE {
+                commands.extend(command);
+            }
+        }
+        commands
+    }
+}
+
+impl BackupJobs {
+    /// The first failure is followed by another attempt at once. After that, the pause doubles.
+    fn has_paused(&mut self, view: View<'_>, job: &Job, before: &BTreeMap<(u64, u32), ClusterTime>) -> bool {
+        if job.failures < 2 {
+            return true;
+        }
+        let since = before.get(&(job.id, job.failures)).copied().unwrap_or(view.now());
+        self.failed_at.insert((job.id, job.failures), since);
+        view.now().since(since) >= view.live.interval() * 2_u32.saturating_pow(job.failures - 1)
+    }
+}
+
+/// Ends an attempt whose mover has finished it, or is gone.
+fn ended(view: View<'_>, job: &Job, attempt: &Attempt) -> Option<Command> {
+    let mover = view.live.movers().get(&attempt.instance);
+    let is_gone = mover.map_or(!view.live.is_leader_new(), |mover| !view.live.is_mover_online(mover));
+    let result = match mover.and_then(|mover| mover.results.get(&attempt.number)) {
+        Some(result) => result.clone(),
+        None if is_gone => {
+            let how = if mover.is_some_and(|mover| mover.left) { "was stopped" } else { "no longer reports" };
+            AttemptResult::failed(format!("mover {} {how}", attempt.mover), "see that mover's log")
+        }
+        None => return None,
+    };
+    Some(EndAttempt { job: job.id, number: attempt.number, result }.into())
+}
+
+/// Gives up a job whose snapshot has ended with its attachment, or was lost.
+fn without_snapshot(view: View<'_>, job: &Job) -> Option<Command> {
+    (job.task.snapshot().is_some() && subject(view.state, job).is_none()).then(|| {
+        let trouble = "its snapshot could not be taken, or was lost".to_owned();
+        let hint =
+            "that happens if the volume's gateway stops at that moment; make another backup".to_owned();
+        AbandonBackupJob { job: job.id, trouble, hint }.into()
+    })
+}
+
+/// Chooses the mover with the most room. After a failure they take turns, because one of them may be at fault.
+fn assign(view: View<'_>, job: &Job, room: &mut BTreeMap<InstanceId, usize>) -> Option<Command> {
+    if room.values().all(|room| *room == 0) || awaits_snapshot(view.state, job) {
+        return None;
+    }
+    let able = view.live.online_movers().filter(|(instance, mover)| room[instance] > 0 && can_do(mover, job));
+    let mut able: Vec<_> = able.collect();
+    able.sort_by_key(|(instance, _)| std::cmp::Reverse(room[instance]));
+    let (instance, mover) = able[(job.failures as usize).checked_rem(able.len())?];
+    room.entry(instance).and_modify(|room| *room -= 1);
+    Some(BeginAttempt { job: job.id, mover: mover.name.clone(), instance }.into())
+}

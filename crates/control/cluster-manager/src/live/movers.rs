@@ -1,0 +1,72 @@
+//! What movers have reported. A mover stores nothing, so it is known by its process, and only to the leader.
+
+use super::Live;
+use quoin_api::v1;
+use quoin_cluster::ClusterTime;
+use quoin_cluster::backups::RepositoryId;
+use quoin_cluster::commands::AttemptResult;
+use quoin_types::InstanceId;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// For how long a silent mover is missed.
+pub(super) const MOVER_SHOWN: Duration = Duration::from_secs(600);
+/// The most movers that are known at once.
+pub(crate) const MOVERS_MAX: usize = 256;
+
+/// What a mover has said about a repository.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Reach {
+    Opening,
+    Open(RepositoryId),
+    Failed(String),
+}
+
+/// A mover's last heartbeat.
+#[derive(Debug)]
+pub(crate) struct MoverReport {
+    pub(crate) at: ClusterTime,
+    pub(crate) name: String,
+    pub(crate) address: String,
+    pub(crate) jobs_max: usize,
+    pub(crate) kinds: Vec<v1::BackupTaskKind>,
+    pub(crate) repositories: BTreeMap<String, Reach>,
+    /// How far each attempt is, by its number.
+    pub(crate) done_bytes: BTreeMap<u64, u64>,
+    /// The attempts that have ended.
+    pub(crate) results: BTreeMap<u64, AttemptResult>,
+    pub(crate) left: bool,
+}
+
+impl MoverReport {
+    pub(crate) fn has_open(&self, repository: RepositoryId) -> bool {
+        self.repositories.values().any(|reach| *reach == Reach::Open(repository))
+    }
+}
+
+impl Live {
+    /// Takes a heartbeat. Returns `false` if there is no room for another mover.
+    pub(crate) fn hear_mover(&mut self, instance: InstanceId, report: MoverReport) -> bool {
+        if self.movers.len() >= MOVERS_MAX && !self.movers.contains_key(&instance) {
+            let gone = self.movers.iter().find(|(_, known)| !self.is_mover_online(known));
+            let Some(gone) = gone.map(|(instance, _)| *instance) else { return false };
+            self.movers.remove(&gone);
+        }
+        self.movers.insert(instance, report);
+        true
+    }
+
+    /// The movers that have reported to this leader, including those that are gone.
+    pub(crate) fn movers(&self) -> &BTreeMap<InstanceId, MoverReport> {
+        &self.movers
+    }
+
+    pub(crate) fn is_mover_online(&self, report: &MoverReport) -> bool {
+        !report.left && self.is_recent(report.at)
+    }
+
+    pub(crate) fn online_movers(&self) -> impl Iterator<Item = (InstanceId, &MoverReport)> {
+        let online = self.movers.iter().filter(|(_, report)| self.is_mover_online(report));
+        online.map(|(instance, report)| (*instance, report))
+    }
+}

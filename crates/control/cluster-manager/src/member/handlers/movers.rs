@@ -1,0 +1,76 @@
+//! The heartbeats of movers.
+
+use super::lookup::instance_id;
+use super::nodes::heartbeat_reply;
+use super::{Context, Next, Refused, Step, Trigger};
+use crate::backups::orders;
+use crate::live::{MOVERS_MAX, MoverReport, Reach};
+use quoin_api::v1;
+use quoin_cluster::backups::RepositoryId;
+use quoin_cluster::codec::Codec;
+use quoin_cluster::commands::AttemptResult;
+use quoin_cluster::{ClusterTime, RefusalKind, rules};
+
+/// The most repositories of a mover, and the most attempts that it reports.
+const ENTRIES_MAX: usize = 256;
+/// How much of a mover's text is kept.
+const TEXT_CHARS_MAX: usize = 600;
+
+/// A mover gives up whatever the reply does not order, so only a current state may answer.
+pub(crate) fn heartbeat(
+    request: &v1::MoverHeartbeatRequest,
+    cx: &mut Context<'_>,
+) -> Next<v1::HeartbeatReply> {
+    let instance = instance_id(&request.instance)?;
+    if cx.trigger != Trigger::Arrived {
+        let backup_orders = orders(cx.state, instance);
+        return Ok(Step::Answer(v1::HeartbeatReply { known: true, backup_orders, ..heartbeat_reply(cx) }));
+    }
+    let report = report(request, cx.live.now())?;
+    cx.hurry |= report.left || !report.results.is_empty();
+    if !cx.live.hear_mover(instance, report) {
+        let message = format!("a cluster has at most {MOVERS_MAX} movers");
+        return Err(Refused::new(RefusalKind::Exhausted, "too_many_movers", message, "stop some of them"));
+    }
+    Ok(Step::Read)
+}
+
+fn report(request: &v1::MoverHeartbeatRequest, at: ClusterTime) -> Result<MoverReport, Refused> {
+    rules::check_member_name(&request.name, "a mover")?;
+    if request.repositories.len().max(request.attempts.len()) > ENTRIES_MAX {
+        return Err(Refused::invalid(&format!("a mover has at most {ENTRIES_MAX} repositories and jobs")));
+    }
+    let mut report = MoverReport {
+        at,
+        name: request.name.clone(),
+        address: tidy(&request.address),
+        jobs_max: request.jobs_max as usize,
+        kinds: request.kinds().take(ENTRIES_MAX).collect(),
+        repositories: Default::default(),
+        done_bytes: request.attempts.iter().map(|attempt| (attempt.number, attempt.done_bytes)).collect(),
+        results: Default::default(),
+        left: request.leaving,
+    };
+    for repository in &request.repositories {
+        rules::check_member_name(&repository.name, "a repository")?;
+        let reach = match RepositoryId::from_message(repository.id.clone()) {
+            Ok(id) => Reach::Open(id),
+            Err(_) if repository.trouble.is_empty() => Reach::Opening,
+            Err(_) => Reach::Failed(tidy(&repository.trouble)),
+        };
+        report.repositories.insert(repository.name.clone(), reach);
+    }
+    for attempt in &request.attempts {
+        let Some(result) = attempt.result.clone() else { continue };
+        let result = AttemptResult::from_message(result)
+            .map_err(|_| Refused::invalid("the result of an attempt makes no sense"))?;
+        let (trouble, hint) = (tidy(&result.trouble), tidy(&result.hint));
+        report.results.insert(attempt.number, AttemptResult { trouble, hint, ..result });
+    }
+    Ok(report)
+}
+
+/// These texts can quote a server, and end up in the state and on terminals.
+fn tidy(text: &str) -> String {
+    text.chars().take(TEXT_CHARS_MAX).map(|one| if one.is_control() { ' ' } else { one }).collect()
+}

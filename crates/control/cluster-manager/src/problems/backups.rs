@@ -1,0 +1,53 @@
+//! What is wrong with movers and their repositories, and which backups are under way or have failed. None of it
+//! endangers a client.
+
+use super::{Problem, Rank};
+use crate::live::Reach;
+use crate::view::View;
+use quoin_cluster::backups::{Job, JobStage, Task};
+use std::collections::BTreeSet;
+
+pub(super) fn find(view: &View<'_>) -> Vec<Problem> {
+    let pending = view.state.backups().pending().map(|job| progress(view, job));
+    movers(view).into_iter().chain(failed(view)).chain(pending).map(|text| (Rank::Notable, text)).collect()
+}
+
+fn movers(view: &View<'_>) -> BTreeSet<String> {
+    let mut found = BTreeSet::new();
+    for mover in view.live.movers().values() {
+        let name = &mover.name;
+        if view.live.is_mover_online(mover) {
+            for (repository, reach) in &mover.repositories {
+                if let Reach::Failed(why) = reach {
+                    found.insert(format!("mover {name} cannot use repository {repository}: {why}"));
+                }
+            }
+        } else if !view.live.movers().values().any(|later| later.name == *name && later.at > mover.at) {
+            found.extend((!mover.left).then(|| format!("mover {name} no longer reports")));
+        }
+    }
+    found
+}
+
+/// The volumes whose last backup has failed.
+fn failed(view: &View<'_>) -> Vec<String> {
+    let mut seen = BTreeSet::new();
+    let backups = view.state.backups().ended().rev().filter(|job| matches!(job.task, Task::BackUp { .. }));
+    let last = backups.filter(|job| job.stage != JobStage::Cancelled && seen.insert(job.series()));
+    last.filter(|job| job.stage == JobStage::Failed && view.state.living(job.volume_id).is_ok())
+        .map(|job| format!("{} has failed: {}", job.title(), job.trouble))
+        .collect()
+}
+
+fn progress(view: &View<'_>, job: &Job) -> String {
+    let status = view.backup_job(job);
+    let mut text = format!("{} {}", job.title(), status.detail);
+    let percent = (u128::from(status.done_bytes) * 100).checked_div(u128::from(status.total_bytes));
+    if let Some(percent) = percent.filter(|_| job.attempt.is_some()) {
+        text += &format!(", {percent} % done");
+    }
+    if job.failures > 0 {
+        text += &format!("; the last attempt has failed: {}", job.trouble);
+    }
+    text
+}

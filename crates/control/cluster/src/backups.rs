@@ -1,0 +1,284 @@
+//! The jobs that movers do in repositories of backups, and the heads that were accepted (rules B1, B5).
+//!
+//! The repository is the only record of which backups exist. Nothing here is needed for a restore, or is in the catalogs.
+
+use crate::codec::{Codec, CodecError, codec};
+use crate::recovery::JUMP;
+use crate::state::State;
+use quoin_api::v1;
+use quoin_types::{InstanceId, SnapshotId, VolumeId};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+/// The most jobs that may be pending.
+pub const JOBS_MAX: usize = 4096;
+/// A job fails when so many attempts in a row have.
+pub const FAILURES_MAX: u32 = 8;
+/// How many jobs are remembered after their end, for those who wait for them.
+const ENDED_MAX: usize = 512;
+/// Numbers never jump beyond this, so that a stray object in a repository cannot use them up.
+const JUMP_TO_MAX: u64 = 1 << 62;
+
+/// Identifies a repository under any name.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct RepositoryId(pub [u8; 16]);
+
+/// The backups of one volume in one repository.
+pub type Series = (RepositoryId, VolumeId);
+
+/// What a job does.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Task {
+    /// It backs up a snapshot.
+    BackUp {
+        /// The backup's name.
+        name: String,
+        /// The snapshot, which is needed until the job ends.
+        snapshot: SnapshotId,
+    },
+    /// It writes a head without a backup.
+    Delete {
+        /// The backup's name.
+        name: String,
+    },
+}
+
+impl Task {
+    /// What a mover must know to do it.
+    pub fn kind(&self) -> v1::BackupTaskKind {
+        match self {
+            Self::BackUp { .. } => v1::BackupTaskKind::BackUp,
+            Self::Delete { .. } => v1::BackupTaskKind::Delete,
+        }
+    }
+
+    /// The snapshot that it needs.
+    pub fn snapshot(&self) -> Option<SnapshotId> {
+        match self {
+            Self::BackUp { snapshot, .. } => Some(*snapshot),
+            Self::Delete { .. } => None,
+        }
+    }
+}
+
+/// How far a job has come.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum JobStage {
+    /// It runs, or waits for its turn.
+    Pending,
+    /// Its last head was accepted.
+    Done,
+    /// It was given up. A head that it has written is not accepted, but may be listed and built upon.
+    Failed,
+    /// Likewise, because somebody asked for that.
+    Cancelled,
+}
+
+/// One try of one process to do a job.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Attempt {
+    /// B1: higher than that of every attempt before it.
+    pub number: u64,
+    /// The mover's name.
+    pub mover: String,
+    /// Its process.
+    pub instance: InstanceId,
+}
+
+/// The name of a head.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Head {
+    /// That of the attempt which wrote it.
+    pub number: u64,
+    /// What its mover has added.
+    pub random: [u8; 16],
+}
+
+/// Something to do to a series.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Job {
+    /// Rises with every job. Those of one series run in this order.
+    pub id: u64,
+    /// The repository.
+    pub repository_id: RepositoryId,
+    /// Its name when the job began.
+    pub repository: String,
+    /// The volume, which may be gone.
+    pub volume_id: VolumeId,
+    /// Its name when the job began.
+    pub volume: String,
+    /// What it does.
+    pub task: Task,
+    /// How far it has come.
+    pub stage: JobStage,
+    /// The current attempt. Only one job of a series has one (B1).
+    pub attempt: Option<Attempt>,
+    /// How many attempts in a row have failed.
+    pub failures: u32,
+    /// Why the last of them did, or the job.
+    pub trouble: String,
+    /// What to do about that.
+    pub hint: String,
+    /// What the attempts whose heads were accepted have uploaded.
+    pub uploaded_bytes: u64,
+}
+
+impl Job {
+    /// Its series.
+    pub fn series(&self) -> Series {
+        (self.repository_id, self.volume_id)
+    }
+
+    /// What it does, as the subject of a sentence.
+    pub fn title(&self) -> String {
+        let Self { volume, repository, .. } = self;
+        match &self.task {
+            Task::BackUp { name, .. } => format!("backup {volume}@{name} to repository {repository}"),
+            Task::Delete { name } => {
+                format!("the deletion of backup {volume}@{name} from repository {repository}")
+            }
+        }
+    }
+}
+
+/// All that the managers know about backups.
+#[derive(Clone, Default, PartialEq, Eq, Debug)]
+pub struct Backups {
+    pub(crate) last_job: u64,
+    pub(crate) last_number: u64,
+    pending: BTreeMap<u64, Job>,
+    /// In the order of their ends.
+    ended: VecDeque<Job>,
+    pub(crate) accepted: BTreeMap<Series, Head>,
+    /// The snapshots of the pending jobs, each with its job. Derived, and not stored.
+    needs: BTreeSet<(SnapshotId, u64)>,
+}
+
+impl Backups {
+    /// The jobs that have not ended, oldest first.
+    pub fn pending(&self) -> impl ExactSizeIterator<Item = &Job> {
+        self.pending.values()
+    }
+
+    /// The jobs that have ended lately, in that order.
+    pub fn ended(&self) -> impl DoubleEndedIterator<Item = &Job> {
+        self.ended.iter()
+    }
+
+    /// A job that is pending, or has ended lately.
+    pub fn job(&self, id: u64) -> Option<&Job> {
+        self.pending.get(&id).or_else(|| self.ended.iter().rfind(|job| job.id == id))
+    }
+
+    /// The last head of a series that was accepted.
+    pub fn accepted(&self, series: Series) -> Option<Head> {
+        self.accepted.get(&series).copied()
+    }
+
+    pub(crate) fn needs(&self, snapshot: SnapshotId) -> bool {
+        self.needs.range((snapshot, 0)..=(snapshot, u64::MAX)).next().is_some()
+    }
+
+    pub(crate) fn pending_mut(&mut self, id: u64) -> Option<&mut Job> {
+        self.pending.get_mut(&id)
+    }
+
+    pub(crate) fn insert(&mut self, job: Job) {
+        self.needs.extend(job.task.snapshot().map(|snapshot| (snapshot, job.id)));
+        self.pending.insert(job.id, job);
+    }
+
+    /// Ends a pending job, and returns it.
+    pub(crate) fn end(&mut self, id: u64, stage: JobStage) -> Option<Job> {
+        let job = Job { stage, attempt: None, ..self.pending.remove(&id)? };
+        if let Some(snapshot) = job.task.snapshot() {
+            self.needs.remove(&(snapshot, id));
+        }
+        if self.ended.len() >= ENDED_MAX {
+            self.ended.pop_front();
+        }
+        self.ended.push_back(job.clone());
+        Some(job)
+    }
+
+    /// B5: continues far above a number that somebody else may have given out.
+    pub(crate) fn jump_above(&mut self, number: u64) {
+        if number < JUMP_TO_MAX {
+            self.last_number = self.last_number.max(number + JUMP);
+        }
+    }
+
+    /// B5: the lost managers may have given out any number, and a rebuilt state knows none. The clock usually leads
+    /// above them all. If it is wrong, the first attempt finds a higher head, and reports that.
+    pub(crate) fn recover(&mut self, unix_ms: u64) {
+        self.jump_above(self.last_number);
+        self.jump_above(unix_ms.saturating_mul(1000));
+        self.last_job += JUMP;
+        self.pending.values_mut().for_each(|job| job.attempt = None);
+    }
+}
+
+impl State {
+    /// The jobs in repositories of backups.
+    pub fn backups(&self) -> &Backups {
+        &self.backups
+    }
+}
+
+codec!(Attempt <=> v1::BackupAttempt { number, mover, instance });
+codec!(Head <=> v1::BackupHead { number, random });
+codec!(Job <=> v1::BackupJob {
+    id, repository_id, repository, volume_id, volume, task, stage, attempt, failures, trouble, hint, uploaded_bytes
+});
+
+impl Codec<Option<v1::BackupTask>> for Task {
+    fn to_message(&self) -> Option<v1::BackupTask> {
+        use v1::backup_task::Kind;
+        let kind = match self.clone() {
+            Self::BackUp { name, snapshot } => Kind::BackUp(v1::BackUpTask { name, snapshot: snapshot.0 }),
+            Self::Delete { name } => Kind::Delete(v1::DeleteBackupTask { name }),
+        };
+        Some(v1::BackupTask { kind: Some(kind) })
+    }
+
+    fn from_message(message: Option<v1::BackupTask>) -> Result<Self, CodecError> {
+        use v1::backup_task::Kind;
+        Ok(match message.and_then(|task| task.kind).ok_or(CodecError::Unknown("task of a backup job"))? {
+            Kind::BackUp(task) => Self::BackUp { name: task.name, snapshot: SnapshotId(task.snapshot) },
+            Kind::Delete(task) => Self::Delete { name: task.name },
+        })
+    }
+}
+
+/// Absent until it is used, so that the state of an older format stays as it was.
+impl Codec<Option<v1::StateBackups>> for Backups {
+    fn to_message(&self) -> Option<v1::StateBackups> {
+        let accepted = self.accepted.iter().map(|((repository, volume), head)| v1::StateAcceptedHead {
+            repository_id: repository.to_message(),
+            volume_id: volume.0,
+            head: Some(head.to_message()),
+        });
+        (*self != Self::default()).then(|| v1::StateBackups {
+            last_job: self.last_job,
+            last_number: self.last_number,
+            jobs: self.pending().chain(self.ended()).map(Codec::to_message).collect(),
+            accepted: accepted.collect(),
+        })
+    }
+
+    fn from_message(message: Option<v1::StateBackups>) -> Result<Self, CodecError> {
+        let v1::StateBackups { last_job, last_number, jobs, accepted } = message.unwrap_or_default();
+        let mut backups = Self { last_job, last_number, ..Self::default() };
+        for job in jobs {
+            match Job::from_message(job)? {
+                job if job.stage == JobStage::Pending => backups.insert(job),
+                job => backups.ended.push_back(job),
+            }
+        }
+        for stored in accepted {
+            let series = (RepositoryId::from_message(stored.repository_id)?, VolumeId(stored.volume_id));
+            let head = Head::from_message(stored.head.ok_or(CodecError::Field("an accepted head"))?)?;
+            backups.accepted.insert(series, head);
+        }
+        Ok(backups)
+    }
+}
