@@ -7,7 +7,6 @@
 mod admin;
 mod channels;
 mod config;
-mod connections;
 mod directory;
 mod driver;
 mod figures;

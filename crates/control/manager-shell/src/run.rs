@@ -3,7 +3,6 @@
 use crate::admin;
 use crate::channels::Channels;
 use crate::config::Config;
-use crate::connections::{self, Counted};
 use crate::directory::Directory;
 use crate::driver::{Driver, Handle};
 use crate::figures::Figures;
@@ -15,6 +14,7 @@ use quoin_cluster_manager::member::{Member, MemberConfig, MemberError, StoreErro
 use quoin_cluster_manager::metrics::Metrics;
 use quoin_cluster_manager::shared::Shared;
 use quoin_os::{clock, resources};
+use quoin_rpc::connections::{self, Counted};
 use quoin_rpc::{AgentServer, ClusterServer, REQUEST_BYTES_MAX, RaftServer};
 use std::net::SocketAddr;
 use std::pin::Pin;

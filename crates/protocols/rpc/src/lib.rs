@@ -1,6 +1,7 @@
 //! The control plane's gRPC services: clients and servers, generated from `/proto`, and [`Managers`], which calls
 //! whichever cluster manager answers. The messages are in `quoin_api`.
 
+pub mod connections;
 pub mod headers;
 mod known;
 pub mod known_file;

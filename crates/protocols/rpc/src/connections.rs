@@ -1,8 +1,9 @@
-//! Limits the connections of the gRPC port, which tonic does not.
+//! Limits the connections of a gRPC port, which tonic does not.
 //!
 //! A connection must begin its first call soon. Afterwards it is only closed if it has no call in progress when room is
 //! needed, and its client then connects again for the next one.
 
+use futures_util::Stream;
 use http_body_util::BodyExt;
 use quoin_service::admin;
 use quoin_service::admission::{Admission, Limits, Permit};
@@ -15,7 +16,6 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
-use tokio_stream::Stream;
 use tonic::body::Body;
 use tonic::codegen::{BoxFuture, Service, http};
 use tonic::service::Routes;
@@ -31,13 +31,13 @@ const STRANGERS_MAX: usize = 2048;
 const FILES_RESERVED: usize = 128;
 
 /// The limits for a process that may have so many open files.
-pub(crate) fn limits(open_files: usize) -> Limits {
+pub fn limits(open_files: usize) -> Limits {
     let free = open_files.saturating_sub(FILES_RESERVED + admin::connections_max(open_files));
     Limits { strangers_max: STRANGERS_MAX, ..Limits::of(free.clamp(16, CONNECTIONS_MAX)) }
 }
 
 /// The connections that are admitted. They must be served by [`Counted`].
-pub(crate) fn incoming(socket: TcpListener, limits: Limits) -> impl Stream<Item = io::Result<Connection>> {
+pub fn incoming(socket: TcpListener, limits: Limits) -> impl Stream<Item = io::Result<Connection>> {
     futures_util::stream::unfold(Listener::new(socket, Admission::new(limits)), async |listener| {
         let (stream, permit) = listener.accept().await;
         Some((Connection::new(stream, permit), listener))
@@ -45,7 +45,7 @@ pub(crate) fn incoming(socket: TcpListener, limits: Limits) -> impl Stream<Item 
 }
 
 /// A socket that fails once it is displaced, or has taken too long for its first call.
-pub(crate) struct Connection {
+pub struct Connection {
     stream: TcpStream,
     permit: Arc<Permit>,
     /// `None` once it has ended.
@@ -126,7 +126,7 @@ impl AsyncWrite for Connection {
 
 /// Services whose calls keep their connection from being displaced, until the last message of the answer.
 #[derive(Clone)]
-pub(crate) struct Counted(pub(crate) Routes);
+pub struct Counted(pub Routes);
 
 impl Service<http::Request<Body>> for Counted {
     type Response = http::Response<Body>;
