@@ -3,6 +3,7 @@
 
 use crate::options::RoleArgs;
 use crate::options::manager::ManagerOptions;
+use crate::options::mover::MoverOptions;
 use crate::options::storage_node::StorageNodeOptions;
 use crate::{command, dev};
 use clap::{Args, Parser, Subcommand, ValueEnum};
@@ -23,8 +24,8 @@ pub(crate) enum Command {
     Volume(WithClient<command::volume::Command>),
     /// Create, list and delete snapshots of volumes
     Snapshot(WithClient<command::snapshot::Command>),
-    /// List, export, serve and check the backups in a repository, without a cluster
-    Backup(command::backup::BackupArgs),
+    /// Create, list, delete, export, serve and check backups
+    Backup(WithClient<command::backup::Command>),
     /// Take snapshots on a schedule, and delete old ones
     Policy(WithClient<command::policy::Command>),
     /// List, show, label, cordon, drain and remove storage nodes
@@ -47,6 +48,8 @@ pub(crate) enum Command {
     StorageNode(RoleArgs<StorageNodeOptions>),
     /// Run a gateway, or list and forget gateways
     Gateway(Box<command::gateway::GatewayArgs>),
+    /// Run a mover, which makes backups
+    Mover(RoleArgs<MoverOptions>),
     /// Run a component of the Kubernetes CSI driver
     #[command(subcommand)]
     Csi(command::csi::Command),

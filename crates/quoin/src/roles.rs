@@ -74,6 +74,15 @@ fn warn_of_other_modes(config: &quoin_gateway_shell::Config) {
     }
 }
 
+/// Runs a mover until SIGTERM. It starts a thread for each job.
+pub(crate) fn mover(config: quoin_mover_shell::Config, logging: &Logging) -> Result<(), Failure> {
+    start_logging("mover", &config.name, logging)?;
+    let mut runtime = Builder::new_multi_thread();
+    // Requests to repositories hash and encrypt whole packs, so they get other threads than the heartbeats.
+    runtime.worker_threads(2).thread_name("mover");
+    run(runtime, async |stop| quoin_mover_shell::run(config, stop).await)
+}
+
 /// Runs the CSI controller plugin until SIGTERM.
 pub(crate) fn csi_controller(
     config: quoin_csi::controller::Config,

@@ -1,14 +1,17 @@
-//! Backups, and the commands that read them without a cluster. The tests run the jobs themselves, and so play the parts
-//! of a mover and of the managers that number and accept its jobs.
+//! Backups, and the commands that read them without a cluster. Except in `mover`, the tests run the jobs themselves, and
+//! so play the parts of a mover and of the managers that number and accept its jobs.
 
 mod directory;
 mod encrypted;
+mod mover;
 mod s3;
 
 use crate::PATIENCE;
 use quoin_api::v1::LocateRequest;
-use quoin_backup::{Accepted, Backup, Description, Outcome, Progress, Repository, Series, Tuning, Volume};
-use quoin_backup_shell::{Job, Settings};
+use quoin_backup::{
+    Accepted, Backup, Description, JobId, Order, Outcome, Progress, Repository, Series, Tuning, Volume,
+};
+use quoin_backup_shell::{Job, Settings, random};
 use quoin_e2e::roles::free_address;
 use quoin_e2e::{Background, Dev, Nbd, Ran, pattern, quoin, run, until};
 use quoin_reader_shell::Found;
@@ -100,8 +103,9 @@ impl Site {
                 ..Description::default()
             };
             let (history, tuning) = (String::new(), Tuning::default());
-            let job = Job { number, accepted, snapshot, history, about, tuning, patience: PATIENCE };
-            (series, job.run(repository, managers, &progress).await.unwrap())
+            let order = Order { series, job: JobId { number, random: random() }, accepted };
+            let job = Job { order, snapshot, history, about, tuning, patience: PATIENCE };
+            (series, (order.job, job.run(repository, managers, &progress).await.unwrap()))
         });
         self.accepted = Some(Accepted(head));
         let Outcome::Complete(backup) = outcome else { panic!("nobody has asked it to stop") };

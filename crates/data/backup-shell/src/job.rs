@@ -1,10 +1,9 @@
 //! Runs a backup job, and answers its questions from the storage nodes.
 
-use crate::secrets::random;
 use bytes::Bytes;
 use quoin_backup::{
-    Accepted, Calls, Changes, Description, Error, JobId, Order, Outcome, Progress, Reply, Repository, Series,
-    Source, SourceCall, Subject, Tuning,
+    Calls, Changes, Description, Error, Order, Outcome, Progress, Reply, Repository, Source, SourceCall,
+    Subject, Tuning,
 };
 use quoin_reader_shell::{Answer, Error as ReadError, Found, Request, Snapshot};
 use quoin_rpc::Managers;
@@ -14,11 +13,9 @@ use std::time::Duration;
 /// An attempt to back up a snapshot.
 #[derive(Clone, Debug)]
 pub struct Job {
-    /// B1: higher than that of every earlier attempt in the volume's series, which are all superseded by it.
-    pub number: u64,
-    /// The last head that was accepted before that.
-    pub accepted: Option<Accepted>,
-    /// The snapshot. It must be held until the job has ended.
+    /// Its series and number.
+    pub order: Order,
+    /// A snapshot of the series' volume. It must be held until the job has ended.
     pub snapshot: Found,
     /// Any text that changes whenever the cluster's ids of snapshots may have been used again.
     pub history: String,
@@ -31,7 +28,7 @@ pub struct Job {
 }
 
 impl Job {
-    /// Runs the job, and returns the head to accept. It compresses on the calling thread, so give each job its own.
+    /// Runs the job. It compresses on the calling thread, so give each job its own.
     ///
     /// # Errors
     /// Those of [`quoin_backup::back_up`].
@@ -40,12 +37,9 @@ impl Job {
         repository: &Repository,
         managers: Managers,
         progress: &Progress,
-    ) -> Result<(JobId, Outcome), Error> {
-        let Self { number, accepted, snapshot: found, history, mut about, tuning, patience } = self;
+    ) -> Result<Outcome, Error> {
+        let Self { order, snapshot: found, history, mut about, tuning, patience } = self;
         about.volume.data_key = found.wrapped_key.as_ref().map(Into::into);
-        let job = JobId { number, random: random() };
-        let order =
-            Order { series: Series { cluster: found.cluster, volume: found.of.volume }, job, accepted };
         let Some((own, sources)) = found.location.levels.split_first() else {
             return Err(Error::Source("its location is not known".to_owned()));
         };
@@ -61,7 +55,7 @@ impl Job {
         };
         let (source, calls) = Source::new();
         tokio::select! {
-            outcome = quoin_backup::back_up(repository, order, &subject, &source, tuning, progress) => Ok((job, outcome?)),
+            outcome = quoin_backup::back_up(repository, order, &subject, &source, tuning, progress) => outcome,
             error = answer(calls, Snapshot::open(managers, found, patience)) => Err(Error::Source(error.to_string())),
         }
     }

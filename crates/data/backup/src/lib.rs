@@ -60,6 +60,6 @@ pub use image::{Image, READ_AHEAD_BYTES};
 pub use job::{Accepted, Draft, Order, Outcome, Progress, Subject, Tuning, back_up, edit};
 pub use memory::MemoryBucket;
 pub use pin::{Pin, pin, pins, read_pin, unpin};
-pub use repository::{Listing, Repository};
+pub use repository::{Listing, Repository, SERIES_AT_ONCE};
 pub use scan::{Content, Sample, Scan, Scanned};
 pub use source::{Changes, Source, SourceCall};

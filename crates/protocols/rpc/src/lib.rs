@@ -6,6 +6,7 @@ pub mod headers;
 mod known;
 pub mod known_file;
 mod managers;
+mod movers;
 pub mod names;
 mod peers;
 mod refusal;
@@ -21,11 +22,14 @@ pub use generated::agent_client::AgentClient;
 pub use generated::agent_server::{Agent, AgentServer};
 pub use generated::cluster_client::ClusterClient;
 pub use generated::cluster_server::{Cluster, ClusterServer};
+pub use generated::mover_client::MoverClient;
+pub use generated::mover_server::{Mover, MoverServer};
 pub use generated::raft_client::RaftClient;
 pub use generated::raft_server::{Raft, RaftServer};
 pub use managers::{ANSWER_BYTES_MAX, REQUEST_BYTES_MAX};
 pub use managers::{
     AddressError, AgentAttempt, Attempt, Managers, agent_client, cluster_client, is_unreachable,
 };
+pub use movers::mover_client;
 pub use refusal::Refusal;
 pub use request_id::{REQUEST_ID, RequestId};

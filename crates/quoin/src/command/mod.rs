@@ -14,6 +14,7 @@ mod keys;
 mod labels;
 pub(crate) mod man_pages;
 pub(crate) mod manager;
+mod mover;
 pub(crate) mod node;
 pub(crate) mod policy;
 pub(crate) mod quota;
@@ -49,6 +50,7 @@ pub(crate) fn run(cli: Cli, matches: &ArgMatches) -> Result<(), Failure> {
         Command::ClusterManager(args) => run_role(args, matches, roles::cluster_manager),
         Command::StorageNode(args) => run_role(args, matches, roles::storage_node),
         Command::Gateway(args) => gateway::run(*args, matches),
+        Command::Mover(args) => mover::run(args, matches),
         Command::Csi(command) => csi::run(command, matches),
         Command::Completions(args) => completions::run(&args),
         Command::ManPages(args) => man_pages::run(&args),

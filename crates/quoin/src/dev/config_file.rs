@@ -24,10 +24,12 @@ pub(crate) fn write_all(layout: &Layout, state: &State) -> Result<(), Failure> {
 fn table(layout: &Layout, state: &State, member: &MemberState) -> Table {
     let mut table = Table::new();
     let mut set = |key: &str, value: String| table.insert(key.to_owned(), Value::String(value));
-    set("data_dir", layout.data(member.member()).display().to_string());
+    if member.role != Role::Mover {
+        set("data_dir", layout.data(member.member()).display().to_string());
+    }
     set("admin_listen", member.admin.to_string());
     set("heartbeat_interval", HEARTBEAT_INTERVAL.to_owned());
-    if member.role != Role::ClusterManager {
+    if matches!(member.role, Role::StorageNode | Role::Gateway) {
         // Each process stands for a machine that can be lost.
         set("machine", member.name.clone());
         set("local_sockets", layout.local_sockets().display().to_string());
@@ -46,6 +48,16 @@ fn table(layout: &Layout, state: &State, member: &MemberState) -> Table {
                 set(key, value.to_owned());
             }
             table.insert("managers".to_owned(), strings(state.manager_addresses().into_iter()));
+        }
+        Role::Mover => {
+            set("name", member.name.clone());
+            set("listen", member.listen.to_string());
+            table.insert("managers".to_owned(), strings(state.manager_addresses().into_iter()));
+            let (mut own, mut all) = (Table::new(), Table::new());
+            own.insert("url".to_owned(), Value::String(format!("file://{}", layout.repository().display())));
+            own.insert("key_file".to_owned(), Value::String(layout.repository_key().display().to_string()));
+            all.insert(super::repository::NAME.to_owned(), Value::Table(own));
+            table.insert("repositories".to_owned(), Value::Table(all));
         }
         Role::Gateway => {
             set("name", member.name.clone());

@@ -93,6 +93,15 @@ impl Layout {
         self.dir.join(KEYS_DIR)
     }
 
+    /// The mover's repository. Backups outlive their cluster, so `--reset` leaves it and its key alone.
+    pub(crate) fn repository(&self) -> PathBuf {
+        self.dir.join("backups")
+    }
+
+    pub(crate) fn repository_key(&self) -> PathBuf {
+        self.dir.join("backups.key")
+    }
+
     pub(crate) fn iscsi_access(&self) -> PathBuf {
         self.dir.join("config/iscsi-access.toml")
     }

@@ -8,6 +8,7 @@ use std::str::FromStr;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Role {
+    Mover,
     Gateway,
     StorageNode,
     ClusterManager,
@@ -15,11 +16,12 @@ pub(crate) enum Role {
 
 impl Role {
     /// All of them, in the order in which a cluster is stopped.
-    pub(crate) const ALL: [Role; 3] = [Role::Gateway, Role::StorageNode, Role::ClusterManager];
+    pub(crate) const ALL: [Role; 4] = [Role::Mover, Role::Gateway, Role::StorageNode, Role::ClusterManager];
 
     /// The name of the role, and of its subcommand.
     pub(crate) const fn name(self) -> &'static str {
         match self {
+            Role::Mover => "mover",
             Role::Gateway => "gateway",
             Role::StorageNode => "storage-node",
             Role::ClusterManager => "cluster-manager",
@@ -62,6 +64,7 @@ impl Member {
     /// Its name within the cluster, as `quoin node list` and `quoin status` show it.
     pub(crate) fn name(self) -> String {
         match self.role {
+            Role::Mover => format!("mover-{}", self.n),
             Role::Gateway => format!("gateway-{}", self.n),
             Role::StorageNode => format!("node-{}", self.n),
             Role::ClusterManager => format!("manager-{}", self.n),
@@ -106,7 +109,7 @@ impl FromStr for RespawnRoles {
         }
         let roles = text.split(',').map(|role| role.trim().parse());
         roles.collect::<Result<_, MemberError>>().map(Self).map_err(|_| {
-            "expected `all`, `none`, or a list of gateway, cluster-manager, storage-node".to_owned()
+            "expected `all`, `none`, or a list of gateway, cluster-manager, storage-node, mover".to_owned()
         })
     }
 }

@@ -12,6 +12,7 @@ mod plan;
 mod ports;
 mod probe;
 mod process;
+mod repository;
 mod respawn;
 mod say;
 mod shut_down;
@@ -82,7 +83,7 @@ struct RunArgs {
     /// Start afresh: remove the directory's data
     #[arg(long)]
     reset: bool,
-    /// Which roles are restarted when they crash: a list, `all` or `none` [default: gateway,cluster-manager]
+    /// Which roles are restarted when they crash: a list, `all` or `none` [default: gateway,cluster-manager,mover]
     #[arg(long, value_name = "ROLES")]
     respawn: Option<RespawnRoles>,
 }
@@ -133,6 +134,9 @@ async fn supervise(dir: &Path, args: &RunArgs, say: Say) -> Result<(), Failure> 
     let _lock = layout.take()?;
     leftovers::stop(&layout, &say).await?;
     let state = prepare(&layout, args)?;
+    if let Err(failure) = repository::create(&layout).await {
+        say.progress(&format!("note: there is no repository for backups: {}", failure.message));
+    }
 
     let (events, mut received) = mpsc::unbounded_channel();
     control::serve(&layout, events.clone())?;
@@ -209,12 +213,15 @@ fn announce_start(layout: &Layout, state: &State, say: Say) {
     let managers =
         words::count(state.of(Role::ClusterManager).count(), "cluster manager", "cluster managers");
     let nodes = words::count(state.of(Role::StorageNode).count(), "storage node", "storage nodes");
-    say.progress(&format!("starting {managers}, {nodes} and a gateway in {}", layout.dir().display()));
+    say.progress(&format!(
+        "starting {managers}, {nodes}, a gateway and a mover in {}",
+        layout.dir().display()
+    ));
 }
 
 impl RespawnRoles {
     fn usual() -> Self {
-        "gateway,cluster-manager".parse().expect("these are roles")
+        "gateway,cluster-manager,mover".parse().expect("these are roles")
     }
 }
 

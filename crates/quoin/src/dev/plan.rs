@@ -35,6 +35,11 @@ pub(crate) fn plan(args: &RunArgs, former: Option<&State>) -> Result<State, Fail
         members.push((member, listen));
     }
     members.push((Member::new(Role::Gateway, 1), listen));
+    let mover = Member::new(Role::Mover, 1);
+    members.push((
+        mover,
+        kept(former.and_then(|state| state.find(mover)).map(|state| state.listen), &mut ports)?,
+    ));
     let members = members
         .into_iter()
         .map(|(member, listen)| {
@@ -146,7 +151,7 @@ mod tests {
             state.members.iter().flat_map(|member| [member.listen.port(), member.admin.port()]).collect();
         ports.sort_unstable();
         ports.dedup();
-        assert_eq!(ports.len(), 14);
+        assert_eq!(ports.len(), 16);
     }
 
     #[test]

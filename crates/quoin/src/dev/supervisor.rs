@@ -326,7 +326,7 @@ fn not_running(member: Member) -> Failure {
 async fn up(role: Role, admin: SocketAddr) -> Result<String, String> {
     let deadline = Instant::now() + START_PATIENCE;
     until_ok(admin, "/healthz", deadline).await?;
-    if role != Role::StorageNode {
+    if !matches!(role, Role::StorageNode | Role::Mover) {
         return Ok(String::new());
     }
     let ready = until_ok(admin, "/readyz", deadline).await;

@@ -2,12 +2,16 @@
 
 use crate::failure::Failure;
 use serde::de::DeserializeOwned;
-use std::fmt::Display;
 use std::path::Path;
 use toml::de::{DeTable, DeValue, Deserializer};
 
 /// The options in a file.
 pub(crate) fn read<O: DeserializeOwned>(path: &Path) -> Result<O, Failure> {
+    read_except(path, None)
+}
+
+/// The same without one table, if that is named. No error then quotes a line, because it may have a secret.
+pub(crate) fn read_except<O: DeserializeOwned>(path: &Path, other: Option<&str>) -> Result<O, Failure> {
     let bytes = std::fs::read(path).map_err(|error| {
         Failure::bad_usage(format!("option `config`: cannot read {}: {error}", path.display()))
             .hint("deploy/config has an example for each role")
@@ -16,13 +20,17 @@ pub(crate) fn read<O: DeserializeOwned>(path: &Path) -> Result<O, Failure> {
         Failure::bad_usage(format!("the file {} is not UTF-8: {reason}", path.display()))
             .hint("save it as UTF-8: most editors offer a choice of encodings when they save a file")
     })?;
-    let refusal = |error: &dyn Display| {
-        Failure::bad_usage(format!("cannot understand the file {}: {error}", path.display()))
+    let refusal = |error: &toml::de::Error| {
+        let why = if other.is_some() { error.message().to_owned() } else { error.to_string() };
+        Failure::bad_usage(format!("cannot understand the file {}: {why}", path.display()))
     };
     let mut table = DeTable::parse(text).map_err(|error| {
         refusal(&error)
             .hint(r#"write each option once, with its value in straight quotes: socket_mode = "0660""#)
     })?;
+    if let Some(other) = other {
+        table.get_mut().remove(other);
+    }
     for (_, value) in table.get_mut().iter_mut() {
         if needs_its_spelling(value.get_ref()) {
             *value.get_mut() = DeValue::String(text[value.span()].into());

@@ -10,6 +10,7 @@ pub(crate) mod csi_node;
 pub(crate) mod file;
 pub(crate) mod gateway;
 pub(crate) mod manager;
+pub(crate) mod mover;
 pub(crate) mod operator;
 pub(crate) mod setting;
 pub(crate) mod storage_node;
@@ -97,6 +98,9 @@ pub(crate) trait Settings: Display {
     /// What the role is started with.
     type Config;
 
+    /// A table in the role's file that somebody else reads, and that may tempt people to put secrets into the file.
+    const OTHER_TABLE: Option<&'static str> = None;
+
     /// The role's configuration and logging. Names the option whose value is bad.
     fn resolve(&self) -> Result<(Self::Config, Logging), Failure>;
 
@@ -111,7 +115,7 @@ pub(crate) trait Settings: Display {
 pub(crate) struct RoleArgs<O: clap::Args> {
     /// The configuration file (TOML). Flags and QUOIN_… variables override it
     #[arg(long, env = "QUOIN_CONFIG", value_name = "FILE")]
-    config: Option<PathBuf>,
+    pub(crate) config: Option<PathBuf>,
     /// Check the configuration and print it in full, without starting anything
     #[arg(long)]
     pub(crate) check_config: bool,
@@ -123,7 +127,7 @@ impl<O: Options + clap::Args> RoleArgs<O> {
     /// Reads the file, if there is one, and merges the options. `matches` are those of the role's subcommand.
     pub(crate) fn load(self, matches: &ArgMatches) -> Result<O::Merged, Failure> {
         let file = match self.config {
-            Some(path) => Some((file::read(&path)?, path)),
+            Some(path) => Some((file::read_except(&path, O::Merged::OTHER_TABLE)?, path)),
             None => None,
         };
         Ok(self.options.merge(matches, file))

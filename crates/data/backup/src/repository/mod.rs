@@ -11,12 +11,15 @@ use crate::format::manifest::Manifest;
 use crate::format::names::{self, JobId, Series};
 use crate::format::seal::{HEADER_BYTES, OVERHEAD_BYTES, Opener, Sealer};
 use crate::format::usage::Usage;
+use futures_util::{StreamExt, TryStreamExt, stream};
 use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
 /// How often the heads are listed if the highest one is collected before it is read.
 const LISTINGS_MAX: usize = 3;
+/// How many series are read at once.
+pub const SERIES_AT_ONCE: usize = 16;
 
 /// A repository whose key is known. Clones are cheap, and may go to other threads.
 #[derive(Clone)]
@@ -123,6 +126,31 @@ impl Repository {
         backups.reverse();
         let is_unknown = manifests.is_empty() && matches!(damage, Error::Missing { .. });
         Ok(Listing { backups, damage: (!is_unknown).then_some(damage) })
+    }
+
+    /// The backups of one series or of all, and only of those whose volume has ever had this name. A volume's name is in
+    /// its series' head, so a series that cannot be read is included even then.
+    ///
+    /// # Errors
+    /// The store fails, or the format is newer.
+    pub async fn listings(
+        &self,
+        series: Option<Series>,
+        volume: Option<&str>,
+    ) -> Result<Vec<(Series, Listing)>, Error> {
+        let series = match series {
+            Some(series) => [series].into(),
+            None => self.series().await?,
+        };
+        let read = stream::iter(series)
+            .map(async |series| self.backups(series).await.map(|listing| (series, listing)));
+        let is_wanted = |listing: &Listing| {
+            let has_name = |name| listing.backups.iter().any(|backup| backup.about.volume.name == name);
+            volume.is_none_or(has_name) || listing.backups.is_empty() && listing.damage.is_some()
+        };
+        let wanted =
+            read.buffered(SERIES_AT_ONCE).try_filter(|(_, listing)| std::future::ready(is_wanted(listing)));
+        wanted.try_collect().await
     }
 
     async fn jobs(&self, series: Series, kind: Kind) -> Result<BTreeSet<JobId>, Error> {

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 pub(super) const BAR: &str = "{bar:30} {percent:>3} %, {msg}, {elapsed}";
 
 #[derive(Debug, Args)]
-pub(super) struct CheckArgs {
+pub(crate) struct CheckArgs {
     #[command(flatten)]
     backup: BackupName,
     /// How much of the data to read, chosen at random

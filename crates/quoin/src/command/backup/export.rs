@@ -15,7 +15,7 @@ use quoin_cipher::Cipher;
 use std::path::{Path, PathBuf};
 
 #[derive(Debug, Args)]
-pub(super) struct ExportArgs {
+pub(crate) struct ExportArgs {
     #[command(flatten)]
     backup: BackupName,
     /// The raw image to create

@@ -1,37 +1,65 @@
 //! `quoin backup list`.
 
-use super::RepositoryArgs;
-use super::lookup::{SERIES_AT_ONCE, listings};
-use crate::cli::Output;
+use super::lookup::warn_of;
+use super::{RepositoryArgs, movers};
+use crate::cli::ClientArgs;
+use crate::client::Client;
+use crate::command::wait::Progress;
 use crate::failure::Failure;
+use crate::units::duration::Period;
 use crate::units::size::Size;
 use crate::view::table::table;
 use crate::view::{Report, words};
 use clap::Args;
-use futures_util::{StreamExt, TryStreamExt, stream};
-use quoin_backup::{Backup, Error, Pin, PinId, Repository, Series};
+use quoin_backup::{Backup, Pin, PinId, Series};
+use quoin_mover::Listed;
 use serde_json::{Value, json};
+use std::path::PathBuf;
 
 #[derive(Debug, Args)]
-pub(super) struct ListArgs {
+pub(crate) struct ListArgs {
     /// Only list the backups of volumes that have had this name
     volume: Option<String>,
     /// Only list this series
     #[arg(long, value_name = "ID")]
     series: Option<Series>,
-    #[command(flatten)]
-    repository: RepositoryArgs,
+    /// The repository [default: the only one]
+    #[arg(long, value_name = "NAME")]
+    repository: Option<String>,
+    /// Read the repository without a cluster, with the settings in this file
+    #[arg(long, value_name = "FILE")]
+    config: Option<PathBuf>,
+    /// With --config: how long to repeat a request while the repository does not answer
+    #[arg(long, value_name = "DURATION", default_value = "60s")]
+    wait: Period,
 }
 
-pub(super) async fn run(args: &ListArgs, output: Output) -> Result<Report, Failure> {
-    let repository = args.repository.open().await?;
-    let listings = listings(&repository, args.series, args.volume.as_deref(), output).await?;
-    let pins = stream::iter(&listings).map(|(series, _)| pins(&repository, *series));
-    let pins = pins.buffered(SERIES_AT_ONCE).try_concat().await?;
-    let mut backups: Vec<(Series, &Backup)> = listings
+async fn read(args: ListArgs, client: &ClientArgs) -> Result<Vec<Listed>, Failure> {
+    let ListArgs { volume, series, repository, config, wait } = args;
+    let Some(config) = config else {
+        let client = Client::new(client)?;
+        return Ok(movers::list(&client, repository.as_deref(), series, volume.as_deref()).await?.1);
+    };
+    let repository = RepositoryArgs { config, repository, wait }.open().await?;
+    let reading = quoin_mover::list(&repository, series, volume.as_deref());
+    Ok(Progress::spinner(client.output).during("reading the list of backups".to_owned(), reading).await?)
+}
+
+pub(super) async fn run(args: ListArgs, client: &ClientArgs) -> Result<Report, Failure> {
+    let listed = read(args, client).await?;
+    listed.iter().filter_map(|one| one.damage.as_ref()).for_each(warn_of);
+    for object in listed.iter().filter_map(|one| one.stray_pin.as_ref()) {
+        eprintln!(
+            "warning: {} is not a pin, so the pins of that series are not shown",
+            object.escape_debug()
+        );
+    }
+    let pins: Vec<Pinned> = listed
         .iter()
-        .flat_map(|(series, listing)| listing.backups.iter().map(|backup| (*series, backup)))
+        .flat_map(|one| one.pins.iter().map(|(id, pin)| (one.series, *id, pin.clone())))
         .collect();
+    let mut backups: Vec<(Series, &Backup)> =
+        listed.iter().flat_map(|one| one.backups.iter().map(|backup| (one.series, backup))).collect();
     backups
         .sort_by_key(|(series, backup)| (&backup.about.volume.name, *series, backup.about.created_unix_ms));
 
@@ -43,8 +71,7 @@ pub(super) async fn run(args: &ListArgs, output: Output) -> Result<Report, Failu
             table(&["PINNED", "BY", "SINCE", "PIN"], pins.iter().map(pin_row).collect(), 0, "")
         );
     }
-    let unlisted =
-        listings.iter().filter(|(_, listing)| listing.damage.is_some()).map(|(series, _)| series.to_string());
+    let unlisted = listed.iter().filter(|one| one.damage.is_some()).map(|one| one.series.to_string());
     let json = json!({
         "backups": backups.iter().map(shape).collect::<Vec<_>>(),
         "pins": pins.iter().map(pin_shape).collect::<Vec<_>>(),
@@ -55,29 +82,6 @@ pub(super) async fn run(args: &ListArgs, output: Output) -> Result<Report, Failu
 
 /// A pin, and what it says unless it is damaged.
 type Pinned = (Series, PinId, Option<Pin>);
-
-async fn pins(repository: &Repository, series: Series) -> Result<Vec<Pinned>, Error> {
-    let ids = match quoin_backup::pins(repository, series).await {
-        // A stray file stops collections, but must not hide the backups from somebody who needs one.
-        Err(Error::StrangePin { object }) => {
-            eprintln!(
-                "warning: {} is not a pin, so the pins of that series are not shown",
-                object.escape_debug()
-            );
-            Vec::new()
-        }
-        ids => ids?,
-    };
-    let mut pins = Vec::new();
-    for id in ids {
-        match quoin_backup::read_pin(repository, series, id).await {
-            Err(Error::Missing { .. }) => {}
-            Err(Error::Damaged { .. }) => pins.push((series, id, None)),
-            pin => pins.push((series, id, Some(pin?))),
-        }
-    }
-    Ok(pins)
-}
 
 fn time(unix_ms: u64) -> String {
     words::time(unix_ms).unwrap_or_else(|| "unknown".to_owned())

@@ -7,13 +7,10 @@ use crate::command::wait::Progress;
 use crate::failure::Failure;
 use crate::view::words;
 use clap::Args;
-use futures_util::{StreamExt, TryStreamExt, stream};
 use quoin_backup::{Backup, Description, Error, Listing, Repository, Series};
 use quoin_cipher::Cipher;
 use quoin_types::WrappedKey;
 
-/// How many series are read at once.
-pub(super) const SERIES_AT_ONCE: usize = 16;
 const LIST_HINT: &str = "`quoin backup list` shows the backups that exist";
 
 #[derive(Debug, Args)]
@@ -40,65 +37,57 @@ pub(super) struct Found {
     last_key: Option<WrappedKey>,
 }
 
-/// The backups of one series or of all, and only of those whose volume has ever had this name. A volume's name is in its
-/// series' head, so a series that cannot be read is an error even then.
-pub(super) async fn listings(
-    repository: &Repository,
-    series: Option<Series>,
-    volume: Option<&str>,
-    output: Output,
-) -> Result<Vec<(Series, Listing)>, Failure> {
-    let all = async {
-        let series = match series {
-            Some(series) => [series].into(),
-            None => repository.series().await?,
-        };
-        let read = stream::iter(series)
-            .map(async |series| repository.backups(series).await.map(|listing| (series, listing)));
-        let is_wanted = |listing: &Listing| {
-            let has_name = |name| listing.backups.iter().any(|backup| backup.about.volume.name == name);
-            volume.is_none_or(has_name) || listing.backups.is_empty() && listing.damage.is_some()
-        };
-        let wanted =
-            read.buffered(SERIES_AT_ONCE).try_filter(|(_, listing)| std::future::ready(is_wanted(listing)));
-        wanted.try_collect::<Vec<_>>().await
-    };
-    let all = Progress::spinner(output).during("reading the list of backups".to_owned(), all).await?;
-    for damage in all.iter().filter_map(|(_, listing)| listing.damage.as_ref()) {
-        eprintln!(
-            "warning: {damage}; the backups of that series were found without it, and may include deleted ones"
-        );
+/// Says that a series was listed without its head.
+pub(super) fn warn_of(damage: &impl std::fmt::Display) {
+    eprintln!(
+        "warning: {damage}; the backups of that series were found without it, and may include deleted ones"
+    );
+}
+
+/// The two parts of `VOLUME@BACKUP`.
+pub(super) fn split(text: &str) -> Result<(&str, &str), Failure> {
+    let parts = text.split_once('@').filter(|(volume, _)| !volume.is_empty());
+    parts.ok_or_else(|| Failure::bad_usage("name one backup, as VOLUME@BACKUP").hint(LIST_HINT))
+}
+
+/// The backup with this name, among the series whose volume has had that one.
+pub(super) fn choose<'a>(
+    all: impl Iterator<Item = (Series, &'a [Backup])>,
+    volume: &str,
+    name: &str,
+) -> Result<(Series, &'a Backup), Failure> {
+    let mut all: Vec<_> = all.filter(|(_, backups)| !backups.is_empty()).collect();
+    // A new cluster's empty volume may have the name of the one that was lost, so the newest is no safe guess.
+    if all.len() > 1 {
+        let choices: Vec<_> = all.iter().map(|(series, backups)| choice(*series, backups)).collect();
+        return Err(Failure::bad_usage(format!("{} volumes have had the name {volume}", choices.len()))
+            .hint(format!("choose one: {}", choices.join(", or "))));
     }
-    Ok(all)
+    let none =
+        |what: String| Failure::not_found(format!("the repository has no backup {what}")).hint(LIST_HINT);
+    let (series, backups) = all.pop().ok_or_else(|| none(format!("of a volume {volume}")))?;
+    let backup = match name {
+        Description::LATEST => latest(backups),
+        _ => backups.iter().rfind(|backup| backup.about.name == name),
+    };
+    Ok((series, backup.ok_or_else(|| none(format!("{volume}@{name}")))?))
 }
 
 impl BackupName {
     pub(super) async fn find(&self, output: Output) -> Result<Found, Failure> {
-        let Some((volume, name)) = self.backup.split_once('@') else {
-            return Err(
-                Failure::bad_usage("name one backup, as VOLUME@BACKUP or VOLUME@latest").hint(LIST_HINT)
-            );
-        };
+        let (volume, name) = split(&self.backup)?;
         let repository = self.repository.open().await?;
-        let mut listings = listings(&repository, self.series, Some(volume), output).await?;
-        listings.retain(|(_, listing)| !listing.backups.is_empty());
-        // A new cluster's empty volume may have the name of the one that was lost, so the newest is no safe guess.
-        if listings.len() > 1 {
-            let choices: Vec<_> = listings.iter().map(|(series, listing)| choice(*series, listing)).collect();
-            return Err(Failure::bad_usage(format!("{} volumes have had the name {volume}", choices.len()))
-                .hint(format!("choose one: {}", choices.join(", or "))));
-        }
-        let none =
-            |what: String| Failure::not_found(format!("the repository has no backup {what}")).hint(LIST_HINT);
-        let (series, listing) = listings.pop().ok_or_else(|| none(format!("of a volume {volume}")))?;
-        let backup = match name {
-            Description::LATEST => latest(&listing),
-            _ => listing.backups.iter().rfind(|backup| backup.about.name == name),
-        };
-        let backup = backup.cloned().ok_or_else(|| none(self.backup.clone()))?;
+        let reading = repository.listings(self.series, Some(volume));
+        let listings =
+            Progress::spinner(output).during("reading the list of backups".to_owned(), reading).await?;
+        listings.iter().filter_map(|(_, listing)| listing.damage.as_ref()).for_each(warn_of);
+        let all = listings.iter().map(|(series, listing)| (*series, listing.backups.as_slice()));
+        let (series, backup) = choose(all, volume, name)?;
+        let (_, Listing { backups, damage }) =
+            listings.iter().find(|(one, _)| *one == series).expect("it was chosen from these");
+        let last_key = backups.last().and_then(|last| last.about.volume.data_key.as_ref()?.parse());
         let name = format!("{volume}@{}", backup.about.name);
-        let last_key = listing.backups.last().and_then(|last| last.about.volume.data_key.as_ref()?.parse());
-        Ok(Found { repository, series, backup, name, head_damage: listing.damage, last_key })
+        Ok(Found { repository, series, backup: backup.clone(), name, head_damage: damage.clone(), last_key })
     }
 }
 
@@ -130,11 +119,11 @@ impl Found {
     }
 }
 
-fn latest(listing: &Listing) -> Option<&Backup> {
-    listing.backups.iter().max_by_key(|backup| backup.about.created_unix_ms)
+fn latest(backups: &[Backup]) -> Option<&Backup> {
+    backups.iter().max_by_key(|backup| backup.about.created_unix_ms)
 }
 
-fn choice(series: Series, listing: &Listing) -> String {
-    let time = latest(listing).and_then(|backup| words::time(backup.about.created_unix_ms));
+fn choice(series: Series, backups: &[Backup]) -> String {
+    let time = latest(backups).and_then(|backup| words::time(backup.about.created_unix_ms));
     format!("--series {series} (last backup: {})", time.as_deref().unwrap_or("unknown"))
 }

@@ -1,15 +1,20 @@
-//! `quoin backup`. These commands need only a repository's settings and its key. They take no pin, so they also work with
-//! credentials that can only read.
+//! `quoin backup`. Whatever changes a repository is a job of a mover. The commands that take `--config` need only a
+//! repository's settings and its key. They take no pin, so they also work with credentials that can only read.
 
 mod check;
+mod create;
+mod delete;
 mod export;
+mod jobs;
 mod list;
 mod lookup;
+mod movers;
 mod serve;
 mod setup;
 
 use super::block_on;
-use crate::cli::Output;
+use crate::cli::WithClient;
+use crate::client::Client;
 use crate::failure::{Failure, Kind};
 use crate::units::duration::Period;
 use clap::{Args, Subcommand};
@@ -21,23 +26,22 @@ use std::time::Duration;
 /// With less, even a nearby server's answers would count as late.
 const WAIT_MIN: Duration = Duration::from_secs(1);
 
-#[derive(Debug, Args)]
-pub(crate) struct BackupArgs {
-    /// The output format, also for errors
-    #[arg(long, value_enum, default_value_t, global = true, help_heading = "Common options")]
-    output: Output,
-    #[command(subcommand)]
-    command: Command,
-}
-
 #[derive(Debug, Subcommand)]
-enum Command {
+pub(crate) enum Command {
+    /// Back up a volume as it is now, or one of its snapshots
+    Create(create::CreateArgs),
+    /// List the backups of one volume, or of all
+    List(list::ListArgs),
+    /// Delete a backup; the others stay complete
+    Delete(delete::DeleteArgs),
+    /// List the jobs that create and delete backups
+    Jobs(jobs::JobsArgs),
+    /// Give up a job
+    Cancel(jobs::CancelArgs),
     /// Write a new key file for a repository
     GenerateKey(setup::KeyArgs),
     /// Create a repository, and try every permission that it needs
     Init(RepositoryArgs),
-    /// List the backups of one volume, or of all
-    List(list::ListArgs),
     /// Copy a backup into a sparse file
     Export(export::ExportArgs),
     /// Serve a backup over NBD, read-only, until interrupted
@@ -46,12 +50,17 @@ enum Command {
     Check(check::CheckArgs),
 }
 
-pub(super) fn run(BackupArgs { output, command }: BackupArgs) -> Result<(), Failure> {
+pub(super) fn run(WithClient { client, command }: WithClient<Command>) -> Result<(), Failure> {
+    let output = client.output;
     block_on(async {
         match command {
+            Command::Create(args) => create::run(&Client::new(&client)?, args).await?.print(output),
+            Command::List(args) => list::run(args, &client).await?.print(output),
+            Command::Delete(args) => delete::run(&Client::new(&client)?, &args).await?.print(output),
+            Command::Jobs(args) => jobs::list(&Client::new(&client)?, &args).await?.print(output),
+            Command::Cancel(args) => jobs::cancel(&Client::new(&client)?, &args).await?.print(output),
             Command::GenerateKey(args) => setup::generate_key(&args)?.print(output),
             Command::Init(args) => setup::init(&args).await?.print(output),
-            Command::List(args) => list::run(&args, output).await?.print(output),
             Command::Export(args) => export::run(&args, output).await,
             Command::Serve(args) => serve::run(&args, output).await,
             Command::Check(args) => check::run(&args, output).await,
@@ -60,7 +69,7 @@ pub(super) fn run(BackupArgs { output, command }: BackupArgs) -> Result<(), Fail
 }
 
 #[derive(Debug, Args)]
-struct RepositoryArgs {
+pub(crate) struct RepositoryArgs {
     /// The file with the repository's settings
     #[arg(long, value_name = "FILE")]
     config: PathBuf,

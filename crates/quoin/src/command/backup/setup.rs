@@ -8,7 +8,7 @@ use std::io::ErrorKind;
 use std::path::PathBuf;
 
 #[derive(Debug, Args)]
-pub(super) struct KeyArgs {
+pub(crate) struct KeyArgs {
     /// The file to create
     #[arg(long, value_name = "FILE")]
     to: PathBuf,

@@ -1,6 +1,7 @@
 //! What the shipped managers do by themselves, with their default settings, as machines come and go.
 
 mod answers;
+mod backups;
 mod balance;
 mod clones;
 mod consensus;
@@ -19,6 +20,7 @@ mod losses;
 mod maintenance;
 mod managers;
 mod member;
+mod movers;
 mod nodes;
 mod pauses;
 mod placement;

@@ -1,0 +1,185 @@
+//! Owns the [`Mover`]: sends its heartbeats, and carries out what follows from the replies.
+
+use crate::Config;
+use crate::attempt::{self, Running};
+use crate::metrics::Metrics;
+use crate::repositories::Repositories;
+use quoin_api::v1;
+use quoin_mover::{Mover, Output, Profile, failed};
+use quoin_rpc::{Managers, Refusal};
+use quoin_types::InstanceId;
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::time::Duration;
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+use tonic::{Response, Status};
+
+/// How long the last heartbeat may take. Without it, the managers notice a little later that the mover is gone.
+const FAREWELL_MAX: Duration = Duration::from_secs(1);
+
+pub(crate) enum Event {
+    /// A repository has this id, or cannot be opened.
+    Opened(String, Result<[u8; 16], String>),
+    Ended(u64, v1::AttemptResult),
+}
+
+pub(crate) type Events = UnboundedSender<Event>;
+
+pub(crate) struct Driver {
+    mover: Mover,
+    interval: Duration,
+    managers: Managers,
+    repositories: Repositories,
+    running: BTreeMap<u64, Running>,
+    threads: TaskTracker,
+    metrics: Metrics,
+    events: Events,
+}
+
+impl Driver {
+    pub(crate) fn new(
+        config: &Config,
+        listening: SocketAddr,
+        managers: Managers,
+        repositories: Repositories,
+        metrics: Metrics,
+        events: Events,
+    ) -> Self {
+        let profile = Profile {
+            name: config.name.clone(),
+            instance: InstanceId(quoin_backup_shell::random()),
+            address: config.advertise.clone().unwrap_or_else(|| listening.to_string()),
+            jobs_max: config.jobs_max,
+            wrap_up_after: config.wrap_up_after,
+        };
+        config.repositories.keys().for_each(|name| metrics.set_open(name, false));
+        let (mover, running) = (Mover::new(profile, config.repositories.keys().cloned()), BTreeMap::new());
+        Self {
+            mover,
+            interval: config.heartbeat_interval,
+            managers,
+            repositories,
+            running,
+            threads: TaskTracker::new(),
+            metrics,
+            events,
+        }
+    }
+
+    pub(crate) async fn run(mut self, mut received: UnboundedReceiver<Event>, stop: &CancellationToken) {
+        let work = async {
+            loop {
+                let next = tokio::time::sleep(self.interval);
+                self.report().await;
+                tokio::select! {
+                    Some(event) = received.recv() => self.take(event),
+                    () = next => {}
+                }
+                while let Ok(event) = received.try_recv() {
+                    self.take(event);
+                }
+            }
+        };
+        let _: Option<()> = stop.run_until_cancelled(work).await;
+        self.running.clear();
+        let farewell = v1::MoverHeartbeatRequest { leaving: true, ..self.mover.heartbeat(|_| 0) };
+        if !matches!(tokio::time::timeout(FAREWELL_MAX, self.send(&farewell)).await, Ok(Ok(_))) {
+            tracing::info!("no cluster manager could be told that this mover stops");
+        }
+        // They use the runtime until they notice that they were stopped.
+        self.threads.close();
+        self.threads.wait().await;
+    }
+
+    async fn send(&self, request: &v1::MoverHeartbeatRequest) -> Result<v1::HeartbeatReply, Status> {
+        let sent = self.managers.heartbeat(self.interval * 2, async |mut client| {
+            client.mover_heartbeat(request.clone()).await.map(Response::into_inner)
+        });
+        sent.await
+    }
+
+    async fn report(&mut self) {
+        let request =
+            self.mover.heartbeat(|number| self.running.get(&number).map_or(0, |one| one.progress.offset()));
+        let reply = self.send(&request).await.map_err(|status| Refusal::from(&status).message);
+        if self.metrics.set_contact(reply.as_ref().err()) {
+            match &reply {
+                Ok(_) => tracing::info!("the cluster managers answer"),
+                Err(error) => {
+                    tracing::warn!(error = error.as_str(), "the cluster managers take no heartbeat")
+                }
+            }
+        }
+        self.running.values_mut().for_each(|running| self.metrics.count(running));
+        if let Ok(reply) = reply {
+            for output in self.mover.on_orders(reply.backup_orders, quoin_os::clock::now()) {
+                self.carry_out(output);
+            }
+        }
+        self.metrics.set_running(self.running.len());
+    }
+
+    fn carry_out(&mut self, output: Output) {
+        match output {
+            Output::Begin(order) => {
+                let attempt = order.number;
+                tracing::info!(attempt, volume = order.volume.as_str(), "a job begins");
+                let begun = match self.repositories.find(&order.repository_id) {
+                    Some(open) => attempt::begin(
+                        *order,
+                        open,
+                        self.managers.clone(),
+                        self.events.clone(),
+                        self.threads.token(),
+                    ),
+                    None => Err("the mover cannot open the repository".to_owned()),
+                };
+                match begun {
+                    Ok(running) => drop(self.running.insert(attempt, running)),
+                    Err(why) => self.take(Event::Ended(attempt, failed(&why, "see the mover's log"))),
+                }
+            }
+            Output::WrapUp(attempt) => {
+                if let Some(running) = self.running.get(&attempt) {
+                    running.progress.wrap_up();
+                }
+            }
+            Output::Stop(attempt) => {
+                tracing::info!(attempt, "a job was cancelled, or given to another mover");
+                self.running.remove(&attempt);
+            }
+        }
+    }
+
+    fn take(&mut self, event: Event) {
+        match event {
+            Event::Opened(name, opened) => {
+                let repository = name.as_str();
+                self.metrics.set_open(repository, opened.is_ok());
+                match (self.mover.on_opened(repository, opened.clone()), opened) {
+                    (false, _) => {}
+                    (true, Ok(_)) => tracing::info!(repository, "a repository is open"),
+                    (true, Err(error)) => {
+                        tracing::warn!(repository, error = error.as_str(), "a repository cannot be opened");
+                    }
+                }
+            }
+            Event::Ended(attempt, result) => {
+                if let Some(mut running) = self.running.remove(&attempt) {
+                    self.metrics.count(&mut running);
+                }
+                let has_failed = !matches!(result.end(), v1::AttemptEnd::Done | v1::AttemptEnd::Partial);
+                self.metrics.count_end(has_failed);
+                match has_failed {
+                    true => tracing::warn!(attempt, error = result.trouble.as_str(), "a job has failed"),
+                    false => {
+                        tracing::info!(attempt, uploaded_bytes = result.uploaded_bytes, "a job has ended")
+                    }
+                }
+                self.mover.on_ended(attempt, result);
+            }
+        }
+    }
+}

@@ -1,0 +1,92 @@
+//! The shell of a mover: its repositories, heartbeats, ports, and a thread for each job. It decides nothing;
+//! `quoin_mover` and the managers do.
+
+mod attempt;
+mod driver;
+mod metrics;
+mod repositories;
+mod service;
+
+use driver::Driver;
+use metrics::Metrics;
+use quoin_backup_shell::Settings;
+use quoin_rpc::Managers;
+use repositories::Repositories;
+use std::collections::BTreeMap;
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::net::TcpListener;
+use tokio_util::sync::CancellationToken;
+
+/// How long a request to a repository is repeated, and how long a job waits for a copy of its snapshot.
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// The settings of a mover.
+#[derive(Clone, Debug)]
+pub struct Config {
+    /// Its name, for people.
+    pub name: String,
+    /// The cluster managers, `host:port` each.
+    pub managers: Vec<String>,
+    /// Where it serves commands.
+    pub listen: SocketAddr,
+    /// Where they reach that, if it is another address.
+    pub advertise: Option<String>,
+    /// Where it serves health and metrics.
+    pub admin_listen: SocketAddr,
+    /// How many jobs it does at once.
+    pub jobs_max: u32,
+    /// After how long a backup records what it has done.
+    pub wrap_up_after: Duration,
+    /// How often it reports to the managers.
+    pub heartbeat_interval: Duration,
+    /// Its repositories, by their names.
+    pub repositories: BTreeMap<String, Settings>,
+}
+
+/// Why a mover has ended by itself.
+#[derive(Debug, thiserror::Error)]
+pub enum RunError {
+    /// An address of a manager is wrong.
+    #[error(transparent)]
+    Managers(#[from] quoin_rpc::AddressError),
+    /// Its port cannot be opened.
+    #[error("cannot listen on {0}: {1}")]
+    Listen(SocketAddr, io::Error),
+    /// Its port cannot be served.
+    #[error(transparent)]
+    Serve(#[from] tonic::transport::Error),
+    /// The admin port cannot be served.
+    #[error(transparent)]
+    Admin(io::Error),
+}
+
+/// Runs a mover until `stop`. Its jobs then go to another one. A repository that cannot be opened does not end it.
+///
+/// # Errors
+/// An address is wrong or in use.
+pub async fn run(config: Config, stop: CancellationToken) -> Result<(), RunError> {
+    let managers = Managers::new(&config.managers)?;
+    let cannot_listen = |error| RunError::Listen(config.listen, error);
+    let listener = TcpListener::bind(config.listen).await.map_err(cannot_listen)?;
+    let address = listener.local_addr().map_err(cannot_listen)?;
+    let (repositories, (metrics, registry)) = (Repositories::default(), Metrics::new());
+    // The ports stay open until the managers have been told that this mover stops.
+    let admin = quoin_service::admin::serve(
+        config.admin_listen,
+        Arc::new(registry),
+        metrics.ready(),
+        CancellationToken::new(),
+    );
+    let (events, received) = tokio::sync::mpsc::unbounded_channel();
+    let driver = Driver::new(&config, address, managers, repositories.clone(), metrics, events.clone());
+    tracing::info!(listen = %address, admin = %config.admin_listen, "started");
+    tokio::select! {
+        served = admin => served.map_err(RunError::Admin),
+        served = service::serve(listener, repositories.clone()) => Ok(served?),
+        never = repositories.keep_open(&config.repositories, &events) => match never {},
+        () = driver.run(received, &stop) => Ok(()),
+    }
+}

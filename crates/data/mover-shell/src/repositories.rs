@@ -1,0 +1,60 @@
+//! Keeps the repositories open. Each is opened afresh now and then, which picks up new credentials and notices faults.
+
+use crate::PATIENCE;
+use crate::driver::{Event, Events};
+use futures_util::future::join_all;
+use quoin_backup::Repository;
+use quoin_backup_shell::Settings;
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+/// Requests to a bucket cost money, so this is not short.
+const REOPEN_EVERY: Duration = Duration::from_secs(60);
+/// After a failure the pause begins with this, and doubles.
+const RETRY_MIN: Duration = Duration::from_secs(1);
+const RETRY_MAX: Duration = Duration::from_secs(16);
+
+/// The repositories that are open, by their names. Clones share them.
+#[derive(Clone, Default)]
+pub(crate) struct Repositories(Arc<Mutex<BTreeMap<String, Repository>>>);
+
+impl Repositories {
+    pub(crate) fn find(&self, id: &[u8]) -> Option<Repository> {
+        self.lock().values().find(|repository| repository.id() == id).cloned()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Repository>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) async fn keep_open(&self, all: &BTreeMap<String, Settings>, events: &Events) -> Infallible {
+        join_all(all.iter().map(|(name, settings)| self.keep_one_open(name, settings, events))).await;
+        std::future::pending().await
+    }
+
+    async fn keep_one_open(&self, name: &str, settings: &Settings, events: &Events) {
+        let mut retry = RETRY_MIN;
+        loop {
+            let (opened, pause) = match settings.open(PATIENCE).await {
+                Ok(repository) => {
+                    let id = repository.id();
+                    self.lock().insert(name.to_owned(), repository);
+                    retry = RETRY_MIN;
+                    (Ok(id), REOPEN_EVERY)
+                }
+                Err(error) => {
+                    self.lock().remove(name);
+                    let pause = retry;
+                    retry = (retry * 2).min(RETRY_MAX);
+                    (Err(error.to_string()), pause)
+                }
+            };
+            if events.send(Event::Opened(name.to_owned(), opened)).is_err() {
+                return;
+            }
+            tokio::time::sleep(pause).await;
+        }
+    }
+}

@@ -1,0 +1,67 @@
+//! The gRPC service through which commands learn what a repository holds, without its credentials and key.
+
+use crate::repositories::Repositories;
+use quoin_api::v1;
+use quoin_backup::{Error, Series};
+use quoin_mover::Listed;
+use quoin_rpc::connections::{self, Counted};
+use quoin_rpc::{Mover, MoverServer, Refusal};
+use std::sync::Arc;
+use tokio::net::TcpListener;
+use tokio::runtime::Handle;
+use tokio::sync::Semaphore;
+use tonic::service::Routes;
+use tonic::transport::Server;
+use tonic::{Code, Request, Response, Status};
+
+/// Further listings wait for their turn.
+const LISTINGS_MAX: usize = 4;
+/// The descriptors that this port may count on. The others are for repositories and storage nodes.
+const FILES_MAX: usize = 512;
+
+struct Service {
+    repositories: Repositories,
+    turns: Arc<Semaphore>,
+}
+
+pub(crate) async fn serve(
+    listener: TcpListener,
+    repositories: Repositories,
+) -> Result<(), tonic::transport::Error> {
+    let service = Service { repositories, turns: Arc::new(Semaphore::new(LISTINGS_MAX)) };
+    let routes = Counted(Routes::new(MoverServer::new(service)).prepare());
+    let incoming = connections::incoming(listener, connections::limits(FILES_MAX));
+    Server::builder().serve_with_incoming(routes, incoming).await
+}
+
+#[tonic::async_trait]
+impl Mover for Service {
+    async fn list_backups(
+        &self,
+        request: Request<v1::ListBackupsRequest>,
+    ) -> Result<Response<v1::ListBackupsReply>, Status> {
+        let v1::ListBackupsRequest { repository_id, series, volume } = request.into_inner();
+        let series = (!series.is_empty()).then(|| series.parse::<Series>()).transpose();
+        let series = series.map_err(|error| Status::invalid_argument(error.to_string()))?;
+        let repository = self.repositories.find(&repository_id);
+        let repository =
+            repository.ok_or_else(|| Status::unavailable("the mover cannot open the repository"))?;
+        let (turn, runtime) = (self.turns.clone().acquire_owned().await, Handle::current());
+        // Decoding the heads of many volumes must not delay the heartbeats.
+        let listing = tokio::task::spawn_blocking(move || {
+            let volume = Some(volume.as_str()).filter(|name| !name.is_empty());
+            let listed = runtime.block_on(quoin_mover::list(&repository, series, volume));
+            drop(turn);
+            listed.map(|all| v1::ListBackupsReply { series: all.iter().map(Listed::to_message).collect() })
+        });
+        let listed = listing.await.map_err(|_| Status::internal("the listing has crashed"))?;
+        listed.map(Response::new).map_err(|error| status(&error))
+    }
+}
+
+fn status(error: &Error) -> Status {
+    let code =
+        if matches!(error, Error::Bucket { .. }) { Code::Unavailable } else { Code::FailedPrecondition };
+    let (message, hint) = (error.to_string(), error.hint().unwrap_or_default().to_owned());
+    Refusal { code: "repository_unusable".to_owned(), message, hint }.into_status(code)
+}

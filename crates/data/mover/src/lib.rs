@@ -1,0 +1,13 @@
+//! A mover without sockets, threads and a clock. It does the jobs in repositories of backups that the managers give it,
+//! and stores nothing.
+//!
+//! [`Mover`] follows the managers' orders, and makes the heartbeats. [`Work`] is one attempt, and [`list`] answers those
+//! who ask what a repository holds. `quoin_mover_shell` runs them.
+
+mod agent;
+mod listing;
+mod work;
+
+pub use agent::{Mover, Output, Profile};
+pub use listing::{Listed, list};
+pub use work::{BackUp, Work, failed};

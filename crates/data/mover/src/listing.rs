@@ -1,0 +1,86 @@
+//! What a repository holds, as `quoin backup list` shows it, and how that travels from a mover.
+
+use futures_util::{StreamExt, TryStreamExt, stream};
+use quoin_api::v1;
+use quoin_backup::{Backup, Error, Listing, Pin, PinId, Repository, SERIES_AT_ONCE, Series};
+
+/// The backups and pins of a series.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Listed {
+    /// The series.
+    pub series: Series,
+    /// In the order of their jobs.
+    pub backups: Vec<Backup>,
+    /// Why its head could not be read. The backups may then include deleted ones.
+    pub damage: Option<String>,
+    /// Each pin, and what it says unless it is damaged.
+    pub pins: Vec<(PinId, Option<Pin>)>,
+    /// An object among the pins that is none. They are not listed then.
+    pub stray_pin: Option<String>,
+}
+
+/// Like [`Repository::listings`], with the pins.
+///
+/// # Errors
+/// The store fails, or the format is newer.
+pub async fn list(
+    repository: &Repository,
+    series: Option<Series>,
+    volume: Option<&str>,
+) -> Result<Vec<Listed>, Error> {
+    let listings = stream::iter(repository.listings(series, volume).await?);
+    let listed = listings.map(|(series, listing)| with_pins(repository, series, listing));
+    listed.buffered(SERIES_AT_ONCE).try_collect().await
+}
+
+async fn with_pins(repository: &Repository, series: Series, listing: Listing) -> Result<Listed, Error> {
+    let (ids, stray_pin) = match quoin_backup::pins(repository, series).await {
+        // A stray file stops collections, but must not hide the backups from somebody who needs one.
+        Err(Error::StrangePin { object }) => (Vec::new(), Some(object)),
+        ids => (ids?, None),
+    };
+    let mut pins = Vec::new();
+    for id in ids {
+        match quoin_backup::read_pin(repository, series, id).await {
+            Err(Error::Missing { .. }) => {}
+            Err(Error::Damaged { .. }) => pins.push((id, None)),
+            pin => pins.push((id, Some(pin?))),
+        }
+    }
+    let damage = listing.damage.map(|error| error.to_string());
+    Ok(Listed { series, backups: listing.backups, damage, pins, stray_pin })
+}
+
+impl Listed {
+    /// Its message.
+    pub fn to_message(&self) -> v1::ListedSeries {
+        const ENCODES: &str = "all keys are strings";
+        let pins = self.pins.iter().map(|(id, pin)| v1::ListedPin {
+            id: id.to_string(),
+            pin: pin.as_ref().map(|pin| serde_json::to_vec(pin).expect(ENCODES)).unwrap_or_default(),
+        });
+        v1::ListedSeries {
+            id: self.series.to_string(),
+            backups: self.backups.iter().map(|backup| serde_json::to_vec(backup).expect(ENCODES)).collect(),
+            damage: self.damage.clone().unwrap_or_default(),
+            pins: pins.collect(),
+            stray_pin: self.stray_pin.clone().unwrap_or_default(),
+        }
+    }
+
+    /// Reads a message. `None` if it makes no sense to this version.
+    pub fn from_message(message: v1::ListedSeries) -> Option<Self> {
+        let backups = message.backups.iter().map(|backup| serde_json::from_slice::<Backup>(backup).ok());
+        let pins = message
+            .pins
+            .iter()
+            .map(|one| Some((one.id.parse::<PinId>().ok()?, serde_json::from_slice::<Pin>(&one.pin).ok())));
+        Some(Self {
+            series: message.id.parse().ok()?,
+            backups: backups.collect::<Option<_>>()?,
+            pins: pins.collect::<Option<_>>()?,
+            damage: Some(message.damage).filter(|text| !text.is_empty()),
+            stray_pin: Some(message.stray_pin).filter(|text| !text.is_empty()),
+        })
+    }
+}

@@ -1,0 +1,115 @@
+//! One attempt: what its order means, and what the managers are told about its end.
+
+use quoin_api::v1::{self, AttemptEnd, backup_task::Kind};
+use quoin_backup::{
+    Accepted, Description, Error, JobId, Order, Outcome, Progress, Repository, Series, Volume,
+};
+use quoin_types::{ClusterId, SnapshotId, VolumeId, hex};
+
+/// The tasks that this version can do.
+pub(crate) const KINDS: [v1::BackupTaskKind; 2] = [v1::BackupTaskKind::BackUp, v1::BackupTaskKind::Delete];
+
+/// An order that makes sense.
+#[derive(Clone, Debug)]
+pub struct Work {
+    order: Order,
+    task: Task,
+}
+
+#[derive(Clone, Debug)]
+enum Task {
+    BackUp(Box<BackUp>),
+    Delete(String),
+}
+
+/// A snapshot of the order's volume, to be backed up.
+#[derive(Clone, Debug)]
+pub struct BackUp {
+    /// The snapshot.
+    pub snapshot: SnapshotId,
+    /// Changes whenever the ids of snapshots may have been used again.
+    pub history: String,
+    /// What to record, apart from the data key.
+    pub about: Description,
+}
+
+impl Work {
+    /// Reads an order. `random` must be fresh, and from a secure source. `None` if it makes no sense.
+    pub fn of(message: v1::BackupOrder, random: [u8; 16]) -> Option<Self> {
+        let cluster = ClusterId::from_slice(&message.cluster_id)?;
+        let accepted = match message.accepted {
+            Some(head) => Some(Accepted(JobId { number: head.number, random: head.random.try_into().ok()? })),
+            None => None,
+        };
+        let series = Series { cluster, volume: VolumeId(message.volume_id) };
+        let task = match message.task?.kind? {
+            Kind::BackUp(v1::BackUpTask { name, snapshot }) => {
+                let v1::BackupSubject { history, created_unix_ms, settings, labels } = message.subject?;
+                let volume = Volume { name: message.volume, settings, labels, data_key: None };
+                let about = Description { name, created_unix_ms, volume, ..Description::default() };
+                let (snapshot, history) = (SnapshotId(snapshot), hex::encode(&history));
+                Task::BackUp(Box::new(BackUp { snapshot, history, about }))
+            }
+            Kind::Delete(task) => Task::Delete(task.name),
+        };
+        Some(Self { order: Order { series, job: JobId { number: message.number, random }, accepted }, task })
+    }
+
+    /// Makes the attempt. `back_up` finds a snapshot, and passes it to [`quoin_backup::back_up`] with `progress`.
+    pub async fn run(
+        self,
+        repository: &Repository,
+        progress: &Progress,
+        back_up: impl AsyncFnOnce(Order, BackUp) -> Result<Outcome, Error>,
+    ) -> v1::AttemptResult {
+        let Self { order, task } = self;
+        let ended = match task {
+            Task::BackUp(what) => back_up(order, *what).await.map(|outcome| match outcome {
+                Outcome::Complete(_) => AttemptEnd::Done,
+                Outcome::Partial => AttemptEnd::Partial,
+            }),
+            // If the backup is not listed, an earlier attempt may have deleted it.
+            Task::Delete(name) => {
+                let edited =
+                    quoin_backup::edit(repository, order, |draft| draft.retain(|one| one.about.name != name));
+                edited.await.map(|_| AttemptEnd::Done)
+            }
+        };
+        match ended {
+            Ok(end) => v1::AttemptResult {
+                end: end.into(),
+                head: order.job.random.to_vec(),
+                uploaded_bytes: progress.uploaded_bytes(),
+                ..v1::AttemptResult::default()
+            },
+            Err(error) => result_of(&error),
+        }
+    }
+}
+
+/// The result of an attempt that may be repeated.
+pub fn failed(trouble: &str, hint: &str) -> v1::AttemptResult {
+    let (end, trouble, hint) = (AttemptEnd::Failed.into(), trouble.to_owned(), hint.to_owned());
+    v1::AttemptResult { end, trouble, hint, ..v1::AttemptResult::default() }
+}
+
+fn result_of(error: &Error) -> v1::AttemptResult {
+    let result = failed(&error.to_string(), error.hint().unwrap_or_default());
+    match error {
+        // B5
+        Error::Superseded { by } => v1::AttemptResult { highest_number: by.number, ..result },
+        // Time or another mover may help.
+        Error::Bucket { .. }
+        | Error::Source(_)
+        | Error::NoRepository
+        | Error::WrongKey
+        | Error::Newer { .. } => result,
+        Error::Missing { .. }
+        | Error::Damaged { .. }
+        | Error::Occupied(_)
+        | Error::HeadLost { .. }
+        | Error::NotListed
+        | Error::StrangePin { .. }
+        | Error::Refused(_) => v1::AttemptResult { end: AttemptEnd::Refused.into(), ..result },
+    }
+}

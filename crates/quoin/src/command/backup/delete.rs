@@ -1,0 +1,52 @@
+//! `quoin backup delete`.
+
+use super::jobs::Job;
+use super::lookup::{choose, split};
+use super::movers;
+use crate::client::{Client, Cluster};
+use crate::command::wait::NoWaitArgs;
+use crate::failure::Failure;
+use crate::view::Report;
+use clap::Args;
+use quoin_api::v1::{DeleteBackupRequest, DeleteBackupTask};
+use quoin_backup::{Description, Series};
+
+#[derive(Debug, Args)]
+pub(crate) struct DeleteArgs {
+    /// VOLUME@BACKUP
+    backup: String,
+    /// The series, if several volumes have had that name
+    #[arg(long, value_name = "ID")]
+    series: Option<Series>,
+    /// The repository [default: the movers' only one]
+    #[arg(long, value_name = "NAME")]
+    repository: Option<String>,
+    #[command(flatten)]
+    wait: NoWaitArgs,
+}
+
+pub(super) async fn run(client: &Client, args: &DeleteArgs) -> Result<Report, Failure> {
+    let (volume, name) = split(&args.backup)?;
+    // A command that is repeated would delete one more each time.
+    if name == Description::LATEST {
+        return Err(Failure::bad_usage("a backup is only deleted by its own name")
+            .hint("`quoin backup list` shows the names"));
+    }
+    let (repository, listed) =
+        movers::list(client, args.repository.as_deref(), args.series, Some(volume)).await?;
+    let (series, backup) =
+        choose(listed.iter().map(|one| (one.series, one.backups.as_slice())), volume, name)?;
+    let request = DeleteBackupRequest {
+        repository,
+        cluster_id: series.cluster.0.to_vec(),
+        volume_id: series.volume.0,
+        volume: volume.to_owned(),
+        backup: Some(DeleteBackupTask { name: backup.about.name.clone() }),
+    };
+    let job = Job::from(client.ask(Cluster::delete_backup, request).await?);
+    let what = format!("backup {} from repository {}", job.backup(), job.job.repository);
+    if args.wait.no_wait {
+        return Ok(Report::new(format!("job {} deletes {what}\n", job.job.id), job.json()));
+    }
+    Ok(Report::new(format!("deleted {what}\n"), job.wait(client).await?.json()))
+}

@@ -1,0 +1,84 @@
+//! The options of `quoin mover`. Its repositories are tables in the same file, which `quoin_backup_shell` reads.
+
+use super::manager::heartbeat;
+use super::value::{HostPort, List, LogFilter, MemberName, is_wildcard};
+use super::{Logging, Settings, options};
+use crate::failure::Failure;
+use crate::units::duration::Period;
+use quoin_mover_shell::Config;
+use quoin_service::logging::LogFormat;
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+options! { MoverOptions, MoverSettings {
+    /// This mover's name, which `quoin status` shows
+    name: MemberName = "QUOIN_NAME", "NAME";
+    /// The cluster managers: HOST:PORT,HOST:PORT,…
+    managers: List<HostPort> = "QUOIN_MANAGERS", "LIST";
+    /// Where commands are served, such as `quoin backup list`
+    listen: SocketAddr = "QUOIN_LISTEN", "IP:PORT", default "127.0.0.1:7470";
+    /// Where commands reach this mover [default: listen]
+    advertise: HostPort = "QUOIN_ADVERTISE", "HOST:PORT";
+    /// Where /healthz, /readyz and /metrics are served
+    admin_listen: SocketAddr = "QUOIN_ADMIN_LISTEN", "IP:PORT", default "127.0.0.1:7471";
+    /// How many jobs run at once; each takes up to one core and about 160 MiB
+    jobs_max: u32 = "QUOIN_JOBS_MAX", "NUMBER", default "2";
+    /// How often a long backup records its progress, so that a failure does not undo all of it
+    save_progress_every: Period = "QUOIN_SAVE_PROGRESS_EVERY", "DURATION", default "1h";
+    /// How often it reports to the managers; the same for all roles
+    heartbeat_interval: Period = "QUOIN_HEARTBEAT_INTERVAL", "DURATION", default "1s";
+    /// What is logged, for example info,quoin_mover_shell=debug [default: RUST_LOG, or info]
+    log: LogFilter = "QUOIN_LOG", "FILTER";
+    /// The format of log lines: text or json
+    log_format: LogFormat = "QUOIN_LOG_FORMAT", "FORMAT", default "text";
+} }
+
+impl Settings for MoverSettings {
+    type Config = Config;
+
+    const OTHER_TABLE: Option<&'static str> = Some("repositories");
+
+    /// The repositories are left to the caller.
+    fn resolve(&self) -> Result<(Config, Logging), Failure> {
+        let (listen, advertise) = (self.listen.get()?, self.advertise.optional()?.map(|address| address.0));
+        if advertise.as_deref().map_or(listen.ip().is_unspecified(), is_wildcard) {
+            let refusal = self.advertise.refusal("a wildcard address cannot be advertised");
+            return Err(refusal.hint("set `advertise` to the HOST:PORT where commands reach this mover"));
+        }
+        let is_good =
+            |period: &Period| (Duration::from_secs(1)..=Duration::from_secs(86_400)).contains(&period.0);
+        let config = Config {
+            name: self.name.get()?.0,
+            managers: self.managers.get()?.0.into_iter().map(|address| address.0).collect(),
+            listen,
+            advertise,
+            admin_listen: self.admin_listen.get()?,
+            jobs_max: self.jobs_max.get_if(|jobs| (1..=64).contains(jobs), "it is 1 to 64")?,
+            wrap_up_after: self.save_progress_every.get_if(is_good, "it is 1s to 24h")?.0,
+            heartbeat_interval: heartbeat(&self.heartbeat_interval)?,
+            repositories: BTreeMap::new(),
+        };
+        Ok((config, Logging::of(&self.log, &self.log_format)?))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::options::tests::load;
+
+    const FILE: &str = "name = 'a'\nmanagers = 'm:1'\n";
+
+    #[test]
+    fn the_repositories_are_left_alone_and_no_line_of_the_file_is_quoted() {
+        let with = |more: &str| load::<MoverOptions>(&format!("{FILE}{more}"), &[]);
+        assert_eq!(with("[repositories.main]\nurl = 'x'").unwrap().resolve().unwrap().0.jobs_max, 2);
+        for line in ["secret = 'hunter2'", "secret = hunter2", "[repositories.main]\nsecret = 'hunter2"] {
+            let refusal = with(line).unwrap_err().message;
+            assert!(refusal.contains("cannot understand") && !refusal.contains("hunter2"), "{refusal}");
+        }
+        let refusal = with("listen = '0.0.0.0:7470'").unwrap().resolve().unwrap_err();
+        assert!(refusal.message.contains("advertise"), "{}", refusal.message);
+    }
+}
