@@ -108,7 +108,7 @@ impl Driver {
             match &reply {
                 Ok(_) => tracing::info!("the cluster managers answer"),
                 Err(error) => {
-                    tracing::warn!(error = error.as_str(), "the cluster managers take no heartbeat")
+                    tracing::warn!(error = error.as_str(), "the cluster managers take no heartbeat");
                 }
             }
         }
@@ -175,7 +175,7 @@ impl Driver {
                 match has_failed {
                     true => tracing::warn!(attempt, error = result.trouble.as_str(), "a job has failed"),
                     false => {
-                        tracing::info!(attempt, uploaded_bytes = result.uploaded_bytes, "a job has ended")
+                        tracing::info!(attempt, uploaded_bytes = result.uploaded_bytes, "a job has ended");
                     }
                 }
                 self.mover.on_ended(attempt, result);

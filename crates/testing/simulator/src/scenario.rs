@@ -522,7 +522,15 @@ impl Scenario {
         let or = |given: &[usize], usual| if given.is_empty() { usual } else { given.to_vec() };
         let (replicas, volumes) = (or(&bounds.replicas, usual.replicas), or(&bounds.volumes, usual.volumes));
         let weights = faults.into_iter().filter(|(_, weight)| *weight > 0).collect();
-        Ok(Self { name: name.into(), replicas, volumes, weights, bounds, has_sources: false, has_keys: false })
+        Ok(Self {
+            name: name.into(),
+            replicas,
+            volumes,
+            weights,
+            bounds,
+            has_sources: false,
+            has_keys: false,
+        })
     }
 
     /// All names.

@@ -60,7 +60,9 @@ impl World {
                 Some(location) => (Located::At(location), WrappedKey::parse(&reply.wrapped_key).ok()),
                 None => return self.fail(format!("the managers give an invalid location: {reply:?}")),
             },
-            Some(Answer::Refused(refused)) if convert::means_deleted(refused.code) => (Located::Deleted, None),
+            Some(Answer::Refused(refused)) if convert::means_deleted(refused.code) => {
+                (Located::Deleted, None)
+            }
             _ => return self.open_snapshot(index, of, None),
         };
         self.gateway_event(index, |running, now| running.core.on_located(of, located.clone(), now));
