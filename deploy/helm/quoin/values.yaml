@@ -16,9 +16,9 @@ image:
 dataDir: /var/lib/quoin
 # k0s has /var/lib/k0s/kubelet, MicroK8s /var/snap/microk8s/common/var/lib/kubelet.
 kubeletDir: /var/lib/kubelet
-# Whether managers, storage nodes and the controller may run on control plane nodes. auto: with fewer than 3 workers.
+# Whether managers, storage nodes, movers and the controller may run on the control plane. auto: with under 3 workers.
 useControlPlane: auto
-# Managers, storage nodes and gateways use the machines' own network. That avoids the cost of an overlay, but no
+# Managers, storage nodes, gateways and movers use the machines' own network. That avoids the cost of an overlay, but no
 # NetworkPolicy protects them there: whoever reaches ports 7400 and 7410 can read and write every volume.
 hostNetwork: false
 # Set this if the pods' primary addresses are IPv6.
@@ -129,6 +129,35 @@ storageClass:
 encryption:
   # A Secret of yours in the release's namespace, with an entry for each key. Only the gateways mount it.
   secret: ""
+
+# See docs/operations/backups.md.
+backup:
+  # The number of movers. They only run if there is a repository.
+  movers: 2
+  # Repositories in S3, by their names. For example:
+  #   offsite:
+  #     url: s3://example-backups/quoin
+  #     region: eu-central-1
+  #     # A Secret of yours in the release's namespace, with the entries `key` and `credentials`. Only movers mount it.
+  #     secret: quoin-offsite
+  #     # For a server other than Amazon's.
+  #     endpoint: https://s3.example.net
+  #     # Trusts the certificates in the Secret's entry `ca.crt` instead of the public authorities.
+  #     privateAuthority: false
+  #     # Uses the role of the pod or machine on AWS instead of `credentials`.
+  #     instanceRole: false
+  #     virtualHosted: false
+  #     uploadChecksums: false
+  repositories: {}
+  # Of each mover, for example `upload_rate: 200Mbit/s`.
+  settings: {}
+  # For example eks.amazonaws.com/role-arn, with instanceRole.
+  serviceAccountAnnotations: {}
+  priorityClassName: system-cluster-critical
+  nodeSelector: {}
+  tolerations: []
+  resources:
+    requests: {cpu: 100m, memory: 512Mi}
 
 snapshots:
   # auto: if the cluster has the VolumeSnapshot API now. Group snapshots also need the VolumeGroupSnapshot API.

@@ -40,6 +40,13 @@ node: {volumesMax: 64, maxUnavailable: 2}
 failover: {after: 1m}
 storageClass: {default: true, replicas: 5, durability: write-through, fsType: xfs, encrypt: "2027"}
 encryption: {secret: "123"}
+backup:
+  movers: 3
+  repositories:
+    offsite: {url: "s3://example-backups/quoin", region: eu-central-1, secret: "456"}
+  settings: {jobs_max: 4, upload_rate: 200Mbit/s, save_progress_every: 20m, stall_timeout: 1h}
+  nodeSelector: {example.net/backups: "true"}
+  tolerations: [{key: dedicated, value: backups, effect: NoSchedule}]
 snapshots:
   enabled: true
   default: true

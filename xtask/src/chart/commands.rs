@@ -10,12 +10,12 @@ use std::process::Command;
 
 type Variables<'a> = BTreeMap<&'a str, String>;
 
-/// Returns how many command lines the program has accepted.
-pub(super) fn check(workload: &Value, program: &Path) -> Result<usize, String> {
+/// Returns how many command lines the program has accepted. `mover_config` stands for the movers' ConfigMap.
+pub(super) fn check(workload: &Value, program: &Path, mover_config: &Path) -> Result<usize, String> {
     let mut accepted = 0;
     for container in containers(workload).filter(|container| text(&container["image"]).contains("/quoin:")) {
         let variables = variables(workload, container)?;
-        for line in lines(container, &variables)? {
+        for line in lines(container, &variables, mover_config)? {
             workspace::output(Command::new(program).args(&line).env_clear().envs(&variables))
                 .map_err(|reason| format!("quoin {}: {reason}", line.join(" ")))?;
             accepted += 1;
@@ -25,14 +25,21 @@ pub(super) fn check(workload: &Value, program: &Path) -> Result<usize, String> {
 }
 
 /// The arguments of the container and of its probes, each with a last one that keeps the program from acting.
-fn lines(container: &Value, variables: &Variables<'_>) -> Result<Vec<Vec<String>>, String> {
+fn lines(
+    container: &Value,
+    variables: &Variables<'_>,
+    mover_config: &Path,
+) -> Result<Vec<Vec<String>>, String> {
     let mut lines = Vec::new();
     if container["command"].is_null() {
         let arguments = items(&container["args"]).map(text).chain(["--check-config"]);
-        // Init containers write the file, with the name and perhaps a zone.
-        let arguments =
-            arguments.map(|word| if word.starts_with("--config=") { "--name=example" } else { word });
-        lines.push(arguments.map(|word| expand(word, variables)).collect::<Result<_, _>>()?);
+        let arguments = arguments.map(|word| match word.strip_prefix("--config=") {
+            Some("/config/mover.toml") => Ok(format!("--config={}", mover_config.display())),
+            // Init containers write the file, with the name and perhaps a zone.
+            Some(_) => Ok("--name=example".to_owned()),
+            None => expand(word, variables),
+        });
+        lines.push(arguments.collect::<Result<_, _>>()?);
     }
     for command in PROBES.iter().filter_map(|probe| container[probe]["exec"].get("command")) {
         let words = items(command).map(text).flat_map(str::split_whitespace);

@@ -1,5 +1,6 @@
 //! `cargo xtask chart`: checks the Helm chart without a cluster. The cases are in `deploy/helm/tests`.
 
+mod backups;
 mod commands;
 mod monitoring;
 mod pods;
@@ -74,11 +75,16 @@ fn check_values_file(file: &Path, program: &Path, scratch: &Path) -> Result<(), 
     }
     let objects: Vec<Value> =
         serde_json::from_str(&workspace::output(&mut validate)?).map_err(at(scratch))?;
-    let mut accepted = 0;
+    let (config, mut accepted) = (backups::write_config(&objects, scratch)?, 0);
     for workload in objects.iter().filter(|object| object["spec"]["template"].is_object()) {
         let named = |reason| format!("{}: {reason}", workload["metadata"]["name"]);
         pods::check(workload).map_err(named)?;
-        accepted += commands::check(workload, program).map_err(named)?;
+        accepted += commands::check(workload, program, &config).map_err(named)?;
+    }
+    pods::check_metrics(&objects)?;
+    backups::check_secrets(&objects)?;
+    if file.ends_with("values-backups.yaml") {
+        backups::check_text(program, &config)?;
     }
     if file.ends_with("values.yaml") {
         pods::check_defaults(&objects)?;

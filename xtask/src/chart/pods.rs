@@ -83,3 +83,18 @@ pub(super) fn check_defaults(objects: &[Value]) -> Result<(), String> {
     }
     Ok(())
 }
+
+/// Checks that the NetworkPolicy, if there is one, lets Prometheus reach every admin port.
+pub(super) fn check_metrics(objects: &[Value]) -> Result<(), String> {
+    let Some(policy) = objects.iter().find(|object| object["kind"] == "NetworkPolicy") else { return Ok(()) };
+    let open: Vec<_> = items(&policy["spec"]["ingress"]).flat_map(|rule| items(&rule["ports"])).collect();
+    let ports = objects.iter().flat_map(containers).flat_map(|container| items(&container["ports"]));
+    for port in ports.filter(|port| text(&port["name"]).ends_with("admin")).map(|port| &port["containerPort"])
+    {
+        ensure(
+            open.iter().any(|open| open["port"] == *port),
+            &format!("the NetworkPolicy closes port {port}"),
+        )?;
+    }
+    Ok(())
+}

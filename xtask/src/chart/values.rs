@@ -5,7 +5,7 @@ use crate::tools::conda;
 use crate::workspace;
 use std::path::Path;
 
-const MISTAKES: [&str; 16] = [
+const MISTAKES: [&str; 23] = [
     "kubeletdir=/var/lib/k0s/kubelet",
     "dataDir=var/lib/quoin",
     "dataDir=/",
@@ -22,6 +22,13 @@ const MISTAKES: [&str; 16] = [
     "storageClass.durability=writethrough",
     "storageClass.encrypt=true",
     "monitoring.rules.enable=true",
+    "backup.settings.upload_rat=1MiB",
+    "backup.repositories.a.url=s3://b,backup.repositories.a.region=r",
+    "backup.repositories.a.url=s3://b,backup.repositories.a.secret=s",
+    "backup.repositories.a.url=file:///b,backup.repositories.a.region=r,backup.repositories.a.secret=s",
+    "backup.repositories.a.url=s3://b/\nc,backup.repositories.a.region=r,backup.repositories.a.secret=s",
+    "backup.repositories.a.url=s3://b,backup.repositories.a.region=r,backup.repositories.a.secret=../s",
+    "backup.repositories.a b.url=s3://b,backup.repositories.a b.region=r,backup.repositories.a b.secret=s",
 ];
 
 pub(super) fn check(scratch: &Path) -> Result<(), String> {

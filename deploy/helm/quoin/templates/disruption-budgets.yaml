@@ -1,5 +1,9 @@
 {{- /* A storage node that is not ready may be catching up, and be needed for a majority. */}}
-{{- range $component, $policy := dict "manager" "AlwaysAllow" "controller" "AlwaysAllow" "storage" "IfHealthyBudget" }}
+{{- $policies := dict "manager" "AlwaysAllow" "controller" "AlwaysAllow" "storage" "IfHealthyBudget" }}
+{{- if include "quoin.repositories" . | fromJson }}
+  {{- $_ := set $policies "mover" "AlwaysAllow" }}
+{{- end }}
+{{- range $component, $policy := $policies }}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget

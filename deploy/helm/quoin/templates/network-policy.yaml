@@ -17,7 +17,7 @@ spec:
     - ports: [{port: 7460}]
     {{- end }}
     # The admin ports only serve health and metrics.
-    - ports: [{port: 7401}, {port: 7411}, {port: 7421}, {port: 7431}, {port: 7441}, {port: 7451}]
+    - ports: [{port: 7401}, {port: 7411}, {port: 7421}, {port: 7431}, {port: 7441}, {port: 7451}, {port: 7471}]
       {{- with .Values.networkPolicy.metricsFrom }}
       from: {{ toJson . }}
       {{- end }}

@@ -89,7 +89,7 @@ subjects: [{kind: ServiceAccount, name: quoin-controller, namespace: {{ $namespa
 {{- if .Values.openshift.enabled }}
 {{- $constraints := dict "privileged" (list "node" "attach") }}
 {{- if .Values.hostNetwork }}
-  {{- $_ := set $constraints "hostnetwork-v2" (list "manager" "storage") }}
+  {{- $_ := set $constraints "hostnetwork-v2" (list "manager" "storage" "mover") }}
 {{- end }}
 {{- range $constraint, $components := $constraints }}
 ---

@@ -1,0 +1,91 @@
+{{- $secrets := list -}}
+{{- range include "quoin.repositories" . | fromJson -}}
+  {{- $secrets = append $secrets .secret | uniq -}}
+{{- end -}}
+{{- if $secrets -}}
+{{- $any := include "quoin.anyAddress" . -}}
+{{- $backup := .Values.backup -}}
+{{- $config := include "quoin.moverConfig" . | trim -}}
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  {{- include "quoin.metadata" (list . "mover") | nindent 2 }}
+  annotations: {{ $backup.serviceAccountAnnotations | default dict | toJson }}
+---
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  {{- include "quoin.metadata" (list . "mover") | nindent 2 }}
+data:
+  mover.toml: |
+    {{- $config | nindent 4 }}
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  {{- include "quoin.metadata" (list . "mover") | nindent 2 }}
+spec:
+  replicas: {{ dig "movers" 2 $backup }}
+  strategy:
+    {{- if .Values.hostNetwork }}
+    # A machine has ports for only one mover.
+    rollingUpdate: {maxSurge: 0, maxUnavailable: 1}
+    {{- else }}
+    rollingUpdate: {maxSurge: 1, maxUnavailable: 0}
+    {{- end }}
+  selector:
+    matchLabels: {{ include "quoin.selector" "mover" }}
+  template:
+    metadata:
+      labels: {{ include "quoin.selector" "mover" }}
+      annotations:
+        # A mover reads its Secrets again by itself, but not its file, and a role is only given to new pods.
+        checksum/config: {{ list $config $backup.serviceAccountAnnotations | toJson | sha256sum | quote }}
+    spec:
+      serviceAccountName: quoin-mover
+      automountServiceAccountToken: false
+      {{- include "quoin.pod" (list . $backup) | nindent 6 }}
+      {{- include "quoin.tolerations" (list . $backup) | nindent 6 }}
+      {{- /* The NetworkPolicy would not admit the other roles from the machines' network to a mover outside of it. */}}
+      {{- include "quoin.network" . | nindent 6 }}
+      {{- include "quoin.restricted" . | nindent 6 }}
+      topologySpreadConstraints:
+        - topologyKey: kubernetes.io/hostname
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          matchLabelKeys: [pod-template-hash]
+          labelSelector:
+            matchLabels: {{ include "quoin.selector" "mover" }}
+      containers:
+        - name: mover
+          {{- include "quoin.container" (list . $backup) | nindent 10 }}
+            - {name: POD_IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
+            # For commands in `kubectl exec`.
+            - {name: QUOIN_MANAGER, value: {{ include "quoin.managers" . | quote }}}
+          args:
+            - mover
+            - --config=/config/mover.toml
+            - --name=$(POD_NAME)
+            - --managers={{ include "quoin.managers" . }}
+            - --listen={{ $any }}:7470
+            - --advertise={{ ternary "[$(POD_IP)]" "$(POD_IP)" .Values.ipv6 }}:7470
+            - --admin-listen={{ $any }}:7471
+            {{- include "quoin.settings" $backup.settings | indent 12 }}
+          ports:
+            - {name: mover, containerPort: 7470}
+            - {name: admin, containerPort: 7471}
+          # A mover is ready while the managers answer it, even if it cannot open a repository.
+          {{- include "quoin.probes" "admin" | nindent 10 }}
+          {{- include "quoin.confined" . | nindent 10 }}
+          volumeMounts:
+            - {name: config, mountPath: /config, readOnly: true}
+            {{- range $index, $secret := $secrets }}
+            - {name: secret-{{ $index }}, mountPath: {{ print "/secrets/" $secret | toJson }}, readOnly: true}
+            {{- end }}
+      volumes:
+        - {name: config, configMap: {name: quoin-mover}}
+        # Optional, so that a missing Secret stops only its own repository, and `quoin status` can say so.
+        {{- range $index, $secret := $secrets }}
+        - {name: secret-{{ $index }}, secret: {secretName: {{ toJson $secret }}, defaultMode: 288, optional: true}}
+        {{- end }}
+{{- end }}

@@ -1,0 +1,60 @@
+//! Checks the movers' file, and who gets the Secrets of repositories.
+
+use super::pods::containers;
+use super::{ensure, items, text};
+use crate::workspace;
+use serde_json::Value;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+/// What `values-backups.yaml` has, as the program lists it.
+const REPOSITORIES: [&str; 3] = [
+    r##"1.10: s3://example-backups/it's "#1" \n $(POD_IP) {{ . }} <é>: [a]"##,
+    "amazon: s3://example-backups",
+    "same-secret: s3://other/",
+];
+
+fn of_movers<'a>(objects: &'a [Value], kind: &str) -> Option<&'a Value> {
+    objects.iter().find(|object| object["kind"] == kind && object["metadata"]["name"] == "quoin-mover")
+}
+
+fn config(objects: &[Value]) -> &str {
+    of_movers(objects, "ConfigMap").map_or("", |map| text(&map["data"]["mover.toml"]))
+}
+
+/// Writes the movers' file into `dir`. It is empty if there are none.
+pub(super) fn write_config(objects: &[Value], dir: &Path) -> Result<PathBuf, String> {
+    let file = dir.join("mover.toml");
+    workspace::write(&file, config(objects)).map(|()| file)
+}
+
+/// The chart makes no Secret, and only movers mount those of repositories, at the paths that their file names.
+pub(super) fn check_secrets(objects: &[Value]) -> Result<(), String> {
+    ensure(objects.iter().all(|object| object["kind"] != "Secret"), "the chart makes a Secret")?;
+    let Some(movers) = of_movers(objects, "Deployment") else { return Ok(()) };
+    for secret in secrets(movers) {
+        let users = objects.iter().filter(|object| secrets(object).any(|other| other == secret));
+        ensure(users.count() == 1, &format!("not only movers mount the Secret {secret}"))?;
+    }
+    let mounts: Vec<_> = containers(movers).flat_map(|container| items(&container["volumeMounts"])).collect();
+    for (_, file) in config(objects).lines().filter_map(|line| line.split_once("_file = ")) {
+        let dir = Path::new(file.trim_matches('"')).parent();
+        let is_mounted = mounts.iter().any(|mount| dir == Some(Path::new(text(&mount["mountPath"]))));
+        ensure(is_mounted, &format!("nothing is mounted for {file}"))?;
+    }
+    ensure(of_movers(objects, "PodDisruptionBudget").is_some(), "a drain can stop all movers at once")
+}
+
+fn secrets(workload: &Value) -> impl Iterator<Item = &Value> {
+    let volumes = items(&workload["spec"]["template"]["spec"]["volumes"]);
+    volumes.filter_map(|volume| volume["secret"].get("secretName"))
+}
+
+/// The names and URLs in `values-backups.yaml` reach the program unchanged.
+pub(super) fn check_text(program: &Path, config: &Path) -> Result<(), String> {
+    let mut mover = Command::new(program);
+    mover.args(["mover", "--name=example", "--managers=example:7400", "--check-config", "--config"]);
+    let printed = workspace::output(mover.arg(config).env_clear())?;
+    let listed: Vec<_> = printed.lines().filter_map(|line| line.strip_prefix("# repository ")).collect();
+    ensure(listed == REPOSITORIES, &format!("the mover gets other repositories: {listed:?}"))
+}
