@@ -16,12 +16,13 @@ fn package(end: &str) -> PathBuf {
     found.unwrap_or_else(|| panic!("no package *{end}: `cargo xtask package` builds it"))
 }
 
-/// Starts a cluster with this program, and uses its volume.
+/// Starts a cluster with this program, and uses and backs up its volume.
 fn runs(program: PathBuf) {
     let mut dev = Dev::start_program(program, &[]);
     let mut volume = dev.nbd();
     volume.write(0, &[7; 4096]).unwrap();
     assert_eq!(volume.read(0, 4096).unwrap(), [7; 4096]);
+    dev.quoin(&["backup", "create", "vol1"]).ok();
     drop(volume);
     dev.interrupt().ok();
 }
@@ -39,7 +40,9 @@ fn a_cluster_runs_from_the_tarball_that_is_installed_by_the_manual() {
     for file in [
         "share/man/man1/quoin-status.1",
         "share/doc/quoin/README.md",
+        "share/doc/quoin/deploy/config/mover.toml",
         "lib/systemd/system/quoin-gateway.service",
+        "lib/systemd/system/quoin-mover.service",
     ] {
         assert!(unpacked.join(file).is_file(), "{file}");
     }
@@ -60,7 +63,7 @@ impl System {
         }
         fs::write(this.path("var/lib/dpkg/status"), "").unwrap();
         let busybox = if this.path("bin/busybox").exists() { "/bin/busybox" } else { "/usr/bin/busybox" };
-        for name in ["sh", "rm", "echo", "grep"] {
+        for name in ["sh", "rm", "rmdir", "echo", "find", "grep"] {
             fs::create_dir_all(this.path("bin")).unwrap();
             std::os::unix::fs::symlink(busybox, this.path("bin").join(name)).unwrap();
         }
@@ -103,7 +106,9 @@ fn a_cluster_runs_from_the_debian_package_which_keeps_configuration_and_data() {
     runs(system.path("usr/bin/quoin"));
 
     let (configuration, data) = (system.path("etc/quoin/gateway.toml"), system.path("var/lib/quoin/data"));
-    for path in [&configuration, &data] {
+    let keys = ["etc/quoin/offsite.key", "etc/quoin/keys/tenant"].map(|path| system.path(path));
+    fs::create_dir(system.path("etc/quoin/keys")).unwrap();
+    for path in keys.iter().chain([&configuration, &data]) {
         fs::write(path, "mine").unwrap();
     }
     let said = system.dpkg("--install", &package);
@@ -113,7 +118,9 @@ fn a_cluster_runs_from_the_debian_package_which_keeps_configuration_and_data() {
     assert!(configuration.exists() && data.exists());
     let said = system.dpkg("--purge", Path::new("quoin"));
     assert!(said.contains("was kept") && !configuration.exists());
-    assert_eq!(fs::read_to_string(data).unwrap(), "mine");
+    for path in keys.iter().chain([&data]) {
+        assert_eq!(fs::read_to_string(path).unwrap(), "mine");
+    }
 }
 
 /// The oldest C library that the packages promise to run with.

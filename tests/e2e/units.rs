@@ -12,6 +12,7 @@ use std::path::Path;
 const MANAGER: &str = "quoin-cluster-manager.service";
 const NODE: &str = "quoin-storage-node@.service";
 const GATEWAY: &str = "quoin-gateway.service";
+const MOVER: &str = "quoin-mover.service";
 /// The filter of the units that users of version 0.1.0 have copied. They kill a process that makes any other call.
 const FILTER_OF_0_1_0: &str = "@system-service";
 
@@ -52,7 +53,7 @@ fn calls_in(trace: &Path) -> BTreeSet<String> {
     calls
 }
 
-/// Takes the roles through reads and writes of each kind, a snapshot, a resync, and their end.
+/// Takes the roles through reads and writes of each kind, a snapshot, a backup, a resync, and their end.
 fn work(mut dev: Dev) {
     let mut volume = dev.nbd();
     volume.write(0, &[7; 1 << 20]).unwrap();
@@ -61,6 +62,8 @@ fn work(mut dev: Dev) {
     volume.trim(1 << 19, 1 << 19).unwrap();
     volume.flush().unwrap();
     assert_eq!(volume.read(4096, 4096).unwrap(), [8; 4096]);
+    dev.quoin(&["backup", "create", "vol1"]).ok();
+    dev.quoin(&["backup", "list"]).ok();
     dev.kill_node(3);
     volume.write(1 << 20, &[9; 1 << 20]).unwrap();
     drop(volume);
@@ -71,7 +74,7 @@ fn work(mut dev: Dev) {
     );
     dev.until_healthy(PATIENCE);
     dev.quoin(&["snapshot", "delete", "vol1", "first"]).ok();
-    for process in ["cluster-manager-1", "storage-node-1", "gateway-1"] {
+    for process in ["cluster-manager-1", "storage-node-1", "gateway-1", "mover-1"] {
         assert_eq!(http::get(dev.admin(process), "/metrics").unwrap().0, 200);
     }
     dev.interrupt().ok();
@@ -90,6 +93,7 @@ fn the_filters_allow_every_call_that_the_roles_make() {
         ("cluster-manager", MANAGER, "fdatasync"),
         ("storage-node", NODE, "msync"),
         ("gateway", GATEWAY, "sched_setattr"),
+        ("mover", MOVER, "fsync"),
     ] {
         let is_of_role = |trace: &Path| {
             let is_start =

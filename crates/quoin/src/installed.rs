@@ -2,10 +2,11 @@
 //! the keys are.
 
 use crate::failure::Failure;
-use crate::options::file;
 use crate::options::manager::PeerAddress;
+use crate::options::mover::MoverSettings;
 use crate::options::setting::Text;
 use crate::options::value::{HostPort, List, TlsMode, Value};
+use crate::options::{Settings as _, file};
 use quoin_gateway_shell::ListenAddress;
 use quoin_keys::KeyStore;
 use serde::Deserialize;
@@ -77,7 +78,7 @@ pub(crate) fn managers(dir: &Path) -> Result<Vec<String>, Failure> {
 
 fn role_files(dir: &Path) -> std::io::Result<Vec<PathBuf>> {
     let is_role = |name: &str| {
-        let roles = ["cluster-manager", "gateway", "storage-node"];
+        let roles = ["cluster-manager", "gateway", "mover", "storage-node"];
         name.ends_with(".toml") && roles.iter().any(|role| name.starts_with(role))
     };
     let entries = std::fs::read_dir(dir)?.flatten();
@@ -87,7 +88,8 @@ fn role_files(dir: &Path) -> std::io::Result<Vec<PathBuf>> {
 
 fn managers_in(path: &Path) -> Result<Vec<String>, String> {
     std::fs::File::open(path).map_err(|error| format!("cannot read {}: {error}", path.display()))?;
-    let known: Known = file::read(path).map_err(|failure| failure.message)?;
+    let known: Known =
+        file::read_except(path, MoverSettings::OTHER_TABLE).map_err(|failure| failure.message)?;
     let addresses = match (known.managers, known.peers) {
         (Some(Text(text)), _) => {
             List::<HostPort>::read(&text).map(|list| list.0.into_iter().map(|one| one.0).collect())
@@ -160,6 +162,10 @@ mod tests {
         assert_eq!(found(&[manager]).unwrap(), ["a:1", "b:1"]);
         assert_eq!(found(&[node]).unwrap(), ["b:1", "c:1"]);
         assert_eq!(found(&[example]).unwrap().len(), 3);
+        assert_eq!(
+            found(&[("mover.toml", "managers = 'd:1'\n[repositories.a]\nurl = 'x'")]).unwrap(),
+            ["d:1"]
+        );
         assert_eq!(
             found(&[node, example, manager, leftovers[0], leftovers[1]]).unwrap(),
             ["a:1", "b:1", "c:1"]

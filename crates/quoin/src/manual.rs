@@ -3,6 +3,7 @@
 use crate::cli::Cli;
 use crate::options::gateway::GatewayOptions;
 use crate::options::manager::ManagerOptions;
+use crate::options::mover::MoverOptions;
 use crate::options::storage_node::StorageNodeOptions;
 use crate::options::tests::load;
 use crate::options::{Options, Settings};
@@ -151,8 +152,9 @@ fn the_settings_in_the_comments_of_the_example_files_are_accepted() {
         assert_ne!(lines, text.lines().collect::<Vec<_>>());
         assert_eq!(load::<O>(&lines.join("\n"), flags).unwrap().resolve().map(drop), Ok(()), "{role}");
     }
-    // The kernel may not allow the example's congestion control.
     check::<ManagerOptions>("cluster-manager", &[]);
+    check::<MoverOptions>("mover", &[]);
+    // The kernel may not allow the example's congestion control.
     check::<StorageNodeOptions>("storage-node", &["--tcp-congestion-control=reno"]);
     check::<GatewayOptions>("gateway", &["--tcp-congestion-control=reno", "--listen=iscsi://192.0.2.11"]);
 }

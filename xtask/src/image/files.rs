@@ -1,4 +1,5 @@
-//! The files of the image: Quoin, the programs that it calls, a few for `kubectl exec`, and their libraries.
+//! The files of the image: Quoin, the programs that it calls, a few for `kubectl exec`, their libraries, and the
+//! certificates with which movers verify S3 servers.
 //!
 //! They come from the packages of this system's release. Whole packages would be several times as large: the one for
 //! XFS alone brings Python and ICU.
@@ -26,6 +27,8 @@ const PROGRAMS: [(&str, &[&str]); 7] = [
 const LOADED_LIBRARIES: [&str; 2] = ["liblzma.so.5", "libzstd.so.1"];
 /// Where copyright files say that the texts of licenses are.
 const LICENSES: &str = "usr/share/common-licenses";
+/// The package with the certificates of public authorities, and the file in which programs look for them.
+const AUTHORITIES: (&str, &str) = ("ca-certificates", "etc/ssl/certs/ca-certificates.crt");
 const DIRS: [&str; 8] = ["dev", "etc/selinux", "proc", "run", "sys", "tmp", "usr/bin", "usr/lib"];
 const LINKS: [(&str, &str); 10] = [
     ("bin", "usr/bin"),
@@ -52,6 +55,7 @@ pub(super) fn write(root: &Path, program: &Path, scratch: &Path) -> Result<(), S
     LOADED_LIBRARIES.iter().try_for_each(|name| image.add_library(name))?;
     image.add("mke2fs.conf", &["etc"], "etc")?;
     image.add("os-release", &["usr/lib"], "usr/lib")?;
+    image.add_authorities(&scratch.join(AUTHORITIES.0))?;
     copy(&scratch.join("base-files").join(LICENSES), &root.join(LICENSES))?;
     copy(&workspace::root().join("LICENSE"), &root.join("usr/share/doc/quoin/LICENSE"))?;
     workspace::write(
@@ -69,7 +73,8 @@ pub(super) fn write(root: &Path, program: &Path, scratch: &Path) -> Result<(), S
 
 /// Unpacks the packages and their dependencies, each into a directory with its name.
 fn unpack(into: &Path) -> Result<Vec<PathBuf>, String> {
-    let names: Vec<_> = PROGRAMS.iter().map(|(package, _)| *package).chain(["base-files"]).collect();
+    let names: Vec<_> =
+        PROGRAMS.iter().map(|(package, _)| *package).chain(["base-files", AUTHORITIES.0]).collect();
     let mut files = Apt::new(Suite::Release)?.download_all(&names)?;
     files.sort();
     let unpack = |file: &PathBuf| {
@@ -111,6 +116,21 @@ impl Image<'_> {
         let owner = fs::read_link(package.join(documents).join(name)).unwrap_or_else(|_| name.into());
         let copyright = package.with_file_name(&owner).join(documents).join(&owner).join("copyright");
         copy(&copyright, &self.root.join(documents).join(name).join("copyright"))
+    }
+
+    /// Joins the package's certificates into one file, as its installation would.
+    fn add_authorities(&self, package: &Path) -> Result<(), String> {
+        let (dir, mut files) = (package.join("usr/share/ca-certificates"), Vec::new());
+        crate::lint::list(&dir, &mut files).map_err(at(&dir))?;
+        files.sort();
+        let texts: Vec<_> = files.iter().map(|file| workspace::read(file)).collect::<Result<_, _>>()?;
+        if texts.is_empty() {
+            return Err(format!("{} has no certificates", dir.display()));
+        }
+        let bundle = self.root.join(AUTHORITIES.1);
+        bundle.parent().map_or(Ok(()), workspace::empty_dir)?;
+        workspace::write(&bundle, texts.join("\n"))?;
+        self.credit(package)
     }
 
     fn add_library(&self, name: &str) -> Result<(), String> {

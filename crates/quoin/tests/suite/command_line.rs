@@ -57,7 +57,7 @@ fn help_and_version_are_no_errors() {
 fn a_configuration_is_checked_without_starting_anything() {
     let directory = tempfile::tempdir().unwrap();
     let examples = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/config");
-    for role in ["cluster-manager", "storage-node", "gateway"] {
+    for role in ["cluster-manager", "storage-node", "gateway", "mover"] {
         let file = examples.join(role).with_extension("toml");
         let check = |options: &[&str]| {
             let mut command = quoin(directory.path());
@@ -157,7 +157,7 @@ fn rust_log_sets_the_log_filter() {
 fn the_examples_in_deploy_are_understood() {
     let directory = tempfile::tempdir().unwrap();
     let examples = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/config");
-    for role in ["cluster-manager", "storage-node", "gateway"] {
+    for role in ["cluster-manager", "storage-node", "gateway", "mover"] {
         let config = examples.join(format!("{role}.toml"));
         // A flag has a value that is certainly bad. By then everything in the file has been read, and the refusal is
         // about the flag alone.
