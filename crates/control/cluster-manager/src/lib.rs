@@ -23,6 +23,7 @@ mod live;
 pub mod location;
 pub mod member;
 pub mod metrics;
+mod movers;
 mod peers;
 mod policies;
 mod problems;

@@ -106,6 +106,7 @@ pub fn status(
         cluster_id: cluster_id(view.state),
         nodes: view.nodes(),
         gateways: view.gateways(),
+        movers: view.movers(),
         volumes_left_out: (all.len() - volumes.len()) as u64,
         volumes,
         healthy: problems.healthy,

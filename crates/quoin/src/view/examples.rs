@@ -110,10 +110,33 @@ pub(crate) fn a_status() -> v1::ClusterStatus {
             clients: 1,
             ..v1::Gateway::default()
         }],
+        movers: Vec::new(),
         volumes: vec![a_volume()],
         healthy: false,
         problems: vec!["node-3 is unreachable".to_owned()],
         raft_term: 4,
         volumes_left_out: 0,
+    }
+}
+
+/// A mover with a repository in each state.
+pub(crate) fn a_mover() -> v1::MoverStatus {
+    let repository = |name: &str, id: &[u8], trouble: &str| v1::MoverRepository {
+        name: name.to_owned(),
+        id: id.to_vec(),
+        trouble: trouble.to_owned(),
+    };
+    v1::MoverStatus {
+        name: "mover-1".to_owned(),
+        address: "127.0.0.1:7470".to_owned(),
+        online: true,
+        silent_ms: 20,
+        jobs: 1,
+        jobs_max: 2,
+        repositories: vec![
+            repository("main", &[3; 16], ""),
+            repository("new", &[], ""),
+            repository("offsite", &[], "the credentials are not accepted"),
+        ],
     }
 }

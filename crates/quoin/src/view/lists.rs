@@ -1,4 +1,4 @@
-//! The tables of nodes, managers, gateways, volumes and snapshots, and the cells that `show` commands share with them.
+//! The tables of nodes, managers, gateways, movers, volumes and snapshots, and the cells that `show` commands share.
 
 use super::paint::{Mood, Paint};
 use super::table::table;
@@ -175,6 +175,27 @@ pub(crate) fn gateways(gateways: &[v1::Gateway], paint: Paint, indent: usize) ->
     heading.extend(has_iscsi.then_some("ISCSI"));
     heading.push("VERSION");
     table(&heading, gateways.iter().map(row).collect(), indent, "no gateways are known")
+}
+
+/// A table of movers. Why one cannot use a repository is among the cluster's problems.
+pub(crate) fn movers(movers: &[v1::MoverStatus], paint: Paint, indent: usize) -> String {
+    let row = |mover: &v1::MoverStatus| {
+        let repositories = mover.repositories.iter().map(|one| match words::repository_state(one) {
+            (Mood::Good, _) => one.name.clone(),
+            (mood, state) => format!("{} ({})", one.name, paint.mood(mood, state)),
+        });
+        let (mood, state) = words::mover_state(mover);
+        vec![
+            mover.name.clone(),
+            paint.mood(mood, state),
+            format!("{}/{}", mover.jobs, mover.jobs_max),
+            last_seen(mover.silent_ms),
+            mover.address.clone(),
+            repositories.collect::<Vec<_>>().join(", "),
+        ]
+    };
+    let heading = ["NAME", "STATE", "JOBS", "LAST SEEN", "ADDRESS", "REPOSITORIES"];
+    table(&heading, movers.iter().map(row).collect(), indent, "no movers are known")
 }
 
 fn last_seen(silent_ms: u64) -> String {

@@ -4,13 +4,15 @@ use super::paint::{Mood, Paint};
 use super::{lists, table, words};
 use crate::units::duration::human;
 use crate::units::size::Size;
-use quoin_api::v1::{ClusterStatus, ManagerRole, Node, NodeHealth, ReplicaHealth, ReplicaRole, Volume};
+use quoin_api::v1::{
+    ClusterStatus, ManagerRole, MoverStatus, Node, NodeHealth, ReplicaHealth, ReplicaRole, Volume,
+};
 use quoin_types::hex;
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::time::Duration;
 
-/// A longer list of storage nodes or gateways shows only the first few that need attention.
+/// A longer list of storage nodes, gateways or movers shows only the first few that need attention.
 const LISTED_MAX: usize = 32;
 const TROUBLED_MAX: usize = 10;
 
@@ -39,6 +41,7 @@ pub(crate) fn render(status: &ClusterStatus, paint: Paint) -> String {
         &format!("{online} of {} online", status.gateways.len()),
         &listed,
     );
+    push_movers(&mut text, &status.movers, paint);
     let volumes = partial(&status.volumes, status.volumes_left_out as usize, "quoin volume list", |some| {
         lists::volumes(some, false, paint, 2)
     });
@@ -55,6 +58,19 @@ pub(crate) fn render(status: &ClusterStatus, paint: Paint) -> String {
         }
     }
     text
+}
+
+/// Not every cluster has movers.
+fn push_movers(text: &mut String, movers: &[MoverStatus], paint: Paint) {
+    if movers.is_empty() {
+        return;
+    }
+    let online = movers.iter().filter(|mover| mover.online).count();
+    let is_troubled =
+        |mover: &MoverStatus| !mover.online || mover.repositories.iter().any(|one| one.id.is_empty());
+    let listed =
+        shortened(movers, is_troubled, "quoin status --output json", |some| lists::movers(some, paint, 2));
+    push_section(text, paint, "movers", &format!("{online} of {} online", movers.len()), &listed);
 }
 
 fn shortened<T: Clone>(
@@ -263,7 +279,7 @@ fn catching_up(group: &Group) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::view::examples::{a_changing_volume, a_status, a_volume};
+    use crate::view::examples::{a_changing_volume, a_mover, a_status, a_volume};
 
     #[test]
     fn copies_are_described_worst_first() {
@@ -332,6 +348,20 @@ mod tests {
         status.managers[1].set_role(ManagerRole::Waiting);
         let text = render(&status, Paint::none());
         for words in ["1 of 1 reachable", "not a member", "0.3.0+abc"] {
+            assert!(text.contains(words), "{text}");
+        }
+    }
+
+    #[test]
+    fn movers_are_listed_with_their_repositories_if_there_are_any() {
+        assert!(!render(&a_status(), Paint::none()).contains("movers"));
+        let silent = MoverStatus { online: false, silent_ms: 12_000, jobs: 0, ..a_mover() };
+        let text = render(&ClusterStatus { movers: vec![a_mover(), silent], ..a_status() }, Paint::none());
+        for words in [
+            "movers  1 of 2 online",
+            "mover-1  online       1/2   now        127.0.0.1:7470  main, new (opening), offsite (unusable)",
+            "mover-1  unreachable  0/2   12 s ago",
+        ] {
             assert!(text.contains(words), "{text}");
         }
     }

@@ -1,8 +1,9 @@
 //! The names of states: in snake_case for JSON, and with spaces instead of underscores for people.
 
+use super::paint::Mood;
 use quoin_api::v1::{
-    Gateway, ManagerRole, NodeHealth, NodeMode, Replica, ReplicaHealth, ReplicaReason, ReplicaRole,
-    ReplicaState, SnapshotState, VolumeState,
+    Gateway, ManagerRole, MoverRepository, MoverStatus, NodeHealth, NodeMode, Replica, ReplicaHealth,
+    ReplicaReason, ReplicaRole, ReplicaState, SnapshotState, VolumeState,
 };
 
 pub(crate) const fn volume_state(state: VolumeState) -> &'static str {
@@ -141,4 +142,16 @@ pub(crate) fn is_outdated(replica: &Replica) -> bool {
 pub(crate) fn time(unix_ms: u64) -> Option<String> {
     let time = jiff::Timestamp::from_second(i64::try_from(unix_ms / 1000).ok()?).ok()?;
     (unix_ms > 0).then(|| time.to_string())
+}
+
+pub(crate) const fn mover_state(mover: &MoverStatus) -> (Mood, &'static str) {
+    if mover.online { (Mood::Good, "online") } else { (Mood::Bad, "unreachable") }
+}
+
+pub(crate) const fn repository_state(repository: &MoverRepository) -> (Mood, &'static str) {
+    match (repository.id.is_empty(), repository.trouble.is_empty()) {
+        (false, _) => (Mood::Good, "open"),
+        (true, true) => (Mood::Watch, "opening"),
+        (true, false) => (Mood::Bad, "unusable"),
+    }
 }

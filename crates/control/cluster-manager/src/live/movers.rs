@@ -65,6 +65,13 @@ impl Live {
         !report.left && self.is_recent(report.at)
     }
 
+    /// Whether a mover is online or missed. One that has left is not, nor one whose name a later process has.
+    pub(crate) fn is_mover_shown(&self, report: &MoverReport) -> bool {
+        let is_replaced =
+            || self.movers.values().any(|later| later.name == report.name && later.at > report.at);
+        self.is_mover_online(report) || !(report.left || is_replaced())
+    }
+
     pub(crate) fn online_movers(&self) -> impl Iterator<Item = (InstanceId, &MoverReport)> {
         let online = self.movers.iter().filter(|(_, report)| self.is_mover_online(report));
         online.map(|(instance, report)| (*instance, report))

@@ -22,8 +22,8 @@ fn movers(view: &View<'_>) -> BTreeSet<String> {
                     found.insert(format!("mover {name} cannot use repository {repository}: {why}"));
                 }
             }
-        } else if !view.live.movers().values().any(|later| later.name == *name && later.at > mover.at) {
-            found.extend((!mover.left).then(|| format!("mover {name} no longer reports")));
+        } else if view.live.is_mover_shown(mover) {
+            found.insert(format!("mover {name} no longer reports"));
         }
     }
     found

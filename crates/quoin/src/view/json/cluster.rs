@@ -1,4 +1,4 @@
-//! The status of the cluster, its managers and its gateways.
+//! The status of the cluster, its managers, gateways and movers.
 
 use super::{Node, Volume};
 use crate::view::words;
@@ -16,6 +16,7 @@ pub(crate) struct Status {
     managers: Vec<Manager>,
     nodes: Vec<Node>,
     gateways: Vec<Gateway>,
+    movers: Vec<Mover>,
     volumes: Vec<Volume>,
     volumes_left_out: u64,
 }
@@ -52,6 +53,25 @@ pub(crate) struct Gateway {
     host: Option<String>,
     state: &'static str,
     silent_ms: u64,
+}
+
+#[derive(Serialize)]
+struct Mover {
+    name: String,
+    address: String,
+    state: &'static str,
+    silent_ms: u64,
+    jobs: u32,
+    jobs_max: u32,
+    repositories: Vec<Repository>,
+}
+
+#[derive(Serialize)]
+struct Repository {
+    name: String,
+    id: Option<String>,
+    state: &'static str,
+    error: Option<String>,
 }
 
 /// An empty text becomes null.
@@ -99,6 +119,26 @@ impl From<&v1::Gateway> for Gateway {
     }
 }
 
+impl From<&v1::MoverStatus> for Mover {
+    fn from(mover: &v1::MoverStatus) -> Self {
+        let repositories = mover.repositories.iter().map(|one| Repository {
+            name: one.name.clone(),
+            id: some(&hex::encode(&one.id)),
+            state: words::repository_state(one).1,
+            error: some(&one.trouble),
+        });
+        Self {
+            name: mover.name.clone(),
+            address: mover.address.clone(),
+            state: words::mover_state(mover).1,
+            silent_ms: mover.silent_ms,
+            jobs: mover.jobs,
+            jobs_max: mover.jobs_max,
+            repositories: repositories.collect(),
+        }
+    }
+}
+
 impl From<&v1::ClusterStatus> for Status {
     fn from(status: &v1::ClusterStatus) -> Self {
         Self {
@@ -109,6 +149,7 @@ impl From<&v1::ClusterStatus> for Status {
             managers: status.managers.iter().map(Manager::from).collect(),
             nodes: status.nodes.iter().map(Node::from).collect(),
             gateways: status.gateways.iter().map(Gateway::from).collect(),
+            movers: status.movers.iter().map(Mover::from).collect(),
             volumes: status.volumes.iter().map(Volume::from).collect(),
             volumes_left_out: status.volumes_left_out,
         }

@@ -1,5 +1,5 @@
 use super::*;
-use crate::view::examples::{a_changing_volume, a_node, a_status, a_volume};
+use crate::view::examples::{a_changing_volume, a_mover, a_node, a_status, a_volume};
 use quoin_api::v1;
 
 fn keys(value: &serde_json::Value) -> Vec<&str> {
@@ -116,7 +116,9 @@ fn the_shape_of_a_node_and_its_placements() {
 
 #[test]
 fn the_shape_of_the_status() {
-    let json = serde_json::to_value(Status::from(&a_status())).unwrap();
+    let json =
+        serde_json::to_value(Status::from(&v1::ClusterStatus { movers: vec![a_mover()], ..a_status() }))
+            .unwrap();
     assert_eq!(
         keys(&json),
         [
@@ -124,6 +126,7 @@ fn the_shape_of_the_status() {
             "gateways",
             "healthy",
             "managers",
+            "movers",
             "nodes",
             "problems",
             "raft_term",
@@ -134,4 +137,10 @@ fn the_shape_of_the_status() {
     assert_eq!(json["cluster_id"], "01".repeat(16));
     assert_eq!(json["managers"][0]["leader"], true);
     assert_eq!(json["gateways"][0]["id"], "gateway-1");
+    let mover = &json["movers"][0];
+    assert_eq!(keys(mover), ["address", "jobs", "jobs_max", "name", "repositories", "silent_ms", "state"]);
+    assert_eq!(mover["repositories"][0]["id"], "03".repeat(16));
+    let error = "the credentials are not accepted";
+    let unusable = serde_json::json!({ "name": "offsite", "id": null, "state": "unusable", "error": error });
+    assert_eq!(mover["repositories"][2], unusable);
 }

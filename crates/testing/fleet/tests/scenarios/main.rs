@@ -20,6 +20,7 @@ mod losses;
 mod maintenance;
 mod managers;
 mod member;
+mod mover_health;
 mod movers;
 mod nodes;
 mod pauses;
