@@ -8,6 +8,7 @@ use quoin_cluster::backups::{Job, JobStage, RepositoryId};
 use quoin_cluster::codec::Codec;
 use quoin_cluster::{Snapshot, SnapshotState, State, Volume};
 use quoin_types::InstanceId;
+use quoin_types::units::duration::human;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The snapshot of a job, unless it has none or that is lost.
@@ -73,7 +74,15 @@ impl View<'_> {
     fn activity(&self, job: &Job) -> String {
         match &job.attempt {
             _ if job.stage != JobStage::Pending => String::new(),
-            Some(attempt) => format!("runs on mover {}", attempt.mover),
+            Some(attempt) => {
+                let mover = self.live.movers().get(&attempt.instance);
+                match mover.and_then(|mover| mover.stalled.get(&attempt.number)) {
+                    Some(time) => {
+                        format!("has made no progress on mover {} for {}", attempt.mover, human(*time))
+                    }
+                    None => format!("runs on mover {}", attempt.mover),
+                }
+            }
             None if awaits_snapshot(self.state, job) => "waits for its snapshot".to_owned(),
             None if !self.live.online_movers().any(|(_, mover)| can_do(mover, job)) => {
                 "waits for a mover that can reach the repository".to_owned()

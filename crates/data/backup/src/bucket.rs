@@ -10,6 +10,8 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use std::fmt;
 use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 /// A call to the store. Names are relative to the repository. Each call may be repeated any number of times.
 #[derive(Debug)]
@@ -132,13 +134,17 @@ pub(crate) type Pending<T> = BoxFuture<'static, Result<T, Error>>;
 
 /// The way to a store. Its clones share one queue.
 #[derive(Clone, Debug)]
-pub struct Bucket(Caller<BucketCall>);
+pub struct Bucket {
+    caller: Caller<BucketCall>,
+    /// Counts the answers that were taken through this clone.
+    pub(crate) answers: Arc<AtomicU64>,
+}
 
 impl Bucket {
     /// A bucket, and the calls to it.
     pub fn new() -> (Self, Calls<BucketCall>) {
         let (caller, calls) = Caller::new();
-        (Self(caller), calls)
+        (Self { caller, answers: Arc::default() }, calls)
     }
 
     pub(crate) fn get(&self, name: &str, range: Range<u64>) -> Pending<Bytes> {
@@ -164,11 +170,13 @@ impl Bucket {
         name: &str,
         make: impl FnOnce(String, Reply<Result<T, Trouble>>) -> BucketCall,
     ) -> Pending<T> {
-        let object = name.to_owned();
-        let answer = self.0.call(|reply| make(object.clone(), reply));
+        let (object, answers) = (name.to_owned(), self.answers.clone());
+        let answer = self.caller.call(|reply| make(object.clone(), reply));
         Box::pin(async move {
             let dropped = |_| Err(Trouble { cause: Cause::Unreachable, detail: "no answer".to_owned() });
-            answer.await.unwrap_or_else(dropped).map_err(|trouble| match (trouble.cause, action) {
+            let answer = answer.await.unwrap_or_else(dropped);
+            answers.fetch_add(1, Ordering::Relaxed);
+            answer.map_err(|trouble| match (trouble.cause, action) {
                 (Cause::Missing, Action::Read | Action::Delete) => Error::Missing { object },
                 _ => Error::Bucket { action, object, trouble },
             })

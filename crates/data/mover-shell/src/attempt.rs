@@ -16,8 +16,8 @@ use tokio_util::task::task_tracker::TaskTrackerToken;
 /// An attempt that runs. Dropping this stops it.
 pub(crate) struct Running {
     pub(crate) progress: Arc<Progress>,
-    /// The bytes read and uploaded that the metrics have.
-    pub(crate) counted: [u64; 2],
+    /// The bytes read, the bytes uploaded and the requests that the metrics have.
+    pub(crate) counted: [u64; 3],
     _stop: DropGuard,
 }
 
@@ -32,7 +32,8 @@ pub(crate) fn begin(
     let number = order.number;
     let work = Work::of(order, random()).ok_or("the mover does not understand its order")?;
     let (progress, stop) = (Arc::new(Progress::default()), CancellationToken::new());
-    let running = Running { progress: progress.clone(), counted: [0; 2], _stop: stop.clone().drop_guard() };
+    let running = Running { progress: progress.clone(), counted: [0; 3], _stop: stop.clone().drop_guard() };
+    let repository = progress.watch(repository);
     // It has no runtime of its own, because the connections to the managers that it opens must outlive it.
     let runtime = Handle::current();
     let thread = std::thread::Builder::new().name("job".to_owned()).spawn(move || {

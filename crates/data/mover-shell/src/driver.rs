@@ -5,7 +5,7 @@ use crate::attempt::{self, Running};
 use crate::metrics::Metrics;
 use crate::repositories::Repositories;
 use quoin_api::v1;
-use quoin_mover::{Mover, Output, Profile, failed};
+use quoin_mover::{Mover, Output, Profile, StallLimits, failed};
 use quoin_rpc::{Managers, Refusal};
 use quoin_types::InstanceId;
 use std::collections::BTreeMap;
@@ -30,6 +30,7 @@ pub(crate) type Events = UnboundedSender<Event>;
 pub(crate) struct Driver {
     mover: Mover,
     interval: Duration,
+    stall_limits: StallLimits,
     managers: Managers,
     repositories: Repositories,
     running: BTreeMap<u64, Running>,
@@ -59,6 +60,7 @@ impl Driver {
         Self {
             mover,
             interval: config.heartbeat_interval,
+            stall_limits: StallLimits::new(config.stall_timeout, config.jobs_max, config.upload_rate),
             managers,
             repositories,
             running,
@@ -101,6 +103,10 @@ impl Driver {
     }
 
     async fn report(&mut self) {
+        let pulse = |number| self.running.get(&number).map_or(0, |one| one.progress.pulse());
+        for (attempt, result) in self.mover.find_stalled(self.stall_limits, pulse, quoin_os::clock::now()) {
+            self.take(Event::Ended(attempt, result));
+        }
         let request =
             self.mover.heartbeat(|number| self.running.get(&number).map_or(0, |one| one.progress.offset()));
         let reply = self.send(&request).await.map_err(|status| Refusal::from(&status).message);

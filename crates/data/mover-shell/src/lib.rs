@@ -40,6 +40,10 @@ pub struct Config {
     pub jobs_max: u32,
     /// After how long a backup records what it has done.
     pub wrap_up_after: Duration,
+    /// After how long without progress an attempt fails.
+    pub stall_timeout: Duration,
+    /// The most bytes per second that all its jobs together upload.
+    pub upload_rate: Option<u64>,
     /// How often it reports to the managers.
     pub heartbeat_interval: Duration,
     /// Its repositories, by their names.

@@ -15,6 +15,7 @@ pub(crate) struct Metrics {
     failed_attempts: Counter,
     read_bytes: Counter,
     uploaded_bytes: Counter,
+    requests: Counter,
     open: Family<Vec<(String, String)>, Gauge>,
     /// What became of the last heartbeat, once there was one.
     contact: Arc<Mutex<Option<Result<(), String>>>>,
@@ -32,6 +33,7 @@ impl Metrics {
             "Bytes of packs written to repositories",
             own.uploaded_bytes.clone(),
         );
+        registry.register("requests", "Requests that jobs have made to repositories", own.requests.clone());
         registry.register("repository_open", "1 if a repository can be opened", own.open.clone());
         (own, registry)
     }
@@ -64,10 +66,12 @@ impl Metrics {
 
     /// Adds what an attempt has done since the last call.
     pub(crate) fn count(&self, running: &mut Running) {
-        let now = [running.progress.read_bytes(), running.progress.uploaded_bytes()];
+        let now =
+            [running.progress.read_bytes(), running.progress.uploaded_bytes(), running.progress.requests()];
         let before = std::mem::replace(&mut running.counted, now);
         self.read_bytes.inc_by(now[0].saturating_sub(before[0]));
         self.uploaded_bytes.inc_by(now[1].saturating_sub(before[1]));
+        self.requests.inc_by(now[2].saturating_sub(before[2]));
     }
 
     pub(crate) fn count_end(&self, has_failed: bool) {

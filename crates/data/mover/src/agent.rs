@@ -1,7 +1,9 @@
 //! What a mover tells the managers, and what it does about their replies. It does not know what the attempts are for.
 
+use crate::stall::{StallLimits, Watch};
 use crate::work::{KINDS, failed};
 use quoin_api::v1;
+use quoin_types::units::duration::human;
 use quoin_types::{InstanceId, Moment};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -37,6 +39,7 @@ enum Attempt {
     /// It has no time any more once it was asked to wrap up.
     Running {
         wrap_up_at: Option<Moment>,
+        watch: Watch,
     },
     Ended(v1::AttemptResult),
 }
@@ -72,6 +75,26 @@ impl Mover {
         }
     }
 
+    /// Call this before each heartbeat, with each attempt's [`quoin_backup::Progress::pulse`]. Returns those that have
+    /// made no progress for too long: drop them, and pass these results to [`Mover::on_ended`].
+    pub fn find_stalled(
+        &mut self,
+        limits: StallLimits,
+        pulse: impl Fn(u64) -> u64,
+        now: Moment,
+    ) -> Vec<(u64, v1::AttemptResult)> {
+        const HINT: &str = "see the mover's log, and check whether the repository or its filesystem hangs";
+        let stalled = self.attempts.iter_mut().filter_map(|(number, attempt)| {
+            let Attempt::Running { watch, .. } = attempt else { return None };
+            let time = human(watch.look(pulse(*number), limits, now)?);
+            Some((
+                *number,
+                failed(&format!("it made no progress on mover {} for {time}", self.profile.name), HINT),
+            ))
+        });
+        stalled.collect()
+    }
+
     /// The next heartbeat. `done_bytes` tells how far an attempt is.
     pub fn heartbeat(&self, done_bytes: impl Fn(u64) -> u64) -> v1::MoverHeartbeatRequest {
         let repositories = self.repositories.iter().map(|(name, opened)| v1::MoverRepository {
@@ -82,6 +105,10 @@ impl Mover {
         let attempts = self.attempts.iter().map(|(number, attempt)| v1::AttemptReport {
             number: *number,
             done_bytes: done_bytes(*number),
+            stalled_ms: match attempt {
+                Attempt::Running { watch, .. } => watch.shown.as_millis() as u64,
+                Attempt::Ended(_) => 0,
+            },
             result: match attempt {
                 Attempt::Running { .. } => None,
                 Attempt::Ended(result) => Some(result.clone()),
@@ -104,7 +131,7 @@ impl Mover {
         let mut outputs = Vec::new();
         self.attempts.retain(|number, attempt| {
             let is_ordered = orders.iter().any(|order| order.number == *number);
-            if let Attempt::Running { wrap_up_at } = attempt {
+            if let Attempt::Running { wrap_up_at, .. } = attempt {
                 if !is_ordered {
                     outputs.push(Output::Stop(*number));
                 } else if wrap_up_at.take_if(|at| *at <= now).is_some() {
@@ -124,7 +151,7 @@ impl Mover {
             }
             self.last_begun = order.number;
             let wrap_up_at = Some(now + self.profile.wrap_up_after);
-            self.attempts.insert(order.number, Attempt::Running { wrap_up_at });
+            self.attempts.insert(order.number, Attempt::Running { wrap_up_at, watch: Watch::new(now) });
             outputs.push(Output::Begin(Box::new(order)));
         }
         outputs

@@ -6,8 +6,10 @@
 
 mod agent;
 mod listing;
+mod stall;
 mod work;
 
 pub use agent::{Mover, Output, Profile};
 pub use listing::{Listed, list};
+pub use stall::StallLimits;
 pub use work::{BackUp, Work, failed};

@@ -5,11 +5,15 @@ use super::value::{HostPort, List, LogFilter, MemberName, is_wildcard};
 use super::{Logging, Settings, options};
 use crate::failure::Failure;
 use crate::units::duration::Period;
+use crate::units::rate::Rate;
 use quoin_mover_shell::Config;
 use quoin_service::logging::LogFormat;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
+
+/// At this rate, a pack takes two minutes.
+const UPLOAD_RATE_MIN: u64 = 125_000;
 
 options! { MoverOptions, MoverSettings {
     /// This mover's name, which `quoin status` shows
@@ -24,6 +28,10 @@ options! { MoverOptions, MoverSettings {
     admin_listen: SocketAddr = "QUOIN_ADMIN_LISTEN", "IP:PORT", default "127.0.0.1:7471";
     /// How many jobs run at once; each takes up to one core and about 160 MiB
     jobs_max: u32 = "QUOIN_JOBS_MAX", "NUMBER", default "2";
+    /// The rate limit for the uploads of all its jobs together [default: no limit]
+    upload_rate: Rate = "QUOIN_UPLOAD_RATE", "RATE";
+    /// After how long a job that makes no progress is tried again, if possible by another mover
+    stall_timeout: Period = "QUOIN_STALL_TIMEOUT", "DURATION", default "30m";
     /// How often a long backup records its progress, so that a failure does not undo all of it
     save_progress_every: Period = "QUOIN_SAVE_PROGRESS_EVERY", "DURATION", default "1h";
     /// How often it reports to the managers; the same for all roles
@@ -48,6 +56,13 @@ impl Settings for MoverSettings {
         }
         let is_good =
             |period: &Period| (Duration::from_secs(1)..=Duration::from_secs(86_400)).contains(&period.0);
+        let upload_rate = match self.upload_rate.optional()? {
+            Some(_) => {
+                let is_enough = |rate: &Rate| rate.0 >= UPLOAD_RATE_MIN;
+                Some(self.upload_rate.get_if(is_enough, "at least 1Mbit/s; leave it out for no limit")?.0)
+            }
+            None => None,
+        };
         let config = Config {
             name: self.name.get()?.0,
             managers: self.managers.get()?.0.into_iter().map(|address| address.0).collect(),
@@ -56,6 +71,8 @@ impl Settings for MoverSettings {
             admin_listen: self.admin_listen.get()?,
             jobs_max: self.jobs_max.get_if(|jobs| (1..=64).contains(jobs), "it is 1 to 64")?,
             wrap_up_after: self.save_progress_every.get_if(is_good, "it is 1s to 24h")?.0,
+            stall_timeout: self.stall_timeout.get_if(is_good, "it is 1s to 24h")?.0,
+            upload_rate,
             heartbeat_interval: heartbeat(&self.heartbeat_interval)?,
             repositories: BTreeMap::new(),
         };
@@ -80,5 +97,14 @@ mod tests {
         }
         let refusal = with("listen = '0.0.0.0:7470'").unwrap().resolve().unwrap_err();
         assert!(refusal.message.contains("advertise"), "{}", refusal.message);
+    }
+
+    #[test]
+    fn a_limit_on_uploads_is_optional_but_not_tiny() {
+        let rate = |flags| {
+            load::<MoverOptions>(FILE, flags).unwrap().resolve().map(|(config, _)| config.upload_rate)
+        };
+        assert_eq!((rate(&[]), rate(&["--upload-rate=1Mbit/s"])), (Ok(None), Ok(Some(UPLOAD_RATE_MIN))));
+        assert!(rate(&["--upload-rate=0"]).is_err() && rate(&["--upload-rate=100KiB"]).is_err());
     }
 }

@@ -33,6 +33,8 @@ pub(crate) struct MoverReport {
     pub(crate) repositories: BTreeMap<String, Reach>,
     /// How far each attempt is, by its number.
     pub(crate) done_bytes: BTreeMap<u64, u64>,
+    /// For how long an attempt has made no progress, if that is unusual.
+    pub(crate) stalled: BTreeMap<u64, Duration>,
     /// The attempts that have ended.
     pub(crate) results: BTreeMap<u64, AttemptResult>,
     pub(crate) left: bool,

@@ -13,6 +13,7 @@ use crate::format::{Kind, PACK_BYTES_MAX};
 use crate::repository::Repository;
 use crate::source::Source;
 use quoin_types::{EXTENT_BYTES, SnapshotId};
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
@@ -59,6 +60,7 @@ pub struct Progress {
     offset: AtomicU64,
     read_bytes: AtomicU64,
     uploaded_bytes: AtomicU64,
+    requests: Arc<AtomicU64>,
     is_wrapping_up: AtomicBool,
 }
 
@@ -76,6 +78,22 @@ impl Progress {
     /// The size of the packs that it has written.
     pub fn uploaded_bytes(&self) -> u64 {
         self.uploaded_bytes.load(Relaxed)
+    }
+
+    /// The same repository, but its calls count for [`Self::requests`].
+    pub fn watch(&self, mut repository: Repository) -> Repository {
+        repository.bucket.answers = self.requests.clone();
+        repository
+    }
+
+    /// How many calls to the store were answered.
+    pub fn requests(&self) -> u64 {
+        self.requests.load(Relaxed)
+    }
+
+    /// A number that keeps changing while a job of any kind gets on.
+    pub fn pulse(&self) -> u64 {
+        self.offset() + self.read_bytes() + self.requests()
     }
 
     /// Asks the job to begin no further segment, and to leave a partial manifest. It completes at least one segment, and

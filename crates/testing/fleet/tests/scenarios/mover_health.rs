@@ -1,7 +1,9 @@
 //! What the status says about movers, and what becomes of a job that hangs while its mover reports.
 
-use crate::movers::Site;
+use crate::lineage::*;
+use crate::movers::{STALL_TIMEOUT, Site};
 use crate::*;
+use quoin_cluster::backups::JobStage;
 
 const HOUR: Duration = Duration::from_secs(3600);
 
@@ -27,4 +29,52 @@ fn the_status_lists_the_movers_that_are_online_or_missed() {
         v1::MoverHeartbeatRequest { instance: vec![9; 16], ..site.movers[1].core.heartbeat(|_| 0) };
     site.fleet.call(successor).unwrap();
     assert_eq!(listed(&site)[1..], [("mover-1".to_owned(), true, 0)]);
+}
+
+/// Lets these movers report for a while, without working.
+fn idle(site: &mut Site, movers: &[usize], time: Duration) {
+    let end = site.fleet.managers.now() + time;
+    site.until(movers, true, |site| site.fleet.managers.now() >= end);
+}
+
+#[test]
+fn a_job_that_hangs_is_shown_and_then_given_to_another_mover() {
+    let mut site = Site::new(2, 2, HOUR);
+    let job = site.back_up("db", "now");
+    site.until(&[0, 1], true, |site| site.is_busy(0) || site.is_busy(1));
+    let (stuck, other) = if site.is_busy(0) { (0, 1) } else { (1, 0) };
+    site.work(stuck, 4, false);
+    idle(&mut site, &[0, 1], 50 * SECOND);
+    assert_says(&site.fleet, &format!("backup db@now to repository main runs on mover mover-{stuck}"));
+    idle(&mut site, &[0, 1], 20 * SECOND);
+    assert_says(&site.fleet, &format!("main has made no progress on mover mover-{stuck} for 1 min"));
+
+    // The mover keeps the time, so a new leader does not begin to wait again.
+    let deadline = site.fleet.managers.now() + STALL_TIMEOUT - MINUTE;
+    next_leader(&mut site.fleet);
+    site.until(&[0, 1], true, |site| site.is_busy(other));
+    assert!(!site.is_busy(stuck) && site.fleet.managers.now() < deadline);
+    assert_says(&site.fleet, &format!("has failed: it made no progress on mover mover-{stuck} for 6 min"));
+    assert_eq!(site.finish(&[0, 1], job).stage, JobStage::Done);
+    assert_eq!(site.names(), ["now"]);
+}
+
+#[test]
+fn a_slow_job_keeps_its_mover_even_if_it_reads_no_snapshot() {
+    let mut site = Site::new(3, 1, HOUR);
+    let job = site.back_up("db", "now");
+    site.finish(&[0], job);
+    let request = site.deleting("now");
+    let job = site.fleet.call(request).unwrap().job.unwrap().id;
+    site.until(&[0], true, |site| site.is_busy(0));
+    let attempt = site.job(job).attempt;
+    site.work(0, 1, false);
+    for _ in 0..2 {
+        idle(&mut site, &[0], STALL_TIMEOUT * 2 / 3);
+        site.work(0, 1, false);
+        site.report(0);
+        assert_says(&site.fleet, "runs on mover mover-0");
+    }
+    assert_eq!(site.job(job).attempt, attempt);
+    assert_eq!(site.finish(&[0], job).stage, JobStage::Done);
 }

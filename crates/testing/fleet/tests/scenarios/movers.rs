@@ -8,7 +8,7 @@ use quoin_backup::{
     Source, SourceCall, Subject, Task, Tuning,
 };
 use quoin_cluster::backups::{Job, JobStage};
-use quoin_mover::{BackUp, Mover, Output, Profile, Work};
+use quoin_mover::{BackUp, Mover, Output, Profile, StallLimits, Work};
 use quoin_types::block::{BlockRun, BlockState};
 use quoin_types::random::Random;
 use quoin_types::{BLOCK_BYTES, EXTENT_BYTES, InstanceId};
@@ -17,6 +17,9 @@ use std::rc::Rc;
 
 /// Every snapshot has three segments of one extent, and is filled with a byte that follows from its id.
 const SIZE: u64 = 3 * EXTENT_BYTES;
+
+/// Longer than any scenario leaves a job idle for another reason.
+pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(360);
 
 fn fill(snapshot: u64) -> u8 {
     (snapshot % 255) as u8 + 1
@@ -92,6 +95,13 @@ impl Site {
     /// Sends a mover's heartbeat, which lets a little time pass.
     pub(crate) fn report(&mut self, index: usize) {
         let mover = &mut self.movers[index];
+        let (limits, now) = (StallLimits::new(STALL_TIMEOUT, 2, None), self.fleet.managers.now());
+        for (number, result) in
+            mover.core.find_stalled(limits, |number| mover.running[&number].progress.pulse(), now)
+        {
+            mover.running.remove(&number);
+            mover.core.on_ended(number, result);
+        }
         let reply = self.fleet.call(mover.core.heartbeat(|_| 0)).unwrap();
         for output in mover.core.on_orders(reply.backup_orders, self.fleet.managers.now()) {
             match output {
@@ -212,7 +222,7 @@ fn begin(order: v1::BackupOrder, repository: Repository, random: [u8; 16]) -> Ru
     };
     let (work, (source, calls)) = (Work::of(order, random).unwrap(), Source::new());
     let progress = Rc::new(Progress::default());
-    let shared = progress.clone();
+    let (shared, repository) = (progress.clone(), progress.watch(repository));
     let task = Task::new(async move {
         let attempt = work.run(&repository, &shared, async |order, what: BackUp| {
             let BackUp { snapshot, history: lineage, about } = what;

@@ -10,6 +10,7 @@ use quoin_cluster::backups::RepositoryId;
 use quoin_cluster::codec::Codec;
 use quoin_cluster::commands::AttemptResult;
 use quoin_cluster::{ClusterTime, RefusalKind, rules};
+use std::time::Duration;
 
 /// The most repositories of a mover, and the most attempts that it reports.
 const ENTRIES_MAX: usize = 256;
@@ -48,6 +49,7 @@ fn report(request: &v1::MoverHeartbeatRequest, at: ClusterTime) -> Result<MoverR
         kinds: request.kinds().take(ENTRIES_MAX).collect(),
         repositories: Default::default(),
         done_bytes: request.attempts.iter().map(|attempt| (attempt.number, attempt.done_bytes)).collect(),
+        stalled: Default::default(),
         results: Default::default(),
         left: request.leaving,
     };
@@ -61,6 +63,9 @@ fn report(request: &v1::MoverHeartbeatRequest, at: ClusterTime) -> Result<MoverR
         report.repositories.insert(repository.name.clone(), reach);
     }
     for attempt in &request.attempts {
+        if attempt.stalled_ms > 0 {
+            report.stalled.insert(attempt.number, Duration::from_millis(attempt.stalled_ms));
+        }
         let Some(result) = attempt.result.clone() else { continue };
         let result = AttemptResult::from_message(result)
             .map_err(|_| Refused::invalid("the result of an attempt makes no sense"))?;
