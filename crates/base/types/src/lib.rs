@@ -18,6 +18,7 @@ pub mod number;
 pub mod purpose;
 pub mod quorum;
 pub mod random;
+pub mod rate_limit;
 pub mod role;
 pub mod snapshot_name;
 pub mod time;

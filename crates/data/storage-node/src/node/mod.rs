@@ -19,7 +19,6 @@ mod pace;
 mod peer;
 mod placement;
 mod pull;
-mod rate;
 mod readers;
 mod reads;
 mod repair;

@@ -2,12 +2,12 @@
 
 use super::damage::Site;
 use super::effects::Effect;
-use super::rate::Rate;
 use super::{Fatal, Node, Output, refusal_or_fatal};
 use quoin_replication::replica::{PullError, PulledExtent, Puller, Repairer, Verdict};
 use quoin_store::{PlaceId, View};
 use quoin_types::collections::HashMap;
 use quoin_types::limits::SEGMENT_BYTES_MAX;
+use quoin_types::rate_limit::RateLimit;
 use quoin_types::{EXTENT_BYTES, ExtentIndex, Moment, ReplicaId, Seq, SessionId, Version};
 use quoin_wire::{Message, Refusal, Resync, ResyncMode, ResyncReport, ResyncState, SnapshotList};
 use std::time::Duration;
@@ -52,7 +52,7 @@ pub(super) struct Pulls {
     by_replica: HashMap<ReplicaId, PullId>,
     next: u64,
     /// `None` for no limit.
-    rate: Option<Rate>,
+    rate: Option<RateLimit>,
 }
 
 impl Pulls {
@@ -62,7 +62,7 @@ impl Pulls {
             by_replica: HashMap::default(),
             next: 0,
             // Requests follow answers and ticks, so up to a tenth of a second is made up for.
-            rate: bytes_per_second.map(|rate| Rate::new(rate, rate / 10)),
+            rate: bytes_per_second.map(|rate| RateLimit::new(rate, rate / 10)),
         }
     }
 

@@ -8,9 +8,9 @@
 
 use super::damage::Site;
 use super::disk_watch::Lane;
-use super::rate::Rate;
 use super::{Fatal, Node, Output};
 use quoin_store::{Harm, Scrub, ScrubJob};
+use quoin_types::rate_limit::RateLimit;
 use quoin_types::{BLOCK_BYTES, Moment, Seq};
 use std::time::Duration;
 
@@ -28,7 +28,7 @@ const PROBE_BYTES: u64 = BLOCK_BYTES;
 #[derive(Debug)]
 pub(super) struct Scrubber {
     /// `None` if it is turned off.
-    rate: Option<Rate>,
+    rate: Option<RateLimit>,
     interval: Duration,
     scrub: Scrub,
     /// When the current step began, and whether clients were working then.
@@ -50,7 +50,7 @@ pub(super) struct Scrubber {
 impl Scrubber {
     pub(super) fn new(bytes_per_second: Option<u64>, interval: Duration, now: Moment) -> Self {
         Self {
-            rate: bytes_per_second.map(|rate| Rate::new(rate, 0)),
+            rate: bytes_per_second.map(|rate| RateLimit::new(rate, 0)),
             interval,
             scrub: Scrub::default(),
             running: None,

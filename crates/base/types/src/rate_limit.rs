@@ -1,35 +1,35 @@
 //! The limit of work in the background, in bytes per second.
 
-use quoin_types::Moment;
+use crate::Moment;
 use std::time::Duration;
 
 /// Says when the next piece of work is due. Time that was missed is made up for only as far as the burst allows.
 #[derive(Debug)]
-pub(super) struct Rate {
+pub struct RateLimit {
     bytes_per_second: u64,
     burst_bytes: u64,
     due: Moment,
 }
 
-impl Rate {
+impl RateLimit {
     /// After a pause, pieces of up to `burst_bytes` in all may begin at once; if none is that small, a single one.
-    pub(super) fn new(bytes_per_second: u64, burst_bytes: u64) -> Self {
+    pub fn new(bytes_per_second: u64, burst_bytes: u64) -> Self {
         Self { bytes_per_second, burst_bytes, due: Moment::ZERO }
     }
 
     /// When the next piece may begin.
-    pub(super) fn due(&self) -> Moment {
+    pub fn due(&self) -> Moment {
         self.due
     }
 
     /// Counts a piece of this many bytes that began at `began`.
-    pub(super) fn spend(&mut self, bytes: u64, began: Moment) {
+    pub fn spend(&mut self, bytes: u64, began: Moment) {
         let made_up_for = self.time_for(self.burst_bytes.saturating_sub(bytes));
         self.due = self.due.max(began - made_up_for) + self.time_for(bytes);
     }
 
     /// A piece that was counted turns out not to count.
-    pub(super) fn refund(&mut self, bytes: u64) {
+    pub fn refund(&mut self, bytes: u64) {
         self.due = self.due - self.time_for(bytes);
     }
 
@@ -50,14 +50,14 @@ mod tests {
     }
 
     /// Begins all pieces that are due, and returns how many they are.
-    fn begin(rate: &mut Rate, now: Moment) -> u64 {
+    fn begin(rate: &mut RateLimit, now: Moment) -> u64 {
         let pieces = std::iter::from_fn(|| (rate.due() <= now).then(|| rate.spend(PIECE, now)));
         pieces.count() as u64
     }
 
     #[test]
     fn without_a_burst_missed_time_is_lost() {
-        let mut rate = Rate::new(10 * PIECE, 0);
+        let mut rate = RateLimit::new(10 * PIECE, 0);
         assert_eq!(
             [5000, 5099, 5100, 5350, 5449, 5450].map(|now| begin(&mut rate, at(now))),
             [1, 0, 1, 1, 0, 1]
@@ -66,14 +66,14 @@ mod tests {
 
     #[test]
     fn a_burst_makes_up_for_a_part_of_it() {
-        let mut rate = Rate::new(10 * PIECE, 3 * PIECE + PIECE / 2);
+        let mut rate = RateLimit::new(10 * PIECE, 3 * PIECE + PIECE / 2);
         assert_eq!([5000, 5049, 5050, 5250, 9000].map(|now| begin(&mut rate, at(now))), [3, 0, 1, 2, 3]);
     }
 
     #[test]
     fn the_limit_holds_in_every_period() {
         let (per_second, burst) = (300 * PIECE, 4 * PIECE);
-        let mut rate = Rate::new(per_second, burst);
+        let mut rate = RateLimit::new(per_second, burst);
         // The times between two looks vary from 0 to 22 ms.
         let looks = (0..2000_u64).scan(0, |now, look| {
             *now += look * look % 23;
@@ -91,7 +91,7 @@ mod tests {
 
     #[test]
     fn a_piece_of_any_size_is_counted() {
-        let mut rate = Rate::new(1, 0);
+        let mut rate = RateLimit::new(1, 0);
         rate.spend(u64::MAX, at(5));
         assert_eq!(rate.due(), Moment::from_nanos(u64::MAX));
     }
