@@ -50,6 +50,12 @@ pub struct S3 {
     pub(crate) upload_checksums: bool,
 }
 
+impl S3 {
+    pub(crate) fn is_plain(&self) -> bool {
+        self.endpoint.starts_with("http://")
+    }
+}
+
 /// Where the credentials for a bucket come from. There is no default, so that nothing is ever asked unbidden.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Access {

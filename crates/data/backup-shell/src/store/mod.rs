@@ -1,5 +1,6 @@
 //! Carries out the calls to a repository's store.
 
+mod connector;
 mod directory;
 mod s3;
 mod trouble;

@@ -4,11 +4,11 @@
 //! has asked for an instance role, and none of the `AWS_…` variables reaches it otherwise.
 
 use super::Store;
+use super::connector::{Connector, Timeout};
 use crate::Error;
-use crate::secrets::{read_credentials, read_text};
 use crate::settings::{Access, S3};
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Setting, Checksum};
-use object_store::{BackoffConfig, Certificate, ClientOptions, RetryConfig, StaticCredentialProvider};
+use object_store::{BackoffConfig, RetryConfig};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,9 +16,7 @@ use std::time::Duration;
 pub(super) const SMALL_BYTES_MAX: usize = 64 << 10;
 /// The time for a larger one: four packs at once get through at about 1 Mbit/s.
 const UPLOAD_MAX: Duration = Duration::from_secs(600);
-const CONNECT_MAX: Duration = Duration::from_secs(10);
 const BACKOFF_MAX: Duration = Duration::from_secs(5);
-const CA_BYTES_MAX: u64 = 4 << 20;
 
 /// How Kubernetes and container services on AWS tell a process its role.
 const ROLE_VARIABLES: [(&str, Setting); 5] = [
@@ -30,8 +28,8 @@ const ROLE_VARIABLES: [(&str, Setting); 5] = [
 ];
 
 pub(super) fn store(place: &S3, patience: Duration) -> Result<Store, Error> {
-    let (builder, options) = (builder(place, patience)?, options(place)?);
-    let build = |options| match builder.clone().with_client_options(options).build() {
+    let builder = builder(place, patience)?;
+    let build = |timeout| match builder.clone().with_http_connector(Connector::new(place, timeout)?).build() {
         Ok(client) => Ok(Box::new(client)),
         Err(error) => Err(Error::settings(
             format!("cannot create a client for S3: {}", super::trouble::innermost(&error)),
@@ -39,8 +37,8 @@ pub(super) fn store(place: &S3, patience: Duration) -> Result<Store, Error> {
         )),
     };
     Ok(Store {
-        objects: build(options.clone().with_timeout_disabled().with_read_timeout(patience / 2))?,
-        uploads: build(options.with_timeout(UPLOAD_MAX))?,
+        objects: build(Timeout::Silence(patience / 2))?,
+        uploads: build(Timeout::Total(UPLOAD_MAX))?,
         prefix: object_store::path::Path::parse(&place.prefix).expect("the settings were checked"),
         directory: None,
     })
@@ -51,6 +49,7 @@ fn builder(place: &S3, patience: Duration) -> Result<AmazonS3Builder, Error> {
     let mut builder = AmazonS3Builder::new()
         .with_bucket_name(&place.bucket)
         .with_endpoint(&place.endpoint)
+        .with_allow_http(place.is_plain())
         .with_region(&place.region)
         .with_virtual_hosted_style_request(place.virtual_hosted)
         // Every server knows the plain DELETE, and it tells for each object why it was refused.
@@ -60,29 +59,13 @@ fn builder(place: &S3, patience: Duration) -> Result<AmazonS3Builder, Error> {
         builder = builder.with_checksum_algorithm(Checksum::SHA256);
     }
     Ok(match &place.access {
-        Access::File(path) => {
-            builder.with_credentials(Arc::new(StaticCredentialProvider::new(read_credentials(path)?)))
-        }
+        Access::File(path) => builder.with_credentials(Arc::new(
+            object_store::StaticCredentialProvider::new(crate::secrets::read_credentials(path)?),
+        )),
         Access::InstanceRole => {
             let set =
                 ROLE_VARIABLES.into_iter().filter_map(|(name, key)| Some((key, std::env::var(name).ok()?)));
             set.fold(builder, |builder, (key, value)| builder.with_config(key, value))
         }
     })
-}
-
-fn options(place: &S3) -> Result<ClientOptions, Error> {
-    const HINT: &str = "`ca_file` must name a file with certificates in PEM";
-    let is_plain = place.endpoint.starts_with("http://");
-    let options = ClientOptions::new().with_allow_http(is_plain).with_connect_timeout(CONNECT_MAX);
-    // The service that hands out a role's credentials has a public certificate, whatever the bucket has.
-    let needs_system = place.access == Access::InstanceRole || !is_plain && place.ca_file.is_none();
-    let options = options.with_no_system_certificates(!needs_system);
-    let Some(path) = &place.ca_file else { return Ok(options) };
-    let found =
-        Certificate::from_pem_bundle(read_text(path, CA_BYTES_MAX, HINT)?.as_bytes()).unwrap_or_default();
-    if found.is_empty() {
-        return Err(Error::settings(format!("{} has no certificate", path.display()), HINT));
-    }
-    Ok(found.into_iter().fold(options, ClientOptions::with_root_certificate))
 }
