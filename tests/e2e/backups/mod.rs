@@ -3,6 +3,7 @@
 
 mod directory;
 mod encrypted;
+mod limit;
 mod mover;
 mod s3;
 

@@ -13,7 +13,7 @@ pub use job::Job;
 pub use nbd::serve;
 pub use secrets::{generate_key, random};
 pub use settings::{Access, Location, S3, Settings};
-pub use store::Store;
+pub use store::{Store, UploadLimit};
 
 use quoin_backup::{Key, Repository};
 use std::time::Duration;
@@ -46,8 +46,21 @@ impl Settings {
     /// # Errors
     /// A secret cannot be read, or the repository cannot be opened with it.
     pub async fn open(&self, patience: Duration) -> Result<Repository, Error> {
-        let key = secrets::read_key(&self.key_file)?;
-        Ok(Repository::open(Store::new(&self.location, patience)?.start(), &key).await?)
+        self.open_limited(patience, None).await
+    }
+
+    /// The same with a limit on its uploads.
+    ///
+    /// # Errors
+    /// Those of [`Self::open`].
+    pub async fn open_limited(
+        &self,
+        patience: Duration,
+        limit: Option<UploadLimit>,
+    ) -> Result<Repository, Error> {
+        let (key, mut store) = (secrets::read_key(&self.key_file)?, Store::new(&self.location, patience)?);
+        store.limit = limit;
+        Ok(Repository::open(store.start(), &key).await?)
     }
 
     /// Creates the repository unless it exists, and tries every permission. Also returns whether it is new. Its bucket or

@@ -90,7 +90,7 @@ pub async fn run(config: Config, stop: CancellationToken) -> Result<(), RunError
     tokio::select! {
         served = admin => served.map_err(RunError::Admin),
         served = service::serve(listener, repositories.clone()) => Ok(served?),
-        never = repositories.keep_open(&config.repositories, &events) => match never {},
+        never = repositories.keep_open(&config, &events) => match never {},
         () = driver.run(received, &stop) => Ok(()),
     }
 }

@@ -1,10 +1,11 @@
 //! Keeps the repositories open. Each is opened afresh now and then, which picks up new credentials and notices faults.
 
-use crate::PATIENCE;
 use crate::driver::{Event, Events};
+use crate::{Config, PATIENCE};
 use futures_util::future::join_all;
 use quoin_backup::Repository;
-use quoin_backup_shell::Settings;
+use quoin_backup_shell::{Settings, UploadLimit};
+use quoin_mover::upload_wait_max;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -29,15 +30,27 @@ impl Repositories {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(crate) async fn keep_open(&self, all: &BTreeMap<String, Settings>, events: &Events) -> Infallible {
-        join_all(all.iter().map(|(name, settings)| self.keep_one_open(name, settings, events))).await;
+    pub(crate) async fn keep_open(&self, config: &Config, events: &Events) -> Infallible {
+        let limit =
+            config.upload_rate.map(|rate| UploadLimit::new(rate, upload_wait_max(config.jobs_max, rate)));
+        let all = &config.repositories;
+        join_all(
+            all.iter().map(|(name, settings)| self.keep_one_open(name, settings, limit.as_ref(), events)),
+        )
+        .await;
         std::future::pending().await
     }
 
-    async fn keep_one_open(&self, name: &str, settings: &Settings, events: &Events) {
+    async fn keep_one_open(
+        &self,
+        name: &str,
+        settings: &Settings,
+        limit: Option<&UploadLimit>,
+        events: &Events,
+    ) {
         let mut retry = RETRY_MIN;
         loop {
-            let (opened, pause) = match settings.open(PATIENCE).await {
+            let (opened, pause) = match settings.open_limited(PATIENCE, limit.cloned()).await {
                 Ok(repository) => {
                     let id = repository.id();
                     self.lock().insert(name.to_owned(), repository);

@@ -11,5 +11,5 @@ mod work;
 
 pub use agent::{Mover, Output, Profile};
 pub use listing::{Listed, list};
-pub use stall::StallLimits;
+pub use stall::{StallLimits, upload_wait_max};
 pub use work::{BackUp, Work, failed};

@@ -15,14 +15,18 @@ pub struct StallLimits {
 }
 
 impl StallLimits {
-    /// Under a limit in bytes per second, a job may also have to wait for all the packs that are being uploaded.
+    /// Waiting for a limit on uploads, in bytes per second, does not count.
     pub fn new(timeout: Duration, jobs_max: u32, upload_rate: Option<u64>) -> Self {
-        let Tuning { pack_bytes, uploads, .. } = Tuning::default();
-        let in_flight_bytes = u64::from(jobs_max) * uploads as u64 * u64::from(pack_bytes);
-        let held_back =
-            Duration::from_secs(upload_rate.map_or(0, |rate| in_flight_bytes.div_ceil(rate.max(1))));
+        let held_back = upload_rate.map_or(Duration::ZERO, |rate| upload_wait_max(jobs_max, rate));
         Self { shown_after: held_back + timeout / SHOWN_AFTER_PART, fails_after: held_back + timeout }
     }
+}
+
+/// How long all the packs that a mover's jobs upload at once take at this rate.
+pub fn upload_wait_max(jobs_max: u32, bytes_per_second: u64) -> Duration {
+    let Tuning { pack_bytes, uploads, .. } = Tuning::default();
+    let bytes = u64::from(jobs_max) * uploads as u64 * u64::from(pack_bytes);
+    Duration::from_secs(bytes.div_ceil(bytes_per_second.max(1)))
 }
 
 /// When an attempt last made progress.

@@ -1,6 +1,7 @@
 //! The HTTP clients for a bucket. Those of `object_store` follow redirects, by which a server could send our requests and
 //! their session token to any address that this machine reaches.
 
+use super::limit::Paced;
 use crate::Error;
 use crate::secrets::read_text;
 use crate::settings::{Access, S3};
@@ -67,7 +68,7 @@ impl HttpConnector for Connector {
         };
         let client = builder.build();
         client
-            .map(HttpClient::new)
+            .map(|client| HttpClient::new(Paced(client)))
             .map_err(|error| object_store::Error::Generic { store: "S3", source: error.into() })
     }
 }

@@ -21,7 +21,7 @@ pub(super) fn store(root: &Path) -> Result<Store, Error> {
         }
     };
     let prefix = object_store::path::Path::default();
-    Ok(Store { objects: open()?, uploads: open()?, prefix, directory: Some(root.to_owned()) })
+    Ok(Store { objects: open()?, uploads: open()?, prefix, directory: Some(root.to_owned()), limit: None })
 }
 
 /// No file counts as missing while the whole directory is.

@@ -2,15 +2,18 @@
 
 mod connector;
 mod directory;
+mod limit;
 mod s3;
 mod trouble;
+
+pub use limit::UploadLimit;
 
 use crate::Error;
 use crate::settings::Location;
 use bytes::Bytes;
 use futures_util::TryStreamExt;
 use object_store::path::Path;
-use object_store::{GetOptions, ObjectMeta, ObjectStore, ObjectStoreExt};
+use object_store::{GetOptions, ObjectMeta, ObjectStore, ObjectStoreExt, PutOptions};
 use quoin_backup::{Bucket, BucketCall, Cause, Listed, Trouble};
 use std::ops::Range;
 use std::path::PathBuf;
@@ -31,6 +34,7 @@ pub struct Store {
     uploads: Box<dyn ObjectStore>,
     prefix: Path,
     directory: Option<PathBuf>,
+    pub(crate) limit: Option<UploadLimit>,
 }
 
 impl Store {
@@ -106,8 +110,17 @@ impl Store {
         if let Some(root) = &self.directory {
             directory::prepare(root.clone(), name.to_owned()).await?;
         }
-        let store = if data.len() > s3::SMALL_BYTES_MAX { &self.uploads } else { &self.objects };
-        store.put(&self.path(name)?, data.into()).await.map(drop).map_err(|error| self.trouble(&error))
+        let (is_large, mut options) = (data.len() > s3::SMALL_BYTES_MAX, PutOptions::default());
+        match &self.limit {
+            Some(limit) if is_large && self.directory.is_none() => {
+                drop(options.extensions.insert(limit.clone()))
+            }
+            Some(limit) => limit.wait_for(data.clone()).await,
+            None => {}
+        }
+        let store = if is_large { &self.uploads } else { &self.objects };
+        let put = store.put_opts(&self.path(name)?, data.into(), options).await;
+        put.map(drop).map_err(|error| self.trouble(&error))
     }
 
     async fn delete(&self, name: &str) -> Result<(), Trouble> {

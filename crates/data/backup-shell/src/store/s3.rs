@@ -15,7 +15,7 @@ use std::time::Duration;
 /// Uploads up to this size must be answered as soon as other requests.
 pub(super) const SMALL_BYTES_MAX: usize = 64 << 10;
 /// The time for a larger one: four packs at once get through at about 1 Mbit/s.
-const UPLOAD_MAX: Duration = Duration::from_secs(600);
+pub(super) const UPLOAD_MAX: Duration = Duration::from_secs(600);
 const BACKOFF_MAX: Duration = Duration::from_secs(5);
 
 /// How Kubernetes and container services on AWS tell a process its role.
@@ -41,6 +41,7 @@ pub(super) fn store(place: &S3, patience: Duration) -> Result<Store, Error> {
         uploads: build(Timeout::Total(UPLOAD_MAX))?,
         prefix: object_store::path::Path::parse(&place.prefix).expect("the settings were checked"),
         directory: None,
+        limit: None,
     })
 }
 
