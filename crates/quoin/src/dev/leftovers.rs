@@ -43,12 +43,15 @@ async fn stop_all(layout: &Layout, processes: &[(Member, Pid)], say: &Say) -> Re
         let _ = kill_process(*pid, Signal::TERM);
     }
     for (member, pid) in processes {
-        if ends(layout, *member, *pid).await {
+        if ends(*pid).await {
             continue;
         }
         say.progress(&format!("{member} did not stop in time; killing it"));
-        let _ = kill_process(*pid, Signal::KILL);
-        if !ends(layout, *member, *pid).await {
+        // Another process may have got the pid meanwhile.
+        if is_member(layout, *pid) == Some(*member) {
+            let _ = kill_process(*pid, Signal::KILL);
+        }
+        if !ends(*pid).await {
             let message = format!("{member}, left by an earlier run, cannot be stopped (pid {pid})");
             return Err(Failure::failed(message).hint("stop it by hand, or choose another --dir"));
         }
@@ -56,15 +59,23 @@ async fn stop_all(layout: &Layout, processes: &[(Member, Pid)], say: &Say) -> Re
     Ok(())
 }
 
-async fn ends(layout: &Layout, member: Member, pid: Pid) -> bool {
+async fn ends(pid: Pid) -> bool {
     let deadline = Instant::now() + PATIENCE;
-    while is_member(layout, pid) == Some(member) {
+    while runs(pid) {
         if Instant::now() >= deadline {
             return false;
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
     true
+}
+
+/// Whether one of a process's threads has not ended. Its command line does not tell that: a killed process loses it
+/// first, and keeps its ports and locks until its last thread has ended.
+fn runs(pid: Pid) -> bool {
+    let threads = fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
+    let mut stats = threads.filter_map(|thread| fs::read_to_string(thread.path().join("stat")).ok());
+    stats.any(|stat| stat.rsplit_once(") ").is_some_and(|(_, state)| !state.starts_with(['Z', 'X'])))
 }
 
 /// Every running process of this directory's cluster.
@@ -94,6 +105,17 @@ fn member_of(layout: &Layout, cmdline: &[u8]) -> Option<Member> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn a_killed_process_has_ended_before_its_parent_waits_for_it() {
+        let mut child = std::process::Command::new("sleep").arg("60").spawn().unwrap();
+        let pid = Pid::from_child(&child);
+        assert!(runs(pid));
+        child.kill().unwrap();
+        assert!(ends(pid).await);
+        child.wait().unwrap();
+        assert!(!runs(pid));
+    }
 
     #[test]
     fn only_our_own_processes_are_recognised() {
