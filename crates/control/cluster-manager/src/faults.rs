@@ -19,6 +19,8 @@ pub(crate) enum Fault {
     Crashes(u32),
     /// Its disk has not answered a request for this long.
     DiskHangs(Duration),
+    /// Its disk answers reads with errors.
+    ReadsFail,
     /// Gateways cannot connect to it.
     Unreachable { address: String, error: String },
 }
@@ -31,6 +33,7 @@ impl fmt::Display for Fault {
             Self::DiskHangs(time) => {
                 write!(f, "reports, but its disk has not answered a request for {} s", time.as_secs())
             }
+            Self::ReadsFail => write!(f, "reports, but its disk fails on reads: see the kernel's log"),
             Self::Unreachable { address, error } => write!(
                 f,
                 "reports, but gateways cannot reach it at {address} ({error}): check its `advertise` setting and the firewall"
@@ -65,9 +68,12 @@ impl View<'_> {
         if !node.health.is_online() {
             return crashes;
         }
-        let stuck = self.live.node_report(node).map(|report| report.disk_stuck);
+        let report = self.live.node_report(node);
+        let stuck = report.map(|report| report.disk_stuck);
         let hangs = stuck.filter(|time| *time >= self.live.interval() * HANGS_AFTER);
         let hangs = hangs.map(|time| (Fault::DiskHangs(time), time));
-        [crashes, hangs, self.duties.probes.fault_of(node)].into_iter().flatten().max_by_key(|(_, age)| *age)
+        let reads_fail = report.and_then(|report| report.reads_fail).map(|time| (Fault::ReadsFail, time));
+        let faults = [crashes, hangs, reads_fail, self.duties.probes.fault_of(node)];
+        faults.into_iter().flatten().max_by_key(|(_, age)| *age)
     }
 }

@@ -92,6 +92,7 @@ impl Agent {
             damaged_extents: node.damaged_extents() as u64,
             damaged_volumes: node.damaged_volumes(),
             disk_stuck_ms: node.disk_stuck_for().as_millis() as u64,
+            reads_fail_ms: node.reads_fail_for().map(|time| time.as_millis() as u64),
             copy_sizes: node.copy_sizes(now),
             number: self.heartbeats,
             space: self.space.next(node, self.heartbeats),

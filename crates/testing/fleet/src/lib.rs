@@ -184,7 +184,7 @@ impl Fleet {
         };
         let obstacles = Obstacles {
             closed: nodes(|node| !node.is_up() || node.defect == Some(Defect::Unreachable)),
-            hung: nodes(|node| node.defect == Some(Defect::DiskHangs)),
+            hung: nodes(|node| matches!(node.defect, Some(Defect::DiskHangs | Defect::ReadsFail))),
             cannot_pull: nodes(|node| node.defect == Some(Defect::CannotPull)),
         };
         for (index, node) in self.nodes.iter_mut().enumerate() {

@@ -51,6 +51,8 @@ pub enum Defect {
     Unreachable,
     /// Its disk does not answer.
     DiskHangs,
+    /// Its disk answers reads with errors.
+    ReadsFail,
     /// It serves what it has, but cannot connect to other nodes, so its new copies are never filled.
     CannotPull,
 }
@@ -141,7 +143,9 @@ impl Node {
             let has_none =
                 |process: &&Vec<u8>| !gateways.iter().any(|gateway| gateway.holds_leases_as(process));
             let now = managers.now();
-            let hangs = self.defect == Some(Defect::DiskHangs);
+            let defect_ms = now.since(self.defect_since).as_millis() as u64;
+            let ms_with = |defect| (self.defect == Some(defect)).then_some(defect_ms);
+            let (disk_stuck_ms, reads_fail_ms) = (ms_with(Defect::DiskHangs), ms_with(Defect::ReadsFail));
             let (used_bytes, copy_sizes) = {
                 let state = managers.leader().state();
                 (sizes.used(&state, id), sizes.some(&state, id, now).take(COPY_SIZES_MAX).collect())
@@ -155,7 +159,8 @@ impl Node {
                 copy_sizes,
                 number: self.heartbeats,
                 space: std::mem::take(&mut self.space),
-                disk_stuck_ms: if hangs { now.since(self.defect_since).as_millis() as u64 } else { 0 },
+                disk_stuck_ms: disk_stuck_ms.unwrap_or(0),
+                reads_fail_ms,
                 capacity_bytes: self.who.capacity_bytes,
                 machine: self.who.machine.clone(),
                 inspected: self

@@ -28,6 +28,8 @@ pub(crate) struct NodeReport {
     pub(crate) replica_limit: Option<ReplicaLimit>,
     /// How long its oldest request to the disk has gone unanswered.
     pub(crate) disk_stuck: Duration,
+    /// For how long its disk has been failing its reads, if it does.
+    pub(crate) reads_fail: Option<Duration>,
     /// The sizes of some of its copies, sorted.
     pub(crate) copy_sizes: Vec<CopySize>,
     /// This is the last heartbeat: the node is stopping.

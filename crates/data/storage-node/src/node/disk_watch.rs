@@ -1,7 +1,8 @@
 //! Notices a disk that hangs or cannot be read, while the node itself still answers.
 //!
 //! A gateway cannot tell: it asks another copy when a read is late, and the page cache answers some reads and takes all
-//! writes. So the node tells it with every lease. A disk that is only slow or overloaded has no fault here.
+//! writes. So the node tells it with every lease. It also tells the managers, since no gateway watches the copies of
+//! detached volumes. A disk that is only slow or overloaded has no fault here.
 
 use quoin_types::Moment;
 use quoin_wire::DiskFault;
@@ -46,7 +47,7 @@ pub(super) struct DiskWatch {
     ran: Duration,
     ticked: Option<Moment>,
     checkpoint_progress: f64,
-    reads_fail: bool,
+    reads_fail_since: Option<Duration>,
     /// How many steps of the scrub in a row could read their data, or could not.
     readable_steps: u32,
     unreadable_steps: u32,
@@ -111,10 +112,16 @@ impl DiskWatch {
             self.read_failed();
             self.unreadable_steps = self.unreadable_steps.saturating_add(1);
         }
-        self.reads_fail |= self.unreadable_steps >= STEPS_IN_A_ROW;
-        if self.readable_steps >= STEPS_IN_A_ROW {
-            (self.reads_fail, self.is_suspect) = (false, false);
+        if self.unreadable_steps >= STEPS_IN_A_ROW {
+            self.reads_fail_since.get_or_insert(self.ran);
         }
+        if self.readable_steps >= STEPS_IN_A_ROW {
+            (self.reads_fail_since, self.is_suspect) = (None, false);
+        }
+    }
+
+    pub(super) fn reads_fail_for(&self) -> Option<Duration> {
+        self.reads_fail_since.map(|since| self.ran.saturating_sub(since))
     }
 
     /// Whether reads have failed since the disk last proved that it can be read.
@@ -131,7 +138,7 @@ impl DiskWatch {
         {
             Some(DiskFault::WritesHang)
         } else {
-            self.reads_fail.then_some(DiskFault::ReadsFail)
+            self.reads_fail_since.map(|_| DiskFault::ReadsFail)
         }
     }
 }

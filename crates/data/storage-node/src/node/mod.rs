@@ -348,6 +348,11 @@ impl Node {
         self.disk_watch.stuck_for()
     }
 
+    /// For how long the disk has been failing its reads, if it does. A few bad sectors do not count.
+    pub fn reads_fail_for(&self) -> Option<Duration> {
+        self.disk_watch.reads_fail_for()
+    }
+
     /// The number of complete scrubs since the start, and the time since the last one or else since the start.
     pub fn scrub_laps(&self) -> (u64, Duration) {
         (self.scrubber.laps(), self.scrubber.lap_age())

@@ -371,8 +371,9 @@ fn a_disk_that_fails_all_reads_is_reported_until_it_reads_again() {
     assert_eq!(test.fault_after(0), None, "it may be one bad sector");
     assert_eq!(test.fault_after(3), Some(DiskFault::ReadsFail));
     assert_eq!(test.fault_after(60), Some(DiskFault::ReadsFail), "although nobody reads");
+    assert!(test.rig.node.reads_fail_for() >= Some(Duration::from_secs(60)));
     test.faulty.heal();
-    assert_eq!(test.fault_after(3), None);
+    assert_eq!((test.fault_after(3), test.rig.node.reads_fail_for()), (None, None));
     let steps = test.rig.scrub_steps;
     test.fault_after(30);
     assert_eq!(test.rig.scrub_steps, steps, "scrub is turned off");

@@ -78,6 +78,7 @@ fn a_node_that_reports_but_cannot_serve_loses_attached_and_detached_copies() {
             "node-1 reports, but gateways cannot reach it at node-1.invalid:7410 (no answer)",
         ),
         (Defect::DiskHangs, "node-1 reports, but its disk has not answered"),
+        (Defect::ReadsFail, "node-1 reports, but its disk fails on reads"),
     ] {
         let mut fleet = start(SMALL);
         let (begun, had) = (copies_begun(&fleet), copies_on(&fleet, 1));

@@ -191,6 +191,7 @@ pub(crate) fn heartbeat(
             disk_is_slow: request.disk_is_slow,
             replica_limit: request.replica_limit.clone(),
             disk_stuck: Duration::from_millis(request.disk_stuck_ms),
+            reads_fail: request.reads_fail_ms.map(Duration::from_millis),
             copy_sizes: copy_sizes(&request.copy_sizes),
             leaving: request.leaving,
             knows_readers: request.knows_readers,
