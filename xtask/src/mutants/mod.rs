@@ -99,8 +99,14 @@ pub(crate) fn run(only: Option<&str>, seeds: u64) -> Result<(), String> {
     println!("| mutant | rule | what it breaks | scenario | seeds | seconds | found by |");
     println!("|---|---|---|---|---|---|---|");
     for mutant in mutants {
-        let Outcome { found, seeds, time } = hunt(&binary, mutant, seeds)?;
         let Mutant { name, rule, breaks, scenario, .. } = mutant;
+        let Outcome { found, seeds, time } = match hunt(&binary, mutant, seeds) {
+            Ok(outcome) => outcome,
+            Err(error) => {
+                wrong.push(format!("{name} cannot be run: {error}"));
+                continue;
+            }
+        };
         let by = found.unwrap_or_else(|| {
             wrong.push(format!("not found: {name}"));
             "**not found**".into()
