@@ -46,7 +46,7 @@ pub(crate) const SEEDS: &[(&str, &str)] = &[
     ("clones-full", "15"),
     ("clones-rebuilds", "15"),
     ("clones-slow", "2"),
-    ("clones-defects", "3"),
+    ("clones-defects", "10"),
     ("policies", "15"),
     ("encrypted", "15"),
     ("encrypted-iscsi", "5"),

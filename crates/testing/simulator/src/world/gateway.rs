@@ -6,6 +6,7 @@ mod links;
 mod login;
 mod manager;
 mod nbd;
+mod probes;
 mod snapshots;
 mod target;
 
@@ -98,6 +99,7 @@ pub(crate) struct Running {
     /// The timer of the next tick, and its time.
     tick: Option<(u64, Moment)>,
     heartbeat_timer: u64,
+    probed: Vec<quoin_api::v1::ProbeResult>,
     /// Whether the next event is followed by a check for news.
     awaits_news: bool,
     /// Attachments that have not been available yet, so that their reports are not final about losses.
@@ -209,6 +211,7 @@ impl World {
             ticked_at: self.gateway_moment(index),
             tick: None,
             heartbeat_timer: 0,
+            probed: Vec::new(),
             awaits_news: false,
             unchecked: BTreeSet::new(),
             generations: BTreeMap::new(),

@@ -128,6 +128,7 @@ impl World {
                     for order in running.control.take_key_orders(&reply) {
                         self.fetch_keys(index, KeyWork::Order(order));
                     }
+                    self.probe_nodes(index, reply.probe);
                 }
             }
             _ => {}
@@ -165,15 +166,20 @@ impl World {
     }
 
     pub(super) fn gateway_heartbeat(&mut self, index: usize) {
-        let now = self.gateway_moment(index);
+        let (now, probes) = (self.gateway_moment(index), self.setup.has_defects);
         let Some(running) = self.running_gateway(index) else { return };
-        let Running { core, control, nbd_sessions, targets, .. } = running;
+        let Running { core, control, nbd_sessions, targets, probed, .. } = running;
         let clients = |volume| {
             let nbd =
                 nbd_sessions.values().filter(|session| session.volume() == Some(volume)).map(|_| "client");
             Clients::new(nbd, targets.get(&volume).map(|served| &served.target), now)
         };
         let request = control.heartbeat(core, &core.reports(), clients, now);
+        let request = request.map(|request| v1::GatewayHeartbeatRequest {
+            probes,
+            probed: std::mem::take(probed),
+            ..request
+        });
         let (next, timer) = (running.control.next_heartbeat(&running.core), running.next_number());
         (running.heartbeat_timer, running.awaits_news) = (timer, !running.core.is_busy());
         self.arm_gateway(index, next, Due::Heartbeat(timer));
