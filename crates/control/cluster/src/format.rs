@@ -62,6 +62,8 @@ pub enum Feature {
     Encryption,
     /// Movers get jobs in repositories of backups.
     Backups,
+    /// A steward that is being relieved stays if new work has come meanwhile.
+    ConditionalRelief,
 }
 
 impl Feature {
@@ -74,7 +76,7 @@ impl Feature {
             OutdatedCopies | Refill | ReplicaLimits | SnapshotSizes | MoreEvents | NamedHistories => {
                 Format::V6
             }
-            Sources | Encryption | Backups => Format::V6,
+            Sources | Encryption | Backups | ConditionalRelief => Format::V6,
         }
     }
 }

@@ -34,11 +34,16 @@ pub(super) fn served_by<'a>(
 }
 
 pub(super) fn detach(volume: &Volume, attachment: &Attachment, clean: bool) -> Command {
+    ending(volume, attachment, clean).into()
+}
+
+/// Ends an attachment, whoever waits for it.
+pub(super) fn ending(volume: &Volume, attachment: &Attachment, clean: bool) -> Detach {
     Detach {
         volume: volume.name.clone(),
         gateway: attachment.gateway.clone(),
         epoch: attachment.epoch,
         clean,
+        unless_awaited: false,
     }
-    .into()
 }

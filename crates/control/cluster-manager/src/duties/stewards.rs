@@ -4,13 +4,13 @@
 //! last attachment ended uncleanly. A steward is relieved when all is done, or when it can do no more because the missing
 //! copies are on absent nodes. In that case nobody is appointed until something changes.
 
-use super::attachments::detach;
+use super::attachments::{detach, ending};
 use super::background::Background;
 use crate::live::{AttachmentReport, Presence};
 use crate::view::View;
-use quoin_cluster::commands::AssignSteward;
+use quoin_cluster::commands::{AssignSteward, Detach};
 use quoin_cluster::{
-    Attachment, ChangeStage, ClusterTime, Command, Replica, Segment, State, Volume, VolumeStage,
+    Attachment, ChangeStage, ClusterTime, Command, Feature, Replica, Segment, State, Volume, VolumeStage,
 };
 use quoin_types::{Epoch, GatewayId, InstanceId, ReplicaId, VolumeId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -251,7 +251,8 @@ impl Stewards {
         if !is_clean || has_lost_one {
             self.impasses.insert(volume.id, Impasse::of(view, volume));
         }
-        Some(detach(volume, steward, is_clean))
+        let unless_awaited = !has_work && view.state.supports(Feature::ConditionalRelief);
+        Some(Detach { unless_awaited, ..ending(volume, steward, is_clean) }.into())
     }
 }
 

@@ -134,18 +134,21 @@ pub struct Detach {
     pub epoch: Epoch,
     /// Whether every replica is complete. If not, a steward has to check (rule C4).
     pub clean: bool,
+    /// The leader has seen a steward with nothing left to do. It stays if somebody has begun to wait for it since, for
+    /// example for a snapshot, which would end with it (rule N1). Since format 6.
+    pub unless_awaited: bool,
 }
 
-codec!(Detach <=> v1::DetachCommand { volume, gateway, epoch, clean });
+codec!(Detach <=> v1::DetachCommand { volume, gateway, epoch, clean, unless_awaited });
 
 impl Detach {
     /// Idempotent: an attachment that has already ended is left as it is.
     pub(super) fn apply(&self, state: &mut State) -> Result<Outcome, Refusal> {
-        let Self { volume: ref name, ref gateway, epoch, clean } = *self;
+        let Self { volume: ref name, ref gateway, epoch, clean, unless_awaited } = *self;
         let Some(volume) = state.volume_named(name) else { return Ok(Outcome::Done) };
         let current =
             volume.attachment.as_ref().is_some_and(|at| at.epoch == epoch && at.gateway == *gateway);
-        if current {
+        if current && !(unless_awaited && volume.is_awaited()) {
             let id = volume.id;
             state.change_volume(id, |volume| {
                 volume.set_attachment(None);

@@ -168,7 +168,7 @@ commands! {
     BeginScheduled(_) = BeginScheduled, V6;
 
     Attach(command) = Attach, if command.knows_sources { V6 } else { V4 };
-    Detach(_) = Detach, V4;
+    Detach(command) = Detach, if command.unless_awaited { V6 } else { V4 };
     ForceDetach(_) = ForceDetach, V6;
     AssignSteward(command) = AssignSteward, if command.knows_sources { V6 } else { V4 };
     MarkLossy(_) = MarkLossy, V4;

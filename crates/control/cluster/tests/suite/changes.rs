@@ -154,6 +154,7 @@ fn a_step_is_refused_if_its_proposer_saw_another_state() {
         gateway: GatewayId("gw".to_owned()),
         epoch: Epoch(1),
         clean: true,
+        unless_awaited: false,
     });
     apply(&mut state, &detach).unwrap();
     assert_eq!(step(&mut state, 1, current), Err(RefusalKind::Stale));

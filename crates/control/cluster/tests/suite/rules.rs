@@ -60,6 +60,7 @@ fn a_volume_is_attached_once_it_exists_everywhere() {
             gateway: GatewayId(gateway.to_owned()),
             epoch: Epoch(epoch),
             clean: true,
+            unless_awaited: false,
         })
     };
     apply(&mut state, &detach("a", 1)).unwrap();
@@ -79,7 +80,11 @@ fn a_run_ends_when_another_gateway_serves_the_volume_or_writes_are_lost() {
     let since = |state: &State| state.volume_named("v").unwrap().unbroken_since().map(|epoch| epoch.0);
     let detach = |state: &mut State, gateway: &str, epoch, clean| {
         let (volume, gateway) = ("v".to_owned(), GatewayId(gateway.to_owned()));
-        apply(state, &Command::Detach(Detach { volume, gateway, epoch: Epoch(epoch), clean })).unwrap();
+        apply(
+            state,
+            &Command::Detach(Detach { volume, gateway, epoch: Epoch(epoch), clean, unless_awaited: false }),
+        )
+        .unwrap();
     };
     let steward = |state: &mut State, gateway: &str, expected| {
         let (gateway, instance) = (GatewayId(gateway.to_owned()), InstanceId([3; 16]));

@@ -61,8 +61,17 @@ fn assign(state: &mut State) -> Result<Outcome, Refusal> {
 
 fn detach(state: &mut State, clean: bool) {
     let epoch = volume(state).epoch;
-    apply(state, &Command::Detach(Detach { volume: "v".to_owned(), gateway: gateway(), epoch, clean }))
-        .unwrap();
+    apply(
+        state,
+        &Command::Detach(Detach {
+            volume: "v".to_owned(),
+            gateway: gateway(),
+            epoch,
+            clean,
+            unless_awaited: false,
+        }),
+    )
+    .unwrap();
 }
 
 fn snapshot(state: &mut State, name: &str) -> Result<Outcome, Refusal> {

@@ -99,7 +99,13 @@ impl Leader {
 
     fn detach(&mut self, name: &str, clean: bool) {
         let (gateway, epoch) = (gateway(name), self.volume().epoch);
-        self.apply(&Command::Detach(Detach { volume: "v".to_owned(), gateway, epoch, clean }));
+        self.apply(&Command::Detach(Detach {
+            volume: "v".to_owned(),
+            gateway,
+            epoch,
+            clean,
+            unless_awaited: false,
+        }));
     }
 
     pub(super) fn lose(&mut self, number: u64) {
@@ -307,6 +313,23 @@ fn a_volume_continues_with_one_of_two_copies_if_that_is_whole() {
     assert_eq!(leader.roles(0), [(1, ReplicaRole::Voter)]);
     leader.hear("gw", 1, 102, Some(report));
     assert_eq!(leader.look(102), []);
+}
+
+#[test]
+fn a_steward_stays_for_a_snapshot_that_begins_while_it_is_being_relieved() {
+    let mut leader = Leader::of(3, None);
+    leader.upgrade();
+    leader.attach("gw", 1, 100);
+    leader.hear("gw", 1, 100, None);
+    leader.detach("gw", false);
+    assert!(matches!(&leader.look(101)[..], [Command::AssignSteward(_)]));
+    leader.hear("gw", 1, 102, Some(leader.good_report(&[])));
+    let Leader { state, live, duties } = &mut leader;
+    let relief = duties.run(state, live, |all| &mut all.steps);
+    assert!(matches!(&relief[..], [Command::Detach(_)]), "{relief:?}");
+    leader.apply(&Command::BeginSnapshot(BeginSnapshot { volume: "v".to_owned(), name: "s".to_owned() }));
+    leader.apply(&relief[0]);
+    assert!(leader.steward().is_some() && leader.volume().is_taking());
 }
 
 #[test]

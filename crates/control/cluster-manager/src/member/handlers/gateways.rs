@@ -150,7 +150,8 @@ fn attached(
 
 pub(crate) fn detach(request: &v1::DetachRequest, cx: &Context<'_>) -> Next<v1::DetachReply> {
     let v1::DetachRequest { volume, gateway, epoch, clean } = request.clone();
-    let command = Detach { volume, gateway: GatewayId(gateway), epoch: Epoch(epoch), clean };
+    let command =
+        Detach { volume, gateway: GatewayId(gateway), epoch: Epoch(epoch), clean, unless_awaited: false };
     cx.propose(command, |_, _| Ok(v1::DetachReply {}))
 }
 

@@ -121,7 +121,7 @@ pub(super) fn until_closed<R>(
     if let Some(idle) = volume.serving() {
         let (volume, gateway) = (volume.name.clone(), idle.gateway.clone());
         return Ok(Some(Step::ProposeAlso(
-            Detach { volume, gateway, epoch: idle.epoch, clean: false }.into(),
+            Detach { volume, gateway, epoch: idle.epoch, clean: false, unless_awaited: false }.into(),
         )));
     }
     let Some(gateway) = cx.live.former_holder(volume) else { return Ok(None) };

@@ -135,7 +135,7 @@ fn attachments() -> impl Strategy<Value = Command> {
             })
         });
     let detach = (name(), gateway(), epoch(), any::<bool>()).prop_map(|(volume, gateway, epoch, clean)| {
-        Command::Detach(Detach { volume, gateway, epoch, clean })
+        Command::Detach(Detach { volume, gateway, epoch, clean, unless_awaited: false })
     });
     let lossy = (0..4_u64, epoch())
         .prop_map(|(volume, epoch)| Command::MarkLossy(MarkLossy { volume: VolumeId(volume), epoch }));
