@@ -1,13 +1,11 @@
 //! Runs a backup job, and answers its questions from the storage nodes.
 
-use bytes::Bytes;
 use quoin_backup::{
-    Calls, Changes, Description, Error, Order, Outcome, Progress, Reply, Repository, Source, SourceCall,
-    Subject, Tuning,
+    Calls, Description, Error, Order, Outcome, Progress, Repository, Source, SourceCall, Tuning,
 };
-use quoin_reader_shell::{Answer, Error as ReadError, Found, Request, Snapshot};
+use quoin_mover::{Feed, subject};
+use quoin_reader_shell::{Error as ReadError, Found, Snapshot};
 use quoin_rpc::Managers;
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// An attempt to back up a snapshot.
@@ -38,21 +36,8 @@ impl Job {
         managers: Managers,
         progress: &Progress,
     ) -> Result<Outcome, Error> {
-        let Self { order, snapshot: found, history, mut about, tuning, patience } = self;
-        about.volume.data_key = found.wrapped_key.as_ref().map(Into::into);
-        let Some((own, sources)) = found.location.levels.split_first() else {
-            return Err(Error::Source("its location is not known".to_owned()));
-        };
-        // `--forget-source` changes what inherited extents read as, but not their versions. It does change the sources.
-        let lineage =
-            sources.iter().fold(history, |lineage, source| format!("{lineage}/{}", source.snapshot));
-        let subject = Subject {
-            snapshot: own.snapshot,
-            size_bytes: own.size_bytes,
-            segment_bytes: own.segment_bytes,
-            lineage,
-            about,
-        };
+        let Self { order, snapshot: found, history, about, tuning, patience } = self;
+        let subject = subject(&found.location, found.wrapped_key.as_ref(), history, about)?;
         let (source, calls) = Source::new();
         tokio::select! {
             outcome = quoin_backup::back_up(repository, order, &subject, &source, tuning, progress) => outcome,
@@ -63,34 +48,13 @@ impl Job {
 
 /// Answers calls until the snapshot fails.
 async fn answer(mut calls: Calls<SourceCall>, mut snapshot: Snapshot) -> ReadError {
-    let mut reads = BTreeMap::<u64, Reply<Result<Vec<Bytes>, String>>>::new();
-    let mut question: Option<Reply<Result<Changes, String>>> = None;
+    let mut feed = Feed::default();
     loop {
         tokio::select! {
             biased;
-            Some(call) = calls.next() => match call {
-                SourceCall::Read { range, reply } => {
-                    snapshot.submit(Request::Read { offset: range.start, length: range.end - range.start });
-                    reads.insert(range.start, reply);
-                }
-                SourceCall::Changes { range, since, reply } => {
-                    let (offset, since) = (range.start, since.and_then(|since| since.point));
-                    snapshot.submit(Request::Changes { offset, length: range.end - offset, since });
-                    question = Some(reply);
-                }
-            },
-            answer = snapshot.next(), if question.is_some() || !reads.is_empty() => match answer {
-                Ok((offset, Answer::Read(data))) => {
-                    if let Some(reply) = reads.remove(&offset) {
-                        reply.send(Ok(data));
-                    }
-                }
-                Ok((_, Answer::Changes { runs, point })) => {
-                    if let Some(reply) = question.take() {
-                        reply.send(Ok(Changes { runs, point }));
-                    }
-                }
-                Ok((_, Answer::Status(_))) => unreachable!("that was not asked"),
+            Some(call) = calls.next() => snapshot.submit(feed.on_call(call)),
+            answer = snapshot.next(), if feed.is_waiting() => match answer {
+                Ok((offset, answer)) => feed.on_answer(offset, answer),
                 Err(error) => return error,
             },
             else => std::future::pending().await,

@@ -1,15 +1,17 @@
 //! A mover without sockets, threads and a clock. It does the jobs in repositories of backups that the managers give it,
 //! and stores nothing.
 //!
-//! [`Mover`] follows the managers' orders, and makes the heartbeats. [`Work`] is one attempt, and [`list`] answers those
-//! who ask what a repository holds. `quoin_mover_shell` runs them.
+//! [`Mover`] follows the managers' orders, and makes the heartbeats. [`Work`] is one attempt, which a [`Feed`]
+//! connects to a reader. [`list`] answers those who ask what a repository holds. `quoin_mover_shell` runs them.
 
 mod agent;
+mod feed;
 mod listing;
 mod stall;
 mod work;
 
 pub use agent::{Mover, Output, Profile};
+pub use feed::{Feed, subject};
 pub use listing::{Listed, list};
 pub use stall::{StallLimits, upload_wait_max};
 pub use work::{BackUp, Work, failed};
