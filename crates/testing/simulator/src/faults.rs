@@ -99,6 +99,13 @@ pub(crate) enum Kind {
     HandOver,
     /// Clients move to a gateway that reaches no storage node yet, lose it, and return to the one that it replaces.
     TurnBack,
+    KillMover,
+    /// A mover stops until others have taken over its jobs, and finds that days have passed.
+    PauseMover,
+    /// A mover no longer reaches the managers, but goes on with its jobs.
+    CutMover,
+    /// The bucket refuses all calls.
+    BucketAway,
 }
 
 impl Kind {
@@ -151,6 +158,7 @@ pub(crate) enum Fault {
     Readers(VolumeId),
     Sources,
     Rewrap,
+    Backups,
     Deletion(VolumeId),
     ReadEachExtent(VolumeId),
     Rollback(VolumeId, SnapshotId),
@@ -308,6 +316,8 @@ impl World {
             Kind::TurnBack => self.stalled_take_over(volume, time),
             Kind::HandOver => self.hand_over(volume, gateway),
             Kind::TroubleOne => self.trouble_one(victims, time),
+            Kind::KillMover | Kind::PauseMover | Kind::CutMover => self.trouble_mover(kind, time),
+            Kind::BucketAway => self.bucket.away_until = self.now + time,
         }
     }
 
@@ -327,10 +337,11 @@ impl World {
 
     fn between_machines(&mut self, kind: Kind, node: usize, gateway: usize, time: Nanos) {
         let here = self.nodes[node].machine;
-        // Another storage node, a gateway, or the managers.
+        // Another storage node, a gateway, a mover, or the managers.
         let there = match self.fault_random.below(6) {
             0 | 1 => self.nodes[self.fault_random.index(self.setup.nodes)].machine,
             2 => self.managers.members[self.managers.leader()].machine,
+            3 if !self.movers.is_empty() => self.movers[gateway % self.movers.len()].machine,
             _ => self.gateways[gateway].machine,
         };
         match kind {
@@ -461,6 +472,7 @@ impl World {
             Fault::Readers(volume) => self.read_snapshots(volume, a),
             Fault::Sources => self.act_on_sources(),
             Fault::Rewrap => self.rewrap(),
+            Fault::Backups => self.act_on_backups(),
             Fault::Rollback(volume, snapshot) => self.roll_back_volume(volume, snapshot),
             Fault::ReadEachExtent(volume) => self.read_each_extent(volume),
             Fault::Deletion(volume) => self.insist_on_deletion(volume),
@@ -495,6 +507,9 @@ impl World {
         }
         for gateway in &mut self.gateways {
             gateway.paused_until = gateway.paused_until.min(self.now);
+        }
+        for mover in &mut self.movers {
+            mover.paused_until = mover.paused_until.min(self.now);
         }
         if self.setup.faults.contains(&Kind::Drain) {
             // When no request to drain one is in progress any more.

@@ -1,6 +1,6 @@
 //! One run: sets up a cluster from a seed, causes faults, heals everything, and checks what must hold then.
 
-use crate::checker::{self, repairs_end};
+use crate::checker::{self, backups_are_whole, repairs_end};
 use crate::queue::{MILLISECOND, Nanos, SECOND};
 use crate::scenario::Scenario;
 use crate::setup::Setup;
@@ -91,6 +91,9 @@ fn play(world: &mut World, healed_ns: &mut Nanos) -> Result<(), String> {
     if world.setup.has_keys {
         world.rewrap();
     }
+    if world.setup.has_backups() {
+        world.act_on_backups();
+    }
     let enough = world.setup.operations;
     let end = world.now + FAULTS_MAX;
     while world.now < end && world.workload.requests < enough {
@@ -115,6 +118,9 @@ fn play(world: &mut World, healed_ns: &mut Nanos) -> Result<(), String> {
     }
     until(world, HEALING_MAX, "not everything works again", is_well)?;
     world.workload.active = false;
+    if world.setup.has_backups() {
+        finish_backups(world)?;
+    }
     until(world, HEALING_MAX, "not everything is quiet", is_quiet)?;
     until(world, HEALING_MAX, "snapshots cannot be read", |world| snapshot_clients(world).is_empty())
         .map_err(|problem| format!("{problem}, clients of snapshots {:?}", snapshot_clients(world)))?;
@@ -179,6 +185,37 @@ fn rebuild(world: &mut World) -> Result<(), String> {
         })?;
     }
     Ok(())
+}
+
+/// All jobs end, and every volume can be backed up. A collection then keeps what is pinned, and without the pins it leaves
+/// nothing that is not needed.
+fn finish_backups(world: &mut World) -> Result<(), String> {
+    let rest = |world: &mut World| {
+        until(world, HEALING_MAX, "the jobs of movers do not end", World::backups_are_at_rest)
+            .map_err(|problem| format!("{problem}, {:?}", world.managers.backups))
+    };
+    rest(world)?;
+    // An attachment that was requested before the healing may still end that of a snapshot.
+    let mut lacking = world.volume_ids();
+    for _ in 0..ATTEMPTS_MAX {
+        let asked: Vec<_> = lacking.iter().map(|volume| (*volume, world.back_up(*volume, false))).collect();
+        rest(world)?;
+        lacking = asked.into_iter().filter(|(_, name)| !world.is_backed_up(name)).map(|(id, _)| id).collect();
+    }
+    if !lacking.is_empty() {
+        return Err(format!("the volumes {lacking:?} cannot be backed up: {:?}", world.managers.backups));
+    }
+    world.observer.backups.is_settled = true;
+    // The deletion gives every series an accepted head above all its other objects.
+    for action in [World::delete_backup, World::visitor_collects, World::remove_pins, World::visitor_collects]
+    {
+        world.all_series().into_iter().for_each(|series| action(world, series));
+        rest(world)?;
+    }
+    world
+        .all_series()
+        .into_iter()
+        .try_for_each(|series| backups_are_whole::nothing_is_unneeded(world, series))
 }
 
 fn step(world: &mut World, time: Nanos) -> Result<(), String> {

@@ -20,6 +20,8 @@ pub struct Scenario {
     pub(crate) has_sources: bool,
     /// Whether volumes are encrypted.
     pub(crate) has_keys: bool,
+    /// Whether volumes are backed up meanwhile (`world/backups.rs`).
+    pub(crate) has_backups: bool,
 }
 
 /// Nearly all kinds of faults. Each run draws how often each kind comes, so some runs are full of one kind and others
@@ -169,7 +171,7 @@ const FAMILIES: &[(&str, &[Kind])] = &[
         ],
     ),
     (
-        "backups",
+        "setbacks",
         &[
             Kind::SetBackManager,
             Kind::SetBackManager,
@@ -440,6 +442,12 @@ const CLONES: &str = "clones";
 /// The scenario with encrypted volumes among the faults of `default`. `encrypted-NAME` is like another one.
 const ENCRYPTED: &str = "encrypted";
 
+/// The scenario with backups among the faults of `default`. `backups-NAME` is like another one.
+const BACKUPS: &str = "backups";
+/// The faults that these add, for every hundred of the others.
+const MOVER_FAULTS: [(Kind, u64); 4] =
+    [(Kind::KillMover, 4), (Kind::PauseMover, 4), (Kind::CutMover, 3), (Kind::BucketAway, 2)];
+
 impl Scenario {
     /// The scenario with this name.
     ///
@@ -449,6 +457,13 @@ impl Scenario {
         let plain = if name == ENCRYPTED { Some("default") } else { name.strip_prefix("encrypted-") };
         if let Some(plain) = plain {
             return Ok(Self { name: name.into(), has_keys: true, ..Self::named(plain)? });
+        }
+        let without = if name == BACKUPS { Some("default") } else { name.strip_prefix("backups-") };
+        if let Some(without) = without {
+            let mut scenario = Self { name: name.into(), has_backups: true, ..Self::named(without)? };
+            let others: u64 = scenario.weights.iter().map(|(_, weight)| weight).sum();
+            scenario.weights.extend(MOVER_FAULTS.map(|(kind, share)| (kind, (share * others / 100).max(1))));
+            return Ok(scenario);
         }
         let faults = if name == CLONES { Some("default") } else { name.strip_prefix("clones-") };
         if let Some(faults) = faults {
@@ -476,7 +491,7 @@ impl Scenario {
                 Some((_, kinds)) => kinds.iter().map(|kind| (*kind, 4)).collect(),
                 None => {
                     return Err(format!(
-                        "there is no scenario {name}; the scenarios are {}, and clones-NAME and encrypted-NAME for each",
+                        "there is no scenario {name}; the scenarios are {}, and clones-NAME, backups-NAME and encrypted-NAME for each",
                         Self::names().join(", ")
                     ));
                 }
@@ -505,6 +520,7 @@ impl Scenario {
             bounds: Bounds::default(),
             has_sources: false,
             has_keys: false,
+            has_backups: false,
         })
     }
 
@@ -521,22 +537,15 @@ impl Scenario {
         let usual = Self::named("calm")?;
         let or = |given: &[usize], usual| if given.is_empty() { usual } else { given.to_vec() };
         let (replicas, volumes) = (or(&bounds.replicas, usual.replicas), or(&bounds.volumes, usual.volumes));
-        let weights = faults.into_iter().filter(|(_, weight)| *weight > 0).collect();
-        Ok(Self {
-            name: name.into(),
-            replicas,
-            volumes,
-            weights,
-            bounds,
-            has_sources: false,
-            has_keys: false,
-        })
+        let weights: Vec<_> = faults.into_iter().filter(|(_, weight)| *weight > 0).collect();
+        let has_backups = weights.iter().any(|(kind, _)| MOVER_FAULTS.iter().any(|(own, _)| own == kind));
+        Ok(Self { name: name.into(), replicas, volumes, weights, bounds, has_backups, ..usual })
     }
 
     /// All names.
     pub fn names() -> Vec<&'static str> {
         let families = FAMILIES.iter().map(|(name, _)| *name);
-        ["default", "power", "readers", ROTTEN_READERS, "groups", POLICIES, CLONES, ENCRYPTED]
+        ["default", "power", "readers", ROTTEN_READERS, "groups", POLICIES, CLONES, BACKUPS, ENCRYPTED]
             .into_iter()
             .chain(families)
             .collect()
@@ -606,6 +615,7 @@ impl Scenario {
     /// Whether snapshots may be taken. They need space.
     pub(crate) fn has_snapshots(&self) -> bool {
         self.has_groups()
+            || self.has_backups
             || self.has_policy()
             || self.weights.iter().any(|(kind, _)| matches!(kind, Kind::Snapshot | Kind::ReadSnapshot))
     }
@@ -653,7 +663,10 @@ impl Scenario {
 
     /// The name of the scenario whose faults and set-ups it has.
     fn base(&self) -> &str {
-        self.name.trim_start_matches("encrypted-").trim_start_matches("clones-")
+        self.name
+            .trim_start_matches("encrypted-")
+            .trim_start_matches("backups-")
+            .trim_start_matches("clones-")
     }
 
     /// Its name.

@@ -4,6 +4,7 @@ use crate::faults::Kind;
 use crate::queue::{MICROSECOND, MILLISECOND, Nanos, SECOND};
 use crate::scenario::Scenario;
 use crate::world::KEY_NAMES;
+use quoin_backup::{PACK_BYTES_MAX, Tuning};
 use quoin_replication::Timing;
 use quoin_types::random::Random;
 use quoin_types::{Durability, EXTENT_BYTES};
@@ -56,6 +57,45 @@ impl VolumeSetup {
     }
 }
 
+/// The movers and the bucket of a run.
+#[derive(Clone, Default, Debug)]
+pub(crate) struct BackupSetup {
+    /// Without any, nothing is backed up.
+    pub(crate) movers: usize,
+    pub(crate) jobs_max: u32,
+    pub(crate) heartbeat: Duration,
+    pub(crate) wrap_up_after: Duration,
+    pub(crate) tuning: Tuning,
+    /// The average delay to the bucket, one way.
+    pub(crate) latency: Nanos,
+    /// How many calls are slow, and how many go wrong in some way.
+    pub(crate) trouble_permille: u64,
+    /// How many deletions are refused besides, and how many heads are written only after they have failed.
+    pub(crate) refusals_permille: u64,
+    pub(crate) late_heads_permille: u64,
+    /// Whether the managers are rebuilt without knowing the time (rule B5).
+    pub(crate) has_wrong_clock: bool,
+}
+
+impl BackupSetup {
+    fn draw(random: &mut Random) -> Self {
+        // Extents compress to about a hundred bytes, but a pack must have room for the next one as it is.
+        let pack_bytes = random.pick(&[1, EXTENT_BYTES as u32 + 600, PACK_BYTES_MAX]);
+        Self {
+            movers: random.between(2, 3) as usize,
+            jobs_max: random.between(1, 2) as u32,
+            heartbeat: Duration::from_millis(random.pick(&[30, 60, 200])),
+            wrap_up_after: Duration::from_secs(random.pick(&[0, 3600])),
+            tuning: Tuning { pack_bytes, uploads: random.pick(&[1, 4]), reads: random.pick(&[1, 32]) },
+            latency: random.pick(&[100, 500, 2_000]) * MICROSECOND,
+            trouble_permille: random.pick(&[2, 8, 20]),
+            refusals_permille: random.pick(&[0, 100, 500]),
+            late_heads_permille: random.pick(&[50, 300]),
+            has_wrong_clock: random.permille(400),
+        }
+    }
+}
+
 /// The cluster, the load and the faults of one run.
 #[derive(Clone, Debug)]
 pub(crate) struct Setup {
@@ -87,6 +127,7 @@ pub(crate) struct Setup {
     pub(crate) has_policy: bool,
     /// Whether volumes are encrypted, and rewrapped.
     pub(crate) has_keys: bool,
+    pub(crate) backups: BackupSetup,
     /// Whether the last gateway does not know sources, until the faults end.
     pub(crate) has_old_gateway: bool,
     /// Whether there is no spare node, so that lost disks are refilled in place.
@@ -195,6 +236,7 @@ impl Setup {
             has_sources: false,
             has_policy: scenario.has_policy(),
             has_keys: false,
+            backups: BackupSetup::default(),
             has_old_gateway: false,
             refills: scenario.refills(),
             replace_after: if scenario.repairs() { Duration::from_secs(1) } else { Duration::from_secs(600) },
@@ -203,8 +245,9 @@ impl Setup {
         let setup = if scenario.has_slow_disks() { setup.slowed(random) } else { setup };
         let setup = if scenario.has_defects() { setup.with_defects(random) } else { setup };
         let setup = if scenario.has_groups() { setup.with_groups() } else { setup };
-        let mut setup = if scenario.has_sources { setup.with_sources(random) } else { setup };
-        if setup.has_sources && scenario.has_rebuilds() {
+        let setup = if scenario.has_sources { setup.with_sources(random) } else { setup };
+        let mut setup = if scenario.has_backups { setup.with_backups(random) } else { setup };
+        if (setup.has_sources || setup.has_backups()) && scenario.has_rebuilds() {
             // Half of the runs would have none.
             setup.faults.extend([Kind::LoseAllManagers; 4]);
         }
@@ -245,6 +288,21 @@ impl Setup {
             fault_gap: 2 * self.fault_gap,
             ..self
         }
+    }
+
+    pub(crate) fn has_backups(&self) -> bool {
+        self.backups.movers > 0
+    }
+
+    /// The same set-up with movers. Its clients take their time, so that each series gets a dozen jobs or more, and most
+    /// extents stay unchanged from one to the next.
+    fn with_backups(self, random: &mut Random) -> Self {
+        let clients: usize = self.volumes.iter().map(|volume| volume.clients).sum();
+        let request_gap = match self.disk_writes_per_second {
+            Some(_) => self.request_gap,
+            None => self.request_gap.max(random.pick(&[8, 16]) * MILLISECOND * clients as u64),
+        };
+        Self { backups: BackupSetup::draw(random), request_gap, fault_gap: 2 * self.fault_gap, ..self }
     }
 
     /// The same set-up with most volumes encrypted. A plain one may share their disks, or be the source of their data.

@@ -3,6 +3,7 @@
 
 mod abandoned_writes_stay_behind;
 mod acknowledged_is_on_a_majority;
+pub(crate) mod backups_are_whole;
 mod bounded_memory;
 mod ended_sessions_do_not_count;
 mod fenced_is_shut_out;
@@ -40,6 +41,7 @@ pub(crate) use swaps_are_atomic::Swap;
 use crate::queue::Nanos;
 use crate::world::{NodeProcess, World};
 use acknowledged_is_on_a_majority::Positions;
+use backups_are_whole::Backups;
 use ended_sessions_do_not_count::Counted;
 use fills_are_durable::Fills;
 use mixed_copies_serve_nobody::Mixed;
@@ -115,6 +117,7 @@ pub(crate) struct Observer {
     pub(crate) volumes: BTreeMap<VolumeId, VolumeObserver>,
     pub(crate) values: Values,
     pub(crate) copies: Copies,
+    pub(crate) backups: Backups,
     segments: HashMap<ReplicaId, SegmentId>,
     configurations: Configurations,
     sent: HashMap<u64, Sent>,

@@ -27,6 +27,13 @@ impl Readings {
         self.contents.contains_key(&id)
     }
 
+    /// Whether all bytes of a snapshot are as they were read before.
+    pub(super) fn note_whole(&mut self, id: SnapshotId, bytes: Vec<u8>) -> bool {
+        let is_same = self.contents.get(&id).is_none_or(|known| *known == bytes);
+        self.contents.insert(id, bytes);
+        is_same
+    }
+
     /// Checks an answer against the earlier ones.
     pub(crate) fn note(
         &mut self,

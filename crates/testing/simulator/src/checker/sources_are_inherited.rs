@@ -99,6 +99,10 @@ fn replaced_gateways_show_nothing(history: &History) -> Result<(), String> {
 }
 
 impl Contents {
+    pub(super) fn of(&self, volume: VolumeId, snapshot: SnapshotId) -> Option<&[u8]> {
+        self.0.get(&(volume, snapshot)).map(Vec::as_slice)
+    }
+
     pub(super) fn shown_by(&self, volume: VolumeId) -> Result<Shown, String> {
         let own = self.0.iter().filter(|((of, _), _)| *of == volume);
         own.map(|((_, id), bytes)| Ok((*id, registers(0, bytes)?))).collect()

@@ -6,13 +6,14 @@ use super::{Event, Process, World};
 use crate::clock::Clock;
 use crate::queue::{MILLISECOND, Nanos};
 use quoin_api::v1;
+use quoin_cluster::backups::Backups;
 use quoin_cluster::{RequestId, Segment, State, Volume};
 use quoin_cluster_manager::member::{
     self, Answer, Greeted, Member, MemberConfig, OutboundMessage, Reply, Request, Ticket,
 };
 use quoin_disk::MemDir;
-use quoin_types::VolumeId;
 use quoin_types::random::Random;
+use quoin_types::{ClusterId, VolumeId};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -85,6 +86,9 @@ pub(crate) struct Managers {
     keep_outdated: bool,
     /// Whether it has a policy.
     pub(super) has_policy: bool,
+    /// Its cluster, and its jobs for movers.
+    pub(crate) cluster: Option<ClusterId>,
+    pub(crate) backups: Backups,
 }
 
 impl Managers {
@@ -112,6 +116,8 @@ impl Managers {
             revision: 0,
             keep_outdated: false,
             has_policy: false,
+            cluster: None,
+            backups: Backups::default(),
         }
     }
 
@@ -135,6 +141,7 @@ impl Managers {
     /// All managers have lost their directories. No member has the id 0, so they are complete once all have ids.
     pub(super) fn forget_all(&mut self) {
         (self.lost, self.revision) = (Some(0), 0);
+        self.backups = Backups::default();
     }
 
     /// The manager that a call goes to.
@@ -173,6 +180,7 @@ impl Managers {
         self.revision = state.revision();
         self.keep_outdated = state.supports(quoin_cluster::Feature::OutdatedCopies);
         self.has_policy = !state.policies().is_empty();
+        (self.cluster, self.backups) = (state.cluster_id(), state.backups().clone());
         Some(std::mem::replace(&mut self.volumes, state.volumes().clone()))
     }
 }
@@ -269,6 +277,9 @@ impl World {
             self.use_ready_volumes();
             if self.setup.has_sources {
                 self.follow_sources();
+            }
+            if self.setup.has_backups() {
+                self.follow_backups();
             }
         }
         self.check_readmission();
@@ -407,7 +418,7 @@ impl World {
         let another = self.managers.random.index(MEMBERS);
         let Some(call) = self.managers.calls.get_mut(&number) else { return };
         let attempts_max = match &call.request {
-            Request::NodeHeartbeat(_) | Request::GatewayHeartbeat(_) => 1,
+            Request::NodeHeartbeat(_) | Request::GatewayHeartbeat(_) | Request::MoverHeartbeat(_) => 1,
             Request::RegisterNode(_) | Request::ReportReplicas(_) => u64::MAX,
             // Without an open node, lost copies might have no place.
             Request::SetNodeMode(request) if request.mode() == v1::NodeMode::Open => u64::MAX,
@@ -442,6 +453,9 @@ impl World {
                 self.gateway_is_answered(index, &request, answer);
             }
             (Process::Gateway(index), Delivery::GatewayView(view)) => self.gateway_sees(index, &view),
+            (Process::Mover(index), Delivery::Answer(request, answer)) => {
+                self.mover_is_answered(index, &request, answer);
+            }
             (_, Delivery::Answer(_, Some(answer))) => {
                 self.trace.line(self.now, || format!("the operator is answered: {answer:?}"));
             }

@@ -1,6 +1,8 @@
 //! The simulated world: machines with their processes, the network between them, clients, and virtual time.
 
 mod allocated;
+mod backups;
+mod bucket;
 mod cdbs;
 mod client;
 mod defects;
@@ -14,6 +16,7 @@ mod leave;
 mod lost;
 mod manager;
 mod members;
+mod mover;
 mod nbd_client;
 mod network;
 mod node;
@@ -26,8 +29,10 @@ mod rolled_back;
 mod rot;
 mod rot_tail;
 mod sources;
+mod visitor;
 mod volumes;
 
+pub(crate) use bucket::{is_head, key_file, series_of};
 pub(crate) use client::{Client, Workload, registers};
 pub(crate) use defects::Defect;
 pub(crate) use keys::{KEY_NAMES, unwrap_key};
@@ -39,11 +44,13 @@ use crate::faults::Fault;
 use crate::queue::{Nanos, Queue};
 use crate::setup::{Setup, VolumeSetup};
 use crate::trace::Trace;
+use bucket::Store;
 use bytes::Bytes;
 use defects::Rotation;
 use gateway::{Due, GatewayProcess};
 use lost::{CHECK_AGAIN, LostDisks};
 use manager::{Delivery, MEMBERS, Managers};
+use mover::MoverProcess;
 use network::{ConnId, Network};
 use plan::ActivePlan;
 use quoin_cluster_manager::member::{Answer, Greeted, OutboundMessage};
@@ -51,6 +58,7 @@ use quoin_types::random::Random;
 use quoin_types::{NodeId, VolumeId};
 use sources::Clones;
 use std::collections::BTreeMap;
+use visitor::Visitor;
 use volumes::UsedVolume;
 
 /// Something that happens at a moment of virtual time.
@@ -70,6 +78,12 @@ pub(crate) enum Event {
     NodeStart { node: usize, incarnation: u64 },
     /// A gateway's process is started.
     GatewayStart { gateway: usize, incarnation: u64 },
+    /// A mover's process is started.
+    MoverStart { mover: usize, incarnation: u64 },
+    /// One of a mover's timers fires.
+    MoverTimer { mover: usize, incarnation: u64, due: mover::Due },
+    /// A call reaches the bucket, or an answer its caller.
+    Bucket { number: u64 },
     /// A machine gets its power back.
     PowerBack { machine: Machine },
     /// A cluster manager's process is started.
@@ -119,6 +133,9 @@ impl Event {
             Event::PullTimeout { node, conn, .. } => (9, *node, *conn),
             Event::NodeStart { node, .. } => (10, *node, 0),
             Event::GatewayStart { gateway, .. } => (12, *gateway, 0),
+            Event::MoverStart { mover, .. } => (30, *mover, 0),
+            Event::MoverTimer { mover, .. } => (31, *mover, 0),
+            Event::Bucket { number } => (32, *number as usize, 0),
             Event::PowerBack { machine } => (13, *machine, 0),
             Event::ManagerStart { manager, .. } => (19, *manager, 0),
             Event::ManagerTick { manager, .. } => (20, *manager, 0),
@@ -150,6 +167,10 @@ pub(crate) struct World {
     pub(crate) network: Network,
     pub(crate) nodes: Vec<NodeProcess>,
     pub(crate) gateways: Vec<GatewayProcess>,
+    pub(crate) movers: Vec<MoverProcess>,
+    pub(crate) bucket: Store,
+    visitor: Option<Visitor>,
+    backups_requested: u64,
     pub(crate) clients: Vec<Client>,
     pub(crate) workload: Workload,
     pub(crate) client_machine: Machine,
@@ -186,7 +207,7 @@ pub(crate) struct World {
 impl World {
     /// A cluster that is about to start.
     pub(crate) fn new(setup: Setup, seed: u64, trace: Trace) -> Self {
-        let machines = setup.nodes + setup.gateways + MEMBERS + 1;
+        let machines = setup.nodes + setup.gateways + setup.backups.movers + MEMBERS + 1;
         let network = Network::new(Random::split(seed, 2), setup.delay);
         let mut world = Self {
             now: 0,
@@ -194,6 +215,10 @@ impl World {
             network,
             nodes: Vec::new(),
             gateways: Vec::new(),
+            movers: Vec::new(),
+            bucket: Store::new(Random::split(seed, 8)),
+            visitor: None,
+            backups_requested: 0,
             clients: Vec::new(),
             workload: Workload::new(Random::split(seed, 3)),
             client_machine: machines - 1,
@@ -237,6 +262,9 @@ impl World {
             let machine = if local { index % self.setup.nodes } else { self.setup.nodes + index };
             self.gateways.push(GatewayProcess::new(index, machine, &mut self.id_random));
             self.queue.push(self.now, Event::GatewayStart { gateway: index, incarnation: 0 });
+        }
+        if self.setup.has_backups() {
+            self.prepare_backups(self.setup.nodes + self.setup.gateways);
         }
         if self.setup.has_defects {
             self.prepare_defects();
@@ -284,6 +312,9 @@ impl World {
             }
             Event::NodeStart { node, incarnation } => self.start_node(node, incarnation),
             Event::GatewayStart { gateway, incarnation } => self.start_gateway(gateway, incarnation),
+            Event::MoverStart { mover, incarnation } => self.start_mover(mover, incarnation),
+            Event::MoverTimer { mover, incarnation, due } => self.on_mover_timer(mover, incarnation, due),
+            Event::Bucket { number } => self.on_bucket_event(number),
             Event::PowerBack { machine } => self.power_back(machine),
             Event::ManagerStart { manager, incarnation } => self.start_manager(manager, incarnation),
             Event::ManagerTick { manager, incarnation } => self.on_manager_tick(manager, incarnation),
@@ -318,6 +349,8 @@ impl World {
             Event::NodeTick { node, .. } | Event::Job { node, .. } | Event::PullTimeout { node, .. } => {
                 Some(Process::Node(*node))
             }
+            Event::MoverTimer { mover, .. } => Some(Process::Mover(*mover)),
+            Event::Bucket { number } => self.bucket.addressee(*number),
             Event::FromManagers { caller, .. } => Some(*caller),
             Event::NodeHeartbeat { node, .. } => Some(Process::Node(*node)),
             Event::ManagerTick { manager, .. } => Some(Process::Manager(*manager)),
@@ -335,6 +368,7 @@ impl World {
             Process::Gateway(index) => self.gateways[index].paused_until,
             Process::Node(index) => self.nodes[index].paused_until,
             Process::Manager(index) => self.managers.members[index].paused_until,
+            Process::Mover(index) => self.movers[index].paused_until,
             Process::Client(_) | Process::Operator => 0,
         };
         (until > self.now).then_some(until)
@@ -344,6 +378,7 @@ impl World {
         match process {
             Process::Gateway(index) => self.gateways[index].running.is_some(),
             Process::Node(index) => self.nodes[index].node.is_some(),
+            Process::Mover(index) => self.movers[index].is_running(),
             Process::Client(_) | Process::Manager(_) | Process::Operator => true,
         }
     }
@@ -353,6 +388,7 @@ impl World {
         match process {
             Process::Gateway(index) => self.gateway_bytes(index, conn, side, bytes),
             Process::Node(index) => self.node_bytes(index, conn, side, is_new, bytes),
+            Process::Mover(index) => self.mover_bytes(index, conn, bytes),
             Process::Client(index) => self.client_bytes(index, conn, bytes),
             Process::Manager(_) | Process::Operator => {}
         }
@@ -362,6 +398,7 @@ impl World {
         match process {
             Process::Gateway(index) => self.gateway_conn_ended(index, conn),
             Process::Node(index) => self.node_conn_ended(index, conn),
+            Process::Mover(index) => self.mover_conn_ended(index, conn),
             Process::Client(index) => self.client_conn_ended(index, conn),
             Process::Manager(_) | Process::Operator => {}
         }

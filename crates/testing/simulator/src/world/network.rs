@@ -22,6 +22,7 @@ pub(crate) enum Process {
     Node(usize),
     Client(usize),
     Manager(usize),
+    Mover(usize),
     /// The operator, who asks the managers for changes.
     Operator,
 }
@@ -149,6 +150,7 @@ impl World {
             Process::Gateway(index) => self.gateways[index].machine,
             Process::Node(index) => self.nodes[index].machine,
             Process::Manager(index) => self.managers.members[index].machine,
+            Process::Mover(index) => self.movers[index].machine,
             Process::Client(_) | Process::Operator => self.client_machine,
         }
     }
@@ -158,6 +160,7 @@ impl World {
             Process::Gateway(index) => self.gateways[index].incarnation,
             Process::Node(index) => self.nodes[index].incarnation,
             Process::Manager(index) => self.managers.members[index].incarnation,
+            Process::Mover(index) => self.movers[index].incarnation,
             Process::Client(_) | Process::Operator => 0,
         }
     }

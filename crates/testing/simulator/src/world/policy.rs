@@ -29,9 +29,10 @@ fn kept(volume: &Volume) -> Vec<SnapshotId> {
 }
 
 impl World {
-    /// Without a policy, it stands still.
+    /// It stands still unless a policy or a backup needs it.
     pub(super) fn set_wall_clock(&self) {
-        WALL_CLOCK_MS.set(if self.setup.has_policy { self.now / (MINUTE / 60_000) } else { 0 });
+        let is_needed = self.setup.has_policy || self.setup.has_backups();
+        WALL_CLOCK_MS.set(if is_needed { self.now / (MINUTE / 60_000) } else { 0 });
     }
 
     /// Creates the policy, or changes it.

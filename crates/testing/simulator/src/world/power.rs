@@ -24,6 +24,7 @@ impl World {
                 Process::Node(index) => self.end_node_by_power(index),
                 Process::Gateway(index) => self.end_gateway(index, true),
                 Process::Manager(index) => self.end_manager(index, true),
+                Process::Mover(index) => self.end_mover(index, true),
                 Process::Client(_) | Process::Operator => {}
             }
         }
@@ -38,6 +39,7 @@ impl World {
                 Process::Node(index) => self.restart_node_later(index),
                 Process::Gateway(index) => self.restart_gateway_later(index),
                 Process::Manager(index) => self.start_manager_later(index, 0),
+                Process::Mover(index) => self.start_mover_later(index, 0),
                 Process::Client(_) | Process::Operator => {}
             }
         }
@@ -48,10 +50,12 @@ impl World {
         let gateways = (0..self.gateways.len()).filter(|index| self.gateways[*index].machine == machine);
         let members = &self.managers.members;
         let managers = (0..members.len()).filter(|index| members[*index].machine == machine);
+        let movers = (0..self.movers.len()).filter(|index| self.movers[*index].machine == machine);
         nodes
             .map(Process::Node)
             .chain(gateways.map(Process::Gateway))
             .chain(managers.map(Process::Manager))
+            .chain(movers.map(Process::Mover))
             .collect()
     }
 
@@ -71,6 +75,10 @@ impl World {
             Process::Manager(index) => {
                 self.end_manager(index, false);
                 self.start_manager_later(index, away);
+            }
+            Process::Mover(index) => {
+                self.end_mover(index, false);
+                self.start_mover_later(index, away);
             }
             Process::Client(_) | Process::Operator => {}
         }
@@ -93,6 +101,7 @@ impl World {
             Process::Node(index) => self.nodes[index].paused_until = until,
             Process::Gateway(index) => self.gateways[index].paused_until = until,
             Process::Manager(index) => self.managers.members[index].paused_until = until,
+            Process::Mover(index) => self.movers[index].paused_until = until,
             Process::Client(_) | Process::Operator => {}
         }
     }

@@ -33,7 +33,8 @@ impl World {
         }
         self.managers.forget_all();
         self.observer.copies.forget_state();
-        if let Err(error) = self.rebuild_first_manager() {
+        let unix_ms = self.backups_at_rebuild();
+        if let Err(error) = self.rebuild_first_manager(unix_ms) {
             self.fail(format!("the managers cannot be rebuilt: {error}"));
         }
         self.add_managers();
@@ -74,7 +75,7 @@ impl World {
         Err(format!("all disks are there, but they have {found:?}"))
     }
 
-    fn rebuild_first_manager(&mut self) -> Result<(), Box<dyn Error>> {
+    fn rebuild_first_manager(&mut self, unix_ms: u64) -> Result<(), Box<dyn Error>> {
         let take = |process: &NodeProcess| {
             let disk: Arc<dyn Dir> = Arc::new(process.disk.clone());
             let catalog = Some(process.catalog.clone()).filter(|catalog| catalog.roster.is_some());
@@ -86,7 +87,8 @@ impl World {
         self.check_found(&rebuilt.volumes)?;
         self.note_rebuild(&rebuilt.state, &inventories);
         let ids = [self.id_random.bytes_16(), self.id_random.bytes_16()];
-        Ok(Survivor::with_state(&self.managers.members[0].directory, rebuilt.state)?.recover(1, ids, 0)?)
+        Ok(Survivor::with_state(&self.managers.members[0].directory, rebuilt.state)?
+            .recover(1, ids, unix_ms)?)
     }
 
     /// Lets the operator add the other managers, one after the other.

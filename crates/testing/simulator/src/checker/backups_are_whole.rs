@@ -1,0 +1,265 @@
+//! B1–B5: a backup that was reported as complete stays listed until somebody deletes it, and a deleted one never returns.
+//! Whatever is listed or pinned can be read, and equals its snapshot. `snapshot_is_a_cut.rs` checks that snapshot.
+//!
+//! A backup is read whole when it is first seen. Objects never change, so after that it is enough that those exist which
+//! were read. The checker has its own way to the bucket, without faults.
+
+use crate::world::{World, is_head, key_file, series_of, unwrap_key};
+use quoin_backup::{
+    Backup, Bucket, BucketCall, Calls, Content, Error, Head, JobId, Key, MemoryBucket, PinId, Repository,
+    Sample, Scan, Series, Task,
+};
+use quoin_cluster::backups::{JobStage, Task as JobTask};
+use quoin_types::{SnapshotId, mark};
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+/// A backup that was found to be right.
+struct Verified {
+    backup: Backup,
+    /// As they are stored, which may be encrypted.
+    bytes: Vec<u8>,
+    needs: BTreeSet<String>,
+}
+
+/// What is known about one series.
+#[derive(Default)]
+struct Known {
+    /// The name of the highest head, and its content.
+    head: (String, Head),
+    verified: BTreeMap<JobId, Verified>,
+    /// The snapshot of each backup that was reported as complete.
+    promised: BTreeMap<String, SnapshotId>,
+    /// The backups that the operator has wanted to delete, and those whose deletion was reported.
+    given_up: BTreeSet<String>,
+    deleted: BTreeSet<JobId>,
+    pins: BTreeMap<PinId, Backup>,
+}
+
+/// What the observer knows about the repository.
+#[derive(Default)]
+pub(crate) struct Backups {
+    series: BTreeMap<Series, Known>,
+    access: Option<(Repository, Calls<BucketCall>)>,
+    /// The jobs whose ends were seen, the current attempts, and the highest number so far.
+    ended: BTreeSet<u64>,
+    attempts: BTreeSet<u64>,
+    last_number: u64,
+    /// Whether only one operation runs at a time in each series, and without faults.
+    pub(crate) is_settled: bool,
+}
+
+impl Backups {
+    fn of(&mut self, series: Series) -> &mut Known {
+        self.series.entry(series).or_default()
+    }
+
+    pub(crate) fn listed(&mut self, series: Series) -> &[Backup] {
+        &self.of(series).head.1.backups
+    }
+
+    pub(crate) fn ever_listed(&mut self, series: Series) -> Vec<Backup> {
+        self.of(series).verified.values().map(|verified| verified.backup.clone()).collect()
+    }
+
+    pub(crate) fn given_up(&mut self, series: Series, name: &str) {
+        self.of(series).given_up.insert(name.to_owned());
+    }
+
+    pub(crate) fn pinned(&mut self, series: Series, id: PinId, backup: Backup) {
+        self.of(series).pins.insert(id, backup);
+    }
+
+    pub(crate) fn unpinned(&mut self, series: Series, id: PinId) {
+        self.of(series).pins.remove(&id);
+    }
+
+    /// The managers are rebuilt. Only if they know the time do their numbers continue to rise.
+    pub(crate) fn forget_jobs(&mut self, has_clock: bool) {
+        self.ended.clear();
+        self.attempts.clear();
+        if !has_clock {
+            self.last_number = 0;
+        }
+    }
+
+    /// Somebody has read a part of a pinned backup.
+    pub(crate) fn was_read(
+        &mut self,
+        series: Series,
+        id: JobId,
+        range: Range<u64>,
+        data: &[u8],
+    ) -> Result<(), String> {
+        let known = self.of(series);
+        if known.head.1.backup(id).is_none() {
+            mark!("backups.deleted_but_pinned_is_read");
+        }
+        let is_same = known.verified[&id].bytes[range.start as usize..range.end as usize] == *data;
+        is_same.then_some(()).ok_or_else(|| format!("the backup {id} differs from its snapshot in {range:?}"))
+    }
+}
+
+/// Runs an operation without faults. Also returns the objects that it has read.
+fn finish<T>(
+    objects: &mut MemoryBucket,
+    calls: &mut Calls<BucketCall>,
+    operation: impl Future<Output = T>,
+) -> (T, BTreeSet<String>) {
+    let (mut task, mut read) = (Task::new(operation), BTreeSet::new());
+    loop {
+        if let Some(result) = task.poll() {
+            while calls.take().is_some() {}
+            return (result, read);
+        }
+        let call = calls.take().expect("it waits for a call");
+        if let BucketCall::Get { name, .. } = &call {
+            read.insert(name.clone());
+        }
+        objects.carry_out(call);
+    }
+}
+
+/// Opens the repository, and creates it first if there is none.
+pub(crate) fn open(objects: &mut MemoryBucket) -> (Repository, Calls<BucketCall>) {
+    let (bucket, mut calls) = Bucket::new();
+    let (opened, _) =
+        finish(objects, &mut calls, Repository::init(bucket, &key_file(), Key::new([2; 32]), [3; 16]));
+    (opened.expect("nothing damages the repository").0, calls)
+}
+
+fn inspect<T>(world: &mut World, operation: impl AsyncFnOnce(&Repository) -> T) -> (T, BTreeSet<String>) {
+    let objects = &mut world.bucket.objects;
+    let (repository, calls) = world.observer.backups.access.get_or_insert_with(|| open(objects));
+    finish(objects, calls, operation(repository))
+}
+
+/// Reads all of a backup, and checks that its usage says what it needs.
+async fn read(repository: &Repository, series: Series, backup: &Backup) -> Result<Vec<u8>, Error> {
+    let (mut scan, mut bytes) =
+        (Scan::open(repository, series, backup.id, Sample::ALL).await?, vec![0; backup.size_bytes as usize]);
+    while let Some(scanned) = scan.next().await? {
+        match scanned.content {
+            Content::Data(data) => bytes[scanned.range.start as usize..][..data.len()].copy_from_slice(&data),
+            Content::Lost(error) => return Err(error),
+            Content::Index | Content::Skipped => {}
+        }
+    }
+    let no_data = Sample { per_million: 0, seed: 0 };
+    quoin_backup::check(repository, series, backup.id, no_data, |_| {})
+        .await?
+        .problems
+        .pop()
+        .map_or(Ok(bytes), Err)
+}
+
+fn verify(world: &mut World, series: Series, backup: Backup) -> Result<Verified, String> {
+    let (id, snapshot) = (backup.id, SnapshotId(backup.snapshot));
+    let (bytes, mut needs) = inspect(world, async |repository| read(repository, series, &backup).await);
+    let bytes = bytes.map_err(|error| format!("the backup {id} is not whole: {error}"))?;
+    needs.retain(|name| series_of(name).is_some() && !is_head(name));
+    if needs.iter().any(|name| name.starts_with("data/") && !name.contains(&id.to_string())) {
+        mark!("backups.increment_checked");
+    }
+    // A restore has only the key that the backup carries.
+    let mut plain = bytes.clone();
+    if let Some(key) = backup.about.volume.data_key.as_ref().and_then(|key| key.parse()) {
+        unwrap_key(&key).cipher().decrypt(0, &bytes, &mut plain);
+    }
+    let on_disks = world.observer.contents.of(series.volume, snapshot);
+    let is_same = on_disks.is_none_or(|on_disks| on_disks == plain);
+    if !is_same || !world.observer.of(series.volume).readings.note_whole(snapshot, plain) {
+        return Err(format!(
+            "the backup {id} differs from its snapshot {snapshot} of volume {}",
+            series.volume
+        ));
+    }
+    Ok(Verified { backup, bytes, needs })
+}
+
+fn follow_head(world: &mut World, series: Series) -> Result<(), String> {
+    let folder = format!("heads/{series}/");
+    let names = world.bucket.objects.objects.range(folder.clone()..).map(|(name, _)| name);
+    let highest = names.take_while(|name| name.starts_with(&folder)).last().cloned().unwrap_or_default();
+    if highest != world.observer.backups.of(series).head.0 {
+        let (head, _) = inspect(world, async |repository| repository.head(series).await);
+        let head = head.map_err(|error| format!("the head {highest} cannot be read: {error}"))?;
+        world.observer.backups.of(series).head = (highest, head.map(|(_, head)| head).unwrap_or_default());
+    }
+    Ok(())
+}
+
+/// Checks a series after a new head, a deletion, a pin, or the end of a job.
+pub(crate) fn check(world: &mut World, series: Series) -> Result<(), String> {
+    follow_head(world, series)?;
+    let known = world.observer.backups.of(series);
+    let (name, head) = &known.head;
+    for (promised, snapshot) in known.promised.iter().filter(|(name, _)| !known.given_up.contains(*name)) {
+        if !head.backups.iter().any(|one| one.about.name == *promised && one.snapshot == snapshot.0) {
+            return Err(format!("{promised} was reported as complete, but is not listed in {name}"));
+        }
+    }
+    if let Some(back) = known.deleted.iter().find(|id| head.backup(**id).is_some()) {
+        return Err(format!("the backup {back} was reported as deleted, but is listed in {name}"));
+    }
+    for backup in head.backups.iter().chain(known.pins.values()).cloned().collect::<Vec<_>>() {
+        let id = backup.id;
+        if !world.observer.backups.of(series).verified.contains_key(&id) {
+            let verified = verify(world, series, backup)?;
+            world.observer.backups.of(series).verified.insert(id, verified);
+        }
+        let (objects, known) = (&world.bucket.objects.objects, world.observer.backups.of(series));
+        if let Some(lost) = known.verified[&id].needs.iter().find(|name| !objects.contains_key(*name)) {
+            return Err(format!("the backup {id} is not whole: it is listed or pinned, and needs {lost}"));
+        }
+    }
+    Ok(())
+}
+
+/// The managers' state has changed.
+pub(crate) fn follow_jobs(world: &mut World) -> Result<(), String> {
+    let (jobs, seen) = (&world.managers.backups, &mut world.observer.backups);
+    let attempts: BTreeSet<u64> =
+        jobs.pending().filter_map(|job| Some(job.attempt.as_ref()?.number)).collect();
+    for number in attempts.difference(&seen.attempts) {
+        if *number <= seen.last_number {
+            return Err(format!(
+                "the numbers of attempts do not rise: {number} follows {}",
+                seen.last_number
+            ));
+        }
+        seen.last_number = *number;
+    }
+    seen.attempts = attempts;
+    let Some(cluster) = world.managers.cluster else { return Ok(()) };
+    let done = jobs.ended().filter(|job| seen.ended.insert(job.id) && job.stage == JobStage::Done);
+    for job in done.cloned().collect::<Vec<_>>() {
+        let series = Series { cluster, volume: job.volume_id };
+        let known = world.observer.backups.of(series);
+        match &job.task {
+            JobTask::BackUp { name, snapshot, .. } => drop(known.promised.insert(name.clone(), *snapshot)),
+            JobTask::Delete { name } => {
+                let named = known.verified.iter().filter(|(_, one)| one.backup.about.name == *name);
+                known.deleted.extend(named.map(|(id, _)| *id));
+            }
+        }
+        check(world, series).map_err(|problem| format!("after {}, {problem}", job.title()))?;
+    }
+    Ok(())
+}
+
+/// After a collection from the highest head, and without pins, nothing is left but what that head needs.
+pub(crate) fn nothing_is_unneeded(world: &mut World, series: Series) -> Result<(), String> {
+    check(world, series)?;
+    let Known { head: (head_name, head), verified, .. } = &*world.observer.backups.of(series);
+    // A partial manifest cannot be read from outside, so it may need any pack.
+    let is_pack = |name: &str| name.starts_with("data/") || name.starts_with("index/");
+    let is_needed = |name: &String| {
+        name == head_name
+            || head.backups.iter().any(|backup| verified[&backup.id].needs.contains(name))
+            || head.partial.is_some_and(|partial| is_pack(name) || name.ends_with(&partial.to_string()))
+    };
+    let mut own = world.bucket.objects.objects.keys().filter(|name| series_of(name) == Some(series));
+    own.find(|name| !is_needed(name))
+        .map_or(Ok(()), |name| Err(format!("a collection leaves {name}, which no backup needs")))
+}

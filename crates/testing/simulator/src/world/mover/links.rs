@@ -1,0 +1,134 @@
+//! The connections of an attempt's reader to storage nodes.
+
+use super::Due;
+use super::attempt::Attempt;
+use crate::world::frames::{Inbox, frame};
+use crate::world::network::{CALLER, ConnId};
+use crate::world::{Process, World};
+use bytes::Bytes;
+use quoin_gateway::core::{CONNECT_MAX, RETRY_MAX, RETRY_MIN};
+use quoin_replication::reader::Session;
+use quoin_types::{Moment, NodeId};
+use quoin_wire::{Hello, Message, Speaker};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+struct Link {
+    /// The node's index. `None` if its address is not one.
+    peer: Option<usize>,
+    conn: Option<ConnId>,
+    inbox: Inbox,
+    is_up: bool,
+    retry_after: Duration,
+}
+
+#[derive(Default)]
+pub(super) struct Links(BTreeMap<NodeId, Link>);
+
+impl Links {
+    fn node_of(&self, conn: ConnId) -> Option<NodeId> {
+        self.0.iter().find(|(_, link)| link.conn == Some(conn)).map(|(node, _)| *node)
+    }
+}
+
+impl World {
+    pub(super) fn keep_link(
+        &mut self,
+        index: usize,
+        attempt: &mut Attempt,
+        node: NodeId,
+        address: &str,
+        now: Moment,
+    ) {
+        self.end_link(index, attempt, node, now);
+        let (peer, inbox) = (address.parse().ok(), Inbox::default());
+        attempt.links.0.insert(node, Link { peer, conn: None, inbox, is_up: false, retry_after: RETRY_MIN });
+        self.arm_mover(index, Duration::ZERO, Due::Connect(attempt.number, node));
+    }
+
+    pub(super) fn connect_reader(&mut self, index: usize, number: u64, node: NodeId) {
+        self.attempt_event(index, number, |world, attempt, _| {
+            let Some(link) = attempt.links.0.get_mut(&node).filter(|link| link.conn.is_none()) else {
+                return;
+            };
+            let Some(peer) = link.peer else { return };
+            let conn = world.connect(Process::Mover(index), Process::Node(peer));
+            (link.conn, link.inbox) = (Some(conn), Inbox::default());
+            let hello = Hello { cluster: attempt.cluster, speaker: Speaker::Reader, node };
+            world.send_on(conn, CALLER, frame(&Message::Hello(hello)));
+            world.arm_mover(index, CONNECT_MAX, Due::ConnectTimeout(conn));
+        });
+    }
+
+    pub(super) fn send_to_node(&mut self, links: &Links, node: NodeId, message: &Message) {
+        if let Some(conn) = links.0.get(&node).filter(|link| link.is_up).and_then(|link| link.conn) {
+            self.send_on(conn, CALLER, frame(message));
+        }
+    }
+
+    /// Ends the connection to a node, and connects again after a while.
+    pub(super) fn end_link(&mut self, index: usize, attempt: &mut Attempt, node: NodeId, now: Moment) {
+        let Some(link) = attempt.links.0.get_mut(&node) else { return };
+        let Some(conn) = link.conn.take() else { return };
+        self.close(conn, CALLER);
+        self.arm_mover(index, link.retry_after, Due::Connect(attempt.number, node));
+        link.retry_after = (link.retry_after * 2).min(RETRY_MAX);
+        if std::mem::take(&mut link.is_up) {
+            attempt.reader.on_session_down(node, now);
+        }
+    }
+
+    pub(super) fn close_links(&mut self, links: &Links) {
+        links.0.values().filter_map(|link| link.conn).for_each(|conn| self.close(conn, CALLER));
+    }
+
+    /// Passes an event to the attempt that has a connection.
+    fn link_event(
+        &mut self,
+        index: usize,
+        conn: ConnId,
+        event: impl FnOnce(&mut World, &mut Attempt, NodeId, Moment),
+    ) {
+        let Some(number) = self.attempts_that(index, |one| one.links.node_of(conn).is_some()).pop() else {
+            return;
+        };
+        self.attempt_event(index, number, |world, attempt, now| {
+            if let Some(node) = attempt.links.node_of(conn) {
+                event(world, attempt, node, now);
+            }
+        });
+    }
+
+    pub(super) fn on_reader_timeout(&mut self, index: usize, conn: ConnId) {
+        self.link_event(index, conn, |world, attempt, node, now| {
+            if !attempt.links.0[&node].is_up {
+                world.end_link(index, attempt, node, now);
+            }
+        });
+    }
+
+    pub(in crate::world) fn mover_conn_ended(&mut self, index: usize, conn: ConnId) {
+        self.link_event(index, conn, |world, attempt, node, now| world.end_link(index, attempt, node, now));
+    }
+
+    pub(in crate::world) fn mover_bytes(&mut self, index: usize, conn: ConnId, bytes: &Bytes) {
+        self.link_event(index, conn, |world, attempt, node, now| {
+            let Some(link) = attempt.links.0.get_mut(&node) else { return };
+            let messages = match link.inbox.take(bytes) {
+                Ok(messages) => messages,
+                Err(error) => return world.fail(format!("mover {index} received an invalid frame: {error}")),
+            };
+            for message in messages {
+                match message {
+                    message if link.is_up => attempt.reader.on_message(node, message, now),
+                    Message::HelloReply(reply) if reply.node == node => {
+                        (link.is_up, link.retry_after) = (true, RETRY_MIN);
+                        let session = Session { local: false, knows_readers: reply.knows_readers };
+                        attempt.reader.on_session_up(node, session, now);
+                    }
+                    _ => return world.end_link(index, attempt, node, now),
+                }
+            }
+        });
+    }
+}
