@@ -37,6 +37,8 @@ enum Task {
     Lint,
     /// Check the licenses, versions and sources of the dependencies
     Deny,
+    /// Check the format, lints and types of the Python files
+    Python,
     /// Install the programs that the checks need, or say what is missing
     Tools,
     /// Build a Debian package and a tarball in target/package
@@ -121,6 +123,7 @@ fn main() -> ExitCode {
         Task::Test { package: Some(package), name } => checks::run_for(&package, name.as_deref()),
         Task::Lint => report("lint", lint::run),
         Task::Deny => report("dependencies", checks::deny),
+        Task::Python => report("Python", checks::python::run),
         Task::Tools => report("tools", tools::all),
         Task::Package(options) => report("packages", || package::run(options.build())),
         Task::Image(options) => report("image", || image::run(options.build())),

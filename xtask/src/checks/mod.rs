@@ -2,6 +2,7 @@
 
 mod nextest;
 mod one_crate;
+pub(crate) mod python;
 mod steps;
 
 use crate::package::{self, Build};
@@ -23,7 +24,10 @@ pub(crate) fn run() -> bool {
         check("the project's own lints", lint::run)
             .and(check("format", || workspace::run(&mut workspace::cargo(&["fmt", "--all", "--check"]))))
             .and(prepare().and_then(|| {
-                check("dependencies", deny).and(check("canaries", mutants::canaries)).and(test())
+                check("dependencies", deny)
+                    .and(check("Python", python::run))
+                    .and(check("canaries", mutants::canaries))
+                    .and(test())
             }))
     })
 }

@@ -4,12 +4,13 @@
 //! Everything is fetched by its package's name, through clients that follow the machine's settings for mirrors.
 
 pub(crate) mod apt;
-mod backups;
+pub(crate) mod backups;
 pub(crate) mod chart;
 pub(crate) mod conda;
 mod guest;
 pub(crate) mod iscsi;
 pub(crate) mod linker;
+pub(crate) mod python;
 mod system;
 mod unpacked;
 
@@ -30,6 +31,7 @@ pub(crate) fn for_full_run() -> Result<(), String> {
     conda::NEXTEST.provide()?;
     conda::DENY.provide()?;
     chart::provide()?;
+    python::provide()?;
     for_end_to_end()
 }
 

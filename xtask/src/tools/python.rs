@@ -1,0 +1,30 @@
+//! The tools that check Python files.
+
+use super::{backups, fetch, pip};
+use crate::workspace;
+use std::path::PathBuf;
+use std::process::Command;
+
+const TOOLS: [&str; 2] = ["mypy==2.5.0", "ruff==0.17.8"];
+
+/// Fetches what is missing.
+pub(crate) fn provide() -> Result<(), String> {
+    fetch(&dir(), |dir| {
+        let into = dir.join("packages");
+        pip(&["install", "--no-compile", "--target"], &into, &TOOLS).map(|()| into)
+    })
+}
+
+/// Runs one of them in the project's root. It can see the decoder's libraries.
+pub(crate) fn tool(name: &str) -> Command {
+    let mut path = dir().into_os_string();
+    path.push(":");
+    path.push(backups::libraries());
+    let mut python = workspace::in_root(Command::new("python3"));
+    python.env("PYTHONPATH", path).args(["-m", name]);
+    python
+}
+
+fn dir() -> PathBuf {
+    super::dir().join(TOOLS.join("-").replace("==", "-"))
+}
