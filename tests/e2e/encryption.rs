@@ -163,6 +163,10 @@ fn snapshots_clones_and_rollbacks_work_and_a_clone_with_a_new_key_outlives_the_o
         dev.quoin(&["volume", "flatten", clone, "--wait"]).ok();
     }
     assert_ne!(keys_of("moved")["data_key_id"], keys_of("db")["data_key_id"]);
+    dev.quoin(&["volume", "create", "anew", "--from", "moved", "--encrypt", "tenant-b"]).ok();
+    assert_ne!(keys_of("anew")["data_key_id"], keys_of("moved")["data_key_id"]);
+    assert_eq!(keys_of("anew")["key_id"], keys_of("moved")["key_id"]);
+    assert_contains(&dev, "anew", &thin);
     fs::remove_file(dir.join("tenant-a")).unwrap();
     dev.replace("gateway-1", Signal::KILL);
     assert_contains(&dev, "moved", &thin);
@@ -271,6 +275,10 @@ fn a_storage_class_encrypts_its_volumes_and_their_clones_stay_encrypted() {
         let shown = roles.quoin(&["volume", "show", name, "--output", "json"]).ok().json();
         assert_eq!(shown["encryption"]["key"], "tenant-a");
     }
+    create("thin", &class, Some(&id)).unwrap();
+    let keys_of =
+        |name| roles.quoin(&["volume", "show", name, "--output", "json"]).ok().json()["encryption"].take();
+    assert_eq!(keys_of("thin"), keys_of("pvc-1"));
     create("plain", &[], None).unwrap();
     refused(create("plain", &class, None), Code::AlreadyExists, "different settings");
     refused(create("pvc-3", &[("encrypt", "other")], None), Code::ResourceExhausted, "other does not exist");

@@ -3,13 +3,13 @@
 use crate::Cipher;
 use aws_lc_rs::hmac;
 use aws_lc_rs::key_wrap::{AES_256, AesKek, KeyWrap};
-use quoin_types::{DataKeyId, KeyName, WrappedKey};
+use quoin_types::key::{KEY_BYTES, parse_key_file};
+use quoin_types::{DataKeyId, KeyId, KeyName, WrappedKey};
 use std::fmt;
 use zeroize::Zeroizing;
 
 /// The length of a data key.
 pub const DATA_KEY_BYTES: usize = quoin_os::xts::KEY_BYTES;
-const WRAPPING_KEY_BYTES: usize = 32;
 /// AES key wrap (RFC 3394) adds this much, by which it recognises a wrong key.
 const CHECK_BYTES: usize = 8;
 /// The data key is wrapped with AES-256 key wrap, and encrypts blocks as [`Cipher`] does.
@@ -19,7 +19,7 @@ const SCHEME: u8 = 1;
 pub struct DataKey(Box<Zeroizing<[u8; DATA_KEY_BYTES]>>);
 
 /// A key that encrypts data keys.
-pub struct WrappingKey(Box<Zeroizing<[u8; WRAPPING_KEY_BYTES]>>);
+pub struct WrappingKey(Box<Zeroizing<[u8; KEY_BYTES]>>);
 
 /// Why a data key could not be unwrapped.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
@@ -45,8 +45,7 @@ impl DataKey {
 
     /// Its public id.
     pub fn id(&self) -> DataKeyId {
-        let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, self.0.as_slice()), b"quoin data key id");
-        DataKeyId(*tag.as_ref().first_chunk().expect("a tag has 32 bytes"))
+        DataKeyId(id_of(self.0.as_slice(), b"quoin data key id"))
     }
 
     /// Expands it for use.
@@ -56,18 +55,22 @@ impl DataKey {
 }
 
 impl WrappingKey {
-    /// Reads 64 hexadecimal digits, with any white space around them.
+    /// Reads the text of a key file.
     pub fn parse(text: &[u8]) -> Option<Self> {
-        let mut key = Self(Box::new(Zeroizing::new([0; WRAPPING_KEY_BYTES])));
-        hex::decode_to_slice(text.trim_ascii(), key.0.as_mut_slice()).ok()?;
+        let mut key = Self(Box::new(Zeroizing::new([0; KEY_BYTES])));
+        parse_key_file(text, &mut key.0)?;
         Some(key)
+    }
+
+    fn id(&self) -> KeyId {
+        KeyId(id_of(self.0.as_slice(), b"quoin key id"))
     }
 
     /// Wraps a data key. `name` is the one under which this key is found again.
     pub fn wrap(&self, name: KeyName, key: &DataKey) -> WrappedKey {
         let mut sealed = vec![0; DATA_KEY_BYTES + CHECK_BYTES];
         self.expand().wrap(key.0.as_slice(), &mut sealed).expect("the lengths are right");
-        WrappedKey::new(SCHEME, key.id(), name, sealed)
+        WrappedKey::new(SCHEME, key.id(), self.id(), name, sealed)
     }
 
     /// Unwraps a data key.
@@ -78,7 +81,7 @@ impl WrappingKey {
         if wrapped.scheme() != SCHEME {
             return Err(UnwrapError::UnknownScheme(wrapped.scheme()));
         }
-        if wrapped.sealed().len() != DATA_KEY_BYTES + CHECK_BYTES {
+        if wrapped.key_id() != self.id() || wrapped.sealed().len() != DATA_KEY_BYTES + CHECK_BYTES {
             return Err(UnwrapError::WrongKey);
         }
         let key = DataKey::generate(|bytes| self.expand().unwrap(wrapped.sealed(), bytes).map(drop)).ok();
@@ -90,6 +93,11 @@ impl WrappingKey {
     fn expand(&self) -> AesKek {
         AesKek::new(&AES_256, self.0.as_slice()).expect("the length is right")
     }
+}
+
+fn id_of(key: &[u8], kind: &[u8]) -> [u8; 16] {
+    let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key), kind);
+    *tag.as_ref().first_chunk().expect("a tag has 32 bytes")
 }
 
 impl fmt::Debug for DataKey {
@@ -109,7 +117,8 @@ pub(crate) mod tests {
     use super::*;
 
     /// Made with OpenSSL, from the byte table in the manual.
-    const WRAPPED: &str = "514b455901a88876898553332d3051ba9b813b9ee10874656e616e742d61\
+    const WRAPPED: &str = "514b455901a88876898553332d3051ba9b813b9ee1\
+                           8a19dcea5aad2b6bb6ce4098176cc36b0874656e616e742d61\
                            b5bb2296501cf760c0dbc00c4a05c06b503263fea87b852e4965f7807ed4e486ecf2c419\
                            b58d5fb32604d3b2b87c1468111d0db8da31eb2477f5f93c8348106eeb55308a919139dc";
 
@@ -137,29 +146,13 @@ pub(crate) mod tests {
         assert_eq!(unwrap("5b", &bytes), Some(Err(UnwrapError::WrongKey)));
         assert_eq!(unwrap("5a", &bytes[..bytes.len() - 8]), Some(Err(UnwrapError::WrongKey)));
         // The name only says where to look for the key.
-        for at in (0..bytes.len()).filter(|at| !(22..30).contains(at)) {
+        for at in (0..bytes.len()).filter(|at| !(38..46).contains(at)) {
             let mut damaged = bytes.clone();
             damaged[at] ^= 2;
             assert_ne!(unwrap("5a", &damaged), Some(Ok(())), "{at}");
         }
         let later = [b"QKEY\x02", &bytes[5..]].concat();
         assert_eq!(unwrap("5a", &later), Some(Err(UnwrapError::UnknownScheme(2))));
-    }
-
-    #[test]
-    fn a_key_is_exactly_64_digits() {
-        let digits = "0f".repeat(32);
-        assert!(WrappingKey::parse(format!(" {digits}\r\n").as_bytes()).is_some());
-        for bad in [
-            "",
-            "correct horse",
-            &digits[1..],
-            &digits[2..],
-            &format!("{digits}00"),
-            &digits.replace('f', "g"),
-        ] {
-            assert!(WrappingKey::parse(bad.as_bytes()).is_none(), "{bad}");
-        }
     }
 
     #[test]

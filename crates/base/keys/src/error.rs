@@ -56,7 +56,7 @@ impl KeyError {
                 format!("run `{} {name}` as the same user to see its errors", program.display())
             }
             Cause::Slow(_) => "check the service that `key_command` asks, and try again".to_owned(),
-            Cause::Malformed(_) => "a key looks like the output of `openssl rand -hex 32`".to_owned(),
+            Cause::Malformed(_) => "`quoin key generate` makes a key".to_owned(),
             Cause::Unwrap(_, UnwrapError::WrongKey) => {
                 "bring back the original key; a new key needs a new name and `quoin volume rewrap`".to_owned()
             }

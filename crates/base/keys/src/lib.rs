@@ -1,11 +1,13 @@
-//! Finds the keys of encrypted volumes by name: in a directory, or by running a program.
+//! Makes key files, and finds the keys of encrypted volumes by name: in a directory, or by running a program.
 //!
 //! A key is fetched each time it is needed and forgotten at once, so a new or changed one needs no restart. No error
 //! repeats what a file contains or what the program has printed.
 
 mod error;
+mod generate;
 
 pub use error::KeyError;
+pub use generate::generate;
 
 use error::Cause;
 use quoin_cipher::{DataKey, WrappingKey};
@@ -57,6 +59,7 @@ impl KeyStore {
 
     /// A key, and the file or program that it came from.
     async fn fetch(&self, name: &KeyName) -> Result<(WrappingKey, PathBuf), KeyError> {
+        quoin_os::resources::forbid_core_dumps();
         let found =
             tokio::time::timeout(FETCH_MAX, self.find(name)).await.unwrap_or(Err(Cause::Slow(FETCH_MAX)));
         let parsed = found.and_then(|(text, origin)| match WrappingKey::parse(&text) {
@@ -177,6 +180,14 @@ mod tests {
         ] {
             expect(&KeyStore { dir: None, ..store(dir.path(), &script) }, cause).await;
         }
+    }
+
+    #[tokio::test]
+    async fn a_process_that_fetches_a_key_dumps_no_core() {
+        let dir = tempfile::tempdir().unwrap();
+        // The command inherits the limit.
+        let script = format!("test \"$(ulimit -H -c)\" = 0 && echo {}", "b2".repeat(32));
+        store(dir.path(), &script).wrap(&name("b"), None).await.unwrap();
     }
 
     #[tokio::test]

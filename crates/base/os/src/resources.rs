@@ -1,4 +1,4 @@
-//! How many open files and memory maps this process may have, and how much memory.
+//! How many open files and memory maps this process may have, how much memory, and whether it may dump core.
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::path::Path;
@@ -16,6 +16,12 @@ pub fn raise_open_files_max() {
     if limit.current.is_some_and(|current| current < wanted) {
         let _ = setrlimit(Resource::Nofile, Rlimit { current: Some(wanted), ..limit });
     }
+}
+
+/// Keeps this process and its children from dumping core, which would put the keys in their memory on a disk.
+pub fn forbid_core_dumps() {
+    // Lowering a limit needs no privilege.
+    let _ = setrlimit(Resource::Core, Rlimit { current: Some(0), maximum: Some(0) });
 }
 
 /// How many files and sockets may be open at once.

@@ -1,4 +1,4 @@
-//! Lower-case hexadecimal for the 16-byte ids.
+//! Lower-case hexadecimal, for ids and keys.
 
 use std::fmt::Write as _;
 
@@ -15,17 +15,22 @@ pub fn encode(bytes: &[u8]) -> String {
     })
 }
 
+/// Decodes exactly two digits for each byte of `into`. It leaves no copy behind, so the digits may be a secret.
+pub fn decode_into(digits: &[u8], into: &mut [u8]) -> Option<()> {
+    if digits.len() != 2 * into.len() {
+        return None;
+    }
+    let value = |digit: u8| char::from(digit).to_digit(16).map(|value| value as u8);
+    for (byte, pair) in into.iter_mut().zip(digits.chunks(2)) {
+        *byte = value(pair[0])? << 4 | value(pair[1])?;
+    }
+    Some(())
+}
+
 /// Decodes 32 digits; dashes (as in a UUID) are ignored.
 pub fn decode_16(text: &str) -> Result<[u8; 16], HexError> {
-    let digits: Vec<u8> = text
-        .bytes()
-        .filter(|byte| *byte != b'-')
-        .map(|byte| (byte as char).to_digit(16).map(|digit| digit as u8).ok_or(HexError))
-        .collect::<Result<_, _>>()?;
-    if digits.len() != 32 {
-        return Err(HexError);
-    }
-    Ok(std::array::from_fn(|i| digits[2 * i] << 4 | digits[2 * i + 1]))
+    let (digits, mut id): (Vec<u8>, _) = (text.bytes().filter(|byte| *byte != b'-').collect(), [0; 16]);
+    decode_into(&digits, &mut id).map(|()| id).ok_or(HexError)
 }
 
 #[cfg(test)]

@@ -90,6 +90,10 @@ random_id!(
     DataKeyId
 );
 random_id!(
+    /// A key that wraps data keys. It is derived from that key, so it tells two keys with the same name apart.
+    KeyId
+);
+random_id!(
     /// A formatted disk. A wiped disk gets a new one (rule C2).
     DiskId
 );

@@ -1,7 +1,7 @@
-//! What anybody may know about the keys of an encrypted volume. Nothing here is secret, and nothing here can unwrap a
-//! key: `quoin_cipher` does that.
+//! The form of key files, and what anybody may know about the keys of an encrypted volume. No type here holds a
+//! secret, and nothing here can unwrap a key: `quoin_cipher` does that.
 
-use crate::DataKeyId;
+use crate::{DataKeyId, KeyId, hex};
 use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
@@ -10,8 +10,16 @@ const MAGIC: &[u8; 4] = b"QKEY";
 const NAME_BYTES_MAX: usize = 63;
 /// Leaves room for other schemes, and bounds what the managers store.
 const SEALED_BYTES_MAX: usize = 1024;
-/// The magic, the scheme, the id and the length of the name.
-const HEAD_BYTES: usize = MAGIC.len() + 1 + size_of::<DataKeyId>() + 1;
+/// The magic, the scheme, the two ids and the length of the name.
+const HEAD_BYTES: usize = MAGIC.len() + 1 + size_of::<DataKeyId>() + size_of::<KeyId>() + 1;
+
+/// The length of the key in a key file.
+pub const KEY_BYTES: usize = 32;
+
+/// Reads a key file, for volumes or for a repository: 64 hexadecimal digits, and what an editor may put around them.
+pub fn parse_key_file(text: &[u8], into: &mut [u8; KEY_BYTES]) -> Option<()> {
+    hex::decode_into(text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text).trim_ascii(), into)
+}
 
 /// The name of a key that wraps data keys. It is safe as a file's name, as an argument, and as a key in a Secret.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -57,6 +65,7 @@ pub struct WrappedKey(Arc<Parts>);
 struct Parts {
     scheme: u8,
     id: DataKeyId,
+    key_id: KeyId,
     name: KeyName,
     sealed: Vec<u8>,
 }
@@ -68,9 +77,9 @@ pub struct WrappedKeyError;
 
 impl WrappedKey {
     /// Puts one together. `sealed` is the data key, encrypted as `scheme` says.
-    pub fn new(scheme: u8, id: DataKeyId, name: KeyName, sealed: Vec<u8>) -> Self {
+    pub fn new(scheme: u8, id: DataKeyId, key_id: KeyId, name: KeyName, sealed: Vec<u8>) -> Self {
         assert!((1..=SEALED_BYTES_MAX).contains(&sealed.len()), "a sealed key of {} bytes", sealed.len());
-        Self(Arc::new(Parts { scheme, id, name, sealed }))
+        Self(Arc::new(Parts { scheme, id, key_id, name, sealed }))
     }
 
     /// Reads what [`WrappedKey::to_bytes`] has written.
@@ -78,11 +87,12 @@ impl WrappedKey {
         let parse = || {
             let (&scheme, rest) = bytes.strip_prefix(MAGIC)?.split_first()?;
             let (&id, rest) = rest.split_first_chunk()?;
+            let (&key_id, rest) = rest.split_first_chunk()?;
             let (&name_bytes, rest) = rest.split_first()?;
             let (name, sealed) = rest.split_at_checked(name_bytes.into())?;
             let name = str::from_utf8(name).ok()?.parse().ok()?;
             let fits = (1..=SEALED_BYTES_MAX).contains(&sealed.len());
-            fits.then(|| Self::new(scheme, DataKeyId(id), name, sealed.to_vec()))
+            fits.then(|| Self::new(scheme, DataKeyId(id), KeyId(key_id), name, sealed.to_vec()))
         };
         parse().ok_or(WrappedKeyError)
     }
@@ -94,9 +104,17 @@ impl WrappedKey {
 
     /// The byte string.
     pub fn to_bytes(&self) -> Vec<u8> {
-        let Parts { scheme, id, name: KeyName(name), sealed } = &*self.0;
+        let Parts { scheme, id, key_id, name: KeyName(name), sealed } = &*self.0;
         let mut bytes = Vec::with_capacity(HEAD_BYTES + name.len() + sealed.len());
-        for part in [&MAGIC[..], &[*scheme], id.as_bytes(), &[name.len() as u8], name.as_bytes(), sealed] {
+        for part in [
+            &MAGIC[..],
+            &[*scheme],
+            id.as_bytes(),
+            key_id.as_bytes(),
+            &[name.len() as u8],
+            name.as_bytes(),
+            sealed,
+        ] {
             bytes.extend_from_slice(part);
         }
         bytes
@@ -117,6 +135,11 @@ impl WrappedKey {
         &self.0.name
     }
 
+    /// The id of that key.
+    pub fn key_id(&self) -> KeyId {
+        self.0.key_id
+    }
+
     /// The encrypted data key.
     pub fn sealed(&self) -> &[u8] {
         &self.0.sealed
@@ -134,6 +157,18 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_key_file_survives_an_editor_but_nothing_else_passes_for_one() {
+        let (digits, mut key) = ("0f".repeat(32), [0; KEY_BYTES]);
+        parse_key_file(format!("\u{feff} {}\r\n", digits.to_uppercase()).as_bytes(), &mut key).unwrap();
+        assert_eq!(key, [0x0f; KEY_BYTES]);
+        let (long, letters, signs) =
+            (format!("{digits}00"), digits.replace('f', "g"), digits.replace('0', "+"));
+        for bad in ["", "correct horse", &digits[1..], &digits[2..], &long, &letters, &signs] {
+            assert_eq!(parse_key_file(bad.as_bytes(), &mut key), None, "{bad}");
+        }
+    }
+
+    #[test]
     fn no_name_can_leave_its_directory_or_pass_for_an_option() {
         for good in ["a", "tenant-a", "2027.prod_EU", &"k".repeat(63)] {
             assert_eq!(good.parse::<KeyName>().unwrap().as_str(), good);
@@ -145,7 +180,7 @@ mod tests {
 
     #[test]
     fn a_wrapped_key_of_any_scheme_is_read_back_and_a_damaged_one_is_not() {
-        let key = WrappedKey::new(9, DataKeyId([7; 16]), "ab".parse().unwrap(), vec![1]);
+        let key = WrappedKey::new(9, DataKeyId([7; 16]), KeyId([8; 16]), "ab".parse().unwrap(), vec![1]);
         let bytes = key.to_bytes();
         assert_eq!(WrappedKey::parse_optional(&bytes), Ok(Some(key)));
         assert_eq!(WrappedKey::parse_optional(&[]), Ok(None));

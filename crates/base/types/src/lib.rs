@@ -26,8 +26,8 @@ pub mod units;
 
 pub use durability::Durability;
 pub use id::{
-    BootId, ClusterId, DataKeyId, DirectoryId, DiskId, GatewayId, HistoryId, InstanceId, NodeId, ReplicaId,
-    SegmentId, SessionId, SnapshotId, StartMark, VolumeId,
+    BootId, ClusterId, DataKeyId, DirectoryId, DiskId, GatewayId, HistoryId, InstanceId, KeyId, NodeId,
+    ReplicaId, SegmentId, SessionId, SnapshotId, StartMark, VolumeId,
 };
 pub use io_limits::{IoLimits, IoLimitsChange};
 pub use iscsi_usage::IscsiUsage;

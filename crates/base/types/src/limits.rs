@@ -12,6 +12,9 @@ pub const SEGMENT_BYTES_MAX: u64 = 16 << 30;
 pub const SEGMENT_BYTES_DEFAULT: u64 = SEGMENT_BYTES_MAX;
 /// The greatest size of a volume, in bytes.
 pub const VOLUME_BYTES_MAX: u64 = 64 << 40;
+/// The most segments that a volume may have: those of the largest volume at the default segment size. This bounds how
+/// much one request can add to the managers' state.
+pub const SEGMENTS_MAX: u64 = VOLUME_BYTES_MAX / SEGMENT_BYTES_DEFAULT;
 /// The most data in one replicated write, in bytes. A larger client request becomes several writes.
 pub const WRITE_BYTES_MAX: u64 = 1 << 20;
 /// The most bytes that one replicated trim or write-zeroes covers: a whole segment. Its cost to a storage node depends

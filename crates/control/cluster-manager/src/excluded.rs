@@ -4,7 +4,8 @@ use crate::live::{NodeReport, Presence};
 use crate::member::Refused;
 use crate::view::View;
 use quoin_api::v1::ReplicaLimit;
-use quoin_cluster::{Mode, Node, Placement, Refusal, rules};
+use quoin_cluster::{Mode, Node, Placement, Refusal};
+use quoin_types::limits::SEGMENTS_MAX;
 
 /// How many nodes are named.
 const NAMED_MAX: usize = 8;
@@ -19,7 +20,7 @@ pub(crate) fn explain(view: &View<'_>, refusal: Refusal, placement: &Placement) 
     let mut refused = Refused::from(refusal);
     if lacks_nodes || is_beyond_limits {
         refused.message += &listed(view, placement, |node| {
-            let near_limit = || near_limit(view, node, rules::SEGMENTS_MAX).filter(|_| is_beyond_limits);
+            let near_limit = || near_limit(view, node, SEGMENTS_MAX).filter(|_| is_beyond_limits);
             why(view, node, placement).or_else(near_limit)
         });
         if !placement.on.is_empty() {

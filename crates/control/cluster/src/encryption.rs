@@ -1,9 +1,9 @@
-//! Which keys a volume needs (rules K2, K3). The managers only keep wrapped keys, and compare their ids.
+//! Which keys a volume needs (rules K2, K3, K5). The managers only keep wrapped keys, and compare their ids.
 
 use crate::codec::codec;
-use crate::{State, Volume};
+use crate::{Refusal, State, Volume};
 use quoin_api::v1;
-use quoin_types::WrappedKey;
+use quoin_types::{KeyName, WrappedKey};
 
 /// A clone whose source has another data key, or none. It encrypts anew what it copies, and takes no snapshots until it
 /// has copied everything. So all levels of a snapshot have the same data key (rule K3).
@@ -38,6 +38,27 @@ impl Volume {
 }
 
 impl State {
+    /// The wrapped keys that need a key of this name, with their volumes. This looks at all volumes.
+    pub fn wrapped_by<'a>(&'a self, name: &'a KeyName) -> impl Iterator<Item = (&'a Volume, &'a WrappedKey)> {
+        let all =
+            self.volumes().values().flat_map(|volume| volume.wrapped_keys().map(move |key| (volume, key)));
+        all.filter(move |(_, key)| key.name() == name)
+    }
+
+    /// Rule K5: a name stands for one key. Only a rebuild can have joined volumes that disagree, and those keep working.
+    pub(crate) fn check_key_name(&self, key: &WrappedKey) -> Result<(), Refusal> {
+        let mut other = None;
+        for (volume, known) in self.wrapped_by(key.name()) {
+            if known.key_id() == key.key_id() {
+                return Ok(());
+            }
+            other = Some(volume);
+        }
+        other.map_or(Ok(()), |volume| {
+            Err(Refusal::KeyNameTaken { key: key.name().to_string(), volume: volume.name.clone() })
+        })
+    }
+
     /// Whether any volume is encrypted. This looks at all of them.
     pub fn has_encrypted_volumes(&self) -> bool {
         self.volumes.values().any(|volume| volume.is_encrypted() && !volume.deleting)

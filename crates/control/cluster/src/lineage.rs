@@ -106,11 +106,6 @@ impl Volume {
         self.source.is_some() || self.rollback.is_some()
     }
 
-    /// Whether it may get another snapshot (rules F5, K3).
-    pub fn may_take_snapshots(&self) -> bool {
-        self.retained.is_none() && !self.is_rolling_back() && self.rekeying.is_none()
-    }
-
     /// Whether a snapshot is the mark that a rollback waits for. No other one can be in progress then.
     pub fn is_mark(&self, id: SnapshotId) -> bool {
         self.rollback.is_some() && self.snapshot(id).is_some_and(|mark| mark.state == SnapshotState::Taking)

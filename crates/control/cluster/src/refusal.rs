@@ -304,6 +304,9 @@ refusals! {
     OtherDataKey(volume: String) = Precondition, "other_data_key",
         "this is not the data key of volume `{volume}`",
         "only the key that wraps it can change; a clone can get a new data key";
+    KeyNameTaken { key: String, volume: String } = Precondition, "key_name_taken",
+        "this is not the key `{key}` that volume `{volume}` was encrypted with",
+        "copy the same file to all gateways; a new key needs a new name";
     GatewayLacksEncryption(gateway: GatewayId) = Precondition, "gateway_too_old",
         "gateway {gateway} runs an older version, which cannot serve encrypted volumes",
         "upgrade it, or use another gateway";

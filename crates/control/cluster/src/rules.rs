@@ -4,13 +4,10 @@ use crate::labels::Labels;
 use crate::refusal::Refusal;
 use crate::volume::segment_count;
 use quoin_types::limits::{
-    REPLICAS_MAX, SEGMENT_BYTES_DEFAULT, SEGMENT_BYTES_MAX, VOLUME_BYTES_MAX, VOLUME_NAME_BYTES_MAX,
+    REPLICAS_MAX, SEGMENT_BYTES_MAX, SEGMENTS_MAX, VOLUME_BYTES_MAX, VOLUME_NAME_BYTES_MAX,
 };
 use quoin_types::{BLOCK_BYTES, EXTENT_BYTES, IoLimits};
 
-/// The most segments that a volume may have: those of the largest volume at the default segment size. This bounds how
-/// much one request can add to the state.
-pub const SEGMENTS_MAX: u64 = VOLUME_BYTES_MAX / SEGMENT_BYTES_DEFAULT;
 /// The number of copies if a request does not give one.
 pub const REPLICAS_DEFAULT: u32 = 3;
 /// The longest name of a node, gateway or snapshot, in bytes.

@@ -82,8 +82,8 @@ pub(super) struct Client {
     socket: Rc<ClientSocket>,
     /// Requests that wait because there was no room for them.
     postponed: RefCell<VecDeque<(Tag, ClientOperation)>>,
-    /// Whether what it has open is encrypted.
-    is_secret: bool,
+    /// Whether the volume or snapshot that it has open is encrypted.
+    is_encrypted: bool,
 }
 
 /// Why the gateway ends a client's connection, or the connection broke.
@@ -144,12 +144,12 @@ impl Client {
         cipher: Option<Cipher>,
         caller: Caller,
     ) -> Self {
-        let is_secret = cipher.is_some();
+        let is_encrypted = cipher.is_some();
         shell.event(|core, now| core.open_snapshot(of, location, cipher, now));
-        Self::new(shell, Opened::Snapshot(of), false, is_secret, caller)
+        Self::new(shell, Opened::Snapshot(of), false, is_encrypted, caller)
     }
 
-    fn new(shell: &Rc<Shell>, opened: Opened, continues: bool, is_secret: bool, caller: Caller) -> Self {
+    fn new(shell: &Rc<Shell>, opened: Opened, continues: bool, is_encrypted: bool, caller: Caller) -> Self {
         let link = Rc::new(Link {
             opened,
             identity: caller.identity,
@@ -169,7 +169,7 @@ impl Client {
             link,
             socket: caller.socket,
             postponed: RefCell::default(),
-            is_secret,
+            is_encrypted,
         }
     }
 
@@ -292,7 +292,7 @@ impl Client {
     /// encrypted (rule K1).
     pub(super) fn landing(&self, bytes: usize) -> Option<Chunk> {
         let may_land = (LARGE_BYTES_MIN..=CHUNK_BYTES_MAX).contains(&bytes) && !self.socket.is_encrypted();
-        match (may_land, self.is_secret) {
+        match (may_land, self.is_encrypted) {
             (false, _) => None,
             (true, true) => Some(self.shell.private_memory.take(bytes)),
             (true, false) => self.shell.routes.memory.landing().take_shared(bytes),

@@ -18,7 +18,7 @@ const TRY_AGAIN: Duration = Duration::from_secs(10);
 /// Takes the managers' lists. If several come while one is written, only the last of them follows.
 pub(super) struct Cataloguer {
     latest: watch::Sender<Catalog>,
-    /// The [dependents](catalog::dependents) in the last catalog that this process has written.
+    /// The volumes that [need](catalog::needing_catalog) the last catalog that this process has written.
     durable: watch::Receiver<BTreeSet<u64>>,
 }
 
@@ -27,7 +27,7 @@ impl Cataloguer {
     pub(super) fn start(dir: Arc<dyn Dir>) -> Self {
         let (latest, mut unwritten) = watch::channel(load(&*dir).unwrap_or_default());
         // The last process may have ended before it had synced what was just read.
-        if !catalog::dependents(&latest.borrow()).is_empty() {
+        if !catalog::needing_catalog(&latest.borrow()).is_empty() {
             unwritten.mark_changed();
         }
         let (written, durable) = watch::channel(BTreeSet::new());
@@ -40,12 +40,13 @@ impl Cataloguer {
     }
 
     /// Waits until the sources and keys of all volumes that are known now would survive a loss of power.
-    pub(super) async fn until_dependents_are_durable(&self) {
-        let (mut durable, mut awaited) = (self.durable.clone(), catalog::dependents(&self.latest.borrow()));
+    pub(super) async fn until_sources_and_keys_are_durable(&self) {
+        let (mut durable, mut awaited) =
+            (self.durable.clone(), catalog::needing_catalog(&self.latest.borrow()));
         loop {
             // A volume that is gone again may never be written.
-            awaited =
-                &(&awaited & &catalog::dependents(&self.latest.borrow())) - &*durable.borrow_and_update();
+            awaited = &(&awaited & &catalog::needing_catalog(&self.latest.borrow()))
+                - &*durable.borrow_and_update();
             if awaited.is_empty() {
                 return;
             }
@@ -64,9 +65,9 @@ async fn write(
 ) {
     while latest.changed().await.is_ok() {
         let (dir, catalog) = (dir.clone(), latest.borrow_and_update().clone());
-        let dependents = catalog::dependents(&catalog);
+        let needing = catalog::needing_catalog(&catalog);
         match tokio::task::spawn_blocking(move || save(&*dir, &catalog)).await {
-            Ok(Ok(())) => drop(written.send_replace(dependents)),
+            Ok(Ok(())) => drop(written.send_replace(needing)),
             Ok(Err(error)) => {
                 tracing::warn!(%error, "cannot write the catalog of volumes; trying again");
                 tokio::time::sleep(TRY_AGAIN).await;
@@ -124,7 +125,7 @@ mod tests {
         let wait = async {
             let cataloguer = Cataloguer::start(dir.clone());
             cataloguer.take(&list);
-            cataloguer.until_dependents_are_durable().await;
+            cataloguer.until_sources_and_keys_are_durable().await;
             (0..16).for_each(|seed| assert_eq!(load(&dir.crash(seed)).unwrap().volumes, list.volumes));
         };
         tokio::task::LocalSet::new().run_until(wait).await;

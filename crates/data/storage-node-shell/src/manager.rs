@@ -100,7 +100,7 @@ async fn report(shell: &Shell, cataloguer: &Cataloguer) {
         shell.has_report.notified().await;
         let Some(request) = with_agent(shell, Agent::take_report).flatten() else { continue };
         if !request.created.is_empty() {
-            cataloguer.until_dependents_are_durable().await;
+            cataloguer.until_sources_and_keys_are_durable().await;
         }
         let reply = loop {
             match shell.managers.agent(async |mut client| client.report_replicas(request.clone()).await).await

@@ -26,12 +26,11 @@ pub fn update(catalog: &mut Catalog, list: &ReplicaAssignments) -> bool {
 /// The volumes that cannot be read from their replicas alone. A node reports no new replica before a catalog with all
 /// of these is durable. Without one, a rebuild would take what they inherit for holes (rule D3), or lose their keys
 /// (rule K4).
-pub fn dependents(catalog: &Catalog) -> BTreeSet<u64> {
+pub fn needing_catalog(catalog: &Catalog) -> BTreeSet<u64> {
     let inherits =
         |volume: &Volume| volume.source.is_some() || volume.snapshots.iter().any(|one| one.source.is_some());
-    let dependents =
-        catalog.volumes.iter().filter(|volume| inherits(volume) || !volume.wrapped_key.is_empty());
-    dependents.map(|volume| volume.id).collect()
+    let needing = catalog.volumes.iter().filter(|volume| inherits(volume) || !volume.wrapped_key.is_empty());
+    needing.map(|volume| volume.id).collect()
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ pub(crate) mod disk;
 pub(crate) mod events;
 pub(crate) mod gateway;
 mod image;
+pub(crate) mod key;
 mod keys;
 mod labels;
 pub(crate) mod man_pages;
@@ -39,6 +40,7 @@ pub(crate) fn run(cli: Cli, matches: &ArgMatches) -> Result<(), Failure> {
         Command::Volume(args) => volume::run(args),
         Command::Snapshot(args) => snapshot::run(args),
         Command::Backup(args) => backup::run(args),
+        Command::Key(args) => key::run(args),
         Command::Policy(args) => policy::run(args),
         Command::Node(args) => node::run(args),
         Command::Quota(args) => quota::run(args),

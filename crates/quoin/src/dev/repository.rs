@@ -19,7 +19,7 @@ pub(super) async fn create(layout: &Layout) -> Result<(), Failure> {
     std::fs::create_dir_all(&dir)
         .map_err(|error| Failure::io(format_args!("make {}", dir.display()), &error))?;
     if !key.exists() {
-        quoin_backup_shell::generate_key(&key)
+        quoin_keys::generate(&key)
             .map_err(|error| Failure::io(format_args!("write {}", key.display()), &error))?;
     }
     for settings in Settings::load(&layout.config(Member::new(Role::Mover, 1)))?.values() {

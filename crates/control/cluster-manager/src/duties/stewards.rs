@@ -209,7 +209,8 @@ impl Stewards {
         let is_due = is_fencing || before.is_none_or(|(tries, at)| live.now().since(at) >= pause(tries));
         let is_too_old = (is_fencing && !live.knows_publications(&steward.gateway))
             || !may_have(view, volume, &steward.gateway);
-        let lacks_key = report.fill_of(volume).is_some_and(|fill| fill.lacks_key);
+        // A fence needs no key, and would begin again with every steward.
+        let lacks_key = !is_fencing && report.fill_of(volume).is_some_and(|fill| fill.lacks_key);
         if !(is_too_old || (is_due && (lacks_key || is_cut_off(view, volume, steward, report)))) {
             return None;
         }

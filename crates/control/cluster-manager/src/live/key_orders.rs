@@ -1,11 +1,11 @@
 //! Data keys that requests wait for. Only gateways have keys, so the answers to their heartbeats ask them to wrap one,
 //! and their next heartbeats bring it. Nobody knows which gateway has which key, so they are asked until one succeeds.
 
-use super::Live;
+use super::{GatewayReport, Live};
 use quoin_api::v1;
 use quoin_cluster::codec::Codec;
 use quoin_cluster::{ClusterTime, RequestId};
-use quoin_types::{GatewayId, KeyName, WrappedKey};
+use quoin_types::{GatewayId, KeyId, KeyName, WrappedKey};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -28,6 +28,8 @@ pub(crate) struct KeyWish {
     pub(crate) existing: Option<WrappedKey>,
     /// Whether that one is wrapped again. Otherwise it is a new one.
     pub(crate) keeps_data_key: bool,
+    /// The only gateway to ask, to find out whether it has these keys.
+    pub(crate) only: Option<GatewayId>,
 }
 
 /// How far a wish has come.
@@ -47,6 +49,8 @@ pub(super) struct KeyOrder {
     pub(super) until: ClusterTime,
     /// The gateways that were asked, each with its error once it has failed.
     asked: BTreeMap<GatewayId, Option<String>>,
+    /// The key that volumes know under the wish's name, if any does (rule K5).
+    key_id: Option<KeyId>,
     wrapped: Option<WrappedKey>,
     /// The request that got the key. No other one does, or two volumes could have the same.
     taken_by: Option<RequestId>,
@@ -57,20 +61,27 @@ impl KeyWish {
         let is_existing = self.existing.as_ref().is_some_and(|existing| existing.id() == key.id());
         *key.name() == self.name && is_existing == self.keeps_data_key
     }
+
+    fn may_go_to(&self, gateway: &GatewayId) -> bool {
+        self.only.as_ref().is_none_or(|only| only == gateway)
+    }
 }
 
 impl Live {
-    /// Has gateways asked for a key, unless they have been already.
-    pub(crate) fn wrap_key(&mut self, wish: &KeyWish, request: RequestId) -> Wrapping {
+    /// Has gateways asked for a key, unless they have been already. If `key_id` is known, no other key will do.
+    pub(crate) fn wrap_key(&mut self, wish: &KeyWish, key_id: Option<KeyId>, request: RequestId) -> Wrapping {
         let known =
             self.key_orders.remove(wish).filter(|order| order.taken_by.is_none_or(|by| by == request));
         let until = self.now().after(KEPT_FOR);
-        let new = || KeyOrder { id: request, until, asked: BTreeMap::new(), wrapped: None, taken_by: None };
-        let mut order = KeyOrder { until, ..known.unwrap_or_else(new) };
+        let new =
+            || KeyOrder { id: request, until, asked: BTreeMap::new(), key_id, wrapped: None, taken_by: None };
+        let mut order = KeyOrder { until, key_id, ..known.unwrap_or_else(new) };
         let has_failed = |gateway: &GatewayId| order.asked.get(gateway).is_some_and(Option::is_some);
+        let may_help = |(id, report): (&GatewayId, &GatewayReport)| {
+            report.knows_encryption && wish.may_go_to(id) && !has_failed(id)
+        };
         // A new leader may not have heard of the gateway with the key yet.
-        let is_hopeless = self.led_for > self.patience()
-            && self.online_gateways().all(|(id, report)| !report.knows_encryption || has_failed(id));
+        let is_hopeless = self.led_for > self.patience() && !self.online_gateways().any(may_help);
         let wrapping = match &order.wrapped {
             Some(key) => Wrapping::Done(key.clone()),
             // The order is forgotten, so that the next request sees what the operator has mended.
@@ -90,15 +101,16 @@ impl Live {
         for (wish, order) in self.key_orders.iter_mut().filter(|(_, order)| order.wrapped.is_none()) {
             let Some(result) = results.iter().find(|result| result.id == order.id.0) else { continue };
             let Some(error) = order.asked.get_mut(gateway) else { continue };
-            order.wrapped = WrappedKey::parse(&result.wrapped_key).ok().filter(|key| wish.is_met_by(key));
-            if order.wrapped.is_none() {
-                let said = if result.error.is_empty() {
-                    "its answer is not what was asked for"
-                } else {
-                    &result.error
-                };
-                *error = Some(said.chars().filter(|one| !one.is_control()).take(ERROR_CHARS_MAX).collect());
-            }
+            let said = match WrappedKey::parse(&result.wrapped_key).ok().filter(|key| wish.is_met_by(key)) {
+                Some(key) if order.key_id.is_none_or(|known| known == key.key_id()) => {
+                    order.wrapped = Some(key);
+                    continue;
+                }
+                Some(_) => "its key of that name is not the one that volumes were encrypted with",
+                None if result.error.is_empty() => "its answer is not what was asked for",
+                None => &result.error,
+            };
+            *error = Some(said.chars().filter(|one| !one.is_control()).take(ERROR_CHARS_MAX).collect());
         }
     }
 
@@ -112,7 +124,7 @@ impl Live {
             let is_online =
                 |id: &GatewayId| self.gateways.get(id).is_some_and(|report| self.is_online(report));
             let working = order.asked.iter().filter(|(id, error)| error.is_none() && is_online(id));
-            if working.count() < ASKED_MAX {
+            if working.count() < ASKED_MAX && wish.may_go_to(gateway) {
                 order.asked.entry(gateway.clone()).or_default();
             }
             if order.asked.get(gateway) == Some(&None) {

@@ -33,6 +33,7 @@ impl Rewrap {
         if former == self.key {
             return Ok(());
         }
+        state.check_key_name(&self.key)?;
         // These still read the volume's snapshots with its key, and must not keep the former one in use.
         let dependents = volume.snapshots.iter().flat_map(|snapshot| state.dependents(snapshot.id));
         let rekeying: Vec<VolumeId> =

@@ -61,6 +61,7 @@ impl CreateVolume {
         if state.volume_named(name).is_some() {
             return Err(Refusal::VolumeExists(name.clone()));
         }
+        settings.wrapped_key.iter().try_for_each(|key| state.check_key_name(key))?;
         quotas::check(state, name, 0, size_bytes, settings.replicas)?;
         plan(state, candidates, settings, &segment_sizes(size_bytes, segment_bytes, 0))
     }

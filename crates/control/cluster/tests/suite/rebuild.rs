@@ -7,7 +7,9 @@ use quoin_cluster::commands::{AbortChange, RegisterNode};
 use quoin_cluster::planner::repair::plan;
 use quoin_cluster::rebuild::{Condition, Unfit, rebuild};
 use quoin_cluster::{Command, Manager, Node, Replica, State, apply};
-use quoin_types::{ClusterId, DataKeyId, DiskId, HistoryId, NodeId, ReplicaId, ReplicaRole, WrappedKey};
+use quoin_types::{
+    ClusterId, DataKeyId, DiskId, HistoryId, KeyId, NodeId, ReplicaId, ReplicaRole, WrappedKey,
+};
 
 const SEGMENT: u64 = 1 << 16;
 
@@ -421,7 +423,7 @@ fn a_rollback_that_had_begun_still_keeps_clients_out() {
 }
 
 fn wrapped_key(id: u8) -> WrappedKey {
-    WrappedKey::new(1, DataKeyId([id; 16]), "key".parse().unwrap(), vec![0])
+    WrappedKey::new(1, DataKeyId([id; 16]), KeyId([1; 16]), "key".parse().unwrap(), vec![0])
 }
 
 #[test]

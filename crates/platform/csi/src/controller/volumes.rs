@@ -154,8 +154,10 @@ async fn find_or_create(
     }
     let created = match from {
         Some(_) => {
-            ask!(managers, clone_volume, api::CloneVolumeRequest { volume: Some(wanted), from, flatten })
-                .await
+            // A class names its key for all its claims, and their clones must stay thin.
+            let request =
+                api::CloneVolumeRequest { volume: Some(wanted), from, flatten, may_share_data_key: true };
+            ask!(managers, clone_volume, request).await
         }
         None => ask!(managers, create_volume, wanted).await,
     };

@@ -68,7 +68,7 @@ pub(super) async fn create(client: &Client, volume: &str, snapshot: &str) -> Res
     };
     let from =
         v1::SnapshotRef { volume_name: volume.to_owned(), name: snapshot.to_owned(), ..Default::default() };
-    let request = v1::CloneVolumeRequest { volume: Some(wanted), from: Some(from), flatten: false };
+    let request = v1::CloneVolumeRequest { volume: Some(wanted), from: Some(from), ..Default::default() };
     let (clone, start) =
         (lookup::ask_about(client, volume, Cluster::clone_volume, request).await?, Instant::now());
     let ready = wait_until(async || match lookup::get(client, &clone.name).await? {

@@ -31,7 +31,7 @@ pub(crate) struct CreateArgs {
     /// Copy those contents in the background, so that the volume does not need its source afterwards
     #[arg(long, requires = "from")]
     flatten: bool,
-    /// Encrypt it, with the key of this name at the gateways. A clone copies all its data unless this is its source's key [default: as its source]
+    /// Encrypt it, with the key of this name at the gateways. A clone then gets a new data key, and copies all its data [default: as its source]
     #[arg(long, value_name = "KEY")]
     encrypt: Option<KeyName>,
     /// How many copies to keep, each on a different storage node [default: 3]
@@ -128,8 +128,12 @@ async fn create(client: &Client, args: &CreateArgs) -> Result<(), Failure> {
     let ask = async || match args.from.clone() {
         None => client.ask(Cluster::create_volume, request.clone()).await,
         from => {
-            let request =
-                v1::CloneVolumeRequest { volume: Some(request.clone()), from, flatten: args.flatten };
+            let request = v1::CloneVolumeRequest {
+                volume: Some(request.clone()),
+                from,
+                flatten: args.flatten,
+                may_share_data_key: false,
+            };
             client.ask(Cluster::clone_volume, request).await
         }
     };

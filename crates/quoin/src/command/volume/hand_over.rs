@@ -1,6 +1,7 @@
 //! `quoin volume hand-over`.
 
 use super::lookup;
+use super::rewrap::until_key_is_fetched;
 use crate::client::{Client, Cluster};
 use crate::command::wait::wait_until;
 use crate::failure::Failure;
@@ -31,7 +32,8 @@ pub(crate) async fn run(client: &Client, args: HandOverArgs) -> Result<Report, F
     let start = Instant::now();
     let request =
         HandOverRequest { volume: Some(lookup::get(client, &name).await?.reference()), gateway: to.clone() };
-    let had_clients = has_clients(&client.ask(Cluster::hand_over, request).await?);
+    let handed = until_key_is_fetched(async || client.ask(Cluster::hand_over, request.clone()).await).await?;
+    let had_clients = has_clients(&handed);
     let return_wait = if had_clients { RETURN_MAX.min(wait.0) } else { Duration::ZERO };
     let volume = wait_until(async || {
         let volume = lookup::get(client, &name).await?;

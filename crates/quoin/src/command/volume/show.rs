@@ -82,9 +82,9 @@ fn copies(volume: &Volume) -> String {
 }
 
 fn encryption(volume: &Volume) -> Option<String> {
-    let json::Encryption { key, source_key, .. } = json::Encryption::of(volume)?;
+    let json::Encryption { key, key_id, source_key, .. } = json::Encryption::of(volume)?;
     let also = source_key.map(|key| format!("; until it is copied, it also needs key {key}"));
-    Some(format!("with key {key}{}", also.unwrap_or_default()))
+    Some(format!("with key {key} (id {key_id}){}", also.unwrap_or_default()))
 }
 
 fn limits(volume: &Volume) -> Option<String> {

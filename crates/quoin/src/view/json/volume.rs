@@ -90,6 +90,7 @@ struct Limits {
 #[derive(Serialize)]
 pub(crate) struct Encryption {
     pub(crate) key: String,
+    pub(crate) key_id: String,
     data_key_id: String,
     pub(crate) source_key: Option<String>,
 }
@@ -99,7 +100,8 @@ impl Encryption {
         let key = volume.key()?;
         let source = volume.rekeying.as_ref().and_then(|one| WrappedKey::parse(&one.source_key).ok());
         let source_key = source.map(|source| source.name().to_string());
-        Some(Self { key: key.name().to_string(), data_key_id: key.id().to_string(), source_key })
+        let (key_id, data_key_id) = (key.key_id().to_string(), key.id().to_string());
+        Some(Self { key: key.name().to_string(), key_id, data_key_id, source_key })
     }
 }
 

@@ -1,9 +1,9 @@
-//! Encrypted volumes (rules K2 to K4): the managers get wrapped keys from gateways, and keep those without keys away.
+//! Encrypted volumes (rules K2 to K5): the managers get wrapped keys from gateways, and keep those without keys away.
 
 use crate::lineage::*;
 use crate::*;
 use quoin_fleet::Life;
-use quoin_types::WrappedKey;
+use quoin_types::{KeyId, WrappedKey};
 
 fn creating(name: &str, key: &str) -> v1::CreateVolumeRequest {
     let (name, encrypt) = (name.to_owned(), key.to_owned());
@@ -118,10 +118,11 @@ fn older_gateways_readers_and_storage_nodes_are_refused() {
 }
 
 #[test]
-fn a_clone_shares_the_data_key_unless_it_names_another_key() {
+fn a_clone_shares_the_data_key_unless_it_names_a_key() {
     let mut fleet = with_encrypted_monday();
     for (name, from, key) in [("thin", "db@monday", ""), ("same", "db", "a")] {
-        let clone = fleet.call(cloning_with(name, from, key)).unwrap();
+        let request = v1::CloneVolumeRequest { may_share_data_key: true, ..cloning_with(name, from, key) };
+        let clone = fleet.call(request).unwrap();
         assert_eq!((clone.key(), clone.rekeying, clone.fill), (Some(key_of(&fleet, "db")), None, None));
     }
     fleet.call(creating("plain", "")).unwrap();
@@ -159,4 +160,92 @@ fn rewrapping_keeps_the_data_key_and_frees_the_former_key_everywhere() {
     fleet.call(creating("plain", "")).unwrap();
     let plain = rewrapping(&fleet, "plain", "a");
     assert_eq!(fleet.call(plain).unwrap_err().code, "not_encrypted");
+}
+
+#[test]
+fn a_clone_leaves_a_stolen_data_key_behind_even_if_its_source_was_rewrapped_first() {
+    let mut fleet = with_encrypted_monday();
+    let request = rewrapping(&fleet, "db", "b");
+    fleet.call(request).unwrap();
+    fleet.call(cloning_with("new", "db@monday", "b")).unwrap();
+    assert_ne!(key_of(&fleet, "new").id(), key_of(&fleet, "db").id());
+    fleet.until(MINUTE, |fleet| named(fleet, "new").source.is_none());
+}
+
+#[test]
+fn k5_a_gateway_with_another_key_under_a_known_name_wraps_nothing() {
+    let mut fleet = with_encrypted_monday();
+    (fleet.gateways[0].keys.names, fleet.gateways[0].keys.id) = (["a", "b"].into(), KeyId([1; 16]));
+    fleet.gateways[1].keys.is_slow = true;
+    assert_eq!(refusal(&mut fleet, creating("new", "a")), "key_pending");
+    fleet.gateways[1].keys.is_slow = false;
+    fleet.call(creating("new", "a")).unwrap();
+    assert_eq!(key_of(&fleet, "new").key_id(), key_of(&fleet, "db").key_id());
+
+    fleet.gateways[1].keys.names.clear();
+    let refused = fleet.call(creating("other", "a")).unwrap_err();
+    assert!(refused.message.contains("gateway-1 says: its key of that name is not the one"), "{refused:?}");
+}
+
+#[test]
+fn k5_of_two_keys_that_get_a_new_name_at_the_same_time_only_one_is_used() {
+    let mut fleet = with_encrypted_monday();
+    // Each request leaves its order behind, with an answer from another key.
+    let (rewrap, create) = (rewrapping(&fleet, "db", "b"), creating("late", "b"));
+    fleet.gateways[1].keys.is_slow = true;
+    assert_eq!(refusal(&mut fleet, rewrap.clone()), "key_pending");
+    assert_eq!(refusal(&mut fleet, create.clone()), "key_pending");
+    fleet.gateways[1].keys.is_slow = false;
+    fleet.run(3 * SECOND);
+    fleet.gateways[1].keys.id = KeyId([1; 16]);
+    fleet.call(creating("first", "b")).unwrap();
+    assert_eq!(refusal(&mut fleet, rewrap), "key_name_taken");
+    assert_eq!(refusal(&mut fleet, create), "key_name_taken");
+}
+
+#[test]
+fn a_volume_is_only_handed_over_to_a_gateway_that_can_serve_it() {
+    let mut fleet = with_encrypted_monday();
+    fleet.call(cloning("thin", "db@monday")).unwrap();
+    let hand_over = |fleet: &mut Fleet, name| {
+        fleet.run(2 * SECOND);
+        let request = v1::HandOverRequest { volume: reference(fleet, name), gateway: "gateway-1".to_owned() };
+        let result = fleet.call(request).map(drop).map_err(|refused| refused.code.to_string());
+        assert_eq!(named(fleet, name).successor.is_some(), result.is_ok());
+        result
+    };
+    fleet.gateways[0].serve_iscsi("portal-1:3260");
+    fleet.gateways[0].set_knows_sources(false);
+    assert_eq!(hand_over(&mut fleet, "thin").unwrap_err(), "gateway_too_old");
+    fleet.gateways[0].set_knows_encryption(false);
+    assert_eq!(hand_over(&mut fleet, "db").unwrap_err(), "gateway_too_old");
+    fleet.gateways[0].set_knows_encryption(true);
+    assert_eq!(hand_over(&mut fleet, "db").unwrap_err(), "key_unavailable");
+    (fleet.gateways[0].keys.names, fleet.gateways[0].keys.id) = (["a"].into(), KeyId([1; 16]));
+    assert_eq!(hand_over(&mut fleet, "db").unwrap_err(), "key_unavailable");
+    fleet.gateways[0].keys.id = KeyId::default();
+    hand_over(&mut fleet, "db").unwrap();
+}
+
+#[test]
+fn a_missing_key_does_not_restart_a_fence() {
+    let mut fleet = with_encrypted_monday();
+    let id = fleet.call(cloning_with("new", "db@monday", "b")).unwrap().id;
+    for gateway in &mut fleet.gateways {
+        gateway.keys.names.clear();
+        gateway.awaits_leases = true;
+    }
+    publications::publish(&mut fleet, id, 1).unwrap();
+    let Request::Attach(attach) = fleet.gateways[0].attach("new") else { unreachable!() };
+    let data_keys = named(&fleet, "new").wrapped_keys().map(|key| key.id().0.into()).collect();
+    fleet.call(v1::AttachRequest { data_keys, ..attach }).unwrap();
+    let fence =
+        v1::FenceRequest { volume: reference(&fleet, "new"), gateway: "gateway-1".into(), if_silent: false };
+    assert!(!fleet.call(fence).unwrap().done);
+    fleet.run(2 * SECOND);
+    let epoch = named(&fleet, "new").epoch;
+    fleet.run(20 * SECOND);
+    assert_eq!(named(&fleet, "new").epoch, epoch);
+    fleet.gateways.iter_mut().for_each(|gateway| gateway.awaits_leases = false);
+    fleet.until(10 * SECOND, |fleet| named(fleet, "new").access.fencing().is_none());
 }

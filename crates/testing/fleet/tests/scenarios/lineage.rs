@@ -87,7 +87,7 @@ pub(crate) fn delete(fleet: &mut Fleet, name: &str) {
 
 pub(crate) fn cloning(name: &str, from: &str) -> v1::CloneVolumeRequest {
     let volume = Some(v1::CreateVolumeRequest { name: name.to_owned(), ..Default::default() });
-    v1::CloneVolumeRequest { volume, from: Some(at(from)), flatten: false }
+    v1::CloneVolumeRequest { volume, from: Some(at(from)), ..Default::default() }
 }
 
 pub(crate) fn clone(fleet: &mut Fleet, name: &str, from: &str) -> Result<v1::Volume, Refused> {

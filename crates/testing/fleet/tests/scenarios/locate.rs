@@ -88,7 +88,9 @@ fn a_clones_snapshot_leads_to_its_source_even_if_that_was_deleted() {
     let volume = v1::CreateVolumeRequest { name: "clone".to_owned(), ..Default::default() };
     let from =
         v1::SnapshotRef { volume: source.volume_ref.clone(), id: source.snapshot_id, ..Default::default() };
-    fleet.call(v1::CloneVolumeRequest { volume: Some(volume), from: Some(from), flatten: false }).unwrap();
+    fleet
+        .call(v1::CloneVolumeRequest { volume: Some(volume), from: Some(from), ..Default::default() })
+        .unwrap();
     let request =
         v1::CreateSnapshotRequest { volume: "clone".to_owned(), name: "tuesday".to_owned(), no_wait: false };
     let own = fleet.call(request).unwrap().id;

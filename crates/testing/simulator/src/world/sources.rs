@@ -106,7 +106,8 @@ impl World {
         };
         let flatten = random.permille(200);
         let volume = Some(self.request_for(&setup));
-        self.operate(Request::CloneVolume(v1::CloneVolumeRequest { volume, from: Some(from), flatten }));
+        let request = v1::CloneVolumeRequest { volume, from: Some(from), flatten, may_share_data_key: true };
+        self.operate(Request::CloneVolume(request));
         self.clones.requested.push(setup);
     }
 

@@ -39,7 +39,12 @@ pub(crate) fn create(request: &v1::CloneVolumeRequest, cx: &mut Context<'_>) -> 
         visible_snapshot(cx.state, Some(from)).map(|(volume, snapshot)| (volume, Some(snapshot)))?
     };
     let size_bytes = snapshot.map_or(volume.size_bytes, |snapshot| snapshot.size_bytes);
-    let Some(create) = plan_creation(&with_defaults(wanted, volume, size_bytes), Some(volume), cx)? else {
+    let mut wanted = with_defaults(wanted, volume, size_bytes);
+    let source_key = volume.settings.wrapped_key.as_ref();
+    if request.may_share_data_key && source_key.is_some_and(|key| key.name().as_str() == wanted.encrypt) {
+        wanted.encrypt.clear();
+    }
+    let Some(create) = plan_creation(&wanted, Some(volume), cx)? else {
         return Ok(Step::Wait(Until::Decidable));
     };
     match snapshot {

@@ -1,4 +1,4 @@
-//! Gets the data keys of new volumes from gateways, and has them wrapped anew.
+//! Gets the data keys of new volumes from gateways, has them wrapped anew, and finds out who can unwrap them.
 
 use super::clones::check_nodes;
 use super::lookup::{changed_volume, referred_to};
@@ -18,7 +18,7 @@ pub(crate) fn rewrap(request: &v1::RewrapVolumeRequest, cx: &mut Context<'_>) ->
     let plan = |cx: &mut Context<'_>| {
         let volume = referred_to(cx.state, request.volume.as_ref())?;
         let existing = Some(key_of(volume)?.clone());
-        let wish = KeyWish { volume: volume.name.clone(), name, existing, keeps_data_key: true };
+        let wish = KeyWish { volume: volume.name.clone(), name, existing, keeps_data_key: true, only: None };
         let command = |key| Step::propose(Rewrap { volume: volume.id, key });
         Ok(wrap(&wish, cx)?.map_or(Step::Wait(Until::Decidable), command))
     };
@@ -46,18 +46,33 @@ pub(super) fn with_key(
         return Err(Refused::invalid("the request names a key, and also brings a wrapped one"));
     }
     let name = key_name(&request.encrypt)?;
-    if existing.as_ref().is_some_and(|existing| *existing.name() == name) {
-        return Ok(Some(request));
-    }
-    // No key service is bothered for a request that is bound to fail.
+    // A request that will be refused anyway must not call a key service.
     quoin_cluster::rules::check_volume_name(&request.name)?;
     if cx.state.volume_named(&request.name).is_some() {
         return Err(Refusal::VolumeExists(request.name).into());
     }
-    let wish = KeyWish { volume: request.name.clone(), name, existing, keeps_data_key: false };
+    let wish = KeyWish { volume: request.name.clone(), name, existing, keeps_data_key: false, only: None };
     let Some(key) = wrap(&wish, cx)? else { return Ok(None) };
     request.wrapped_key = key.to_bytes();
     Ok(Some(request))
+}
+
+/// Rule K2: refuses unless this gateway can open the volume. `false` while it is being asked.
+pub(super) fn check_has_keys(
+    volume: &Volume,
+    gateway: &GatewayId,
+    cx: &mut Context<'_>,
+) -> Result<bool, Refused> {
+    let Some(own) = &volume.settings.wrapped_key else { return Ok(true) };
+    // The answer is thrown away. It shows the id of the volume's key, and that the source's key works, if one is needed.
+    let wish = KeyWish {
+        volume: volume.name.clone(),
+        name: own.name().clone(),
+        existing: volume.wrapped_keys().last().cloned(),
+        keeps_data_key: true,
+        only: Some(gateway.clone()),
+    };
+    Ok(wrap(&wish, cx)?.is_some())
 }
 
 fn key_name(text: &str) -> Result<KeyName, Refused> {
@@ -66,7 +81,8 @@ fn key_name(text: &str) -> Result<KeyName, Refused> {
 
 /// `None` while it is worth waiting.
 fn wrap(wish: &KeyWish, cx: &mut Context<'_>) -> Result<Option<WrappedKey>, Refused> {
-    match cx.live.wrap_key(wish, cx.request_id) {
+    let key_id = cx.state.wrapped_by(&wish.name).next().map(|(_, key)| key.key_id());
+    match cx.live.wrap_key(wish, key_id, cx.request_id) {
         Wrapping::Done(key) => Ok(Some(key)),
         Wrapping::Pending if cx.has_time_for(TIME_TO_ANSWER) => Ok(None),
         Wrapping::Pending => {
@@ -91,7 +107,10 @@ fn no_gateway_has(wish: &KeyWish, errors: &[(GatewayId, String)]) -> Refused {
         None => format!("key `{}`", wish.name),
     };
     let others = if others.is_empty() { "" } else { "; the logs of the others have their reasons" };
-    let message = format!("no gateway can use {keys}. Gateway {gateway} says: {error}{others}");
-    let hint = "a key is a file with 64 hexadecimal digits in a gateway's `keys_dir`, or is printed by its `key_command`";
+    let message = match wish.only {
+        Some(_) => format!("gateway {gateway} cannot use {keys}: {error}"),
+        None => format!("no gateway can use {keys}. Gateway {gateway} says: {error}{others}"),
+    };
+    let hint = "a key is a file from `quoin key generate` in a gateway's `keys_dir`, or is printed by its `key_command`";
     Refused::precondition("key_unavailable", message, hint)
 }

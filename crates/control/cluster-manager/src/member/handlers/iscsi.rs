@@ -1,11 +1,14 @@
 //! What iSCSI needs of the managers: where initiators are sent, planned moves, and persistent reservations.
 
+use super::encryption::check_has_keys;
 use super::lookup::{changed_volume, referred_to, show, until_unused};
 use super::{Context, Next, Refused, Step, Trigger, Until};
 use crate::live::{InUse, Presence};
 use crate::view::millis;
 use quoin_api::v1;
-use quoin_cluster::commands::{ClearReservations, HandOver, SetReservations};
+use quoin_cluster::commands::{
+    ClearReservations, HandOver, SetReservations, check_knows_encryption, check_knows_sources,
+};
 use quoin_cluster::{Reservations, Volume};
 use quoin_types::{Epoch, GatewayId, VolumeId};
 use std::net::SocketAddr;
@@ -90,13 +93,20 @@ pub(crate) fn hand_over(request: &v1::HandOverRequest, cx: &mut Context<'_>) -> 
     cx.change(|cx| plan_hand_over(request, cx), changed_volume)
 }
 
-fn plan_hand_over(request: &v1::HandOverRequest, cx: &Context<'_>) -> Next<v1::Volume> {
+fn plan_hand_over(request: &v1::HandOverRequest, cx: &mut Context<'_>) -> Next<v1::Volume> {
     let (volume, gateway) =
         (referred_to(cx.state, request.volume.as_ref())?, GatewayId(request.gateway.clone()));
     if cx.live.gateway_presence(&gateway) == Presence::Unknown {
         return Ok(Step::Wait(Until::Decidable));
     }
     check_successor(&gateway, cx)?;
+    // The sessions end before the successor asks for the volume, which is too late to refuse it.
+    check_knows_sources(volume, &gateway, cx.live.knows_sources(&gateway))?;
+    check_knows_encryption(volume, &gateway, cx.live.knows_encryption(&gateway))?;
+    let has_it = volume.serving().is_some_and(|attachment| attachment.gateway == gateway);
+    if !has_it && !check_has_keys(volume, &gateway, cx)? {
+        return Ok(Step::Wait(Until::Decidable));
+    }
     let usage = cx.live.attachment_report(volume).and_then(|report| report.iscsi.as_deref());
     match cx.live.in_use(volume, Some(&gateway)) {
         Some(InUse::NotKnownYet { .. }) => Ok(Step::Wait(Until::Decidable)),

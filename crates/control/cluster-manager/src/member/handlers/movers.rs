@@ -68,7 +68,7 @@ fn report(request: &v1::MoverHeartbeatRequest, at: ClusterTime) -> Result<MoverR
         }
         let Some(result) = attempt.result.clone() else { continue };
         let result = AttemptResult::from_message(result)
-            .map_err(|_| Refused::invalid("the result of an attempt makes no sense"))?;
+            .map_err(|_| Refused::invalid("the result of an attempt is invalid"))?;
         let (trouble, hint) = (tidy(&result.trouble), tidy(&result.hint));
         report.results.insert(attempt.number, AttemptResult { trouble, hint, ..result });
     }
