@@ -1,10 +1,12 @@
-"""decode_backup.py DIRECTORY KEY_FILE VOLUME@BACKUP IMAGE: writes a backup to a raw image, without Quoin.
+"""decode_backup.py DIRECTORY KEY_FILE VOLUME@BACKUP IMAGE [VOLUME_KEY_FILE]: writes a backup to a raw image.
 
 It follows docs/internals/backup-format.md and not Quoin's code, so the tests that run it check that page. It also
 verifies what a restore does not need: the packs' lists of contents, the usage, and the counts. It needs the packages
-`cryptography` and `zstandard`. A repository in a bucket must be copied to a directory first.
+`cryptography` and `zstandard`. A repository in a bucket must be copied to a directory first. Without its key, an
+encrypted volume comes out as ciphertext.
 """
 
+import contextlib
 import hmac
 import json
 import re
@@ -16,10 +18,14 @@ from pathlib import Path
 from typing import Any, BinaryIO
 
 import zstandard
+from cryptography.exceptions import InvalidTag
+from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.kdf.hkdf import HKDF
+from cryptography.hazmat.primitives.keywrap import aes_key_unwrap
 
+BLOCK_BYTES = 4096
 EXTENT_BYTES = 65536
 HEADER_BYTES = 12
 KINDS = {"format": 1, "keys": 2, "data": 3, "index": 4, "manifests": 5, "usage": 6, "heads": 7}
@@ -41,6 +47,25 @@ def derive(key: bytes, info: str) -> bytes:
 
 def header(name: str) -> bytes:
     return b"QUOINBAK" + struct.pack("<HH", KINDS[name.split("/")[0]], 1)
+
+
+def read_key(file: Path) -> bytes:
+    return bytes.fromhex(file.read_text(encoding="utf-8-sig"))
+
+
+def unwrap(wrapped: bytes, key: bytes) -> bytes:
+    """A volume's data key, as docs/internals/encryption.md describes it."""
+    require(wrapped[:5] == b"QKEY\x01", "a wrapped key of scheme 1")
+    require(wrapped[21:37] == hmac.digest(key, b"quoin key id", "sha256")[:16], "the volume's key")
+    data_key = aes_key_unwrap(key, wrapped[38 + wrapped[37] :])
+    require(wrapped[5:21] == hmac.digest(data_key, b"quoin data key id", "sha256")[:16], "the data key's id")
+    return data_key
+
+
+def decrypt(data_key: bytes, offset: int, stored: bytes) -> Iterator[bytes]:
+    for at in range(0, len(stored), BLOCK_BYTES):
+        block, tweak = stored[at : at + BLOCK_BYTES], ((offset + at) // BLOCK_BYTES).to_bytes(16, "little")
+        yield Cipher(algorithms.AES(data_key), modes.XTS(tweak)).decryptor().update(block) if any(block) else block
 
 
 @dataclass(frozen=True)
@@ -65,12 +90,13 @@ class Piece:
 class Repository:
     def __init__(self, root: Path, key_file: Path) -> None:
         self.root = root
-        lines = [line.strip() for line in key_file.read_text().splitlines()]
-        (line,) = [line for line in lines if line and not line.startswith("#")]
-        self.key = bytes.fromhex(line.removeprefix("quoin-backup-key-"))
-        wrapped = sorted(root.glob(f"keys/{derive(self.key, 'id')[:16].hex()}-*"))
-        require(len(wrapped) > 0, "a key that belongs to the key file")
-        self.key = self.whole(f"keys/{wrapped[0].name}")
+        self.key = read_key(key_file)
+        for wrapped in sorted(root.glob(f"keys/{derive(self.key, 'id')[:16].hex()}-{'?' * 32}")):
+            with contextlib.suppress(InvalidTag):
+                self.key = self.whole(f"keys/{wrapped.name}")
+                break
+        else:
+            sys.exit("error: expected an intact key that belongs to the key file")
         require((root / "format").read_bytes() == header("format") + derive(self.key, "id")[:16], "format 1")
         self.lists: dict[str, dict[int, tuple[int, int, int]]] = {}
 
@@ -82,7 +108,8 @@ class Repository:
 
     def content(self, name: str, offset: int, length: int) -> bytes:
         cipher = AESGCM(derive(self.key, f"object {name}"))
-        plain = cipher.decrypt(offset.to_bytes(12, "little"), self.read(name, offset, length), header(name))
+        associated = header(name)[:10] if name.startswith(("data/", "index/")) else header(name)
+        plain = cipher.decrypt(offset.to_bytes(12, "little"), self.read(name, offset, length), associated)
         require(plain[0] in (0, 1), f"a known encoding in {name}")
         return zstandard.decompress(plain[1:]) if plain[0] == 1 else plain[1:]
 
@@ -142,7 +169,9 @@ def check_usage(usage: bytes, pieces: list[Piece]) -> None:
             require(first <= piece.number * 256**piece.level <= last, "a row that covers its pieces")
 
 
-def export(repository: Repository, series: str, backup: dict[str, Any], image: BinaryIO) -> None:
+def export(
+    repository: Repository, series: str, backup: dict[str, Any], data_key: bytes | None, image: BinaryIO
+) -> None:
     content = repository.whole(f"manifests/{series}/{backup['id']}")
     end = 4 + int.from_bytes(content[:4], "little")
     manifest, entries = json.loads(content[4:end]), content[end:]
@@ -155,21 +184,23 @@ def export(repository: Repository, series: str, backup: dict[str, Any], image: B
         pieces.append(piece)
         if piece.level == EXTENT:
             image.seek(piece.number * EXTENT_BYTES)
-            image.write(data)
+            image.writelines(decrypt(data_key, image.tell(), data) if data_key else [data])
     image.truncate(size)
     require(sum(piece.level == EXTENT for piece in pieces) == manifest["extents"], "the right number of extents")
     check_usage(repository.whole(f"usage/{series}/{backup['id']}"), pieces)
 
 
-def main(directory: str, key_file: str, name: str, image: str) -> None:
+def main(directory: str, key_file: str, name: str, image: str, volume_key_file: str | None = None) -> None:
     repository = Repository(Path(directory), Path(key_file))
     volume, _, backup_name = name.partition("@")
     series, backup = repository.find(volume, backup_name)
+    wrapped = backup["about"]["volume"]["data_key"]
+    data_key = unwrap(bytes.fromhex(wrapped), read_key(Path(volume_key_file))) if wrapped and volume_key_file else None
     with open(image, "xb") as file:
-        export(repository, series, backup, file)
+        export(repository, series, backup, data_key, file)
 
 
 if __name__ == "__main__":
-    if len(sys.argv) != 5:
+    if len(sys.argv) not in (5, 6):
         sys.exit(__doc__)
     main(*sys.argv[1:])

@@ -4,6 +4,8 @@ use super::{EXTENT, MIB, Site, block_on, managers, write};
 use crate::PATIENCE;
 use crate::block_status::map;
 use quoin_api::v1::CreateVolumeRequest;
+use quoin_backup::{JobId, Order, Sample, check, edit};
+use quoin_backup_shell::random;
 use quoin_e2e::nbd::NbdError;
 use quoin_e2e::{Dev, Nbd, command, files, program, run, target, until};
 use std::fs;
@@ -18,8 +20,13 @@ pub(super) fn in_directory(site: &Site) -> PathBuf {
 
 /// A backup as the independent decoder reads it.
 pub(super) fn decode(site: &Site, name: &str) -> Vec<u8> {
+    decode_with(site, name, None)
+}
+
+/// The same, decrypted with the volume's key in this file.
+fn decode_with(site: &Site, name: &str, volume_key: Option<&str>) -> Vec<u8> {
     let mut python = program("python3", &[concat!(env!("CARGO_MANIFEST_DIR"), "/decoder/decode_backup.py")]);
-    python.args(["repository", "key", name, "decoded"]).current_dir(site.dir.path());
+    python.args(["repository", "key", name, "decoded"]).args(volume_key).current_dir(site.dir.path());
     run(python.env("PYTHONPATH", target().join("quoin-tools/backup-decoder")), PATIENCE).ok();
     let image = fs::read(site.path("decoded")).unwrap();
     fs::remove_file(site.path("decoded")).unwrap();
@@ -50,7 +57,7 @@ fn backups_outlive_their_cluster_and_damage_is_named() {
     for extents in [0..40, 380..390, 640..641] {
         write(&mut nbd, &mut content, extents, 1);
     }
-    site.back_up(&dev, "team/db", "monday");
+    let (series, first, _) = site.back_up(&dev, "team/db", "monday");
     let monday = content.clone();
 
     write(&mut nbd, &mut content, 383..385, 2);
@@ -78,6 +85,14 @@ fn backups_outlive_their_cluster_and_damage_is_named() {
     fs::write(&pack, bytes).unwrap();
     site.assert_fails(&["check", "team/db@monday"], 5, &format!("the object {name} is damaged"));
     site.backup(&["check", "team/db@tuesday"]).ok();
+    site.backup(&["check", "team/db@monday", "--sample", "0%"]).ok();
+    let accepted = site.accepted;
+    site.operate(async |repository, number| {
+        let findings = check(repository, series, first.id, Sample::ALL, drop).await.unwrap();
+        let order = Order { series, job: JobId { number, random: random() }, accepted };
+        edit(repository, order, |draft| draft.note(&findings)).await.unwrap();
+    });
+    site.assert_fails(&["check", "team/db@monday", "--sample", "0%"], 5, "marked as damaged");
     site.assert_fails(&["export", "team/db@monday", "--to", "saved"], 5, "--skip-damaged");
     assert!(!site.path("saved").exists());
     let saved = site
@@ -165,7 +180,7 @@ fn a_file_and_the_folders_that_lead_to_it_are_synced() {
     );
 }
 
-/// `backups-format-1.tar.xz` has a repository with two backups, and its key.
+/// `backups-format-1.tar.xz` has two backups of `db`, one of the encrypted volume `vault`, and their keys.
 #[test]
 fn a_repository_of_format_1_stays_readable() {
     let site = Site::new();
@@ -177,4 +192,9 @@ fn a_repository_of_format_1_stays_readable() {
         content[offset..][..100 << 10].fill(byte);
         assert!(site.export(name) == content && decode(&site, name) == content);
     }
+    let mut content = vec![0; 1 << 20];
+    content[100 << 10..][..8 << 10].fill(3);
+    site.backup(&["export", "vault@monday", "--to", "vault", "--keys-dir", "keys"]).ok();
+    assert!(fs::read(site.path("vault")).unwrap() == content);
+    assert!(decode_with(&site, "vault@monday", Some("keys/tenant-a")) == content);
 }

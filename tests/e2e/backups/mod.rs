@@ -36,7 +36,7 @@ struct Site {
 impl Site {
     fn new() -> Self {
         let site = Self { dir: tempfile::tempdir().unwrap(), last_job: 0, accepted: None };
-        run(quoin(&["backup", "generate-key", "--to"]).arg(site.path("key")), PATIENCE).ok();
+        run(quoin(&["key", "generate", "--to"]).arg(site.path("key")), PATIENCE).ok();
         site
     }
 

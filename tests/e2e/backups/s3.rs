@@ -97,7 +97,7 @@ fn each_failure_names_its_cause() {
     locate(&site, &server, BUCKET);
     fs::remove_file(site.path("key")).unwrap();
     site.assert_fails(&["list"], 2, "cannot read key");
-    run(quoin(&["backup", "generate-key", "--to"]).arg(site.path("key")), PATIENCE).ok();
+    run(quoin(&["key", "generate", "--to"]).arg(site.path("key")), PATIENCE).ok();
     site.assert_fails(&["list"], 1, "the key file does not belong to this repository");
     drop(server);
     site.assert_fails(&["list", "--wait", "1s"], 4, "the repository is unreachable");

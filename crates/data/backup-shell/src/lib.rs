@@ -11,7 +11,7 @@ mod store;
 
 pub use job::Job;
 pub use nbd::serve;
-pub use secrets::{generate_key, random};
+pub use secrets::random;
 pub use settings::{Access, Location, S3, Settings};
 pub use store::{Store, UploadLimit};
 

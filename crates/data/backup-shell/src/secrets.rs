@@ -4,7 +4,7 @@ use crate::Error;
 use object_store::aws::AwsCredential;
 use quoin_backup::Key;
 use std::fs::File;
-use std::io::{self, Read, Write};
+use std::io::Read;
 use std::path::Path;
 use zeroize::Zeroizing;
 
@@ -20,21 +20,9 @@ pub fn random<const N: usize>() -> [u8; N] {
     bytes
 }
 
-/// Writes a new key file that only its owner can read, durably.
-///
-/// # Errors
-/// That fails, or the file exists: replacing a key would make its backups unreadable.
-pub fn generate_key(path: &Path) -> io::Result<()> {
-    let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    let mut file = tempfile::NamedTempFile::new_in(dir)?;
-    file.write_all(Key::new(random()).to_file().as_bytes())?;
-    file.as_file().sync_all()?;
-    file.persist_noclobber(path)?;
-    File::open(dir)?.sync_all()
-}
-
 pub(crate) fn read_key(path: &Path) -> Result<Key, Error> {
-    const HINT: &str = "`key_file` must name a file that `quoin backup generate-key` has written";
+    const HINT: &str = "`key_file` must name a file that `quoin key generate` has written";
+    quoin_os::resources::forbid_core_dumps();
     let key = Key::from_file(&read_text(path, SECRET_BYTES_MAX, HINT)?);
     key.ok_or_else(|| Error::settings(format!("{} is not a key file", path.display()), HINT))
 }
@@ -55,7 +43,7 @@ pub(crate) fn read_credentials(path: &Path) -> Result<AwsCredential, Error> {
             let value = value.trim().trim_matches(['"', '\'']);
             (!value.is_empty() && value.bytes().all(|byte| byte.is_ascii_graphic())).then_some((slot, value))
         });
-        let (slot, value) = understood.ok_or_else(|| refusal(format!("make no sense in line {number}")))?;
+        let (slot, value) = understood.ok_or_else(|| refusal(format!("are not valid in line {number}")))?;
         if values[slot].replace(value.to_owned()).is_some() {
             return Err(refusal(format!("have `{}` twice; keep only one profile", NAMES[slot])));
         }

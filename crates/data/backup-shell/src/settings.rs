@@ -51,12 +51,13 @@ pub struct S3 {
 }
 
 impl S3 {
+    /// Whether it is reached without TLS.
     pub(crate) fn is_plain(&self) -> bool {
         self.endpoint.starts_with("http://")
     }
 }
 
-/// Where the credentials for a bucket come from. There is no default, so that nothing is ever asked unbidden.
+/// Where the credentials for a bucket come from. There is no default, so that no metadata service is asked by accident.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Access {
     /// From this file.

@@ -5,6 +5,7 @@
 
 use crate::calls::{Caller, Calls, Reply};
 use crate::error::Error;
+use crate::format::names;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
@@ -34,7 +35,8 @@ pub enum BucketCall {
         /// Is answered when it is durable.
         reply: Reply<Result<(), Trouble>>,
     },
-    /// List all objects below a folder, in any order. Fail rather than leave one out.
+    /// List all objects below a folder, in any order. Fail rather than leave one out. What is left of an unfinished
+    /// write may be listed as `NAME#NUMBER`, and must then be deletable under that name.
     List {
         /// The folder, without a slash at its end.
         folder: String,
@@ -156,6 +158,15 @@ impl Bucket {
     }
 
     pub(crate) fn list(&self, folder: &str) -> Pending<Vec<Listed>> {
+        let listing = self.list_with_unfinished(folder);
+        Box::pin(async move {
+            let mut listed = listing.await?;
+            listed.retain(|found| names::unfinished(&found.name).is_none());
+            Ok(listed)
+        })
+    }
+
+    pub(crate) fn list_with_unfinished(&self, folder: &str) -> Pending<Vec<Listed>> {
         self.call(Action::List, folder, |folder, reply| BucketCall::List { folder, reply })
     }
 

@@ -11,7 +11,7 @@ use crate::job::Accepted;
 use crate::pin::pins;
 use crate::repository::Repository;
 use futures_util::{StreamExt, stream};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::str::FromStr;
 
 /// How many deletions are in flight.
@@ -58,8 +58,7 @@ async fn needed(
     head: JobId,
 ) -> Result<(BTreeSet<JobId>, BTreeSet<PackId>), Error> {
     repository.confirm().await?;
-    // B4: the head was written before the pins are listed. Reading it afterwards shows that the listing was not empty
-    // merely because a disk is not mounted.
+    // B4: the head was written before the pins are listed.
     let pins = pins(repository, series).await?;
     let listed: BTreeSet<JobId> = repository.head_of(series, head).await?.manifests().collect();
     let (mut manifests, mut packs) = (listed.clone(), BTreeSet::new());
@@ -97,22 +96,24 @@ impl Sweep<'_> {
     ) -> Result<BTreeSet<T>, Error> {
         let bucket = &self.repository.bucket;
         let unneeded = |found: Listed| {
-            let (series, id) = names::parse::<T>(&found.name)?;
-            (series == self.series && job_of(&id).number < self.below && !needed.contains(&id))
-                .then_some((id, found))
+            let unfinished = names::unfinished(&found.name);
+            let (series, id) = names::parse::<T>(unfinished.unwrap_or(&found.name))?;
+            let is_needed = unfinished.is_none() && needed.contains(&id);
+            (series == self.series && job_of(&id).number < self.below && !is_needed).then_some((id, found))
         };
-        let doomed: Vec<_> =
-            bucket.list(&self.series.folder(kind)).await?.into_iter().filter_map(unneeded).collect();
-        let mut left: BTreeSet<T> = doomed.iter().map(|(id, _)| *id).collect();
-        let delete =
-            |(id, found): (T, Listed)| async move { (id, found.bytes, bucket.delete(&found.name).await) };
+        let listed = bucket.list_with_unfinished(&self.series.folder(kind)).await?;
+        let doomed: Vec<_> = listed.into_iter().filter_map(unneeded).enumerate().collect();
+        let mut left: BTreeMap<usize, T> = doomed.iter().map(|(at, (id, _))| (*at, *id)).collect();
+        let delete = |(at, (_, found)): (usize, (T, Listed))| async move {
+            (at, found.bytes, bucket.delete(&found.name).await)
+        };
         let (mut deletions, mut refusals) = (stream::iter(doomed).map(delete).buffered(DELETIONS_MAX), 0);
         while refusals < REFUSALS_MAX
-            && let Some((id, bytes, result)) = deletions.next().await
+            && let Some((at, bytes, result)) = deletions.next().await
         {
             match result {
                 Ok(()) => {
-                    left.remove(&id);
+                    left.remove(&at);
                     self.collected.objects += 1;
                     self.collected.bytes += bytes;
                     refusals = 0;
@@ -124,6 +125,6 @@ impl Sweep<'_> {
             }
         }
         self.collected.left += left.len() as u64;
-        Ok(left)
+        Ok(left.into_values().collect())
     }
 }

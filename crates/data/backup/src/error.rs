@@ -66,7 +66,7 @@ pub enum Error {
     #[error("the backup has been deleted")]
     NotListed,
     /// B3: it is not known what a pin protects.
-    #[error("the name of the pin {} makes no sense, so nothing was deleted", object.escape_debug())]
+    #[error("the name of the pin {} is invalid, so nothing was deleted", object.escape_debug())]
     StrangePin {
         /// Its name.
         object: String,
@@ -125,4 +125,9 @@ impl Error {
             Self::Superseded { .. } | Self::Refused(_) | Self::Source(_) => return None,
         })
     }
+}
+
+/// Turns damage into `None`.
+pub(crate) fn unless_lost<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
+    result.map(Some).or_else(|error| if error.is_damage() { Ok(None) } else { Err(error) })
 }

@@ -33,7 +33,12 @@ impl MemoryBucket {
             }
             BucketCall::Put { name, data, reply } => {
                 let former = self.objects.insert(name.clone(), data.clone());
-                assert!(former.is_none_or(|former| former == data), "{name} was written with two contents");
+                // A key that a test has damaged is overwritten with its original.
+                let is_mended = name.starts_with("keys/");
+                assert!(
+                    is_mended || former.is_none_or(|former| former == data),
+                    "{name} was written with two contents"
+                );
                 Box::new(|| reply.send(Ok(())))
             }
             BucketCall::List { folder, reply } => {

@@ -72,7 +72,7 @@ impl Piece {
     /// The entries in a page or a directory.
     pub(crate) async fn node(&self) -> Result<Entries, Error> {
         let entries = index::decode(&self.content().await?, FANOUT as usize, self.place.level.below());
-        entries.ok_or_else(|| Error::damaged(&self.span.opener.name, "a part of the index makes no sense"))
+        entries.ok_or_else(|| Error::damaged(&self.span.opener.name, "a part of the index is invalid"))
     }
 
     pub(crate) fn has_failed(&self) -> bool {

@@ -1,10 +1,10 @@
-//! Keeps the repositories open. Each is opened afresh now and then, which picks up new credentials and notices faults.
+//! Keeps the repositories open. Each is opened afresh now and then, which reads its files again and notices faults.
 
 use crate::driver::{Event, Events};
 use crate::{Config, PATIENCE};
 use futures_util::future::join_all;
 use quoin_backup::Repository;
-use quoin_backup_shell::{Settings, UploadLimit};
+use quoin_backup_shell::{Error, Settings, UploadLimit};
 use quoin_mover::upload_wait_max;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -50,7 +50,16 @@ impl Repositories {
     ) {
         let mut retry = RETRY_MIN;
         loop {
-            let (opened, pause) = match settings.open_limited(PATIENCE, limit.cloned()).await {
+            // If both copies of the repository key are lost, it only exists in this process.
+            let last = self.lock().get(name).cloned();
+            let mut opened = settings.open_limited(PATIENCE, limit.cloned()).await;
+            if let (Err(Error::Repository(error)), Some(last)) = (&opened, last)
+                && error.is_damage()
+                && last.mend_keys().await.is_ok()
+            {
+                opened = settings.open_limited(PATIENCE, limit.cloned()).await;
+            }
+            let (opened, pause) = match opened {
                 Ok(repository) => {
                     let id = repository.id();
                     self.lock().insert(name.to_owned(), repository);

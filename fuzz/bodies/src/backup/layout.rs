@@ -47,8 +47,9 @@ impl<E: FnMut(usize, &mut Vec<u8>)> Writer<E> {
         let cipher =
             aead::UnboundKey::new(&aead::AES_256_GCM, &derive(key, &format!("object {name}"))).unwrap();
         let nonce = aead::Nonce::assume_unique_for_key([12, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0]);
+        let covered = if kind == 3 || kind == 4 { 10 } else { 12 };
         aead::LessSafeKey::new(cipher)
-            .seal_in_place_append_tag(nonce, aead::Aad::from(header(kind)), &mut piece)
+            .seal_in_place_append_tag(nonce, aead::Aad::from(&header(kind)[..covered]), &mut piece)
             .unwrap();
         self.bucket.objects.insert(name, [&header(kind)[..], &piece].concat().into());
         let hash = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &derive(&KEY, "hash")), &content);
@@ -82,7 +83,8 @@ pub(super) fn repository(edit: impl FnMut(usize, &mut Vec<u8>)) -> MemoryBucket 
     let root = writer.pack(4, 0, &directory);
 
     let size = EXTENTS * EXTENT_BYTES;
-    let volume = r#"{"name":"db","settings":{},"labels":{"a":"b"},"data_key":null}"#;
+    let data_key = hex::encode(&[&b"QKEY\x01"[..], &[8; 16], &[9; 16], b"\x01k", &[10; 72]].concat());
+    let volume = format!(r#"{{"name":"db","settings":{{}},"labels":{{"a":"b"}},"data_key":"{data_key}"}}"#);
     let about = format!(
         r#"{{"name":"one","created_unix_ms":1,"policy":null,"group":null,"is_final":false,"volume":{volume}}}"#
     );

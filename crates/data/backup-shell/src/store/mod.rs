@@ -1,6 +1,7 @@
 //! Carries out the calls to a repository's store.
 
 mod connector;
+mod credentials;
 mod directory;
 mod limit;
 mod s3;
@@ -16,7 +17,6 @@ use object_store::path::Path;
 use object_store::{GetOptions, ObjectMeta, ObjectStore, ObjectStoreExt, PutOptions};
 use quoin_backup::{Bucket, BucketCall, Cause, Listed, Trouble};
 use std::ops::Range;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
@@ -33,7 +33,7 @@ pub struct Store {
     /// The same with a timeout that allows for large uploads.
     uploads: Box<dyn ObjectStore>,
     prefix: Path,
-    directory: Option<PathBuf>,
+    directory: Option<directory::Root>,
     pub(crate) limit: Option<UploadLimit>,
 }
 
@@ -68,15 +68,27 @@ impl Store {
     async fn carry_out(&self, call: BucketCall) {
         match call {
             BucketCall::Get { name, range, reply } if reply.is_wanted() => {
-                reply.send(self.get(&name, range).await);
+                reply.send(self.guarded(self.get(&name, range)).await);
             }
             BucketCall::Put { name, data, reply } if reply.is_wanted() => {
-                reply.send(self.put(&name, data).await);
+                reply.send(self.guarded(self.put(&name, data)).await);
             }
-            BucketCall::List { folder, reply } if reply.is_wanted() => reply.send(self.list(folder).await),
-            BucketCall::Delete { name, reply } if reply.is_wanted() => reply.send(self.delete(&name).await),
+            BucketCall::List { folder, reply } if reply.is_wanted() => {
+                reply.send(self.guarded(self.list(folder)).await);
+            }
+            BucketCall::Delete { name, reply } if reply.is_wanted() => {
+                reply.send(self.guarded(self.delete(&name)).await);
+            }
             _ => {}
         }
+    }
+
+    /// While a disk is not mounted, writes would succeed in the directory below it, and all objects would seem missing.
+    async fn guarded<T>(&self, call: impl Future<Output = Result<T, Trouble>>) -> Result<T, Trouble> {
+        let Some(root) = &self.directory else { return call.await };
+        directory::confirm(root.clone()).await?;
+        let result = call.await;
+        directory::confirm(root.clone()).await.and(result)
     }
 
     fn path(&self, name: &str) -> Result<Path, Trouble> {
@@ -86,7 +98,7 @@ impl Store {
 
     fn trouble(&self, error: &object_store::Error) -> Trouble {
         match &self.directory {
-            Some(root) => directory::trouble(root, trouble::of_file(error)),
+            Some(_) => trouble::of_file(error),
             None => trouble::of_request(error),
         }
     }
@@ -113,7 +125,7 @@ impl Store {
         let (is_large, mut options) = (data.len() > s3::SMALL_BYTES_MAX, PutOptions::default());
         match &self.limit {
             Some(limit) if is_large && self.directory.is_none() => {
-                drop(options.extensions.insert(limit.clone()))
+                drop(options.extensions.insert(limit.clone()));
             }
             Some(limit) => limit.wait_for(data.clone()).await,
             None => {}
@@ -124,6 +136,9 @@ impl Store {
     }
 
     async fn delete(&self, name: &str) -> Result<(), Trouble> {
+        if let Some(root) = self.directory.clone().filter(|_| name.contains('#')) {
+            return directory::delete_unfinished(root, name.to_owned()).await;
+        }
         self.objects.delete(&self.path(name)?).await.map_err(|error| self.trouble(&error))
     }
 

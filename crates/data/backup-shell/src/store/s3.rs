@@ -5,6 +5,7 @@
 
 use super::Store;
 use super::connector::{Connector, Timeout};
+use super::credentials::CredentialsFile;
 use crate::Error;
 use crate::settings::{Access, S3};
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Setting, Checksum};
@@ -60,9 +61,7 @@ fn builder(place: &S3, patience: Duration) -> Result<AmazonS3Builder, Error> {
         builder = builder.with_checksum_algorithm(Checksum::SHA256);
     }
     Ok(match &place.access {
-        Access::File(path) => builder.with_credentials(Arc::new(
-            object_store::StaticCredentialProvider::new(crate::secrets::read_credentials(path)?),
-        )),
+        Access::File(path) => builder.with_credentials(Arc::new(CredentialsFile::open(path)?)),
         Access::InstanceRole => {
             let set =
                 ROLE_VARIABLES.into_iter().filter_map(|(name, key)| Some((key, std::env::var(name).ok()?)));

@@ -50,6 +50,7 @@ pub(super) fn of_request(error: &object_store::Error) -> Trouble {
         code.filter(|code| code.len() <= 64 && code.chars().all(|c| c.is_ascii_alphanumeric() || c == '_'));
     let detail = match (status, code) {
         (Some(status), Some(code)) => format!("HTTP {status}, {code}"),
+        (Some(status @ 300..400), None) => format!("HTTP {status}; redirects are not followed"),
         (Some(status), None) => format!("HTTP {status}"),
         (None, _) if text.starts_with("Received redirect") => "the bucket is in another region".to_owned(),
         (None, _) if text.starts_with("Server returned") => "the server has reported an error".to_owned(),

@@ -1,7 +1,9 @@
 //! A repository in a directory.
 
 use crate::{Home, PATIENCE};
-use quoin_backup::{Cause, Error as Failure, JobId, Order, Repository, Series, edit, pins};
+use quoin_backup::{
+    Accepted, Cause, Error as Failure, JobId, Order, Repository, Sample, Series, check, collect, edit, pins,
+};
 use quoin_backup_shell::{Error, Settings};
 use quoin_types::{ClusterId, VolumeId};
 use std::fs;
@@ -50,15 +52,35 @@ async fn a_file_that_cannot_be_examined_fails_the_listing() {
 }
 
 #[tokio::test]
-async fn a_disk_that_is_no_longer_mounted_takes_no_head() {
+async fn a_disk_that_is_no_longer_mounted_takes_no_write_and_loses_no_object() {
     let home = Home::new();
     let (root, _, repository) = created(&home).await;
     let unmount = |_: &mut _| {
         fs::rename(&root, home.0.path().join("elsewhere")).unwrap();
         fs::create_dir(&root).unwrap();
     };
-    assert_eq!(edit(&repository, ORDER, unmount).await, Err(Failure::NoRepository));
-    fs::remove_dir_all(&root).unwrap();
-    assert_eq!(cause(repository.head(SERIES).await.unwrap_err()), Cause::NoBucket);
-    assert_eq!(cause(edit(&repository, ORDER, |_| {}).await.unwrap_err()), Cause::NoBucket);
+    assert_eq!(cause(edit(&repository, ORDER, unmount).await.unwrap_err()), Cause::NoBucket);
+    // Nothing was written that would be hidden when the disk returns, and nothing counts as missing.
+    assert_eq!(fs::read_dir(&root).unwrap().count(), 0);
+    for _ in ["empty", "gone"] {
+        assert_eq!(cause(pins(&repository, SERIES).await.unwrap_err()), Cause::NoBucket);
+        let checked = check(&repository, SERIES, ORDER.job, Sample::ALL, drop).await;
+        assert_eq!(cause(checked.unwrap_err()), Cause::NoBucket);
+        let _ = fs::remove_dir(&root);
+    }
+    fs::rename(home.0.path().join("elsewhere"), &root).unwrap();
+    edit(&repository, ORDER, |_| {}).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_collection_removes_what_earlier_jobs_have_left_unfinished() {
+    let home = Home::new();
+    let (root, _, repository) = created(&home).await;
+    fs::create_dir_all(root.join(format!("data/{SERIES}"))).unwrap();
+    let files =
+        [0, 2].map(|number| root.join(format!("data/{SERIES}/{}-00000000#1", JobId { number, ..ORDER.job })));
+    files.iter().for_each(|file| fs::write(file, "half").unwrap());
+    edit(&repository, ORDER, |_| {}).await.unwrap();
+    let collected = collect(&repository, SERIES, Accepted(ORDER.job)).await.unwrap();
+    assert_eq!((collected.bytes, files.map(|file| file.exists())), (4, [false, true]));
 }

@@ -4,7 +4,7 @@ mod directory;
 mod s3;
 mod settings;
 
-use quoin_backup_shell::{Error, Settings, generate_key};
+use quoin_backup_shell::{Error, Settings};
 use std::fs;
 use std::time::Duration;
 use tempfile::TempDir;
@@ -18,7 +18,7 @@ struct Home(TempDir);
 impl Home {
     fn new() -> Self {
         let home = Self(tempfile::tempdir().unwrap());
-        generate_key(&home.0.path().join("key")).unwrap();
+        home.write("key", &"5a".repeat(32));
         home.write(
             "credentials",
             &format!(

@@ -2,39 +2,50 @@
 
 use crate::{Home, PATIENCE, SECRET};
 use quoin_backup::{Cause, Error as Failure};
-use quoin_backup_shell::Error;
+use quoin_backup_shell::{Error, Settings};
+use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpStream};
 
 /// Answers each request with the next status and code, and all further ones with the last. Like Amazon's, its replies
 /// repeat the request's headers.
 async fn serve(listener: TcpListener, replies: Vec<(u16, &str)>) {
     for (status, code) in replies.iter().chain(std::iter::repeat(replies.last().unwrap())) {
-        let (mut stream, mut request) = (BufReader::new(listener.accept().await.unwrap().0), String::new());
-        while stream.read_line(&mut request).await.unwrap() > 2 {}
-        let length = request.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
-        stream.read_exact(&mut vec![0; length.unwrap_or(0)]).await.unwrap();
+        let (stream, request) = receive(&listener).await;
         assert!(request.contains(SECRET));
         let code = if code.is_empty() { String::new() } else { format!("<Code>{code}</Code>") };
         let body = format!("<Error>{code}<CanonicalRequest>{request}</CanonicalRequest></Error>");
-        let reply = format!(
-            "HTTP/1.1 {status} X\r\nconnection: close\r\ncontent-length: {}\r\n\r\n{body}",
-            body.len()
-        );
-        stream.write_all(reply.as_bytes()).await.unwrap();
+        answer(stream, *status, "", &body).await;
     }
+}
+
+/// The next connection, and the head of its request.
+async fn receive(listener: &TcpListener) -> (TcpStream, String) {
+    let (mut stream, mut request) = (BufReader::new(listener.accept().await.unwrap().0), String::new());
+    while stream.read_line(&mut request).await.unwrap() > 2 {}
+    let length = request.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
+    stream.read_exact(&mut vec![0; length.unwrap_or(0)]).await.unwrap();
+    (stream.into_inner(), request)
+}
+
+async fn answer(mut stream: TcpStream, status: u16, headers: &str, body: &str) {
+    let head = format!("HTTP/1.1 {status} X\r\n{headers}connection: close\r\ncontent-length: {}", body.len());
+    stream.write_all(format!("{head}\r\n\r\n{body}").as_bytes()).await.unwrap();
+}
+
+fn settings_for(home: &Home, address: SocketAddr) -> Settings {
+    home.settings(&format!(
+        "url = 's3://bucket'\nendpoint = 'http://{address}'\ncredentials_file = 'credentials'"
+    ))
+    .unwrap()
 }
 
 fn init_against(listener: &TcpListener) -> impl AsyncFnOnce(Duration) -> Failure + use<> {
     let (home, address) = (Home::new(), listener.local_addr().unwrap());
-    async move |patience| {
-        let lines =
-            format!("url = 's3://bucket'\nendpoint = 'http://{address}'\ncredentials_file = 'credentials'");
-        match home.settings(&lines).unwrap().init(patience).await {
-            Err(Error::Repository(error)) => error,
-            other => panic!("{other:?}"),
-        }
+    async move |patience| match settings_for(&home, address).init(patience).await {
+        Err(Error::Repository(error)) => error,
+        other => panic!("{other:?}"),
     }
 }
 
@@ -79,5 +90,46 @@ async fn a_server_that_stays_silent_or_busy_counts_as_unreachable() {
             error = init(Duration::from_secs(1)) => assert_eq!(cause(&error), Cause::Unreachable),
             () = server => {}
         }
+    }
+}
+
+#[tokio::test]
+async fn no_redirect_is_followed() {
+    for status in [301, 302, 303, 307, 308] {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let elsewhere = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let (init, location) = (init_against(&listener), elsewhere.local_addr().unwrap());
+        let server = async {
+            answer(receive(&listener).await.0, status, &format!("location: http://{location}/\r\n"), "")
+                .await;
+            // A read that is refused is followed by a question for the object's size.
+            answer(receive(&listener).await.0, status, &format!("location: http://{location}/\r\n"), "")
+                .await;
+            std::future::pending::<()>().await;
+        };
+        tokio::select! {
+            error = init(PATIENCE) => assert!(error.to_string().contains("redirects are not followed"), "{error}"),
+            _ = elsewhere.accept() => panic!("it has followed {status}"),
+            () = server => {}
+        }
+    }
+}
+
+#[tokio::test]
+async fn each_request_has_the_credentials_that_their_file_had_last() {
+    let (home, listener) = (Home::new(), TcpListener::bind("127.0.0.1:0").await.unwrap());
+    let settings = settings_for(&home, listener.local_addr().unwrap());
+    let bucket = quoin_backup_shell::Store::new(&settings.location, PATIENCE).unwrap().start();
+    let key = quoin_backup::Key::new([1; 32]);
+    let renewed = "aws_access_key_id = renewed\naws_secret_access_key = other";
+    for (text, user) in [("", "me"), (renewed, "renewed"), ("aws_access_key_id = half", "renewed")] {
+        home.write("credentials", text);
+        let server = async {
+            let (stream, request) = receive(&listener).await;
+            answer(stream, 404, "", "<Code>NoSuchKey</Code>").await;
+            request
+        };
+        let (_, request) = tokio::join!(quoin_backup::Repository::open(bucket.clone(), &key), server);
+        assert!(request.contains(&format!("Credential={user}/")), "{request}");
     }
 }

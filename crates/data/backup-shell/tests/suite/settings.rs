@@ -1,9 +1,7 @@
 //! Settings and secrets. No test here sends a request.
 
 use crate::{Home, PATIENCE, SECRET};
-use quoin_backup_shell::{Store, generate_key};
-use std::fs;
-use std::os::unix::fs::PermissionsExt;
+use quoin_backup_shell::Store;
 
 const BUCKET: &str = "url = 's3://bucket/a/b/'\nregion = 'eu-central-1'\n";
 
@@ -18,9 +16,9 @@ fn client(home: &Home, lines: &str) -> Result<String, String> {
 fn only_a_client_that_was_told_to_use_an_instance_role_knows_the_metadata_service() {
     let home = Home::new();
     let with_keys = client(&home, "credentials_file = 'credentials'\ninstance_role = false").unwrap();
-    assert_eq!(with_keys.matches("credentials: StaticCredentialProvider").count(), 2, "{with_keys}");
+    assert_eq!(with_keys.matches("credentials: CredentialsFile").count(), 2, "{with_keys}");
     assert!(!with_keys.contains("169.254.") && !with_keys.contains(SECRET), "{with_keys}");
-    assert!(!client(&home, "instance_role = true").unwrap().contains("StaticCredentialProvider"));
+    assert!(!client(&home, "instance_role = true").unwrap().contains("CredentialsFile"));
 
     for lines in ["", "instance_role = false", "instance_role = true\ncredentials_file = 'credentials'"] {
         assert!(
@@ -100,15 +98,4 @@ fn a_wrong_setting_is_named_but_its_value_is_not_shown() {
     for endpoint in ["http://[::1]:9000/", "https://s3.example.com", "http://10.0.0.1:80"] {
         home.settings(&s3(&format!("endpoint = '{endpoint}'"))).unwrap();
     }
-}
-
-#[test]
-fn a_key_file_is_private_and_never_replaced() {
-    let home = Home::new();
-    let (path, other) = (home.0.path().join("key"), home.0.path().join("other"));
-    let before = fs::read(&path).unwrap();
-    assert_eq!(generate_key(&path).unwrap_err().kind(), std::io::ErrorKind::AlreadyExists);
-    generate_key(&other).unwrap();
-    assert!(fs::read(&path).unwrap() == before && fs::read(&other).unwrap() != before);
-    assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
 }

@@ -4,6 +4,7 @@
 //! without a new format goes into [`Volume::settings`].
 
 use super::names::{JobId, PackId};
+use quoin_types::hex;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -42,7 +43,7 @@ pub struct Backup {
     pub data_bytes: u64,
     /// The size of the packs that its job has written.
     pub uploaded_bytes: u64,
-    /// Whether a check has found damage in it.
+    /// Whether a check or a later job has found damage in it.
     pub is_damaged: bool,
     /// What its job was told about it.
     pub about: Description,
@@ -90,28 +91,23 @@ pub struct Volume {
     pub data_key: Option<WrappedKey>,
 }
 
-/// The data key of an encrypted volume.
+/// The data key of an encrypted volume, as it is stored: the bytes of a [`quoin_types::WrappedKey`] in hexadecimal.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct WrappedKey {
-    /// The name of the key that wraps it.
-    pub key_name: String,
-    /// The wrapped key, in hexadecimal.
-    pub wrapped: String,
-}
+#[serde(transparent)]
+pub struct WrappedKey(String);
 
 impl From<&quoin_types::WrappedKey> for WrappedKey {
     fn from(key: &quoin_types::WrappedKey) -> Self {
-        Self { key_name: key.name().to_string(), wrapped: quoin_types::hex::encode(&key.to_bytes()) }
+        Self(hex::encode(&key.to_bytes()))
     }
 }
 
 impl WrappedKey {
-    /// The key as its volume had it. `None` if it is no such key.
+    /// The key as its volume had it. `None` if it is no such key, which no head, manifest or pin may have.
     pub fn parse(&self) -> Option<quoin_types::WrappedKey> {
-        let pairs = (0..self.wrapped.len()).step_by(2).map(|at| self.wrapped.get(at..at + 2));
-        let bytes: Option<Vec<u8>> = pairs.map(|pair| u8::from_str_radix(pair?, 16).ok()).collect();
-        quoin_types::WrappedKey::parse(&bytes?).ok()
+        let mut bytes = vec![0; self.0.len() / 2];
+        hex::decode_into(self.0.as_bytes(), &mut bytes)?;
+        quoin_types::WrappedKey::parse(&bytes).ok()
     }
 }
 
@@ -121,8 +117,10 @@ impl Description {
 
     /// Says why it cannot be stored. Names are shown in terminals, so they have no control characters.
     pub(crate) fn check(&self) -> Result<(), String> {
-        let key_name = self.volume.data_key.as_ref().map(|key| &key.key_name);
-        let names = [Some(&self.name), Some(&self.volume.name), self.policy.as_ref(), key_name];
+        if self.volume.data_key.as_ref().is_some_and(|key| key.parse().is_none()) {
+            return Err("the volume's wrapped key is invalid".to_owned());
+        }
+        let names = [Some(&self.name), Some(&self.volume.name), self.policy.as_ref()];
         let is_bad =
             |name: &String| !(1..=NAME_BYTES_MAX).contains(&name.len()) || name.contains(char::is_control);
         if names.into_iter().flatten().any(is_bad) {

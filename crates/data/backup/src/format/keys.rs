@@ -1,13 +1,11 @@
 //! Keys, and what is derived from them.
 
 use aws_lc_rs::{aead, hkdf, hmac};
-use quoin_types::hex;
+use quoin_types::key::parse_key_file;
 use std::fmt;
 use zeroize::Zeroizing;
 
 const SALT: &[u8] = b"quoin backup 1";
-/// What the line in a key file begins with, so that another file is not mistaken for one.
-const PREFIX: &str = "quoin-backup-key-";
 
 /// The keyed hash of an extent or an index node. Hashes can be compared across the series of one repository.
 pub type Hash = [u8; 16];
@@ -28,23 +26,10 @@ impl Key {
         Self(Zeroizing::new(bytes))
     }
 
-    /// Reads a key file: one line with the key, and any number of empty lines and comments.
+    /// Reads the text of a key file.
     pub fn from_file(text: &str) -> Option<Self> {
-        let lines = text.trim_start_matches('\u{feff}').lines().map(str::trim);
-        let mut lines = lines.filter(|line| !line.is_empty() && !line.starts_with('#'));
-        let digits = lines.next()?.strip_prefix(PREFIX).filter(|digits| digits.len() == 64)?;
-        let (first, second) = digits.split_at_checked(32)?;
         let mut key = Self::new([0; 32]);
-        key.0[..16].copy_from_slice(&hex::decode_16(first).ok()?);
-        key.0[16..].copy_from_slice(&hex::decode_16(second).ok()?);
-        lines.next().is_none().then_some(key)
-    }
-
-    /// The content of its key file.
-    pub fn to_file(&self) -> Zeroizing<String> {
-        let digits = Zeroizing::new(hex::encode(self.bytes()));
-        let comment = "# Without this key, nobody can read the backups. Keep a copy outside the cluster.\n";
-        Zeroizing::new([comment, PREFIX, digits.as_str(), "\n"].concat())
+        parse_key_file(text.as_bytes(), &mut key.0).map(|()| key)
     }
 
     pub(crate) fn bytes(&self) -> &[u8] {

@@ -3,12 +3,18 @@
 use super::head::Backup;
 use super::index::{self, Entries, Level};
 use bytes::BufMut;
-use quoin_types::limits::{SEGMENT_BYTES_DEFAULT, SEGMENT_BYTES_MAX, VOLUME_BYTES_MAX};
-use quoin_types::{BLOCK_BYTES, EXTENT_BYTES, Epoch, Seq, SnapshotId};
+use quoin_types::{BLOCK_BYTES, EXTENT_BYTES, Epoch, Seq, SnapshotId, limits};
 use quoin_wire::Point;
 use serde::{Deserialize, Serialize};
 
-const SEGMENTS_MAX: u64 = VOLUME_BYTES_MAX / SEGMENT_BYTES_DEFAULT;
+// These decide which stored manifests are valid, so they do not follow the cluster's limits. They must cover them.
+const VOLUME_BYTES_MAX: u64 = 64 << 40;
+const SEGMENT_BYTES_MAX: u64 = 16 << 30;
+const SEGMENTS_MAX: u64 = 4096;
+
+const _: () = assert!(limits::VOLUME_BYTES_MAX <= VOLUME_BYTES_MAX);
+const _: () = assert!(limits::SEGMENT_BYTES_MAX <= SEGMENT_BYTES_MAX && limits::SEGMENTS_MAX <= SEGMENTS_MAX);
+const _: () = assert!(BLOCK_BYTES == 4096 && EXTENT_BYTES == 65_536);
 
 /// The state of a segment that an index holds.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]

@@ -66,6 +66,12 @@ pub(crate) fn parse<T: FromStr>(name: &str) -> Option<(Series, T)> {
     Some((series.parse().ok()?, id.parse().ok()?))
 }
 
+/// The object that this is an unfinished write of. A store that is a directory writes `NAME#1`, and then renames it.
+pub(crate) fn unfinished(name: &str) -> Option<&str> {
+    let (object, attempt) = name.rsplit_once('#')?;
+    attempt.parse::<u64>().is_ok().then_some(object)
+}
+
 impl PackId {
     pub(crate) const BYTES: usize = 28;
 

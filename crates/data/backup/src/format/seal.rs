@@ -8,6 +8,7 @@ use bytes::{BufMut, Bytes};
 
 const MAGIC: &[u8; 8] = b"QUOINBAK";
 pub(crate) const HEADER_BYTES: usize = 12;
+const VERSION_AT: usize = 10;
 /// What sealing adds to a piece at most: its encoding and the tag.
 pub(crate) const OVERHEAD_BYTES: usize = 1 + 16;
 
@@ -18,16 +19,24 @@ const ZSTD_LEVEL: i32 = 1;
 pub(crate) fn header(kind: Kind) -> [u8; HEADER_BYTES] {
     let mut header = [0; HEADER_BYTES];
     header[..8].copy_from_slice(MAGIC);
-    header[8..10].copy_from_slice(&(kind as u16).to_le_bytes());
-    header[10..].copy_from_slice(&VERSION.to_le_bytes());
+    header[8..VERSION_AT].copy_from_slice(&(kind as u16).to_le_bytes());
+    header[VERSION_AT..].copy_from_slice(&VERSION.to_le_bytes());
     header
+}
+
+/// What a piece's tag covers besides the piece. An index names pieces without their pack's format, and must be able to
+/// share those of earlier formats, so that is left out for packs.
+fn associated(kind: Kind) -> Aad<Vec<u8>> {
+    let covered = if matches!(kind, Kind::Data | Kind::Index) { VERSION_AT } else { HEADER_BYTES };
+    Aad::from(header(kind)[..covered].to_vec())
 }
 
 /// Checks the header of an object, and returns what follows it.
 pub(crate) fn body<'a>(name: &str, kind: Kind, object: &'a [u8]) -> Result<&'a [u8], Error> {
-    let found =
-        object.split_first_chunk::<HEADER_BYTES>().filter(|(found, _)| found[..10] == header(kind)[..10]);
-    match found.map(|(found, body)| (u16::from_le_bytes([found[10], found[11]]), body)) {
+    let found = object
+        .split_first_chunk::<HEADER_BYTES>()
+        .filter(|(found, _)| found[..VERSION_AT] == header(kind)[..VERSION_AT]);
+    match found.map(|(found, body)| (u16::from_le_bytes([found[VERSION_AT], found[VERSION_AT + 1]]), body)) {
         Some((VERSION, body)) => Ok(body),
         Some((version, _)) if version > VERSION => Err(Error::Newer { object: name.to_owned(), version }),
         _ => Err(Error::damaged(name, "its header is wrong")),
@@ -71,7 +80,7 @@ impl Sealer {
         self.bytes.reserve(encoded.len() + OVERHEAD_BYTES);
         self.bytes.put_u8(encoding);
         self.bytes.put_slice(encoded);
-        let (aad, piece) = (Aad::from(header(self.kind)), &mut self.bytes[offset..]);
+        let (aad, piece) = (associated(self.kind), &mut self.bytes[offset..]);
         let tag =
             self.cipher.seal_in_place_separate_tag(nonce(offset), aad, piece).expect("a piece is short");
         self.bytes.put_slice(tag.as_ref());
@@ -102,7 +111,7 @@ impl Opener {
     pub(crate) fn open(&self, offset: usize, piece: &[u8]) -> Result<Vec<u8>, Error> {
         let damaged = |why| Error::damaged(&self.name, why);
         let mut opened = piece.to_vec();
-        let verified = self.cipher.open_in_place(nonce(offset), Aad::from(header(self.kind)), &mut opened);
+        let verified = self.cipher.open_in_place(nonce(offset), associated(self.kind), &mut opened);
         let length = verified.map_err(|_| damaged("its content fails verification"))?.len();
         opened.truncate(length);
         let max = self.kind.content_bytes_max();

@@ -5,7 +5,7 @@ use super::changes::Cursor;
 use super::packer::Packer;
 use super::update::{Halt, Update};
 use super::vacate::Sparse;
-use crate::error::Error;
+use crate::error::{Error, unless_lost};
 use crate::format::head::{BACKUPS_MAX, Backup, Description, Head};
 use crate::format::manifest::{self, Manifest};
 use crate::format::usage::Usage;
@@ -148,8 +148,8 @@ pub async fn back_up(
     }
     let mut packer = Packer::new(repository, order, tuning);
     let mut is_unsound = false;
-    let (mut manifest, usage, is_complete) = loop {
-        let Base { manifest, usage, sparse, is_thorough } =
+    let (mut manifest, usage, is_complete, is_base_damaged) = loop {
+        let Base { manifest, usage, sparse, is_thorough, is_damaged } =
             Base::load(repository, order, &head, &empty, is_unsound).await?;
         let mut cursor =
             Cursor::new(source, subject, manifest.segments.clone(), (!is_thorough).then_some(progress));
@@ -164,13 +164,14 @@ pub async fn back_up(
             head: &head,
             sparse,
             is_thorough,
+            has_met_damage: is_damaged,
             manifest,
             usage,
         };
         match update.run(&mut cursor).await {
             Ok(()) => {
                 let manifest = Manifest { segments: cursor.segments, ..update.manifest };
-                break (manifest, update.usage, cursor.end == subject.size_bytes);
+                break (manifest, update.usage, cursor.end == subject.size_bytes, update.has_met_damage);
             }
             Err(Halt::Failed(error)) => return Err(error),
             // Parts of the index that this job has no reason to read may be lost too, so it begins again.
@@ -181,6 +182,9 @@ pub async fn back_up(
             }
         }
     };
+    if let Some(base) = head.backups.last_mut().filter(|_| head.partial.is_none()) {
+        base.is_damaged |= is_base_damaged;
+    }
     packer.flush().await?;
     progress.set_uploaded(packer.uploaded_bytes);
     manifest.backup = is_complete.then(|| Backup {
@@ -246,6 +250,7 @@ struct Base {
     usage: Usage,
     sparse: Sparse,
     is_thorough: bool,
+    is_damaged: bool,
 }
 
 impl Base {
@@ -257,13 +262,15 @@ impl Base {
         is_unsound: bool,
     ) -> Result<Self, Error> {
         let (usage, sparse) = Default::default();
-        let mut base = Self { manifest: empty.clone(), usage, sparse, is_thorough: false };
+        let mut base = Self { manifest: empty.clone(), usage, sparse, is_thorough: false, is_damaged: false };
         let Some(id) = head.manifests().last() else { return Ok(base) };
         let old = unless_lost(repository.manifest(order.series, id).await)?;
+        base.is_damaged = old.is_none();
         // A volume never shrinks, so the old one is larger only if this snapshot is older. That is too rare to optimize.
         let Some(old) = old.filter(|old| old.size_bytes <= empty.size_bytes) else { return Ok(base) };
         let usage = unless_lost(repository.usage(order.series, id).await)?;
-        base.is_thorough = is_unsound || usage.is_none() || head.has_damage_since(id);
+        base.is_damaged = is_unsound || usage.is_none();
+        base.is_thorough = base.is_damaged || head.has_damage_since(id);
         base.usage = usage.unwrap_or_default();
         base.manifest.directories[..old.directories.len()].copy_from_slice(&old.directories);
         if old.lineage == empty.lineage && old.segment_bytes == empty.segment_bytes {
@@ -277,8 +284,4 @@ impl Base {
         }
         Ok(base)
     }
-}
-
-fn unless_lost<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
-    result.map(Some).or_else(|error| if error.is_damage() { Ok(None) } else { Err(error) })
 }

@@ -74,18 +74,18 @@ impl<'a> Cursor<'a> {
             return Ok(());
         }
         let changes = self.source.changes(self.asked_to..end, since).await?;
-        let nonsense = || Error::Source("its list of changes makes no sense".to_owned());
+        let invalid = || Error::Source("its list of changes is invalid".to_owned());
         if changes.runs.is_empty() {
-            return Err(nonsense());
+            return Err(invalid());
         }
         for run in changes.runs {
             let bytes = self.asked_to..self.asked_to + u64::from(run.blocks) * BLOCK_BYTES;
             match run.state {
-                _ if bytes.is_empty() || bytes.end > end => return Err(nonsense()),
+                _ if bytes.is_empty() || bytes.end > end => return Err(invalid()),
                 BlockState::Unchanged if since.is_some() => {}
                 BlockState::Data => self.add(extents_of(&bytes), false),
                 BlockState::Zero | BlockState::Hole => self.add_zeros(&bytes),
-                _ => return Err(nonsense()),
+                _ => return Err(invalid()),
             }
             self.asked_to = bytes.end;
         }

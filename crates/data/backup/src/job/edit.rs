@@ -3,9 +3,10 @@
 use super::Order;
 use crate::check::Findings;
 use crate::error::Error;
-use crate::format::head::{Backup, Head, WrappedKey};
+use crate::format::head::{Backup, Head};
 use crate::format::names::JobId;
 use crate::repository::Repository;
+use quoin_types::WrappedKey;
 
 /// The next head. Nothing can be added to it, because it may only name what the highest head does (B1).
 #[derive(Debug)]
@@ -40,10 +41,12 @@ impl Draft {
         }
     }
 
-    /// Replaces a wrapped data key in all backups. Manifests and pins keep their copies of the old one.
-    pub fn rewrap(&mut self, old: &WrappedKey, new: &WrappedKey) {
+    /// Puts this key into all backups that have the same data key, whatever wraps it there. Manifests and pins keep
+    /// their copies.
+    pub fn rewrap(&mut self, new: &WrappedKey) {
         let keys = self.head.backups.iter_mut().filter_map(|backup| backup.about.volume.data_key.as_mut());
-        keys.filter(|key| *key == old).for_each(|key| *key = new.clone());
+        keys.filter(|key| key.parse().is_some_and(|key| key.id() == new.id()))
+            .for_each(|key| *key = new.into());
     }
 }
 

@@ -6,6 +6,7 @@
 mod backup;
 mod changes;
 mod edit;
+mod orphans;
 mod packer;
 mod update;
 mod vacate;
@@ -49,14 +50,19 @@ impl Order {
                 (_, Some(Accepted(accepted))) => Err(Error::HeadLost { accepted }),
                 (highest, None) => Ok(highest),
             });
-        Ok(head.await?.map(|(_, head)| head).unwrap_or_default())
+        let (written_by, mut head) =
+            head.await?.map_or_else(Default::default, |(job, head)| (Some(job), head));
+        if self.accepted.is_none() {
+            orphans::adopt(repository, *self, written_by, &mut head).await?;
+        }
+        Ok(head)
     }
 
     /// Writes the job's head. Everything that it names must be durable by now.
     async fn finish(&self, repository: &Repository, head: &mut Head) -> Result<(), Error> {
         head.forget_old_damage();
         repository.put(self.series, Kind::Head, self.job, &head.encode()).await?;
-        // If a disk was unmounted meanwhile, the writes have succeeded, but in the empty directory below it.
-        repository.confirm().await
+        // No success is reported for a repository that has gone away meanwhile, or that nobody could open.
+        repository.mend_keys().await
     }
 }

@@ -49,6 +49,8 @@ pub(super) struct Update<'a, 'b> {
     pub(super) sparse: Sparse,
     /// Whether all of the old index is read, and its usage counted afresh. What is lost of it comes from the source.
     pub(super) is_thorough: bool,
+    /// Whether anything of the old backup has turned out to be lost.
+    pub(super) has_met_damage: bool,
     /// The old manifest and its usage, which turn into the new ones.
     pub(super) manifest: Manifest,
     pub(super) usage: Usage,
@@ -131,6 +133,7 @@ impl Update<'_, '_> {
             Err(error) if !error.is_damage() => Err(error.into()),
             Err(_) if !self.is_thorough => Err(Halt::Unsound(piece.entry.pack)),
             Err(_) => {
+                self.has_met_damage = true;
                 let size = extents_of(&(0..self.manifest.size_bytes)).end;
                 reads.extend(place.extents().take_while(|extent| *extent < size));
                 Ok((index::empty_node(), None))

@@ -3,7 +3,7 @@
 mod setup;
 
 use crate::bucket::Bucket;
-use crate::error::Error;
+use crate::error::{Error, unless_lost};
 use crate::format::Kind;
 use crate::format::head::{BACKUPS_MAX, Backup, Head};
 use crate::format::keys::{Hash, Hasher, Key};
@@ -11,6 +11,7 @@ use crate::format::manifest::Manifest;
 use crate::format::names::{self, JobId, Series};
 use crate::format::seal::{HEADER_BYTES, OVERHEAD_BYTES, Opener, Sealer};
 use crate::format::usage::Usage;
+use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use std::collections::BTreeSet;
 use std::fmt;
@@ -18,6 +19,8 @@ use std::sync::Arc;
 
 /// How often the heads are listed if the highest one is collected before it is read.
 const LISTINGS_MAX: usize = 3;
+/// The most manifests that are read in place of a head.
+pub(crate) const MANIFESTS_MAX: usize = 2 * BACKUPS_MAX;
 /// How many series are read at once.
 pub const SERIES_AT_ONCE: usize = 16;
 
@@ -25,7 +28,14 @@ pub const SERIES_AT_ONCE: usize = 16;
 #[derive(Clone)]
 pub struct Repository {
     pub(crate) bucket: Bucket,
-    keys: Arc<(Key, Hasher)>,
+    keys: Arc<Keys>,
+}
+
+struct Keys {
+    key: Key,
+    hasher: Hasher,
+    /// The objects in `keys/` that wrap it, with their names.
+    copies: [(String, Bytes); 2],
 }
 
 impl fmt::Debug for Repository {
@@ -46,9 +56,9 @@ pub struct Listing {
 }
 
 impl Repository {
-    fn new(bucket: Bucket, key: Key) -> Self {
+    fn new(bucket: Bucket, key: Key, copies: [(String, Bytes); 2]) -> Self {
         let hasher = key.hasher();
-        Self { bucket, keys: Arc::new((key, hasher)) }
+        Self { bucket, keys: Arc::new(Keys { key, hasher, copies }) }
     }
 
     /// Its id, which is the same under any name and URL.
@@ -58,11 +68,11 @@ impl Repository {
 
     /// The hash that an extent with this content has. Pad a volume's last extent with zeros to 64 KiB first.
     pub fn hash(&self, content: &[u8]) -> Hash {
-        self.keys.1.hash(content)
+        self.keys.hasher.hash(content)
     }
 
     pub(crate) fn key(&self) -> &Key {
-        &self.keys.0
+        &self.keys.key
     }
 
     /// All series, even those that have lost their heads.
@@ -115,15 +125,8 @@ impl Repository {
             Err(error) if error.is_damage() => error,
             Err(error) => return Err(error),
         };
-        let (manifests, mut backups) = (self.jobs(series, Kind::Manifest).await?, Vec::new());
-        for job in manifests.iter().rev().take(2 * BACKUPS_MAX) {
-            match self.manifest(series, *job).await {
-                Ok(manifest) => backups.extend(manifest.backup),
-                Err(error) if error.is_damage() => {}
-                Err(error) => return Err(error),
-            }
-        }
-        backups.reverse();
+        let manifests = self.jobs(series, Kind::Manifest).await?;
+        let backups = self.completed_by(series, &manifests).await?;
         let is_unknown = manifests.is_empty() && matches!(damage, Error::Missing { .. });
         Ok(Listing { backups, damage: (!is_unknown).then_some(damage) })
     }
@@ -153,7 +156,21 @@ impl Repository {
         wanted.try_collect().await
     }
 
-    async fn jobs(&self, series: Series, kind: Kind) -> Result<BTreeSet<JobId>, Error> {
+    /// The backups in these manifests, or in the newest of them if there are far too many. Damaged ones are left out.
+    pub(crate) async fn completed_by(
+        &self,
+        series: Series,
+        manifests: &BTreeSet<JobId>,
+    ) -> Result<Vec<Backup>, Error> {
+        let mut backups = Vec::new();
+        for job in manifests.iter().skip(manifests.len().saturating_sub(MANIFESTS_MAX)) {
+            backups
+                .extend(unless_lost(self.manifest(series, *job).await)?.and_then(|manifest| manifest.backup));
+        }
+        Ok(backups)
+    }
+
+    pub(crate) async fn jobs(&self, series: Series, kind: Kind) -> Result<BTreeSet<JobId>, Error> {
         let listed = self.bucket.list(&series.folder(kind)).await?;
         Ok(listed.iter().filter_map(|found| Some(names::parse(&found.name)?.1)).collect())
     }
@@ -182,7 +199,7 @@ impl Repository {
     ) -> Result<T, Error> {
         let opener = Opener::new(self.key(), series.object(kind, id), kind);
         let content = opener.open_whole(&self.bucket.get(&opener.name, whole(kind)).await?)?;
-        decode(&content).ok_or_else(|| Error::damaged(&opener.name, "its content makes no sense"))
+        decode(&content).ok_or_else(|| Error::damaged(&opener.name, "its content is invalid"))
     }
 
     /// Writes an object that consists of one piece, unless it would be too large to read.

@@ -21,8 +21,11 @@ impl Repository {
     /// There is none, its format is newer, or the key file is not its own.
     pub async fn open(bucket: Bucket, key_file: &Key) -> Result<Self, Error> {
         let id = stored_id(&bucket).await?;
-        let key = unwrap(&bucket, key_file).await?.ok_or(Error::Missing { object: "keys/*".to_owned() })?;
-        matches(&id, &key).map(|()| Self::new(bucket, key))
+        let (key, random) =
+            unwrap(&bucket, key_file).await?.ok_or(Error::Missing { object: "keys/*".to_owned() })?;
+        matches(&id, &key)?;
+        let copies = [random, twin(random)].map(|random| wrap(key_file, &key, random));
+        Ok(Self::new(bucket, key, copies))
     }
 
     /// Fails unless the location still has this repository, in a known format.
@@ -30,9 +33,26 @@ impl Repository {
         matches(&stored_id(&self.bucket).await?, self.key())
     }
 
+    /// Writes the wrapped repository key again where it is damaged or missing. Without it no backup can be read, but
+    /// whoever has the repository open would not notice.
+    ///
+    /// # Errors
+    /// The store fails, or the location no longer has this repository.
+    pub async fn mend_keys(&self) -> Result<(), Error> {
+        self.confirm().await?;
+        for (name, object) in &self.keys.copies {
+            match self.bucket.get(name, whole(Kind::Key)).await {
+                Ok(found) if found == *object => {}
+                Ok(_) | Err(Error::Missing { .. }) => self.bucket.put(name, object.clone()).await?,
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
+    }
+
     /// Creates a repository with the key `fresh`, and tries every kind of call. Also returns whether it is new: one that
-    /// the key file opens is kept, and completed if it lacks `format`. Both `fresh` and `random` must come from a
-    /// secure random source.
+    /// the key file opens is kept, and completed if it lacks `format` or a copy of its key. Both `fresh` and
+    /// `random` must come from a secure random source.
     ///
     /// # Errors
     /// A call fails, or something else is at this location.
@@ -49,15 +69,16 @@ impl Repository {
         };
         probe(&bucket, random).await?;
         if let Some(existing) = existing {
-            return Ok((existing, false));
+            return existing.mend_keys().await.map(|()| (existing, false));
         }
         let (key, is_new) = match unwrap(&bucket, key_file).await? {
-            Some(key) => (key, false),
+            Some((key, _)) => (key, false),
             None => (add_first_key(&bucket, key_file, fresh, random).await?, true),
         };
         bucket.put("README.txt", Bytes::from_static(include_bytes!("README.txt"))).await?;
         bucket.put(FORMAT, [&seal::header(Kind::Format)[..], &key.id()].concat().into()).await?;
-        Ok((Self::open(bucket, key_file).await?, is_new))
+        let created = Self::open(bucket, key_file).await?;
+        created.mend_keys().await.map(|()| (created, is_new))
     }
 }
 
@@ -102,17 +123,32 @@ async fn key_names(bucket: &Bucket) -> Result<Vec<String>, Error> {
     Ok(names)
 }
 
-/// The repository key; `None` if there are no keys at all.
-async fn unwrap(bucket: &Bucket, key_file: &Key) -> Result<Option<Key>, Error> {
+/// The random part in the name of a key's other copy.
+fn twin(mut random: [u8; 16]) -> [u8; 16] {
+    random[15] ^= 1;
+    random
+}
+
+/// The name and the bytes of a wrapped key. They are the same each time, so writing them again reuses no nonce.
+fn wrap(key_file: &Key, key: &Key, random: [u8; 16]) -> (String, Bytes) {
+    let name = key_prefix(key_file) + &hex::encode(&random);
+    let mut sealer = Sealer::new(key_file, &name, Kind::Key);
+    sealer.push(key.bytes());
+    (name, sealer.finish(&[]))
+}
+
+/// The repository key, and the random part of its object's name; `None` if there are no keys at all.
+async fn unwrap(bucket: &Bucket, key_file: &Key) -> Result<Option<(Key, [u8; 16])>, Error> {
     let (names, prefix) = (key_names(bucket).await?, key_prefix(key_file));
     let mut result = if names.is_empty() { Ok(None) } else { Err(Error::WrongKey) };
-    let is_own = |name: &String| name.strip_prefix(&prefix).is_some_and(|id| hex::decode_16(id).is_ok());
-    for name in names.into_iter().filter(is_own).take(KEYS_MAX) {
+    let own = |name: String| Some((hex::decode_16(name.strip_prefix(&prefix)?).ok()?, name));
+    for (random, name) in names.into_iter().filter_map(own).take(KEYS_MAX) {
         let (object, opener) =
-            (bucket.get(&name, whole(Kind::Key)).await?, Opener::new(key_file, name, Kind::Key));
-        match opener.open_whole(&object).map(Zeroizing::new).map(|key| key[..].try_into()) {
-            Ok(Ok(key)) => return Ok(Some(Key::new(key))),
-            Ok(Err(_)) => result = Err(Error::damaged(&opener.name, "its content makes no sense")),
+            (bucket.get(&name, whole(Kind::Key)).await, Opener::new(key_file, name, Kind::Key));
+        let content = object.and_then(|object| opener.open_whole(&object)).map(Zeroizing::new);
+        match content.map(|key| key[..].try_into()) {
+            Ok(Ok(key)) => return Ok(Some((Key::new(key), random))),
+            Ok(Err(_)) => result = Err(Error::damaged(&opener.name, "its content is invalid")),
             Err(error) => result = Err(error),
         }
     }
@@ -124,10 +160,8 @@ async fn add_first_key(bucket: &Bucket, key_file: &Key, key: Key, random: [u8; 1
     if !bucket.list(Kind::Head.folder()).await?.is_empty() {
         return Err(Error::Occupied("there are backups whose key is missing"));
     }
-    let name = key_prefix(key_file) + &hex::encode(&random);
-    let mut sealer = Sealer::new(key_file, &name, Kind::Key);
-    sealer.push(key.bytes());
-    bucket.put(&name, sealer.finish(&[])).await?;
+    let (name, object) = wrap(key_file, &key, random);
+    bucket.put(&name, object).await?;
     if key_names(bucket).await?.iter().any(|other| *other != name) {
         bucket.delete(&name).await?;
         return Err(Error::Occupied("somebody else is creating one"));

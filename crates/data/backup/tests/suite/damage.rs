@@ -16,6 +16,12 @@ fn scattered() -> (Rig, Model, Backup) {
     (rig, volume, backup)
 }
 
+/// Which of the listed backups are marked as damaged.
+fn marks(rig: &mut Rig) -> Vec<bool> {
+    let listing = rig.run(async |repository| repository.backups(SERIES).await).unwrap();
+    listing.backups.iter().map(|backup| backup.is_damaged).collect()
+}
+
 #[test]
 fn damage_to_any_pack_is_reported_and_the_next_backup_does_not_inherit_it() {
     let harms: [fn(&mut Rig, &str); 3] = [
@@ -89,6 +95,7 @@ fn a_job_that_meets_a_damaged_index_mends_all_of_it() {
     volume.write([1], Fill::Text);
     let next = rig.back_up(&volume);
     rig.verify(&next, &volume).unwrap();
+    assert_eq!(marks(&mut rig), [true, false]);
 }
 
 #[test]
@@ -104,8 +111,12 @@ fn a_job_without_its_manifest_makes_a_full_backup_but_a_refusal_is_not_taken_for
     }
     rig.refused = None;
     rig.alter(&rig.names("manifests/")[0], |bytes| bytes[30] ^= 1);
-    let next = rig.back_up(&volume);
+    let next = rig.back_up(&volume.take_snapshot());
     rig.verify(&next, &volume).unwrap();
+    assert_eq!(marks(&mut rig), [true, false]);
+    rig.store.objects.remove(&format!("usage/{SERIES}/{}", next.id));
+    rig.back_up(&volume);
+    assert_eq!(marks(&mut rig), [true, true, false]);
 }
 
 #[test]
@@ -132,4 +143,43 @@ fn without_a_head_backups_are_found_by_their_manifests_but_no_job_builds_on_a_gu
         assert!(listing.damage.is_some());
         rig.store.objects.retain(|name, _| !heads.contains(name));
     }
+}
+
+#[test]
+fn b1_a_job_that_knows_no_accepted_head_keeps_the_backups_of_lost_heads() {
+    for heads_left in [0, 1] {
+        let (mut rig, mut volume, mut made) = (Rig::new(), Model::new(MIB, MIB), Vec::new());
+        for number in 0..3 {
+            if number == 2 {
+                rig.names("heads/")[heads_left..]
+                    .iter()
+                    .for_each(|head| drop(rig.store.objects.remove(head)));
+                rig.accepted = None;
+            }
+            volume.write([0, number + 1], Fill::Text);
+            let snapshot = volume.take_snapshot();
+            made.push((rig.back_up(&snapshot), snapshot));
+        }
+        rig.keep_only(&made.iter().map(|(backup, _)| backup).collect::<Vec<_>>()).unwrap();
+        assert_eq!(marks(&mut rig), [false; 3]);
+        made.iter().for_each(|(backup, snapshot)| drop(rig.verify(backup, snapshot).unwrap()));
+    }
+}
+
+#[test]
+fn of_the_manifests_without_a_head_a_job_takes_the_newest_of_each_name_and_marks_what_was_collected() {
+    let (mut rig, mut volume) = (Rig::new(), Model::new(MIB, MIB));
+    volume.write(0..2, Fill::Text);
+    let (late, first) = (rig.order(), volume.take_snapshot());
+    rig.back_up(&first);
+    volume.write(0..2, Fill::Text);
+    let collected = rig.back_up(&volume);
+    rig.refused = Some((Action::Delete, "manifests/"));
+    rig.keep_only(&[]).unwrap();
+    let again = rig.back_up(&first);
+    rig.store.objects.retain(|name, _| !name.starts_with("heads/"));
+    rig.accepted = None;
+    let superseded = rig.run(async |repository| edit(repository, late, |_| {}).await);
+    assert_eq!(superseded, Err(Error::Superseded { by: again.id }));
+    assert_eq!(rig.edit(|_| {}).backups, [Backup { is_damaged: true, ..collected }, again]);
 }

@@ -5,6 +5,7 @@ use crate::rig::{Rig, SERIES, logged};
 use quoin_backup::*;
 use quoin_types::block::{BlockRun, BlockState};
 use quoin_types::random::Random;
+use quoin_types::{DataKeyId, KeyId};
 
 #[test]
 fn every_backup_of_a_random_history_equals_its_snapshot_whichever_others_are_deleted() {
@@ -188,7 +189,8 @@ fn a_repeated_job_returns_the_same_backup_and_other_misuse_is_refused_before_any
     volume.write(0..3, Fill::Text);
     let first = rig.back_up(&volume);
     assert_eq!(rig.back_up_counting(&volume.take_snapshot()), (first, 0));
-    let misuses: [fn(&mut Subject); 8] = [
+    let misuses: [fn(&mut Subject); 9] = [
+        |subject| subject.about.volume.data_key = serde_json::from_str("\"514b4559\"").unwrap(),
         |subject| subject.about.name = "s1".to_owned(),
         |subject| subject.about.name = "latest".to_owned(),
         |subject| subject.about.name = "a\x1b[2J".to_owned(),
@@ -207,7 +209,7 @@ fn a_repeated_job_returns_the_same_backup_and_other_misuse_is_refused_before_any
 }
 
 #[test]
-fn a_list_of_changes_that_makes_no_sense_fails_the_job() {
+fn a_list_of_changes_that_is_invalid_fails_the_job() {
     let run = |blocks, state| vec![BlockRun { blocks, state }];
     for runs in
         [vec![], run(0, BlockState::Hole), run(257, BlockState::Hole), run(256, BlockState::Unchanged)]
@@ -233,15 +235,18 @@ fn a_list_of_changes_that_makes_no_sense_fails_the_job() {
 #[test]
 fn the_head_keeps_what_a_restore_needs_and_its_key_can_be_rewrapped() {
     let (mut rig, volume) = (Rig::new(), Model::new(MIB, MIB));
-    let key = |name: &str| WrappedKey { key_name: name.to_owned(), wrapped: format!("by {name}") };
+    let key = |id, name: &str| {
+        quoin_types::WrappedKey::new(1, DataKeyId([id; 16]), KeyId([0; 16]), name.parse().unwrap(), vec![0])
+    };
     let mut subject = volume.subject();
     subject.about.group = Some(Group { id: 4, volumes: vec![12, 13] });
     subject.about.volume.settings = [("copies".to_owned(), "2".to_owned())].into();
     subject.about.volume.labels = [("café".to_owned(), "\"\n".to_owned())].into();
-    subject.about.volume.data_key = Some(key("old"));
+    subject.about.volume.data_key = Some((&key(1, "old")).into());
     rig.attempt(&volume, &subject, &Progress::default()).unwrap();
-    rig.edit(|draft| draft.rewrap(&key("old"), &key("new")));
-    subject.about.volume.data_key = Some(key("new"));
+    rig.edit(|draft| draft.rewrap(&key(1, "new")));
+    rig.edit(|draft| draft.rewrap(&key(2, "unrelated")));
+    subject.about.volume.data_key = Some((&key(1, "new")).into());
     let listing = rig.run(async |repository| repository.backups(SERIES).await).unwrap();
     assert_eq!(listing.backups[0].about, subject.about);
 }

@@ -23,7 +23,7 @@ fn a_wrong_key_is_told_from_a_damaged_one_and_from_a_newer_format() {
     // The second is a bit of the version.
     for at in [30, 11] {
         let mut rig = Rig::new();
-        rig.alter(&rig.names("keys/")[0], |bytes| bytes[at] ^= 1);
+        rig.names("keys/").iter().for_each(|name| rig.alter(name, |bytes| bytes[at] ^= 1));
         assert!(matches!(open(&mut rig, &key_file()), Err(Error::Damaged { .. })));
     }
     rig.alter("format", |bytes| bytes[10] = 2);
@@ -76,12 +76,25 @@ fn no_object_shows_data_names_or_keys() {
 }
 
 #[test]
-fn a_key_file_survives_an_editor_but_nothing_else_passes_for_one() {
-    let text = Key::new(std::array::from_fn(|at| at as u8)).to_file();
-    let edited = format!("\u{feff}{}  \r\n", text.replace('\n', "\r\n"));
-    assert_eq!(Key::from_file(&edited).unwrap().to_file(), text);
-    for wrong in ["", "password", &text[..text.len() - 2], &text.repeat(2), &text.replace("1f", "ü")] {
-        assert!(Key::from_file(wrong).is_none(), "{wrong}");
+fn either_copy_of_the_key_is_enough_and_a_job_writes_lost_ones_again() {
+    let harms: [fn(&mut Rig, &str); 2] = [
+        |rig, name| rig.alter(name, |bytes| bytes[30] ^= 1),
+        |rig, name| drop(rig.store.objects.remove(name)),
+    ];
+    for (harm, lost) in harms.into_iter().flat_map(|harm| [0..1, 1..2, 0..2].map(|lost| (harm, lost))) {
+        let mut rig = Rig::new();
+        let (names, before) = (rig.names("keys/"), rig.store.objects.clone());
+        names[lost.clone()].iter().for_each(|name| harm(&mut rig, name));
+        if lost.len() == 1 {
+            let bucket = rig.bucket.clone();
+            rig.repository = rig.run(async |_| Repository::open(bucket, &key_file()).await).unwrap();
+        }
+        let volume = Model::new(MIB, MIB);
+        rig.refused = Some((Action::Write, "keys/"));
+        assert!(rig.attempt(&volume, &volume.subject(), &Progress::default()).is_err());
+        rig.refused = None;
+        rig.back_up(&volume);
+        assert!(names.iter().all(|name| rig.store.objects.get(name) == before.get(name)));
     }
 }
 

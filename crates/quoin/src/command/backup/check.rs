@@ -38,6 +38,10 @@ pub(super) async fn run(args: &CheckArgs, output: Output) -> Result<(), Failure>
         lost_or_deleted(&found).await?;
     }
     findings.problems.extend(found.head_damage.clone());
+    if backup.is_damaged && sample.per_million < Sample::ALL.per_million {
+        let why = "it is marked as damaged, and a sample may miss the damage";
+        findings.problems.push(Error::Refused(why.to_owned()));
+    }
 
     let verified = format!("{} of its {} of data", Size(findings.verified_bytes), Size(backup.data_bytes));
     let text = match findings.is_sound() {
@@ -60,6 +64,7 @@ pub(super) async fn run(args: &CheckArgs, output: Output) -> Result<(), Failure>
 pub(super) async fn lost_or_deleted(found: &Found) -> Result<(), Error> {
     match found.repository.head(found.series).await {
         Ok(Some((_, head))) if head.backup(found.backup.id).is_none() => Err(Error::NotListed),
+        Err(error) if !error.is_damage() => Err(error),
         _ => Ok(()),
     }
 }

@@ -87,14 +87,18 @@ fn time(unix_ms: u64) -> String {
     words::time(unix_ms).unwrap_or_else(|| "unknown".to_owned())
 }
 
+fn key_name(backup: &Backup) -> Option<String> {
+    Some(backup.about.volume.data_key.as_ref()?.parse()?.name().to_string())
+}
+
 fn row(&(series, backup): &(Series, &Backup)) -> Vec<String> {
     let about = &backup.about;
     let mut row = vec![about.volume.name.clone(), about.name.clone(), time(about.created_unix_ms)];
     row.extend(
         [backup.size_bytes, backup.data_bytes, backup.uploaded_bytes].map(|bytes| Size(bytes).to_string()),
     );
-    let key = about.volume.data_key.as_ref().map_or("-", |key| &key.key_name);
-    row.extend([if backup.is_damaged { "damaged" } else { "complete" }, key].map(str::to_owned));
+    row.push(if backup.is_damaged { "damaged" } else { "complete" }.to_owned());
+    row.push(key_name(backup).unwrap_or_else(|| "-".to_owned()));
     row.push(series.to_string());
     row
 }
@@ -113,7 +117,7 @@ fn shape(&(series, backup): &(Series, &Backup)) -> Value {
         "damaged": backup.is_damaged,
         "policy": about.policy,
         "labels": about.volume.labels,
-        "key": about.volume.data_key.as_ref().map(|key| &key.key_name),
+        "key": key_name(backup),
     })
 }
 

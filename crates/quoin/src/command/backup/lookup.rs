@@ -50,13 +50,16 @@ pub(super) fn split(text: &str) -> Result<(&str, &str), Failure> {
     parts.ok_or_else(|| Failure::bad_usage("name one backup, as VOLUME@BACKUP").hint(LIST_HINT))
 }
 
-/// The backup with this name, among the series whose volume has had that one.
+/// The backup with this name, among those that were made while their volume had that one.
 pub(super) fn choose<'a>(
     all: impl Iterator<Item = (Series, &'a [Backup])>,
     volume: &str,
     name: &str,
 ) -> Result<(Series, &'a Backup), Failure> {
-    let mut all: Vec<_> = all.filter(|(_, backups)| !backups.is_empty()).collect();
+    let named =
+        |backups: &'a [Backup]| Vec::from_iter(backups.iter().filter(|one| one.about.volume.name == volume));
+    let mut all: Vec<_> = all.map(|(series, backups)| (series, named(backups))).collect();
+    all.retain(|(_, backups)| !backups.is_empty());
     // A new cluster's empty volume may have the name of the one that was lost, so the newest is no safe guess.
     if all.len() > 1 {
         let choices: Vec<_> = all.iter().map(|(series, backups)| choice(*series, backups)).collect();
@@ -67,8 +70,8 @@ pub(super) fn choose<'a>(
         |what: String| Failure::not_found(format!("the repository has no backup {what}")).hint(LIST_HINT);
     let (series, backups) = all.pop().ok_or_else(|| none(format!("of a volume {volume}")))?;
     let backup = match name {
-        Description::LATEST => latest(backups),
-        _ => backups.iter().rfind(|backup| backup.about.name == name),
+        Description::LATEST => latest(&backups),
+        _ => backups.into_iter().rfind(|backup| backup.about.name == name),
     };
     Ok((series, backup.ok_or_else(|| none(format!("{volume}@{name}")))?))
 }
@@ -119,11 +122,52 @@ impl Found {
     }
 }
 
-fn latest(backups: &[Backup]) -> Option<&Backup> {
-    backups.iter().max_by_key(|backup| backup.about.created_unix_ms)
+/// After a rebuild of the managers, a snapshot's time may be unknown. Its id then tells the order.
+fn latest<'a>(backups: &[&'a Backup]) -> Option<&'a Backup> {
+    backups.iter().copied().max_by(|one, other| {
+        match (one.about.created_unix_ms, other.about.created_unix_ms) {
+            (0, _) | (_, 0) => one.snapshot.cmp(&other.snapshot),
+            (time, other) => time.cmp(&other),
+        }
+    })
 }
 
-fn choice(series: Series, backups: &[Backup]) -> String {
+fn choice(series: Series, backups: &[&Backup]) -> String {
     let time = latest(backups).and_then(|backup| words::time(backup.about.created_unix_ms));
     format!("--series {series} (last backup: {})", time.as_deref().unwrap_or("unknown"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use quoin_backup::{JobId, Volume};
+    use quoin_types::{ClusterId, VolumeId};
+
+    /// The backup that is chosen of a series with these volume names and times. Each is named after its snapshot.
+    fn chosen(series: &[(&str, u64)], volume: &str, name: &str) -> Option<u64> {
+        let backup = |(snapshot, &(volume, created_unix_ms)): (u64, &(&str, u64))| {
+            let volume = Volume { name: volume.to_owned(), ..Volume::default() };
+            let about =
+                Description { name: snapshot.to_string(), created_unix_ms, volume, ..Description::default() };
+            let id = JobId { number: snapshot, random: [0; 16] };
+            Backup { id, snapshot, size_bytes: 0, data_bytes: 0, uploaded_bytes: 0, is_damaged: false, about }
+        };
+        let backups: Vec<_> = (1..).zip(series).map(backup).collect();
+        let all = [(Series { cluster: ClusterId([1; 16]), volume: VolumeId(1) }, &backups[..])];
+        choose(all.into_iter(), volume, name).ok().map(|(_, backup)| backup.snapshot)
+    }
+
+    #[test]
+    fn a_name_does_not_reach_the_backups_that_its_volume_got_after_a_rename() {
+        let series = [("db", 10), ("db-old", 20)];
+        assert_eq!(["latest", "1", "2"].map(|name| chosen(&series, "db", name)), [Some(1), Some(1), None]);
+        assert_eq!(chosen(&series, "db-old", "latest"), Some(2));
+    }
+
+    #[test]
+    fn the_latest_backup_is_that_of_the_newest_snapshot_even_if_its_time_is_unknown() {
+        for (times, expected) in [([20, 10], 1), ([10, 0], 2), ([0, 10], 2)] {
+            assert_eq!(chosen(&times.map(|time| ("db", time)), "db", "latest"), Some(expected));
+        }
+    }
 }

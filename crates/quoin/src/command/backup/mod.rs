@@ -38,8 +38,6 @@ pub(crate) enum Command {
     Jobs(jobs::JobsArgs),
     /// Give up a job
     Cancel(jobs::CancelArgs),
-    /// Write a new key file for a repository
-    GenerateKey(setup::KeyArgs),
     /// Create a repository, and try every permission that it needs
     Init(RepositoryArgs),
     /// Copy a backup into a sparse file
@@ -59,7 +57,6 @@ pub(super) fn run(WithClient { client, command }: WithClient<Command>) -> Result
             Command::Delete(args) => delete::run(&Client::new(&client)?, &args).await?.print(output),
             Command::Jobs(args) => jobs::list(&Client::new(&client)?, &args).await?.print(output),
             Command::Cancel(args) => jobs::cancel(&Client::new(&client)?, &args).await?.print(output),
-            Command::GenerateKey(args) => setup::generate_key(&args)?.print(output),
             Command::Init(args) => setup::init(&args).await?.print(output),
             Command::Export(args) => export::run(&args, output).await,
             Command::Serve(args) => serve::run(&args, output).await,

@@ -1,0 +1,56 @@
+//! B1: takes over the backups whose manifests are newer than any head.
+//!
+//! A job that knows no accepted head cannot tell whether their jobs have died before writing one, or whether their heads
+//! were lost. If it left them out of its own, the next collection would delete them.
+
+use super::Order;
+use crate::error::{Error, unless_lost};
+use crate::format::Kind;
+use crate::format::head::{BACKUPS_MAX, Head};
+use crate::format::names::{self, JobId, PackId};
+use crate::repository::{MANIFESTS_MAX, Repository};
+use std::collections::BTreeSet;
+
+/// Adds them to the highest head, which is empty unless it was `written_by` a job.
+pub(super) async fn adopt(
+    repository: &Repository,
+    order: Order,
+    written_by: Option<JobId>,
+    head: &mut Head,
+) -> Result<(), Error> {
+    let mut manifests = repository.jobs(order.series, Kind::Manifest).await?;
+    manifests.retain(|manifest| written_by.is_none_or(|job| manifest.number > job.number));
+    if let Some(&by) = manifests.last().filter(|last| last.number >= order.job.number) {
+        return Err(Error::Superseded { by });
+    }
+    if manifests.len() > MANIFESTS_MAX {
+        return Err(too_many());
+    }
+    let orphans = repository.completed_by(order.series, &manifests).await?;
+    if orphans.is_empty() {
+        return Ok(());
+    }
+    let mut packs = BTreeSet::<PackId>::new();
+    for kind in [Kind::Index, Kind::Data] {
+        let listed = repository.bucket.list(&order.series.folder(kind)).await?;
+        packs.extend(listed.iter().filter_map(|found| Some(names::parse::<PackId>(&found.name)?.1)));
+    }
+    for mut orphan in orphans {
+        // A collection that could not delete a manifest has still deleted its packs.
+        let usage = unless_lost(repository.usage(order.series, orphan.id).await)?;
+        orphan.is_damaged = !usage.is_some_and(|usage| usage.rows().all(|row| packs.contains(&row.pack)));
+        // A name is only given again after its backup was deleted, or to repeat an attempt.
+        head.backups
+            .retain(|older| older.about.name != orphan.about.name && older.id.number < orphan.id.number);
+        head.backups.push(orphan);
+    }
+    // A lost head may have noted damage, and a collection that started from it may still be running.
+    (head.partial, head.damaged_below) = (None, order.job.number);
+    if head.backups.len() > BACKUPS_MAX { Err(too_many()) } else { Ok(()) }
+}
+
+fn too_many() -> Error {
+    Error::Refused(format!(
+        "the series has lost its head, and has more manifests than the {BACKUPS_MAX} that one can list"
+    ))
+}
