@@ -6,6 +6,8 @@ use crate::{Labels, Refusal, Volume, rules};
 use quoin_api::v1;
 use quoin_types::SnapshotId;
 
+pub use quoin_retention::Keep;
+
 /// What the labels begin with that put a volume under a policy, or exempt it.
 pub const LABEL_PREFIX: &str = "policy/";
 /// The most policies that a cluster may have.
@@ -44,26 +46,6 @@ pub struct Policy {
 }
 
 codec!(Policy <=> v1::Policy { name, every_seconds, at_seconds, keep, prefix, group, created_unix_ms });
-
-/// Which snapshots a policy keeps: all that any of these asks for. Hours, days and so on are those of UTC, and only
-/// count if they have a snapshot.
-#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub struct Keep {
-    /// The newest so many.
-    pub last: u32,
-    /// The last one of each of so many hours.
-    pub hourly: u32,
-    /// The same for days.
-    pub daily: u32,
-    /// The same for weeks, which begin on Monday.
-    pub weekly: u32,
-    /// The same for months.
-    pub monthly: u32,
-    /// The same for years.
-    pub yearly: u32,
-    /// All that are at most this much older than the newest.
-    pub within_seconds: u64,
-}
 
 codec!(Keep <=> v1::Keep { last, hourly, daily, weekly, monthly, yearly, within_seconds });
 

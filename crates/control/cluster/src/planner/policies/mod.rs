@@ -3,19 +3,15 @@
 //! Runs are not recorded anywhere. A volume is due if its newest snapshot is from before the last scheduled run, so any
 //! leader comes to the same conclusion, and a run that was missed is made up once.
 
-mod retention;
-
-pub use retention::expired;
+pub use quoin_retention::expired;
 
 use crate::policy::{DAY_SECONDS, KEPT_MAX, Policy};
 use crate::snapshot_names::{unused_name, utc};
 use crate::{Snapshot, SnapshotState, State, Volume, VolumeStage};
+use quoin_retention::DELETED_PER_TAKEN;
 use quoin_types::SnapshotId;
 use quoin_types::random::mix;
 
-/// The most snapshots that are deleted for each one that is taken. Two work off a surplus in time, but a wrong clock
-/// cannot wipe out the history at once.
-const DELETED_PER_TAKEN: usize = 2;
 /// A snapshot that seems to be from further in the future was taken under a wrong clock, or the present one is wrong.
 /// Waiting for that time would leave the volume without snapshots.
 const SKEW_MS_MAX: u64 = 5 * 60_000;
