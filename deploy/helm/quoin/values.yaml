@@ -159,6 +159,12 @@ backup:
   resources:
     requests: {cpu: 100m, memory: 512Mi}
 
+# Schedules for snapshots and backups, by name. The keys are the flags of `quoin policy set`. For example:
+#   hourly: {every: 1h, keep: last=24}
+#   nightly: {every: 24h, at: "02:00", keep: "daily=14,monthly=12", prefix: pvc-, repository: offsite, checkEvery: 7d}
+# A policy that you remove here stays until `quoin policy delete`.
+policies: {}
+
 snapshots:
   # auto: if the cluster has the VolumeSnapshot API now. Group snapshots also need the VolumeGroupSnapshot API.
   enabled: auto

@@ -41,35 +41,33 @@ tests:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 30m
         exp_samples: [{labels: '{alertname="QuoinNoLeader"}', value: 1}]
-  - interval: 5m
+  - interval: 1m
     input_series:
-      - {series: 'kube_storageclass_info{storageclass="quoin",provisioner="csi.quoin.io"}', values: 1+0x80}
-      - {series: 'kube_persistentvolumeclaim_info{namespace="a",storageclass="quoin"}', values: 1+0x80}
-      - {series: 'kube_persistentvolumeclaim_info{namespace="b",storageclass="other"}', values: 1+0x80}
-      - {series: 'kube_cronjob_spec_suspend{namespace="a",cronjob="backup-good"}', values: 0+0x80}
-      - {series: 'kube_cronjob_next_schedule_time{namespace="a",cronjob="backup-good"}', values: 1e6+0x80}
-      - {series: 'kube_cronjob_status_last_schedule_time{namespace="a",cronjob="backup-good"}', values: 10+0x80}
-      - {series: 'kube_cronjob_status_last_successful_time{namespace="a",cronjob="backup-good"}', values: 20+0x80}
-      - {series: 'kube_cronjob_spec_suspend{namespace="a",cronjob="backup-fails"}', values: 0+0x80}
-      - {series: 'kube_cronjob_status_last_schedule_time{namespace="a",cronjob="backup-fails"}', values: 10+0x80}
-      - {series: 'kube_cronjob_status_last_successful_time{namespace="a",cronjob="backup-fails"}', values: 5+0x80}
-      - {series: 'kube_cronjob_spec_suspend{namespace="a",cronjob="backup-new"}', values: 0+0x80}
-      - {series: 'kube_cronjob_status_last_schedule_time{namespace="a",cronjob="backup-new"}', values: 10+0x80}
-      - {series: 'kube_cronjob_spec_suspend{namespace="a",cronjob="backup-stuck"}', values: 0+0x80}
-      - {series: 'kube_cronjob_next_schedule_time{namespace="a",cronjob="backup-stuck"}', values: 30+0x80}
-      - {series: 'kube_cronjob_spec_suspend{namespace="a",cronjob="backup-off"}', values: 1+0x80}
-      - {series: 'kube_cronjob_status_last_schedule_time{namespace="a",cronjob="backup-off"}', values: 10+0x80}
-      - {series: 'kube_cronjob_spec_suspend{namespace="a",cronjob="report"}', values: 0+0x80}
-      - {series: 'kube_cronjob_status_last_schedule_time{namespace="a",cronjob="report"}', values: 10+0x80}
-      - {series: 'kube_cronjob_spec_suspend{namespace="b",cronjob="backup"}', values: 0+0x80}
-      - {series: 'kube_cronjob_status_last_schedule_time{namespace="b",cronjob="backup"}', values: 10+0x80}
+      - {series: 'quoin_manager_policy_backup_age_seconds{policy="skipping"}', values: 300+60x70}
+      - {series: 'quoin_manager_policy_interval_seconds{policy="skipping"}', values: 300+0x70}
+      - {series: 'quoin_manager_policy_backup_age_seconds{policy="frequent"}', values: 590+0x70}
+      - {series: 'quoin_manager_policy_interval_seconds{policy="frequent"}', values: 300+0x70}
+      - {series: 'quoin_manager_policy_backup_age_seconds{policy="stuck"}', values: 108000+60x70}
+      - {series: 'quoin_manager_policy_interval_seconds{policy="stuck"}', values: 86400+0x70}
+      - {series: 'quoin_manager_policy_backup_age_seconds{policy="uploading"}', values: 100000+60x70}
+      - {series: 'quoin_manager_policy_interval_seconds{policy="uploading"}', values: 86400+0x70}
+      - {series: 'quoin_manager_backup_checks_failed{repository="bad"}', values: 0+0x68 1 1}
+      - {series: 'quoin_manager_backup_checks_failed{repository="good"}', values: 1+0x20 0+0x49}
+      - {series: 'quoin_manager_backup_checks_late{repository="bad"}', values: 2+0x70}
+      - {series: 'quoin_manager_backup_checks_late{repository="good"}', values: 0+0x40 2+0x29}
+      # Nobody leads for a minute.
+      - {series: 'quoin_manager_backup_collections_blocked{pod="a",repository="bad"}', values: 1+0x29 stale}
+      - {series: 'quoin_manager_backup_collections_blocked{pod="b",repository="bad"}', values: _x31 1+0x39}
+      - {series: 'quoin_manager_backup_collections_blocked{pod="b",repository="good"}', values: 0+0x70}
     promql_expr_test:
-      - expr: count by (cronjob) (ALERTS{alertname="QuoinBackupLate", alertstate="firing"})
-        eval_time: 6h10m
+      - expr: count by (alertname, policy, repository) (ALERTS{alertname=~"QuoinBackup.*|QuoinPolicyLate", alertstate="firing"})
+        eval_time: 70m
         exp_samples:
-          - {labels: '{cronjob="backup-fails"}', value: 1}
-          - {labels: '{cronjob="backup-new"}', value: 1}
-          - {labels: '{cronjob="backup-stuck"}', value: 1}
+          - {labels: '{alertname="QuoinBackupLate",policy="skipping"}', value: 1}
+          - {labels: '{alertname="QuoinBackupLate",policy="stuck"}', value: 1}
+          - {labels: '{alertname="QuoinBackupCheckFailed",repository="bad"}', value: 1}
+          - {labels: '{alertname="QuoinBackupCheckLate",repository="bad"}', value: 1}
+          - {labels: '{alertname="QuoinBackupCollectionBlocked",repository="bad"}', value: 1}
   - interval: 1m
     input_series:
       # The leader changes after 20 minutes, and the next one first takes the age for the interval.

@@ -52,6 +52,10 @@ snapshots:
   default: true
   metadataSecret: metadata-tls
   metadataAuthority: "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n"
+policies:
+  hourly: {every: 1h, keep: 24, group: true}
+  nightly:
+    {every: 24h, at: "02:00", keep: "daily=14,monthly=12", prefix: pvc-, repository: offsite, checkEvery: 7d, checkSample: 2%}
 networkPolicy:
   metricsFrom: [{namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: monitoring}}}]
 monitoring:

@@ -1,10 +1,11 @@
-//! Backups, and the commands that read them without a cluster. Except in `mover`, the tests run the jobs themselves, and
+//! Backups, and the commands that read them without a cluster. Except in `mover` and `policies`, the tests run the jobs themselves, and
 //! so play the parts of a mover and of the managers that number and accept its jobs.
 
 mod directory;
 mod encrypted;
 mod limit;
 mod mover;
+mod policies;
 mod s3;
 
 use crate::PATIENCE;

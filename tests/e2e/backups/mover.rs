@@ -12,7 +12,7 @@ fn names(listed: &Value) -> Vec<&str> {
 }
 
 /// Reads a backup without the cluster.
-fn export(dev: &Dev, name: &str) -> Vec<u8> {
+pub(super) fn export(dev: &Dev, name: &str) -> Vec<u8> {
     let image = dev.beside("image");
     let mut command = quoin(&["backup", "export", name, "--force", "--config"]);
     command.arg(dev.dir().join("config/mover-1.toml")).arg("--to").arg(&image);
@@ -24,7 +24,7 @@ fn metric(dev: &Dev, name: &str) -> f64 {
     http::metric(dev.admin("mover-1"), &format!("quoin_mover_{name}")).unwrap()
 }
 
-fn until_status_says(dev: &Dev, words: &str) {
+pub(super) fn until_status_says(dev: &Dev, words: &str) {
     until(words, PATIENCE, || {
         let status = dev.quoin(&["status"]).stdout;
         if status.contains(words) { Ok(()) } else { Err(status) }

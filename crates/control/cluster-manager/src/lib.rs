@@ -29,6 +29,7 @@ mod policies;
 mod problems;
 mod raft;
 mod remains;
+pub mod series;
 pub mod shared;
 mod stopping;
 pub mod view;

@@ -88,6 +88,17 @@ impl View<'_> {
             Delay::GroupTooLarge => format!("a group has at most {GROUP_MEMBERS_MAX} volumes"),
             Delay::ManagersFull => "too few cluster managers have free disk space".into(),
             Delay::NoGateway => "no gateway is online".into(),
+            Delay::Uploading => {
+                "its last backup is not complete, and further runs are skipped; see `quoin backup jobs`"
+                    .into()
+            }
+            Delay::BackupFailed => {
+                "its last backup has failed, and will be tried again; see `quoin events`".into()
+            }
+            Delay::NoMover => "no mover can use the policy's repository; `quoin backup list` says why".into(),
+            Delay::MoversBusy => {
+                "too many backup jobs are pending; add movers, or choose a longer interval".into()
+            }
             Delay::NodeMemory(node) => {
                 format!("storage node {} has no memory for more snapshots", self.node_name(node))
             }

@@ -3,10 +3,12 @@
 //! The repository is the only record of which backups exist. Nothing here is needed for a restore, or is in the catalogs.
 
 use crate::codec::{Codec, CodecError, codec};
+use crate::policy::Keep;
 use crate::recovery::JUMP;
+use crate::series::{Origin, Record};
 use crate::state::State;
 use quoin_api::v1;
-use quoin_types::{InstanceId, SnapshotId, VolumeId};
+use quoin_types::{ClusterId, InstanceId, SnapshotId, VolumeId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// The most jobs that may be pending.
@@ -19,7 +21,7 @@ const ENDED_MAX: usize = 512;
 const JUMP_TO_MAX: u64 = 1 << 62;
 
 /// Identifies a repository under any name.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
 pub struct RepositoryId(pub [u8; 16]);
 
 /// The backups of one volume in one repository.
@@ -34,12 +36,35 @@ pub enum Task {
         name: String,
         /// The snapshot, which is needed until the job ends.
         snapshot: SnapshotId,
+        /// The policy that makes it.
+        origin: Option<Origin>,
     },
     /// It writes a head without a backup.
     Delete {
         /// The backup's name.
         name: String,
     },
+    /// It writes a head without the oldest few backups that a policy no longer keeps.
+    Prune {
+        /// The policy's name.
+        policy: String,
+        /// Its rules.
+        keep: Keep,
+    },
+    /// It deletes the objects that neither the accepted head nor a pin needs (B2, B3).
+    Collect,
+    /// It verifies the newest backup. Damage is noted in a head, and becomes the job's trouble.
+    Check {
+        /// How many extents of a million it reads.
+        per_million: u32,
+    },
+    /// It writes a head without any backups.
+    DeleteSeries {
+        /// The dead cluster whose series it is. The job's volume is then not this cluster's, and no head is accepted.
+        other_cluster: Option<ClusterId>,
+    },
+    /// It replaces a head that is lost or damaged.
+    Repair,
 }
 
 impl Task {
@@ -48,6 +73,11 @@ impl Task {
         match self {
             Self::BackUp { .. } => v1::BackupTaskKind::BackUp,
             Self::Delete { .. } => v1::BackupTaskKind::Delete,
+            Self::Prune { .. } => v1::BackupTaskKind::Prune,
+            Self::Collect => v1::BackupTaskKind::Collect,
+            Self::Check { .. } => v1::BackupTaskKind::Check,
+            Self::DeleteSeries { .. } => v1::BackupTaskKind::DeleteSeries,
+            Self::Repair => v1::BackupTaskKind::Repair,
         }
     }
 
@@ -55,8 +85,13 @@ impl Task {
     pub fn snapshot(&self) -> Option<SnapshotId> {
         match self {
             Self::BackUp { snapshot, .. } => Some(*snapshot),
-            Self::Delete { .. } => None,
+            _ => None,
         }
+    }
+
+    /// Whether the managers begin it by themselves, so often that only its troubles are news.
+    pub fn is_routine(&self) -> bool {
+        matches!(self, Self::Prune { .. } | Self::Collect | Self::Check { .. })
     }
 }
 
@@ -131,11 +166,19 @@ impl Job {
     /// What it does, as the subject of a sentence.
     pub fn title(&self) -> String {
         let Self { volume, repository, .. } = self;
+        let all = || format!("the backups of {volume} in repository {repository}");
         match &self.task {
             Task::BackUp { name, .. } => format!("backup {volume}@{name} to repository {repository}"),
             Task::Delete { name } => {
                 format!("the deletion of backup {volume}@{name} from repository {repository}")
             }
+            Task::Prune { policy, .. } => format!("the pruning of {} for policy {policy}", all()),
+            Task::Collect => format!("the collection of unused data in {}", all()),
+            Task::Check { .. } => {
+                format!("the check of the last backup of {volume} in repository {repository}")
+            }
+            Task::DeleteSeries { .. } => format!("the deletion of {}", all()),
+            Task::Repair => format!("the repair of {}", all()),
         }
     }
 }
@@ -149,6 +192,8 @@ pub struct Backups {
     /// In the order of their ends.
     ended: VecDeque<Job>,
     pub(crate) accepted: BTreeMap<Series, Head>,
+    /// By volume first, because a policy only knows the name of its repository.
+    pub(crate) records: BTreeMap<(VolumeId, RepositoryId), Record>,
     /// The snapshots of the pending jobs, each with its job. Derived, and not stored.
     needs: BTreeSet<(SnapshotId, u64)>,
 }
@@ -176,6 +221,10 @@ impl Backups {
 
     pub(crate) fn needs(&self, snapshot: SnapshotId) -> bool {
         self.needs.range((snapshot, 0)..=(snapshot, u64::MAX)).next().is_some()
+    }
+
+    pub(crate) fn pending_job(&self, id: u64) -> Option<&Job> {
+        self.pending.get(&id)
     }
 
     pub(crate) fn pending_mut(&mut self, id: u64) -> Option<&mut Job> {
@@ -234,8 +283,17 @@ impl Codec<Option<v1::BackupTask>> for Task {
     fn to_message(&self) -> Option<v1::BackupTask> {
         use v1::backup_task::Kind;
         let kind = match self.clone() {
-            Self::BackUp { name, snapshot } => Kind::BackUp(v1::BackUpTask { name, snapshot: snapshot.0 }),
+            Self::BackUp { name, snapshot, origin } => {
+                Kind::BackUp(v1::BackUpTask { name, snapshot: snapshot.0, origin: origin.to_message() })
+            }
             Self::Delete { name } => Kind::Delete(v1::DeleteBackupTask { name }),
+            Self::Prune { policy, keep } => Kind::Prune(v1::PruneTask { policy, keep: keep.to_message() }),
+            Self::Collect => Kind::Collect(v1::CollectTask {}),
+            Self::Check { per_million } => Kind::Check(v1::CheckTask { per_million }),
+            Self::DeleteSeries { other_cluster } => {
+                Kind::DeleteSeries(v1::DeleteSeriesTask { other_cluster: other_cluster.to_message() })
+            }
+            Self::Repair => Kind::Repair(v1::RepairTask {}),
         };
         Some(v1::BackupTask { kind: Some(kind) })
     }
@@ -243,8 +301,19 @@ impl Codec<Option<v1::BackupTask>> for Task {
     fn from_message(message: Option<v1::BackupTask>) -> Result<Self, CodecError> {
         use v1::backup_task::Kind;
         Ok(match message.and_then(|task| task.kind).ok_or(CodecError::Unknown("task of a backup job"))? {
-            Kind::BackUp(task) => Self::BackUp { name: task.name, snapshot: SnapshotId(task.snapshot) },
+            Kind::BackUp(task) => Self::BackUp {
+                name: task.name,
+                snapshot: SnapshotId(task.snapshot),
+                origin: Codec::from_message(task.origin)?,
+            },
             Kind::Delete(task) => Self::Delete { name: task.name },
+            Kind::Prune(task) => Self::Prune { policy: task.policy, keep: Codec::from_message(task.keep)? },
+            Kind::Collect(_) => Self::Collect,
+            Kind::Check(task) => Self::Check { per_million: task.per_million },
+            Kind::DeleteSeries(task) => {
+                Self::DeleteSeries { other_cluster: Codec::from_message(task.other_cluster)? }
+            }
+            Kind::Repair(_) => Self::Repair,
         })
     }
 }
@@ -262,11 +331,12 @@ impl Codec<Option<v1::StateBackups>> for Backups {
             last_number: self.last_number,
             jobs: self.pending().chain(self.ended()).map(Codec::to_message).collect(),
             accepted: accepted.collect(),
+            records: self.records.values().map(Codec::to_message).collect(),
         })
     }
 
     fn from_message(message: Option<v1::StateBackups>) -> Result<Self, CodecError> {
-        let v1::StateBackups { last_job, last_number, jobs, accepted } = message.unwrap_or_default();
+        let v1::StateBackups { last_job, last_number, jobs, accepted, records } = message.unwrap_or_default();
         let mut backups = Self { last_job, last_number, ..Self::default() };
         for job in jobs {
             match Job::from_message(job)? {
@@ -278,6 +348,10 @@ impl Codec<Option<v1::StateBackups>> for Backups {
             let series = (RepositoryId::from_message(stored.repository_id)?, VolumeId(stored.volume_id));
             let head = Head::from_message(stored.head.ok_or(CodecError::Field("an accepted head"))?)?;
             backups.accepted.insert(series, head);
+        }
+        for stored in records {
+            let record = Record::from_message(stored)?;
+            backups.records.insert((record.volume_id, record.repository_id), record);
         }
         Ok(backups)
     }

@@ -33,6 +33,7 @@ pub mod requests;
 pub mod reservations;
 pub mod rules;
 pub mod segment;
+pub mod series;
 mod settings;
 mod snapshot_names;
 pub mod space;

@@ -1,4 +1,4 @@
-//! Policies: when volumes get snapshots, and which of those are kept. What follows from them is decided in
+//! Policies: when volumes get snapshots or backups, and which of those are kept. What follows from them is decided in
 //! [`planner::policies`](crate::planner::policies).
 
 use crate::codec::{Codec, CodecError, codec};
@@ -23,10 +23,11 @@ pub const WEEK_SECONDS: u64 = 7 * DAY_SECONDS;
 /// Every snapshot aborts the joins of copies that are catching up (rule N3).
 const EVERY_SECONDS_MIN: u64 = 60;
 const EVERY_SECONDS_MAX: u64 = 366 * DAY_SECONDS;
+const INTERVAL_HINT: &str = "choose an interval from one minute to 366 days";
 /// It leaves room for the time in the names of snapshots.
 const NAME_BYTES_MAX: usize = 40;
 
-/// A schedule for snapshots.
+/// A schedule for snapshots, or for backups.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Policy {
     /// Unique.
@@ -43,9 +44,26 @@ pub struct Policy {
     pub group: bool,
     /// When it was first set, in milliseconds since 1970.
     pub created_unix_ms: u64,
+    /// The name of the repository to which it backs up each snapshot, instead of keeping it.
+    pub repository: Option<String>,
+    /// How the data of its backups is checked.
+    pub check: Option<Sampling>,
 }
 
-codec!(Policy <=> v1::Policy { name, every_seconds, at_seconds, keep, prefix, group, created_unix_ms });
+codec!(Policy <=> v1::Policy {
+    name, every_seconds, at_seconds, keep, prefix, group, created_unix_ms, repository, check
+});
+
+/// How often movers read a part of each volume's newest backup.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Sampling {
+    /// The time from one check to the next.
+    pub every_seconds: u64,
+    /// How many extents of a million are read.
+    pub per_million: u32,
+}
+
+codec!(Sampling <=> v1::Sampling { every_seconds, per_million });
 
 codec!(Keep <=> v1::Keep { last, hourly, daily, weekly, monthly, yearly, within_seconds });
 
@@ -112,6 +130,7 @@ impl Policy {
             return Err(Refusal::Invalid(message, "give the beginning of the names, without wildcards"));
         }
         self.check_schedule()?;
+        self.check_backups()?;
         if self.keep == Keep::default() {
             return Err(Refusal::PolicyKeepsNothing(self.name.clone()));
         }
@@ -127,11 +146,28 @@ impl Policy {
         Ok(())
     }
 
+    fn check_backups(&self) -> Result<(), Refusal> {
+        if let Some(repository) = &self.repository {
+            rules::check_member_name(repository, "a repository")?;
+        }
+        let Some(Sampling { every_seconds, per_million }) = self.check else { return Ok(()) };
+        let (message, hint) = if self.repository.is_none() {
+            ("only backups can be checked".to_owned(), "give the policy a repository")
+        } else if !(EVERY_SECONDS_MIN..=EVERY_SECONDS_MAX).contains(&every_seconds) {
+            (format!("backups cannot be checked every {every_seconds} s"), INTERVAL_HINT)
+        } else if !(1..=1_000_000).contains(&per_million) {
+            ("a check cannot read that share of a backup".to_owned(), "choose more than 0%, and at most 100%")
+        } else {
+            return Ok(());
+        };
+        Err(Refusal::Invalid(message, hint))
+    }
+
     fn check_schedule(&self) -> Result<(), Refusal> {
         let every = self.every_seconds;
         if !(EVERY_SECONDS_MIN..=EVERY_SECONDS_MAX).contains(&every) {
             let message = format!("a policy cannot run every {every} s");
-            return Err(Refusal::Invalid(message, "choose an interval from one minute to 366 days"));
+            return Err(Refusal::Invalid(message, INTERVAL_HINT));
         }
         let Some(at) = self.at_seconds else { return Ok(()) };
         let fits = if at < DAY_SECONDS {

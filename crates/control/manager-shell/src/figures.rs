@@ -7,9 +7,11 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use quoin_api::v1::{ListedPolicy, Policy, PolicyStatus};
 use quoin_cluster::{Volume, VolumeStage};
+use quoin_cluster_manager::series::{Ages, RepositoryFigures};
 use quoin_cluster_manager::shared::Shared;
 use quoin_cluster_manager::view::View;
 use quoin_os::clock;
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
@@ -78,6 +80,8 @@ impl Collector for Figures {
         }
         if leading {
             encode_policies(&self.0.view(clock::now(), |view| view.policies()), &mut encoder)?;
+            encode_repositories(&self.0.view(clock::now(), |view| view.repository_figures()), &mut encoder)?;
+            encode_ages(&self.0.view(clock::now(), |view| view.backup_ages()), &mut encoder)?;
         }
         volumes.encode(encoder.encode_descriptor("volumes", "Volumes by state", None, MetricType::Gauge)?)
     }
@@ -85,26 +89,79 @@ impl Collector for Figures {
 
 /// Volumes have no series of their own, because there may be a hundred thousand.
 fn encode_policies(policies: &[ListedPolicy], encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
-    type Figure = fn(&Policy, &PolicyStatus) -> u64;
-    let figures: [(&str, &str, Figure); 4] = [
-        ("policy_interval_seconds", "How often a policy runs", |policy, _| policy.every_seconds),
+    type Figure = fn(&Policy, &PolicyStatus) -> Option<u64>;
+    let figures: [(&str, &str, Figure); 5] = [
+        ("policy_interval_seconds", "How often a policy runs", |policy, _| Some(policy.every_seconds)),
         (
             "policy_snapshot_age_seconds",
             "The longest time since a policy took a snapshot of one of its volumes, except unused ones",
-            |_, status| status.age_seconds,
+            |policy, status| policy.repository.is_none().then_some(status.age_seconds),
         ),
-        ("policy_volumes", "Volumes that a policy applies to", |_, status| status.volumes),
-        ("policy_late_volumes", "Volumes whose scheduled snapshot is overdue", |_, status| status.late),
+        (
+            "policy_backup_age_seconds",
+            "The age of the oldest among the last backups that a policy has made of its volumes",
+            |policy, status| policy.repository.is_some().then_some(status.age_seconds),
+        ),
+        ("policy_volumes", "Volumes that a policy applies to", |_, status| Some(status.volumes)),
+        ("policy_late_volumes", "Volumes whose scheduled snapshot or backup is overdue", |_, status| {
+            Some(status.late)
+        }),
     ];
     for (name, help, figure) in figures {
         let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
         for (policy, status) in policies.iter().filter_map(|one| one.policy.as_ref().zip(one.status.as_ref()))
         {
-            let value = i64::try_from(figure(policy, status)).unwrap_or(i64::MAX);
-            ConstGauge::new(value).encode(family.encode_family(&[("policy", policy.name.as_str())])?)?;
+            let Some(value) = figure(policy, status) else { continue };
+            gauge(value).encode(family.encode_family(&[("policy", policy.name.as_str())])?)?;
         }
     }
     Ok(())
+}
+
+fn encode_repositories(
+    all: &BTreeMap<String, RepositoryFigures>,
+    encoder: &mut DescriptorEncoder<'_>,
+) -> fmt::Result {
+    type Figure = fn(&RepositoryFigures) -> u64;
+    let figures: [(&str, &str, Figure); 5] = [
+        ("backup_jobs", "Jobs that run or wait", |one| one.jobs),
+        ("backup_jobs_failing", "Pending jobs whose last attempt has failed", |one| one.failing_jobs),
+        ("backup_checks_failed", "Volumes whose last check has failed or found damage", |one| {
+            one.failed_checks
+        }),
+        ("backup_checks_late", "Volumes whose check is overdue", |one| one.late_checks),
+        ("backup_collections_blocked", "Series whose last collection has failed", |one| {
+            one.blocked_collections
+        }),
+    ];
+    for (name, help, figure) in figures {
+        let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
+        for (repository, one) in all {
+            gauge(figure(one)).encode(family.encode_family(&[("repository", repository.as_str())])?)?;
+        }
+    }
+    Ok(())
+}
+
+fn encode_ages(all: &[Ages], encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+    type Figure = fn(&Ages) -> Option<u64>;
+    let figures: [(&str, &str, Figure); 2] = [
+        ("backup_age_seconds", "The age of a volume's last backup", |one| Some(one.backup_seconds)),
+        ("backup_check_age_seconds", "The time since a volume's backup was checked", |one| one.check_seconds),
+    ];
+    for (name, help, figure) in figures {
+        let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
+        for one in all {
+            let Some(value) = figure(one) else { continue };
+            let labels = [("volume", one.volume.as_str()), ("repository", one.repository.as_str())];
+            gauge(value).encode(family.encode_family(&labels)?)?;
+        }
+    }
+    Ok(())
+}
+
+fn gauge(value: u64) -> ConstGauge<i64> {
+    ConstGauge::new(i64::try_from(value).unwrap_or(i64::MAX))
 }
 
 fn count(number: usize) -> i64 {

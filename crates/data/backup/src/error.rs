@@ -1,8 +1,8 @@
 //! Why an operation has failed, and what to do about it.
 
 use crate::bucket::{Action, Cause, Trouble};
-use crate::format::VERSION;
 use crate::format::names::JobId;
+use crate::format::{Kind, VERSION};
 
 /// Why an operation has failed. No variant contains a secret.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -87,6 +87,16 @@ impl Error {
     /// Whether an object is lost, so that trying again does not help.
     pub fn is_damage(&self) -> bool {
         matches!(self, Self::Missing { .. } | Self::Damaged { .. })
+    }
+
+    /// Whether a head is lost or damaged, which stops the jobs of its series until it is [repaired](crate::repair).
+    pub fn is_about_head(&self) -> bool {
+        match self {
+            Self::Missing { object } | Self::Damaged { object, .. } => {
+                object.starts_with(Kind::Head.folder())
+            }
+            other => matches!(other, Self::HeadLost { .. }),
+        }
     }
 
     /// What to do about it.

@@ -13,6 +13,7 @@
 //! | create or open a repository, and list its backups | [`Repository`] |
 //! | make a backup | [`back_up`] |
 //! | delete backups, or note damage | [`edit`] |
+//! | do without a head that is lost or damaged | [`repair`], [`clear`] |
 //! | delete the objects that nothing needs | [`collect`] |
 //! | keep a backup from being collected | [`pin`], [`unpin`], [`pins`] |
 //! | read a backup anywhere, or compare two | [`Image`] |
@@ -57,7 +58,7 @@ pub use format::manifest::Basis;
 pub use format::names::{BadName, JobId, PackId, PinId, Series};
 pub use format::{PACK_BYTES_MAX, VERSION};
 pub use image::{Image, READ_AHEAD_BYTES};
-pub use job::{Accepted, Draft, Order, Outcome, Progress, Subject, Tuning, back_up, edit};
+pub use job::{Accepted, Draft, Order, Outcome, Progress, Subject, Tuning, back_up, clear, edit, repair};
 pub use memory::MemoryBucket;
 pub use pin::{Pin, pin, pins, read_pin, unpin};
 pub use repository::{Listing, Repository, SERIES_AT_ONCE};

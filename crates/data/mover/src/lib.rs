@@ -8,10 +8,12 @@ mod agent;
 mod feed;
 mod listing;
 mod stall;
+mod upkeep;
 mod work;
 
 pub use agent::{Mover, Output, Profile};
 pub use feed::{Feed, subject};
 pub use listing::{Listed, list};
 pub use stall::{StallLimits, upload_wait_max};
+pub use upkeep::expired;
 pub use work::{BackUp, Work, failed};

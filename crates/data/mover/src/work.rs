@@ -1,13 +1,25 @@
 //! One attempt: what its order means, and what the managers are told about its end.
 
+use crate::upkeep::Upkeep;
 use quoin_api::v1::{self, AttemptEnd, backup_task::Kind};
 use quoin_backup::{
-    Accepted, Description, Error, JobId, Order, Outcome, Progress, Repository, Series, Volume,
+    Accepted, Description, Error, Group, JobId, Order, Outcome, Progress, Repository, Series, Volume,
 };
 use quoin_types::{ClusterId, SnapshotId, VolumeId, hex};
 
 /// The tasks that this version can do.
-pub(crate) const KINDS: [v1::BackupTaskKind; 2] = [v1::BackupTaskKind::BackUp, v1::BackupTaskKind::Delete];
+pub(crate) const KINDS: [v1::BackupTaskKind; 7] = [
+    v1::BackupTaskKind::BackUp,
+    v1::BackupTaskKind::Delete,
+    v1::BackupTaskKind::Prune,
+    v1::BackupTaskKind::Collect,
+    v1::BackupTaskKind::Check,
+    v1::BackupTaskKind::DeleteSeries,
+    v1::BackupTaskKind::Repair,
+];
+
+const HEAD_HINT: &str = "check that `url` has not changed; then restore that object from the bucket's versions, or run \
+                         `quoin backup repair`";
 
 /// An order that makes sense.
 #[derive(Clone, Debug)]
@@ -20,6 +32,7 @@ pub struct Work {
 enum Task {
     BackUp(Box<BackUp>),
     Delete(String),
+    Upkeep(Upkeep),
 }
 
 /// A snapshot of the order's volume, to be backed up.
@@ -37,20 +50,36 @@ impl Work {
     /// Reads an order. `random` must be fresh, and from a secure source. `None` if it makes no sense.
     pub fn of(message: v1::BackupOrder, random: [u8; 16]) -> Option<Self> {
         let cluster = ClusterId::from_slice(&message.cluster_id)?;
-        let accepted = match message.accepted {
+        let mut accepted = match message.accepted {
             Some(head) => Some(Accepted(JobId { number: head.number, random: head.random.try_into().ok()? })),
             None => None,
         };
-        let series = Series { cluster, volume: VolumeId(message.volume_id) };
+        let mut series = Series { cluster, volume: VolumeId(message.volume_id) };
         let task = match message.task?.kind? {
-            Kind::BackUp(v1::BackUpTask { name, snapshot }) => {
+            Kind::BackUp(v1::BackUpTask { name, snapshot, origin }) => {
                 let v1::BackupSubject { history, created_unix_ms, settings, labels } = message.subject?;
                 let volume = Volume { name: message.volume, settings, labels, data_key: None };
-                let about = Description { name, created_unix_ms, volume, ..Description::default() };
+                let policy = origin.as_ref().map(|origin| origin.policy.clone());
+                let group = origin
+                    .filter(|origin| origin.group != 0)
+                    .map(|origin| Group { id: origin.group, volumes: origin.volumes });
+                let about =
+                    Description { name, created_unix_ms, policy, group, volume, ..Description::default() };
                 let (snapshot, history) = (SnapshotId(snapshot), hex::encode(&history));
                 Task::BackUp(Box::new(BackUp { snapshot, history, about }))
             }
             Kind::Delete(task) => Task::Delete(task.name),
+            Kind::Prune(task) => Task::Upkeep(Upkeep::prune(task)?),
+            Kind::Collect(_) => Task::Upkeep(Upkeep::Collect),
+            Kind::Check(v1::CheckTask { per_million }) => Task::Upkeep(Upkeep::Check { per_million }),
+            Kind::DeleteSeries(v1::DeleteSeriesTask { other_cluster }) => {
+                let is_own = other_cluster.is_empty();
+                if !is_own {
+                    (series.cluster, accepted) = (ClusterId::from_slice(&other_cluster)?, None);
+                }
+                Task::Upkeep(Upkeep::DeleteSeries { is_own })
+            }
+            Kind::Repair(_) => Task::Upkeep(Upkeep::Repair),
         };
         Some(Self { order: Order { series, job: JobId { number: message.number, random }, accepted }, task })
     }
@@ -68,6 +97,9 @@ impl Work {
                 Outcome::Complete(_) => AttemptEnd::Done,
                 Outcome::Partial => AttemptEnd::Partial,
             }),
+            Task::Upkeep(upkeep) => {
+                return upkeep.run(repository, order).await.unwrap_or_else(|error| result_of(&error));
+            }
             // If the backup is not listed, an earlier attempt may have deleted it.
             Task::Delete(name) => {
                 let edited =
@@ -94,7 +126,8 @@ pub fn failed(trouble: &str, hint: &str) -> v1::AttemptResult {
 }
 
 fn result_of(error: &Error) -> v1::AttemptResult {
-    let result = failed(&error.to_string(), error.hint().unwrap_or_default());
+    let hint = if error.is_about_head() { HEAD_HINT } else { error.hint().unwrap_or_default() };
+    let result = failed(&error.to_string(), hint);
     match error {
         // B5
         Error::Superseded { by } => v1::AttemptResult { highest_number: by.number, ..result },

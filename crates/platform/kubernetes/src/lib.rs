@@ -1,6 +1,6 @@
 //! The operator: everything in Quoin that talks to the Kubernetes API server. It moves pods off dead machines,
-//! creates the local volumes on which the managers and storage nodes run, explains why pods are not scheduled, and
-//! does what the annotations of claims ask for.
+//! creates the local volumes on which the managers and storage nodes run, explains why pods are not scheduled, sets
+//! the chart's policies, and does what the annotations of claims ask for.
 //!
 //! Any number of operators may run at once. An election would cost seconds just when the elected one has died, so
 //! every step can be repeated instead, and every change has a precondition.
@@ -11,6 +11,7 @@ mod failover;
 mod local_volumes;
 mod metrics;
 mod missing_nbd;
+mod policies;
 mod quantity;
 mod storage;
 mod waiting_claims;
@@ -22,6 +23,7 @@ pub use storage::Storage;
 use futures_util::future::{LocalBoxFuture, OptionFuture};
 use metrics::Metrics;
 use prometheus_client::registry::Registry;
+use quoin_cluster::policy::Policy;
 use quoin_rpc::Managers;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -53,6 +55,8 @@ pub struct Duties {
     pub local_classes: BTreeMap<String, String>,
     /// The shortest pause between two rounds through all claims.
     pub check_claims_every: Duration,
+    /// The policies that it sets when it starts.
+    pub policies: Vec<Policy>,
 }
 
 /// Why the operator cannot start, or a step has failed.
@@ -124,6 +128,7 @@ pub fn operate<'a>(
             claims::run(&operator),
             local_volumes::run(&operator),
             missing_nbd::run(&operator),
+            policies::run(&operator),
             waiting_claims::run(&operator)
         );
     })

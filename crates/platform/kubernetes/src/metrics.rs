@@ -14,6 +14,7 @@ pub(crate) const LOCAL_VOLUMES: &str = "local_volumes";
 pub(crate) const CLAIMS: &str = "claims";
 pub(crate) const BOUND_CLAIMS: &str = "bound_claims";
 pub(crate) const NODE_LABELS: &str = "node_labels";
+pub(crate) const POLICIES: &str = "policies";
 
 #[derive(Default)]
 pub(crate) struct Metrics {
@@ -46,7 +47,7 @@ impl Metrics {
             "Steps that failed and are retried",
             metrics.errors.clone(),
         );
-        for task in [FAILOVER, LOCAL_VOLUMES, CLAIMS, BOUND_CLAIMS, NODE_LABELS] {
+        for task in [FAILOVER, LOCAL_VOLUMES, CLAIMS, BOUND_CLAIMS, NODE_LABELS, POLICIES] {
             metrics.errors.get_or_create(&[("task", task)]).inc_by(0);
         }
         metrics

@@ -4,6 +4,8 @@ use quoin_api::v1::{
     self, Capacity, FenceReply, FenceRequest, Filesystem, ListGatewaysReply, ListGatewaysRequest, Publication,
 };
 use quoin_cluster::Labels;
+use quoin_cluster::codec::Codec;
+use quoin_cluster::policy::Policy;
 use quoin_csi::VolumeHandle;
 use quoin_rpc::Managers;
 use std::collections::BTreeMap;
@@ -30,6 +32,9 @@ pub trait Storage {
 
     /// The names of all policies.
     async fn policies(&self) -> Result<Vec<String>>;
+
+    /// Creates a policy, or replaces the one with its name.
+    async fn set_policy(&self, policy: &Policy) -> Result<()>;
 
     /// A volume's labels. `None` if there is no such volume.
     async fn labels(&self, volume: VolumeHandle) -> Result<Option<Labels>>;
@@ -72,6 +77,11 @@ impl Storage for Managers {
     async fn policies(&self) -> Result<Vec<String>> {
         let listed = quoin_rpc::ask!(self, list_policies, v1::ListPoliciesRequest {}).await?.policies;
         Ok(listed.into_iter().filter_map(|listed| Some(listed.policy?.name)).collect())
+    }
+
+    async fn set_policy(&self, policy: &Policy) -> Result<()> {
+        let request = v1::SetPolicyRequest { policy: policy.to_message() };
+        quoin_rpc::ask!(self, set_policy, request).await.map(drop)
     }
 
     async fn labels(&self, volume: VolumeHandle) -> Result<Option<Labels>> {

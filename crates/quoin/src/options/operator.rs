@@ -4,6 +4,7 @@ use super::value::{HostPort, List, LogFilter, MachineName, Name, Value};
 use super::{Logging, Settings, options};
 use crate::failure::Failure;
 use crate::units::duration::Period;
+use quoin_cluster::policy::Policy;
 use quoin_kubernetes::{Config, Duties, is_local_path};
 use quoin_service::logging::LogFormat;
 use std::collections::BTreeMap;
@@ -25,6 +26,8 @@ options! { OperatorOptions, OperatorSettings {
     local_classes: List<LocalClass> = "QUOIN_LOCAL_CLASSES", "LIST";
     /// How often claims are checked for policies and for growth; less often if there are thousands
     check_claims_every: Period = "QUOIN_CHECK_CLAIMS_EVERY", "DURATION", default "10s";
+    /// Policies to set at the start, in JSON: {"NAME": {"every": "1h", "keep": "last=24"}, …}
+    policies: Policies = "QUOIN_POLICIES", "JSON";
     /// Where /healthz, /readyz and /metrics are served
     admin_listen: SocketAddr = "QUOIN_ADMIN_LISTEN", "IP:PORT", default "127.0.0.1:7451";
     /// What is logged, for example info,kube_client=debug [default: RUST_LOG, or info]
@@ -46,6 +49,17 @@ impl Value for LocalClass {
             return Err(format!("`{dir}` is not the full path of a directory for data"));
         }
         Ok(Self(<Name>::read(class)?.0, dir.to_owned()))
+    }
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Policies(Vec<Policy>);
+
+impl Value for Policies {
+    const HINT: &'static str = "the keys of each policy are the flags of `quoin policy set`";
+
+    fn read(text: &str) -> Result<Self, String> {
+        crate::command::policy::read_declared(text).map(Self)
     }
 }
 
@@ -72,6 +86,7 @@ impl Settings for OperatorSettings {
             failover_after: self.failover.get()?.then_some(after),
             local_classes,
             check_claims_every,
+            policies: self.policies.optional()?.map(|policies| policies.0).unwrap_or_default(),
         };
         let managers = self.managers.get()?.0.into_iter().map(|address| address.0).collect();
         let config = Config { managers, admin_listen: self.admin_listen.get()?, duties };

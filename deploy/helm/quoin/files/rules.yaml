@@ -1,4 +1,4 @@
-# Alerts for Prometheus. Restarts, memory and backups need the metrics of kube-state-metrics and of kubelet.
+# Alerts for Prometheus. Restarts and memory need the metrics of kube-state-metrics and of kubelet.
 groups:
   - name: quoin-machine
     rules:
@@ -138,24 +138,38 @@ groups:
           summary: >-
             A volume has had no snapshot of policy {{ $labels.policy }} for {{ $value | humanizeDuration }}.
             `quoin policy show {{ $labels.policy }}` says why.
-      # A backup is a CronJob with that word in its name, in a namespace with Quoin's volumes. It is late if a run is
-      # due and does not start, or if none has succeeded since the last start.
+      # A backup counts from its snapshot, but only once it is complete. Its upload may take an interval, up to six hours.
       - alert: QuoinBackupLate
         expr: |-
-          group by (namespace, cronjob) (
-            (kube_cronjob_spec_suspend{cronjob=~".*backup.*"} == 0) and (
-              kube_cronjob_next_schedule_time < time() or (
-                kube_cronjob_status_last_schedule_time
-                unless kube_cronjob_status_last_successful_time >= kube_cronjob_status_last_schedule_time
-              )
-            )
-          ) and on (namespace) (
-            kube_persistentvolumeclaim_info and on (storageclass) kube_storageclass_info{provisioner="csi.quoin.io"}
-          )
-        for: 6h
+          max by (policy) (max_over_time(quoin_manager_policy_backup_age_seconds[3m]))
+            > max by (policy) (max_over_time(quoin_manager_policy_interval_seconds[3m]))
+            + clamp_max(max by (policy) (max_over_time(quoin_manager_policy_interval_seconds[3m])), 6 * 3600)
+        for: 10m
         labels: {severity: warning}
         annotations:
-          summary: The backup {{ $labels.namespace }}/{{ $labels.cronjob }} is more than six hours late.
+          summary: >-
+            A volume's last backup of policy {{ $labels.policy }} is {{ $value | humanizeDuration }} old.
+            `quoin policy show {{ $labels.policy }}` says why.
+      # Only the leader has the next three metrics, so they look back across an election.
+      - alert: QuoinBackupCheckFailed
+        expr: max by (repository) (max_over_time(quoin_manager_backup_checks_failed[3m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            Backups in repository {{ $labels.repository }} are damaged, or cannot be checked. `quoin status` names them.
+      - alert: QuoinBackupCheckLate
+        expr: max by (repository) (max_over_time(quoin_manager_backup_checks_late[3m])) > 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            The checks of backups in repository {{ $labels.repository }} are overdue. Add movers, or check less often.
+      - alert: QuoinBackupCollectionBlocked
+        expr: max by (repository) (max_over_time(quoin_manager_backup_collections_blocked[3m])) > 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: Deleted backups in repository {{ $labels.repository }} keep their space. `quoin status` says why.
       - alert: QuoinFailoverHeld
         expr: max(quoin_failover_nodes{state="held"}) > 0
         for: 1m

@@ -61,6 +61,9 @@ spec:
             {{- with $localClasses }}
             - {{ include "quoin.text" (print "--local-classes=" (join "," .)) }}
             {{- end }}
+            {{- with .Values.policies }}
+            - {{ include "quoin.text" (print "--policies=" (toJson .)) }}
+            {{- end }}
             - --admin-listen={{ $any }}:7451
           ports: [{name: operator-admin, containerPort: 7451}]
           {{- include "quoin.probes" "operator-admin" | nindent 10 }}

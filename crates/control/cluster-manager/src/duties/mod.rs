@@ -30,6 +30,7 @@ mod temporary;
 #[cfg(test)]
 mod tests;
 mod troubles;
+mod upkeep;
 
 pub(crate) use policies::{Delay, Findings};
 pub(crate) use stewards::is_hopeless;
@@ -93,6 +94,7 @@ duties! {
     gateway_events: gateway_events::GatewayEvents, every Check;
     policies: policies::Policies, every Check;
     backups: backups::BackupJobs, every Check;
+    upkeep: upkeep::Upkeep, every Heartbeat;
     probes: probes::Probes, every Heartbeat;
     troubles: troubles::Troubles, every Heartbeat;
     setbacks: setbacks::Setbacks, every Heartbeat;

@@ -8,8 +8,9 @@ use quoin_cluster::backups::{Job, JobStage, Task};
 use std::collections::BTreeSet;
 
 pub(super) fn find(view: &View<'_>) -> Vec<Problem> {
-    let pending = view.state.backups().pending().map(|job| progress(view, job));
-    movers(view).into_iter().chain(failed(view)).chain(pending).map(|text| (Rank::Notable, text)).collect()
+    let pending = view.state.backups().pending().filter(|job| !job.task.is_routine() || job.failures > 0);
+    let troubles = movers(view).into_iter().chain(failed(view)).chain(view.series_problems());
+    troubles.chain(pending.map(|job| progress(view, job))).map(|text| (Rank::Notable, text)).collect()
 }
 
 fn movers(view: &View<'_>) -> BTreeSet<String> {
@@ -35,7 +36,10 @@ fn failed(view: &View<'_>) -> Vec<String> {
     let backups = view.state.backups().ended().rev().filter(|job| matches!(job.task, Task::BackUp { .. }));
     let last = backups.filter(|job| job.stage != JobStage::Cancelled && seen.insert(job.series()));
     last.filter(|job| job.stage == JobStage::Failed && view.state.living(job.volume_id).is_ok())
-        .map(|job| format!("{} has failed: {}", job.title(), job.trouble))
+        .map(|job| {
+            let hint = if job.hint.is_empty() { String::new() } else { format!("; {}", job.hint) };
+            format!("{} has failed: {}{hint}", job.title(), job.trouble)
+        })
         .collect()
 }
 

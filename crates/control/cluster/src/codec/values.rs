@@ -72,7 +72,7 @@ optional!(u32 => u32);
 optional!(u64, Epoch, SnapshotId => u64);
 optional!(Durability => i32);
 optional!(GatewayId => String);
-optional!(ClusterId, DirectoryId, HistoryId, InstanceId, RequestId, WrappedKey, [u8; 16] => Vec<u8>);
+optional!(ClusterId, DirectoryId, HistoryId, InstanceId, RepositoryId, RequestId, WrappedKey, [u8; 16] => Vec<u8>);
 
 /// Stores an enum as the protobuf enum with the same variants. The variant after a `;` is stored as `UNSPECIFIED`. The
 /// last argument is what `UNSPECIFIED` is read as.

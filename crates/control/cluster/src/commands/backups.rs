@@ -1,6 +1,6 @@
 //! Jobs in repositories of backups: begun, given to movers, and ended (rules B1, B5).
 
-use super::{BeginSnapshot, Outcome, usable};
+use super::{BeginSnapshot, Outcome, series, usable};
 use crate::backups::{Attempt, FAILURES_MAX, Head, JOBS_MAX, Job, JobStage, RepositoryId, Series, Task};
 use crate::codec::{Codec, CodecError, codec};
 use crate::snapshot_names::{unused_name, utc};
@@ -58,7 +58,13 @@ impl BeginBackup {
                 id
             }
         };
-        Ok(begin(state, series, &self.repository, &volume_name, Task::BackUp { name, snapshot }))
+        Ok(begin(
+            state,
+            series,
+            &self.repository,
+            &volume_name,
+            Task::BackUp { name, snapshot, origin: None },
+        ))
     }
 }
 
@@ -107,7 +113,13 @@ fn check_room(state: &State) -> Result<(), Refusal> {
     if state.backups.pending().len() < JOBS_MAX { Ok(()) } else { Err(Refusal::TooManyBackupJobs(JOBS_MAX)) }
 }
 
-fn begin(state: &mut State, series: Series, repository: &str, volume: &str, task: Task) -> Outcome {
+pub(super) fn begin(
+    state: &mut State,
+    series: Series,
+    repository: &str,
+    volume: &str,
+    task: Task,
+) -> Outcome {
     state.backups.last_job += 1;
     let id = state.backups.last_job;
     state.backups.insert(Job {
@@ -184,15 +196,27 @@ pub struct AttemptResult {
     pub hint: String,
     /// B5: the number of a head that has superseded it.
     pub highest_number: Option<u64>,
+    /// Whether it was a collection that has left nothing but a head.
+    pub is_series_empty: bool,
 }
 
-codec!(AttemptResult <=> v1::AttemptResult { end, head, uploaded_bytes, trouble, hint, highest_number });
+codec!(AttemptResult <=> v1::AttemptResult {
+    end, head, uploaded_bytes, trouble, hint, highest_number, is_series_empty
+});
 
 impl AttemptResult {
     /// That of an attempt which may be repeated.
     pub fn failed(trouble: String, hint: &str) -> Self {
         let (end, hint) = (AttemptEnd::Failed, hint.to_owned());
-        Self { end, head: None, uploaded_bytes: 0, trouble, hint, highest_number: None }
+        Self {
+            end,
+            head: None,
+            uploaded_bytes: 0,
+            trouble,
+            hint,
+            highest_number: None,
+            is_series_empty: false,
+        }
     }
 }
 
@@ -243,6 +267,9 @@ impl EndAttempt {
             }
             AttemptEnd::Failed | AttemptEnd::Refused => end(state, id, JobStage::Failed),
         }
+        if result.is_series_empty {
+            series::forget_if_dead(state, job.series());
+        }
         Ok(Outcome::Done)
     }
 }
@@ -273,9 +300,14 @@ impl AbandonBackupJob {
 fn end(state: &mut State, id: u64, stage: JobStage) {
     let Some(job) = state.backups.end(id, stage) else { return };
     state.index.released.extend(job.task.snapshot().map(|snapshot| (job.volume_id, snapshot)));
+    series::note_end(state, &job);
     let (kind, what) = match (stage, &job.task) {
         (JobStage::Done, Task::BackUp { .. }) => ("backup_created", "is complete".to_owned()),
-        (JobStage::Done, Task::Delete { .. }) => ("backup_deleted", "is complete".to_owned()),
+        (JobStage::Done, Task::Prune { .. } | Task::Collect | Task::Check { .. }) => return,
+        (JobStage::Done, Task::Repair) => ("series_repaired", "is complete".to_owned()),
+        (JobStage::Done, Task::Delete { .. } | Task::DeleteSeries { .. }) => {
+            ("backup_deleted", "is complete".to_owned())
+        }
         (JobStage::Cancelled, _) => ("backup_cancelled", "was cancelled".to_owned()),
         (JobStage::Failed | JobStage::Pending, _) => {
             ("backup_failed", format!("has failed: {}", job.trouble))

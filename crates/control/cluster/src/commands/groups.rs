@@ -3,7 +3,7 @@
 //! A step names the members' snapshots. Those have new ids in each attempt, so a step that was decided for one attempt
 //! never applies to another.
 
-use super::{BeginSnapshot, CommitSnapshot, DeleteSnapshot, Outcome};
+use super::{BeginSnapshot, CommitSnapshot, DeleteSnapshot, Outcome, series};
 use crate::codec::codec;
 use crate::rules::GROUP_MEMBERS_MAX;
 use crate::{Group, GroupStage, Refusal, Snapshot, State, Volume};
@@ -165,7 +165,12 @@ impl CommitGroup {
             return Err(Refusal::GroupChanged);
         }
         // After these checks, none is refused.
-        self.members.iter().try_fold(Outcome::Done, |_, one| one.apply(state).map(|_| Outcome::Done))
+        let volumes: Vec<_> = members.iter().map(|member| member.volume).collect();
+        for one in &self.members {
+            one.apply(state)?;
+            series::back_up_awaited(state, one.volume, one.snapshot, &volumes);
+        }
+        Ok(Outcome::Done)
     }
 }
 

@@ -28,6 +28,7 @@ mod replicas;
 mod retire;
 mod rollback;
 mod salvage;
+mod series;
 mod snapshots;
 mod volumes;
 

@@ -1,6 +1,7 @@
 //! Policies, and the snapshots that they take.
 
-use super::{BeginGroup, BeginSnapshot, Outcome};
+use super::{BeginGroup, BeginSnapshot, Outcome, series};
+use crate::backups::RepositoryId;
 use crate::codec::codec;
 use crate::planner::policies;
 use crate::policy::{POLICIES_MAX, Policy};
@@ -40,7 +41,7 @@ impl SetPolicy {
     }
 }
 
-/// Deletes a policy. Its snapshots stay, and a new policy of the same name takes them over.
+/// Deletes a policy. Its snapshots or backups stay, and a new policy of the same name takes them over.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct DeletePolicy {
     /// Its name.
@@ -68,17 +69,22 @@ pub struct BeginScheduled {
     pub volumes: Vec<VolumeId>,
     /// The snapshot's name.
     pub name: String,
+    /// If the policy makes backups, its repository. The snapshot is hidden and backed up as soon as it is ready.
+    pub repository_id: Option<RepositoryId>,
 }
 
-codec!(BeginScheduled <=> v1::BeginScheduledCommand { policy, volumes, name });
+codec!(BeginScheduled <=> v1::BeginScheduledCommand { policy, volumes, name, repository_id });
 
 impl BeginScheduled {
     pub(super) fn apply(&self, state: &mut State) -> Result<Outcome, Refusal> {
-        let Self { policy, volumes, name } = self;
-        let known = state.policies.get(policy).ok_or_else(|| Refusal::PolicyUnknown(policy.clone()))?;
+        let Self { policy, volumes, name, repository_id } = self;
+        let known = state.policies.get(policy).ok_or_else(|| Refusal::PolicyUnknown(policy.clone()))?.clone();
+        if known.repository.is_some() != repository_id.is_some() {
+            return Err(Refusal::BackupJobChanged);
+        }
         for id in volumes {
             let volume = state.living(*id)?;
-            if policies::is_taking(known, volume) {
+            if policies::is_taking(&known, volume) {
                 return Err(Refusal::SnapshotInProgress(volume.name.clone()));
             }
         }
@@ -92,6 +98,7 @@ impl BeginScheduled {
             state.change_volume(*id, |volume| {
                 volume.snapshots.last_mut().expect("it was just begun").policy.clone_from(policy);
             });
+            series::await_snapshot(state, &known, *id, *repository_id);
         }
         Ok(outcome)
     }

@@ -1,6 +1,6 @@
 //! Snapshots: created, taken by an attachment, kept or deleted.
 
-use super::Outcome;
+use super::{Outcome, series};
 use crate::codec::{amendment_codec, codec};
 use crate::{Feature, Format, Refusal, Snapshot, SnapshotState, State, Volume, VolumeStage, rules};
 use quoin_api::v1::{self, amend_volume_command as stored};
@@ -120,9 +120,12 @@ impl CommitSnapshot {
         let known =
             snapshot.filter(|snapshot| snapshot.epoch == Some(epoch)).ok_or(Refusal::SnapshotEnded)?;
         if known.state == SnapshotState::Taking {
-            let (subject, name) = (found.name.clone(), known.name.clone());
+            let (subject, name, is_alone) = (found.name.clone(), known.name.clone(), known.group.is_none());
             record(state, "snapshot_created", &subject, &name, "taken");
             state.change_volume(volume, |volume| volume.commit_snapshot(id, size_bytes));
+            if is_alone {
+                series::back_up_awaited(state, volume, id, &[]);
+            }
         }
         Ok(Outcome::Snapshot(id))
     }

@@ -6,3 +6,4 @@ pub mod placement;
 pub mod policies;
 pub mod repair;
 pub mod sizes;
+pub mod upkeep;

@@ -8,11 +8,13 @@ mod changes;
 mod edit;
 mod orphans;
 mod packer;
+mod replace;
 mod update;
 mod vacate;
 
 pub use backup::{Outcome, Progress, Subject, Tuning, back_up};
 pub use edit::{Draft, edit};
+pub use replace::{clear, repair};
 
 use crate::error::Error;
 use crate::format::Kind;
@@ -37,7 +39,10 @@ pub struct Order {
 
 impl Order {
     /// B1: the head to start from.
-    async fn begin(&self, repository: &Repository) -> Result<Head, Error> {
+    ///
+    /// # Errors
+    /// It is lost or damaged, a later job has written one, or the store fails.
+    pub async fn begin(&self, repository: &Repository) -> Result<Head, Error> {
         // A later release may have raised the format since the repository was opened.
         repository.confirm().await?;
         let head =

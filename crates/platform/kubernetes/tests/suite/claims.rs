@@ -1,6 +1,7 @@
 //! Bound claims whose labels and annotations ask for policies, or for growth.
 
 use crate::support::{World, handle};
+use quoin_cluster::policy::Policy;
 use quoin_csi::DRIVER;
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -170,4 +171,14 @@ async fn a_claim_that_cannot_grow_is_left_alone_and_told_why() {
         assert!(world.event(claim, reason).is_some_and(|message| message.contains(words)), "{claim}");
     }
     assert_eq!(world.requests("POST events"), 4);
+}
+
+#[tokio::test]
+async fn the_policies_of_the_chart_are_set_once_the_managers_answer() {
+    let mut world = world().await;
+    world.policies =
+        ["nightly", "weekly"].map(|name| Policy { name: name.to_owned(), ..Policy::default() }).into();
+    world.managers.refuses_policy.set(true);
+    world.operating(world.until("the policies", || world.managers.policies.borrow().len() == 3)).await;
+    assert_eq!(*world.managers.policies.borrow(), ["hourly", "nightly", "weekly"]);
 }

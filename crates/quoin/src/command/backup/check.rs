@@ -21,7 +21,7 @@ pub(crate) struct CheckArgs {
     sample: u32,
 }
 
-fn per_million(text: &str) -> Result<u32, &'static str> {
+pub(crate) fn per_million(text: &str) -> Result<u32, &'static str> {
     let percent = text.strip_suffix('%').and_then(|number| number.trim().parse::<f64>().ok());
     let percent = percent.filter(|percent| (0.0..=100.0).contains(percent));
     percent.map(|percent| (percent * 10_000.0).ceil() as u32).ok_or("write it like 5%, from 0% to 100%")

@@ -2,7 +2,7 @@
 
 use super::jobs::Job;
 use super::lookup::{choose, split};
-use super::movers;
+use super::{movers, series};
 use crate::client::{Client, Cluster};
 use crate::command::wait::NoWaitArgs;
 use crate::failure::Failure;
@@ -14,19 +14,26 @@ use quoin_backup::{Description, Series};
 #[derive(Debug, Args)]
 pub(crate) struct DeleteArgs {
     /// VOLUME@BACKUP
-    backup: String,
-    /// The series, if several volumes have had that name
+    #[arg(required_unless_present = "series")]
+    backup: Option<String>,
+    /// The series, if several volumes have had that name. Without a backup, all its backups are deleted
     #[arg(long, value_name = "ID")]
     series: Option<Series>,
     /// The repository [default: the movers' only one]
     #[arg(long, value_name = "NAME")]
     repository: Option<String>,
+    /// Do not ask before deleting a whole series
+    #[arg(long)]
+    yes: bool,
     #[command(flatten)]
     wait: NoWaitArgs,
 }
 
 pub(super) async fn run(client: &Client, args: &DeleteArgs) -> Result<Report, Failure> {
-    let (volume, name) = split(&args.backup)?;
+    if let (None, Some(all)) = (&args.backup, args.series) {
+        return series::delete(client, args.repository.as_deref(), all, args.yes, &args.wait).await;
+    }
+    let (volume, name) = split(args.backup.as_deref().unwrap_or_default())?;
     // A command that is repeated would delete one more each time.
     if name == Description::LATEST {
         return Err(Failure::bad_usage("a backup is only deleted by its own name")

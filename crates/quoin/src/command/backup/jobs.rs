@@ -33,7 +33,7 @@ pub(crate) struct CancelArgs {
 }
 
 /// A job, as the managers have described it.
-pub(super) struct Job {
+pub(crate) struct Job {
     pub(super) job: BackupJob,
     detail: String,
     done_bytes: u64,
@@ -52,13 +52,27 @@ impl Job {
         match self.job.task.as_ref().and_then(|task| task.kind.as_ref()) {
             Some(Task::BackUp(task)) => ("create", task.name.as_str()),
             Some(Task::Delete(task)) => ("delete", task.name.as_str()),
+            Some(Task::Prune(_)) => ("prune", ""),
+            Some(Task::Collect(_)) => ("collect", ""),
+            Some(Task::Check(_)) => ("check", ""),
+            Some(Task::DeleteSeries(_)) => ("delete", ""),
+            Some(Task::Repair(_)) => ("repair", ""),
             None => ("unknown", ""),
         }
     }
 
-    /// `VOLUME@BACKUP`.
+    /// `VOLUME@BACKUP`, or only the volume if the job is not about one backup.
     pub(super) fn backup(&self) -> String {
-        format!("{}@{}", self.job.volume, self.task().1)
+        match self.task().1 {
+            "" => self.job.volume.clone(),
+            name => format!("{}@{name}", self.job.volume),
+        }
+    }
+
+    /// What it works on, as the object of a sentence.
+    pub(super) fn object(&self) -> String {
+        let what = if self.task().1.is_empty() { "the backups of" } else { "backup" };
+        format!("{what} {}", self.backup())
     }
 
     fn state(&self) -> &'static str {
@@ -108,7 +122,7 @@ impl Job {
     }
 
     /// Waits until the job is done. It continues if the command is interrupted.
-    pub(super) async fn wait(self, client: &Client) -> Result<Self, Failure> {
+    pub(crate) async fn wait(self, client: &Client) -> Result<Self, Failure> {
         let (id, mut bar) = (self.job.id, Progress::new(client.output, super::check::BAR));
         let (mut answered_at, mut last_trouble) = (Instant::now(), String::new());
         wait_until(async || {
@@ -146,7 +160,7 @@ impl Job {
             "" => "`quoin backup list` shows the backups that exist",
             hint => hint,
         };
-        Failure::failed(format!("cannot {} backup {}: {why}", self.task().0, self.backup())).hint(hint)
+        Failure::failed(format!("cannot {} {}: {why}", self.task().0, self.object())).hint(hint)
     }
 }
 

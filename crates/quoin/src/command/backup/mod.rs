@@ -5,12 +5,15 @@ mod check;
 mod create;
 mod delete;
 mod export;
-mod jobs;
+pub(super) mod jobs;
 mod list;
 mod lookup;
-mod movers;
+pub(super) mod movers;
+mod series;
 mod serve;
 mod setup;
+
+pub(super) use check::per_million;
 
 use super::block_on;
 use crate::cli::WithClient;
@@ -32,9 +35,11 @@ pub(crate) enum Command {
     Create(create::CreateArgs),
     /// List the backups of one volume, or of all
     List(list::ListArgs),
-    /// Delete a backup; the others stay complete
+    /// Delete a backup, or a whole series; the others stay complete
     Delete(delete::DeleteArgs),
-    /// List the jobs that create and delete backups
+    /// Replace the list of a volume's backups if it is lost or damaged
+    Repair(series::RepairArgs),
+    /// List the jobs that create, check and delete backups
     Jobs(jobs::JobsArgs),
     /// Give up a job
     Cancel(jobs::CancelArgs),
@@ -55,6 +60,7 @@ pub(super) fn run(WithClient { client, command }: WithClient<Command>) -> Result
             Command::Create(args) => create::run(&Client::new(&client)?, args).await?.print(output),
             Command::List(args) => list::run(args, &client).await?.print(output),
             Command::Delete(args) => delete::run(&Client::new(&client)?, &args).await?.print(output),
+            Command::Repair(args) => series::repair(&Client::new(&client)?, &args).await?.print(output),
             Command::Jobs(args) => jobs::list(&Client::new(&client)?, &args).await?.print(output),
             Command::Cancel(args) => jobs::cancel(&Client::new(&client)?, &args).await?.print(output),
             Command::Init(args) => setup::init(&args).await?.print(output),

@@ -10,7 +10,7 @@ use quoin_rpc::{Refusal, is_unreachable, mover_client};
 use tonic::{Response, Status};
 
 /// The repository's name, and what [`quoin_mover::list`] finds in it.
-pub(super) async fn list(
+pub(crate) async fn list(
     client: &Client,
     repository: Option<&str>,
     series: Option<Series>,

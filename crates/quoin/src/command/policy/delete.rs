@@ -26,12 +26,12 @@ pub(crate) async fn run(
     DeleteArgs { name, snapshots, yes }: DeleteArgs,
 ) -> Result<Report, Failure> {
     let mut its = snapshots_by(client, &name).await?;
-    let exists = match get(client, &name).await {
-        Err(failure) if failure.kind == Kind::NotFound && snapshots && !its.is_empty() => false,
-        found => found.map(|_| true)?,
+    let policy = match get(client, &name).await {
+        Err(failure) if failure.kind == Kind::NotFound && snapshots && !its.is_empty() => None,
+        found => Some(found?.policy),
     };
     prune::ask(&its, &name, yes || !snapshots)?;
-    if exists {
+    if policy.is_some() {
         client.ask(Cluster::delete_policy, DeletePolicyRequest { name: name.clone() }).await?;
     }
     if snapshots {
@@ -40,11 +40,14 @@ pub(crate) async fn run(
         prune::delete(client, &its).await?;
     }
     let count = words::count(its.len(), "snapshot", "snapshots");
-    let text = match (snapshots, its.is_empty()) {
+    let mut text = match (snapshots, its.is_empty()) {
         (_, true) => format!("deleted policy {name}\n"),
         (true, _) => format!("deleted policy {name} and its {count}\n"),
         _ => format!("deleted policy {name}, but not its {count}: repeat with --snapshots for that\n"),
     };
+    if let Some(repository) = policy.and_then(|policy| policy.repository) {
+        text += &format!("its backups stay in repository {repository}, and no longer expire\n");
+    }
     let snapshots_deleted = if snapshots { its.len() } else { 0 };
     Ok(Report::new(text, serde_json::json!({ "deleted": name, "snapshots_deleted": snapshots_deleted })))
 }

@@ -1,11 +1,15 @@
 //! `quoin policy`.
 
+mod backups;
+mod declared;
 mod delete;
 mod list;
 mod prune;
 mod set;
 mod show;
 mod terms;
+
+pub(crate) use declared::read as read_declared;
 
 use super::answer;
 use crate::cli::WithClient;
@@ -28,7 +32,7 @@ pub(crate) enum Command {
     Show(show::ShowArgs),
     /// Delete a policy
     Delete(delete::DeleteArgs),
-    /// Delete at once all snapshots that a policy no longer keeps
+    /// Delete at once all snapshots or backups that a policy no longer keeps
     Prune(prune::PruneArgs),
 }
 
@@ -120,6 +124,8 @@ impl Listed {
             },
             "prefix": policy.prefix,
             "group": policy.group,
+            "repository": policy.repository,
+            "check": policy.check.map(|check| json!({ "every_seconds": check.every_seconds, "per_million": check.per_million })),
             "status": status,
         })
     }

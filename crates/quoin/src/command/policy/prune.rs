@@ -36,6 +36,9 @@ pub(super) struct Doomed {
 
 pub(crate) async fn run(client: &Client, args: PruneArgs) -> Result<Report, Failure> {
     let policy = get(client, &args.name).await?.policy;
+    if let Some(repository) = &policy.repository {
+        return super::backups::prune(client, &policy, repository, args.dry_run, args.yes).await;
+    }
     let mut doomed = Vec::new();
     for volume in lookup::without_segments(client).await?.iter().filter(|one| is_under(&policy, one)) {
         let snapshots: Vec<_> = snapshots_of(&policy.name, volume).collect();
@@ -52,7 +55,7 @@ pub(crate) async fn run(client: &Client, args: PruneArgs) -> Result<Report, Fail
         delete(client, &doomed).await?;
         format!("deleted {count} of policy {}\n", policy.name)
     };
-    Ok(Report::new(text, serde_json::json!({ "dry_run": args.dry_run, "snapshots": doomed })))
+    Ok(Report::new(text, serde_json::json!({ "dry_run": args.dry_run, "snapshots": doomed, "backups": [] })))
 }
 
 pub(super) fn ask(doomed: &[Doomed], policy: &str, yes: bool) -> Result<(), Failure> {

@@ -3,26 +3,29 @@
 use super::terms::{self, At};
 use super::{Listed, all};
 use crate::client::{Client, Cluster};
+use crate::command::backup::per_million;
 use crate::failure::Failure;
 use crate::units::duration::Period;
 use crate::view::Report;
 use clap::Args;
-use quoin_api::v1::{ListVolumesRequest, SetPolicyRequest};
+use quoin_api::v1::{FindRepositoryRequest, ListVolumesRequest, SetPolicyRequest};
 use quoin_cluster::codec::Codec;
-use quoin_cluster::policy::{Policy, WEEK_SECONDS};
+use quoin_cluster::policy::{Policy, Sampling, WEEK_SECONDS};
 use quoin_cluster::rules::GROUP_MEMBERS_MAX;
 
 const KEEP_HINT: &str = "write for example --keep last=24,daily=7; the rules are last, hourly, daily, weekly, monthly \
                          and yearly with a number, and within with a duration";
 
+const SAMPLE_PER_MILLION: u32 = 50_000;
+
 #[derive(Debug, Args)]
 pub(crate) struct SetArgs {
-    /// The policy's name, with which its snapshots' names begin
+    /// The policy's name, with which the names of its snapshots or backups begin
     name: String,
-    /// How often to take a snapshot, for example 15m or 1d
+    /// How often to take a snapshot or make a backup, for example 15m or 1d
     #[arg(long, value_name = "DURATION")]
     every: Period,
-    /// Which snapshots to keep: last=N, hourly=N, daily=N, weekly=N, monthly=N, yearly=N, within=DURATION
+    /// Which of them to keep: last=N, hourly=N, daily=N, weekly=N, monthly=N, yearly=N, within=DURATION
     #[arg(long, value_name = "RULE", value_delimiter = ',', required = true)]
     keep: Vec<String>,
     /// The time of a run in UTC, such as 02:00 or "sun 02:00" [default: the volumes are spread over the interval]
@@ -34,6 +37,15 @@ pub(crate) struct SetArgs {
     /// Take all its volumes at one instant
     #[arg(long)]
     group: bool,
+    /// Make backups in this repository, instead of keeping snapshots
+    #[arg(long, value_name = "NAME")]
+    repository: Option<String>,
+    /// How often to read a sample of each volume's newest backup [default: missing objects are looked for daily]
+    #[arg(long, value_name = "DURATION", requires = "repository")]
+    check_every: Option<Period>,
+    /// The size of that sample [default: 5%]
+    #[arg(long, value_name = "PERCENT", requires = "check_every", value_parser = per_million)]
+    check_sample: Option<u32>,
 }
 
 pub(crate) async fn run(client: &Client, args: SetArgs) -> Result<Report, Failure> {
@@ -61,11 +73,17 @@ pub(crate) async fn run(client: &Client, args: SetArgs) -> Result<Report, Failur
         1 => "it applies to 1 volume\n".to_owned(),
         _ => format!("it applies to {volumes} volumes\n"),
     };
+    // It is set all the same, because the movers may come later.
+    if let Some(name) = policy.repository.clone()
+        && let Err(status) = client.ask(Cluster::find_repository, FindRepositoryRequest { name }).await
+    {
+        eprintln!("warning: the policy cannot make backups now: {}", Failure::from(status).message);
+    }
     Ok(Report::new(text, Listed { policy, status: None }.json()))
 }
 
 /// The managers check the rest.
-fn read(args: SetArgs) -> Result<Policy, Failure> {
+pub(super) fn read(args: SetArgs) -> Result<Policy, Failure> {
     let every_seconds = args.every.0.as_secs();
     if args.at.is_some_and(|at| at.has_weekday) && !every_seconds.is_multiple_of(WEEK_SECONDS) {
         return Err(Failure::bad_usage("a weekday needs an interval of whole weeks")
@@ -80,5 +98,10 @@ fn read(args: SetArgs) -> Result<Policy, Failure> {
         prefix: args.prefix.map(|prefix| prefix.strip_suffix('*').unwrap_or(&prefix).to_owned()),
         group: args.group,
         created_unix_ms: 0,
+        repository: args.repository,
+        check: args.check_every.map(|every| Sampling {
+            every_seconds: every.0.as_secs(),
+            per_million: args.check_sample.unwrap_or(SAMPLE_PER_MILLION),
+        }),
     })
 }

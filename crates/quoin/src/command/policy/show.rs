@@ -53,12 +53,22 @@ pub(crate) async fn run(client: &Client, args: ShowArgs) -> Result<Report, Failu
     let mut text = format!("policy {}: {}\n", policy.name, terms::summary(policy));
     if let Some(status) = listed.status.as_ref().filter(|status| status.volumes > 0) {
         let volumes = words::count(status.volumes as usize, "volume", "volumes");
-        text += &format!("{volumes}: {} late, {} skipped while unused\n", status.late, status.unused);
+        text += &match policy.repository {
+            Some(_) => format!("{volumes}: {} late; `quoin backup list` shows their backups\n", status.late),
+            None => format!("{volumes}: {} late, {} skipped while unused\n", status.late, status.unused),
+        };
     }
     let empty = format!("no volumes: `quoin volume set VOLUME --policy {}` adds one", policy.name);
     text += "\n";
-    text +=
-        &table(&["VOLUME", "SNAPSHOTS", "NEWEST", "NEXT RUN"], rows.iter().map(cells).collect(), 0, &empty);
+    text += &match policy.repository {
+        Some(_) => {
+            let cells = |row: &Row<'_>| vec![row.name.to_owned(), next(row)];
+            table(&["VOLUME", "NEXT RUN"], rows.iter().map(cells).collect(), 0, &empty)
+        }
+        None => {
+            table(&["VOLUME", "SNAPSHOTS", "NEWEST", "NEXT RUN"], rows.iter().map(cells).collect(), 0, &empty)
+        }
+    };
     let mut json = listed.json();
     json["volumes"] = serde_json::json!(rows);
     Ok(Report::new(text, json))
@@ -71,11 +81,14 @@ pub(super) fn is_under(policy: &Policy, volume: &Volume) -> bool {
         && policy.applies_to(&volume.name, &volume.labels)
 }
 
-fn cells(row: &Row<'_>) -> Vec<String> {
-    let next = match (row.late, &row.next_run) {
+fn next(row: &Row<'_>) -> String {
+    match (row.late, &row.next_run) {
         (_, None) => "none: it has left the policy".to_owned(),
         (Some(why), _) => format!("late: {why}"),
         (None, Some(time)) => time.clone(),
-    };
-    vec![row.name.to_owned(), row.snapshots.to_string(), row.newest.unwrap_or("-").to_owned(), next]
+    }
+}
+
+fn cells(row: &Row<'_>) -> Vec<String> {
+    vec![row.name.to_owned(), row.snapshots.to_string(), row.newest.unwrap_or("-").to_owned(), next(row)]
 }

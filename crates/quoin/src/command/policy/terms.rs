@@ -94,7 +94,9 @@ fn duration(mut seconds: u64) -> String {
 /// `every 1d at 02:00 UTC`.
 pub(super) fn schedule(policy: &Policy) -> String {
     let at = at(policy).map(|at| format!(" at {at} UTC")).unwrap_or_default();
-    format!("every {}{at}{}", duration(policy.every_seconds), if policy.group { ", as a group" } else { "" })
+    let group = if policy.group { ", as a group" } else { "" };
+    let to = policy.repository.as_ref().map(|name| format!(", to repository {name}")).unwrap_or_default();
+    format!("every {}{at}{group}{to}", duration(policy.every_seconds))
 }
 
 /// The volumes that it applies to without a label.
@@ -105,7 +107,15 @@ pub(super) fn prefix(policy: &Policy) -> Option<String> {
 /// All terms in one line.
 pub(super) fn summary(policy: &Policy) -> String {
     let prefix = prefix(policy).map(|prefix| format!(", for the volumes {prefix}")).unwrap_or_default();
-    format!("{}, keeping {}{prefix}", schedule(policy), keep(policy.keep))
+    let check = policy.check.map(|check| {
+        format!(
+            ", checking {}% every {}",
+            f64::from(check.per_million) / 10_000.0,
+            duration(check.every_seconds)
+        )
+    });
+    let check = check.unwrap_or_default();
+    format!("{}, keeping {}{check}{prefix}", schedule(policy), keep(policy.keep))
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! What the shipped managers do by themselves, with their default settings, as machines come and go.
 
 mod answers;
+mod backup_policies;
 mod backups;
 mod balance;
 mod clones;
@@ -32,6 +33,7 @@ mod renaming;
 mod repair;
 mod retention;
 mod rollback;
+mod series;
 mod sizes;
 mod space;
 mod status;

@@ -7,9 +7,9 @@ use quoin_cluster_manager::watch::NodeWatch;
 use quoin_fleet::Life;
 use std::collections::BTreeMap;
 
-const HOUR_MS: i64 = 3_600_000;
+pub(crate) const HOUR_MS: i64 = 3_600_000;
 /// 2027-01-04, 00:00 UTC.
-const MONDAY_MS: u64 = 1_799_020_800_000;
+pub(crate) const MONDAY_MS: u64 = 1_799_020_800_000;
 
 /// A watch sends only the volume that gets a snapshot, so it differs from a fresh one in the others' `snapshots_to`.
 const SMALL: Layout =
@@ -21,12 +21,12 @@ fn start_on_monday(layout: Layout) -> Fleet {
     fleet
 }
 
-fn move_clocks(fleet: &mut Fleet, ms: i64) {
+pub(crate) fn move_clocks(fleet: &mut Fleet, ms: i64) {
     fleet.managers.network.wall_clocks.values_mut().for_each(|clock| *clock = clock.strict_add_signed(ms));
 }
 
 /// On the hour, for all volumes.
-fn hourly(last: u32) -> v1::Policy {
+pub(crate) fn hourly(last: u32) -> v1::Policy {
     v1::Policy {
         name: "hourly".to_owned(),
         every_seconds: 3600,
@@ -37,7 +37,7 @@ fn hourly(last: u32) -> v1::Policy {
     }
 }
 
-fn set(fleet: &mut Fleet, policy: v1::Policy) {
+pub(crate) fn set(fleet: &mut Fleet, policy: v1::Policy) {
     fleet.call(v1::SetPolicyRequest { policy: Some(policy) }).unwrap();
 }
 
@@ -57,7 +57,7 @@ fn hours(fleet: &mut Fleet, count: usize) {
     }
 }
 
-fn status(fleet: &mut Fleet) -> v1::PolicyStatus {
+pub(crate) fn status(fleet: &mut Fleet) -> v1::PolicyStatus {
     fleet.call(v1::ListPoliciesRequest {}).unwrap().policies.remove(0).status.unwrap()
 }
 

@@ -242,6 +242,7 @@ pub(crate) fn follow_jobs(world: &mut World) -> Result<(), String> {
                 let named = known.verified.iter().filter(|(_, one)| one.backup.about.name == *name);
                 known.deleted.extend(named.map(|(id, _)| *id));
             }
+            _ => {}
         }
         check(world, series).map_err(|problem| format!("after {}, {problem}", job.title()))?;
     }

@@ -3,6 +3,8 @@
 //! The duty goes round all volumes, a bounded number in each run. It sets no timers, so a clock that jumps or a new
 //! leader changes nothing but what the next round finds. Volumes that are due wait in a queue, which keeps a policy for
 //! the whole cluster from flooding the log or taking all stewards.
+//!
+//! A policy that makes backups takes its snapshots here too. The command that keeps one also begins its job.
 
 mod memory;
 mod survey;
@@ -12,12 +14,13 @@ pub(crate) use survey::{Delay, Findings, Survey};
 use super::Duty;
 use crate::view::View;
 use memory::NodeMemory;
+use quoin_cluster::backups::JOBS_MAX;
 use quoin_cluster::commands::{BeginScheduled, DeleteSnapshot};
 use quoin_cluster::planner::policies::{self, Obstacle, Standing};
 use quoin_cluster::policy::Policy;
 use quoin_cluster::rules::GROUP_MEMBERS_MAX;
 use quoin_cluster::{ClusterTime, Command, Feature, State, Volume};
-use quoin_types::{SnapshotId, VolumeId};
+use quoin_types::VolumeId;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 use survey::Announcer;
@@ -31,6 +34,8 @@ const AT_ONCE: usize = 256;
 const STEWARDED_AT_ONCE: usize = super::stewards::STEWARDED_MAX / 2;
 /// A snapshot that takes longer no longer keeps others waiting.
 const STUCK_AFTER: Duration = Duration::from_secs(30);
+/// No backup is begun while so many jobs are pending. Each keeps a snapshot, and people need room for their own.
+const PENDING_MAX: usize = JOBS_MAX / 4;
 /// The pause after a snapshot that came to nothing. It doubles so many times.
 const RETRY_AFTER: Duration = Duration::from_secs(5);
 const DOUBLINGS_MAX: u32 = 6;
@@ -43,12 +48,12 @@ struct Job {
     volume: Option<VolumeId>,
 }
 
-/// A job that is due, until its snapshot is ready.
+/// A job that is due, until its snapshot is ready or its backup complete.
 #[derive(Debug, Default)]
 struct Wait {
     since: ClusterTime,
-    /// The policy's newest snapshot at that time.
-    newest: Option<SnapshotId>,
+    /// The id of the policy's newest snapshot at that time, or the time of its newest backup.
+    newest: Option<u64>,
     /// The last round that has found it due.
     round: u64,
     is_queued: bool,
@@ -181,7 +186,12 @@ impl Policies {
         volumes: &[&Volume],
         commands: &mut Vec<Command>,
     ) -> (Standing, Option<Delay>) {
-        let newest = volumes.iter().filter_map(|volume| Some(policies::newest(policy, volume)?.id)).max();
+        let newest = match policy.repository {
+            Some(_) => {
+                volumes.iter().filter_map(|volume| policies::last_taken(view.state, policy, volume)).min()
+            }
+            None => volumes.iter().filter_map(|volume| Some(policies::newest(policy, volume)?.id.0)).max(),
+        };
         let standing = standing(view, policy, volumes);
         // Only one leader sees a snapshot become ready, and only once. If that is missed, the next one deletes two.
         if self.waits.get(job).is_some_and(|wait| newest > wait.newest) {
@@ -198,8 +208,9 @@ impl Policies {
                 return (standing, None);
             }
             Standing::Taking => Some(Delay::Taking),
+            Standing::Uploading => Some(Delay::Uploading),
             Standing::Blocked(obstacle) => Some(Delay::Blocked(obstacle)),
-            Standing::Due => self.hindrance(view, volumes),
+            Standing::Due => self.hindrance(view, policy, volumes),
         };
         let new = || Wait { since: view.now(), newest, ..Wait::default() };
         let wait = self.waits.entry(job.clone()).or_insert_with(new);
@@ -208,11 +219,12 @@ impl Policies {
             wait.is_queued = true;
             self.lanes[lane_of(volumes)].queue.push_back(job.clone());
         }
-        (standing, delay.or(Some(if wait.attempts > 0 { Delay::Failed } else { Delay::Queued })))
+        let failed = if policy.repository.is_some() { Delay::BackupFailed } else { Delay::Failed };
+        (standing, delay.or(Some(if wait.attempts > 0 { failed } else { Delay::Queued })))
     }
 
     /// What only the leader knows against a snapshot of these volumes.
-    fn hindrance(&mut self, view: View<'_>, volumes: &[&Volume]) -> Option<Delay> {
+    fn hindrance(&mut self, view: View<'_>, policy: &Policy, volumes: &[&Volume]) -> Option<Delay> {
         if volumes.len() > GROUP_MEMBERS_MAX {
             return Some(Delay::GroupTooLarge);
         }
@@ -221,6 +233,14 @@ impl Policies {
         }
         if view.live.online_gateways().next().is_none() {
             return Some(Delay::NoGateway);
+        }
+        if let Some(repository) = &policy.repository {
+            if view.repository(repository).is_err() {
+                return Some(Delay::NoMover);
+            }
+            if view.state.backups().pending().len() >= PENDING_MAX {
+                return Some(Delay::MoversBusy);
+            }
         }
         volumes.iter().find_map(|volume| self.memory.lacking(view, volume)).map(Delay::NodeMemory)
     }
@@ -248,16 +268,22 @@ impl Policies {
         self.waits.get_mut(job).filter(|wait| wait.is_queued)?.is_queued = false;
         let ((policy, volumes), unix_ms) = (self.resolve(view.state, job)?, view.live.surroundings().unix_ms);
         let is_due = standing(view, policy, &volumes) == Standing::Due;
-        if !is_due || lane_of(&volumes) != lane || self.hindrance(view, &volumes).is_some() {
+        if !is_due || lane_of(&volumes) != lane || self.hindrance(view, policy, &volumes).is_some() {
             return None;
         }
         volumes.iter().for_each(|volume| self.memory.take(view.state, volume));
         let wait = self.waits.get_mut(job)?;
         wait.not_before = view.now().after(RETRY_AFTER * (1 << wait.attempts.min(DOUBLINGS_MAX)));
         wait.attempts = wait.attempts.saturating_add(1);
-        let name = policies::snapshot_name(policy, &volumes, unix_ms);
+        let (name, repository_id) = match &policy.repository {
+            Some(repository) => {
+                let name = policies::backup_name(view.state, policy, &volumes, unix_ms);
+                (name, Some(view.repository(repository).ok()?.0))
+            }
+            None => (policies::snapshot_name(policy, &volumes, unix_ms), None),
+        };
         let volumes = volumes.iter().map(|volume| volume.id).collect();
-        Some(BeginScheduled { policy: policy.name.clone(), volumes, name }.into())
+        Some(BeginScheduled { policy: policy.name.clone(), volumes, name, repository_id }.into())
     }
 
     /// A job's policy and volumes, if it still has any.

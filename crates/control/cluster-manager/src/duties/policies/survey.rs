@@ -12,6 +12,8 @@ use std::time::Duration;
 
 /// By how much a snapshot's age may exceed the interval before its volume is late, unless the interval is shorter.
 const GRACE: Duration = Duration::from_secs(10 * 60);
+/// The same while a backup is being uploaded.
+const UPLOAD_GRACE: Duration = Duration::from_secs(6 * 3600);
 /// For how long a volume must have been due to be late. Its snapshot can be old through nobody's fault: it has just come
 /// under the policy, or is used again after months, or the clock has jumped.
 const WAITED_MIN: Duration = Duration::from_secs(30);
@@ -33,6 +35,10 @@ pub(crate) enum Delay {
     ManagersFull,
     NoGateway,
     NodeMemory(NodeId),
+    Uploading,
+    BackupFailed,
+    NoMover,
+    MoversBusy,
 }
 
 /// What was found about one policy.
@@ -104,7 +110,12 @@ impl Survey {
             return;
         }
         let begun = policy.created_unix_ms.max(volume.created_unix_ms);
-        let last = policies::newest(policy, volume).map_or(begun, |snapshot| snapshot.created_unix_ms);
+        let last = match policies::last_taken(view.state, policy, volume) {
+            Some(taken) => taken,
+            // A first backup takes long, and may be due because an old volume has just come under an old policy.
+            None if standing == Standing::Uploading => u64::MAX,
+            None => begun,
+        };
         let mut age = Duration::from_millis(view.live.surroundings().unix_ms.saturating_sub(last));
         let every = Duration::from_secs(policy.every_seconds);
         match wait.filter(|(_, waited)| *waited >= WAITED_MIN) {
@@ -112,7 +123,7 @@ impl Survey {
             Some((delay, waited)) => {
                 // The wait is measured without the wall clock, so one that was set back hides nothing.
                 age = age.max(waited);
-                let grace = GRACE.min(every);
+                let grace = every.min(if delay == Delay::Uploading { UPLOAD_GRACE } else { GRACE });
                 if age > every + grace || waited > grace {
                     findings.late += 1;
                     findings.named.extend((findings.named.len() < NAMED_MAX).then_some((volume.id, delay)));

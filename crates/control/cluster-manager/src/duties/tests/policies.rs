@@ -20,7 +20,10 @@ fn expired_snapshots_of_a_full_volume_are_deleted_until_there_is_room_and_no_fur
     let (volume, epoch) = (leader.volume().id, leader.volume().epoch);
     for number in 0..KEPT_MAX + 4 {
         let name = format!("s{number}");
-        leader.apply(&BeginScheduled { policy: "p".to_owned(), volumes: vec![volume], name }.into());
+        leader.apply(
+            &BeginScheduled { policy: "p".to_owned(), volumes: vec![volume], name, repository_id: None }
+                .into(),
+        );
         let snapshot = leader.volume().snapshots[number].id;
         leader.apply(&CommitSnapshot { volume, snapshot, epoch, size_bytes: None }.into());
     }

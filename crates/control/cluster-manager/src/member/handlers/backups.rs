@@ -34,9 +34,7 @@ pub(crate) fn create(request: &v1::CreateBackupRequest, cx: &mut Context<'_>) ->
 pub(crate) fn delete(request: &v1::DeleteBackupRequest, cx: &mut Context<'_>) -> Next<v1::BackupJobStatus> {
     let plan = |cx: &mut Context<'_>| {
         let v1::DeleteBackupTask { name } = request.backup.clone().unwrap_or_default();
-        let is_good =
-            |text: &str| (1..=NAME_BYTES_MAX).contains(&text.len()) && !text.contains(char::is_control);
-        if !(is_good(&name) && is_good(&request.volume)) {
+        if !(is_name(&name) && is_name(&request.volume)) {
             return Err(Refused::invalid("the request names no backup that a repository could have"));
         }
         // B1: another cluster numbers the jobs of that series.
@@ -45,7 +43,7 @@ pub(crate) fn delete(request: &v1::DeleteBackupRequest, cx: &mut Context<'_>) ->
             return Err(Refused::precondition(
                 "backup_of_other_cluster",
                 message,
-                "delete it in that cluster",
+                "delete it in that cluster; if that is gone for good, `quoin backup delete --series` deletes all its backups of the volume",
             ));
         }
         let (volume_id, volume) = (VolumeId(request.volume_id), request.volume.clone());
@@ -79,8 +77,13 @@ pub(crate) fn find(request: &v1::FindRepositoryRequest, cx: &Context<'_>) -> Nex
     with_repository(&request.name, cx, |_, found| Step::Answer(found))
 }
 
+/// Whether a repository could have a backup or a volume of this name.
+pub(super) fn is_name(text: &str) -> bool {
+    (1..=NAME_BYTES_MAX).contains(&text.len()) && !text.contains(char::is_control)
+}
+
 /// Continues once the movers have said which repository has this name.
-fn with_repository<R>(
+pub(super) fn with_repository<R>(
     name: &str,
     cx: &Context<'_>,
     next: impl FnOnce(RepositoryId, v1::FindRepositoryReply) -> Step<R>,
@@ -93,7 +96,7 @@ fn with_repository<R>(
     }
 }
 
-fn show(outcome: Outcome, cx: &Context<'_>) -> Result<v1::BackupJobStatus, Refused> {
+pub(super) fn show(outcome: Outcome, cx: &Context<'_>) -> Result<v1::BackupJobStatus, Refused> {
     if let Outcome::BackupJob(id) = outcome { status(id, cx.view()) } else { Err(other_request()) }
 }
 

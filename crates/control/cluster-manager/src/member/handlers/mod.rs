@@ -20,6 +20,7 @@ pub(super) mod publications;
 pub(super) mod quotas;
 pub(super) mod rollback;
 pub(super) mod salvage;
+pub(super) mod series;
 pub(super) mod snapshots;
 pub(super) mod status;
 pub(super) mod volumes;

@@ -1,11 +1,14 @@
 //! What a policy asks for: when its volumes are due, and which of their snapshots it no longer keeps.
 //!
 //! Runs are not recorded anywhere. A volume is due if its newest snapshot is from before the last scheduled run, so any
-//! leader comes to the same conclusion, and a run that was missed is made up once.
+//! leader comes to the same conclusion, and a run that was missed is made up once. For a policy that makes backups,
+//! the [record](crate::series) of the last complete one stands in for that snapshot.
 
 pub use quoin_retention::expired;
 
+use crate::backups::Task;
 use crate::policy::{DAY_SECONDS, KEPT_MAX, Policy};
+use crate::series::Record;
 use crate::snapshot_names::{unused_name, utc};
 use crate::{Snapshot, SnapshotState, State, Volume, VolumeStage};
 use quoin_retention::DELETED_PER_TAKEN;
@@ -29,6 +32,8 @@ pub enum Standing {
     Due,
     /// One is being taken.
     Taking,
+    /// The job that backs up the last one is still pending, so no further run begins.
+    Uploading,
     /// It is due, but cannot take a snapshot now.
     Blocked(Obstacle),
 }
@@ -60,10 +65,16 @@ pub fn standing(
     if volumes.iter().any(|volume| is_taking(policy, volume)) {
         return Standing::Taking;
     }
-    if volumes.iter().all(|volume| is_unused(policy, volume, idle_since(volume))) {
+    if volumes.iter().any(|volume| state.backups().is_running(policy, volume.id)) {
+        return Standing::Uploading;
+    }
+    // A backup also records the volume's labels and key, which change without clients.
+    if policy.repository.is_none()
+        && volumes.iter().all(|volume| is_unused(policy, volume, idle_since(volume)))
+    {
         return Standing::Unused;
     }
-    if !volumes.iter().any(|volume| is_due(policy, volume, unix_ms)) {
+    if !volumes.iter().any(|volume| is_due(state, policy, volume, unix_ms)) {
         return Standing::Current;
     }
     volumes.iter().find_map(|volume| obstacle(state, volume)).map_or(Standing::Due, Standing::Blocked)
@@ -79,6 +90,14 @@ pub fn newest<'a>(policy: &Policy, volume: &'a Volume) -> Option<&'a Snapshot> {
     own(policy, volume).rfind(|snapshot| snapshot.state == SnapshotState::Ready)
 }
 
+/// When the policy's newest snapshot of a volume was taken, or that of its newest backup.
+pub fn last_taken(state: &State, policy: &Policy, volume: &Volume) -> Option<u64> {
+    match policy.repository {
+        Some(_) => state.backups().last_run(policy, volume.id).map(|(taken, _)| taken),
+        None => newest(policy, volume).map(|snapshot| snapshot.created_unix_ms),
+    }
+}
+
 /// Whether a volume has too many snapshots to get a scheduled one.
 pub fn has_too_many(volume: &Volume) -> bool {
     volume.snapshots.len() > KEPT_MAX
@@ -86,6 +105,10 @@ pub fn has_too_many(volume: &Volume) -> bool {
 
 /// The snapshots to delete after one was taken, or to make room for one, oldest first.
 pub fn to_delete<'a>(policy: &Policy, volume: &'a Volume) -> Vec<&'a Snapshot> {
+    // Those from before it made backups stay, because the rules are no longer about them.
+    if policy.repository.is_some() {
+        return Vec::new();
+    }
     let ready: Vec<_> =
         own(policy, volume).filter(|snapshot| snapshot.state == SnapshotState::Ready).collect();
     let times: Vec<u64> = ready.iter().map(|snapshot| snapshot.created_unix_ms).collect();
@@ -95,6 +118,22 @@ pub fn to_delete<'a>(policy: &Policy, volume: &'a Volume) -> Vec<&'a Snapshot> {
 /// A name such as `hourly-20270105-0200` that none of the volumes has yet.
 pub fn snapshot_name(policy: &Policy, volumes: &[&Volume], unix_ms: u64) -> String {
     unused_name(volumes, &format!("{}-{}", policy.name, utc(unix_ms).strftime("%Y%m%d-%H%M")))
+}
+
+/// Like [`snapshot_name`], with the second if a backup may already have that name.
+pub fn backup_name(state: &State, policy: &Policy, volumes: &[&Volume], unix_ms: u64) -> String {
+    let name = snapshot_name(policy, volumes, unix_ms);
+    let is_taken = |record: &Record| {
+        record.runs.get(&policy.name).is_some_and(|runs| {
+            let last = state.backups().job(runs.job).map(|job| &job.task);
+            runs.backed_up_unix_ms / 60_000 == unix_ms / 60_000
+                || matches!(last, Some(Task::BackUp { name: last, .. }) if last.starts_with(&name))
+        })
+    };
+    if volumes.iter().flat_map(|volume| state.backups().records_of(volume.id)).any(is_taken) {
+        return unused_name(volumes, &format!("{}-{}", policy.name, utc(unix_ms).strftime("%Y%m%d-%H%M%S")));
+    }
+    name
 }
 
 /// When the policy's next run for the volume with this id is scheduled, in milliseconds since 1970.
@@ -118,9 +157,12 @@ fn is_unused(policy: &Policy, volume: &Volume, idle_since: Option<SnapshotId>) -
     })
 }
 
-fn is_due(policy: &Policy, volume: &Volume, unix_ms: u64) -> bool {
-    newest(policy, volume).is_none_or(|snapshot| {
-        let (taken, skew) = (snapshot.created_unix_ms, SKEW_MS_MAX.min(policy.every_seconds * 1000));
+fn is_due(state: &State, policy: &Policy, volume: &Volume, unix_ms: u64) -> bool {
+    if state.backups().last_run(policy, volume.id).is_some_and(|(_, record)| record.needs_backup) {
+        return true;
+    }
+    last_taken(state, policy, volume).is_none_or(|taken| {
+        let skew = SKEW_MS_MAX.min(policy.every_seconds * 1000);
         unix_ms >= next_run(policy, volume.id.0, taken) || taken.saturating_sub(unix_ms) > skew
     })
 }

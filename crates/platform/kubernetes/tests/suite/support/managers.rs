@@ -4,6 +4,7 @@ use quoin_api::v1::{
     Capacity, FenceReply, FenceRequest, Filesystem, FilesystemUsage, Gateway, ListGatewaysReply, Publication,
 };
 use quoin_cluster::Labels;
+use quoin_cluster::policy::Policy;
 use quoin_csi::VolumeHandle;
 use quoin_kubernetes::Storage;
 use quoin_os::clock;
@@ -27,6 +28,8 @@ pub(crate) struct Managers {
     /// The gateway reports again just as the first fence arrives.
     pub(crate) returns_in_time: Cell<bool>,
     pub(crate) policies: RefCell<Vec<String>>,
+    /// The next request to set a policy fails.
+    pub(crate) refuses_policy: Cell<bool>,
     pub(crate) labels: RefCell<BTreeMap<u64, Labels>>,
     pub(crate) label_reads: Cell<u64>,
     /// The volumes that cannot grow to any size.
@@ -77,6 +80,14 @@ impl Storage for Managers {
 
     async fn policies(&self) -> Result<Vec<String>> {
         Ok(self.policies.borrow().clone())
+    }
+
+    async fn set_policy(&self, policy: &Policy) -> Result<()> {
+        if self.refuses_policy.take() {
+            return Err(Status::unavailable("no cluster manager answers"));
+        }
+        self.policies.borrow_mut().push(policy.name.clone());
+        Ok(())
     }
 
     async fn labels(&self, volume: VolumeHandle) -> Result<Option<Labels>> {

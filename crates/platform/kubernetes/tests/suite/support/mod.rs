@@ -9,6 +9,7 @@ use axum::http::StatusCode;
 use managers::Managers;
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
+use quoin_cluster::policy::Policy;
 use quoin_csi::{DRIVER, TOPOLOGY_ATTACH, VolumeHandle};
 use quoin_kubernetes::{Duties, Kubernetes, operate};
 use quoin_types::{ClusterId, VolumeId};
@@ -27,6 +28,8 @@ pub(crate) struct World {
     pub(crate) kubernetes: Kubernetes,
     pub(crate) managers: Managers,
     pub(crate) check_claims_every: Duration,
+    /// The policies that the chart declares.
+    pub(crate) policies: Vec<Policy>,
     /// What the node plugin's `/readyz` answers.
     pub(crate) readyz: Arc<Mutex<StatusCode>>,
     /// That of the operator that started last.
@@ -49,8 +52,17 @@ impl World {
         tokio::spawn(axum::serve(open, Router::new().route("/readyz", ready)).into_future());
         let (kubernetes, (managers, registry)) = (Kubernetes::new(config).unwrap(), Default::default());
         let check_claims_every = Duration::from_secs(3600);
-        let world =
-            Self { api, kubernetes, managers, check_claims_every, readyz, registry, open_port, closed };
+        let world = Self {
+            api,
+            kubernetes,
+            managers,
+            check_claims_every,
+            policies: Vec::new(),
+            readyz,
+            registry,
+            open_port,
+            closed,
+        };
         ["a", "b", "c"].into_iter().for_each(|name| world.node(name));
         world.pod("db", &[1]);
         world
@@ -64,6 +76,7 @@ impl World {
             failover_after: Some(Duration::from_millis(AFTER_MS)),
             local_classes: [("own".to_owned(), "/var/lib/quoin/storage".to_owned())].into(),
             check_claims_every: self.check_claims_every,
+            policies: self.policies.clone(),
         };
         self.registry.take();
         let work = operate(duties, &self.kubernetes, &self.managers, &mut self.registry.borrow_mut());

@@ -1,0 +1,112 @@
+//! How people and Prometheus see the series of backups.
+
+use crate::view::View;
+use quoin_cluster::planner::upkeep::is_check_late;
+use quoin_cluster::series::Record;
+use quoin_types::VolumeId;
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+/// How many series have metrics of their own. There may be a hundred thousand.
+const AGES_MAX: usize = 1000;
+
+/// What goes on in one repository.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct RepositoryFigures {
+    /// The jobs that are pending.
+    pub jobs: u64,
+    /// Those of them whose last attempt has failed.
+    pub failing_jobs: u64,
+    /// The series whose last check has failed, or has found damage.
+    pub failed_checks: u64,
+    /// The series whose check is overdue.
+    pub late_checks: u64,
+    /// The series whose last collection has failed.
+    pub blocked_collections: u64,
+}
+
+/// How fresh a volume's backups in one repository are.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Ages {
+    /// The volume's name.
+    pub volume: String,
+    /// The repository's name.
+    pub repository: String,
+    /// The age of the data in its last backup.
+    pub backup_seconds: u64,
+    /// The time since its last check, if it has had one.
+    pub check_seconds: Option<u64>,
+}
+
+impl View<'_> {
+    /// The figures of each repository, by name.
+    pub fn repository_figures(&self) -> BTreeMap<String, RepositoryFigures> {
+        let (mut all, now) = (BTreeMap::<&str, RepositoryFigures>::new(), self.live.surroundings().unix_ms);
+        for job in self.state.backups().pending() {
+            let figures = all.entry(&job.repository).or_default();
+            figures.jobs += 1;
+            figures.failing_jobs += u64::from(job.failures > 0);
+        }
+        for record in self.records() {
+            let figures = all.entry(&record.repository).or_default();
+            figures.failed_checks += u64::from(self.check_trouble(record).is_some());
+            figures.late_checks += u64::from(is_check_late(self.state, record, now));
+            figures.blocked_collections += u64::from(!record.collection_trouble.is_empty());
+        }
+        all.into_iter().map(|(name, figures)| (name.to_owned(), figures)).collect()
+    }
+
+    /// The volumes with the oldest last backups.
+    pub fn backup_ages(&self) -> Vec<Ages> {
+        let age = |unix_ms: u64| self.live.surroundings().unix_ms.saturating_sub(unix_ms) / 1000;
+        let mut records: Vec<_> =
+            self.records().filter(|record| record.volume_in(self.state).is_some()).collect();
+        records.retain(|record| record.backed_up_unix_ms > 0);
+        records.sort_by_key(|record| Reverse(age(record.backed_up_unix_ms)));
+        let ages = |record: &Record| Ages {
+            volume: self.volume_of(record).to_owned(),
+            repository: record.repository.clone(),
+            backup_seconds: age(record.backed_up_unix_ms),
+            check_seconds: (record.checked_unix_ms > 0).then(|| age(record.checked_unix_ms)),
+        };
+        records.into_iter().take(AGES_MAX).map(ages).collect()
+    }
+
+    /// What is wrong with checks and collections.
+    pub(crate) fn series_problems(&self) -> Vec<String> {
+        let (mut found, now) = (Vec::new(), self.live.surroundings().unix_ms);
+        for record in self.records() {
+            if let Some(trouble) = self.check_trouble(record) {
+                let remedy = match record.needs_backup {
+                    _ if record.check_ended_unix_ms != record.checked_unix_ms => "",
+                    true => "; the next backup uploads that data again",
+                    false => "; the volume has been backed up again since",
+                };
+                found.push(format!("{trouble}{remedy}"));
+            } else if is_check_late(self.state, record, now) {
+                let (volume, repository) = (self.volume_of(record), &record.repository);
+                found.push(format!(
+                    "the check of the backups of {volume} in repository {repository} is overdue"
+                ));
+            }
+            found.extend(Some(&record.collection_trouble).filter(|trouble| !trouble.is_empty()).cloned());
+        }
+        found
+    }
+
+    /// The name of a series' volume, which may have been renamed since the last job.
+    pub(crate) fn volume_of<'a>(&'a self, record: &'a Record) -> &'a str {
+        let volume = self.state.living(record.volume_id).ok().filter(|volume| volume.retained.is_none());
+        volume.map_or(&record.volume, |volume| &volume.name)
+    }
+
+    fn records(&self) -> impl Iterator<Item = &Record> {
+        self.state.backups().records_from(VolumeId(0))
+    }
+
+    /// A deleted volume gets no further check, so its trouble would never end.
+    fn check_trouble<'a>(&self, record: &'a Record) -> Option<&'a String> {
+        Some(&record.check_trouble)
+            .filter(|trouble| !trouble.is_empty() && record.volume_in(self.state).is_some())
+    }
+}

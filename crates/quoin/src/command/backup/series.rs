@@ -1,0 +1,101 @@
+//! `quoin backup delete --series` and `quoin backup repair`, which concern all backups of a volume.
+
+use super::jobs::Job;
+use super::movers;
+use crate::client::{Client, Cluster};
+use crate::command::confirm::insist;
+use crate::command::wait::NoWaitArgs;
+use crate::failure::Failure;
+use crate::view::{Report, words};
+use clap::Args;
+use quoin_api::v1::{DeleteSeriesRequest, RepairSeriesRequest, SeriesRef};
+use quoin_backup::Series;
+use quoin_mover::Listed;
+
+const LIST_HINT: &str = "`quoin backup list` shows the series";
+
+#[derive(Debug, Args)]
+pub(crate) struct RepairArgs {
+    /// The volume, which may be deleted if --series is given instead
+    #[arg(required_unless_present = "series", conflicts_with = "series")]
+    volume: Option<String>,
+    /// The series
+    #[arg(long, value_name = "ID")]
+    series: Option<Series>,
+    /// The repository [default: the movers' only one]
+    #[arg(long, value_name = "NAME")]
+    repository: Option<String>,
+    #[command(flatten)]
+    wait: NoWaitArgs,
+}
+
+pub(super) async fn repair(client: &Client, args: &RepairArgs) -> Result<Report, Failure> {
+    let repository = args.repository.as_deref();
+    let series = match args.series {
+        Some(series) => find(client, repository, series).await?.0,
+        None => {
+            let name = args.volume.clone().unwrap_or_default();
+            let volume = crate::command::volume::lookup::get(client, &name).await?;
+            let repository = repository.unwrap_or_default().to_owned();
+            SeriesRef { repository, cluster_id: volume.cluster_id, volume_id: volume.id, volume: name }
+        }
+    };
+    let job =
+        Job::from(client.ask(Cluster::repair_series, RepairSeriesRequest { series: Some(series) }).await?);
+    let what = format!("{} in repository {}", job.object(), job.job.repository);
+    if args.wait.no_wait {
+        return Ok(Report::new(format!("job {} repairs {what}\n", job.job.id), job.json()));
+    }
+    let text = format!("repaired {what}\nDeleted backups may have come back: see `quoin backup list`.\n");
+    Ok(Report::new(text, job.wait(client).await?.json()))
+}
+
+pub(super) async fn delete(
+    client: &Client,
+    repository: Option<&str>,
+    series: Series,
+    yes: bool,
+    wait: &NoWaitArgs,
+) -> Result<Report, Failure> {
+    let (series, listed) = find(client, repository, series).await?;
+    if !yes {
+        let last =
+            listed.backups.iter().map(|backup| backup.about.created_unix_ms).max().and_then(words::time);
+        let consequences = format!(
+            "This deletes {} of volume {}{}.\nIf another cluster has made them, it must never run again.\n",
+            words::count(listed.backups.len(), "backup", "backups"),
+            series.volume,
+            last.map(|time| format!(", the last from {time}")).unwrap_or_default(),
+        );
+        insist(&consequences, "Delete them?")?;
+    }
+    let job =
+        Job::from(client.ask(Cluster::delete_series, DeleteSeriesRequest { series: Some(series) }).await?);
+    let what = format!("{} from repository {}", job.object(), job.job.repository);
+    if wait.no_wait {
+        return Ok(Report::new(format!("job {} deletes {what}\n", job.job.id), job.json()));
+    }
+    let mut text = format!("deleted {what}\n");
+    if !listed.pins.is_empty() {
+        text += "Pinned backups stay readable, and keep their space. Repeat this when their pins are gone.\n";
+    }
+    Ok(Report::new(text, job.wait(client).await?.json()))
+}
+
+/// What the repository has of a series, and how the managers know it.
+async fn find(
+    client: &Client,
+    repository: Option<&str>,
+    series: Series,
+) -> Result<(SeriesRef, Listed), Failure> {
+    // A series that is asked for by its id is listed even if it does not exist.
+    let (repository, all) = movers::list(client, repository, None, None).await?;
+    let listed = all.into_iter().find(|listed| listed.series == series).ok_or_else(|| {
+        Failure::not_found(format!("repository {repository} has no series {series}")).hint(LIST_HINT)
+    })?;
+    let volume =
+        listed.backups.last().map_or_else(|| series.to_string(), |last| last.about.volume.name.clone());
+    let named =
+        SeriesRef { repository, cluster_id: series.cluster.0.to_vec(), volume_id: series.volume.0, volume };
+    Ok((named, listed))
+}

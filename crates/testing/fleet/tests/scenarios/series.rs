@@ -1,0 +1,144 @@
+//! Collections (rules B2, B3), and what operators do to a whole series of backups.
+
+use crate::backup_policies::{after_hours, assert_no_problem, objects, on_monday};
+use crate::lineage::*;
+use crate::movers::Site;
+use crate::*;
+use quoin_backup::{Image, JobId, Order, Pin, PinId, edit, pin, unpin};
+use quoin_cluster::backups::{Job, JobStage};
+use quoin_types::{ClusterId, VolumeId};
+
+fn with_backups(names: &[&str]) -> Site {
+    let mut site = on_monday();
+    for name in names {
+        let job = site.back_up("db", name);
+        site.finish(&[0], job);
+    }
+    site
+}
+
+fn named_series(site: &Site) -> Option<v1::SeriesRef> {
+    let (cluster_id, volume_id) = (site.series.cluster.0.to_vec(), site.series.volume.0);
+    Some(v1::SeriesRef { repository: String::new(), cluster_id, volume_id, volume: "db".to_owned() })
+}
+
+/// Waits for a job, and for those that follow it.
+fn complete(site: &mut Site, begun: Result<v1::BackupJobStatus, Refused>) -> Job {
+    let job = site.finish(&[0], begun.unwrap().job.unwrap().id);
+    after_hours(site, 0);
+    job
+}
+
+fn delete_backup(site: &mut Site, name: &str) -> Job {
+    let request = site.deleting(name);
+    let begun = site.fleet.call(request);
+    complete(site, begun)
+}
+
+fn delete_series(site: &mut Site) -> JobStage {
+    let series = named_series(site);
+    let begun = site.fleet.call(v1::DeleteSeriesRequest { series });
+    complete(site, begun).stage
+}
+
+fn pin_first(site: &mut Site) -> PinId {
+    let backup = site.head().1.backups.remove(0);
+    let content = Pin { owner: "somebody".to_owned(), created_unix_ms: 1, backup };
+    site.operate(async |repository, series| pin(repository, series, &content, [5; 16]).await.unwrap())
+}
+
+#[test]
+fn a_deletion_frees_space_at_once_unless_the_collection_is_blocked() {
+    let mut site = with_backups(&["a", "b", "c"]);
+    delete_backup(&mut site, "a");
+    assert_eq!((site.names().len(), objects(&site, "data/").len()), (2, 2));
+
+    let stray = format!("pins/{}/stray", site.series);
+    site.objects.objects.insert(stray.clone(), Default::default());
+    assert_eq!(delete_backup(&mut site, "b").stage, JobStage::Done);
+    assert_eq!(objects(&site, "data/").len(), 2);
+    assert_says(
+        &site.fleet,
+        "the collection of unused data in the backups of db in repository main has failed",
+    );
+    site.objects.objects.remove(&stray);
+    after_hours(&mut site, 25);
+    assert_eq!((site.names(), objects(&site, "data/").len()), (vec!["c".to_owned()], 1));
+    assert_no_problem(&site);
+}
+
+#[test]
+fn the_series_of_a_deleted_volume_goes_except_for_what_is_pinned_and_is_then_forgotten() {
+    let mut site = with_backups(&["a", "b"]);
+    let (id, series) = (pin_first(&mut site), named_series(&site));
+    assert_eq!(refusal(&mut site.fleet, v1::DeleteSeriesRequest { series }), "series_in_use");
+    assert_eq!(refusal(&mut site.fleet, v1::DeleteSeriesRequest { series: None }), "invalid");
+    delete(&mut site.fleet, "db");
+    after_hours(&mut site, 25);
+    assert_eq!(site.names(), ["a", "b"]);
+
+    assert_eq!(delete_series(&mut site), JobStage::Done);
+    assert_eq!((site.names().len(), objects(&site, "data/").len()), (0, 1));
+    site.operate(async |repository, series| {
+        Image::open(repository, series, id.backup, 0).await.unwrap().read(0..4096).await.unwrap();
+        unpin(repository, series, id).await.unwrap();
+    });
+    after_hours(&mut site, 25);
+    assert_eq!(
+        ["data/", "index/", "manifests/", "heads/"].map(|folder| objects(&site, folder).len()),
+        [0, 0, 0, 1]
+    );
+    assert_eq!(site.fleet.state().backups().records_from(VolumeId(0)).count(), 0);
+}
+
+#[test]
+fn the_series_of_a_dead_cluster_goes_without_touching_that_of_the_volume_with_the_same_id() {
+    let mut site = with_backups(&["a"]);
+    let (own, before) = (site.series, (site.objects.objects.clone(), site.fleet.state().backups().clone()));
+    site.series.cluster = ClusterId([9; 16]);
+    let last = JobId { number: 1 << 40, random: [7; 16] };
+    site.operate(async |repository, series| {
+        edit(repository, Order { series, job: last, accepted: None }, |_| {}).await.unwrap();
+    });
+    let pack = objects(&site, "data/")[0].replace(&own.to_string(), &site.series.to_string());
+    site.objects.objects.insert(pack, Default::default());
+    let series = named_series(&site);
+    assert_eq!(refusal(&mut site.fleet, v1::RepairSeriesRequest { series }), "backup_of_other_cluster");
+
+    assert_eq!(delete_series(&mut site), JobStage::Done);
+    assert!(site.head().0.number > last.number);
+    site.objects.objects.retain(|name, _| !name.starts_with(&format!("heads/{}", site.series)));
+    assert_eq!(site.objects.objects, before.0);
+    let record = before.1.records_of(own.volume).next().unwrap();
+    assert_eq!(site.fleet.state().backups().accepted(record.series()), before.1.accepted(record.series()));
+}
+
+#[test]
+fn a_head_that_is_lost_or_damaged_stops_all_jobs_until_it_is_repaired() {
+    for is_lost in [true, false] {
+        let mut site = with_backups(&["a", "b", "c"]);
+        let (highest, pack) = (objects(&site, "heads/").pop().unwrap(), objects(&site, "data/").remove(0));
+        site.objects.objects.remove(&pack);
+        match is_lost {
+            true => site.objects.objects.remove(&highest),
+            false => site.objects.objects.insert(highest, Default::default()),
+        };
+        let job = site.back_up("db", "d");
+        assert_eq!(site.finish(&[0], job).stage, JobStage::Failed);
+        assert_says(&site.fleet, "or run `quoin backup repair`");
+        let before = site.objects.objects.clone();
+        after_hours(&mut site, 25);
+        assert_eq!(site.objects.objects, before);
+
+        let series = named_series(&site);
+        let begun = site.fleet.call(v1::RepairSeriesRequest { series });
+        assert_eq!(complete(&mut site, begun).stage, JobStage::Done);
+        let states: Vec<_> =
+            site.head().1.backups.into_iter().map(|one| (one.about.name, one.is_damaged)).collect();
+        assert_eq!(states, [("a".into(), true), ("b".into(), false), ("c".into(), false)]);
+        site.back_up("db", "d");
+        delete_backup(&mut site, "a");
+        assert_eq!(site.names(), ["b", "c", "d"]);
+        assert_no_problem(&site);
+    }
+}
