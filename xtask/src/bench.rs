@@ -22,6 +22,8 @@ pub(crate) enum Benchmark {
     Iscsi(PassedOn),
     /// How closely a volume keeps to its limits, over NBD and iSCSI
     Limits(PassedOn),
+    /// Backups to S3, compared with rclone
+    Backups(PassedOn),
     /// Sustained writes; takes 100 minutes
     Steady(PassedOn),
     /// The managers of a large cluster, simulated
@@ -51,6 +53,11 @@ impl Benchmark {
             Self::Limits(options) => {
                 report("iSCSI tools", tools::iscsi::provide) && measure_with_tools("limits", options)
             }
+            Self::Backups(options) => {
+                report("SeaweedFS and rclone", tools::backups::for_benchmark)
+                    && build_program()
+                    && measure("backups", &options.words())
+            }
             Self::Steady(options) => measure_with_tools("steady", options),
             Self::Scale { nodes } => report("scale", || nodes.iter().copied().try_for_each(scale)),
         }
@@ -59,9 +66,11 @@ impl Benchmark {
 
 /// Runs the benchmarks that take only minutes and need no root, until one fails.
 pub(crate) fn run_all() -> bool {
-    use Benchmark::{Disk, Faults, Iscsi, Limits, Micro, Nbd};
+    use Benchmark::{Backups, Disk, Faults, Iscsi, Limits, Micro, Nbd};
     Micro.run()
-        && [Disk, Faults, Nbd, Iscsi, Limits].iter().all(|benchmark| benchmark(PassedOn::default()).run())
+        && [Disk, Faults, Nbd, Iscsi, Limits, Backups]
+            .iter()
+            .all(|benchmark| benchmark(PassedOn::default()).run())
 }
 
 fn measure_with_tools(name: &str, options: &PassedOn) -> bool {
