@@ -3,6 +3,7 @@
 
 mod data;
 mod latency;
+mod restores;
 mod site;
 mod transfers;
 
@@ -23,8 +24,9 @@ const LARGER: u64 = 4;
 type Part = fn(&Options, &Dev);
 
 /// `transfers` comes first, because later parts change the volume, which then differs from rclone's file.
-const PARTS: [(&str, Part); 4] = [
+const PARTS: [(&str, Part); 5] = [
     ("transfers", transfers::measure),
+    ("restores", restores::measure),
     ("increments", increments),
     ("latency", latency::measure),
     ("memory", memory),

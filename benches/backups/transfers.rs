@@ -1,7 +1,8 @@
 //! A whole volume to the server and back, beside `rclone copy` of the same bytes.
 
+use crate::restores::{self, RESTORED};
 use crate::site::{Site, TRANSFER_MAX, time};
-use crate::{Options, VOLUME, data, ratio};
+use crate::{MIB, Options, VOLUME, data, ratio};
 use benches::{owned, page_cache, percentile, print_table};
 use quoin_e2e::clock::now;
 use quoin_e2e::s3::BUCKET;
@@ -14,7 +15,8 @@ use std::time::Duration;
 type Transfer = fn(&Dev, &Site<'_>) -> Duration;
 
 /// What Quoin does, and what rclone does instead. Each line needs what the first one has uploaded.
-const LINES: [(&str, Transfer, Transfer); 2] = [("backup", back_up, upload), ("export", export, download)];
+const LINES: [(&str, Transfer, Transfer); 3] =
+    [("backup", back_up, upload), ("export", export, download), ("restore", restore, download)];
 
 pub(crate) fn measure(options: &Options, dev: &Dev) {
     let mut times = LINES.map(|_| [Vec::new(), Vec::new()]);
@@ -60,6 +62,20 @@ fn export(dev: &Dev, site: &Site<'_>) -> Duration {
     let image = dev.beside("image");
     let time = time(site.without_cluster(&["export", &format!("{VOLUME}@latest")]).arg("--to").arg(&image));
     compare_and_remove(dev, &image);
+    time
+}
+
+/// To a single copy, because rclone writes only one.
+fn restore(dev: &Dev, site: &Site<'_>) -> Duration {
+    let backup = format!("{VOLUME}@latest");
+    let time = time(&mut site.in_cluster(&["restore", &backup, "--to", RESTORED, "--copies", "1", "--wait"]));
+    let (mut nbd, original) =
+        (dev.try_nbd(RESTORED).expect("a volume"), fs::read(data::file(dev)).expect("a file"));
+    for (offset, expected) in (0..).step_by(MIB as usize).zip(original.chunks(MIB as usize)) {
+        assert!(nbd.read(offset, MIB as u32).expect("a read") == expected, "the restored volume differs");
+    }
+    drop(nbd);
+    restores::delete(dev);
     time
 }
 
