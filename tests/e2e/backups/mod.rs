@@ -1,4 +1,5 @@
-//! Backups, and the commands that read them without a cluster. Except in `mover` and `policies`, the tests run the jobs themselves, and
+//! Backups, and the commands that read them without a cluster. Except in `mover`, `policies` and `restore`, the
+//! tests run the jobs themselves, and
 //! so play the parts of a mover and of the managers that number and accept its jobs.
 
 mod directory;
@@ -6,6 +7,7 @@ mod encrypted;
 mod limit;
 mod mover;
 mod policies;
+mod restore;
 mod s3;
 
 use crate::PATIENCE;

@@ -67,6 +67,18 @@ counted_id!(
     /// One copy of one segment on one disk. Never reused: a wiped disk cannot answer for a replica it lost (rule C2).
     ReplicaId
 );
+
+impl ReplicaId {
+    /// Stands for a segment of a backup at a [mover](NodeId::of_mover). Such segments have the largest size.
+    pub const fn at_mover(mover: NodeId, segment: u16) -> Self {
+        Self(mover.0 | (segment as u64) << 16)
+    }
+
+    /// The index of that segment.
+    pub const fn segment_at_mover(self) -> u16 {
+        (self.0 >> 16) as u16
+    }
+}
 counted_id!(
     /// A snapshot of a volume. Assigned by the cluster managers, the same in all replicas of the volume, never reused.
     SnapshotId
@@ -75,6 +87,22 @@ counted_id!(
     /// A storage node, which is one process on one disk.
     NodeId
 );
+
+impl NodeId {
+    /// The managers never count this far.
+    const FIRST_MOVER: u64 = 1 << 63;
+
+    /// Stands for a mover, which serves backups as a storage node serves snapshots. Movers have no ids of their own, so
+    /// the managers number those that are online.
+    pub const fn of_mover(number: u16) -> Self {
+        Self(Self::FIRST_MOVER | number as u64)
+    }
+
+    /// Whether it stands for a mover.
+    pub const fn is_mover(self) -> bool {
+        self.0 >= Self::FIRST_MOVER
+    }
+}
 counted_id!(
     /// A session between a gateway and a storage node: one connection. Unique at the storage node (rule W3).
     SessionId

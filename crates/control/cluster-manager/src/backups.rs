@@ -45,14 +45,12 @@ pub(crate) fn orders(state: &State, mover: InstanceId) -> Vec<v1::BackupOrder> {
     state.backups().pending().filter_map(order).collect()
 }
 
-/// The keys of the settings are part of the format: docs/internals/backup-format.md.
 fn describe(state: &State, volume: &Volume, snapshot: &Snapshot) -> v1::BackupSubject {
     let own = &volume.settings;
-    let settings = [("replicas", own.replicas.to_string()), ("durability", own.durability.to_string())];
     v1::BackupSubject {
         history: state.history().map(|history| history.0.to_vec()).unwrap_or_default(),
         created_unix_ms: snapshot.created_unix_ms,
-        settings: settings.into_iter().map(|(key, value)| (key.to_owned(), value)).collect(),
+        settings: crate::recorded::record(own),
         labels: own.labels.clone(),
     }
 }

@@ -18,7 +18,8 @@ impl View<'_> {
             message.dependents.extend(named);
         }
         let Some(source) = volume.source else { return };
-        message.source_name = self.source_name(&source).unwrap_or_default();
+        let backup = volume.restoring().map(|restore| restore.backup.to_string());
+        message.source_name = backup.or_else(|| self.source_name(&source)).unwrap_or_default();
         message.source_trouble = self.source_trouble(volume).unwrap_or_default();
         message.temporary = volume.is_temporary();
         message.fill = volume.is_filling().then(|| self.fill(volume));
@@ -49,6 +50,9 @@ impl View<'_> {
                 "its source is lost, at least in part; `quoin volume set {} --forget-source` continues without it",
                 volume.name
             ));
+        }
+        if let Some(restore) = volume.restoring() {
+            return self.restore_trouble(volume, restore);
         }
         // N7: one copy is enough, even if its segment has no majority.
         let is_away = |segment: &Segment| !segment.members().any(|(replica, _)| self.state.is_there(replica));

@@ -27,7 +27,10 @@ pub fn locate(state: &State, volume: VolumeId, snapshot: SnapshotId) -> Result<v
     // A clone still needs what a salvage has left of its source. Anybody else would get wrong data from a mark that was
     // taken during a fill.
     let is_clone = |other: &Volume| other.source.is_some_and(|source| source.snapshot == snapshot.id);
-    if snapshot.incomplete && !state.dependents(snapshot.id).any(is_clone) {
+    // F8: movers compare a backup with what the copies had at the mark, whatever that was.
+    let is_compared =
+        volume.restoring().and(volume.source).is_some_and(|source| source.mark == Some(snapshot.id));
+    if snapshot.incomplete && !is_compared && !state.dependents(snapshot.id).any(is_clone) {
         let message = format!("snapshot `{}` of volume `{}` is incomplete", snapshot.name, volume.name);
         let hint = "`quoin snapshot list` shows those that can be read";
         return Err(Refused::precondition("snapshot_incomplete", message, hint));

@@ -78,6 +78,7 @@ impl View<'_> {
             Delay::Blocked(Obstacle::SourceLost) => {
                 "a volume that has lost its source takes no snapshots".into()
             }
+            Delay::Blocked(Obstacle::Restoring) => "a restore is still copying data".into(),
             Delay::Blocked(Obstacle::RollingBack) => "a rollback is still copying data".into(),
             Delay::Blocked(Obstacle::Rekeying) => "it is still being encrypted with its own key".into(),
             Delay::Blocked(Obstacle::TooMany) => {

@@ -336,6 +336,7 @@ pub(crate) fn stored_volume(volume: &Volume, segments: &[Segment]) -> v1::Volume
         salvaged: volume.salvaged.to_message(),
         source: volume.source.to_message(),
         rollback: volume.rollback.to_message(),
+        restores: volume.restores.to_message(),
         rekeying: volume.rekeying.to_message(),
         retained: volume.retained.is_some(),
         trimmed: volume.retained == Some(Retained::Trimmed),

@@ -1,10 +1,11 @@
 //! The jobs that movers do in repositories of backups, and the heads that were accepted (rules B1, B5).
 //!
-//! The repository is the only record of which backups exist. Nothing here is needed for a restore, or is in the catalogs.
+//! The repository is the only record of which backups exist. Nothing here is needed to find them, or is in the catalogs.
 
 use crate::codec::{Codec, CodecError, codec};
 use crate::policy::Keep;
 use crate::recovery::JUMP;
+use crate::restores::{PinTask, UnclaimedPin, UnpinTask};
 use crate::series::{Origin, Record};
 use crate::state::State;
 use quoin_api::v1;
@@ -30,6 +31,10 @@ pub type Series = (RepositoryId, VolumeId);
 /// What a job does.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Task {
+    /// It pins a backup.
+    Pin(Box<PinTask>),
+    /// It removes a pin.
+    Unpin(Box<UnpinTask>),
     /// It backs up a snapshot.
     BackUp {
         /// The backup's name.
@@ -71,6 +76,8 @@ impl Task {
     /// What a mover must know to do it.
     pub fn kind(&self) -> v1::BackupTaskKind {
         match self {
+            Self::Pin(_) => v1::BackupTaskKind::Pin,
+            Self::Unpin(_) => v1::BackupTaskKind::Unpin,
             Self::BackUp { .. } => v1::BackupTaskKind::BackUp,
             Self::Delete { .. } => v1::BackupTaskKind::Delete,
             Self::Prune { .. } => v1::BackupTaskKind::Prune,
@@ -81,9 +88,15 @@ impl Task {
         }
     }
 
+    /// Whether it only writes or removes a pin. That is quick and leaves the heads alone, so it waits for no other job.
+    pub fn is_about_pin(&self) -> bool {
+        matches!(self, Self::Pin(_) | Self::Unpin(_))
+    }
+
     /// The snapshot that it needs.
     pub fn snapshot(&self) -> Option<SnapshotId> {
         match self {
+            Self::Pin(_) | Self::Unpin(_) => None,
             Self::BackUp { snapshot, .. } => Some(*snapshot),
             _ => None,
         }
@@ -168,6 +181,8 @@ impl Job {
         let Self { volume, repository, .. } = self;
         let all = || format!("the backups of {volume} in repository {repository}");
         match &self.task {
+            Task::Pin(task) => format!("the pinning of {} in repository {repository}", task.backup),
+            Task::Unpin(task) => format!("the unpinning of {} in repository {repository}", task.backup),
             Task::BackUp { name, .. } => format!("backup {volume}@{name} to repository {repository}"),
             Task::Delete { name } => {
                 format!("the deletion of backup {volume}@{name} from repository {repository}")
@@ -194,6 +209,8 @@ pub struct Backups {
     pub(crate) accepted: BTreeMap<Series, Head>,
     /// By volume first, because a policy only knows the name of its repository.
     pub(crate) records: BTreeMap<(VolumeId, RepositoryId), Record>,
+    /// By their jobs.
+    pub(crate) unclaimed: BTreeMap<u64, UnclaimedPin>,
     /// The snapshots of the pending jobs, each with its job. Derived, and not stored.
     needs: BTreeSet<(SnapshotId, u64)>,
 }
@@ -217,6 +234,11 @@ impl Backups {
     /// The last head of a series that was accepted.
     pub fn accepted(&self, series: Series) -> Option<Head> {
         self.accepted.get(&series).copied()
+    }
+
+    /// The pins that wait for their restores.
+    pub fn unclaimed(&self) -> impl Iterator<Item = &UnclaimedPin> {
+        self.unclaimed.values()
     }
 
     pub(crate) fn needs(&self, snapshot: SnapshotId) -> bool {
@@ -283,6 +305,8 @@ impl Codec<Option<v1::BackupTask>> for Task {
     fn to_message(&self) -> Option<v1::BackupTask> {
         use v1::backup_task::Kind;
         let kind = match self.clone() {
+            Self::Pin(task) => Kind::Pin(task.to_message()),
+            Self::Unpin(task) => Kind::Unpin(task.to_message()),
             Self::BackUp { name, snapshot, origin } => {
                 Kind::BackUp(v1::BackUpTask { name, snapshot: snapshot.0, origin: origin.to_message() })
             }
@@ -301,6 +325,8 @@ impl Codec<Option<v1::BackupTask>> for Task {
     fn from_message(message: Option<v1::BackupTask>) -> Result<Self, CodecError> {
         use v1::backup_task::Kind;
         Ok(match message.and_then(|task| task.kind).ok_or(CodecError::Unknown("task of a backup job"))? {
+            Kind::Pin(task) => Self::Pin(Box::new(Codec::from_message(task)?)),
+            Kind::Unpin(task) => Self::Unpin(Box::new(Codec::from_message(task)?)),
             Kind::BackUp(task) => Self::BackUp {
                 name: task.name,
                 snapshot: SnapshotId(task.snapshot),
@@ -332,17 +358,22 @@ impl Codec<Option<v1::StateBackups>> for Backups {
             jobs: self.pending().chain(self.ended()).map(Codec::to_message).collect(),
             accepted: accepted.collect(),
             records: self.records.values().map(Codec::to_message).collect(),
+            unclaimed: self.unclaimed().map(Codec::to_message).collect(),
         })
     }
 
     fn from_message(message: Option<v1::StateBackups>) -> Result<Self, CodecError> {
-        let v1::StateBackups { last_job, last_number, jobs, accepted, records } = message.unwrap_or_default();
+        let v1::StateBackups { last_job, last_number, jobs, accepted, records, unclaimed } =
+            message.unwrap_or_default();
         let mut backups = Self { last_job, last_number, ..Self::default() };
         for job in jobs {
             match Job::from_message(job)? {
                 job if job.stage == JobStage::Pending => backups.insert(job),
                 job => backups.ended.push_back(job),
             }
+        }
+        for stored in unclaimed {
+            backups.unclaimed.insert(stored.job, UnclaimedPin::from_message(stored)?);
         }
         for stored in accepted {
             let series = (RepositoryId::from_message(stored.repository_id)?, VolumeId(stored.volume_id));

@@ -89,6 +89,8 @@ pub(crate) struct Index {
     pub(crate) released: BTreeSet<(VolumeId, SnapshotId)>,
     /// Volumes with a snapshot that a request is about to clone.
     pub(crate) being_cloned: BTreeSet<VolumeId>,
+    /// Volumes with a restore.
+    pub(crate) restored: BTreeSet<VolumeId>,
     /// The state's revision when the index was built. It stands for nodes and gateways without an entry: they may have
     /// had one just before, and whoever watches them through a member that caught up by a snapshot must learn that
     /// nothing is left.
@@ -124,6 +126,7 @@ impl Index {
             self.needs.extend(volume.needs().map(|(_, snapshot)| (snapshot, volume.id)));
             let is_being_cloned = volume.snapshots.iter().any(|snapshot| snapshot.for_clone.is_some());
             self.being_cloned.extend(is_being_cloned.then_some(volume.id));
+            self.restored.extend((!volume.restores.is_empty()).then_some(volume.id));
         }
         if let Some(attachment) = &volume.attachment {
             let at = self.by_gateway.entry(attachment.gateway.clone()).or_default();
@@ -148,6 +151,7 @@ impl Index {
             set.remove(&volume.id);
         }
         self.being_cloned.remove(&volume.id);
+        self.restored.remove(&volume.id);
         for (owner, snapshot) in volume.needs() {
             self.needs.remove(&(snapshot, volume.id));
             self.released.insert((owner, snapshot));
@@ -194,7 +198,7 @@ fn concerned(before: &Volume, after: &Volume) -> BTreeSet<NodeId> {
     #[rustfmt::skip]
     let Volume {
         name, size_bytes, settings, content, snapshots, salvaged, access,
-        source, rollback, rekeying, retained,
+        source, rollback, restores, rekeying, retained,
         id: _, segment_bytes: _, created_unix_ms: _, deleting: _, growing_to_bytes: _, segments: _, revision: _,
         unused_since: _, rolled_back: _,
         epoch: _, attachment: _, run: _, dirty: _, reservations: _, successor: _,
@@ -202,7 +206,7 @@ fn concerned(before: &Volume, after: &Volume) -> BTreeSet<NodeId> {
     let concerns_all = (name, size_bytes, settings) != (&after.name, &after.size_bytes, &after.settings)
         || (content, snapshots, salvaged) != (&after.content, &after.snapshots, &after.salvaged)
         || (source, rollback, retained) != (&after.source, &after.rollback, &after.retained)
-        || *rekeying != after.rekeying
+        || (restores, rekeying) != (&after.restores, &after.rekeying)
         || (*access == Access::Open) != (after.access == Access::Open)
         || (before.stage(), before.fewest_voters()) != (after.stage(), after.fewest_voters());
     let pairs = (0..before.segments.len().max(after.segments.len()))
@@ -222,6 +226,9 @@ impl State {
         let Some(mut volume) = self.volumes.remove(&id) else { return };
         let before = volume.clone();
         change(&mut volume);
+        for restore in volume.take_ended_restores() {
+            self.unpin(&restore.backup, restore.pin);
+        }
         // A disk that is gone cannot confirm that it has dropped anything.
         let is_gone = |replica: &Replica| {
             replica.state == ReplicaState::Dropping && self.retired_disks.contains_key(&replica.disk)

@@ -31,6 +31,7 @@ mod refill;
 pub mod refusal;
 pub mod requests;
 pub mod reservations;
+pub mod restores;
 pub mod rules;
 pub mod segment;
 pub mod series;

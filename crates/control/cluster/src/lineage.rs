@@ -14,9 +14,9 @@ use quoin_types::{SnapshotId, VolumeId};
 /// The snapshot from which a volume inherits every extent that it has not changed since its mark.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Source {
-    /// The snapshot's volume. In a rollback, that is the volume itself.
+    /// The snapshot's volume. In a rollback or a restore, that is the volume itself.
     pub volume: VolumeId,
-    /// The snapshot.
+    /// The snapshot, or the [`Restore`](crate::restores::Restore) that stands for a backup.
     pub snapshot: SnapshotId,
     /// Its size. What is inherited beyond it are zeros.
     pub size_bytes: u64,
@@ -42,7 +42,7 @@ impl Source {
 pub struct Rollback {
     /// The same for all volumes of one request. Drawn from the ids of snapshots, so it is never reused.
     pub id: SnapshotId,
-    /// The snapshot to go back to.
+    /// The snapshot or the restore to go back to.
     pub to: SnapshotId,
     /// The name of the mark.
     pub mark_name: String,
@@ -169,8 +169,10 @@ impl State {
     /// Whether nothing is known to be missing of a source, its mark, and the sources behind it.
     pub fn is_whole(&self, first: Option<Source>) -> bool {
         self.sources(first).all(|source| {
-            self.snapshot_of(&source).is_some_and(|(volume, snapshot)| {
-                !snapshot.incomplete && source.mark.is_none_or(|mark| volume.snapshot(mark).is_some())
+            self.volumes.get(&source.volume).is_some_and(|volume| {
+                let is_there = volume.restore(source.snapshot).is_some()
+                    || volume.snapshot(source.snapshot).is_some_and(|snapshot| !snapshot.incomplete);
+                is_there && source.mark.is_none_or(|mark| volume.snapshot(mark).is_some())
             })
         })
     }

@@ -295,6 +295,15 @@ refusals! {
     RollbackLoses { volume: String, why: &'static str } = Precondition, "rollback_loses_data",
         "a rollback cannot keep what volume `{volume}` contains now, because {why}",
         "try again when `quoin volume show` no longer says so, or accept the loss with --allow-data-loss";
+    RestoreUnfinished(volume: String) = Precondition, "restore_unfinished",
+        "volume `{volume}` gets no snapshots, clones or backups until its restore has been copied",
+        "`quoin volume show` shows the progress";
+    SmallerThanBackup { size_bytes: u64, backup_bytes: u64 } = Invalid, "smaller_than_source",
+        "the volume has {size_bytes} bytes, but the backup has {backup_bytes}",
+        "leave out the size of a new volume, or grow an existing one with `quoin volume resize`";
+    BackupHasOtherKey(volume: String) = Precondition, "other_data_key",
+        "the backup and volume `{volume}` are not encrypted with the same data key",
+        "restore it to a new volume instead";
     RekeyingUnfinished(volume: String) = Precondition, "rekeying_unfinished",
         "volume `{volume}` takes no snapshots until all of it has been encrypted with its own key",
         "`quoin volume show` shows the progress";

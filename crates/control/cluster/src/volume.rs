@@ -6,6 +6,7 @@ use crate::encryption::Rekeying;
 use crate::group::Group;
 use crate::lineage::{Retained, Rollback, Source};
 use crate::reservations::Reservations;
+use crate::restores::Restore;
 use crate::segment::{Reason, Replica, ReplicaState, Segment};
 use crate::settings::VolumeSettings;
 use quoin_types::{
@@ -149,6 +150,8 @@ pub struct Volume {
     pub rollback: Option<Rollback>,
     /// The last rollback that has taken effect. It outlives the fill, so that its request can still be answered.
     pub rolled_back: Option<Rollback>,
+    /// The backups that `source` and `rollback` name. One that neither names any more is taken out, and unpinned.
+    pub restores: Vec<Restore>,
     /// Set as long as it has a source with another data key, or none.
     pub rekeying: Option<Rekeying>,
     /// Set if it is deleted, and only kept for its snapshots. Its name ends in `~ID` then.

@@ -55,7 +55,7 @@ pub fn spec(volume: &v1::Volume, nodes: &[v1::NodeAddress]) -> Option<VolumeSpec
         limits: volume.io_limits(),
         segments,
         snapshots: volume.snapshots.iter().map(snapshot).collect(),
-        source: volume.source.map(source::source),
+        source: source::source(volume),
         trim: source::wants_trim(volume),
         encryption,
     })

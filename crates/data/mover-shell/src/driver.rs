@@ -3,12 +3,15 @@
 use crate::Config;
 use crate::attempt::{self, Running};
 use crate::metrics::Metrics;
+use crate::port::Session;
 use crate::repositories::Repositories;
+use crate::restores::{self, Process, Restores};
 use quoin_api::v1;
 use quoin_mover::{Mover, Output, Profile, StallLimits, failed};
 use quoin_rpc::{Managers, Refusal};
 use quoin_types::InstanceId;
 use std::collections::BTreeMap;
+use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender};
@@ -70,11 +73,18 @@ impl Driver {
         }
     }
 
-    pub(crate) async fn run(mut self, mut received: UnboundedReceiver<Event>, stop: &CancellationToken) {
+    pub(crate) async fn run(
+        mut self,
+        mut received: UnboundedReceiver<Event>,
+        sessions: UnboundedReceiver<Session>,
+        stop: &CancellationToken,
+    ) -> io::Result<()> {
+        let process = Process { repositories: self.repositories.clone(), managers: self.managers.clone() };
+        let restores = restores::start(process, sessions, self.threads.token())?;
         let work = async {
             loop {
                 let next = tokio::time::sleep(self.interval);
-                self.report().await;
+                self.report(&restores).await;
                 tokio::select! {
                     Some(event) = received.recv() => self.take(event),
                     () = next => {}
@@ -86,6 +96,7 @@ impl Driver {
         };
         let _: Option<()> = stop.run_until_cancelled(work).await;
         self.running.clear();
+        drop(restores);
         let farewell = v1::MoverHeartbeatRequest { leaving: true, ..self.mover.heartbeat(|_| 0) };
         if !matches!(tokio::time::timeout(FAREWELL_MAX, self.send(&farewell)).await, Ok(Ok(_))) {
             tracing::info!("no cluster manager could be told that this mover stops");
@@ -93,6 +104,7 @@ impl Driver {
         // They use the runtime until they notice that they were stopped.
         self.threads.close();
         self.threads.wait().await;
+        Ok(())
     }
 
     async fn send(&self, request: &v1::MoverHeartbeatRequest) -> Result<v1::HeartbeatReply, Status> {
@@ -102,13 +114,14 @@ impl Driver {
         sent.await
     }
 
-    async fn report(&mut self) {
+    async fn report(&mut self, restores: &Restores) {
         let pulse = |number| self.running.get(&number).map_or(0, |one| one.progress.pulse());
         for (attempt, result) in self.mover.find_stalled(self.stall_limits, pulse, quoin_os::clock::now()) {
             self.take(Event::Ended(attempt, result));
         }
-        let request =
+        let mut request =
             self.mover.heartbeat(|number| self.running.get(&number).map_or(0, |one| one.progress.offset()));
+        request.restore_troubles.clone_from(&restores.troubles.borrow());
         let reply = self.send(&request).await.map_err(|status| Refusal::from(&status).message);
         if self.metrics.set_contact(reply.as_ref().err()) {
             match &reply {
@@ -120,6 +133,7 @@ impl Driver {
         }
         self.running.values_mut().for_each(|running| self.metrics.count(running));
         if let Ok(reply) = reply {
+            restores.orders.send_replace(reply.restore_orders);
             for output in self.mover.on_orders(reply.backup_orders, quoin_os::clock::now()) {
                 self.carry_out(output);
             }

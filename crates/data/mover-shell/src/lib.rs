@@ -1,10 +1,12 @@
-//! The shell of a mover: its repositories, heartbeats, ports, and a thread for each job. It decides nothing;
-//! `quoin_mover` and the managers do.
+//! The shell of a mover: its repositories, heartbeats, ports, a thread for each job and one for restores. It
+//! decides nothing; `quoin_mover` and the managers do.
 
 mod attempt;
 mod driver;
 mod metrics;
+mod port;
 mod repositories;
+mod restores;
 mod service;
 
 use driver::Driver;
@@ -30,7 +32,7 @@ pub struct Config {
     pub name: String,
     /// The cluster managers, `host:port` each.
     pub managers: Vec<String>,
-    /// Where it serves commands.
+    /// Where it serves commands and gateways.
     pub listen: SocketAddr,
     /// Where they reach that, if it is another address.
     pub advertise: Option<String>,
@@ -62,6 +64,9 @@ pub enum RunError {
     /// Its port cannot be served.
     #[error(transparent)]
     Serve(#[from] tonic::transport::Error),
+    /// A thread cannot be started.
+    #[error("cannot start a thread: {0}")]
+    Thread(io::Error),
     /// The admin port cannot be served.
     #[error(transparent)]
     Admin(io::Error),
@@ -85,12 +90,13 @@ pub async fn run(config: Config, stop: CancellationToken) -> Result<(), RunError
         CancellationToken::new(),
     );
     let (events, received) = tokio::sync::mpsc::unbounded_channel();
+    let (sessions, accepted) = tokio::sync::mpsc::unbounded_channel();
     let driver = Driver::new(&config, address, managers, repositories.clone(), metrics, events.clone());
     tracing::info!(listen = %address, admin = %config.admin_listen, "started");
     tokio::select! {
         served = admin => served.map_err(RunError::Admin),
-        served = service::serve(listener, repositories.clone()) => Ok(served?),
+        served = service::serve(port::incoming(listener, sessions), repositories.clone()) => Ok(served?),
         never = repositories.keep_open(&config, &events) => match never {},
-        () = driver.run(received, &stop) => Ok(()),
+        ended = driver.run(received, accepted, &stop) => ended.map_err(RunError::Thread),
     }
 }

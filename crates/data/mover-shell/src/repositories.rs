@@ -2,7 +2,7 @@
 
 use crate::driver::{Event, Events};
 use crate::{Config, PATIENCE};
-use futures_util::future::join_all;
+use futures_util::future::{join_all, try_join};
 use quoin_backup::Repository;
 use quoin_backup_shell::{Error, Settings, UploadLimit};
 use quoin_mover::upload_wait_max;
@@ -17,16 +17,26 @@ const REOPEN_EVERY: Duration = Duration::from_secs(60);
 const RETRY_MIN: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(16);
 
+/// A repository, opened twice. Each has its own turns, so that no client's read waits behind the uploads of jobs.
+struct Open {
+    for_jobs: Repository,
+    for_restores: Repository,
+}
+
 /// The repositories that are open, by their names. Clones share them.
 #[derive(Clone, Default)]
-pub(crate) struct Repositories(Arc<Mutex<BTreeMap<String, Repository>>>);
+pub(crate) struct Repositories(Arc<Mutex<BTreeMap<String, Open>>>);
 
 impl Repositories {
     pub(crate) fn find(&self, id: &[u8]) -> Option<Repository> {
-        self.lock().values().find(|repository| repository.id() == id).cloned()
+        self.lock().values().map(|open| &open.for_jobs).find(|repository| repository.id() == id).cloned()
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Repository>> {
+    pub(crate) fn find_for_restores(&self, id: &[u8]) -> Option<Repository> {
+        self.lock().values().map(|open| &open.for_restores).find(|repository| repository.id() == id).cloned()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Open>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -51,18 +61,19 @@ impl Repositories {
         let mut retry = RETRY_MIN;
         loop {
             // If both copies of the repository key are lost, it only exists in this process.
-            let last = self.lock().get(name).cloned();
-            let mut opened = settings.open_limited(PATIENCE, limit.cloned()).await;
+            let last = self.lock().get(name).map(|open| open.for_jobs.clone());
+            let open = || try_join(settings.open_limited(PATIENCE, limit.cloned()), settings.open(PATIENCE));
+            let mut opened = open().await;
             if let (Err(Error::Repository(error)), Some(last)) = (&opened, last)
                 && error.is_damage()
                 && last.mend_keys().await.is_ok()
             {
-                opened = settings.open_limited(PATIENCE, limit.cloned()).await;
+                opened = open().await;
             }
             let (opened, pause) = match opened {
-                Ok(repository) => {
-                    let id = repository.id();
-                    self.lock().insert(name.to_owned(), repository);
+                Ok((for_jobs, for_restores)) => {
+                    let id = for_jobs.id();
+                    self.lock().insert(name.to_owned(), Open { for_jobs, for_restores });
                     retry = RETRY_MIN;
                     (Ok(id), REOPEN_EVERY)
                 }

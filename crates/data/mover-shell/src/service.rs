@@ -1,13 +1,14 @@
 //! The gRPC service through which commands learn what a repository holds, without its credentials and key.
 
 use crate::repositories::Repositories;
+use futures_util::Stream;
 use quoin_api::v1;
 use quoin_backup::{Error, Series};
 use quoin_mover::Listed;
-use quoin_rpc::connections::{self, Counted};
+use quoin_rpc::connections::{Connection, Counted};
 use quoin_rpc::{Mover, MoverServer, Refusal};
+use std::io;
 use std::sync::Arc;
-use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 use tonic::service::Routes;
@@ -16,8 +17,6 @@ use tonic::{Code, Request, Response, Status};
 
 /// Further listings wait for their turn.
 const LISTINGS_MAX: usize = 4;
-/// The descriptors that this port may count on. The others are for repositories and storage nodes.
-const FILES_MAX: usize = 512;
 
 struct Service {
     repositories: Repositories,
@@ -25,12 +24,11 @@ struct Service {
 }
 
 pub(crate) async fn serve(
-    listener: TcpListener,
+    incoming: impl Stream<Item = io::Result<Connection>>,
     repositories: Repositories,
 ) -> Result<(), tonic::transport::Error> {
     let service = Service { repositories, turns: Arc::new(Semaphore::new(LISTINGS_MAX)) };
     let routes = Counted(Routes::new(MoverServer::new(service)).prepare());
-    let incoming = connections::incoming(listener, connections::limits(FILES_MAX));
     Server::builder().serve_with_incoming(routes, incoming).await
 }
 

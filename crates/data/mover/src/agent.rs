@@ -95,7 +95,7 @@ impl Mover {
         stalled.collect()
     }
 
-    /// The next heartbeat. `done_bytes` tells how far an attempt is.
+    /// The next heartbeat. `done_bytes` tells how far an attempt is. Add [`Server::troubles`](crate::Server::troubles).
     pub fn heartbeat(&self, done_bytes: impl Fn(u64) -> u64) -> v1::MoverHeartbeatRequest {
         let repositories = self.repositories.iter().map(|(name, opened)| v1::MoverRepository {
             name: name.clone(),
@@ -123,6 +123,7 @@ impl Mover {
             repositories: repositories.collect(),
             attempts: attempts.collect(),
             leaving: false,
+            restore_troubles: Vec::new(),
         }
     }
 

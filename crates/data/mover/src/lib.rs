@@ -2,11 +2,14 @@
 //! and stores nothing.
 //!
 //! [`Mover`] follows the managers' orders, and makes the heartbeats. [`Work`] is one attempt, which a [`Feed`]
-//! connects to a reader. [`list`] answers those who ask what a repository holds. `quoin_mover_shell` runs them.
+//! connects to a reader. [`list`] answers those who ask what a repository holds, and [`Server`] serves the backups that
+//! are being restored. `quoin_mover_shell` runs them.
 
 mod agent;
 mod feed;
 mod listing;
+mod pins;
+mod serving;
 mod stall;
 mod upkeep;
 mod work;
@@ -14,6 +17,7 @@ mod work;
 pub use agent::{Mover, Output, Profile};
 pub use feed::{Feed, subject};
 pub use listing::{Listed, list};
+pub use serving::{Mark, MarkError, Reply, Server, Surroundings, greet};
 pub use stall::{StallLimits, upload_wait_max};
 pub use upkeep::expired;
 pub use work::{BackUp, Work, failed};

@@ -1,5 +1,6 @@
 //! One attempt: what its order means, and what the managers are told about its end.
 
+use crate::pins;
 use crate::upkeep::Upkeep;
 use quoin_api::v1::{self, AttemptEnd, backup_task::Kind};
 use quoin_backup::{
@@ -8,7 +9,7 @@ use quoin_backup::{
 use quoin_types::{ClusterId, SnapshotId, VolumeId, hex};
 
 /// The tasks that this version can do.
-pub(crate) const KINDS: [v1::BackupTaskKind; 7] = [
+pub(crate) const KINDS: [v1::BackupTaskKind; 9] = [
     v1::BackupTaskKind::BackUp,
     v1::BackupTaskKind::Delete,
     v1::BackupTaskKind::Prune,
@@ -16,6 +17,8 @@ pub(crate) const KINDS: [v1::BackupTaskKind; 7] = [
     v1::BackupTaskKind::Check,
     v1::BackupTaskKind::DeleteSeries,
     v1::BackupTaskKind::Repair,
+    v1::BackupTaskKind::Pin,
+    v1::BackupTaskKind::Unpin,
 ];
 
 const HEAD_HINT: &str = "check that `url` has not changed; then restore that object from the bucket's versions, or run \
@@ -30,6 +33,8 @@ pub struct Work {
 
 #[derive(Clone, Debug)]
 enum Task {
+    Pin(Box<v1::PinTask>),
+    Unpin(Box<v1::UnpinTask>),
     BackUp(Box<BackUp>),
     Delete(String),
     Upkeep(Upkeep),
@@ -56,6 +61,8 @@ impl Work {
         };
         let mut series = Series { cluster, volume: VolumeId(message.volume_id) };
         let task = match message.task?.kind? {
+            Kind::Pin(task) => Task::Pin(Box::new(task)),
+            Kind::Unpin(task) => Task::Unpin(Box::new(task)),
             Kind::BackUp(v1::BackUpTask { name, snapshot, origin }) => {
                 let v1::BackupSubject { history, created_unix_ms, settings, labels } = message.subject?;
                 let volume = Volume { name: message.volume, settings, labels, data_key: None };
@@ -93,6 +100,10 @@ impl Work {
     ) -> v1::AttemptResult {
         let Self { order, task } = self;
         let ended = match task {
+            Task::Pin(task) => {
+                return without_head(pins::pin(repository, *task, order.job.random).await.map(Some));
+            }
+            Task::Unpin(task) => return without_head(pins::unpin(repository, *task).await.map(|()| None)),
             Task::BackUp(what) => back_up(order, *what).await.map(|outcome| match outcome {
                 Outcome::Complete(_) => AttemptEnd::Done,
                 Outcome::Partial => AttemptEnd::Partial,
@@ -123,6 +134,15 @@ impl Work {
 pub fn failed(trouble: &str, hint: &str) -> v1::AttemptResult {
     let (end, trouble, hint) = (AttemptEnd::Failed.into(), trouble.to_owned(), hint.to_owned());
     v1::AttemptResult { end, trouble, hint, ..v1::AttemptResult::default() }
+}
+
+fn without_head(pinned: Result<Option<v1::PinnedBackup>, Error>) -> v1::AttemptResult {
+    match pinned {
+        Ok(pinned) => {
+            v1::AttemptResult { end: AttemptEnd::Done.into(), pinned, ..v1::AttemptResult::default() }
+        }
+        Err(error) => result_of(&error),
+    }
 }
 
 fn result_of(error: &Error) -> v1::AttemptResult {

@@ -84,6 +84,12 @@ impl v1::Volume {
         Some(all[all.binary_search_by_key(&snapshot.id, |one| one.id).ok()?])
     }
 
+    /// The restore that is its source.
+    pub fn restoring(&self) -> Option<&v1::Restore> {
+        let source = self.source?;
+        self.restores.iter().find(|restore| restore.id == source.snapshot)
+    }
+
     /// The volume's limits.
     pub fn io_limits(&self) -> IoLimits {
         self.limits.unwrap_or_default().into()

@@ -53,7 +53,11 @@ pub struct Connection {
 }
 
 impl Connection {
-    fn new(stream: TcpStream, permit: Permit) -> io::Result<Self> {
+    /// Wraps a socket that was just admitted.
+    ///
+    /// # Errors
+    /// The socket has failed.
+    pub fn new(stream: TcpStream, permit: Permit) -> io::Result<Self> {
         // Without this, an answer in two pieces is 40 ms late.
         stream.set_nodelay(true)?;
         let permit = Arc::new(permit);

@@ -4,15 +4,19 @@ use crate::cli::Output;
 use crate::failure::Failure;
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
+use quoin_rpc::Refusal;
 use std::io::IsTerminal;
 use std::time::Duration;
 use tokio::time::Instant;
+use tonic::Status;
 
 /// The pause between two checks grows from the first to the second, so that long waits cost the managers little.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_millis(500);
 /// Commands that finish sooner show no progress.
 const SHOW_PROGRESS_AFTER: Duration = Duration::from_secs(2);
+/// For how long a request is repeated that waits for a pin or a key. A mover says after a minute why it fails.
+const PENDING_MAX: Duration = Duration::from_secs(90);
 
 #[derive(Debug, Args)]
 pub(super) struct NoWaitArgs {
@@ -31,6 +35,20 @@ pub(super) async fn wait_until<T>(
             return Ok(value);
         }
         tokio::time::sleep((start.elapsed() / 10).clamp(PAUSE_MIN, PAUSE_MAX)).await;
+    }
+}
+
+/// Repeats a request while the managers wait for a mover to pin a backup, or for a gateway to fetch a key. They
+/// continue where it has ended.
+pub(super) async fn while_pending<T>(request: impl AsyncFn() -> Result<T, Status>) -> Result<T, Status> {
+    let start = Instant::now();
+    let is_pending =
+        |status: &Status| matches!(Refusal::from(status).code.as_str(), "pin_pending" | "key_pending");
+    loop {
+        match request().await {
+            Err(status) if is_pending(&status) && start.elapsed() < PENDING_MAX => {}
+            answer => return answer,
+        }
     }
 }
 

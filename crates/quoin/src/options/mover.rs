@@ -20,9 +20,9 @@ options! { MoverOptions, MoverSettings {
     name: MemberName = "QUOIN_NAME", "NAME";
     /// The cluster managers: HOST:PORT,HOST:PORT,…
     managers: List<HostPort> = "QUOIN_MANAGERS", "LIST";
-    /// Where commands are served, such as `quoin backup list`
+    /// Where restores are served to gateways, and commands such as `quoin backup list`
     listen: SocketAddr = "QUOIN_LISTEN", "IP:PORT", default "127.0.0.1:7470";
-    /// Where commands reach this mover [default: listen]
+    /// Where gateways and commands reach this mover [default: listen]
     advertise: HostPort = "QUOIN_ADVERTISE", "HOST:PORT";
     /// Where /healthz, /readyz and /metrics are served
     admin_listen: SocketAddr = "QUOIN_ADMIN_LISTEN", "IP:PORT", default "127.0.0.1:7471";
@@ -52,7 +52,7 @@ impl Settings for MoverSettings {
         let (listen, advertise) = (self.listen.get()?, self.advertise.optional()?.map(|address| address.0));
         if advertise.as_deref().map_or(listen.ip().is_unspecified(), is_wildcard) {
             let refusal = self.advertise.refusal("a wildcard address cannot be advertised");
-            return Err(refusal.hint("set `advertise` to the HOST:PORT where commands reach this mover"));
+            return Err(refusal.hint("set `advertise` to the HOST:PORT where others reach this mover"));
         }
         let is_good =
             |period: &Period| (Duration::from_secs(1)..=Duration::from_secs(86_400)).contains(&period.0);

@@ -13,7 +13,11 @@ pub(crate) fn fields(volume: &Volume) -> Vec<(&'static str, String)> {
     let mut fields = Vec::new();
     if let Some(source) = &volume.source {
         let name = if volume.source_name.is_empty() { "lost" } else { &volume.source_name };
-        let why = if source.mark == 0 { "" } else { ", until the rollback is copied" };
+        let why = match volume.restoring().and_then(|restore| restore.backup.as_ref()) {
+            Some(backup) => format!(" in repository {}, until it is copied", backup.repository),
+            None if source.mark == 0 => String::new(),
+            None => ", until the rollback is copied".to_owned(),
+        };
         fields.push(("source", format!("{name}{why}")));
     }
     fields.extend(volume.fill.as_ref().map(|fill| ("copied", progress(fill))));
@@ -34,7 +38,8 @@ pub(crate) fn activity(volume: &Volume) -> Option<String> {
         return Some("lacks its source".to_owned());
     }
     let percent = percent(volume.fill.as_ref()?).map(|percent| format!(" {percent} %"));
-    Some(format!("ready, filling{}", percent.unwrap_or_default()))
+    let what = if volume.restoring().is_some() { "restoring" } else { "filling" };
+    Some(format!("ready, {what}{}", percent.unwrap_or_default()))
 }
 
 fn percent(fill: &Fill) -> Option<u128> {

@@ -116,12 +116,23 @@ impl Fleet {
         Ok(M::reply(self.ask(&request.into())?).expect("the reply to this request"))
     }
 
+    /// Like [`Fleet::call`], while a process that the fleet has no model of keeps sending this heartbeat.
+    ///
+    /// # Errors
+    /// The managers refuse the request.
+    pub fn call_beside<M: Method>(&mut self, request: M, heartbeat: &Request) -> Result<M::Reply, Refused> {
+        let request = request.into();
+        let reply =
+            self.until_answered(&request, Some(heartbeat), |managers| managers.request(request.clone()))?;
+        Ok(M::reply(reply).expect("the reply to this request"))
+    }
+
     /// Asks as an operator would, and lets time pass until the answer is there.
     ///
     /// # Errors
     /// The managers refuse the request.
     pub fn ask(&mut self, request: &Request) -> Result<Reply, Refused> {
-        self.until_answered(request, |managers| managers.request(request.clone()))
+        self.until_answered(request, None, |managers| managers.request(request.clone()))
     }
 
     /// Like [`Fleet::ask`], with an id under which the request can be repeated.
@@ -129,7 +140,7 @@ impl Fleet {
     /// # Errors
     /// The managers refuse the request.
     pub fn ask_as(&mut self, id: quoin_cluster::RequestId, request: &Request) -> Result<Reply, Refused> {
-        self.until_answered(request, |Managers { network, .. }| {
+        self.until_answered(request, None, |Managers { network, .. }| {
             network.request(network.leader().unwrap_or(1), id, request.clone()).expect("a running manager")
         })
     }
@@ -137,11 +148,15 @@ impl Fleet {
     fn until_answered(
         &mut self,
         request: &Request,
+        heartbeat: Option<&Request>,
         send: impl Fn(&mut Managers) -> Ticket,
     ) -> Result<Reply, Refused> {
         for _ in 0..100 {
             let ticket = send(&mut self.managers);
             let answer = loop {
+                if let Some(heartbeat) = heartbeat {
+                    self.managers.request(heartbeat.clone());
+                }
                 self.step();
                 if let Some(answer) = self.managers.answer(ticket) {
                     break answer;

@@ -11,6 +11,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The most commands of one run.
 const AT_ONCE: usize = 64;
+/// How many jobs about pins a mover gets at once. They come on top of its others, so that no restore waits for a backup.
+const PIN_JOBS_MAX: usize = 16;
 
 #[derive(Debug, Default)]
 pub(crate) struct BackupJobs {
@@ -23,19 +25,22 @@ impl Duty for BackupJobs {
         let (backups, mut commands) = (view.state.backups(), Vec::new());
         let mut room: BTreeMap<InstanceId, usize> =
             view.live.online_movers().map(|(instance, mover)| (instance, mover.jobs_max)).collect();
-        for attempt in backups.pending().filter_map(|job| job.attempt.as_ref()) {
+        let mut pin_room: BTreeMap<InstanceId, usize> = room.keys().map(|one| (*one, PIN_JOBS_MAX)).collect();
+        for (job, attempt) in backups.pending().filter_map(|job| Some((job, job.attempt.as_ref()?))) {
+            let room = if job.task.is_about_pin() { &mut pin_room } else { &mut room };
             room.entry(attempt.instance).and_modify(|room| *room = room.saturating_sub(1));
         }
         let (before, mut busy) = (std::mem::take(&mut self.failed_at), BTreeSet::new());
         for job in backups.pending() {
             // The jobs of a series keep their order, even if the first one has to wait.
-            let is_next = busy.insert(job.series());
+            let is_next = job.task.is_about_pin() || busy.insert(job.series());
+            let room = if job.task.is_about_pin() { &mut pin_room } else { &mut room };
             let command = match &job.attempt {
                 Some(attempt) => ended(view, job, attempt).or_else(|| without_snapshot(view, job)),
                 None => without_snapshot(view, job).or_else(|| {
                     let may_begin =
                         is_next && self.has_paused(view, job, &before) && commands.len() < AT_ONCE;
-                    if may_begin { assign(view, job, &mut room) } else { None }
+                    if may_begin { assign(view, job, room) } else { None }
                 }),
             };
             if commands.len() < AT_ONCE {

@@ -19,6 +19,7 @@ mod groups;
 mod health;
 mod needless;
 mod outdated;
+mod pins;
 mod policies;
 mod probes;
 mod repair;
@@ -101,6 +102,7 @@ duties! {
     repair: repair::Repair, every Heartbeat;
     abandoned: abandoned::AbandonedAttachments, every Heartbeat;
     abandoned_clones: sources::AbandonedClones, every Heartbeat;
+    unclaimed_pins: pins::UnclaimedPins, every Heartbeat;
     fault_events: fault_events::FaultEvents, every Heartbeat;
     temporary: temporary::TemporaryClones, every Heartbeat;
 }

@@ -5,7 +5,7 @@ use quoin_api::v1;
 use quoin_cluster::ClusterTime;
 use quoin_cluster::backups::RepositoryId;
 use quoin_cluster::commands::AttemptResult;
-use quoin_types::InstanceId;
+use quoin_types::{InstanceId, SnapshotId};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -37,6 +37,8 @@ pub(crate) struct MoverReport {
     pub(crate) stalled: BTreeMap<u64, Duration>,
     /// The attempts that have ended.
     pub(crate) results: BTreeMap<u64, AttemptResult>,
+    /// The restores that it has failed to serve lately.
+    pub(crate) restore_troubles: BTreeMap<SnapshotId, v1::RestoreTrouble>,
     pub(crate) left: bool,
 }
 

@@ -88,6 +88,8 @@ macro_rules! requests {
                 delete_backup DeleteBackup(v1::DeleteBackupRequest) -> v1::BackupJobStatus = backups::delete, Admin, Changes;
                 delete_series DeleteSeries(v1::DeleteSeriesRequest) -> v1::BackupJobStatus = series::delete, Admin, Changes;
                 repair_series RepairSeries(v1::RepairSeriesRequest) -> v1::BackupJobStatus = series::repair, Admin, Changes;
+                restore_volume RestoreVolume(v1::RestoreVolumeRequest) -> v1::Volume = restores::create, Admin, Grows;
+                unpin_backup UnpinBackup(v1::UnpinBackupRequest) -> v1::BackupJobStatus = restores::unpin, Admin, Changes;
                 list_backup_jobs ListBackupJobs(v1::ListBackupJobsRequest) -> v1::ListBackupJobsReply = backups::jobs, Viewer, Reads;
                 cancel_backup_job CancelBackupJob(v1::CancelBackupJobRequest) -> v1::BackupJobStatus = backups::cancel, Admin, Changes;
                 find_repository FindRepository(v1::FindRepositoryRequest) -> v1::FindRepositoryReply = backups::find, Viewer, Reads;

@@ -93,6 +93,8 @@ pub(super) enum Until {
     Grown(VolumeId),
     /// A snapshot is ready.
     Taken(SnapshotId),
+    /// The job with this id has pinned its backup.
+    Pinned(u64),
     /// A withdrawn publication has ended.
     Fenced,
     /// The volumes of the rollback with this id admit clients again.

@@ -33,5 +33,8 @@ pub(super) fn find(view: &View<'_>, volume: &Volume, message: &v1::Volume) -> Op
     if !detail.is_empty() {
         text += &format!(": {detail}");
     }
+    if volume.restoring().is_some() {
+        text += "; until it is full, it gets no snapshots or backups";
+    }
     Some((Rank::Notable, text))
 }

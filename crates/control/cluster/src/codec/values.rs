@@ -39,7 +39,7 @@ convert!(ClusterTime => u64, |this| this.as_millis(), |m| Ok(Self::from_millis(m
 convert!(Format => u32, |this| *this as u32, |m| Self::numbered(m).ok_or(CodecError::Unknown("format")));
 convert!(BTreeSet<u64> => Vec<u64>, |this| this.iter().copied().collect(), |m| Ok(m.into_iter().collect()));
 convert!(BTreeSet<String> => Vec<String>, |this| this.iter().cloned().collect(), |m| Ok(m.into_iter().collect()));
-convert!([u8; 16] => Vec<u8>, |this| this.to_vec(), |m| m.try_into().map_err(|_| CodecError::Field("an id")));
+convert!([u8; 12], [u8; 16] => Vec<u8>, |this| this.to_vec(), |m| m.try_into().map_err(|_| CodecError::Field("an id")));
 convert!(
     ClusterId, DirectoryId, DiskId, HistoryId, InstanceId, RepositoryId, RequestId => Vec<u8>,
     |this| this.0.to_vec(),

@@ -3,6 +3,7 @@
 use super::{BeginSnapshot, Outcome, series, usable};
 use crate::backups::{Attempt, FAILURES_MAX, Head, JOBS_MAX, Job, JobStage, RepositoryId, Series, Task};
 use crate::codec::{Codec, CodecError, codec};
+use crate::restores::{PinnedBackup, UnclaimedPin};
 use crate::snapshot_names::{unused_name, utc};
 use crate::{Refusal, Snapshot, State, rules};
 use quoin_api::v1;
@@ -109,7 +110,7 @@ impl BeginBackupJob {
     }
 }
 
-fn check_room(state: &State) -> Result<(), Refusal> {
+pub(super) fn check_room(state: &State) -> Result<(), Refusal> {
     if state.backups.pending().len() < JOBS_MAX { Ok(()) } else { Err(Refusal::TooManyBackupJobs(JOBS_MAX)) }
 }
 
@@ -155,9 +156,11 @@ codec!(BeginAttempt <=> v1::BeginAttemptCommand { job, mover, instance });
 impl BeginAttempt {
     pub(super) fn apply(&self, state: &mut State) -> Result<Outcome, Refusal> {
         let backups = &mut state.backups;
-        let series = backups.job(self.job).ok_or(Refusal::BackupJobChanged)?.series();
+        let own = backups.job(self.job).ok_or(Refusal::BackupJobChanged)?;
         // B1
-        if backups.pending().any(|job| job.series() == series && job.attempt.is_some()) {
+        let excludes =
+            |job: &Job| job.id == own.id || (job.series() == own.series() && !own.task.is_about_pin());
+        if backups.pending().any(|job| excludes(job) && job.attempt.is_some()) {
             return Err(Refusal::BackupJobChanged);
         }
         let number = backups.last_number + 1;
@@ -196,12 +199,14 @@ pub struct AttemptResult {
     pub hint: String,
     /// B5: the number of a head that has superseded it.
     pub highest_number: Option<u64>,
+    /// The backup that it has pinned.
+    pub pinned: Option<PinnedBackup>,
     /// Whether it was a collection that has left nothing but a head.
     pub is_series_empty: bool,
 }
 
 codec!(AttemptResult <=> v1::AttemptResult {
-    end, head, uploaded_bytes, trouble, hint, highest_number, is_series_empty
+    end, head, uploaded_bytes, trouble, hint, highest_number, is_series_empty, pinned
 });
 
 impl AttemptResult {
@@ -216,6 +221,7 @@ impl AttemptResult {
             hint,
             highest_number: None,
             is_series_empty: false,
+            pinned: None,
         }
     }
 }
@@ -257,6 +263,10 @@ impl EndAttempt {
         }
         if let Some(highest) = result.highest_number {
             state.backups.jump_above(highest);
+        }
+        if let (Task::Pin(task), AttemptEnd::Done, Some(found)) = (&job.task, result.end, &result.pinned) {
+            let pin = UnclaimedPin { job: id, task: (**task).clone(), found: found.clone() };
+            state.backups.unclaimed.insert(id, pin);
         }
         match result.end {
             AttemptEnd::Done => end(state, id, JobStage::Done),
@@ -300,8 +310,17 @@ impl AbandonBackupJob {
 fn end(state: &mut State, id: u64, stage: JobStage) {
     let Some(job) = state.backups.end(id, stage) else { return };
     state.index.released.extend(job.task.snapshot().map(|snapshot| (job.volume_id, snapshot)));
-    series::note_end(state, &job);
+    if !job.task.is_about_pin() {
+        series::note_end(state, &job);
+    }
+    if let Task::Pin(task) = &job.task
+        && !state.backups.unclaimed.contains_key(&id)
+    {
+        // An attempt may have written it all the same.
+        state.unpin(&task.backup, task.pin);
+    }
     let (kind, what) = match (stage, &job.task) {
+        (JobStage::Done, Task::Pin(_) | Task::Unpin(_)) => return,
         (JobStage::Done, Task::BackUp { .. }) => ("backup_created", "is complete".to_owned()),
         (JobStage::Done, Task::Prune { .. } | Task::Collect | Task::Check { .. }) => return,
         (JobStage::Done, Task::Repair) => ("series_repaired", "is complete".to_owned()),

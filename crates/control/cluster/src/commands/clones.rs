@@ -197,16 +197,20 @@ impl FinishFill {
         if !volume.is_filling() || !volume.source.is_some_and(is_meant) {
             return Err(Refusal::SourceChanged(name));
         }
+        let restored = volume.restoring().map(|restore| restore.backup.to_string());
         state.change_volume(self.volume, Volume::end_source);
-        match self.mark {
-            Some(_) => {
+        match (restored, self.mark) {
+            (Some(backup), _) => {
+                state.record("volume_restored", &name, format!("volume {name} has all the data of {backup}"));
+            }
+            (None, Some(_)) => {
                 state.record(
                     "volume_filled",
                     &name,
                     format!("the rollback of volume {name} has been copied"),
                 );
             }
-            None => {
+            (None, None) => {
                 state.record("volume_flattened", &name, format!("volume {name} no longer needs its source"));
             }
         }

@@ -25,6 +25,7 @@ mod publications;
 mod quotas;
 mod remove_node;
 mod replicas;
+mod restores;
 mod retire;
 mod rollback;
 mod salvage;
@@ -52,6 +53,7 @@ pub use publications::*;
 pub use quotas::*;
 pub use remove_node::*;
 pub use replicas::*;
+pub use restores::*;
 pub use retire::*;
 pub use rollback::*;
 pub use salvage::*;
@@ -190,6 +192,11 @@ commands! {
     CommitGroup(_) = CommitGroup, V6;
     FailGroup(_) = FailGroup, V6;
     DeleteSnapshots(_) = DeleteSnapshots, V6;
+
+    BeginPin(_) = BeginPin, V6;
+    ReleasePin(_) = ReleasePin, V6;
+    RestoreVolume(_) = RestoreVolume, V6;
+    RestoreInPlace(_) = RestoreInPlace, V6;
 
     BeginBackup(_) = BeginBackup, V6;
     BeginBackupJob(_) = BeginBackupJob, V6;

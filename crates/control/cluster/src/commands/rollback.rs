@@ -34,6 +34,10 @@ pub fn why_not_undoable(state: &State, volume: &Volume) -> Option<&'static str> 
     if !state.is_whole(volume.source) {
         return Some("its source is lost");
     }
+    // F8
+    if volume.restoring().is_some() {
+        return Some("its restore is still being copied");
+    }
     // F5
     volume.source?.mark.map(|_| "its last rollback is still being copied")
 }
@@ -41,24 +45,50 @@ pub fn why_not_undoable(state: &State, volume: &Volume) -> Option<&'static str> 
 impl RollbackTarget {
     fn check<'a>(&self, state: &'a State) -> Result<&'a Volume, Refusal> {
         let (volume, snapshot) = usable(state, self.volume, self.snapshot)?;
-        let name = volume.name.clone();
-        check_epoch(volume, self.expected_epoch)?;
-        volume.check_open_to_clients()?;
-        check_unpublished(volume)?;
+        check_may_roll_back(state, volume, self.expected_epoch, self.accepts_loss)?;
         if snapshot.hidden {
-            Err(Refusal::SnapshotUnknown { volume: name, name: snapshot.name.clone() })
-        } else if volume.has_registrations() {
-            Err(Refusal::HasRegistrations(name))
-        } else if volume.is_taking() {
-            Err(Refusal::SnapshotInProgress(name))
-        } else if volume.snapshots.len() >= SNAPSHOTS_MAX {
-            Err(Refusal::TooManySnapshots(name))
-        } else if let Some(why) = why_not_undoable(state, volume).filter(|_| !self.accepts_loss) {
-            Err(Refusal::RollbackLoses { volume: name, why })
-        } else {
-            Ok(volume)
+            return Err(Refusal::SnapshotUnknown {
+                volume: volume.name.clone(),
+                name: snapshot.name.clone(),
+            });
         }
+        Ok(volume)
     }
+}
+
+/// What a rollback asks of its volume, whatever that goes back to.
+pub(super) fn check_may_roll_back(
+    state: &State,
+    volume: &Volume,
+    expected_epoch: Epoch,
+    accepts_loss: bool,
+) -> Result<(), Refusal> {
+    let name = volume.name.clone();
+    check_epoch(volume, expected_epoch)?;
+    volume.check_open_to_clients()?;
+    check_unpublished(volume)?;
+    if volume.has_registrations() {
+        Err(Refusal::HasRegistrations(name))
+    } else if volume.is_taking() {
+        Err(Refusal::SnapshotInProgress(name))
+    } else if volume.snapshots.len() >= SNAPSHOTS_MAX {
+        Err(Refusal::TooManySnapshots(name))
+    } else if let Some(why) = why_not_undoable(state, volume).filter(|_| !accepts_loss) {
+        Err(Refusal::RollbackLoses { volume: name, why })
+    } else {
+        Ok(())
+    }
+}
+
+/// All marks of a rollback get the same name, so that one command undoes all of it.
+pub(super) fn mark_name(state: &State, volumes: &[&Volume]) -> String {
+    unused_name(volumes, &format!("{MARK_PREFIX}{}", utc(state.unix_ms()).strftime("%Y%m%d-%H%M%S")))
+}
+
+pub(super) fn begin_rollback(volume: &mut Volume, rollback: Rollback) {
+    // A steward goes, too: whatever it filled after the mark would count as the volume's own data.
+    volume.shut_out();
+    (volume.successor, volume.rollback) = (None, Some(rollback));
 }
 
 /// Takes volumes from their gateways, all of them or none, and admits no clients until each has its mark. The outcome
@@ -92,17 +122,11 @@ impl BeginRollback {
     }
 
     pub(super) fn apply(&self, state: &mut State) -> Result<Outcome, Refusal> {
-        // All marks get the same name, so that one command undoes the whole rollback.
-        let wanted = format!("{MARK_PREFIX}{}", utc(state.unix_ms()).strftime("%Y%m%d-%H%M%S"));
-        let mark_name = unused_name(&self.check(state)?, &wanted);
+        let mark_name = mark_name(state, &self.check(state)?);
         let id = state.next_snapshot();
         for target in &self.targets {
-            state.change_volume(target.volume, |volume| {
-                // A steward goes, too: whatever it filled after the mark would count as the volume's own data.
-                volume.shut_out();
-                volume.successor = None;
-                volume.rollback = Some(Rollback { id, to: target.snapshot, mark_name: mark_name.clone() });
-            });
+            let rollback = Rollback { id, to: target.snapshot, mark_name: mark_name.clone() };
+            state.change_volume(target.volume, |volume| begin_rollback(volume, rollback));
         }
         Ok(Outcome::Snapshot(id))
     }
@@ -115,9 +139,14 @@ pub(super) fn begin_mark(state: &mut State, id: VolumeId) {
     let Some(rollback) = &volume.rollback else { return };
     let name = unused_name(&[volume], &rollback.mark_name);
     // F5: in the middle of an earlier rollback, the volume's own extents are a mixture of two moments.
-    let incomplete = volume.source.is_some_and(|source| source.mark.is_some());
+    let is_mixture = volume.source.is_some_and(|source| source.mark.is_some());
+    // F8: no snapshot inherits from a backup. And movers could not read a mark that inherits from what is lost.
+    let incomplete = is_mixture
+        || volume.restoring().is_some()
+        || (volume.restore(rollback.to).is_some() && !state.is_whole(volume.source));
     let mut mark = Snapshot { incomplete, ..state.new_snapshot(id, name) };
     if incomplete {
+        mark.source = None;
         mark.hide();
     }
     state.change_volume(id, |volume| volume.snapshots.push(mark));
@@ -145,17 +174,20 @@ impl FinishRollback {
         let volume = state.living(id)?;
         let name = volume.name.clone();
         let taken = volume.snapshot(mark).filter(|taken| volume.is_mark(mark) && taken.epoch == Some(epoch));
-        let to = volume.rollback.as_ref().and_then(|rollback| volume.snapshot(rollback.to));
-        let Some((taken, to)) = taken.zip(to) else { return Err(Refusal::SnapshotEnded) };
+        let to = volume.rollback.as_ref().and_then(|rollback| match volume.restore(rollback.to) {
+            Some(restore) => Some((restore.source(id), restore.backup.to_string())),
+            None => volume.snapshot(rollback.to).map(|to| (Source::new(id, to), to.name.clone())),
+        });
+        let Some((taken, (source, to))) = taken.zip(to) else { return Err(Refusal::SnapshotEnded) };
         let undo = match taken.hidden {
             true => "what it contained before is not kept".to_owned(),
             false => format!("snapshot {} has what it contained before", taken.name),
         };
-        let text = format!("volume {name} was rolled back to {}; {undo}", to.name);
+        let text = format!("volume {name} was rolled back to {to}; {undo}");
         // A flatten that the rollback has interrupted continues after it.
         let then_flatten =
             volume.source.is_some_and(|old| old.then_flatten || (old.fill && old.mark.is_none()));
-        let source = Source { mark: Some(mark), fill: true, then_flatten, ..Source::new(id, to) };
+        let source = Source { mark: Some(mark), fill: true, then_flatten, ..source };
         let mark_name = taken.name.clone();
         state.change_volume(id, |volume| {
             volume.commit_snapshot(mark, Some(mark_bytes));

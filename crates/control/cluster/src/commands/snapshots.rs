@@ -34,6 +34,10 @@ impl BeginSnapshot {
         if !state.is_whole(found.source) {
             return Err(Refusal::VolumeLacksSource(volume.to_owned()));
         }
+        // F8
+        if found.restoring().is_some() {
+            return Err(Refusal::RestoreUnfinished(volume.to_owned()));
+        }
         // F5
         if found.is_rolling_back() {
             return Err(Refusal::RollbackUnfinished(volume.to_owned()));

@@ -115,6 +115,16 @@ pub fn rollback_growth(
     sums.into_iter().map(bound).collect()
 }
 
+/// The most that a restore in place writes to each node, if the backup has so much data.
+pub fn restore_growth(volume: &Volume, data_bytes: u64) -> BTreeMap<NodeId, u64> {
+    let mut growth: BTreeMap<NodeId, u64> = BTreeMap::new();
+    for (replica, _) in volume.served_segments().iter().flat_map(Segment::members) {
+        let bytes = growth.entry(replica.node).or_default();
+        *bytes = data_bytes.min(*bytes + volume.segment_bytes);
+    }
+    growth
+}
+
 /// Each segment of a snapshot, with its length and the most data that it can have of its own.
 fn parts<'a>(
     sizes: &'a Sizes<'_>,

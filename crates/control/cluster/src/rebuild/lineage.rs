@@ -2,6 +2,7 @@
 
 use crate::codec::Codec;
 use crate::lineage::{Retained, Rollback, Source};
+use crate::restores::Restore;
 use crate::state::State;
 use crate::volume::{Snapshot, Volume};
 use quoin_api::v1;
@@ -18,6 +19,8 @@ pub(super) fn needs(described: &v1::Volume) -> impl Iterator<Item = SnapshotId> 
 pub(super) fn restore(volume: &mut Volume, described: &v1::Volume) {
     volume.source = described.source.and_then(|source| Source::from_message(source).ok());
     volume.rekeying = described.rekeying.clone().and_then(|rekeying| Codec::from_message(rekeying).ok());
+    let restores = described.restores.iter().cloned();
+    volume.restores = restores.filter_map(|restore| Restore::from_message(restore).ok()).collect();
     // K3: it could only take a snapshot once it had copied everything.
     if volume.rekeying.is_some() && !volume.snapshots.is_empty() {
         volume.end_source();
@@ -25,15 +28,17 @@ pub(super) fn restore(volume: &mut Volume, described: &v1::Volume) {
     // The lost managers may have finished it. Taking the step again loses nothing, because a new mark keeps what is
     // there, but leaving it out could serve a mixture of two moments.
     let rollback = described.rollback.clone().and_then(|rollback| Rollback::from_message(rollback).ok());
-    volume.rollback =
-        rollback.filter(|rollback| volume.snapshot(rollback.to).is_some_and(|to| !to.incomplete));
+    volume.rollback = rollback.filter(|rollback| {
+        volume.restore(rollback.to).is_some() || volume.snapshot(rollback.to).is_some_and(|to| !to.incomplete)
+    });
     volume.retained = Retained::of(described.retained, described.trimmed);
 }
 
 /// The source of a snapshot that is newer than the description: any rollback had been filled by then (rule F5), and so
-/// had a clone with a new data key (rule K3).
+/// had a clone with a new data key (rule K3) and a restore (rule F8).
 pub(super) fn later_source(described: &v1::Volume) -> Option<Source> {
-    let source = match described.source.filter(|_| described.rekeying.is_none())? {
+    let is_backup = |source: &v1::Source| described.restores.iter().any(|one| one.id == source.snapshot);
+    let source = match described.source.filter(|source| described.rekeying.is_none() && !is_backup(source))? {
         clone if clone.mark == 0 => clone,
         rollback => described.snapshots.iter().find(|snapshot| snapshot.id == rollback.snapshot)?.source?,
     };

@@ -144,10 +144,12 @@ fn first_state(inventories: &[Inventory], catalogs: &[&Catalog]) -> State {
         inventories.iter().flat_map(|disk| &disk.replicas).map(of).max().unwrap_or(0)
     };
     let deleted = catalogs.iter().flat_map(|catalog| &catalog.deleted).copied();
+    let restores = catalogs.iter().flat_map(|catalog| &catalog.volumes).flat_map(|volume| &volume.restores);
+    let snapshot = highest(|replica| replica.snapshots.iter().copied().max().unwrap_or(0));
     let counters = Counters {
         volume: deleted.fold(highest(|replica| replica.volume), u64::max),
         replica: highest(|replica| replica.id),
-        snapshot: highest(|replica| replica.snapshots.iter().copied().max().unwrap_or(0)),
+        snapshot: restores.map(|restore| restore.id).fold(snapshot, u64::max),
         ..Counters::default()
     };
     // Replicas that are left out, or on missing disks, may be all there is of their volumes, and are never dropped.

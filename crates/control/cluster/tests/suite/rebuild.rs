@@ -451,3 +451,27 @@ fn a_clone_with_a_new_key_keeps_its_sources_key_unless_a_snapshot_shows_that_it_
     let test = state.volume_named("test").unwrap();
     assert_eq!((test.source, &test.rekeying, test.snapshots[0].source), (None, &None, None));
 }
+
+#[test]
+fn a_restore_comes_back_with_its_pin_and_no_snapshot_inherits_from_it() {
+    let backup = v1::BackupRef { repository_id: vec![1; 16], cluster_id: vec![2; 16], ..Default::default() };
+    let restore = |id: u64| v1::Restore {
+        id,
+        backup: Some(backup.clone()),
+        pin: vec![id as u8; 12],
+        size_bytes: SEGMENT,
+    };
+    let mut disks = disks(1, 1);
+    disks[0].replicas[0].snapshots = vec![90];
+    let described = &mut newest(&mut disks[0]).volumes[0];
+    described.source =
+        Some(v1::Source { volume: 1, snapshot: 70, size_bytes: SEGMENT, fill: true, ..Default::default() });
+    described.rollback = Some(v1::Rollback { id: 81, to: 80, mark_name: "mark".to_owned() });
+    described.restores = vec![restore(70), restore(80)];
+    assert_eq!(found(&disks), ["db 1 Whole"]);
+    let state = rebuild(&disks, 0).unwrap().state;
+    let db = state.volume_named("db").unwrap();
+    assert_eq!((db.restoring().unwrap().id.0, db.rollback.as_ref().unwrap().to.0), (70, 80));
+    assert!(state.needs_pin([70; 12]) && state.needs_pin([80; 12]) && state.has_sources());
+    assert_eq!(db.snapshots[0].source, None);
+}

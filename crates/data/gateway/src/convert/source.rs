@@ -4,14 +4,16 @@ use crate::core::{FillReport, SizedSnapshot, SnapshotRef, SourceSpec};
 use quoin_api::v1;
 use quoin_types::{SnapshotId, VolumeId};
 
-pub(super) fn source(source: v1::Source) -> SourceSpec {
+pub(super) fn source(volume: &v1::Volume) -> Option<SourceSpec> {
+    let source = volume.source?;
     let mark = SizedSnapshot { id: SnapshotId(source.mark), size_bytes: source.mark_bytes };
-    SourceSpec {
+    Some(SourceSpec {
         snapshot: SnapshotRef { volume: VolumeId(source.volume), snapshot: SnapshotId(source.snapshot) },
         size_bytes: source.size_bytes,
         mark: (source.mark != 0).then_some(mark),
         fill: source.fill,
-    }
+        is_backup: volume.restoring().is_some(),
+    })
 }
 
 /// Whether a steward is to trim the volume. A snapshot that is still being taken must not lose its data to that.

@@ -1,4 +1,4 @@
-//! Connects volumes with their sources. Every source is a snapshot, which the gateway's reader fetches (rule N7).
+//! Connects volumes with their sources. The gateway's reader fetches them (rule N7), whether they are snapshots or backups.
 
 use super::Core;
 use super::exports::Asker;

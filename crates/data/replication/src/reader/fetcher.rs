@@ -14,9 +14,6 @@ use std::collections::{BTreeMap, VecDeque};
 /// How long a piece that only damaged copies answer for waits for a repair or another copy, in units of
 /// [`Timing::unanswered_max`].
 const REPAIR_WAIT_MAX: u32 = 5;
-/// Loads that differ by less count as equal. So small reads stay with one node, which answers them in batches and from
-/// one page cache, while bulk reads use all copies.
-const LOAD_STEP_BYTES: u64 = 256 << 10;
 
 /// What the fetcher needs done, or has to tell. `P` is what a piece is for.
 pub(super) enum Event<P> {
@@ -203,7 +200,7 @@ impl<P: Copy> Fetcher<P> {
         }
     }
 
-    /// Asks one more copy, unless one was asked that is not late. The best is on this machine, or has the least to do.
+    /// Asks one more copy, unless one was asked that is not late.
     fn advance(&mut self, id: u64, now: Moment) {
         let Some(fetch) = self.fetches.get_mut(&id) else { return };
         let is_late = |link: &Link| link.is_late(now, &self.timing);
@@ -215,7 +212,7 @@ impl<P: Copy> Fetcher<P> {
         let untried = fetch.copies.iter_mut().filter(|copy| copy.stage == Stage::Untried);
         let best = untried.filter_map(|copy| Some((link_of(copy)?, copy))).min_by_key(|(link, copy)| {
             let is_shunned = self.shunned.get(&copy.replica).is_some_and(|until| *until > now);
-            (is_late(link), is_shunned, !link.local, link.load_bytes() / LOAD_STEP_BYTES)
+            (is_late(link), is_shunned, link.rank())
         });
         let Some((_, copy)) = best else { return self.wait(id, now) };
         if is_second {

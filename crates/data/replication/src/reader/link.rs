@@ -1,7 +1,7 @@
 //! The reader's session with one storage node: what waits to be sent, what is unanswered, and whether the node is late.
 
 use crate::timing::Timing;
-use quoin_types::{EXTENT_BYTES, Moment, ReplicaId};
+use quoin_types::{EXTENT_BYTES, Moment, NodeId, ReplicaId};
 use quoin_wire::READER_BYTES_MAX;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -10,6 +10,13 @@ use std::time::Duration;
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 /// How much may overtake a large attempt, so that a stream of small ones cannot keep it waiting.
 const OVERTAKEN_BYTES_MAX: u64 = 1 << 20;
+
+/// When a mover is late, in units of [`Timing::unanswered_max`]. A bucket's answers vary widely, and a second mover
+/// would download again what the first one has read ahead.
+const MOVER_PATIENCE: u32 = 5;
+/// Loads that differ by less count as equal. So small reads stay with one node, which answers them in batches and from
+/// one page cache, while bulk reads use all copies.
+const LOAD_STEP_BYTES: u64 = 256 << 10;
 
 /// A fetch, asked of one copy.
 #[derive(Clone, Copy, Debug)]
@@ -23,7 +30,8 @@ pub(super) struct Attempt {
 /// A session with a node that knows readers.
 #[derive(Debug)]
 pub(super) struct Link {
-    pub(super) local: bool,
+    local: bool,
+    is_mover: bool,
     /// Attempts of at most an extent, which a client usually waits for. They overtake those of bulk readers.
     small: VecDeque<Attempt>,
     large: VecDeque<Attempt>,
@@ -39,9 +47,10 @@ pub(super) struct Link {
 }
 
 impl Link {
-    pub(super) fn new(local: bool, now: Moment) -> Self {
+    pub(super) fn new(node: NodeId, local: bool, now: Moment) -> Self {
         Self {
             local,
+            is_mover: node.is_mover(),
             small: VecDeque::new(),
             large: VecDeque::new(),
             overtaken_bytes: 0,
@@ -56,6 +65,12 @@ impl Link {
     /// How many bytes it has yet to deliver.
     pub(super) fn load_bytes(&self) -> u64 {
         self.queued_bytes + self.sent_bytes
+    }
+
+    /// Of several links, the one with the lowest rank is asked: it is on this machine, or has the least to do. Movers all
+    /// have the same, so the first one in the location gets all reads, and can read ahead.
+    pub(super) fn rank(&self) -> (bool, u64) {
+        if self.is_mover { (true, 0) } else { (!self.local, self.load_bytes() / LOAD_STEP_BYTES) }
     }
 
     pub(super) fn push(&mut self, attempt: Attempt) {
@@ -97,7 +112,10 @@ impl Link {
     /// Whether its oldest request has taken far longer than usual. The bounds are above those for a volume's reads,
     /// because snapshots are often read in bulk, where asking twice would halve the speed.
     pub(super) fn is_late(&self, now: Moment, timing: &Timing) -> bool {
-        let patience = (self.latency * 4).min(timing.unanswered_max).max(timing.hedge_max);
+        let patience = match self.is_mover {
+            true => timing.unanswered_max * MOVER_PATIENCE,
+            false => (self.latency * 4).min(timing.unanswered_max).max(timing.hedge_max),
+        };
         self.oldest().is_some_and(|sent_at| now.since(sent_at) >= patience)
     }
 

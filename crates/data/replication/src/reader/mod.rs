@@ -286,7 +286,7 @@ impl<T> Reader<T> {
 
     /// A session with a storage node is ready.
     pub fn on_session_up(&mut self, node: NodeId, session: Session, now: Moment) {
-        self.fetcher.set_link(node, session.knows_readers.then(|| Link::new(session.local, now)), now);
+        self.fetcher.set_link(node, session.knows_readers.then(|| Link::new(node, session.local, now)), now);
         self.take_events(now);
     }
 

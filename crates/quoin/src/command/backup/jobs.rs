@@ -50,6 +50,8 @@ impl Job {
     /// What it does, and the name of its backup.
     fn task(&self) -> (&'static str, &str) {
         match self.job.task.as_ref().and_then(|task| task.kind.as_ref()) {
+            Some(Task::Pin(task)) => ("pin", task.backup.as_ref().map_or("", |backup| &backup.name)),
+            Some(Task::Unpin(task)) => ("unpin", task.backup.as_ref().map_or("", |backup| &backup.name)),
             Some(Task::BackUp(task)) => ("create", task.name.as_str()),
             Some(Task::Delete(task)) => ("delete", task.name.as_str()),
             Some(Task::Prune(_)) => ("prune", ""),

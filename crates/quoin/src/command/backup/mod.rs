@@ -9,9 +9,11 @@ pub(super) mod jobs;
 mod list;
 mod lookup;
 pub(super) mod movers;
+mod restore;
 mod series;
 mod serve;
 mod setup;
+mod unpin;
 
 pub(super) use check::per_million;
 
@@ -35,6 +37,10 @@ pub(crate) enum Command {
     Create(create::CreateArgs),
     /// List the backups of one volume, or of all
     List(list::ListArgs),
+    /// Restore a backup to a new volume or in place; the volume can be used within seconds
+    Restore(Box<restore::RestoreArgs>),
+    /// Remove a pin that a lost cluster has left behind
+    Unpin(unpin::UnpinArgs),
     /// Delete a backup, or a whole series; the others stay complete
     Delete(delete::DeleteArgs),
     /// Replace the list of a volume's backups if it is lost or damaged
@@ -59,6 +65,8 @@ pub(super) fn run(WithClient { client, command }: WithClient<Command>) -> Result
         match command {
             Command::Create(args) => create::run(&Client::new(&client)?, args).await?.print(output),
             Command::List(args) => list::run(args, &client).await?.print(output),
+            Command::Restore(args) => restore::run(&Client::new(&client)?, &args).await?.print(output),
+            Command::Unpin(args) => unpin::run(&Client::new(&client)?, &args).await?.print(output),
             Command::Delete(args) => delete::run(&Client::new(&client)?, &args).await?.print(output),
             Command::Repair(args) => series::repair(&Client::new(&client)?, &args).await?.print(output),
             Command::Jobs(args) => jobs::list(&Client::new(&client)?, &args).await?.print(output),

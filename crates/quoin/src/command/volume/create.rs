@@ -2,11 +2,10 @@
 
 use super::limit::LimitFlags;
 use super::lookup;
-use super::rewrap::until_key_is_fetched;
 use super::size::{size_text, whole_blocks};
 use crate::client::{Client, Cluster};
 use crate::command::labels;
-use crate::command::wait::{Progress, wait_until};
+use crate::command::wait::{Progress, wait_until, while_pending};
 use crate::failure::Failure;
 use crate::units::duration::Period;
 use crate::units::size::Size;
@@ -15,6 +14,7 @@ use clap::Args;
 use quoin_api::v1::{self, CreateVolumeRequest, ReplicaState, Volume, VolumeState};
 use quoin_types::limits::REPLICAS_MAX;
 use quoin_types::{Durability, KeyName};
+use std::time::Duration;
 use tokio::time::Instant;
 use tonic::Code;
 
@@ -34,6 +34,16 @@ pub(crate) struct CreateArgs {
     /// Encrypt it, with the key of this name at the gateways. A clone then gets a new data key, and copies all its data [default: as its source]
     #[arg(long, value_name = "KEY")]
     encrypt: Option<KeyName>,
+    #[command(flatten)]
+    settings: SettingFlags,
+    /// How long to wait until all copies have been created
+    #[arg(long, value_name = "DURATION", default_value = "30s")]
+    wait: Period,
+}
+
+/// The settings of a new volume.
+#[derive(Debug, Args)]
+pub(crate) struct SettingFlags {
     /// How many copies to keep, each on a different storage node [default: 3]
     #[arg(long, alias = "replicas", value_name = "N", value_parser = clap::value_parser!(u32).range(1..=REPLICAS_MAX as i64))]
     copies: Option<u32>,
@@ -57,9 +67,33 @@ pub(crate) struct CreateArgs {
     /// Keep gateways from opening it until `quoin volume publish` names one
     #[arg(long)]
     guarded: bool,
-    /// How long to wait until all copies have been created
-    #[arg(long, value_name = "DURATION", default_value = "30s")]
-    wait: Period,
+}
+
+impl SettingFlags {
+    pub(crate) async fn request(
+        &self,
+        client: &Client,
+        name: &str,
+        size: Option<Size>,
+        encrypt: Option<&KeyName>,
+    ) -> Result<CreateVolumeRequest, Failure> {
+        let size = size.map(whole_blocks).transpose()?;
+        let placement = v1::Placement { on: labels::parse(&self.on)?, local: self.local };
+        Ok(CreateVolumeRequest {
+            name: name.to_owned(),
+            size_bytes: size.map_or(0, |size| size.0),
+            replicas: self.copies.unwrap_or(0),
+            durability: self.durability.map(v1::Durability::from).unwrap_or_default().into(),
+            segment_bytes: 0,
+            min_replicas: self.min_copies.unwrap_or(0),
+            placement: Some(placement).filter(|wanted| *wanted != v1::Placement::default()),
+            labels: labels::parse(&self.label)?,
+            limits: self.limits.for_new_volume(client).await?,
+            guarded: self.guarded,
+            encrypt: encrypt.map(KeyName::to_string).unwrap_or_default(),
+            wrapped_key: Vec::new(),
+        })
+    }
 }
 
 fn origin(text: &str) -> Result<v1::SnapshotRef, &'static str> {
@@ -91,31 +125,26 @@ pub(crate) async fn run(client: &Client, args: CreateArgs) -> Result<Report, Fai
 async fn create_and_wait(client: &Client, args: &CreateArgs) -> Result<Volume, Failure> {
     let start = Instant::now();
     create(client, args).await?;
-    wait_until(async || match lookup::get(client, &args.name).await? {
+    until_ready(client, &args.name, start, args.wait.0).await
+}
+
+/// Waits until all copies of a new volume exist.
+pub(crate) async fn until_ready(
+    client: &Client,
+    name: &str,
+    start: Instant,
+    patience: Duration,
+) -> Result<Volume, Failure> {
+    wait_until(async || match lookup::get(client, name).await? {
         volume if volume.state() == VolumeState::Ready => Ok(Some(volume)),
-        volume if start.elapsed() >= args.wait.0 => Err(still_creating(&volume)),
+        volume if start.elapsed() >= patience => Err(still_creating(&volume)),
         _ => Ok(None),
     })
     .await
 }
 
 async fn create(client: &Client, args: &CreateArgs) -> Result<(), Failure> {
-    let size = args.size.map(whole_blocks).transpose()?;
-    let placement = v1::Placement { on: labels::parse(&args.on)?, local: args.local };
-    let request = CreateVolumeRequest {
-        name: args.name.clone(),
-        size_bytes: size.map_or(0, |size| size.0),
-        replicas: args.copies.unwrap_or(0),
-        durability: args.durability.map(v1::Durability::from).unwrap_or_default().into(),
-        segment_bytes: 0,
-        min_replicas: args.min_copies.unwrap_or(0),
-        placement: Some(placement).filter(|wanted| *wanted != v1::Placement::default()),
-        labels: labels::parse(&args.label)?,
-        limits: args.limits.for_new_volume(client).await?,
-        guarded: args.guarded,
-        encrypt: args.encrypt.as_ref().map(KeyName::to_string).unwrap_or_default(),
-        wrapped_key: Vec::new(),
-    };
+    let request = args.settings.request(client, &args.name, args.size, args.encrypt.as_ref()).await?;
     if args.encrypt.is_some() {
         // An older manager would create the volume without encryption.
         let check = v1::RewrapVolumeRequest { volume: None, key: request.encrypt.clone() };
@@ -137,7 +166,7 @@ async fn create(client: &Client, args: &CreateArgs) -> Result<(), Failure> {
             client.ask(Cluster::clone_volume, request).await
         }
     };
-    match until_key_is_fetched(ask).await {
+    match while_pending(ask).await {
         Ok(_) => Ok(()),
         Err(status) if status.code() == Code::AlreadyExists => {
             Err(Failure::failed(format!("volume {} already exists", args.name))

@@ -7,6 +7,11 @@ use crate::failure::Failure;
 use crate::view::{Report, json, lineage};
 use clap::Args;
 use quoin_api::v1::{FlattenVolumeRequest, Volume};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// For how long a restore may be held up before a wait fails. Movers restart, and buckets fail now and then.
+const RESTORE_PATIENCE: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Args)]
 pub(crate) struct FlattenArgs {
@@ -38,18 +43,23 @@ pub(crate) async fn run(client: &Client, args: FlattenArgs) -> Result<Report, Fa
 }
 
 /// Waits until nothing is left to copy. If the command is interrupted, the copying continues.
-pub(super) async fn until_filled(client: &Client, volume: &Volume) -> Result<Volume, Failure> {
+pub(crate) async fn until_filled(client: &Client, volume: &Volume) -> Result<Volume, Failure> {
     let mut bar = Progress::new(client.output, "{bar:30} {elapsed} {msg}");
+    let mut was_well_at = Instant::now();
     wait_until(async || {
         let now = lookup::get_again(client, volume).await?;
-        if !now.source_trouble.is_empty() {
+        if now.source_trouble.is_empty() {
+            was_well_at = Instant::now();
+        } else if now.restoring().is_none() || was_well_at.elapsed() >= RESTORE_PATIENCE {
             let message = format!("volume {} cannot be filled now: {}", now.name, now.source_trouble);
             return Err(
                 Failure::unavailable(message).hint("it continues as soon as it can: see `quoin status`")
             );
         }
         let Some(fill) = &now.fill else { return Ok(Some(now)) };
-        bar.show(fill.done_bytes, fill.total_bytes.max(1), lineage::progress(fill));
+        let text =
+            if now.source_trouble.is_empty() { lineage::progress(fill) } else { now.source_trouble.clone() };
+        bar.show(fill.done_bytes, fill.total_bytes.max(1), text);
         Ok(None)
     })
     .await

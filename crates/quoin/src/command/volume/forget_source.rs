@@ -14,9 +14,7 @@ pub(super) async fn run(client: &Client, name: &str, is_confirmed: bool) -> Resu
     };
     let loss = match source.mark {
         0 => "whatever was not copied from its source is lost, and reads as zeros",
-        _ => {
-            "its rollback stops halfway, so some parts are as in the snapshot and others as before the rollback"
-        }
+        _ => "its rollback stops halfway, so some parts are rolled back and others are not",
     };
     if !is_confirmed {
         let better = match (volume.source_trouble.is_empty(), source.mark) {

@@ -1,9 +1,8 @@
 //! `quoin volume hand-over`.
 
 use super::lookup;
-use super::rewrap::until_key_is_fetched;
 use crate::client::{Client, Cluster};
-use crate::command::wait::wait_until;
+use crate::command::wait::{wait_until, while_pending};
 use crate::failure::Failure;
 use crate::units::duration::Period;
 use crate::view::{Report, json};
@@ -32,7 +31,7 @@ pub(crate) async fn run(client: &Client, args: HandOverArgs) -> Result<Report, F
     let start = Instant::now();
     let request =
         HandOverRequest { volume: Some(lookup::get(client, &name).await?.reference()), gateway: to.clone() };
-    let handed = until_key_is_fetched(async || client.ask(Cluster::hand_over, request.clone()).await).await?;
+    let handed = while_pending(async || client.ask(Cluster::hand_over, request.clone()).await).await?;
     let had_clients = has_clients(&handed);
     let return_wait = if had_clients { RETURN_MAX.min(wait.0) } else { Duration::ZERO };
     let volume = wait_until(async || {

@@ -1,8 +1,8 @@
-//! `quoin volume rewrap`, and waiting for gateways to fetch a key.
+//! `quoin volume rewrap`.
 
 use super::lookup;
 use crate::client::{Client, Cluster};
-use crate::command::wait::Progress;
+use crate::command::wait::{Progress, while_pending};
 use crate::failure::Failure;
 use crate::view::{Report, json, words};
 use clap::{ArgGroup, Args};
@@ -10,12 +10,8 @@ use futures_util::{StreamExt, stream};
 use quoin_api::v1::{ListVolumesRequest, RewrapVolumeRequest, Volume, VolumeState};
 use quoin_rpc::Refusal;
 use quoin_types::KeyName;
-use std::time::Duration;
-use tokio::time::Instant;
 use tonic::Status;
 
-/// How long gateways may take. Each may have to fetch two keys, and gives up on one after ten seconds.
-const FETCH_MAX: Duration = Duration::from_secs(30);
 /// How many volumes are rewrapped at once. Each waits for a heartbeat.
 const AT_ONCE: usize = 16;
 
@@ -45,7 +41,7 @@ pub(crate) async fn run(client: &Client, args: RewrapArgs) -> Result<Report, Fai
 
 async fn rewrap(client: &Client, volume: &Volume, key: &KeyName) -> Result<Volume, Status> {
     let request = RewrapVolumeRequest { volume: Some(volume.reference()), key: key.to_string() };
-    until_key_is_fetched(async || client.ask(Cluster::rewrap_volume, request.clone()).await).await
+    while_pending(async || client.ask(Cluster::rewrap_volume, request.clone()).await).await
 }
 
 /// Lists the volumes again until none is left, because a clone that is made meanwhile may still get the former key.
@@ -87,17 +83,4 @@ async fn rewrap_all(client: &Client, former: &KeyName, key: &KeyName) -> Result<
     let text = format!("rewrapped {count} with key {key}; none needs key {former} now\n");
     let json = serde_json::json!({ "from_key": former.as_str(), "key": key.as_str(), "volumes": names });
     Ok(Report::new(text, json))
-}
-
-/// Repeats a request while gateways are still fetching its key. The managers continue where it has ended.
-pub(super) async fn until_key_is_fetched(
-    request: impl AsyncFn() -> Result<Volume, Status>,
-) -> Result<Volume, Status> {
-    let start = Instant::now();
-    loop {
-        match request().await {
-            Err(status) if Refusal::from(&status).code == "key_pending" && start.elapsed() < FETCH_MAX => {}
-            answer => return answer,
-        }
-    }
 }

@@ -4,12 +4,12 @@ use super::flatten;
 use crate::cli::Output;
 use crate::client::{Client, Cluster};
 use crate::command::confirm::insist;
-use crate::command::wait::{Progress, wait_until};
+use crate::command::wait::{Progress, wait_until, while_pending};
 use crate::failure::Failure;
 use crate::units::size::Size;
 use crate::view::Report;
 use clap::Args;
-use quoin_api::v1::{RollBackRequest, RollbackPlan, Snapshot, SnapshotRef, Volume, VolumeRef};
+use quoin_api::v1::{RollBackReply, RollBackRequest, RollbackPlan, Snapshot, SnapshotRef, Volume, VolumeRef};
 use quoin_cluster::commands::MARK_PREFIX;
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -25,6 +25,16 @@ pub(crate) struct RollbackArgs {
     volumes: Vec<String>,
     /// The snapshot's name, which each of them must have
     snapshot: String,
+    #[command(flatten)]
+    flags: RollbackFlags,
+    /// Also wait for the copying that follows in the background, and show its progress
+    #[arg(long)]
+    wait: bool,
+}
+
+/// What a rollback shares with a restore in place. The command must also have `--wait`.
+#[derive(Debug, Args)]
+pub(crate) struct RollbackFlags {
     /// Do not ask for confirmation
     #[arg(long)]
     yes: bool,
@@ -37,9 +47,6 @@ pub(crate) struct RollbackArgs {
     /// Continue even if the most space that it may need is not free
     #[arg(long)]
     ignore_space: bool,
-    /// Also wait for the copying that follows in the background, and show its progress
-    #[arg(long)]
-    wait: bool,
 }
 
 pub(crate) async fn run(client: &Client, args: RollbackArgs) -> Result<Report, Failure> {
@@ -48,40 +55,53 @@ pub(crate) async fn run(client: &Client, args: RollbackArgs) -> Result<Report, F
         name: args.snapshot.clone(),
         ..Default::default()
     };
-    let (to, despite_space) = (args.volumes.iter().map(named).collect(), args.ignore_space);
-    let request = RollBackRequest { to, plan_only: true, despite_space, ..Default::default() };
-    let mut plans = client.ask(Cluster::roll_back, request).await?.volumes;
-    let summary = in_words(&plans, &args.snapshot);
-    if args.dry_run {
-        return Ok(Report::new(
-            format!("{summary}nothing was changed\n"),
-            to_json(&plans, &args.snapshot, false),
-        ));
+    let request = RollBackRequest { to: args.volumes.iter().map(named).collect(), ..Default::default() };
+    roll_back(client, request, &args.snapshot, &args.flags, args.wait).await
+}
+
+/// Shows the plan, and carries it out once it is confirmed. `target` is the snapshot or the backup, for people.
+pub(crate) async fn roll_back(
+    client: &Client,
+    request: RollBackRequest,
+    target: &str,
+    flags: &RollbackFlags,
+    waits: bool,
+) -> Result<Report, Failure> {
+    let request = RollBackRequest { plan_only: true, despite_space: flags.ignore_space, ..request };
+    let planning = Progress::spinner(client.output).during("checking".to_owned(), ask(client, &request));
+    let mut plans = planning.await?.volumes;
+    let summary = in_words(&plans, target);
+    if flags.dry_run {
+        return Ok(Report::new(format!("{summary}nothing was changed\n"), to_json(&plans, target, false)));
     }
-    if !args.yes {
-        insist(&summary, &format!("Roll back {}?", args.volumes.join(", ")))?;
+    let names = Vec::from_iter(plans.iter().map(|plan| plan.volume_name.as_str())).join(", ");
+    if !flags.yes {
+        insist(&summary, &format!("Roll back {names}?"))?;
     } else if client.output == Output::Table {
         eprint!("{summary}");
     }
-    let request = confirmed(&plans, &args);
+    let request = RollBackRequest { backup: request.backup, ..confirmed(&plans, flags) };
     Progress::spinner(client.output)
         .during("rolling back".to_owned(), carry_out(client, &mut plans, request))
         .await?;
-    let mut text = format!("rolled back {} to {}\n", args.volumes.join(", "), args.snapshot);
-    text += &undo(&plans);
-    if args.wait {
+    let text = format!("rolled back {names} to {target}\n{}", undo(&plans));
+    if waits {
         for plan in &plans {
             let VolumeRef { cluster_id, id } = plan.volume.clone().unwrap_or_default();
             let volume = Volume { cluster_id, id, name: plan.volume_name.clone(), ..Default::default() };
             flatten::until_filled(client, &volume).await?;
         }
     }
-    Ok(Report::new(text, to_json(&plans, &args.snapshot, true)))
+    Ok(Report::new(text, to_json(&plans, target, true)))
+}
+
+async fn ask(client: &Client, request: &RollBackRequest) -> Result<RollBackReply, Failure> {
+    Ok(while_pending(async || client.ask(Cluster::roll_back, request.clone()).await).await?)
 }
 
 /// Asks for exactly what was confirmed, even if names have changed since. `--yes` is given before the plan is known, so
 /// it accepts no loss.
-fn confirmed(plans: &[RollbackPlan], args: &RollbackArgs) -> RollBackRequest {
+fn confirmed(plans: &[RollbackPlan], args: &RollbackFlags) -> RollBackRequest {
     let by_ids = |plan: &RollbackPlan| SnapshotRef {
         volume: plan.volume.clone(),
         id: plan.to.as_ref().map_or(0, |to| to.id),
@@ -102,7 +122,7 @@ async fn carry_out(
     plans: &mut [RollbackPlan],
     request: RollBackRequest,
 ) -> Result<(), Failure> {
-    let (mut reply, start) = (client.ask(Cluster::roll_back, request.clone()).await?, Instant::now());
+    let (mut reply, start) = (ask(client, &request).await?, Instant::now());
     if !reply.done {
         let request = RollBackRequest { wait_for: reply.id, ..request };
         reply = wait_until(async || match client.ask(Cluster::roll_back, request.clone()).await? {
@@ -197,16 +217,7 @@ mod tests {
     #[test]
     fn only_a_loss_that_the_plan_names_is_accepted_and_not_by_yes_alone() {
         let accepted = |yes, allow_data_loss| {
-            let (volumes, snapshot) = Default::default();
-            let args = RollbackArgs {
-                volumes,
-                snapshot,
-                yes,
-                allow_data_loss,
-                dry_run: false,
-                ignore_space: false,
-                wait: false,
-            };
+            let args = RollbackFlags { yes, allow_data_loss, dry_run: false, ignore_space: false };
             confirmed(&one_of_two_loses(), &args).accept_loss
         };
         assert_eq!(

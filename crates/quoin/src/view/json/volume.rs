@@ -47,6 +47,7 @@ struct Source {
     name: Option<String>,
     volume_id: u64,
     snapshot_id: u64,
+    repository: Option<String>,
     fill: Option<Fill>,
     problem: Option<String>,
 }
@@ -73,6 +74,7 @@ impl Source {
             name: said(&volume.source_name),
             volume_id: source.volume,
             snapshot_id: source.snapshot,
+            repository: volume.restoring().and_then(|one| Some(one.backup.as_ref()?.repository.clone())),
             fill: volume.fill.clone().map(fill),
             problem: said(&volume.source_trouble),
         })

@@ -31,6 +31,7 @@ mod publications;
 mod refill;
 mod renaming;
 mod repair;
+mod restores;
 mod retention;
 mod rollback;
 mod series;

@@ -238,6 +238,7 @@ pub(crate) fn follow_jobs(world: &mut World) -> Result<(), String> {
         let known = world.observer.backups.of(series);
         match &job.task {
             JobTask::BackUp { name, snapshot, .. } => drop(known.promised.insert(name.clone(), *snapshot)),
+            JobTask::Pin(_) | JobTask::Unpin(_) => continue,
             JobTask::Delete { name } => {
                 let named = known.verified.iter().filter(|(_, one)| one.backup.about.name == *name);
                 known.deleted.extend(named.map(|(id, _)| *id));

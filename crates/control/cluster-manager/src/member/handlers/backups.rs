@@ -34,9 +34,7 @@ pub(crate) fn create(request: &v1::CreateBackupRequest, cx: &mut Context<'_>) ->
 pub(crate) fn delete(request: &v1::DeleteBackupRequest, cx: &mut Context<'_>) -> Next<v1::BackupJobStatus> {
     let plan = |cx: &mut Context<'_>| {
         let v1::DeleteBackupTask { name } = request.backup.clone().unwrap_or_default();
-        if !(is_name(&name) && is_name(&request.volume)) {
-            return Err(Refused::invalid("the request names no backup that a repository could have"));
-        }
+        check_names(&request.volume, &name)?;
         // B1: another cluster numbers the jobs of that series.
         if request.cluster_id != cluster_id(cx.state) {
             let message = format!("backup {}@{name} was made by another cluster", request.volume);
@@ -53,6 +51,13 @@ pub(crate) fn delete(request: &v1::DeleteBackupRequest, cx: &mut Context<'_>) ->
         })
     };
     cx.change(plan, show)
+}
+
+pub(super) fn check_names(volume: &str, backup: &str) -> Result<(), Refused> {
+    if is_name(volume) && is_name(backup) {
+        return Ok(());
+    }
+    Err(Refused::invalid("the request names no backup that a repository could have"))
 }
 
 pub(crate) fn cancel(request: &v1::CancelBackupJobRequest, cx: &Context<'_>) -> Next<v1::BackupJobStatus> {

@@ -78,7 +78,7 @@ pub(crate) fn create(request: &v1::CloneVolumeRequest, cx: &mut Context<'_>) -> 
 }
 
 /// What a request leaves open is as in the source.
-fn with_defaults(
+pub(super) fn with_defaults(
     wanted: &v1::CreateVolumeRequest,
     from: &Volume,
     size_bytes: u64,

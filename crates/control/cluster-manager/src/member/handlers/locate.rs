@@ -12,7 +12,11 @@ use quoin_types::{NodeId, SnapshotId, VolumeId};
 pub(crate) fn locate(request: &v1::LocateRequest, cx: &Context<'_>) -> Next<v1::Location> {
     cx.read(|view| {
         let (volume, snapshot) = meant(request, view.state)?;
-        let location = location::locate(view.state, volume, snapshot)?;
+        let restore = view.state.volumes().get(&volume).and_then(|one| Some((one, one.restore(snapshot)?)));
+        let location = match restore {
+            Some((volume, restore)) => view.locate_restore(volume, restore),
+            None => location::locate(view.state, volume, snapshot)?,
+        };
         // K2
         if !location.wrapped_key.is_empty() && !request.knows_encryption {
             let message = "the snapshot is encrypted, and an older version cannot read it";

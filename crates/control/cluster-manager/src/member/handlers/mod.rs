@@ -18,6 +18,7 @@ pub(super) mod nodes;
 pub(super) mod policies;
 pub(super) mod publications;
 pub(super) mod quotas;
+pub(super) mod restores;
 pub(super) mod rollback;
 pub(super) mod salvage;
 pub(super) mod series;

@@ -5,11 +5,13 @@ use super::nodes::heartbeat_reply;
 use super::{Context, Next, Refused, Step, Trigger};
 use crate::backups::orders;
 use crate::live::{MOVERS_MAX, MoverReport, Reach};
+use crate::restores;
 use quoin_api::v1;
 use quoin_cluster::backups::RepositoryId;
 use quoin_cluster::codec::Codec;
 use quoin_cluster::commands::AttemptResult;
 use quoin_cluster::{ClusterTime, RefusalKind, rules};
+use quoin_types::SnapshotId;
 use std::time::Duration;
 
 /// The most repositories of a mover, and the most attempts that it reports.
@@ -25,7 +27,10 @@ pub(crate) fn heartbeat(
     let instance = instance_id(&request.instance)?;
     if cx.trigger != Trigger::Arrived {
         let backup_orders = orders(cx.state, instance);
-        return Ok(Step::Answer(v1::HeartbeatReply { known: true, backup_orders, ..heartbeat_reply(cx) }));
+        let mover = cx.live.movers().get(&instance);
+        let restore_orders = mover.map(|mover| restores::orders(cx.state, mover)).unwrap_or_default();
+        let reply = v1::HeartbeatReply { known: true, backup_orders, restore_orders, ..heartbeat_reply(cx) };
+        return Ok(Step::Answer(reply));
     }
     let report = report(request, cx.live.now())?;
     cx.hurry |= report.left || !report.results.is_empty();
@@ -41,6 +46,9 @@ fn report(request: &v1::MoverHeartbeatRequest, at: ClusterTime) -> Result<MoverR
     if request.repositories.len().max(request.attempts.len()) > ENTRIES_MAX {
         return Err(Refused::invalid(&format!("a mover has at most {ENTRIES_MAX} repositories and jobs")));
     }
+    let trouble = |one: &v1::RestoreTrouble| {
+        (SnapshotId(one.id), v1::RestoreTrouble { trouble: tidy(&one.trouble), ..*one })
+    };
     let mut report = MoverReport {
         at,
         name: request.name.clone(),
@@ -51,6 +59,7 @@ fn report(request: &v1::MoverHeartbeatRequest, at: ClusterTime) -> Result<MoverR
         done_bytes: request.attempts.iter().map(|attempt| (attempt.number, attempt.done_bytes)).collect(),
         stalled: Default::default(),
         results: Default::default(),
+        restore_troubles: request.restore_troubles.iter().take(ENTRIES_MAX).map(trouble).collect(),
         left: request.leaving,
     };
     for repository in &request.repositories {

@@ -3,20 +3,23 @@
 
 use super::clones::{check_upgraded, has_gateway};
 use super::lookup::{owner_of, snapshot_referred_to, until_unused, visible_snapshot};
+use super::restores::{pinned, until_pinned};
 use super::snapshots::{check_memory, snapshot_of};
 use super::{Context, Next, Refused, Step, TIME_TO_ANSWER, Trigger, Until};
 use crate::view::cluster_id;
 use quoin_api::v1;
 use quoin_cluster::codec::Codec;
-use quoin_cluster::commands::{BeginRollback, RollbackTarget, why_not_undoable};
-use quoin_cluster::planner::sizes::rollback_growth;
-use quoin_cluster::{RefusalKind, Rollback, State, Volume};
+use quoin_cluster::commands::{BeginRollback, RestoreInPlace, RollbackTarget, why_not_undoable};
+use quoin_cluster::planner::sizes::{restore_growth, rollback_growth};
+use quoin_cluster::{Command, Outcome, RefusalKind, Rollback, State, Volume};
 use quoin_types::{NodeId, SnapshotId};
 use std::collections::BTreeMap;
+use std::ops::ControlFlow;
 
 pub(crate) fn roll_back(request: &v1::RollBackRequest, cx: &mut Context<'_>) -> Next<v1::RollBackReply> {
     BeginRollback::check_count(request.to.len())?;
     match cx.trigger {
+        Trigger::Applied(Ok(Outcome::BackupJob(job))) => Ok(until_pinned(job, cx)),
         Trigger::Applied(Ok(outcome)) => until_done(snapshot_of(outcome)?, request, cx),
         Trigger::Recheck(Until::RolledBack(id)) => until_done(id, request, cx),
         Trigger::Current if request.wait_for != 0 => until_done(SnapshotId(request.wait_for), request, cx),
@@ -26,27 +29,75 @@ pub(crate) fn roll_back(request: &v1::RollBackRequest, cx: &mut Context<'_>) -> 
 
 fn plan(request: &v1::RollBackRequest, cx: &Context<'_>) -> Next<v1::RollBackReply> {
     check_upgraded(cx)?;
+    if request.backup.is_some() {
+        return plan_restore(request, cx);
+    }
     let found = request.to.iter().map(|to| visible_snapshot(cx.state, Some(to)));
     let found = found.collect::<Result<Vec<_>, _>>()?;
     let targets = found.iter().map(|(volume, to)| RollbackTarget {
         volume: volume.id,
         snapshot: to.id,
         expected_epoch: volume.epoch,
-        accepts_loss: request.plan_only || request.accept_loss.contains(&volume.id.0),
+        accepts_loss: accepts_loss(request, volume),
     });
     let command = BeginRollback { targets: targets.collect() };
     command.check(cx.state)?;
 
-    let (sizes, mut needs, mut volumes) = (cx.live.copy_sizes(), BTreeMap::new(), Vec::new());
-    for (volume, to) in &found {
-        check_memory(&[volume], cx)?;
+    let sizes = cx.live.copy_sizes();
+    let parts = found.iter().map(|&(volume, to)| {
         let changed = |node| cx.live.changed_since(cx.state, node, volume.id, to.id);
-        let growth = rollback_growth(cx.state, &sizes, (volume, to), changed);
+        Part {
+            volume,
+            to: Some(to.to_message()),
+            growth: rollback_growth(cx.state, &sizes, (volume, to), changed),
+        }
+    });
+    propose(command.into(), &parts.collect::<Vec<_>>(), request, cx)
+}
+
+/// Even a plan pins the backup, because only then is its size and its key known.
+fn plan_restore(request: &v1::RollBackRequest, cx: &Context<'_>) -> Next<v1::RollBackReply> {
+    let volume = match request.to.as_slice() {
+        [to] if to.id == 0 && to.name.is_empty() => owner_of(cx.state, to)?,
+        _ => return Err(Refused::invalid("a rollback to a backup takes one volume, and no snapshot")),
+    };
+    let job = match pinned(request.backup.as_ref(), &volume.name, cx)? {
+        ControlFlow::Continue(pin) => pin.job,
+        ControlFlow::Break(step) => return Ok(step),
+    };
+    let accepts_loss = accepts_loss(request, volume);
+    let command = RestoreInPlace { volume: volume.id, job, expected_epoch: volume.epoch, accepts_loss };
+    let growth = restore_growth(volume, command.check(cx.state)?.1.found.data_bytes);
+    propose(command.into(), &[Part { volume, to: None, growth }], request, cx)
+}
+
+fn accepts_loss(request: &v1::RollBackRequest, volume: &Volume) -> bool {
+    request.plan_only || request.accept_loss.contains(&volume.id.0)
+}
+
+/// One volume of a rollback.
+struct Part<'a> {
+    volume: &'a Volume,
+    to: Option<v1::Snapshot>,
+    /// The most that it writes to each node.
+    growth: BTreeMap<NodeId, u64>,
+}
+
+/// Checks what only the leader knows. Then proposes the command, or answers with the plan.
+fn propose(
+    command: Command,
+    parts: &[Part<'_>],
+    request: &v1::RollBackRequest,
+    cx: &Context<'_>,
+) -> Next<v1::RollBackReply> {
+    let (mut needs, mut volumes) = (BTreeMap::new(), Vec::new());
+    for Part { volume, to, growth } in parts {
+        check_memory(&[volume], cx)?;
         let space_bytes = growth.values().sum::<u64>().div_ceil(volume.settings.replicas.into());
-        growth.into_iter().for_each(|(node, bytes)| *needs.entry(node).or_default() += bytes);
+        growth.iter().for_each(|(node, bytes)| *needs.entry(*node).or_default() += *bytes);
         let why = why_not_undoable(cx.state, volume);
         volumes.push(v1::RollbackPlan {
-            to: Some(to.to_message()),
+            to: to.clone(),
             space_bytes,
             undoable: why.is_none(),
             why_not_undoable: why.unwrap_or_default().to_owned(),
@@ -56,7 +107,7 @@ fn plan(request: &v1::RollBackRequest, cx: &Context<'_>) -> Next<v1::RollBackRep
     if !request.despite_space {
         check_room(&needs, cx)?;
     }
-    for (volume, _) in &found {
+    for Part { volume, .. } in parts {
         if let Some(wait) = until_unused(volume, "unmount it, and disconnect its clients first", cx)? {
             return Ok(wait);
         }
@@ -68,7 +119,7 @@ fn plan(request: &v1::RollBackRequest, cx: &Context<'_>) -> Next<v1::RollBackRep
     if request.plan_only {
         return Ok(Step::Answer(v1::RollBackReply { volumes, done: false, id: 0 }));
     }
-    Ok(Step::propose(command))
+    Ok(Step::Propose(command))
 }
 
 fn about(volume: &Volume, cx: &Context<'_>) -> v1::RollbackPlan {

@@ -45,6 +45,8 @@ pub enum Obstacle {
     Creating,
     /// Its source is lost, at least in part.
     SourceLost,
+    /// It is being filled from a backup (rule F8).
+    Restoring,
     /// It is in the middle of a rollback (rule F5).
     RollingBack,
     /// It is a clone that is still being encrypted with its own key (rule K3).
@@ -173,6 +175,9 @@ fn obstacle(state: &State, volume: &Volume) -> Option<Obstacle> {
     }
     if !state.is_whole(volume.source) {
         return Some(Obstacle::SourceLost);
+    }
+    if volume.restoring().is_some() {
+        return Some(Obstacle::Restoring);
     }
     if volume.is_rolling_back() {
         return Some(Obstacle::RollingBack);

@@ -1,4 +1,4 @@
-//! A volume with a source: a clone, or a volume that was rolled back (rules F1–F5).
+//! A volume with a source: a clone, or a volume that was rolled back or restored (rules F1–F5, F8).
 //!
 //! An extent that has no version from after the mark is *inherited*, and is read from the source. All others are the
 //! volume's *own*. Nothing about this is stored: the gateway asks a replica, and remembers the answer in [`facts`].
@@ -37,11 +37,13 @@ pub struct SourceSpec {
     pub snapshot: SnapshotRef,
     /// Its size, in bytes. Beyond that, inherited extents are zeros.
     pub size_bytes: u64,
-    /// After a rollback, the volume's last state before it. The source is then an earlier snapshot of the same volume.
-    /// `None` is the beginning.
+    /// After a rollback, the volume's last state before it. The source is then an earlier snapshot of the same volume,
+    /// or a backup. `None` is the beginning.
     pub mark: Option<SizedSnapshot>,
     /// Whether to fill the volume in the background.
     pub fill: bool,
+    /// Whether `snapshot` stands for a backup, which is slow to read and shares no history with the volume.
+    pub is_backup: bool,
 }
 
 /// What a volume wants from its source.
@@ -81,7 +83,7 @@ enum Need {
 enum Cause {
     /// It is a client's change.
     Request,
-    /// It is a fill that a change of part of the extent waits for.
+    /// It is a fill that a change of part of the extent may wait for.
     PartialChange,
     Background,
 }

@@ -63,7 +63,7 @@ impl World {
         let snapshot = SnapshotRef { volume: self.spec.id, snapshot: id };
         self.sources.locations.insert(snapshot, Location { levels, earlier: Vec::new() });
         self.spec.snapshots.push(SizedSnapshot { id, size_bytes });
-        SourceSpec { snapshot, size_bytes, mark: None, fill: false }
+        SourceSpec { snapshot, size_bytes, mark: None, fill: false, is_backup: false }
     }
 
     /// Continues with a clone of a snapshot, under a new process of the gateway.

@@ -253,8 +253,9 @@ impl Volume {
         }
         mark!("source.filled");
         self.filled = Some(source.spec);
-        // A clone is now complete by itself, and must not stall if it misses the news that its source is deleted.
-        if source.spec.mark.is_none() {
+        // A clone or a restored volume is now complete by itself, and must not stall if it misses the news that its
+        // source is deleted.
+        if source.spec.mark.is_none() || source.spec.is_backup {
             self.replace_source(None, now, links);
         }
     }

@@ -16,8 +16,8 @@ pub(super) enum Topic {
     Own,
     /// Does the source have data there?
     Data,
-    /// After a rollback: has it changed since the source? Unless it is the volume's own, the replicas then have
-    /// something in it that must go.
+    /// After a rollback: has it changed since the source, or did it differ from that backup at the mark? Unless it is
+    /// the volume's own, the replicas then have something in it that must go.
     Stale,
 }
 

@@ -9,7 +9,24 @@ use quoin_types::block::is_zeros;
 use quoin_types::{Moment, mark};
 use std::ops::Range;
 
+/// Reads cause no further fills while so many extents are being fetched for clients.
+const FETCHING_MAX: usize = 64;
+
 impl Volume {
+    /// Fills the extents that a client has just read from a backup, while the mover still has them.
+    pub(super) fn fill_after_read(&mut self, extents: Range<u64>, now: Moment, links: &mut LinkTable) {
+        let is_wanted = self.is_filling() && !self.fenced;
+        for extent in extents {
+            let Some(source) = self.source.as_ref().filter(|source| is_wanted && source.spec.is_backup)
+            else {
+                return;
+            };
+            if source.fetching.len() < FETCHING_MAX && source.content(extent) == Ok(Content::Data) {
+                self.fill_for_change(extent, now, links);
+            }
+        }
+    }
+
     pub(super) fn fill_for_change(&mut self, extent: u64, now: Moment, links: &mut LinkTable) {
         let Some(source) = &mut self.source else { return };
         let Ok(content) = source.content(extent) else { return };

@@ -44,6 +44,11 @@ impl Volume {
         let (task, length) = (Task::Learn { topic, extents }, bytes.end - bytes.start);
         let since = match topic {
             Topic::Own => spec.mark,
+            // F8: versions say nothing about a backup, so its mover compares it with the mark.
+            Topic::Stale if spec.is_backup => {
+                let since = spec.mark.map(|mark| mark.id);
+                return self.ask_source(task, reader::Request::Status { offset: bytes.start, length, since });
+            }
             Topic::Stale => Some(SizedSnapshot { id: spec.snapshot.snapshot, size_bytes: spec.size_bytes }),
             Topic::Data => {
                 let request = reader::Request::Status { offset: bytes.start, length, since: None };

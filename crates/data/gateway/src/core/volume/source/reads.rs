@@ -1,7 +1,7 @@
 //! Reads and block status of a volume with a source (rules F2, F5).
 
 use super::facts::{REGION_EXTENTS, Topic};
-use super::{Content, LinkTable, Need, Source, SourceOrder, Task, Volume, extents_of};
+use super::{Content, LinkTable, Need, Source, SourceOrder, Task, Volume, extents_of, run_of};
 use crate::core::status::{About, Question};
 use crate::core::volume::Part;
 use bytes::Bytes;
@@ -60,6 +60,12 @@ impl Overlay {
 }
 
 impl Source {
+    /// Where to read an extent. If the replicas have the same as a backup, that need not be downloaded.
+    fn readable(&self, extent: u64) -> Result<Content, Need> {
+        let is_on_replicas = self.spec.is_backup && self.facts.get(Topic::Stale, extent) == Some(false);
+        self.content(extent).map(|content| if is_on_replicas { Content::Own } else { content })
+    }
+
     /// The state of an extent, unless it is the one that its segment reports.
     fn state(&self, extent: u64, about: About) -> Result<Option<BlockState>, Need> {
         if about != About::Allocation {
@@ -90,7 +96,7 @@ impl Volume {
             let Some(source) = &self.source else { return self.read_own(request, rest, now, links) };
             let all = extents_of(&rest);
             let end = all.end.min(all.start + READ_BYTES_MAX / EXTENT_BYTES).min(self.place_of(all.start).2);
-            let (run, content) = source.run(all.start..end);
+            let (run, content) = run_of(all.start..end, |extent| source.readable(extent));
             // Each extent waits by itself.
             let end = if content.is_ok() { run.end } else { run.start + 1 };
             let bytes = rest.start..rest.end.min(end * EXTENT_BYTES);
@@ -124,6 +130,7 @@ impl Volume {
             Ok(data) => {
                 let at = bytes.start - bytes.start % BLOCK_BYTES;
                 self.source_was_seen(request, &bytes, (at, self.decrypt_inherited(at, data)), now, links);
+                self.fill_after_read(extents_of(&bytes), now, links);
             }
             Err(Some(failure)) => self.ended(request, Some(failure)),
             Err(None) => self.look_later(request, Look::Read(bytes), Need::Wait, now, links),

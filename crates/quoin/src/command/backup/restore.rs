@@ -1,0 +1,141 @@
+//! `quoin backup restore`.
+
+use super::lookup::{choose, split, warn_of};
+use super::movers;
+use crate::client::{Client, Cluster};
+use crate::command::volume::create::{SettingFlags, until_ready};
+use crate::command::volume::flatten::until_filled;
+use crate::command::volume::rollback::{RollbackFlags, roll_back};
+use crate::command::wait::{Progress, while_pending};
+use crate::failure::Failure;
+use crate::units::size::Size;
+use crate::view::{Report, json, words};
+use clap::{ArgGroup, Args};
+use quoin_api::v1;
+use quoin_backup::{Backup, Series};
+use quoin_types::KeyName;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// How long to wait until all copies of a new volume have been created.
+const CREATED_WITHIN: Duration = Duration::from_secs(30);
+/// The flags that only apply to a new volume, and those that only apply in place.
+const FOR_NEW: [&str; 13] = [
+    "size",
+    "encrypt",
+    "anywhere",
+    "copies",
+    "min_copies",
+    "durability",
+    "on",
+    "local",
+    "label",
+    "iops",
+    "bandwidth",
+    "burst",
+    "guarded",
+];
+const FOR_IN_PLACE: [&str; 4] = ["yes", "allow_data_loss", "dry_run", "ignore_space"];
+
+#[derive(Debug, Args)]
+#[command(
+    group = ArgGroup::new("target").required(true).multiple(true).args(["to", "in_place"]),
+    group = ArgGroup::new("for_new").multiple(true).args(FOR_NEW).conflicts_with("in_place"),
+    group = ArgGroup::new("for_in_place").multiple(true).args(FOR_IN_PLACE).requires("in_place"),
+    after_help = "A new volume has the backup's settings and labels, unless flags say otherwise."
+)]
+pub(crate) struct RestoreArgs {
+    /// VOLUME@BACKUP, or VOLUME@latest
+    backup: String,
+    /// The name of the new volume. With --in-place: of the existing one [default: VOLUME]
+    #[arg(long, value_name = "NAME")]
+    to: Option<String>,
+    /// Roll an existing volume back to the backup. Only what differs is downloaded
+    #[arg(long)]
+    in_place: bool,
+    /// The series, if several volumes have had that name
+    #[arg(long, value_name = "ID")]
+    series: Option<Series>,
+    /// The repository [default: the movers' only one]
+    #[arg(long, value_name = "NAME")]
+    repository: Option<String>,
+    /// Also wait for the copying that follows in the background, and show its progress
+    #[arg(long)]
+    wait: bool,
+    /// A larger size than the backup's
+    #[arg(long, help_heading = "New volume")]
+    size: Option<Size>,
+    /// Encrypt it, with the key of this name at the gateways [default: as the backup]
+    #[arg(long, value_name = "KEY", help_heading = "New volume")]
+    encrypt: Option<KeyName>,
+    /// Ignore the placement that the backup has recorded
+    #[arg(long, help_heading = "New volume", conflicts_with_all = ["on", "local"])]
+    anywhere: bool,
+    #[command(flatten, next_help_heading = "New volume")]
+    settings: SettingFlags,
+    #[command(flatten, next_help_heading = "In place")]
+    rollback: RollbackFlags,
+}
+
+pub(super) async fn run(client: &Client, args: &RestoreArgs) -> Result<Report, Failure> {
+    let (volume, name) = split(&args.backup)?;
+    let (repository, listed) =
+        movers::list(client, args.repository.as_deref(), args.series, Some(volume)).await?;
+    listed.iter().filter_map(|one| one.damage.as_ref()).for_each(warn_of);
+    let (series, backup) =
+        choose(listed.iter().map(|one| (one.series, one.backups.as_slice())), volume, name)?;
+    let title = format!("backup {volume}@{}", backup.about.name);
+    if backup.is_damaged {
+        eprintln!("warning: a check has found damage in {title}; reading the lost parts will fail");
+    }
+    let (backup, to) = (reference(repository, series, volume, backup), args.to.as_deref().unwrap_or(volume));
+    if !args.in_place {
+        return to_new_volume(client, args, backup, to, &title).await;
+    }
+    let to = vec![v1::SnapshotRef { volume_name: to.to_owned(), ..Default::default() }];
+    let request = v1::RollBackRequest { to, backup: Some(backup), ..Default::default() };
+    roll_back(client, request, &title, &args.rollback, args.wait).await
+}
+
+fn reference(repository: String, series: Series, volume: &str, backup: &Backup) -> v1::BackupRef {
+    v1::BackupRef {
+        repository_id: Vec::new(),
+        repository,
+        cluster_id: series.cluster.0.to_vec(),
+        volume_id: series.volume.0,
+        volume: volume.to_owned(),
+        name: backup.about.name.clone(),
+        id: Some(v1::BackupHead { number: backup.id.number, random: backup.id.random.to_vec() }),
+    }
+}
+
+async fn to_new_volume(
+    client: &Client,
+    args: &RestoreArgs,
+    backup: v1::BackupRef,
+    name: &str,
+    title: &str,
+) -> Result<Report, Failure> {
+    let mut wanted = args.settings.request(client, name, args.size, args.encrypt.as_ref()).await?;
+    wanted.placement = wanted.placement.or(args.anywhere.then(v1::Placement::default));
+    let request = v1::RestoreVolumeRequest { volume: Some(wanted), backup: Some(backup) };
+    let create = async {
+        while_pending(async || client.ask(Cluster::restore_volume, request.clone()).await).await?;
+        until_ready(client, name, Instant::now(), CREATED_WITHIN).await
+    };
+    let mut volume = Progress::spinner(client.output).during(format!("creating {name}"), create).await?;
+    if args.wait {
+        volume = until_filled(client, &volume).await?;
+    }
+    let copies = words::count(volume.replicas as usize, "copy", "copies");
+    let encrypted =
+        volume.key().map(|key| format!(", encrypted with key {}", key.name())).unwrap_or_default();
+    let about = format!("{name} from {title}: {}, {copies}{encrypted}", Size(volume.size_bytes));
+    let text = match volume.source {
+        None => format!("restored {about}\n"),
+        Some(_) => format!(
+            "restoring {about}\nIt can be used now, and is filled in the background: see `quoin volume show {name}`\n"
+        ),
+    };
+    Ok(Report::new(text, json::Volume::from(&volume)))
+}
