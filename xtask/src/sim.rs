@@ -57,6 +57,7 @@ pub(crate) const SEEDS: &[(&str, &str)] = &[
     ("backups", "20"),
     ("backups-rebuilds", "10"),
     ("backups-clones", "5"),
+    ("backups-policies", "3"),
     ("encrypted-backups", "3"),
     ("defects", "20"),
     ("refills", "20"),

@@ -205,10 +205,8 @@ fn finish_backups(world: &mut World) -> Result<(), String> {
     if !lacking.is_empty() {
         return Err(format!("the volumes {lacking:?} cannot be backed up: {:?}", world.managers.backups));
     }
-    world.observer.backups.is_settled = true;
-    // The deletion gives every series an accepted head above all its other objects.
-    for action in [World::delete_backup, World::visitor_collects, World::remove_pins, World::visitor_collects]
-    {
+    // A deletion gives a series an accepted head above all its other objects, and a collection follows it.
+    for action in [World::delete_backup, World::remove_pins, World::delete_backup] {
         world.all_series().into_iter().for_each(|series| action(world, series));
         rest(world)?;
     }

@@ -33,6 +33,9 @@ struct Known {
     /// The backups that the operator has wanted to delete, and those whose deletion was reported.
     given_up: BTreeSet<String>,
     deleted: BTreeSet<JobId>,
+    /// Whether the operator has wanted to delete all of them.
+    is_given_up: bool,
+    newest_of_policy: Option<String>,
     pins: BTreeMap<PinId, Backup>,
 }
 
@@ -45,8 +48,6 @@ pub(crate) struct Backups {
     ended: BTreeSet<u64>,
     attempts: BTreeSet<u64>,
     last_number: u64,
-    /// Whether only one operation runs at a time in each series, and without faults.
-    pub(crate) is_settled: bool,
 }
 
 impl Backups {
@@ -64,6 +65,10 @@ impl Backups {
 
     pub(crate) fn given_up(&mut self, series: Series, name: &str) {
         self.of(series).given_up.insert(name.to_owned());
+    }
+
+    pub(crate) fn all_given_up(&mut self, series: Series) {
+        self.of(series).is_given_up = true;
     }
 
     pub(crate) fn pinned(&mut self, series: Series, id: PinId, backup: Backup) {
@@ -194,7 +199,9 @@ pub(crate) fn check(world: &mut World, series: Series) -> Result<(), String> {
     follow_head(world, series)?;
     let known = world.observer.backups.of(series);
     let (name, head) = &known.head;
-    for (promised, snapshot) in known.promised.iter().filter(|(name, _)| !known.given_up.contains(*name)) {
+    for (promised, snapshot) in
+        known.promised.iter().filter(|(name, _)| !known.is_given_up && !known.given_up.contains(*name))
+    {
         if !head.backups.iter().any(|one| one.about.name == *promised && one.snapshot == snapshot.0) {
             return Err(format!("{promised} was reported as complete, but is not listed in {name}"));
         }
@@ -237,8 +244,21 @@ pub(crate) fn follow_jobs(world: &mut World) -> Result<(), String> {
         let series = Series { cluster, volume: job.volume_id };
         let known = world.observer.backups.of(series);
         match &job.task {
-            JobTask::BackUp { name, snapshot, .. } => drop(known.promised.insert(name.clone(), *snapshot)),
             JobTask::Pin(_) | JobTask::Unpin(_) => continue,
+            JobTask::BackUp { name, snapshot, origin, .. } => {
+                known.promised.insert(name.clone(), *snapshot);
+                // A policy may prune all its backups but the newest.
+                if origin.is_some() {
+                    known.given_up.extend(known.newest_of_policy.replace(name.clone()));
+                }
+            }
+            JobTask::Check { .. } if !job.trouble.is_empty() => {
+                return Err(format!("{} finds that it is not whole: {}", job.title(), job.trouble));
+            }
+            JobTask::Check { .. } => mark!("backups.checked_by_mover"),
+            JobTask::Collect => mark!("backups.collected_by_mover"),
+            JobTask::Prune { .. } => mark!("backups.pruned"),
+            JobTask::DeleteSeries { .. } => known.deleted.extend(known.verified.keys()),
             JobTask::Delete { name } => {
                 let named = known.verified.iter().filter(|(_, one)| one.backup.about.name == *name);
                 known.deleted.extend(named.map(|(id, _)| *id));

@@ -1,4 +1,5 @@
-//! The operator backs up volumes and snapshots, deletes backups and cancels jobs while the faults go on.
+//! The operator backs up volumes and snapshots, deletes backups, repairs and deletes series, and cancels jobs
+//! while the faults go on.
 
 use super::bucket::series_of;
 use super::mover::MoverProcess;
@@ -57,6 +58,7 @@ impl World {
         match self.fault_random.below(20) {
             0 => self.cancel_job(series.volume),
             _ if self.pending_jobs(series.volume).count() >= PENDING_MAX => {}
+            1 => self.repair_or_delete_series(series),
             choice if listed >= BACKUPS_MAX || (listed > 0 && choice < 7) => self.delete_backup(series),
             choice => drop(self.back_up(series.volume, choice > 15)),
         }
@@ -92,6 +94,23 @@ impl World {
             backup: Some(v1::DeleteBackupTask { name }),
             ..Default::default()
         }));
+    }
+
+    /// Nothing is damaged, so a repair must change nothing that is listed.
+    fn repair_or_delete_series(&mut self, series: Series) {
+        let is_gone = self.managers.volume(series.volume).is_none();
+        let reference = Some(v1::SeriesRef {
+            cluster_id: series.cluster.0.to_vec(),
+            volume_id: series.volume.0,
+            volume: format!("volume-with-id-{}", series.volume),
+            ..Default::default()
+        });
+        if is_gone {
+            self.observer.backups.all_given_up(series);
+            self.operate(Request::DeleteSeries(v1::DeleteSeriesRequest { series: reference }));
+        } else {
+            self.operate(Request::RepairSeries(v1::RepairSeriesRequest { series: reference }));
+        }
     }
 
     /// Cancels the oldest job of a volume.

@@ -1,5 +1,6 @@
-//! A policy takes and prunes snapshots of all volumes while the faults go on. The wall clock runs fast for that.
+//! A policy takes and prunes snapshots or backups of all volumes while the faults go on. The wall clock runs fast for that.
 
+use super::mover::REPOSITORY;
 use super::{Process, World};
 use crate::queue::{MILLISECOND, Nanos};
 use quoin_api::v1;
@@ -38,12 +39,15 @@ impl World {
     /// Creates the policy, or changes it.
     pub(crate) fn set_policy(&mut self) {
         let random = &mut self.fault_random;
+        let backs_up = self.setup.has_backups() && random.permille(900);
         let policy = v1::Policy {
             name: NAME.to_owned(),
             every_seconds: 60 * random.between(1, 2),
             keep: Some(v1::Keep { last: random.between(1, 3) as u32, ..Default::default() }),
             prefix: Some(String::new()),
             group: random.permille(300),
+            repository: backs_up.then(|| REPOSITORY.to_owned()),
+            check: backs_up.then_some(v1::Sampling { every_seconds: 300, per_million: 1_000_000 }),
             ..Default::default()
         };
         self.operate(Request::SetPolicy(v1::SetPolicyRequest { policy: Some(policy) }));
@@ -59,9 +63,9 @@ impl World {
     }
 
     /// The managers' state has changed. A snapshot may only have been pruned if a newer one is ready. Among clones the
-    /// operator deletes any, too.
+    /// operator deletes any, too, and those of backups go with their jobs.
     pub(super) fn follow_policy(&mut self, before: &BTreeMap<VolumeId, Volume>) {
-        if !self.managers.has_policy || self.setup.has_sources {
+        if !self.managers.has_policy || self.setup.has_sources || self.setup.has_backups() {
             return;
         }
         for (id, former) in before {

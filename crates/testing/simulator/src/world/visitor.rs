@@ -91,9 +91,7 @@ impl World {
             Done::Unpinned | Done::Collected(Ok(_)) => {}
             // A later collection may have deleted the head that it was about to read.
             Done::Pinned(.., Err(error)) | Done::Collected(Err(error)) => {
-                if self.observer.backups.is_settled
-                    || !matches!(error, Error::Bucket { .. } | Error::Missing { .. })
-                {
+                if !matches!(error, Error::Bucket { .. } | Error::Missing { .. }) {
                     return Err(format!("a pin or a collection fails without a reason: {error}"));
                 }
             }
@@ -167,7 +165,7 @@ impl World {
     }
 
     /// Collects from the last head that the managers have accepted, if they know one.
-    pub(crate) fn visitor_collects(&mut self, series: Series) {
+    pub(super) fn visitor_collects(&mut self, series: Series) {
         let Some(visitor) = &self.visitor else { return };
         let id = RepositoryId(visitor.repository.id());
         let Some(head) = self.managers.backups.accepted((id, series.volume)) else { return };

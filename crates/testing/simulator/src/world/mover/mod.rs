@@ -20,7 +20,7 @@ use quoin_types::{InstanceId, Moment, NodeId, mark};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-const REPOSITORY: &str = "main";
+pub(super) const REPOSITORY: &str = "main";
 /// What a long pause is to the mover's own clock. For the others it is long enough if they take over its jobs.
 const DAYS: Duration = Duration::from_secs(3 * 24 * 3600);
 /// About as many calls to the bucket as a backup takes.
