@@ -96,6 +96,10 @@ impl View<'_> {
             Delay::BackupFailed => {
                 "its last backup has failed, and will be tried again; see `quoin events`".into()
             }
+            Delay::GroupIncomplete => {
+                "a backup in its group keeps failing, and is tried again at the next run; see `quoin events`"
+                    .into()
+            }
             Delay::NoMover => "no mover can use the policy's repository; `quoin backup list` says why".into(),
             Delay::MoversBusy => {
                 "too many backup jobs are pending; add movers, or choose a longer interval".into()

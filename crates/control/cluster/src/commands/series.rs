@@ -116,7 +116,7 @@ fn note_backup(state: &mut State, job: &Job, snapshot: SnapshotId, origin: Optio
     let taken = taken.map_or(0, |snapshot| snapshot.created_unix_ms).max(1);
     let record = record_of(state, job);
     record.needs_backup = false;
-    let Some(Origin { policy, .. }) = origin else {
+    let Some(Origin { policy, volumes, .. }) = origin else {
         record.backed_up_unix_ms = record.backed_up_unix_ms.max(taken);
         return;
     };
@@ -124,8 +124,16 @@ fn note_backup(state: &mut State, job: &Job, snapshot: SnapshotId, origin: Optio
     record.runs.entry(policy.clone()).or_default().backed_up_unix_ms = taken;
     // The rules may have changed while the job ran.
     let known = state.policies.get(policy).filter(|known| known.repository.as_ref() == Some(&job.repository));
-    if let Some(keep) = known.map(|known| known.keep) {
-        follow(state, job, Task::Prune { policy: policy.clone(), keep });
+    let Some(keep) = known.map(|known| known.keep) else { return };
+    // A group is pruned when all of it is backed up, so that a volume which fails does not cost it the complete ones.
+    let backed_up = |volume: &VolumeId| {
+        let record = state.backups.records.get(&(*volume, job.repository_id))?;
+        (record.runs.get(policy)?.backed_up_unix_ms == taken).then(|| (record.series(), record.volume.clone()))
+    };
+    let members = if volumes.is_empty() { std::slice::from_ref(&job.volume_id) } else { volumes };
+    let all: Option<Vec<_>> = members.iter().map(backed_up).collect();
+    for (series, volume) in all.unwrap_or_default() {
+        begin(state, series, &job.repository, &volume, Task::Prune { policy: policy.clone(), keep });
     }
 }
 

@@ -4,7 +4,7 @@ use crate::lineage::*;
 use crate::movers::Site;
 use crate::policies::{HOUR_MS, MONDAY_MS, hourly, move_clocks, set, status};
 use crate::*;
-use quoin_backup::Backup;
+use quoin_backup::{Backup, Series};
 use quoin_cluster::backups::Task;
 
 /// With one mover.
@@ -189,4 +189,39 @@ fn checks_find_damage_and_the_next_backup_follows_at_once_and_is_sound() {
     move_clocks(&mut site.fleet, 49 * HOUR_MS);
     site.fleet.run(5 * SECOND);
     assert_says(&site.fleet, "the check of the backups of db in repository main is overdue");
+}
+
+#[test]
+fn a_volume_whose_backups_keep_failing_does_not_cost_its_group_the_history() {
+    for runs_before in [0, 2] {
+        let (mut site, policy) = (on_monday(), v1::Policy { group: true, ..to_main(2) });
+        create(&mut site.fleet, "db-log", 3, None).unwrap();
+        let job = site.back_up("db-log", "mine");
+        site.finish(&[0], job);
+        for hours in 0..runs_before {
+            set(&mut site.fleet, policy.clone());
+            after_hours(&mut site, hours);
+        }
+        let log = Series { volume: named(&site.fleet, "db-log").id, ..site.series };
+        let (before, head) = (site.names(), objects(&site, &format!("heads/{log}/")).pop().unwrap());
+        let intact = site.objects.objects.insert(head.clone(), Default::default()).unwrap();
+
+        move_clocks(&mut site.fleet, HOUR_MS);
+        set(&mut site.fleet, policy);
+        pass(&mut site, MINUTE, false);
+        let names = site.names();
+        assert!(names.starts_with(&before) && names.len() == before.len() + 2, "{before:?} became {names:?}");
+        after_hours(&mut site, 1);
+        assert_eq!(site.names().len(), before.len() + 3);
+        move_clocks(&mut site.fleet, HOUR_MS / 4);
+        pass(&mut site, 5 * SECOND, false);
+        assert_says(&site.fleet, "a backup in its group keeps failing");
+        assert!(status(&mut site.fleet).age_seconds > 3600);
+
+        site.objects.objects.insert(head, intact);
+        pass(&mut site, 30 * SECOND, false);
+        after_hours(&mut site, 1);
+        assert_eq!(site.names().len(), before.len() + 2, "one was made, and two have expired");
+        assert_no_problem(&site);
+    }
 }

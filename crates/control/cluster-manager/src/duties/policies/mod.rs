@@ -39,6 +39,9 @@ const PENDING_MAX: usize = JOBS_MAX / 4;
 /// The pause after a snapshot that came to nothing. It doubles so many times.
 const RETRY_AFTER: Duration = Duration::from_secs(5);
 const DOUBLINGS_MAX: u32 = 6;
+/// After so many runs that have backed up only a part of a group, it keeps to its schedule. Each further one would add a
+/// backup to the other volumes, and those count among the ones that are kept.
+const PARTIAL_RUNS_MAX: u32 = 2;
 
 /// What gets a snapshot.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -54,6 +57,9 @@ struct Wait {
     since: ClusterTime,
     /// The id of the policy's newest snapshot at that time, or the time of its newest backup.
     newest: Option<u64>,
+    /// The time of the newest backup of any of its volumes, and how often that has changed without ending the wait.
+    backed_up: Option<u64>,
+    partial_runs: u32,
     /// The last round that has found it due.
     round: u64,
     is_queued: bool,
@@ -186,11 +192,14 @@ impl Policies {
         volumes: &[&Volume],
         commands: &mut Vec<Command>,
     ) -> (Standing, Option<Delay>) {
-        let newest = match policy.repository {
+        let (newest, backed_up) = match policy.repository {
             Some(_) => {
-                volumes.iter().filter_map(|volume| policies::last_taken(view.state, policy, volume)).min()
+                let times = volumes.iter().map(|volume| policies::last_taken(view.state, policy, volume));
+                (times.clone().min().flatten(), times.max().flatten())
             }
-            None => volumes.iter().filter_map(|volume| Some(policies::newest(policy, volume)?.id.0)).max(),
+            None => {
+                (volumes.iter().filter_map(|volume| Some(policies::newest(policy, volume)?.id.0)).max(), None)
+            }
         };
         let standing = standing(view, policy, volumes);
         // Only one leader sees a snapshot become ready, and only once. If that is missed, the next one deletes two.
@@ -212,9 +221,17 @@ impl Policies {
             Standing::Blocked(obstacle) => Some(Delay::Blocked(obstacle)),
             Standing::Due => self.hindrance(view, policy, volumes),
         };
-        let new = || Wait { since: view.now(), newest, ..Wait::default() };
+        let new = || Wait { since: view.now(), newest, backed_up, ..Wait::default() };
         let wait = self.waits.entry(job.clone()).or_insert_with(new);
         wait.round = self.round;
+        wait.partial_runs += u32::from(std::mem::replace(&mut wait.backed_up, backed_up) != backed_up);
+        let is_current = |volume: &&Volume| self::standing(view, policy, &[volume]) == Standing::Current;
+        if standing == Standing::Due
+            && wait.partial_runs >= PARTIAL_RUNS_MAX
+            && volumes.iter().any(is_current)
+        {
+            return (standing, Some(Delay::GroupIncomplete));
+        }
         if delay.is_none() && !wait.is_queued && view.now() >= wait.not_before {
             wait.is_queued = true;
             self.lanes[lane_of(volumes)].queue.push_back(job.clone());

@@ -37,6 +37,8 @@ pub(crate) enum Delay {
     NodeMemory(NodeId),
     Uploading,
     BackupFailed,
+    /// Only some volumes of its group were backed up.
+    GroupIncomplete,
     NoMover,
     MoversBusy,
 }
