@@ -224,6 +224,9 @@ impl Subject {
     fn admit(&self, head: &Head) -> Result<Option<Backup>, Error> {
         let name = &self.about.name;
         match head.backups.iter().find(|backup| backup.about.name == *name) {
+            Some(done) if done.is_damaged => Err(Error::Refused(format!(
+                "the volume already has a backup named {name}, which is damaged; choose another name, or delete it"
+            ))),
             Some(done)
                 if done.snapshot == self.snapshot.0
                     && done.about.created_unix_ms == self.about.created_unix_ms =>

@@ -183,3 +183,15 @@ fn of_the_manifests_without_a_head_a_job_takes_the_newest_of_each_name_and_marks
     assert_eq!(superseded, Err(Error::Superseded { by: again.id }));
     assert_eq!(rig.edit(|_| {}).backups, [Backup { is_damaged: true, ..collected }, again]);
 }
+
+#[test]
+fn a_damaged_backup_does_not_pass_for_a_new_one_of_its_snapshot() {
+    let (mut rig, mut volume) = (Rig::new(), Model::new(MIB, MIB));
+    volume.write([0], Fill::Text);
+    let backup = rig.back_up(&volume);
+    rig.store.objects.remove(&rig.names("data/")[0]);
+    let findings = rig.check(&backup, NO_DATA).unwrap();
+    rig.edit(|draft| draft.note(&findings));
+    let again = rig.attempt(&volume, &volume.subject(), &Progress::default());
+    assert!(matches!(&again, Err(Error::Refused(why)) if why.contains("is damaged")), "{again:?}");
+}
