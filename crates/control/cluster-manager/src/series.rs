@@ -79,7 +79,7 @@ impl View<'_> {
             if let Some(trouble) = self.check_trouble(record) {
                 let remedy = match record.needs_backup {
                     _ if record.check_ended_unix_ms != record.checked_unix_ms => "",
-                    true => "; the next backup uploads that data again",
+                    true => "; the next backup will not depend on it",
                     false => "; the volume has been backed up again since",
                 };
                 found.push(format!("{trouble}{remedy}"));

@@ -58,7 +58,7 @@ pub enum Task {
     },
     /// It deletes the objects that neither the accepted head nor a pin needs (B2, B3).
     Collect,
-    /// It verifies the newest backup. Damage is noted in a head, and becomes the job's trouble.
+    /// It verifies the newest backup, and the objects of all. Damage is noted in a head, and becomes the job's trouble.
     Check {
         /// How many extents of a million it reads.
         per_million: u32,
@@ -68,7 +68,7 @@ pub enum Task {
         /// The dead cluster whose series it is. The job's volume is then not this cluster's, and no head is accepted.
         other_cluster: Option<ClusterId>,
     },
-    /// It replaces a head that is lost or damaged.
+    /// It replaces a head that is lost or damaged, or verifies the backups that are marked as damaged.
     Repair,
 }
 
@@ -189,9 +189,7 @@ impl Job {
             }
             Task::Prune { policy, .. } => format!("the pruning of {} for policy {policy}", all()),
             Task::Collect => format!("the collection of unused data in {}", all()),
-            Task::Check { .. } => {
-                format!("the check of the last backup of {volume} in repository {repository}")
-            }
+            Task::Check { .. } => format!("the check of {}", all()),
             Task::DeleteSeries { .. } => format!("the deletion of {}", all()),
             Task::Repair => format!("the repair of {}", all()),
         }

@@ -56,7 +56,7 @@ pub struct Record {
     pub backed_up_unix_ms: u64,
     /// By the names of policies.
     pub runs: BTreeMap<String, Runs>,
-    /// Whether the newest backup is known to be damaged, so that policies do not wait for their next run.
+    /// Whether a check has found damage since the last backup, so that policies do not wait for their next run.
     pub needs_backup: bool,
     /// Whether backups may have been deleted since the last collection.
     pub has_garbage: bool,

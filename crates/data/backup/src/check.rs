@@ -3,7 +3,7 @@
 
 use crate::error::Error;
 use crate::format::Kind;
-use crate::format::head::DAMAGED_MAX;
+use crate::format::head::{DAMAGED_MAX, Head};
 use crate::format::names::{self, JobId, PackId, Series};
 use crate::format::usage::{Row, Usage};
 use crate::repository::Repository;
@@ -88,9 +88,31 @@ pub async fn check(
     series: Series,
     backup: JobId,
     sample: Sample,
+    on_progress: impl FnMut(u64),
+) -> Result<Findings, Error> {
+    verify(repository, series, backup, Scan::open(repository, series, backup, sample).await?, on_progress)
+        .await
+}
+
+/// Checks a backup's index, and all that it has in the packs which `head` notes as damaged.
+pub(crate) async fn check_suspects(
+    repository: &Repository,
+    series: Series,
+    backup: JobId,
+    head: &Head,
+) -> Result<Findings, Error> {
+    let mut scan = Scan::open(repository, series, backup, Sample { per_million: 0, seed: 0 }).await?;
+    scan.suspects = head.clone();
+    verify(repository, series, backup, scan, drop).await
+}
+
+async fn verify(
+    repository: &Repository,
+    series: Series,
+    backup: JobId,
+    mut scan: Scan,
     mut on_progress: impl FnMut(u64),
 ) -> Result<Findings, Error> {
-    let mut scan = Scan::open(repository, series, backup, sample).await?;
     let mut sizes = BTreeMap::<PackId, u64>::new();
     for found in repository.bucket.list(&series.folder(Kind::Data)).await? {
         sizes.extend(names::parse(&found.name).map(|(_, pack)| (pack, found.bytes)));

@@ -18,6 +18,7 @@
 //! | keep a backup from being collected | [`pin`], [`unpin`], [`pins`] |
 //! | read a backup anywhere, or compare two | [`Image`] |
 //! | read or verify all of a backup | [`Scan`], [`check`] |
+//! | find the backups that need a lost object | [`check_objects`] |
 //!
 //! ```
 //! use quoin_backup::{Bucket, Key, MemoryBucket, Repository, Task};
@@ -41,6 +42,7 @@ mod format;
 mod image;
 mod job;
 mod memory;
+mod objects;
 mod pieces;
 mod pin;
 mod repository;
@@ -60,6 +62,7 @@ pub use format::{PACK_BYTES_MAX, VERSION};
 pub use image::{Image, READ_AHEAD_BYTES};
 pub use job::{Accepted, Draft, Order, Outcome, Progress, Subject, Tuning, back_up, clear, edit, repair};
 pub use memory::MemoryBucket;
+pub use objects::check_objects;
 pub use pin::{Pin, pin, pins, read_pin, unpin};
 pub use repository::{Listing, Repository, SERIES_AT_ONCE};
 pub use scan::{Content, Sample, Scan, Scanned};

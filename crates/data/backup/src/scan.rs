@@ -1,6 +1,7 @@
 //! Reads a whole backup once, in large ranges, and goes on after damage.
 
 use crate::error::Error;
+use crate::format::head::Head;
 use crate::format::index::{self, Entry, Level, Place};
 use crate::format::names::{JobId, Series};
 use crate::image::complete_manifest;
@@ -69,6 +70,8 @@ pub struct Scan {
     repository: Repository,
     series: Series,
     sample: Sample,
+    /// What is in the packs that this head notes as damaged is read too.
+    pub(crate) suspects: Head,
     size_bytes: u64,
     directories: VecDeque<(Place, Entry)>,
     /// The pages of the current directory that have not been looked at.
@@ -97,6 +100,7 @@ impl Scan {
             repository,
             series,
             sample,
+            suspects: Head::default(),
             size_bytes,
             directories,
             pages: VecDeque::new(),
@@ -145,8 +149,9 @@ impl Scan {
             self.pages = fetch(children.collect()).into();
             return Ok(true);
         }
-        let (wanted, skipped): (Vec<_>, Vec<_>) =
-            children.partition(|(extent, _)| self.sample.includes(*extent));
+        let (wanted, skipped): (Vec<_>, Vec<_>) = children.partition(|(extent, entry)| {
+            self.sample.includes(*extent) || self.suspects.is_damaged(entry.pack)
+        });
         self.ahead.extend(fetch(wanted).into_iter().map(Step::Fetching));
         self.ahead
             .extend(skipped.into_iter().map(|(place, entry)| Step::Known(place, entry, Content::Skipped)));

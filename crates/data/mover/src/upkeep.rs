@@ -95,23 +95,29 @@ fn result_of(Collected { left, refusal, .. }: Collected) -> v1::AttemptResult {
     }
 }
 
-/// Checks the newest backup. If that is damaged, it writes a head, and says what is wrong. It needs no pin, because no
-/// other job of the series can delete the backup meanwhile.
+/// Checks the newest backup, and that the others have their objects. If it finds damage, it writes a head, and says what
+/// is wrong. It needs no pins, because no other job of the series can delete a backup meanwhile.
 async fn check(repository: &Repository, order: Order, per_million: u32) -> Result<Option<String>, Error> {
     let head = order.begin(repository).await?;
-    let Some(backup) = head.backups.last() else { return Ok(None) };
+    let Some((backup, older)) = head.backups.split_last() else { return Ok(None) };
     let sample = Sample { per_million, seed: u128::from_le_bytes(order.job.random) as u64 };
     let findings = match quoin_backup::check(repository, order.series, backup.id, sample, drop).await {
         Err(error) if error.is_damage() => Findings { problems: vec![error], ..Findings::new(backup.id) },
         findings => findings?,
     };
-    let what = match findings.problems.first() {
-        Some(error) => error.to_string(),
-        None if backup.is_damaged => "it was marked as damaged earlier".to_owned(),
-        None => return Ok(None),
+    let unmarked: Vec<JobId> = older.iter().filter(|one| !one.is_damaged).map(|one| one.id).collect();
+    let mut found = quoin_backup::check_objects(repository, order.series, &unmarked, &findings.packs).await?;
+    found.extend((backup.is_damaged || !findings.is_sound()).then_some(findings));
+    let Some(last) = found.last() else { return Ok(None) };
+    let name = &head.backup(last.backup).unwrap_or(backup).about.name;
+    let which = match found.len() - 1 {
+        0 => format!("backup {name}"),
+        1 => format!("backup {name} and an older one"),
+        more => format!("backup {name} and {more} older ones"),
     };
-    quoin_backup::edit(repository, order, |draft| draft.note(&findings)).await?;
-    Ok(Some(format!("in backup {}, {what}", backup.about.name)))
+    let what = last.problems.first().map_or("it was marked as damaged earlier".to_owned(), Error::to_string);
+    quoin_backup::edit(repository, order, |draft| found.iter().for_each(|findings| draft.note(findings))).await?;
+    Ok(Some(format!("in {which}, {what}")))
 }
 
 #[cfg(test)]

@@ -4,10 +4,11 @@
 //! were lost. If it left them out of its own, the next collection would delete them.
 
 use super::Order;
-use crate::error::{Error, unless_lost};
+use crate::error::Error;
 use crate::format::Kind;
 use crate::format::head::{BACKUPS_MAX, Head};
-use crate::format::names::{self, JobId, PackId};
+use crate::format::names::JobId;
+use crate::objects::check_objects;
 use crate::repository::{MANIFESTS_MAX, Repository};
 use std::collections::BTreeSet;
 
@@ -30,15 +31,11 @@ pub(super) async fn adopt(
     if orphans.is_empty() {
         return Ok(());
     }
-    let mut packs = BTreeSet::<PackId>::new();
-    for kind in [Kind::Index, Kind::Data] {
-        let listed = repository.bucket.list(&order.series.folder(kind)).await?;
-        packs.extend(listed.iter().filter_map(|found| Some(names::parse::<PackId>(&found.name)?.1)));
-    }
+    // A collection that could not delete a manifest has still deleted its packs.
+    let ids: Vec<JobId> = orphans.iter().map(|orphan| orphan.id).collect();
+    let lacking = check_objects(repository, order.series, &ids, &BTreeSet::new()).await?;
     for mut orphan in orphans {
-        // A collection that could not delete a manifest has still deleted its packs.
-        let usage = unless_lost(repository.usage(order.series, orphan.id).await)?;
-        orphan.is_damaged = !usage.is_some_and(|usage| usage.rows().all(|row| packs.contains(&row.pack)));
+        orphan.is_damaged = lacking.iter().any(|findings| findings.backup == orphan.id);
         // A name is only given again after its backup was deleted, or to repeat an attempt.
         head.backups
             .retain(|older| older.about.name != orphan.about.name && older.id.number < orphan.id.number);

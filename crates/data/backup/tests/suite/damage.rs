@@ -195,3 +195,51 @@ fn a_damaged_backup_does_not_pass_for_a_new_one_of_its_snapshot() {
     let again = rig.attempt(&volume, &volume.subject(), &Progress::default());
     assert!(matches!(&again, Err(Error::Refused(why)) if why.contains("is damaged")), "{again:?}");
 }
+
+/// Three backups. The first two share a pack, but only the first uses its first extent.
+fn sharing() -> (Rig, [Backup; 3]) {
+    let (mut rig, mut volume) = (Rig::new(), Model::new(MIB, MIB));
+    let backups = [0..8, 0..1, 0..8].map(|extents| {
+        volume.write(extents, Fill::Noise);
+        rig.back_up(&volume.take_snapshot())
+    });
+    (rig, backups)
+}
+
+#[test]
+fn the_backups_that_need_a_lost_object_are_found_without_reading_indexes() {
+    let harms: [fn(&mut Rig, &str); 2] = [
+        |rig, name| rig.alter(name, |bytes| bytes.truncate(5)),
+        |rig, name| drop(rig.store.objects.remove(name)),
+    ];
+    let cases = [("data/", 0, 2), ("data/", 1, 2), ("index/", 1, 1), ("usage/", 1, 1), ("manifests/", 1, 1)];
+    for (folder, harm, count) in cases {
+        let (mut rig, backups) = sharing();
+        let (ids, name) = (backups.map(|backup| backup.id), rig.names(folder).remove(0));
+        harms[harm](&mut rig, &name);
+        let found =
+            rig.run(async |repository| check_objects(repository, SERIES, &ids, &[].into()).await).unwrap();
+        assert_eq!(found.iter().map(|findings| findings.backup).collect::<Vec<_>>(), ids[..count], "{name}");
+        assert!(found.iter().all(|findings| findings.problems[0].to_string().contains(&name)), "{found:?}");
+        assert_eq!([rig.count(Action::Read, "index/").0, rig.count(Action::Read, "data/").0], [0, 0]);
+    }
+}
+
+#[test]
+fn all_backups_that_use_a_damaged_pack_are_marked_and_a_repair_clears_those_that_can_be_read() {
+    let (mut rig, backups) = sharing();
+    let (others, pack) = ([backups[1].id, backups[2].id], rig.names("data/").remove(0));
+    rig.alter(&pack, |bytes| bytes[100] ^= 1);
+    let first = rig.check(&backups[0], Sample::ALL).unwrap();
+    let more =
+        rig.run(async |repository| check_objects(repository, SERIES, &others, &first.packs).await).unwrap();
+    rig.edit(|draft| more.iter().chain([&first]).for_each(|findings| draft.note(findings)));
+    assert_eq!(marks(&mut rig), [true, true, false]);
+    for expected in [[true, false, false], [false; 3]] {
+        let order = rig.order();
+        rig.run(async |repository| repair(repository, order).await).unwrap();
+        assert_eq!(marks(&mut rig), expected);
+        // It is restored.
+        rig.alter(&pack, |bytes| bytes[100] ^= 1);
+    }
+}

@@ -142,3 +142,21 @@ fn a_head_that_is_lost_or_damaged_stops_all_jobs_until_it_is_repaired() {
         assert_no_problem(&site);
     }
 }
+
+#[test]
+fn the_daily_check_notices_what_an_older_backup_has_lost_and_a_repair_that_it_is_back() {
+    let mut site = with_backups(&["a", "b", "c"]);
+    let marks = |site: &mut Site| Vec::from_iter(site.head().1.backups.iter().map(|one| one.is_damaged));
+    let pack = objects(&site, "data/").remove(0);
+    let content = site.objects.objects.remove(&pack).unwrap();
+    after_hours(&mut site, 25);
+    assert_says(&site.fleet, &format!("has found damage: in backup a, the object {pack} is missing"));
+    assert_eq!(marks(&mut site), [true, false, false]);
+
+    site.objects.objects.insert(pack, content);
+    let series = named_series(&site);
+    let begun = site.fleet.call(v1::RepairSeriesRequest { series });
+    complete(&mut site, begun);
+    assert_eq!(marks(&mut site), [false; 3]);
+    assert_no_problem(&site);
+}
