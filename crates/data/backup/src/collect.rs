@@ -30,6 +30,8 @@ pub struct Collected {
     pub left: u64,
     /// Why the first of those did.
     pub refusal: Option<Error>,
+    /// The lowest number above the head's of a job that has objects. Those were left alone (B3).
+    pub next_job: Option<u64>,
 }
 
 /// Deletes what was written before an accepted head and is no longer needed. The head may be that of any job.
@@ -95,14 +97,18 @@ impl Sweep<'_> {
         needed: &BTreeSet<T>,
     ) -> Result<BTreeSet<T>, Error> {
         let bucket = &self.repository.bucket;
+        let mut next_job = self.collected.next_job;
         let unneeded = |found: Listed| {
             let unfinished = names::unfinished(&found.name);
             let (series, id) = names::parse::<T>(unfinished.unwrap_or(&found.name))?;
+            let later = Some(job_of(&id).number).filter(|number| *number > self.below);
+            next_job = next_job.into_iter().chain(later).min();
             let is_needed = unfinished.is_none() && needed.contains(&id);
             (series == self.series && job_of(&id).number < self.below && !is_needed).then_some((id, found))
         };
         let listed = bucket.list_with_unfinished(&self.series.folder(kind)).await?;
         let doomed: Vec<_> = listed.into_iter().filter_map(unneeded).enumerate().collect();
+        self.collected.next_job = next_job;
         let mut left: BTreeMap<usize, T> = doomed.iter().map(|(at, (id, _))| (*at, *id)).collect();
         let delete = |(at, (_, found)): (usize, (T, Listed))| async move {
             (at, found.bytes, bucket.delete(&found.name).await)

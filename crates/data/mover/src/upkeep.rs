@@ -75,13 +75,23 @@ fn done() -> v1::AttemptResult {
 
 async fn collect(repository: &Repository, order: Order) -> Result<v1::AttemptResult, Error> {
     // B2
-    let Some(accepted) = order.accepted else { return Ok(done()) };
+    let Some(accepted) = order.accepted else { return write_head(repository, order).await };
     let pins = quoin_backup::pins(repository, order.series).await?;
     let head = repository.head(order.series).await?;
     let is_empty = head.is_some_and(|(id, head)| id == accepted.0 && head.backups.is_empty());
     let collected = quoin_backup::collect(repository, order.series, accepted).await?;
+    if collected.refusal.is_none() && collected.next_job.is_some_and(|number| number < order.job.number) {
+        return write_head(repository, order).await;
+    }
     let is_series_empty = is_empty && pins.is_empty() && collected.left == 0;
     Ok(v1::AttemptResult { is_series_empty, ..result_of(collected) })
+}
+
+/// What failed attempts have uploaded can only be collected from a higher head. The next attempt starts from this one,
+/// once it is accepted (B2).
+async fn write_head(repository: &Repository, order: Order) -> Result<v1::AttemptResult, Error> {
+    quoin_backup::edit(repository, order, |_| {}).await?;
+    Ok(v1::AttemptResult { end: AttemptEnd::Partial.into(), head: order.job.random.to_vec(), ..done() })
 }
 
 /// B3: what could not be deleted is left for the next collection, so the attempt is not repeated.
@@ -116,7 +126,8 @@ async fn check(repository: &Repository, order: Order, per_million: u32) -> Resul
         more => format!("backup {name} and {more} older ones"),
     };
     let what = last.problems.first().map_or("it was marked as damaged earlier".to_owned(), Error::to_string);
-    quoin_backup::edit(repository, order, |draft| found.iter().for_each(|findings| draft.note(findings))).await?;
+    quoin_backup::edit(repository, order, |draft| found.iter().for_each(|findings| draft.note(findings)))
+        .await?;
     Ok(Some(format!("in {which}, {what}")))
 }
 

@@ -72,6 +72,10 @@ pub(super) fn note_end(state: &mut State, job: &Job) {
         Task::BackUp { snapshot, origin, .. } if is_done => {
             note_backup(state, job, *snapshot, origin.as_ref());
         }
+        // With a record, the series is collected daily, and so is what the job has uploaded.
+        Task::BackUp { .. } => {
+            record_of(state, job);
+        }
         Task::Prune { .. } if is_done => record_of(state, job).has_garbage = true,
         Task::Delete { .. } if is_done => collect_soon(state, job),
         Task::DeleteSeries { other_cluster: None } if is_done => {
@@ -128,7 +132,8 @@ fn note_backup(state: &mut State, job: &Job, snapshot: SnapshotId, origin: Optio
     // A group is pruned when all of it is backed up, so that a volume which fails does not cost it the complete ones.
     let backed_up = |volume: &VolumeId| {
         let record = state.backups.records.get(&(*volume, job.repository_id))?;
-        (record.runs.get(policy)?.backed_up_unix_ms == taken).then(|| (record.series(), record.volume.clone()))
+        (record.runs.get(policy)?.backed_up_unix_ms == taken)
+            .then(|| (record.series(), record.volume.clone()))
     };
     let members = if volumes.is_empty() { std::slice::from_ref(&job.volume_id) } else { volumes };
     let all: Option<Vec<_>> = members.iter().map(backed_up).collect();
@@ -150,6 +155,7 @@ pub(super) fn forget_if_dead(state: &mut State, series: Series) {
     let (repository, volume) = series;
     if state.living(volume).is_err() && state.backups.pending().all(|job| job.series() != series) {
         state.backups.records.remove(&(volume, repository));
+        state.backups.accepted.remove(&series);
     }
 }
 

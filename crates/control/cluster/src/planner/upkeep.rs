@@ -14,8 +14,6 @@ const INDEX_ONLY: Sampling = Sampling { every_seconds: DAY_SECONDS, per_million:
 
 /// The job that a series needs now.
 pub fn due(state: &State, record: &Record, unix_ms: u64) -> Option<Task> {
-    // B2
-    state.backups().accepted(record.series())?;
     let has_passed = |since: u64, seconds: u64| unix_ms.abs_diff(since) >= seconds * 1000;
     let check = checks(state, record).find(|(check, last)| {
         // The first sample is read at once, which shows early whether backups can be read at all.

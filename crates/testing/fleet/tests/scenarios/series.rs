@@ -89,6 +89,8 @@ fn the_series_of_a_deleted_volume_goes_except_for_what_is_pinned_and_is_then_for
         [0, 0, 0, 1]
     );
     assert_eq!(site.fleet.state().backups().records_from(VolumeId(0)).count(), 0);
+    let backups = site.fleet.state().backups().clone();
+    assert_eq!(backups.accepted(backups.ended().next().unwrap().series()), None);
 }
 
 #[test]
@@ -159,4 +161,21 @@ fn the_daily_check_notices_what_an_older_backup_has_lost_and_a_repair_that_it_is
     complete(&mut site, begun);
     assert_eq!(marks(&mut site), [false; 3]);
     assert_no_problem(&site);
+}
+
+#[test]
+fn what_a_cancelled_backup_has_uploaded_is_collected_even_if_no_other_follows() {
+    for names in [&[][..], &["a"]] {
+        let mut site = with_backups(names);
+        let (before, id) = (objects(&site, "data/"), site.back_up("db", "cancelled"));
+        site.until(&[0], true, |site| site.is_busy(0));
+        while objects(&site, "data/") == before {
+            site.work(0, 1, false);
+        }
+        site.fleet.call(v1::CancelBackupJobRequest { id }).unwrap();
+        after_hours(&mut site, 25);
+        assert_eq!(objects(&site, "data/"), before);
+        assert_eq!(site.names(), names);
+        assert_no_problem(&site);
+    }
 }
