@@ -1,11 +1,12 @@
 //! How people and Prometheus see the series of backups.
 
+use crate::live::Reach;
 use crate::view::View;
 use quoin_cluster::planner::upkeep::is_check_late;
 use quoin_cluster::series::Record;
 use quoin_types::VolumeId;
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// How many series have metrics of their own. There may be a hundred thousand.
 const AGES_MAX: usize = 1000;
@@ -100,8 +101,22 @@ impl View<'_> {
         volume.map_or(&record.volume, |volume| &volume.name)
     }
 
+    /// Without those in repositories that were taken out of use, whose troubles would never end. While no mover is
+    /// online, that cannot be told.
     fn records(&self) -> impl Iterator<Item = &Record> {
-        self.state.backups().records_from(VolumeId(0))
+        let policies = self.state.policies().values().filter_map(|policy| policy.repository.as_ref());
+        let (mut names, mut ids) = (policies.collect::<BTreeSet<_>>(), BTreeSet::new());
+        for (name, reach) in self.live.online_movers().flat_map(|(_, mover)| &mover.repositories) {
+            names.insert(name);
+            if let Reach::Open(id) = reach {
+                ids.insert(*id);
+            }
+        }
+        let is_unknown = self.live.online_movers().next().is_none();
+        let all = self.state.backups().records_from(VolumeId(0));
+        all.filter(move |record| {
+            is_unknown || names.contains(&record.repository) || ids.contains(&record.repository_id)
+        })
     }
 
     /// A deleted volume gets no further check, so its trouble would never end.

@@ -25,11 +25,16 @@ impl Duty for Upkeep {
             return Vec::new();
         }
         let (mut busy, mut counts) = (BTreeSet::new(), BTreeMap::<RepositoryId, usize>::new());
-        for job in
-            state.backups().pending().filter(|job| matches!(job.task, Task::Collect | Task::Check { .. }))
-        {
-            busy.insert(job.series());
-            *counts.entry(job.repository_id).or_default() += 1;
+        let mut running = BTreeSet::new();
+        for job in state.backups().pending() {
+            if matches!(job.task, Task::Collect | Task::Check { .. }) {
+                busy.insert(job.series());
+                // One that waits behind a backup, which may take days, must not hold up those of the other series.
+                *counts.entry(job.repository_id).or_default() +=
+                    usize::from(!running.contains(&job.series()));
+            } else if job.attempt.is_some() {
+                running.insert(job.series());
+            }
         }
         let (first, mut commands) = (std::mem::take(&mut self.next), Vec::new());
         for (examined, record) in state.backups().records_from(first).enumerate() {

@@ -1,12 +1,14 @@
 //! Collections (rules B2, B3), and what operators do to a whole series of backups.
 
-use crate::backup_policies::{after_hours, assert_no_problem, objects, on_monday};
+use crate::backup_policies::{after_hours, assert_no_problem, objects, on_monday, to_main};
 use crate::lineage::*;
 use crate::movers::Site;
+use crate::policies::{HOUR_MS, move_clocks, set};
 use crate::*;
 use quoin_backup::{Image, JobId, Order, Pin, PinId, edit, pin, unpin};
 use quoin_cluster::backups::{Job, JobStage};
-use quoin_types::{ClusterId, VolumeId};
+use quoin_mover::{Mover, Profile};
+use quoin_types::{ClusterId, InstanceId, VolumeId};
 
 fn with_backups(names: &[&str]) -> Site {
     let mut site = on_monday();
@@ -178,4 +180,32 @@ fn what_a_cancelled_backup_has_uploaded_is_collected_even_if_no_other_follows() 
         assert_eq!(site.names(), names);
         assert_no_problem(&site);
     }
+}
+
+#[test]
+fn a_long_backup_does_not_hold_up_the_upkeep_of_other_volumes() {
+    let mut site = with_backups(&["a"]);
+    create(&mut site.fleet, "other", 3, None).unwrap();
+    let job = site.back_up("other", "a");
+    site.finish(&[0], job);
+    let long = site.back_up("db", "long");
+    site.until(&[0], true, |site| site.is_busy(0));
+    move_clocks(&mut site.fleet, 25 * HOUR_MS);
+    site.until(&[0], true, |site| site.fleet.state().backups().pending().any(|job| job.volume == "other"));
+    assert_eq!(site.job(long).failures, 0);
+}
+
+#[test]
+fn the_checks_in_a_repository_that_is_no_longer_used_are_not_overdue() {
+    let mut site = with_backups(&["a"]);
+    let (name, address, instance) = ("mover-0".to_owned(), "mover-0:1".to_owned(), InstanceId([9; 16]));
+    let profile = Profile { name, address, instance, jobs_max: 2, wrap_up_after: MINUTE };
+    site.movers[0].core = Mover::new(profile, ["new".to_owned()]);
+    after_hours(&mut site, 0);
+    after_hours(&mut site, 49);
+    assert_no_problem(&site);
+
+    set(&mut site.fleet, v1::Policy { prefix: None, ..to_main(1) });
+    after_hours(&mut site, 0);
+    assert_says(&site.fleet, "the check of the backups of db in repository main is overdue");
 }
