@@ -7,17 +7,17 @@ use serde_json::Value;
 use std::fs;
 
 const MANAGERS: [&str; 3] = ["manager-1", "manager-2", "manager-3"];
-const NODES: [&str; 3] = ["node-1", "node-2", "node-3"];
+pub(crate) const NODES: [&str; 3] = ["node-1", "node-2", "node-3"];
 
 fn path(roles: &Roles, name: &str) -> String {
     roles.beside(name).display().to_string()
 }
 
-fn inventory(roles: &Roles, node: &str) -> Ran {
+pub(crate) fn inventory(roles: &Roles, node: &str) -> Ran {
     roles.quoin(&["disk", "inventory", &path(roles, &format!("data/{node}")), "--to", &path(roles, node)])
 }
 
-fn rebuild(roles: &Roles, nodes: &[&str], more: &[&str]) -> Ran {
+pub(crate) fn rebuild(roles: &Roles, nodes: &[&str], more: &[&str]) -> Ran {
     let (files, dir): (Vec<String>, _) =
         (nodes.iter().map(|node| path(roles, node)).collect(), path(roles, "data/manager-1"));
     let files: Vec<&str> = files.iter().map(String::as_str).collect();
@@ -25,7 +25,7 @@ fn rebuild(roles: &Roles, nodes: &[&str], more: &[&str]) -> Ran {
 }
 
 /// Sets a label, and waits until the catalogs of these nodes have it, and so everything before it.
-fn until_catalogued(roles: &Roles, nodes: &[&str]) {
+pub(crate) fn until_catalogued(roles: &Roles, nodes: &[&str]) {
     roles.quoin(&["node", "label", "node-1", "rack=last-word"]).ok();
     until("the catalogs to be written", PATIENCE, || {
         let has_it = |node: &&str| {
@@ -36,14 +36,14 @@ fn until_catalogued(roles: &Roles, nodes: &[&str]) {
     });
 }
 
-fn lose_managers(roles: &mut Roles) {
+pub(crate) fn lose_managers(roles: &mut Roles) {
     for manager in MANAGERS {
         roles.kill(manager);
         fs::remove_dir_all(roles.beside(&format!("data/{manager}"))).unwrap();
     }
 }
 
-fn start_all(roles: &mut Roles, nodes: &[&str]) {
+pub(crate) fn start_all(roles: &mut Roles, nodes: &[&str]) {
     MANAGERS.iter().for_each(|manager| roles.start_again("cluster-manager", manager));
     nodes.iter().for_each(|node| roles.start_again("storage-node", node));
     roles.start_again("gateway", "gateway-1");

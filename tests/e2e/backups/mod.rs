@@ -1,10 +1,10 @@
-//! Backups, and the commands that read them without a cluster. Except in `mover`, `policies` and `restore`, the
-//! tests run the jobs themselves, and
-//! so play the parts of a mover and of the managers that number and accept its jobs.
+//! Backups, and the commands that read them without a cluster. Tests that start no mover run the jobs themselves, and
+//! so also play the part of the managers that number and accept them.
 
 mod directory;
 mod encrypted;
 mod limit;
+mod mishaps;
 mod mover;
 mod policies;
 mod restore;

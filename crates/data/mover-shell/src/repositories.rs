@@ -4,7 +4,7 @@ use crate::driver::{Event, Events};
 use crate::{Config, PATIENCE};
 use futures_util::future::{join_all, try_join};
 use quoin_backup::Repository;
-use quoin_backup_shell::{Error, Settings, UploadLimit};
+use quoin_backup_shell::{Error, Location, Settings, UploadLimit};
 use quoin_mover::upload_wait_max;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -21,19 +21,47 @@ const RETRY_MAX: Duration = Duration::from_secs(16);
 struct Open {
     for_jobs: Repository,
     for_restores: Repository,
+    location: Location,
+    /// If not, it is kept for its id, and for its key: once both copies of that are lost, it only exists here.
+    is_usable: bool,
 }
 
-/// The repositories that are open, by their names. Clones share them.
+/// The repositories that have been opened, by their names. Clones share them.
 #[derive(Clone, Default)]
 pub(crate) struct Repositories(Arc<Mutex<BTreeMap<String, Open>>>);
 
 impl Repositories {
     pub(crate) fn find(&self, id: &[u8]) -> Option<Repository> {
-        self.lock().values().map(|open| &open.for_jobs).find(|repository| repository.id() == id).cloned()
+        self.usable(id, |open| &open.for_jobs)
     }
 
     pub(crate) fn find_for_restores(&self, id: &[u8]) -> Option<Repository> {
-        self.lock().values().map(|open| &open.for_restores).find(|repository| repository.id() == id).cloned()
+        self.usable(id, |open| &open.for_restores)
+    }
+
+    fn usable(&self, id: &[u8], which: fn(&Open) -> &Repository) -> Option<Repository> {
+        self.lock().values().filter(|open| open.is_usable).map(which).find(|one| one.id() == id).cloned()
+    }
+
+    /// Keeps a repository, and returns its id. Orders name only that, and a copy has the same. So neither of the two is
+    /// used, because a backup could end up in the wrong one.
+    fn insert(&self, name: &str, open: Open, events: &Events) -> Result<[u8; 16], String> {
+        let refusal = |other: &str| {
+            format!("it is the same as repository {other}, or a copy; a mover can only have one")
+        };
+        let (id, mut all) = (open.for_jobs.id(), self.lock());
+        let mut result = Ok(id);
+        for (other, known) in all.iter_mut().filter(|(other, _)| *other != name) {
+            if known.for_jobs.id() == id && known.location != open.location {
+                if std::mem::take(&mut known.is_usable) {
+                    // The mover may be stopping.
+                    let _ = events.send(Event::Opened(other.clone(), Err(refusal(name))));
+                }
+                result = Err(refusal(other));
+            }
+        }
+        all.insert(name.to_owned(), Open { is_usable: result.is_ok(), ..open });
+        result
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Open>> {
@@ -60,7 +88,6 @@ impl Repositories {
     ) {
         let mut retry = RETRY_MIN;
         loop {
-            // If both copies of the repository key are lost, it only exists in this process.
             let last = self.lock().get(name).map(|open| open.for_jobs.clone());
             let open = || try_join(settings.open_limited(PATIENCE, limit.cloned()), settings.open(PATIENCE));
             let mut opened = open().await;
@@ -70,18 +97,20 @@ impl Repositories {
             {
                 opened = open().await;
             }
+            let opened = opened.map_err(|error| error.to_string()).and_then(|(for_jobs, for_restores)| {
+                let location = settings.location.clone();
+                self.insert(name, Open { for_jobs, for_restores, location, is_usable: true }, events)
+            });
             let (opened, pause) = match opened {
-                Ok((for_jobs, for_restores)) => {
-                    let id = for_jobs.id();
-                    self.lock().insert(name.to_owned(), Open { for_jobs, for_restores });
+                Ok(id) => {
                     retry = RETRY_MIN;
                     (Ok(id), REOPEN_EVERY)
                 }
                 Err(error) => {
-                    self.lock().remove(name);
+                    self.lock().entry(name.to_owned()).and_modify(|open| open.is_usable = false);
                     let pause = retry;
                     retry = (retry * 2).min(RETRY_MAX);
-                    (Err(error.to_string()), pause)
+                    (Err(error), pause)
                 }
             };
             if events.send(Event::Opened(name.to_owned(), opened)).is_err() {
