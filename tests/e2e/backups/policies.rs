@@ -105,6 +105,8 @@ fn a_flipped_bit_is_found_the_next_backup_is_sound_and_a_damaged_head_can_be_rep
     until_status_says(&dev, "the volume has been backed up again since");
     assert!(export(&dev, "vol1@latest") == content);
     assert_eq!(leader_has(&dev, r#"quoin_manager_backup_checks_failed{repository="local"}"#), 1.0);
+    let said = dev.quoin(&["policy", "set", "rare", "--every", "366d", "--keep", "1"]).ok().stderr;
+    assert!(said.contains("no longer makes backups"), "{said}");
     run(&dev, "policy delete rare");
     until_backups(&dev, |all| all.len() == 2);
 

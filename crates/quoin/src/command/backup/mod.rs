@@ -43,7 +43,7 @@ pub(crate) enum Command {
     Unpin(unpin::UnpinArgs),
     /// Delete a backup, or a whole series; the others stay complete
     Delete(delete::DeleteArgs),
-    /// Replace the list of a volume's backups if it is lost or damaged
+    /// Replace the list of a volume's backups if it is lost or damaged, or verify those that are marked as damaged
     Repair(series::RepairArgs),
     /// List the jobs that create, check and delete backups
     Jobs(jobs::JobsArgs),

@@ -46,7 +46,9 @@ pub(super) async fn repair(client: &Client, args: &RepairArgs) -> Result<Report,
     if args.wait.no_wait {
         return Ok(Report::new(format!("job {} repairs {what}\n", job.job.id), job.json()));
     }
-    let text = format!("repaired {what}\nDeleted backups may have come back: see `quoin backup list`.\n");
+    let text = format!(
+        "repaired {what}\nSee `quoin backup list`: if the list was lost, deleted backups may have come back.\n"
+    );
     Ok(Report::new(text, job.wait(client).await?.json()))
 }
 

@@ -62,6 +62,10 @@ pub(crate) async fn run(client: &Client, args: SetArgs) -> Result<Report, Failur
     }
     client.ask(Cluster::set_policy, SetPolicyRequest { policy: policy.to_message() }).await?;
     let (name, summary) = (&policy.name, terms::summary(&policy));
+    if policy.repository.is_none() && former.as_ref().is_some_and(|former| former.policy.repository.is_some())
+    {
+        eprintln!("warning: policy {name} no longer makes backups, because --repository was left out");
+    }
     let mut text = format!("set policy {name}: {summary}\n");
     if let Some(former) =
         former.map(|former| terms::summary(&former.policy)).filter(|former| *former != summary)
