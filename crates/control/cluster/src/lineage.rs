@@ -134,6 +134,12 @@ impl Volume {
         Some(Source { fill: present.then_flatten, ..self.snapshot(present.snapshot)?.source? })
     }
 
+    /// The source of a clone that is being rolled back, or restored in place. The mark of a restore keeps it (rule F8).
+    pub(crate) fn source_below_rollback(&self) -> Option<Source> {
+        let Source { snapshot, mark, .. } = self.source.filter(|source| source.mark.is_some())?;
+        self.snapshot(self.restoring().and(mark).unwrap_or(snapshot))?.source
+    }
+
     /// Does without the present source.
     pub(crate) fn end_source(&mut self) {
         (self.source, self.rekeying) = (self.next_source(), None);

@@ -146,7 +146,9 @@ pub(super) fn begin_mark(state: &mut State, id: VolumeId) {
         || (volume.restore(rollback.to).is_some() && !state.is_whole(volume.source));
     let mut mark = Snapshot { incomplete, ..state.new_snapshot(id, name) };
     if incomplete {
-        mark.source = None;
+        // What a clone has never written must get a version if the backup differs from what it has inherited there.
+        let inherited = volume.restore(rollback.to).and(volume.source_below_rollback());
+        mark.source = inherited.filter(|source| state.is_whole(Some(*source)));
         mark.hide();
     }
     state.change_volume(id, |volume| volume.snapshots.push(mark));

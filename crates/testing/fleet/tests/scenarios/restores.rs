@@ -260,3 +260,23 @@ fn only_a_new_volume_may_have_another_data_key_than_the_backup() {
     fill(&mut site, "secret");
     assert_eq!(pinning(&mut site, request).unwrap_err().code, "other_data_key");
 }
+
+#[test]
+fn the_mark_of_a_clone_inherits_even_if_the_restore_interrupts_a_rollback_or_another_restore() {
+    let mut site = with_backup(1);
+    clone(&mut site.fleet, "test", "db@monday").unwrap();
+    snapshot(&mut site.fleet, "test", "old").unwrap();
+    let back = v1::RollBackRequest { to: vec![at("test@old")], ..Default::default() };
+    assert!(site.fleet.call(back).unwrap().done);
+    let accept_loss = vec![named(&site.fleet, "test").id.0];
+    let request = v1::RollBackRequest { accept_loss, ..in_place(&site, "test") };
+    for _ in 0..2 {
+        let reply = pinning(&mut site, request.clone()).unwrap();
+        assert!(reply.done && !reply.volumes[0].undoable);
+        let mark = named(&site.fleet, "test").source.unwrap().mark.unwrap();
+        let levels = locate(&mut site, "test", mark).unwrap().levels;
+        assert_eq!(Vec::from_iter(levels[1..].iter().map(|level| level.volume)), [site.series.volume.0]);
+    }
+    fill(&mut site, "test");
+    assert!(named(&site.fleet, "test").snapshots.iter().all(|snapshot| !snapshot.hidden));
+}
