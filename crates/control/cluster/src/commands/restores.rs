@@ -6,7 +6,7 @@ use super::{CreateVolume, Outcome};
 use crate::backups::Task;
 use crate::codec::codec;
 use crate::restores::{BackupRef, PinPrefix, PinTask, Restore, UnclaimedPin, UnpinTask};
-use crate::{Refusal, Rekeying, Rollback, State, Volume};
+use crate::{Content, Refusal, Rekeying, Rollback, State, Volume};
 use quoin_api::v1;
 use quoin_types::{Epoch, VolumeId, WrappedKey};
 
@@ -86,6 +86,11 @@ fn check_size(pin: &UnclaimedPin, size_bytes: u64) -> Result<(), Refusal> {
     }
 }
 
+/// P3: a volume that gets any data from a backup is never formatted, even if it had an unfinished filesystem before.
+fn content_of(pin: &UnclaimedPin) -> Content {
+    if pin.found.data_bytes > 0 { Content::HandedOut } else { Content::Unknown }
+}
+
 /// Creates a volume that is filled from a backup.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct RestoreVolume {
@@ -101,7 +106,7 @@ impl RestoreVolume {
     pub(super) fn apply(&self, state: &mut State) -> Result<Outcome, Refusal> {
         let pin = state.unclaimed_pin(self.job)?.clone();
         check_size(&pin, self.create.size_bytes)?;
-        let mut volume = self.create.volume(state)?;
+        let mut volume = Volume { content: content_of(&pin), ..self.create.volume(state)? };
         let (key, source_key) = (&mut volume.settings.wrapped_key, pin.found.wrapped_key.clone());
         *key = key.take().or_else(|| source_key.clone());
         let is_same = key.as_ref().map(WrappedKey::id) == source_key.as_ref().map(WrappedKey::id);
@@ -152,11 +157,12 @@ impl RestoreInPlace {
 
     pub(super) fn apply(&self, state: &mut State) -> Result<Outcome, Refusal> {
         let (volume, pin) = self.check(state)?;
-        let (mark_name, pin) = (mark_name(state, &[volume]), pin.clone());
+        let (mark_name, content, pin) = (mark_name(state, &[volume]), content_of(pin), pin.clone());
         let (restore, id) = (state.claim(pin), state.next_snapshot());
         state.change_volume(self.volume, |volume| {
             begin_rollback(volume, Rollback { id, to: restore.id, mark_name });
             volume.restores.push(restore);
+            volume.content = volume.content.max(content);
         });
         Ok(Outcome::Snapshot(id))
     }

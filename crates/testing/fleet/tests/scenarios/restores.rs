@@ -4,8 +4,8 @@ use crate::lineage::*;
 use crate::movers::{Site, backing_up};
 use crate::*;
 use quoin_backup::PinId;
-use quoin_cluster::State;
 use quoin_cluster::backups::JobStage;
+use quoin_cluster::{Content, State};
 use quoin_cluster_manager::member::Method;
 
 const HOUR: Duration = Duration::from_secs(3600);
@@ -279,4 +279,19 @@ fn the_mark_of_a_clone_inherits_even_if_the_restore_interrupts_a_rollback_or_ano
     }
     fill(&mut site, "test");
     assert!(named(&site.fleet, "test").snapshots.iter().all(|snapshot| !snapshot.hidden));
+}
+
+#[test]
+fn restored_data_is_never_formatted() {
+    let mut site = with_backup(1);
+    let (volume, gateway) = (reference(&site.fleet, "db"), "gateway-1".to_owned());
+    publications::publish(&mut site.fleet, site.series.volume.0, 1).unwrap();
+    let content = v1::Content::Formatting.into();
+    site.fleet.call(v1::SetContentRequest { volume, gateway, content }).unwrap();
+    publications::fence(&mut site.fleet, site.series.volume.0, false).unwrap();
+    assert_eq!(named(&site.fleet, "db").content, Content::Formatting);
+    let (over, new) = (in_place(&site, "db"), to_new(&site, "new"));
+    pinning(&mut site, over).unwrap();
+    pinning(&mut site, new).unwrap();
+    assert_eq!(["db", "new"].map(|name| named(&site.fleet, name).content), [Content::HandedOut; 2]);
 }
