@@ -105,9 +105,9 @@ impl View<'_> {
         Some(match is_damage {
             false => format!("mover {} cannot serve {backup} ({trouble}): {WAITS}", best.name),
             true => format!(
-                "a part of {backup} is lost ({trouble}), so reading it fails; \
-                 `quoin volume set {} --forget-source` continues without it",
-                volume.name
+                "a part of {backup} is lost ({trouble}), so reading it fails; once `quoin volume show {name}` says that \
+                 only that is left, `quoin volume set {name} --forget-source` continues without it",
+                name = volume.name
             ),
         })
     }

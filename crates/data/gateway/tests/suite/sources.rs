@@ -307,6 +307,41 @@ fn a_source_that_is_gone_gives_errors_and_no_zeros() {
     assert!(!run.world.is_filled());
 }
 
+fn has_only_damage_left(world: &World) -> bool {
+    world.report().fill.unwrap().detail == "only what cannot be read is left"
+}
+
+#[test]
+fn a_fill_says_when_giving_up_the_source_would_lose_only_what_is_damaged() {
+    let mut run = Run::new(1, 1, 1, 4);
+    (0..4).for_each(|extent| run.write(extent * EXTENT..(extent + 1) * EXTENT, extent as u8 + 1));
+    let source = run.world.freeze();
+    // Until the data has left the journal.
+    run.steps(20_000);
+    assert!(run.world.rot_at(0, 0, 1, false));
+    run.world.clone_from(source);
+    run.world.begin_filling();
+    run.world
+        .until("the obstacle", |world| world.report().fill.unwrap().detail.contains("still being copied"));
+    run.world.until("the rest", has_only_damage_left);
+    run.world.show_source(None);
+    run.at(&(EXTENT..2 * EXTENT)).fill(0);
+    run.check_all();
+}
+
+#[test]
+fn a_fill_passes_the_lost_index_of_a_backup_by_pages() {
+    let mut run = Run::new(1, 1, 1, 1024);
+    let source = SourceSpec { is_backup: true, ..run.world.freeze() };
+    run.world.clone_from(source);
+    run.world.lose_source(source.snapshot);
+    let start = run.world.now;
+    run.world.begin_filling();
+    run.world.until("two sweeps", has_only_damage_left);
+    // Each failure is followed by a pause of a second.
+    assert!(run.world.now.since(start).as_secs() < 20);
+}
+
 #[test]
 fn a_damaged_map_entry_is_never_guessed_and_hides_no_other_extent() {
     for nodes in [1, 3] {

@@ -16,6 +16,8 @@ const WINDOW: usize = 4;
 const PAUSE_FACTOR: u32 = 3;
 /// When a fill counts as stuck, in units of [`quoin_replication::Timing::unanswered_max`].
 const PATIENCE: u32 = 5;
+/// The index of a backup is lost in pages of this many extents.
+const PAGE_EXTENTS: u64 = 256;
 
 /// How far a volume is filled.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -52,6 +54,10 @@ pub(super) struct Background {
     is_stuck: bool,
     client_at: Option<Moment>,
     obstacle: Option<Failure>,
+    /// Whether this sweep has tried each extent by itself.
+    is_thorough: bool,
+    /// Whether such a sweep has ended, so that all is filled but what cannot be read.
+    has_only_damage_left: bool,
 }
 
 impl Background {
@@ -68,6 +74,8 @@ impl Background {
             is_stuck: false,
             client_at: None,
             obstacle: None,
+            is_thorough: false,
+            has_only_damage_left: false,
         }
     }
 
@@ -95,6 +103,7 @@ impl Background {
     pub(super) fn ended(&mut self, extent: u64, failure: Option<Failure>, pause: Duration, now: Moment) {
         self.wake(now);
         let Some(failure) = failure else {
+            self.has_only_damage_left = false;
             if self.obstacle.take_if(|obstacle| *obstacle == Failure::NoSpace).is_some() {
                 mark!("source.fill_has_room_again");
             }
@@ -109,7 +118,15 @@ impl Background {
         if failure == Failure::NoSpace {
             mark!("source.fill_out_of_room");
             self.cursor = self.cursor.min(extent);
+            self.is_thorough = false;
         }
+    }
+
+    /// Begins the next sweep at this extent.
+    fn sweep_again(&mut self, extent: u64) {
+        let has_met_damage = self.obstacle.is_some_and(|obstacle| obstacle != Failure::NoSpace);
+        self.has_only_damage_left = std::mem::replace(&mut self.is_thorough, has_met_damage);
+        self.cursor = extent;
     }
 
     /// Whether to fill single extents, so that one that is damaged, or does not fit, keeps no neighbour unfilled. After
@@ -118,10 +135,12 @@ impl Background {
         self.obstacle.is_some_and(|obstacle| obstacle == Failure::NoSpace || self.cursor < self.reached)
     }
 
-    fn detail(&self) -> &'static str {
+    fn detail(&self, is_backup: bool) -> &'static str {
         match self.obstacle {
             Some(Failure::NoSpace) => "its copies have no room",
-            Some(_) => "parts of its source cannot be read",
+            Some(_) if self.has_only_damage_left => "only what cannot be read is left",
+            Some(_) => "parts of its source cannot be read, and the rest is still being copied",
+            None if self.is_stuck && is_backup => "its copies or the movers do not answer its gateway",
             None if self.is_stuck => "its copies, or those of its source, do not answer",
             None => "",
         }
@@ -199,7 +218,7 @@ impl Volume {
             return;
         }
         match background.again_from.take() {
-            Some(extent) => background.cursor = extent,
+            Some(extent) => background.sweep_again(extent),
             None => self.flush_fills(now, links),
         }
     }
@@ -226,7 +245,12 @@ impl Volume {
             Err(Need::Wait) => source.background.skip_to(run.end),
             Err(need) => {
                 if let (Err(failure), Some(source)) = (self.obtain(need, now, links), &mut self.source) {
-                    source.background.skip_to(run.end);
+                    // Each question takes seconds to fail, so asking about every extent would hold up the rest for days.
+                    let is_index =
+                        source.spec.is_backup && matches!(need, Need::Fact(Topic::Data | Topic::Stale, _));
+                    let end =
+                        if is_index { stop.min((first + 1).next_multiple_of(PAGE_EXTENTS)) } else { run.end };
+                    source.background.skip_to(end);
                     source.background.ended(first, Some(failure), self.timing.unanswered_max, now);
                 }
                 return false;
@@ -283,7 +307,7 @@ impl Volume {
             detail: if lacks_key {
                 "its gateway lacks a key: see that gateway's log"
             } else {
-                background.detail()
+                background.detail(spec.is_backup)
             },
             lacks_key,
         })
