@@ -35,8 +35,12 @@ use std::time::Duration;
 
 /// The memory of all requests, from their arrival until their replies are sent.
 const REQUESTS_BYTES_MAX: u64 = 64 << 20;
-/// What a question counts as: the pages of the index that it reads, and a part of the mark.
-const QUESTION_BYTES: u64 = 2 * compare::READ_BYTES;
+/// What a question counts as: the pages of the index that it reads.
+const QUESTION_BYTES: u64 = 1 << 20;
+/// The same for a comparison, which also reads a part of the mark.
+const COMPARISON_BYTES: u64 = 2 * compare::READ_BYTES;
+/// How many comparisons may be under way. They wait for storage nodes, and must leave memory for what clients need.
+const COMPARISONS_MAX: usize = 4;
 /// From when on a request that waits is reported.
 const SLOW_AFTER: Duration = Duration::from_secs(10);
 /// For how long a failure is reported. Readers that still need the data have asked again by then.
@@ -90,6 +94,7 @@ struct Request {
     restore: SnapshotId,
     since: Moment,
     bytes: u64,
+    is_comparison: bool,
 }
 
 /// The requests that are under way, by their numbers.
@@ -195,7 +200,7 @@ impl<S: Surroundings> Server<S> {
         let ReadSnapshot { id, replica, snapshot, offset, length } = request;
         let range = range_of(replica, offset, length.into())?;
         // The extents that it touches, and their copy in the reply.
-        let share = self.admit(snapshot, 2 * (u64::from(length) + EXTENT_BYTES));
+        let share = self.admit(snapshot, 2 * (u64::from(length) + EXTENT_BYTES), false);
         let read = async |image: &Image, _: &Open<S::Mark>| image.read(range).await;
         let result = match self.serve(cluster, snapshot, share.as_ref(), read).await {
             Ok(parts) => {
@@ -211,7 +216,10 @@ impl<S: Surroundings> Server<S> {
         let Changes { id, replica, of, since, offset, length } = request;
         let (snapshot, range) = (of.snapshot()?, range_of(replica, offset, length)?);
         let mark = self.orders.borrow().get(&snapshot).and_then(|order| order.mark);
-        let share = self.admit(snapshot, QUESTION_BYTES);
+        let share = match since {
+            Since::Beginning => self.admit(snapshot, QUESTION_BYTES, false),
+            Since::Snapshot(_) | Since::Point(_) => self.admit(snapshot, COMPARISON_BYTES, true),
+        };
         let runs = match since {
             Since::Beginning => {
                 let ask = async |image: &Image, _: &Open<S::Mark>| image.changes(None, range).await;
@@ -248,14 +256,19 @@ impl<S: Surroundings> Server<S> {
     }
 
     /// Gives a request its part of the memory, if that much is left.
-    fn admit(&self, restore: SnapshotId, bytes: u64) -> Option<Share> {
+    fn admit(&self, restore: SnapshotId, bytes: u64, is_comparison: bool) -> Option<Share> {
         let mut requests = self.requests.borrow_mut();
         if requests.values().map(|request| request.bytes).sum::<u64>() + bytes > REQUESTS_BYTES_MAX {
             return None;
         }
+        if is_comparison
+            && requests.values().filter(|request| request.is_comparison).count() >= COMPARISONS_MAX
+        {
+            return None;
+        }
         let number = self.last_request.get() + 1;
         self.last_request.set(number);
-        requests.insert(number, Request { restore, since: self.now.get(), bytes });
+        requests.insert(number, Request { restore, since: self.now.get(), bytes, is_comparison });
         Some(Share { requests: self.requests.clone(), number })
     }
 

@@ -268,3 +268,17 @@ fn memory_is_bounded_however_many_ask_and_all_are_served_in_the_end() {
     }
     assert_eq!(server.images.borrow().counts(), (1, 1));
 }
+
+#[test]
+fn comparisons_that_wait_hold_up_no_client() {
+    let (mut store, server) = serving(&[1, 0], Disk::default());
+    let (of, since) = (Subject::Snapshot(SnapshotId(2)), Since::Snapshot(MARK));
+    let begin = |id| {
+        let question = Changes { id, replica: FIRST, of, since, offset: 0, length: EXTENT_BYTES };
+        let mut task = Task::new(server.answer(CLUSTER, Message::Changes(question)));
+        task.poll().is_none().then_some(task)
+    };
+    let waiting: Vec<_> = (0..100).filter_map(begin).collect();
+    assert_eq!(store.changes(&server, Since::Beginning, 2).unwrap(), "d=");
+    assert_eq!((store.read(&server, 1, 0), waiting.len()), (Ok(1), COMPARISONS_MAX));
+}
