@@ -174,6 +174,12 @@ fn an_encrypted_backup_is_restored_with_its_newest_key_or_to_another_one() {
     dev.quoin(&["backup", "unpin", &pin, "--yes"]).ok();
     dev.quoin(&["backup", "unpin", &pin, "--yes"]).code(3);
 
+    let (key, away) = (dev.dir().join("keys/new"), dev.beside("key"));
+    fs::rename(&key, &away).unwrap();
+    let refused = dev.quoin(&["backup", "restore", "db@monday", "--to", "same"]).code(1).stderr;
+    assert!(refused.contains("no gateway can use key `new`"), "{refused}");
+    fs::rename(&away, &key).unwrap();
+
     let same = dev.json(&["backup", "restore", "db@monday", "--to", "same"]);
     let other =
         dev.json(&["backup", "restore", "db@monday", "--to", "other", "--encrypt", "other", "--wait"]);

@@ -75,6 +75,16 @@ pub(super) fn check_has_keys(
     Ok(wrap(&wish, cx)?.is_some())
 }
 
+/// Refuses unless a gateway can unwrap the data key that a volume is about to get. `false` while they are being asked.
+pub(super) fn check_unwrappable(
+    key: &WrappedKey,
+    volume: &str,
+    cx: &mut Context<'_>,
+) -> Result<bool, Refused> {
+    let (volume, name, existing) = (volume.to_owned(), key.name().clone(), Some(key.clone()));
+    Ok(wrap(&KeyWish { volume, name, existing, keeps_data_key: true }, cx)?.is_some())
+}
+
 fn key_name(text: &str) -> Result<KeyName, Refused> {
     text.parse::<KeyName>().map_err(|error| Refused::invalid(&error.to_string()))
 }

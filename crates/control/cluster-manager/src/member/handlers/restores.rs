@@ -5,6 +5,7 @@
 
 use super::backups::{check_names, show};
 use super::clones::{check_upgraded, with_defaults};
+use super::encryption::check_unwrappable;
 use super::lookup::volume_of;
 use super::volumes::{plan_creation, settings_of, until_created};
 use super::{Context, Next, Refused, Step, Trigger, Until};
@@ -51,6 +52,12 @@ pub(crate) fn create(request: &v1::RestoreVolumeRequest, cx: &mut Context<'_>) -
     // The placement may be the backup's, which nobody can tell once the command is refused.
     let explain = |refusal| excluded::explain(&cx.view(), refusal, &create.settings.placement);
     create.check(cx.state).map_err(explain)?;
+    // Stewards need no key, so only the first client would find out. A gateway that has made a new key has both.
+    if let Some(key) = found.wrapped_key.as_ref().filter(|_| create.settings.wrapped_key.is_none())
+        && !check_unwrappable(key, &create.name, cx)?
+    {
+        return Ok(Step::Wait(Until::Decidable));
+    }
     Ok(Step::propose(RestoreVolume { create, job }))
 }
 
