@@ -195,3 +195,22 @@ fn an_encrypted_backup_is_restored_with_its_newest_key_or_to_another_one() {
     in_place("same").ok();
     assert_has(&mut open(&dev, "same"), &content);
 }
+
+#[test]
+fn a_restore_that_is_given_up_is_no_success() {
+    let dev = Dev::start(&["--size", "1MiB"]);
+    write(&mut dev.nbd(), &mut vec![0; MIB as usize], 0..1, 1);
+    dev.quoin(&["backup", "create", "vol1", "monday"]).ok();
+    packs(&dev).iter().for_each(|pack| fs::remove_file(pack).unwrap());
+    std::thread::scope(|scope| {
+        let waiting =
+            scope.spawn(|| dev.quoin(&["backup", "restore", "vol1@monday", "--to", "db", "--wait"]));
+        until_status_says(&dev, "a part of backup vol1@monday is lost");
+        let forget = ["volume", "set", "db", "--forget-source", "--yes"];
+        assert!(dev.quoin(&forget[..4]).code(1).stderr.contains("copied so far: "));
+        dev.quoin(&forget).ok();
+        let failed = waiting.join().unwrap().code(1).stderr;
+        assert!(failed.contains("was given up"), "{failed}");
+    });
+    until_unpinned(&dev, 0);
+}

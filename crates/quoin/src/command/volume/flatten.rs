@@ -6,7 +6,7 @@ use crate::command::wait::{Progress, wait_until};
 use crate::failure::Failure;
 use crate::view::{Report, json, lineage};
 use clap::Args;
-use quoin_api::v1::{FlattenVolumeRequest, Volume};
+use quoin_api::v1::{FlattenVolumeRequest, ListEventsRequest, Volume};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -45,9 +45,16 @@ pub(crate) async fn run(client: &Client, args: FlattenArgs) -> Result<Report, Fa
 /// Waits until nothing is left to copy. If the command is interrupted, the copying continues.
 pub(crate) async fn until_filled(client: &Client, volume: &Volume) -> Result<Volume, Failure> {
     let mut bar = Progress::new(client.output, "{bar:30} {elapsed} {msg}");
-    let mut was_well_at = Instant::now();
+    let (mut was_well_at, mut restore) = (Instant::now(), None);
     wait_until(async || {
         let now = lookup::get_again(client, volume).await?;
+        restore = restore.or(now.restoring().map(|one| one.id));
+        if let Some(restore) = restore
+            && is_given_up(client, &now, restore).await?
+        {
+            let message = format!("the restore of volume {} was given up before it was complete", now.name);
+            return Err(Failure::failed(message).hint("`quoin events` shows what has happened to the volume"));
+        }
         if now.source_trouble.is_empty() {
             was_well_at = Instant::now();
         } else if now.restoring().is_none() || was_well_at.elapsed() >= RESTORE_PATIENCE {
@@ -63,4 +70,15 @@ pub(crate) async fn until_filled(client: &Client, volume: &Volume) -> Result<Vol
         Ok(None)
     })
     .await
+}
+
+/// Whether a rollback is taking the place of a restore, or an operator has removed its backup from the volume.
+async fn is_given_up(client: &Client, volume: &Volume, restore: u64) -> Result<bool, Failure> {
+    if let Some(source) = volume.source {
+        return Ok(source.snapshot != restore || volume.rollback.is_some());
+    }
+    let events = client.ask(Cluster::list_events, ListEventsRequest::default()).await?.events;
+    let kinds = events.iter().filter(|event| event.subject == volume.name).map(|event| event.kind.as_str());
+    let mut since_copied = kinds.rev().take_while(|kind| *kind != "volume_restored");
+    Ok(since_copied.any(|kind| kind == "volume_source_forgotten"))
 }

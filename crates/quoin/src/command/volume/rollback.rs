@@ -80,11 +80,17 @@ pub(crate) async fn roll_back(
     } else if client.output == Output::Table {
         eprint!("{summary}");
     }
+    let depends = match request.backup.is_some() && !waits {
+        true => format!(
+            "It can be used now, and needs the repository until it is filled: see `quoin volume show {names}`\n"
+        ),
+        false => String::new(),
+    };
     let request = RollBackRequest { backup: request.backup, ..confirmed(&plans, flags) };
     Progress::spinner(client.output)
         .during("rolling back".to_owned(), carry_out(client, &mut plans, request))
         .await?;
-    let text = format!("rolled back {names} to {target}\n{}", undo(&plans));
+    let text = format!("rolled back {names} to {target}\n{depends}{}", undo(&plans));
     if waits {
         for plan in &plans {
             let VolumeRef { cluster_id, id } = plan.volume.clone().unwrap_or_default();
