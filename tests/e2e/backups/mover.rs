@@ -20,7 +20,7 @@ pub(super) fn export(dev: &Dev, name: &str) -> Vec<u8> {
     fs::read(image).unwrap()
 }
 
-fn metric(dev: &Dev, name: &str) -> f64 {
+pub(super) fn metric(dev: &Dev, name: &str) -> f64 {
     http::metric(dev.admin("mover-1"), &format!("quoin_mover_{name}")).unwrap()
 }
 

@@ -1,6 +1,6 @@
 //! Restores, with the mover of `quoin dev`.
 
-use super::mover::until_status_says;
+use super::mover::{metric, until_status_says};
 use super::{EXTENT, MIB, write};
 use crate::PATIENCE;
 use quoin_e2e::processes::Signal;
@@ -77,6 +77,13 @@ fn a_new_cluster_uses_a_backup_while_it_is_restored_and_gateway_and_mover_are_ki
     content[(199 * EXTENT + 100) as usize..][..17].copy_from_slice(b"written meanwhile");
     assert!(nbd.read(100 * EXTENT, 4096).is_err());
     until_status_says(&dev, "a part of backup db@tuesday is lost");
+    assert!(metric(&dev, "served_bytes_total") >= f64::from(6 << 20));
+    until("the gauges", PATIENCE, || {
+        match ["restores", "failing_restores"].map(|name| metric(&dev, name) as u64) {
+            [1, 1] => Ok(()),
+            other => Err(format!("{other:?}")),
+        }
+    });
     assert!(dev.quoin(&["snapshot", "create", "db", "early"]).code(1).stderr.contains("its restore"));
     let pin = &pins(&dev)[0];
     let pin = format!("{}/{}", pin["series"].as_str().unwrap(), pin["id"].as_str().unwrap());

@@ -110,7 +110,7 @@ impl Error {
                     "check the keys in `credentials_file`, `region`, and this machine's clock"
                 }
                 Cause::Denied => {
-                    "restoring needs the permissions to list and read; backing up also to write and delete"
+                    "reading backups needs the permissions to list and read; making or restoring them also to write and delete"
                 }
                 Cause::Full => "make room, or raise the quota",
                 Cause::Unreachable => "check the network, `endpoint` and `ca_file`, and try again",

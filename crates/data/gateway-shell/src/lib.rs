@@ -326,7 +326,7 @@ impl Shell {
                 }
                 Output::Connect(id, address) => node::connect(self, id, address),
                 Output::Disconnect(id, reason) => {
-                    tracing::warn!(node = %id, reason, "disconnecting a storage node");
+                    tracing::warn!(node = %id, reason, "disconnecting a {}", node::role(id));
                     if let Some(link) = self.nodes.borrow().get(&id) {
                         link.disconnect();
                     }

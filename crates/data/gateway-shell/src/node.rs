@@ -32,6 +32,11 @@ impl NodeLink {
     }
 }
 
+/// What logs call the other side. A mover serves backups as a storage node serves snapshots.
+pub(super) fn role(id: NodeId) -> &'static str {
+    if id.is_mover() { "mover" } else { "storage node" }
+}
+
 /// Keeps a session with the node at this address from now on.
 pub(super) fn connect(shell: &Rc<Shell>, id: NodeId, address: String) {
     let stop = CancellationToken::new();
@@ -58,12 +63,12 @@ async fn keep(shell: &Rc<Shell>, id: NodeId, address: &str, stop: &CancellationT
             Ok(Ok((stream, inbox, kind))) => {
                 wait = RETRY_MIN;
                 let error = session(shell, (id, kind), stream, inbox, stop).await;
-                tracing::info!(node = %id, address, %error, "the session with a storage node has ended");
+                tracing::info!(node = %id, address, %error, "the session with a {} has ended", role(id));
             }
             Ok(Err(error)) => {
-                tracing::debug!(node = %id, address, %error, "a storage node cannot be reached");
+                tracing::debug!(node = %id, address, %error, "a {} cannot be reached", role(id));
             }
-            Err(_) => tracing::debug!(node = %id, address, "a storage node does not answer"),
+            Err(_) => tracing::debug!(node = %id, address, "a {} does not answer", role(id)),
         }
         tokio::select! {
             () = tokio::time::sleep(wait) => wait = (wait * 2).min(RETRY_MAX),
@@ -108,7 +113,7 @@ async fn session(
         link.outbox = Some(outbox.clone());
         link.disconnect = disconnect.clone();
     }
-    tracing::info!(node = %id, local = kind.local, "a session with a storage node begins");
+    tracing::info!(node = %id, local = kind.local, "a session with a {} begins", role(id));
     shell.event(|core, now| core.on_session_up(id, kind, now));
     let error = tokio::select! {
         error = receive(shell, id, &stream, &mut inbox, &outbox) => error,

@@ -80,7 +80,8 @@ impl Driver {
         stop: &CancellationToken,
     ) -> io::Result<()> {
         let process = Process { repositories: self.repositories.clone(), managers: self.managers.clone() };
-        let restores = restores::start(process, sessions, self.threads.token())?;
+        let restores =
+            restores::start(process, sessions, self.metrics.served_bytes.clone(), self.threads.token())?;
         let work = async {
             loop {
                 let next = tokio::time::sleep(self.interval);
@@ -139,6 +140,7 @@ impl Driver {
             }
         }
         self.metrics.set_running(self.running.len());
+        self.metrics.set_restores(restores.orders.borrow().len(), request.restore_troubles.len());
     }
 
     fn carry_out(&mut self, output: Output) {

@@ -16,6 +16,9 @@ pub(crate) struct Metrics {
     read_bytes: Counter,
     uploaded_bytes: Counter,
     requests: Counter,
+    restores: Gauge,
+    failing_restores: Gauge,
+    pub(crate) served_bytes: Counter,
     open: Family<Vec<(String, String)>, Gauge>,
     /// What became of the last heartbeat, once there was one.
     contact: Arc<Mutex<Option<Result<(), String>>>>,
@@ -34,6 +37,17 @@ impl Metrics {
             own.uploaded_bytes.clone(),
         );
         registry.register("requests", "Requests that jobs have made to repositories", own.requests.clone());
+        registry.register("restores", "Restores that it may be asked to serve", own.restores.clone());
+        registry.register(
+            "failing_restores",
+            "Those of them that it has lately failed to serve",
+            own.failing_restores.clone(),
+        );
+        registry.register(
+            "served_bytes",
+            "Bytes that gateways have read from backups",
+            own.served_bytes.clone(),
+        );
         registry.register("repository_open", "1 if a repository can be opened", own.open.clone());
         (own, registry)
     }
@@ -62,6 +76,11 @@ impl Metrics {
 
     pub(crate) fn set_running(&self, jobs: usize) {
         self.running.set(jobs as i64);
+    }
+
+    pub(crate) fn set_restores(&self, all: usize, failing: usize) {
+        self.restores.set(all as i64);
+        self.failing_restores.set(failing as i64);
     }
 
     /// Adds what an attempt has done since the last call.

@@ -5,6 +5,7 @@ use crate::port::{GREETING_MAX, Session};
 use crate::repositories::Repositories;
 use bytes::Bytes;
 use futures_util::stream::{FuturesUnordered, StreamExt};
+use prometheus_client::metrics::counter::Counter;
 use quoin_api::v1;
 use quoin_backup::Repository;
 use quoin_mover::{Mark, MarkError, Server, Surroundings};
@@ -14,7 +15,7 @@ use quoin_rpc::{Managers, Refusal};
 use quoin_transport::{Inbox, Outbox, Stream};
 use quoin_types::block::BlockRun;
 use quoin_types::{ClusterId, SnapshotId, VolumeId};
-use quoin_wire::Message;
+use quoin_wire::{Message, ReadResult};
 use std::io;
 use std::ops::Range;
 use std::rc::Rc;
@@ -41,6 +42,7 @@ pub(crate) struct Restores {
 pub(crate) fn start(
     process: Process,
     mut sessions: UnboundedReceiver<Session>,
+    served_bytes: Counter,
     alive: TaskTrackerToken,
 ) -> io::Result<Restores> {
     let ((orders, mut ordered), (troubled, troubles)) =
@@ -55,7 +57,7 @@ pub(crate) fn start(
                     Ok(()) => server.on_orders(ordered.borrow_and_update().clone()),
                     Err(_) => return,
                 },
-                Some(session) = sessions.recv() => running.push(serve(&server, session)),
+                Some(session) = sessions.recv() => running.push(serve(&server, session, &served_bytes)),
                 Some(ended) = running.next() => {
                     if let Err(error) = ended {
                         tracing::debug!(%error, "a session with a reader has ended");
@@ -85,6 +87,7 @@ fn log_news(before: &[v1::RestoreTrouble], now: &[v1::RestoreTrouble]) {
 async fn serve(
     server: &Server<Process>,
     (stream, permit): Session,
+    served_bytes: &Counter,
 ) -> Result<(), quoin_transport::ReadError> {
     let (stream, permit) = (Rc::new(Stream::from(stream)), Arc::new(permit));
     stream.prepare(None)?;
@@ -110,6 +113,11 @@ async fn serve(
             Some(reply) = answers.next() => {
                 let reply: quoin_mover::Reply = Option::ok_or_else(reply, strange)?;
                 send(&reply.message).await?;
+                if let Message::ReadSnapshotReply(read) = &reply.message
+                    && let ReadResult::Data { data, .. } = &read.result
+                {
+                    served_bytes.inc_by(data.len() as u64);
+                }
             }
             message = inbox.receive(&stream) => answers.push(server.answer(hello.cluster, message?)),
         }
