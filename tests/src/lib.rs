@@ -29,6 +29,7 @@ pub mod record;
 pub mod released;
 pub mod roles;
 pub mod s3;
+pub mod s3_proxy;
 pub mod sockets;
 
 pub use clock::until;

@@ -55,6 +55,10 @@ tests:
       - {series: 'quoin_manager_backup_checks_failed{repository="good"}', values: 1+0x20 0+0x49}
       - {series: 'quoin_manager_backup_checks_late{repository="bad"}', values: 2+0x70}
       - {series: 'quoin_manager_backup_checks_late{repository="good"}', values: 0+0x40 2+0x29}
+      - {series: 'quoin_manager_backup_drills_failed{repository="bad"}', values: 0+0x68 1 1}
+      - {series: 'quoin_manager_backup_drills_failed{repository="good"}', values: 1+0x20 0+0x49}
+      - {series: 'quoin_manager_backup_drills_late{repository="bad"}', values: 2+0x70}
+      - {series: 'quoin_manager_backup_drills_late{repository="good"}', values: 0+0x40 2+0x29}
       # Nobody leads for a minute.
       - {series: 'quoin_manager_backup_collections_blocked{pod="a",repository="bad"}', values: 1+0x29 stale}
       - {series: 'quoin_manager_backup_collections_blocked{pod="b",repository="bad"}', values: _x31 1+0x39}
@@ -67,6 +71,8 @@ tests:
           - {labels: '{alertname="QuoinBackupLate",policy="stuck"}', value: 1}
           - {labels: '{alertname="QuoinBackupCheckFailed",repository="bad"}', value: 1}
           - {labels: '{alertname="QuoinBackupCheckLate",repository="bad"}', value: 1}
+          - {labels: '{alertname="QuoinBackupDrillFailed",repository="bad"}', value: 1}
+          - {labels: '{alertname="QuoinBackupDrillLate",repository="bad"}', value: 1}
           - {labels: '{alertname="QuoinBackupCollectionBlocked",repository="bad"}', value: 1}
   - interval: 1m
     input_series:

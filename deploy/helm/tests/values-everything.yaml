@@ -55,7 +55,8 @@ snapshots:
 policies:
   hourly: {every: 1h, keep: 24, group: true}
   nightly:
-    {every: 24h, at: "02:00", keep: "daily=14,monthly=12", prefix: pvc-, repository: offsite, checkEvery: 7d, checkSample: 2%}
+    {every: 24h, at: "02:00", keep: "daily=14,monthly=12", prefix: pvc-, repository: offsite, checkEvery: 7d, checkSample: 2%,
+     drillEvery: 30d}
 networkPolicy:
   metricsFrom: [{namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: monitoring}}}]
 monitoring:

@@ -1,7 +1,9 @@
-//! Backups, and the commands that read them without a cluster. Tests that start no mover run the jobs themselves, and
-//! so also play the part of the managers that number and accept them.
+//! Backups, and the commands that read them without a cluster. The tests that use [`Site::back_up`] run the jobs
+//! themselves, and so play the parts of a mover and of the managers that number and accept its jobs.
 
+pub(crate) mod bucket;
 mod directory;
+mod drill;
 mod encrypted;
 mod limit;
 mod mishaps;
@@ -126,7 +128,7 @@ fn managers(dev: &Dev) -> Managers {
 }
 
 /// Writes these extents to the volume, and to a copy of its content.
-fn write(nbd: &mut Nbd, content: &mut [u8], extents: std::ops::Range<u64>, version: u64) {
+pub(crate) fn write(nbd: &mut Nbd, content: &mut [u8], extents: std::ops::Range<u64>, version: u64) {
     let (start, end) = (extents.start * EXTENT, (extents.end * EXTENT).min(content.len() as u64));
     let data: Vec<u8> = (start / 4096..end / 4096).flat_map(|block| pattern::block(block, version)).collect();
     (start..)

@@ -13,7 +13,7 @@ fn run(dev: &Dev, command: &str) -> Value {
 }
 
 /// The objects of one kind in all series, oldest first.
-fn objects(dev: &Dev, folder: &str) -> Vec<PathBuf> {
+pub(super) fn objects(dev: &Dev, folder: &str) -> Vec<PathBuf> {
     let within = |dir: PathBuf| fs::read_dir(dir).into_iter().flatten().map(|entry| entry.unwrap().path());
     let mut all: Vec<_> = within(dev.dir().join("backups").join(folder)).flat_map(within).collect();
     all.sort();
@@ -29,7 +29,7 @@ fn until_backups(dev: &Dev, is_wanted: impl Fn(&[Value]) -> bool) -> Vec<Value> 
     })
 }
 
-fn leader_has(dev: &Dev, metric: &str) -> f64 {
+pub(super) fn leader_has(dev: &Dev, metric: &str) -> f64 {
     let managers = 1..=dev.managers().split(',').count();
     let mut found =
         managers.map(|number| http::metric(dev.admin(&format!("cluster-manager-{number}")), metric));

@@ -8,7 +8,7 @@ use quoin_e2e::s3::{BUCKET, S3, SECRET};
 use quoin_e2e::{Dev, Turn, program, quoin, run};
 use std::fs;
 
-fn log_in(site: &Site, user: &str, secret: &str) {
+pub(super) fn log_in(site: &Site, user: &str, secret: &str) {
     fs::write(
         site.path("credentials"),
         format!("aws_access_key_id = {user}\naws_secret_access_key = {secret}\n"),

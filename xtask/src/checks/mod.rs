@@ -87,7 +87,7 @@ fn most_tests() -> Outcome {
     if tools::may_mount() {
         return tests(&format!("not {UPGRADES}"));
     }
-    let left_out = "the test with PostgreSQL, which needs root, /dev/fuse and loop devices".to_owned();
+    let left_out = "the tests with PostgreSQL, which need root, /dev/fuse and loop devices".to_owned();
     tests(&format!("not {UPGRADES} and not {AS_ROOT}")).and(Outcome::not_run(left_out))
 }
 

@@ -104,6 +104,7 @@ impl View<'_> {
         let v1::RestoreTrouble { trouble, is_damage, .. } = best.restore_troubles.get(&restore.id)?;
         Some(match is_damage {
             false => format!("mover {} cannot serve {backup} ({trouble}): {WAITS}", best.name),
+            true if volume.is_temporary() => format!("a part of {backup} is lost ({trouble})"),
             true => format!(
                 "a part of {backup} is lost ({trouble}), so reading it fails; once `quoin volume show {name}` says that \
                  only that is left, `quoin volume set {name} --forget-source` continues without it",

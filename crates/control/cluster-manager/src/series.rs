@@ -2,6 +2,7 @@
 
 use crate::live::Reach;
 use crate::view::View;
+use quoin_cluster::planner::drills;
 use quoin_cluster::planner::upkeep::is_check_late;
 use quoin_cluster::series::Record;
 use quoin_types::VolumeId;
@@ -22,6 +23,10 @@ pub struct RepositoryFigures {
     pub failed_checks: u64,
     /// The series whose check is overdue.
     pub late_checks: u64,
+    /// The series whose last drill has failed.
+    pub failed_drills: u64,
+    /// The series whose drill is overdue.
+    pub late_drills: u64,
     /// The series whose last collection has failed.
     pub blocked_collections: u64,
 }
@@ -37,6 +42,8 @@ pub struct Ages {
     pub backup_seconds: u64,
     /// The time since its last check, if it has had one.
     pub check_seconds: Option<u64>,
+    /// The time since it last passed a drill, if it has.
+    pub drill_seconds: Option<u64>,
 }
 
 impl View<'_> {
@@ -52,6 +59,8 @@ impl View<'_> {
             let figures = all.entry(&record.repository).or_default();
             figures.failed_checks += u64::from(self.check_trouble(record).is_some());
             figures.late_checks += u64::from(is_check_late(self.state, record, now));
+            figures.failed_drills += u64::from(self.drill_trouble(record).is_some());
+            figures.late_drills += u64::from(drills::late(self.state, record, now).is_some());
             figures.blocked_collections += u64::from(!record.collection_trouble.is_empty());
         }
         all.into_iter().map(|(name, figures)| (name.to_owned(), figures)).collect()
@@ -69,11 +78,12 @@ impl View<'_> {
             repository: record.repository.clone(),
             backup_seconds: age(record.backed_up_unix_ms),
             check_seconds: (record.checked_unix_ms > 0).then(|| age(record.checked_unix_ms)),
+            drill_seconds: (record.drilled_unix_ms > 0).then(|| age(record.drilled_unix_ms)),
         };
         records.into_iter().take(AGES_MAX).map(ages).collect()
     }
 
-    /// What is wrong with checks and collections.
+    /// What is wrong with checks, drills and collections.
     pub(crate) fn series_problems(&self) -> Vec<String> {
         let (mut found, now) = (Vec::new(), self.live.surroundings().unix_ms);
         for record in self.records() {
@@ -90,9 +100,25 @@ impl View<'_> {
                     "the check of the backups of {volume} in repository {repository} is overdue"
                 ));
             }
+            found.extend(self.drill_problem(record, now));
             found.extend(Some(&record.collection_trouble).filter(|trouble| !trouble.is_empty()).cloned());
         }
         found
+    }
+
+    fn drill_problem(&self, record: &Record, unix_ms: u64) -> Option<String> {
+        if let Some(trouble) = self.drill_trouble(record) {
+            return Some(format!("{trouble}; no drill has passed since"));
+        }
+        let (policy, volume) = (&drills::late(self.state, record, unix_ms)?.name, self.volume_of(record));
+        Some(format!(
+            "the drill of the backups of {volume} is overdue: run `quoin backup drill --policy {policy}` from a timer"
+        ))
+    }
+
+    fn drill_trouble<'a>(&self, record: &'a Record) -> Option<&'a String> {
+        Some(&record.drill_trouble)
+            .filter(|trouble| !trouble.is_empty() && record.volume_in(self.state).is_some())
     }
 
     /// The name of a series' volume, which may have been renamed since the last job.

@@ -81,8 +81,8 @@ impl Volume {
         self.rollback.is_none() && self.source.is_some_and(|source| source.fill)
     }
 
-    /// Whether it is the clone of a mounted snapshot, which may be deleted once it has no clients (rule D1). Whoever
-    /// has flattened, guarded or snapshotted one wants to keep it.
+    /// Whether it is that of a mounted snapshot or of a drill, and may be deleted once it has no clients (rule D1).
+    /// Whoever has flattened, guarded or snapshotted one wants to keep it.
     pub fn is_temporary(&self) -> bool {
         self.settings.labels.contains_key(TEMPORARY_LABEL)
             && !self.deleting

@@ -48,10 +48,12 @@ pub struct Policy {
     pub repository: Option<String>,
     /// How the data of its backups is checked.
     pub check: Option<Sampling>,
+    /// How often each volume's newest backup must pass a drill.
+    pub drill_every_seconds: Option<u64>,
 }
 
 codec!(Policy <=> v1::Policy {
-    name, every_seconds, at_seconds, keep, prefix, group, created_unix_ms, repository, check
+    name, every_seconds, at_seconds, keep, prefix, group, created_unix_ms, repository, check, drill_every_seconds
 });
 
 /// How often movers read a part of each volume's newest backup.
@@ -131,6 +133,7 @@ impl Policy {
         }
         self.check_schedule()?;
         self.check_backups()?;
+        self.check_drills()?;
         if self.keep == Keep::default() {
             return Err(Refusal::PolicyKeepsNothing(self.name.clone()));
         }
@@ -159,6 +162,18 @@ impl Policy {
             ("a check cannot read that share of a backup".to_owned(), "choose more than 0%, and at most 100%")
         } else {
             return Ok(());
+        };
+        Err(Refusal::Invalid(message, hint))
+    }
+
+    fn check_drills(&self) -> Result<(), Refusal> {
+        let (message, hint) = match self.drill_every_seconds {
+            None => return Ok(()),
+            Some(_) if self.repository.is_none() => {
+                ("only backups can be drilled".to_owned(), "give the policy a repository")
+            }
+            Some(EVERY_SECONDS_MIN..=EVERY_SECONDS_MAX) => return Ok(()),
+            Some(every) => (format!("backups cannot be drilled every {every} s"), INTERVAL_HINT),
         };
         Err(Refusal::Invalid(message, hint))
     }

@@ -26,7 +26,10 @@ pub const SOURCES_MAX: usize = 16;
 pub const HOLDS_MAX: usize = 1024;
 /// The most volumes that are rolled back together.
 pub const ROLLBACK_VOLUMES_MAX: usize = 64;
-/// The label of the clones that `quoin mount` makes of snapshots. They are deleted after a day without clients.
+/// The longest reason for the failure of a drill, in bytes.
+pub const DRILL_TROUBLE_BYTES_MAX: usize = 1024;
+/// The label of the volumes that `quoin mount` makes of snapshots, and drills of backups. They are not filled, and are
+/// deleted after some time without clients.
 pub const TEMPORARY_LABEL: &str = "quoin.io/temporary";
 /// The longest key or value of a label, in bytes: the longest key in Kubernetes.
 const LABEL_BYTES_MAX: usize = 317;

@@ -72,11 +72,16 @@ pub struct Record {
     pub sampled_unix_ms: u64,
     /// What the last check has found, or why it has failed, in a sentence.
     pub check_trouble: String,
+    /// When its newest backup last passed a drill.
+    pub drilled_unix_ms: u64,
+    /// How the last drill has failed, in a sentence.
+    pub drill_trouble: String,
 }
 
 codec!(Record <=> v1::StateSeries {
     volume_id, volume, repository_id, repository, created_unix_ms, backed_up_unix_ms, runs, needs_backup, has_garbage,
-    collected_unix_ms, collection_trouble, check_ended_unix_ms, checked_unix_ms, sampled_unix_ms, check_trouble
+    collected_unix_ms, collection_trouble, check_ended_unix_ms, checked_unix_ms, sampled_unix_ms, check_trouble,
+    drilled_unix_ms, drill_trouble
 });
 
 impl Record {
@@ -88,6 +93,15 @@ impl Record {
     /// What a policy has done here, unless it has been given another repository since.
     pub fn runs_of(&self, policy: &Policy) -> Option<&Runs> {
         self.runs.get(&policy.name).filter(|runs| policy.repository.as_ref() == Some(&runs.repository))
+    }
+
+    /// The policies that make its backups, once it has one.
+    pub fn policies<'a>(&self, state: &'a State) -> impl Iterator<Item = &'a Policy> {
+        let volume = self.volume_in(state).filter(|_| self.backed_up_unix_ms > 0);
+        self.runs.keys().filter_map(|name| state.policies().get(name)).filter(move |policy| {
+            self.runs_of(policy).is_some()
+                && volume.is_some_and(|volume| policy.applies_to(&volume.name, &volume.settings.labels))
+        })
     }
 
     /// Its volume, unless that is deleted, or is now backed up to another repository of the same name.

@@ -123,13 +123,15 @@ fn encode_repositories(
     encoder: &mut DescriptorEncoder<'_>,
 ) -> fmt::Result {
     type Figure = fn(&RepositoryFigures) -> u64;
-    let figures: [(&str, &str, Figure); 5] = [
+    let figures: [(&str, &str, Figure); 7] = [
         ("backup_jobs", "Jobs that run or wait", |one| one.jobs),
         ("backup_jobs_failing", "Pending jobs whose last attempt has failed", |one| one.failing_jobs),
         ("backup_checks_failed", "Volumes whose last check has failed or found damage", |one| {
             one.failed_checks
         }),
         ("backup_checks_late", "Volumes whose check is overdue", |one| one.late_checks),
+        ("backup_drills_failed", "Volumes whose last drill has failed", |one| one.failed_drills),
+        ("backup_drills_late", "Volumes whose drill is overdue", |one| one.late_drills),
         ("backup_collections_blocked", "Series whose last collection has failed", |one| {
             one.blocked_collections
         }),
@@ -145,9 +147,12 @@ fn encode_repositories(
 
 fn encode_ages(all: &[Ages], encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
     type Figure = fn(&Ages) -> Option<u64>;
-    let figures: [(&str, &str, Figure); 2] = [
+    let figures: [(&str, &str, Figure); 3] = [
         ("backup_age_seconds", "The age of a volume's last backup", |one| Some(one.backup_seconds)),
         ("backup_check_age_seconds", "The time since a volume's backup was checked", |one| one.check_seconds),
+        ("backup_drill_age_seconds", "The time since a volume's backup passed a drill", |one| {
+            one.drill_seconds
+        }),
     ];
     for (name, help, figure) in figures {
         let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;

@@ -264,7 +264,7 @@ fn protect() {
 }
 
 /// The name of the device's first connection while this process serves it.
-fn connection_name() -> Result<ConnectionName, Error> {
+pub(crate) fn connection_name() -> Result<ConnectionName, Error> {
     let boot = clock::boot_id().map_err(Error::io("read the kernel's boot id"))?;
     // The time is unique: two processes never serve a volume at once, so no two start at the same moment.
     Ok(ConnectionName { client: *boot.as_bytes(), process: clock::now().as_nanos(), number: 0 })

@@ -253,7 +253,7 @@ impl Supervisor {
 }
 
 /// The URI of an export behind a Unix socket, as the NBD project defines it.
-fn unix_uri(export: &str, socket: &Path) -> String {
+pub(crate) fn unix_uri(export: &str, socket: &Path) -> String {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"/-._~".contains(&byte);
     let path = socket.as_os_str().as_encoded_bytes().iter().map(|byte| match is_plain(*byte) {
         true => char::from(*byte).to_string(),

@@ -14,6 +14,7 @@ pub(crate) fn fields(volume: &Volume) -> Vec<(&'static str, String)> {
     if let Some(source) = &volume.source {
         let name = if volume.source_name.is_empty() { "lost" } else { &volume.source_name };
         let why = match volume.restoring().and_then(|restore| restore.backup.as_ref()) {
+            Some(backup) if !source.fill => format!(" in repository {}", backup.repository),
             Some(backup) => format!(" in repository {}, until it is copied", backup.repository),
             None if source.mark == 0 => String::new(),
             None => ", until the rollback is copied".to_owned(),

@@ -164,6 +164,20 @@ groups:
         annotations:
           summary: >-
             The checks of backups in repository {{ $labels.repository }} are overdue. Add movers, or check less often.
+      - alert: QuoinBackupDrillFailed
+        expr: max by (repository) (max_over_time(quoin_manager_backup_drills_failed[3m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            Backups in repository {{ $labels.repository }} have failed their drills. `quoin status` says why.
+      - alert: QuoinBackupDrillLate
+        expr: max by (repository) (max_over_time(quoin_manager_backup_drills_late[3m])) > 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            The drills of backups in repository {{ $labels.repository }} are overdue. Check the timer or CronJob that
+            runs `quoin backup drill --policy`.
       - alert: QuoinBackupCollectionBlocked
         expr: max by (repository) (max_over_time(quoin_manager_backup_collections_blocked[3m])) > 0
         for: 1h

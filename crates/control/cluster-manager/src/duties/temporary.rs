@@ -1,7 +1,8 @@
 //! Deletes the clones that `quoin mount` has made of snapshots, if nobody has unmounted them: after a reboot, for
-//! example. They were mounted read-only, so nothing is lost with them (rule D1).
+//! example. They were mounted read-only, so nothing is lost with them (rule D1). The same goes for the volumes of drills
+//! that were killed.
 //!
-//! Only the leader counts the time, so a new leader starts the day again.
+//! Only the leader counts the time, so a new leader starts again.
 
 use super::Duty;
 use crate::view::View;
@@ -13,6 +14,8 @@ use std::time::Duration;
 
 /// How long a temporary clone may be without clients.
 const UNUSED_MAX: Duration = Duration::from_secs(24 * 60 * 60);
+/// The same for the volume of a drill, which has a client from its first seconds to its end.
+const DRILL_UNUSED_MAX: Duration = Duration::from_secs(10 * 60);
 /// Each look examines all volumes.
 const LOOK_EVERY: Duration = Duration::from_secs(60);
 /// The most clones that one look deletes.
@@ -37,7 +40,8 @@ impl Duty for TemporaryClones {
         {
             let since = before.get(&volume.id).copied().unwrap_or(now);
             self.unused_since.insert(volume.id, since);
-            if now.since(since) >= UNUSED_MAX && commands.len() < AT_ONCE {
+            let unused_max = if volume.restoring().is_some() { DRILL_UNUSED_MAX } else { UNUSED_MAX };
+            if now.since(since) >= unused_max && commands.len() < AT_ONCE {
                 commands.push(
                     DeleteVolume { name: volume.name.clone(), expected_epoch: Some(volume.epoch) }.into(),
                 );

@@ -93,6 +93,8 @@ macro_rules! requests {
                 list_backup_jobs ListBackupJobs(v1::ListBackupJobsRequest) -> v1::ListBackupJobsReply = backups::jobs, Viewer, Reads;
                 cancel_backup_job CancelBackupJob(v1::CancelBackupJobRequest) -> v1::BackupJobStatus = backups::cancel, Admin, Changes;
                 find_repository FindRepository(v1::FindRepositoryRequest) -> v1::FindRepositoryReply = backups::find, Viewer, Reads;
+                list_due_drills ListDueDrills(v1::ListDueDrillsRequest) -> v1::ListDueDrillsReply = drills::due, Viewer, Reads;
+                record_drill RecordDrill(v1::RecordDrillRequest) -> v1::RecordDrillReply = drills::record, Admin, Changes;
             }
             Agent {
                 register_node RegisterNode(v1::RegisterNodeRequest) -> v1::RegisterNodeReply = nodes::register, Node, Changes;

@@ -9,6 +9,7 @@ mod backups;
 mod changes;
 mod clones;
 mod deletion;
+mod drills;
 mod encryption;
 mod groups;
 mod health;
@@ -38,6 +39,7 @@ pub use backups::*;
 pub use changes::*;
 pub use clones::*;
 pub use deletion::*;
+pub use drills::*;
 pub use encryption::*;
 pub use groups::*;
 pub use health::*;
@@ -197,6 +199,7 @@ commands! {
     ReleasePin(_) = ReleasePin, V6;
     RestoreVolume(_) = RestoreVolume, V6;
     RestoreInPlace(_) = RestoreInPlace, V6;
+    RecordDrill(_) = RecordDrill, V6;
 
     BeginBackup(_) = BeginBackup, V6;
     BeginBackupJob(_) = BeginBackupJob, V6;

@@ -6,7 +6,8 @@ use super::{CreateVolume, Outcome};
 use crate::backups::Task;
 use crate::codec::codec;
 use crate::restores::{BackupRef, PinPrefix, PinTask, Restore, UnclaimedPin, UnpinTask};
-use crate::{Content, Refusal, Rekeying, Rollback, State, Volume};
+use crate::rules::TEMPORARY_LABEL;
+use crate::{Content, Refusal, Rekeying, Rollback, Source, State, Volume};
 use quoin_api::v1;
 use quoin_types::{Epoch, VolumeId, WrappedKey};
 
@@ -91,7 +92,7 @@ fn content_of(pin: &UnclaimedPin) -> Content {
     if pin.found.data_bytes > 0 { Content::HandedOut } else { Content::Unknown }
 }
 
-/// Creates a volume that is filled from a backup.
+/// Creates a volume that is filled from a backup. A temporary one only reads from it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct RestoreVolume {
     /// The new volume. Without a key of its own, it gets that of the backup.
@@ -113,7 +114,9 @@ impl RestoreVolume {
         volume.rekeying = (!is_same).then_some(Rekeying { source_key });
         let (id, name, restore) = (volume.id, &self.create.name, state.claim(pin));
         let text = format!("volume {name} was created from {}", restore.backup);
-        state.insert_volume(Volume { source: Some(restore.source(id)), restores: vec![restore], ..volume });
+        let is_temporary = volume.settings.labels.contains_key(TEMPORARY_LABEL);
+        let source = Source { fill: !is_temporary || !is_same, ..restore.source(id) };
+        state.insert_volume(Volume { source: Some(source), restores: vec![restore], ..volume });
         state.record("volume_created", name, text);
         Ok(Outcome::Volume(id))
     }

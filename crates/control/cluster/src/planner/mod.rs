@@ -2,6 +2,7 @@
 
 pub mod capacity;
 pub mod changes;
+pub mod drills;
 pub mod placement;
 pub mod policies;
 pub mod repair;

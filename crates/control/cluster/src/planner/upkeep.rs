@@ -44,15 +44,9 @@ pub fn is_check_late(state: &State, record: &Record, unix_ms: u64) -> bool {
 /// samples, it gets the most frequent and the largest.
 fn checks(state: &State, record: &Record) -> impl Iterator<Item = (Sampling, u64)> {
     let volume = record.volume_in(state).filter(|_| record.backed_up_unix_ms > 0);
-    let sampling = volume.and_then(|volume| {
-        let policies = record.runs.keys().filter_map(|name| state.policies().get(name));
-        let own = policies.filter(|policy| {
-            record.runs_of(policy).is_some() && policy.applies_to(&volume.name, &volume.settings.labels)
-        });
-        own.filter_map(|policy| policy.check).reduce(|one, other| Sampling {
-            every_seconds: one.every_seconds.min(other.every_seconds),
-            per_million: one.per_million.max(other.per_million),
-        })
+    let sampling = record.policies(state).filter_map(|policy| policy.check).reduce(|one, other| Sampling {
+        every_seconds: one.every_seconds.min(other.every_seconds),
+        per_million: one.per_million.max(other.per_million),
     });
     let sampled = sampling.map(|sampling| (sampling, record.sampled_unix_ms));
     sampled.into_iter().chain(volume.map(|_| (INDEX_ONLY, record.checked_unix_ms)))

@@ -1,13 +1,15 @@
 //! The client's side of the protocol, as far as the relay between the kernel's client and a gateway needs it.
 //!
 //! [`ClientHandshake`] opens an export. [`Relay`] remembers the unanswered requests of one connection, so that they can
-//! be sent again if that breaks. Both are pure: bytes in, bytes out. Sockets, time, reconnecting and the kernel's
-//! configuration are not here.
+//! be sent again if that breaks. [`Reads`] tries reads without a kernel. All are pure: bytes in, bytes out. Sockets,
+//! time, reconnecting and the kernel's configuration are not here.
 
 mod carried_out;
 mod handshake;
+mod reads;
 mod relay;
 
 pub use carried_out::CarriedOut;
 pub use handshake::{ClientHandshake, ClientStep, OpenError, OpenedExport};
+pub use reads::{ReadEnd, Reads};
 pub use relay::{Passed, REPLY_BEGINNING, Relay, RelayError, Replies};

@@ -18,7 +18,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 pub(super) const REQUEST_BYTES: usize = 28;
-const REPLY_BYTES: usize = 16;
+pub(super) const REPLY_BYTES: usize = 16;
 /// The longest request that is accepted. The kernel's client sends no more than 65,535 sectors and a few.
 const LENGTH_BYTES_MAX: usize = 64 << 20;
 const ESHUTDOWN: u32 = 108;

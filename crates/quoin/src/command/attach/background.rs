@@ -4,17 +4,18 @@
 //! It is the same binary with `--background`. It reports the result in one line of JSON on its standard output, and
 //! logs to a file. Where `quoin attach-daemon` runs, that serves the disk instead.
 
-use super::disk;
 use super::error::failure;
 use super::options::DiskArgs;
 use crate::failure::{Failure, Kind};
+use quoin_attach::device::Places;
 use quoin_attach::{Session, daemon};
 use serde::{Deserialize, Serialize};
 use std::fs;
 use std::path::Path;
 use std::process::Stdio;
 use tokio::io::{AsyncBufReadExt, BufReader};
-use tokio::process::Command;
+use tokio::process::{Child, Command};
+use tokio_util::sync::CancellationToken;
 
 /// Its log.
 const LOG: &str = "/run/quoin/attach.log";
@@ -33,15 +34,40 @@ pub(crate) async fn start(how: &DiskArgs, volume: &str) -> Result<String, Failur
     if let Ok(device) = daemon::attach(&how.options(volume)?).await {
         return Ok(device.to_string());
     }
+    Ok(spawn(how.arguments(volume)?, Stdio::null()).await?.0)
+}
+
+/// A disk that is detached at the latest when this process ends, even by SIGKILL, and even if it is in use.
+pub(crate) struct TiedDisk {
+    pub(crate) device: String,
+    server: Child,
+}
+
+impl TiedDisk {
+    pub(crate) async fn attach(gateway: &str, volume: &str) -> Result<Self, Failure> {
+        let arguments = vec![volume.to_owned(), format!("--gateway={gateway}"), "--tied".to_owned()];
+        spawn(arguments, Stdio::piped()).await.map(|(device, server)| Self { device, server })
+    }
+
+    pub(crate) async fn detach(mut self) {
+        drop(self.server.stdin.take());
+        if !self.server.wait().await.is_ok_and(|status| status.success()) {
+            eprintln!("warning: {} may still be attached: see `quoin devices` and {LOG}", self.device);
+        }
+    }
+}
+
+/// Returns the disk, and the process that serves it.
+async fn spawn(arguments: Vec<String>, stdin: Stdio) -> Result<(String, Child), Failure> {
     let log = open_log()?;
     let binary = std::env::current_exe().map_err(|error| Failure::io("find this program", &error))?;
     let mut child = Command::new(binary)
         .arg("attach")
-        .args(how.arguments(volume)?)
+        .args(arguments)
         .arg("--background")
         // It must not keep a directory from being unmounted.
         .current_dir("/")
-        .stdin(Stdio::null())
+        .stdin(stdin)
         .stdout(Stdio::piped())
         .stderr(log)
         .spawn()
@@ -53,15 +79,17 @@ pub(crate) async fn start(how: &DiskArgs, volume: &str) -> Result<String, Failur
         .await
         .map_err(|error| Failure::io("read from the process that serves the disk", &error))?;
     match serde_json::from_str(&line) {
-        Ok(Outcome::Attached { device }) => Ok(device),
+        Ok(Outcome::Attached { device }) => Ok((device, child)),
         Ok(Outcome::Failed { kind, message, hint }) => Err(Failure { kind, message, hint }),
         Err(_) => Err(Failure::failed("the process that serves the disk exited without reporting an error")
             .hint(format!("its log is {LOG}"))),
     }
 }
 
-/// Runs as that process: reports the result, then serves the disk.
-pub(crate) async fn serve(attach: impl Future<Output = Result<Session, Failure>>) -> Result<(), Failure> {
+/// Runs as that process: attaches the disk, and reports the result.
+pub(super) async fn report_on(
+    attach: impl Future<Output = Result<Session, Failure>>,
+) -> Result<Session, Failure> {
     // Leave the terminal, because its hang-up and its Ctrl-C are not meant for this process. This fails only for a
     // process that already leads a group, and that has no terminal to lose.
     let _ = rustix::process::setsid();
@@ -74,7 +102,24 @@ pub(crate) async fn serve(attach: impl Future<Output = Result<Session, Failure>>
         }
     };
     report(&Outcome::Attached { device: session.device().to_string() });
-    disk::serve(session).await
+    Ok(session)
+}
+
+/// Serves a [`TiedDisk`].
+pub(super) async fn serve_tied(session: Session, volume: &str) -> Result<(), Failure> {
+    let stop = quoin_service::shutdown::on_signal();
+    let detach = async {
+        stop.run_until_cancelled(tokio::io::copy(&mut tokio::io::stdin(), &mut tokio::io::sink())).await;
+        match Places::default().find(volume).map_err(|error| Failure::io("read /sys/block", &error))? {
+            Some(attached) => quoin_attach::detach(attached, true).await.map_err(|error| failure(&error)),
+            None => Ok(()),
+        }
+    };
+    // Detaching waits for the session, so that ends first.
+    tokio::select! {
+        _ = session.run(CancellationToken::new()) => Ok(()),
+        result = detach => result,
+    }
 }
 
 fn report(outcome: &Outcome) {

@@ -26,11 +26,19 @@ pub(crate) struct AttachArgs {
     /// Run as the background process of `quoin attach`
     #[arg(long, hide = true)]
     background: bool,
+    /// As that process, detach the disk by force when standard input ends
+    #[arg(long, hide = true, requires = "background")]
+    tied: bool,
 }
 
 pub(crate) async fn run(args: AttachArgs) -> Result<(), Failure> {
     if args.background {
-        return background::serve(attach(&args)).await;
+        let session = background::report_on(attach(&args)).await?;
+        return if args.tied {
+            background::serve_tied(session, &args.volume).await
+        } else {
+            serve(session).await
+        };
     }
     if !args.foreground {
         let device = background::start(&args.how, &args.volume).await?;

@@ -1,15 +1,17 @@
 //! The commands that make volumes disks of this machine. They are at the top level of the command line.
 
-mod background;
+pub(super) mod background;
 mod daemon;
 mod detach;
 mod devices;
 mod disk;
-mod error;
+pub(super) mod error;
 mod mount;
 mod options;
-mod temporary;
+pub(super) mod temporary;
 mod umount;
+
+pub(super) use options::GatewayFlag;
 
 use super::block_on;
 use crate::failure::Failure;

@@ -17,12 +17,24 @@ const GATEWAY_DEFAULT: &str = "127.0.0.1:10809";
 /// The longest name that NBD allows for an export.
 const NAME_BYTES_MAX: usize = 4096;
 
-/// How a volume is attached; the same for `attach` and `mount`.
 #[derive(Clone, Debug, Args)]
-pub(crate) struct DiskArgs {
+pub(crate) struct GatewayFlag {
     /// Where the gateway serves NBD, also as unix:///PATH [default: as in the dev cluster in ./quoin-dev or in /etc/quoin/gateway.toml, or 127.0.0.1:10809]
     #[arg(long, env = "QUOIN_GATEWAY", value_name = "HOST:PORT")]
     gateway: Option<String>,
+}
+
+impl GatewayFlag {
+    pub(crate) fn address(&self) -> Result<String, Failure> {
+        gateway(self.gateway.as_deref(), Path::new(DEV_DIR), &installed::dir())
+    }
+}
+
+/// How a volume is attached; the same for `attach` and `mount`.
+#[derive(Clone, Debug, Args)]
+pub(crate) struct DiskArgs {
+    #[command(flatten)]
+    gateway: GatewayFlag,
     /// The disk to use, for example /dev/nbd0 [default: any that is free]
     #[arg(long, value_name = "/dev/nbdN")]
     device: Option<Device>,
@@ -67,7 +79,7 @@ impl DiskArgs {
         }
         Ok(Options {
             volume: volume.to_owned(),
-            gateway: gateway(self.gateway.as_deref(), Path::new(DEV_DIR), &installed::dir())?,
+            gateway: self.gateway.address()?,
             device: self.device,
             connections: self.connections,
             read_only: self.read_only,

@@ -106,7 +106,7 @@ pub(super) fn find(volume: &str, snapshot: &str) -> Result<Option<Attached>, Fai
 }
 
 /// Deletes a clone whose disk is detached, unless somebody has decided to keep it. Returns whether it is gone.
-pub(super) async fn delete(client: &Client, volume: v1::VolumeRef) -> Result<bool, Failure> {
+pub(crate) async fn delete(client: &Client, volume: v1::VolumeRef) -> Result<bool, Failure> {
     let request = v1::GetVolumeRequest { name: String::new(), volume: Some(volume) };
     let clone = match client.ask(Cluster::get_volume, request).await {
         Err(status) if quoin_rpc::Refusal::from(&status).code == "volume_gone" => return Ok(true),

@@ -4,6 +4,7 @@
 mod check;
 mod create;
 mod delete;
+mod drill;
 mod export;
 pub(super) mod jobs;
 mod list;
@@ -39,6 +40,8 @@ pub(crate) enum Command {
     List(list::ListArgs),
     /// Restore a backup to a new volume or in place; the volume can be used within seconds
     Restore(Box<restore::RestoreArgs>),
+    /// Rehearse a restore: verify a backup through a gateway, run your own check on it, and clean up
+    Drill(drill::DrillArgs),
     /// Remove a pin that a lost cluster has left behind
     Unpin(unpin::UnpinArgs),
     /// Delete a backup, or a whole series; the others stay complete
@@ -66,6 +69,7 @@ pub(super) fn run(WithClient { client, command }: WithClient<Command>) -> Result
             Command::Create(args) => create::run(&Client::new(&client)?, args).await?.print(output),
             Command::List(args) => list::run(args, &client).await?.print(output),
             Command::Restore(args) => restore::run(&Client::new(&client)?, &args).await?.print(output),
+            Command::Drill(args) => drill::run(&Client::new(&client)?, &args).await,
             Command::Unpin(args) => unpin::run(&Client::new(&client)?, &args).await?.print(output),
             Command::Delete(args) => delete::run(&Client::new(&client)?, &args).await?.print(output),
             Command::Repair(args) => series::repair(&Client::new(&client)?, &args).await?.print(output),

@@ -18,7 +18,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// How long to wait until all copies of a new volume have been created.
-const CREATED_WITHIN: Duration = Duration::from_secs(30);
+pub(super) const CREATED_WITHIN: Duration = Duration::from_secs(30);
 /// The flags that only apply to a new volume, and those that only apply in place.
 const FOR_NEW: [&str; 13] = [
     "size",
@@ -97,7 +97,7 @@ pub(super) async fn run(client: &Client, args: &RestoreArgs) -> Result<Report, F
     roll_back(client, request, &title, &args.rollback, args.wait).await
 }
 
-fn reference(repository: String, series: Series, volume: &str, backup: &Backup) -> v1::BackupRef {
+pub(super) fn reference(repository: String, series: Series, volume: &str, backup: &Backup) -> v1::BackupRef {
     v1::BackupRef {
         repository_id: Vec::new(),
         repository,

@@ -126,6 +126,7 @@ impl Listed {
             "group": policy.group,
             "repository": policy.repository,
             "check": policy.check.map(|check| json!({ "every_seconds": check.every_seconds, "per_million": check.per_million })),
+            "drill_every_seconds": policy.drill_every_seconds,
             "status": status,
         })
     }

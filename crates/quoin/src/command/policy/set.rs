@@ -46,6 +46,9 @@ pub(crate) struct SetArgs {
     /// The size of that sample [default: 5%]
     #[arg(long, value_name = "PERCENT", requires = "check_every", value_parser = per_million)]
     check_sample: Option<u32>,
+    /// How often each volume's newest backup must pass a drill, which `quoin backup drill --policy` makes
+    #[arg(long, value_name = "DURATION", requires = "repository")]
+    drill_every: Option<Period>,
 }
 
 pub(crate) async fn run(client: &Client, args: SetArgs) -> Result<Report, Failure> {
@@ -77,6 +80,9 @@ pub(crate) async fn run(client: &Client, args: SetArgs) -> Result<Report, Failur
         1 => "it applies to 1 volume\n".to_owned(),
         _ => format!("it applies to {volumes} volumes\n"),
     };
+    if policy.drill_every_seconds.is_some() {
+        text += &format!("for its drills, run `quoin backup drill --policy {name}` from a timer\n");
+    }
     // It is set all the same, because the movers may come later.
     if let Some(name) = policy.repository.clone()
         && let Err(status) = client.ask(Cluster::find_repository, FindRepositoryRequest { name }).await
@@ -107,5 +113,6 @@ pub(super) fn read(args: SetArgs) -> Result<Policy, Failure> {
             every_seconds: every.0.as_secs(),
             per_million: args.check_sample.unwrap_or(SAMPLE_PER_MILLION),
         }),
+        drill_every_seconds: args.drill_every.map(|every| every.0.as_secs()),
     })
 }

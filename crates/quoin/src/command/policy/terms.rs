@@ -115,7 +115,9 @@ pub(super) fn summary(policy: &Policy) -> String {
         )
     });
     let check = check.unwrap_or_default();
-    format!("{}, keeping {}{check}{prefix}", schedule(policy), keep(policy.keep))
+    let drill = policy.drill_every_seconds.map(|every| format!(", with a drill every {}", duration(every)));
+    let drill = drill.unwrap_or_default();
+    format!("{}, keeping {}{check}{drill}{prefix}", schedule(policy), keep(policy.keep))
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ mod balance;
 mod clones;
 mod consensus;
 mod deletion;
+mod drills;
 mod encryption;
 mod events;
 mod gateway_events;

@@ -11,7 +11,7 @@ use quoin_cluster_manager::member::Method;
 const HOUR: Duration = Duration::from_secs(3600);
 
 /// The volume `db` has a label, and the backup `monday`. Fills stand still.
-fn with_backup(movers: usize) -> Site {
+pub(crate) fn with_backup(movers: usize) -> Site {
     let mut site = Site::new(1, movers, HOUR);
     let set_labels =
         [("team", "search"), ("tier", "1")].map(|(key, value)| (key.into(), value.into())).into();
@@ -41,7 +41,7 @@ fn backup(site: &Site, name: &str) -> Option<v1::BackupRef> {
     })
 }
 
-fn to_new(site: &Site, volume: &str) -> v1::RestoreVolumeRequest {
+pub(crate) fn to_new(site: &Site, volume: &str) -> v1::RestoreVolumeRequest {
     let volume = Some(v1::CreateVolumeRequest { name: volume.to_owned(), ..Default::default() });
     v1::RestoreVolumeRequest { volume, backup: backup(site, "monday") }
 }
@@ -62,7 +62,7 @@ fn call<M: Method>(site: &mut Site, request: M) -> Result<M::Reply, Refused> {
 
 /// Makes a request that needs a pin. Movers only work between requests, so the first try ends before that is written.
 #[track_caller]
-fn pinning<M: Method + Clone>(site: &mut Site, request: M) -> Result<M::Reply, Refused> {
+pub(crate) fn pinning<M: Method + Clone>(site: &mut Site, request: M) -> Result<M::Reply, Refused> {
     match call(site, request.clone()) {
         Err(refused) if refused.code == "pin_pending" => assert!(!refused.hint.is_empty()),
         answer => return answer,
@@ -72,7 +72,7 @@ fn pinning<M: Method + Clone>(site: &mut Site, request: M) -> Result<M::Reply, R
 }
 
 /// The pins, once all their jobs have ended.
-fn pins(site: &mut Site) -> Vec<PinId> {
+pub(crate) fn pins(site: &mut Site) -> Vec<PinId> {
     site.until(&[0], false, |site| pin_jobs(site) == 0);
     site.operate(async |repository, series| quoin_backup::pins(repository, series).await.unwrap())
 }

@@ -3,6 +3,7 @@
 pub(super) mod backups;
 pub(super) mod changes;
 pub(super) mod clones;
+pub(super) mod drills;
 pub(super) mod encryption;
 pub(super) mod filesystems;
 pub(super) mod gateway_admin;

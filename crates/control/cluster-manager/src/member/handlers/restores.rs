@@ -74,7 +74,10 @@ fn with_recorded(
     }
     merged.placement = merged.placement.or(recorded.placement);
     merged.limits = merged.limits.or(recorded.limits);
-    merged.labels = recorded.labels.into_iter().chain(merged.labels).collect();
+    // With the original's labels, a drill's volume would count as one of its policies, and hold up their groups.
+    if !merged.labels.contains_key(rules::TEMPORARY_LABEL) {
+        merged.labels = recorded.labels.into_iter().chain(merged.labels).collect();
+    }
     merged
 }
 

@@ -1,0 +1,85 @@
+//! Runs the user's own check on a restored volume. Neither its processes nor its disk outlive this process, however that
+//! ends: they would keep the volume from being deleted.
+
+use super::one::interrupted;
+use crate::command::attach::background::TiedDisk;
+use crate::dev::unix_uri;
+use crate::failure::Failure;
+use rustix::process::{Pid, Signal, kill_process_group};
+use std::io;
+use std::path::Path;
+use std::process::{ExitStatus, Stdio};
+use std::time::Duration;
+use tokio::process::Command;
+use tokio_util::sync::CancellationToken;
+
+/// Leads the check's process group, and kills it when its input ends, which it does with this process.
+const WATCHDOG: &str = "trap '' TERM; read -r line; kill -s KILL 0";
+/// How long an interrupted check may take to clean up.
+const GRACE: Duration = Duration::from_secs(10);
+
+pub(super) struct Check<'a> {
+    pub(super) command: &'a str,
+    pub(super) gateway: &'a str,
+    /// The name of the restored volume.
+    pub(super) temporary: &'a str,
+    /// The names of the backup and its volume.
+    pub(super) volume: &'a str,
+    pub(super) backup: &'a str,
+}
+
+impl Check<'_> {
+    pub(super) async fn run(&self, stop: &CancellationToken) -> Result<(), Failure> {
+        let disk = TiedDisk::attach(self.gateway, self.temporary).await;
+        let status = self.run_with(disk.as_ref().ok().map(|disk| disk.device.as_str()), stop).await;
+        // The command itself is left out, because the managers record this, and it may contain a password.
+        let (mut message, hint) = ("your check has failed".to_owned(), "its output is above");
+        match disk {
+            Ok(disk) => disk.detach().await,
+            Err(why) if self.command.contains("DEVICE") => {
+                message += &format!(" without a $DEVICE ({})", why.message);
+            }
+            Err(_) => {}
+        }
+        match status.map_err(|error| Failure::io("run sh", &error))? {
+            Some(status) if status.success() => Ok(()),
+            Some(status) => Err(Failure::failed(format!("{message}, with {status}")).hint(hint)),
+            None => Err(interrupted()),
+        }
+    }
+
+    /// `None` if it was stopped.
+    async fn run_with(
+        &self,
+        device: Option<&str>,
+        stop: &CancellationToken,
+    ) -> io::Result<Option<ExitStatus>> {
+        let mut watchdog = Command::new("sh");
+        let watchdog = watchdog.args(["-c", WATCHDOG]).process_group(0).stdin(Stdio::piped()).spawn()?;
+        // The number stays ours until the watchdog has been waited for.
+        let group = watchdog.id().and_then(|id| Pid::from_raw(id.try_into().ok()?)).expect("it has a pid");
+        let mut shell = Command::new("sh");
+        // Names reach the command only as variables, so the shell never interprets them. A `DEVICE` of the caller must
+        // not be taken for ours.
+        shell.args(["-euc", "--", self.command]).env_remove("DEVICE").envs(device.map(|one| ("DEVICE", one)));
+        shell.env("NBD_URI", self.uri()).env("VOLUME", self.volume).env("BACKUP", self.backup);
+        // Standard output is for the report.
+        shell.stdin(Stdio::null()).stdout(io::stderr()).process_group(group.as_raw_nonzero().get());
+        let mut child = shell.spawn()?;
+        let status = stop.run_until_cancelled(child.wait()).await;
+        // Signals fail only if no process is left to get them.
+        if status.is_none() {
+            let _ = kill_process_group(group, Signal::TERM);
+            let _ = tokio::time::timeout(GRACE, child.wait()).await;
+        }
+        let _ = kill_process_group(group, Signal::KILL);
+        status.transpose()
+    }
+
+    fn uri(&self) -> String {
+        match self.gateway.strip_prefix("unix://") {
+            Some(path) => unix_uri(self.temporary, Path::new(path)),
+            None => format!("nbd://{}/{}", self.gateway, self.temporary),
+        }
+    }
+}

@@ -1,0 +1,112 @@
+//! `quoin backup drill`: which backups to drill, and what to say about them.
+
+mod check;
+mod one;
+mod sample;
+
+use super::lookup::{choose, warn_of};
+use super::{movers, per_million};
+use crate::client::{Client, Cluster};
+use crate::command::attach::GatewayFlag;
+use crate::failure::Failure;
+use crate::view::{self, Report};
+use clap::{ArgGroup, Args};
+use one::{Chosen, Drill, Ended};
+use quoin_api::v1;
+use quoin_backup::{Description, Series};
+use quoin_mover::Listed;
+use quoin_types::{ClusterId, VolumeId};
+use serde_json::json;
+
+#[derive(Debug, Args)]
+#[command(group = ArgGroup::new("which").required(true).args(["backup", "policy"]))]
+pub(crate) struct DrillArgs {
+    /// VOLUME for its newest backup, or VOLUME@BACKUP
+    backup: Option<String>,
+    /// Instead, make all the drills of this policy that are due
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["series", "repository"])]
+    policy: Option<String>,
+    /// The series, if several volumes have had that name
+    #[arg(long, value_name = "ID")]
+    series: Option<Series>,
+    /// The repository [default: the movers' only one]
+    #[arg(long, value_name = "NAME")]
+    repository: Option<String>,
+    /// How much of the data to read through the gateway, chosen at random
+    #[arg(long, value_name = "PERCENT", default_value = "5%", value_parser = per_million)]
+    sample: u32,
+    /// Your own check, for `sh -eu`. It gets $NBD_URI, $VOLUME and $BACKUP, and $DEVICE if this machine can attach a disk
+    #[arg(long, value_name = "COMMAND", value_parser = command)]
+    run: Option<String>,
+    #[command(flatten)]
+    gateway: GatewayFlag,
+}
+
+/// An empty one, as from a variable that is not set, would pass.
+fn command(text: &str) -> Result<String, &'static str> {
+    if text.trim().is_empty() { Err("the command is empty") } else { Ok(text.to_owned()) }
+}
+
+pub(super) async fn run(client: &Client, args: &DrillArgs) -> Result<(), Failure> {
+    let gateway = args.gateway.address()?;
+    let (named, due) = match (&args.backup, args.policy.clone()) {
+        (Some(text), _) => (Some(named(client, args, text).await?), Vec::new()),
+        (None, policy) => {
+            let request = v1::ListDueDrillsRequest { policy: policy.unwrap_or_default() };
+            (None, client.ask(Cluster::list_due_drills, request).await?.series)
+        }
+    };
+    let stop = quoin_service::shutdown::on_signal();
+    let drill = Drill { client, gateway: &gateway, sample: args.sample, command: args.run.as_deref(), stop };
+    let mut all = Vec::new();
+    let mut note = |ended: Ended| {
+        let text = if client.is_json() { String::new() } else { ended.text() };
+        all.push(ended);
+        view::print(&text)
+    };
+    if let Some((series, chosen)) = named {
+        note(drill.make(series, Ok(chosen)).await?)?;
+    }
+    for series in due {
+        let chosen = drill.unless_stopped(newest(client, &series)).await;
+        note(drill.make(series, chosen).await?)?;
+    }
+    let text = if all.is_empty() { "no drill is due\n" } else { "" };
+    Report::new(text, json!({ "drills": all.iter().map(Ended::json).collect::<Vec<_>>() }))
+        .print(client.output)?;
+    let failures: Vec<Failure> = all.iter().filter_map(Ended::failure).collect();
+    match failures.as_slice() {
+        [] => Ok(()),
+        [only] => Err(only.clone()),
+        several => Err(Failure::failed(format!("{} of {} drills have failed", several.len(), all.len()))
+            .hint("`quoin status` shows each reason until that volume passes a drill")),
+    }
+}
+
+async fn named(client: &Client, args: &DrillArgs, text: &str) -> Result<(v1::SeriesRef, Chosen), Failure> {
+    let (volume, name) = text.split_once('@').unwrap_or((text, Description::LATEST));
+    if volume.is_empty() || name.is_empty() {
+        return Err(Failure::bad_usage("a name is missing").hint("write VOLUME, or VOLUME@BACKUP"));
+    }
+    let (repository, listed) =
+        movers::list(client, args.repository.as_deref(), args.series, Some(volume)).await?;
+    let chosen = among(&listed, volume, name)?;
+    let (cluster_id, volume_id) = (chosen.series.cluster.0.to_vec(), chosen.series.volume.0);
+    Ok((v1::SeriesRef { repository, cluster_id, volume_id, volume: volume.to_owned() }, chosen))
+}
+
+/// The volume may have been renamed since its last backup, so its name is not looked for.
+async fn newest(client: &Client, due: &v1::SeriesRef) -> Result<Chosen, Failure> {
+    let cluster = ClusterId::from_slice(&due.cluster_id)
+        .ok_or_else(|| Failure::failed("a cluster manager has named an impossible series"))?;
+    let series = Series { cluster, volume: VolumeId(due.volume_id) };
+    let (_, listed) = movers::list(client, Some(&due.repository), Some(series), None).await?;
+    among(&listed, &due.volume, Description::LATEST)
+}
+
+fn among(listed: &[Listed], volume: &str, name: &str) -> Result<Chosen, Failure> {
+    listed.iter().filter_map(|one| one.damage.as_ref()).for_each(warn_of);
+    let find = |name| choose(listed.iter().map(|one| (one.series, one.backups.as_slice())), volume, name);
+    let ((series, backup), (_, newest)) = (find(name)?, find(Description::LATEST)?);
+    Ok(Chosen { series, backup: backup.clone(), is_newest: backup.id == newest.id })
+}
