@@ -26,6 +26,8 @@ pub(crate) enum Command {
     Snapshot(WithClient<command::snapshot::Command>),
     /// Create, list, delete, export, serve and check backups
     Backup(WithClient<command::backup::Command>),
+    /// Follow another site's volumes through their backups, and take over from it
+    Standby(WithClient<command::standby::Command>),
     /// Make keys for encrypted volumes and for backups
     Key(WithClient<command::key::Command>),
     /// Take snapshots on a schedule, and delete old ones

@@ -33,6 +33,7 @@ mod remains;
 mod restores;
 pub mod series;
 pub mod shared;
+mod standbys;
 mod stopping;
 pub mod view;
 pub mod watch;

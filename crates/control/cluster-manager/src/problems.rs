@@ -70,6 +70,8 @@ pub(crate) fn find(view: &View<'_>, managers: &[v1::Manager], scope: Scope) -> P
     found.extend(managers.iter().filter_map(manager));
     found.extend(worst(gateways(view), "gateways", scope));
     found.extend(worst(limits::find(view), "limits", scope));
+    let of_standbys = view.standby_problems().into_iter().map(|text| (Rank::Notable, text));
+    found.extend(worst(of_standbys.collect(), "standbys", scope));
     found.extend(worst(backups::find(view), "backups", scope));
     let strangers = view.live.refused_strangers(view.state).into_iter();
     found.extend(strangers.map(|(who, why)| (Rank::Notable, format!("{who} is refused: {why}"))));

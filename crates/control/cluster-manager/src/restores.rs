@@ -24,6 +24,7 @@ pub(crate) fn orders(state: &State, mover: &MoverReport) -> Vec<v1::RestoreOrder
             .filter(|source| source.snapshot == restore.id)
             .and_then(|one| one.mark)
             .to_message(),
+        base: restore.base.and_then(|base| volume.restore(base)?.backup.id).to_message(),
     };
     state.restores().filter(|(_, restore)| can_serve(mover, restore)).map(order).collect()
 }

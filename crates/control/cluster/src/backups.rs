@@ -7,6 +7,7 @@ use crate::policy::Keep;
 use crate::recovery::JUMP;
 use crate::restores::{PinTask, UnclaimedPin, UnpinTask};
 use crate::series::{Origin, Record};
+use crate::standbys::AnnounceTask;
 use crate::state::State;
 use quoin_api::v1;
 use quoin_types::{ClusterId, InstanceId, SnapshotId, VolumeId};
@@ -35,6 +36,8 @@ pub enum Task {
     Pin(Box<PinTask>),
     /// It removes a pin.
     Unpin(Box<UnpinTask>),
+    /// It writes the notice that a standby was promoted.
+    Announce(Box<AnnounceTask>),
     /// It backs up a snapshot.
     BackUp {
         /// The backup's name.
@@ -43,6 +46,8 @@ pub enum Task {
         snapshot: SnapshotId,
         /// The policy that makes it.
         origin: Option<Origin>,
+        /// Whether the volume admits no more clients.
+        is_final: bool,
     },
     /// It writes a head without a backup.
     Delete {
@@ -78,6 +83,7 @@ impl Task {
         match self {
             Self::Pin(_) => v1::BackupTaskKind::Pin,
             Self::Unpin(_) => v1::BackupTaskKind::Unpin,
+            Self::Announce(_) => v1::BackupTaskKind::Announce,
             Self::BackUp { .. } => v1::BackupTaskKind::BackUp,
             Self::Delete { .. } => v1::BackupTaskKind::Delete,
             Self::Prune { .. } => v1::BackupTaskKind::Prune,
@@ -88,9 +94,9 @@ impl Task {
         }
     }
 
-    /// Whether it only writes or removes a pin. That is quick and leaves the heads alone, so it waits for no other job.
+    /// Whether it only writes or removes a pin or a notice. That leaves the heads alone, so it waits for no other job.
     pub fn is_about_pin(&self) -> bool {
-        matches!(self, Self::Pin(_) | Self::Unpin(_))
+        matches!(self, Self::Pin(_) | Self::Unpin(_) | Self::Announce(_))
     }
 
     /// The snapshot that it needs.
@@ -182,6 +188,9 @@ impl Job {
         let all = || format!("the backups of {volume} in repository {repository}");
         match &self.task {
             Task::Pin(task) => format!("the pinning of {} in repository {repository}", task.backup),
+            Task::Announce(task) => {
+                format!("the notice in repository {repository} that {} was promoted", task.volume)
+            }
             Task::Unpin(task) => format!("the unpinning of {} in repository {repository}", task.backup),
             Task::BackUp { name, .. } => format!("backup {volume}@{name} to repository {repository}"),
             Task::Delete { name } => {
@@ -305,9 +314,13 @@ impl Codec<Option<v1::BackupTask>> for Task {
         let kind = match self.clone() {
             Self::Pin(task) => Kind::Pin(task.to_message()),
             Self::Unpin(task) => Kind::Unpin(task.to_message()),
-            Self::BackUp { name, snapshot, origin } => {
-                Kind::BackUp(v1::BackUpTask { name, snapshot: snapshot.0, origin: origin.to_message() })
-            }
+            Self::Announce(task) => Kind::Announce(task.to_message()),
+            Self::BackUp { name, snapshot, origin, is_final } => Kind::BackUp(v1::BackUpTask {
+                name,
+                snapshot: snapshot.0,
+                origin: origin.to_message(),
+                is_final,
+            }),
             Self::Delete { name } => Kind::Delete(v1::DeleteBackupTask { name }),
             Self::Prune { policy, keep } => Kind::Prune(v1::PruneTask { policy, keep: keep.to_message() }),
             Self::Collect => Kind::Collect(v1::CollectTask {}),
@@ -324,11 +337,13 @@ impl Codec<Option<v1::BackupTask>> for Task {
         use v1::backup_task::Kind;
         Ok(match message.and_then(|task| task.kind).ok_or(CodecError::Unknown("task of a backup job"))? {
             Kind::Pin(task) => Self::Pin(Box::new(Codec::from_message(task)?)),
+            Kind::Announce(task) => Self::Announce(Box::new(Codec::from_message(task)?)),
             Kind::Unpin(task) => Self::Unpin(Box::new(Codec::from_message(task)?)),
             Kind::BackUp(task) => Self::BackUp {
                 name: task.name,
                 snapshot: SnapshotId(task.snapshot),
                 origin: Codec::from_message(task.origin)?,
+                is_final: task.is_final,
             },
             Kind::Delete(task) => Self::Delete { name: task.name },
             Kind::Prune(task) => Self::Prune { policy: task.policy, keep: Codec::from_message(task.keep)? },

@@ -91,6 +91,8 @@ pub(crate) struct Index {
     pub(crate) being_cloned: BTreeSet<VolumeId>,
     /// Volumes with a restore.
     pub(crate) restored: BTreeSet<VolumeId>,
+    /// Standbys.
+    pub(crate) standbys: BTreeSet<VolumeId>,
     /// The state's revision when the index was built. It stands for nodes and gateways without an entry: they may have
     /// had one just before, and whoever watches them through a member that caught up by a snapshot must learn that
     /// nothing is left.
@@ -126,6 +128,7 @@ impl Index {
             self.needs.extend(volume.needs().map(|(_, snapshot)| (snapshot, volume.id)));
             let is_being_cloned = volume.snapshots.iter().any(|snapshot| snapshot.for_clone.is_some());
             self.being_cloned.extend(is_being_cloned.then_some(volume.id));
+            self.standbys.extend(volume.standby.is_some().then_some(volume.id));
             self.restored.extend((!volume.restores.is_empty()).then_some(volume.id));
         }
         if let Some(attachment) = &volume.attachment {
@@ -152,6 +155,7 @@ impl Index {
         }
         self.being_cloned.remove(&volume.id);
         self.restored.remove(&volume.id);
+        self.standbys.remove(&volume.id);
         for (owner, snapshot) in volume.needs() {
             self.needs.remove(&(snapshot, volume.id));
             self.released.insert((owner, snapshot));
@@ -198,7 +202,7 @@ fn concerned(before: &Volume, after: &Volume) -> BTreeSet<NodeId> {
     #[rustfmt::skip]
     let Volume {
         name, size_bytes, settings, content, snapshots, salvaged, access,
-        source, rollback, restores, rekeying, retained,
+        source, rollback, restores, rekeying, retained, standby, demotion, dismissed_notices,
         id: _, segment_bytes: _, created_unix_ms: _, deleting: _, growing_to_bytes: _, segments: _, revision: _,
         unused_since: _, rolled_back: _,
         epoch: _, attachment: _, run: _, dirty: _, reservations: _, successor: _,
@@ -207,6 +211,8 @@ fn concerned(before: &Volume, after: &Volume) -> BTreeSet<NodeId> {
         || (content, snapshots, salvaged) != (&after.content, &after.snapshots, &after.salvaged)
         || (source, rollback, retained) != (&after.source, &after.rollback, &after.retained)
         || (restores, rekeying) != (&after.restores, &after.rekeying)
+        || (standby, demotion, dismissed_notices)
+            != (&after.standby, &after.demotion, &after.dismissed_notices)
         || (*access == Access::Open) != (after.access == Access::Open)
         || (before.stage(), before.fewest_voters()) != (after.stage(), after.fewest_voters());
     let pairs = (0..before.segments.len().max(after.segments.len()))

@@ -38,6 +38,7 @@ pub mod series;
 mod settings;
 mod snapshot_names;
 pub mod space;
+pub mod standbys;
 pub mod state;
 pub mod volume;
 

@@ -44,7 +44,7 @@ pub struct Rollback {
     pub id: SnapshotId,
     /// The snapshot or the restore to go back to.
     pub to: SnapshotId,
-    /// The name of the mark.
+    /// The name of the mark; empty if that is not to be kept.
     pub mark_name: String,
 }
 
@@ -118,6 +118,12 @@ impl Volume {
 
     /// Refuses a volume that no client may open now, whichever gateway it uses.
     pub fn check_open_to_clients(&self) -> Result<(), Refusal> {
+        self.check_primary()?;
+        self.check_settled()
+    }
+
+    /// Refuses a volume that is retained, or waits for the mark of a rollback.
+    pub fn check_settled(&self) -> Result<(), Refusal> {
         self.check_not_retained()?;
         if self.rollback.is_some() { Err(Refusal::RollbackBeginning(self.name.clone())) } else { Ok(()) }
     }
@@ -151,7 +157,8 @@ impl Volume {
         let marks = self.snapshots.iter().map(|snapshot| snapshot.id).filter(|id| self.is_mark(*id));
         let own = marks
             .chain(self.source.and_then(|source| source.mark))
-            .chain(self.rollback.as_ref().map(|rollback| rollback.to));
+            .chain(self.rollback.as_ref().map(|rollback| rollback.to))
+            .chain(self.standby.as_ref().and_then(|standby| standby.reached.as_ref()?.snapshot));
         sources.map(|source| (source.volume, source.snapshot)).chain(own.map(|id| (self.id, id)))
     }
 }

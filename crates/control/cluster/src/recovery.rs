@@ -57,6 +57,7 @@ impl State {
         // P2, P3: a gateway may have opened the volume since, and clients may have used the filesystem.
         for volume in self.volumes.values_mut() {
             volume.access.note_opened();
+            volume.recover_standby();
             if volume.content == Content::Formatting {
                 volume.content = Content::Unknown;
             }

@@ -337,6 +337,27 @@ refusals! {
     BackupJobNotPending(job: u64) = Precondition, "backup_job_not_pending",
         "there is no backup job {job}, or it has already ended",
         "`quoin backup jobs` shows the jobs";
+    Standby(volume: String) = Precondition, "standby",
+        "volume `{volume}` is a standby: it follows the backups of another volume, and admits no clients",
+        "`quoin standby promote` makes it an ordinary volume; to look at its data, clone its snapshot";
+    Demoted(volume: String) = Precondition, "demoted",
+        "volume `{volume}` was demoted in favour of another site, and admits no clients",
+        "use it at that site; if no standby was promoted, run `quoin volume demote --undo`";
+    NoStandby(volume: String) = Precondition, "no_standby",
+        "volume `{volume}` is not a standby",
+        "`quoin standby list` shows the standbys";
+    NotDemoted(volume: String) = Precondition, "not_demoted",
+        "volume `{volume}` is not demoted",
+        "`quoin volume show` says what it is";
+    NotFinal { volume: String, backup: String } = Precondition, "not_final",
+        "backup `{backup}` is not known to be final, so promoting `{volume}` may lose writes",
+        "run `quoin volume demote` at the other site first; if that site is lost, use --force";
+    StandbyChanged(volume: String) = Stale, "standby_changed",
+        "standby `{volume}` has changed in the meantime",
+        "check `quoin standby list` and try again";
+    TooManyStandbys(most: usize) = Exhausted, "too_many_standbys",
+        "the cluster has {most} standbys, and no more are allowed",
+        "delete those that are no longer needed";
     BackupJobChanged = Stale, "backup_job_changed",
         "the backup job has changed in the meantime",
         "check `quoin backup jobs` and try again";

@@ -76,6 +76,10 @@ pub struct PinnedBackup {
     pub labels: Labels,
     /// Its data key, if it contains ciphertext.
     pub wrapped_key: Option<WrappedKey>,
+    /// When its snapshot was taken.
+    pub created_unix_ms: u64,
+    /// Whether its volume admitted no more clients.
+    pub is_final: bool,
 }
 
 /// A pin that no volume has yet.
@@ -101,6 +105,8 @@ pub struct Restore {
     pub pin: PinPrefix,
     /// Its size.
     pub size_bytes: u64,
+    /// B7: another restore of the volume, whose backup is known to equal the mark.
+    pub base: Option<SnapshotId>,
 }
 
 impl Restore {
@@ -121,9 +127,16 @@ impl Volume {
         self.restore(self.source?.snapshot)
     }
 
-    /// Takes out the restores that neither its source nor its rollback names.
+    /// Takes out the restores that neither its source nor its rollback needs, nor it as a standby.
     pub(crate) fn take_ended_restores(&mut self) -> Vec<Restore> {
-        let named = [self.source.map(|source| source.snapshot), self.rollback.as_ref().map(|one| one.to)];
+        if self.restores.is_empty() {
+            return Vec::new();
+        }
+        let sources = [self.source.map(|source| source.snapshot), self.rollback.as_ref().map(|one| one.to)];
+        let bases = sources.map(|id| self.restore(id?)?.base);
+        let points = self.standby.iter().flat_map(|standby| standby.reached.iter().chain(&standby.round));
+        let named: Vec<_> =
+            sources.into_iter().chain(bases).chain(points.map(|one| Some(one.restore))).collect();
         self.restores.extract_if(.., |restore| !named.contains(&Some(restore.id))).collect()
     }
 }
@@ -146,9 +159,9 @@ impl State {
 codec!(BackupRef <=> v1::BackupRef { repository_id, repository, cluster_id, volume_id, volume, name, id });
 codec!(PinTask <=> v1::PinTask { backup, pin, owner, created_unix_ms });
 codec!(UnpinTask <=> v1::UnpinTask { backup, pin });
-codec!(PinnedBackup <=> v1::PinnedBackup { id, size_bytes, data_bytes, settings, labels, wrapped_key });
+codec!(PinnedBackup <=> v1::PinnedBackup { id, size_bytes, data_bytes, settings, labels, wrapped_key, created_unix_ms, is_final });
 codec!(UnclaimedPin <=> v1::StateUnclaimedPin { job, task, found });
-codec!(Restore <=> v1::Restore { id, backup, pin, size_bytes });
+codec!(Restore <=> v1::Restore { id, backup, pin, size_bytes, base });
 
 /// For the fields that protobuf allows to be absent, but that never are.
 macro_rules! required {

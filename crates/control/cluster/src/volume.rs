@@ -9,6 +9,7 @@ use crate::reservations::Reservations;
 use crate::restores::Restore;
 use crate::segment::{Reason, Replica, ReplicaState, Segment};
 use crate::settings::VolumeSettings;
+use crate::standbys::{Demotion, Standby};
 use quoin_types::{
     Epoch, GatewayId, Generation, InstanceId, Purpose, SegmentId, SnapshotId, VolumeId, quorum,
 };
@@ -150,8 +151,14 @@ pub struct Volume {
     pub rollback: Option<Rollback>,
     /// The last rollback that has taken effect. It outlives the fill, so that its request can still be answered.
     pub rolled_back: Option<Rollback>,
-    /// The backups that `source` and `rollback` name. One that neither names any more is taken out, and unpinned.
+    /// The backups that `source`, `rollback` and `standby` name. One that none names any more is taken out, and unpinned.
     pub restores: Vec<Restore>,
+    /// Set if it follows the backups of another volume.
+    pub standby: Option<Standby>,
+    /// Set if it has given way to a standby, and is none itself.
+    pub demotion: Option<Demotion>,
+    /// The notices of promotions that an operator has dealt with, newest first.
+    pub dismissed_notices: Vec<u64>,
     /// Set as long as it has a source with another data key, or none.
     pub rekeying: Option<Rekeying>,
     /// Set if it is deleted, and only kept for its snapshots. Its name ends in `~ID` then.
@@ -297,6 +304,7 @@ impl Volume {
         self.set_attachment(None);
         self.snapshots.clear();
         (self.source, self.rollback, self.rekeying, self.retained) = (None, None, None, None);
+        (self.standby, self.demotion) = (None, None);
         (self.reservations, self.successor) = (None, None);
         self.growing_to_bytes = None;
         self.segments.iter_mut().for_each(|segment| segment.change = None);

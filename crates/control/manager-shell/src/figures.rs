@@ -5,13 +5,13 @@ use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet, EncodeMetri
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
-use quoin_api::v1::{ListedPolicy, Policy, PolicyStatus};
+use quoin_api::v1::{ListedPolicy, Policy, PolicyStatus, StandbyStatus};
 use quoin_cluster::{Volume, VolumeStage};
 use quoin_cluster_manager::series::{Ages, RepositoryFigures};
 use quoin_cluster_manager::shared::Shared;
 use quoin_cluster_manager::view::View;
 use quoin_os::clock;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
@@ -82,6 +82,9 @@ impl Collector for Figures {
             encode_policies(&self.0.view(clock::now(), |view| view.policies()), &mut encoder)?;
             encode_repositories(&self.0.view(clock::now(), |view| view.repository_figures()), &mut encoder)?;
             encode_ages(&self.0.view(clock::now(), |view| view.backup_ages()), &mut encoder)?;
+            let (standbys, split) =
+                self.0.view(clock::now(), |view| (view.standbys(), view.promoted_elsewhere()));
+            encode_standbys(&standbys, &split, &mut encoder)?;
         }
         volumes.encode(encoder.encode_descriptor("volumes", "Volumes by state", None, MetricType::Gauge)?)
     }
@@ -163,6 +166,21 @@ fn encode_ages(all: &[Ages], encoder: &mut DescriptorEncoder<'_>) -> fmt::Result
         }
     }
     Ok(())
+}
+
+fn encode_standbys(
+    standbys: &[StandbyStatus],
+    promoted_elsewhere: &BTreeSet<String>,
+    encoder: &mut DescriptorEncoder<'_>,
+) -> fmt::Result {
+    let help = "The age of the newest data that a standby has completely";
+    let mut family = encoder.encode_descriptor("standby_behind_seconds", help, None, MetricType::Gauge)?;
+    for one in standbys {
+        gauge(one.behind_ms / 1000).encode(family.encode_family(&[("volume", one.volume.as_str())])?)?;
+    }
+    let help = "Volumes that admit clients although a standby of theirs was promoted";
+    let split = encoder.encode_descriptor("volumes_promoted_elsewhere", help, None, MetricType::Gauge)?;
+    ConstGauge::new(count(promoted_elsewhere.len())).encode(split)
 }
 
 fn gauge(value: u64) -> ConstGauge<i64> {

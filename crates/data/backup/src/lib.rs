@@ -16,6 +16,7 @@
 //! | do without a head that is lost or damaged | [`repair`], [`clear`] |
 //! | delete the objects that nothing needs | [`collect`] |
 //! | keep a backup from being collected | [`pin`], [`unpin`], [`pins`] |
+//! | say that a standby has taken over | [`announce`], [`notices`] |
 //! | read a backup anywhere, or compare two | [`Image`] |
 //! | read or verify all of a backup | [`Scan`], [`check`] |
 //! | find the backups that need a lost object | [`check_objects`] |
@@ -42,6 +43,7 @@ mod format;
 mod image;
 mod job;
 mod memory;
+mod notice;
 mod objects;
 mod pieces;
 mod pin;
@@ -62,6 +64,7 @@ pub use format::{PACK_BYTES_MAX, VERSION};
 pub use image::{Image, READ_AHEAD_BYTES};
 pub use job::{Accepted, Draft, Order, Outcome, Progress, Subject, Tuning, back_up, clear, edit, repair};
 pub use memory::MemoryBucket;
+pub use notice::{Notice, NoticeId, announce, notices, read_notice};
 pub use objects::check_objects;
 pub use pin::{Pin, pin, pins, read_pin, unpin};
 pub use repository::{Listing, Repository, SERIES_AT_ONCE};

@@ -7,7 +7,7 @@ use crate::port::Session;
 use crate::repositories::Repositories;
 use crate::restores::{self, Process, Restores};
 use quoin_api::v1;
-use quoin_mover::{Mover, Output, Profile, StallLimits, failed};
+use quoin_mover::{Lookout, Mover, Output, Profile, StallLimits, failed};
 use quoin_rpc::{Managers, Refusal};
 use quoin_types::InstanceId;
 use std::collections::BTreeMap;
@@ -26,12 +26,14 @@ pub(crate) enum Event {
     /// A repository has this id, or cannot be opened.
     Opened(String, Result<[u8; 16], String>),
     Ended(u64, v1::AttemptResult),
+    Seen(v1::Sighting),
 }
 
 pub(crate) type Events = UnboundedSender<Event>;
 
 pub(crate) struct Driver {
     mover: Mover,
+    lookout: Lookout,
     interval: Duration,
     stall_limits: StallLimits,
     managers: Managers,
@@ -62,6 +64,7 @@ impl Driver {
         let (mover, running) = (Mover::new(profile, config.repositories.keys().cloned()), BTreeMap::new());
         Self {
             mover,
+            lookout: Lookout::default(),
             interval: config.heartbeat_interval,
             stall_limits: StallLimits::new(config.stall_timeout, config.jobs_max, config.upload_rate),
             managers,
@@ -123,6 +126,7 @@ impl Driver {
         let mut request =
             self.mover.heartbeat(|number| self.running.get(&number).map_or(0, |one| one.progress.offset()));
         request.restore_troubles.clone_from(&restores.troubles.borrow());
+        request.sightings = self.lookout.sightings();
         let reply = self.send(&request).await.map_err(|status| Refusal::from(&status).message);
         if self.metrics.set_contact(reply.as_ref().err()) {
             match &reply {
@@ -135,12 +139,31 @@ impl Driver {
         self.running.values_mut().for_each(|running| self.metrics.count(running));
         if let Ok(reply) = reply {
             restores.orders.send_replace(reply.restore_orders);
+            for order in self.lookout.on_orders(reply.look_orders, quoin_os::clock::now()) {
+                self.look(order);
+            }
             for output in self.mover.on_orders(reply.backup_orders, quoin_os::clock::now()) {
                 self.carry_out(output);
             }
         }
         self.metrics.set_running(self.running.len());
         self.metrics.set_restores(restores.orders.borrow().len(), request.restore_troubles.len());
+    }
+
+    fn look(&self, order: v1::LookOrder) {
+        let (repository, events) =
+            (self.repositories.find_for_restores(&order.repository_id), self.events.clone());
+        tokio::spawn(async move {
+            let sighting = match repository {
+                Some(repository) => quoin_mover::look(&repository, order).await,
+                None => {
+                    let trouble = "the mover cannot open the repository".to_owned();
+                    v1::Sighting { order: Some(order), trouble, ..Default::default() }
+                }
+            };
+            // The mover may be stopping.
+            let _ = events.send(Event::Seen(sighting));
+        });
     }
 
     fn carry_out(&mut self, output: Output) {
@@ -177,6 +200,7 @@ impl Driver {
 
     fn take(&mut self, event: Event) {
         match event {
+            Event::Seen(sighting) => self.lookout.on_seen(sighting, quoin_os::clock::now()),
             Event::Opened(name, opened) => {
                 let repository = name.as_str();
                 self.metrics.set_open(repository, opened.is_ok());

@@ -124,6 +124,7 @@ impl Mover {
             attempts: attempts.collect(),
             leaving: false,
             restore_troubles: Vec::new(),
+            sightings: Vec::new(),
         }
     }
 

@@ -3,21 +3,25 @@
 //!
 //! [`Mover`] follows the managers' orders, and makes the heartbeats. [`Work`] is one attempt, which a [`Feed`]
 //! connects to a reader. [`list`] answers those who ask what a repository holds, and [`Server`] serves the backups that
-//! are being restored. `quoin_mover_shell` runs them.
+//! are being restored. A [`Lookout`] watches repositories for standbys. `quoin_mover_shell` runs them.
 
 mod agent;
 mod feed;
 mod listing;
+mod lookout;
 mod pins;
 mod serving;
 mod stall;
+mod standbys;
 mod upkeep;
 mod work;
 
 pub use agent::{Mover, Output, Profile};
 pub use feed::{Feed, subject};
 pub use listing::{Listed, list};
+pub use lookout::Lookout;
 pub use serving::{Mark, MarkError, Reply, Server, Surroundings, greet};
 pub use stall::{StallLimits, upload_wait_max};
+pub use standbys::{look, newest, newest_together, summary};
 pub use upkeep::expired;
 pub use work::{BackUp, Work, failed};

@@ -2,7 +2,9 @@
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use quoin_api::v1;
-use quoin_backup::{Backup, Error, Listing, Pin, PinId, Repository, SERIES_AT_ONCE, Series};
+use quoin_backup::{
+    Backup, Error, Listing, Notice, NoticeId, Pin, PinId, Repository, SERIES_AT_ONCE, Series,
+};
 
 /// The backups and pins of a series.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -17,9 +19,11 @@ pub struct Listed {
     pub pins: Vec<(PinId, Option<Pin>)>,
     /// An object among the pins that is none. They are not listed then.
     pub stray_pin: Option<String>,
+    /// Each notice that one of its standbys was promoted, and what it says unless it is damaged.
+    pub notices: Vec<(NoticeId, Option<Notice>)>,
 }
 
-/// Like [`Repository::listings`], with the pins.
+/// Like [`Repository::listings`], with the pins and notices.
 ///
 /// # Errors
 /// The store fails, or the format is newer.
@@ -29,11 +33,26 @@ pub async fn list(
     volume: Option<&str>,
 ) -> Result<Vec<Listed>, Error> {
     let listings = stream::iter(repository.listings(series, volume).await?);
-    let listed = listings.map(|(series, listing)| with_pins(repository, series, listing));
+    let mut notices = quoin_backup::notices(repository).await?;
+    let listed = listings.map(|(series, listing)| {
+        complete(repository, series, listing, notices.remove(&series).unwrap_or_default())
+    });
     listed.buffered(SERIES_AT_ONCE).try_collect().await
 }
 
-async fn with_pins(repository: &Repository, series: Series, listing: Listing) -> Result<Listed, Error> {
+async fn complete(
+    repository: &Repository,
+    series: Series,
+    listing: Listing,
+    notice_ids: Vec<NoticeId>,
+) -> Result<Listed, Error> {
+    let mut notices = Vec::new();
+    for id in notice_ids {
+        match quoin_backup::read_notice(repository, series, id).await {
+            Err(error) if error.is_damage() => notices.push((id, None)),
+            notice => notices.push((id, Some(notice?))),
+        }
+    }
     let (ids, stray_pin) = match quoin_backup::pins(repository, series).await {
         // A stray file stops collections, but must not hide the backups from somebody who needs one.
         Err(Error::StrangePin { object }) => (Vec::new(), Some(object)),
@@ -48,7 +67,7 @@ async fn with_pins(repository: &Repository, series: Series, listing: Listing) ->
         }
     }
     let damage = listing.damage.map(|error| error.to_string());
-    Ok(Listed { series, backups: listing.backups, damage, pins, stray_pin })
+    Ok(Listed { series, backups: listing.backups, damage, pins, stray_pin, notices })
 }
 
 impl Listed {
@@ -59,11 +78,19 @@ impl Listed {
             id: id.to_string(),
             pin: pin.as_ref().map(|pin| serde_json::to_vec(pin).expect(ENCODES)).unwrap_or_default(),
         });
+        let notices = self.notices.iter().map(|(id, notice)| v1::ListedNotice {
+            id: id.to_string(),
+            notice: notice
+                .as_ref()
+                .map(|notice| serde_json::to_vec(notice).expect(ENCODES))
+                .unwrap_or_default(),
+        });
         v1::ListedSeries {
             id: self.series.to_string(),
             backups: self.backups.iter().map(|backup| serde_json::to_vec(backup).expect(ENCODES)).collect(),
             damage: self.damage.clone().unwrap_or_default(),
             pins: pins.collect(),
+            notices: notices.collect(),
             stray_pin: self.stray_pin.clone().unwrap_or_default(),
         }
     }
@@ -75,10 +102,14 @@ impl Listed {
             .pins
             .iter()
             .map(|one| Some((one.id.parse::<PinId>().ok()?, serde_json::from_slice::<Pin>(&one.pin).ok())));
+        let notices = message.notices.iter().map(|one| {
+            Some((one.id.parse::<NoticeId>().ok()?, serde_json::from_slice::<Notice>(&one.notice).ok()))
+        });
         Some(Self {
             series: message.id.parse().ok()?,
             backups: backups.collect::<Option<_>>()?,
             pins: pins.collect::<Option<_>>()?,
+            notices: notices.collect::<Option<_>>()?,
             damage: Some(message.damage).filter(|text| !text.is_empty()),
             stray_pin: Some(message.stray_pin).filter(|text| !text.is_empty()),
         })

@@ -47,6 +47,8 @@ pub(crate) async fn pin(
         settings: about.volume.settings,
         labels: about.volume.labels,
         wrapped_key,
+        created_unix_ms: about.created_unix_ms,
+        is_final: about.is_final,
     })
 }
 

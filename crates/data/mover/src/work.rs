@@ -1,7 +1,7 @@
 //! One attempt: what its order means, and what the managers are told about its end.
 
-use crate::pins;
 use crate::upkeep::Upkeep;
+use crate::{pins, standbys};
 use quoin_api::v1::{self, AttemptEnd, backup_task::Kind};
 use quoin_backup::{
     Accepted, Description, Error, Group, JobId, Order, Outcome, Progress, Repository, Series, Volume,
@@ -9,7 +9,7 @@ use quoin_backup::{
 use quoin_types::{ClusterId, SnapshotId, VolumeId, hex};
 
 /// The tasks that this version can do.
-pub(crate) const KINDS: [v1::BackupTaskKind; 9] = [
+pub(crate) const KINDS: [v1::BackupTaskKind; 10] = [
     v1::BackupTaskKind::BackUp,
     v1::BackupTaskKind::Delete,
     v1::BackupTaskKind::Prune,
@@ -19,6 +19,7 @@ pub(crate) const KINDS: [v1::BackupTaskKind; 9] = [
     v1::BackupTaskKind::Repair,
     v1::BackupTaskKind::Pin,
     v1::BackupTaskKind::Unpin,
+    v1::BackupTaskKind::Announce,
 ];
 
 const HEAD_HINT: &str = "check that `url` has not changed; then restore that object from the bucket's versions, or run \
@@ -35,6 +36,7 @@ pub struct Work {
 enum Task {
     Pin(Box<v1::PinTask>),
     Unpin(Box<v1::UnpinTask>),
+    Announce(Box<v1::AnnounceTask>),
     BackUp(Box<BackUp>),
     Delete(String),
     Upkeep(Upkeep),
@@ -63,15 +65,15 @@ impl Work {
         let task = match message.task?.kind? {
             Kind::Pin(task) => Task::Pin(Box::new(task)),
             Kind::Unpin(task) => Task::Unpin(Box::new(task)),
-            Kind::BackUp(v1::BackUpTask { name, snapshot, origin }) => {
+            Kind::Announce(task) => Task::Announce(Box::new(task)),
+            Kind::BackUp(v1::BackUpTask { name, snapshot, origin, is_final }) => {
                 let v1::BackupSubject { history, created_unix_ms, settings, labels } = message.subject?;
                 let volume = Volume { name: message.volume, settings, labels, data_key: None };
                 let policy = origin.as_ref().map(|origin| origin.policy.clone());
                 let group = origin
                     .filter(|origin| origin.group != 0)
                     .map(|origin| Group { id: origin.group, volumes: origin.volumes });
-                let about =
-                    Description { name, created_unix_ms, policy, group, volume, ..Description::default() };
+                let about = Description { name, created_unix_ms, policy, group, is_final, volume };
                 let (snapshot, history) = (SnapshotId(snapshot), hex::encode(&history));
                 Task::BackUp(Box::new(BackUp { snapshot, history, about }))
             }
@@ -102,6 +104,10 @@ impl Work {
         let ended = match task {
             Task::Pin(task) => {
                 return without_head(pins::pin(repository, *task, order.job.random).await.map(Some));
+            }
+            Task::Announce(task) => {
+                let written = standbys::announce(repository, order.series.cluster, *task, order.job.random);
+                return without_head(written.await.map(|()| None));
             }
             Task::Unpin(task) => return without_head(pins::unpin(repository, *task).await.map(|()| None)),
             Task::BackUp(what) => back_up(order, *what).await.map(|outcome| match outcome {

@@ -20,6 +20,7 @@ pub(crate) mod node;
 pub(crate) mod policy;
 pub(crate) mod quota;
 pub(crate) mod snapshot;
+pub(crate) mod standby;
 pub(crate) mod status;
 pub(crate) mod volume;
 mod wait;
@@ -40,6 +41,7 @@ pub(crate) fn run(cli: Cli, matches: &ArgMatches) -> Result<(), Failure> {
         Command::Volume(args) => volume::run(args),
         Command::Snapshot(args) => snapshot::run(args),
         Command::Backup(args) => backup::run(args),
+        Command::Standby(args) => standby::run(args),
         Command::Key(args) => key::run(args),
         Command::Policy(args) => policy::run(args),
         Command::Node(args) => node::run(args),

@@ -11,6 +11,9 @@ const NAMED_MAX: usize = 4;
 /// What `volume show` says about them.
 pub(crate) fn fields(volume: &Volume) -> Vec<(&'static str, String)> {
     let mut fields = Vec::new();
+    if let Some(series) = volume.standby.as_ref().and_then(|standby| standby.series.as_ref()) {
+        fields.push(("standby of", format!("{} in repository {}", series.volume, series.repository)));
+    }
     if let Some(source) = &volume.source {
         let name = if volume.source_name.is_empty() { "lost" } else { &volume.source_name };
         let why = match volume.restoring().and_then(|restore| restore.backup.as_ref()) {
@@ -27,10 +30,22 @@ pub(crate) fn fields(volume: &Volume) -> Vec<(&'static str, String)> {
     fields
 }
 
+/// Which part it has among the sites. Only a primary admits clients.
+pub(crate) const fn role(volume: &Volume) -> &'static str {
+    match (&volume.standby, &volume.demotion) {
+        (Some(_), _) => "standby",
+        (None, Some(_)) => "demoted",
+        (None, None) => "primary",
+    }
+}
+
 /// What a volume that is ready is busy with, if anything.
 pub(crate) fn activity(volume: &Volume) -> Option<String> {
     if volume.retained {
         return Some("retained".to_owned());
+    }
+    if role(volume) != "primary" {
+        return Some(role(volume).to_owned());
     }
     if volume.rollback.is_some() {
         return Some("rolling back".to_owned());
@@ -76,6 +91,7 @@ pub(crate) fn needed_by(volume: &Volume, snapshot: &Snapshot) -> String {
 fn needs<'a>(volume: &'a Volume, snapshot: &'a Snapshot) -> impl Iterator<Item = String> {
     let dependents = volume.dependents.iter().filter(|dependent| dependent.snapshot == snapshot.id);
     let dependents = dependents.map(|dependent| match dependent.volume == volume.name {
+        true if volume.standby.is_some() => "the standby".to_owned(),
         true => "a rollback".to_owned(),
         false => format!("volume {}", dependent.volume),
     });

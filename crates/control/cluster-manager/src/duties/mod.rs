@@ -25,6 +25,7 @@ mod probes;
 mod repair;
 mod setbacks;
 mod sources;
+mod standbys;
 mod steps;
 mod stewards;
 mod temporary;
@@ -94,6 +95,7 @@ duties! {
     needless: needless::NeedlessCopies, every Check;
     gateway_events: gateway_events::GatewayEvents, every Check;
     policies: policies::Policies, every Check;
+    rounds: standbys::Rounds, every Check;
     backups: backups::BackupJobs, every Check;
     upkeep: upkeep::Upkeep, every Heartbeat;
     probes: probes::Probes, every Heartbeat;

@@ -21,7 +21,7 @@ mod space;
 
 pub(crate) use gateways::{GatewayReport, InUse};
 pub(crate) use key_orders::{KeyWish, Wrapping};
-pub(crate) use movers::{MOVERS_MAX, MoverReport, Reach};
+pub(crate) use movers::{Looked, MOVERS_MAX, MoverReport, Reach};
 pub(crate) use names::{Claim, GatewayClaimant, NodeClaimant};
 pub(crate) use nodes::{Liveness, NodeReport};
 pub(crate) use report::{AttachmentReport, Health, ReplicaReport};

@@ -5,7 +5,7 @@ use quoin_api::v1;
 use quoin_cluster::ClusterTime;
 use quoin_cluster::backups::RepositoryId;
 use quoin_cluster::commands::AttemptResult;
-use quoin_types::{InstanceId, SnapshotId};
+use quoin_types::{ClusterId, InstanceId, SnapshotId, VolumeId};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -21,6 +21,9 @@ pub(crate) enum Reach {
     Open(RepositoryId),
     Failed(String),
 }
+
+/// What a mover looks at: a series, or with the volume 0 the notices in all series of a cluster.
+pub(crate) type Looked = (RepositoryId, ClusterId, VolumeId);
 
 /// A mover's last heartbeat.
 #[derive(Debug)]
@@ -39,10 +42,18 @@ pub(crate) struct MoverReport {
     pub(crate) results: BTreeMap<u64, AttemptResult>,
     /// The restores that it has failed to serve lately.
     pub(crate) restore_troubles: BTreeMap<SnapshotId, v1::RestoreTrouble>,
+    /// What it has last seen in repositories.
+    pub(crate) sightings: BTreeMap<Looked, v1::Sighting>,
     pub(crate) left: bool,
 }
 
 impl MoverReport {
+    pub(crate) fn open(&self) -> impl Iterator<Item = RepositoryId> {
+        self.repositories
+            .values()
+            .filter_map(|reach| if let Reach::Open(id) = reach { Some(*id) } else { None })
+    }
+
     pub(crate) fn has_open(&self, repository: RepositoryId) -> bool {
         self.repositories.values().any(|reach| *reach == Reach::Open(repository))
     }

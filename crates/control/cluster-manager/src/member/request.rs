@@ -95,6 +95,14 @@ macro_rules! requests {
                 find_repository FindRepository(v1::FindRepositoryRequest) -> v1::FindRepositoryReply = backups::find, Viewer, Reads;
                 list_due_drills ListDueDrills(v1::ListDueDrillsRequest) -> v1::ListDueDrillsReply = drills::due, Viewer, Reads;
                 record_drill RecordDrill(v1::RecordDrillRequest) -> v1::RecordDrillReply = drills::record, Admin, Changes;
+
+                create_standby CreateStandby(v1::CreateStandbyRequest) -> v1::Volume = standbys::create, Admin, Grows;
+                convert_to_standby ConvertToStandby(v1::ConvertToStandbyRequest) -> v1::Volume = standbys::convert, Admin, Grows;
+                list_standbys ListStandbys(v1::ListStandbysRequest) -> v1::ListStandbysReply = standbys::list, Viewer, Reads;
+                promote_standbys PromoteStandbys(v1::PromoteStandbysRequest) -> v1::PromoteStandbysReply = standbys::promote, Admin, Changes;
+                demote_volume DemoteVolume(v1::DemoteVolumeRequest) -> v1::BackupJobStatus = standbys::demote, Admin, Changes;
+                undo_demotion UndoDemotion(v1::UndoDemotionRequest) -> v1::Volume = standbys::undo_demotion, Admin, Changes;
+                dismiss_notices DismissNotices(v1::DismissNoticesRequest) -> v1::Volume = standbys::dismiss, Admin, Changes;
             }
             Agent {
                 register_node RegisterNode(v1::RegisterNodeRequest) -> v1::RegisterNodeReply = nodes::register, Node, Changes;

@@ -1,4 +1,5 @@
-//! What is wrong with the sources of volumes, and which rollbacks wait.
+//! What is wrong with the sources of volumes, and which rollbacks wait. No client waits for a standby, which has its
+//! own problems.
 
 use super::{Problem, Rank};
 use crate::view::View;
@@ -7,6 +8,9 @@ use quoin_cluster::Volume;
 
 /// The rank of what [`find`] says about a volume, without the cost of a message.
 pub(super) fn suspect(view: &View<'_>, volume: &Volume) -> Option<Rank> {
+    if volume.standby.is_some() {
+        return None;
+    }
     if volume.source.is_some() && view.source_trouble(volume).is_some() {
         return Some(Rank::Stalled);
     }
@@ -14,6 +18,9 @@ pub(super) fn suspect(view: &View<'_>, volume: &Volume) -> Option<Rank> {
 }
 
 pub(super) fn find(view: &View<'_>, volume: &Volume, message: &v1::Volume) -> Option<Problem> {
+    if volume.standby.is_some() {
+        return None;
+    }
     let name = &volume.name;
     if !message.source_trouble.is_empty() {
         return Some((Rank::Stalled, format!("volume {name}: {}", message.source_trouble)));

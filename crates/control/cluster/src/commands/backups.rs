@@ -64,7 +64,7 @@ impl BeginBackup {
             series,
             &self.repository,
             &volume_name,
-            Task::BackUp { name, snapshot, origin: None },
+            Task::BackUp { name, snapshot, origin: None, is_final: false },
         ))
     }
 }
@@ -319,7 +319,12 @@ fn end(state: &mut State, id: u64, stage: JobStage) {
         // An attempt may have written it all the same.
         state.unpin(&task.backup, task.pin);
     }
+    // B9: the repository may be away for long, and nobody would ask again.
+    if let (JobStage::Failed, Task::Announce(task)) = (stage, &job.task) {
+        return state.announce((**task).clone());
+    }
     let (kind, what) = match (stage, &job.task) {
+        (JobStage::Done, Task::Announce(_)) => ("promotion_announced", "was written".to_owned()),
         (JobStage::Done, Task::Pin(_) | Task::Unpin(_)) => return,
         (JobStage::Done, Task::BackUp { .. }) => ("backup_created", "is complete".to_owned()),
         (JobStage::Done, Task::Prune { .. } | Task::Collect | Task::Check { .. }) => return,

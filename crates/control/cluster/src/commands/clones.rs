@@ -159,7 +159,7 @@ impl Flatten {
     /// Idempotent, also once the source is gone.
     pub(super) fn apply(&self, state: &mut State) -> Result<(), Refusal> {
         let volume = state.living(self.volume)?;
-        volume.check_open_to_clients()?;
+        volume.check_settled()?;
         let Some(source) = volume.source else { return Ok(()) };
         let wanted = Source { fill: true, then_flatten: source.mark.is_some(), ..source };
         if wanted != source {
@@ -198,8 +198,10 @@ impl FinishFill {
             return Err(Refusal::SourceChanged(name));
         }
         let restored = volume.restoring().map(|restore| restore.backup.to_string());
+        let is_routine = volume.standby.as_ref().is_some_and(|standby| standby.reached.is_some());
         state.change_volume(self.volume, Volume::end_source);
         match (restored, self.mark) {
+            _ if is_routine => {}
             (Some(backup), _) => {
                 state.record("volume_restored", &name, format!("volume {name} has all the data of {backup}"));
             }
@@ -237,13 +239,14 @@ impl ForgetSource {
         let volume = state.living(self.volume)?;
         let name = volume.name.clone();
         check_epoch(volume, self.expected_epoch)?;
-        volume.check_open_to_clients()?;
+        volume.check_settled()?;
         if volume.source.is_none_or(|source| source.snapshot != self.snapshot) {
             return Err(Refusal::SourceChanged(name));
         }
         state.change_volume(self.volume, |volume| {
             volume.shut_out();
             volume.end_source();
+            volume.doubt_contents();
         });
         let text =
             format!("an operator removed the source of volume {name}; what was not copied from it is lost");

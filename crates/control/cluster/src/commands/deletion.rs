@@ -127,9 +127,10 @@ fn unused(state: &State, id: VolumeId) -> Result<Option<&Volume>, Refusal> {
 /// Deletes a volume, and those of its snapshots that it does not `keep`.
 fn delete(state: &mut State, id: VolumeId, keep: impl Fn(&Snapshot) -> bool) {
     // This comes first, because a volume in a rollback needs its own snapshots.
-    if state.volumes[&id].needs_sources() {
+    if state.volumes[&id].needs_sources() || !state.volumes[&id].is_primary() {
         state.change_volume(id, |volume| {
             (volume.source, volume.rollback, volume.rekeying) = (None, None, None);
+            (volume.standby, volume.demotion) = (None, None);
         });
     }
     let volume = &state.volumes[&id];

@@ -22,6 +22,7 @@ mod nodes;
 mod notes;
 mod outdated;
 mod policies;
+mod promotion;
 mod publications;
 mod quotas;
 mod remove_node;
@@ -32,6 +33,7 @@ mod rollback;
 mod salvage;
 mod series;
 mod snapshots;
+mod standbys;
 mod volumes;
 
 pub use attachments::*;
@@ -51,6 +53,7 @@ pub use nodes::*;
 pub use notes::*;
 pub use outdated::*;
 pub use policies::*;
+pub use promotion::*;
 pub use publications::*;
 pub use quotas::*;
 pub use remove_node::*;
@@ -60,6 +63,7 @@ pub use retire::*;
 pub use rollback::*;
 pub use salvage::*;
 pub use snapshots::*;
+pub use standbys::*;
 pub use volumes::*;
 
 use crate::Format::{self, V4, V5, V6};
@@ -200,6 +204,14 @@ commands! {
     RestoreVolume(_) = RestoreVolume, V6;
     RestoreInPlace(_) = RestoreInPlace, V6;
     RecordDrill(_) = RecordDrill, V6;
+
+    CreateStandby(_) = CreateStandby, V6;
+    BeginRound(_) = BeginRound, V6;
+    AdvanceRound(_) = AdvanceRound, V6;
+    Promote(_) = Promote, V6;
+    Demote(_) = Demote, V6;
+    UndoDemotion(_) = UndoDemotion, V6;
+    DismissNotices(_) = DismissNotices, V6;
 
     BeginBackup(_) = BeginBackup, V6;
     BeginBackupJob(_) = BeginBackupJob, V6;

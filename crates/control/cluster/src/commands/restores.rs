@@ -62,19 +62,19 @@ impl State {
     }
 
     /// The job has no volume: that of the series may belong to another cluster, whose ids mean nothing here.
-    fn begin_for(&mut self, backup: &BackupRef, task: Task) -> Outcome {
+    pub(super) fn begin_for(&mut self, backup: &BackupRef, task: Task) -> Outcome {
         begin(self, (backup.repository_id, VolumeId(0)), &backup.repository, &backup.volume, task)
     }
 
-    fn unclaimed_pin(&self, job: u64) -> Result<&UnclaimedPin, Refusal> {
+    pub(super) fn unclaimed_pin(&self, job: u64) -> Result<&UnclaimedPin, Refusal> {
         self.backups.unclaimed.get(&job).ok_or(Refusal::BackupJobChanged)
     }
 
     /// Makes a restore of an unclaimed pin. A volume must get it in the same command.
-    fn claim(&mut self, UnclaimedPin { job, task, found }: UnclaimedPin) -> Restore {
+    pub(super) fn claim(&mut self, UnclaimedPin { job, task, found }: UnclaimedPin) -> Restore {
         self.backups.unclaimed.remove(&job);
         let backup = BackupRef { id: found.id, ..task.backup };
-        Restore { id: self.next_snapshot(), backup, pin: task.pin, size_bytes: found.size_bytes }
+        Restore { id: self.next_snapshot(), backup, pin: task.pin, size_bytes: found.size_bytes, base: None }
     }
 }
 
@@ -140,6 +140,15 @@ codec!(RestoreInPlace <=> v1::RestoreInPlaceCommand { volume, job, expected_epoc
 impl RestoreInPlace {
     /// Checks whether the command would be refused in this state, and returns its volume and its pin.
     pub fn check<'a>(&self, state: &'a State) -> Result<(&'a Volume, &'a UnclaimedPin), Refusal> {
+        state.living(self.volume)?.check_primary()?;
+        self.check_any_role(state)
+    }
+
+    /// Like [`RestoreInPlace::check`], but the volume may be a standby, or demoted.
+    pub(super) fn check_any_role<'a>(
+        &self,
+        state: &'a State,
+    ) -> Result<(&'a Volume, &'a UnclaimedPin), Refusal> {
         let (volume, pin) = (state.living(self.volume)?, state.unclaimed_pin(self.job)?);
         // K3: the mark would have another data key than its source.
         if volume.rekeying.is_some() {

@@ -45,6 +45,7 @@ pub fn why_not_undoable(state: &State, volume: &Volume) -> Option<&'static str> 
 impl RollbackTarget {
     fn check<'a>(&self, state: &'a State) -> Result<&'a Volume, Refusal> {
         let (volume, snapshot) = usable(state, self.volume, self.snapshot)?;
+        volume.check_primary()?;
         check_may_roll_back(state, volume, self.expected_epoch, self.accepts_loss)?;
         if snapshot.hidden {
             return Err(Refusal::SnapshotUnknown {
@@ -65,7 +66,7 @@ pub(super) fn check_may_roll_back(
 ) -> Result<(), Refusal> {
     let name = volume.name.clone();
     check_epoch(volume, expected_epoch)?;
-    volume.check_open_to_clients()?;
+    volume.check_settled()?;
     check_unpublished(volume)?;
     if volume.has_registrations() {
         Err(Refusal::HasRegistrations(name))
@@ -137,7 +138,8 @@ impl BeginRollback {
 pub(super) fn begin_mark(state: &mut State, id: VolumeId) {
     let volume = &state.volumes[&id];
     let Some(rollback) = &volume.rollback else { return };
-    let name = unused_name(&[volume], &rollback.mark_name);
+    let is_kept = !rollback.mark_name.is_empty();
+    let name = unused_name(&[volume], if is_kept { &rollback.mark_name } else { "mark" });
     // F5: in the middle of an earlier rollback, the volume's own extents are a mixture of two moments.
     let is_mixture = volume.source.is_some_and(|source| source.mark.is_some());
     // F8: no snapshot inherits from a backup. And movers could not read a mark that inherits from what is lost.
@@ -149,6 +151,8 @@ pub(super) fn begin_mark(state: &mut State, id: VolumeId) {
         // What a clone has never written must get a version if the backup differs from what it has inherited there.
         let inherited = volume.restore(rollback.to).and(volume.source_below_rollback());
         mark.source = inherited.filter(|source| state.is_whole(Some(*source)));
+    }
+    if incomplete || !is_kept {
         mark.hide();
     }
     state.change_volume(id, |volume| volume.snapshots.push(mark));
@@ -191,6 +195,7 @@ impl FinishRollback {
             volume.source.is_some_and(|old| old.then_flatten || (old.fill && old.mark.is_none()));
         let source = Source { mark: Some(mark), fill: true, then_flatten, ..source };
         let mark_name = taken.name.clone();
+        let is_routine = volume.standby.is_some() && taken.hidden;
         state.change_volume(id, |volume| {
             volume.commit_snapshot(mark, Some(mark_bytes));
             let mark_bytes = volume.snapshot(mark).map_or(mark_bytes, |taken| taken.size_bytes);
@@ -198,7 +203,9 @@ impl FinishRollback {
             volume.rolled_back = volume.rollback.take().map(|rollback| Rollback { mark_name, ..rollback });
             volume.shut_out();
         });
-        state.record("volume_rolled_back", &name, text);
+        if !is_routine {
+            state.record("volume_rolled_back", &name, text);
+        }
         Ok(())
     }
 }

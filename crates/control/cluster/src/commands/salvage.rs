@@ -64,6 +64,7 @@ impl Salvage {
             // No gateway may meet the new voters in an epoch that has started with the old ones.
             volume.set_attachment(None);
             volume.dirty = true;
+            volume.doubt_contents();
             volume.rollback.take_if(|_| lost_target.is_some());
             // D3: one that is needed stays for its other segments, of which a clone may have no other copy.
             let lost =

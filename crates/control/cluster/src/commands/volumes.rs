@@ -150,7 +150,7 @@ impl RenameVolume {
         let Self { volume: id, ref name, expected_epoch } = *self;
         let (volume, former) = state.living(id).map(|volume| (volume, volume.name.clone()))?;
         check_epoch(volume, expected_epoch)?;
-        volume.check_open_to_clients()?;
+        volume.check_settled()?;
         rules::check_volume_name(name)?;
         if state.volume_named(name).is_some() {
             return Err(Refusal::VolumeExists(name.clone()));

@@ -32,6 +32,14 @@ pub(super) fn restore(volume: &mut Volume, described: &v1::Volume) {
         volume.restore(rollback.to).is_some() || volume.snapshot(rollback.to).is_some_and(|to| !to.incomplete)
     });
     volume.retained = Retained::of(described.retained, described.trimmed);
+    // B6: otherwise clients could write at both sites. A standby that cannot be understood at least stays closed.
+    volume.demotion = described.demotion.clone().map(|one| Codec::from_message(one).unwrap_or_default());
+    match described.standby.clone().map(Codec::from_message) {
+        Some(Ok(standby)) => volume.standby = Some(standby),
+        Some(Err(_)) => volume.demotion = Some(Default::default()),
+        None => {}
+    }
+    volume.dismissed_notices.clone_from(&described.dismissed_notices);
 }
 
 /// The source of a snapshot that is newer than the description: any rollback had been filled by then (rule F5), and so

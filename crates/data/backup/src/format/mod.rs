@@ -24,6 +24,7 @@ pub(crate) enum Kind {
     Usage = 6,
     Head = 7,
     Pin = 8,
+    Notice = 9,
 }
 
 impl Kind {
@@ -37,6 +38,7 @@ impl Kind {
             Self::Usage => "usage",
             Self::Head => "heads",
             Self::Pin => "pins",
+            Self::Notice => "promotions",
         }
     }
 
@@ -50,6 +52,7 @@ impl Kind {
             Self::Usage => usage::PACKS_MAX * usage::ROW_BYTES,
             Self::Head => 64 << 20,
             Self::Pin => 256 << 10,
+            Self::Notice => 4 << 10,
         }
     }
 }

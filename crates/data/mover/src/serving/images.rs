@@ -33,13 +33,17 @@ impl Tally {
     }
 }
 
+type Opening = Shared<LocalBoxFuture<'static, Result<Rc<Image>, Error>>>;
+
 /// A backup that is open, or being opened.
 pub(super) struct Open<M> {
     pub(super) order: Order,
     pub(super) repository: Repository,
     /// The restore's mark, between two comparisons.
     pub(super) idle_mark: Cell<Option<M>>,
-    image: Shared<LocalBoxFuture<'static, Result<Rc<Image>, Error>>>,
+    image: Opening,
+    /// Only its index is read, which takes another 7 MiB.
+    base: Option<Opening>,
     _alive: Tally,
     ahead: Option<Tally>,
 }
@@ -48,6 +52,11 @@ impl<M> Open<M> {
     /// All requests wait for the same attempt to open it.
     pub(super) async fn image(&self) -> Result<Rc<Image>, Error> {
         self.image.clone().await
+    }
+
+    /// The backup that equals the mark, if one is known to.
+    pub(super) fn base(&self) -> Option<Opening> {
+        self.base.clone()
     }
 }
 
@@ -88,10 +97,22 @@ impl<M> Images<M> {
         }
         let (alive, ahead) = (self.alive.join(ALIVE_MAX)?, self.ahead.join(AHEAD_MAX));
         let ahead_bytes = if ahead.is_some() { READ_AHEAD_BYTES } else { 0 };
-        let (own, Order { series, backup, .. }) = (repository.clone(), order.clone());
-        let image = async move { Image::open(&own, series, backup, ahead_bytes).await.map(Rc::new) };
-        let (image, idle_mark) = (image.boxed_local().shared(), Cell::new(None));
-        let open = Rc::new(Open { order, repository, idle_mark, image, _alive: alive, ahead });
+        let opening = |backup, ahead_bytes| {
+            let (own, series) = (repository.clone(), order.series);
+            async move { Image::open(&own, series, backup, ahead_bytes).await.map(Rc::new) }
+                .boxed_local()
+                .shared()
+        };
+        let (image, base) = (opening(order.backup, ahead_bytes), order.base.map(|base| opening(base, 0)));
+        let open = Rc::new(Open {
+            order,
+            repository,
+            idle_mark: Cell::new(None),
+            image,
+            base,
+            _alive: alive,
+            ahead,
+        });
         self.kept.insert(id, Kept { open: open.clone(), used_at: now });
         Some(open)
     }

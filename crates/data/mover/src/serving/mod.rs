@@ -72,6 +72,8 @@ struct Order {
     cluster: ClusterId,
     volume: VolumeId,
     mark: Option<SnapshotId>,
+    /// A pinned backup of the series that equals the mark.
+    base: Option<JobId>,
 }
 
 impl Order {
@@ -84,6 +86,7 @@ impl Order {
             cluster: ClusterId::from_slice(&message.cluster_id)?,
             volume: VolumeId(message.volume_id),
             mark: (message.mark != 0).then_some(SnapshotId(message.mark)),
+            base: message.base.as_ref().and_then(id_of),
         };
         Some((SnapshotId(message.id), order))
     }
@@ -131,7 +134,7 @@ pub fn greet(hello: &Hello) -> Option<HelloReply> {
     })
 }
 
-/// Serves restores. It takes at most about 650 MiB, whatever their number and size.
+/// Serves restores. It takes at most about 750 MiB, whatever their number and size.
 pub struct Server<S: Surroundings> {
     surroundings: S,
     now: Cell<Moment>,
@@ -245,6 +248,14 @@ impl<S: Surroundings> Server<S> {
         id: SnapshotId,
         range: Range<u64>,
     ) -> Result<Vec<BlockRun>, Error> {
+        // B7: the parts of the index that both backups share are not even read.
+        if let Some(base) = open.base() {
+            match async { image.changes(Some(&*base.await?), range.clone()).await }.await {
+                // The damage may be only in the older backup, and the mark can tell the same.
+                Err(error) if error.is_damage() => {}
+                runs => return runs,
+            }
+        }
         let Order { cluster, volume, .. } = open.order;
         let mut mark = match open.idle_mark.take() {
             Some(mark) => mark,

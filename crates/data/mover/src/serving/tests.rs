@@ -138,18 +138,14 @@ fn outcome(reply: Message) -> Result<u8, Refusal> {
     }
 }
 
-/// A server with the restores 1 to 100 of one backup.
-fn serving(extents: &[u8], mark: Disk) -> (Store, Server<Process>) {
-    let ((bucket, calls), key) = (Bucket::new(), Key::new([1; 32]));
-    let mut store = Store { objects: MemoryBucket::default(), calls, is_away: false, data_reads: 0 };
-    let repository = store.run(Repository::init(bucket, &key, Key::new([2; 32]), [3; 16]), || {}).unwrap().0;
+fn back_up(store: &mut Store, repository: &Repository, job: JobId, extents: &[u8]) {
     let volume = quoin_backup::Volume { name: "db".to_owned(), ..Default::default() };
     let subject = quoin_backup::Subject {
-        snapshot: SnapshotId(5),
+        snapshot: SnapshotId(job.number),
         size_bytes: (extents.len() * EXTENT) as u64,
         segment_bytes: SEGMENT_BYTES_MAX,
         lineage: String::new(),
-        about: Description { name: "monday".to_owned(), volume, ..Description::default() },
+        about: Description { name: job.number.to_string(), volume, ..Description::default() },
     };
     let (disk, (source, mut calls)) = (Disk { extents: extents.to_vec(), ..Disk::default() }, Source::new());
     let answer = || {
@@ -163,9 +159,17 @@ fn serving(extents: &[u8], mark: Disk) -> (Store, Server<Process>) {
         }
     };
     let (order, progress) =
-        (quoin_backup::Order { series: SERIES, job: BACKUP, accepted: None }, Progress::default());
-    let job = quoin_backup::back_up(&repository, order, &subject, &source, Tuning::default(), &progress);
+        (quoin_backup::Order { series: SERIES, job, accepted: None }, Progress::default());
+    let job = quoin_backup::back_up(repository, order, &subject, &source, Tuning::default(), &progress);
     store.run(job, answer).unwrap();
+}
+
+/// A server with the restores 1 to 100 of one backup.
+fn serving(extents: &[u8], mark: Disk) -> (Store, Server<Process>) {
+    let ((bucket, calls), key) = (Bucket::new(), Key::new([1; 32]));
+    let mut store = Store { objects: MemoryBucket::default(), calls, is_away: false, data_reads: 0 };
+    let repository = store.run(Repository::init(bucket, &key, Key::new([2; 32]), [3; 16]), || {}).unwrap().0;
+    back_up(&mut store, &repository, BACKUP, extents);
     let backup = Some(v1::BackupRef {
         repository_id: repository.id().to_vec(),
         cluster_id: SERIES.cluster.0.to_vec(),
@@ -173,8 +177,14 @@ fn serving(extents: &[u8], mark: Disk) -> (Store, Server<Process>) {
         id: Some(v1::BackupHead { number: BACKUP.number, random: BACKUP.random.to_vec() }),
         ..Default::default()
     });
-    let order =
-        v1::RestoreOrder { id: 0, backup, cluster_id: CLUSTER.0.to_vec(), volume_id: 1, mark: MARK.0 };
+    let order = v1::RestoreOrder {
+        id: 0,
+        backup,
+        cluster_id: CLUSTER.0.to_vec(),
+        volume_id: 1,
+        mark: MARK.0,
+        base: None,
+    };
     let server = Server::new(Process(repository, mark), Moment::ZERO);
     server.on_orders((1..=100).map(|id| v1::RestoreOrder { id, ..order.clone() }).collect());
     (store, server)
@@ -281,4 +291,21 @@ fn comparisons_that_wait_hold_up_no_client() {
     let waiting: Vec<_> = (0..100).filter_map(begin).collect();
     assert_eq!(store.changes(&server, Since::Beginning, 2).unwrap(), "d=");
     assert_eq!((store.read(&server, 1, 0), waiting.len()), (Ok(1), COMPARISONS_MAX));
+}
+
+#[test]
+fn a_standby_compares_two_indexes_and_reads_its_mark_only_if_the_older_one_is_lost() {
+    let unreadable =
+        Disk { error: Some(MarkError::Unavailable(String::new())), extents: vec![1; 4], inherits: false };
+    let (mut store, server) = serving(&[1, 2, 3, 4], unreadable);
+    let newer = JobId { number: 2, ..BACKUP };
+    back_up(&mut store, &server.surroundings.0, newer, &[1, 9, 3, 8, 0, 6]);
+    let order = Order { backup: newer, base: Some(BACKUP), ..server.orders.borrow()[&SnapshotId(1)].clone() };
+    server.orders.borrow_mut().insert(SnapshotId(1), order);
+    assert_eq!(store.changes(&server, Since::Snapshot(MARK), 7).unwrap(), "=d=d=d=");
+    assert_eq!(store.data_reads, 0);
+
+    store.objects.objects.remove(&format!("manifests/{SERIES}/{BACKUP}")).unwrap();
+    server.tick(Moment::ZERO + IDLE_MAX);
+    assert_eq!(store.changes(&server, Since::Snapshot(MARK), 7), Err(Refusal::Behind));
 }

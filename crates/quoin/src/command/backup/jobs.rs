@@ -34,7 +34,7 @@ pub(crate) struct CancelArgs {
 
 /// A job, as the managers have described it.
 pub(crate) struct Job {
-    pub(super) job: BackupJob,
+    pub(crate) job: BackupJob,
     detail: String,
     done_bytes: u64,
     total_bytes: u64,
@@ -51,6 +51,9 @@ impl Job {
     fn task(&self) -> (&'static str, &str) {
         match self.job.task.as_ref().and_then(|task| task.kind.as_ref()) {
             Some(Task::Pin(task)) => ("pin", task.backup.as_ref().map_or("", |backup| &backup.name)),
+            Some(Task::Announce(task)) => {
+                ("announce", task.backup.as_ref().map_or("", |backup| &backup.name))
+            }
             Some(Task::Unpin(task)) => ("unpin", task.backup.as_ref().map_or("", |backup| &backup.name)),
             Some(Task::BackUp(task)) => ("create", task.name.as_str()),
             Some(Task::Delete(task)) => ("delete", task.name.as_str()),
@@ -64,7 +67,7 @@ impl Job {
     }
 
     /// `VOLUME@BACKUP`, or only the volume if the job is not about one backup.
-    pub(super) fn backup(&self) -> String {
+    pub(crate) fn backup(&self) -> String {
         match self.task().1 {
             "" => self.job.volume.clone(),
             name => format!("{}@{name}", self.job.volume),
@@ -87,7 +90,7 @@ impl Job {
         }
     }
 
-    pub(super) fn json(&self) -> Value {
+    pub(crate) fn json(&self) -> Value {
         let (job, (task, name)) = (&self.job, self.task());
         json!({
             "job": job.id,

@@ -97,7 +97,8 @@ fn row(&(series, backup): &(Series, &Backup)) -> Vec<String> {
     row.extend(
         [backup.size_bytes, backup.data_bytes, backup.uploaded_bytes].map(|bytes| Size(bytes).to_string()),
     );
-    row.push(if backup.is_damaged { "damaged" } else { "complete" }.to_owned());
+    let sound = if about.is_final { "final" } else { "complete" };
+    row.push(if backup.is_damaged { "damaged" } else { sound }.to_owned());
     row.push(key_name(backup).unwrap_or_else(|| "-".to_owned()));
     row.push(series.to_string());
     row
@@ -115,6 +116,7 @@ fn shape(&(series, backup): &(Series, &Backup)) -> Value {
         "data_bytes": backup.data_bytes,
         "uploaded_bytes": backup.uploaded_bytes,
         "damaged": backup.is_damaged,
+        "final": about.is_final,
         "policy": about.policy,
         "labels": about.volume.labels,
         "key": key_name(backup),

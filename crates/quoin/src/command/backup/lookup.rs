@@ -51,7 +51,7 @@ pub(super) fn split(text: &str) -> Result<(&str, &str), Failure> {
 }
 
 /// The backup with this name, among those that were made while their volume had that one.
-pub(super) fn choose<'a>(
+pub(crate) fn choose<'a>(
     all: impl Iterator<Item = (Series, &'a [Backup])>,
     volume: &str,
     name: &str,

@@ -97,7 +97,7 @@ pub(super) async fn run(client: &Client, args: &RestoreArgs) -> Result<Report, F
     roll_back(client, request, &title, &args.rollback, args.wait).await
 }
 
-pub(super) fn reference(repository: String, series: Series, volume: &str, backup: &Backup) -> v1::BackupRef {
+pub(crate) fn reference(repository: String, series: Series, volume: &str, backup: &Backup) -> v1::BackupRef {
     v1::BackupRef {
         repository_id: Vec::new(),
         repository,

@@ -5,6 +5,7 @@ mod change;
 mod clear_reservations;
 pub(super) mod create;
 mod delete;
+mod demote;
 mod detach;
 pub(super) mod flatten;
 mod forget_source;
@@ -50,6 +51,8 @@ pub(crate) enum Command {
     Flatten(flatten::FlattenArgs),
     /// Give volumes the contents of one of their snapshots; this can be undone
     Rollback(rollback::RollbackArgs),
+    /// Admit no more clients and make a final backup, so that a standby can take over without loss
+    Demote(demote::DemoteArgs),
     /// Limit how fast a volume's clients may read and write, even while it is in use
     Limit(limit::LimitArgs),
     /// Change the key that an encrypted volume needs, even while it is in use; no data is rewritten
@@ -88,6 +91,7 @@ pub(super) fn run(args: WithClient<Command>) -> Result<(), Failure> {
         Command::Set(args) => set::run(client, args).await,
         Command::Flatten(args) => flatten::run(client, args).await,
         Command::Rollback(args) => rollback::run(client, args).await,
+        Command::Demote(args) => demote::run(client, args).await,
         Command::Limit(args) => limit::run(client, args).await,
         Command::Rewrap(args) => rewrap::run(client, args).await,
         Command::Publish(args) => publish::publish(client, args).await,

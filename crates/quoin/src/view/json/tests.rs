@@ -34,6 +34,7 @@ fn the_shape_of_a_volume() {
             "replicas",
             "retained",
             "revision",
+            "role",
             "rolling_back",
             "salvaged",
             "segment_bytes",

@@ -38,6 +38,7 @@ pub(crate) struct Volume {
     snapshots: Vec<Snapshot>,
     source: Option<Source>,
     rolling_back: bool,
+    role: &'static str,
     retained: bool,
     dependents: Vec<Dependent>,
 }
@@ -265,6 +266,7 @@ impl From<&v1::Volume> for Volume {
             segments: volume.segments.iter().map(Segment::from).collect(),
             snapshots: volume.snapshots.iter().map(|s| Snapshot::within(volume, s)).collect(),
             source: Source::of(volume),
+            role: crate::view::lineage::role(volume),
             rolling_back: volume.rollback.is_some() || volume.source.is_some_and(|source| source.mark != 0),
             retained: volume.retained,
             dependents: volume

@@ -38,6 +38,7 @@ mod rollback;
 mod series;
 mod sizes;
 mod space;
+mod standbys;
 mod status;
 mod useless;
 mod world;

@@ -8,7 +8,7 @@ use quoin_backup::{
     Source, SourceCall, Subject, Task, Tuning,
 };
 use quoin_cluster::backups::{Job, JobStage};
-use quoin_mover::{BackUp, Mover, Output, Profile, StallLimits, Work};
+use quoin_mover::{BackUp, Lookout, Mover, Output, Profile, StallLimits, Work};
 use quoin_types::block::{BlockRun, BlockState};
 use quoin_types::random::Random;
 use quoin_types::{BLOCK_BYTES, EXTENT_BYTES, InstanceId};
@@ -59,8 +59,15 @@ fn finish<T>(objects: &mut MemoryBucket, calls: &mut Calls<BucketCall>, work: im
 
 pub(crate) struct Process {
     pub(crate) core: Mover,
+    lookout: Lookout,
     access: Access,
     running: BTreeMap<u64, Running>,
+}
+
+impl Process {
+    pub(crate) fn heartbeat(&self) -> v1::MoverHeartbeatRequest {
+        v1::MoverHeartbeatRequest { sightings: self.lookout.sightings(), ..self.core.heartbeat(|_| 0) }
+    }
 }
 
 /// A fleet with the volume `db` and its snapshot `monday`, and movers with the repository `main`.
@@ -86,7 +93,7 @@ impl Site {
             let (mut core, access) =
                 (Mover::new(profile, ["main".to_owned()]), Access::open(&mut site.objects));
             core.on_opened("main", Ok(access.repository.id()));
-            site.movers.push(Process { core, access, running: BTreeMap::new() });
+            site.movers.push(Process { core, lookout: Lookout::default(), access, running: BTreeMap::new() });
             site.report(index);
         }
         site
@@ -102,7 +109,13 @@ impl Site {
             mover.running.remove(&number);
             mover.core.on_ended(number, result);
         }
-        let reply = self.fleet.call(mover.core.heartbeat(|_| 0)).unwrap();
+        let reply = self.fleet.call(mover.heartbeat()).unwrap();
+        // A look takes no time, and leaves the calls of the jobs where they are.
+        for order in mover.lookout.on_orders(reply.look_orders, now) {
+            let Access { repository, mut calls } = Access::open(&mut self.objects);
+            let seen = finish(&mut self.objects, &mut calls, quoin_mover::look(&repository, order));
+            mover.lookout.on_seen(seen, now);
+        }
         for output in mover.core.on_orders(reply.backup_orders, self.fleet.managers.now()) {
             match output {
                 Output::Begin(order) => {
@@ -117,7 +130,7 @@ impl Site {
 
     /// Lets a mover make so many calls to the bucket. With `loses_replies` they take effect, but fail.
     pub(crate) fn work(&mut self, index: usize, calls: usize, loses_replies: bool) {
-        let Process { core, access, running } = &mut self.movers[index];
+        let Process { core, access, running, .. } = &mut self.movers[index];
         for _ in 0..calls {
             running.retain(|number, one| match one.advance() {
                 Some(result) => {

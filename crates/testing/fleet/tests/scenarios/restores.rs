@@ -24,13 +24,13 @@ pub(crate) fn with_backup(movers: usize) -> Site {
     site
 }
 
-fn stall_fills(site: &mut Site, stall: bool) {
+pub(crate) fn stall_fills(site: &mut Site, stall: bool) {
     let first = site.series.volume.0;
     let volumes = (first..first + 10).filter(|_| stall);
     site.fleet.gateways.iter_mut().for_each(|gateway| gateway.stalled_fills = volumes.clone().collect());
 }
 
-fn backup(site: &Site, name: &str) -> Option<v1::BackupRef> {
+pub(crate) fn backup(site: &Site, name: &str) -> Option<v1::BackupRef> {
     let (cluster_id, volume_id) = (site.series.cluster.0.to_vec(), site.series.volume.0);
     Some(v1::BackupRef {
         cluster_id,
@@ -46,7 +46,7 @@ pub(crate) fn to_new(site: &Site, volume: &str) -> v1::RestoreVolumeRequest {
     v1::RestoreVolumeRequest { volume, backup: backup(site, "monday") }
 }
 
-fn in_place(site: &Site, volume: &str) -> v1::RollBackRequest {
+pub(crate) fn in_place(site: &Site, volume: &str) -> v1::RollBackRequest {
     v1::RollBackRequest { to: vec![at(volume)], backup: backup(site, "monday"), ..Default::default() }
 }
 
@@ -55,9 +55,9 @@ fn pin_jobs(site: &Site) -> usize {
 }
 
 /// Makes a request while the first mover reports, but does no work.
-fn call<M: Method>(site: &mut Site, request: M) -> Result<M::Reply, Refused> {
+pub(crate) fn call<M: Method>(site: &mut Site, request: M) -> Result<M::Reply, Refused> {
     site.report(0);
-    site.fleet.call_beside(request, &site.movers[0].core.heartbeat(|_| 0).into())
+    site.fleet.call_beside(request, &site.movers[0].heartbeat().into())
 }
 
 /// Makes a request that needs a pin. Movers only work between requests, so the first try ends before that is written.

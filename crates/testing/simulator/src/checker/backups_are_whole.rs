@@ -244,7 +244,7 @@ pub(crate) fn follow_jobs(world: &mut World) -> Result<(), String> {
         let series = Series { cluster, volume: job.volume_id };
         let known = world.observer.backups.of(series);
         match &job.task {
-            JobTask::Pin(_) | JobTask::Unpin(_) => continue,
+            JobTask::Pin(_) | JobTask::Unpin(_) | JobTask::Announce(_) => continue,
             JobTask::BackUp { name, snapshot, origin, .. } => {
                 known.promised.insert(name.clone(), *snapshot);
                 // A policy may prune all its backups but the newest.

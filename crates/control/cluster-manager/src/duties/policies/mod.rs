@@ -321,8 +321,9 @@ fn standing(view: View<'_>, policy: &Policy, volumes: &[&Volume]) -> Standing {
     })
 }
 
+/// A standby has nothing of its own to keep, and a demoted volume's final backup has to stay its newest (rule B8).
 fn is_scheduled(volume: &Volume) -> bool {
-    !volume.deleting && volume.retained.is_none()
+    !volume.deleting && volume.retained.is_none() && volume.is_primary()
 }
 
 fn applies(policy: &Policy, volume: &Volume) -> bool {

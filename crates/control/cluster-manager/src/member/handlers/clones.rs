@@ -157,7 +157,7 @@ pub(crate) fn forget_source(request: &v1::ForgetSourceRequest, cx: &mut Context<
             return Err(Refusal::SourceChanged(volume.name.clone()).into());
         }
         // Nobody should disconnect clients only to be refused for another reason.
-        volume.check_open_to_clients()?;
+        volume.check_settled()?;
         let wait = until_closed(volume, "disconnect its clients first: what it contains will change", cx)?;
         Ok(wait.unwrap_or(Step::propose(ForgetSource {
             volume: volume.id,

@@ -64,6 +64,7 @@ fn claim(
 fn may_attach(request: &v1::AttachRequest, cx: &mut Context<'_>) -> Next<v1::AttachReply> {
     let gateway = GatewayId(request.gateway.clone());
     let volume = wanted(request, cx.state)?;
+    volume.check_primary()?;
     let takes_over = request.take_over
         || (request.take_over_epoch == Some(volume.epoch.0) && volume.access.admits(&gateway));
     if request.redirects

@@ -24,6 +24,7 @@ pub(super) mod rollback;
 pub(super) mod salvage;
 pub(super) mod series;
 pub(super) mod snapshots;
+pub(super) mod standbys;
 pub(super) mod status;
 pub(super) mod volumes;
 

@@ -4,14 +4,15 @@ use super::lookup::instance_id;
 use super::nodes::heartbeat_reply;
 use super::{Context, Next, Refused, Step, Trigger};
 use crate::backups::orders;
-use crate::live::{MOVERS_MAX, MoverReport, Reach};
+use crate::live::{Looked, MOVERS_MAX, MoverReport, Reach};
 use crate::restores;
 use quoin_api::v1;
 use quoin_cluster::backups::RepositoryId;
 use quoin_cluster::codec::Codec;
 use quoin_cluster::commands::AttemptResult;
+use quoin_cluster::standbys::STANDBYS_MAX;
 use quoin_cluster::{ClusterTime, RefusalKind, rules};
-use quoin_types::SnapshotId;
+use quoin_types::{ClusterId, SnapshotId, VolumeId};
 use std::time::Duration;
 
 /// The most repositories of a mover, and the most attempts that it reports.
@@ -29,7 +30,14 @@ pub(crate) fn heartbeat(
         let backup_orders = orders(cx.state, instance);
         let mover = cx.live.movers().get(&instance);
         let restore_orders = mover.map(|mover| restores::orders(cx.state, mover)).unwrap_or_default();
-        let reply = v1::HeartbeatReply { known: true, backup_orders, restore_orders, ..heartbeat_reply(cx) };
+        let look_orders = cx.view().look_orders(instance);
+        let reply = v1::HeartbeatReply {
+            known: true,
+            backup_orders,
+            restore_orders,
+            look_orders,
+            ..heartbeat_reply(cx)
+        };
         return Ok(Step::Answer(reply));
     }
     let report = report(request, cx.live.now())?;
@@ -60,6 +68,7 @@ fn report(request: &v1::MoverHeartbeatRequest, at: ClusterTime) -> Result<MoverR
         stalled: Default::default(),
         results: Default::default(),
         restore_troubles: request.restore_troubles.iter().take(ENTRIES_MAX).map(trouble).collect(),
+        sightings: request.sightings.iter().take(STANDBYS_MAX + ENTRIES_MAX).filter_map(sighting).collect(),
         left: request.leaving,
     };
     for repository in &request.repositories {
@@ -82,6 +91,15 @@ fn report(request: &v1::MoverHeartbeatRequest, at: ClusterTime) -> Result<MoverR
         report.results.insert(attempt.number, AttemptResult { trouble, hint, ..result });
     }
     Ok(report)
+}
+
+fn sighting(message: &v1::Sighting) -> Option<(Looked, v1::Sighting)> {
+    let v1::LookOrder { repository_id, cluster_id, volume_id, .. } = message.order.clone()?;
+    let repository = RepositoryId::from_message(repository_id).ok()?;
+    let newest = message.newest.clone().map(|one| v1::SightedBackup { name: tidy(&one.name), ..one });
+    let (trouble, notices) = (tidy(&message.trouble), message.notices.clone());
+    let looked = (repository, ClusterId::from_slice(&cluster_id)?, VolumeId(volume_id));
+    Some((looked, v1::Sighting { order: None, trouble, newest, notices }))
 }
 
 /// These texts can quote a server, and end up in the state and on terminals.

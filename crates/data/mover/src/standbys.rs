@@ -1,0 +1,135 @@
+//! What standbys need of a repository: which backup to follow, and the notices of promotions (rules B7 to B9).
+
+use crate::pins::{id_of, series_of};
+use quoin_api::v1;
+use quoin_backup::{Backup, Error, Notice, NoticeId, Repository, Series};
+use quoin_types::{ClusterId, VolumeId};
+use std::collections::BTreeSet;
+
+/// The sound backup with the newest data, among those of one series in the order of their jobs.
+pub fn newest(backups: &[Backup]) -> Option<&Backup> {
+    // A later job has older data only if it has backed up an old snapshot. A clock can go back, and so can the ids
+    // after a rebuild, so one of them alone does not show that.
+    let is_older = |one: &Backup, other: &Backup| {
+        one.snapshot < other.snapshot && one.about.created_unix_ms <= other.about.created_unix_ms
+    };
+    let sound = backups.iter().filter(|backup| !backup.is_damaged);
+    sound.reduce(|best, later| if is_older(later, best) { best } else { later })
+}
+
+/// One sound backup of each series, all of the newest instant that they share.
+pub fn newest_together<'a>(members: &[&'a [Backup]]) -> Option<Vec<&'a Backup>> {
+    let group_of =
+        |backup: &Backup| backup.about.group.as_ref().filter(|_| !backup.is_damaged).map(|one| one.id);
+    members.first()?.iter().rev().filter_map(group_of).find_map(|group| {
+        members.iter().map(|backups| backups.iter().find(|backup| group_of(backup) == Some(group))).collect()
+    })
+}
+
+/// A number that changes with every promotion, but not if an attempt repeats a notice. 0 if there is none.
+pub fn summary(notices: impl IntoIterator<Item = NoticeId>) -> u64 {
+    let promotion = |id: NoticeId| u64::from_le_bytes(*id.random.first_chunk().expect("it has 16 bytes"));
+    let promotions: BTreeSet<u64> = notices.into_iter().map(promotion).collect();
+    promotions.into_iter().reduce(u64::wrapping_add).map_or(0, |sum| sum.max(1))
+}
+
+/// Writes the notice of a promotion in this cluster. `random` must be fresh.
+pub(crate) async fn announce(
+    repository: &Repository,
+    cluster: ClusterId,
+    task: v1::AnnounceTask,
+    mut random: [u8; 16],
+) -> Result<(), Error> {
+    let parsed =
+        task.backup.as_ref().and_then(|backup| Some((series_of(backup)?, id_of(backup.id.as_ref()?)?)));
+    let (series, backup) =
+        parsed.ok_or_else(|| Error::Refused("the mover does not understand its order".to_owned()))?;
+    random[..8].copy_from_slice(&task.notice.to_le_bytes());
+    let own = Series { cluster, volume: VolumeId(task.volume_id) }.to_string();
+    let notice = Notice { series: own, volume: task.volume, created_unix_ms: task.created_unix_ms };
+    quoin_backup::announce(repository, series, NoticeId { backup, random }, &notice).await
+}
+
+/// Looks up what an order asks for.
+pub async fn look(repository: &Repository, order: v1::LookOrder) -> v1::Sighting {
+    let seen = match ClusterId::from_slice(&order.cluster_id) {
+        Some(cluster) if order.volume_id == 0 => notices_of(repository, cluster).await,
+        Some(cluster) => newest_of(repository, Series { cluster, volume: VolumeId(order.volume_id) }).await,
+        None => Err(Error::Refused("the mover does not understand its order".to_owned())),
+    };
+    let seen = seen.unwrap_or_else(|error| v1::Sighting { trouble: error.to_string(), ..Default::default() });
+    v1::Sighting { order: Some(order), ..seen }
+}
+
+async fn notices_of(repository: &Repository, cluster: ClusterId) -> Result<v1::Sighting, Error> {
+    let own =
+        quoin_backup::notices(repository).await?.into_iter().filter(|(series, _)| series.cluster == cluster);
+    let notices = own.map(|(series, ids)| (series.volume.0, summary(ids))).collect();
+    Ok(v1::Sighting { notices, ..Default::default() })
+}
+
+async fn newest_of(repository: &Repository, series: Series) -> Result<v1::Sighting, Error> {
+    let backups = repository.head(series).await?.map(|(_, head)| head.backups).unwrap_or_default();
+    let newest = newest(&backups).map(|backup| v1::SightedBackup {
+        id: Some(v1::BackupHead { number: backup.id.number, random: backup.id.random.to_vec() }),
+        name: backup.about.name.clone(),
+        created_unix_ms: backup.about.created_unix_ms,
+        size_bytes: backup.size_bytes,
+    });
+    Ok(v1::Sighting { newest, ..Default::default() })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use quoin_backup::{Description, Group, JobId};
+
+    const JOB: JobId = JobId { number: 1, random: [1; 16] };
+
+    fn backup(snapshot: u64, created_unix_ms: u64, group: Option<u64>) -> Backup {
+        let group = group.map(|id| Group { id, volumes: Vec::new() });
+        let about = Description { created_unix_ms, group, ..Description::default() };
+        Backup {
+            id: JOB,
+            snapshot,
+            size_bytes: 0,
+            data_bytes: 0,
+            uploaded_bytes: 0,
+            is_damaged: false,
+            about,
+        }
+    }
+
+    #[test]
+    fn the_newest_backup_is_the_last_unless_that_is_damaged_or_of_an_old_snapshot() {
+        let after_5_at_50 = |later: Backup| newest(&[backup(5, 50, None), later]).unwrap().snapshot;
+        assert_eq!(after_5_at_50(backup(4, 40, None)), 5);
+        assert_eq!(after_5_at_50(Backup { is_damaged: true, ..backup(6, 60, None) }), 5);
+        assert_eq!(after_5_at_50(backup(6, 40, None)), 6, "the clock has gone back");
+        assert_eq!(after_5_at_50(backup(4, 60, None)), 4, "the ids have gone back");
+    }
+
+    #[test]
+    fn a_group_goes_back_to_the_newest_instant_that_all_members_have() {
+        let series = |groups: &[u64]| Vec::from_iter(groups.iter().map(|id| backup(*id, 0, Some(*id))));
+        let chosen = |one: &[Backup], other: &[Backup]| {
+            newest_together(&[one, other]).map(|all| Vec::from_iter(all.iter().map(|backup| backup.snapshot)))
+        };
+        let (data, mut log) = (series(&[1, 2, 3, 5]), series(&[1, 3, 4]));
+        assert_eq!(chosen(&data, &log), Some(vec![3, 3]));
+        log[1].is_damaged = true;
+        assert_eq!(chosen(&data, &log), Some(vec![1, 1]));
+        assert_eq!(chosen(&data, &log[1..]), None);
+    }
+
+    #[test]
+    fn only_another_promotion_changes_the_summary() {
+        let id = |promotion: u8, attempt: u8| NoticeId {
+            backup: JOB,
+            random: std::array::from_fn(|at| if at < 8 { promotion } else { attempt }),
+        };
+        assert_eq!(summary([]), 0);
+        assert_eq!(summary([id(1, 1)]), summary([id(1, 1), id(1, 2)]));
+        assert_ne!(summary([id(1, 1)]), summary([id(1, 1), id(2, 1)]));
+    }
+}

@@ -1,0 +1,204 @@
+//! `quoin standby create`.
+
+use super::notices::{last_promotion, own_series, summary};
+use super::{Results, followed, standbys};
+use crate::client::{Client, Cluster};
+use crate::command::backup::{lookup::choose, movers, restore::reference};
+use crate::command::confirm::insist;
+use crate::command::volume::create::SettingFlags;
+use crate::command::volume::lookup;
+use crate::command::wait::{Progress, while_pending};
+use crate::failure::Failure;
+use crate::view::Report;
+use clap::{ArgGroup, Args};
+use quoin_api::v1;
+use quoin_backup::{Backup, Description, Series};
+use quoin_mover::{Listed, newest};
+use quoin_types::ClusterId;
+use serde_json::json;
+use std::collections::BTreeSet;
+
+/// The flags that only apply to a new volume.
+const FOR_NEW: [&str; 11] = [
+    "anywhere",
+    "copies",
+    "min_copies",
+    "durability",
+    "on",
+    "local",
+    "label",
+    "iops",
+    "bandwidth",
+    "burst",
+    "guarded",
+];
+
+#[derive(Debug, Args)]
+#[command(
+    group = ArgGroup::new("which").required(true).args(["volume", "all"]),
+    group = ArgGroup::new("for_new").multiple(true).args(FOR_NEW).conflicts_with("in_place"),
+    after_help = "A new volume has the backup's settings and labels, unless flags say otherwise."
+)]
+pub(crate) struct CreateArgs {
+    /// The name of the volume at the other site
+    volume: Option<String>,
+    /// Follow all volumes of other clusters that have backups in the repository, and no standby here yet
+    #[arg(long)]
+    all: bool,
+    /// With --all: only those whose names begin with this
+    #[arg(long, conflicts_with = "volume")]
+    prefix: Option<String>,
+    /// Only consider the backups of this cluster
+    #[arg(long, value_name = "ID")]
+    from_cluster: Option<ClusterId>,
+    /// The standby's name [default: VOLUME]
+    #[arg(long, value_name = "NAME", conflicts_with = "all")]
+    to: Option<String>,
+    /// The series, if several volumes have had that name
+    #[arg(long, value_name = "ID", conflicts_with = "all")]
+    series: Option<Series>,
+    /// The repository [default: the movers' only one]
+    #[arg(long, value_name = "NAME")]
+    repository: Option<String>,
+    /// Make a standby of an existing volume, to fail back. Only what differs is downloaded
+    #[arg(long)]
+    in_place: bool,
+    /// With --in-place: do not ask for confirmation
+    #[arg(long, requires = "in_place")]
+    yes: bool,
+    /// Ignore the placement that the backup has recorded
+    #[arg(long, help_heading = "New volume", conflicts_with_all = ["on", "local"])]
+    anywhere: bool,
+    #[command(flatten, next_help_heading = "New volume")]
+    settings: SettingFlags,
+}
+
+/// A standby to be made.
+struct Plan<'a> {
+    name: &'a str,
+    listed: &'a Listed,
+    backup: &'a Backup,
+    /// The volume that becomes it.
+    existing: Option<&'a v1::Volume>,
+}
+
+pub(super) async fn run(client: &Client, args: &CreateArgs) -> Result<Report, Failure> {
+    let (repository, mut listed) =
+        movers::list(client, args.repository.as_deref(), args.series, args.volume.as_deref()).await?;
+    let volumes = lookup::without_segments(client).await?;
+    // After a move, both sites have backups under the same name.
+    let is_local = |one: &Listed| volumes.iter().any(|volume| volume.cluster_id == one.series.cluster.0);
+    listed.retain(|one| args.series.is_some() || !is_local(one));
+    listed.retain(|one| args.from_cluster.is_none_or(|cluster| cluster == one.series.cluster));
+    let names: BTreeSet<&str> = match &args.volume {
+        Some(name) => [name.as_str()].into(),
+        None => {
+            let followed: BTreeSet<Series> = standbys(client).await?.iter().filter_map(followed).collect();
+            let new = listed.iter().filter(|one| !followed.contains(&one.series));
+            new.filter_map(name_of)
+                .filter(|name| name.starts_with(args.prefix.as_deref().unwrap_or("")))
+                .collect()
+        }
+    };
+    let (mut plans, mut results) = (Vec::new(), Results::default());
+    if names.is_empty() {
+        results.text = format!("repository {repository} has no further volume to follow\n");
+    }
+    for name in names {
+        match plan(args, name, &listed, &volumes) {
+            Ok(plan) => plans.push(plan),
+            Err(failure) => results.failures.push((name.to_owned(), failure)),
+        }
+    }
+    let consequences: String = plans.iter().filter(|plan| plan.existing.is_some()).map(consequence).collect();
+    if !consequences.is_empty() && !args.yes {
+        insist(&consequences, "Continue?")?;
+    }
+    for plan in plans {
+        let (name, creating) = (plan.name, create(client, args, &repository, &plan));
+        match Progress::spinner(client.output).during(format!("creating standby {name}"), creating).await {
+            Ok(volume) => note(&mut results, &repository, &plan, &volume),
+            Err(failure) => results.failures.push((name.to_owned(), failure)),
+        }
+    }
+    results.report(client)
+}
+
+/// The name that a series' volume had last.
+fn name_of(listed: &Listed) -> Option<&str> {
+    Some(&listed.backups.last()?.about.volume.name)
+}
+
+fn plan<'a>(
+    args: &'a CreateArgs,
+    volume: &'a str,
+    listed: &'a [Listed],
+    volumes: &'a [v1::Volume],
+) -> Result<Plan<'a>, Failure> {
+    let named = listed.iter().filter(|one| !args.all || name_of(one) == Some(volume));
+    let (chosen, _) =
+        choose(named.map(|one| (one.series, one.backups.as_slice())), volume, Description::LATEST)?;
+    let listed = listed.iter().find(|one| one.series == chosen).expect("it was chosen from these");
+    let backup = newest(&listed.backups).ok_or_else(|| {
+        Failure::failed(format!("all backups of {volume} are damaged"))
+            .hint("make a new one at the other site")
+    })?;
+    let name = args.to.as_deref().unwrap_or(volume);
+    let existing = volumes.iter().find(|one| one.name == name);
+    match (existing, args.in_place) {
+        (Some(_), false) => Err(Failure::failed(format!("volume {name} already exists"))
+            .hint("choose another name with --to, or make that volume a standby with --in-place")),
+        (None, true) if !args.all => Err(Failure::not_found(format!("volume {name} does not exist"))
+            .hint("leave out --in-place to create it")),
+        _ => Ok(Plan { name, listed, backup, existing }),
+    }
+}
+
+fn consequence(Plan { name, listed, backup, .. }: &Plan<'_>) -> String {
+    let outdated = last_promotion(listed, Some(backup.id))
+        .map(|promotion| format!("  That series has had no backup since {promotion}.\n"));
+    format!(
+        "{name} will admit no clients, and get the contents of backup {} of series {}. A snapshot keeps what it has now.\n{}",
+        backup.about.name,
+        listed.series,
+        outdated.unwrap_or_default()
+    )
+}
+
+async fn create(
+    client: &Client,
+    args: &CreateArgs,
+    repository: &str,
+    plan: &Plan<'_>,
+) -> Result<v1::Volume, Failure> {
+    let Plan { name, listed, backup, existing } = *plan;
+    let backup = Some(reference(repository.to_owned(), listed.series, &backup.about.volume.name, backup));
+    let Some(existing) = existing else {
+        let mut wanted = args.settings.request(client, name, None, None).await?;
+        wanted.placement = wanted.placement.or(args.anywhere.then(v1::Placement::default));
+        let restore = Some(v1::RestoreVolumeRequest { volume: Some(wanted), backup });
+        let request = v1::CreateStandbyRequest { restore };
+        return Ok(while_pending(async || client.ask(Cluster::create_standby, request.clone()).await).await?);
+    };
+    let notices = own_series(client, Some(repository), existing).await?.as_ref().map_or(0, summary);
+    let request = v1::ConvertToStandbyRequest { volume: name.to_owned(), backup, notices };
+    Ok(while_pending(async || client.ask(Cluster::convert_to_standby, request.clone()).await).await?)
+}
+
+fn note(results: &mut Results, repository: &str, plan: &Plan<'_>, volume: &v1::Volume) {
+    let (name, series, backup) = (plan.name, plan.listed.series, &plan.backup.about.name);
+    let mark = volume.rollback.as_ref().map(|rollback| &rollback.mark_name).filter(|name| !name.is_empty());
+    results.text += &format!(
+        "standby {name} follows series {series} in repository {repository}, from backup {backup} on\n"
+    );
+    if let Some(mark) = mark {
+        results.text += &format!("Snapshot {name}@{mark} keeps what it contained.\n");
+    }
+    results.done.push(json!({
+        "volume": name,
+        "repository": repository,
+        "series": series.to_string(),
+        "backup": backup,
+        "undo_snapshot": mark,
+    }));
+}

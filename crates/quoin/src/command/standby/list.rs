@@ -1,0 +1,59 @@
+//! `quoin standby list`.
+
+use super::{followed, origin, standbys};
+use crate::client::Client;
+use crate::failure::Failure;
+use crate::view::table::table;
+use crate::view::{Report, words};
+use quoin_api::v1::{StandbyPoint, StandbyStatus};
+use quoin_types::units::duration::human;
+use serde_json::{Value, json};
+use std::time::Duration;
+
+pub(super) async fn run(client: &Client) -> Result<Report, Failure> {
+    let all = standbys(client).await?;
+    let heading = ["STANDBY", "BACKUP", "BEHIND", "REPOSITORY", "STATE"];
+    let text = table(&heading, all.iter().map(row).collect(), 0, "no standbys");
+    Ok(Report::new(text, json!({ "standbys": all.iter().map(shape).collect::<Vec<_>>() })))
+}
+
+pub(super) fn name_of(point: &StandbyPoint) -> &str {
+    point.backup.as_ref().map_or("", |backup| &backup.name)
+}
+
+/// A length of time, in whole seconds.
+pub(super) fn age(ms: u64) -> String {
+    human(Duration::from_secs(ms / 1000))
+}
+
+fn round(status: &StandbyStatus) -> Option<&StandbyPoint> {
+    status.standby.as_ref()?.round.as_ref()
+}
+
+fn row(status: &StandbyStatus) -> Vec<String> {
+    let percent = (u128::from(status.done_bytes) * 100).checked_div(u128::from(status.total_bytes));
+    let state = match (round(status), percent) {
+        _ if !status.trouble.is_empty() => status.trouble.clone(),
+        (Some(round), Some(percent)) => format!("copying {}, {percent} %", name_of(round)),
+        (Some(round), None) => format!("copying {}", name_of(round)),
+        (None, _) if status.fallback.as_ref().is_some_and(|point| point.is_final) => {
+            "has a final backup".to_owned()
+        }
+        (None, _) => "following".to_owned(),
+    };
+    let backup = status.fallback.as_ref().map_or("-", name_of).to_owned();
+    vec![status.volume.clone(), backup, age(status.behind_ms), origin(status).repository, state]
+}
+
+fn shape(status: &StandbyStatus) -> Value {
+    let point = |point: &StandbyPoint| json!({ "name": name_of(point), "created": words::time(point.created_unix_ms), "final": point.is_final });
+    json!({
+        "volume": status.volume,
+        "repository": origin(status).repository,
+        "series": followed(status).map(|series| series.to_string()),
+        "backup": status.fallback.as_ref().map(point),
+        "copying": round(status).map(point),
+        "behind_seconds": status.behind_ms / 1000,
+        "error": Some(&status.trouble).filter(|trouble| !trouble.is_empty()),
+    })
+}

@@ -1,0 +1,69 @@
+//! The notices that a volume's standbys were promoted, and `quoin standby dismiss`.
+
+use super::series;
+use crate::client::{Client, Cluster};
+use crate::command::backup::movers;
+use crate::command::volume::lookup;
+use crate::failure::Failure;
+use crate::view::{Report, words};
+use clap::Args;
+use quoin_api::v1::{DismissNoticesRequest, Volume};
+use quoin_backup::{JobId, Notice};
+use quoin_mover::Listed;
+use serde_json::json;
+
+#[derive(Debug, Args)]
+pub(crate) struct DismissArgs {
+    /// The volume whose standby was promoted
+    volume: String,
+    /// The repository [default: the movers' only one]
+    #[arg(long, value_name = "NAME")]
+    repository: Option<String>,
+}
+
+/// What a repository holds of a volume's own series, if anything.
+pub(crate) async fn own_series(
+    client: &Client,
+    repository: Option<&str>,
+    volume: &Volume,
+) -> Result<Option<Listed>, Failure> {
+    let own = series(&volume.cluster_id, volume.id);
+    let (_, listed) = movers::list(client, repository, own, None).await?;
+    Ok(listed.into_iter().find(|one| Some(one.series) == own))
+}
+
+pub(crate) fn summary(listed: &Listed) -> u64 {
+    quoin_mover::summary(listed.notices.iter().map(|(id, _)| *id))
+}
+
+/// The last promotion in words, unless all were to older backups than this one.
+pub(crate) fn last_promotion(listed: &Listed, since: Option<JobId>) -> Option<String> {
+    let later = listed.notices.iter().filter(|(id, _)| Some(id.backup) >= since);
+    Some(
+        match later
+            .map(|(_, notice)| notice)
+            .max_by_key(|notice| notice.as_ref().map(|one| one.created_unix_ms))?
+        {
+            Some(Notice { series, volume, created_unix_ms }) => {
+                let time = words::time(*created_unix_ms).unwrap_or_else(|| "an unknown time".to_owned());
+                format!("standby {volume} (series {series}) was promoted at {time}")
+            }
+            None => "a standby was promoted".to_owned(),
+        },
+    )
+}
+
+pub(super) async fn dismiss(client: &Client, args: &DismissArgs) -> Result<Report, Failure> {
+    let volume = lookup::get(client, &args.volume).await?;
+    let listed = own_series(client, args.repository.as_deref(), &volume).await?;
+    let Some((notices, last)) = listed.and_then(|one| Some((summary(&one), last_promotion(&one, None)?)))
+    else {
+        return Err(Failure::not_found(format!("no standby of {} was promoted", volume.name))
+            .hint("if it is backed up to several repositories, name the right one with --repository"));
+    };
+    client
+        .ask(Cluster::dismiss_notices, DismissNoticesRequest { volume: volume.name.clone(), notices })
+        .await?;
+    let text = format!("dismissed the notice that {last}\nThe two volumes are independent of each other.\n");
+    Ok(Report::new(text, json!({ "volume": volume.name, "dismissed": last })))
+}

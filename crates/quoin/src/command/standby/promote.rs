@@ -1,0 +1,265 @@
+//! `quoin standby promote`. It reads the repository afresh, because the managers may not have seen the last backup yet.
+
+use super::list::{age, name_of};
+use super::notices::last_promotion;
+use super::{Results, followed, origin, standbys};
+use crate::client::{Client, Cluster};
+use crate::command::backup::{movers, restore::reference};
+use crate::command::confirm::insist;
+use crate::command::volume::lookup;
+use crate::command::wait::{Progress, wait_until, while_pending};
+use crate::failure::Failure;
+use crate::view::{Report, words};
+use clap::{ArgGroup, Args};
+use quoin_api::v1::{self, StandbyStatus};
+use quoin_backup::Backup;
+use quoin_mover::{Listed, newest, newest_together};
+use serde_json::json;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// How long to wait until a promoted volume admits clients.
+const OPEN_WITHIN: Duration = Duration::from_secs(60);
+const FORCE_HINT: &str =
+    "run `quoin volume demote` at the other site first; if that site is lost, use --force";
+
+#[derive(Debug, Args)]
+#[command(group = ArgGroup::new("which").required(true).args(["names", "all"]))]
+pub(crate) struct PromoteArgs {
+    /// The standbys
+    names: Vec<String>,
+    /// Promote all standbys
+    #[arg(long)]
+    all: bool,
+    /// Do without a final backup. What the other site has written since its last backup is lost
+    #[arg(long)]
+    force: bool,
+    /// Use the last backup that was copied completely, as if the repository were out of reach
+    #[arg(long, requires = "force")]
+    offline: bool,
+    /// Use each volume's newest backup, even if the others of its group lack that one
+    #[arg(long, requires = "force")]
+    ignore_groups: bool,
+    /// Do not ask for confirmation if the repository is out of reach
+    #[arg(long, short)]
+    yes: bool,
+}
+
+/// What each repository holds, or why that is not known.
+type Listings = BTreeMap<String, Result<Vec<Listed>, String>>;
+
+/// A standby, and the backup that it is promoted to.
+struct Choice<'a> {
+    status: &'a StandbyStatus,
+    point: v1::StandbyPoint,
+    /// Why it does without the repository.
+    offline: Option<String>,
+}
+
+pub(super) async fn run(client: &Client, args: &PromoteArgs) -> Result<Report, Failure> {
+    let all = standbys(client).await?;
+    if let Some(name) = args.names.iter().find(|name| all.iter().all(|one| one.volume != **name)) {
+        return Err(
+            Failure::not_found(format!("there is no standby {name}")).hint("see `quoin standby list`")
+        );
+    }
+    let mut left: Vec<&StandbyStatus> =
+        all.iter().filter(|one| args.all || args.names.contains(&one.volume)).collect();
+    if left.is_empty() {
+        return Err(Failure::not_found("there are no standbys").hint("`quoin backup restore` needs none"));
+    }
+    let (listings, mut units, mut results) =
+        (read(client, args, &left).await, Vec::new(), Results::default());
+    // Groups go first, so that none of their members is promoted by itself.
+    left.sort_by_key(|status| group_of(status, &listings).is_none());
+    while let Some(&first) = left.first() {
+        let members = if args.ignore_groups { vec![first] } else { members(first, &all, &listings) };
+        let missing = members.iter().find(|member| !left.contains(member));
+        let unit = match missing {
+            Some(other) => {
+                Err(Failure::failed(format!("{} is backed up together with {}", first.volume, other.volume))
+                    .hint("promote them in one command, or add --force --ignore-groups"))
+            }
+            None => choose(&members, &listings, args.force),
+        };
+        match unit {
+            Ok(unit) => units.push(unit),
+            Err(failure) => results.failures.push((names(members.iter().copied()), failure)),
+        }
+        left.retain(|status| !members.contains(status));
+    }
+    let warnings: String = units.iter().flatten().filter_map(warning).collect();
+    if !warnings.is_empty() && !args.yes && !args.offline {
+        insist(&warnings, "Promote anyway?")?;
+    }
+    for unit in &units {
+        let names = names(unit.iter().map(|choice| choice.status));
+        let promoting = promote(client, unit, args.force);
+        match Progress::spinner(client.output).during(format!("promoting {names}"), promoting).await {
+            Ok(()) => unit.iter().for_each(|choice| note(&mut results, choice)),
+            Err(failure) => results.failures.push((names, failure)),
+        }
+    }
+    results.report(client)
+}
+
+fn names<'a>(members: impl Iterator<Item = &'a StandbyStatus>) -> String {
+    members.map(|status| status.volume.as_str()).collect::<Vec<_>>().join(" ")
+}
+
+async fn read(client: &Client, args: &PromoteArgs, wanted: &[&StandbyStatus]) -> Listings {
+    let (mut listings, only) = (Listings::new(), if let [one] = wanted { followed(one) } else { None });
+    for name in wanted.iter().map(|status| origin(status).repository).collect::<BTreeSet<_>>() {
+        let listing = match args.offline {
+            true => Err("--offline was given".to_owned()),
+            false => match movers::list(client, Some(&name), only, None).await {
+                Ok((_, listed)) => Ok(listed),
+                Err(failure) => Err(failure.message),
+            },
+        };
+        listings.insert(name, listing);
+    }
+    listings
+}
+
+/// A standby's series and its newest backup, or why the repository has nothing better than the standby itself.
+fn series_of<'a>(status: &StandbyStatus, listings: &'a Listings) -> Result<(&'a Listed, &'a Backup), String> {
+    let listing = listings[&origin(status).repository].as_ref().map_err(String::clone)?;
+    let listed =
+        listing.iter().find(|one| Some(one.series) == followed(status)).ok_or("its series is gone")?;
+    if let Some(damage) = &listed.damage {
+        return Err(damage.clone());
+    }
+    let own = status.fallback.as_ref().and_then(|point| point.backup.as_ref()?.id.as_ref());
+    let backup =
+        newest(&listed.backups).filter(|backup| own.is_none_or(|own| backup.id.number >= own.number));
+    Ok((listed, backup.ok_or("the last backups of its series are deleted or damaged")?))
+}
+
+/// The ids, at the other site, of the volumes that a standby's newest backup was made together with.
+fn group_of<'a>(status: &StandbyStatus, listings: &'a Listings) -> Option<&'a [u64]> {
+    Some(&series_of(status, listings).ok()?.1.about.group.as_ref()?.volumes)
+}
+
+/// A standby, and the others of its group.
+fn members<'a>(
+    first: &'a StandbyStatus,
+    all: &'a [StandbyStatus],
+    listings: &Listings,
+) -> Vec<&'a StandbyStatus> {
+    let (group, own) = (group_of(first, listings).unwrap_or_default(), origin(first));
+    let is_member = |other: v1::BackupRef| {
+        (&other.repository_id, &other.cluster_id) == (&own.repository_id, &own.cluster_id)
+            && other.volume_id != own.volume_id
+            && group.contains(&other.volume_id)
+    };
+    [first].into_iter().chain(all.iter().filter(|other| is_member(origin(other)))).collect()
+}
+
+fn choose<'a>(
+    members: &[&'a StandbyStatus],
+    listings: &Listings,
+    force: bool,
+) -> Result<Vec<Choice<'a>>, Failure> {
+    let found: Result<Vec<_>, _> = members.iter().map(|status| series_of(status, listings)).collect();
+    let backups = match (&found, members) {
+        (Err(why), [only]) => return Ok(vec![offline(only, why.clone(), force)?]),
+        (Ok(found), [_]) => Some(vec![found[0].1]),
+        (Ok(found), _) => {
+            newest_together(&Vec::from_iter(found.iter().map(|(one, _)| one.backups.as_slice())))
+        }
+        (Err(_), _) => None,
+    };
+    let (Ok(found), Some(backups)) = (found, backups) else {
+        return Err(Failure::failed(format!(
+            "{} have no backup of the same instant",
+            names(members.iter().copied())
+        ))
+        .hint("--force --ignore-groups uses the newest backup of each"));
+    };
+    let choice = |((status, (listed, _)), backup): ((&&'a StandbyStatus, (&Listed, &Backup)), &Backup)| {
+        let (name, about) = (&status.volume, &backup.about);
+        // B8: whoever was promoted to it has written since.
+        if let Some(promotion) = last_promotion(listed, Some(backup.id)).filter(|_| !force) {
+            return Err(Failure::failed(format!("backup {} of {name} is outdated: {promotion}", about.name))
+                .hint("demote that volume, and follow its series; --force promotes this one as well"));
+        }
+        if !about.is_final && !force {
+            let message =
+                format!("the newest backup of {name}, {}, is not final, so writes may be lost", about.name);
+            return Err(Failure::failed(message).hint(FORCE_HINT));
+        }
+        let point = v1::StandbyPoint {
+            backup: Some(reference(origin(status).repository, listed.series, &about.volume.name, backup)),
+            created_unix_ms: about.created_unix_ms,
+            is_final: about.is_final,
+            ..Default::default()
+        };
+        Ok(Choice { status, point, offline: None })
+    };
+    members.iter().zip(found).zip(backups).map(choice).collect()
+}
+
+fn offline(status: &StandbyStatus, why: String, force: bool) -> Result<Choice<'_>, Failure> {
+    let message = format!("cannot find the newest backup of {}: {why}", status.volume);
+    match &status.fallback {
+        Some(point) if force => Ok(Choice { status, point: point.clone(), offline: Some(why) }),
+        Some(point) => Err(Failure::unavailable(message).hint(format!(
+            "--force uses backup {}, which is {} old",
+            name_of(point),
+            age(status.behind_ms)
+        ))),
+        None => {
+            Err(Failure::unavailable(message).hint("it has no complete backup, so it needs the repository"))
+        }
+    }
+}
+
+fn warning(Choice { status, point, offline }: &Choice<'_>) -> Option<String> {
+    let (name, backup, age) = (&status.volume, name_of(point), age(status.behind_ms));
+    let why = offline.as_ref()?;
+    Some(format!(
+        "{name} goes back to backup {backup}, which is {age} old. A newer one cannot be used: {why}\n"
+    ))
+}
+
+async fn promote(client: &Client, unit: &[Choice<'_>], force: bool) -> Result<(), Failure> {
+    let choice = |Choice { status, point, offline }: &Choice<'_>| v1::PromotionChoice {
+        volume: status.volume.clone(),
+        backup: point.backup.clone(),
+        is_offline: offline.is_some(),
+    };
+    let request = v1::PromoteStandbysRequest { choices: unit.iter().map(choice).collect(), force };
+    while_pending(async || client.ask(Cluster::promote_standbys, request.clone()).await).await?;
+    let start = Instant::now();
+    for name in unit.iter().map(|choice| &choice.status.volume) {
+        wait_until(async || match lookup::get(client, name).await?.rollback {
+            None => Ok(Some(())),
+            Some(_) if start.elapsed() < OPEN_WITHIN => Ok(None),
+            Some(_) => Err(Failure::unavailable(format!("{name} was promoted, but admits no clients yet"))
+                .hint("it does so as soon as it can: `quoin status` says what it waits for")),
+        })
+        .await?;
+    }
+    Ok(())
+}
+
+fn note(results: &mut Results, Choice { status, point, offline }: &Choice<'_>) {
+    let (name, backup, created) = (&status.volume, name_of(point), words::time(point.created_unix_ms));
+    let age_ms = quoin_os::clock::unix_ms().saturating_sub(point.created_unix_ms);
+    let about = match offline {
+        Some(_) => format!("without the repository; its data is {} old", age(age_ms)),
+        None if point.is_final => "which is final".to_owned(),
+        None => format!("whose data is {} old", age(age_ms)),
+    };
+    results.text += &format!("promoted {name} to backup {backup}, {about}\n");
+    results.done.push(json!({
+        "volume": name,
+        "backup": backup,
+        "created": created,
+        "age_seconds": age_ms / 1000,
+        "final": point.is_final,
+        "offline": offline.is_some(),
+    }));
+}

@@ -1,0 +1,80 @@
+//! `quoin volume demote`.
+
+use super::lookup;
+use crate::client::{Client, Cluster};
+use crate::command::backup::jobs::Job;
+use crate::command::standby::notices::{last_promotion, own_series, summary};
+use crate::command::wait::NoWaitArgs;
+use crate::failure::Failure;
+use crate::view::{Report, json};
+use clap::Args;
+use quoin_api::v1::{self, Volume};
+
+#[derive(Debug, Args)]
+pub(crate) struct DemoteArgs {
+    /// The volume's name
+    name: String,
+    /// The repository that its standby follows [default: the movers' only one]
+    #[arg(long, value_name = "NAME")]
+    repository: Option<String>,
+    /// Admit clients again, unless a standby was promoted
+    #[arg(long, conflicts_with_all = ["repository", "no_wait"])]
+    undo: bool,
+    /// With --undo: do without the repository. The other site may then believe that promoting loses nothing
+    #[arg(long, requires = "undo")]
+    force: bool,
+    #[command(flatten)]
+    wait: NoWaitArgs,
+}
+
+pub(crate) async fn run(client: &Client, args: DemoteArgs) -> Result<Report, Failure> {
+    let name = &args.name;
+    if args.undo {
+        return undo(client, &lookup::get(client, name).await?, args.force).await;
+    }
+    let request =
+        v1::DemoteVolumeRequest { volume: name.clone(), repository: args.repository.unwrap_or_default() };
+    let job = Job::from(lookup::ask_about(client, name, Cluster::demote_volume, request).await?);
+    let what = format!("backup {} in repository {}", job.backup(), job.job.repository);
+    if args.wait.no_wait {
+        return Ok(Report::new(
+            format!("demoted {name}; job {} creates the final {what}\n", job.job.id),
+            job.json(),
+        ));
+    }
+    let job = job.wait(client).await.map_err(|failure| {
+        failure
+            .hint(format!("{name} stays demoted: repeat the command for another final backup, or use --undo"))
+    })?;
+    let text = format!("demoted {name}, and created the final {what}\nIts standby can be promoted now.\n");
+    Ok(Report::new(text, job.json()))
+}
+
+async fn undo(client: &Client, volume: &Volume, force: bool) -> Result<Report, Failure> {
+    let name = &volume.name;
+    for repository in volume.demotion.iter().filter(|_| !force).flat_map(|demotion| &demotion.repositories) {
+        withdraw_final_backup(client, volume, repository).await?;
+    }
+    let volume = client.ask(Cluster::undo_demotion, v1::UndoDemotionRequest { volume: name.clone() }).await?;
+    let advice =
+        if force { "Back it up soon: until then, its newest backup may count as final.\n" } else { "" };
+    Ok(Report::new(format!("{name} admits clients again\n{advice}"), json::Volume::from(&volume)))
+}
+
+/// B8: makes a backup that is not final, after which no planned promotion can begin.
+async fn withdraw_final_backup(client: &Client, volume: &Volume, repository: &str) -> Result<(), Failure> {
+    let check = async || {
+        let listed = own_series(client, Some(repository), volume).await?;
+        let news = listed.filter(|listed| !volume.dismissed_notices.contains(&summary(listed)));
+        match news.and_then(|listed| last_promotion(&listed, None)) {
+            None => Ok(()),
+            Some(promotion) => Err(Failure::failed(format!("{} stays demoted: {promotion}", volume.name))
+                .hint("fail back with `quoin standby create --in-place`; --force lets clients write at both sites")),
+        }
+    };
+    check().await?;
+    let of = Some(v1::SnapshotRef { volume_name: volume.name.clone(), ..Default::default() });
+    let request = v1::CreateBackupRequest { of, repository: repository.to_owned(), ..Default::default() };
+    Job::from(client.ask(Cluster::create_backup, request).await?).wait(client).await?;
+    check().await
+}

@@ -1,0 +1,287 @@
+//! Standbys, demotions and promotions (rules B6 to B9). The standby `copy` follows `db` in the same cluster, which takes
+//! the same way through the bucket as between two.
+
+use crate::lineage::*;
+use crate::movers::Site;
+use crate::restores::{backup, call, in_place, pinning, pins, stall_fills, to_new, with_backup};
+use crate::*;
+use quoin_cluster::State;
+use quoin_cluster::backups::{JobStage, Task};
+use quoin_cluster::commands::BeginRound;
+use quoin_cluster::standbys::Standby;
+
+fn standby(site: &Site, name: &str) -> Standby {
+    named(&site.fleet, name).standby.unwrap()
+}
+
+#[track_caller]
+fn until_reached(site: &mut Site, name: &str, backup: &str) {
+    stall_fills(site, false);
+    site.until(&[0], false, |site| {
+        let Standby { reached, is_exact, .. } = standby(site, name);
+        is_exact && reached.is_some_and(|point| point.backup.name == backup)
+    });
+}
+
+/// `copy` has reached the backup `monday`.
+fn with_standby() -> Site {
+    let mut site = with_backup(1);
+    let request = v1::CreateStandbyRequest { restore: Some(to_new(&site, "copy")) };
+    pinning(&mut site, request).unwrap();
+    until_reached(&mut site, "copy", "monday");
+    site
+}
+
+fn back_up(site: &mut Site, name: &str) {
+    site.report(0);
+    let job = site.back_up("db", name);
+    assert_eq!(site.finish(&[0], job).stage, JobStage::Done);
+}
+
+/// Makes a backup, and lets `copy` begin a round that does not end.
+fn begin_round(site: &mut Site, name: &str) {
+    stall_fills(site, true);
+    back_up(site, name);
+    site.until(&[0], false, |site| named(&site.fleet, "copy").is_filling());
+}
+
+fn promoting(
+    site: &mut Site,
+    names: &[&str],
+    to: &str,
+    force: bool,
+    is_offline: bool,
+) -> v1::PromoteStandbysRequest {
+    let id = site.listed()[to];
+    let id = Some(v1::BackupHead { number: id.number, random: id.random.to_vec() });
+    let backup = backup(site, to).map(|backup| v1::BackupRef { id, ..backup });
+    let choice =
+        |name: &&str| v1::PromotionChoice { volume: (*name).to_owned(), backup: backup.clone(), is_offline };
+    v1::PromoteStandbysRequest { choices: names.iter().map(choice).collect(), force }
+}
+
+/// The number of the backup that the mover is told to compare `copy`'s source with.
+fn base(site: &mut Site) -> Option<u64> {
+    let id = named(&site.fleet, "copy").source.unwrap().snapshot.0;
+    let orders = site.fleet.call(site.movers[0].heartbeat()).unwrap().restore_orders;
+    orders.into_iter().find(|order| order.id == id).unwrap().base.map(|base| base.number)
+}
+
+fn snapshots(site: &Site, name: &str) -> Vec<String> {
+    let kind = |name: &str| name.split(['-', '~']).next().unwrap().to_owned();
+    named(&site.fleet, name).snapshots.iter().map(|one| kind(&one.name)).collect()
+}
+
+#[track_caller]
+fn assert_closed(site: &mut Site, name: &str, code: &str) {
+    let (volume, attach) = (reference(&site.fleet, name), site.fleet.gateways[0].attach(name));
+    let gateway = "anywhere".to_owned();
+    let publish = v1::PublishVolumeRequest { volume, gateway, ..Default::default() };
+    assert_eq!(site.fleet.ask(&attach).unwrap_err().code, code);
+    assert_eq!(site.fleet.call(publish).unwrap_err().code, code);
+    let restore = in_place(site, name);
+    assert_eq!(pinning(site, restore).unwrap_err().code, code);
+}
+
+fn open(site: &mut Site, name: &str) {
+    site.until(&[0], false, |site| named(&site.fleet, name).rollback.is_none());
+    site.fleet.ask(&site.fleet.gateways[0].attach(name)).unwrap();
+}
+
+fn is_split(site: &Site) -> bool {
+    site.fleet.status(false).problems.iter().any(|text| text.contains("a standby of volume db was promoted"))
+}
+
+#[test]
+fn a_standby_follows_with_one_snapshot_and_one_pin_and_compares_indexes() {
+    let mut site = with_standby();
+    let monday = site.listed()["monday"];
+    begin_round(&mut site, "tuesday");
+    assert_eq!((base(&mut site), pins(&mut site).len()), (Some(monday.number), 2));
+    assert_eq!(snapshots(&site, "copy"), ["standby", "mark"]);
+    assert_eq!(State::decode(&site.fleet.state().encode()).unwrap().volumes(), site.fleet.state().volumes());
+    let listed = site.fleet.call(v1::ListStandbysRequest {}).unwrap().standbys;
+    assert_eq!(listed[0].fallback.clone().unwrap().backup.unwrap().name, "monday");
+
+    // The round is not interrupted, and the next one skips a backup.
+    back_up(&mut site, "wednesday");
+    back_up(&mut site, "thursday");
+    next_leader(&mut site.fleet);
+    assert_eq!(standby(&site, "copy").round.unwrap().backup.name, "tuesday");
+    until_reached(&mut site, "copy", "thursday");
+    assert_eq!(snapshots(&site, "copy"), ["standby"]);
+    assert_eq!(Vec::from_iter(pins(&mut site).iter().map(|pin| pin.backup)), [site.listed()["thursday"]]);
+
+    // Neither deleting the newest backup nor backing up an old snapshot takes it back.
+    let job = site.fleet.call(site.deleting("thursday")).unwrap().job.unwrap().id;
+    site.finish(&[0], job);
+    let job = site.back_up("db@monday", "old");
+    site.finish(&[0], job);
+    let (before, later) = (standby(&site, "copy"), site.fleet.managers.now() + MINUTE);
+    site.until(&[0], false, |site| site.fleet.managers.now() > later);
+    assert_eq!(standby(&site, "copy"), before);
+
+    assert_closed(&mut site, "copy", "standby");
+    delete(&mut site.fleet, "copy");
+    site.until(&[0], false, |site| site.fleet.state().backups().unclaimed().next().is_none());
+    assert!(
+        pins(&mut site).is_empty() && !everything(&site.fleet).iter().any(|name| name.starts_with("copy"))
+    );
+}
+
+#[test]
+fn a_planned_move_needs_the_final_backup() {
+    let mut site = with_standby();
+    let early = promoting(&mut site, &["copy"], "monday", false, false);
+    assert_eq!(call(&mut site, early).unwrap_err().code, "not_final");
+    open(&mut site, "db");
+    let (demote, epoch) = (
+        v1::DemoteVolumeRequest { volume: "db".into(), ..Default::default() },
+        named(&site.fleet, "db").epoch,
+    );
+    assert_eq!(call(&mut site, demote.clone()).unwrap_err().code, "volume_in_use");
+    site.fleet.gateways[0].is_idle = true;
+    site.fleet.run(2 * SECOND);
+    let job = call(&mut site, demote).unwrap().job.unwrap().id;
+    let Task::BackUp { name, snapshot, is_final: true, .. } = site.job(job).task else { panic!("not final") };
+    site.until(&[0], true, |site| site.is_busy(0));
+    assert!(
+        named(&site.fleet, "db").snapshot(snapshot).unwrap().epoch > Some(epoch),
+        "the clients' epoch is over"
+    );
+    site.finish(&[0], job);
+
+    // The managers have not seen that backup yet.
+    stall_fills(&mut site, true);
+    let request = promoting(&mut site, &["copy"], &name, false, false);
+    pinning(&mut site, request).unwrap();
+    open(&mut site, "copy");
+    assert_eq!(named(&site.fleet, "copy").restoring().unwrap().backup.name, name);
+    assert!(base(&mut site).is_some());
+    stall_fills(&mut site, false);
+    site.until(&[0], false, |site| named(&site.fleet, "copy").source.is_none());
+    assert!(pins(&mut site).is_empty());
+    let later = site.fleet.managers.now() + MINUTE;
+    site.until(&[0], false, |site| site.fleet.managers.now() > later);
+    assert!(!is_split(&site));
+    assert_closed(&mut site, "db", "demoted");
+
+    site.fleet.call(v1::UndoDemotionRequest { volume: "db".into() }).unwrap();
+    open(&mut site, "db");
+    assert!(is_split(&site));
+}
+
+#[test]
+fn undoing_a_demotion_cancels_its_backup() {
+    let mut site = with_backup(1);
+    let job = call(&mut site, v1::DemoteVolumeRequest { volume: "db".into(), ..Default::default() }).unwrap();
+    let undo = v1::UndoDemotionRequest { volume: "db".into() };
+    site.fleet.call(undo.clone()).unwrap();
+    assert_eq!(site.job(job.job.unwrap().id).stage, JobStage::Cancelled);
+    assert_eq!(site.fleet.call(undo).unwrap_err().code, "not_demoted");
+}
+
+#[test]
+fn without_the_bucket_a_promotion_goes_back_to_the_snapshot_and_is_announced_later() {
+    let mut site = with_standby();
+    begin_round(&mut site, "tuesday");
+    let snapshot = standby(&site, "copy").reached.unwrap().snapshot;
+    let [unforced, incomplete, request] = [("monday", false), ("tuesday", true), ("monday", true)]
+        .map(|(to, force)| promoting(&mut site, &["copy"], to, force, true));
+    site.fleet.run(10 * SECOND);
+    assert_says(&site.fleet, "standby copy falls behind: no mover that is online can reach repository main");
+    assert_eq!(site.fleet.call(unforced).unwrap_err().code, "not_final");
+    assert_eq!(site.fleet.call(incomplete).unwrap_err().code, "standby_changed");
+    site.fleet.call(request).unwrap();
+    site.fleet.until(MINUTE, |fleet| named(fleet, "copy").rollback.is_none());
+    site.fleet.ask(&site.fleet.gateways[0].attach("copy")).unwrap();
+    assert_eq!(named(&site.fleet, "copy").source.map(|source| source.snapshot), snapshot);
+
+    // The job fails for good, and another one takes its place.
+    let is_notice = |job: &&quoin_cluster::backups::Job| matches!(job.task, Task::Announce(_));
+    let job = site.fleet.state().backups().pending().find(is_notice).unwrap().id;
+    while site.job(job).stage == JobStage::Pending {
+        site.report(0);
+        site.work(0, usize::MAX, true);
+        site.fleet.run(SECOND);
+    }
+    assert_eq!(site.job(job).stage, JobStage::Failed);
+    site.until(&[0], false, |site| {
+        last_event(&site.fleet, "promotion_announced").is_some() && is_split(site)
+    });
+    let notices = site.operate(async |repository, series| {
+        quoin_backup::notices(repository).await.unwrap()[&series].clone()
+    });
+    assert!(notices.len() > 1, "each attempt has written one");
+    let notices = quoin_mover::summary(notices);
+    site.fleet.call(v1::DismissNoticesRequest { volume: "db".into(), notices }).unwrap();
+    assert!(!is_split(&site));
+}
+
+#[test]
+fn several_standbys_are_promoted_together_or_not_at_all() {
+    let mut site = with_standby();
+    let request = v1::CreateStandbyRequest { restore: Some(to_new(&site, "other")) };
+    pinning(&mut site, request).unwrap();
+    back_up(&mut site, "tuesday");
+    ["copy", "other"].iter().for_each(|name| until_reached(&mut site, name, "tuesday"));
+    let mixed = promoting(&mut site, &["copy", "db"], "tuesday", true, false);
+    assert_eq!(refusal(&mut site.fleet, mixed), "no_standby");
+
+    // Both go back to an older backup, as a group does.
+    stall_fills(&mut site, true);
+    let request = promoting(&mut site, &["copy", "other"], "monday", true, false);
+    pinning(&mut site, request).unwrap();
+    for name in ["copy", "other"] {
+        open(&mut site, name);
+        assert_eq!(named(&site.fleet, name).restoring().unwrap().backup.name, "monday");
+    }
+    // A round that the leader has proposed before comes too late.
+    let copy = named(&site.fleet, "copy");
+    let late =
+        BeginRound { volume: copy.id, job: 1, expected_epoch: copy.epoch, converts: false, notices: None };
+    assert_eq!(site.fleet.ask(&Request::Propose(late.into())).unwrap_err().code, "no_standby");
+}
+
+#[test]
+fn an_existing_volume_grows_and_keeps_what_it_had_in_a_snapshot() {
+    let mut site = with_backup(1);
+    let small = v1::CreateVolumeRequest { name: "copy".into(), size_bytes: 4096, ..Default::default() };
+    site.fleet.call(small).unwrap();
+    let converting = |site: &Site, name: &str| v1::ConvertToStandbyRequest {
+        volume: name.to_owned(),
+        backup: backup(site, "monday"),
+        notices: 7,
+    };
+    let (own, request) = (converting(&site, "db"), converting(&site, "copy"));
+    assert!(pinning(&mut site, own).unwrap_err().message.contains("cannot follow its own backups"));
+    let volume = pinning(&mut site, request).unwrap();
+    assert_eq!((volume.size_bytes, volume.dismissed_notices), (3 << 16, vec![7]));
+    site.until(&[0], false, |site| named(&site.fleet, "copy").is_filling());
+    assert_eq!(base(&mut site), None);
+    until_reached(&mut site, "copy", "monday");
+    back_up(&mut site, "tuesday");
+    until_reached(&mut site, "copy", "tuesday");
+    assert_eq!(snapshots(&site, "copy"), ["before", "standby"]);
+}
+
+#[test]
+fn after_a_salvage_or_a_recovery_a_standby_does_not_trust_its_contents() {
+    let mut site = with_standby();
+    stall_fills(&mut site, true);
+    lose_snapshots(&mut site.fleet, "copy");
+    assert!(named(&site.fleet, "copy").fallback().is_none());
+    site.until(&[0], false, |site| named(&site.fleet, "copy").is_filling());
+    assert_eq!(base(&mut site), None);
+    until_reached(&mut site, "copy", "monday");
+    assert_eq!(snapshots(&site, "copy"), ["standby"]);
+
+    // The lost managers may have promoted it.
+    stall_fills(&mut site, true);
+    site.fleet.run(SECOND);
+    site.fleet.managers.recover_from_first();
+    site.until(&[0], false, |site| named(&site.fleet, "copy").is_filling());
+    assert_eq!(base(&mut site), None);
+    until_reached(&mut site, "copy", "monday");
+    assert_eq!(snapshots(&site, "copy"), ["before", "standby"]);
+}
