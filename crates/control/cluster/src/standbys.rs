@@ -142,7 +142,7 @@ impl Volume {
         let Some(standby) = &mut self.standby else { return };
         match &mut self.rollback {
             Some(rollback) if rollback.mark_name.is_empty() => {
-                rollback.mark_name = "before-recovery".to_owned()
+                rollback.mark_name = "before-recovery".to_owned();
             }
             Some(_) => {}
             None => standby.keeps_mark = true,

@@ -146,10 +146,10 @@ pub(super) fn begin_mark(state: &mut State, id: VolumeId) {
     let incomplete = is_mixture
         || volume.restoring().is_some()
         || (volume.restore(rollback.to).is_some() && !state.is_whole(volume.source));
+    // What a clone has never written must get a version if the backup differs from what it has inherited there.
+    let inherited = volume.restore(rollback.to).and(volume.source_below_rollback());
     let mut mark = Snapshot { incomplete, ..state.new_snapshot(id, name) };
     if incomplete {
-        // What a clone has never written must get a version if the backup differs from what it has inherited there.
-        let inherited = volume.restore(rollback.to).and(volume.source_below_rollback());
         mark.source = inherited.filter(|source| state.is_whole(Some(*source)));
     }
     if incomplete || !is_kept {

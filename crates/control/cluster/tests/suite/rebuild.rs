@@ -460,6 +460,7 @@ fn a_restore_comes_back_with_its_pin_and_no_snapshot_inherits_from_it() {
         backup: Some(backup.clone()),
         pin: vec![id as u8; 12],
         size_bytes: SEGMENT,
+        base: 0,
     };
     let mut disks = disks(1, 1);
     disks[0].replicas[0].snapshots = vec![90];

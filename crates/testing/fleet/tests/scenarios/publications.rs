@@ -19,7 +19,7 @@ pub(crate) fn publish(fleet: &mut Fleet, id: u64, gateway: u64) -> Result<Reply,
     }))
 }
 
-fn fence(fleet: &mut Fleet, id: u64, if_silent: bool) -> Result<bool, Refused> {
+pub(crate) fn fence(fleet: &mut Fleet, id: u64, if_silent: bool) -> Result<bool, Refused> {
     let asked = v1::FenceRequest { volume: volume(fleet, id), gateway: "gateway-1".to_owned(), if_silent };
     Ok(fleet.call(asked)?.done)
 }

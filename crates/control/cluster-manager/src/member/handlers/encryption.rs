@@ -82,7 +82,7 @@ pub(super) fn check_unwrappable(
     cx: &mut Context<'_>,
 ) -> Result<bool, Refused> {
     let (volume, name, existing) = (volume.to_owned(), key.name().clone(), Some(key.clone()));
-    Ok(wrap(&KeyWish { volume, name, existing, keeps_data_key: true }, cx)?.is_some())
+    Ok(wrap(&KeyWish { volume, name, existing, keeps_data_key: true, only: None }, cx)?.is_some())
 }
 
 fn key_name(text: &str) -> Result<KeyName, Refused> {

@@ -53,7 +53,8 @@ pub(super) async fn verify(
     let (mut bar, mut at, size_bytes) = (Progress::new(client.output, BAR), 0, index.size_bytes());
     while at < size_bytes {
         index.submit(Request::Status { offset: at, length: size_bytes - at, since: None });
-        let (_, Answer::Status(runs) | Answer::Changes { runs, .. }) = index.next().await.map_err(unread)?
+        let (_, Answer::Status(runs) | Answer::Changes { runs, .. }) =
+            index.next().await.map_err(|error| unread(&error))?
         else {
             unreachable!("the reader was asked for no data");
         };
@@ -102,9 +103,9 @@ async fn next_read(probe: &mut Probe) -> Result<u64, Failure> {
     }
 }
 
-fn unread(error: Error) -> Failure {
+fn unread(error: &Error) -> Failure {
     match error {
-        Error::Damaged(offset) => damaged("index", offset),
+        Error::Damaged(offset) => damaged("index", *offset),
         Error::Stalled(_) => stalled(),
         Error::Deleted | Error::NoBase => Failure::failed("the temporary volume was deleted meanwhile"),
     }
