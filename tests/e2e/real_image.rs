@@ -109,23 +109,24 @@ fn an_ext4_image_survives_the_loss_of_any_node_and_a_returning_node_pulls_what_c
     assert!(pulled >= changed * 0.5 * MIB, "it pulled {pulled} bytes");
     assert!(pulled <= (changed * 1.1 + 2.0) * MIB, "it pulled {pulled} bytes");
 
-    // To check node-2's copy, the other nodes are stopped in turn until it has served the whole image. This may take
-    // some rounds, because a gateway reads from the nodes that were fast recently.
-    let mut served = 0.0;
-    for other in [1, 3].into_iter().cycle().take(16) {
+    for other in [1, 3] {
         dev.kill_node(other);
-        let before = dev.node_metric(2, "read_bytes_total").unwrap();
         compare(&image, &uri);
-        let read = dev.node_metric(2, "read_bytes_total").unwrap() - before;
-        println!("without node-{other}, node-2 served {:.1} MiB", read / MIB);
         dev.control("start", &format!("storage-node-{other}")).ok();
         dev.until_healthy(PATIENCE);
-        served += read;
-        if served >= image.files_bytes as f64 && other == 3 {
-            break;
-        }
     }
-    assert!(served >= image.files_bytes as f64, "node-2 served too little to prove anything");
+
+    // A gateway reads from the nodes that were fast recently, so node-2's copy is only certain to be read when it is alone.
+    dev.control("stop", "storage-node-1").ok();
+    dev.control("stop", "storage-node-3").ok();
+    dev.kill("gateway-1");
+    until("the volume to need a salvage", PATIENCE, || {
+        let problems = dev.status()["problems"].to_string();
+        if problems.contains("`quoin volume salvage vol1`") { Ok(()) } else { Err(problems) }
+    });
+    dev.quoin(&["volume", "salvage", "vol1", "--yes"]).ok();
+    until("the gateway", PATIENCE, || dev.try_nbd("vol1").map_err(|error| error.to_string()));
+    compare(&image, &uri);
     dev.interrupt().ok();
 }
 

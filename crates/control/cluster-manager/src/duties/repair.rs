@@ -12,7 +12,7 @@ use quoin_cluster::planner::repair::{
 };
 use quoin_cluster::{Change, ClusterTime, Command, Node, Reason, Replica, Segment, SegmentAt, Volume};
 use quoin_types::{Generation, NodeId, SegmentId};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// For how many heartbeats a segment is left alone after somebody has aborted a change that the managers began. An
@@ -29,6 +29,8 @@ pub(crate) struct Repair {
     uneven_since: Option<ClusterTime>,
     /// The last plan of this leader.
     plan: Option<Plan>,
+    /// The nodes that were absent or faulty when it was made.
+    away: BTreeSet<NodeId>,
     /// When a plan last found an outage.
     outage_at: Option<ClusterTime>,
 }
@@ -55,6 +57,8 @@ impl Duty for Repair {
         commands.extend(self.carry_out(view, &plan));
         self.outage_at = plan.outage.as_ref().map(|_| view.now()).or(self.outage_at);
         self.plan = Some(plan);
+        let is_away = |node: &&Node| !node.health.is_online() || view.fault_of(node).is_some();
+        self.away = view.state.nodes().values().filter(is_away).map(|node| node.id).collect();
         commands
     }
 }
@@ -73,6 +77,12 @@ impl Repair {
     /// What happens to a node's unusable copies, if that is known.
     pub(crate) fn outlook(&self, node: NodeId) -> Option<Outlook> {
         self.plan.as_ref()?.outlook.get(&node).copied()
+    }
+
+    /// Like [`Self::outlook`], for a node that works. If it has only just begun to, the last plan is about its absence
+    /// or fault, and says nothing about its copies.
+    pub(crate) fn outlook_while_working(&self, node: NodeId) -> Option<Outlook> {
+        self.outlook(node).filter(|_| !self.away.contains(&node))
     }
 
     /// The copies that cannot leave a node that is being drained.

@@ -22,7 +22,7 @@ pub(super) fn find(view: &View<'_>) -> Vec<Problem> {
     let nodes = view.state.nodes().values();
     let nodes = nodes.filter(|node| node.health.is_online() && view.fault_of(node).is_none());
     let of_node = nodes.filter_map(|node| {
-        let (rank, text) = match (worst.get(&node.id), view.duties.repair.outlook(node.id)) {
+        let (rank, text) = match (worst.get(&node.id), view.duties.repair.outlook_while_working(node.id)) {
             (Some((count, trouble)), _) => (Rank::Endangered, troubled(view, &node.name, *count, trouble)),
             (None, Some(Outlook::Rebuilding)) => (Rank::Endangered, "the copies that it lost are being rebuilt".to_owned()),
             (None, blocked @ Some(_)) => (Rank::Endangered, format!("it has lost copies{}", outlook(&node.name, blocked).1)),

@@ -65,7 +65,7 @@ fn a_failure_shows_until_a_drill_passes_or_the_volume_goes_and_damage_begins_one
     let (mut site, passed) = with_policy();
     let failed = |trouble: &str| v1::RecordDrillRequest { trouble: trouble.to_owned(), ..passed.clone() };
     for trouble in ["two\nlines", &"long".repeat(300)] {
-        assert_eq!(refusal(&mut site.fleet, failed(trouble)), "invalid");
+        assert_eq!(site.fleet.call(failed(trouble)).unwrap_err().code, "invalid");
     }
     site.fleet.call(passed.clone()).unwrap();
     site.fleet.call(failed("no key")).unwrap();

@@ -61,6 +61,19 @@ fn a_node_that_keeps_crashing_is_replaced_and_gets_nothing_until_it_has_stopped_
 }
 
 #[test]
+fn a_node_that_stops_crashing_is_not_said_to_have_lost_copies() {
+    let mut fleet = start(Layout { nodes: 3, ..SMALL });
+    crash_for(&mut fleet, MINUTE, 10 * SECOND);
+    assert_says(&fleet, "storage node node-1 keeps crashing");
+    for _ in 0..120 {
+        fleet.run(SECOND / 4);
+        let problems = fleet.status(true).problems;
+        assert!(!problems.iter().any(|problem| problem.contains("has lost copies")), "{problems:#?}");
+    }
+    assert_eq!(fleet.status(true).problems, [""; 0]);
+}
+
+#[test]
 fn a_few_crashes_cost_no_copies() {
     let mut fleet = start(SMALL);
     let begun = copies_begun(&fleet);
