@@ -110,7 +110,7 @@ fn as_root_a_new_cluster_runs_the_database_from_its_backup_before_the_restore_ha
     run(database.client("pgbench").args(["--no-vacuum", "--client=4", "--transactions=10"]), PATIENCE).ok();
     database.check();
     for name in VOLUMES {
-        let fill = &dev.json(&["volume", "show", name])["fill"];
+        let fill = &dev.json(&["volume", "show", name])["source"]["fill"];
         assert!(fill["done_bytes"].as_u64().is_some_and(|done| done < OFFSET as u64), "{fill}");
     }
 

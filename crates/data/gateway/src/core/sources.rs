@@ -29,6 +29,9 @@ impl Core {
             match order {
                 SourceOrder::Open => self.reader.open(source, None, now),
                 SourceOrder::Ask(token, request) => self.reader.submit(source, asker(token), request, now),
+                SourceOrder::AskInBackground(token, request) => {
+                    self.reader.submit_in_background(source, asker(token), request, now);
+                }
                 SourceOrder::Cancel(token) => self.reader.withdraw(|other| *other == asker(token)),
                 SourceOrder::Close => self.close_source(id, source),
             }

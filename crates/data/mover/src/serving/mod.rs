@@ -35,6 +35,8 @@ use std::time::Duration;
 
 /// The memory of all requests, from their arrival until their replies are sent.
 const REQUESTS_BYTES_MAX: u64 = 64 << 20;
+/// Requests that count as more than a question are only admitted up to here, so that many fills leave room for clients.
+const LARGE_BYTES_MAX: u64 = 48 << 20;
 /// What a question counts as: the pages of the index that it reads.
 const QUESTION_BYTES: u64 = 1 << 20;
 /// The same for a comparison, which also reads a part of the mark.
@@ -269,7 +271,8 @@ impl<S: Surroundings> Server<S> {
     /// Gives a request its part of the memory, if that much is left.
     fn admit(&self, restore: SnapshotId, bytes: u64, is_comparison: bool) -> Option<Share> {
         let mut requests = self.requests.borrow_mut();
-        if requests.values().map(|request| request.bytes).sum::<u64>() + bytes > REQUESTS_BYTES_MAX {
+        let bytes_max = if bytes > QUESTION_BYTES { LARGE_BYTES_MAX } else { REQUESTS_BYTES_MAX };
+        if requests.values().map(|request| request.bytes).sum::<u64>() + bytes > bytes_max {
             return None;
         }
         if is_comparison

@@ -280,6 +280,19 @@ fn memory_is_bounded_however_many_ask_and_all_are_served_in_the_end() {
 }
 
 #[test]
+fn fills_that_wait_leave_room_for_clients() {
+    let (_store, server) = serving(&[1], Disk::default());
+    let begin = |length| {
+        let read = ReadSnapshot { id: 0, replica: FIRST, snapshot: SnapshotId(1), offset: 0, length };
+        let mut task = Task::new(server.answer(CLUSTER, Message::ReadSnapshot(read)));
+        task.poll().is_none().then_some(task)
+    };
+    let fills: Vec<_> = [1 << 20; 100].into_iter().filter_map(begin).collect();
+    let reads: Vec<_> = [128 << 10; 32].into_iter().filter_map(begin).collect();
+    assert_eq!((fills.len(), reads.len()), (22, 32));
+}
+
+#[test]
 fn comparisons_that_wait_hold_up_no_client() {
     let (mut store, server) = serving(&[1, 0], Disk::default());
     let (of, since) = (Subject::Snapshot(SnapshotId(2)), Since::Snapshot(MARK));

@@ -199,7 +199,7 @@ impl Chain {
     fn data(&self, part: Part) -> (Part, Piece) {
         let level = &self.location.levels[part.level];
         let (offset, length) = (part.start % level.segment_bytes, part.end - part.start);
-        (part, Piece { snapshot: level.snapshot, offset, length, since: None })
+        (part, Piece { snapshot: level.snapshot, offset, length, since: None, is_background: false })
     }
 
     /// Asks what has changed from the start of a part up to `end`, or to the end of its segment.

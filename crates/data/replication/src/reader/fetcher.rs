@@ -220,7 +220,8 @@ impl<P: Copy> Fetcher<P> {
         }
         copy.stage = Stage::Asked;
         let Candidate { replica, node, .. } = *copy;
-        let attempt = Attempt { fetch: id, replica, bytes: fetch.piece.counts_as_bytes() };
+        let (bytes, is_background) = (fetch.piece.counts_as_bytes(), fetch.piece.is_background);
+        let attempt = Attempt { fetch: id, replica, bytes, is_background };
         self.links.get_mut(&node).expect("chosen for its link").push(attempt);
         self.send_queued(node, now);
     }

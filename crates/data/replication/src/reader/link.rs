@@ -25,6 +25,14 @@ pub(super) struct Attempt {
     pub(super) replica: ReplicaId,
     /// What it counts towards [`READER_BYTES_MAX`].
     pub(super) bytes: u64,
+    /// Whether no client waits for it.
+    pub(super) is_background: bool,
+}
+
+impl Attempt {
+    fn background_bytes(&self) -> u64 {
+        if self.is_background { self.bytes } else { 0 }
+    }
 }
 
 /// A session with a node that knows readers.
@@ -35,6 +43,9 @@ pub(super) struct Link {
     /// Attempts of at most an extent, which a client usually waits for. They overtake those of bulk readers.
     small: VecDeque<Attempt>,
     large: VecDeque<Attempt>,
+    /// What fills ask of a mover. They have a limit of their own, so that no client waits for their downloads.
+    background: VecDeque<Attempt>,
+    background_sent_bytes: u64,
     /// How much has overtaken the first large attempt.
     overtaken_bytes: u64,
     queued_bytes: u64,
@@ -53,6 +64,8 @@ impl Link {
             is_mover: node.is_mover(),
             small: VecDeque::new(),
             large: VecDeque::new(),
+            background: VecDeque::new(),
+            background_sent_bytes: 0,
             overtaken_bytes: 0,
             queued_bytes: 0,
             sent: BTreeMap::new(),
@@ -73,30 +86,45 @@ impl Link {
         if self.is_mover { (true, 0) } else { (!self.local, self.load_bytes() / LOAD_STEP_BYTES) }
     }
 
-    pub(super) fn push(&mut self, attempt: Attempt) {
+    pub(super) fn push(&mut self, mut attempt: Attempt) {
+        // A storage node has one limit for everything.
+        attempt.is_background &= self.is_mover;
         self.queued_bytes += attempt.bytes;
-        if attempt.bytes <= EXTENT_BYTES { &mut self.small } else { &mut self.large }.push_back(attempt);
+        match attempt {
+            Attempt { is_background: true, .. } => self.background.push_back(attempt),
+            Attempt { bytes: ..=EXTENT_BYTES, .. } => self.small.push_back(attempt),
+            _ => self.large.push_back(attempt),
+        }
     }
 
     /// The next attempt, if there is room for it. Pass it to [`Link::sent`] unless it is dropped.
     pub(super) fn pop(&mut self) -> Option<Attempt> {
+        let attempt = self.pop_foreground().or_else(|| {
+            self.background.pop_front_if(|next| self.background_sent_bytes + next.bytes <= READER_BYTES_MAX)
+        })?;
+        self.queued_bytes -= attempt.bytes;
+        Some(attempt)
+    }
+
+    fn pop_foreground(&mut self) -> Option<Attempt> {
+        let sent_bytes = self.sent_bytes - self.background_sent_bytes;
         let overtakes = !self.small.is_empty() && self.overtaken_bytes < OVERTAKEN_BYTES_MAX;
         let queue = if overtakes || self.large.is_empty() { &mut self.small } else { &mut self.large };
-        let attempt = queue.pop_front_if(|next| self.sent_bytes + next.bytes <= READER_BYTES_MAX)?;
+        let attempt = queue.pop_front_if(|next| sent_bytes + next.bytes <= READER_BYTES_MAX)?;
         self.overtaken_bytes =
             if overtakes && !self.large.is_empty() { self.overtaken_bytes + attempt.bytes } else { 0 };
-        self.queued_bytes -= attempt.bytes;
         Some(attempt)
     }
 
     /// Takes back the attempts that are not sent yet.
     pub(super) fn take_queue(&mut self) -> impl Iterator<Item = Attempt> {
         (self.queued_bytes, self.overtaken_bytes) = (0, 0);
-        self.small.drain(..).chain(self.large.drain(..))
+        self.small.drain(..).chain(self.large.drain(..)).chain(self.background.drain(..))
     }
 
     pub(super) fn sent(&mut self, id: u64, attempt: Attempt, now: Moment) {
         self.sent_bytes += attempt.bytes;
+        self.background_sent_bytes += attempt.background_bytes();
         self.sent.insert(id, (attempt, now));
     }
 
@@ -104,6 +132,7 @@ impl Link {
     pub(super) fn answered(&mut self, id: u64, now: Moment, timing: &Timing) -> Option<Attempt> {
         let (attempt, sent_at) = self.sent.remove(&id)?;
         self.sent_bytes -= attempt.bytes;
+        self.background_sent_bytes -= attempt.background_bytes();
         self.latency = (self.latency * 7 + now.since(sent_at).min(timing.unanswered_max)) / 8;
         self.answered_at = now;
         Some(attempt)

@@ -145,6 +145,7 @@ struct Job<T> {
     of: SnapshotRef,
     token: T,
     request: Request,
+    is_background: bool,
     progress: Progress,
 }
 
@@ -269,10 +270,20 @@ impl<T> Reader<T> {
     /// # Panics
     /// If it is not for one or more whole blocks.
     pub fn submit(&mut self, of: SnapshotRef, token: T, request: Request, now: Moment) {
+        self.add(Job { of, token, request, is_background: false, progress: Progress::default() }, now);
+    }
+
+    /// Like [`Reader::submit`], for a request that no client waits for.
+    pub fn submit_in_background(&mut self, of: SnapshotRef, token: T, request: Request, now: Moment) {
+        self.add(Job { of, token, request, is_background: true, progress: Progress::default() }, now);
+    }
+
+    fn add(&mut self, job: Job<T>, now: Moment) {
+        let request = job.request;
         let Range { start, end } = request.range();
         assert!(start < end && (start | end).is_multiple_of(BLOCK_BYTES), "not whole blocks: {request:?}");
         self.last_job += 1;
-        self.jobs.insert(self.last_job, Job { of, token, request, progress: Progress::default() });
+        self.jobs.insert(self.last_job, job);
         self.begin(self.last_job, now);
         self.take_events(now);
     }
@@ -357,7 +368,8 @@ impl<T> Reader<T> {
             return;
         };
         step(chain, job.request, &mut job.progress);
-        for (part, piece) in job.progress.needs.drain(..) {
+        for (part, mut piece) in job.progress.needs.drain(..) {
+            piece.is_background = job.is_background;
             let holders = chain.location.levels[part.level].holders(part.start);
             self.fetcher.fetch(Purpose { of: job.of, job: id, part }, piece, holders, now);
         }

@@ -16,6 +16,8 @@ pub(super) struct Piece {
     pub(super) length: u64,
     /// If set, what has changed since then is wanted, and not the data.
     pub(super) since: Option<Since>,
+    /// Whether no client waits for it.
+    pub(super) is_background: bool,
 }
 
 /// What a copy has delivered.
@@ -47,7 +49,7 @@ impl Piece {
     }
 
     pub(super) fn message(&self, id: u64, replica: ReplicaId) -> Message {
-        let Self { snapshot, offset, length, since } = *self;
+        let Self { snapshot, offset, length, since, .. } = *self;
         match since {
             None => {
                 Message::ReadSnapshot(ReadSnapshot { id, replica, snapshot, offset, length: length as u32 })

@@ -52,6 +52,8 @@ pub(in crate::core) enum SourceOrder {
     Open,
     /// Answer with [`Volume::on_source_answer`].
     Ask(Token, reader::Request),
+    /// The same, if no client waits for it.
+    AskInBackground(Token, reader::Request),
     Cancel(Token),
     /// Cancels everything, too.
     Close,
@@ -311,8 +313,12 @@ impl Volume {
 
     fn ask_source(&mut self, task: Task, request: reader::Request) {
         let token = self.new_token();
+        let order = match task {
+            Task::Fetch { cause: Cause::Background, .. } => SourceOrder::AskInBackground(token, request),
+            _ => SourceOrder::Ask(token, request),
+        };
         self.add_task(token, task);
-        self.order(SourceOrder::Ask(token, request));
+        self.order(order);
     }
 
     /// The source has answered.

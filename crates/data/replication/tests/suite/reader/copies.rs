@@ -51,6 +51,23 @@ fn a_node_is_asked_for_no_more_than_it_allows() {
 }
 
 #[test]
+fn a_read_does_not_wait_for_a_fill_from_a_mover() {
+    let (mut rig, mover) = (Rig::new(vec![Model::full(128)], Vec::new()), NodeId::of_mover(0));
+    rig.locate(Located::At(rig.location(&[mover])));
+    rig.up(mover);
+    rig.reader.submit_in_background(
+        OF,
+        1,
+        Request::Read { offset: 0, length: 2 * READER_BYTES_MAX },
+        rig.now,
+    );
+    rig.submit(2, Request::Read { offset: 0, length: 2 * EXTENT_BYTES });
+    assert_eq!(rig.asked(), [mover; 5]);
+    rig.answer();
+    assert_eq!(rig.done.iter().map(|(token, _)| *token).collect::<Vec<_>>(), [2, 1]);
+}
+
+#[test]
 fn small_reads_stay_with_one_of_several_remote_copies_and_large_ones_use_all() {
     let mut rig = Rig::new(vec![Model::full(128)], Vec::new());
     NODES[1..].iter().for_each(|node| rig.up(*node));

@@ -73,7 +73,7 @@ impl Rig {
     fn location(&self, nodes: &[NodeId]) -> Location {
         let level = |(index, model): (u64, &Model)| {
             let holders = |segment: u64| {
-                let replica = |node: &NodeId| ReplicaId(index << 32 | segment << 8 | node.0);
+                let replica = |node: &NodeId| ReplicaId(index << 32 | segment << 8 | (node.0 & 0xff));
                 nodes
                     .iter()
                     .map(|node| Holder { replica: replica(node), node: *node, address: node.to_string() })
