@@ -36,6 +36,8 @@ fn a_command_runs_once_in_a_pod_that_answers() {
     let ran =
         plugin("pod/dead pod/crashed pod/well", &["-n", "storage", "volume", "show", "a b;$(c)"]).code(3);
     assert_eq!((ran.stdout.as_str(), ran.stderr.as_str()), ("pod/well|quoin|volume|show|a b;$(c)|", ""));
+    let ran = plugin("pod/well", &["-n", "storage", "backup", "restore", "--namespace", "shop"]);
+    assert_eq!(ran.stdout, "pod/well|quoin|backup|restore|--namespace|shop|");
     assert!(
         plugin("pod/crashed", &["-n", "storage", "status"]).code(4).stderr.contains("container not found")
     );

@@ -54,7 +54,9 @@ pub fn at_least(required_bytes: i64) -> Option<CapacityRange> {
 pub fn content_source(id: &str) -> Option<VolumeContentSource> {
     use volume_content_source::{SnapshotSource, Type, VolumeSource};
     let kind = match id.matches('.').count() {
-        2 => Type::Snapshot(SnapshotSource { snapshot_id: id.to_owned() }),
+        dots if dots == 2 || id.starts_with("backup/") => {
+            Type::Snapshot(SnapshotSource { snapshot_id: id.to_owned() })
+        }
         _ => Type::Volume(VolumeSource { volume_id: id.to_owned() }),
     };
     Some(VolumeContentSource { r#type: Some(kind) })

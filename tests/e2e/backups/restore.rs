@@ -12,13 +12,13 @@ use std::path::PathBuf;
 const SIZE: usize = 16 << 20;
 
 #[track_caller]
-fn assert_has(nbd: &mut Nbd, content: &[u8]) {
+pub(super) fn assert_has(nbd: &mut Nbd, content: &[u8]) {
     for (at, expected) in (0..).step_by(MIB as usize).zip(content.chunks(MIB as usize)) {
         assert!(nbd.read(at, expected.len() as u32).unwrap() == expected, "the data at {at} differs");
     }
 }
 
-fn open(dev: &Dev, volume: &str) -> Nbd {
+pub(super) fn open(dev: &Dev, volume: &str) -> Nbd {
     until("the volume to open", PATIENCE, || dev.try_nbd(volume).map_err(|error| format!("{error:?}")))
 }
 
@@ -42,7 +42,7 @@ fn packs(dev: &Dev) -> Vec<PathBuf> {
 }
 
 /// Deletes the cluster, and starts an empty one with the same repository and keys.
-fn lose_cluster(dev: &mut Dev) {
+pub(super) fn lose_cluster(dev: &mut Dev) {
     dev.interrupt().ok();
     dev.start_again(&["--reset", "--size", "1MiB"]);
 }

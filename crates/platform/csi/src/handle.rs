@@ -93,6 +93,11 @@ impl SnapshotHandle {
 
     /// The id in a request whose snapshot has to exist.
     pub(crate) fn of_request(id: &str, field: &str) -> Result<Self, Status> {
+        if crate::BackupHandle::parse(id).is_some() {
+            return Err(Status::invalid_argument(format!(
+                "`{field}` names a backup, which can only be restored"
+            )));
+        }
         Self::parse(crate::required(id, field)?)
             .ok_or_else(|| Status::not_found(format!("{id:?} is not the id of a Quoin snapshot")))
     }

@@ -4,8 +4,10 @@
 //! are run.
 
 mod access;
+mod backup_handle;
 mod calls;
 mod claim;
+mod claim_record;
 pub mod controller;
 mod deadline;
 mod handle;
@@ -13,9 +15,11 @@ mod identity;
 pub mod node;
 mod server;
 
+pub use claim_record::{CLAIM_LABEL, ClaimRecord, NAMESPACE_LABEL};
 pub use handle::{SnapshotHandle, VolumeHandle};
 
 use access::Access;
+use backup_handle::BackupHandle;
 use calls::{Calls, bounds, required};
 use claim::{Claim, HoldHandle};
 use deadline::Deadline;

@@ -30,6 +30,6 @@ pub use managers::{ANSWER_BYTES_MAX, REQUEST_BYTES_MAX};
 pub use managers::{
     AddressError, AgentAttempt, Attempt, Managers, agent_client, cluster_client, is_unreachable,
 };
-pub use movers::mover_client;
+pub use movers::list_backups;
 pub use refusal::Refusal;
 pub use request_id::{REQUEST_ID, RequestId};

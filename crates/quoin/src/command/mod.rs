@@ -19,6 +19,7 @@ mod mover;
 pub(crate) mod node;
 pub(crate) mod policy;
 pub(crate) mod quota;
+mod results;
 pub(crate) mod snapshot;
 pub(crate) mod standby;
 pub(crate) mod status;

@@ -3,7 +3,7 @@
 use super::parameters::check_keys;
 use super::service::Service;
 use super::snapshots::{describe, not_begun, source_lost};
-use super::{ask, if_found, names};
+use super::{ask, backups, if_found, names};
 use crate::v1::group_controller_service_capability as capability;
 use crate::v1::*;
 use crate::{Deadline, VolumeHandle, required};
@@ -83,6 +83,12 @@ async fn create(
     request: CreateVolumeGroupSnapshotRequest,
 ) -> Result<CreateVolumeGroupSnapshotResponse> {
     let name = names::name(&request.name, rules::check_snapshot_name)?;
+    if request.parameters.contains_key(backups::PARAMETER) {
+        return Err(Status::invalid_argument(
+            "a VolumeGroupSnapshotClass cannot have a `repository`: to back up claims at one instant, give them a \
+             policy with `group: true`",
+        ));
+    }
     check_keys(&request.parameters, &[], "a VolumeGroupSnapshotClass")?;
     let sources = &request.source_volume_ids;
     check_volumes(sources).map_err(|refusal| Status::invalid_argument(refusal.to_string()))?;

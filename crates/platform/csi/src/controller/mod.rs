@@ -13,6 +13,7 @@
 //! | modify | `INVALID_ARGUMENT` | the resizer would ignore another class, or none |
 //! | snapshot | `FAILED_PRECONDITION` | the snapshotter would never let the snapshot be deleted |
 
+mod backups;
 mod capacity;
 mod groups;
 mod health;
@@ -22,6 +23,7 @@ mod names;
 mod parameters;
 mod publications;
 mod read_only;
+mod repository;
 mod service;
 mod snapshots;
 mod source;

@@ -3,9 +3,9 @@
 use super::groups::GroupHandle;
 use super::lists::Page;
 use super::parameters::check_keys;
-use super::{ask, if_found, names, refused_with};
+use super::{ask, backups, if_found, names, refused_with};
 use crate::v1::*;
-use crate::{Deadline, SnapshotHandle, VolumeHandle, required};
+use crate::{BackupHandle, Deadline, SnapshotHandle, VolumeHandle, required};
 use quoin_api::v1 as api;
 use quoin_cluster::rules;
 use quoin_rpc::Managers;
@@ -18,28 +18,35 @@ pub(super) async fn create(
     request: CreateSnapshotRequest,
 ) -> Result<CreateSnapshotResponse> {
     let name = names::name(&request.name, rules::check_snapshot_name)?;
-    check_keys(&request.parameters, &[], "a VolumeSnapshotClass")?;
+    check_keys(&request.parameters, &[backups::PARAMETER], "a VolumeSnapshotClass")?;
     let source = VolumeHandle::of_request(&request.source_volume_id)?;
-    let named = api::ListSnapshotsRequest { name: name.clone(), ..Default::default() };
+    let snapshot = match request.parameters.get(backups::PARAMETER) {
+        Some(repository) => backups::create(&managers, repository, source, &request.name).await?,
+        None => describe(source, &take(&managers, source, &name).await?),
+    };
+    Ok(CreateSnapshotResponse { snapshot: Some(snapshot) })
+}
+
+/// Takes the snapshot unless it exists, and waits until it is ready.
+pub(super) async fn take(managers: &Managers, source: VolumeHandle, name: &str) -> Result<api::Snapshot> {
+    let named = api::ListSnapshotsRequest { name: name.to_owned(), ..Default::default() };
     let namesakes = ask!(managers, list_snapshots, named).await?.snapshots;
     if !namesakes.is_empty() && namesakes.iter().all(|known| known.volume != Some(source.into())) {
         return Err(Status::already_exists(format!("another volume has a snapshot named `{name}`")));
     }
     let deadline = Deadline::start();
     loop {
-        let volume = source.get_even_if_retained(&managers).await?;
+        let volume = source.get_even_if_retained(managers).await?;
         let known = volume.snapshots.iter().find(|known| known.name == name);
         if known.is_some_and(|known| known.incomplete) {
             return Err(source_lost(&volume.name));
         }
-        match known.map(|known| describe(source, known)) {
-            Some(snapshot) if snapshot.ready_to_use => {
-                return Ok(CreateSnapshotResponse { snapshot: Some(snapshot) });
-            }
+        match known {
+            Some(snapshot) if snapshot.state() == api::SnapshotState::Ready => return Ok(snapshot.clone()),
             Some(_) => {}
             None if volume.retained => return Err(Status::not_found(format!("volume {source} was deleted"))),
             // It is new, or it was aborted when the attachment that was taking it ended.
-            None => begin(&managers, volume.name, name.clone()).await?,
+            None => begin(managers, volume.name, name.to_owned()).await?,
         }
         deadline.pause("the snapshot needs the volume's gateway and a majority of its copies").await?;
     }
@@ -67,21 +74,36 @@ pub(super) async fn delete(
     managers: Managers,
     request: DeleteSnapshotRequest,
 ) -> Result<DeleteSnapshotResponse> {
+    match BackupHandle::parse(&request.snapshot_id) {
+        Some(handle) => backups::delete(&managers, &handle).await?,
+        None => remove(&managers, &request.snapshot_id).await?,
+    }
+    Ok(DeleteSnapshotResponse {})
+}
+
+pub(super) async fn remove(managers: &Managers, id: &str) -> Result<()> {
     // The volume gets another name if it is deleted meanwhile, so only its id can prove that the snapshot is gone.
-    while let Some((volume, snapshot)) = find(&managers, &request.snapshot_id).await? {
+    while let Some((volume, snapshot)) = find(managers, id).await? {
         let named = api::DeleteSnapshotRequest { volume: volume.name, name: snapshot.name };
         if if_found(ask!(managers, delete_snapshot, named).await)?.is_some() {
             break;
         }
     }
-    Ok(DeleteSnapshotResponse {})
+    Ok(())
 }
 
 pub(super) async fn get(managers: &Managers, request: GetSnapshotRequest) -> Result<GetSnapshotResponse> {
-    let found = find(managers, &request.snapshot_id).await?;
-    let (volume, snapshot) =
+    let found = snapshot_or_backup(managers, &request.snapshot_id).await?;
+    let snapshot =
         found.ok_or_else(|| Status::not_found(format!("there is no snapshot {:?}", request.snapshot_id)))?;
-    Ok(GetSnapshotResponse { snapshot: Some(describe(volume.reference().into(), &snapshot)) })
+    Ok(GetSnapshotResponse { snapshot: Some(snapshot) })
+}
+
+async fn snapshot_or_backup(managers: &Managers, id: &str) -> Result<Option<Snapshot>> {
+    match BackupHandle::parse(id) {
+        Some(handle) => backups::find(managers, &handle).await,
+        None => Ok(find(managers, id).await?.map(|(volume, one)| describe(volume.reference().into(), &one))),
+    }
 }
 
 async fn find(managers: &Managers, id: &str) -> Result<Option<(api::Volume, api::Snapshot)>> {
@@ -92,6 +114,7 @@ async fn find(managers: &Managers, id: &str) -> Result<Option<(api::Volume, api:
     Ok(snapshot.map(|snapshot| (volume, snapshot)))
 }
 
+/// Backups are only found by their ids, because listing them all would read the whole of every repository.
 pub(super) async fn list(
     managers: &Managers,
     request: ListSnapshotsRequest,
@@ -101,8 +124,7 @@ pub(super) async fn list(
         ("", "") => of_all(managers, page).await?,
         ("", source) => of_volume(managers, source, page).await?,
         (id, source) => {
-            let found =
-                find(managers, id).await?.map(|(volume, one)| describe(volume.reference().into(), &one));
+            let found = snapshot_or_backup(managers, id).await?;
             (found.into_iter().filter(|one| source.is_empty() || one.source_volume_id == source).collect(), 0)
         }
     };

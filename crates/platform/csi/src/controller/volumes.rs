@@ -1,7 +1,7 @@
 //! Creates, grows, modifies and deletes volumes.
 
 use super::parameters::{Parameters, sizes, valid};
-use super::source::Source;
+use super::source::{Origin, Source};
 use super::{ask, capacity, if_found, lists, names, read_only, refused_with};
 use crate::v1::*;
 use crate::{Access, Claim, Deadline, HoldHandle, VolumeHandle, required};
@@ -27,6 +27,11 @@ pub(super) async fn create(managers: Managers, request: CreateVolumeRequest) -> 
         return Ok(CreateVolumeResponse {
             volume: Some(read_only::create(&managers, &request, *snapshot).await?),
         });
+    }
+    if matches!(source, Some(Source::Backup(_))) && read_only::is_wanted(&request.volume_capabilities) {
+        return Err(Status::invalid_argument(
+            "a backup cannot be read as ReadOnlyMany: restore it as ReadWriteOnce, and take a snapshot of that claim",
+        ));
     }
     let wanted = wanted(&request, &parameters)?;
     if wanted.limits.is_some() {
@@ -153,16 +158,27 @@ async fn find_or_create(
         return Err(Status::resource_exhausted(why));
     }
     let created = match from {
-        Some(_) => {
-            // A class names its key for all its claims, and their clones must stay thin.
+        Some(Origin::Restore(backup)) => {
+            // The backup's settings and labels are those of another claim.
             let request =
-                api::CloneVolumeRequest { volume: Some(wanted), from, flatten, may_share_data_key: true };
+                api::RestoreVolumeRequest { volume: Some(wanted), backup: Some(backup), data_only: true };
+            ask!(managers, restore_volume, request).await
+        }
+        Some(Origin::Clone(from)) => {
+            // A class names its key for all its claims, and their clones must stay thin.
+            let request = api::CloneVolumeRequest {
+                volume: Some(wanted),
+                from: Some(from),
+                flatten,
+                may_share_data_key: true,
+            };
             ask!(managers, clone_volume, request).await
         }
         None => ask!(managers, create_volume, wanted).await,
     };
     match created {
         Err(status) if status.code() == Code::AlreadyExists => ask!(managers, get_volume, named).await,
+        Err(status) if Refusal::from(&status).code == "pin_pending" => Err(Status::aborted(status.message())),
         created => created.map_err(refused_with(Code::ResourceExhausted)),
     }
 }

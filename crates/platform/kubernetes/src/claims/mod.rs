@@ -1,17 +1,19 @@
-//! Does what the labels and annotations of bound claims ask for: policies for their volumes, and automatic growth.
+//! Does what the labels and annotations of bound claims ask for: policies for their volumes, and automatic growth. It also
+//! records each claim in its volume's labels.
 //!
 //! Claims cannot be listed by their annotations, so each round goes through all of them, page by page. What is
 //! remembered between rounds only saves requests and repeated events; a new operator finds it all out again.
 
 mod growth;
 mod policies;
+mod record;
 mod resize;
 mod wishes;
 
 use crate::api::{REPEAT_EVENT_AFTER, Reason, UPDATE_EVENT_AFTER};
 use crate::metrics::BOUND_CLAIMS;
 use crate::{Error, Operator, Result};
-use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, PersistentVolumeSpec};
 use k8s_openapi::api::storage::v1::StorageClass;
 use kube::api::ListParams;
 use kube::{Resource, ResourceExt};
@@ -31,6 +33,8 @@ const PAGE_CLAIMS: u32 = 200;
 struct Known {
     /// `None` if it belongs to another driver.
     volume: Option<VolumeHandle>,
+    /// Its VolumeAttributesClass when it was last recorded, and that time.
+    recorded: Option<(String, Moment)>,
     /// The policies that were last copied to the volume, and when.
     copied: Option<(wishes::Policies, Moment)>,
     /// Its size, and since when it has been seen with that and without a resize in progress.
@@ -148,6 +152,10 @@ impl Rounds {
             claim.warn(operator, "InvalidAnnotation", message).await;
         }
         for claim in claims.iter_mut() {
+            // This comes first, because a policy may make a backup at once.
+            if let Err(error) = record::apply(operator, claim).await {
+                claim.report(operator, record::FAILED, "record the claim for its backups", error).await?;
+            }
             if let Err(error) = policies::apply(operator, claim, &mut self.policies).await {
                 claim.report(operator, policies::FAILED, "apply the claim's policies", error).await?;
             }
@@ -178,11 +186,15 @@ impl Rounds {
     }
 }
 
-/// The Quoin volume behind a PersistentVolume.
-async fn handle(operator: &Operator<'_>, name: &str) -> Result<Option<VolumeHandle>> {
+async fn persistent_volume(operator: &Operator<'_>, name: &str) -> Result<PersistentVolumeSpec> {
     let kubernetes = operator.kubernetes;
     let volume = kubernetes.retry(async || kubernetes.global::<PersistentVolume>().get(name).await).await?;
-    let source = volume.spec.and_then(|spec| spec.csi).filter(|source| source.driver == DRIVER);
+    Ok(volume.spec.unwrap_or_default())
+}
+
+/// The Quoin volume behind a PersistentVolume.
+async fn handle(operator: &Operator<'_>, name: &str) -> Result<Option<VolumeHandle>> {
+    let source = persistent_volume(operator, name).await?.csi.filter(|source| source.driver == DRIVER);
     Ok(source.and_then(|source| VolumeHandle::parse(&source.volume_handle)))
 }
 

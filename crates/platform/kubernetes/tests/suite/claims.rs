@@ -2,7 +2,7 @@
 
 use crate::support::{World, handle};
 use quoin_cluster::policy::Policy;
-use quoin_csi::DRIVER;
+use quoin_csi::{ClaimRecord, DRIVER};
 use serde_json::{Value, json};
 use std::time::Duration;
 
@@ -69,12 +69,56 @@ async fn a_volume_follows_the_policies_of_its_claim_and_keeps_those_that_were_se
     let found = [11, 12, 13].map(|volume| policy(&world, volume, "hourly"));
     assert_eq!(found, [Some("true".to_owned()), Some("false".to_owned()), None]);
     assert!(world.event("c11", "PoliciesChanged").unwrap().contains("is under policy hourly"));
-    assert_eq!((world.managers.label_reads.get(), world.requests("GET persistentvolumes/pv")), (2, 3));
+    assert_eq!((world.managers.label_reads.get(), world.requests("GET persistentvolumes/pv")), (4, 5));
 
     // No operator runs while the label is removed.
     world.apply(&key(11), json!({ "metadata": { "labels": { HOURLY: null } } }));
     world.operating(rounds(&world, &[])).await;
-    assert_eq!(Vec::from_iter(world.managers.labels.borrow()[&11].keys()), ["policy/own"]);
+    let labels = world.managers.labels.borrow();
+    assert_eq!(Vec::from_iter(labels[&11].keys().filter(|key| key.starts_with("policy"))), ["policy/own"]);
+}
+
+#[tokio::test]
+async fn a_claim_is_recorded_in_the_labels_of_its_volume_and_so_are_its_changes() {
+    let world = world().await;
+    claim(&world, 11, &json!({ "creationTimestamp": "1970-01-01T00:01:00Z" }));
+    claim(&world, 12, &json!({}));
+    let spec = json!({
+        "storageClassName": "quoin",
+        "accessModes": ["ReadWriteOncePod"],
+        "csi": { "fsType": "xfs" },
+        "mountOptions": ["logbsize=256k"],
+        "persistentVolumeReclaimPolicy": "Delete",
+    });
+    world.apply("persistentvolumes/pv11", json!({ "spec": spec }));
+    let spec = json!({ "accessModes": ["ReadWriteOnce"], "mountOptions": ["a".repeat(400)] });
+    world.apply("persistentvolumes/pv12", json!({ "spec": spec }));
+    // It was restored from the backup of another claim.
+    let other = ClaimRecord { name: "other".into(), attributes_class: "old".into(), ..Default::default() };
+    world.managers.labels.borrow_mut().insert(11, other.changes(&Default::default()).0);
+    let recorded = |volume| ClaimRecord::read(&world.managers.labels.borrow()[&volume]).unwrap();
+    let expected = ClaimRecord {
+        namespace: "app".into(),
+        name: "c11".into(),
+        created: 60,
+        class: "quoin".into(),
+        attributes_class: String::new(),
+        access_modes: vec!["ReadWriteOncePod".into()],
+        volume_mode: "Filesystem".into(),
+        filesystem: "xfs".into(),
+        mount_options: vec!["logbsize=256k".into()],
+        reclaim_policy: "Delete".into(),
+    };
+    let script = async {
+        rounds(&world, &[]).await;
+        assert_eq!(recorded(11), expected);
+        world.apply(&key(11), json!({ "spec": { "volumeAttributesClassName": "fast" } }));
+        rounds(&world, &[]).await;
+    };
+    world.operating(script).await;
+    assert_eq!(recorded(11), ClaimRecord { attributes_class: "fast".into(), ..expected });
+    assert!(recorded(12).mount_options.is_empty());
+    assert!(world.event("c12", "ClaimNotRecorded").unwrap().contains("mount options"));
 }
 
 #[tokio::test]

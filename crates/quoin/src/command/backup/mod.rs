@@ -11,6 +11,7 @@ mod list;
 pub(super) mod lookup;
 pub(super) mod movers;
 pub(super) mod restore;
+mod restore_all;
 mod series;
 mod serve;
 mod setup;
@@ -38,7 +39,7 @@ pub(crate) enum Command {
     Create(create::CreateArgs),
     /// List the backups of one volume, or of all
     List(list::ListArgs),
-    /// Restore a backup to a new volume or in place; the volume can be used within seconds
+    /// Restore a backup to a new volume or in place, or those of all volumes; each can be used within seconds
     Restore(Box<restore::RestoreArgs>),
     /// Rehearse a restore: verify a backup through a gateway, run your own check on it, and clean up
     Drill(drill::DrillArgs),

@@ -2,6 +2,7 @@
 
 use super::lookup::{choose, split, warn_of};
 use super::movers;
+use super::restore_all::{self, AllArgs};
 use crate::client::{Client, Cluster};
 use crate::command::volume::create::{SettingFlags, until_ready};
 use crate::command::volume::flatten::until_filled;
@@ -35,33 +36,39 @@ const FOR_NEW: [&str; 13] = [
     "burst",
     "guarded",
 ];
-const FOR_IN_PLACE: [&str; 4] = ["yes", "allow_data_loss", "dry_run", "ignore_space"];
+const FOR_IN_PLACE: [&str; 3] = ["yes", "allow_data_loss", "ignore_space"];
+/// The arguments that only apply to a single backup.
+const FOR_ONE: [&str; 6] = ["backup", "to", "in_place", "series", "size", "for_in_place"];
 
 #[derive(Debug, Args)]
 #[command(
-    group = ArgGroup::new("target").required(true).multiple(true).args(["to", "in_place"]),
+    group = ArgGroup::new("target").required(true).multiple(true).args(["to", "in_place", "all"]),
     group = ArgGroup::new("for_new").multiple(true).args(FOR_NEW).conflicts_with("in_place"),
     group = ArgGroup::new("for_in_place").multiple(true).args(FOR_IN_PLACE).requires("in_place"),
     after_help = "A new volume has the backup's settings and labels, unless flags say otherwise."
 )]
 pub(crate) struct RestoreArgs {
     /// VOLUME@BACKUP, or VOLUME@latest
-    backup: String,
+    #[arg(required_unless_present = "all")]
+    backup: Option<String>,
     /// The name of the new volume. With --in-place: of the existing one [default: VOLUME]
     #[arg(long, value_name = "NAME")]
     to: Option<String>,
     /// Roll an existing volume back to the backup. Only what differs is downloaded
     #[arg(long)]
     in_place: bool,
+    /// Restore the newest backup of each volume of a cluster, under its own name. It is safe to repeat
+    #[arg(long, conflicts_with_all = FOR_ONE)]
+    all: bool,
     /// The series, if several volumes have had that name
     #[arg(long, value_name = "ID")]
     series: Option<Series>,
     /// The repository [default: the movers' only one]
     #[arg(long, value_name = "NAME")]
-    repository: Option<String>,
+    pub(super) repository: Option<String>,
     /// Also wait for the copying that follows in the background, and show its progress
     #[arg(long)]
-    wait: bool,
+    pub(super) wait: bool,
     /// A larger size than the backup's
     #[arg(long, help_heading = "New volume")]
     size: Option<Size>,
@@ -74,11 +81,32 @@ pub(crate) struct RestoreArgs {
     #[command(flatten, next_help_heading = "New volume")]
     settings: SettingFlags,
     #[command(flatten, next_help_heading = "In place")]
-    rollback: RollbackFlags,
+    pub(super) rollback: RollbackFlags,
+    #[command(flatten, next_help_heading = "With --all")]
+    pub(super) which: AllArgs,
+}
+
+impl RestoreArgs {
+    /// What the flags say about a new volume.
+    pub(super) async fn request(
+        &self,
+        client: &Client,
+        name: &str,
+    ) -> Result<v1::CreateVolumeRequest, Failure> {
+        let mut wanted = self.settings.request(client, name, self.size, self.encrypt.as_ref()).await?;
+        wanted.placement = wanted.placement.or(self.anywhere.then(v1::Placement::default));
+        Ok(wanted)
+    }
 }
 
 pub(super) async fn run(client: &Client, args: &RestoreArgs) -> Result<Report, Failure> {
-    let (volume, name) = split(&args.backup)?;
+    let Some(backup) = &args.backup else { return restore_all::run(client, args).await };
+    if args.rollback.dry_run && !args.in_place {
+        return Err(
+            Failure::bad_usage("--dry-run needs --in-place or --all").hint("a new volume replaces nothing")
+        );
+    }
+    let (volume, name) = split(backup)?;
     let (repository, listed) =
         movers::list(client, args.repository.as_deref(), args.series, Some(volume)).await?;
     listed.iter().filter_map(|one| one.damage.as_ref()).for_each(warn_of);
@@ -109,6 +137,22 @@ pub(crate) fn reference(repository: String, series: Series, volume: &str, backup
     }
 }
 
+/// Restores a backup to a new volume, and returns as soon as that can be used.
+pub(super) async fn create(
+    client: &Client,
+    wanted: v1::CreateVolumeRequest,
+    backup: v1::BackupRef,
+) -> Result<v1::Volume, Failure> {
+    let name = wanted.name.clone();
+    let request = v1::RestoreVolumeRequest { volume: Some(wanted), backup: Some(backup), data_only: false };
+    while_pending(async || client.ask(Cluster::restore_volume, request.clone()).await).await?;
+    until_created(client, &name).await
+}
+
+pub(super) async fn until_created(client: &Client, name: &str) -> Result<v1::Volume, Failure> {
+    until_ready(client, name, Instant::now(), CREATED_WITHIN).await
+}
+
 async fn to_new_volume(
     client: &Client,
     args: &RestoreArgs,
@@ -116,14 +160,8 @@ async fn to_new_volume(
     name: &str,
     title: &str,
 ) -> Result<Report, Failure> {
-    let mut wanted = args.settings.request(client, name, args.size, args.encrypt.as_ref()).await?;
-    wanted.placement = wanted.placement.or(args.anywhere.then(v1::Placement::default));
-    let request = v1::RestoreVolumeRequest { volume: Some(wanted), backup: Some(backup) };
-    let create = async {
-        while_pending(async || client.ask(Cluster::restore_volume, request.clone()).await).await?;
-        until_ready(client, name, Instant::now(), CREATED_WITHIN).await
-    };
-    let mut volume = Progress::spinner(client.output).during(format!("creating {name}"), create).await?;
+    let creating = create(client, args.request(client, name).await?, backup);
+    let mut volume = Progress::spinner(client.output).during(format!("creating {name}"), creating).await?;
     if args.wait {
         volume = until_filled(client, &volume).await?;
     }

@@ -1,5 +1,6 @@
-//! `quoin csi manifest`: makes a snapshot known to Kubernetes, which did not take it.
+//! `quoin csi manifest`: makes a snapshot or a volume known to Kubernetes, which did not create it.
 
+use super::objects::{self, fitted};
 use crate::cli::ClientArgs;
 use crate::client::Client;
 use crate::command::answer;
@@ -7,23 +8,21 @@ use crate::command::volume::lookup;
 use crate::failure::Failure;
 use crate::view::Report;
 use quoin_api::v1::{Snapshot, SnapshotState, Volume};
-use quoin_csi::{DRIVER, SnapshotHandle};
+use quoin_csi::{CLAIM_LABEL, DRIVER, NAMESPACE_LABEL, SnapshotHandle};
 use quoin_types::SnapshotId;
-use serde_json::{Value, json};
+use serde_json::json;
 
 const API_VERSION: &str = "snapshot.storage.k8s.io/v1";
-/// The longest name of a namespace. Other names may be longer, but some end up in labels.
-const NAME_BYTES_MAX: usize = 63;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// The snapshot
-    #[arg(value_name = "VOLUME@SNAPSHOT")]
-    snapshot: String,
-    /// The namespace of the VolumeSnapshot [default: that of the volume's claim, or `default`]
+    /// The snapshot, or a volume that had a claim when it was backed up
+    #[arg(value_name = "VOLUME[@SNAPSHOT]")]
+    subject: String,
+    /// The namespace of the VolumeSnapshot or the claim [default: that of the volume's claim, or `default`]
     #[arg(long, short, value_parser = checked)]
     namespace: Option<String>,
-    /// Its name [default: made from the names of the claim and the snapshot]
+    /// Its name [default: that of the claim, and that of the snapshot]
     #[arg(long, value_parser = checked)]
     name: Option<String>,
     #[command(flatten)]
@@ -31,9 +30,8 @@ pub(crate) struct Args {
 }
 
 pub(crate) fn run(args: &Args) -> Result<(), Failure> {
-    let Some((volume, name)) = args.snapshot.split_once('@') else {
-        return Err(Failure::bad_usage(format!("`{}` names no snapshot", args.snapshot.escape_debug()))
-            .hint("write VOLUME@SNAPSHOT, as in db@monday; `quoin snapshot list` shows which exist"));
+    let Some((volume, name)) = args.subject.split_once('@') else {
+        return answer(&args.client, async |client: &Client| of_volume(client, args).await);
     };
     answer(&args.client, async |client: &Client| {
         let volume = lookup::get(client, volume).await?;
@@ -49,15 +47,27 @@ pub(crate) fn run(args: &Args) -> Result<(), Failure> {
     })
 }
 
+async fn of_volume(client: &Client, args: &Args) -> Result<Report, Failure> {
+    let volume = lookup::get(client, &args.subject).await?;
+    let mut claim = objects::claim(&volume.labels)?.ok_or_else(|| {
+        Failure::failed(format!("volume {} has never had a claim", volume.name))
+            .hint("for a snapshot, write VOLUME@SNAPSHOT, as in db@monday")
+    })?;
+    claim.namespace = args.namespace.clone().unwrap_or(claim.namespace);
+    claim.name = args.name.clone().unwrap_or(claim.name);
+    Ok(objects::report(String::new(), &[objects::persistent_volume(&volume, &claim)]))
+}
+
 fn report(args: &Args, volume: &Volume, snapshot: &Snapshot) -> Report {
     let label = |key: &str| volume.labels.get(key).map(String::as_str);
-    let namespace = args.namespace.clone().unwrap_or_else(|| fitted(label("namespace").unwrap_or("default")));
-    let owner = label("claim").unwrap_or(&volume.name);
+    let namespace =
+        args.namespace.clone().unwrap_or_else(|| fitted(label(NAMESPACE_LABEL).unwrap_or("default")));
+    let owner = label(CLAIM_LABEL).unwrap_or(&volume.name);
     let name = args.name.clone().unwrap_or_else(|| fitted(&format!("{owner}-{}", snapshot.name)));
     let handle = SnapshotHandle { volume: volume.reference().into(), snapshot: SnapshotId(snapshot.id) };
     // Contents belong to no namespace, and each VolumeSnapshot needs its own.
     let content = format!("quoin-{}.{namespace}.{name}", snapshot.id);
-    let objects = [
+    let all = [
         json!({
             "apiVersion": API_VERSION,
             "kind": "VolumeSnapshotContent",
@@ -81,28 +91,7 @@ fn report(args: &Args, volume: &Volume, snapshot: &Snapshot) -> Report {
         text +=
             &format!("# Nor do they keep policy {} from deleting it, so restore it soon.\n", snapshot.policy);
     }
-    for object in &objects {
-        text += "---\n";
-        write_yaml(&mut text, object, 0);
-    }
-    Report::new(text, json!({ "apiVersion": "v1", "kind": "List", "items": objects }))
-}
-
-/// Strings keep their quotes, or a namespace such as `2027` would become a number.
-fn write_yaml(text: &mut String, object: &Value, indent: usize) {
-    for (key, value) in object.as_object().into_iter().flatten() {
-        let inline = if value.is_object() { String::new() } else { format!(" {value}") };
-        *text += &format!("{:indent$}{key}:{inline}\n", "");
-        write_yaml(text, value, indent + 2);
-    }
-}
-
-/// A name that Kubernetes accepts for anything. A long one keeps its end, which has the time of a scheduled snapshot.
-fn fitted(name: &str) -> String {
-    let fit = |c: char| if c.is_ascii_alphanumeric() { c.to_ascii_lowercase() } else { '-' };
-    let name: String = name.chars().map(fit).collect();
-    let name = name[name.len().saturating_sub(NAME_BYTES_MAX)..].trim_matches('-');
-    if name.is_empty() { "snapshot" } else { name }.to_owned()
+    objects::report(text, &all)
 }
 
 fn checked(name: &str) -> Result<String, String> {
@@ -122,7 +111,7 @@ mod tests {
         let volume = Volume { id: 2, cluster_id: vec![1; 16], labels: labels.into(), ..Volume::default() };
         let snapshot = Snapshot { id: 7, name: "Monday_1".to_owned(), ..Snapshot::default() };
         let client = ClientArgs { output: Output::Table, manager: None };
-        let args = Args { snapshot: String::new(), namespace: None, name: None, client };
+        let args = Args { subject: String::new(), namespace: None, name: None, client };
         let Report { text, json } = report(&args, &volume, &snapshot);
         let (content, object) = (&json["items"][0], &json["items"][1]);
         assert_eq!(object["metadata"], json!({ "namespace": "2027", "name": "db-monday-1" }));

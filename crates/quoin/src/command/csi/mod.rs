@@ -1,6 +1,7 @@
 //! `quoin csi`: the roles that Kubernetes needs.
 
 mod manifest;
+pub(super) mod objects;
 mod zone;
 
 use super::run_role;
@@ -20,7 +21,7 @@ pub(crate) enum Command {
     Node(RoleArgs<CsiNodeOptions>),
     /// Run the operator, which moves pods off dead machines and creates local volumes for Quoin's own pods
     Operator(RoleArgs<OperatorOptions>),
-    /// Print a VolumeSnapshot and its content for a snapshot that Kubernetes did not take, such as a policy's
+    /// Print a VolumeSnapshot and its content for a snapshot that Kubernetes did not take, or a volume's PersistentVolume
     Manifest(manifest::Args),
     /// Write the zone of a Kubernetes node into a configuration file for a storage node
     Zone(zone::Args),

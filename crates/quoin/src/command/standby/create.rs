@@ -176,7 +176,7 @@ async fn create(
     let Some(existing) = existing else {
         let mut wanted = args.settings.request(client, name, None, None).await?;
         wanted.placement = wanted.placement.or(args.anywhere.then(v1::Placement::default));
-        let restore = Some(v1::RestoreVolumeRequest { volume: Some(wanted), backup });
+        let restore = Some(v1::RestoreVolumeRequest { volume: Some(wanted), backup, data_only: false });
         let request = v1::CreateStandbyRequest { restore };
         return Ok(while_pending(async || client.ask(Cluster::create_standby, request.clone()).await).await?);
     };

@@ -2,19 +2,19 @@
 
 mod create;
 mod list;
+mod manifests;
 pub(super) mod notices;
 mod promote;
 
 use super::answer;
+use super::results::Results;
 use crate::cli::WithClient;
 use crate::client::{Client, Cluster};
 use crate::failure::Failure;
-use crate::view::Report;
 use clap::Subcommand;
 use quoin_api::v1;
 use quoin_backup::Series;
 use quoin_types::{ClusterId, VolumeId};
-use serde_json::{Value, json};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -53,31 +53,4 @@ fn series(cluster_id: &[u8], volume_id: u64) -> Option<Series> {
 fn followed(status: &v1::StandbyStatus) -> Option<Series> {
     let origin = origin(status);
     series(&origin.cluster_id, origin.volume_id)
-}
-
-/// What a command has done to several volumes. One that fails does not hold up the others.
-#[derive(Default)]
-struct Results {
-    text: String,
-    done: Vec<Value>,
-    failures: Vec<(String, Failure)>,
-}
-
-impl Results {
-    fn report(mut self, client: &Client) -> Result<Report, Failure> {
-        if self.done.is_empty() && self.failures.len() == 1 {
-            return Err(self.failures.remove(0).1);
-        }
-        let error = |(volume, failure): &(String, Failure)| json!({ "volume": volume, "error": failure.message, "hint": failure.hint });
-        let failed: Vec<Value> = self.failures.iter().map(error).collect();
-        let report = Report::new(self.text, json!({ "volumes": self.done, "failed": failed }));
-        if self.failures.is_empty() {
-            return Ok(report);
-        }
-        report.print(client.output)?;
-        let lines =
-            self.failures.iter().map(|(volume, failure)| format!("\n  {volume}: {}", failure.message));
-        Err(Failure::failed(format!("some volumes have failed:{}", lines.collect::<String>()))
-            .hint("repeat the command for each of them, which says what to do"))
-    }
 }

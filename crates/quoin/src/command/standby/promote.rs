@@ -2,7 +2,7 @@
 
 use super::list::{age, name_of};
 use super::notices::last_promotion;
-use super::{Results, followed, origin, standbys};
+use super::{Results, followed, manifests, origin, standbys};
 use crate::client::{Client, Cluster};
 use crate::command::backup::{movers, restore::reference};
 use crate::command::confirm::insist;
@@ -44,6 +44,9 @@ pub(crate) struct PromoteArgs {
     /// Do not ask for confirmation if the repository is out of reach
     #[arg(long, short)]
     yes: bool,
+    /// Print PersistentVolumes for the original claims, for `kubectl apply -f -`
+    #[arg(long)]
+    manifests: bool,
 }
 
 /// What each repository holds, or why that is not known.
@@ -100,6 +103,11 @@ pub(super) async fn run(client: &Client, args: &PromoteArgs) -> Result<Report, F
             Ok(()) => unit.iter().for_each(|choice| note(&mut results, choice)),
             Err(failure) => results.failures.push((names, failure)),
         }
+    }
+    if args.manifests {
+        let newest = |status| series_of(status, &listings).ok().map(|(_, backup)| backup);
+        let tried = units.iter().flatten().map(|choice| (choice.status, newest(choice.status)));
+        manifests::add(client, &mut results, tried).await;
     }
     results.report(client)
 }

@@ -43,7 +43,7 @@ pub(crate) struct RollbackFlags {
     allow_data_loss: bool,
     /// Only check, and show what would happen
     #[arg(long, conflicts_with_all = ["yes", "wait"])]
-    dry_run: bool,
+    pub(crate) dry_run: bool,
     /// Continue even if the most space that it may need is not free
     #[arg(long)]
     ignore_space: bool,

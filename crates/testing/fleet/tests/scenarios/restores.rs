@@ -43,7 +43,7 @@ pub(crate) fn backup(site: &Site, name: &str) -> Option<v1::BackupRef> {
 
 pub(crate) fn to_new(site: &Site, volume: &str) -> v1::RestoreVolumeRequest {
     let volume = Some(v1::CreateVolumeRequest { name: volume.to_owned(), ..Default::default() });
-    v1::RestoreVolumeRequest { volume, backup: backup(site, "monday") }
+    v1::RestoreVolumeRequest { volume, backup: backup(site, "monday"), data_only: false }
 }
 
 pub(crate) fn in_place(site: &Site, volume: &str) -> v1::RollBackRequest {

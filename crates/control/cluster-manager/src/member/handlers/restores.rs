@@ -15,7 +15,7 @@ use quoin_cluster::backups::{JobStage, Task};
 use quoin_cluster::codec::Codec;
 use quoin_cluster::commands::{BeginBackupJob, BeginPin, RestoreVolume};
 use quoin_cluster::restores::{BackupRef, PinPrefix, PinTask, UnclaimedPin, UnpinTask};
-use quoin_cluster::{Feature, HasSettings, Outcome, Refusal, RefusalKind, Volume, rules};
+use quoin_cluster::{Feature, HasSettings, Outcome, Refusal, RefusalKind, Volume, VolumeSettings, rules};
 use quoin_types::VolumeId;
 use std::ops::ControlFlow::{self, Break, Continue};
 
@@ -44,7 +44,11 @@ pub(crate) fn create(request: &v1::RestoreVolumeRequest, cx: &mut Context<'_>) -
         Continue(pin) => pin,
         Break(step) => return Ok(step),
     };
-    let from = Volume { settings: recorded::settings_of(&found), ..Volume::default() };
+    let settings = match request.data_only {
+        true => VolumeSettings { wrapped_key: found.wrapped_key.clone(), ..VolumeSettings::default() },
+        false => recorded::settings_of(&found),
+    };
+    let from = Volume { settings, ..Volume::default() };
     let wanted = with_recorded(wanted, &from, found.size_bytes);
     let Some(create) = plan_creation(&wanted, Some(&from), cx)? else {
         return Ok(Step::Wait(Until::Decidable));

@@ -134,7 +134,8 @@ impl Drill<'_> {
             ..Default::default()
         };
         let backup = reference(series.repository.clone(), chosen.series, &series.volume, &chosen.backup);
-        let request = v1::RestoreVolumeRequest { volume: Some(wanted), backup: Some(backup) };
+        let request =
+            v1::RestoreVolumeRequest { volume: Some(wanted), backup: Some(backup), data_only: false };
         while_pending(async || self.client.ask(Cluster::restore_volume, request.clone()).await).await?;
         let volume = until_ready(self.client, temporary, Instant::now(), CREATED_WITHIN).await?;
         let probe = Probe::open(self.gateway, temporary).await.map_err(|refusal| match &refusal {

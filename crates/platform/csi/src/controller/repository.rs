@@ -1,0 +1,88 @@
+//! Finds repositories, and the backups in them. Only movers can read one, so they are asked.
+
+use super::ask;
+use crate::BackupHandle;
+use crate::backup_handle::RepositoryTag;
+use quoin_api::v1 as api;
+use quoin_backup::Backup;
+use quoin_mover::Listed;
+use quoin_rpc::Managers;
+use quoin_types::hex;
+use std::time::Duration;
+use tonic::{Code, Result, Status};
+
+/// A mover keeps trying for longer than the sidecars wait.
+const LISTED_WITHIN: Duration = Duration::from_secs(20);
+
+/// A repository that some mover has open.
+pub(super) struct Repository(api::FindRepositoryReply);
+
+/// What a repository says about a backup.
+pub(super) struct Entry {
+    pub(super) backup: Option<Backup>,
+    /// Whether the series' head was readable. Otherwise the answer may be wrong either way.
+    pub(super) is_certain: bool,
+}
+
+impl Repository {
+    /// The one that a VolumeSnapshotClass names.
+    pub(super) async fn named(managers: &Managers, name: &str) -> Result<Self> {
+        let found = ask!(managers, find_repository, api::FindRepositoryRequest { name: name.to_owned() });
+        found.await.map(Self).map_err(|status| match status.code() {
+            // To the sidecars, `NOT_FOUND` would be about the volume or the backup.
+            Code::NotFound | Code::Unimplemented => Status::failed_precondition(status.message()),
+            _ => status,
+        })
+    }
+
+    /// The one that a handle names. `status` has the movers.
+    pub(super) async fn of(
+        managers: &Managers,
+        status: &api::ClusterStatus,
+        handle: &BackupHandle,
+    ) -> Result<Self> {
+        let mut all = status.movers.iter().filter(|mover| mover.online).flat_map(|mover| &mover.repositories);
+        let Some(known) = all.find(|one| one.id.starts_with(&handle.repository)) else {
+            return Err(Status::failed_precondition(format!(
+                "no mover that is online can use the backup's repository, whose id begins with {}: see `quoin status`",
+                hex::encode(&handle.repository)
+            )));
+        };
+        Self::named(managers, &known.name).await
+    }
+
+    pub(super) fn name(&self) -> &str {
+        &self.0.name
+    }
+
+    pub(super) fn tag(&self) -> RepositoryTag {
+        self.0.id.first_chunk().copied().unwrap_or_default()
+    }
+
+    pub(super) async fn look_up(&self, handle: &BackupHandle) -> Result<Entry> {
+        let failed = |why: &str| {
+            Status::failed_precondition(format!(
+                "cannot list the backups in repository {}: {why}",
+                self.name()
+            ))
+        };
+        let request = api::ListBackupsRequest {
+            repository_id: self.0.id.clone(),
+            series: handle.volume.to_string(),
+            volume: String::new(),
+        };
+        let reply = tokio::time::timeout(LISTED_WITHIN, quoin_rpc::list_backups(&self.0.addresses, request));
+        let reply = reply.await.map_err(|_| failed("it does not answer"))?;
+        let Some(series) = reply.map_err(|status| failed(status.message()))?.series.pop() else {
+            return Ok(Entry { backup: None, is_certain: true });
+        };
+        let listed = Listed::from_message(series).ok_or_else(|| failed("the mover has a newer version"))?;
+        let backup = listed.backups.into_iter().rfind(|backup| backup.about.name == handle.name);
+        Ok(Entry { backup, is_certain: listed.damage.is_none() })
+    }
+}
+
+/// The cluster's id and its movers, among other things.
+pub(super) async fn cluster(managers: &Managers) -> Result<api::ClusterStatus> {
+    ask!(managers, get_status, api::GetStatusRequest { brief: true }).await
+}

@@ -1,0 +1,137 @@
+//! `quoin backup restore --all`. Each volume gets a label that names its backup, so that the command can be repeated.
+
+mod plan;
+
+use super::lookup::warn_of;
+use super::movers;
+use super::restore::{RestoreArgs, create, reference, until_created};
+use crate::client::Client;
+use crate::command::csi::objects;
+use crate::command::results::Results;
+use crate::command::volume::flatten::until_filled;
+use crate::command::volume::lookup;
+use crate::command::wait::Progress;
+use crate::failure::Failure;
+use crate::view::{Report, words};
+use clap::Args;
+use futures_util::{StreamExt, stream};
+use plan::{Choice, RESTORED_FROM, Step};
+use quoin_api::v1::Volume;
+use quoin_types::ClusterId;
+use serde_json::json;
+
+/// Each restore waits for a heartbeat of a mover, which pins this many backups at once.
+const AT_ONCE: usize = 16;
+
+#[derive(Debug, Default, Args)]
+pub(crate) struct AllArgs {
+    /// The cluster that made the backups [default: the only one whose volumes are missing here]
+    #[arg(long, value_name = "ID", conflicts_with = "backup")]
+    from_cluster: Option<ClusterId>,
+    /// Only the volumes of the claims in this Kubernetes namespace
+    #[arg(long, value_name = "NAME", conflicts_with = "backup")]
+    namespace: Option<String>,
+    /// Only the volumes whose names begin with this
+    #[arg(long, conflicts_with = "backup")]
+    prefix: Option<String>,
+    /// Use each volume's newest backup, even if the others of its group lack that one
+    #[arg(long, conflicts_with = "backup")]
+    ignore_groups: bool,
+    /// Print PersistentVolumes for the original claims, for `kubectl apply -f -`
+    #[arg(long, conflicts_with_all = ["backup", "dry_run"])]
+    manifests: bool,
+}
+
+pub(super) async fn run(client: &Client, args: &RestoreArgs) -> Result<Report, Failure> {
+    let (repository, listed) = movers::list(client, args.repository.as_deref(), None, None).await?;
+    listed.iter().filter_map(|one| one.damage.as_ref()).for_each(warn_of);
+    let volumes = lookup::without_segments(client).await?;
+    let plan = plan::make(&listed, &volumes, &args.which)?;
+    plan.warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
+
+    let (mut bar, mut ended) = (Progress::new(client.output, "{bar:30} {pos}/{len} {msg}"), Vec::new());
+    let each = stream::iter(&plan.choices).map(|choice| carry_out(client, args, &repository, choice));
+    let mut each = std::pin::pin!(each.buffered(AT_ONCE));
+    while let Some(volume) = each.next().await {
+        ended.push(volume);
+        bar.show(ended.len() as u64, plan.choices.len() as u64, "volumes".to_owned());
+    }
+    drop(bar);
+
+    let mut results = Results { objects: args.which.manifests.then(Vec::new), ..Results::default() };
+    for (choice, ended) in plan.choices.iter().zip(ended) {
+        let noted = match ended {
+            Ok(volume) => finish(client, args, choice, volume, &mut results).await,
+            Err(failure) => Err(failure),
+        };
+        results.failures.extend(noted.err().map(|failure| (choice.name().to_owned(), failure)));
+    }
+    results.report(client)
+}
+
+/// The restored volume. `None` in a dry run, and if the original is still there.
+async fn carry_out(
+    client: &Client,
+    args: &RestoreArgs,
+    repository: &str,
+    choice: &Choice<'_>,
+) -> Result<Option<Volume>, Failure> {
+    let name = choice.name();
+    match choice.step.as_ref().map_err(Failure::clone)? {
+        _ if args.rollback.dry_run => Ok(None),
+        Step::Leave => Ok(None),
+        Step::Keep(_) => until_created(client, name).await.map(Some),
+        Step::Restore(backup) => {
+            let mut wanted = args.request(client, name).await?;
+            wanted
+                .labels
+                .insert(RESTORED_FROM.to_owned(), format!("{}/{}", choice.series, backup.about.name));
+            // Like a provisioned volume, it is only for the node that Kubernetes publishes it to.
+            wanted.guarded |= args.which.manifests && choice.claim().is_some();
+            let backup = reference(repository.to_owned(), choice.series, &backup.about.volume.name, backup);
+            create(client, wanted, backup).await.map(Some)
+        }
+    }
+}
+
+async fn finish(
+    client: &Client,
+    args: &RestoreArgs,
+    choice: &Choice<'_>,
+    volume: Option<Volume>,
+    results: &mut Results,
+) -> Result<(), Failure> {
+    note(choice, args.rollback.dry_run, results)?;
+    let Some(volume) = volume else { return Ok(()) };
+    if let Some(all) = &mut results.objects {
+        all.extend(objects::claim(choice.labels())?.map(|claim| objects::persistent_volume(&volume, &claim)));
+    }
+    if args.wait {
+        until_filled(client, &volume).await?;
+    }
+    Ok(())
+}
+
+fn note(choice: &Choice<'_>, is_dry_run: bool, results: &mut Results) -> Result<(), Failure> {
+    let (name, claim) = (choice.name(), choice.claim());
+    let title = claim.as_ref().map_or_else(|| name.to_owned(), |claim| format!("{name} (claim {claim})"));
+    let (state, backup, text) = match choice.step.as_ref().map_err(Failure::clone)? {
+        Step::Leave => ("exists", None, format!("{title} still exists, and is left as it is")),
+        Step::Keep(backup) => {
+            ("kept", Some(*backup), format!("{title} was already restored from backup {backup}"))
+        }
+        Step::Restore(backup) => {
+            let (state, verb) =
+                if is_dry_run { ("planned", "would restore") } else { ("restored", "restoring") };
+            let (backup, time) = (backup.about.name.as_str(), words::time(backup.about.created_unix_ms));
+            let time = time.as_deref().unwrap_or("an unknown time");
+            (state, Some(backup), format!("{verb} {title} from backup {backup} of {time}"))
+        }
+    };
+    results.text += &format!("{text}\n");
+    let series = choice.series.to_string();
+    results
+        .done
+        .push(json!({ "volume": name, "claim": claim, "series": series, "backup": backup, "state": state }));
+    Ok(())
+}

@@ -1,0 +1,234 @@
+//! Chooses the volumes that `--all` restores, and the backup of each. It asks nobody.
+
+use super::AllArgs;
+use crate::command::csi::objects::{claim_name, last_of_each_claim};
+use crate::failure::Failure;
+use crate::view::words;
+use quoin_api::v1::{Volume, VolumeState};
+use quoin_backup::{Backup, Series};
+use quoin_cluster::Labels;
+use quoin_csi::NAMESPACE_LABEL;
+use quoin_mover::{Listed, newest, newest_together};
+use quoin_types::ClusterId;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The label of a restored volume, with `SERIES/BACKUP`.
+pub(super) const RESTORED_FROM: &str = "quoin.io/restored-from";
+
+pub(super) struct Plan<'a> {
+    /// By the volumes' names.
+    pub(super) choices: Vec<Choice<'a>>,
+    pub(super) warnings: Vec<String>,
+}
+
+pub(super) struct Choice<'a> {
+    pub(super) series: Series,
+    /// The backup that says what the volume was called, and whose it was.
+    last: &'a Backup,
+    pub(super) step: Result<Step<'a>, Failure>,
+}
+
+pub(super) enum Step<'a> {
+    Restore(&'a Backup),
+    /// An earlier run has restored the backup with this name.
+    Keep(&'a str),
+    /// The volume itself is still in this cluster.
+    Leave,
+}
+
+impl<'a> Choice<'a> {
+    pub(super) fn name(&self) -> &'a str {
+        &self.last.about.volume.name
+    }
+
+    pub(super) fn labels(&self) -> &'a Labels {
+        &self.last.about.volume.labels
+    }
+
+    pub(super) fn claim(&self) -> Option<String> {
+        claim_name(self.labels())
+    }
+}
+
+/// A series with backups, and what has become of its volume here.
+struct Candidate<'a> {
+    listed: &'a Listed,
+    last: &'a Backup,
+    is_alive: bool,
+    /// The volume that has its name.
+    namesake: Option<&'a Volume>,
+}
+
+impl<'a> Candidate<'a> {
+    fn id(&self) -> u64 {
+        self.listed.series.volume.0
+    }
+
+    fn volume(&self) -> &'a quoin_backup::Volume {
+        &self.last.about.volume
+    }
+
+    fn is_wanted(&self, args: &AllArgs) -> bool {
+        let volume = self.volume();
+        volume.name.starts_with(args.prefix.as_deref().unwrap_or(""))
+            && args.namespace.as_ref().is_none_or(|wanted| volume.labels.get(NAMESPACE_LABEL) == Some(wanted))
+    }
+
+    /// The name of the backup that an earlier run has restored.
+    fn restored(&self) -> Option<&'a str> {
+        let (series, backup) = self.namesake?.labels.get(RESTORED_FROM)?.split_once('/')?;
+        (series == self.listed.series.to_string()).then_some(backup)
+    }
+}
+
+/// The backup for each member of a group, by the volume's id. `None` if the group has none of the same instant.
+type Instants<'a> = BTreeMap<u64, Option<&'a Backup>>;
+
+pub(super) fn make<'a>(
+    listed: &'a [Listed],
+    volumes: &'a [Volume],
+    args: &AllArgs,
+) -> Result<Plan<'a>, Failure> {
+    let living =
+        || volumes.iter().filter(|volume| !volume.retained && volume.state() != VolumeState::Deleting);
+    let by_name: BTreeMap<&str, &Volume> = living().map(|volume| (volume.name.as_str(), volume)).collect();
+    let ids: BTreeSet<(&[u8], u64)> = living().map(|volume| (&volume.cluster_id[..], volume.id)).collect();
+    let candidate = |listed: &'a Listed| {
+        let (last, Series { cluster, volume }) = (listed.backups.last()?, &listed.series);
+        let namesake = by_name.get(last.about.volume.name.as_str()).copied();
+        Some(Candidate { listed, last, is_alive: ids.contains(&(&cluster.0[..], volume.0)), namesake })
+    };
+    let mut all: Vec<Candidate<'a>> = listed.iter().filter_map(candidate).collect();
+    let cluster = cluster(&all, args)?;
+    all.retain(|one| one.listed.series.cluster == cluster);
+
+    // A group may span namespaces, and each of them must get the same instant.
+    let mut warnings = Vec::new();
+    let instants = if args.ignore_groups { Instants::new() } else { instants(&all, args, &mut warnings) };
+    let mut choices = Vec::new();
+    for one in current(&all).into_iter().filter(|one| one.is_wanted(args)) {
+        let step = step(one, &instants);
+        if let Ok(Step::Restore(backup)) = &step {
+            warnings.extend(passed_over(one, backup));
+        }
+        choices.push(Choice { series: one.listed.series, last: one.last, step });
+    }
+    choices.sort_by_key(Choice::name);
+    if choices.is_empty() { Err(nothing(args)) } else { Ok(Plan { choices, warnings }) }
+}
+
+fn nothing(args: &AllArgs) -> Failure {
+    let parts = [
+        args.prefix.as_ref().map(|prefix| format!(" whose names begin with `{}`", prefix.escape_debug())),
+        args.namespace.as_ref().map(|name| format!(" in namespace `{}`", name.escape_debug())),
+        args.from_cluster.map(|cluster| format!(" from cluster {cluster}")),
+    ];
+    let which: String = parts.into_iter().flatten().collect();
+    Failure::not_found(format!("the repository has no backups of missing volumes{which}"))
+        .hint("`quoin backup list --output json` shows all backups, with their labels")
+}
+
+/// This cluster is a choice too, if it has lost volumes. Those of its predecessor would then be outdated.
+fn cluster(all: &[Candidate<'_>], args: &AllArgs) -> Result<ClusterId, Failure> {
+    if let Some(cluster) = args.from_cluster {
+        return Ok(cluster);
+    }
+    let mut times = BTreeMap::<ClusterId, u64>::new();
+    for one in all.iter().filter(|one| one.is_wanted(args) && !one.is_alive) {
+        let time = times.entry(one.listed.series.cluster).or_default();
+        *time = one.last.about.created_unix_ms.max(*time);
+    }
+    if times.len() > 1 {
+        let choice = |(cluster, time): (&ClusterId, &u64)| {
+            format!(
+                "--from-cluster {cluster} (last backup: {})",
+                words::time(*time).as_deref().unwrap_or("unknown")
+            )
+        };
+        return Err(Failure::bad_usage(format!("{} clusters have made such backups", times.len()))
+            .hint(format!("choose one: {}", times.iter().map(choice).collect::<Vec<_>>().join(", or "))));
+    }
+    times.into_keys().next().ok_or_else(|| nothing(args))
+}
+
+/// Of the volumes that have had the same name or the same claim, only the last.
+fn current<'a, 'b>(all: &'b [Candidate<'a>]) -> Vec<&'b Candidate<'a>> {
+    let mut by_name = BTreeMap::<&str, &Candidate<'a>>::new();
+    for one in all {
+        let known = by_name.entry(one.volume().name.as_str()).or_insert(one);
+        if one.id() > known.id() {
+            *known = one;
+        }
+    }
+    last_of_each_claim(by_name.into_values(), |one| (&one.volume().labels, one.id()))
+}
+
+/// A policy's group has the members of its last run. A volume that is in several stays with the one that ran last.
+fn instants<'a>(all: &[Candidate<'a>], args: &AllArgs, warnings: &mut Vec<String>) -> Instants<'a> {
+    let backups = all.iter().flat_map(|one| &one.listed.backups);
+    let mut runs: Vec<_> = backups.filter_map(|one| Some((&one.about, one.about.group.as_ref()?))).collect();
+    runs.sort_by_key(|(about, group)| Reverse((about.created_unix_ms, group.id)));
+    let (mut instants, mut policies) = (Instants::new(), BTreeSet::new());
+    for (about, group) in runs.into_iter().filter(|(about, _)| policies.insert(about.policy.clone())) {
+        let has_run = |one: &&Candidate<'a>| {
+            let is_of_run =
+                |backup: &Backup| backup.about.group.is_some() && backup.about.policy == about.policy;
+            group.volumes.contains(&one.id()) && one.listed.backups.iter().any(is_of_run)
+        };
+        let mut members: Vec<&Candidate<'a>> = all.iter().filter(has_run).collect();
+        if members.len() < group.volumes.len() && members.iter().any(|one| one.is_wanted(args)) {
+            let policy = about.policy.as_deref().unwrap_or_default();
+            warnings.push(format!("policy {policy} has not backed up all volumes of its group"));
+        }
+        members.retain(|one| !instants.contains_key(&one.id()));
+        // The cluster may have made more backups since an earlier run, whose choice then binds the other members.
+        let usable = |one: &&Candidate<'a>| -> &'a [Backup] {
+            let backups = &one.listed.backups[..];
+            let Some(name) = one.restored() else { return backups };
+            backups.iter().rfind(|backup| backup.about.name == name).map_or(&[], std::slice::from_ref)
+        };
+        let together = newest_together(&Vec::from_iter(members.iter().map(usable)));
+        for (place, one) in members.iter().enumerate() {
+            instants.insert(one.id(), together.as_ref().map(|backups| backups[place]));
+        }
+    }
+    instants
+}
+
+fn step<'a>(one: &Candidate<'a>, instants: &Instants<'a>) -> Result<Step<'a>, Failure> {
+    let name = &one.volume().name;
+    if one.is_alive {
+        return Ok(Step::Leave);
+    }
+    if let Some(backup) = one.restored() {
+        return Ok(Step::Keep(backup));
+    }
+    if one.namesake.is_some() {
+        return Err(Failure::failed(format!("another volume is named {name}"))
+            .hint("rename or delete it, or restore into it with --in-place"));
+    }
+    let own = newest(&one.listed.backups).ok_or_else(|| {
+        Failure::failed(format!("all backups of {name} are damaged"))
+            .hint(format!("`quoin backup restore {name}@latest --to {name}` restores what is left"))
+    })?;
+    let backup = instants.get(&one.id()).copied().unwrap_or(Some(own));
+    backup.map(Step::Restore).ok_or_else(|| {
+        Failure::failed(format!("{name} and the others of its group have no backup of the same instant"))
+            .hint("--ignore-groups uses the newest backup of each")
+    })
+}
+
+/// Says why a newer backup is not used.
+fn passed_over(one: &Candidate<'_>, chosen: &Backup) -> Option<String> {
+    let newer = one.listed.backups.iter().max_by_key(|backup| backup.about.created_unix_ms);
+    let newer = newer.filter(|newer| newer.about.created_unix_ms > chosen.about.created_unix_ms)?;
+    let why = match newer.is_damaged {
+        true => "it is damaged",
+        false => "the others of its group lack that instant; see --ignore-groups",
+    };
+    Some(format!("the newer backup {}@{} is not used: {why}", one.volume().name, newer.about.name))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,139 @@
+use super::*;
+use quoin_backup::{Description, Group, JobId};
+use quoin_csi::ClaimRecord;
+use quoin_types::VolumeId;
+
+const OLD: ClusterId = ClusterId([1; 16]);
+const NEW: ClusterId = ClusterId([2; 16]);
+
+/// The volume `vID` of the old cluster. Its backups are named after their times, and made with these volumes.
+fn series(id: u64, backups: &[(u64, &[u64])]) -> Listed {
+    let backup = |&(time, volumes): &(u64, &[u64])| {
+        let group = (!volumes.is_empty()).then(|| Group { id: time, volumes: volumes.to_vec() });
+        let about = Description {
+            name: time.to_string(),
+            created_unix_ms: time,
+            policy: group.as_ref().map(|_| "nightly".to_owned()),
+            group,
+            is_final: false,
+            volume: quoin_backup::Volume { name: format!("v{id}"), ..Default::default() },
+        };
+        let id = JobId { number: time, random: [0; 16] };
+        Backup {
+            id,
+            snapshot: time,
+            size_bytes: 0,
+            data_bytes: 0,
+            uploaded_bytes: 0,
+            is_damaged: false,
+            about,
+        }
+    };
+    let (series, backups) =
+        (Series { cluster: OLD, volume: VolumeId(id) }, backups.iter().map(backup).collect());
+    Listed { series, backups, damage: None, pins: Vec::new(), stray_pin: None, notices: Vec::new() }
+}
+
+/// Without a time, the operator has not recorded the claim.
+fn claimed(mut listed: Listed, namespace: &str, name: &str, created: Option<u64>) -> Listed {
+    let record = ClaimRecord {
+        namespace: namespace.to_owned(),
+        name: name.to_owned(),
+        created: created.unwrap_or(0),
+        access_modes: vec!["ReadWriteOnce".to_owned()],
+        volume_mode: "Block".to_owned(),
+        reclaim_policy: "Delete".to_owned(),
+        ..ClaimRecord::default()
+    };
+    let mut labels = record.changes(&Labels::new()).0;
+    labels.retain(|key, _| created.is_some() || !key.contains('/'));
+    listed.backups.iter_mut().for_each(|backup| backup.about.volume.labels = labels.clone());
+    listed
+}
+
+/// A volume of the new cluster.
+fn volume(id: u64, name: &str, restored_from: &str) -> Volume {
+    let labels = [(RESTORED_FROM.to_owned(), format!("{OLD}.{restored_from}"))].into();
+    Volume { id, name: name.to_owned(), cluster_id: NEW.0.to_vec(), labels, ..Volume::default() }
+}
+
+fn shop() -> AllArgs {
+    AllArgs { namespace: Some("shop".to_owned()), ..AllArgs::default() }
+}
+
+fn steps(listed: &[Listed], volumes: &[Volume], args: &AllArgs) -> Vec<String> {
+    let step = |choice: &Choice<'_>| match &choice.step {
+        Ok(Step::Restore(backup)) => format!("{}@{}", choice.name(), backup.about.name),
+        Ok(Step::Keep(backup)) => format!("keep {}@{backup}", choice.name()),
+        Ok(Step::Leave) => format!("leave {}", choice.name()),
+        Err(_) => format!("refuse {}", choice.name()),
+    };
+    make(listed, volumes, args).unwrap().choices.iter().map(step).collect()
+}
+
+#[test]
+fn a_group_gets_the_newest_instant_that_all_its_members_have_even_in_other_namespaces() {
+    let listed = [
+        claimed(
+            series(1, &[(10, &[1, 2, 3]), (20, &[1, 2]), (30, &[1, 2]), (35, &[])]),
+            "shop",
+            "db",
+            Some(1),
+        ),
+        claimed(series(2, &[(10, &[1, 2, 3]), (20, &[1, 2])]), "other", "db", Some(1)),
+        // It has left the group.
+        series(3, &[(10, &[1, 2, 3]), (25, &[])]),
+    ];
+    assert_eq!(steps(&listed, &[], &AllArgs::default()), ["v1@20", "v2@20", "v3@25"]);
+    assert_eq!(steps(&listed, &[], &shop()), ["v1@20"]);
+    assert!(make(&listed, &[], &shop()).unwrap().warnings[0].contains("v1@35 is not used"));
+    assert_eq!(steps(&listed, &[], &AllArgs { ignore_groups: true, ..shop() }), ["v1@35"]);
+
+    let apart = [series(1, &[(10, &[1, 2])]), series(2, &[(20, &[1, 2])])];
+    assert_eq!(steps(&apart, &[], &AllArgs::default()), ["refuse v1", "refuse v2"]);
+    assert!(make(&apart[..1], &[], &AllArgs::default()).unwrap().warnings[0].contains("not backed up all"));
+}
+
+#[test]
+fn a_second_run_keeps_what_the_first_has_restored_and_gives_the_rest_of_its_group_the_same_instant() {
+    let runs: &[(u64, &[u64])] = &[(10, &[1, 2]), (20, &[1, 2])];
+    let listed = [series(1, runs), series(2, runs), series(3, &[(10, &[])])];
+    let volumes = [volume(1, "v1", "1/10"), volume(2, "v3", "9/10")];
+    assert_eq!(steps(&listed, &volumes, &AllArgs::default()), ["keep v1@10", "v2@10", "refuse v3"]);
+    let expired = [volume(1, "v1", "1/5")];
+    assert_eq!(steps(&listed[..2], &expired, &AllArgs::default()), ["keep v1@5", "refuse v2"]);
+}
+
+#[test]
+fn a_claim_or_a_name_that_had_several_volumes_gets_the_last_one() {
+    let of = |id, time, created| claimed(series(id, &[(time, &[])]), "shop", "db", created);
+    // The first has outlived its claim, and is still backed up.
+    assert_eq!(steps(&[of(1, 30, Some(1)), of(2, 20, Some(2))], &[], &shop()), ["v2@20"]);
+    // The first was given to a third claim.
+    assert_eq!(steps(&[of(1, 30, Some(3)), of(2, 20, Some(2))], &[], &shop()), ["v1@30"]);
+    assert_eq!(steps(&[of(1, 30, Some(1)), of(2, 20, None)], &[], &shop()), ["v2@20"]);
+
+    let mut listed = [series(1, &[(30, &[])]), series(2, &[(10, &[]), (20, &[])])];
+    listed[0].backups[0].about.volume.name = "v2".to_owned();
+    listed[1].backups[1].is_damaged = true;
+    assert_eq!(steps(&listed, &[], &AllArgs::default()), ["v2@10"]);
+    assert!(make(&listed, &[], &AllArgs::default()).unwrap().warnings[0].contains("damaged"));
+    listed[1].backups[0].is_damaged = true;
+    assert_eq!(steps(&listed, &[], &AllArgs::default()), ["refuse v2"]);
+}
+
+#[test]
+fn the_cluster_is_not_guessed_if_this_one_has_lost_such_volumes_too() {
+    let mut listed = [10, 20].map(|time| claimed(series(1, &[(time, &[])]), "shop", "db", Some(time)));
+    listed[1].series.cluster = NEW;
+    let (restored, own) = ([volume(1, "v1", "1/10")], AllArgs { from_cluster: Some(NEW), ..shop() });
+    assert_eq!(steps(&listed, &restored, &shop()), ["keep v1@10"]);
+    assert_eq!(steps(&listed, &restored, &own), ["leave v1"]);
+
+    let hint = make(&listed, &[], &shop()).err().unwrap().hint.unwrap();
+    assert!([OLD, NEW].iter().all(|cluster| hint.contains(&format!("--from-cluster {cluster}"))), "{hint}");
+    assert_eq!(steps(&listed, &[], &own), ["v1@20"]);
+    assert_eq!(steps(&listed[1..], &[], &shop()), ["v1@20"]);
+    let misspelt = AllArgs { namespace: Some("shpo".to_owned()), ..AllArgs::default() };
+    assert!(make(&listed, &[], &misspelt).err().unwrap().message.contains("`shpo`"));
+}
