@@ -134,7 +134,7 @@ encryption:
 backup:
   # The number of movers. They only run if there is a repository.
   movers: 2
-  # Repositories in S3, by their names. For example:
+  # Repositories in S3, by their names. Each gets the VolumeSnapshotClass quoin-backup-NAME. For example:
   #   offsite:
   #     url: s3://example-backups/quoin
   #     region: eu-central-1

@@ -13,3 +13,5 @@ backup:
       uploadChecksums: true
     same-secret: {url: "s3://other/", endpoint: "http://[::1]:9000", secret: "true"}
     removed: null
+snapshots:
+  enabled: true

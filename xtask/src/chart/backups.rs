@@ -45,6 +45,20 @@ pub(super) fn check_secrets(objects: &[Value]) -> Result<(), String> {
     ensure(of_movers(objects, "PodDisruptionBudget").is_some(), "a drain can stop all movers at once")
 }
 
+/// If the chart has classes for snapshots, each repository has one, under a name that Kubernetes accepts.
+pub(super) fn check_classes(objects: &[Value]) -> Result<(), String> {
+    let classes: Vec<_> = objects.iter().filter(|object| object["kind"] == "VolumeSnapshotClass").collect();
+    let tables = config(objects).lines().filter_map(|line| line.strip_prefix("[repositories."));
+    for repository in tables.map(|rest| rest.trim_matches(['"', ']'])).filter(|_| !classes.is_empty()) {
+        let class = classes.iter().find(|class| class["parameters"]["repository"] == repository);
+        let name = class.map_or("", |class| text(&class["metadata"]["name"]));
+        let is_allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
+        let is_valid = name.starts_with("quoin-backup-") && name.chars().all(is_allowed);
+        ensure(is_valid, &format!("repository {repository} has no valid VolumeSnapshotClass"))?;
+    }
+    Ok(())
+}
+
 fn secrets(workload: &Value) -> impl Iterator<Item = &Value> {
     let volumes = items(&workload["spec"]["template"]["spec"]["volumes"]);
     volumes.filter_map(|volume| volume["secret"].get("secretName"))

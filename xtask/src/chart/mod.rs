@@ -83,6 +83,7 @@ fn check_values_file(file: &Path, program: &Path, scratch: &Path) -> Result<(), 
     }
     pods::check_metrics(&objects)?;
     backups::check_secrets(&objects)?;
+    backups::check_classes(&objects)?;
     if file.ends_with("values-backups.yaml") {
         backups::check_text(program, &config)?;
     }

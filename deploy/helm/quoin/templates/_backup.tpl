@@ -34,3 +34,12 @@ upload_checksums = true
 {{- end }}
 {{- end }}
 {{- end -}}
+
+{{/* The name of a repository's VolumeSnapshotClass. If Kubernetes would refuse its own, a hash keeps it unique. */}}
+{{- define "quoin.backupClass" -}}
+{{- if regexMatch "^[a-z0-9-]*[a-z0-9]$" . -}}
+quoin-backup-{{ . }}
+{{- else -}}
+quoin-backup-{{ regexReplaceAll "[^a-z0-9]" (lower .) "-" }}-{{ sha256sum . | trunc 6 }}
+{{- end -}}
+{{- end -}}

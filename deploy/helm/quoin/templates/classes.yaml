@@ -35,6 +35,18 @@ metadata:
   {{- end }}
 driver: csi.quoin.io
 deletionPolicy: Delete
+{{- range $name, $_ := include "quoin.repositories" . | fromJson }}
+---
+apiVersion: snapshot.storage.k8s.io/v1
+kind: VolumeSnapshotClass
+metadata:
+  {{- include "quoin.clusterMetadata" (list $ (include "quoin.backupClass" $name)) | nindent 2 }}
+driver: csi.quoin.io
+# Deleting a namespace deletes its VolumeSnapshots, which must not take the backups with them.
+deletionPolicy: Retain
+parameters:
+  repository: {{ toJson $name }}
+{{- end }}
 {{- end }}
 {{- if include "quoin.groupSnapshots" . }}
 ---

@@ -108,6 +108,8 @@ spec:
         {{- include "quoin.sidecar" (list . "csi-snapshotter") | nindent 8 }}
             - --timeout=60s
             - --leader-election
+            # This is also how often it asks whether a long backup is complete.
+            - --retry-interval-max=30s
             - --feature-gates=CSIVolumeGroupSnapshot={{ include "quoin.groupSnapshots" . | default "false" }}
           volumeMounts: [{name: csi, mountPath: /csi}]
         {{- end }}
