@@ -2,6 +2,7 @@
 
 use crate::queue::{MILLISECOND, Nanos, SECOND};
 use crate::world::{Event, Process, World};
+use quoin_backup::{JobId, Series};
 use quoin_types::{SnapshotId, VolumeId};
 use serde::Deserialize;
 
@@ -162,6 +163,7 @@ pub(crate) enum Fault {
     Deletion(VolumeId),
     ReadEachExtent(VolumeId),
     Rollback(VolumeId, SnapshotId),
+    Restore(VolumeId, Series, JobId),
 }
 
 impl World {
@@ -336,8 +338,11 @@ impl World {
     }
 
     fn between_machines(&mut self, kind: Kind, node: usize, gateway: usize, time: Nanos) {
-        let here = self.nodes[node].machine;
-        // Another storage node, a gateway, a mover, or the managers.
+        let here = match self.setup.has_restores && self.fault_random.one_in(4) {
+            true => self.movers[node % self.movers.len()].machine,
+            false => self.nodes[node].machine,
+        };
+        // A storage node, a gateway, a mover, or the managers.
         let there = match self.fault_random.below(6) {
             0 | 1 => self.nodes[self.fault_random.index(self.setup.nodes)].machine,
             2 => self.managers.members[self.managers.leader()].machine,
@@ -474,6 +479,7 @@ impl World {
             Fault::Rewrap => self.rewrap(),
             Fault::Backups => self.act_on_backups(),
             Fault::Rollback(volume, snapshot) => self.roll_back_volume(volume, snapshot),
+            Fault::Restore(volume, series, backup) => self.restore_in_place(volume, series, backup, false),
             Fault::ReadEachExtent(volume) => self.read_each_extent(volume),
             Fault::Deletion(volume) => self.insist_on_deletion(volume),
             Fault::Race(volume) => {

@@ -22,6 +22,8 @@ pub struct Scenario {
     pub(crate) has_keys: bool,
     /// Whether volumes are backed up meanwhile (`world/backups.rs`).
     pub(crate) has_backups: bool,
+    /// Whether those backups are restored (`world/restores.rs`).
+    pub(crate) has_restores: bool,
 }
 
 /// Nearly all kinds of faults. Each run draws how often each kind comes, so some runs are full of one kind and others
@@ -448,6 +450,9 @@ const BACKUPS: &str = "backups";
 const MOVER_FAULTS: [(Kind, u64); 4] =
     [(Kind::KillMover, 4), (Kind::PauseMover, 4), (Kind::CutMover, 3), (Kind::BucketAway, 2)];
 
+/// The scenario that is like `backups-clones`, and restores its backups. `restores-NAME` has the faults of another one.
+const RESTORES: &str = "restores";
+
 impl Scenario {
     /// The scenario with this name.
     ///
@@ -457,6 +462,11 @@ impl Scenario {
         let plain = if name == ENCRYPTED { Some("default") } else { name.strip_prefix("encrypted-") };
         if let Some(plain) = plain {
             return Ok(Self { name: name.into(), has_keys: true, ..Self::named(plain)? });
+        }
+        let faults = if name == RESTORES { Some("default") } else { name.strip_prefix("restores-") };
+        if let Some(faults) = faults {
+            let scenario = Self::named(&format!("{BACKUPS}-{CLONES}-{faults}"))?;
+            return Ok(Self { name: name.into(), has_restores: true, ..scenario });
         }
         let without = if name == BACKUPS { Some("default") } else { name.strip_prefix("backups-") };
         if let Some(without) = without {
@@ -491,7 +501,7 @@ impl Scenario {
                 Some((_, kinds)) => kinds.iter().map(|kind| (*kind, 4)).collect(),
                 None => {
                     return Err(format!(
-                        "there is no scenario {name}; the scenarios are {}, and clones-NAME, backups-NAME and encrypted-NAME for each",
+                        "there is no scenario {name}; the scenarios are {}, and clones-NAME, backups-NAME, restores-NAME and encrypted-NAME for each",
                         Self::names().join(", ")
                     ));
                 }
@@ -521,6 +531,7 @@ impl Scenario {
             has_sources: false,
             has_keys: false,
             has_backups: false,
+            has_restores: false,
         })
     }
 
@@ -545,10 +556,21 @@ impl Scenario {
     /// All names.
     pub fn names() -> Vec<&'static str> {
         let families = FAMILIES.iter().map(|(name, _)| *name);
-        ["default", "power", "readers", ROTTEN_READERS, "groups", POLICIES, CLONES, BACKUPS, ENCRYPTED]
-            .into_iter()
-            .chain(families)
-            .collect()
+        [
+            "default",
+            "power",
+            "readers",
+            ROTTEN_READERS,
+            "groups",
+            POLICIES,
+            CLONES,
+            BACKUPS,
+            RESTORES,
+            ENCRYPTED,
+        ]
+        .into_iter()
+        .chain(families)
+        .collect()
     }
 
     /// Whether clients want more space than the disks have.
@@ -665,6 +687,7 @@ impl Scenario {
     fn base(&self) -> &str {
         self.name
             .trim_start_matches("encrypted-")
+            .trim_start_matches("restores-")
             .trim_start_matches("backups-")
             .trim_start_matches("clones-")
     }

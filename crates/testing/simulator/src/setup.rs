@@ -123,6 +123,8 @@ pub(crate) struct Setup {
     pub(crate) has_defects: bool,
     /// Whether volumes are cloned, rolled back and deleted.
     pub(crate) has_sources: bool,
+    /// Whether backups are restored, too.
+    pub(crate) has_restores: bool,
     /// Whether a policy takes and prunes snapshots, until the faults end.
     pub(crate) has_policy: bool,
     /// Whether volumes are encrypted, and rewrapped.
@@ -234,6 +236,7 @@ impl Setup {
             troubles_one: scenario.troubles_one(),
             has_defects: scenario.has_defects(),
             has_sources: false,
+            has_restores: scenario.has_restores,
             has_policy: scenario.has_policy(),
             has_keys: false,
             backups: BackupSetup::default(),

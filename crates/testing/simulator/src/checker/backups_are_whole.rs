@@ -4,6 +4,7 @@
 //! A backup is read whole when it is first seen. Objects never change, so after that it is enough that those exist which
 //! were read. The checker has its own way to the bucket, without faults.
 
+use super::restores_are_pinned;
 use crate::world::{World, is_head, key_file, series_of, unwrap_key};
 use quoin_backup::{
     Backup, Bucket, BucketCall, Calls, Content, Error, Head, JobId, Key, MemoryBucket, PinId, Repository,
@@ -20,6 +21,15 @@ struct Verified {
     /// As they are stored, which may be encrypted.
     bytes: Vec<u8>,
     needs: BTreeSet<String>,
+}
+
+/// Decrypts a backup. A restore has only the key that this carries.
+fn plain(backup: &Backup, bytes: &[u8]) -> Vec<u8> {
+    let mut plain = bytes.to_vec();
+    if let Some(key) = backup.about.volume.data_key.as_ref().and_then(|key| key.parse()) {
+        unwrap_key(&key).cipher().decrypt(0, bytes, &mut plain);
+    }
+    plain
 }
 
 /// What is known about one series.
@@ -61,6 +71,11 @@ impl Backups {
 
     pub(crate) fn ever_listed(&mut self, series: Series) -> Vec<Backup> {
         self.of(series).verified.values().map(|verified| verified.backup.clone()).collect()
+    }
+
+    /// What a backup reads as, if it has ever been listed.
+    pub(super) fn plain(&mut self, series: Series, id: JobId) -> Option<Vec<u8>> {
+        self.of(series).verified.get(&id).map(|one| plain(&one.backup, &one.bytes))
     }
 
     pub(crate) fn given_up(&mut self, series: Series, name: &str) {
@@ -166,11 +181,7 @@ fn verify(world: &mut World, series: Series, backup: Backup) -> Result<Verified,
     if needs.iter().any(|name| name.starts_with("data/") && !name.contains(&id.to_string())) {
         mark!("backups.increment_checked");
     }
-    // A restore has only the key that the backup carries.
-    let mut plain = bytes.clone();
-    if let Some(key) = backup.about.volume.data_key.as_ref().and_then(|key| key.parse()) {
-        unwrap_key(&key).cipher().decrypt(0, &bytes, &mut plain);
-    }
+    let plain = plain(&backup, &bytes);
     let on_disks = world.observer.contents.of(series.volume, snapshot);
     let is_same = on_disks.is_none_or(|on_disks| on_disks == plain);
     if !is_same || !world.observer.of(series.volume).readings.note_whole(snapshot, plain) {
@@ -197,6 +208,7 @@ fn follow_head(world: &mut World, series: Series) -> Result<(), String> {
 /// Checks a series after a new head, a deletion, a pin, or the end of a job.
 pub(crate) fn check(world: &mut World, series: Series) -> Result<(), String> {
     follow_head(world, series)?;
+    let restored = restores_are_pinned::check(world, series)?;
     let known = world.observer.backups.of(series);
     let (name, head) = &known.head;
     for (promised, snapshot) in
@@ -209,7 +221,12 @@ pub(crate) fn check(world: &mut World, series: Series) -> Result<(), String> {
     if let Some(back) = known.deleted.iter().find(|id| head.backup(**id).is_some()) {
         return Err(format!("the backup {back} was reported as deleted, but is listed in {name}"));
     }
-    for backup in head.backups.iter().chain(known.pins.values()).cloned().collect::<Vec<_>>() {
+    if restored.iter().any(|id| head.backup(*id).is_none()) {
+        mark!("restores.backup_deleted_meanwhile");
+    }
+    let restored = restored.iter().map(|id| &known.verified[id].backup);
+    for backup in head.backups.iter().chain(known.pins.values()).chain(restored).cloned().collect::<Vec<_>>()
+    {
         let id = backup.id;
         if !world.observer.backups.of(series).verified.contains_key(&id) {
             let verified = verify(world, series, backup)?;

@@ -20,6 +20,7 @@ pub(crate) mod only_rot_damages;
 mod registrations_persist;
 pub(crate) mod repairs_end;
 mod replicas_converge;
+pub(crate) mod restores_are_pinned;
 pub(crate) mod rolled_back_disks_stay_out;
 mod single_writer;
 mod snapshot_is_a_cut;
@@ -52,6 +53,7 @@ use quoin_cluster::{Volume, VolumeStage};
 use quoin_types::collections::HashMap;
 use quoin_types::{BLOCK_BYTES, Epoch, Generation, NodeId, ReplicaId, ReplicaRole, SegmentId, Seq, VolumeId};
 use quoin_wire::Message;
+use restores_are_pinned::Restores;
 use sources_are_inherited::Contents;
 use std::collections::BTreeMap;
 use survivors_are_whole::Survivors;
@@ -118,6 +120,7 @@ pub(crate) struct Observer {
     pub(crate) values: Values,
     pub(crate) copies: Copies,
     pub(crate) backups: Backups,
+    restores: Restores,
     segments: HashMap<ReplicaId, SegmentId>,
     configurations: Configurations,
     sent: HashMap<u64, Sent>,

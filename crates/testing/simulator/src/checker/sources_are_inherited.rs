@@ -1,7 +1,7 @@
-//! F1–F6: a clone begins as its source, and a rollback is one write of the whole volume.
+//! F1–F8: a clone or a restored volume begins as its source, and a rollback is one write of the whole volume.
 //!
 //! Rollbacks divide a volume's epochs into *eras*. Each is checked as a disk of its own, which begins with the contents
-//! of a snapshot. Those are read from the disks as soon as the snapshot is ready, because it may be deleted, and they are
+//! of a snapshot or a backup. A snapshot is read from the disks as soon as it is ready, because it may be deleted, and is
 //! checked against the era in which it was taken.
 
 use super::replicas_converge::{Shown, bytes_of, content, open_disks};
@@ -17,9 +17,14 @@ use std::collections::BTreeMap;
 
 type Key = (VolumeId, SnapshotId);
 
-/// The bytes of every snapshot that has been ready, including those that it inherits.
+/// The plain bytes of everything that can be a source.
 #[derive(Default)]
-pub(crate) struct Contents(BTreeMap<Key, Vec<u8>>);
+pub(crate) struct Contents {
+    /// Every snapshot that has been ready, including what it inherits.
+    snapshots: BTreeMap<Key, Vec<u8>>,
+    /// By their restores.
+    backups: BTreeMap<Key, Vec<u8>>,
+}
 
 struct Rollback {
     to: Key,
@@ -100,17 +105,26 @@ fn replaced_gateways_show_nothing(history: &History) -> Result<(), String> {
 
 impl Contents {
     pub(super) fn of(&self, volume: VolumeId, snapshot: SnapshotId) -> Option<&[u8]> {
-        self.0.get(&(volume, snapshot)).map(Vec::as_slice)
+        self.snapshots.get(&(volume, snapshot)).map(Vec::as_slice)
+    }
+
+    pub(super) fn has_backup(&self, restore: Key) -> bool {
+        self.backups.contains_key(&restore)
+    }
+
+    pub(super) fn add_backup(&mut self, restore: Key, bytes: Vec<u8>) {
+        self.backups.insert(restore, bytes);
     }
 
     pub(super) fn shown_by(&self, volume: VolumeId) -> Result<Shown, String> {
-        let own = self.0.iter().filter(|((of, _), _)| *of == volume);
+        let own = self.snapshots.iter().filter(|((of, _), _)| *of == volume);
         own.map(|((_, id), bytes)| Ok((*id, registers(0, bytes)?))).collect()
     }
 
-    /// A snapshot's contents as durable writes before all others.
+    /// A source's contents as durable writes before all others.
     fn as_history(&self, key: Key) -> Result<History, String> {
-        let bytes = self.0.get(&key).ok_or_else(|| format!("no disk has had the source {key:?}"))?;
+        let bytes = self.snapshots.get(&key).or_else(|| self.backups.get(&key));
+        let bytes = bytes.ok_or_else(|| format!("no disk has had the source {key:?}"))?;
         let mut history = History::default();
         for (block, value) in registers(0, bytes)?.into_iter().filter(|(_, value)| *value != 0) {
             let what = What::Write { block, value, durable: true };
@@ -127,7 +141,8 @@ impl Contents {
         volume: &Volume,
         snapshot: &Snapshot,
     ) -> Option<Vec<u8>> {
-        let source = snapshot.source.as_ref().map(|source| self.0.get(&(source.volume, source.snapshot)));
+        let source =
+            snapshot.source.as_ref().map(|source| self.snapshots.get(&(source.volume, source.snapshot)));
         let mut bytes = source.map_or(Some(Vec::new()), Option::<&Vec<u8>>::cloned)?;
         let segments = snapshot.size_bytes.div_ceil(volume.segment_bytes);
         bytes.resize((segments * volume.segment_bytes) as usize, 0);
@@ -163,10 +178,10 @@ fn readable(world: &World) -> impl Iterator<Item = (&Volume, &Snapshot)> {
 pub(crate) fn read_new_snapshots(world: &mut World) {
     let (mut contents, mut engines) = (std::mem::take(&mut world.observer.contents), None);
     for (volume, snapshot) in readable(world) {
-        if !contents.0.contains_key(&(volume.id, snapshot.id)) {
+        if !contents.snapshots.contains_key(&(volume.id, snapshot.id)) {
             let bytes =
                 contents.read(world, engines.get_or_insert_with(|| open_disks(world)), volume, snapshot);
-            contents.0.extend(bytes.map(|bytes| ((volume.id, snapshot.id), bytes)));
+            contents.snapshots.extend(bytes.map(|bytes| ((volume.id, snapshot.id), bytes)));
         }
     }
     world.observer.contents = contents;
@@ -178,7 +193,7 @@ pub(super) fn check(world: &mut World, engines: &mut [Option<Engine>]) -> Result
     let contents = &world.observer.contents;
     for (volume, snapshot) in readable(world) {
         let bytes = contents.read(world, engines, volume, snapshot);
-        if bytes.is_none() || bytes.as_ref() != contents.0.get(&(volume.id, snapshot.id)) {
+        if bytes.is_none() || bytes.as_ref() != contents.snapshots.get(&(volume.id, snapshot.id)) {
             return Err(format!("snapshot {} of volume {} has changed or is lost", snapshot.id, volume.id));
         }
     }

@@ -5,7 +5,7 @@ use super::bucket::series_of;
 use super::mover::MoverProcess;
 use super::visitor::Visitor;
 use super::{Process, World};
-use crate::checker::{backups_are_whole, sources_are_inherited};
+use crate::checker::{backups_are_whole, restores_are_pinned, sources_are_inherited};
 use crate::faults::Fault;
 use crate::queue::{MILLISECOND, Nanos};
 use quoin_api::v1;
@@ -81,10 +81,13 @@ impl World {
         name
     }
 
-    /// Deletes any backup of a series. If there is none, the job still writes a head.
+    /// Deletes a backup of a series, preferably one that is being restored. If there is none, the job still writes a head.
     pub(crate) fn delete_backup(&mut self, series: Series) {
         let listed = self.observer.backups.listed(series);
-        let chosen = listed.get(self.fault_random.index(listed.len().max(1)));
+        let restores = self.managers.volumes().flat_map(|volume| &volume.restores);
+        let restored: Vec<&str> = restores.map(|restore| restore.backup.name.as_str()).collect();
+        let chosen = listed.iter().find(|backup| restored.contains(&backup.about.name.as_str()));
+        let chosen = chosen.or_else(|| listed.get(self.fault_random.index(listed.len().max(1))));
         let name = chosen.map_or("none", |backup| &backup.about.name).to_owned();
         self.observer.backups.given_up(series, &name);
         self.operate(Request::DeleteBackup(v1::DeleteBackupRequest {
@@ -124,7 +127,7 @@ impl World {
     /// The managers' state has changed.
     pub(super) fn follow_backups(&mut self) {
         sources_are_inherited::read_new_snapshots(self);
-        let result = backups_are_whole::follow_jobs(self);
+        let result = restores_are_pinned::follow(self).and_then(|()| backups_are_whole::follow_jobs(self));
         self.fail_if(result);
     }
 

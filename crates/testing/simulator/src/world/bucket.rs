@@ -123,6 +123,11 @@ impl World {
         if let Some(series) = Change::of(&call).and_then(|change| change.head_of()) {
             delay += self.overtake_head(series);
         }
+        // Otherwise a restore would be over before its clients have done much.
+        let is_download = matches!(&call, BucketCall::Get { name, .. } if name.starts_with("data/"));
+        if is_download && self.setup.has_restores && !self.healed && self.bucket.random.one_in(3) {
+            delay += self.bucket.random.wait(SLOW);
+        }
         self.fly(InFlight::Call(caller, call), delay);
     }
 

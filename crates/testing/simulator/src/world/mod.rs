@@ -25,6 +25,7 @@ mod plan;
 mod policy;
 mod power;
 mod rebuilt;
+mod restores;
 mod rolled_back;
 mod rot;
 mod rot_tail;
@@ -388,7 +389,7 @@ impl World {
         match process {
             Process::Gateway(index) => self.gateway_bytes(index, conn, side, bytes),
             Process::Node(index) => self.node_bytes(index, conn, side, is_new, bytes),
-            Process::Mover(index) => self.mover_bytes(index, conn, bytes),
+            Process::Mover(index) => self.mover_bytes(index, conn, side, bytes),
             Process::Client(index) => self.client_bytes(index, conn, bytes),
             Process::Manager(_) | Process::Operator => {}
         }

@@ -40,8 +40,8 @@ impl World {
         self.add_managers();
     }
 
-    /// Whether the disks have heard of every finished rollback, and name no source that is gone. Rule D3 does not cover
-    /// the moments in between, after which an operator has to step in.
+    /// Whether the disks have heard of every finished rollback, and name no source or pin that is gone. Rule D3 does not
+    /// cover the moments in between, after which an operator has to step in.
     fn catalogs_know_sources(&self) -> bool {
         let mut catalogs: Vec<_> = self.nodes.iter().map(|process| &process.catalog).collect();
         catalogs.sort_by_key(|catalog| catalog.revision);
@@ -49,8 +49,9 @@ impl World {
             catalogs.iter().flat_map(|catalog| &catalog.volumes).map(|one| (VolumeId(one.id), one)).collect();
         let exists = |source: &Source| {
             let owner = self.managers.volume(VolumeId(source.volume));
-            let has = |id| owner.is_some_and(|owner| owner.snapshot(SnapshotId(id)).is_some());
-            has(source.snapshot) && (source.mark == 0 || has(source.mark))
+            let has =
+                |id| owner.is_some_and(|owner| owner.snapshot(id).is_some() || owner.restore(id).is_some());
+            has(SnapshotId(source.snapshot)) && (source.mark == 0 || has(SnapshotId(source.mark)))
         };
         described.iter().all(|(id, known)| {
             let Some(volume) = self.managers.volume(*id).filter(|volume| !volume.deleting) else {
@@ -58,6 +59,7 @@ impl World {
             };
             let mark = volume.source.and_then(|source| source.mark);
             known.source.iter().all(exists)
+                && known.restores.iter().all(|restore| volume.restore(SnapshotId(restore.id)).is_some())
                 && mark.is_none_or(|mark| known.source.is_some_and(|source| source.mark == mark.0))
         })
     }

@@ -19,6 +19,8 @@ const ACTION_GAP: Nanos = 120 * MILLISECOND;
 const VOLUMES_MAX: usize = 3;
 /// The same for the snapshots of a volume, of which each rollback adds one.
 const SNAPSHOTS_MAX: usize = 4;
+/// How many of those actions are restores, in runs that have any.
+const RESTORES_PERMILLE: u64 = 300;
 
 /// What the operator has asked for.
 #[derive(Default)]
@@ -53,8 +55,13 @@ impl World {
         let usable: Vec<u64> = usable.map(|snapshot| snapshot.id.0).collect();
         let snapshot = if usable.is_empty() { 0 } else { self.fault_random.pick(&usable) };
         let of = v1::SnapshotRef { volume_name: volume.name.clone(), id: snapshot, ..Default::default() };
-        // On full disks, clones wait for their copies, and would pile up.
-        let creating = self.managers.volumes().filter(|one| one.stage() == VolumeStage::Creating).count();
+        if self.setup.has_restores
+            && usable.len() <= SNAPSHOTS_MAX
+            && self.fault_random.permille(RESTORES_PERMILLE)
+            && self.restore_backup(&volume)
+        {
+            return;
+        }
         match self.fault_random.below(14) {
             _ if usable.len() > SNAPSHOTS_MAX => {
                 let name =
@@ -64,7 +71,7 @@ impl World {
                     name,
                 }));
             }
-            0..=2 if self.volumes.len() + creating < VOLUMES_MAX => self.clone_volume(&volume, of),
+            0..=2 if self.has_room_for_volume() => self.clone_volume(&volume, of),
             0..=3 if self.volumes.len() > 1 => self.delete_volume(id),
             4 if volume.source.is_some() => {
                 self.operate(Request::FlattenVolume(v1::FlattenVolumeRequest {
@@ -79,6 +86,12 @@ impl World {
         }
     }
 
+    pub(super) fn has_room_for_volume(&self) -> bool {
+        // On full disks, clones wait for their copies, and would pile up.
+        let creating = self.managers.volumes().filter(|one| one.stage() == VolumeStage::Creating).count();
+        self.volumes.len() + creating < VOLUMES_MAX
+    }
+
     /// F2: the gateway keeps some clients and a copy, for longer than its leases, and is not told that it is replaced.
     fn split_clone(&mut self, id: VolumeId) {
         let (kept, new) = (self.fault_random.index(self.setup.nodes), self.wanted_gateway(id) + 1);
@@ -90,33 +103,43 @@ impl World {
     }
 
     fn clone_volume(&mut self, volume: &Volume, mut from: v1::SnapshotRef) {
-        self.clones.count += 1;
-        let random = &mut self.fault_random;
-        if random.permille(300) {
+        if self.fault_random.permille(300) {
             from.id = 0;
         }
+        let volume = Some(self.expect_volume(volume.id, volume.size_bytes));
+        let flatten = self.fault_random.permille(200);
+        let request = v1::CloneVolumeRequest { volume, from: Some(from), flatten, may_share_data_key: true };
+        self.operate(Request::CloneVolume(request));
+    }
+
+    /// Draws a volume that is like another one, and has at least this size. Its clients start if it is ever ready.
+    pub(super) fn expect_volume(&mut self, like: VolumeId, size_bytes: u64) -> v1::CreateVolumeRequest {
+        self.clones.count += 1;
+        let random = &mut self.fault_random;
         let segment_bytes = EXTENT_BYTES * random.pick(&[4, 8, 16]);
         let setup = VolumeSetup {
             name: format!("clone-{}", self.clones.count),
-            segments: volume.size_bytes.div_ceil(segment_bytes) as u32 + u32::from(random.permille(100)),
+            segments: size_bytes.div_ceil(segment_bytes) as u32 + u32::from(random.permille(100)),
             segment_bytes,
             clients: random.between(1, 3) as usize,
             key: (self.setup.has_keys && random.permille(700)).then(|| random.pick(&KEY_NAMES)),
-            ..self.volumes[&volume.id].setup.clone()
+            ..self.volumes[&like].setup.clone()
         };
-        let flatten = random.permille(200);
-        let volume = Some(self.request_for(&setup));
-        let request = v1::CloneVolumeRequest { volume, from: Some(from), flatten, may_share_data_key: true };
-        self.operate(Request::CloneVolume(request));
+        let request = self.request_for(&setup);
         self.clones.requested.push(setup);
+        request
     }
 
-    /// The managers learn in the meantime that the clients have left. Those come back at any step.
     fn prepare_rollback(&mut self, id: VolumeId, snapshot: u64, at_once: bool) {
         let wait = if at_once { 0 } else { self.fault_random.between(50, 200) * MILLISECOND };
+        self.clear_volume_for(Fault::Rollback(id, SnapshotId(snapshot)), id, wait);
+    }
+
+    /// The managers learn during the wait that the clients have left. Those come back at any step of the action.
+    pub(super) fn clear_volume_for(&mut self, action: Fault, id: VolumeId, wait: Nanos) {
         let away = wait + self.fault_random.between(30, 300) * MILLISECOND;
         self.send_clients_away(id, self.now + away);
-        self.end_later(Fault::Rollback(id, SnapshotId(snapshot)), 0, 0, wait);
+        self.end_later(action, 0, 0, wait);
     }
 
     pub(crate) fn roll_back_volume(&mut self, id: VolumeId, snapshot: SnapshotId) {

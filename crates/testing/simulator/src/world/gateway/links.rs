@@ -1,4 +1,4 @@
-//! A gateway's connections to storage nodes.
+//! A gateway's connections to storage nodes, and to movers.
 
 use super::Due;
 use crate::world::frames::{Inbox, frame};
@@ -12,8 +12,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 struct NodeLink {
-    /// The node's index. `None` if its address is not one.
-    peer: Option<usize>,
+    /// `None` if nobody has its address.
+    peer: Option<Process>,
     conn: Option<ConnId>,
     inbox: Inbox,
     is_up: bool,
@@ -41,9 +41,13 @@ impl World {
     }
 
     pub(super) fn keep_session(&mut self, index: usize, node: NodeId, address: &str) {
+        let peer = address.parse().ok().and_then(|machine| match node.is_mover() {
+            true => self.movers.iter().position(|mover| mover.machine == machine).map(Process::Mover),
+            false => Some(Process::Node(machine)),
+        });
         let Some(running) = self.running_gateway(index) else { return };
-        let (peer, inbox) = (address.parse().ok(), Inbox::default());
-        let link = NodeLink { peer, conn: None, inbox, is_up: false, retry_after: RETRY_MIN };
+        let link =
+            NodeLink { peer, conn: None, inbox: Inbox::default(), is_up: false, retry_after: RETRY_MIN };
         if let Some(conn) = running.links.0.insert(node, link).and_then(|former| former.conn) {
             self.close(conn, CALLER);
         }
@@ -55,7 +59,7 @@ impl World {
         let peer = running.links.0.get(&node).filter(|link| link.conn.is_none()).and_then(|link| link.peer);
         let Some((cluster, peer)) = running.control.cluster().zip(peer) else { return };
         let hello = Hello { cluster, speaker: Speaker::Gateway(running.core.instance()), node };
-        let conn = self.connect(Process::Gateway(index), Process::Node(peer));
+        let conn = self.connect(Process::Gateway(index), peer);
         if let Some(link) = self.running_gateway(index).and_then(|running| running.links.0.get_mut(&node)) {
             (link.conn, link.inbox) = (Some(conn), Inbox::default());
         }
@@ -68,7 +72,7 @@ impl World {
         else {
             return;
         };
-        if self.setup.disk_writes_per_second.is_some() {
+        if self.setup.disk_writes_per_second.is_some() && !node.is_mover() {
             return self.fail(format!(
                 "gateway {index} disconnects {node}, though no disk is slower than the others"
             ));
@@ -109,7 +113,7 @@ impl World {
                     (link.is_up, link.retry_after) = (true, RETRY_MIN);
                     let peer = link.peer;
                     let local =
-                        peer.is_some_and(|peer| self.nodes[peer].machine == self.gateways[index].machine);
+                        peer.is_some_and(|peer| self.machine_of(peer) == self.gateways[index].machine);
                     let kind = NodeKind {
                         local,
                         knows_write_zeros: reply.knows_write_zeros,

@@ -85,6 +85,8 @@ impl World {
     /// A client asks this gateway for one of a volume's snapshots. Without two to compare, the operator may take one.
     fn read_snapshot(&mut self, volume: VolumeId, index: usize) {
         let snapshots = self.managers.volume(volume).into_iter().flat_map(|volume| &volume.snapshots);
+        // F8: the managers locate the hidden mark of a restore for its movers. No client knows its id.
+        let snapshots = snapshots.filter(|one| !(one.incomplete && self.setup.has_restores));
         let ready: Vec<_> =
             snapshots.filter(|one| one.state == SnapshotState::Ready).map(|one| one.id).collect();
         if ready.is_empty() || (ready.len() == 1 && self.fault_random.one_in(3)) {

@@ -1,7 +1,7 @@
-//! The connections of an attempt's reader to storage nodes.
+//! The connections of a mover's reader to storage nodes.
 
 use super::Due;
-use super::attempt::Attempt;
+use super::reading::Reading;
 use crate::world::frames::{Inbox, frame};
 use crate::world::network::{CALLER, ConnId};
 use crate::world::{Process, World};
@@ -35,29 +35,30 @@ impl World {
     pub(super) fn keep_link(
         &mut self,
         index: usize,
-        attempt: &mut Attempt,
+        reading: &mut Reading,
         node: NodeId,
         address: &str,
         now: Moment,
     ) {
-        self.end_link(index, attempt, node, now);
+        self.end_link(index, reading, node, now);
         let (peer, inbox) = (address.parse().ok(), Inbox::default());
-        attempt.links.0.insert(node, Link { peer, conn: None, inbox, is_up: false, retry_after: RETRY_MIN });
-        self.arm_mover(index, Duration::ZERO, Due::Connect(attempt.number, node));
+        reading.links.0.insert(node, Link { peer, conn: None, inbox, is_up: false, retry_after: RETRY_MIN });
+        self.arm_mover(index, Duration::ZERO, Due::Connect(reading.number, node));
     }
 
     pub(super) fn connect_reader(&mut self, index: usize, number: u64, node: NodeId) {
-        self.attempt_event(index, number, |world, attempt, _| {
-            let Some(link) = attempt.links.0.get_mut(&node).filter(|link| link.conn.is_none()) else {
+        let connect = |world: &mut World, reading: &mut Reading, _| {
+            let Some(link) = reading.links.0.get_mut(&node).filter(|link| link.conn.is_none()) else {
                 return;
             };
             let Some(peer) = link.peer else { return };
             let conn = world.connect(Process::Mover(index), Process::Node(peer));
             (link.conn, link.inbox) = (Some(conn), Inbox::default());
-            let hello = Hello { cluster: attempt.cluster, speaker: Speaker::Reader, node };
+            let hello = Hello { cluster: reading.cluster, speaker: Speaker::Reader, node };
             world.send_on(conn, CALLER, frame(&Message::Hello(hello)));
             world.arm_mover(index, CONNECT_MAX, Due::ConnectTimeout(conn));
-        });
+        };
+        self.reading_event(index, |one| one.number == number, connect);
     }
 
     pub(super) fn send_to_node(&mut self, links: &Links, node: NodeId, message: &Message) {
@@ -67,14 +68,14 @@ impl World {
     }
 
     /// Ends the connection to a node, and connects again after a while.
-    pub(super) fn end_link(&mut self, index: usize, attempt: &mut Attempt, node: NodeId, now: Moment) {
-        let Some(link) = attempt.links.0.get_mut(&node) else { return };
+    pub(super) fn end_link(&mut self, index: usize, reading: &mut Reading, node: NodeId, now: Moment) {
+        let Some(link) = reading.links.0.get_mut(&node) else { return };
         let Some(conn) = link.conn.take() else { return };
         self.close(conn, CALLER);
-        self.arm_mover(index, link.retry_after, Due::Connect(attempt.number, node));
+        self.arm_mover(index, link.retry_after, Due::Connect(reading.number, node));
         link.retry_after = (link.retry_after * 2).min(RETRY_MAX);
         if std::mem::take(&mut link.is_up) {
-            attempt.reader.on_session_down(node, now);
+            reading.reader.on_session_down(node, now);
         }
     }
 
@@ -82,51 +83,55 @@ impl World {
         links.0.values().filter_map(|link| link.conn).for_each(|conn| self.close(conn, CALLER));
     }
 
-    /// Passes an event to the attempt that has a connection.
+    /// Passes an event to the reading that has a connection.
     fn link_event(
         &mut self,
         index: usize,
         conn: ConnId,
-        event: impl FnOnce(&mut World, &mut Attempt, NodeId, Moment),
+        mut event: impl FnMut(&mut World, &mut Reading, NodeId, Moment),
     ) {
-        let Some(number) = self.attempts_that(index, |one| one.links.node_of(conn).is_some()).pop() else {
-            return;
-        };
-        self.attempt_event(index, number, |world, attempt, now| {
-            if let Some(node) = attempt.links.node_of(conn) {
-                event(world, attempt, node, now);
+        let pass = |world: &mut World, reading: &mut Reading, now| {
+            if let Some(node) = reading.links.node_of(conn) {
+                event(world, reading, node, now);
             }
-        });
+        };
+        self.reading_event(index, |_| true, pass);
     }
 
     pub(super) fn on_reader_timeout(&mut self, index: usize, conn: ConnId) {
-        self.link_event(index, conn, |world, attempt, node, now| {
-            if !attempt.links.0[&node].is_up {
-                world.end_link(index, attempt, node, now);
+        self.link_event(index, conn, |world, reading, node, now| {
+            if !reading.links.0[&node].is_up {
+                world.end_link(index, reading, node, now);
             }
         });
     }
 
     pub(in crate::world) fn mover_conn_ended(&mut self, index: usize, conn: ConnId) {
-        self.link_event(index, conn, |world, attempt, node, now| world.end_link(index, attempt, node, now));
+        if let Some(running) = self.running_mover(index) {
+            running.sessions.remove(&conn);
+        }
+        self.link_event(index, conn, |world, reading, node, now| world.end_link(index, reading, node, now));
     }
 
-    pub(in crate::world) fn mover_bytes(&mut self, index: usize, conn: ConnId, bytes: &Bytes) {
-        self.link_event(index, conn, |world, attempt, node, now| {
-            let Some(link) = attempt.links.0.get_mut(&node) else { return };
+    pub(in crate::world) fn mover_bytes(&mut self, index: usize, conn: ConnId, side: usize, bytes: &Bytes) {
+        if side != CALLER {
+            return self.take_from_gateway(index, conn, bytes);
+        }
+        self.link_event(index, conn, |world, reading, node, now| {
+            let Some(link) = reading.links.0.get_mut(&node) else { return };
             let messages = match link.inbox.take(bytes) {
                 Ok(messages) => messages,
                 Err(error) => return world.fail(format!("mover {index} received an invalid frame: {error}")),
             };
             for message in messages {
                 match message {
-                    message if link.is_up => attempt.reader.on_message(node, message, now),
+                    message if link.is_up => reading.reader.on_message(node, message, now),
                     Message::HelloReply(reply) if reply.node == node => {
                         (link.is_up, link.retry_after) = (true, RETRY_MIN);
                         let session = Session { local: false, knows_readers: reply.knows_readers };
-                        attempt.reader.on_session_up(node, session, now);
+                        reading.reader.on_session_up(node, session, now);
                     }
-                    _ => return world.end_link(index, attempt, node, now),
+                    _ => return world.end_link(index, reading, node, now),
                 }
             }
         });

@@ -2,6 +2,8 @@
 
 mod attempt;
 mod links;
+mod reading;
+mod serving;
 
 use super::bucket::key_file;
 use super::manager::reply;
@@ -14,10 +16,14 @@ use attempt::Attempt;
 use quoin_api::v1;
 use quoin_backup::{Bucket, BucketCall, Calls, Error, Repository, Task};
 use quoin_cluster_manager::member::{Answer, Reply, Request};
-use quoin_mover::{Mover, Output, Profile};
+use quoin_mover::{Mover, Output, Profile, Server};
 use quoin_types::random::Random;
 use quoin_types::{InstanceId, Moment, NodeId, mark};
+use reading::{Opener, Reading};
+use serving::{Host, Session};
+use std::cell::OnceCell;
 use std::collections::BTreeMap;
+use std::rc::Rc;
 use std::time::Duration;
 
 pub(super) const REPOSITORY: &str = "main";
@@ -26,7 +32,7 @@ const DAYS: Duration = Duration::from_secs(3 * 24 * 3600);
 /// About as many calls to the bucket as a backup takes.
 const JOB_CALLS: u64 = 16;
 
-/// What a mover's timer is for. Attempts are known by their numbers.
+/// What a mover's timer is for. Readings are known by their numbers.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Due {
     /// The number tells the current timer from those that it has replaced.
@@ -44,8 +50,13 @@ struct Running {
     bucket: Bucket,
     calls: Calls<BucketCall>,
     opening: Option<Task<'static, Result<Repository, Error>>>,
-    repository: Option<Repository>,
+    repository: Rc<OnceCell<Repository>>,
     attempts: BTreeMap<u64, Attempt>,
+    server: Rc<Server<Host>>,
+    sessions: BTreeMap<ConnId, Session>,
+    opener: Opener,
+    readings: Vec<Reading>,
+    readings_begun: u64,
     heartbeat_timer: u64,
     /// Heartbeats follow each other, so their replies keep their order.
     is_reporting: bool,
@@ -80,7 +91,7 @@ impl MoverProcess {
     pub(super) fn is_idle(&self) -> bool {
         self.running
             .as_ref()
-            .is_some_and(|running| running.repository.is_some() && running.attempts.is_empty())
+            .is_some_and(|running| running.repository.get().is_some() && running.attempts.is_empty())
     }
 }
 
@@ -118,13 +129,21 @@ impl World {
             wrap_up_after: self.setup.backups.wrap_up_after,
         };
         let (bucket, calls) = Bucket::new();
+        let (repository, opener) = (Rc::new(OnceCell::new()), Opener::default());
+        let host = Host { repository: repository.clone(), opener: opener.clone() };
+        let server = Rc::new(Server::new(host, self.mover_moment(index)));
         self.movers[index].running = Some(Running {
             core: Mover::new(profile, [REPOSITORY.to_owned()]),
             bucket,
             calls,
             opening: None,
-            repository: None,
+            repository,
             attempts: BTreeMap::new(),
+            server,
+            sessions: BTreeMap::new(),
+            opener,
+            readings: Vec::new(),
+            readings_begun: 0,
             heartbeat_timer: 0,
             is_reporting: false,
             has_news: false,
@@ -148,7 +167,7 @@ impl World {
         match due {
             Due::Heartbeat(timer) if timer == running.heartbeat_timer => self.mover_heartbeat(index),
             Due::Heartbeat(_) => {}
-            Due::Tick(number) => self.tick_attempt(index, number),
+            Due::Tick(number) => self.tick_reading(index, number),
             Due::Connect(number, node) => self.connect_reader(index, number, node),
             Due::ConnectTimeout(conn) => self.on_reader_timeout(index, conn),
             Due::Fault(kind, time) => self.strike_mover(index, kind, time),
@@ -163,14 +182,19 @@ impl World {
     }
 
     fn mover_heartbeat(&mut self, index: usize) {
+        let now = self.mover_moment(index);
         let Some(running) = self.running_mover(index) else { return };
         running.has_news = running.is_reporting;
         if std::mem::replace(&mut running.is_reporting, true) {
             return;
         }
-        let request =
-            running.core.heartbeat(|number| running.attempts.get(&number).map_or(0, Attempt::offset));
-        if running.repository.is_none() && running.opening.is_none() {
+        running.server.tick(now);
+        let done_bytes = |number| running.attempts.get(&number).map_or(0, |one| one.progress.offset());
+        let request = v1::MoverHeartbeatRequest {
+            restore_troubles: running.server.troubles(),
+            ..running.core.heartbeat(done_bytes)
+        };
+        if running.repository.get().is_none() && running.opening.is_none() {
             let bucket = running.bucket.clone();
             running.opening = Some(Task::new(async move { Repository::open(bucket, &key_file()).await }));
         }
@@ -182,13 +206,16 @@ impl World {
     /// Handles the managers' answer to a request. `None`: the call was abandoned.
     pub(super) fn mover_is_answered(&mut self, index: usize, request: &Request, answer: Option<Box<Answer>>) {
         if let Request::Locate(request) = request {
-            return self.on_attempt_located(index, request, answer.as_deref());
+            return self.on_reading_located(index, request, answer.as_deref());
         }
         let now = self.mover_moment(index);
         let Some(running) = self.running_mover(index) else { return };
         running.is_reporting = false;
         let outputs = match reply(answer) {
-            Some(Reply::MoverHeartbeat(reply)) => running.core.on_orders(reply.backup_orders, now),
+            Some(Reply::MoverHeartbeat(reply)) => {
+                running.server.on_orders(reply.restore_orders);
+                running.core.on_orders(reply.backup_orders, now)
+            }
             _ => Vec::new(),
         };
         if running.has_news {
@@ -196,32 +223,42 @@ impl World {
         }
         for output in outputs {
             self.trace.line(self.now, || format!("mover {index}: {output:?}"));
+            let Some(running) = self.running_mover(index) else { return };
             match output {
                 Output::Begin(order) => self.begin_attempt(index, *order),
                 Output::WrapUp(number) => {
-                    self.attempt_event(index, number, |_, attempt, _| attempt.wrap_up());
+                    running.attempts.get(&number).into_iter().for_each(|one| one.progress.wrap_up());
                 }
                 Output::Stop(number) => {
                     mark!("mover.attempt_stopped");
-                    if let Some(attempt) =
-                        self.running_mover(index).and_then(|one| one.attempts.remove(&number))
-                    {
-                        self.close_links(&attempt.links);
-                    }
+                    running.attempts.remove(&number);
                 }
             }
         }
+        self.advance_mover(index);
     }
 
-    /// Lets everything go on that the bucket has answered.
+    /// Lets all tasks and readers go on as far as they can.
     pub(super) fn advance_mover(&mut self, index: usize) {
         let Some(running) = self.running_mover(index) else { return };
-        let numbers: Vec<u64> = running.attempts.keys().copied().collect();
         if let Some(opened) = running.opening.as_mut().and_then(Task::poll) {
             running.core.on_opened(REPOSITORY, opened.as_ref().map(Repository::id).map_err(Error::to_string));
-            (running.opening, running.repository) = (None, opened.ok());
+            running.opening = None;
+            if let Ok(repository) = opened {
+                running.repository.get_or_init(|| repository);
+            }
         }
-        numbers.into_iter().for_each(|number| self.attempt_event(index, number, |_, _, _| {}));
+        while let Some(running) = self.running_mover(index) {
+            let mut ended = Vec::new();
+            running
+                .attempts
+                .retain(|number, one| one.task.poll().map(|end| ended.push((*number, end))).is_none());
+            ended.into_iter().for_each(|(number, result)| self.attempt_has_ended(index, number, result));
+            let has_replied = self.advance_sessions(index);
+            if !self.advance_readings(index) && !has_replied {
+                break;
+            }
+        }
         self.send_movers_calls(index);
     }
 

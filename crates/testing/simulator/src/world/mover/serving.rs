@@ -1,0 +1,128 @@
+//! A mover's sessions with gateways, in which it serves the backups that are being restored (rule F8).
+
+use super::reading::{Opener, Snapshot};
+use crate::world::World;
+use crate::world::frames::{Inbox, brief, frame};
+use crate::world::network::{CALLED, ConnId};
+use bytes::Bytes;
+use quoin_backup::{Repository, Task};
+use quoin_mover::{Mark, MarkError, Reply, Surroundings};
+use quoin_replication::reader::{Answer, Request, SnapshotRef};
+use quoin_replication::writer::Failure;
+use quoin_types::block::BlockRun;
+use quoin_types::{ClusterId, SnapshotId, VolumeId, mark};
+use quoin_wire::Message;
+use std::cell::OnceCell;
+use std::ops::Range;
+use std::rc::Rc;
+
+/// What the server needs of its process.
+pub(super) struct Host {
+    pub(super) repository: Rc<OnceCell<Repository>>,
+    pub(super) opener: Opener,
+}
+
+impl Surroundings for Host {
+    type Mark = Snapshot;
+
+    fn repository(&self, id: &[u8]) -> Option<Repository> {
+        self.repository.get().filter(|repository| repository.id() == id).cloned()
+    }
+
+    async fn open_mark(
+        &self,
+        cluster: ClusterId,
+        volume: VolumeId,
+        mark: SnapshotId,
+    ) -> Result<Snapshot, String> {
+        self.opener.open(cluster, SnapshotRef { volume, snapshot: mark }).await
+    }
+}
+
+async fn ask(mark: &mut Snapshot, request: Request) -> Result<Answer, MarkError> {
+    mark.submit(request);
+    mark.next().await.1.map_err(|failure| match failure {
+        Failure::DamagedInReach => MarkError::Damaged,
+        failure => MarkError::Unavailable(format!("{failure:?}")),
+    })
+}
+
+impl Mark for Snapshot {
+    fn inherits(&self) -> bool {
+        let inherits = self.location.levels.len() > 1;
+        if inherits {
+            mark!("restores.mark_inherits");
+        }
+        inherits
+    }
+
+    async fn status(&mut self, Range { start, end }: Range<u64>) -> Result<Vec<BlockRun>, MarkError> {
+        match ask(self, Request::Status { offset: start, length: end - start, since: None }).await? {
+            Answer::Status(runs) => Ok(runs),
+            _ => unreachable!("that was not asked"),
+        }
+    }
+
+    async fn read(&mut self, Range { start, end }: Range<u64>) -> Result<Vec<Bytes>, MarkError> {
+        mark!("restores.mark_is_compared");
+        match ask(self, Request::Read { offset: start, length: end - start }).await? {
+            Answer::Read(data) => Ok(data),
+            _ => unreachable!("that was not asked"),
+        }
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Session {
+    inbox: Inbox,
+    /// Known once it has been greeted.
+    cluster: Option<ClusterId>,
+    answers: Vec<Task<'static, Option<Reply>>>,
+}
+
+impl World {
+    pub(super) fn take_from_gateway(&mut self, index: usize, conn: ConnId, bytes: &Bytes) {
+        let Some(running) = self.running_mover(index) else { return };
+        let (session, mut greeting) = (running.sessions.entry(conn).or_default(), None);
+        let messages = match session.inbox.take(bytes) {
+            Ok(messages) => messages,
+            Err(error) => return self.fail(format!("mover {index} received an invalid frame: {error}")),
+        };
+        for message in messages {
+            match (session.cluster, message) {
+                (Some(cluster), message) => {
+                    let server = running.server.clone();
+                    session.answers.push(Task::new(async move { server.answer(cluster, message).await }));
+                }
+                (None, Message::Hello(hello)) => {
+                    (session.cluster, greeting) = (Some(hello.cluster), quoin_mover::greet(&hello));
+                }
+                (None, message) => return self.fail(format!("mover {index} is greeted with {message:?}")),
+            }
+        }
+        if let Some(greeting) = greeting {
+            self.send_on(conn, CALLED, frame(&Message::HelloReply(greeting)));
+        }
+        self.advance_mover(index);
+    }
+
+    /// Lets the server go on, and sends its replies. Returns whether there were any.
+    pub(super) fn advance_sessions(&mut self, index: usize) -> bool {
+        let mut replies = Vec::new();
+        for (conn, session) in self.running_mover(index).into_iter().flat_map(|running| &mut running.sessions)
+        {
+            session
+                .answers
+                .retain_mut(|task| task.poll().map(|reply| replies.push((*conn, reply))).is_none());
+        }
+        for (conn, reply) in &replies {
+            let Some(Reply { message, .. }) = reply else {
+                self.fail(format!("mover {index} does not understand a gateway"));
+                continue;
+            };
+            self.trace.line(self.now, || format!("mover {index} replies on {conn}: {}", brief(message)));
+            self.send_on(*conn, CALLED, frame(message));
+        }
+        !replies.is_empty()
+    }
+}
