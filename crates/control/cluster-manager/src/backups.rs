@@ -6,6 +6,7 @@ use crate::view::{View, cluster_id};
 use quoin_api::v1;
 use quoin_cluster::backups::{Job, JobStage, RepositoryId};
 use quoin_cluster::codec::Codec;
+use quoin_cluster::standbys::EVERY_SECONDS_KEY;
 use quoin_cluster::{Snapshot, SnapshotState, State, Volume};
 use quoin_types::InstanceId;
 use quoin_types::units::duration::human;
@@ -39,18 +40,25 @@ pub(crate) fn orders(state: &State, mover: InstanceId) -> Vec<v1::BackupOrder> {
             volume: job.volume.clone(),
             accepted: state.backups().accepted(job.series()).map(|head| head.to_message()),
             task: job.task.to_message(),
-            subject: subject(state, job).map(|(volume, snapshot)| describe(state, volume, snapshot)),
+            subject: subject(state, job).map(|(volume, snapshot)| describe(state, job, volume, snapshot)),
         })
     };
     state.backups().pending().filter_map(order).collect()
 }
 
-fn describe(state: &State, volume: &Volume, snapshot: &Snapshot) -> v1::BackupSubject {
+fn describe(state: &State, job: &Job, volume: &Volume, snapshot: &Snapshot) -> v1::BackupSubject {
     let own = &volume.settings;
+    let policies = state.policies().values().filter(|policy| {
+        policy.repository.as_ref() == Some(&job.repository) && policy.applies_to(&volume.name, &own.labels)
+    });
+    // That is how a standby knows when it is late.
+    let every = policies.map(|policy| policy.every_seconds).min();
+    let mut settings = crate::recorded::record(own);
+    settings.extend(every.map(|seconds| (EVERY_SECONDS_KEY.to_owned(), seconds.to_string())));
     v1::BackupSubject {
         history: state.history().map(|history| history.0.to_vec()).unwrap_or_default(),
         created_unix_ms: snapshot.created_unix_ms,
-        settings: crate::recorded::record(own),
+        settings,
         labels: own.labels.clone(),
     }
 }

@@ -82,6 +82,8 @@ mod tests {
                 wrapped_key: None,
                 created_unix_ms: 0,
                 is_final: false,
+                snapshot: 0,
+                group: Vec::new(),
             };
             assert_eq!(settings_of(&backup), own);
         }

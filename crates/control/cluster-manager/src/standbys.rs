@@ -3,17 +3,30 @@
 use crate::live::{Looked, MoverReport};
 use crate::view::{View, millis};
 use quoin_api::v1;
-use quoin_cluster::backups::RepositoryId;
+use quoin_cluster::backups::{Head, Job, RepositoryId, Task};
 use quoin_cluster::codec::Codec;
 use quoin_cluster::commands::AdvanceRound;
-use quoin_cluster::standbys::Standby;
+use quoin_cluster::restores::BackupRef;
+use quoin_cluster::standbys::{Point, Standby};
 use quoin_cluster::{Refusal, Volume};
 use quoin_types::limits::SNAPSHOTS_MAX;
+use quoin_types::units::duration::human;
 use quoin_types::{InstanceId, VolumeId};
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 /// After how many heartbeats a mover looks again. Each look is a request to the bucket or two, and those cost money.
 pub(crate) const LOOK_EVERY: u32 = 10;
+/// An upload may take an interval, but no longer than this.
+const UPLOAD_SECONDS_MAX: u64 = 6 * 3600;
+/// How long a standby may take to find and copy a backup, on top of that.
+const COPY_SECONDS_MAX: u64 = 300;
+
+/// How old the data of a standby that has reached this point may get, if further backups are expected.
+fn behind_max(point: &Point) -> Option<Duration> {
+    let every = Some(point.every_seconds).filter(|every| *every > 0 && !point.is_final)?;
+    Some(Duration::from_secs(every.saturating_add(every.min(UPLOAD_SECONDS_MAX) + COPY_SECONDS_MAX)))
+}
 
 fn looked_at(standby: &Standby) -> Looked {
     (standby.series.repository_id, standby.series.cluster_id, standby.series.volume_id)
@@ -49,8 +62,40 @@ impl View<'_> {
     }
 
     /// What a mover has last seen of the series that a standby follows.
-    pub(crate) fn sighting(&self, standby: &Standby) -> Option<&v1::Sighting> {
+    fn sighting(&self, standby: &Standby) -> Option<&v1::Sighting> {
         self.live.online_movers().find_map(|(_, mover)| mover.sightings.get(&looked_at(standby)))
+    }
+
+    /// The backup that a standby should restore now, and its size.
+    pub(crate) fn wanted_by(&self, volume: &Volume, standby: &Standby) -> Option<(BackupRef, u64)> {
+        let newest = self.sighting(standby)?.newest.as_ref()?;
+        let id = Head::from_message(newest.id.clone()?).ok()?;
+        // A round that is always interrupted would never end, so only one that cannot end is.
+        let may_begin = (!volume.is_filling() || self.cannot_be_filled(volume))
+            && volume.rollback.is_none()
+            && volume.growing_to_bytes.is_none()
+            && volume.snapshots.len() < SNAPSHOTS_MAX;
+        (may_begin && standby.is_news(id, newest.snapshot, newest.created_unix_ms)).then(|| {
+            (
+                BackupRef { name: newest.name.clone(), id: Some(id), ..standby.series.clone() },
+                newest.size_bytes,
+            )
+        })
+    }
+
+    fn cannot_be_filled(&self, volume: &Volume) -> bool {
+        let is_damaged = volume.restoring().is_some_and(|restore| {
+            let mut troubles =
+                self.live.online_movers().filter_map(|(_, mover)| mover.restore_troubles.get(&restore.id));
+            troubles.any(|trouble| trouble.is_damage)
+        });
+        is_damaged || !self.state.is_whole(volume.source)
+    }
+
+    /// How the pins of a standby's rounds name it.
+    pub(crate) fn pin_owner(&self, volume: &Volume) -> String {
+        let cluster = self.state.cluster_id().map(|id| id.to_string()).unwrap_or_default();
+        format!("standby {} of cluster {cluster}", volume.name)
     }
 
     /// All standbys, by name.
@@ -69,6 +114,7 @@ impl View<'_> {
             standby: Some(standby.to_message()),
             fallback: volume.fallback().map(Codec::to_message),
             behind_ms: self.live.surroundings().unix_ms.saturating_sub(since),
+            behind_max_ms: volume.fallback().and_then(behind_max).map_or(0, millis),
             trouble: self.standby_trouble(volume, standby).unwrap_or_default(),
             done_bytes: fill.map_or(0, |fill| fill.done_bytes.min(fill.total_bytes)),
             total_bytes: fill.map_or(0, |fill| fill.total_bytes),
@@ -91,6 +137,10 @@ impl View<'_> {
         if is_full {
             return Some("it has too many snapshots to take another".to_owned());
         }
+        let has_gateway = self.live.online_gateways().next().is_some() || self.live.is_leader_new();
+        if standby.round.is_some() && !has_gateway {
+            return Some("no gateway is online to copy its backup".to_owned());
+        }
         let repository = &standby.series.repository;
         if self.lookers(standby.series.repository_id).next().is_none() {
             let text = format!("no mover that is online can reach repository {repository}");
@@ -106,8 +156,28 @@ impl View<'_> {
                 "it has to grow to {} bytes; if that does not happen, `quoin volume resize` says why",
                 newest.size_bytes
             )),
-            Some(_) => None,
+            Some(_) => self.pin_trouble(volume, standby),
         }
+    }
+
+    fn pin_trouble(&self, volume: &Volume, standby: &Standby) -> Option<String> {
+        let ((wanted, _), backups) = (self.wanted_by(volume, standby)?, self.state.backups());
+        let has_failed =
+            |job: &&Job| job.failures > 0 && matches!(&job.task, Task::Pin(task) if task.backup == wanted);
+        let job = backups.pending().chain(backups.ended().rev()).find(has_failed)?;
+        Some(format!("{} has failed: {}", job.title(), job.trouble))
+    }
+
+    /// Says so if a standby's data is older than the other site's policy explains.
+    fn standby_lateness(&self, volume: &Volume) -> Option<String> {
+        let point = volume.fallback()?;
+        let age = Duration::from_secs(
+            self.live.surroundings().unix_ms.saturating_sub(point.created_unix_ms) / 1000,
+        );
+        (age > behind_max(point)?).then(|| {
+            let (age, every) = (human(age), human(Duration::from_secs(point.every_seconds)));
+            format!("its data is {age} old, although the other site should make a backup every {every}")
+        })
     }
 
     /// B9: the names of the volumes that admit clients here, although a standby of theirs was promoted.
@@ -131,7 +201,8 @@ impl View<'_> {
             )
         });
         let trouble = |(volume, standby): (&Volume, &Standby)| {
-            Some(format!("standby {} falls behind: {}", volume.name, self.standby_trouble(volume, standby)?))
+            let why = self.standby_trouble(volume, standby).or_else(|| self.standby_lateness(volume))?;
+            Some(format!("standby {} falls behind: {why}", volume.name))
         };
         split.chain(self.state.standbys().filter_map(trouble)).collect()
     }

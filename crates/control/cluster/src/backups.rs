@@ -189,7 +189,7 @@ impl Job {
         match &self.task {
             Task::Pin(task) => format!("the pinning of {} in repository {repository}", task.backup),
             Task::Announce(task) => {
-                format!("the notice in repository {repository} that {} was promoted", task.volume)
+                format!("the notice of the promotion of {} in repository {repository}", task.volume)
             }
             Task::Unpin(task) => format!("the unpinning of {} in repository {repository}", task.backup),
             Task::BackUp { name, .. } => format!("backup {volume}@{name} to repository {repository}"),

@@ -80,6 +80,10 @@ pub struct PinnedBackup {
     pub created_unix_ms: u64,
     /// Whether its volume admitted no more clients.
     pub is_final: bool,
+    /// Its snapshot's id in its own cluster.
+    pub snapshot: u64,
+    /// The volumes there that were backed up at the same instant.
+    pub group: Vec<VolumeId>,
 }
 
 /// A pin that no volume has yet.
@@ -159,9 +163,22 @@ impl State {
 codec!(BackupRef <=> v1::BackupRef { repository_id, repository, cluster_id, volume_id, volume, name, id });
 codec!(PinTask <=> v1::PinTask { backup, pin, owner, created_unix_ms });
 codec!(UnpinTask <=> v1::UnpinTask { backup, pin });
-codec!(PinnedBackup <=> v1::PinnedBackup { id, size_bytes, data_bytes, settings, labels, wrapped_key, created_unix_ms, is_final });
+codec!(PinnedBackup <=> v1::PinnedBackup {
+    id, size_bytes, data_bytes, settings, labels, wrapped_key, created_unix_ms, is_final, snapshot, group
+});
 codec!(UnclaimedPin <=> v1::StateUnclaimedPin { job, task, found });
 codec!(Restore <=> v1::Restore { id, backup, pin, size_bytes, base });
+
+/// In the result of an attempt, which would otherwise make every command large.
+impl Codec<v1::PinnedBackup> for Box<PinnedBackup> {
+    fn to_message(&self) -> v1::PinnedBackup {
+        (**self).to_message()
+    }
+
+    fn from_message(message: v1::PinnedBackup) -> Result<Self, CodecError> {
+        PinnedBackup::from_message(message).map(Self::new)
+    }
+}
 
 /// For the fields that protobuf allows to be absent, but that never are.
 macro_rules! required {

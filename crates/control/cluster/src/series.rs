@@ -95,9 +95,9 @@ impl Record {
         self.runs.get(&policy.name).filter(|runs| policy.repository.as_ref() == Some(&runs.repository))
     }
 
-    /// The policies that make its backups, once it has one.
+    /// The policies that make its backups, once it has one. None does while its volume is a standby, or demoted.
     pub fn policies<'a>(&self, state: &'a State) -> impl Iterator<Item = &'a Policy> {
-        let volume = self.volume_in(state).filter(|_| self.backed_up_unix_ms > 0);
+        let volume = self.volume_in(state).filter(|volume| self.backed_up_unix_ms > 0 && volume.is_primary());
         self.runs.keys().filter_map(|name| state.policies().get(name)).filter(move |policy| {
             self.runs_of(policy).is_some()
                 && volume.is_some_and(|volume| policy.applies_to(&volume.name, &volume.settings.labels))

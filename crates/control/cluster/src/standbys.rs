@@ -3,8 +3,9 @@
 //! A *round* restores a newer backup in place, and ends with a snapshot that equals it. This module does not say when one
 //! begins: the leader does.
 
+use crate::backups::{Head, Job, Task};
 use crate::codec::codec;
-use crate::restores::{BackupRef, PinnedBackup, Restore};
+use crate::restores::{BackupRef, PinPrefix, PinnedBackup, Restore};
 use crate::{Refusal, SnapshotState, State, Volume};
 use quoin_api::v1;
 use quoin_types::{SnapshotId, VolumeId};
@@ -12,6 +13,8 @@ use std::collections::BTreeSet;
 
 /// The most standbys in a cluster. Movers report on each of them in every heartbeat.
 pub const STANDBYS_MAX: usize = 4096;
+/// Among the settings that a backup records: how often a policy backs its volume up to that repository.
+pub const EVERY_SECONDS_KEY: &str = "backup_every_seconds";
 /// How many sets of notices a volume remembers as dismissed. Each of its repositories has one at a time.
 const DISMISSED_MAX: usize = 16;
 
@@ -28,17 +31,27 @@ pub struct Point {
     pub is_final: bool,
     /// The standby's snapshot that equals it, once that is begun.
     pub snapshot: Option<SnapshotId>,
+    /// The id of the snapshot that was backed up, in its own cluster.
+    pub origin_snapshot: u64,
+    /// The volumes there that were backed up at the same instant.
+    pub group: Vec<VolumeId>,
+    /// How often a policy backed its volume up then; 0 if none did.
+    pub every_seconds: u64,
 }
 
 impl Point {
     pub(crate) fn new(restore: &Restore, found: &PinnedBackup) -> Self {
         let PinnedBackup { created_unix_ms, is_final, .. } = *found;
+        let every = found.settings.get(EVERY_SECONDS_KEY).and_then(|text| text.parse().ok());
         Self {
             backup: restore.backup.clone(),
             restore: restore.id,
             created_unix_ms,
             is_final,
             snapshot: None,
+            origin_snapshot: found.snapshot,
+            group: found.group.clone(),
+            every_seconds: every.unwrap_or(0),
         }
     }
 }
@@ -56,11 +69,24 @@ pub struct Standby {
     pub is_exact: bool,
     /// Whether clients may have written what the volume contains, so that the next mark has to stay.
     pub keeps_mark: bool,
+    /// B8: random. It tells the notices of its attempts at a planned promotion from those of all other promotions.
+    pub notice: u64,
 }
 
 impl Standby {
-    pub(crate) fn new(series: BackupRef, keeps_mark: bool) -> Self {
-        Self { series, reached: None, round: None, is_exact: false, keeps_mark }
+    pub(crate) fn new(series: BackupRef, pin: PinPrefix, keeps_mark: bool) -> Self {
+        let notice = u64::from_le_bytes(*pin.first_chunk().expect("it begins with 8 random bytes"));
+        Self { series, reached: None, round: None, is_exact: false, keeps_mark, notice }
+    }
+
+    /// B7: whether a backup of its series is worth a round. Deleting the newer ones does not take it back.
+    pub fn is_news(&self, id: Head, snapshot: u64, created_unix_ms: u64) -> bool {
+        self.round.as_ref().or(self.reached.as_ref()).is_none_or(|point| {
+            // A clock can go back, and so can the ids after a rebuild, so one of them alone does not show old data.
+            let is_older = snapshot < point.origin_snapshot && created_unix_ms <= point.created_unix_ms;
+            let is_later = point.backup.id.is_none_or(|own| id.number > own.number);
+            (is_later && !is_older) || (point.backup.id == Some(id) && self.shows().is_none())
+        })
     }
 
     /// The backup that the volume reads as, or will once its mark is taken. `None` if that is not known.
@@ -89,6 +115,15 @@ pub struct AnnounceTask {
     pub volume: String,
     /// When it was promoted.
     pub created_unix_ms: u64,
+    /// B8: whether the promotion waits for it. It then fails unless the backup is still final afterwards.
+    pub is_planned: bool,
+}
+
+impl AnnounceTask {
+    /// Whether a job writes the same notice.
+    pub fn is_task_of(&self, job: &Job) -> bool {
+        matches!(&job.task, Task::Announce(other) if (other.notice, other.backup.id) == (self.notice, self.backup.id))
+    }
 }
 
 impl Volume {
@@ -165,7 +200,9 @@ impl State {
     }
 }
 
-codec!(Point <=> v1::StandbyPoint { backup, restore, created_unix_ms, is_final, snapshot });
-codec!(Standby <=> v1::Standby { series, reached, round, is_exact, keeps_mark });
+codec!(Point <=> v1::StandbyPoint {
+    backup, restore, created_unix_ms, is_final, snapshot, origin_snapshot, group, every_seconds
+});
+codec!(Standby <=> v1::Standby { series, reached, round, is_exact, keeps_mark, notice });
 codec!(Demotion <=> v1::Demotion { repositories });
-codec!(AnnounceTask <=> v1::AnnounceTask { backup, notice, volume_id, volume, created_unix_ms });
+codec!(AnnounceTask <=> v1::AnnounceTask { backup, notice, volume_id, volume, created_unix_ms, is_planned });

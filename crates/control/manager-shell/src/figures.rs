@@ -178,6 +178,19 @@ fn encode_standbys(
     for one in standbys {
         gauge(one.behind_ms / 1000).encode(family.encode_family(&[("volume", one.volume.as_str())])?)?;
     }
+    let help = "What that age should stay below, if a policy backs up the volume that it follows";
+    let mut family =
+        encoder.encode_descriptor("standby_behind_max_seconds", help, None, MetricType::Gauge)?;
+    for one in standbys.iter().filter(|one| one.behind_max_ms > 0) {
+        gauge(one.behind_max_ms / 1000).encode(family.encode_family(&[("volume", one.volume.as_str())])?)?;
+    }
+    let stuck = encoder.encode_descriptor(
+        "standbys_stuck",
+        "Standbys that cannot advance",
+        None,
+        MetricType::Gauge,
+    )?;
+    ConstGauge::new(count(standbys.iter().filter(|one| !one.trouble.is_empty()).count())).encode(stuck)?;
     let help = "Volumes that admit clients although a standby of theirs was promoted";
     let split = encoder.encode_descriptor("volumes_promoted_elsewhere", help, None, MetricType::Gauge)?;
     ConstGauge::new(count(promoted_elsewhere.len())).encode(split)

@@ -22,6 +22,6 @@ pub use listing::{Listed, list};
 pub use lookout::Lookout;
 pub use serving::{Mark, MarkError, Reply, Server, Surroundings, greet};
 pub use stall::{StallLimits, upload_wait_max};
-pub use standbys::{look, newest, newest_together, summary};
+pub use standbys::{is_rival, look, newest, newest_together, summary};
 pub use upkeep::expired;
 pub use work::{BackUp, Work, failed};

@@ -39,7 +39,7 @@ pub(crate) async fn pin(
     quoin_backup::pin(repository, series, &pin, random).await?;
     // No volume is created or given up for a backup that cannot even be opened.
     quoin_backup::Image::open(repository, series, backup.id, 0).await?;
-    let Backup { id, size_bytes, data_bytes, about, .. } = pin.backup;
+    let Backup { id, snapshot, size_bytes, data_bytes, about, .. } = pin.backup;
     Ok(v1::PinnedBackup {
         id: Some(v1::BackupHead { number: id.number, random: id.random.to_vec() }),
         size_bytes,
@@ -49,6 +49,8 @@ pub(crate) async fn pin(
         wrapped_key,
         created_unix_ms: about.created_unix_ms,
         is_final: about.is_final,
+        snapshot,
+        group: about.group.map(|group| group.volumes).unwrap_or_default(),
     })
 }
 

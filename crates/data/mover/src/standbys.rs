@@ -2,19 +2,22 @@
 
 use crate::pins::{id_of, series_of};
 use quoin_api::v1;
-use quoin_backup::{Backup, Error, Notice, NoticeId, Repository, Series};
+use quoin_backup::{Backup, Error, JobId, Notice, NoticeId, Repository, Series};
 use quoin_types::{ClusterId, VolumeId};
 use std::collections::BTreeSet;
 
 /// The sound backup with the newest data, among those of one series in the order of their jobs.
 pub fn newest(backups: &[Backup]) -> Option<&Backup> {
+    last(backups.iter().filter(|backup| !backup.is_damaged))
+}
+
+fn last<'a>(backups: impl Iterator<Item = &'a Backup>) -> Option<&'a Backup> {
     // A later job has older data only if it has backed up an old snapshot. A clock can go back, and so can the ids
     // after a rebuild, so one of them alone does not show that.
     let is_older = |one: &Backup, other: &Backup| {
         one.snapshot < other.snapshot && one.about.created_unix_ms <= other.about.created_unix_ms
     };
-    let sound = backups.iter().filter(|backup| !backup.is_damaged);
-    sound.reduce(|best, later| if is_older(later, best) { best } else { later })
+    backups.reduce(|best, later| if is_older(later, best) { best } else { later })
 }
 
 /// One sound backup of each series, all of the newest instant that they share.
@@ -26,10 +29,20 @@ pub fn newest_together<'a>(members: &[&'a [Backup]]) -> Option<Vec<&'a Backup>> 
     })
 }
 
+/// What the managers have chosen of a notice's name.
+fn promotion(id: NoticeId) -> u64 {
+    u64::from_le_bytes(*id.random.first_chunk().expect("it has 16 bytes"))
+}
+
+/// B8: whether a notice is that of another promotion than `own`, to this backup or a later one. Clients may have written
+/// to that volume since.
+pub fn is_rival(id: NoticeId, backup: JobId, own: u64) -> bool {
+    id.backup >= backup && promotion(id) != own
+}
+
 /// A number that changes with every promotion, but not if an attempt repeats a notice. 0 if there is none.
 pub fn summary(notices: impl IntoIterator<Item = NoticeId>) -> u64 {
-    let promotion = |id: NoticeId| u64::from_le_bytes(*id.random.first_chunk().expect("it has 16 bytes"));
-    let promotions: BTreeSet<u64> = notices.into_iter().map(promotion).collect();
+    let promotions: BTreeSet<u64> = notices.into_iter().map(|id| promotion(id) ^ id.backup.number).collect();
     promotions.into_iter().reduce(u64::wrapping_add).map_or(0, |sum| sum.max(1))
 }
 
@@ -47,7 +60,29 @@ pub(crate) async fn announce(
     random[..8].copy_from_slice(&task.notice.to_le_bytes());
     let own = Series { cluster, volume: VolumeId(task.volume_id) }.to_string();
     let notice = Notice { series: own, volume: task.volume, created_unix_ms: task.created_unix_ms };
-    quoin_backup::announce(repository, series, NoticeId { backup, random }, &notice).await
+    let id = NoticeId { backup, random };
+    // B8: only the second check counts. The first spares the other site a notice of what will not happen.
+    if task.is_planned {
+        check_final(repository, series, id).await?;
+    }
+    quoin_backup::announce(repository, series, id, &notice).await?;
+    if task.is_planned { check_final(repository, series, id).await } else { Ok(()) }
+}
+
+/// Refuses unless nobody can have written since the backup that a notice names.
+async fn check_final(repository: &Repository, series: Series, own: NoticeId) -> Result<(), Error> {
+    // A later backup ends the demotion even if it is damaged.
+    let backups = repository.head(series).await?.map(|(_, head)| head.backups).unwrap_or_default();
+    if !last(backups.iter()).is_some_and(|last| last.id == own.backup && last.about.is_final) {
+        let text =
+            "the final backup is no longer the last, so the volume at the other site may be in use again";
+        return Err(Error::Refused(text.to_owned()));
+    }
+    let notices = quoin_backup::notices(repository).await?.remove(&series).unwrap_or_default();
+    if notices.into_iter().any(|id| is_rival(id, own.backup, promotion(own))) {
+        return Err(Error::Refused("another standby was promoted to the final backup".to_owned()));
+    }
+    Ok(())
 }
 
 /// Looks up what an order asks for.
@@ -75,6 +110,7 @@ async fn newest_of(repository: &Repository, series: Series) -> Result<v1::Sighti
         name: backup.about.name.clone(),
         created_unix_ms: backup.about.created_unix_ms,
         size_bytes: backup.size_bytes,
+        snapshot: backup.snapshot,
     });
     Ok(v1::Sighting { newest, ..Default::default() })
 }
@@ -82,7 +118,7 @@ async fn newest_of(repository: &Repository, series: Series) -> Result<v1::Sighti
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quoin_backup::{Description, Group, JobId};
+    use quoin_backup::{Description, Group};
 
     const JOB: JobId = JobId { number: 1, random: [1; 16] };
 
@@ -131,5 +167,7 @@ mod tests {
         assert_eq!(summary([]), 0);
         assert_eq!(summary([id(1, 1)]), summary([id(1, 1), id(1, 2)]));
         assert_ne!(summary([id(1, 1)]), summary([id(1, 1), id(2, 1)]));
+        let later = NoticeId { backup: JobId { number: 2, ..JOB }, ..id(1, 1) };
+        assert_ne!(summary([id(1, 1)]), summary([id(1, 1), later]));
     }
 }

@@ -93,7 +93,7 @@ pub(super) enum Until {
     Grown(VolumeId),
     /// A snapshot is ready.
     Taken(SnapshotId),
-    /// The job with this id has pinned its backup.
+    /// The job with this id has pinned its backup, or written its notice.
     Pinned(u64),
     /// A withdrawn publication has ended.
     Fenced,

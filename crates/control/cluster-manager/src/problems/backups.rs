@@ -2,13 +2,20 @@
 //! endangers a client.
 
 use super::{Problem, Rank};
+use crate::backups::can_do;
 use crate::live::Reach;
 use crate::view::View;
 use quoin_cluster::backups::{Job, JobStage, Task};
 use std::collections::BTreeSet;
 
 pub(super) fn find(view: &View<'_>) -> Vec<Problem> {
-    let pending = view.state.backups().pending().filter(|job| !job.task.is_routine() || job.failures > 0);
+    // Standbys pin and unpin all the time, which takes a moment if a mover can do it.
+    let is_brief = |job: &Job| {
+        matches!(job.task, Task::Pin(_) | Task::Unpin(_))
+            && view.live.online_movers().any(|(_, mover)| can_do(mover, job))
+    };
+    let is_notable = |job: &&Job| job.failures > 0 || !(job.task.is_routine() || is_brief(job));
+    let pending = view.state.backups().pending().filter(is_notable);
     let troubles = movers(view).into_iter().chain(failed(view)).chain(view.series_problems());
     troubles.chain(pending.map(|job| progress(view, job))).map(|text| (Rank::Notable, text)).collect()
 }

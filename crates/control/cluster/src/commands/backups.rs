@@ -200,7 +200,7 @@ pub struct AttemptResult {
     /// B5: the number of a head that has superseded it.
     pub highest_number: Option<u64>,
     /// The backup that it has pinned.
-    pub pinned: Option<PinnedBackup>,
+    pub pinned: Option<Box<PinnedBackup>>,
     /// Whether it was a collection that has left nothing but a head.
     pub is_series_empty: bool,
 }
@@ -265,7 +265,7 @@ impl EndAttempt {
             state.backups.jump_above(highest);
         }
         if let (Task::Pin(task), AttemptEnd::Done, Some(found)) = (&job.task, result.end, &result.pinned) {
-            let pin = UnclaimedPin { job: id, task: (**task).clone(), found: found.clone() };
+            let pin = UnclaimedPin { job: id, task: (**task).clone(), found: (**found).clone() };
             state.backups.unclaimed.insert(id, pin);
         }
         match result.end {
@@ -320,7 +320,10 @@ fn end(state: &mut State, id: u64, stage: JobStage) {
         state.unpin(&task.backup, task.pin);
     }
     // B9: the repository may be away for long, and nobody would ask again.
-    if let (JobStage::Failed, Task::Announce(task)) = (stage, &job.task) {
+    if let (JobStage::Failed, Task::Announce(task)) = (stage, &job.task)
+        && !task.is_planned
+        && job.failures >= FAILURES_MAX
+    {
         return state.announce((**task).clone());
     }
     let (kind, what) = match (stage, &job.task) {

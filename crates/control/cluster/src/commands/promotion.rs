@@ -3,7 +3,7 @@
 use super::rollback::check_may_roll_back;
 use super::standbys::{begin_round, check_round, roll_back, settle_round};
 use super::{AbandonBackupJob, BeginBackup, Outcome, check_epoch, check_unpublished};
-use crate::backups::{Head, RepositoryId, Task};
+use crate::backups::{Head, JobStage, RepositoryId, Task};
 use crate::codec::codec;
 use crate::restores::{BackupRef, UnclaimedPin};
 use crate::rules::ROLLBACK_VOLUMES_MAX;
@@ -36,7 +36,7 @@ enum Way {
 }
 
 impl PromoteTarget {
-    fn plan(&self, state: &State, force: bool) -> Result<(Way, BackupRef), Refusal> {
+    fn plan(&self, state: &State, force: bool) -> Result<(Way, AnnounceTask), Refusal> {
         let volume = state.living(self.volume)?;
         let (standby, name) = (volume.as_standby()?, volume.name.clone());
         let (way, backup, is_final) = if let Some(job) = self.job {
@@ -62,7 +62,10 @@ impl PromoteTarget {
         if !force && (self.is_offline || !is_final) {
             return Err(Refusal::NotFinal { volume: name, backup: backup.name });
         }
-        Ok((way, backup))
+        // A planned attempt may have been given up and dismissed, which must not hide a forced promotion.
+        let notice = if force { !standby.notice } else { standby.notice };
+        let (volume_id, created_unix_ms, is_planned) = (volume.id, state.unix_ms(), !force);
+        Ok((way, AnnounceTask { backup, notice, volume_id, volume: name, created_unix_ms, is_planned }))
     }
 }
 
@@ -73,11 +76,9 @@ pub struct Promote {
     pub targets: Vec<PromoteTarget>,
     /// Whether the operator has accepted that writes may be lost.
     pub force: bool,
-    /// Random, for the notices.
-    pub notice: u64,
 }
 
-codec!(Promote <=> v1::PromoteCommand { targets, force, notice });
+codec!(Promote <=> v1::PromoteCommand { targets, force });
 
 impl Promote {
     /// Checks how many volumes a request names.
@@ -89,12 +90,16 @@ impl Promote {
         Err(Refusal::Invalid(message, "check the list of volumes"))
     }
 
-    /// Checks whether the command would be refused in this state.
-    pub fn check(&self, state: &State) -> Result<(), Refusal> {
-        self.plan(state).map(drop)
+    /// Checks whether the command would be refused in this state, and returns the notices that must be written first.
+    pub fn check(&self, state: &State) -> Result<Vec<AnnounceTask>, Refusal> {
+        let is_written = |task: &AnnounceTask| {
+            state.backups.ended().any(|job| job.stage == JobStage::Done && task.is_task_of(job))
+        };
+        let notices = self.plan(state)?.into_iter().map(|(_, task)| task);
+        Ok(notices.filter(|task| task.is_planned && !is_written(task)).collect())
     }
 
-    fn plan(&self, state: &State) -> Result<Vec<(Way, BackupRef)>, Refusal> {
+    fn plan(&self, state: &State) -> Result<Vec<(Way, AnnounceTask)>, Refusal> {
         Self::check_count(self.targets.len())?;
         let different: BTreeSet<VolumeId> = self.targets.iter().map(|target| target.volume).collect();
         if different.len() != self.targets.len() {
@@ -104,7 +109,12 @@ impl Promote {
     }
 
     pub(super) fn apply(&self, state: &mut State) -> Result<Outcome, Refusal> {
-        for (&PromoteTarget { volume: id, .. }, (way, backup)) in self.targets.iter().zip(self.plan(state)?) {
+        // B8
+        if let Some(missing) = self.check(state)?.pop() {
+            return Err(Refusal::StandbyChanged(missing.volume));
+        }
+        for (way, task) in self.plan(state)? {
+            let AnnounceTask { volume_id: id, ref volume, ref backup, .. } = task;
             settle_round(state, id);
             match way {
                 Way::Stay => {}
@@ -112,27 +122,22 @@ impl Promote {
                 Way::Restore(pin) => begin_round(state, id, *pin),
             }
             state.change_volume(id, |volume| volume.standby = None);
-            let (volume, created_unix_ms) = (state.volumes[&id].name.clone(), state.unix_ms());
-            let how = if self.force { " by force," } else { "" };
+            let how = if self.force { " by force" } else { "" };
             state.record(
                 "standby_promoted",
-                &volume,
+                volume,
                 format!("standby {volume} was promoted{how} to {backup}"),
             );
-            state.announce(AnnounceTask {
-                backup,
-                notice: self.notice,
-                volume_id: id,
-                volume,
-                created_unix_ms,
-            });
+            if self.force {
+                state.announce(task);
+            }
         }
         Ok(Outcome::Done)
     }
 }
 
 impl State {
-    /// Begins the job that writes a notice. That is never refused, because no promotion may depend on it.
+    /// Begins the job that writes the notice of a forced promotion. That is never refused, because nothing may hold one up.
     pub(super) fn announce(&mut self, task: AnnounceTask) {
         self.begin_for(&task.backup.clone(), Task::Announce(Box::new(task)));
     }

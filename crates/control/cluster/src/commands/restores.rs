@@ -88,7 +88,7 @@ fn check_size(pin: &UnclaimedPin, size_bytes: u64) -> Result<(), Refusal> {
 }
 
 /// P3: a volume that gets any data from a backup is never formatted, even if it had an unfinished filesystem before.
-fn content_of(pin: &UnclaimedPin) -> Content {
+pub(super) fn content_of(pin: &UnclaimedPin) -> Content {
     if pin.found.data_bytes > 0 { Content::HandedOut } else { Content::Unknown }
 }
 
@@ -159,11 +159,12 @@ impl RestoreInPlace {
         if id_of(&volume.settings.wrapped_key) != id_of(&pin.found.wrapped_key) {
             return Err(Refusal::BackupHasOtherKey(volume.name.clone()));
         }
-        check_size(pin, volume.size_bytes)?;
         if volume.stage() != crate::VolumeStage::Ready {
             return Err(Refusal::VolumeNotReady(volume.name.clone()));
         }
         check_may_roll_back(state, volume, self.expected_epoch, self.accepts_loss)?;
+        // This comes last, so that no volume is grown only to be refused for another reason.
+        check_size(pin, volume.size_bytes)?;
         Ok((volume, pin))
     }
 

@@ -195,7 +195,8 @@ impl FinishRollback {
             volume.source.is_some_and(|old| old.then_flatten || (old.fill && old.mark.is_none()));
         let source = Source { mark: Some(mark), fill: true, then_flatten, ..source };
         let mark_name = taken.name.clone();
-        let is_routine = volume.standby.is_some() && taken.hidden;
+        // Only a standby keeps no mark on purpose: it had nothing but an earlier backup.
+        let is_routine = volume.rollback.as_ref().is_some_and(|rollback| rollback.mark_name.is_empty());
         state.change_volume(id, |volume| {
             volume.commit_snapshot(mark, Some(mark_bytes));
             let mark_bytes = volume.snapshot(mark).map_or(mark_bytes, |taken| taken.size_bytes);

@@ -1,7 +1,8 @@
 //! Creates standbys, and takes them through their rounds (rules B6, B7).
 
+use super::restores::content_of;
 use super::rollback::{begin_rollback, mark_name};
-use super::{BeginSnapshot, Outcome, RestoreInPlace, RestoreVolume, Rewrap};
+use super::{BeginSnapshot, Outcome, RestoreInPlace, RestoreVolume};
 use crate::codec::{Codec, CodecError, codec};
 use crate::restores::{BackupRef, Restore, UnclaimedPin};
 use crate::snapshot_names::{unused_name, utc};
@@ -40,11 +41,19 @@ impl CreateStandby {
         let Outcome::Volume(id) = outcome else { unreachable!("it creates a volume") };
         state.change_volume(id, |volume| {
             let round = Point::new(&volume.restores[0], &found);
-            let standby = Standby::new(round.backup.clone(), false);
+            let standby = Standby::new(round.backup.clone(), volume.restores[0].pin, false);
             volume.standby = Some(Standby { round: Some(round), ..standby });
         });
+        record_created(state, id);
         Ok(outcome)
     }
+}
+
+fn record_created(state: &mut State, id: VolumeId) {
+    let Volume { name, standby, .. } = &state.volumes[&id];
+    let series = &standby.as_ref().expect("it was just made one").series;
+    let (name, text) = (name.clone(), format!("volume {name} is a standby now, beginning with {series}"));
+    state.record("standby_created", &name, text);
 }
 
 fn check_count(state: &State) -> Result<(), Refusal> {
@@ -80,26 +89,26 @@ impl BeginRound {
             return check_round(state, volume, self.job, false);
         }
         let Self { job, expected_epoch, .. } = *self;
-        let restore = RestoreInPlace { volume: volume.id, job, expected_epoch, accepts_loss: false };
-        let (_, pin) = restore.check_any_role(state)?;
+        let pin = state.unclaimed_pin(job)?;
         if (Some(pin.task.backup.cluster_id), pin.task.backup.volume_id) == (state.cluster_id, volume.id) {
             let message = format!("volume `{}` cannot follow its own backups", volume.name);
             return Err(Refusal::Invalid(message, "choose the series of the other site"));
         }
-        check_count(state).map(|()| pin)
+        check_count(state)?;
+        let restore = RestoreInPlace { volume: volume.id, job, expected_epoch, accepts_loss: false };
+        restore.check_any_role(state).map(|_| pin)
     }
 
     pub(super) fn apply(&self, state: &mut State) -> Result<Outcome, Refusal> {
         let pin = self.check(state)?.clone();
         settle_round(state, self.volume);
         if self.converts {
-            let (name, series) = (state.volumes[&self.volume].name.clone(), pin.task.backup.clone());
-            let text = format!("volume {name} has become a standby, beginning with {series}");
-            state.record("standby_created", &name, text);
+            let standby = Standby::new(pin.task.backup.clone(), pin.task.pin, true);
             state.change_volume(self.volume, |volume| {
-                (volume.standby, volume.demotion) = (Some(Standby::new(series, true)), None);
+                (volume.standby, volume.demotion) = (Some(standby), None);
                 volume.dismiss(self.notices.unwrap_or(0));
             });
+            record_created(state, self.volume);
         }
         begin_round(state, self.volume, pin);
         Ok(Outcome::Volume(self.volume))
@@ -125,12 +134,9 @@ pub(super) fn check_round<'a>(
     Ok(pin)
 }
 
+/// The standby keeps its wrapped key, whichever the backup has: this site may lack the key that the other one uses now.
 pub(super) fn begin_round(state: &mut State, id: VolumeId, pin: UnclaimedPin) {
-    let found = pin.found.clone();
-    // The other site may retire the key that wrapped the data key before.
-    if let Some(key) = found.wrapped_key.clone() {
-        Rewrap { volume: id, key }.apply(state).expect("the data key was checked");
-    }
+    let (found, content) = (pin.found.clone(), content_of(&pin));
     let standby = state.volumes[&id].standby.as_ref().expect("it was checked");
     // B7
     let base = standby.reached.as_ref().filter(|_| standby.is_exact).map(|point| point.restore);
@@ -138,6 +144,7 @@ pub(super) fn begin_round(state: &mut State, id: VolumeId, pin: UnclaimedPin) {
     let round = Point::new(&restore, &found);
     roll_back(state, id, restore.id, |volume| {
         volume.restores.push(restore);
+        volume.content = volume.content.max(content);
         volume.standby.as_mut().expect("it was checked").round = Some(round);
     });
 }

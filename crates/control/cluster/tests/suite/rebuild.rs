@@ -422,6 +422,24 @@ fn a_rollback_that_had_begun_still_keeps_clients_out() {
     assert!(state.volume_named("db").unwrap().check_open_to_clients().is_err());
 }
 
+#[test]
+fn standbys_and_demoted_volumes_still_keep_clients_out() {
+    let rebuilt = |standby: Option<v1::Standby>, demotion: Option<v1::Demotion>| {
+        let mut disks = disks(3, 3);
+        let db = &mut newest(&mut disks[0]).volumes[0];
+        (db.standby, db.demotion) = (standby, demotion);
+        let volume = recovered(&disks, 1).volume_named("db").unwrap().clone();
+        assert!(volume.check_open_to_clients().is_err());
+        volume.standby
+    };
+    let series =
+        Some(v1::BackupRef { repository_id: vec![1; 16], cluster_id: vec![2; 16], ..Default::default() });
+    let standby = rebuilt(Some(v1::Standby { series, is_exact: true, ..Default::default() }), None).unwrap();
+    assert!(!standby.is_exact && standby.keeps_mark, "the lost managers may have promoted it");
+    assert!(rebuilt(Some(v1::Standby::default()), None).is_none(), "this one makes no sense");
+    rebuilt(None, Some(v1::Demotion::default()));
+}
+
 fn wrapped_key(id: u8) -> WrappedKey {
     WrappedKey::new(1, DataKeyId([id; 16]), KeyId([1; 16]), "key".parse().unwrap(), vec![0])
 }

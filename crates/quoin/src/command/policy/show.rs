@@ -78,6 +78,8 @@ pub(crate) async fn run(client: &Client, args: ShowArgs) -> Result<Report, Failu
 pub(super) fn is_under(policy: &Policy, volume: &Volume) -> bool {
     volume.state() != VolumeState::Deleting
         && !volume.retained
+        && volume.standby.is_none()
+        && volume.demotion.is_none()
         && policy.applies_to(&volume.name, &volume.labels)
 }
 

@@ -64,7 +64,7 @@ pub(crate) struct CreateArgs {
     #[arg(long)]
     in_place: bool,
     /// With --in-place: do not ask for confirmation
-    #[arg(long, requires = "in_place")]
+    #[arg(long, short, requires = "in_place")]
     yes: bool,
     /// Ignore the placement that the backup has recorded
     #[arg(long, help_heading = "New volume", conflicts_with_all = ["on", "local"])]
@@ -136,6 +136,14 @@ fn plan<'a>(
     volumes: &'a [v1::Volume],
 ) -> Result<Plan<'a>, Failure> {
     let named = listed.iter().filter(|one| !args.all || name_of(one) == Some(volume));
+    if listed.iter().all(|one| one.backups.iter().all(|backup| backup.about.volume.name != volume)) {
+        return Err(Failure::not_found(format!(
+            "the repository has no backup of {volume} from the other site"
+        ))
+        .hint(format!(
+            "run `quoin backup create {volume}` there first; `quoin backup list` shows what exists"
+        )));
+    }
     let (chosen, _) =
         choose(named.map(|one| (one.series, one.backups.as_slice())), volume, Description::LATEST)?;
     let listed = listed.iter().find(|one| one.series == chosen).expect("it was chosen from these");
@@ -150,18 +158,23 @@ fn plan<'a>(
             .hint("choose another name with --to, or make that volume a standby with --in-place")),
         (None, true) if !args.all => Err(Failure::not_found(format!("volume {name} does not exist"))
             .hint("leave out --in-place to create it")),
+        (Some(_), true) => match last_promotion(listed, |id| id.backup >= backup.id) {
+            Some(promotion) => {
+                Err(Failure::failed(format!("the other site has not backed up {volume} since {promotion}"))
+                    .hint(format!(
+                        "run `quoin backup create {volume}` there first, or {name} would go back to old data"
+                    )))
+            }
+            None => Ok(Plan { name, listed, backup, existing }),
+        },
         _ => Ok(Plan { name, listed, backup, existing }),
     }
 }
 
 fn consequence(Plan { name, listed, backup, .. }: &Plan<'_>) -> String {
-    let outdated = last_promotion(listed, Some(backup.id))
-        .map(|promotion| format!("  That series has had no backup since {promotion}.\n"));
     format!(
-        "{name} will admit no clients, and get the contents of backup {} of series {}. A snapshot keeps what it has now.\n{}",
-        backup.about.name,
-        listed.series,
-        outdated.unwrap_or_default()
+        "{name} will admit no clients, and get the contents of backup {} of series {}. A snapshot keeps what it has now.\n",
+        backup.about.name, listed.series
     )
 }
 

@@ -30,6 +30,10 @@ fn round(status: &StandbyStatus) -> Option<&StandbyPoint> {
     status.standby.as_ref()?.round.as_ref()
 }
 
+fn is_late(status: &StandbyStatus) -> bool {
+    status.behind_max_ms > 0 && status.behind_ms > status.behind_max_ms
+}
+
 fn row(status: &StandbyStatus) -> Vec<String> {
     let percent = (u128::from(status.done_bytes) * 100).checked_div(u128::from(status.total_bytes));
     let state = match (round(status), percent) {
@@ -39,6 +43,7 @@ fn row(status: &StandbyStatus) -> Vec<String> {
         (None, _) if status.fallback.as_ref().is_some_and(|point| point.is_final) => {
             "has a final backup".to_owned()
         }
+        (None, _) if is_late(status) => "late: no newer backup has arrived".to_owned(),
         (None, _) => "following".to_owned(),
     };
     let backup = status.fallback.as_ref().map_or("-", name_of).to_owned();
@@ -54,6 +59,7 @@ fn shape(status: &StandbyStatus) -> Value {
         "backup": status.fallback.as_ref().map(point),
         "copying": round(status).map(point),
         "behind_seconds": status.behind_ms / 1000,
+        "late": is_late(status),
         "error": Some(&status.trouble).filter(|trouble| !trouble.is_empty()),
     })
 }

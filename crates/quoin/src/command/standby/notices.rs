@@ -8,7 +8,7 @@ use crate::failure::Failure;
 use crate::view::{Report, words};
 use clap::Args;
 use quoin_api::v1::{DismissNoticesRequest, Volume};
-use quoin_backup::{JobId, Notice};
+use quoin_backup::{Notice, NoticeId};
 use quoin_mover::Listed;
 use serde_json::json;
 
@@ -36,27 +36,22 @@ pub(crate) fn summary(listed: &Listed) -> u64 {
     quoin_mover::summary(listed.notices.iter().map(|(id, _)| *id))
 }
 
-/// The last promotion in words, unless all were to older backups than this one.
-pub(crate) fn last_promotion(listed: &Listed, since: Option<JobId>) -> Option<String> {
-    let later = listed.notices.iter().filter(|(id, _)| Some(id.backup) >= since);
-    Some(
-        match later
-            .map(|(_, notice)| notice)
-            .max_by_key(|notice| notice.as_ref().map(|one| one.created_unix_ms))?
-        {
-            Some(Notice { series, volume, created_unix_ms }) => {
-                let time = words::time(*created_unix_ms).unwrap_or_else(|| "an unknown time".to_owned());
-                format!("standby {volume} (series {series}) was promoted at {time}")
-            }
-            None => "a standby was promoted".to_owned(),
-        },
-    )
+/// The last of the promotions that count, in words.
+pub(crate) fn last_promotion(listed: &Listed, counts: impl Fn(NoticeId) -> bool) -> Option<String> {
+    let notices = listed.notices.iter().filter(|(id, _)| counts(*id)).map(|(_, notice)| notice.as_ref());
+    Some(match notices.max_by_key(|notice| notice.map(|one| one.created_unix_ms))? {
+        Some(Notice { series, volume, created_unix_ms }) => {
+            let time = words::time(*created_unix_ms).unwrap_or_else(|| "an unknown time".to_owned());
+            format!("standby {volume} (series {series}) was promoted at {time}")
+        }
+        None => "a standby was promoted".to_owned(),
+    })
 }
 
 pub(super) async fn dismiss(client: &Client, args: &DismissArgs) -> Result<Report, Failure> {
     let volume = lookup::get(client, &args.volume).await?;
     let listed = own_series(client, args.repository.as_deref(), &volume).await?;
-    let Some((notices, last)) = listed.and_then(|one| Some((summary(&one), last_promotion(&one, None)?)))
+    let Some((notices, last)) = listed.and_then(|one| Some((summary(&one), last_promotion(&one, |_| true)?)))
     else {
         return Err(Failure::not_found(format!("no standby of {} was promoted", volume.name))
             .hint("if it is backed up to several repositories, name the right one with --repository"));

@@ -13,7 +13,7 @@ use crate::view::{Report, words};
 use clap::{ArgGroup, Args};
 use quoin_api::v1::{self, StandbyStatus};
 use quoin_backup::Backup;
-use quoin_mover::{Listed, newest, newest_together};
+use quoin_mover::{Listed, is_rival, newest, newest_together};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -70,7 +70,8 @@ pub(super) async fn run(client: &Client, args: &PromoteArgs) -> Result<Report, F
     let mut left: Vec<&StandbyStatus> =
         all.iter().filter(|one| args.all || args.names.contains(&one.volume)).collect();
     if left.is_empty() {
-        return Err(Failure::not_found("there are no standbys").hint("`quoin backup restore` needs none"));
+        return Err(Failure::not_found("there are no standbys")
+            .hint("`quoin backup restore` brings back volumes that have only backups"));
     }
     let (listings, mut units, mut results) =
         (read(client, args, &left).await, Vec::new(), Results::default());
@@ -139,15 +140,20 @@ fn series_of<'a>(status: &StandbyStatus, listings: &'a Listings) -> Result<(&'a 
     if let Some(damage) = &listed.damage {
         return Err(damage.clone());
     }
-    let own = status.fallback.as_ref().and_then(|point| point.backup.as_ref()?.id.as_ref());
+    let is_older = |backup: &Backup, own: &v1::StandbyPoint| {
+        backup.snapshot < own.origin_snapshot && backup.about.created_unix_ms <= own.created_unix_ms
+    };
     let backup =
-        newest(&listed.backups).filter(|backup| own.is_none_or(|own| backup.id.number >= own.number));
+        newest(&listed.backups).filter(|backup| !status.fallback.iter().any(|own| is_older(backup, own)));
     Ok((listed, backup.ok_or("the last backups of its series are deleted or damaged")?))
 }
 
 /// The ids, at the other site, of the volumes that a standby's newest backup was made together with.
-fn group_of<'a>(status: &StandbyStatus, listings: &'a Listings) -> Option<&'a [u64]> {
-    Some(&series_of(status, listings).ok()?.1.about.group.as_ref()?.volumes)
+fn group_of<'a>(status: &'a StandbyStatus, listings: &'a Listings) -> Option<&'a [u64]> {
+    match series_of(status, listings) {
+        Ok((_, backup)) => Some(&backup.about.group.as_ref()?.volumes),
+        Err(_) => Some(status.fallback.as_ref()?.group.as_slice()).filter(|group| !group.is_empty()),
+    }
 }
 
 /// A standby, and the others of its group.
@@ -171,25 +177,32 @@ fn choose<'a>(
     force: bool,
 ) -> Result<Vec<Choice<'a>>, Failure> {
     let found: Result<Vec<_>, _> = members.iter().map(|status| series_of(status, listings)).collect();
-    let backups = match (&found, members) {
-        (Err(why), [only]) => return Ok(vec![offline(only, why.clone(), force)?]),
-        (Ok(found), [_]) => Some(vec![found[0].1]),
-        (Ok(found), _) => {
-            newest_together(&Vec::from_iter(found.iter().map(|(one, _)| one.backups.as_slice())))
-        }
-        (Err(_), _) => None,
+    let apart = || {
+        Failure::failed(format!("{} have no backup of the same instant", names(members.iter().copied())))
+            .hint("--force --ignore-groups uses the newest backup of each")
     };
-    let (Ok(found), Some(backups)) = (found, backups) else {
-        return Err(Failure::failed(format!(
-            "{} have no backup of the same instant",
-            names(members.iter().copied())
-        ))
-        .hint("--force --ignore-groups uses the newest backup of each"));
+    let found = match found {
+        Ok(found) => found,
+        Err(why) => {
+            let choices = members.iter().map(|status| offline(status, why.clone(), force));
+            let choices = choices.collect::<Result<Vec<_>, _>>()?;
+            // Each standby copies at its own pace.
+            let is_together =
+                choices.iter().all(|one| one.point.created_unix_ms == choices[0].point.created_unix_ms);
+            return if is_together { Ok(choices) } else { Err(apart()) };
+        }
+    };
+    let backups = match found.as_slice() {
+        [(_, only)] => vec![*only],
+        all => newest_together(&Vec::from_iter(all.iter().map(|(one, _)| one.backups.as_slice())))
+            .ok_or_else(apart)?,
     };
     let choice = |((status, (listed, _)), backup): ((&&'a StandbyStatus, (&Listed, &Backup)), &Backup)| {
         let (name, about) = (&status.volume, &backup.about);
         // B8: whoever was promoted to it has written since.
-        if let Some(promotion) = last_promotion(listed, Some(backup.id)).filter(|_| !force) {
+        let own = status.standby.as_ref().map_or(0, |standby| standby.notice);
+        if let Some(promotion) = last_promotion(listed, |id| is_rival(id, backup.id, own)).filter(|_| !force)
+        {
             return Err(Failure::failed(format!("backup {} of {name} is outdated: {promotion}", about.name))
                 .hint("demote that volume, and follow its series; --force promotes this one as well"));
         }
@@ -242,10 +255,10 @@ async fn promote(client: &Client, unit: &[Choice<'_>], force: bool) -> Result<()
     while_pending(async || client.ask(Cluster::promote_standbys, request.clone()).await).await?;
     let start = Instant::now();
     for name in unit.iter().map(|choice| &choice.status.volume) {
-        wait_until(async || match lookup::get(client, name).await?.rollback {
-            None => Ok(Some(())),
-            Some(_) if start.elapsed() < OPEN_WITHIN => Ok(None),
-            Some(_) => Err(Failure::unavailable(format!("{name} was promoted, but admits no clients yet"))
+        wait_until(async || match lookup::get(client, name).await? {
+            volume if volume.rollback.is_none() && volume.state() == v1::VolumeState::Ready => Ok(Some(())),
+            _ if start.elapsed() < OPEN_WITHIN => Ok(None),
+            _ => Err(Failure::unavailable(format!("{name} was promoted, but admits no clients yet"))
                 .hint("it does so as soon as it can: `quoin status` says what it waits for")),
         })
         .await?;
@@ -258,7 +271,7 @@ fn note(results: &mut Results, Choice { status, point, offline }: &Choice<'_>) {
     let age_ms = quoin_os::clock::unix_ms().saturating_sub(point.created_unix_ms);
     let about = match offline {
         Some(_) => format!("without the repository; its data is {} old", age(age_ms)),
-        None if point.is_final => "which is final".to_owned(),
+        None if point.is_final => "which is final: no write is lost".to_owned(),
         None => format!("whose data is {} old", age(age_ms)),
     };
     results.text += &format!("promoted {name} to backup {backup}, {about}\n");
@@ -270,4 +283,32 @@ fn note(results: &mut Results, Choice { status, point, offline }: &Choice<'_>) {
         "final": point.is_final,
         "offline": offline.is_some(),
     }));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A standby of one of the volumes 1 and 2, which are backed up together.
+    fn member(volume_id: u64, created_unix_ms: u64) -> StandbyStatus {
+        let series = Some(v1::BackupRef { volume_id, ..Default::default() });
+        StandbyStatus {
+            standby: Some(v1::Standby { series, ..Default::default() }),
+            fallback: Some(v1::StandbyPoint { created_unix_ms, group: vec![1, 2], ..Default::default() }),
+            ..Default::default()
+        }
+    }
+
+    #[test]
+    fn without_the_repository_a_group_is_only_promoted_to_one_instant() {
+        let listings = Listings::from([(String::new(), Err("it is away".to_owned()))]);
+        let chosen = |all: [StandbyStatus; 2]| {
+            let choices = choose(&members(&all[0], &all, &listings), &listings, true);
+            choices.map(|choices| choices.len()).map_err(|failure| failure.message)
+        };
+        assert_eq!(chosen([member(1, 50), member(2, 50)]), Ok(2));
+        assert!(
+            chosen([member(1, 50), member(2, 60)]).unwrap_err().contains("no backup of the same instant")
+        );
+    }
 }

@@ -61,15 +61,16 @@ async fn undo(client: &Client, volume: &Volume, force: bool) -> Result<Report, F
     Ok(Report::new(format!("{name} admits clients again\n{advice}"), json::Volume::from(&volume)))
 }
 
-/// B8: makes a backup that is not final, after which no planned promotion can begin.
+/// B8: makes a backup that is not final, and then looks for notices. A planned promotion writes its notice, and then looks
+/// for such a backup, so one of the two sees the other.
 async fn withdraw_final_backup(client: &Client, volume: &Volume, repository: &str) -> Result<(), Failure> {
     let check = async || {
         let listed = own_series(client, Some(repository), volume).await?;
         let news = listed.filter(|listed| !volume.dismissed_notices.contains(&summary(listed)));
-        match news.and_then(|listed| last_promotion(&listed, None)) {
+        match news.and_then(|listed| last_promotion(&listed, |_| true)) {
             None => Ok(()),
             Some(promotion) => Err(Failure::failed(format!("{} stays demoted: {promotion}", volume.name))
-                .hint("fail back with `quoin standby create --in-place`; --force lets clients write at both sites")),
+                .hint("fail back with `quoin standby create --in-place`; if that volume is not in use, run `quoin standby dismiss` first")),
         }
     };
     check().await?;

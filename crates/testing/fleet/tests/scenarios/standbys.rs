@@ -1,14 +1,18 @@
 //! Standbys, demotions and promotions (rules B6 to B9). The standby `copy` follows `db` in the same cluster, which takes
 //! the same way through the bucket as between two.
 
+use crate::backup_policies::{after_hours, assert_no_problem, objects, on_monday, to_main};
 use crate::lineage::*;
 use crate::movers::Site;
+use crate::policies::{HOUR_MS, move_clocks, set};
 use crate::restores::{backup, call, in_place, pinning, pins, stall_fills, to_new, with_backup};
 use crate::*;
-use quoin_cluster::State;
+use quoin_backup::{JobId, Order};
 use quoin_cluster::backups::{JobStage, Task};
-use quoin_cluster::commands::BeginRound;
+use quoin_cluster::commands::{BeginRound, Promote, PromoteTarget};
 use quoin_cluster::standbys::Standby;
+use quoin_cluster::{Content, State};
+use std::collections::BTreeSet;
 
 fn standby(site: &Site, name: &str) -> Standby {
     named(&site.fleet, name).standby.unwrap()
@@ -60,6 +64,40 @@ fn promoting(
     v1::PromoteStandbysRequest { choices: names.iter().map(choice).collect(), force }
 }
 
+/// Promotes a standby without force, which may have to wait for a pin and then for the notice.
+fn promote(site: &mut Site, name: &str, to: &str) -> Result<(), &'static str> {
+    let request = promoting(site, &[name], to, false, false);
+    match pinning(site, request.clone()) {
+        Err(refused) if refused.code == "pin_pending" => pinning(site, request),
+        answer => answer,
+    }
+    .map(drop)
+    .map_err(|refused| refused.code)
+}
+
+/// Demotes `db`, and returns the name of its final backup.
+fn demote(site: &mut Site) -> String {
+    let request = v1::DemoteVolumeRequest { volume: "db".into(), ..Default::default() };
+    let job = call(site, request).unwrap().job.unwrap().id;
+    let Task::BackUp { name, .. } = site.finish(&[0], job).task else { panic!("no backup") };
+    name
+}
+
+fn pass(site: &mut Site, time: Duration) {
+    let end = site.fleet.managers.now() + time;
+    site.until(&[0], false, |site| site.fleet.managers.now() > end);
+}
+
+fn listed(site: &mut Site) -> v1::StandbyStatus {
+    call(site, v1::ListStandbysRequest {}).unwrap().standbys.remove(0)
+}
+
+#[track_caller]
+fn assert_notice_has_failed(site: &Site, words: &str) {
+    let event = last_event(&site.fleet, "backup_failed").unwrap();
+    assert!(event.contains("the notice of the promotion") && event.contains(words), "{event}");
+}
+
 /// The number of the backup that the mover is told to compare `copy`'s source with.
 fn base(site: &mut Site) -> Option<u64> {
     let id = named(&site.fleet, "copy").source.unwrap().snapshot.0;
@@ -75,7 +113,7 @@ fn snapshots(site: &Site, name: &str) -> Vec<String> {
 #[track_caller]
 fn assert_closed(site: &mut Site, name: &str, code: &str) {
     let (volume, attach) = (reference(&site.fleet, name), site.fleet.gateways[0].attach(name));
-    let gateway = "anywhere".to_owned();
+    let gateway = "gateway-1".to_owned();
     let publish = v1::PublishVolumeRequest { volume, gateway, ..Default::default() };
     assert_eq!(site.fleet.ask(&attach).unwrap_err().code, code);
     assert_eq!(site.fleet.call(publish).unwrap_err().code, code);
@@ -117,8 +155,8 @@ fn a_standby_follows_with_one_snapshot_and_one_pin_and_compares_indexes() {
     site.finish(&[0], job);
     let job = site.back_up("db@monday", "old");
     site.finish(&[0], job);
-    let (before, later) = (standby(&site, "copy"), site.fleet.managers.now() + MINUTE);
-    site.until(&[0], false, |site| site.fleet.managers.now() > later);
+    let before = standby(&site, "copy");
+    pass(&mut site, MINUTE);
     assert_eq!(standby(&site, "copy"), before);
 
     assert_closed(&mut site, "copy", "standby");
@@ -153,22 +191,154 @@ fn a_planned_move_needs_the_final_backup() {
 
     // The managers have not seen that backup yet.
     stall_fills(&mut site, true);
-    let request = promoting(&mut site, &["copy"], &name, false, false);
-    pinning(&mut site, request).unwrap();
+    promote(&mut site, "copy", &name).unwrap();
+    assert_eq!(objects(&site, "promotions/").len(), 1);
     open(&mut site, "copy");
     assert_eq!(named(&site.fleet, "copy").restoring().unwrap().backup.name, name);
     assert!(base(&mut site).is_some());
+    assert_eq!(last_event(&site.fleet, "volume_rolled_back"), None);
     stall_fills(&mut site, false);
     site.until(&[0], false, |site| named(&site.fleet, "copy").source.is_none());
+    pass(&mut site, 2 * MINUTE);
     assert!(pins(&mut site).is_empty());
-    let later = site.fleet.managers.now() + MINUTE;
-    site.until(&[0], false, |site| site.fleet.managers.now() > later);
     assert!(!is_split(&site));
     assert_closed(&mut site, "db", "demoted");
 
     site.fleet.call(v1::UndoDemotionRequest { volume: "db".into() }).unwrap();
     open(&mut site, "db");
     assert!(is_split(&site));
+}
+
+#[test]
+fn a_planned_promotion_and_the_undoing_of_its_demotion_never_both_succeed() {
+    let mut outcomes = BTreeSet::new();
+    // The first site writes its head and looks for notices after so many of the second site's requests to the bucket.
+    for calls in 0..10 {
+        let mut site = with_standby();
+        let name = demote(&mut site);
+        until_reached(&mut site, "copy", &name);
+        pins(&mut site);
+        let request = promoting(&mut site, &["copy"], &name, false, false);
+        assert_eq!(call(&mut site, request.clone()).unwrap_err().code, "pin_pending");
+        site.until(&[0], true, |site| site.is_busy(0));
+        site.work(0, calls, false);
+
+        let job = JobId { number: site.head().0.number + 1000, random: [1; 16] };
+        site.operate(async |repository, series| {
+            let order = Order { series, job, accepted: None };
+            quoin_backup::edit(repository, order, |draft| draft.retain(|one| !one.about.is_final))
+                .await
+                .unwrap();
+        });
+        let may_undo = objects(&site, "promotions/").is_empty();
+        pins(&mut site);
+        outcomes.insert((may_undo, call(&mut site, request).is_ok()));
+    }
+    assert_eq!(outcomes, [(true, false), (false, false), (false, true)].into());
+}
+
+#[test]
+fn a_final_backup_serves_one_promotion_and_only_while_it_is_the_last() {
+    let mut site = with_standby();
+    let request = v1::CreateStandbyRequest { restore: Some(to_new(&site, "other")) };
+    pinning(&mut site, request).unwrap();
+    let name = demote(&mut site);
+    ["copy", "other"].iter().for_each(|one| until_reached(&mut site, one, &name));
+    let backup = standby(&site, "copy").reached.unwrap().backup.id;
+    let target =
+        PromoteTarget { volume: named(&site.fleet, "copy").id, backup, job: None, is_offline: false };
+    let unannounced = Request::Propose(Promote { targets: vec![target], force: false }.into());
+    assert_eq!(site.fleet.ask(&unannounced).unwrap_err().code, "standby_changed");
+
+    // The leader changes between the notice and the promotion.
+    let request = promoting(&mut site, &["copy"], &name, false, false);
+    assert_eq!(call(&mut site, request).unwrap_err().code, "pin_pending");
+    next_leader(&mut site.fleet);
+    promote(&mut site, "copy", &name).unwrap();
+    assert!(promote(&mut site, "other", &name).is_err());
+    assert_notice_has_failed(&site, "another standby was promoted");
+
+    let name = demote(&mut site);
+    back_up(&mut site, "undo");
+    assert!(promote(&mut site, "other", &name).is_err());
+    assert_notice_has_failed(&site, "no longer the last");
+    assert_eq!(objects(&site, "promotions/").len(), 1);
+    assert_closed(&mut site, "other", "standby");
+}
+
+#[test]
+fn a_standby_keeps_up_with_a_policy_of_five_minutes_and_says_when_it_is_late() {
+    let mut site = on_monday();
+    let policy = v1::Policy { every_seconds: 300, ..to_main(2) };
+    set(&mut site.fleet, policy);
+    back_up(&mut site, "monday");
+    let request = v1::CreateStandbyRequest { restore: Some(to_new(&site, "copy")) };
+    pinning(&mut site, request).unwrap();
+    let mut worst_ms = 0;
+    for step in 0..200 {
+        pass(&mut site, 5 * SECOND);
+        if step % 47 == 0 {
+            next_leader(&mut site.fleet);
+        }
+        worst_ms = worst_ms.max(listed(&mut site).behind_ms);
+        assert!(!site.fleet.status(false).problems.iter().any(|text| text.contains("pinning")));
+    }
+    // Uploads take no time here, so the rest is that of looking, pinning and copying.
+    assert!((300_000..330_000).contains(&worst_ms), "{worst_ms}");
+    assert_eq!(
+        objects(&site, "heads/").iter().filter(|name| !name.contains(&site.series.to_string())).count(),
+        0
+    );
+
+    site.fleet.call(v1::DeletePolicyRequest { name: "hourly".to_owned() }).unwrap();
+    pass(&mut site, MINUTE);
+    assert_eq!((snapshots(&site, "copy").len(), pins(&mut site).len()), (1, 1));
+    assert_eq!(listed(&mut site).behind_max_ms, 900_000);
+    assert_no_problem(&site);
+    move_clocks(&mut site.fleet, HOUR_MS);
+    pass(&mut site, 5 * SECOND);
+    assert_says(&site.fleet, "although the other site should make a backup every 5 min");
+}
+
+#[test]
+fn nothing_is_late_for_a_volume_that_is_demoted() {
+    let mut site = on_monday();
+    set(&mut site.fleet, v1::Policy { drill_every_seconds: Some(86_400), ..to_main(2) });
+    pass(&mut site, MINUTE);
+    back_up(&mut site, "monday");
+    let request = v1::CreateStandbyRequest { restore: Some(to_new(&site, "copy")) };
+    pinning(&mut site, request).unwrap();
+    let name = demote(&mut site);
+    until_reached(&mut site, "copy", &name);
+    after_hours(&mut site, 72);
+    assert_no_problem(&site);
+    assert!(listed(&mut site).fallback.unwrap().is_final);
+}
+
+#[test]
+fn a_wrong_clock_at_the_first_site_does_not_stop_a_standby() {
+    let mut site = on_monday();
+    back_up(&mut site, "monday");
+    let request = v1::CreateStandbyRequest { restore: Some(to_new(&site, "copy")) };
+    pinning(&mut site, request).unwrap();
+    until_reached(&mut site, "copy", "monday");
+    move_clocks(&mut site.fleet, -24 * HOUR_MS);
+    back_up(&mut site, "sunday");
+    until_reached(&mut site, "copy", "sunday");
+}
+
+#[test]
+fn a_standby_says_why_it_cannot_pin_a_backup_and_takes_the_next() {
+    let mut site = with_standby();
+    back_up(&mut site, "tuesday");
+    let id = site.listed()["tuesday"];
+    let manifest = format!("manifests/{}/{id}", site.series);
+    site.objects.objects.remove(&manifest).unwrap();
+    pass(&mut site, MINUTE);
+    assert_says(&site.fleet, "standby copy falls behind: the pinning of backup db@tuesday");
+    back_up(&mut site, "wednesday");
+    until_reached(&mut site, "copy", "wednesday");
+    assert_eq!((listed(&mut site).trouble.as_str(), pins(&mut site).len()), ("", 1));
 }
 
 #[test]
@@ -255,7 +425,13 @@ fn an_existing_volume_grows_and_keeps_what_it_had_in_a_snapshot() {
     };
     let (own, request) = (converting(&site, "db"), converting(&site, "copy"));
     assert!(pinning(&mut site, own).unwrap_err().message.contains("cannot follow its own backups"));
+    open(&mut site, "copy");
+    assert_eq!(pinning(&mut site, request.clone()).unwrap_err().code, "volume_in_use");
+    assert_eq!(named(&site.fleet, "copy").size_bytes, 4096, "a request that is refused changes nothing");
+    site.fleet.gateways[0].is_idle = true;
+    site.fleet.run(2 * SECOND);
     let volume = pinning(&mut site, request).unwrap();
+    assert_eq!(named(&site.fleet, "copy").content, Content::HandedOut, "it must never be formatted");
     assert_eq!((volume.size_bytes, volume.dismissed_notices), (3 << 16, vec![7]));
     site.until(&[0], false, |site| named(&site.fleet, "copy").is_filling());
     assert_eq!(base(&mut site), None);

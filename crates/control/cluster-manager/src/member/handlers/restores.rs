@@ -11,7 +11,7 @@ use super::volumes::{plan_creation, settings_of, until_created};
 use super::{Context, Next, Refused, Step, Trigger, Until};
 use crate::{excluded, recorded};
 use quoin_api::v1;
-use quoin_cluster::backups::{JobStage, Task};
+use quoin_cluster::backups::{Job, JobStage, Task};
 use quoin_cluster::codec::Codec;
 use quoin_cluster::commands::{BeginBackupJob, BeginPin, RestoreVolume};
 use quoin_cluster::restores::{BackupRef, PinPrefix, PinTask, UnclaimedPin, UnpinTask};
@@ -90,12 +90,8 @@ pub(super) fn until_pinned<R>(job: u64, cx: &mut Context<'_>) -> Step<R> {
     Step::Wait(Until::Pinned(job))
 }
 
-/// The pin for a restore to the volume with this name.
-pub(super) fn pinned<R>(
-    backup: Option<&v1::BackupRef>,
-    volume: &str,
-    cx: &Context<'_>,
-) -> Awaited<UnclaimedPin, R> {
+/// Refuses a request if the job that it has waited for has failed.
+pub(super) fn check_awaited_job(cx: &Context<'_>) -> Result<(), Refused> {
     let backups = cx.state.backups();
     if let Trigger::Recheck(Until::Pinned(id)) = cx.trigger
         && let Some(job) =
@@ -106,6 +102,17 @@ pub(super) fn pinned<R>(
             if job.hint.is_empty() { "`quoin backup list` shows the backups that exist" } else { &job.hint };
         return Err(Refused::precondition("pin_failed", format!("{} has failed: {why}", job.title()), hint));
     }
+    Ok(())
+}
+
+/// The pin for a restore to the volume with this name.
+pub(super) fn pinned<R>(
+    backup: Option<&v1::BackupRef>,
+    volume: &str,
+    cx: &Context<'_>,
+) -> Awaited<UnclaimedPin, R> {
+    check_awaited_job(cx)?;
+    let backups = cx.state.backups();
     let backup = match resolved(backup, cx)? {
         Continue(backup) => backup,
         Break(step) => return Ok(Break(step)),
@@ -119,6 +126,11 @@ pub(super) fn pinned<R>(
     let Some(job) = backups.pending().find(|job| matches!(&job.task, Task::Pin(task) if is_own(task))) else {
         return Ok(Break(Step::ProposeAlso(BeginPin { backup, owner, random: cx.request_id.0 }.into())));
     };
+    await_job(job, cx).map(Break)
+}
+
+/// Lets a request wait for a job that writes a pin or a notice.
+pub(super) fn await_job<R>(job: &Job, cx: &Context<'_>) -> Next<R> {
     let why = if job.failures > 0 {
         job.trouble.clone()
     } else {
@@ -127,7 +139,7 @@ pub(super) fn pinned<R>(
     let hint = if job.hint.is_empty() { "try again; `quoin backup jobs` shows the job" } else { &job.hint };
     let refused =
         Refused::precondition("pin_pending", format!("{} is not done yet: {why}", job.title()), hint);
-    cx.wait_or(Until::Pinned(job.id), refused).map(Break)
+    cx.wait_or(Until::Pinned(job.id), refused)
 }
 
 /// The backup that a request names, with the id of its repository.

@@ -4,18 +4,21 @@
 use super::backups::{show, with_repository};
 use super::clones::{check_upgraded, has_gateway};
 use super::lookup::{changed_volume, until_unused};
-use super::restores::{self, pinned};
+use super::restores::{self, await_job, check_awaited_job, pinned};
 use super::snapshots::check_memory;
 use super::volumes::candidates;
 use super::{Context, Next, Refused, Step, Trigger, Until};
 use quoin_api::v1;
-use quoin_cluster::backups::Head;
+use quoin_cluster::backups::{Head, Task};
 use quoin_cluster::codec::Codec;
 use quoin_cluster::commands::{
-    BeginRound, CreateStandby, Demote, DismissNotices, Promote, PromoteTarget, ResizeVolume, UndoDemotion,
+    BeginBackupJob, BeginRound, CreateStandby, Demote, DismissNotices, Promote, PromoteTarget, ResizeVolume,
+    UndoDemotion,
 };
+use quoin_cluster::standbys::AnnounceTask;
 use quoin_cluster::{Command, Outcome, Refusal, Volume};
-use std::ops::ControlFlow::{self, Break, Continue};
+use quoin_types::VolumeId;
+use std::ops::ControlFlow::{Break, Continue};
 
 const CLIENTS_HINT: &str = "unmount it, and disconnect its clients first";
 
@@ -35,15 +38,22 @@ pub(crate) fn convert(request: &v1::ConvertToStandbyRequest, cx: &mut Context<'_
     let plan = |cx: &mut Context<'_>| {
         check_upgraded(cx)?;
         let volume = cx.state.volume_called(&request.volume)?;
-        let job = match fitting_pin(volume, request.backup.as_ref(), cx)? {
-            Continue(job) => job,
+        let (job, size_bytes) = match pinned(request.backup.as_ref(), &volume.name, cx)? {
+            Continue(pin) => (pin.job, pin.found.size_bytes),
             Break(step) => return Ok(step),
         };
         let notices = Some(request.notices).filter(|notices| *notices != 0);
         let round =
             BeginRound { volume: volume.id, job, expected_epoch: volume.epoch, converts: true, notices };
-        let checked = round.check(cx.state).map(drop);
-        Ok(until_snapshot_is_possible(volume, checked, cx)?.unwrap_or(Step::propose(round)))
+        let checked = match round.check(cx.state) {
+            Ok(_) | Err(Refusal::SmallerThanBackup { .. }) => Ok(()),
+            Err(refusal) => Err(refusal),
+        };
+        // Growing cannot be undone, so it comes after all checks.
+        match until_snapshot_is_possible(volume, checked, cx)? {
+            Some(wait) => Ok(wait),
+            None => Ok(until_grown(volume, size_bytes, cx)?.unwrap_or(Step::propose(round))),
+        }
     };
     change_in_steps(plan, changed_volume, cx)
 }
@@ -75,11 +85,17 @@ fn plan_promotion(request: &v1::PromoteStandbysRequest, cx: &Context<'_>) -> Nex
         let id = Some(id.ok_or_else(|| Refused::invalid("the request names no backup"))?);
         let mut target = PromoteTarget { volume: volume.id, backup: id, job: None, is_offline: *is_offline };
         if volume.as_standby()?.shows().is_none_or(|point| point.backup.id != id) && !is_offline {
-            match fitting_pin(volume, backup.as_ref(), cx)? {
-                Continue(job) => target.job = Some(job),
+            let step = match pinned(backup.as_ref(), &volume.name, cx)? {
+                Continue(pin) => {
+                    target.job = Some(pin.job);
+                    until_grown(volume, pin.found.size_bytes, cx)?
+                }
+                Break(step) => Some(step),
+            };
+            match step {
                 // The pins of the others are begun meanwhile.
-                Break(step @ Step::Wait(_)) => wait = wait.or(Some(step)),
-                Break(step) => return Ok(step),
+                None | Some(Step::Wait(_)) => wait = wait.or(step),
+                Some(step) => return Ok(step),
             }
         }
         targets.push(target);
@@ -87,31 +103,47 @@ fn plan_promotion(request: &v1::PromoteStandbysRequest, cx: &Context<'_>) -> Nex
     if let Some(wait) = wait {
         return Ok(wait);
     }
-    let notice = u64::from_le_bytes(*cx.request_id.0.first_chunk().expect("it has 16 bytes"));
-    let promote = Promote { targets, force: request.force, notice };
-    Ok(unless_busy(promote.check(cx.state), cx)?.unwrap_or(Step::propose(promote)))
+    let promote = Promote { targets, force: request.force };
+    let step = match promote.check(cx.state) {
+        Ok(notices) => until_announced(notices, cx)?,
+        Err(refusal) => unless_busy(Err(refusal), cx)?,
+    };
+    Ok(step.unwrap_or(Step::propose(promote)))
 }
 
-/// The job that has pinned a backup for a volume, which is as large as that backup by then.
-fn fitting_pin<R>(
-    volume: &Volume,
-    backup: Option<&v1::BackupRef>,
-    cx: &Context<'_>,
-) -> Result<ControlFlow<Step<R>, u64>, Refused> {
-    let pin = match pinned(backup, &volume.name, cx)? {
-        Continue(pin) => pin,
-        Break(step) => return Ok(Break(step)),
-    };
-    let (name, size_bytes) = (volume.name.clone(), pin.found.size_bytes);
-    if size_bytes <= volume.size_bytes {
-        return Ok(Continue(pin.job));
+/// B8: has the notices of a planned promotion written, all at once; `None` if there are none left.
+fn until_announced<R>(notices: Vec<AnnounceTask>, cx: &Context<'_>) -> Result<Option<Step<R>>, Refused> {
+    check_awaited_job(cx)?;
+    let mut first = None;
+    for task in notices {
+        let Some(job) = cx.state.backups().pending().find(|job| task.is_task_of(job)) else {
+            let (backup, created_unix_ms) = (task.backup.clone(), cx.live.surroundings().unix_ms);
+            let begin = BeginBackupJob {
+                repository_id: backup.repository_id,
+                repository: backup.repository,
+                volume_id: VolumeId(0),
+                volume: backup.volume,
+                task: Task::Announce(Box::new(AnnounceTask { created_unix_ms, ..task })),
+            };
+            return Ok(Some(Step::ProposeAlso(begin.into())));
+        };
+        first = first.or(Some(job));
     }
+    first.map(|job| await_job(job, cx)).transpose()
+}
+
+/// Makes a volume as large as a backup; `None` once it is.
+fn until_grown<R>(volume: &Volume, size_bytes: u64, cx: &Context<'_>) -> Result<Option<Step<R>>, Refused> {
+    if size_bytes <= volume.size_bytes {
+        return Ok(None);
+    }
+    let name = volume.name.clone();
     if let Some(growing_to_bytes) = volume.growing_to_bytes {
         return cx
             .wait_or(Until::Decidable, Refusal::VolumeGrowing { name, growing_to_bytes }.into())
-            .map(Break);
+            .map(Some);
     }
-    Ok(Break(match candidates(volume.settings.replicas, cx)? {
+    Ok(Some(match candidates(volume.settings.replicas, cx)? {
         Some(candidates) => Step::ProposeAlso(ResizeVolume { name, size_bytes, candidates }.into()),
         None => Step::Wait(Until::Decidable),
     }))
@@ -122,6 +154,11 @@ fn unless_busy<R>(checked: Result<(), Refusal>, cx: &Context<'_>) -> Result<Opti
     match checked {
         Err(busy @ (Refusal::SnapshotInProgress(_) | Refusal::RollbackBeginning(_))) => {
             cx.wait_or(Until::Decidable, busy.into()).map(Some)
+        }
+        // The usual hint names a flag that these commands lack.
+        Err(refusal @ Refusal::RollbackLoses { .. }) => {
+            let hint = "try again when `quoin volume show` no longer says so";
+            Err(Refused::precondition("rollback_loses_data", refusal.to_string(), hint))
         }
         Err(refusal) => Err(refusal.into()),
         Ok(()) => Ok(None),
