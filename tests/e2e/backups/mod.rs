@@ -12,6 +12,7 @@ mod mover;
 mod policies;
 mod restore;
 mod s3;
+mod standby;
 
 use crate::PATIENCE;
 use quoin_api::v1::LocateRequest;

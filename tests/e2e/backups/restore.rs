@@ -26,7 +26,7 @@ fn pins(dev: &Dev) -> Vec<Value> {
     dev.json(&["backup", "list"])["pins"].as_array().unwrap().clone()
 }
 
-fn until_unpinned(dev: &Dev, left: usize) {
+pub(super) fn until_unpinned(dev: &Dev, left: usize) {
     until("pins to be removed", PATIENCE, || match pins(dev) {
         pins if pins.len() == left => Ok(()),
         pins => Err(format!("{pins:?}")),
