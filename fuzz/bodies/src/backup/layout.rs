@@ -13,7 +13,7 @@ pub(super) const EXTENT_BYTES: usize = 65536;
 /// The volume has this many extents. Each is filled with its number, so the first is a hole.
 pub(super) const EXTENTS: usize = 3;
 /// How many contents [`repository`] passes to its `edit`.
-pub(super) const CONTENTS: usize = 9;
+pub(super) const CONTENTS: usize = 10;
 
 fn derive(key: &[u8], info: &str) -> [u8; 32] {
     let (extracted, mut derived) =
@@ -69,7 +69,7 @@ impl<E: FnMut(usize, &mut Vec<u8>)> Writer<E> {
     }
 }
 
-/// A repository with one backup, which is pinned. `edit` may change each content before it is hashed, and with a number
+/// A repository with one backup, which is pinned and has a notice. `edit` may change each content before it is hashed, and with a number
 /// from [`CONTENTS`] on, its encoded form before it is sealed.
 pub(super) fn repository(edit: impl FnMut(usize, &mut Vec<u8>)) -> MemoryBucket {
     let mut writer = Writer { bucket: MemoryBucket::default(), edit, contents: 0, usage: Vec::new() };
@@ -109,6 +109,8 @@ pub(super) fn repository(edit: impl FnMut(usize, &mut Vec<u8>)) -> MemoryBucket 
         format!("keys/{}-{:032x}", hex::encode(&derive(&KEY_FILE, "id")[..16]), 8),
         &KEY,
     );
+    let notice = format!(r#"{{"series":"{SERIES}","volume":"db","created_unix_ms":1}}"#);
+    writer.object(&KEY, 9, format!("promotions/{SERIES}/{PIN}"), notice.as_bytes());
     writer
         .bucket
         .objects

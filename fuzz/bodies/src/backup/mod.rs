@@ -121,6 +121,8 @@ fn exercise(mut store: MemoryBucket, is_genuine: bool) -> Result<(), Error> {
         let others = (
             repository.backups(SERIES).await.map(drop),
             backup::read_pin(&repository, SERIES, PIN).await.map(drop),
+            backup::notices(&repository).await.map(drop),
+            backup::read_notice(&repository, SERIES, PIN).await.map(drop),
         );
         let was_read = read(&repository, JOB, is_genuine.then_some(1)).await;
         let findings = backup::check(&repository, SERIES, JOB, Sample::ALL, drop).await;
@@ -149,7 +151,14 @@ fn exercise(mut store: MemoryBucket, is_genuine: bool) -> Result<(), Error> {
         assert!(is_read || !is_sound || !is_pinned, "a collection has harmed a sound backup");
         let next_read = read(&repository, next.job, is_genuine.then_some(2)).await;
         assert!(next_read.is_ok() || !is_genuine, "the next backup has inherited damage: {next_read:?}");
-        others.0.and(others.1).and(was_read).and(next_read).and(collected.map(drop))?;
+        others
+            .0
+            .and(others.1)
+            .and(others.2)
+            .and(others.3)
+            .and(was_read)
+            .and(next_read)
+            .and(collected.map(drop))?;
         findings?.problems.pop().map_or(Ok(()), Err)
     });
     loop {
