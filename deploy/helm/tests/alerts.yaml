@@ -91,3 +91,25 @@ tests:
       - expr: count by (policy) (ALERTS{alertname="QuoinPolicyLate", alertstate="firing"})
         eval_time: 24m
         exp_samples: [{labels: '{policy="stuck"}', value: 1}]
+  - interval: 1m
+    input_series:
+      # The first site is lost, and the leader of the second changes after 22 minutes.
+      - {series: 'quoin_manager_standby_behind_seconds{pod="a",volume="orphan"}', values: 0+60x21 stale}
+      - {series: 'quoin_manager_standby_behind_seconds{pod="b",volume="orphan"}', values: _x23 1380+60x7}
+      - {series: 'quoin_manager_standby_behind_max_seconds{pod="a",volume="orphan"}', values: 900+0x21 stale}
+      - {series: 'quoin_manager_standby_behind_max_seconds{pod="b",volume="orphan"}', values: _x23 900+0x7}
+      - {series: 'quoin_manager_standby_behind_seconds{volume="nightly"}', values: 90000+60x30}
+      - {series: 'quoin_manager_standby_behind_max_seconds{volume="nightly"}', values: 108300+0x30}
+      - {series: 'quoin_manager_standby_behind_seconds{volume="final"}', values: 900000+60x30}
+      - {series: quoin_manager_standbys_stuck, values: 1+0x4 0+0x5 1+0x19}
+      - {series: quoin_manager_volumes_promoted_elsewhere, values: 0+0x28 1 1}
+    promql_expr_test:
+      - expr: count by (alertname, volume) (ALERTS{alertname=~"QuoinStandby.*|.*Elsewhere", alertstate="firing"})
+        eval_time: 20m
+        exp_samples: []
+      - expr: count by (alertname, volume) (ALERTS{alertname=~"QuoinStandby.*|.*Elsewhere", alertstate="firing"})
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{alertname="QuoinStandbyBehind",volume="orphan"}', value: 1}
+          - {labels: '{alertname="QuoinStandbyStuck"}', value: 1}
+          - {labels: '{alertname="QuoinVolumePromotedElsewhere"}', value: 1}

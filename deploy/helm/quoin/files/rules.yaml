@@ -184,6 +184,30 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Deleted backups in repository {{ $labels.repository }} keep their space. `quoin status` says why.
+      # The second site has these two, so they also fire when the first one is lost.
+      - alert: QuoinStandbyBehind
+        expr: |-
+          max by (volume) (max_over_time(quoin_manager_standby_behind_seconds[3m]))
+            > max by (volume) (max_over_time(quoin_manager_standby_behind_max_seconds[3m]))
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            The data of standby {{ $labels.volume }} is {{ $value | humanizeDuration }} old. See `quoin standby list`,
+            and the other site.
+      - alert: QuoinStandbyStuck
+        expr: max(max_over_time(quoin_manager_standbys_stuck[3m])) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: Standbys cannot copy new backups. `quoin standby list` says why.
+      - alert: QuoinVolumePromotedElsewhere
+        expr: max(max_over_time(quoin_manager_volumes_promoted_elsewhere[3m])) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: >-
+            Another site has taken over volumes that still admit clients here, so both may be written. `quoin status`
+            names them.
       - alert: QuoinFailoverHeld
         expr: max(quoin_failover_nodes{state="held"}) > 0
         for: 1m
