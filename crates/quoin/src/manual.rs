@@ -45,8 +45,8 @@ fn shell_commands() -> Vec<(String, Vec<String>)> {
     let mut commands = Vec::new();
     for (name, page) in pages() {
         for line in examples(&page, "sh").collect::<String>().replace("\\\n", "").lines() {
-            let words = line.split_whitespace().take_while(|word| !["#", "|", "&&"].contains(word));
-            commands.push((name.clone(), words.map(str::to_owned).collect()));
+            let words = shlex::Shlex::new(line).take_while(|word| word != "|" && word != "&&");
+            commands.push((name.clone(), words.collect()));
         }
     }
     commands
