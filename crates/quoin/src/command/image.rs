@@ -7,7 +7,12 @@ use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::sync::mpsc::{SyncSender, sync_channel};
+use std::thread::JoinHandle;
 use tempfile::NamedTempFile;
+
+/// A sync begins after this much, so that the disk works during the download, and little is left for the end.
+const SYNC_EVERY_BYTES: u64 = 32 << 20;
 
 /// An unfinished image. Dropping it removes the file.
 pub(super) struct Image {
@@ -15,6 +20,9 @@ pub(super) struct Image {
     path: PathBuf,
     may_replace: bool,
     data_bytes: u64,
+    wants_sync: SyncSender<()>,
+    /// Ends at its first error, which no later sync would report again.
+    syncs: JoinHandle<io::Result<()>>,
 }
 
 impl Image {
@@ -34,13 +42,18 @@ impl Image {
             tempfile::Builder::new().prefix("quoin-export-").suffix(".partial").tempfile_in(directory(path));
         let sized = file.and_then(|file| file.as_file().set_len(size_bytes).map(|()| file));
         let file = sized.map_err(|error| cannot_write(path, &error))?;
-        Ok(Self { file, path: path.to_owned(), may_replace, data_bytes: 0 })
+        let (wants_sync, wishes) = sync_channel(1);
+        let syncs = file.as_file().try_clone().and_then(|file| {
+            std::thread::Builder::new().spawn(move || wishes.iter().try_for_each(|()| file.sync_data()))
+        });
+        let syncs = syncs.map_err(|error| cannot_write(path, &error))?;
+        Ok(Self { file, path: path.to_owned(), may_replace, data_bytes: 0, wants_sync, syncs })
     }
 
     /// Writes whole blocks, once each. Those with only zeros stay holes.
     pub(super) fn write(&mut self, offset: u64, data: &[u8]) -> Result<(), Failure> {
         let blocks: Vec<bool> = data.chunks(BLOCK_BYTES as usize).map(is_zeros).collect();
-        let mut at = 0;
+        let (mut at, syncs_before) = (0, self.data_bytes / SYNC_EVERY_BYTES);
         for run in blocks.chunk_by(|one, next| one == next) {
             let end = data.len().min(at + run.len() * BLOCK_BYTES as usize);
             if !run[0] {
@@ -50,13 +63,19 @@ impl Image {
             }
             at = end;
         }
+        if self.data_bytes / SYNC_EVERY_BYTES > syncs_before {
+            // Otherwise one is waiting already, or `finish` reports why they have ended.
+            let _ = self.wants_sync.try_send(());
+        }
         Ok(())
     }
 
     /// Gives the image its name, and returns how many bytes were written.
     pub(super) fn finish(self) -> Result<u64, Failure> {
-        let Self { file, path, may_replace, data_bytes } = self;
+        let Self { file, path, may_replace, data_bytes, wants_sync, syncs } = self;
         let failed = |error| cannot_write(&path, &error);
+        drop(wants_sync);
+        syncs.join().expect("syncing does not panic").map_err(failed)?;
         file.as_file().sync_all().map_err(failed)?;
         let named = if may_replace { file.persist(&path) } else { file.persist_noclobber(&path) };
         named.map_err(|refusal| match refusal.error.kind() {
