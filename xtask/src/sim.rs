@@ -62,6 +62,7 @@ pub(crate) const SEEDS: &[(&str, &str)] = &[
     ("restores", "10"),
     ("restores-rebuilds", "5"),
     ("encrypted-restores", "3"),
+    ("standbys", "4"),
     ("defects", "20"),
     ("refills", "20"),
     ("slow", "10"),

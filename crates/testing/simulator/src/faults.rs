@@ -164,6 +164,9 @@ pub(crate) enum Fault {
     ReadEachExtent(VolumeId),
     Rollback(VolumeId, SnapshotId),
     Restore(VolumeId, Series, JobId),
+    Standbys,
+    Conversion(VolumeId, Series, JobId),
+    Demotion(VolumeId),
 }
 
 impl World {
@@ -480,6 +483,9 @@ impl World {
             Fault::Backups => self.act_on_backups(),
             Fault::Rollback(volume, snapshot) => self.roll_back_volume(volume, snapshot),
             Fault::Restore(volume, series, backup) => self.restore_in_place(volume, series, backup, false),
+            Fault::Standbys => self.act_on_standbys(),
+            Fault::Conversion(volume, series, backup) => self.convert_to_standby(volume, series, backup),
+            Fault::Demotion(volume) => self.demote(volume),
             Fault::ReadEachExtent(volume) => self.read_each_extent(volume),
             Fault::Deletion(volume) => self.insist_on_deletion(volume),
             Fault::Race(volume) => {

@@ -94,6 +94,9 @@ fn play(world: &mut World, healed_ns: &mut Nanos) -> Result<(), String> {
     if world.setup.has_backups() {
         world.act_on_backups();
     }
+    if world.setup.has_standbys {
+        world.act_on_standbys();
+    }
     let enough = world.setup.operations;
     let end = world.now + FAULTS_MAX;
     while world.now < end && world.workload.requests < enough {
@@ -116,7 +119,10 @@ fn play(world: &mut World, healed_ns: &mut Nanos) -> Result<(), String> {
     if world.setup.fills {
         make_room(world)?;
     }
-    until(world, HEALING_MAX, "not everything works again", is_well)?;
+    until(world, HEALING_MAX, "not everything works again", |world| {
+        world.open_closed_volumes();
+        is_well(world)
+    })?;
     world.workload.active = false;
     if world.setup.has_backups() {
         finish_backups(world)?;

@@ -24,6 +24,8 @@ pub struct Scenario {
     pub(crate) has_backups: bool,
     /// Whether those backups are restored (`world/restores.rs`).
     pub(crate) has_restores: bool,
+    /// Whether standbys follow them (`world/standbys.rs`).
+    pub(crate) has_standbys: bool,
 }
 
 /// Nearly all kinds of faults. Each run draws how often each kind comes, so some runs are full of one kind and others
@@ -452,6 +454,8 @@ const MOVER_FAULTS: [(Kind, u64); 4] =
 
 /// The scenario that is like `backups-clones`, and restores its backups. `restores-NAME` has the faults of another one.
 const RESTORES: &str = "restores";
+/// The same with standbys.
+const STANDBYS: &str = "standbys";
 
 impl Scenario {
     /// The scenario with this name.
@@ -462,6 +466,11 @@ impl Scenario {
         let plain = if name == ENCRYPTED { Some("default") } else { name.strip_prefix("encrypted-") };
         if let Some(plain) = plain {
             return Ok(Self { name: name.into(), has_keys: true, ..Self::named(plain)? });
+        }
+        let faults = if name == STANDBYS { Some("default") } else { name.strip_prefix("standbys-") };
+        if let Some(faults) = faults {
+            let scenario = Self::named(&format!("{RESTORES}-{faults}"))?;
+            return Ok(Self { name: name.into(), has_standbys: true, ..scenario });
         }
         let faults = if name == RESTORES { Some("default") } else { name.strip_prefix("restores-") };
         if let Some(faults) = faults {
@@ -501,7 +510,7 @@ impl Scenario {
                 Some((_, kinds)) => kinds.iter().map(|kind| (*kind, 4)).collect(),
                 None => {
                     return Err(format!(
-                        "there is no scenario {name}; the scenarios are {}, and clones-NAME, backups-NAME, restores-NAME and encrypted-NAME for each",
+                        "there is no scenario {name}; the scenarios are {}, and clones-NAME, backups-NAME, restores-NAME, standbys-NAME and encrypted-NAME for each",
                         Self::names().join(", ")
                     ));
                 }
@@ -531,6 +540,7 @@ impl Scenario {
             has_sources: false,
             has_keys: false,
             has_backups: false,
+            has_standbys: false,
             has_restores: false,
         })
     }
@@ -555,22 +565,9 @@ impl Scenario {
 
     /// All names.
     pub fn names() -> Vec<&'static str> {
-        let families = FAMILIES.iter().map(|(name, _)| *name);
-        [
-            "default",
-            "power",
-            "readers",
-            ROTTEN_READERS,
-            "groups",
-            POLICIES,
-            CLONES,
-            BACKUPS,
-            RESTORES,
-            ENCRYPTED,
-        ]
-        .into_iter()
-        .chain(families)
-        .collect()
+        let plain = ["default", "power", "readers", ROTTEN_READERS, "groups", POLICIES];
+        let prefixes = [CLONES, BACKUPS, RESTORES, STANDBYS, ENCRYPTED];
+        plain.into_iter().chain(prefixes).chain(FAMILIES.iter().map(|(name, _)| *name)).collect()
     }
 
     /// Whether clients want more space than the disks have.
@@ -687,6 +684,7 @@ impl Scenario {
     fn base(&self) -> &str {
         self.name
             .trim_start_matches("encrypted-")
+            .trim_start_matches("standbys-")
             .trim_start_matches("restores-")
             .trim_start_matches("backups-")
             .trim_start_matches("clones-")

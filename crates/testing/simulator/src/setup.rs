@@ -125,6 +125,8 @@ pub(crate) struct Setup {
     pub(crate) has_sources: bool,
     /// Whether backups are restored, too.
     pub(crate) has_restores: bool,
+    /// Whether standbys follow them.
+    pub(crate) has_standbys: bool,
     /// Whether a policy takes and prunes snapshots, until the faults end.
     pub(crate) has_policy: bool,
     /// Whether volumes are encrypted, and rewrapped.
@@ -236,6 +238,7 @@ impl Setup {
             troubles_one: scenario.troubles_one(),
             has_defects: scenario.has_defects(),
             has_sources: false,
+            has_standbys: scenario.has_standbys,
             has_restores: scenario.has_restores,
             has_policy: scenario.has_policy(),
             has_keys: false,
@@ -253,6 +256,10 @@ impl Setup {
         if (setup.has_sources || setup.has_backups()) && scenario.has_rebuilds() {
             // Half of the runs would have none.
             setup.faults.extend([Kind::LoseAllManagers; 4]);
+        }
+        if setup.has_standbys {
+            // Their rounds are seconds apart.
+            setup.request_gap *= 2;
         }
         let setup = if scenario.has_keys { setup.encrypted(random) } else { setup };
         let setup = if setup.refills {

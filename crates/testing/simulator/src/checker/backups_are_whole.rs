@@ -295,6 +295,7 @@ pub(crate) fn nothing_is_unneeded(world: &mut World, series: Series) -> Result<(
     let is_pack = |name: &str| name.starts_with("data/") || name.starts_with("index/");
     let is_needed = |name: &String| {
         name == head_name
+            || name.starts_with("promotions/")
             || head.backups.iter().any(|backup| verified[&backup.id].needs.contains(name))
             || head.partial.is_some_and(|partial| is_pack(name) || name.ends_with(&partial.to_string()))
     };

@@ -27,6 +27,7 @@ mod snapshot_is_a_cut;
 mod snapshots_never_change;
 pub(crate) mod sources_are_inherited;
 pub(crate) mod space_is_decided_early;
+pub(crate) mod standbys_follow;
 mod stewards_serve_nobody;
 mod survivors_are_whole;
 mod swaps_are_atomic;
@@ -55,6 +56,7 @@ use quoin_types::{BLOCK_BYTES, Epoch, Generation, NodeId, ReplicaId, ReplicaRole
 use quoin_wire::Message;
 use restores_are_pinned::Restores;
 use sources_are_inherited::Contents;
+use standbys_follow::Standbys;
 use std::collections::BTreeMap;
 use survivors_are_whole::Survivors;
 use volume::VolumeObserver;
@@ -121,6 +123,7 @@ pub(crate) struct Observer {
     pub(crate) copies: Copies,
     pub(crate) backups: Backups,
     restores: Restores,
+    pub(crate) standbys: Standbys,
     segments: HashMap<ReplicaId, SegmentId>,
     configurations: Configurations,
     sent: HashMap<u64, Sent>,

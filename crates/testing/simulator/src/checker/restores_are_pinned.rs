@@ -28,7 +28,7 @@ pub(super) fn check(world: &World, of: Series) -> Result<Vec<JobId>, String> {
     Ok(backups)
 }
 
-fn identify(backup: &BackupRef) -> Option<(Series, JobId)> {
+pub(crate) fn identify(backup: &BackupRef) -> Option<(Series, JobId)> {
     let series = Series { cluster: backup.cluster_id, volume: backup.volume_id };
     backup.id.map(|id| (series, JobId { number: id.number, random: id.random }))
 }
@@ -41,7 +41,7 @@ pub(crate) fn follow(world: &mut World) -> Result<(), String> {
         .collect();
     world.observer.restores.0.retain(|key, _| all.contains_key(key));
     for ((volume, id), restore) in all {
-        if !world.observer.contents.has_backup((volume, id)) {
+        if world.observer.contents.source((volume, id)).is_none() {
             begin(world, volume, &restore)
                 .map_err(|why| format!("volume {volume} has {restore:?}, but {why}"))?;
         }

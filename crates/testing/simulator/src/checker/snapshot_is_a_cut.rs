@@ -40,6 +40,15 @@ impl Windows {
         self.0.get(&id).map_or(0, |window| window.epoch)
     }
 
+    /// B8: no attachment up to the one that took a final snapshot acknowledges a write that is requested after it.
+    pub(super) fn check_final(&self, id: SnapshotId, history: &History) -> Result<(), String> {
+        let Some(&Window { placed: Some(placed), epoch, .. }) = self.0.get(&id) else { return Ok(()) };
+        let writes = history.operations().iter().filter(|it| matches!(it.what, What::Write { .. }));
+        let mut acknowledged = writes.filter(|it| it.end_ns.is_some() && it.epoch <= epoch);
+        let late = acknowledged.find(|it| it.start_ns > placed);
+        late.map_or(Ok(()), |write| Err(format!("the {write} came after the final snapshot {id}")))
+    }
+
     pub(super) fn placed(&mut self, id: SnapshotId, now: Nanos) {
         if let Some(window) = self.0.get_mut(&id) {
             window.placed.get_or_insert(now);

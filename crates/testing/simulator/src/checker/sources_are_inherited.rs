@@ -53,6 +53,11 @@ impl Eras {
         }
     }
 
+    /// What the present era has begun with.
+    pub(super) fn last_beginning(&self) -> Option<Key> {
+        self.rollbacks.last().map(|last| last.to).or(self.origin)
+    }
+
     /// Checks the history of a volume, and its snapshots.
     pub(super) fn check(
         &self,
@@ -108,8 +113,9 @@ impl Contents {
         self.snapshots.get(&(volume, snapshot)).map(Vec::as_slice)
     }
 
-    pub(super) fn has_backup(&self, restore: Key) -> bool {
-        self.backups.contains_key(&restore)
+    /// A snapshot, or the backup of a restore.
+    pub(super) fn source(&self, key: Key) -> Option<&[u8]> {
+        self.snapshots.get(&key).or_else(|| self.backups.get(&key)).map(Vec::as_slice)
     }
 
     pub(super) fn add_backup(&mut self, restore: Key, bytes: Vec<u8>) {
@@ -123,8 +129,7 @@ impl Contents {
 
     /// A source's contents as durable writes before all others.
     fn as_history(&self, key: Key) -> Result<History, String> {
-        let bytes = self.snapshots.get(&key).or_else(|| self.backups.get(&key));
-        let bytes = bytes.ok_or_else(|| format!("no disk has had the source {key:?}"))?;
+        let bytes = self.source(key).ok_or_else(|| format!("no disk has had the source {key:?}"))?;
         let mut history = History::default();
         for (block, value) in registers(0, bytes)?.into_iter().filter(|(_, value)| *value != 0) {
             let what = What::Write { block, value, durable: true };

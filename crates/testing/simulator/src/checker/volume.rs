@@ -14,7 +14,8 @@ use super::swaps_are_atomic::{self, Swap};
 use crate::queue::Nanos;
 use quoin_cluster::Volume;
 use quoin_history::History;
-use quoin_types::VolumeId;
+use quoin_types::{SnapshotId, VolumeId};
+use std::collections::BTreeSet;
 
 /// What the observer knows about one volume.
 #[derive(Default)]
@@ -29,7 +30,9 @@ pub(crate) struct VolumeObserver {
     pub(super) writers: Writers,
     pub(super) stewards: Stewards,
     pub(super) windows: Windows,
-    eras: Eras,
+    pub(super) eras: Eras,
+    /// The snapshots of its final backups.
+    pub(super) finals: BTreeSet<SnapshotId>,
 }
 
 impl VolumeObserver {
@@ -64,6 +67,8 @@ impl VolumeObserver {
         self.check_initiators()?;
         let mut snapshots = contents.shown_by(id)?;
         self.readings.check(&mut snapshots)?;
+        let mut finals = self.finals.iter().filter(|id| snapshots.contains_key(id));
+        finals.try_for_each(|id| self.windows.check_final(*id, &self.history))?;
         self.eras.check(&self.history, (&snapshots, &self.windows), contents)
     }
 

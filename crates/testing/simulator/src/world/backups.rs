@@ -5,7 +5,7 @@ use super::bucket::series_of;
 use super::mover::MoverProcess;
 use super::visitor::Visitor;
 use super::{Process, World};
-use crate::checker::{backups_are_whole, restores_are_pinned, sources_are_inherited};
+use crate::checker::{backups_are_whole, restores_are_pinned, sources_are_inherited, standbys_follow};
 use crate::faults::Fault;
 use crate::queue::{MILLISECOND, Nanos};
 use quoin_api::v1;
@@ -128,6 +128,7 @@ impl World {
     pub(super) fn follow_backups(&mut self) {
         sources_are_inherited::read_new_snapshots(self);
         let result = restores_are_pinned::follow(self).and_then(|()| backups_are_whole::follow_jobs(self));
+        let result = result.and_then(|()| standbys_follow::follow(self));
         self.fail_if(result);
     }
 
@@ -135,6 +136,7 @@ impl World {
     pub(super) fn backups_at_rebuild(&mut self) -> u64 {
         let has_clock = !self.movers.is_empty() && !self.setup.backups.has_wrong_clock;
         self.observer.backups.forget_jobs(has_clock);
+        self.observer.standbys.present.clear();
         if has_clock {
             return super::policy::wall_clock();
         }

@@ -30,6 +30,7 @@ mod rolled_back;
 mod rot;
 mod rot_tail;
 mod sources;
+mod standbys;
 mod visitor;
 mod volumes;
 

@@ -11,7 +11,7 @@ use quoin_cluster::Volume;
 use quoin_cluster_manager::member::Request;
 use quoin_types::VolumeId;
 
-fn reference(series: Series, backup: &Backup) -> v1::BackupRef {
+pub(super) fn reference(series: Series, backup: &Backup) -> v1::BackupRef {
     v1::BackupRef {
         repository: REPOSITORY.to_owned(),
         cluster_id: series.cluster.0.to_vec(),
@@ -58,11 +58,16 @@ impl World {
         Some((series, backups.get(random.index(backups.len().max(1)))?.clone()))
     }
 
-    pub(crate) fn restore_in_place(&mut self, id: VolumeId, series: Series, backup: JobId, plan_only: bool) {
+    pub(super) fn reference_to(&mut self, series: Series, id: JobId) -> Option<v1::BackupRef> {
         let known = self.observer.backups.ever_listed(series);
+        known.iter().find(|backup| backup.id == id).map(|backup| reference(series, backup))
+    }
+
+    pub(crate) fn restore_in_place(&mut self, id: VolumeId, series: Series, backup: JobId, plan_only: bool) {
+        let backup = self.reference_to(series, backup);
         self.operate(Request::RollBack(v1::RollBackRequest {
             to: vec![v1::SnapshotRef { volume: self.volume_ref(id), ..Default::default() }],
-            backup: known.iter().find(|one| one.id == backup).map(|backup| reference(series, backup)),
+            backup,
             accept_loss: vec![id.0],
             plan_only,
             ..Default::default()

@@ -72,6 +72,8 @@ impl World {
                 }));
             }
             0..=2 if self.has_room_for_volume() => self.clone_volume(&volume, of),
+            // A standby must last for some rounds.
+            0..=3 if self.is_at_two_sites(id) && !self.fault_random.one_in(10) => {}
             0..=3 if self.volumes.len() > 1 => self.delete_volume(id),
             4 if volume.source.is_some() => {
                 self.operate(Request::FlattenVolume(v1::FlattenVolumeRequest {
@@ -151,7 +153,7 @@ impl World {
         }));
     }
 
-    fn delete_volume(&mut self, id: VolumeId) {
+    pub(super) fn delete_volume(&mut self, id: VolumeId) {
         self.retire_clients(id);
         self.volumes.remove(&id);
         self.insist_on_deletion(id);
@@ -256,6 +258,7 @@ impl World {
             Some(retained) => retained == Retained::Trimmed,
             None => {
                 self.volumes.contains_key(&volume.id)
+                    && volume.is_primary()
                     && volume.rollback.is_none()
                     && volume.source.as_ref().is_none_or(|source| !source.fill)
             }

@@ -16,7 +16,7 @@ use attempt::Attempt;
 use quoin_api::v1;
 use quoin_backup::{Bucket, BucketCall, Calls, Error, Repository, Task};
 use quoin_cluster_manager::member::{Answer, Reply, Request};
-use quoin_mover::{Mover, Output, Profile, Server};
+use quoin_mover::{Lookout, Mover, Output, Profile, Server};
 use quoin_types::random::Random;
 use quoin_types::{InstanceId, Moment, NodeId, mark};
 use reading::{Opener, Reading};
@@ -57,6 +57,8 @@ struct Running {
     opener: Opener,
     readings: Vec<Reading>,
     readings_begun: u64,
+    lookout: Lookout,
+    looks: Vec<Task<'static, v1::Sighting>>,
     heartbeat_timer: u64,
     /// Heartbeats follow each other, so their replies keep their order.
     is_reporting: bool,
@@ -144,6 +146,8 @@ impl World {
             opener,
             readings: Vec::new(),
             readings_begun: 0,
+            lookout: Lookout::default(),
+            looks: Vec::new(),
             heartbeat_timer: 0,
             is_reporting: false,
             has_news: false,
@@ -192,6 +196,7 @@ impl World {
         let done_bytes = |number| running.attempts.get(&number).map_or(0, |one| one.progress.offset());
         let request = v1::MoverHeartbeatRequest {
             restore_troubles: running.server.troubles(),
+            sightings: running.lookout.sightings(),
             ..running.core.heartbeat(done_bytes)
         };
         if running.repository.get().is_none() && running.opening.is_none() {
@@ -214,6 +219,10 @@ impl World {
         let outputs = match reply(answer) {
             Some(Reply::MoverHeartbeat(reply)) => {
                 running.server.on_orders(reply.restore_orders);
+                for order in running.lookout.on_orders(reply.look_orders, now) {
+                    let repository = running.repository.get().cloned().expect("it has reported it as open");
+                    running.looks.push(Task::new(async move { quoin_mover::look(&repository, order).await }));
+                }
                 running.core.on_orders(reply.backup_orders, now)
             }
             _ => Vec::new(),
@@ -240,7 +249,9 @@ impl World {
 
     /// Lets all tasks and readers go on as far as they can.
     pub(super) fn advance_mover(&mut self, index: usize) {
+        let now = self.mover_moment(index);
         let Some(running) = self.running_mover(index) else { return };
+        running.looks.retain_mut(|look| look.poll().map(|seen| running.lookout.on_seen(seen, now)).is_none());
         if let Some(opened) = running.opening.as_mut().and_then(Task::poll) {
             running.core.on_opened(REPOSITORY, opened.as_ref().map(Repository::id).map_err(Error::to_string));
             running.opening = None;
