@@ -45,7 +45,7 @@ fn shell_commands() -> Vec<(String, Vec<String>)> {
     let mut commands = Vec::new();
     for (name, page) in pages() {
         for line in examples(&page, "sh").collect::<String>().replace("\\\n", "").lines() {
-            let words = shlex::Shlex::new(line).take_while(|word| word != "|" && word != "&&");
+            let words = shlex::Shlex::new(line).take_while(|word| !word.starts_with(['|', '&', '>']));
             commands.push((name.clone(), words.collect()));
         }
     }

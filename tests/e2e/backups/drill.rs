@@ -65,6 +65,10 @@ fn a_drill_reads_a_sample_proves_the_key_and_runs_a_check_on_the_backups_data() 
     assert_eq!(figure(&dev, "drills_failed"), 1.0);
     drill(&dev, &["team/db@monday"]).ok();
     assert_eq!(figure(&dev, "drills_failed"), 0.0);
+    let hung = drill(&dev, &["team/db", "--run", "sleep 600", "--check-timeout", "1s"]).code(1);
+    assert!(hung.stderr.contains("did not end within"), "{hung:?}");
+    // With or without a disk, this must not pass.
+    drill(&dev, &["team/db", "--run", "true $DEVICE | cat; test -z ${DEVICE-}"]).code(1);
     drill(&dev, &["team/db@sunday"]).code(3);
     drill(&dev, &["team/db", "--run", " "]).code(2);
 

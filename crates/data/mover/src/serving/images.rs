@@ -12,6 +12,9 @@ use std::time::Duration;
 
 /// How many images are kept for further requests. For another one, that which was used least recently is closed.
 const KEPT_MAX: usize = 12;
+/// While this many were used within [`BUSY_FOR`], no other is opened for a fill.
+pub(super) const FILLED_MAX: usize = 8;
+pub(super) const BUSY_FOR: Duration = Duration::from_secs(5);
 /// How many exist, including closed ones that requests still use.
 pub(super) const ALIVE_MAX: usize = 16;
 /// How many of those read ahead.
@@ -83,11 +86,17 @@ impl<M> Images<M> {
         id: SnapshotId,
         order: Order,
         repository: Repository,
+        is_fill: bool,
         now: Moment,
     ) -> Option<Rc<Open<M>>> {
         if let Some(kept) = self.kept.get_mut(&id) {
             kept.used_at = now;
             return Some(kept.open.clone());
+        }
+        // Fills wait for their turn. Otherwise many restores would close each other's images with every request.
+        let busy = self.kept.values().filter(|kept| now.since(kept.used_at) < BUSY_FOR);
+        if is_fill && busy.count() >= FILLED_MAX {
+            return None;
         }
         if self.kept.len() >= KEPT_MAX {
             // What has been read ahead would be lost.

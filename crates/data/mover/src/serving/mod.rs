@@ -19,7 +19,7 @@ use images::{Images, Open};
 use quoin_api::v1;
 use quoin_backup::{Error, Image, JobId, Repository, Series};
 use quoin_types::block::{BlockRun, BlockState};
-use quoin_types::limits::SEGMENT_BYTES_MAX;
+use quoin_types::limits::{BACKUP_READ_BYTES_MAX, SEGMENT_BYTES_MAX};
 use quoin_types::{
     BootId, ClusterId, DiskId, EXTENT_BYTES, Moment, ReplicaId, SessionId, SnapshotId, VolumeId,
 };
@@ -35,8 +35,8 @@ use std::time::Duration;
 
 /// The memory of all requests, from their arrival until their replies are sent.
 const REQUESTS_BYTES_MAX: u64 = 64 << 20;
-/// Requests that count as more than a question are only admitted up to here, so that many fills leave room for clients.
-const LARGE_BYTES_MAX: u64 = 48 << 20;
+/// How much of it fills may take. Together with comparisons, they still leave room for clients.
+const FILLS_BYTES_MAX: u64 = 24 << 20;
 /// What a question counts as: the pages of the index that it reads.
 const QUESTION_BYTES: u64 = 1 << 20;
 /// The same for a comparison, which also reads a part of the mark.
@@ -99,7 +99,16 @@ struct Request {
     restore: SnapshotId,
     since: Moment,
     bytes: u64,
-    is_comparison: bool,
+    kind: Kind,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    /// A question or a small read, which a client may wait for.
+    Small,
+    Comparison,
+    /// A read that is larger than those of clients.
+    Fill,
 }
 
 /// The requests that are under way, by their numbers.
@@ -109,6 +118,7 @@ type Requests = Rc<RefCell<BTreeMap<u64, Request>>>;
 struct Share {
     requests: Requests,
     number: u64,
+    kind: Kind,
 }
 
 impl Drop for Share {
@@ -205,7 +215,8 @@ impl<S: Surroundings> Server<S> {
         let ReadSnapshot { id, replica, snapshot, offset, length } = request;
         let range = range_of(replica, offset, length.into())?;
         // The extents that it touches, and their copy in the reply.
-        let share = self.admit(snapshot, 2 * (u64::from(length) + EXTENT_BYTES), false);
+        let kind = if u64::from(length) > BACKUP_READ_BYTES_MAX { Kind::Fill } else { Kind::Small };
+        let share = self.admit(snapshot, 2 * (u64::from(length) + EXTENT_BYTES), kind);
         let read = async |image: &Image, _: &Open<S::Mark>| image.read(range).await;
         let result = match self.serve(cluster, snapshot, share.as_ref(), read).await {
             Ok(parts) => {
@@ -222,8 +233,8 @@ impl<S: Surroundings> Server<S> {
         let (snapshot, range) = (of.snapshot()?, range_of(replica, offset, length)?);
         let mark = self.orders.borrow().get(&snapshot).and_then(|order| order.mark);
         let share = match since {
-            Since::Beginning => self.admit(snapshot, QUESTION_BYTES, false),
-            Since::Snapshot(_) | Since::Point(_) => self.admit(snapshot, COMPARISON_BYTES, true),
+            Since::Beginning => self.admit(snapshot, QUESTION_BYTES, Kind::Small),
+            Since::Snapshot(_) | Since::Point(_) => self.admit(snapshot, COMPARISON_BYTES, Kind::Comparison),
         };
         let runs = match since {
             Since::Beginning => {
@@ -269,21 +280,23 @@ impl<S: Surroundings> Server<S> {
     }
 
     /// Gives a request its part of the memory, if that much is left.
-    fn admit(&self, restore: SnapshotId, bytes: u64, is_comparison: bool) -> Option<Share> {
+    fn admit(&self, restore: SnapshotId, bytes: u64, kind: Kind) -> Option<Share> {
         let mut requests = self.requests.borrow_mut();
-        let bytes_max = if bytes > QUESTION_BYTES { LARGE_BYTES_MAX } else { REQUESTS_BYTES_MAX };
-        if requests.values().map(|request| request.bytes).sum::<u64>() + bytes > bytes_max {
-            return None;
-        }
-        if is_comparison
-            && requests.values().filter(|request| request.is_comparison).count() >= COMPARISONS_MAX
+        let alike = requests.values().filter(|request| request.kind == kind);
+        let has_room = match kind {
+            Kind::Small => true,
+            Kind::Comparison => alike.count() < COMPARISONS_MAX,
+            Kind::Fill => alike.map(|request| request.bytes).sum::<u64>() + bytes <= FILLS_BYTES_MAX,
+        };
+        if !has_room
+            || requests.values().map(|request| request.bytes).sum::<u64>() + bytes > REQUESTS_BYTES_MAX
         {
             return None;
         }
         let number = self.last_request.get() + 1;
         self.last_request.set(number);
-        requests.insert(number, Request { restore, since: self.now.get(), bytes, is_comparison });
-        Some(Share { requests: self.requests.clone(), number })
+        requests.insert(number, Request { restore, since: self.now.get(), bytes, kind });
+        Some(Share { requests: self.requests.clone(), number, kind })
     }
 
     /// Does something with the backup of a restore, and notes how that went.
@@ -297,8 +310,9 @@ impl<S: Surroundings> Server<S> {
         let order = self.orders.borrow().get(&id).filter(|order| order.cluster == cluster).cloned();
         let order = order.ok_or(Refusal::LacksSnapshot)?;
         let repository = share.and(self.surroundings.repository(&order.repository)).ok_or(Refusal::Behind)?;
-        let open =
-            self.images.borrow_mut().get(id, order, repository, self.now.get()).ok_or(Refusal::Behind)?;
+        let is_fill = share.is_some_and(|share| share.kind == Kind::Fill);
+        let open = self.images.borrow_mut().get(id, order, repository, is_fill, self.now.get());
+        let open = open.ok_or(Refusal::Behind)?;
         let (result, is_open) = match open.image().await {
             Ok(image) => (work(&image, &open).await, true),
             Err(error) => (Err(error), false),

@@ -289,7 +289,24 @@ fn fills_that_wait_leave_room_for_clients() {
     };
     let fills: Vec<_> = [1 << 20; 100].into_iter().filter_map(begin).collect();
     let reads: Vec<_> = [128 << 10; 32].into_iter().filter_map(begin).collect();
-    assert_eq!((fills.len(), reads.len()), (22, 32));
+    assert_eq!((fills.len(), reads.len()), (11, 32));
+}
+
+#[test]
+fn many_fills_take_turns_and_leave_images_for_clients() {
+    let (mut store, server) = serving(&[1], Disk::default());
+    let fill = |restore| {
+        let read =
+            ReadSnapshot { id: 0, replica: FIRST, snapshot: SnapshotId(restore), offset: 0, length: 1 << 20 };
+        let mut task = Task::new(server.answer(CLUSTER, Message::ReadSnapshot(read)));
+        task.poll().is_none().then_some(task)
+    };
+    let fills: Vec<_> = (1..=50).filter_map(fill).collect();
+    assert_eq!(fills.len(), images::FILLED_MAX);
+    assert!((40..50).all(|restore| store.read(&server, restore, 0) == Ok(1)));
+    drop(fills);
+    server.tick(Moment::ZERO + images::BUSY_FOR);
+    assert!(fill(50).is_some());
 }
 
 #[test]

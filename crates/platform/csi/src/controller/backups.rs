@@ -64,7 +64,9 @@ async fn advance(
     if let Some(uploading) = uploading(managers, handle, last.as_ref()).await? {
         return Ok(uploading);
     }
-    if let Some(backup) = repository.look_up(handle).await?.backup {
+    // B1: only an accepted head is sure to stay.
+    let is_settled = last.as_ref().is_none_or(|job| job.stage() == Stage::Done);
+    if let Some(backup) = repository.look_up(handle).await?.backup.filter(|_| is_settled) {
         delete_own_snapshot(managers, handle).await?;
         return Ok(describe(handle, &backup));
     }
@@ -76,8 +78,8 @@ async fn advance(
             Stage::Failed => Some(format!("has failed: {}", trouble(job))),
             _ => Some("was deleted".to_owned()),
         };
+        // The snapshot stays. Otherwise this would begin again with a later instant once the job is forgotten.
         if let Some(why) = why {
-            delete_own_snapshot(managers, handle).await?;
             return Err(Status::failed_precondition(format!(
                 "the backup {why}; make another VolumeSnapshot"
             )));
@@ -115,15 +117,21 @@ pub(super) async fn find(managers: &Managers, handle: &BackupHandle) -> Result<O
         }
     }
     let entry = Repository::of(managers, &cluster, handle).await?.look_up(handle).await?;
-    Ok(entry.backup.map(|backup| describe(handle, &backup)))
+    Ok(entry.certain()?.map(|backup| describe(handle, &backup)))
 }
 
 /// What the managers are to restore, and its size.
 pub(super) async fn source(managers: &Managers, handle: &BackupHandle) -> Result<(api::BackupRef, u64)> {
     let repository = Repository::of(managers, &repository::cluster(managers).await?, handle).await?;
-    let Some(backup) = repository.look_up(handle).await?.backup else {
+    let Some(backup) = repository.look_up(handle).await?.certain()? else {
         return Err(Status::not_found(format!("repository {} has no {handle}", repository.name())));
     };
+    if backup.is_damaged {
+        let (volume, name) = (&backup.about.volume.name, &backup.about.name);
+        return Err(Status::failed_precondition(format!(
+            "backup {volume}@{name} is damaged: use another, or restore what is left with `quoin backup restore`"
+        )));
+    }
     let reference = api::BackupRef {
         repository_id: Vec::new(),
         repository: repository.name().to_owned(),

@@ -24,6 +24,18 @@ pub(super) struct Entry {
     pub(super) is_certain: bool,
 }
 
+impl Entry {
+    /// The backup, or `None` only if it is sure not to exist.
+    pub(super) fn certain(self) -> Result<Option<Backup>> {
+        if self.backup.is_none() && !self.is_certain {
+            return Err(Status::unavailable(
+                "the list of the volume's backups is damaged: see `quoin backup list`",
+            ));
+        }
+        Ok(self.backup)
+    }
+}
+
 impl Repository {
     /// The one that a VolumeSnapshotClass names.
     pub(super) async fn named(managers: &Managers, name: &str) -> Result<Self> {

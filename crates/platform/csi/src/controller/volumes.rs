@@ -179,6 +179,8 @@ async fn find_or_create(
     match created {
         Err(status) if status.code() == Code::AlreadyExists => ask!(managers, get_volume, named).await,
         Err(status) if Refusal::from(&status).code == "pin_pending" => Err(Status::aborted(status.message())),
+        // The provisioner would try other nodes, which is of no use here.
+        Err(status) if Refusal::from(&status).code == "pin_failed" => Err(status),
         created => created.map_err(refused_with(Code::ResourceExhausted)),
     }
 }

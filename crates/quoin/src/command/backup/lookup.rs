@@ -123,7 +123,7 @@ impl Found {
 }
 
 /// After a rebuild of the managers, a snapshot's time may be unknown. Its id then tells the order.
-fn latest<'a>(backups: &[&'a Backup]) -> Option<&'a Backup> {
+pub(super) fn latest<'a>(backups: &[&'a Backup]) -> Option<&'a Backup> {
     backups.iter().copied().max_by(|one, other| {
         match (one.about.created_unix_ms, other.about.created_unix_ms) {
             (0, _) | (_, 0) => one.snapshot.cmp(&other.snapshot),

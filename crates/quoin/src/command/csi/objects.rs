@@ -64,7 +64,10 @@ pub(crate) fn last_of_each_claim<'a, T>(
     }
     for rivals in by_claim.into_values() {
         let are_dated = rivals.iter().all(|(created, ..)| created.is_some());
-        let newest = rivals.into_iter().max_by_key(|(created, id, _)| (created.filter(|_| are_dated), *id));
+        // A clone or a restored copy inherits the claim's record from the claim's own volume, which is older.
+        let rank =
+            |created: Option<u64>, id: u64| if are_dated { (created, u64::MAX - id) } else { (None, id) };
+        let newest = rivals.into_iter().max_by_key(|(created, id, _)| rank(*created, *id));
         last.extend(newest.map(|(.., volume)| volume));
     }
     last

@@ -5,6 +5,7 @@ use super::one::interrupted;
 use crate::command::attach::background::TiedDisk;
 use crate::dev::unix_uri;
 use crate::failure::Failure;
+use quoin_types::units::duration::human;
 use rustix::process::{Pid, Signal, kill_process_group};
 use std::io;
 use std::path::Path;
@@ -20,6 +21,7 @@ const GRACE: Duration = Duration::from_secs(10);
 
 pub(super) struct Check<'a> {
     pub(super) command: &'a str,
+    pub(super) timeout: Duration,
     pub(super) gateway: &'a str,
     /// The name of the restored volume.
     pub(super) temporary: &'a str,
@@ -31,24 +33,32 @@ pub(super) struct Check<'a> {
 impl Check<'_> {
     pub(super) async fn run(&self, stop: &CancellationToken) -> Result<(), Failure> {
         let disk = TiedDisk::attach(self.gateway, self.temporary).await;
-        let status = self.run_with(disk.as_ref().ok().map(|disk| disk.device.as_str()), stop).await;
-        // The command itself is left out, because the managers record this, and it may contain a password.
-        let (mut message, hint) = ("your check has failed".to_owned(), "its output is above");
-        match disk {
-            Ok(disk) => disk.detach().await,
-            Err(why) if self.command.contains("DEVICE") => {
-                message += &format!(" without a $DEVICE ({})", why.message);
+        if let Err(why) = &disk {
+            // The shell's own refusal of the variable would not end a pipeline.
+            if ["$DEVICE", "${DEVICE}"].iter().any(|variable| self.command.contains(variable)) {
+                return Err(Failure::failed(format!("your check needs a $DEVICE: {}", why.message))
+                    .hint("run the drill on a machine that can attach disks, or use $NBD_URI"));
             }
-            Err(_) => {}
+            eprintln!("note: your check gets no $DEVICE: {}", why.message);
         }
+        let status = self.run_with(disk.as_ref().ok().map(|disk| disk.device.as_str()), stop).await;
+        if let Ok(disk) = disk {
+            disk.detach().await;
+        }
+        // The command itself is left out, because the managers record this, and it may contain a password.
         match status.map_err(|error| Failure::io("run sh", &error))? {
             Some(status) if status.success() => Ok(()),
-            Some(status) => Err(Failure::failed(format!("{message}, with {status}")).hint(hint)),
-            None => Err(interrupted()),
+            Some(status) => {
+                Err(Failure::failed(format!("your check has failed, with {status}"))
+                    .hint("its output is above"))
+            }
+            None if stop.is_cancelled() => Err(interrupted()),
+            None => Err(Failure::failed(format!("your check did not end within {}", human(self.timeout)))
+                .hint("--check-timeout gives it more time")),
         }
     }
 
-    /// `None` if it was stopped.
+    /// `None` if it was stopped, or took too long.
     async fn run_with(
         &self,
         device: Option<&str>,
@@ -66,7 +76,8 @@ impl Check<'_> {
         // Standard output is for the report.
         shell.stdin(Stdio::null()).stdout(io::stderr()).process_group(group.as_raw_nonzero().get());
         let mut child = shell.spawn()?;
-        let status = stop.run_until_cancelled(child.wait()).await;
+        let status = stop.run_until_cancelled(tokio::time::timeout(self.timeout, child.wait())).await;
+        let status = status.and_then(Result::ok);
         // Signals fail only if no process is left to get them.
         if status.is_none() {
             let _ = kill_process_group(group, Signal::TERM);

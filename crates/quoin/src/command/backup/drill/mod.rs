@@ -4,7 +4,7 @@ mod check;
 mod one;
 mod sample;
 
-use super::lookup::{choose, warn_of};
+use super::lookup::{choose, latest, warn_of};
 use super::{movers, per_million};
 use crate::client::{Client, Cluster};
 use crate::command::attach::GatewayFlag;
@@ -15,6 +15,7 @@ use one::{Chosen, Drill, Ended};
 use quoin_api::v1;
 use quoin_backup::{Description, Series};
 use quoin_mover::Listed;
+use quoin_types::units::duration::Period;
 use quoin_types::{ClusterId, VolumeId};
 use serde_json::json;
 
@@ -38,6 +39,9 @@ pub(crate) struct DrillArgs {
     /// Your own check, for `sh -eu`. It gets $NBD_URI, $VOLUME and $BACKUP, and $DEVICE if this machine can attach a disk
     #[arg(long, value_name = "COMMAND", value_parser = command)]
     run: Option<String>,
+    /// How long your check may take
+    #[arg(long, value_name = "TIME", default_value = "1h", requires = "run")]
+    check_timeout: Period,
     #[command(flatten)]
     gateway: GatewayFlag,
 }
@@ -57,7 +61,8 @@ pub(super) async fn run(client: &Client, args: &DrillArgs) -> Result<(), Failure
         }
     };
     let stop = quoin_service::shutdown::on_signal();
-    let drill = Drill { client, gateway: &gateway, sample: args.sample, command: args.run.as_deref(), stop };
+    let (command, check_timeout) = (args.run.as_deref(), args.check_timeout.0);
+    let drill = Drill { client, gateway: &gateway, sample: args.sample, command, check_timeout, stop };
     let mut all = Vec::new();
     let mut note = |ended: Ended| {
         let text = if client.is_json() { String::new() } else { ended.text() };
@@ -101,12 +106,16 @@ async fn newest(client: &Client, due: &v1::SeriesRef) -> Result<Chosen, Failure>
         .ok_or_else(|| Failure::failed("a cluster manager has named an impossible series"))?;
     let series = Series { cluster, volume: VolumeId(due.volume_id) };
     let (_, listed) = movers::list(client, Some(&due.repository), Some(series), None).await?;
-    among(&listed, &due.volume, Description::LATEST)
+    let last = listed.first().and_then(|one| one.backups.last());
+    among(&listed, last.map_or(&due.volume, |one| &one.about.volume.name), Description::LATEST)
 }
 
 fn among(listed: &[Listed], volume: &str, name: &str) -> Result<Chosen, Failure> {
     listed.iter().filter_map(|one| one.damage.as_ref()).for_each(warn_of);
-    let find = |name| choose(listed.iter().map(|one| (one.series, one.backups.as_slice())), volume, name);
-    let ((series, backup), (_, newest)) = (find(name)?, find(Description::LATEST)?);
-    Ok(Chosen { series, backup: backup.clone(), is_newest: backup.id == newest.id })
+    let (series, backup) =
+        choose(listed.iter().map(|one| (one.series, one.backups.as_slice())), volume, name)?;
+    // Later backups may have another name for the volume.
+    let all: Vec<_> = listed.iter().filter(|one| one.series == series).flat_map(|one| &one.backups).collect();
+    let is_newest = latest(&all).is_some_and(|newest| newest.id == backup.id);
+    Ok(Chosen { series, backup: backup.clone(), is_newest })
 }

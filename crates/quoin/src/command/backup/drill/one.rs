@@ -33,6 +33,7 @@ pub(super) struct Drill<'a> {
     /// How many extents of a million are read.
     pub(super) sample: u32,
     pub(super) command: Option<&'a str>,
+    pub(super) check_timeout: Duration,
     pub(super) stop: CancellationToken,
 }
 
@@ -110,7 +111,8 @@ impl Drill<'_> {
 
         let Some(command) = self.command else { return Ok(()) };
         let (start, gateway) = (Instant::now(), self.gateway);
-        let check = Check { command, gateway, temporary, volume: &ended.series.volume, backup: &ended.name };
+        let (volume, backup, timeout) = (&ended.series.volume, &ended.name, self.check_timeout);
+        let check = Check { command, timeout, gateway, temporary, volume, backup };
         if let Err(failure) = check.run(&self.stop).await {
             return Err(self.with_cause(failure, temporary).await);
         }

@@ -37,8 +37,11 @@ pub(crate) struct AllArgs {
     /// Use each volume's newest backup, even if the others of its group lack that one
     #[arg(long, conflicts_with = "backup")]
     ignore_groups: bool,
+    /// Use the backups of a group, even if some of its volumes have much newer ones
+    #[arg(long, conflicts_with_all = ["backup", "ignore_groups"])]
+    keep_groups: bool,
     /// Print PersistentVolumes for the original claims, for `kubectl apply -f -`
-    #[arg(long, conflicts_with_all = ["backup", "dry_run"])]
+    #[arg(long, conflicts_with_all = ["backup", "dry_run", "wait"])]
     manifests: bool,
 }
 
@@ -65,6 +68,11 @@ pub(super) async fn run(client: &Client, args: &RestoreArgs) -> Result<Report, F
             Err(failure) => Err(failure),
         };
         results.failures.extend(noted.err().map(|failure| (choice.name().to_owned(), failure)));
+    }
+    for one in listed.iter().filter(|one| one.damage.is_some() && one.backups.is_empty()) {
+        let failure = Failure::failed("none of its backups can be read, so its volume is unknown")
+            .hint("restore its objects from the bucket's versions");
+        results.failures.push((format!("series {}", one.series), failure));
     }
     results.report(client)
 }

@@ -10,11 +10,15 @@ use quoin_cluster::Labels;
 use quoin_csi::NAMESPACE_LABEL;
 use quoin_mover::{Listed, newest, newest_together};
 use quoin_types::ClusterId;
+use quoin_types::units::size::Size;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The label of a restored volume, with `SERIES/BACKUP`.
 pub(super) const RESTORED_FROM: &str = "quoin.io/restored-from";
+
+/// A group's instant is only used without asking if it is at most this much older than a member's newest backup.
+const GROUP_LAG_MAX_MS: u64 = 24 * 3600 * 1000;
 
 pub(super) struct Plan<'a> {
     /// By the volumes' names.
@@ -75,6 +79,12 @@ impl<'a> Candidate<'a> {
             && args.namespace.as_ref().is_none_or(|wanted| volume.labels.get(NAMESPACE_LABEL) == Some(wanted))
     }
 
+    fn title(&self) -> String {
+        let time = words::time(self.last.about.created_unix_ms).unwrap_or_else(|| "unknown".to_owned());
+        let (name, series, data) = (&self.volume().name, self.listed.series, Size(self.last.data_bytes));
+        format!("{name} (series {series}; last backup: {time}, {data})")
+    }
+
     /// The name of the backup that an earlier run has restored.
     fn restored(&self) -> Option<&'a str> {
         let (series, backup) = self.namesake?.labels.get(RESTORED_FROM)?.split_once('/')?;
@@ -101,16 +111,31 @@ pub(super) fn make<'a>(
     };
     let mut all: Vec<Candidate<'a>> = listed.iter().filter_map(candidate).collect();
     let cluster = cluster(&all, args)?;
+    let mut warnings = only_elsewhere(&all, cluster, args);
     all.retain(|one| one.listed.series.cluster == cluster);
+    let current = current(&all);
+    let is_left_out = |one: &&Candidate<'_>| {
+        one.is_wanted(args) && !one.is_alive && current.iter().all(|other| other.id() != one.id())
+    };
+    let left_out = |one: &Candidate<'_>| {
+        format!("{} is left out: another volume has had its name or claim", one.title())
+    };
+    warnings.extend(all.iter().filter(is_left_out).map(left_out));
 
     // A group may span namespaces, and each of them must get the same instant.
-    let mut warnings = Vec::new();
     let instants = if args.ignore_groups { Instants::new() } else { instants(&all, args, &mut warnings) };
     let mut choices = Vec::new();
-    for one in current(&all).into_iter().filter(|one| one.is_wanted(args)) {
-        let step = step(one, &instants);
+    for one in current.into_iter().filter(|one| one.is_wanted(args)) {
+        let step = step(one, &instants, args);
         if let Ok(Step::Restore(backup)) = &step {
             warnings.extend(passed_over(one, backup));
+            let was_in_group = one.listed.backups.iter().any(|backup| backup.about.group.is_some());
+            if was_in_group && backup.about.group.is_none() && !args.ignore_groups {
+                let name = &one.volume().name;
+                warnings.push(format!(
+                    "{name} has left its group, and may not get the same instant as the others"
+                ));
+            }
         }
         choices.push(Choice { series: one.listed.series, last: one.last, step });
     }
@@ -152,12 +177,26 @@ fn cluster(all: &[Candidate<'_>], args: &AllArgs) -> Result<ClusterId, Failure> 
     times.into_keys().next().ok_or_else(|| nothing(args))
 }
 
+/// Warns of missing volumes that only other clusters have backed up, for example because the chosen one was lost while it
+/// was still restoring them.
+fn only_elsewhere(all: &[Candidate<'_>], cluster: ClusterId, args: &AllArgs) -> Vec<String> {
+    let identity =
+        |one: &Candidate<'_>| claim_name(&one.volume().labels).unwrap_or_else(|| one.volume().name.clone());
+    let (own, others): (Vec<_>, Vec<_>) = all.iter().partition(|one| one.listed.series.cluster == cluster);
+    let known: BTreeSet<String> = own.into_iter().map(identity).collect();
+    let missing = others.into_iter().filter(|one| {
+        one.is_wanted(args) && !one.is_alive && one.namesake.is_none() && !known.contains(&identity(one))
+    });
+    missing.map(|one| format!("{} is left out: it is from another cluster", one.title())).collect()
+}
+
 /// Of the volumes that have had the same name or the same claim, only the last.
 fn current<'a, 'b>(all: &'b [Candidate<'a>]) -> Vec<&'b Candidate<'a>> {
     let mut by_name = BTreeMap::<&str, &Candidate<'a>>::new();
     for one in all {
         let known = by_name.entry(one.volume().name.as_str()).or_insert(one);
-        if one.id() > known.id() {
+        // Job numbers rise across a cluster. Ids would not do, because an old volume may have got its name back.
+        if one.last.id.number > known.last.id.number {
             *known = one;
         }
     }
@@ -196,7 +235,7 @@ fn instants<'a>(all: &[Candidate<'a>], args: &AllArgs, warnings: &mut Vec<String
     instants
 }
 
-fn step<'a>(one: &Candidate<'a>, instants: &Instants<'a>) -> Result<Step<'a>, Failure> {
+fn step<'a>(one: &Candidate<'a>, instants: &Instants<'a>, args: &AllArgs) -> Result<Step<'a>, Failure> {
     let name = &one.volume().name;
     if one.is_alive {
         return Ok(Step::Leave);
@@ -213,10 +252,20 @@ fn step<'a>(one: &Candidate<'a>, instants: &Instants<'a>) -> Result<Step<'a>, Fa
             .hint(format!("`quoin backup restore {name}@latest --to {name}` restores what is left"))
     })?;
     let backup = instants.get(&one.id()).copied().unwrap_or(Some(own));
-    backup.map(Step::Restore).ok_or_else(|| {
+    let backup = backup.ok_or_else(|| {
         Failure::failed(format!("{name} and the others of its group have no backup of the same instant"))
             .hint("--ignore-groups uses the newest backup of each")
-    })
+    })?;
+    if own.about.created_unix_ms.saturating_sub(backup.about.created_unix_ms) > GROUP_LAG_MAX_MS
+        && !args.keep_groups
+    {
+        let (old, new) = (&backup.about.name, &own.about.name);
+        return Err(Failure::failed(format!(
+            "{name}@{old}, of its group, is more than a day older than {name}@{new}"
+        ))
+        .hint("choose with --keep-groups or --ignore-groups"));
+    }
+    Ok(Step::Restore(backup))
 }
 
 /// Says why a newer backup is not used.

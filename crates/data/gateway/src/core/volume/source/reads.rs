@@ -8,7 +8,7 @@ use bytes::Bytes;
 use quoin_replication::reader;
 use quoin_replication::writer::{Failure, Request};
 use quoin_types::block::{BlockRun, BlockRuns, BlockState};
-use quoin_types::limits::{BLOCK_RUNS_MAX, READ_BYTES_MAX};
+use quoin_types::limits::{BACKUP_READ_BYTES_MAX, BLOCK_RUNS_MAX, READ_BYTES_MAX};
 use quoin_types::{BLOCK_BYTES, BLOCKS_PER_EXTENT, EXTENT_BYTES, Moment};
 use std::ops::Range;
 
@@ -95,7 +95,8 @@ impl Volume {
         while !rest.is_empty() {
             let Some(source) = &self.source else { return self.read_own(request, rest, now, links) };
             let all = extents_of(&rest);
-            let end = all.end.min(all.start + READ_BYTES_MAX / EXTENT_BYTES).min(self.place_of(all.start).2);
+            let bytes_max = if source.spec.is_backup { BACKUP_READ_BYTES_MAX } else { READ_BYTES_MAX };
+            let end = all.end.min(all.start + bytes_max / EXTENT_BYTES).min(self.place_of(all.start).2);
             let (run, content) = run_of(all.start..end, |extent| source.readable(extent));
             // Each extent waits by itself.
             let end = if content.is_ok() { run.end } else { run.start + 1 };

@@ -85,6 +85,8 @@ fn a_group_gets_the_newest_instant_that_all_its_members_have_even_in_other_names
         series(3, &[(10, &[1, 2, 3]), (25, &[])]),
     ];
     assert_eq!(steps(&listed, &[], &AllArgs::default()), ["v1@20", "v2@20", "v3@25"]);
+    let warnings = make(&listed, &[], &AllArgs::default()).unwrap().warnings;
+    assert!(warnings.iter().any(|warning| warning.contains("v3 has left its group")), "{warnings:?}");
     assert_eq!(steps(&listed, &[], &shop()), ["v1@20"]);
     assert!(make(&listed, &[], &shop()).unwrap().warnings[0].contains("v1@35 is not used"));
     assert_eq!(steps(&listed, &[], &AllArgs { ignore_groups: true, ..shop() }), ["v1@35"]);
@@ -92,6 +94,23 @@ fn a_group_gets_the_newest_instant_that_all_its_members_have_even_in_other_names
     let apart = [series(1, &[(10, &[1, 2])]), series(2, &[(20, &[1, 2])])];
     assert_eq!(steps(&apart, &[], &AllArgs::default()), ["refuse v1", "refuse v2"]);
     assert!(make(&apart[..1], &[], &AllArgs::default()).unwrap().warnings[0].contains("not backed up all"));
+}
+
+#[test]
+fn a_group_that_has_long_stopped_running_is_only_used_on_request() {
+    let later = 11 + GROUP_LAG_MAX_MS;
+    let listed = [series(1, &[(10, &[1, 2]), (later, &[])]), series(2, &[(10, &[1, 2])])];
+    assert_eq!(steps(&listed, &[], &AllArgs::default()), ["refuse v1", "v2@10"]);
+    assert_eq!(steps(&listed, &[], &AllArgs { keep_groups: true, ..AllArgs::default() }), ["v1@10", "v2@10"]);
+}
+
+#[test]
+fn what_only_another_cluster_has_backed_up_is_named() {
+    let mut listed = [series(1, &[(10, &[])]), series(2, &[(10, &[])]), series(1, &[(20, &[])])];
+    listed[2].series.cluster = NEW;
+    let warnings =
+        make(&listed, &[], &AllArgs { from_cluster: Some(NEW), ..AllArgs::default() }).unwrap().warnings;
+    assert!(matches!(&warnings[..], [only] if only.starts_with("v2 ")), "{warnings:?}");
 }
 
 #[test]
@@ -112,12 +131,19 @@ fn a_claim_or_a_name_that_had_several_volumes_gets_the_last_one() {
     // The first was given to a third claim.
     assert_eq!(steps(&[of(1, 30, Some(3)), of(2, 20, Some(2))], &[], &shop()), ["v1@30"]);
     assert_eq!(steps(&[of(1, 30, Some(1)), of(2, 20, None)], &[], &shop()), ["v2@20"]);
+    // The second is a copy of the first, with its labels.
+    assert_eq!(steps(&[of(1, 30, Some(1)), of(2, 40, Some(1))], &[], &shop()), ["v1@30"]);
 
-    let mut listed = [series(1, &[(30, &[])]), series(2, &[(10, &[]), (20, &[])])];
+    // The volume with the higher id had the name only for a while.
+    let mut listed = [series(3, &[(5, &[])]), series(2, &[(10, &[]), (20, &[])])];
     listed[0].backups[0].about.volume.name = "v2".to_owned();
     listed[1].backups[1].is_damaged = true;
     assert_eq!(steps(&listed, &[], &AllArgs::default()), ["v2@10"]);
-    assert!(make(&listed, &[], &AllArgs::default()).unwrap().warnings[0].contains("damaged"));
+    let warnings = make(&listed, &[], &AllArgs::default()).unwrap().warnings;
+    assert!(
+        warnings[0].contains(&format!("series {OLD}.3")) && warnings[1].contains("damaged"),
+        "{warnings:?}"
+    );
     listed[1].backups[0].is_damaged = true;
     assert_eq!(steps(&listed, &[], &AllArgs::default()), ["refuse v2"]);
 }
