@@ -12,7 +12,7 @@ use benches::{Selection, owned, print_table};
 use clap::{Parser, value_parser};
 use quoin_e2e::Dev;
 use quoin_types::{BLOCK_BYTES, EXTENT_BYTES};
-use site::Site;
+use site::{MOVER, Site, time};
 use std::io;
 
 const MIB: u64 = 1 << 20;
@@ -107,13 +107,25 @@ fn memory(options: &Options, dev: &Dev) {
         let site = Site::start(dev);
         let idle = site.peak_memory();
         site.back_up(volume);
-        (bytes, idle, site.peak_memory())
+        let backup = site.peak_memory();
+        dev.control("stop", MOVER).ok();
+        site.start_mover();
+        let latest = format!("{volume}@latest");
+        time(&mut site.in_cluster(&[
+            "restore",
+            &latest,
+            "--to",
+            restores::RESTORED,
+            "--copies",
+            "1",
+            "--wait",
+        ]));
+        restores::delete(dev);
+        [bytes, idle, backup, site.peak_memory()]
     });
     let mut table =
-        vec![owned(&["full backup of", "the mover's memory before", "at its peak", "÷ the first"])];
-    table.extend(peaks.map(|(bytes, idle, peak)| {
-        vec![mebibytes(bytes), mebibytes(idle), mebibytes(peak), ratio(peak as f64, peaks[0].2 as f64)]
-    }));
+        vec![owned(&["volume", "the mover's memory at rest", "peak in a full backup", "in a restore"])];
+    table.extend(peaks.map(|line| line.map(mebibytes).to_vec()));
     print_table(&table);
 }
 

@@ -11,7 +11,7 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
-const MOVER: &str = "mover-1";
+pub(crate) const MOVER: &str = "mover-1";
 /// How long a transfer may take.
 pub(crate) const TRANSFER_MAX: Duration = Duration::from_secs(1800);
 
@@ -41,13 +41,17 @@ impl<'a> Site<'a> {
         let new = format!("{own}[repositories.main]\n{place}\ncredentials_file = 'credentials'\n{key}\n");
         fs::write(site.config(), new).expect("a file");
         run(&mut site.without_cluster(&["init"]), PATIENCE).ok();
-        dev.control("start", MOVER).ok();
+        site.start_mover();
+        site
+    }
+
+    pub(crate) fn start_mover(&self) {
+        self.dev.control("start", MOVER).ok();
         until("the repository to be open", PATIENCE, || {
-            let movers = dev.status()["movers"].take();
+            let movers = self.dev.status()["movers"].take();
             if movers[0]["repositories"][0]["state"] == "open" { Ok(()) } else { Err(movers.to_string()) }
         });
-        come_to_rest(&dev.dir());
-        site
+        come_to_rest(&self.dev.dir());
     }
 
     fn config(&self) -> PathBuf {
@@ -84,7 +88,7 @@ impl<'a> Site<'a> {
         }
     }
 
-    /// The most memory that the mover has had resident since this site began.
+    /// The most memory that the mover has had resident since it started.
     pub(crate) fn peak_memory(&self) -> u64 {
         processes::memory(self.dev.pid(MOVER).expect("a mover")).1
     }
