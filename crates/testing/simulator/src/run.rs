@@ -144,7 +144,7 @@ fn start_volumes(world: &mut World) -> Result<(), String> {
     early.into_iter().for_each(|volume| world.create_volume(volume, 0));
     until(world, SETUP_MAX, "a volume is not created", |world| world.awaited_volumes.is_empty())?;
     until(world, SETUP_MAX, "nobody can use a volume", |world| {
-        world.volumes.values().all(|volume| volume.has_answered)
+        world.volumes.iter().all(|(id, volume)| volume.has_answered || world.is_refused_by_old_gateway(*id))
     })?;
     for volume in late {
         let wait = world.fault_random.below(100 * world.setup.request_gap);

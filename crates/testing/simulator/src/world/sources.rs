@@ -270,6 +270,12 @@ impl World {
         self.setup.has_old_gateway && !self.healed && process == Process::Gateway(self.setup.gateways - 1)
     }
 
+    /// Whether a volume is encrypted, and all its clients try the gateway that is too old for that.
+    pub(crate) fn is_refused_by_old_gateway(&self, volume: VolumeId) -> bool {
+        self.volumes[&volume].setup.key.is_some()
+            && self.clients_of(volume).all(|index| self.is_old(Process::Gateway(self.clients[index].target)))
+    }
+
     /// A process is about to call the managers.
     pub(super) fn before_call(&mut self, caller: Process, request: &mut Request) {
         match request {
