@@ -1,18 +1,14 @@
 //! `cargo xtask bench database`: what a database gets from a volume with three copies, beside a plain file. Both are
 //! measured on this machine's disk and on a model of a cloud disk. `docs/internals/benchmarks.md` explains the method.
 
-mod cloud_disk;
-mod fuse;
 mod site;
 mod workload;
 
+use benches::cloud_disk::{Restart, Speed};
 use benches::usage::machine;
 use benches::{Selection, owned, print_table};
 use clap::{Parser, value_parser};
 use site::Site;
-use std::os::unix::process::CommandExt;
-use std::path::PathBuf;
-use std::process::Command;
 use std::time::Duration;
 use workload::{BULK_LOAD, WORKLOADS};
 
@@ -30,17 +26,12 @@ struct Options {
     /// The disks to measure on
     #[arg(long, value_delimiter = ',', default_value = "fast,cloud")]
     disks: Vec<DiskKind>,
-    /// The cloud disk's requests per second
-    #[arg(long, default_value_t = 3000, value_parser = value_parser!(u32).range(1..))]
-    iops: u32,
+    #[command(flatten)]
+    speed: Speed,
     #[command(flatten)]
     selection: Selection,
-    /// This process already has a mount namespace of its own.
-    #[arg(long, hide = true)]
-    unshared: bool,
-    /// Be the cloud disk at this path, instead of measuring.
-    #[arg(long, hide = true)]
-    serve: Option<PathBuf>,
+    #[command(flatten)]
+    restart: Restart,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -53,12 +44,14 @@ enum DiskKind {
 
 fn main() -> Result<(), String> {
     let options = Options::parse();
-    if let Some(path) = &options.serve {
-        return cloud_disk::serve(path, options.size_mib << 20, options.iops)
-            .map_err(|error| error.to_string());
+    if let Some(served) = options.restart.serve(options.speed) {
+        return served;
     }
-    if options.disks.contains(&DiskKind::Cloud) && !options.unshared {
-        return Err(restart_with_own_mounts());
+    if options.disks.contains(&DiskKind::Cloud) {
+        options
+            .restart
+            .with_own_mounts()
+            .map_err(|why| format!("{why}; `--disks fast` measures without it"))?;
     }
     if !WORKLOADS.iter().chain([&BULK_LOAD]).any(|workload| options.selection.wants(workload.name)) {
         return Err(options.selection.no_match());
@@ -70,7 +63,7 @@ fn main() -> Result<(), String> {
     for kind in &options.disks {
         let (name, site) = match kind {
             DiskKind::Fast => ("fast disk", Site::on_own_disk(options.size_mib << 20)),
-            DiskKind::Cloud => ("cloud disk", Site::on_cloud_disks(options.size_mib << 20, options.iops)),
+            DiskKind::Cloud => ("cloud disk", Site::on_cloud_disks(options.size_mib << 20, options.speed)),
         };
         table[0].extend([format!("{name}: Quoin"), "plain file".to_owned()]);
         // The bulk load always runs, because it writes the data for the others.
@@ -86,13 +79,4 @@ fn main() -> Result<(), String> {
     println!("\nrate (median / 99.9th percentile of latency)\n");
     print_table(&table);
     Ok(())
-}
-
-/// In a mount namespace of its own, the cloud disks disappear however the benchmark ends. Only returns an error.
-fn restart_with_own_mounts() -> String {
-    if !rustix::process::geteuid().is_root() {
-        return "the cloud disk needs root; `--disks fast` measures without it".to_owned();
-    }
-    let error = Command::new("unshare").arg("--mount").args(std::env::args_os()).arg("--unshared").exec();
-    format!("cannot run unshare: {error}")
 }

@@ -1,7 +1,7 @@
 //! A cluster with one volume, and a plain file, on the same kind of disk.
 
-use crate::cloud_disk::CloudDisk;
-use crate::workload::Target;
+use benches::clients::Target;
+use benches::cloud_disk::{CloudDisk, Speed};
 use benches::page_cache;
 use benches::usage::come_to_rest;
 use quoin_e2e::roles::free_address;
@@ -14,7 +14,7 @@ use tempfile::TempDir;
 
 const NODES: [&str; 3] = ["node-1", "node-2", "node-3"];
 const PLAIN: &str = "plain";
-pub(crate) const VOLUME: &str = "database";
+const VOLUME: &str = "database";
 
 /// The fields are dropped in this order, so that nothing is removed while it is in use.
 pub(crate) struct Site {
@@ -32,10 +32,10 @@ impl Site {
     }
 
     /// The plain file has a disk of its own, too, so that nothing takes from its limits.
-    pub(crate) fn on_cloud_disks(bytes: u64, iops: u32) -> Self {
+    pub(crate) fn on_cloud_disks(bytes: u64, speed: Speed) -> Self {
         let dir = directories();
         // The journal, the node's reserve and the filesystem need room as well.
-        let mount = |name| CloudDisk::mount(&dir.path().join(name), bytes * 2 + (4 << 30), iops);
+        let mount = |name| CloudDisk::mount(&dir.path().join(name), bytes * 2 + (4 << 30), speed);
         let disks = NODES.into_iter().chain([PLAIN]).map(mount).collect();
         Self::start(dir, disks, bytes)
     }
@@ -56,6 +56,7 @@ impl Site {
         roles.quoin(&["volume", "create", VOLUME, "--size", &bytes.to_string()]).ok();
         // Attaches the volume, so that the managers hear of its copies.
         Nbd::open(gateway, VOLUME).expect("the volume");
+        disks.iter().for_each(|disk| disk.limit(true));
         let site = Self { roles, _disks: disks, dir, gateway, bytes };
         let file = fs::File::create(site.plain_file()).expect("a file");
         rustix::fs::fallocate(&file, rustix::fs::FallocateFlags::empty(), 0, bytes).expect("room for a file");
@@ -68,7 +69,7 @@ impl Site {
 
     /// The volume, and the plain file.
     pub(crate) fn targets(&self) -> [Target; 2] {
-        [Target::volume(self.gateway, self.bytes), Target::file(self.plain_file(), self.bytes)]
+        [Target::volume(self.gateway, VOLUME, self.bytes), Target::file(self.plain_file(), self.bytes)]
     }
 
     /// Lets the storage nodes finish earlier writes, and removes their data from the page cache.

@@ -1,6 +1,9 @@
 //! What the benchmarks share. Their figures depend on the machine, and are meant for comparing versions on the same
 //! one.
 
+pub mod clients;
+pub mod cloud_disk;
+mod fuse;
 mod options;
 pub mod page_cache;
 mod served;

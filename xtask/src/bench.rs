@@ -9,6 +9,8 @@ use clap::Subcommand;
 pub(crate) enum Benchmark {
     /// What a database gets, on this machine's disk and on a cloud disk; needs root
     Database(PassedOn),
+    /// Neighbours, cold data and snapshots on a cloud disk; needs root
+    Cloud(PassedOn),
     /// How long clients wait when something fails
     #[command(alias = "kill")]
     Faults(PassedOn),
@@ -39,6 +41,7 @@ impl Benchmark {
     pub(crate) fn run(&self) -> bool {
         match self {
             Self::Database(options) => build_program() && measure("database", &options.words()),
+            Self::Cloud(options) => build_program() && measure("cloud", &options.words()),
             Self::Faults(options) => {
                 report("iSCSI tools", tools::iscsi::provide) && measure_with_tools("faults", options)
             }

@@ -49,7 +49,7 @@ enum Task {
     Chart,
     /// Build the last release in target/released, for the upgrade tests
     Released,
-    /// Run one benchmark, or all but `steady` and `scale`
+    /// Run one benchmark, or all but `database`, `cloud`, `steady` and `scale`
     Bench {
         #[command(subcommand)]
         benchmark: Option<bench::Benchmark>,
