@@ -17,6 +17,11 @@ pub(crate) fn id_of(id: &v1::BackupHead) -> Option<JobId> {
     Some(JobId { number: id.number, random: id.random.as_slice().try_into().ok()? })
 }
 
+/// The id of a backup, as messages have it.
+pub fn head_of(id: JobId) -> v1::BackupHead {
+    v1::BackupHead { number: id.number, random: id.random.to_vec() }
+}
+
 fn parse(backup: Option<&v1::BackupRef>, pin: &[u8]) -> Result<(Series, [u8; PREFIX_BYTES]), Error> {
     let parsed = backup.and_then(series_of).zip(pin.try_into().ok());
     parsed.ok_or_else(|| Error::Refused("the mover does not understand its order".to_owned()))
@@ -41,7 +46,7 @@ pub(crate) async fn pin(
     quoin_backup::Image::open(repository, series, backup.id, 0).await?;
     let Backup { id, snapshot, size_bytes, data_bytes, about, .. } = pin.backup;
     Ok(v1::PinnedBackup {
-        id: Some(v1::BackupHead { number: id.number, random: id.random.to_vec() }),
+        id: Some(head_of(id)),
         size_bytes,
         data_bytes,
         settings: about.volume.settings,

@@ -1,6 +1,6 @@
 //! What standbys need of a repository: which backup to follow, and the notices of promotions (rules B7 to B9).
 
-use crate::pins::{id_of, series_of};
+use crate::pins::{head_of, id_of, series_of};
 use quoin_api::v1;
 use quoin_backup::{Backup, Error, JobId, Notice, NoticeId, Repository, Series};
 use quoin_types::{ClusterId, VolumeId};
@@ -8,16 +8,21 @@ use std::collections::BTreeSet;
 
 /// The sound backup with the newest data, among those of one series in the order of their jobs.
 pub fn newest(backups: &[Backup]) -> Option<&Backup> {
-    last(backups.iter().filter(|backup| !backup.is_damaged))
+    latest(backups.iter().filter(|backup| !backup.is_damaged))
 }
 
-fn last<'a>(backups: impl Iterator<Item = &'a Backup>) -> Option<&'a Backup> {
-    // A later job has older data only if it has backed up an old snapshot. A clock can go back, and so can the ids
-    // after a rebuild, so one of them alone does not show that.
-    let is_older = |one: &Backup, other: &Backup| {
-        one.snapshot < other.snapshot && one.about.created_unix_ms <= other.about.created_unix_ms
-    };
-    backups.reduce(|best, later| if is_older(later, best) { best } else { later })
+/// The same, whether it is damaged or not. This is what `VOLUME@latest` means.
+pub fn latest<'a>(backups: impl IntoIterator<Item = &'a Backup>) -> Option<&'a Backup> {
+    backups.into_iter().reduce(|best, later| {
+        if predates(later, best.snapshot, best.about.created_unix_ms) { best } else { later }
+    })
+}
+
+/// Whether a backup has older data than the snapshot with this id and time, although its job may have been later.
+pub fn predates(backup: &Backup, snapshot: u64, created_unix_ms: u64) -> bool {
+    // A clock can go back, and so can the ids after a rebuild, so one of them alone does not show that. A rebuild may
+    // also leave a snapshot's time unknown, which is 0.
+    backup.snapshot < snapshot && (created_unix_ms == 0 || backup.about.created_unix_ms <= created_unix_ms)
 }
 
 /// One sound backup of each series, all of the newest instant that they share.
@@ -73,7 +78,7 @@ pub(crate) async fn announce(
 async fn check_final(repository: &Repository, series: Series, own: NoticeId) -> Result<(), Error> {
     // A later backup ends the demotion even if it is damaged.
     let backups = repository.head(series).await?.map(|(_, head)| head.backups).unwrap_or_default();
-    if !last(backups.iter()).is_some_and(|last| last.id == own.backup && last.about.is_final) {
+    if !latest(&backups).is_some_and(|last| last.id == own.backup && last.about.is_final) {
         let text =
             "the final backup is no longer the last, so the volume at the other site may be in use again";
         return Err(Error::Refused(text.to_owned()));
@@ -106,7 +111,7 @@ async fn notices_of(repository: &Repository, cluster: ClusterId) -> Result<v1::S
 async fn newest_of(repository: &Repository, series: Series) -> Result<v1::Sighting, Error> {
     let backups = repository.head(series).await?.map(|(_, head)| head.backups).unwrap_or_default();
     let newest = newest(&backups).map(|backup| v1::SightedBackup {
-        id: Some(v1::BackupHead { number: backup.id.number, random: backup.id.random.to_vec() }),
+        id: Some(head_of(backup.id)),
         name: backup.about.name.clone(),
         created_unix_ms: backup.about.created_unix_ms,
         size_bytes: backup.size_bytes,
@@ -143,6 +148,8 @@ mod tests {
         assert_eq!(after_5_at_50(Backup { is_damaged: true, ..backup(6, 60, None) }), 5);
         assert_eq!(after_5_at_50(backup(6, 40, None)), 6, "the clock has gone back");
         assert_eq!(after_5_at_50(backup(4, 60, None)), 4, "the ids have gone back");
+        assert_eq!(after_5_at_50(backup(4, 0, None)), 5, "its time is unknown");
+        assert_eq!(newest(&[backup(5, 0, None), backup(4, 40, None)]).unwrap().snapshot, 5);
     }
 
     #[test]

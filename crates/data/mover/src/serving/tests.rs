@@ -174,7 +174,7 @@ fn serving(extents: &[u8], mark: Disk) -> (Store, Server<Process>) {
         repository_id: repository.id().to_vec(),
         cluster_id: SERIES.cluster.0.to_vec(),
         volume_id: SERIES.volume.0,
-        id: Some(v1::BackupHead { number: BACKUP.number, random: BACKUP.random.to_vec() }),
+        id: Some(crate::head_of(BACKUP)),
         ..Default::default()
     });
     let order = v1::RestoreOrder {

@@ -139,7 +139,7 @@ pub(super) async fn source(managers: &Managers, handle: &BackupHandle) -> Result
         volume_id: handle.volume.volume.0,
         volume: backup.about.volume.name,
         name: backup.about.name,
-        id: Some(api::BackupHead { number: backup.id.number, random: backup.id.random.to_vec() }),
+        id: Some(quoin_mover::head_of(backup.id)),
     };
     Ok((reference, backup.size_bytes))
 }

@@ -9,6 +9,7 @@ use crate::view::words;
 use clap::Args;
 use quoin_backup::{Backup, Description, Error, Listing, Repository, Series};
 use quoin_cipher::Cipher;
+use quoin_mover::latest;
 use quoin_types::WrappedKey;
 
 const LIST_HINT: &str = "`quoin backup list` shows the backups that exist";
@@ -70,7 +71,7 @@ pub(crate) fn choose<'a>(
         |what: String| Failure::not_found(format!("the repository has no backup {what}")).hint(LIST_HINT);
     let (series, backups) = all.pop().ok_or_else(|| none(format!("of a volume {volume}")))?;
     let backup = match name {
-        Description::LATEST => latest(&backups),
+        Description::LATEST => latest(backups),
         _ => backups.into_iter().rfind(|backup| backup.about.name == name),
     };
     Ok((series, backup.ok_or_else(|| none(format!("{volume}@{name}")))?))
@@ -122,29 +123,21 @@ impl Found {
     }
 }
 
-/// After a rebuild of the managers, a snapshot's time may be unknown. Its id then tells the order.
-pub(super) fn latest<'a>(backups: &[&'a Backup]) -> Option<&'a Backup> {
-    backups.iter().copied().max_by(|one, other| {
-        match (one.about.created_unix_ms, other.about.created_unix_ms) {
-            (0, _) | (_, 0) => one.snapshot.cmp(&other.snapshot),
-            (time, other) => time.cmp(&other),
-        }
-    })
-}
-
 fn choice(series: Series, backups: &[&Backup]) -> String {
-    let time = latest(backups).and_then(|backup| words::time(backup.about.created_unix_ms));
+    let time = latest(backups.iter().copied()).and_then(|backup| words::time(backup.about.created_unix_ms));
     format!("--series {series} (last backup: {})", time.as_deref().unwrap_or("unknown"))
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::*;
     use quoin_backup::{JobId, Volume};
     use quoin_types::{ClusterId, VolumeId};
 
-    /// The backup that is chosen of a series with these volume names and times. Each is named after its snapshot.
-    fn chosen(series: &[(&str, u64)], volume: &str, name: &str) -> Option<u64> {
+    pub(crate) const SERIES: Series = Series { cluster: ClusterId([1; 16]), volume: VolumeId(1) };
+
+    /// Backups with these volume names and times. Each is named after its snapshot.
+    pub(crate) fn backups(series: &[(&str, u64)]) -> Vec<Backup> {
         let backup = |(snapshot, &(volume, created_unix_ms)): (u64, &(&str, u64))| {
             let volume = Volume { name: volume.to_owned(), ..Volume::default() };
             let about =
@@ -152,9 +145,12 @@ mod tests {
             let id = JobId { number: snapshot, random: [0; 16] };
             Backup { id, snapshot, size_bytes: 0, data_bytes: 0, uploaded_bytes: 0, is_damaged: false, about }
         };
-        let backups: Vec<_> = (1..).zip(series).map(backup).collect();
-        let all = [(Series { cluster: ClusterId([1; 16]), volume: VolumeId(1) }, &backups[..])];
-        choose(all.into_iter(), volume, name).ok().map(|(_, backup)| backup.snapshot)
+        (1..).zip(series).map(backup).collect()
+    }
+
+    fn chosen(series: &[(&str, u64)], volume: &str, name: &str) -> Option<u64> {
+        let backups = backups(series);
+        choose([(SERIES, &backups[..])].into_iter(), volume, name).ok().map(|(_, backup)| backup.snapshot)
     }
 
     #[test]
@@ -165,9 +161,9 @@ mod tests {
     }
 
     #[test]
-    fn the_latest_backup_is_that_of_the_newest_snapshot_even_if_its_time_is_unknown() {
-        for (times, expected) in [([20, 10], 1), ([10, 0], 2), ([0, 10], 2)] {
-            assert_eq!(chosen(&times.map(|time| ("db", time)), "db", "latest"), Some(expected));
+    fn the_latest_backup_is_that_of_the_newest_snapshot_even_if_the_clock_went_back_or_its_time_is_unknown() {
+        for times in [[20, 10], [10, 0], [0, 10]] {
+            assert_eq!(chosen(&times.map(|time| ("db", time)), "db", "latest"), Some(2), "{times:?}");
         }
     }
 }

@@ -20,22 +20,8 @@ use tokio::time::Instant;
 
 /// How long to wait until all copies of a new volume have been created.
 pub(super) const CREATED_WITHIN: Duration = Duration::from_secs(30);
-/// The flags that only apply to a new volume, and those that only apply in place.
-const FOR_NEW: [&str; 13] = [
-    "size",
-    "encrypt",
-    "anywhere",
-    "copies",
-    "min_copies",
-    "durability",
-    "on",
-    "local",
-    "label",
-    "iops",
-    "bandwidth",
-    "burst",
-    "guarded",
-];
+/// The flags that only apply to a new volume, besides its settings, and those that only apply in place.
+const FOR_NEW: [&str; 3] = ["size", "encrypt", "anywhere"];
 const FOR_IN_PLACE: [&str; 3] = ["yes", "allow_data_loss", "ignore_space"];
 /// The arguments that only apply to a single backup.
 const FOR_ONE: [&str; 6] = ["backup", "to", "in_place", "series", "size", "for_in_place"];
@@ -43,7 +29,7 @@ const FOR_ONE: [&str; 6] = ["backup", "to", "in_place", "series", "size", "for_i
 #[derive(Debug, Args)]
 #[command(
     group = ArgGroup::new("target").required(true).multiple(true).args(["to", "in_place", "all"]),
-    group = ArgGroup::new("for_new").multiple(true).args(FOR_NEW).conflicts_with("in_place"),
+    group = ArgGroup::new("for_new").multiple(true).args(FOR_NEW).args(SettingFlags::IDS).conflicts_with("in_place"),
     group = ArgGroup::new("for_in_place").multiple(true).args(FOR_IN_PLACE).requires("in_place"),
     after_help = "A new volume has the backup's settings and labels, unless flags say otherwise."
 )]
@@ -133,7 +119,7 @@ pub(crate) fn reference(repository: String, series: Series, volume: &str, backup
         volume_id: series.volume.0,
         volume: volume.to_owned(),
         name: backup.about.name.clone(),
-        id: Some(v1::BackupHead { number: backup.id.number, random: backup.id.random.to_vec() }),
+        id: Some(quoin_mover::head_of(backup.id)),
     }
 }
 

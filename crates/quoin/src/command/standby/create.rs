@@ -18,25 +18,10 @@ use quoin_types::ClusterId;
 use serde_json::json;
 use std::collections::BTreeSet;
 
-/// The flags that only apply to a new volume.
-const FOR_NEW: [&str; 11] = [
-    "anywhere",
-    "copies",
-    "min_copies",
-    "durability",
-    "on",
-    "local",
-    "label",
-    "iops",
-    "bandwidth",
-    "burst",
-    "guarded",
-];
-
 #[derive(Debug, Args)]
 #[command(
     group = ArgGroup::new("which").required(true).args(["volume", "all"]),
-    group = ArgGroup::new("for_new").multiple(true).args(FOR_NEW).conflicts_with("in_place"),
+    group = ArgGroup::new("for_new").multiple(true).arg("anywhere").args(SettingFlags::IDS).conflicts_with("in_place"),
     after_help = "A new volume has the backup's settings and labels, unless flags say otherwise."
 )]
 pub(crate) struct CreateArgs {

@@ -13,7 +13,7 @@ use crate::view::{Report, words};
 use clap::{ArgGroup, Args};
 use quoin_api::v1::{self, StandbyStatus};
 use quoin_backup::Backup;
-use quoin_mover::{Listed, is_rival, newest, newest_together};
+use quoin_mover::{Listed, is_rival, newest, newest_together, predates};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -140,11 +140,9 @@ fn series_of<'a>(status: &StandbyStatus, listings: &'a Listings) -> Result<(&'a 
     if let Some(damage) = &listed.damage {
         return Err(damage.clone());
     }
-    let is_older = |backup: &Backup, own: &v1::StandbyPoint| {
-        backup.snapshot < own.origin_snapshot && backup.about.created_unix_ms <= own.created_unix_ms
-    };
-    let backup =
-        newest(&listed.backups).filter(|backup| !status.fallback.iter().any(|own| is_older(backup, own)));
+    let backup = newest(&listed.backups).filter(|backup| {
+        !status.fallback.iter().any(|own| predates(backup, own.origin_snapshot, own.created_unix_ms))
+    });
     Ok((listed, backup.ok_or("the last backups of its series are deleted or damaged")?))
 }
 

@@ -70,6 +70,20 @@ pub(crate) struct SettingFlags {
 }
 
 impl SettingFlags {
+    /// For commands that do not always create a volume. Clap makes no group of flags that flatten others.
+    pub(crate) const IDS: [&str; 10] = [
+        "copies",
+        "min_copies",
+        "durability",
+        "on",
+        "local",
+        "label",
+        "iops",
+        "bandwidth",
+        "burst",
+        "guarded",
+    ];
+
     pub(crate) async fn request(
         &self,
         client: &Client,

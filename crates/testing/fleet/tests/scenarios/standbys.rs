@@ -57,7 +57,7 @@ fn promoting(
     is_offline: bool,
 ) -> v1::PromoteStandbysRequest {
     let id = site.listed()[to];
-    let id = Some(v1::BackupHead { number: id.number, random: id.random.to_vec() });
+    let id = Some(quoin_mover::head_of(id));
     let backup = backup(site, to).map(|backup| v1::BackupRef { id, ..backup });
     let choice =
         |name: &&str| v1::PromotionChoice { volume: (*name).to_owned(), backup: backup.clone(), is_offline };

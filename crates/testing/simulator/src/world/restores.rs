@@ -18,7 +18,7 @@ pub(super) fn reference(series: Series, backup: &Backup) -> v1::BackupRef {
         volume_id: series.volume.0,
         volume: format!("volume-with-id-{}", series.volume),
         name: backup.about.name.clone(),
-        id: Some(v1::BackupHead { number: backup.id.number, random: backup.id.random.to_vec() }),
+        id: Some(quoin_mover::head_of(backup.id)),
         ..Default::default()
     }
 }

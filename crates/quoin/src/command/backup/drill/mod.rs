@@ -4,7 +4,7 @@ mod check;
 mod one;
 mod sample;
 
-use super::lookup::{choose, latest, warn_of};
+use super::lookup::{choose, warn_of};
 use super::{movers, per_million};
 use crate::client::{Client, Cluster};
 use crate::command::attach::GatewayFlag;
@@ -14,7 +14,7 @@ use clap::{ArgGroup, Args};
 use one::{Chosen, Drill, Ended};
 use quoin_api::v1;
 use quoin_backup::{Description, Series};
-use quoin_mover::Listed;
+use quoin_mover::{Listed, latest};
 use quoin_types::units::duration::Period;
 use quoin_types::{ClusterId, VolumeId};
 use serde_json::json;
@@ -106,8 +106,13 @@ async fn newest(client: &Client, due: &v1::SeriesRef) -> Result<Chosen, Failure>
         .ok_or_else(|| Failure::failed("a cluster manager has named an impossible series"))?;
     let series = Series { cluster, volume: VolumeId(due.volume_id) };
     let (_, listed) = movers::list(client, Some(&due.repository), Some(series), None).await?;
-    let last = listed.first().and_then(|one| one.backups.last());
-    among(&listed, last.map_or(&due.volume, |one| &one.about.volume.name), Description::LATEST)
+    latest_of(&listed, &due.volume)
+}
+
+/// The latest backup of the only series, under whatever name. `volume` is for the error if there is none.
+fn latest_of(listed: &[Listed], volume: &str) -> Result<Chosen, Failure> {
+    let last = listed.first().and_then(|one| latest(&one.backups));
+    among(listed, last.map_or(volume, |one| &one.about.volume.name), Description::LATEST)
 }
 
 fn among(listed: &[Listed], volume: &str, name: &str) -> Result<Chosen, Failure> {
@@ -115,7 +120,30 @@ fn among(listed: &[Listed], volume: &str, name: &str) -> Result<Chosen, Failure>
     let (series, backup) =
         choose(listed.iter().map(|one| (one.series, one.backups.as_slice())), volume, name)?;
     // Later backups may have another name for the volume.
-    let all: Vec<_> = listed.iter().filter(|one| one.series == series).flat_map(|one| &one.backups).collect();
-    let is_newest = latest(&all).is_some_and(|newest| newest.id == backup.id);
+    let all = listed.iter().filter(|one| one.series == series).flat_map(|one| &one.backups);
+    let is_newest = latest(all).is_some_and(|newest| newest.id == backup.id);
     Ok(Chosen { series, backup: backup.clone(), is_newest })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::lookup::tests::{SERIES, backups};
+    use super::*;
+
+    fn listed(series: &[(&str, u64)]) -> [Listed; 1] {
+        let (damage, pins, stray_pin, notices) = Default::default();
+        [Listed { series: SERIES, backups: backups(series), damage, pins, stray_pin, notices }]
+    }
+
+    #[test]
+    fn a_policy_drills_the_latest_backup_of_a_volume_that_was_renamed() {
+        let chosen = latest_of(&listed(&[("db", 10), ("orders", 20)]), "renamed-again").unwrap();
+        assert_eq!((chosen.backup.snapshot, chosen.is_newest), (2, true));
+    }
+
+    #[test]
+    fn the_latest_backup_under_an_old_name_is_not_the_newest_of_its_volume() {
+        let chosen = among(&listed(&[("db", 10), ("orders", 20)]), "db", Description::LATEST).unwrap();
+        assert_eq!((chosen.backup.snapshot, chosen.is_newest), (1, false));
+    }
 }

@@ -8,7 +8,7 @@ use quoin_api::v1::{Volume, VolumeState};
 use quoin_backup::{Backup, Series};
 use quoin_cluster::Labels;
 use quoin_csi::NAMESPACE_LABEL;
-use quoin_mover::{Listed, newest, newest_together};
+use quoin_mover::{Listed, latest, newest, newest_together};
 use quoin_types::ClusterId;
 use quoin_types::units::size::Size;
 use std::cmp::Reverse;
@@ -270,8 +270,7 @@ fn step<'a>(one: &Candidate<'a>, instants: &Instants<'a>, args: &AllArgs) -> Res
 
 /// Says why a newer backup is not used.
 fn passed_over(one: &Candidate<'_>, chosen: &Backup) -> Option<String> {
-    let newer = one.listed.backups.iter().max_by_key(|backup| backup.about.created_unix_ms);
-    let newer = newer.filter(|newer| newer.about.created_unix_ms > chosen.about.created_unix_ms)?;
+    let newer = latest(&one.listed.backups).filter(|newer| newer.id != chosen.id)?;
     let why = match newer.is_damaged {
         true => "it is damaged",
         false => "the others of its group lack that instant; see --ignore-groups",
