@@ -27,6 +27,8 @@ pub(crate) enum Event {
     Opened(String, Result<[u8; 16], String>),
     Ended(u64, v1::AttemptResult),
     Seen(v1::Sighting),
+    /// A command has listed backups.
+    Listed,
 }
 
 pub(crate) type Events = UnboundedSender<Event>;
@@ -87,7 +89,7 @@ impl Driver {
             restores::start(process, sessions, self.metrics.served_bytes.clone(), self.threads.token())?;
         let work = async {
             loop {
-                let next = tokio::time::sleep(self.interval);
+                let next = tokio::time::sleep(self.mover.next_pause(self.interval));
                 self.report(&restores).await;
                 tokio::select! {
                     Some(event) = received.recv() => self.take(event),
@@ -200,6 +202,7 @@ impl Driver {
 
     fn take(&mut self, event: Event) {
         match event {
+            Event::Listed => self.mover.expect_orders(),
             Event::Seen(sighting) => self.lookout.on_seen(sighting, quoin_os::clock::now()),
             Event::Opened(name, opened) => {
                 let repository = name.as_str();

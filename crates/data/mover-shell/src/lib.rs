@@ -95,7 +95,7 @@ pub async fn run(config: Config, stop: CancellationToken) -> Result<(), RunError
     tracing::info!(listen = %address, admin = %config.admin_listen, "started");
     tokio::select! {
         served = admin => served.map_err(RunError::Admin),
-        served = service::serve(port::incoming(listener, sessions), repositories.clone()) => Ok(served?),
+        served = service::serve(port::incoming(listener, sessions), repositories.clone(), events.clone()) => Ok(served?),
         never = repositories.keep_open(&config, &events) => match never {},
         ended = driver.run(received, accepted, &stop) => ended.map_err(RunError::Thread),
     }

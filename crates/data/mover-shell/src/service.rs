@@ -1,5 +1,6 @@
 //! The gRPC service through which commands learn what a repository holds, without its credentials and key.
 
+use crate::driver::{Event, Events};
 use crate::repositories::Repositories;
 use futures_util::Stream;
 use quoin_api::v1;
@@ -21,13 +22,15 @@ const LISTINGS_MAX: usize = 4;
 struct Service {
     repositories: Repositories,
     turns: Arc<Semaphore>,
+    events: Events,
 }
 
 pub(crate) async fn serve(
     incoming: impl Stream<Item = io::Result<Connection>>,
     repositories: Repositories,
+    events: Events,
 ) -> Result<(), tonic::transport::Error> {
-    let service = Service { repositories, turns: Arc::new(Semaphore::new(LISTINGS_MAX)) };
+    let service = Service { repositories, turns: Arc::new(Semaphore::new(LISTINGS_MAX)), events };
     let routes = Counted(Routes::new(MoverServer::new(service)).prepare());
     Server::builder().serve_with_incoming(routes, incoming).await
 }
@@ -53,6 +56,8 @@ impl Mover for Service {
             listed.map(|all| v1::ListBackupsReply { series: all.iter().map(Listed::to_message).collect() })
         });
         let listed = listing.await.map_err(|_| Status::internal("the listing has crashed"))?;
+        // The mover may be stopping.
+        let _ = self.events.send(Event::Listed);
         listed.map(Response::new).map_err(|error| status(&error))
     }
 }

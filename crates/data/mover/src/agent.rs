@@ -8,6 +8,10 @@ use quoin_types::{InstanceId, Moment};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+/// When orders are likely, so many heartbeats follow quickly. Together they take half an interval, and the leader looks
+/// for work twice in that time.
+const QUICK_HEARTBEATS: u32 = 8;
+
 /// Who a mover is.
 #[derive(Clone, Debug)]
 pub struct Profile {
@@ -52,13 +56,14 @@ pub struct Mover {
     repositories: BTreeMap<String, Result<[u8; 16], String>>,
     attempts: BTreeMap<u64, Attempt>,
     last_begun: u64,
+    quick_heartbeats: u32,
 }
 
 impl Mover {
     /// A mover whose repositories have these names, and are not open yet.
     pub fn new(profile: Profile, repositories: impl IntoIterator<Item = String>) -> Self {
         let repositories = repositories.into_iter().map(|name| (name, Err(String::new()))).collect();
-        Self { profile, repositories, attempts: BTreeMap::new(), last_begun: 0 }
+        Self { profile, repositories, attempts: BTreeMap::new(), last_begun: 0, quick_heartbeats: 0 }
     }
 
     /// A repository was opened and has this id, or could not be opened. Returns whether that is news.
@@ -73,6 +78,19 @@ impl Mover {
         if let Some(attempt) = self.attempts.get_mut(&number) {
             *attempt = Attempt::Ended(result);
         }
+        self.expect_orders();
+    }
+
+    /// Orders may come soon, for which somebody waits: a restore begins with a listing, and goes on when its pin is done.
+    pub fn expect_orders(&mut self) {
+        self.quick_heartbeats = QUICK_HEARTBEATS;
+    }
+
+    /// How long to wait until the next heartbeat. Call this once for each.
+    pub fn next_pause(&mut self, interval: Duration) -> Duration {
+        let Some(left) = self.quick_heartbeats.checked_sub(1) else { return interval };
+        self.quick_heartbeats = left;
+        interval / (2 * QUICK_HEARTBEATS)
     }
 
     /// Call this before each heartbeat, with each attempt's [`quoin_backup::Progress::pulse`]. Returns those that have
@@ -195,6 +213,16 @@ mod tests {
         assert_eq!(mover.on_orders(Vec::new(), later), [Output::Stop(8)]);
         mover.on_ended(8, failed("too late", ""));
         assert!(results(&mover).is_empty());
+    }
+
+    #[test]
+    fn heartbeats_are_quick_only_for_a_while_after_an_attempt() {
+        let mut mover = mover();
+        assert_eq!(mover.next_pause(HOUR), HOUR);
+        mover.on_orders(vec![order(7)], Moment::ZERO);
+        mover.on_ended(7, failed("it broke", ""));
+        let quick = (0..100).map(|_| mover.next_pause(HOUR)).take_while(|pause| *pause < HOUR);
+        assert_eq!(quick.sum::<Duration>(), HOUR / 2);
     }
 
     #[test]

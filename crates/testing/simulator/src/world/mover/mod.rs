@@ -186,7 +186,7 @@ impl World {
     }
 
     fn mover_heartbeat(&mut self, index: usize) {
-        let now = self.mover_moment(index);
+        let (now, interval) = (self.mover_moment(index), self.setup.backups.heartbeat);
         let Some(running) = self.running_mover(index) else { return };
         running.has_news = running.is_reporting;
         if std::mem::replace(&mut running.is_reporting, true) {
@@ -203,8 +203,9 @@ impl World {
             let bucket = running.bucket.clone();
             running.opening = Some(Task::new(async move { Repository::open(bucket, &key_file()).await }));
         }
+        let pause = running.core.next_pause(interval);
         self.call_manager(Process::Mover(index), Request::MoverHeartbeat(request));
-        self.arm_mover_heartbeat(index, self.setup.backups.heartbeat);
+        self.arm_mover_heartbeat(index, pause);
         self.advance_mover(index);
     }
 
