@@ -88,8 +88,6 @@ impl Piece {
         // The tag shows that the piece is what was written there. The hash shows that it is what the index means.
         let is_meant = content.len() == self.place.level.kind().content_bytes_max()
             && repository.hash(&content) == self.entry.hash;
-        is_meant
-            .then(|| content.into())
-            .ok_or_else(|| Error::damaged(&opener.name, "it does not match the index"))
+        is_meant.then_some(content).ok_or_else(|| Error::damaged(&opener.name, "it does not match the index"))
     }
 }

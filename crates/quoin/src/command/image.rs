@@ -3,6 +3,7 @@
 use crate::failure::Failure;
 use quoin_types::BLOCK_BYTES;
 use quoin_types::block::is_zeros;
+use rustix::fs::{Advice, fadvise};
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::FileExt;
@@ -44,7 +45,8 @@ impl Image {
         let file = sized.map_err(|error| cannot_write(path, &error))?;
         let (wants_sync, wishes) = sync_channel(1);
         let syncs = file.as_file().try_clone().and_then(|file| {
-            std::thread::Builder::new().spawn(move || wishes.iter().try_for_each(|()| file.sync_data()))
+            std::thread::Builder::new()
+                .spawn(move || wishes.iter().try_for_each(|()| sync_and_uncache(&file)))
         });
         let syncs = syncs.map_err(|error| cannot_write(path, &error))?;
         Ok(Self { file, path: path.to_owned(), may_replace, data_bytes: 0, wants_sync, syncs })
@@ -85,6 +87,15 @@ impl Image {
         File::open(directory(&path)).and_then(|directory| directory.sync_all()).map_err(failed)?;
         Ok(data_bytes)
     }
+}
+
+/// Nobody reads the image soon. In the page cache it would displace what others need, and new pages take longer to get than
+/// used ones.
+fn sync_and_uncache(file: &File) -> io::Result<()> {
+    file.sync_data()?;
+    // If the kernel refuses the advice, that only costs time.
+    let _ = fadvise(file, 0, None, Advice::DontNeed);
+    Ok(())
 }
 
 fn directory(path: &Path) -> &Path {

@@ -108,7 +108,7 @@ impl Opener {
     }
 
     /// Verifies a piece, and only then decompresses it.
-    pub(crate) fn open(&self, offset: usize, piece: &[u8]) -> Result<Vec<u8>, Error> {
+    pub(crate) fn open(&self, offset: usize, piece: &[u8]) -> Result<Bytes, Error> {
         let damaged = |why| Error::damaged(&self.name, why);
         let mut opened = piece.to_vec();
         let verified = self.cipher.open_in_place(nonce(offset), associated(self.kind), &mut opened);
@@ -116,11 +116,8 @@ impl Opener {
         opened.truncate(length);
         let max = self.kind.content_bytes_max();
         let content = match opened.split_first() {
-            Some((&PLAIN, content)) if content.len() <= max => {
-                opened.remove(0);
-                Some(opened)
-            }
-            Some((&ZSTD, frame)) => decompress(frame, max),
+            Some((&PLAIN, content)) if content.len() <= max => Some(Bytes::from(opened).slice(1..)),
+            Some((&ZSTD, frame)) => decompress(frame, max).map(Bytes::from),
             _ => None,
         };
         content.ok_or_else(|| damaged("its content cannot be decoded"))
@@ -129,7 +126,7 @@ impl Opener {
     /// Opens an object that consists of one piece.
     pub(crate) fn open_whole(&self, object: &[u8]) -> Result<Vec<u8>, Error> {
         match body(&self.name, self.kind, object) {
-            Ok(piece) => self.open(HEADER_BYTES, piece),
+            Ok(piece) => self.open(HEADER_BYTES, piece).map(Vec::from),
             // The tag covers the header as it was written. So if it fits ours, a bit of the version has flipped.
             Err(Error::Newer { .. }) if self.open(HEADER_BYTES, &object[HEADER_BYTES..]).is_ok() => {
                 Err(Error::damaged(&self.name, "its header is wrong"))
