@@ -1,5 +1,6 @@
 //! Backups as Kubernetes uses them: through the CSI controller, and as PersistentVolumes for a new cluster.
 
+use super::policies::{flip, objects, run};
 use super::restore::{assert_has, lose_cluster, open};
 use super::write;
 use crate::PATIENCE;
@@ -8,6 +9,7 @@ use quoin_csi::ClaimRecord;
 use quoin_csi::v1::volume_capability::access_mode::Mode;
 use quoin_csi::v1::*;
 use quoin_e2e::csi::{Controller, at_least, call, capability, content_source};
+use quoin_e2e::processes::Signal;
 use quoin_e2e::{Dev, Nbd, until};
 use serde_json::{Value, json};
 use std::fs;
@@ -156,6 +158,60 @@ fn a_volume_snapshot_is_a_backup_of_one_instant_that_another_cluster_restores() 
     let labels = json!({ "namespace": "test", "claim": "copy", "csi.quoin.io/source": handle });
     assert_eq!(dev.json(&["volume", "show", "pvc-2"])["labels"], labels);
     assert_has(&mut publish(&dev, &plugin, &restored.volume_id, "pvc-2"), &content);
+}
+
+#[test]
+fn no_volume_is_provisioned_from_a_damaged_backup() {
+    let dev = Dev::start(&["--size", "1MiB"]);
+    let plugin = controller(&dev);
+    let id = provision(&plugin, claim_request("pvc-1", "shop/db", &[])).unwrap().volume_id;
+    write(&mut publish(&dev, &plugin, &id, "pvc-1"), &mut vec![0; SIZE as usize], 0..20, 1);
+    let handle = until_ready(&plugin, &id, "first").snapshot_id;
+
+    flip(&objects(&dev, "data")[0]);
+    run(
+        &dev,
+        "policy set rare --every 366d --keep 1 --prefix pvc --repository local --check-every 7d --check-sample 100%",
+    );
+    until("the damage to be marked", PATIENCE, || {
+        let listed = dev.json(&["backup", "list"]);
+        if listed["backups"][0]["damaged"] == true { Ok(()) } else { Err(listed.to_string()) }
+    });
+    let from = CreateVolumeRequest {
+        volume_content_source: content_source(&handle),
+        ..claim_request("pvc-2", "shop/copy", &[])
+    };
+    refused(provision(&plugin, from), Code::FailedPrecondition, "is damaged");
+}
+
+#[test]
+fn a_backup_that_is_listed_is_not_ready_unless_its_job_has_succeeded() {
+    let dev = Dev::start(&["--size", "1MiB"]);
+    let plugin = controller(&dev);
+    let id = provision(&plugin, claim_request("pvc-1", "shop/db", &[])).unwrap().volume_id;
+    let handle = until_ready(&plugin, &id, "first").snapshot_id;
+    let head = objects(&dev, "heads").pop().unwrap();
+    let with_backup = fs::read(&head).unwrap();
+    plugin.delete_snapshot(&handle).unwrap();
+
+    // The second job cannot succeed, because the heads are away.
+    let (heads, away) = (head.parent().unwrap(), dev.beside("heads"));
+    fs::rename(heads, &away).unwrap();
+    assert!(!back_up(&plugin, &id, "first", "local").unwrap().ready_to_use);
+    let jobs = run(&dev, "backup jobs")["jobs"].take();
+    let job = jobs.as_array().unwrap().iter().find(|job| job["name"] == "first").unwrap();
+    dev.signal("mover-1", Signal::STOP);
+    run(&dev, &format!("backup cancel {}", job["job"]));
+    // The repository looks as if the job had written its head before it was cancelled.
+    fs::create_dir(heads).unwrap();
+    fs::write(&head, with_backup).unwrap();
+    dev.signal("mover-1", Signal::CONT);
+    until("the cancellation to be reported", PATIENCE, || match back_up(&plugin, &id, "first", "local") {
+        Ok(snapshot) => panic!("{snapshot:?}"),
+        Err(status) if status.message().contains("was cancelled") => Ok(()),
+        Err(status) => Err(status.to_string()),
+    });
+    assert_eq!(backups(&dev), [json!("first")]);
 }
 
 /// Provisions a volume, records its claim as the operator does, fills it and backs it up.

@@ -6,9 +6,9 @@ use crate::PATIENCE;
 use quoin_e2e::{Dev, http, until};
 use serde_json::Value;
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
-fn run(dev: &Dev, command: &str) -> Value {
+pub(super) fn run(dev: &Dev, command: &str) -> Value {
     dev.json(&command.split(' ').collect::<Vec<_>>())
 }
 
@@ -18,6 +18,12 @@ pub(super) fn objects(dev: &Dev, folder: &str) -> Vec<PathBuf> {
     let mut all: Vec<_> = within(dev.dir().join("backups").join(folder)).flat_map(within).collect();
     all.sort();
     all
+}
+
+pub(super) fn flip(object: &Path) {
+    let mut bytes = fs::read(object).unwrap();
+    bytes[30] ^= 1;
+    fs::write(object, bytes).unwrap();
 }
 
 /// Waits until the backups of `vol1` are as wanted and no job is left, and returns them.
@@ -90,11 +96,6 @@ fn a_policy_uploads_what_has_changed_prunes_and_frees_space() {
 fn a_flipped_bit_is_found_the_next_backup_is_sound_and_a_damaged_head_can_be_repaired() {
     let dev = Dev::start(&["--size", "16MiB"]);
     let (mut nbd, mut content) = (dev.nbd(), vec![0; 16 << 20]);
-    let flip = |path: &PathBuf| {
-        let mut bytes = fs::read(path).unwrap();
-        bytes[30] ^= 1;
-        fs::write(path, bytes).unwrap();
-    };
     write(&mut nbd, &mut content, 0..20, 1);
     run(&dev, "backup create vol1 first");
     flip(&objects(&dev, "data")[0]);
