@@ -177,6 +177,10 @@ impl File for FaultyFile {
         }
     }
 
+    fn prefetch(&self, range: Range<u64>) {
+        self.inner.prefetch(range);
+    }
+
     fn write_at(&self, data: &[u8], offset: u64) -> io::Result<()> {
         match self.faults.next(Operation::Write, &self.name) {
             None => self.inner.write_at(data, offset),

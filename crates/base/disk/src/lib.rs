@@ -87,6 +87,10 @@ pub trait File: Send + Sync {
     /// difference.
     fn read_cached_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<bool>;
 
+    /// Has the device begin to read the range into the page cache, and does not wait for it. If that fails, the reads
+    /// that follow report it.
+    fn prefetch(&self, _range: Range<u64>) {}
+
     /// Writes all of `data` at `offset`, extending the file as needed.
     fn write_at(&self, data: &[u8], offset: u64) -> io::Result<()>;
 

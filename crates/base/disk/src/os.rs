@@ -152,6 +152,16 @@ impl File for OsFile {
         Ok(true)
     }
 
+    fn prefetch(&self, range: Range<u64>) {
+        /// The kernel shortens longer advice to the device's readahead, and this is its default.
+        const PIECE_BYTES: u64 = 128 << 10;
+        for start in range.clone().step_by(PIECE_BYTES as usize) {
+            let length = NonZeroU64::new(PIECE_BYTES.min(range.end - start));
+            // If the kernel refuses the advice, that only costs time.
+            let _ = fadvise(&self.file, start, length, FileAdvice::WillNeed);
+        }
+    }
+
     fn write_at(&self, data: &[u8], offset: u64) -> io::Result<()> {
         self.file.write_all_at(data, offset)
     }

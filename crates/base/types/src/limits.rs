@@ -27,6 +27,8 @@ pub const ZERO_BYTES_KEPT_MAX: u64 = 256 << 20;
 pub const ERASE_BYTES_MAX: u64 = 128 * EXTENT_BYTES;
 /// The most data that a gateway requests from a storage node in one read, in bytes.
 pub const READ_BYTES_MAX: u64 = 1 << 20;
+/// When a gateway spreads the reads of a segment, each voter gets parts of this size in turn.
+pub const STRIPE_BYTES: u64 = 1 << 20;
 
 /// The most that a gateway reads from a backup for a client at once. So a mover can tell fills, which may wait.
 pub const BACKUP_READ_BYTES_MAX: u64 = 256 << 10;

@@ -41,7 +41,7 @@ pub use offline::dump::dump;
 pub use offline::report::{Part, Problem, Progress, Report};
 pub use ops::extents::{ExtentContent, ExtentOutcome, ExtentPlan};
 pub use ops::placement::{PlaceDone, PlaceId, PlaceJob};
-pub use ops::read::{ReadOutcome, ReadPlan};
+pub use ops::read::{ReadAhead, ReadOutcome, ReadPlan};
 pub use ops::scrub::{Damage, Harm, Scrub, ScrubJob, ScrubReport};
 pub use ops::snapshot::Snapshot;
 pub use options::{Identity, Lsn, Opened, Options, Space, Statistics};

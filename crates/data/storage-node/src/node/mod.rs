@@ -19,6 +19,7 @@ mod pace;
 mod peer;
 mod placement;
 mod pull;
+mod read_ahead;
 mod readers;
 mod reads;
 mod repair;
@@ -53,6 +54,7 @@ use quoin_types::{
     BootId, ClusterId, DiskId, EXTENT_BYTES, InstanceId, Moment, NodeId, ReplicaId, SessionId,
 };
 use quoin_wire::{DiskFault, Hello, HelloReply, Message, Refusal, Source, Speaker};
+use read_ahead::Scans;
 use readers::Readers;
 use scrub::Scrubber;
 use std::collections::BTreeMap;
@@ -192,6 +194,7 @@ pub struct Node {
     effects: Effects,
     pulls: Pulls,
     readers: Readers,
+    scans: HashMap<ReplicaId, Scans>,
     damages: Damages,
     scrubber: Scrubber,
     disk_watch: DiskWatch,
@@ -246,6 +249,7 @@ impl Node {
             effects: Effects::default(),
             pulls: Pulls::new(limits.resync_bytes_per_second),
             readers: Readers::default(),
+            scans: HashMap::default(),
             damages: Damages::default(),
             scrubber: Scrubber::new(limits.scrub_bytes_per_second, limits.scrub_interval, now),
             disk_watch: DiskWatch::default(),

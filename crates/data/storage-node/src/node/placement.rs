@@ -130,6 +130,7 @@ impl Node {
         self.damages.forget(id);
         self.kept.remove(&id);
         self.rests.remove(&id);
+        self.scans.remove(&id);
         let lsn = self.engine.drop_replica(id)?;
         self.effects.at(lsn, Effect::Dropped(id));
         Ok(())

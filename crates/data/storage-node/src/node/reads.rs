@@ -6,7 +6,7 @@ use super::snapshots::view;
 use super::uncached::Then;
 use super::{Fatal, Node, Output, refusal_or_fatal};
 use bytes::Bytes;
-use quoin_store::{Error, ExtentOutcome, ExtentPlan, MapRead, ReadOutcome, ReadPlan, View};
+use quoin_store::{Error, ExtentOutcome, ExtentPlan, MapRead, ReadAhead, ReadOutcome, ReadPlan, View};
 use quoin_types::limits::READ_BYTES_MAX;
 use quoin_types::{EXTENT_BYTES, Epoch, ReplicaId, Seq, SessionId};
 use quoin_wire::{
@@ -34,6 +34,8 @@ pub(super) enum PendingPlan {
     Inspect(Site, ExtentPlan),
     /// Map entries, which something else needs first.
     Entries(MapRead, Then),
+    /// Blocks that nobody has asked for yet.
+    Ahead(ReadAhead),
 }
 
 impl ReadJob {
@@ -50,16 +52,19 @@ impl ReadJob {
             PendingPlan::Blocks(_, plan) | PendingPlan::Snapshot(_, plan) => plan.run(),
             PendingPlan::Extent(_, plan) | PendingPlan::Inspect(_, plan) => plan.run(),
             PendingPlan::Entries(entries, _) => entries.run(),
+            PendingPlan::Ahead(ahead) => ahead.run(),
         }
     }
 
-    /// Reads from the page cache. Returns whether that had everything.
-    fn try_cached(&mut self) -> Result<bool, Error> {
-        match &mut self.plan {
+    /// Reads from the page cache. Returns whether the device is needed, too.
+    fn misses_cache(&mut self) -> bool {
+        let is_complete = match &mut self.plan {
             PendingPlan::Blocks(_, plan) | PendingPlan::Snapshot(_, plan) => plan.try_cached(),
             PendingPlan::Extent(_, plan) | PendingPlan::Inspect(_, plan) => plan.try_cached(),
-            PendingPlan::Entries(..) => Ok(false),
-        }
+            PendingPlan::Entries(..) | PendingPlan::Ahead(_) => Ok(false),
+        };
+        // After an error, finishing the read returns it again, and handles it.
+        matches!(is_complete, Ok(false))
     }
 }
 
@@ -81,7 +86,13 @@ impl Node {
             Err(refusal) => return self.read_refused(session, &read, refusal),
         }
         match self.engine.read(read.replica, View::Live, read.offset, u64::from(read.length)) {
-            Ok(plan) => self.start_read(ReadJob::new(session, PendingPlan::Blocks(read, plan))),
+            Ok(plan) => {
+                let mut job = ReadJob::new(session, PendingPlan::Blocks(read, plan));
+                let missed = job.misses_cache();
+                self.continue_read(job, missed)?;
+                self.read_ahead(&read, missed);
+                Ok(())
+            }
             Err(error) => {
                 let result = self.read_failed(&read, error)?;
                 self.reply_to_read(session, &read, result);
@@ -135,18 +146,21 @@ impl Node {
                 self.inspected(site, outcome)
             }
             PendingPlan::Entries(_, then) => self.entries_read(session, then),
+            PendingPlan::Ahead(_) => Ok(()),
         }
     }
 
     pub(super) fn start_read(&mut self, mut job: ReadJob) -> Result<(), Fatal> {
-        match job.try_cached() {
-            // Finishing the read returns the error again, and handles it.
-            Ok(true) | Err(_) => self.finish_read(job),
-            Ok(false) => {
-                self.outputs.push(Output::Read(job));
-                Ok(())
-            }
+        let missed = job.misses_cache();
+        self.continue_read(job, missed)
+    }
+
+    fn continue_read(&mut self, job: ReadJob, missed_cache: bool) -> Result<(), Fatal> {
+        if !missed_cache {
+            return self.finish_read(job);
         }
+        self.outputs.push(Output::Read(job));
+        Ok(())
     }
 
     fn finish_blocks(&mut self, session: SessionId, read: Read, plan: ReadPlan) -> Result<(), Fatal> {

@@ -4,10 +4,11 @@
 //! its entries are not checked a second time, so it makes progress however little the cache holds.
 
 use super::pull::PullId;
+use super::read_ahead::Window;
 use super::reads::PendingPlan;
 use super::{Fatal, Node, Output, ReadJob};
 use quoin_store::{MapRead, View};
-use quoin_types::{EXTENT_BYTES, ExtentIndex, SessionId};
+use quoin_types::{EXTENT_BYTES, ExtentIndex, ReplicaId, SessionId};
 use quoin_wire::{Changes, Fetch, List, Message, Read, ReadSnapshot};
 
 /// Names the entries that a held message waits for.
@@ -19,6 +20,7 @@ pub(super) struct Ticket(pub(super) u64);
 pub(super) enum Then {
     Release(Ticket),
     Read(Read),
+    ReadAhead(ReplicaId, Window),
     ReadSnapshot(ReadSnapshot),
     SnapshotChanges(Changes),
     Fetch(Fetch),
@@ -39,6 +41,10 @@ impl Node {
                 Ok(())
             }
             Then::Read(read) => self.plan_read(session, read),
+            Then::ReadAhead(id, window) => {
+                self.plan_read_ahead(id, window);
+                Ok(())
+            }
             Then::ReadSnapshot(read) => self.plan_snapshot_read(session, read),
             Then::SnapshotChanges(asked) => self.finish_snapshot_changes(session, &asked),
             Then::Fetch(fetch) => self.plan_fetch(session, &fetch),

@@ -6,6 +6,7 @@ mod damage;
 mod held;
 mod orders;
 mod placement;
+mod read_ahead;
 mod readers;
 mod reports;
 mod resuming;

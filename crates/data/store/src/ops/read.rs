@@ -54,6 +54,27 @@ struct Fetch {
     target: Range<usize>,
 }
 
+impl Fetch {
+    fn prefetch(&self, file: &Blocks) {
+        file.file().prefetch(self.file_offset..self.file_offset + self.target.len() as u64);
+    }
+}
+
+/// Data that will probably be read soon. Run it on any thread. It may be dropped at any time.
+pub struct ReadAhead {
+    file: Arc<Blocks>,
+    /// Otherwise a slot could be used again, and be read into the page cache while its new data is written around that.
+    _guard: ReadGuard,
+    fetches: Vec<Fetch>,
+}
+
+impl ReadAhead {
+    /// Has the device begin to read the data into the page cache.
+    pub fn run(&self) {
+        self.fetches.iter().for_each(|fetch| fetch.prefetch(&self.file));
+    }
+}
+
 enum Content {
     /// The overlay has all of it in one piece, so nothing is copied.
     Shared(Bytes),
@@ -139,6 +160,10 @@ impl ReadPlan {
 
     /// Completes the read, waiting for the device. An error is reported by [`Engine::finish_read`].
     pub fn run(&mut self) {
+        if self.fetches.len() > 1 && matches!(self.state, Progress::Planned) {
+            // The device works on all pieces while this thread waits for the first.
+            self.fetches.iter().for_each(|fetch| fetch.prefetch(&self.file));
+        }
         self.fetch(|file, buffer, offset| file.read_at(buffer, offset).map(|()| true));
     }
 
@@ -186,6 +211,16 @@ impl Engine {
         self.check_range(id, offset_bytes, length_bytes, READ_BYTES_MAX)?;
         self.statistics.reads += 1;
         self.plan(id, view, offset_bytes, length_bytes, false)
+    }
+
+    /// Plans to read ahead in the replica, as far as the range is within it. `None` if the device has nothing to read.
+    /// Like any error, a damaged entry is left for a real read to find.
+    pub fn read_ahead(&self, id: ReplicaId, range: Range<u64>) -> Option<ReadAhead> {
+        let length = range.end.min(self.replica_ref(id).ok()?.segment_bytes).checked_sub(range.start)?;
+        self.check_range(id, range.start, length, READ_BYTES_MAX).ok()?;
+        let ReadPlan { file, _guard, fetches, .. } =
+            self.plan(id, View::Live, range.start, length, true).ok()?;
+        (!fetches.is_empty()).then_some(ReadAhead { file, _guard, fetches })
     }
 
     pub(crate) fn plan(

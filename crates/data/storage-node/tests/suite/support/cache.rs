@@ -1,8 +1,8 @@
-//! A directory whose maps have a page cache that the test empties.
+//! A directory whose maps, and perhaps its data file, have a page cache that the test empties.
 
 use quoin_disk::{Dir, File, Lock, Map, MemDir, OpenMode};
 use std::collections::HashSet;
-use std::io;
+use std::io::{self, IoSlice};
 use std::ops::Range;
 use std::sync::{Arc, Mutex};
 use std::thread::{self, ThreadId};
@@ -13,6 +13,7 @@ const PAGE_BYTES: u64 = 4096;
 #[derive(Clone)]
 pub(crate) struct CachedDir {
     inner: MemDir,
+    caches_data: bool,
     cache: Arc<Mutex<Cache>>,
 }
 
@@ -22,12 +23,30 @@ struct Cache {
     owner: ThreadId,
     /// The pages for which that thread had to wait.
     waited_for: Vec<(String, u64)>,
+    data_pages: HashSet<u64>,
+    unannounced_reads: u64,
 }
 
 impl CachedDir {
     pub(crate) fn new() -> Self {
-        let cache = Cache { pages: HashSet::new(), owner: thread::current().id(), waited_for: Vec::new() };
-        Self { inner: MemDir::new(), cache: Arc::new(Mutex::new(cache)) }
+        let cache = Cache {
+            pages: HashSet::new(),
+            owner: thread::current().id(),
+            waited_for: Vec::new(),
+            data_pages: HashSet::new(),
+            unannounced_reads: 0,
+        };
+        Self { inner: MemDir::new(), caches_data: false, cache: Arc::new(Mutex::new(cache)) }
+    }
+
+    pub(crate) fn with_cached_data() -> Self {
+        Self { caches_data: true, ..Self::new() }
+    }
+
+    /// How many reads of the data file needed pages that nobody had requested before, and how many bytes are cached.
+    pub(crate) fn data_reads(&self) -> (u64, u64) {
+        let cache = self.cache.lock().unwrap();
+        (cache.unannounced_reads, cache.data_pages.len() as u64 * PAGE_BYTES)
     }
 
     /// Empties the cache, and forgets who waited.
@@ -35,6 +54,8 @@ impl CachedDir {
         let mut cache = self.cache.lock().unwrap();
         cache.pages.clear();
         cache.waited_for.clear();
+        cache.data_pages.clear();
+        cache.unannounced_reads = 0;
     }
 
     /// The pages that this thread has read from the device since.
@@ -45,7 +66,9 @@ impl CachedDir {
 
 impl Dir for CachedDir {
     fn open(&self, name: &str, mode: OpenMode) -> io::Result<Arc<dyn File>> {
-        self.inner.open(name, mode)
+        let inner = self.inner.open(name, mode)?;
+        let is_cached = self.caches_data && name == "data";
+        Ok(if is_cached { Arc::new(CachedData { inner, cache: self.cache.clone() }) } else { inner })
     }
 
     fn open_map(&self, name: &str) -> io::Result<Arc<dyn Map>> {
@@ -71,6 +94,85 @@ impl Dir for CachedDir {
 
     fn lock(&self) -> io::Result<Lock> {
         self.inner.lock()
+    }
+}
+
+struct CachedData {
+    inner: Arc<dyn File>,
+    cache: Arc<Mutex<Cache>>,
+}
+
+fn pages(offset: u64, length: usize) -> Range<u64> {
+    offset / PAGE_BYTES..(offset + length as u64).div_ceil(PAGE_BYTES)
+}
+
+impl File for CachedData {
+    fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+        if !self.read_cached_at(buffer, offset)? {
+            self.cache.lock().unwrap().unannounced_reads += 1;
+            self.prefetch(offset..offset + buffer.len() as u64);
+        }
+        self.inner.read_at(buffer, offset)
+    }
+
+    fn read_cached_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<bool> {
+        let cache = self.cache.lock().unwrap();
+        let is_cached = pages(offset, buffer.len()).all(|page| cache.data_pages.contains(&page));
+        Ok(is_cached && self.inner.read_cached_at(buffer, offset)?)
+    }
+
+    fn prefetch(&self, range: Range<u64>) {
+        let mut cache = self.cache.lock().unwrap();
+        assert_ne!(thread::current().id(), cache.owner, "the node's own thread may not wait for the device");
+        cache.data_pages.extend(pages(range.start, (range.end - range.start) as usize));
+    }
+
+    fn write_at(&self, data: &[u8], offset: u64) -> io::Result<()> {
+        self.inner.write_at(data, offset)
+    }
+
+    fn write_vectored_at(&self, slices: &[IoSlice<'_>], offset: u64) -> io::Result<()> {
+        self.inner.write_vectored_at(slices, offset)
+    }
+
+    fn write_direct_at(&self, slices: &[IoSlice<'_>], offset: u64) -> io::Result<()> {
+        self.inner.write_direct_at(slices, offset)
+    }
+
+    fn write_durably_at(&self, slices: &[IoSlice<'_>], offset: u64) -> io::Result<()> {
+        self.inner.write_durably_at(slices, offset)
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        self.inner.sync()
+    }
+
+    fn allocate(&self, offset: u64, length: u64) -> io::Result<()> {
+        self.inner.allocate(offset, length)
+    }
+
+    fn reserve(&self, length: u64) -> io::Result<()> {
+        self.inner.reserve(length)
+    }
+
+    fn punch(&self, offset: u64, length: u64) -> io::Result<()> {
+        self.inner.punch(offset, length)
+    }
+
+    fn len(&self) -> io::Result<u64> {
+        self.inner.len()
+    }
+
+    fn set_len(&self, length: u64) -> io::Result<()> {
+        self.inner.set_len(length)
+    }
+
+    fn expect_random_reads(&self) -> io::Result<()> {
+        self.inner.expect_random_reads()
+    }
+
+    fn drop_cached(&self, offset: u64, length: u64) -> io::Result<()> {
+        self.inner.drop_cached(offset, length)
     }
 }
 
