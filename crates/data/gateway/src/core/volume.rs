@@ -37,7 +37,9 @@ use quoin_replication::writer::{
 };
 use quoin_types::block::BlockRun;
 use quoin_types::collections::HashMap;
-use quoin_types::limits::{READ_BYTES_MAX, WRITE_BYTES_MAX, ZERO_BYTES_KEPT_MAX, ZERO_BYTES_MAX};
+use quoin_types::limits::{
+    READ_BYTES_MAX, STRIPE_BYTES, WRITE_BYTES_MAX, ZERO_BYTES_KEPT_MAX, ZERO_BYTES_MAX,
+};
 use quoin_types::{
     BLOCK_BYTES, Durability, Epoch, Generation, InstanceId, IoLimits, Moment, NodeId, Purpose, ReplicaId,
     SegmentId, SnapshotId, VolumeId,
@@ -362,6 +364,8 @@ impl Volume {
                 void: self.attachment.void,
                 records_loss: !self.loss_recorded,
                 retained_bytes_max: self.retained_bytes_max,
+                // Even the smallest segment has enough stripes for all voters.
+                stripe_bytes: STRIPE_BYTES.min(self.spec.segment_bytes / 16),
                 timing: self.timing,
             };
             self.segments.push(Segment::new(config, now));

@@ -10,6 +10,7 @@
 
 mod attach;
 mod catch_up;
+mod choice;
 mod configure;
 mod invariants;
 mod lateness;
@@ -185,6 +186,8 @@ pub struct SegmentConfig {
     pub records_loss: bool,
     /// The most bytes kept for replicas that come back, and the most that may be written before it is durable.
     pub retained_bytes_max: usize,
+    /// When reads are spread, each voter gets parts of this size in turn. Not zero.
+    pub stripe_bytes: u64,
     /// The protocol's times.
     pub timing: Timing,
 }
@@ -241,7 +244,7 @@ pub struct Segment {
     /// Reads that found every copy damaged, and will be tried again.
     awaiting_repair: Vec<AwaitingRepair>,
     next_read: u64,
-    /// The voter that the last reads went to.
+    /// The voter that reads go to, unless they are spread.
     usual_reader: Option<ReplicaId>,
     /// C1: the last seq that was given before the present configuration came into use.
     last_before_change: Seq,

@@ -1,4 +1,5 @@
 //! Reads of data and of block states: from one live voter, and from a second one if that is late (rules R0–R3).
+//! [`super::choice`] says which of the voters that may serve a read is asked, and when it is late.
 
 use super::stream::Stream;
 use super::{Completion, Failure, Links, Request, Segment, Token, Voter};
@@ -7,10 +8,7 @@ use quoin_wire::{
     BlockStatus, BlockStatusReply, Changes, ChangesReply, Damaged, Message, Read, ReadReply, ReadResult,
     Refusal, Repair, Since, Subject,
 };
-use std::time::Duration;
 
-/// Reads do not move to another voter that is faster by less than this.
-const SLOWER_MIN: Duration = Duration::from_millis(1);
 /// How long a read that finds every copy damaged waits for a repair, in units of [`super::Timing::unanswered_max`].
 const REPAIR_WAIT_MAX: u32 = 5;
 
@@ -148,6 +146,10 @@ impl PendingRead {
         self.attempts.iter().filter(|attempt| attempt.outcome == Outcome::Open).map(|attempt| attempt.voter)
     }
 
+    pub(super) fn offset(&self) -> u64 {
+        self.read.offset
+    }
+
     fn is_open(&self) -> bool {
         self.expected_answers().next().is_some()
     }
@@ -196,13 +198,15 @@ impl Segment {
 
     /// A voter has answered a read.
     pub fn on_read_reply(&mut self, reply: ReadReply, now: Moment, links: &mut dyn Links) {
-        let Some((index, read, sent_at)) = self.answered(reply.id, reply.replica) else { return };
+        if let (Some(index), ReadResult::Data { .. }) = (self.voter(reply.replica), &reply.result) {
+            self.voters[index].delivered_at = now;
+        }
+        let Some((index, read)) = self.answered(reply.id, reply.replica) else { return };
         let outcome = match &reply.result {
             ReadResult::Data { checksums, data } => {
                 let fits = read.kind == ReadKind::Data && data.len() as u64 == read.length;
                 if fits && quoin_wire::first_mismatch(data, checksums).is_none() {
-                    let voter = &mut self.voters[index];
-                    voter.latency = (voter.latency * 7 + now.since(sent_at)) / 8;
+                    self.measure(reply.id, reply.replica, now);
                     let ReadResult::Data { data, .. } = reply.result else { unreachable!("matched above") };
                     self.finish_read(reply.id, index, Completion::Read(read.token, data), now);
                     return;
@@ -226,7 +230,7 @@ impl Segment {
         if self.on_room_reply(&reply, now, links) {
             return;
         }
-        let Some((index, read, _)) = self.answered(reply.id, reply.replica) else { return };
+        let Some((index, read)) = self.answered(reply.id, reply.replica) else { return };
         let refusal = match reply.result {
             Ok(runs) => {
                 let blocks: u64 = runs.iter().map(|run| u64::from(run.blocks)).sum();
@@ -250,7 +254,7 @@ impl Segment {
 
     /// A voter has said which extents have changed.
     pub fn on_changes_reply(&mut self, reply: ChangesReply, now: Moment, links: &mut dyn Links) {
-        let Some((index, read, _)) = self.answered(reply.id, reply.replica) else { return };
+        let Some((index, read)) = self.answered(reply.id, reply.replica) else { return };
         let outcome = match reply.result {
             Ok(changed) => {
                 let blocks: u64 = changed.runs.iter().map(|run| u64::from(run.blocks)).sum();
@@ -268,12 +272,24 @@ impl Segment {
         self.attempt_failed(reply.id, reply.replica, outcome, now, links);
     }
 
-    /// The voter, the read and the sending time of the open attempt that an answer belongs to.
-    fn answered(&self, id: u64, replica: ReplicaId) -> Option<(usize, WaitingRead, Moment)> {
+    /// The voter and the read of the open attempt that an answer belongs to.
+    fn answered(&self, id: u64, replica: ReplicaId) -> Option<(usize, WaitingRead)> {
         let index = self.voter(replica)?;
         let read = self.reads.get(&id)?;
-        let is_open = |attempt: &&Attempt| attempt.voter == replica && attempt.outcome == Outcome::Open;
-        Some((index, read.read, read.attempts.iter().find(is_open)?.sent_at))
+        read.expected_answers().any(|voter| voter == replica).then_some((index, read.read))
+    }
+
+    /// Notes how long the voter that has served a read took, and that another one takes even longer than it has so far.
+    fn measure(&mut self, id: u64, served_by: ReplicaId, now: Moment) {
+        let attempts = self.reads.get(&id).into_iter().flat_map(|read| &read.attempts);
+        for attempt in attempts.filter(|attempt| attempt.outcome == Outcome::Open) {
+            let waited = now.since(attempt.sent_at);
+            if let Some(voter) = self.voters.iter_mut().find(|voter| voter.config.replica == attempt.voter)
+                && (attempt.voter == served_by || waited > voter.latency)
+            {
+                voter.measured(waited, now);
+            }
+        }
     }
 
     fn attempt_failed(
@@ -307,13 +323,9 @@ impl Segment {
 
     pub(super) fn tick_reads(&mut self, now: Moment, links: &mut dyn Links) {
         self.retry_after_damage(now, links);
-        let timing = self.config.timing;
-        let voter = |replica: ReplicaId| self.voters.iter().find(|voter| voter.config.replica == replica);
         let late = |read: &PendingRead| {
             let [attempt] = read.attempts.as_slice() else { return false };
-            let usual = voter(attempt.voter).map_or(Duration::ZERO, |voter| voter.latency * 4);
-            attempt.outcome == Outcome::Open
-                && now.since(attempt.sent_at) >= usual.clamp(timing.hedge_min, timing.hedge_max)
+            attempt.outcome == Outcome::Open && self.is_read_late(attempt.voter, attempt.sent_at, now)
         };
         let mut hedged: Vec<u64> =
             self.reads.iter().filter(|(_, read)| late(read)).map(|(id, _)| *id).collect();
@@ -323,7 +335,7 @@ impl Segment {
                 self.statistics.hedged_reads += 1;
             }
         }
-        let limit = timing.unanswered_max;
+        let limit = self.config.timing.unanswered_max;
         for read in self.reads.values() {
             for attempt in read.attempts.iter().filter(|attempt| attempt.outcome == Outcome::Open) {
                 if now.since(attempt.sent_at) > limit
@@ -393,10 +405,9 @@ impl Segment {
         self.start_waiting_reads(now, links);
     }
 
-    /// Asks the best voter that was not asked yet. The segment stays with one voter unless that is clearly slower than
-    /// another, because reads to the same voter travel in batches.
+    /// Asks a voter that was not asked yet.
     fn ask(&mut self, id: u64, now: Moment, links: &mut dyn Links) -> bool {
-        let Some(read) = self.reads.get_mut(&id) else { return false };
+        let Some(read) = self.reads.get(&id) else { return false };
         // R0: in this session, the voter must have been sent everything committed, and everything the read must see.
         let needed = self.committed.max(read.read.covers);
         if cfg!(debug_assertions)
@@ -411,23 +422,20 @@ impl Segment {
                 && read.attempts.iter().all(|attempt| attempt.voter != voter.config.replica)
                 && (!read.read.asks_for_changes() || links.knows_changes(voter.config.node))
         };
-        let candidates = || self.voters.iter().filter(may_serve);
-        // Of those whose disks work, one on this machine, or else the one that answers soonest.
-        let class = |voter: &Voter| (voter.disk_fault.is_some(), !voter.local);
-        let best = candidates().min_by_key(|voter| (class(voter), voter.expected_latency(now)));
-        let Some(best) = best else { return false };
-        let usual = candidates().find(|voter| {
-            Some(voter.config.replica) == self.usual_reader
-                && class(voter) == class(best)
-                && voter.expected_latency(now) <= best.latency * 2 + SLOWER_MIN
-        });
-        let voter = usual.unwrap_or(best);
-        if read.attempts.is_empty() {
-            self.usual_reader = Some(voter.config.replica);
-        }
+        let candidates = self.voters.iter().filter(may_serve);
+        let Some(usual) = self.usual_voter(&candidates, now) else { return false };
+        let is_first = read.attempts.is_empty();
+        let may_spread = is_first && read.read.kind == ReadKind::Data;
+        let voter = match may_spread && self.is_worth_spreading(usual, read.offset()) {
+            true => self.voter_of_stripe(&candidates, usual, read.offset(), now),
+            false => usual,
+        };
         links.send(voter.config.node, read.read.message(id, self.config.epoch, voter));
         let attempt = Attempt { voter: voter.config.replica, sent_at: now, outcome: Outcome::Open };
-        read.attempts.push(attempt);
+        if is_first {
+            self.usual_reader = Some(usual.config.replica);
+        }
+        self.reads.entry(id).and_modify(|read| read.attempts.push(attempt));
         true
     }
 

@@ -123,6 +123,10 @@ pub(crate) struct Voter {
     pub(crate) local: bool,
     /// Read latency, smoothed.
     pub(crate) latency: Duration,
+    /// When `latency` last got a sample.
+    pub(crate) measured_at: Moment,
+    /// When it last delivered data for a read, even if nobody waited for that any more.
+    pub(crate) delivered_at: Moment,
 }
 
 impl Voter {
@@ -143,6 +147,8 @@ impl Voter {
             progress: Progress::default(),
             local: false,
             latency: Duration::ZERO,
+            measured_at: Moment::ZERO,
+            delivered_at: Moment::ZERO,
         }
     }
 
@@ -226,6 +232,12 @@ impl Voter {
     /// Whether it is live and has not answered this write.
     pub(crate) fn waits_for(&self, seq: Seq) -> bool {
         self.is_live() && seq > self.accepted() && seq <= self.sent()
+    }
+
+    /// A read has taken this long.
+    pub(crate) fn measured(&mut self, latency: Duration, now: Moment) {
+        self.latency = (self.latency * 7 + latency) / 8;
+        self.measured_at = now;
     }
 
     /// How soon it is likely to answer a read, judged by earlier reads and its oldest write without an answer.

@@ -1,6 +1,7 @@
 //! All tests of the crate that use it from outside, as one program: a program for each file takes far longer to build.
 
 mod any_message;
+mod choice;
 mod configuration;
 mod reader;
 mod reports;

@@ -456,6 +456,7 @@ impl World {
             void,
             records_loss: false,
             retained_bytes_max: self.setup.retained_bytes_max,
+            stripe_bytes: quoin_types::BLOCK_BYTES,
             timing: timing(),
         };
         let machine = new_machine(&mut self.rng);

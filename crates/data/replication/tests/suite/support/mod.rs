@@ -74,6 +74,7 @@ pub(crate) fn config(epoch: u64, voters: Vec<VoterConfig>, retained_bytes_max: u
         void: None,
         records_loss: false,
         retained_bytes_max,
+        stripe_bytes: limits::STRIPE_BYTES,
         timing: Timing::default(),
     }
 }
