@@ -22,6 +22,7 @@ mod maps;
 mod offline;
 mod ops;
 mod options;
+mod shared_sync;
 mod space;
 mod startup;
 mod task;

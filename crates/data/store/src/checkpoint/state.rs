@@ -3,6 +3,7 @@
 use crate::apply::queue::BatchEnd;
 use crate::format::checkpoint::{Checkpoint, file_name};
 use crate::maps::live_map::no_space_or;
+use crate::shared_sync::SharedSync;
 use crate::task::{Task, Work};
 use crate::write_back::Round;
 use crate::{Error, Lsn};
@@ -29,7 +30,7 @@ pub struct CheckpointDone {
 }
 
 struct CheckpointWork {
-    data: Arc<dyn File>,
+    data: Arc<SharedSync>,
     /// After an error, nothing more is written (E4).
     round: io::Result<Round>,
     dir: Option<Arc<dyn Dir>>,
@@ -87,7 +88,7 @@ pub(super) struct Covered {
 
 pub(crate) struct Checkpoints {
     dir: Arc<dyn Dir>,
-    data: Arc<dyn File>,
+    data: Arc<SharedSync>,
     files: [Arc<dyn File>; 2],
     /// The number of the last durable checkpoint, and its last record.
     number: u64,
@@ -102,7 +103,7 @@ pub(crate) struct Checkpoints {
 
 impl Checkpoints {
     /// `last` is the checkpoint that recovery begins with.
-    pub(crate) fn open(dir: Arc<dyn Dir>, data: Arc<dyn File>, last: &Checkpoint) -> Result<Self, Error> {
+    pub(crate) fn open(dir: Arc<dyn Dir>, data: Arc<SharedSync>, last: &Checkpoint) -> Result<Self, Error> {
         let open = |name| dir.open(name, OpenMode::Existing).map_err(Error::io(name));
         let files = [open(file_name(0))?, open(file_name(1))?];
         Ok(Self {

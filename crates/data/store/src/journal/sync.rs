@@ -3,9 +3,9 @@
 use crate::apply::queue::BatchEnd;
 use crate::engine::Engine;
 use crate::journal::writer::SealedBatch;
+use crate::shared_sync::SharedSync;
 use crate::task::Task;
 use crate::{Error, Lsn};
-use quoin_disk::File;
 use std::io;
 use std::sync::Arc;
 
@@ -20,8 +20,8 @@ const BACKLOG_PARTS: u64 = SPAN_PARTS - 1;
 pub struct SyncJob {
     /// The batch to write through, if any.
     batch: Option<Task<SealedBatch>>,
-    journal: Vec<Arc<dyn File>>,
-    data: Option<Arc<dyn File>>,
+    journal: Vec<Arc<SharedSync>>,
+    data: Option<Arc<SharedSync>>,
     lsn: Lsn,
 }
 
@@ -173,7 +173,7 @@ impl Engine {
             return None;
         }
         let journal = self.journal.take_dirty();
-        let data = self.placements.take_unsynced().then(|| self.data.clone());
+        let data = self.placements.take_unsynced().then(|| self.write_back.data_sync.clone());
         Some(SyncJob { batch: None, journal, data, lsn })
     }
 
@@ -197,7 +197,7 @@ impl Engine {
         }
         self.complete_write_through()?;
         // Sync all files, because a job in flight may have taken over some that it has not synced yet.
-        let files = self.journal.ring().files().iter().chain([&self.data]);
+        let files = self.journal.syncs().iter().chain([&self.write_back.data_sync]);
         let result = files.into_iter().try_for_each(|file| file.sync());
         if let Err(error) = result {
             return Err(self.poison(Error::io("syncing the journal")(error)));

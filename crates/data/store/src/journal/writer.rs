@@ -5,8 +5,8 @@ use crate::Lsn;
 use crate::format::batch::{self, BatchHeader};
 use crate::format::record::{Body, Record};
 use crate::format::{BLOCK, Salt, round_up};
+use crate::shared_sync::SharedSync;
 use bytes::Bytes;
-use quoin_disk::File;
 use quoin_types::{ReplicaId, Seq};
 use std::io;
 use std::sync::Arc;
@@ -91,11 +91,14 @@ pub(crate) struct Journal {
     batch: Batch,
     /// Files written since the last sync began.
     dirty: Vec<bool>,
+    /// The only way to sync each of the files.
+    syncs: Vec<Arc<SharedSync>>,
 }
 
 impl Journal {
     pub(crate) fn new(ring: Ring, disk: Salt, incarnation: u64, end: Lsn, position: u64) -> Self {
         let dirty = vec![false; ring.files().len()];
+        let syncs = ring.files().iter().cloned().map(SharedSync::new).collect();
         let salt = disk.of_incarnation(incarnation);
         let next_lsn = Lsn(end.0 + 1);
         Self {
@@ -108,11 +111,16 @@ impl Journal {
             tail: position,
             batch: Batch::default(),
             dirty,
+            syncs,
         }
     }
 
     pub(crate) fn ring(&self) -> &Ring {
         &self.ring
+    }
+
+    pub(crate) fn syncs(&self) -> &[Arc<SharedSync>] {
+        &self.syncs
     }
 
     pub(crate) fn incarnation(&self) -> u64 {
@@ -233,8 +241,8 @@ impl Journal {
     }
 
     /// The files written since the last call, which a sync must cover.
-    pub(crate) fn take_dirty(&mut self) -> Vec<Arc<dyn File>> {
-        let files = self.ring.files().iter().zip(&mut self.dirty);
+    pub(crate) fn take_dirty(&mut self) -> Vec<Arc<SharedSync>> {
+        let files = self.syncs.iter().zip(&mut self.dirty);
         files.filter_map(|(file, dirty)| std::mem::take(dirty).then(|| file.clone())).collect()
     }
 

@@ -139,6 +139,7 @@ impl Engine {
         let data = dir.open(DATA, OpenMode::Existing).map_err(Error::io(DATA))?;
         data.expect_random_reads().map_err(Error::io(DATA))?;
         let Checkpoint { lsn, position, .. } = checkpoint;
+        let write_back = Arc::new(WriteBack::new(data.clone()));
         let mut engine = Engine {
             _lock: lock,
             salt,
@@ -148,8 +149,8 @@ impl Engine {
             journal: Journal::new(ring, salt, count, lsn, position),
             durability: Durability::new(lsn),
             unapplied: ApplyQueue::new(BatchEnd { lsn, position }),
-            write_back: Arc::new(WriteBack::new(data.clone())),
-            checkpoints: Checkpoints::open(dir.clone(), data.clone(), &checkpoint)?,
+            checkpoints: Checkpoints::open(dir.clone(), write_back.data_sync.clone(), &checkpoint)?,
+            write_back,
             replay_cost: ReplayCost::default(),
             replicas: Replicas::new(),
             pool: Pool::open(&*dir, salt)?,

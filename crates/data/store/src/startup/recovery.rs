@@ -51,7 +51,7 @@ impl Engine {
             let reread = || file.sync().and_then(|()| file.drop_cached(0, ring.geometry().file_bytes));
             reread().map_err(Error::io("reading the journal"))?;
         }
-        self.data.sync().map_err(Error::io("syncing data"))?;
+        self.write_back.data_sync.sync().map_err(Error::io("syncing data"))?;
         let end = journal_end::find_end(Reader::new(ring.clone(), self.salt, &start), &*self.data)?;
         let mut reader = Reader::new(ring, self.salt, &start);
         reader.limit = end;

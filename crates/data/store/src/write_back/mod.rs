@@ -11,6 +11,7 @@ mod speed;
 pub(crate) use blocks::Blocks;
 pub(crate) use round::Round;
 
+use crate::shared_sync::SharedSync;
 use quoin_disk::{File, Map};
 use quoin_types::{EXTENT_BYTES, ReplicaId};
 use speed::Speed;
@@ -29,6 +30,8 @@ const FULL_HASTE: f64 = 0.65;
 /// What the engine shares with the jobs that apply records and those that write checkpoints.
 pub(crate) struct WriteBack {
     pub(crate) blocks: Arc<Blocks>,
+    /// The only way to sync the data file.
+    pub(crate) data_sync: Arc<SharedSync>,
     maps: Mutex<ChangedMaps>,
     speed: Speed,
     /// The last known [`Engine::backlog`](crate::Engine::backlog).
@@ -69,7 +72,8 @@ impl Share {
 impl WriteBack {
     pub(crate) fn new(data: Arc<dyn File>) -> Self {
         Self {
-            blocks: Arc::new(Blocks::new(data)),
+            blocks: Arc::new(Blocks::new(data.clone())),
+            data_sync: SharedSync::new(data),
             maps: Mutex::default(),
             speed: Speed::unknown(),
             backlog: Share::default(),

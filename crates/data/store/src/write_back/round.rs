@@ -75,13 +75,13 @@ impl Round {
     }
 
     fn write_data(&mut self) -> io::Result<Option<Duration>> {
-        let WriteBack { blocks, speed, .. } = &*self.shared;
+        let WriteBack { blocks, data_sync, speed, .. } = &*self.shared;
         let mut slots = blocks.next_to_write(speed.group_size(self.haste()), GROUP_BYTES);
         if speed.favours_long_requests() {
             fill_gaps(blocks.file(), &mut slots);
         }
         let Some(range) = write(blocks, &slots.concat())? else { return Ok(None) };
-        let took = blocks.file().write_out(range)?;
+        let took = data_sync.watch(|file| file.write_out(range))?;
         self.note(took, slots.len());
         Ok(Some(took))
     }

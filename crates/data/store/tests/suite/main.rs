@@ -14,6 +14,7 @@ mod offline;
 mod placed;
 mod room;
 mod scrub;
+mod shared_syncs;
 mod snapshot_space;
 mod twin;
 mod write_back;
