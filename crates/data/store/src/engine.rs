@@ -136,6 +136,12 @@ impl Engine {
         self.unapplied.bytes()
     }
 
+    /// About how much work all records since the start have caused for write-back, in *places*: one for each slot that was
+    /// not just written to anyway, and one for every 64 KiB that are written or copied.
+    pub fn work_caused(&self) -> f64 {
+        self.unapplied.work_caused()
+    }
+
     /// Counters since the start.
     pub fn statistics(&self) -> Statistics {
         self.statistics

@@ -26,7 +26,7 @@ impl Node {
             Message::Snapshot(snapshot) => self.on_snapshot(session, snapshot),
             Message::Read(read) => self.on_read(session, read),
             Message::Sync => {
-                self.held.ask(session);
+                self.held.ask(session, now);
                 self.sync_policy.ask();
                 Ok(())
             }
@@ -142,7 +142,11 @@ impl Node {
         if appended {
             self.counters.writes += 1;
             self.counters.write_bytes += length;
-            self.sync_policy.took(length);
+            if self.party_of(id).is_some_and(|party| self.pace.holds(party)) {
+                self.sync_policy.took_paced(length);
+            } else {
+                self.sync_policy.took(length);
+            }
             self.took(id, seq, offset, length)?;
         }
         Ok(())
@@ -177,7 +181,7 @@ impl Node {
         append: impl FnOnce(&mut Engine) -> Result<Lsn, quoin_store::Error>,
     ) -> Result<bool, Fatal> {
         let reason = match may_take {
-            Ok(Take::Append) => match append(&mut self.engine) {
+            Ok(Take::Append) => match self.charging(self.party_of(id), |node| append(&mut node.engine)) {
                 Ok(_) => return Ok(true),
                 Err(error) => {
                     let refusal = refusal_or_fatal(error)?;

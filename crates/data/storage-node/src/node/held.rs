@@ -1,16 +1,17 @@
-//! Messages that wait until their data is in its place on the disk, or their map entries are [cached](super::uncached),
-//! and those that must not overtake them.
+//! Messages that wait until their data is in its place on the disk, their map entries are [cached](super::uncached), or the
+//! [pace](super::pace) lets them through; and those that must not overtake them.
 //!
 //! A write of whole extents joins the journal only when its data is in its slots. So nothing in the journal waits for
 //! large data, and small writes to other replicas are as quick beside large ones as without. Messages about the same
 //! replica keep their order, and wait as well. Only reads of other data go ahead.
 
+use super::pace::{Pace, Party, WAIT_MAX};
 use super::pull::PullId;
 use super::uncached::Ticket;
 use super::{Fatal, Node, refusal_or_fatal};
 use quoin_replication::replica::Take;
 use quoin_store::{Engine, PlaceId};
-use quoin_types::{EXTENT_BYTES, Moment, ReplicaId, Seq, SessionId};
+use quoin_types::{EXTENT_BYTES, Moment, ReplicaId, Seq, SessionId, mark};
 use quoin_wire::{BlockStatus, Changes, FetchReply, Message, Refusal, Subject};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
@@ -35,6 +36,26 @@ struct Waiting {
     entries: Option<Ticket>,
     /// Whether its session has asked for a sync since.
     is_awaited: bool,
+    /// Whose pace it follows, if it causes work for write-back.
+    party: Option<Party>,
+    arrived: Moment,
+    /// Whether its party had to wait when it arrived.
+    is_paced: bool,
+}
+
+impl Waiting {
+    fn new(session: Option<SessionId>, message: Message, party: Option<Party>, arrived: Moment) -> Self {
+        Self {
+            session,
+            message,
+            place: None,
+            entries: None,
+            is_awaited: false,
+            party,
+            arrived,
+            is_paced: false,
+        }
+    }
 }
 
 /// The messages that wait.
@@ -51,8 +72,20 @@ impl HeldMessages {
         self.streams.contains_key(&stream)
     }
 
-    fn push(&mut self, stream: Stream, waiting: Waiting) {
-        self.streams.entry(stream).or_default().push_back(waiting);
+    pub(super) fn is_empty(&self) -> bool {
+        self.streams.is_empty()
+    }
+
+    fn push(&mut self, stream: Stream, waiting: Waiting, pace: &Pace) {
+        let is_paced = waiting.party.is_some_and(|party| pace.holds(party));
+        self.streams.entry(stream).or_default().push_back(Waiting { is_paced, ..waiting });
+    }
+
+    /// The streams, beginning with the one that has waited longest. So a volume's segments take turns.
+    fn oldest_first(&self) -> Vec<Stream> {
+        let mut streams: Vec<Stream> = self.streams.keys().copied().collect();
+        streams.sort_by_key(|stream| self.streams[stream].front().map(|first| first.arrived));
+        streams
     }
 
     /// A message with the returned ticket waits until [`HeldMessages::entries_read`].
@@ -66,12 +99,13 @@ impl HeldMessages {
         self.reading.remove(&ticket);
     }
 
-    /// The next message of the stream, unless its data or its entries are still on their way.
-    fn pop(&mut self, stream: Stream, engine: &Engine) -> Option<Waiting> {
+    /// The next message of the stream, unless its data or its entries are still on their way, or the pace holds it.
+    fn pop(&mut self, stream: Stream, engine: &Engine, pace: &Pace, now: Moment) -> Option<Waiting> {
         let queue = self.streams.get_mut(&stream)?;
         let waiting = queue.pop_front_if(|next| {
             next.place.is_none_or(|place| engine.is_placed(place))
                 && next.entries.is_none_or(|ticket| !self.reading.contains(&ticket))
+                && (next.party.is_none_or(|party| !pace.holds(party)) || now.since(next.arrived) >= WAIT_MAX)
         });
         if queue.is_empty() {
             self.streams.remove(&stream);
@@ -93,11 +127,15 @@ impl HeldMessages {
         places
     }
 
-    /// The session asks for everything it has written to be durable.
-    pub(super) fn ask(&mut self, session: SessionId) {
+    /// The session asks for everything it has written to be durable, without saying for which volume. A flush is about
+    /// writes that were answered, and FUA about one that has just come. So writes that the pace has been holding are not
+    /// meant, and a sync for each of them would be in the way of the volume that asks.
+    pub(super) fn ask(&mut self, session: SessionId, now: Moment) {
         for queue in self.streams.values_mut() {
             let last = queue.iter_mut().rev().find(|waiting| waiting.session == Some(session));
-            last.into_iter().for_each(|last| last.is_awaited = true);
+            if let Some(last) = last.filter(|last| !last.is_paced || last.arrived == now) {
+                last.is_awaited = true;
+            }
         }
     }
 
@@ -176,7 +214,9 @@ impl Node {
         };
         let place = self.place_write(session, &message)?;
         let entries = self.read_entries_for_gateway(&message);
-        let needs_device = place.is_some() || entries.is_some();
+        let party = change(&message).and(ordered(&message)).and_then(|id| self.party_of(id));
+        let must_wait =
+            place.is_some() || entries.is_some() || party.is_some_and(|party| self.pace.holds(party));
         let waits_for = match &message {
             Message::Read(read) => {
                 let range = read.offset..read.offset + u64::from(read.length);
@@ -187,14 +227,14 @@ impl Node {
                 replica, of: Subject::Live { after, .. }, offset, length, ..
             }) => {
                 let range = offset..offset.saturating_add(length);
-                (needs_device || self.is_read_held(replica, after, &range)).then_some(replica)
+                (must_wait || self.is_read_held(replica, after, &range)).then_some(replica)
             }
-            message => ordered(message).filter(|id| needs_device || self.held.has(Stream::Replica(*id))),
+            message => ordered(message).filter(|id| must_wait || self.held.has(Stream::Replica(*id))),
         };
         match waits_for {
             Some(id) => {
-                let waiting = Waiting { session: Some(session), message, place, entries, is_awaited: false };
-                self.held.push(Stream::Replica(id), waiting);
+                let waiting = Waiting { place, entries, ..Waiting::new(Some(session), message, party, now) };
+                self.held.push(Stream::Replica(id), waiting, &self.pace);
                 Ok(())
             }
             None => self.handle_gateway_message(session, message, None, now),
@@ -245,8 +285,9 @@ impl Node {
             _ => None,
         };
         let entries = self.read_entries_for_pull(id, &message);
-        if place.is_some() || entries.is_some() || self.held.has(stream) {
-            self.held.push(stream, Waiting { session: None, message, place, entries, is_awaited: false });
+        if place.is_some() || entries.is_some() || self.held.has(stream) || self.pace.holds(Party::Pulls) {
+            let waiting = Waiting { place, entries, ..Waiting::new(None, message, Some(Party::Pulls), now) };
+            self.held.push(stream, waiting, &self.pace);
             return Ok(());
         }
         self.handle_peer_message(id, message, None, now)
@@ -254,10 +295,13 @@ impl Node {
 
     /// Handles the messages that no longer wait for the device, and those behind them.
     pub(super) fn release_held(&mut self, now: Moment) -> Result<(), Fatal> {
-        let streams: Vec<Stream> = self.held.streams.keys().copied().collect();
-        for stream in streams {
-            while let Some(waiting) = self.held.pop(stream, &self.engine) {
-                let Waiting { session, message, place, is_awaited, .. } = waiting;
+        for stream in self.held.oldest_first() {
+            while let Some(waiting) = self.held.pop(stream, &self.engine, &self.pace, now) {
+                let Waiting { session, message, place, is_awaited, is_paced, .. } = waiting;
+                if is_paced {
+                    mark!("pace.write_has_waited");
+                    self.is_batch_held = true;
+                }
                 match (stream, session) {
                     (Stream::Pull(id), _) => self.handle_peer_message(id, message, place, now)?,
                     (Stream::Replica(_), Some(session)) => {

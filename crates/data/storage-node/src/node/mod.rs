@@ -41,7 +41,7 @@ use damage::Damages;
 use disk_watch::{DiskWatch, Lane};
 use effects::Effects;
 use held::HeldMessages;
-use pace::Pace;
+use pace::{Pace, Party};
 use pull::Pulls;
 use quoin_replication::Timing;
 use quoin_replication::replica::{Persist, Replica, ReplicaMeta, Rest};
@@ -207,6 +207,9 @@ pub struct Node {
     uncreated: Vec<Assignment>,
     sync_policy: SyncPolicy,
     pace: Pace,
+    /// Whether the batch, or a write in it, had to wait for write-back.
+    is_batch_held: bool,
+    held_batches: u64,
     checkpointing: bool,
     /// Whether a checkpoint is needed soon: it would free space that gateways need, or room in the journal.
     wants_checkpoint: bool,
@@ -258,6 +261,8 @@ impl Node {
             uncreated: Vec::new(),
             sync_policy: SyncPolicy::new(),
             pace: Pace::default(),
+            is_batch_held: false,
+            held_batches: 0,
             checkpointing: false,
             wants_checkpoint: false,
             checkpointed: (now, applied),
@@ -364,7 +369,12 @@ impl Node {
 
     /// How many batches of writes had to wait because the disk does not keep up.
     pub fn held_batches(&self) -> u64 {
-        self.pace.held
+        self.held_batches
+    }
+
+    /// Whether some changes have arrived, but are not in the journal yet.
+    pub fn has_waiting_changes(&self) -> bool {
+        self.engine.has_uncommitted() || !self.held.is_empty()
     }
 
     /// Panics if the state breaks an invariant. For tests and the simulator, which call it after [`Node::end_batch`].
@@ -476,6 +486,7 @@ impl Node {
     /// # Errors
     /// The disk failed.
     pub fn end_batch(&mut self, now: Moment) -> Result<(), Fatal> {
+        self.pace.advance(self.engine.backlog(), now);
         self.release_held(now)?;
         // While a batch is written through, later writes gather, because they would not be accepted any sooner.
         if self.engine.has_uncommitted() && !self.engine.is_writing_through() && self.may_write_batch(now) {
@@ -494,8 +505,9 @@ impl Node {
         if is_full {
             self.sync_policy.make_room(now);
             self.wants_checkpoint = true;
+            self.is_batch_held = true;
         }
-        self.pace.allows(is_full, self.engine.backlog(), now)
+        !is_full
     }
 
     /// Writes the batch to the journal, and through to the device if a client waits for it.
@@ -506,7 +518,7 @@ impl Node {
             None => (self.engine.submit()?, None),
         };
         self.sync_policy.wrote(now);
-        self.pace.wrote(now);
+        self.held_batches += u64::from(std::mem::take(&mut self.is_batch_held));
         if let Some(job) = sync {
             self.sync_policy.sync_begins(true, now);
             self.outputs.push(Output::Sync(job));
@@ -643,8 +655,12 @@ impl Node {
     /// this needs.
     fn fold(&mut self) -> Result<(), Fatal> {
         for _ in 0..FOLDS_PER_TICK {
+            if self.pace.holds(Party::Folds) {
+                self.folding = Folding::Unfinished;
+                break;
+            }
             self.folding = Folding::Done;
-            match self.engine.fold() {
+            match self.charging(Some(Party::Folds), |node| node.engine.fold()) {
                 Ok(true) => self.folding = Folding::Unfinished,
                 Ok(false) | Err(quoin_store::Error::NoSpace) => break,
                 Err(error) => return Err(error.into()),

@@ -1,87 +1,148 @@
-//! Steady backpressure. Clients may write faster than the disk can write everything in place, and the journal fills up.
-//! When it is rather full, each batch waits a little: the fuller it is, the longer. This slows clients down to what the
-//! disk can keep up with, by some milliseconds for each write. Otherwise a full journal would stop all answers for as
-//! long as a checkpoint takes. While a batch waits, it gathers in memory, and reads and heartbeats continue.
+//! Steady backpressure. Clients may write faster than the disk can write everything in place, and the journal fills up. A
+//! full one would stop all answers for as long as a checkpoint takes.
+//!
+//! So when it is rather full, there is a limit on how fast each volume may cause work for write-back: the fuller, the
+//! lower. The limit is the same for all, and settles where their sum is what the disk can do. A volume that wants less never
+//! waits, and the others get equal shares, however many requests they have open. Their writes wait in [`super::held`].
 
-use quoin_types::Moment;
+use super::Node;
+use quoin_types::{Moment, ReplicaId, VolumeId};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Up to this backlog ([`quoin_store::Engine::backlog`]), no batch waits.
+/// Up to this backlog ([`quoin_store::Engine::backlog`]), there is no limit.
 const FREE: f64 = 0.7;
-/// How long a batch waits for a journal that is nearly full. A hard disk needs that long for 64 random writes, and it is
-/// half the time after which a gateway stops waiting for a copy that is slower than the others.
-const PAUSE_MAX: Duration = Duration::from_millis(500);
+/// The time for each place ([`quoin_store::Engine::work_caused`]) when the journal is nearly full. That is enough for fifty
+/// volumes on a hard disk.
+const PLACE_TIME_MAX: Duration = Duration::from_millis(500);
+/// By how many places a party may be ahead of the limit.
+const BURST: f64 = 8.0;
+/// The longest wait of a write: half the time after which a gateway gives up on a copy that is slower than the others.
+pub(super) const WAIT_MAX: Duration = Duration::from_millis(500);
+/// The backlog falls without any event, so it is checked this often while somebody waits.
+const CHECK_EVERY: Duration = Duration::from_millis(5);
 
-/// Decides when the next batch may be written.
-#[derive(Clone, Copy, Debug, Default)]
+/// Who gets a share of the disk.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) enum Party {
+    Volume(VolumeId),
+    /// All resyncs together.
+    Pulls,
+    /// The folding of all deleted snapshots.
+    Folds,
+}
+
+/// Decides who may write.
+#[derive(Debug, Default)]
 pub(super) struct Pace {
-    wrote: Moment,
-    holds: bool,
-    /// When to look at the waiting batch again.
-    due: Option<Moment>,
-    /// How many batches had to wait.
-    pub(super) held: u64,
+    now: Moment,
+    /// The limit, as the time for each place; zero if there is none.
+    place_time: Duration,
+    /// By how many places each party is ahead of the limit, if it is.
+    ahead: BTreeMap<Party, f64>,
 }
 
 impl Pace {
-    /// Whether the batch may be written now. If there is no room at all, it waits until other jobs have made some.
-    pub(super) fn allows(&mut self, is_full: bool, backlog: f64, now: Moment) -> bool {
-        let next = self.wrote + pause(backlog);
-        let held_before = std::mem::replace(&mut self.holds, is_full || now < next);
-        self.due = (self.holds && !is_full).then_some(next);
-        self.held += u64::from(self.holds && !held_before);
-        !self.holds
+    /// Lets time pass, and sets the limit for this backlog.
+    pub(super) fn advance(&mut self, backlog: f64, now: Moment) {
+        let passed = now.since(std::mem::replace(&mut self.now, now));
+        self.place_time = place_time(backlog);
+        if self.place_time.is_zero() {
+            return self.ahead.clear();
+        }
+        let allowed = passed.div_duration_f64(self.place_time);
+        self.ahead.retain(|_, ahead| {
+            *ahead -= allowed;
+            *ahead > 0.0
+        });
     }
 
-    /// The batch was written.
-    pub(super) fn wrote(&mut self, now: Moment) {
-        self.wrote = now;
+    /// Whether the party has to wait before it causes more work.
+    pub(super) fn holds(&self, party: Party) -> bool {
+        self.ahead.get(&party).is_some_and(|ahead| *ahead > BURST)
     }
 
-    /// When to look again.
-    pub(super) fn due(self) -> Option<Moment> {
-        self.due
+    /// The party has caused work for write-back.
+    pub(super) fn charge(&mut self, party: Party, places: f64) {
+        if !self.place_time.is_zero() {
+            let ahead = self.ahead.entry(party).or_default();
+            // Writes that could not wait any longer must not run up a debt that outlasts the overload.
+            *ahead = ahead.min(BURST) + places;
+        }
+    }
+
+    /// When to look again. By then a party can do several writes, which share a batch.
+    pub(super) fn due(&self) -> Option<Moment> {
+        let least = self.ahead.values().copied().filter(|ahead| *ahead > BURST).reduce(f64::min)?;
+        Some(self.now + self.place_time.mul_f64(least - BURST / 2.0).min(CHECK_EVERY))
     }
 }
 
-/// The pause after a batch. It rises slowly at first, because the disk is usually only a little behind.
-fn pause(backlog: f64) -> Duration {
+/// It rises slowly at first, because disks differ by a factor of a thousand.
+fn place_time(backlog: f64) -> Duration {
     let over = ((backlog - FREE) / (1.0 - FREE)).clamp(0.0, 1.0);
-    PAUSE_MAX.mul_f64(over.powi(6))
+    PLACE_TIME_MAX.mul_f64(over.powi(5))
+}
+
+impl Node {
+    /// The party of a replica's clients.
+    pub(super) fn party_of(&self, id: ReplicaId) -> Option<Party> {
+        self.replicas.get(&id).map(|replica| Party::Volume(replica.meta().segment.volume))
+    }
+
+    /// Makes changes, and charges the party for the work that they cause.
+    pub(super) fn charging<T>(&mut self, party: Option<Party>, change: impl FnOnce(&mut Self) -> T) -> T {
+        let before = self.engine.work_caused();
+        let outcome = change(self);
+        if let Some(party) = party {
+            self.pace.charge(party, self.engine.work_caused() - before);
+        }
+        outcome
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    #[test]
-    fn the_fuller_the_journal_the_longer_the_pause() {
-        let pauses = [0.0, 0.7, 0.8, 0.85, 0.9, 0.95, 1.0, 3.0].map(|backlog| pause(backlog).as_millis());
-        assert_eq!(pauses, [0, 0, 0, 7, 43, 167, 500, 500]);
-    }
+    const ONE: Party = Party::Volume(VolumeId(1));
+    const OTHER: Party = Party::Volume(VolumeId(2));
 
-    /// Otherwise the backlog grows until there is no room, and writes wait for a whole checkpoint.
-    #[test]
-    fn the_pause_slows_many_outstanding_writes_down_to_a_hard_disk() {
-        let writes_per_second = 32.0 / pause(0.99).as_secs_f64();
-        assert!(writes_per_second < 100.0, "{writes_per_second}");
+    fn at(millis: u64) -> Moment {
+        Moment::ZERO + Duration::from_millis(millis)
     }
 
     #[test]
-    fn a_batch_waits_only_as_long_as_the_journal_is_full() {
-        let after = |millis| Moment::ZERO + Duration::from_millis(millis);
+    fn the_fuller_the_journal_the_lower_the_limit() {
+        let times = [0.0, 0.7, 0.8, 0.85, 0.9, 1.0, 3.0].map(|backlog| place_time(backlog).as_millis());
+        assert_eq!(times, [0, 0, 2, 15, 65, 500, 500]);
+    }
+
+    #[test]
+    fn only_who_is_ahead_waits_and_only_while_the_backlog_lasts() {
         let mut pace = Pace::default();
-        pace.wrote(after(1000));
-        assert!(pace.allows(false, 0.5, after(1000)));
-        assert!(!pace.allows(false, 0.9, after(1010)) && !pace.allows(false, 0.9, after(1011)));
-        assert_eq!(
-            (pace.due().map(|due| due.since(Moment::ZERO).as_nanos()), pace.held),
-            (Some(1_043_895_748), 1)
-        );
-        assert!(pace.allows(false, 0.9, after(1050)) && pace.due().is_none());
-        pace.wrote(after(1050));
-        assert!(!pace.allows(false, 1.0, after(1050)) && pace.allows(false, 0.1, after(1051)));
-        assert!(!pace.allows(true, 0.1, after(1052)) && pace.due().is_none());
-        assert_eq!(pace.held, 3);
+        pace.charge(ONE, 1000.0);
+        pace.advance(0.85, at(0));
+        assert!(!pace.holds(ONE) && pace.due().is_none(), "there was no limit then");
+        pace.charge(ONE, BURST + 2.0);
+        pace.charge(OTHER, BURST);
+        assert!(pace.holds(ONE) && !pace.holds(OTHER));
+        assert_eq!(pace.due(), Some(at(0) + CHECK_EVERY));
+        pace.advance(0.85, at(30));
+        assert!(pace.holds(ONE));
+        pace.advance(0.85, at(32));
+        assert!(!pace.holds(ONE));
+        pace.charge(ONE, 1000.0);
+        pace.advance(FREE, at(32));
+        assert!(!pace.holds(ONE));
+    }
+
+    #[test]
+    fn writes_that_could_not_wait_are_forgiven() {
+        let mut pace = Pace::default();
+        pace.advance(1.0, at(0));
+        (0..1000).for_each(|_| pace.charge(ONE, 1.0));
+        pace.advance(1.0, at(0) + PLACE_TIME_MAX);
+        assert!(!pace.holds(ONE));
     }
 }

@@ -2,6 +2,7 @@
 
 use super::damage::Site;
 use super::effects::Effect;
+use super::pace::Party;
 use super::{Fatal, Node, Output, refusal_or_fatal};
 use quoin_replication::replica::{PullError, PulledExtent, Puller, Repairer, Verdict};
 use quoin_store::{PlaceId, View};
@@ -214,7 +215,8 @@ impl Node {
         place: Option<PlaceId>,
     ) -> Result<(), Fatal> {
         let (extent, version) = (pulled.extent, pulled.version);
-        let refusal = self.store(replica, pulled, place).err().map(refusal_or_fatal).transpose()?;
+        let stored = self.charging(Some(Party::Pulls), |node| node.store(replica, pulled, place));
+        let refusal = stored.err().map(refusal_or_fatal).transpose()?;
         let Some(Pull { work: Work::Resync(puller), .. }) = self.pulls.pulls.get_mut(&id) else {
             return Ok(());
         };

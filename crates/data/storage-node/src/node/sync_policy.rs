@@ -51,6 +51,8 @@ pub(super) struct SyncPolicy {
     asked: bool,
     /// The number of writes since a client last asked for a sync.
     writes_since_asked: u32,
+    /// Whether only writes of volumes that the pace holds wait for the next sync.
+    has_only_paced: bool,
     /// When the current sync began, and the bytes that it covers.
     syncing: Option<(Moment, u64)>,
     /// When the pause after the last sync ends.
@@ -74,6 +76,14 @@ impl SyncPolicy {
     pub(super) fn took(&mut self, bytes: u64) {
         self.batch_bytes += bytes;
         self.writes_since_asked = self.writes_since_asked.saturating_add(1);
+        self.has_only_paced = false;
+    }
+
+    /// The same for a volume that the pace holds. Its writes are not synced before somebody asks: that would gain it
+    /// nothing, and a neighbour's next commit would have to wait for that sync to end.
+    pub(super) fn took_paced(&mut self, bytes: u64) {
+        self.has_only_paced |= !self.has_unsynced();
+        self.batch_bytes += bytes;
     }
 
     /// The batch is in the journal.
@@ -110,7 +120,8 @@ impl SyncPolicy {
 
     /// Whether a sync must begin now. `awaited`: somebody waits for records other than writes.
     pub(super) fn wants_sync(&self, awaited: bool, now: Moment) -> bool {
-        let at_once = self.asked || awaited || self.writes_since_asked < EAGER_WRITES;
+        let is_eager = self.writes_since_asked < EAGER_WRITES && !self.has_only_paced;
+        let at_once = self.asked || awaited || is_eager;
         let is_due = || self.to_sync.is_due(self.sync_due(), SYNC_BYTES, now);
         self.syncing.is_none() && self.to_sync.since.is_some() && (at_once || is_due())
     }
@@ -118,6 +129,7 @@ impl SyncPolicy {
     /// A sync of everything begins, unless there was nothing to sync.
     pub(super) fn sync_begins(&mut self, has_begun: bool, now: Moment) {
         self.asked = false;
+        self.has_only_paced = false;
         let gathered = std::mem::take(&mut self.to_sync);
         self.syncing = has_begun.then_some((now, gathered.bytes));
     }
@@ -240,6 +252,18 @@ mod tests {
         asked.ask();
         full.end_rest();
         assert!(asked.wants_sync(false, after(20)) && full.wants_sync(false, after(20)));
+    }
+
+    #[test]
+    fn paced_writes_leave_the_early_syncs_to_others() {
+        let mut policy = SyncPolicy::new();
+        (0..2 * EAGER_WRITES).for_each(|_| policy.took_paced(4096));
+        policy.wrote(START);
+        assert!(!policy.wants_sync(false, START) && policy.wants_sync(false, START + SYNC_WITHIN));
+        policy.took(4096);
+        policy.took_paced(4096);
+        policy.wrote(START);
+        assert!(policy.wants_sync(false, START));
     }
 
     #[test]

@@ -7,6 +7,7 @@ use crate::format::record::{ExtentChange, Record};
 use crate::space::slots::Slot;
 use crate::task::Task;
 use crate::{Error, Lsn};
+use quoin_types::EXTENT_BYTES;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -66,6 +67,8 @@ pub(crate) struct ApplyQueue {
     bytes: u64,
     /// How many of the records zero whole extents.
     zeroing: usize,
+    /// See [`crate::Engine::work_caused`].
+    work_caused: f64,
 }
 
 impl ApplyQueue {
@@ -80,6 +83,7 @@ impl ApplyQueue {
             slot_data: SlotData::default(),
             bytes: 0,
             zeroing: 0,
+            work_caused: 0.0,
         }
     }
 
@@ -102,7 +106,16 @@ impl ApplyQueue {
         self.slot_data.source(slot, block)
     }
 
+    pub(crate) fn work_caused(&self) -> f64 {
+        self.work_caused
+    }
+
     pub(crate) fn push(&mut self, record: Record) {
+        // Zeroing is no backlog.
+        if record.chunks.is_empty() {
+            let slots = record.body.runs().iter().filter(|run| !self.slot_data.has(run.slot)).count();
+            self.work_caused += slots as f64 + Cost::of(&record).bytes as f64 / EXTENT_BYTES as f64;
+        }
         for copy in record.body.changes().iter().filter_map(ExtentChange::copy) {
             self.slot_data.put_copy(record.lsn, copy.to, copy.from);
         }

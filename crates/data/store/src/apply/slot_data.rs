@@ -39,6 +39,10 @@ impl SlotData {
         self.slots.is_empty()
     }
 
+    pub(super) fn has(&self, slot: Slot) -> bool {
+        self.slots.contains_key(&slot)
+    }
+
     /// Adds data for blocks of the slot.
     pub(crate) fn put_run(&mut self, lsn: Lsn, slot: Slot, first_block: u32, data: Bytes) {
         self.slots.entry(slot).or_default().runs.push(WaitingRun { lsn, first_block, data });

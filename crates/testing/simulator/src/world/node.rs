@@ -170,7 +170,7 @@ impl NodeProcess {
 
     /// Whether the disk does nothing but scrub and has all writes, and the node pulls nothing.
     pub(crate) fn is_quiet(&self) -> bool {
-        let gathers = self.node.as_ref().is_some_and(|node| node.engine().has_uncommitted());
+        let gathers = self.node.as_ref().is_some_and(Node::has_waiting_changes);
         let is_idle = self.volatile.jobs.values().all(|job| matches!(job, Job::Scrub(_)));
         is_idle && !gathers && self.volatile.pulls.is_empty()
     }
