@@ -227,6 +227,10 @@ impl File for FaultyFile {
         self.inner.write_out(range)
     }
 
+    fn start_write_out(&self, range: Range<u64>) -> io::Result<Duration> {
+        self.inner.start_write_out(range)
+    }
+
     fn rest(&self, time: Duration) {
         self.inner.rest(time);
     }

@@ -117,6 +117,11 @@ pub trait File: Send + Sync {
         Ok(Duration::ZERO)
     }
 
+    /// Begins what [`File::write_out`] waits for, and returns how long that took.
+    fn start_write_out(&self, _range: Range<u64>) -> io::Result<Duration> {
+        Ok(Duration::ZERO)
+    }
+
     /// Waits, so that others can use the device. Does nothing in memory.
     fn rest(&self, _time: Duration) {}
 

@@ -4,7 +4,7 @@ use crate::direct::Direct;
 use crate::lock::{Lock, lock_file};
 use crate::map_file::MapFile;
 use crate::resident::{Resident, is_missing};
-use crate::write_out::write_out;
+use crate::write_out::{start_write_out, write_out};
 use crate::{Dir, File, Map, OpenMode};
 use memmap2::{Advice, MmapOptions, MmapRaw};
 use quoin_os::clock;
@@ -195,6 +195,10 @@ impl File for OsFile {
 
     fn write_out(&self, range: Range<u64>) -> io::Result<Duration> {
         write_out(&self.file, range)
+    }
+
+    fn start_write_out(&self, range: Range<u64>) -> io::Result<Duration> {
+        start_write_out(&self.file, range)
     }
 
     #[expect(clippy::disallowed_methods, reason = "the pause is the purpose")]

@@ -11,6 +11,15 @@ use std::time::Duration;
 pub(crate) fn write_out(file: &File, range: Range<u64>) -> io::Result<Duration> {
     let flags =
         libc::SYNC_FILE_RANGE_WAIT_BEFORE | libc::SYNC_FILE_RANGE_WRITE | libc::SYNC_FILE_RANGE_WAIT_AFTER;
+    sync_file_range(file, range, flags)
+}
+
+/// Hands the range's dirty pages to the device, and returns how long that took.
+pub(crate) fn start_write_out(file: &File, range: Range<u64>) -> io::Result<Duration> {
+    sync_file_range(file, range, libc::SYNC_FILE_RANGE_WRITE)
+}
+
+fn sync_file_range(file: &File, range: Range<u64>, flags: libc::c_uint) -> io::Result<Duration> {
     let (start, length) = (range.start as libc::off64_t, (range.end - range.start) as libc::off64_t);
     let begun = clock::now();
     loop {
@@ -36,6 +45,7 @@ mod tests {
     fn a_range_is_written_out() {
         let file = tempfile::tempfile().expect("a file");
         file.write_all_at(&[7; 4096], 16384).expect("a write");
+        start_write_out(&file, 0..1 << 20).expect("started");
         write_out(&file, 0..1 << 20).expect("written out");
         let mut block = [0; 4096];
         file.read_exact_at(&mut block, 16384).expect("a read");

@@ -27,6 +27,7 @@ impl Node {
             Message::Read(read) => self.on_read(session, read),
             Message::Sync => {
                 self.held.ask(session, now);
+                self.budget.sync_is_asked(now);
                 self.sync_policy.ask();
                 Ok(())
             }

@@ -76,6 +76,12 @@ impl HeldMessages {
         self.streams.is_empty()
     }
 
+    /// How many of the peer's answers wait with data for new slots.
+    pub(super) fn extents_of(&self, pull: PullId) -> usize {
+        let answers = self.streams.get(&Stream::Pull(pull)).into_iter().flatten();
+        answers.filter(|waiting| waiting.place.is_some()).count()
+    }
+
     fn push(&mut self, stream: Stream, waiting: Waiting, pace: &Pace) {
         let is_paced = waiting.party.is_some_and(|party| pace.holds(party));
         self.streams.entry(stream).or_default().push_back(Waiting { is_paced, ..waiting });
@@ -215,6 +221,9 @@ impl Node {
         let place = self.place_write(session, &message)?;
         let entries = self.read_entries_for_gateway(&message);
         let party = change(&message).and(ordered(&message)).and_then(|id| self.party_of(id));
+        if let Some(party) = party {
+            self.budget.writes(party, place.is_some(), now);
+        }
         let must_wait =
             place.is_some() || entries.is_some() || party.is_some_and(|party| self.pace.holds(party));
         let waits_for = match &message {
@@ -288,7 +297,12 @@ impl Node {
         if place.is_some() || entries.is_some() || self.held.has(stream) || self.pace.holds(Party::Pulls) {
             let waiting = Waiting { place, entries, ..Waiting::new(None, message, Some(Party::Pulls), now) };
             self.held.push(stream, waiting, &self.pace);
-            return Ok(());
+            if place.is_none() {
+                return Ok(());
+            }
+            self.budget.writes(Party::Pulls, true, now);
+            // The peer has one request less to answer.
+            return self.drive(id, now);
         }
         self.handle_peer_message(id, message, None, now)
     }

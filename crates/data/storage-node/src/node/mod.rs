@@ -7,6 +7,7 @@
 
 mod accepting;
 mod blocks;
+mod budget;
 mod changes;
 mod credit;
 mod damage;
@@ -36,6 +37,7 @@ pub use reads::ReadJob;
 pub use snapshots::KeptSnapshots;
 
 use accepting::Accepting;
+use budget::Budget;
 use credit::Session;
 use damage::Damages;
 use disk_watch::{DiskWatch, Lane};
@@ -207,6 +209,7 @@ pub struct Node {
     uncreated: Vec<Assignment>,
     sync_policy: SyncPolicy,
     pace: Pace,
+    budget: Budget,
     /// Whether the batch, or a write in it, had to wait for write-back.
     is_batch_held: bool,
     held_batches: u64,
@@ -261,6 +264,7 @@ impl Node {
             uncreated: Vec::new(),
             sync_policy: SyncPolicy::new(),
             pace: Pace::default(),
+            budget: Budget::default(),
             is_batch_held: false,
             held_batches: 0,
             checkpointing: false,
@@ -487,6 +491,7 @@ impl Node {
     /// The disk failed.
     pub fn end_batch(&mut self, now: Moment) -> Result<(), Fatal> {
         self.pace.advance(self.engine.backlog(), now);
+        self.budget.advance(now);
         self.release_held(now)?;
         // While a batch is written through, later writes gather, because they would not be accepted any sooner.
         if self.engine.has_uncommitted() && !self.engine.is_writing_through() && self.may_write_batch(now) {
@@ -541,6 +546,7 @@ impl Node {
     /// The disk failed (rule E4).
     pub fn on_placed(&mut self, done: PlaceDone, now: Moment) -> Result<(), Fatal> {
         self.disk_watch.ended(Lane::Place, None);
+        self.budget.place_ends(done.bytes(), now);
         self.engine.finish_place(done)?;
         self.end_batch(now)
     }
@@ -551,6 +557,9 @@ impl Node {
     /// The disk failed (rule E4).
     pub fn on_synced(&mut self, done: SyncDone, now: Moment) -> Result<(), Fatal> {
         self.disk_watch.ended(Lane::Sync, None);
+        if let Some(time) = self.sync_policy.sync_runs_for(now) {
+            self.budget.sync_took(time);
+        }
         self.sync_policy.synced(now);
         self.engine.finish_sync(done)?;
         self.moved.extend(self.accepting.accepted(self.engine.accepted()));
@@ -615,7 +624,10 @@ impl Node {
     }
 
     fn start_jobs(&mut self, now: Moment) {
+        self.engine.limit_write_back(self.budget.for_write_back());
+        self.engine.limit_placing(self.budget.for_large_writes());
         while let Some(job) = self.engine.start_place() {
+            self.budget.place_begins(job.bytes());
             self.outputs.push(Output::Place(job));
         }
         if self.wants_checkpoint {

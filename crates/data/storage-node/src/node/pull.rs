@@ -15,7 +15,8 @@ use std::time::Duration;
 
 /// The most extents requested at once.
 const WINDOW: usize = 16;
-/// The same while clients work, so that their requests do not wait behind many extents.
+/// The same while clients work, so that their requests do not wait behind many extents. Those that have arrived do not
+/// count: they wait for the budget of large writes, and neighbours among them share a write.
 const WINDOW_BESIDE_CLIENTS: usize = 4;
 /// How often progress is reported.
 const REPORT_EVERY: Duration = Duration::from_millis(250);
@@ -335,8 +336,9 @@ impl Node {
         }
     }
 
-    fn drive(&mut self, id: PullId, now: Moment) -> Result<(), Fatal> {
-        let window = if self.is_quiet { WINDOW } else { WINDOW_BESIDE_CLIENTS };
+    pub(super) fn drive(&mut self, id: PullId, now: Moment) -> Result<(), Fatal> {
+        let beside_clients = (WINDOW_BESIDE_CLIENTS + self.held.extents_of(id)).min(WINDOW);
+        let window = if self.is_quiet { WINDOW } else { beside_clients };
         loop {
             let may_request = self.pulls.may_request(now);
             let Some(pull) = self.pulls.pulls.get_mut(&id) else { return Ok(()) };

@@ -159,6 +159,14 @@ impl Node {
         if !missed_cache {
             return self.finish_read(job);
         }
+        // A large read waits mostly for itself.
+        if let PendingPlan::Blocks(Read { replica, length, .. }, _)
+        | PendingPlan::Snapshot(ReadSnapshot { replica, length, .. }, _) = &job.plan
+            && u64::from(*length) <= EXTENT_BYTES
+            && let Some(party) = self.party_of(*replica)
+        {
+            self.budget.reads_cold(party);
+        }
         self.outputs.push(Output::Read(job));
         Ok(())
     }

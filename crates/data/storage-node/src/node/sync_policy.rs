@@ -134,6 +134,11 @@ impl SyncPolicy {
         self.syncing = has_begun.then_some((now, gathered.bytes));
     }
 
+    /// How long the current sync has taken so far.
+    pub(super) fn sync_runs_for(&self, now: Moment) -> Option<Duration> {
+        self.syncing.map(|(begun, _)| now.since(begun))
+    }
+
     /// The sync has ended.
     pub(super) fn synced(&mut self, now: Moment) {
         let (begun, bytes) = self.syncing.take().unwrap_or((now, 0));

@@ -7,6 +7,7 @@ use crate::format::checkpoint::Checkpoint;
 use crate::write_back::Round;
 use crate::{Engine, Error};
 use state::{CheckpointDone, CheckpointJob};
+use std::time::Duration;
 
 /// This many freed slots are worth a checkpoint: 256 MiB. Whole extents that are written again and again then go to
 /// slots that were written before. For those, the filesystem need not allocate blocks, nor record with each sync that
@@ -49,6 +50,12 @@ impl Engine {
     /// How much of the last checkpoint's data is written, from 0 to 1. Its syncs come after that.
     pub fn checkpoint_progress(&self) -> f64 {
         self.write_back.progress()
+    }
+
+    /// Lets checkpoints give the device only about this much work at once, because clients have to wait behind it. `None`
+    /// if no client needs the device.
+    pub fn limit_write_back(&mut self, time: Option<Duration>) {
+        self.write_back.set_budget(time);
     }
 
     /// How many bytes in the journal are worth a checkpoint: an eighth to a quarter of its span. So there is little to

@@ -107,7 +107,6 @@ impl Engine {
         let effects = SlotEffects { taken: 1, freed: Vec::from_iter(old.freed()) };
         let mut changes = Vec::from_iter(self.kept_change(id, extent, &old));
         changes.push(ExtentChange { placed_mask: placed.mask, ..self.live_change(id, extent, entry) });
-        self.uses_placed();
         self.append(id, None, Body::Extents { changes, runs: Vec::new() }, effects)
     }
 

@@ -6,6 +6,9 @@
 //! several at once. So no record in the journal waits for its data, and small writes need not wait for large ones that
 //! came before them. E1 and E2 allow this, because nothing uses a slot before its record. If a crash comes first, the
 //! slot is free.
+//!
+//! Replicas take turns at the jobs. While others need the device, the owner [limits](Engine::limit_placing) how much it
+//! has at once. The data is then also synced before its record, so that journal syncs need not cover the data file.
 
 use crate::Error;
 use crate::engine::Engine;
@@ -13,20 +16,25 @@ use crate::format::BLOCK;
 use crate::format::record::Run;
 use crate::ops::peer_extent;
 use crate::ops::write::{WHOLE, parts, stored, wants_slot};
+use crate::shared_sync::SharedSync;
 use crate::space::slots::{Slot, Slots};
 use crate::task::{Task, Work};
 use bytes::Bytes;
 use quoin_disk::File;
 use quoin_types::limits::WRITE_BYTES_MAX;
-use quoin_types::{BLOCK_BYTES, EXTENT_BYTES, ExtentIndex, ReplicaId, Seq, Version};
+use quoin_types::{BLOCK_BYTES, EXTENT_BYTES, ExtentIndex, ReplicaId, Seq, Version, mark};
 use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, IoSlice};
 use std::sync::Arc;
 
 /// How much one job writes: as much as devices take at once.
 const JOB_BYTES: u64 = 1 << 20;
-/// The most data that is being written. With more, the owner waits.
-const IN_FLIGHT_BYTES_MAX: u64 = 256 << 20;
+/// The same under the lowest limit. Cloud disks count this much as one request.
+const JOB_BYTES_MIN: u64 = 256 << 10;
+/// The most data in jobs without a limit: enough for each thread to find its next job waiting.
+const WINDOW_BYTES: u64 = 8 << 20;
+/// The most data that is not written yet. With more, the owner waits.
+const UNWRITTEN_BYTES_MAX: u64 = 256 << 20;
 /// Shorter pieces go through the page cache, which combines them.
 const DIRECT_BYTES_MIN: u64 = EXTENT_BYTES;
 
@@ -45,8 +53,11 @@ pub(crate) struct Placed {
 struct Placement {
     /// In the order of the extents.
     placed: Vec<Placed>,
-    /// How many of its runs are not written yet. Invariants: each of these is gathered, or in a job.
+    /// How many of its runs are not written yet; then one while it waits for its sync. Invariants: each of these is
+    /// gathered, in `to_sync`, or in a job.
     unwritten: usize,
+    /// Whether it gets a sync before its record.
+    is_synced: bool,
     /// Whether no record will use it. Invariants: then it exists only while some of it is unwritten.
     is_abandoned: bool,
 }
@@ -56,14 +67,18 @@ struct Placement {
 pub(crate) struct Placements {
     placements: BTreeMap<PlaceId, Placement>,
     next_id: u64,
-    /// Data that no job has yet.
-    gathered: Vec<(PlaceId, Run)>,
+    /// Data that no job has yet, for each replica that has some, in the order of their turns.
+    gathered: VecDeque<(ReplicaId, VecDeque<(PlaceId, Run)>)>,
+    gathered_bytes: u64,
+    /// Data that is written, and waits for a job that syncs it.
+    to_sync: Vec<PlaceId>,
+    /// See [`Engine::limit_placing`].
+    limit_bytes: Option<u64>,
     /// The jobs in flight, in order.
     in_flight: VecDeque<Placing>,
     in_flight_bytes: u64,
-    /// The number of the next job to be made, and of the next to be handed out.
+    /// The number of the next job.
     next_number: u64,
-    next_handed: u64,
     /// Whether records use data that no sync covers yet.
     unsynced: bool,
 }
@@ -71,35 +86,50 @@ pub(crate) struct Placements {
 /// A job that may not be finished. The engine keeps it, because a shutdown cannot wait until somebody runs it.
 struct Placing {
     number: u64,
-    /// To which placement each run belongs.
+    /// To which placement each run belongs, or which ones it syncs.
     of: Vec<PlaceId>,
+    /// Zero for a sync.
     bytes: u64,
     task: Task<PlaceWork>,
 }
 
-pub(crate) struct PlaceWork {
-    data: Arc<dyn File>,
-    /// In the order of their places in the data file.
-    runs: Vec<Run>,
+enum PlaceWork {
+    /// The runs are in the order of their places in the data file.
+    Write(Arc<dyn File>, Vec<Run>),
+    Sync(Arc<SharedSync>),
 }
 
 /// Data to be written to new slots. Run it on any thread, also beside other such jobs, then pass the result to
 /// [`Engine::finish_place`].
 pub struct PlaceJob {
     number: u64,
+    bytes: u64,
     task: Task<PlaceWork>,
 }
 
 /// A [`PlaceJob`] that was run.
 pub struct PlaceDone {
     number: u64,
+    bytes: u64,
 }
 
 impl PlaceJob {
+    /// How much it writes. A job that syncs what others have written has nothing.
+    pub fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
     /// Does the work; waits for the device.
     pub fn run(self) -> PlaceDone {
         self.task.run();
-        PlaceDone { number: self.number }
+        PlaceDone { number: self.number, bytes: self.bytes }
+    }
+}
+
+impl PlaceDone {
+    /// As [`PlaceJob::bytes`].
+    pub fn bytes(&self) -> u64 {
+        self.bytes
     }
 }
 
@@ -108,13 +138,17 @@ impl Work for PlaceWork {
 
     /// Writes the runs, neighbours together.
     fn run(self) -> io::Result<()> {
-        for group in self.runs.chunk_by(|a, b| a.byte_offset() + a.data.len() as u64 == b.byte_offset()) {
+        let (data, runs) = match self {
+            Self::Write(data, runs) => (data, runs),
+            Self::Sync(data) => return data.sync(),
+        };
+        for group in runs.chunk_by(|a, b| a.byte_offset() + a.data.len() as u64 == b.byte_offset()) {
             let slices: Vec<IoSlice<'_>> = group.iter().map(|run| IoSlice::new(&run.data)).collect();
             let offset = group[0].byte_offset();
             if bytes_of(group) < DIRECT_BYTES_MIN {
-                self.data.write_vectored_at(&slices, offset)?;
+                data.write_vectored_at(&slices, offset)?;
             } else {
-                self.data.write_direct_at(&slices, offset)?;
+                data.write_direct_at(&slices, offset)?;
             }
         }
         Ok(())
@@ -132,11 +166,17 @@ impl Run {
 }
 
 impl Placements {
-    fn push(&mut self, placed: Vec<Placed>, runs: Vec<Run>) -> PlaceId {
+    fn push(&mut self, replica: ReplicaId, placed: Vec<Placed>, runs: Vec<Run>) -> PlaceId {
         let id = PlaceId(self.next_id);
         self.next_id += 1;
-        self.placements.insert(id, Placement { placed, unwritten: runs.len(), is_abandoned: false });
-        self.gathered.extend(runs.into_iter().map(|run| (id, run)));
+        self.placements
+            .insert(id, Placement { placed, unwritten: runs.len(), is_synced: false, is_abandoned: false });
+        self.gathered_bytes += bytes_of(&runs);
+        let runs = runs.into_iter().map(|run| (id, run));
+        match self.gathered.iter_mut().find(|(other, _)| *other == replica) {
+            Some((_, gathered)) => gathered.extend(runs),
+            None => self.gathered.push_back((replica, runs.collect())),
+        }
         id
     }
 
@@ -159,7 +199,15 @@ impl Placements {
         assert!(self.slots().all(|slot| slots.is_used(slot)), "E2: data is being placed in a free slot");
         let all = || self.placements.values();
         assert!(all().all(|it| !it.is_abandoned || it.unwritten > 0), "abandoned data keeps its slots");
-        let runs = self.gathered.len() + self.in_flight.iter().map(|job| job.of.len()).sum::<usize>();
+        let gathered = || self.gathered.iter().flat_map(|(_, runs)| runs);
+        assert_eq!(
+            self.gathered_bytes,
+            gathered().map(|(_, run)| run.data.len() as u64).sum(),
+            "gathered bytes"
+        );
+        let runs = gathered().count()
+            + self.to_sync.len()
+            + self.in_flight.iter().map(|job| job.of.len()).sum::<usize>();
         assert_eq!(all().map(|it| it.unwritten).sum::<usize>(), runs, "E4: the runs that are not placed yet");
         assert_eq!(
             self.in_flight_bytes,
@@ -168,24 +216,57 @@ impl Placements {
         );
     }
 
-    /// Makes jobs of the gathered data. Data of several writes that is to lie side by side is written together.
-    fn make_jobs(&mut self, data: &Arc<dyn File>) {
-        let mut gathered = std::mem::take(&mut self.gathered);
-        gathered.sort_unstable_by_key(|(_, run)| run.byte_offset());
-        let mut gathered = gathered.into_iter().peekable();
-        while gathered.peek().is_some() {
-            let (mut runs, mut of, mut bytes) = (Vec::new(), Vec::new(), 0);
-            while let Some((id, run)) =
-                gathered.next_if(|(_, run)| bytes == 0 || bytes + run.data.len() as u64 <= JOB_BYTES)
-            {
-                bytes += run.data.len() as u64;
-                of.push(id);
-                runs.push(run);
-            }
-            let task = Task::new(PlaceWork { data: data.clone(), runs });
-            self.in_flight.push_back(Placing { number: self.next_number, of, bytes, task });
-            self.next_number += 1;
-            self.in_flight_bytes += bytes;
+    /// Makes a job of the data whose turn it is, unless the device has enough. Under a limit, it gets two jobs at once if
+    /// they are large enough, so that it is never idle.
+    fn start_write(&mut self, data: &Arc<dyn File>) -> Option<PlaceJob> {
+        let window = self.limit_bytes.unwrap_or(WINDOW_BYTES).min(WINDOW_BYTES);
+        let bytes_max = (window / 2).clamp(JOB_BYTES_MIN, JOB_BYTES);
+        let has_room = self.in_flight_bytes == 0 || self.in_flight_bytes + bytes_max <= window;
+        let (replica, mut gathered) = self.gathered.pop_front_if(|_| has_room)?;
+        let (mut runs, mut of, mut bytes) = (Vec::new(), Vec::new(), 0);
+        while let Some((id, run)) =
+            gathered.pop_front_if(|(_, run)| bytes + run.data.len() as u64 <= bytes_max)
+        {
+            bytes += run.data.len() as u64;
+            of.push(id);
+            runs.push(run);
+        }
+        if !gathered.is_empty() {
+            self.gathered.push_back((replica, gathered));
+        }
+        self.gathered_bytes -= bytes;
+        // Data of several writes that is to lie side by side is written together.
+        runs.sort_unstable_by_key(Run::byte_offset);
+        Some(self.start(of, bytes, PlaceWork::Write(data.clone(), runs)))
+    }
+
+    /// Makes a job that syncs everything that waits for that, unless such a job is in flight.
+    fn start_sync(&mut self, data: &Arc<SharedSync>) -> Option<PlaceJob> {
+        if self.to_sync.is_empty() || self.in_flight.iter().any(|job| job.bytes == 0) {
+            return None;
+        }
+        mark!("placement.synced_before_record");
+        let of = std::mem::take(&mut self.to_sync);
+        Some(self.start(of, 0, PlaceWork::Sync(data.clone())))
+    }
+
+    fn start(&mut self, of: Vec<PlaceId>, bytes: u64, work: PlaceWork) -> PlaceJob {
+        let (number, task) = (self.next_number, Task::new(work));
+        self.next_number += 1;
+        self.in_flight_bytes += bytes;
+        self.in_flight.push_back(Placing { number, of, bytes, task: task.clone() });
+        PlaceJob { number, bytes, task }
+    }
+
+    /// A run of the placement is written, or its sync has ended.
+    fn part_is_done(&mut self, id: PlaceId) {
+        let Some(placement) = self.placements.get_mut(&id) else { return };
+        let needs_sync = self.limit_bytes.is_some() && !placement.is_synced && !placement.is_abandoned;
+        if placement.unwritten == 1 && needs_sync {
+            placement.is_synced = true;
+            self.to_sync.push(id);
+        } else {
+            placement.unwritten -= 1;
         }
     }
 }
@@ -215,7 +296,7 @@ impl Engine {
             placed.push(Placed { slot, mask });
             runs.push(Run { slot, first_block: 0, data });
         }
-        self.place(placed, runs).map(Some)
+        self.place(id, placed, runs).map(Some)
     }
 
     /// New slots for extents that are written as a whole: for all of them or, if space is short, for none.
@@ -274,21 +355,19 @@ impl Engine {
             Err(error) => return Err(error),
         };
         let (mask, runs) = peer_extent::taken_runs(slot, 0, zero_mask, data.clone());
-        self.place(vec![Placed { slot, mask }], runs).map(Some)
+        self.place(id, vec![Placed { slot, mask }], runs).map(Some)
     }
 
-    fn place(&mut self, placed: Vec<Placed>, runs: Vec<Run>) -> Result<PlaceId, Error> {
-        while self.placements.in_flight_bytes > IN_FLIGHT_BYTES_MAX
-            && let Some(first) = self.placements.in_flight.front()
-        {
-            let number = first.number;
-            self.complete_place(number)?;
+    fn place(&mut self, id: ReplicaId, placed: Vec<Placed>, runs: Vec<Run>) -> Result<PlaceId, Error> {
+        while self.placements.gathered_bytes + self.placements.in_flight_bytes > UNWRITTEN_BYTES_MAX {
+            self.placements.start_write(&self.data);
+            self.finish_placing()?;
         }
         let bytes = bytes_of(&runs);
         self.statistics.payload_bytes += bytes;
         self.statistics.data_bytes += bytes;
         self.statistics.placed_bytes += bytes;
-        Ok(self.placements.push(placed, runs))
+        Ok(self.placements.push(id, placed, runs))
     }
 
     /// Whether the data is in its slots, so that its record can be appended.
@@ -308,33 +387,33 @@ impl Engine {
     fn free_abandoned(&mut self, id: PlaceId) {
         let is_over = |placement: &Placement| placement.is_abandoned && placement.unwritten == 0;
         if self.placements.placements.get(&id).is_some_and(is_over) {
-            let placed = self.take_placed(id);
-            self.space.put_back(placed.iter().map(|placed| placed.slot));
+            let placed = self.placements.placements.remove(&id).into_iter().flat_map(|it| it.placed);
+            self.space.put_back(placed.map(|placed| placed.slot));
         }
     }
 
-    /// Hands placed data over to its record.
+    /// Hands placed data over to its record. Unless it is synced, the next sync must cover it.
     pub(crate) fn take_placed(&mut self, id: PlaceId) -> Vec<Placed> {
         let placement = self.placements.placements.remove(&id);
         debug_assert!(placement.as_ref().is_some_and(|placement| placement.unwritten == 0), "not placed");
+        self.placements.unsynced |= placement.as_ref().is_some_and(|placement| !placement.is_synced);
         placement.map(|placement| placement.placed).unwrap_or_default()
     }
 
-    /// A record uses placed data, which the next sync must cover.
-    pub(crate) fn uses_placed(&mut self) {
-        self.placements.unsynced = true;
+    /// Lets jobs give the device only about this much at once, because others have to wait behind it. `None` if nobody else
+    /// needs the device.
+    pub fn limit_placing(&mut self, bytes: Option<u64>) {
+        self.placements.limit_bytes = bytes;
     }
 
-    /// The next job that was not handed out yet, if there is one. Any number may be in flight.
+    /// The next job, if there is one and the device may have it. Several may be in flight. Ask again when one has ended.
     pub fn start_place(&mut self) -> Option<PlaceJob> {
         if self.poisoned.is_some() {
             return None;
         }
-        let placements = &mut self.placements;
-        placements.make_jobs(&self.data);
-        let next = placements.in_flight.iter().find(|job| job.number >= placements.next_handed)?;
-        placements.next_handed = next.number + 1;
-        Some(PlaceJob { number: next.number, task: next.task.clone() })
+        self.placements
+            .start_sync(&self.write_back.data_sync)
+            .or_else(|| self.placements.start_write(&self.data))
     }
 
     /// Ends a job. Its data [`is placed`](Engine::is_placed) if no other job has some of it.
@@ -367,9 +446,7 @@ impl Engine {
             return Err(self.poison(Error::io("writing data")(error)));
         }
         for id in placing.of {
-            if let Some(placement) = self.placements.placements.get_mut(&id) {
-                placement.unwritten -= 1;
-            }
+            self.placements.part_is_done(id);
             self.free_abandoned(id);
         }
         Ok(())

@@ -193,7 +193,6 @@ impl Engine {
             let mut change = self.live_change(id, extent, entry);
             if placed.is_some() {
                 change.placed_mask = mask;
-                self.uses_placed();
             } else {
                 runs.push(Run { slot, first_block, data: copy_if_small(data, length) });
                 change.data_mask = mask;

@@ -19,6 +19,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 /// The most block data for one checkpoint. The journal alone is no limit, because short records may copy whole slots.
 const ROUND_BYTES_MAX: u64 = 64 << 20;
@@ -124,6 +125,10 @@ impl WriteBack {
 
     pub(crate) fn set_backlog(&self, backlog: f64) {
         self.backlog.set(backlog);
+    }
+
+    pub(crate) fn set_budget(&self, time: Option<Duration>) {
+        self.speed.set_budget(time);
     }
 
     fn maps(&self) -> MutexGuard<'_, ChangedMaps> {

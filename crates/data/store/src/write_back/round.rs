@@ -5,14 +5,15 @@ use super::{ChangedMap, ChangedMaps, WriteBack, haste};
 use crate::format::BLOCK;
 use quoin_disk::{File, Map};
 use quoin_types::BLOCK_BYTES;
+use std::collections::VecDeque;
 use std::io::{self, IoSlice};
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-/// The most data in a group.
-const GROUP_BYTES: u64 = 1 << 20;
+/// The most data in the window.
+const WINDOW_BYTES: u64 = 1 << 20;
 /// If no more places of a map have changed, its flush writes them, unless the device is slow.
 const FEW: usize = 8;
 /// Without haste, the device is left to others after each group for this many times as long as that took.
@@ -27,6 +28,8 @@ pub(crate) struct Round {
     is_urgent: bool,
     places: usize,
     places_written: usize,
+    /// The groups of data that the device has, the oldest first: their range, and their number of places.
+    started: VecDeque<(Range<u64>, usize)>,
 }
 
 impl Round {
@@ -38,7 +41,7 @@ impl Round {
         let places =
             shared.blocks.begin_writing() + changed.iter().map(|map| map.places.len()).sum::<usize>();
         shared.progress.set(0.0);
-        Self { shared, changed, to_flush, is_urgent, places, places_written: 0 }
+        Self { shared, changed, to_flush, is_urgent, places, places_written: 0, started: VecDeque::new() }
     }
 
     /// Writes the next group, and returns how long the device took; `None` at the end.
@@ -62,7 +65,7 @@ impl Round {
     }
 
     fn write_part_of_a_map(&mut self) -> io::Result<Option<Duration>> {
-        let size = self.shared.speed.group_size(self.haste());
+        let size = self.shared.speed.window(self.haste());
         self.changed.pop_if(|map| map.places.is_empty());
         let Some(map) = self.changed.last_mut() else { return Ok(None) };
         let group: Vec<Range<u64>> = (0..size).map_while(|_| Some(map.places.pop_first()?.1)).collect();
@@ -74,15 +77,25 @@ impl Round {
         Ok(Some(took))
     }
 
+    /// Fills the window, and waits for its oldest group. At full haste it consists of two, so that the device still has
+    /// one while the next is prepared. Otherwise it is meant to run empty.
     fn write_data(&mut self) -> io::Result<Option<Duration>> {
         let WriteBack { blocks, data_sync, speed, .. } = &*self.shared;
-        let mut slots = blocks.next_to_write(speed.group_size(self.haste()), GROUP_BYTES);
-        if speed.favours_long_requests() {
-            fill_gaps(blocks.file(), &mut slots);
+        let haste = self.haste();
+        let groups = if haste < 1.0 { 1 } else { 2 };
+        let mut took = Duration::ZERO;
+        while self.started.len() < groups {
+            let mut slots = blocks.next_to_write(speed.window(haste) / groups, WINDOW_BYTES / groups as u64);
+            if speed.favours_long_requests() {
+                fill_gaps(blocks.file(), &mut slots);
+            }
+            let Some(range) = write(blocks, &slots.concat())? else { break };
+            took += data_sync.watch(|file| file.start_write_out(range.clone()))?;
+            self.started.push_back((range, slots.len()));
         }
-        let Some(range) = write(blocks, &slots.concat())? else { return Ok(None) };
-        let took = data_sync.watch(|file| file.write_out(range))?;
-        self.note(took, slots.len());
+        let Some((range, places)) = self.started.pop_front() else { return Ok(None) };
+        took += data_sync.watch(|file| file.write_out(range))?;
+        self.note(took, places);
         Ok(Some(took))
     }
 

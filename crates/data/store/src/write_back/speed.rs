@@ -11,25 +11,33 @@ const TIME_EACH: Duration = Duration::from_millis(1);
 const MEASURED: u64 = 256;
 /// How long one checkpoint may keep the device busy. Whoever needs the space that it frees has to wait that long.
 const ROUND_TIME: Duration = Duration::from_secs(2);
-/// How long one group of places should keep the device busy. Others who need it have to wait that long.
-const GROUP_TIME: Duration = Duration::from_millis(4);
-/// The fewest places in a group.
-const GROUP_MIN: usize = 4;
-/// The most places in a group. If a fast device suddenly slows down, others wait for the whole group.
-const GROUP_MAX: usize = 32;
-/// The most without any haste. A group also occupies a processor, for about 10 µs a place, while requests wait for it.
-const GROUP_CALM: usize = 16;
+/// How long the *window*, the places that the device has at once, should keep it busy while no client waits for it.
+const WINDOW_TIME: Duration = Duration::from_millis(4);
+/// The fewest places in the window.
+const WINDOW_MIN: usize = 4;
+/// The most places in the window. If a fast device suddenly slows down, others wait for all of them.
+const WINDOW_MAX: usize = 32;
+/// The most without any haste. Each place also occupies a processor, for about 10 µs, while requests wait for it.
+const WINDOW_CALM: usize = 16;
 /// In this time, even a slow cloud disk (125 MB/s) transfers the average gap between two blocks of a slot.
 const GAP_TIME: Duration = Duration::from_micros(200);
 
 /// How long the device has recently taken for one place.
 pub(super) struct Speed {
     nanos_each: AtomicU64,
+    /// How long the window should keep it busy now.
+    window_nanos: AtomicU64,
 }
 
 impl Speed {
     pub(super) fn unknown() -> Self {
-        Self { nanos_each: AtomicU64::new(TIME_EACH.as_nanos() as u64) }
+        let nanos = |time: Duration| AtomicU64::new(time.as_nanos() as u64);
+        Self { nanos_each: nanos(TIME_EACH), window_nanos: nanos(WINDOW_TIME) }
+    }
+
+    /// Sets how long a client should have to wait for write-back; `None` if no client needs the device.
+    pub(super) fn set_budget(&self, time: Option<Duration>) {
+        self.window_nanos.store(time.unwrap_or(WINDOW_TIME).as_nanos() as u64, Relaxed);
     }
 
     /// Takes into account how long a group of places took.
@@ -41,13 +49,13 @@ impl Speed {
 
     /// The most places for one checkpoint.
     pub(super) fn round_size(&self) -> usize {
-        self.places_in(ROUND_TIME).max(GROUP_MIN)
+        self.places_in(ROUND_TIME).max(WINDOW_MIN)
     }
 
     /// How many places to write at once, for a haste from 0 to 1.
-    pub(super) fn group_size(&self, haste: f64) -> usize {
-        let most = GROUP_CALM + ((GROUP_MAX - GROUP_CALM) as f64 * haste) as usize;
-        self.places_in(GROUP_TIME).clamp(GROUP_MIN, most)
+    pub(super) fn window(&self, haste: f64) -> usize {
+        let most = WINDOW_CALM + ((WINDOW_MAX - WINDOW_CALM) as f64 * haste) as usize;
+        self.places_in(Duration::from_nanos(self.window_nanos.load(Relaxed))).clamp(WINDOW_MIN, most)
     }
 
     /// Whether one request for two blocks and the gap between them is faster than two requests.
@@ -73,16 +81,26 @@ mod tests {
     #[test]
     fn a_slow_device_gets_few_and_long_requests() {
         let speed = with_each(Duration::from_millis(10));
-        assert_eq!((speed.round_size(), speed.group_size(1.0)), (200, GROUP_MIN));
+        assert_eq!((speed.round_size(), speed.window(1.0)), (200, WINDOW_MIN));
         assert!(speed.favours_long_requests());
-        assert_eq!(with_each(Duration::from_secs(5)).round_size(), GROUP_MIN, "it never gets nothing");
+        assert_eq!(with_each(Duration::from_secs(5)).round_size(), WINDOW_MIN, "it never gets nothing");
     }
 
     #[test]
-    fn a_fast_device_gets_larger_groups() {
+    fn the_window_is_smaller_while_clients_wait() {
+        let speed = with_each(Duration::from_micros(300));
+        let sizes = [Some(Duration::from_micros(1600)), None].map(|budget| {
+            speed.set_budget(budget);
+            speed.window(1.0)
+        });
+        assert_eq!(sizes, [5, 13]);
+    }
+
+    #[test]
+    fn a_fast_device_gets_a_larger_window() {
         let speed = with_each(Duration::from_micros(160));
-        assert_eq!((speed.group_size(1.0), speed.favours_long_requests()), (25, false));
-        let sizes = [0.0, 0.5, 1.0].map(|haste| with_each(Duration::ZERO).group_size(haste));
+        assert_eq!((speed.window(1.0), speed.favours_long_requests()), (25, false));
+        let sizes = [0.0, 0.5, 1.0].map(|haste| with_each(Duration::ZERO).window(haste));
         assert_eq!(sizes, [16, 24, 32]);
     }
 }

@@ -1,0 +1,156 @@
+//! Keeps the device's queue short while clients wait for it.
+//!
+//! A device serves its requests more or less in order, so a commit or a cold read waits for all that write-back and large
+//! writes have given it. While there are such clients, each of the two may give it only a *budget* of work at once: what it
+//! needs anyway to answer a single request, and a little more. That still keeps it busy.
+
+use super::pace::Party;
+use quoin_types::Moment;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// How long after its last request a client is expected to make another.
+const EXPECTED_FOR: Duration = Duration::from_millis(100);
+/// By how much the budget exceeds the latency of the idle device. If too little is given to the device, it answers within
+/// that latency. So it seems faster than it was thought to be, and gets more.
+const MARGIN: Duration = Duration::from_millis(1);
+/// How much earlier jobs still count for the device's bandwidth, after each new one.
+const FADING: f64 = 0.9;
+
+/// Who has recently done something, and when.
+#[derive(Debug, Default)]
+struct Recent(BTreeMap<Party, Moment>);
+
+impl Recent {
+    fn forget_old(&mut self, now: Moment) {
+        self.0.retain(|_, at| now.since(*at) < EXPECTED_FOR);
+    }
+
+    /// Whether one of these is not the same as one of those.
+    fn has_other_than(&self, those: &Self) -> bool {
+        self.0.keys().any(|party| those.0.keys().any(|other| other != party))
+    }
+}
+
+/// Who needs the device, and how fast it is.
+#[derive(Debug, Default)]
+pub(super) struct Budget {
+    now: Moment,
+    /// The shortest sync so far. A recent one might have waited for what the budget allows, and so raise it ever further.
+    idle_latency: Option<Duration>,
+    /// When a client last asked for a sync, if it is expected to do so again. A gateway does not say for which volume.
+    sync_asked: Option<Moment>,
+    cold_readers: Recent,
+    small_writers: Recent,
+    large_writers: Recent,
+    /// How many jobs are writing large data, and since when none of them has ended.
+    placing: (usize, Moment),
+    /// The bytes of recent jobs, and the seconds that the device took for them.
+    placed: (f64, f64),
+}
+
+impl Budget {
+    /// Lets time pass.
+    pub(super) fn advance(&mut self, now: Moment) {
+        self.now = now;
+        self.sync_asked = self.sync_asked.filter(|at| now.since(*at) < EXPECTED_FOR);
+        for recent in [&mut self.cold_readers, &mut self.small_writers, &mut self.large_writers] {
+            recent.forget_old(now);
+        }
+    }
+
+    pub(super) fn sync_is_asked(&mut self, now: Moment) {
+        self.sync_asked = Some(now);
+    }
+
+    pub(super) fn sync_took(&mut self, time: Duration) {
+        self.idle_latency = Some(self.idle_latency.map_or(time, |least| least.min(time)));
+    }
+
+    /// A small read goes to the device.
+    pub(super) fn reads_cold(&mut self, party: Party) {
+        self.cold_readers.0.insert(party, self.now);
+    }
+
+    /// A write has arrived, which goes to new slots or through the journal.
+    pub(super) fn writes(&mut self, party: Party, is_large: bool, now: Moment) {
+        let writers = if is_large { &mut self.large_writers } else { &mut self.small_writers };
+        writers.0.insert(party, now);
+    }
+
+    /// A job begins to write this much large data.
+    pub(super) fn place_begins(&mut self, bytes: u64) {
+        if bytes > 0 {
+            let (jobs, since) = self.placing;
+            self.placing = (jobs + 1, if jobs == 0 { self.now } else { since });
+        }
+    }
+
+    pub(super) fn place_ends(&mut self, bytes: u64, now: Moment) {
+        if bytes > 0 {
+            let ((jobs, since), (earlier_bytes, seconds)) = (self.placing, self.placed);
+            self.placing = (jobs - 1, now);
+            self.placed =
+                (earlier_bytes * FADING + bytes as f64, seconds * FADING + now.since(since).as_secs_f64());
+        }
+    }
+
+    fn time(&self) -> Duration {
+        self.idle_latency.unwrap_or_default() + MARGIN
+    }
+
+    /// The budget of write-back; `None` if no client waits for the device.
+    pub(super) fn for_write_back(&self) -> Option<Duration> {
+        (self.sync_asked.is_some() || !self.cold_readers.0.is_empty()).then(|| self.time())
+    }
+
+    /// The budget of large writes, in bytes; `None` unless another party waits for the device. A volume that is alone decides
+    /// by itself how long its queue is.
+    pub(super) fn for_large_writes(&self) -> Option<u64> {
+        let others_commit =
+            self.sync_asked.is_some() && self.small_writers.has_other_than(&self.large_writers);
+        let others_wait = others_commit || self.cold_readers.has_other_than(&self.large_writers);
+        let (bytes, seconds) = self.placed;
+        others_wait.then(|| (bytes * self.time().as_secs_f64() / seconds.max(f64::EPSILON)) as u64)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use quoin_types::VolumeId;
+
+    const ONE: Party = Party::Volume(VolumeId(1));
+    const OTHER: Party = Party::Volume(VolumeId(2));
+    const START: Moment = Moment::ZERO;
+
+    #[test]
+    fn write_back_has_a_budget_while_clients_wait() {
+        let mut budget = Budget::default();
+        [900, 600, 5000].into_iter().for_each(|micros| budget.sync_took(Duration::from_micros(micros)));
+        budget.writes(ONE, false, START);
+        assert_eq!(budget.for_write_back(), None);
+        budget.sync_is_asked(START);
+        assert_eq!(budget.for_write_back(), Some(Duration::from_micros(1600)));
+        budget.advance(START + EXPECTED_FOR);
+        assert_eq!(budget.for_write_back(), None);
+        budget.reads_cold(ONE);
+        assert!(budget.for_write_back().is_some());
+    }
+
+    #[test]
+    fn large_writes_have_a_budget_while_other_volumes_wait() {
+        let mut budget = Budget::default();
+        budget.writes(ONE, true, START);
+        budget.writes(ONE, false, START);
+        budget.reads_cold(ONE);
+        budget.sync_is_asked(START);
+        assert_eq!(budget.for_large_writes(), None);
+        budget.writes(OTHER, false, START);
+        assert_eq!(budget.for_large_writes(), Some(0), "the device may be slow");
+        // Two jobs at once, on a device that writes 1,000 bytes in a millisecond.
+        (0..2).for_each(|_| budget.place_begins(8000));
+        [8, 16].into_iter().for_each(|millis| budget.place_ends(8000, START + Duration::from_millis(millis)));
+        assert!(matches!(budget.for_large_writes(), Some(999..=1000)));
+    }
+}
