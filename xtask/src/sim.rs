@@ -66,6 +66,7 @@ pub(crate) const SEEDS: &[(&str, &str)] = &[
     ("defects", "20"),
     ("refills", "20"),
     ("slow", "10"),
+    ("neighbours", "6"),
 ];
 
 const REGRESSIONS: &str = "crates/testing/simulator/seeds.txt";

@@ -103,6 +103,7 @@ fn play(world: &mut World, healed_ns: &mut Nanos) -> Result<(), String> {
         step(world, 20 * MILLISECOND)?;
     }
     checker::never_stalled::nodes_kept_answering(world)?;
+    checker::volumes_share_fairly::shares_are_even(world)?;
     if world.setup.has_defects {
         begin_defects(world)?;
     }

@@ -99,6 +99,7 @@ const ROTTEN: [(Kind, u64); 7] = [
 const FAMILIES: &[(&str, &[Kind])] = &[
     ("calm", &[]),
     (SLOW, &[]),
+    (NEIGHBOURS, &[]),
     (
         "network",
         &[Kind::BreakConnections, Kind::Partition, Kind::OneWayPartition, Kind::IsolateNode, Kind::SlowLink],
@@ -436,6 +437,8 @@ const DEFECTS: &str = "defects";
 const REFILLS: &str = "refills";
 /// The scenario whose disks are all slower than its clients.
 const SLOW: &str = "slow";
+/// The scenario in which a modest volume shares such disks with greedy ones.
+const NEIGHBOURS: &str = "neighbours";
 
 /// The scenario whose policy takes and prunes snapshots.
 const POLICIES: &str = "policies";
@@ -522,12 +525,14 @@ impl Scenario {
             }
             ROTTEN_READERS => vec![3],
             "shrink" => vec![2],
+            NEIGHBOURS => vec![2, 3],
             _ => vec![1, 2, 3, 3, 3, 3, 3, 5],
         };
         let volumes = match name {
             // These need all requests of a run in one place: a plan, a rotten extent, or a queue that grows.
             MOMENTS | SLOW | "rot" | "tails" | "outages" | ROTTEN_READERS => vec![1],
             DEFECTS => vec![1, 1, 1, 2],
+            NEIGHBOURS => vec![3],
             "groups" | "regroups" => vec![2, 2, 3],
             _ => vec![1, 1, 2, 3],
         };
@@ -603,6 +608,11 @@ impl Scenario {
     /// Whether all disks are slower than the clients.
     pub(crate) fn has_slow_disks(&self) -> bool {
         self.base() == SLOW
+    }
+
+    /// Whether a modest volume shares slow disks with greedy ones.
+    pub(crate) fn has_neighbours(&self) -> bool {
+        self.base() == NEIGHBOURS
     }
 
     /// Whether the managers soon rebuild the copies of storage nodes that are away.

@@ -3,7 +3,7 @@
 use crate::faults::Kind;
 use crate::queue::{MICROSECOND, MILLISECOND, Nanos, SECOND};
 use crate::scenario::Scenario;
-use crate::world::KEY_NAMES;
+use crate::world::{Habit, KEY_NAMES};
 use quoin_backup::{PACK_BYTES_MAX, Tuning};
 use quoin_replication::Timing;
 use quoin_types::random::Random;
@@ -24,6 +24,8 @@ pub(crate) struct VolumeSetup {
     pub(crate) segment_bytes: u64,
     pub(crate) durability: Durability,
     pub(crate) clients: usize,
+    /// What they do instead of random requests, if anything.
+    pub(crate) habit: Option<Habit>,
     /// Whether it is created only when the faults have begun.
     pub(crate) is_late: bool,
     /// The key to encrypt it with. Without one, a clone gets its source's.
@@ -48,6 +50,7 @@ impl VolumeSetup {
             durability: if random.permille(300) { Durability::WriteThrough } else { Durability::Flush },
             clients: random.between(1, if count == 1 { 4 } else { 3 }) as usize,
             is_late: index > 0 && scenario.has_late_volumes() && random.permille(300),
+            habit: None,
             key: None,
         }
     }
@@ -249,6 +252,7 @@ impl Setup {
         };
         let setup = if scenario.fills() { setup.filled(random) } else { setup };
         let setup = if scenario.has_slow_disks() { setup.slowed(random) } else { setup };
+        let setup = if scenario.has_neighbours() { setup.with_neighbours(random) } else { setup };
         let setup = if scenario.has_defects() { setup.with_defects(random) } else { setup };
         let setup = if scenario.has_groups() { setup.with_groups() } else { setup };
         let setup = if scenario.has_sources { setup.with_sources(random) } else { setup };
@@ -357,6 +361,34 @@ impl Setup {
             operations: 4 * self.operations,
             ..self
         }
+    }
+
+    /// The same set-up with a modest volume and two greedy ones, all on the same slow disks. Nothing else takes much time.
+    fn with_neighbours(self, random: &mut Random) -> Self {
+        let mut setup = self.slowed(random);
+        let greediest = random.pick(&[Habit::SmallWrites { depth: 64 }, Habit::LargeWrites]);
+        let habits = [Habit::Modest, Habit::SmallWrites { depth: 4 }, greediest];
+        for (volume, habit) in setup.volumes.iter_mut().zip(habits) {
+            (volume.replicas, volume.min_replicas) = (setup.replicas, 0);
+            (volume.segments, volume.segment_bytes) = (2, 64 * EXTENT_BYTES);
+            (volume.clients, volume.habit) = (1, Some(habit));
+            (volume.durability, volume.is_late) = (Durability::Flush, false);
+        }
+        Self {
+            nodes: setup.replicas,
+            disk_writes_per_second: Some(1000),
+            disk_latency: 20 * MICROSECOND,
+            delay: (20 * MICROSECOND, 60 * MICROSECOND),
+            retained_bytes_max: 64 << 20,
+            capacity_bytes: 256 << 20,
+            scrub_bytes_per_second: None,
+            ..setup
+        }
+    }
+
+    /// Whether large writes keep the device from others. Elsewhere, slow disks are only slow at write-back.
+    pub(crate) fn has_slow_large_writes(&self) -> bool {
+        self.volumes.iter().any(|volume| volume.habit == Some(Habit::LargeWrites))
     }
 
     /// The same set-up with disks that hold five to seven eighths of what clients want to write. Half of the time, the

@@ -33,6 +33,7 @@ mod survivors_are_whole;
 mod swaps_are_atomic;
 mod volume;
 mod volumes_are_isolated;
+pub(crate) mod volumes_share_fairly;
 
 pub(crate) use bounded_memory::{MemoryPeak, check as bounded_memory};
 pub(crate) use no_amnesia::Rotten;

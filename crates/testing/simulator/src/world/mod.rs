@@ -35,6 +35,7 @@ mod visitor;
 mod volumes;
 
 pub(crate) use bucket::{is_head, key_file, series_of};
+pub(crate) use client::Habit;
 pub(crate) use client::{Client, Workload, registers};
 pub(crate) use defects::Defect;
 pub(crate) use keys::{KEY_NAMES, unwrap_key};

@@ -24,7 +24,9 @@ use quoin_store::{
     Unopened,
 };
 use quoin_types::random::Random;
-use quoin_types::{BootId, ClusterId, DiskId, InstanceId, Moment, NodeId, ReplicaId, SessionId, StartMark};
+use quoin_types::{
+    BootId, ClusterId, DiskId, EXTENT_BYTES, InstanceId, Moment, NodeId, ReplicaId, SessionId, StartMark,
+};
 use quoin_wire::{Hello, Message, Source, Speaker};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -85,6 +87,8 @@ struct Volatile {
     jobs: BTreeMap<u64, Job>,
     next_job: u64,
     lanes: BTreeMap<Lane, Nanos>,
+    /// When the device will have written the large data that it has, if that takes time.
+    placed_at: Nanos,
     agent: Option<Agent>,
     ticked_at: Moment,
     /// The time for which the timer of the next tick runs.
@@ -680,7 +684,17 @@ impl World {
         let device_time =
             self.setup.disk_writes_per_second.map_or(0, |rate| device_time(process, lane, self.now, rate));
         let volatile = &mut process.volatile;
-        let done = free.max(self.now) + (time * process.slowness).min(JOB_MAX) + device_time;
+        let mut begins = free.max(self.now);
+        if let Some(rate) = self.setup.disk_writes_per_second.filter(|_| self.setup.has_slow_large_writes()) {
+            if let Job::Place(job) = &job {
+                let writes = job.bytes().div_ceil(EXTENT_BYTES);
+                volatile.placed_at = volatile.placed_at.max(self.now) + writes * SECOND / rate;
+            }
+            if lane != Lane::Apply {
+                begins = begins.max(volatile.placed_at);
+            }
+        }
+        let done = begins + (time * process.slowness).min(JOB_MAX) + device_time;
         volatile.lanes.insert(lane, done);
         volatile.next_job += 1;
         let number = volatile.next_job;

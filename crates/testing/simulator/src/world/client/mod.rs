@@ -1,16 +1,19 @@
 //! Clients. Each uses one volume through one connection to a gateway, has a few open requests, and records what it sees
 //! in the volume's history. `requests.rs` chooses the requests.
 
+mod habits;
 mod initiator;
 mod relay;
 mod requests;
+
+pub(crate) use habits::Habit;
 
 use super::allocated::Before;
 use super::full::NO_SPACE;
 use super::nbd_client::{Command, NbdClient, ServerEvent};
 use super::network::{CALLER, ConnId};
 use super::{Event, Process, World};
-use crate::checker::{Acknowledged, never_stalled};
+use crate::checker::{Acknowledged, never_stalled, volumes_share_fairly};
 use crate::faults::Kind;
 use crate::queue::{MILLISECOND, Nanos};
 use crate::setup::VolumeSetup;
@@ -105,6 +108,10 @@ pub(crate) struct Client {
     pub(super) bounds: Option<(u64, u64)>,
     /// Whether a plan keeps it from writing.
     pub(super) only_reads: bool,
+    /// What it does instead of random requests, if anything.
+    pub(crate) habit: Option<Habit>,
+    /// How many answers it has got.
+    pub(crate) answers: u64,
     conn: Option<ConnId>,
     gateway: usize,
     protocol: Protocol,
@@ -125,6 +132,8 @@ impl Client {
             target,
             bounds: None,
             only_reads: false,
+            habit: None,
+            answers: 0,
             conn: None,
             gateway: 0,
             protocol,
@@ -169,7 +178,7 @@ impl World {
             } else {
                 Protocol::Nbd(NbdClient::new(false))
             };
-            self.clients.push(Client::new(volume, target, protocol));
+            self.clients.push(Client { habit: setup.habit, ..Client::new(volume, target, protocol) });
             self.arm_client(index, 0);
         }
         indices
@@ -207,6 +216,11 @@ impl World {
             return self.client_conn_ended(index, conn);
         }
         if self.clients[index].is_connected() && self.workload.active {
+            if let Some(habit) = self.clients[index].habit {
+                let gap = self.follow_habit(index, habit);
+                let wait = self.workload.random.wait(gap);
+                return self.arm_client(index, wait);
+            }
             self.initiator_act(index, conn);
             self.continue_relay();
             let pending = self.clients[index].pending.len();
@@ -316,8 +330,11 @@ impl World {
         let Some(pending) = self.clients[index].pending.remove(&cookie) else {
             return self.fail(format!("client {index} received an answer without a request"));
         };
+        self.clients[index].answers += 1;
         if self.is_steady(pending.start) {
-            let in_time = never_stalled::answered(&self.setup, self.now - pending.start);
+            let waited = self.now - pending.start;
+            let in_time = never_stalled::answered(&self.setup, waited)
+                .and_then(|()| volumes_share_fairly::answered(self.clients[index].habit, waited));
             self.fail_if(
                 in_time.map_err(|problem| format!("client {index}: {problem}: {:?}", pending.command)),
             );

@@ -1,0 +1,32 @@
+//! Volumes share slow disks fairly (E5). One that asks for little is answered about as soon as the device can, whatever its
+//! neighbours write. Two that ask for too much get about the same, however many requests each has open.
+
+use crate::queue::{MILLISECOND, Nanos};
+use crate::world::{Habit, World};
+
+/// The longest wait of the modest volume: two syncs, each behind one budget of write-back and one of large writes, with some
+/// room for a disk's bad moments. Behind all open requests of a neighbour, it would wait twice as long.
+const WAIT_MAX: Nanos = 30 * MILLISECOND;
+/// By which factor the rates of two greedy volumes may differ.
+const UNEVEN_MAX: f64 = 1.5;
+
+/// Checks how long a client waited for an answer.
+pub(crate) fn answered(habit: Option<Habit>, waited: Nanos) -> Result<(), String> {
+    if habit == Some(Habit::Modest) && waited > WAIT_MAX {
+        return Err(format!("a modest volume waited for {waited} ns beside its neighbours"));
+    }
+    Ok(())
+}
+
+/// Checks what the volumes with small writes have got.
+pub(crate) fn shares_are_even(world: &World) -> Result<(), String> {
+    let greedy =
+        world.clients.iter().filter(|client| matches!(client.habit, Some(Habit::SmallWrites { .. })));
+    let writes: Vec<u64> = greedy.map(|client| client.answers).collect();
+    match writes.iter().min().zip(writes.iter().max()) {
+        Some((least, most)) if *most as f64 > *least as f64 * UNEVEN_MAX => {
+            Err(format!("volumes that want more than the disks can do have got {writes:?} writes"))
+        }
+        _ => Ok(()),
+    }
+}

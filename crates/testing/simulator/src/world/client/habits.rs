@@ -1,0 +1,49 @@
+//! Clients that always do the same, so that what they get from a disk can be compared.
+
+use crate::queue::{MICROSECOND, MILLISECOND, Nanos};
+use crate::world::World;
+use quoin_types::BLOCK_BYTES;
+
+const LARGE_BYTES: u64 = 1 << 20;
+const LARGE_DEPTH: usize = 4;
+
+/// What the client of a volume does.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Habit {
+    /// Appends to a log durably, and reads from it, with one request at a time.
+    Modest,
+    /// Writes single blocks anywhere, as fast as it can.
+    SmallWrites { depth: usize },
+    /// The same with whole extents.
+    LargeWrites,
+}
+
+impl World {
+    /// Makes the client's next request, if it may. Returns the average time until the one after that.
+    pub(super) fn follow_habit(&mut self, index: usize, habit: Habit) -> Nanos {
+        let client = &self.clients[index];
+        let (open, blocks, logged) = (client.pending.len(), client.size_bytes / BLOCK_BYTES, client.answers);
+        let random = &mut self.workload.random;
+        let anywhere = random.below(blocks) * BLOCK_BYTES;
+        // Nobody is greedy before all have begun.
+        match if self.steady_since.is_some() { habit } else { Habit::Modest } {
+            Habit::Modest => {
+                if open == 0 && logged > 0 && random.permille(300) {
+                    let written = random.below(logged.min(blocks)) * BLOCK_BYTES;
+                    self.ask_read(index, written, BLOCK_BYTES, false);
+                } else if open == 0 {
+                    self.ask_write(index, logged % blocks * BLOCK_BYTES, BLOCK_BYTES, true, false);
+                }
+                return 3 * MILLISECOND;
+            }
+            Habit::SmallWrites { depth } if open < depth => {
+                self.ask_write(index, anywhere, BLOCK_BYTES, false, false);
+            }
+            Habit::LargeWrites if open < LARGE_DEPTH => {
+                self.ask_write(index, anywhere / LARGE_BYTES * LARGE_BYTES, LARGE_BYTES, false, false);
+            }
+            Habit::SmallWrites { .. } | Habit::LargeWrites => {}
+        }
+        200 * MICROSECOND
+    }
+}
