@@ -143,7 +143,7 @@ impl Node {
         if appended {
             self.counters.writes += 1;
             self.counters.write_bytes += length;
-            if self.party_of(id).is_some_and(|party| self.pace.holds(party)) {
+            if self.party_of(id).is_some_and(|party| self.pace.limits(party)) {
                 self.sync_policy.took_paced(length);
             } else {
                 self.sync_policy.took(length);

@@ -39,7 +39,7 @@ struct Waiting {
     /// Whose pace it follows, if it causes work for write-back.
     party: Option<Party>,
     arrived: Moment,
-    /// Whether its party had to wait when it arrived.
+    /// Whether the pace limited its party when it arrived.
     is_paced: bool,
 }
 
@@ -83,7 +83,7 @@ impl HeldMessages {
     }
 
     fn push(&mut self, stream: Stream, waiting: Waiting, pace: &Pace) {
-        let is_paced = waiting.party.is_some_and(|party| pace.holds(party));
+        let is_paced = waiting.party.is_some_and(|party| pace.limits(party));
         self.streams.entry(stream).or_default().push_back(Waiting { is_paced, ..waiting });
     }
 

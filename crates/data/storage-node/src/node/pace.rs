@@ -62,6 +62,11 @@ impl Pace {
         self.ahead.get(&party).is_some_and(|ahead| *ahead > BURST)
     }
 
+    /// Whether the party writes as fast as it may, even if it need not wait just now.
+    pub(super) fn limits(&self, party: Party) -> bool {
+        self.ahead.get(&party).is_some_and(|ahead| *ahead > BURST / 4.0)
+    }
+
     /// The party has caused work for write-back.
     pub(super) fn charge(&mut self, party: Party, places: f64) {
         if !self.place_time.is_zero() {

@@ -53,6 +53,9 @@ pub(super) struct SyncPolicy {
     writes_since_asked: u32,
     /// Whether only writes of volumes that the pace holds wait for the next sync.
     has_only_paced: bool,
+    /// Whether it was such a volume that asked. A gateway does not say, so this is assumed if no other has written since the
+    /// last request. After a wrong guess, the client waits for a neighbour's next sync, or for the timed one.
+    has_paced_asked: bool,
     /// When the current sync began, and the bytes that it covers.
     syncing: Option<(Moment, u64)>,
     /// When the pause after the last sync ends.
@@ -105,6 +108,7 @@ impl SyncPolicy {
     /// A client asks for everything written so far to be durable.
     pub(super) fn ask(&mut self) {
         self.asked = self.has_unsynced() || self.syncing.is_some();
+        self.has_paced_asked |= self.writes_since_asked == 0;
         self.writes_since_asked = 0;
     }
 
@@ -115,21 +119,20 @@ impl SyncPolicy {
 
     /// Whether a client waits for the next sync.
     pub(super) fn is_asked(&self) -> bool {
-        self.asked
+        self.asked && (self.has_paced_asked || !self.has_only_paced)
     }
 
     /// Whether a sync must begin now. `awaited`: somebody waits for records other than writes.
     pub(super) fn wants_sync(&self, awaited: bool, now: Moment) -> bool {
         let is_eager = self.writes_since_asked < EAGER_WRITES && !self.has_only_paced;
-        let at_once = self.asked || awaited || is_eager;
+        let at_once = self.is_asked() || awaited || is_eager;
         let is_due = || self.to_sync.is_due(self.sync_due(), SYNC_BYTES, now);
         self.syncing.is_none() && self.to_sync.since.is_some() && (at_once || is_due())
     }
 
     /// A sync of everything begins, unless there was nothing to sync.
     pub(super) fn sync_begins(&mut self, has_begun: bool, now: Moment) {
-        self.asked = false;
-        self.has_only_paced = false;
+        (self.asked, self.has_only_paced, self.has_paced_asked) = (false, false, false);
         let gathered = std::mem::take(&mut self.to_sync);
         self.syncing = has_begun.then_some((now, gathered.bytes));
     }
@@ -268,6 +271,21 @@ mod tests {
         policy.took(4096);
         policy.took_paced(4096);
         policy.wrote(START);
+        assert!(policy.wants_sync(false, START));
+    }
+
+    #[test]
+    fn a_neighbours_flush_does_not_sync_paced_writes_but_their_own_does() {
+        let mut policy = SyncPolicy::new();
+        policy.took(4096);
+        policy.wrote(START);
+        policy.sync_begins(true, START);
+        policy.took_paced(4096);
+        policy.wrote(START);
+        policy.ask();
+        policy.synced(START);
+        assert!(!policy.wants_sync(false, START));
+        policy.ask();
         assert!(policy.wants_sync(false, START));
     }
 
