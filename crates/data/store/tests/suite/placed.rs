@@ -4,7 +4,7 @@ use crate::common::*;
 use bytes::Bytes;
 use quoin_disk::{Effect, Fault, FaultyDir, MemDir, Operation};
 use quoin_store::{Engine, Error, ExtentOutcome, Lsn, ReadOutcome, View};
-use quoin_types::{ExtentIndex, Seq};
+use quoin_types::{ExtentIndex, ReplicaId, Seq};
 use std::sync::Arc;
 
 /// A disk with nothing to sync.
@@ -281,5 +281,38 @@ fn every_sync_of_a_run_may_be_the_last() {
             assert!(opened.end >= durable && opened.damaged.is_empty());
             assert_eq!(read(&mut engine, ONE, 0, 96), states[opened.end.0 as usize]);
         }
+    }
+}
+
+#[test]
+fn under_a_limit_replicas_take_turns_with_one_short_job() {
+    const TWO: ReplicaId = ReplicaId(2);
+    let (_, mut engine) = synced_disk(64);
+    engine.create_replica(TWO, 4 * EXTENT, Bytes::new()).unwrap();
+    engine.limit_placing(Some(0));
+    let long = begin_write(&mut engine, ONE, 1, 0, &[1; 256]).unwrap().unwrap();
+    let short = begin_write(&mut engine, TWO, 1, 0, &[2; 16]).unwrap().unwrap();
+    let mut extents = Vec::new();
+    while !engine.is_placed(short) {
+        let jobs: Vec<_> = std::iter::from_fn(|| engine.start_place()).collect();
+        extents.push(jobs.iter().map(|job| job.bytes() / EXTENT).collect::<Vec<_>>());
+        jobs.into_iter().for_each(|job| engine.finish_place(job.run()).unwrap());
+        engine.check_invariants();
+    }
+    assert_eq!(extents, [vec![4], vec![1], vec![0, 4]], "the job without data is a sync");
+    assert!(!engine.is_placed(long));
+}
+
+#[test]
+fn under_a_limit_data_is_durable_without_the_journals_sync() {
+    let (dir, mut engine) = synced_disk(64);
+    engine.limit_placing(Some(0));
+    write(&mut engine, ONE, 1, 0, &[1; 96]).unwrap();
+    engine.commit().unwrap();
+    let job = engine.start_sync().unwrap();
+    assert!(job.is_of_journal_only());
+    engine.finish_sync(job.run()).unwrap();
+    for seed in 0..8 {
+        assert_eq!(read(&mut open(&dir.crash(seed)), ONE, 0, 96), [1; 96]);
     }
 }
