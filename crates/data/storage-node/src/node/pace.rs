@@ -15,8 +15,9 @@ const FREE: f64 = 0.7;
 /// The time for each place ([`quoin_store::Engine::work_caused`]) when the journal is nearly full. That is enough for fifty
 /// volumes on a hard disk.
 const PLACE_TIME_MAX: Duration = Duration::from_millis(500);
-/// By how many places a party may be ahead of the limit.
-const BURST: f64 = 8.0;
+/// By how many places a party may be ahead of the limit. It then waits until half of that is left, so that several writes
+/// share a batch. A single one would take twice its size in the journal.
+const BURST: f64 = 16.0;
 /// The longest wait of a write: half the time after which a gateway gives up on a copy that is slower than the others.
 pub(super) const WAIT_MAX: Duration = Duration::from_millis(500);
 /// The backlog falls without any event, so it is checked this often while somebody waits.
@@ -38,8 +39,14 @@ pub(super) struct Pace {
     now: Moment,
     /// The limit, as the time for each place; zero if there is none.
     place_time: Duration,
-    /// By how many places each party is ahead of the limit, if it is.
-    ahead: BTreeMap<Party, f64>,
+    /// The parties that are ahead of the limit.
+    ahead: BTreeMap<Party, Ahead>,
+}
+
+#[derive(Debug, Default)]
+struct Ahead {
+    places: f64,
+    waits: bool,
 }
 
 impl Pace {
@@ -52,19 +59,20 @@ impl Pace {
         }
         let allowed = passed.div_duration_f64(self.place_time);
         self.ahead.retain(|_, ahead| {
-            *ahead -= allowed;
-            *ahead > 0.0
+            ahead.places -= allowed;
+            ahead.waits &= ahead.places > BURST / 2.0;
+            ahead.places > 0.0
         });
     }
 
     /// Whether the party has to wait before it causes more work.
     pub(super) fn holds(&self, party: Party) -> bool {
-        self.ahead.get(&party).is_some_and(|ahead| *ahead > BURST)
+        self.ahead.get(&party).is_some_and(|ahead| ahead.waits)
     }
 
     /// Whether the party writes as fast as it may, even if it need not wait just now.
     pub(super) fn limits(&self, party: Party) -> bool {
-        self.ahead.get(&party).is_some_and(|ahead| *ahead > BURST / 4.0)
+        self.ahead.get(&party).is_some_and(|ahead| ahead.places > BURST / 8.0)
     }
 
     /// The party has caused work for write-back.
@@ -72,13 +80,15 @@ impl Pace {
         if !self.place_time.is_zero() {
             let ahead = self.ahead.entry(party).or_default();
             // Writes that could not wait any longer must not run up a debt that outlasts the overload.
-            *ahead = ahead.min(BURST) + places;
+            ahead.places = ahead.places.min(BURST) + places;
+            ahead.waits |= ahead.places > BURST;
         }
     }
 
-    /// When to look again. By then a party can do several writes, which share a batch.
+    /// When to look again.
     pub(super) fn due(&self) -> Option<Moment> {
-        let least = self.ahead.values().copied().filter(|ahead| *ahead > BURST).reduce(f64::min)?;
+        let waiting = self.ahead.values().filter(|ahead| ahead.waits);
+        let least = waiting.map(|ahead| ahead.places).reduce(f64::min)?;
         Some(self.now + self.place_time.mul_f64(least - BURST / 2.0).min(CHECK_EVERY))
     }
 }
@@ -133,12 +143,12 @@ mod tests {
         pace.charge(OTHER, BURST);
         assert!(pace.holds(ONE) && !pace.holds(OTHER));
         assert_eq!(pace.due(), Some(at(0) + CHECK_EVERY));
-        pace.advance(0.85, at(30));
+        pace.advance(0.85, at(155));
         assert!(pace.holds(ONE));
-        pace.advance(0.85, at(32));
+        pace.advance(0.85, at(157));
         assert!(!pace.holds(ONE));
         pace.charge(ONE, 1000.0);
-        pace.advance(FREE, at(32));
+        pace.advance(FREE, at(157));
         assert!(!pace.holds(ONE));
     }
 
@@ -147,7 +157,7 @@ mod tests {
         let mut pace = Pace::default();
         pace.advance(1.0, at(0));
         (0..1000).for_each(|_| pace.charge(ONE, 1.0));
-        pace.advance(1.0, at(0) + PLACE_TIME_MAX);
+        pace.advance(1.0, at(0) + PLACE_TIME_MAX * BURST as u32);
         assert!(!pace.holds(ONE));
     }
 }
