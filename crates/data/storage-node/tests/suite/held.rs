@@ -71,12 +71,14 @@ impl World {
         }
     }
 
-    /// The data reaches its place.
+    /// The data reaches its place. Beside another volume's commits, a job that syncs it follows.
     fn place(&mut self) {
-        for job in std::mem::take(&mut self.places) {
-            self.node.on_placed(job.run(), NOW).unwrap();
+        while !self.places.is_empty() {
+            for job in std::mem::take(&mut self.places) {
+                self.node.on_placed(job.run(), NOW).unwrap();
+            }
+            self.settle();
         }
-        self.settle();
     }
 
     /// The last accepted write of a replica.
