@@ -8,7 +8,7 @@
 use crate::apply::queue::ApplyQueue;
 use crate::checkpoint::replay_cost::ReplayCost;
 use crate::checkpoint::state::Checkpoints;
-use crate::format::Salt;
+use crate::format::{DiskFormat, Salt};
 use crate::journal::durability::Durability;
 use crate::journal::writer::Journal;
 use crate::maps::layer::LayerMap;
@@ -34,6 +34,10 @@ pub struct Engine {
     pub(crate) dir: Arc<dyn Dir>,
     pub(crate) _lock: Lock,
     pub(crate) identity: Identity,
+    /// E8: the format that the superblock durably names. Invariants: below format 3, no record borrows.
+    pub(crate) format: DiskFormat,
+    /// The format that the next apply job gives the disk, if that is a newer one.
+    pub(crate) wanted_format: DiskFormat,
     pub(crate) salt: Salt,
     /// The data file. It lacks the blocks that `write_back` still holds, so reads go through that.
     pub(crate) data: Arc<dyn File>,
@@ -196,6 +200,10 @@ impl Engine {
         self.journal.check_invariants(applied.position);
         self.durability.check_invariants(self.journal.written());
         self.unapplied.check_invariants(self.durable(), self.journal_end(), self.journal.appended());
+        assert!(
+            self.format >= DiskFormat::V3 || !self.unapplied.has_borrowing(),
+            "E8: a record borrows blocks on a disk that older versions would open"
+        );
         self.checkpoints.check_invariants(applied);
         self.placements.check_invariants(self.space.slots());
         self.replicas.check_invariants(checkpoint, applied.lsn == self.journal.appended());

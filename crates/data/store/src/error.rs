@@ -33,8 +33,8 @@ pub enum Error {
         what: String,
         /// The version found.
         found: u32,
-        /// The supported version.
-        known: u32,
+        /// The supported versions.
+        known: &'static str,
     },
     /// Another process uses the directory.
     #[error("another process uses this disk")]

@@ -10,7 +10,7 @@
 //! `write_back` and `checkpoint`. `startup` opens and recovers a disk, `offline` reads one without changing it, and
 //! `format` has the bytes, which `docs/internals/disk-format.md` describes, too.
 //!
-//! The rules E1–E4 of `docs/internals/replication.md` are cited at the fields and the code that keep them.
+//! The rules E1–E8 of `docs/internals/replication.md` are cited at the fields and the code that keep them.
 
 mod apply;
 mod checkpoint;
@@ -32,6 +32,7 @@ pub use apply::queue::{ApplyDone, ApplyJob};
 pub use checkpoint::state::{CheckpointDone, CheckpointJob};
 pub use engine::{Engine, ReplicaView};
 pub use error::Error;
+pub use format::DiskFormat;
 pub use journal::sync::{SyncDone, SyncJob};
 pub use maps::layer_space::{ReplicaSpace, SnapshotSpace};
 pub use maps::uncached::MapRead;

@@ -1,6 +1,7 @@
 //! Applies durable records: a job stores their entries in the maps and hands their blocks to write-back. It also
 //! allocates and frees space. It may run on any thread, so the engine's owner never waits for the filesystem.
 
+mod copies;
 pub(crate) mod queue;
 pub(crate) mod slot_data;
 pub(crate) mod work;
@@ -20,8 +21,8 @@ const RECLAIMED_AT_ONCE: usize = 16;
 
 impl Engine {
     /// Returns work on data file and maps, if there is any: durable records to apply, slots that will need blocks,
-    /// space to give back. `None` while a job is in flight. Until it is finished, reads find its records in the
-    /// overlay. If nobody runs it, a commit does the work when the journal or the overlay is full.
+    /// space to give back, a new format. `None` while a job is in flight. Until it is finished, reads find its records
+    /// in the overlay. If nobody runs it, a commit does the work when the journal or the overlay is full.
     pub fn start_apply(&mut self) -> Option<ApplyJob> {
         if self.unapplied.has_job() || self.poisoned.is_some() {
             return None;
@@ -31,6 +32,7 @@ impl Engine {
             self.unapplied.take_durable(self.durable(), self.write_back.room(), self.apply_limit());
         let mut work = self.work_on(records);
         work.space = self.space.start_job();
+        work.upgrade = self.upgrade();
         let dropped = self.replicas.begin_reclaim(self.checkpoints.lsn(), RECLAIMED_AT_ONCE);
         work.reclaim = dropped.map(Reclaim::of).collect();
         self.unapplied.begin_job(through, work)
@@ -54,6 +56,13 @@ impl Engine {
                 replica.extents_allocated -= slots.len() as u64;
             }
             self.space.retire(self.applied(), slots);
+        }
+        if let Some(format) = applied.format {
+            tracing::info!(
+                format = format as u32,
+                "the disk has a new format, which older versions cannot open"
+            );
+            self.format = format;
         }
         self.space.finish_job(applied.space, &mut self.statistics);
         applied.reclaimed.into_iter().for_each(|(id, slots)| self.remove_reclaimed(id, slots));

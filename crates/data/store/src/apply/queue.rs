@@ -101,6 +101,12 @@ impl ApplyQueue {
         self.zeroing > 0
     }
 
+    /// Whether a record that no job has yet borrows blocks.
+    pub(crate) fn has_borrowing(&self) -> bool {
+        let mut changes = self.pending.iter().flat_map(|record| record.body.changes());
+        changes.any(|change| change.cell.borrowed_slot().is_some())
+    }
+
     /// Where a block of the slot is.
     pub(crate) fn source(&self, slot: Slot, block: u32) -> Source {
         self.slot_data.source(slot, block)
@@ -117,10 +123,10 @@ impl ApplyQueue {
             self.work_caused += slots as f64 + Cost::of(&record).bytes as f64 / EXTENT_BYTES as f64;
         }
         for copy in record.body.changes().iter().filter_map(ExtentChange::copy) {
-            self.slot_data.put_copy(record.lsn, copy.to, copy.from);
+            self.slot_data.put_copy(record.lsn, copy);
         }
         for run in record.body.runs() {
-            self.slot_data.put_run(record.lsn, run.slot, run.first_block, run.data.clone());
+            self.slot_data.put_run(record.lsn, run);
         }
         self.bytes += record.body.data_bytes() as u64;
         self.zeroing += usize::from(!record.chunks.is_empty());
@@ -166,7 +172,11 @@ impl ApplyQueue {
 
     /// `None` if there is nothing to do.
     pub(super) fn begin_job(&mut self, through: BatchEnd, work: ApplyWork) -> Option<ApplyJob> {
-        if work.records.is_empty() && work.space.is_empty() && work.reclaim.is_empty() {
+        if work.records.is_empty()
+            && work.space.is_empty()
+            && work.reclaim.is_empty()
+            && work.upgrade.is_none()
+        {
             return None;
         }
         self.job_number += 1;

@@ -2,6 +2,7 @@
 
 use crate::Lsn;
 use crate::format::BLOCK;
+use crate::format::record::{Copy, Run};
 use crate::space::slots::Slot;
 use bytes::Bytes;
 use quoin_types::collections::HashMap;
@@ -9,21 +10,16 @@ use quoin_types::collections::HashMap;
 /// The slots with data that is not applied yet.
 #[derive(Default)]
 pub(crate) struct SlotData {
-    slots: HashMap<Slot, Waiting>,
+    /// In the order of the records. For each block, the last one that covers it counts.
+    slots: HashMap<Slot, Vec<Waiting>>,
 }
 
-#[derive(Default)]
+/// Blocks that a record writes to a slot.
 struct Waiting {
-    /// In the order of the records. For each block, the last run that covers it counts.
-    runs: Vec<WaitingRun>,
-    /// The slot from which all other blocks are to be copied, and the record that says so.
-    copy: Option<(Lsn, Slot)>,
-}
-
-struct WaitingRun {
     lsn: Lsn,
-    first_block: u32,
-    data: Bytes,
+    mask: u16,
+    /// The data of all of them, which are neighbours, or the slot from which they are copied.
+    from: Source,
 }
 
 /// Where a block is.
@@ -43,56 +39,44 @@ impl SlotData {
         self.slots.contains_key(&slot)
     }
 
-    /// Adds data for blocks of the slot.
-    pub(crate) fn put_run(&mut self, lsn: Lsn, slot: Slot, first_block: u32, data: Bytes) {
-        self.slots.entry(slot).or_default().runs.push(WaitingRun { lsn, first_block, data });
+    /// Adds data for blocks of a slot.
+    pub(crate) fn put_run(&mut self, lsn: Lsn, run: &Run) {
+        let waiting = Waiting { lsn, mask: run.mask(), from: Source::Memory(run.data.clone()) };
+        self.slots.entry(run.slot).or_default().push(waiting);
     }
 
-    /// The new slot has the same content as `from`, except for the runs that follow.
-    pub(crate) fn put_copy(&mut self, lsn: Lsn, slot: Slot, from: Slot) {
-        self.slots.entry(slot).or_default().copy = Some((lsn, from));
+    /// Adds blocks that are to be copied.
+    pub(crate) fn put_copy(&mut self, lsn: Lsn, Copy { from, to, mask, .. }: Copy) {
+        self.slots.entry(to).or_default().push(Waiting { lsn, mask, from: Source::File(from) });
     }
 
     /// Data for the slot up to `lsn` is applied now.
     pub(crate) fn applied(&mut self, lsn: Lsn, slot: Slot) {
         let Some(waiting) = self.slots.get_mut(&slot) else { return };
-        waiting.copy = waiting.copy.filter(|(copied_by, _)| *copied_by > lsn);
-        waiting.runs.retain(|run| run.lsn > lsn);
-        if waiting.runs.is_empty() && waiting.copy.is_none() {
+        waiting.retain(|waiting| waiting.lsn > lsn);
+        if waiting.is_empty() {
             self.slots.remove(&slot);
         }
     }
 
-    /// Where a block of the slot is.
+    /// Where a block of the slot is. The source of a copy never changes again (E6), so its latest state is the right one.
     pub(crate) fn source(&self, slot: Slot, block: u32) -> Source {
         let mut at = slot;
-        while let Some(waiting) = self.slots.get(&at) {
-            match (waiting.data_from(block), waiting.copy) {
-                (Some(data), _) if at == slot => return Source::Memory(data),
-                // Only this block, because the copy may have newer data for the next ones.
-                (Some(data), _) => return Source::Memory(data.slice(..BLOCK)),
-                (None, Some((_, from))) => at = from,
-                (None, None) => break,
+        while let Some(all) = self.slots.get(&at)
+            && let Some(index) = all.iter().rposition(|waiting| waiting.mask >> block & 1 == 1)
+        {
+            match &all[index].from {
+                Source::File(from) => at = *from,
+                Source::Memory(data) => {
+                    let rest = data.slice((block - all[index].mask.trailing_zeros()) as usize * BLOCK..);
+                    let later = all[index + 1..].iter().fold(0, |later, waiting| later | waiting.mask);
+                    // Of a copy only this block, because the slot may have other data for the next ones.
+                    let blocks = if at == slot { (later >> block).trailing_zeros() as usize } else { 1 };
+                    return Source::Memory(rest.slice(..rest.len().min(blocks * BLOCK)));
+                }
             }
         }
         Source::File(at)
-    }
-}
-
-impl Waiting {
-    fn data_from(&self, block: u32) -> Option<Bytes> {
-        let covers = |run: &WaitingRun| {
-            run.first_block <= block && ((block - run.first_block) as usize) * BLOCK < run.data.len()
-        };
-        let index = self.runs.iter().rposition(covers)?;
-        let run = &self.runs[index];
-        // Stop before the next block that a later run covers.
-        let later =
-            self.runs[index + 1..].iter().map(|run| run.first_block).filter(|first| *first > block).min();
-        let start = (block - run.first_block) as usize * BLOCK;
-        let end = later
-            .map_or(run.data.len(), |first| run.data.len().min((first - run.first_block) as usize * BLOCK));
-        Some(run.data.slice(start..end))
     }
 }
 
@@ -111,8 +95,8 @@ mod tests {
     #[test]
     fn the_last_run_counts_until_it_is_applied() {
         let mut data = SlotData::default();
-        data.put_run(Lsn(1), Slot(3), 2, vec![1; 4 * BLOCK].into());
-        data.put_run(Lsn(2), Slot(3), 4, vec![2; BLOCK].into());
+        data.put_run(Lsn(1), &Run { slot: Slot(3), first_block: 2, data: vec![1; 4 * BLOCK].into() });
+        data.put_run(Lsn(2), &Run { slot: Slot(3), first_block: 4, data: vec![2; BLOCK].into() });
         let all = [Err(3), Err(3), Ok((1, 2)), Ok((1, 1)), Ok((2, 1)), Ok((1, 1)), Err(3), Err(3)];
         assert_eq!(found(&data, Slot(3)), all);
         data.applied(Lsn(1), Slot(3));
@@ -124,11 +108,11 @@ mod tests {
     #[test]
     fn a_copy_is_read_through_until_it_is_made() {
         let mut data = SlotData::default();
-        data.put_run(Lsn(1), Slot(3), 0, vec![1; 2 * BLOCK].into());
-        data.put_copy(Lsn(2), Slot(4), Slot(3));
-        data.put_run(Lsn(2), Slot(4), 1, vec![2; BLOCK].into());
-        data.put_copy(Lsn(3), Slot(5), Slot(4));
-        data.put_run(Lsn(3), Slot(5), 3, vec![3; BLOCK].into());
+        data.put_run(Lsn(1), &Run { slot: Slot(3), first_block: 0, data: vec![1; 2 * BLOCK].into() });
+        data.put_copy(Lsn(2), Copy { from: Slot(3), to: Slot(4), mask: u16::MAX, is_to_new_slot: true });
+        data.put_run(Lsn(2), &Run { slot: Slot(4), first_block: 1, data: vec![2; BLOCK].into() });
+        data.put_copy(Lsn(3), Copy { from: Slot(4), to: Slot(5), mask: u16::MAX, is_to_new_slot: true });
+        data.put_run(Lsn(3), &Run { slot: Slot(5), first_block: 3, data: vec![3; BLOCK].into() });
         assert_eq!(found(&data, Slot(5))[..4], [Ok((1, 1)), Ok((2, 1)), Err(3), Ok((3, 1))]);
         data.applied(Lsn(2), Slot(3));
         data.applied(Lsn(2), Slot(4));

@@ -1,20 +1,22 @@
 //! The work of an [`crate::ApplyJob`]. It has no access to the engine, so any thread may do it.
 
+use super::copies::put_blocks;
 use crate::format::entry::{Cell, ENTRY_BYTES, EntryBytes, Layer, MapId};
-use crate::format::record::{Body, Copy, ExtentChange, Record};
-use crate::format::{BLOCK, Salt};
+use crate::format::record::{Body, Record};
+use crate::format::{DiskFormat, Salt};
 use crate::maps::layer::{LayerChunk, LayerMap};
 use crate::maps::live_map::{self, MapFile};
 use crate::maps::pool::{self, PoolChunk};
 use crate::maps::replica::Replica;
 use crate::space::job::{SpaceDone, SpaceWork};
 use crate::space::slots::Slot;
+use crate::startup::upgrade::Upgrade;
 use crate::task::Work;
-use crate::write_back::{Blocks, WriteBack};
+use crate::write_back::WriteBack;
 use crate::{Engine, Error};
 use quoin_disk::{Dir, File, Map};
 use quoin_types::collections::HashMap;
-use quoin_types::{BLOCK_BYTES, EXTENT_BYTES, ExtentIndex, ReplicaId};
+use quoin_types::{ExtentIndex, ReplicaId};
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
@@ -31,6 +33,7 @@ pub(super) struct ApplyWork {
     /// Entries of these records that go to layers, in order, with their places.
     kept: Vec<(PoolChunk, ExtentIndex, EntryBytes)>,
     pub(super) space: SpaceWork,
+    pub(super) upgrade: Option<Upgrade>,
     /// Dropped replicas that no checkpoint needs. Their slots are freed, then their files removed.
     pub(super) reclaim: Vec<Reclaim>,
 }
@@ -40,6 +43,8 @@ pub(super) struct Applied {
     pub(super) data_bytes: u64,
     pub(super) entries: u64,
     pub(super) space: SpaceDone,
+    /// The disk's new format.
+    pub(super) format: Option<DiskFormat>,
     /// Slots of extents that were zeroed as a whole.
     pub(super) zeroed: Vec<(ReplicaId, Vec<Slot>)>,
     pub(super) reclaimed: Vec<(ReplicaId, Vec<Slot>)>,
@@ -70,14 +75,10 @@ impl Work for ApplyWork {
 
     fn run(self) -> Self::Outcome {
         let space = self.space.run(&*self.data);
+        let format = self.upgrade.map(|upgrade| upgrade.run(&*self.dir)).transpose()?;
+        let data_bytes = put_blocks(&self.write_back.blocks, &self.records);
         let mut applied =
-            Applied { data_bytes: 0, entries: 0, space, zeroed: Vec::new(), reclaimed: Vec::new() };
-        let blocks = &self.write_back.blocks;
-        for run in self.records.iter().flat_map(|record| record.body.runs()) {
-            blocks.put(run.byte_offset(), &run.data);
-            applied.data_bytes += run.data.len() as u64;
-        }
-        applied.data_bytes += copy_blocks(blocks, &self.records);
+            Applied { data_bytes, entries: 0, space, format, zeroed: Vec::new(), reclaimed: Vec::new() };
         for record in self.records.iter() {
             if let Some(map) = self.maps.get(&record.replica) {
                 let mut slots = Vec::new();
@@ -111,7 +112,7 @@ impl Work for ApplyWork {
 /// there. Adds the slots of extents that were zeroed as a whole.
 fn store_entries(map: &MapFile, record: &Record, slots: &mut Vec<Slot>) -> u64 {
     match &record.body {
-        Body::Extents { changes, .. } => {
+        Body::Extents { changes, .. } | Body::Fold { changes, .. } => {
             let live = || changes.iter().filter(|change| change.layer == Layer::LIVE);
             live().for_each(|change| map.store(change.extent, &change.encoded));
             live().count() as u64
@@ -131,47 +132,6 @@ fn changed_extents(record: &Record) -> impl Iterator<Item = Range<u32>> {
         .iter()
         .map(|chunk| chunk * live_map::CHUNK_ENTRIES..(chunk + 1) * live_map::CHUNK_ENTRIES);
     live.map(|change| change.extent.0..change.extent.0 + 1).chain(zeroed)
-}
-
-/// Copies blocks that extents share with snapshots, except those that these records bring. An unreadable block becomes
-/// zeros, which do not match its checksum. So it is as damaged as before. Returns the number of bytes.
-fn copy_blocks(data: &Blocks, records: &[Record]) -> u64 {
-    let copies: Vec<Copy> =
-        records.iter().flat_map(|record| record.body.changes()).filter_map(ExtentChange::copy).collect();
-    if copies.is_empty() {
-        return 0;
-    }
-    let mut brought: HashMap<Slot, u16> = copies.iter().map(|copy| (copy.to, 0)).collect();
-    for run in records.iter().flat_map(|record| record.body.runs()) {
-        if let Some(mask) = brought.get_mut(&run.slot) {
-            let blocks = run.first_block..run.first_block + (run.data.len() / BLOCK) as u32;
-            *mask |= blocks.fold(0, |mask, block| mask | 1 << block);
-        }
-    }
-    let (mut buffer, mut copied) = (vec![0; EXTENT_BYTES as usize], 0);
-    for Copy { from, to, mask } in copies {
-        let wanted = mask & !brought.get(&to).copied().unwrap_or(0);
-        for blocks in runs_of(wanted) {
-            let (start, length) = (u64::from(blocks.start) * BLOCK_BYTES, blocks.len() * BLOCK);
-            let buffer = &mut buffer[..length];
-            if data.read_at(buffer, from.byte_offset() + start).is_err() {
-                read_one_by_one(data, from.byte_offset() + start, buffer);
-            }
-            data.put(to.byte_offset() + start, buffer);
-            copied += length as u64;
-        }
-    }
-    copied
-}
-
-/// Reads the blocks one by one, so that a bad sector affects only its own block.
-fn read_one_by_one(data: &Blocks, start: u64, buffer: &mut [u8]) {
-    for (offset, block) in (start..).step_by(BLOCK).zip(buffer.chunks_mut(BLOCK)) {
-        if let Err(error) = data.read_at(block, offset) {
-            tracing::error!(%error, offset, "cannot read a block that is shared with a snapshot");
-            block.fill(0);
-        }
-    }
 }
 
 /// The runs of bits that are set.
@@ -204,6 +164,7 @@ impl Engine {
             records,
             kept,
             space: SpaceWork::default(),
+            upgrade: None,
             reclaim: Vec::new(),
         }
     }

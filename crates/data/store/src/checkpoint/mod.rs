@@ -26,8 +26,9 @@ impl Engine {
         if self.checkpoints.is_in_flight() || self.poisoned.is_some() || applied <= covered {
             return None;
         }
-        let is_behind =
-            self.journal.used() >= self.checkpoint_after() || self.backlog() >= CHECKPOINT_BACKLOG;
+        let is_behind = self.journal.used() >= self.checkpoint_after()
+            || self.backlog() >= CHECKPOINT_BACKLOG
+            || self.replay_cost.folds_need_checkpoint();
         let many_wait = self.space.checkpoint_frees(applied, CHECKPOINT_FREED_SLOTS);
         let slots_wait = || {
             let mut drops = self.replicas.values().filter_map(|replica| replica.dropped);

@@ -10,6 +10,8 @@ use std::ops::AddAssign;
 /// With this much work to do again, a checkpoint is worth it. With twice as much, nothing is written before there is
 /// one.
 const CHECKPOINT_COST_BYTES: u64 = 256 << 20;
+/// This many copies of folds are worth a checkpoint. With twice as many, folds wait for it.
+const CHECKPOINT_FOLD_COPIES: u64 = 512;
 /// How many entries that are zeroed together take as long as one that is stored by itself.
 const ZEROED_AT_ONCE: u64 = 4;
 
@@ -19,6 +21,8 @@ pub(crate) struct Cost {
     pub(crate) bytes: u64,
     /// The part for copies of extents that are shared with snapshots.
     copied_bytes: u64,
+    /// How many of these copies are for folds.
+    fold_copies: u64,
 }
 
 impl Cost {
@@ -32,7 +36,8 @@ impl Cost {
         let entries = record.body.changes().len() as u64 + kept + zeroed;
         let copied_bytes = copies * EXTENT_BYTES;
         let bytes = record.body.data_bytes() as u64 + copied_bytes + entries * ENTRY_BYTES as u64;
-        Self { bytes, copied_bytes }
+        let fold_copies = if matches!(record.body, Body::Fold { .. }) { copies } else { 0 };
+        Self { bytes, copied_bytes, fold_copies }
     }
 }
 
@@ -40,6 +45,7 @@ impl AddAssign for Cost {
     fn add_assign(&mut self, other: Self) {
         self.bytes += other.bytes;
         self.copied_bytes += other.copied_bytes;
+        self.fold_copies += other.fold_copies;
     }
 }
 
@@ -77,6 +83,15 @@ impl ReplayCost {
 
     pub(crate) fn blocks_writes(&self) -> bool {
         self.appended.bytes - self.covered.bytes >= 2 * CHECKPOINT_COST_BYTES
+    }
+
+    /// Whether a checkpoint would take over enough copies of folds. Unlike the one above, it is not urgent.
+    pub(crate) fn folds_need_checkpoint(&self) -> bool {
+        self.applied.fold_copies - self.covered.fold_copies >= CHECKPOINT_FOLD_COPIES
+    }
+
+    pub(crate) fn blocks_folds(&self) -> bool {
+        self.appended.fold_copies - self.covered.fold_copies >= 2 * CHECKPOINT_FOLD_COPIES
     }
 
     /// How far write-back is behind with copies, when the checkpoint in flight has made this progress. Zeroing does not

@@ -17,6 +17,7 @@ const KIND_EMPTY: u8 = 1;
 const KIND_ENTRY: u8 = 2;
 const KIND_UNWRITTEN: u8 = 3;
 const KIND_LOST: u8 = 4;
+const KIND_BORROWING: u8 = 5;
 
 #[derive(FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
 #[repr(C)]
@@ -26,11 +27,15 @@ struct Bytes {
     checksums: [U32; 16],
     zero_mask: U16,
     kind: u8,
-    reserved: [u8; 9],
+    reserved: u8,
+    borrowed_slot: U32,
+    borrowed_mask: U16,
+    reserved_end: [u8; 2],
     checksum: U32,
 }
 
 const _: () = assert!(size_of::<Bytes>() == ENTRY_BYTES);
+const _: () = assert!(CAPACITY_BYTES_MAX / EXTENT_BYTES <= 1 << 32, "a borrowed slot has four bytes");
 
 /// An encoded entry.
 pub(crate) type EntryBytes = [u8; ENTRY_BYTES];
@@ -68,6 +73,16 @@ pub(crate) struct Entry {
     pub(crate) zero_mask: u16,
     /// The checksum of each block that is not zero; 0 for the others.
     pub(crate) checksums: [u32; 16],
+    /// E6: blocks that are not in `slot`, but still in that of an older entry of the extent.
+    pub(crate) borrowed: Option<Borrowed>,
+}
+
+/// Blocks that an entry reads from a slot that it does not own.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Borrowed {
+    pub(crate) slot: Slot,
+    /// Invariants: it is not empty, and has no block of the entry's zero mask.
+    pub(crate) mask: u16,
 }
 
 /// What a map contains for an extent.
@@ -87,7 +102,7 @@ pub(crate) enum Cell {
 impl Entry {
     /// An extent that no write ever touched.
     pub(crate) const UNTOUCHED: Entry =
-        Entry { slot: None, version: Seq::ZERO, zero_mask: ALL_ZERO, checksums: [0; 16] };
+        Entry { slot: None, version: Seq::ZERO, zero_mask: ALL_ZERO, checksums: [0; 16], borrowed: None };
 
     /// An extent zeroed by `version`. It keeps an entry (rule S3).
     pub(crate) const fn zeroed(version: Version) -> Entry {
@@ -108,14 +123,47 @@ impl Entry {
         self.zero_mask >> block & 1 == 1
     }
 
+    /// The blocks whose data is in its own slot.
+    pub(crate) fn own_mask(&self) -> u16 {
+        !(self.zero_mask | self.borrowed.map_or(0, |borrowed| borrowed.mask))
+    }
+
+    /// The slots that have its data, each with the blocks that are there.
+    pub(crate) fn sources(&self) -> impl Iterator<Item = (Slot, u16)> + use<> {
+        let own = self.slot.map(|slot| (slot, self.own_mask()));
+        own.into_iter().chain(self.borrowed.map(|borrowed| (borrowed.slot, borrowed.mask)))
+    }
+
+    /// The slot that has a block's data; `None` if it is zero.
+    pub(crate) fn slot_of(&self, block: u32) -> Option<Slot> {
+        self.sources().find(|(_, mask)| mask >> block & 1 == 1).map(|(slot, _)| slot)
+    }
+
+    /// The block gets new data, in the entry's own slot.
     pub(crate) fn set_data(&mut self, block: u32, checksum: u32) {
+        self.stop_borrowing(block);
         self.zero_mask &= !(1 << block);
         self.checksums[block as usize] = checksum;
     }
 
     pub(crate) fn set_zero(&mut self, block: u32) {
+        self.stop_borrowing(block);
         self.zero_mask |= 1 << block;
         self.checksums[block as usize] = 0;
+    }
+
+    fn stop_borrowing(&mut self, block: u32) {
+        let rest = self.borrowed.map(|borrowed| Borrowed { mask: borrowed.mask & !(1 << block), ..borrowed });
+        self.borrowed = rest.filter(|rest| rest.mask != 0);
+    }
+
+    /// Whether this code could have made it.
+    fn is_sound(&self) -> bool {
+        let may_borrow =
+            |Borrowed { slot, mask }| mask != 0 && mask & self.zero_mask == 0 && Some(slot) != self.slot;
+        self.slot.is_none_or(|slot| slot.0 < CAPACITY_BYTES_MAX / EXTENT_BYTES)
+            && (self.zero_mask == ALL_ZERO) == self.slot.is_none()
+            && self.borrowed.is_none_or(may_borrow)
     }
 }
 
@@ -142,9 +190,18 @@ impl Cell {
         }
     }
 
+    /// The slot that it borrows from.
+    pub(crate) fn borrowed_slot(&self) -> Option<Slot> {
+        match self {
+            Cell::Entry(entry) => entry.borrowed.map(|borrowed| borrowed.slot),
+            Cell::Empty | Cell::Unwritten | Cell::Lost => None,
+        }
+    }
+
     pub(crate) fn encode(&self, salt: Salt, map: MapId, extent: ExtentIndex) -> EntryBytes {
         let (kind, entry) = match self {
             Cell::Empty => (KIND_EMPTY, &Entry::UNTOUCHED),
+            Cell::Entry(entry) if entry.borrowed.is_some() => (KIND_BORROWING, entry),
             Cell::Entry(entry) => (KIND_ENTRY, entry),
             Cell::Unwritten => (KIND_UNWRITTEN, &Entry::UNTOUCHED),
             Cell::Lost => (KIND_LOST, &Entry::UNTOUCHED),
@@ -155,7 +212,10 @@ impl Cell {
             checksums: entry.checksums.map(U32::new),
             zero_mask: U16::new(entry.zero_mask),
             kind,
-            reserved: [0; 9],
+            reserved: 0,
+            borrowed_slot: U32::new(entry.borrowed.map_or(0, |borrowed| borrowed.slot.0 as u32)),
+            borrowed_mask: U16::new(entry.borrowed.map_or(0, |borrowed| borrowed.mask)),
+            reserved_end: [0; 2],
             checksum: U32::new(0),
         };
         bytes.checksum = U32::new(checksum(&bytes, salt, map, extent));
@@ -170,17 +230,19 @@ impl Cell {
         }
         match bytes.kind {
             KIND_EMPTY => Some(Cell::Empty),
-            KIND_ENTRY => {
+            KIND_ENTRY | KIND_BORROWING => {
                 let slot = Some(bytes.slot.get()).filter(|slot| *slot != NO_SLOT).map(Slot);
                 let entry = Entry {
                     slot,
                     version: Seq(bytes.version.get()),
                     zero_mask: bytes.zero_mask.get(),
                     checksums: bytes.checksums.map(U32::get),
+                    borrowed: (bytes.kind == KIND_BORROWING).then(|| Borrowed {
+                        slot: Slot(bytes.borrowed_slot.get().into()),
+                        mask: bytes.borrowed_mask.get(),
+                    }),
                 };
-                let exists = slot.is_none_or(|slot| slot.0 < CAPACITY_BYTES_MAX / EXTENT_BYTES);
-                let is_sound = exists && (entry.zero_mask == ALL_ZERO) == entry.slot.is_none();
-                is_sound.then_some(Cell::Entry(entry))
+                entry.is_sound().then_some(Cell::Entry(entry))
             }
             KIND_UNWRITTEN => Some(Cell::Unwritten),
             KIND_LOST => Some(Cell::Lost),
@@ -206,7 +268,9 @@ mod tests {
         let (map, extent) = (MapId { replica: ReplicaId(4), layer: Layer(2) }, ExtentIndex(5));
         let mut entry = Entry { slot: Some(Slot(9)), ..Entry::zeroed(Seq(77)) };
         entry.set_data(3, 0xabcd);
-        for cell in [Cell::Entry(entry), Cell::Empty, Cell::Unwritten, Cell::Lost] {
+        let borrowed = Some(Borrowed { slot: Slot(u32::MAX.into()), mask: 1 << 3 });
+        let borrowing = Entry { borrowed, ..entry };
+        for cell in [Cell::Entry(entry), Cell::Entry(borrowing), Cell::Empty, Cell::Unwritten, Cell::Lost] {
             let bytes = cell.encode(salt, map, extent);
             let decode = |map, extent| Cell::decode(&bytes, salt, map, extent);
             assert_eq!(decode(map, extent), Some(cell));

@@ -16,8 +16,24 @@ use crate::Error;
 use crc32fast::Hasher;
 use quoin_types::{BLOCK_BYTES, DiskId};
 
-/// The version of every structure written by this code. Raised when any of them changes.
+/// The version in the header of every structure but the superblock, which has the [`DiskFormat`].
 pub(crate) const FORMAT_VERSION: u32 = 2;
+
+/// What a disk may contain. A version of Quoin that does not know a disk's format refuses the disk (E8).
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum DiskFormat {
+    /// Every version can open it. New disks begin with it.
+    V2 = 2,
+    /// Entries may borrow blocks (E6). Since version 0.3.0.
+    V3 = 3,
+}
+
+impl DiskFormat {
+    /// The format with this number, if this version knows it.
+    pub fn numbered(number: u32) -> Option<Self> {
+        [Self::V2, Self::V3].into_iter().find(|format| *format as u32 == number)
+    }
+}
 
 /// The limit for everything that is counted on a disk, so that counting on from there cannot overflow.
 pub(crate) const COUNT_MAX: u64 = 1 << 62;
@@ -55,7 +71,7 @@ pub(crate) fn check_version(what: &str, found: u32) -> Result<(), Error> {
     if found == FORMAT_VERSION {
         return Ok(());
     }
-    Err(Error::UnknownVersion { what: what.to_owned(), found, known: FORMAT_VERSION })
+    Err(Error::UnknownVersion { what: what.to_owned(), found, known: "2" })
 }
 
 /// `length` rounded up to a multiple of `unit`.

@@ -6,7 +6,7 @@
 
 #[cfg(doc)]
 use super::entry::Entry;
-use super::entry::{ALL_ZERO, Cell, ENTRY_BYTES, EntryBytes, Layer, MapId};
+use super::entry::{Cell, ENTRY_BYTES, EntryBytes, Layer, MapId};
 use super::{BLOCK, Salt, round_up};
 use crate::Lsn;
 use crate::space::slots::Slot;
@@ -60,13 +60,15 @@ struct ChangeBytes {
     extent: U32,
     /// The layer whose map it changes; 0 for the live map.
     layer: U32,
-    /// The slot from which blocks are copied that neither this record nor the zero mask covers; all ones for none.
+    /// The slot from which blocks are copied that belong in the entry's slot and are in no mask below; all ones for none.
     copy_from: U64,
     /// Bit set: the record carries this block's data.
     data_mask: U16,
     /// Bit set: this block's data is in the entry's slot, written there outside of the journal.
     placed_mask: U16,
-    reserved: [u8; 4],
+    /// Bit set: the entry's slot has this block from its former owner.
+    inherited_mask: U16,
+    reserved: [u8; 2],
     entry: EntryBytes,
 }
 
@@ -132,8 +134,8 @@ pub(crate) enum Body {
     Delete {
         layer: Layer,
     },
-    /// The layer loses its extents up to `through`. Those that the next older layer needs move there. `None` stands
-    /// for all extents, and the layer is removed.
+    /// The layer loses its extents up to `through`. Those that the next older layer needs move there, and the slots
+    /// of the others go to entries that borrow from them (E7). `None` stands for all extents, and the layer is removed.
     Fold {
         layer: Layer,
         through: Option<ExtentIndex>,
@@ -146,12 +148,14 @@ pub(crate) enum Body {
 pub(crate) struct ExtentChange {
     pub(crate) extent: ExtentIndex,
     pub(crate) layer: Layer,
-    /// The slot from which blocks that are neither zero nor brought by this record are copied when it is applied. It
-    /// keeps its content as long as this record may be applied again (E2).
+    /// The slot from which the entry's own blocks that are in no mask below are copied when this is applied. It keeps
+    /// its content as long as this record may be applied again (E2, E6).
     pub(crate) copy_from: Option<Slot>,
     pub(crate) data_mask: u16,
     /// E4: blocks whose data was written straight to the slot. The record counts only with it.
     pub(crate) placed_mask: u16,
+    /// E7: blocks that the entry has borrowed from the slot that it now owns.
+    pub(crate) inherited_mask: u16,
     pub(crate) cell: Cell,
     pub(crate) encoded: EntryBytes,
 }
@@ -164,20 +168,39 @@ pub(crate) struct Run {
     pub(crate) data: Bytes,
 }
 
+impl Run {
+    /// Its blocks, as bits.
+    pub(crate) fn mask(&self) -> u16 {
+        (((1u32 << (self.data.len() / BLOCK)) - 1) << self.first_block) as u16
+    }
+}
+
 /// Blocks of a slot that are copied from another one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Copy {
     pub(crate) from: Slot,
     pub(crate) to: Slot,
     pub(crate) mask: u16,
+    /// Whether `to` has nothing yet that anybody needs, so that other blocks may be overwritten, too.
+    pub(crate) is_to_new_slot: bool,
 }
 
 impl ExtentChange {
     /// The blocks to copy when this is applied.
     pub(crate) fn copy(&self) -> Option<Copy> {
         let (Some(from), Cell::Entry(entry)) = (self.copy_from, &self.cell) else { return None };
-        let mask = !(entry.zero_mask | self.data_mask | self.placed_mask);
-        Some(Copy { from, to: entry.slot?, mask })
+        let mask = entry.own_mask() & !(self.data_mask | self.placed_mask | self.inherited_mask);
+        (mask != 0).then_some(Copy { from, to: entry.slot?, mask, is_to_new_slot: self.inherited_mask == 0 })
+    }
+
+    /// The blocks of the entry's slot that are written when this is applied.
+    pub(crate) fn written_mask(&self) -> u16 {
+        self.data_mask | self.copy().map_or(0, |copy| copy.mask)
+    }
+
+    /// All slots that it names.
+    pub(crate) fn slots(&self) -> impl Iterator<Item = Slot> + use<> {
+        [self.cell.slot(), self.cell.borrowed_slot(), self.copy_from].into_iter().flatten()
     }
 }
 
@@ -357,7 +380,8 @@ impl ChangeBytes {
             copy_from: U64::new(change.copy_from.map_or(NO_SLOT, |slot| slot.0)),
             data_mask: U16::new(change.data_mask),
             placed_mask: U16::new(change.placed_mask),
-            reserved: [0; 4],
+            inherited_mask: U16::new(change.inherited_mask),
+            reserved: [0; 2],
             entry: change.encoded,
         }
     }
@@ -371,18 +395,29 @@ fn decode_changes(own: &[u8], replica: ReplicaId, disk: Salt) -> Option<Vec<Exte
         let cell = Cell::decode(&bytes.entry, disk, MapId { replica, layer }, extent)?;
         let (data_mask, placed_mask) = (bytes.data_mask.get(), bytes.placed_mask.get());
         let copy_from = Some(bytes.copy_from.get()).filter(|slot| *slot != NO_SLOT).map(Slot);
-        let zero_mask = match &cell {
-            Cell::Entry(entry) => entry.zero_mask,
-            Cell::Empty | Cell::Unwritten | Cell::Lost => ALL_ZERO,
+        let inherited_mask = bytes.inherited_mask.get();
+        let own_mask = match &cell {
+            Cell::Entry(entry) => entry.own_mask(),
+            Cell::Empty | Cell::Unwritten | Cell::Lost => 0,
         };
-        if (data_mask | placed_mask) & zero_mask != 0
+        if (data_mask | placed_mask | inherited_mask) & !own_mask != 0
             || data_mask & placed_mask != 0
+            || (data_mask | placed_mask) & inherited_mask != 0
             || (copy_from.is_some() && cell.slot().is_none())
         {
             return None;
         }
         let encoded = bytes.entry;
-        changes.push(ExtentChange { extent, layer, copy_from, data_mask, placed_mask, cell, encoded });
+        changes.push(ExtentChange {
+            extent,
+            layer,
+            copy_from,
+            data_mask,
+            placed_mask,
+            inherited_mask,
+            cell,
+            encoded,
+        });
     }
     Some(changes)
 }

@@ -1,6 +1,7 @@
-//! The superblock: the disk's identity and capacity. Written when the disk is formatted, and when its capacity changes.
+//! The superblock: the disk's identity, capacity and format. Written when the disk is formatted, and when one of these
+//! changes.
 
-use super::{BLOCK, FORMAT_VERSION, Salt, check_version};
+use super::{BLOCK, DiskFormat, Salt};
 use crate::{Error, Identity};
 use quoin_types::{ClusterId, DiskId};
 use zerocopy::little_endian::{U32, U64};
@@ -25,10 +26,10 @@ struct Bytes {
 
 const _: () = assert!(size_of::<Bytes>() == 64);
 
-pub(crate) fn encode(identity: &Identity) -> Vec<u8> {
+pub(crate) fn encode(identity: &Identity, format: DiskFormat) -> Vec<u8> {
     let mut bytes = Bytes {
         magic: MAGIC,
-        version: U32::new(FORMAT_VERSION),
+        version: U32::new(format as u32),
         checksum: U32::new(0),
         cluster: identity.cluster.0,
         disk: identity.disk.0,
@@ -41,25 +42,29 @@ pub(crate) fn encode(identity: &Identity) -> Vec<u8> {
     block
 }
 
-pub(crate) fn decode(block: &[u8]) -> Result<Identity, Error> {
+pub(crate) fn decode(block: &[u8]) -> Result<(Identity, DiskFormat), Error> {
     let Ok((bytes, _)) = Bytes::ref_from_prefix(block) else {
         return Err(Error::corrupt(NAME, "it is too short"));
     };
     if bytes.magic != MAGIC {
         return Err(Error::corrupt(NAME, "it does not begin like a superblock of Quoin"));
     }
-    check_version(NAME, bytes.version.get())?;
+    let found = bytes.version.get();
+    let Some(format) = DiskFormat::numbered(found) else {
+        return Err(Error::UnknownVersion { what: NAME.to_owned(), found, known: "2 and 3" });
+    };
     if bytes.checksum.get() != checksum(bytes) {
         return Err(Error::corrupt(NAME, "its checksum is wrong"));
     }
     if bytes.capacity_bytes.get() > CAPACITY_BYTES_MAX {
         return Err(Error::corrupt(NAME, "its capacity is more than 256 TiB"));
     }
-    Ok(Identity {
+    let identity = Identity {
         cluster: ClusterId(bytes.cluster),
         disk: DiskId(bytes.disk),
         capacity_bytes: bytes.capacity_bytes.get(),
-    })
+    };
+    Ok((identity, format))
 }
 
 fn checksum(bytes: &Bytes) -> u32 {
@@ -75,8 +80,8 @@ mod tests {
     fn a_superblock_is_read_back_and_damage_is_named() {
         let identity =
             Identity { cluster: ClusterId([1; 16]), disk: DiskId([2; 16]), capacity_bytes: 1 << 40 };
-        let mut block = encode(&identity);
-        assert_eq!(decode(&block).unwrap(), identity);
+        let mut block = encode(&identity, DiskFormat::V3);
+        assert_eq!(decode(&block).unwrap(), (identity, DiskFormat::V3));
         block[50] ^= 1;
         assert!(matches!(decode(&block), Err(Error::Corrupt { .. })));
         block[8] = 9;

@@ -22,6 +22,7 @@ impl Engine {
             copy_from: None,
             data_mask: 0,
             placed_mask: 0,
+            inherited_mask: 0,
             cell,
             encoded: cell.encode(self.salt, map, extent),
         }

@@ -71,6 +71,8 @@ struct Chunk {
     present: u128,
     /// Which of those have a slot.
     slots: u128,
+    /// Which of those borrow blocks.
+    borrowing: u128,
 }
 
 /// A chunk of a layer. Any thread may read it, once its entries are in the pool.
@@ -93,10 +95,17 @@ impl LayerChunk {
 }
 
 impl Chunk {
+    fn empty(place: PoolChunk) -> Self {
+        Self { place, present: 0, slots: 0, borrowing: 0 }
+    }
+
     /// Notes an entry that is not empty, and adjusts the layer's count of slots.
-    fn note(&mut self, extent: ExtentIndex, has_slot: bool, slot_count: &mut u64) {
+    fn note(&mut self, extent: ExtentIndex, cell: &Cell, slot_count: &mut u64) {
+        let set = |bits: u128, is_set: bool| if is_set { bits | bit(extent) } else { bits & !bit(extent) };
+        let has_slot = cell.slot().is_some();
         *slot_count = *slot_count + u64::from(has_slot) - u64::from(self.slots & bit(extent) != 0);
-        self.slots = if has_slot { self.slots | bit(extent) } else { self.slots & !bit(extent) };
+        self.slots = set(self.slots, has_slot);
+        self.borrowing = set(self.borrowing, cell.borrowed_slot().is_some());
         self.present |= bit(extent);
     }
 
@@ -129,7 +138,7 @@ impl LayerMap {
                     format!("its chunk {} belongs to another layer, or does not exist", place.0),
                 ));
             }
-            this.chunks.insert(*chunk, Chunk { place: *place, present: 0, slots: 0 });
+            this.chunks.insert(*chunk, Chunk::empty(*place));
         }
         Ok(this)
     }
@@ -149,7 +158,7 @@ impl LayerMap {
             for extent in (number * CHUNK_ENTRIES..(number + 1) * CHUNK_ENTRIES).map(ExtentIndex) {
                 let cell = pool.load(chunk.place, self.id, extent);
                 if extent >= from && cell != Some(Cell::Empty) {
-                    chunk.note(extent, cell.is_some_and(|cell| cell.slot().is_some()), &mut self.slot_count);
+                    chunk.note(extent, &cell.unwrap_or(Cell::Lost), &mut self.slot_count);
                     visit(extent, cell);
                 }
             }
@@ -204,6 +213,11 @@ impl LayerMap {
     /// The extents of a chunk that it keeps, as bits.
     pub(super) fn present_in(&self, number: u32) -> u128 {
         self.chunks.get(&number).map_or(0, |chunk| chunk.present)
+    }
+
+    /// Those of them whose entries borrow blocks.
+    pub(crate) fn borrowing_in(&self, number: u32) -> u128 {
+        self.chunks.get(&number).map_or(0, |chunk| chunk.borrowing)
     }
 
     /// The entry that it keeps for the extent; `None` if that is damaged.
@@ -263,7 +277,7 @@ impl LayerMap {
         let number = extent.0 / CHUNK_ENTRIES;
         if !self.chunks.contains_key(&number) {
             let place = pool.take(self.id, ExtentIndex(number * CHUNK_ENTRIES))?;
-            self.chunks.insert(number, Chunk { place, present: 0, slots: 0 });
+            self.chunks.insert(number, Chunk::empty(place));
         }
         Ok(())
     }
@@ -271,7 +285,7 @@ impl LayerMap {
     /// Adds an entry, whose place was prepared.
     pub(crate) fn put(&mut self, lsn: Lsn, extent: ExtentIndex, cell: Cell) {
         if let Some(chunk) = self.chunks.get_mut(&(extent.0 / CHUNK_ENTRIES)) {
-            chunk.note(extent, cell.slot().is_some(), &mut self.slot_count);
+            chunk.note(extent, &cell, &mut self.slot_count);
             self.changed_at = lsn;
             self.overlay.insert(extent, (lsn, cell));
         }
@@ -289,7 +303,7 @@ impl LayerMap {
         let end = through.map_or(u32::MAX, |extent| extent.0 / CHUNK_ENTRIES + 1);
         for (_, chunk) in self.chunks.range_mut(..end) {
             self.slot_count -= u64::from(chunk.slots.count_ones());
-            (chunk.present, chunk.slots) = (0, 0);
+            *chunk = Chunk::empty(chunk.place);
         }
     }
 

@@ -300,6 +300,11 @@ impl Replica {
                 self.map.set_dirty();
             }
             Body::Extents { .. } => self.map.set_dirty(),
+            Body::Fold { through: Some(_), changes, .. }
+                if changes.iter().any(|change| change.layer == Layer::LIVE) =>
+            {
+                self.map.set_dirty();
+            }
             Body::Fold { layer, through: None, .. } => {
                 let gone = self.layer_maps.remove(layer);
                 if self.layer_maps.range(LayerIndex::group_of(*layer)).next().is_none() {

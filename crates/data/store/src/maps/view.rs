@@ -38,7 +38,7 @@ impl OldExtent {
         self.entry.slot.filter(|_| self.is_private())
     }
 
-    /// The slot from which blocks must be copied if only some of them change.
+    /// The slot from which blocks must be borrowed or copied if only some of them change.
     pub(crate) fn shared_slot(&self) -> Option<Slot> {
         self.entry.slot.filter(|_| !self.is_private())
     }

@@ -87,12 +87,11 @@ impl ReplayedDisk {
         }
         found.replay(&record.body)?;
         for change in record.body.changes() {
-            if change.cell.slot().into_iter().chain(change.copy_from).any(|slot| slot.0 >= self.slots) {
+            if change.slots().any(|slot| slot.0 >= self.slots) {
                 return None;
             }
             if let Some(slot) = change.cell.slot() {
-                let copied = change.copy().map_or(0, |copy| copy.mask);
-                *self.unapplied.entry(slot).or_default() |= change.data_mask | copied;
+                *self.unapplied.entry(slot).or_default() |= change.written_mask();
             }
         }
         Some(())

@@ -8,7 +8,7 @@ use crate::format::record::{Body, ExtentChange, Record};
 use crate::format::starts::{self, Starts};
 use crate::offline::Offline;
 use crate::offline::report::Report;
-use crate::startup::open::{lock, read_checkpoint, read_identity, read_whole};
+use crate::startup::open::{lock, read_checkpoint, read_superblock, read_whole};
 use quoin_disk::Dir;
 use std::fmt;
 use std::io::ErrorKind;
@@ -18,10 +18,10 @@ use std::sync::Arc;
 /// entries.
 pub fn dump(dir: &Arc<dyn Dir>, out: &mut dyn fmt::Write) -> Result<(), Error> {
     let text = |_: fmt::Error| Error::io("writing the dump")(ErrorKind::WriteZero.into());
-    let identity = read_identity(&**dir)?;
+    let (identity, format) = read_superblock(&**dir)?;
     let salt = Salt::of_disk(identity.disk);
     let lock = lock(&**dir)?;
-    writeln!(out, "superblock: {identity:?}").map_err(text)?;
+    writeln!(out, "superblock: {identity:?}, format {}", format as u32).map_err(text)?;
     let starts = Starts::latest(&read_whole(&**dir, starts::NAME)?.unwrap_or_default(), salt);
     writeln!(out, "starts: {starts:?}").map_err(text)?;
     for number in 0..2 {
@@ -77,12 +77,13 @@ struct CellText(Option<Cell>);
 impl fmt::Display for CellText {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0 {
-            Some(Cell::Entry(Entry { slot, version, zero_mask, .. })) => {
+            Some(Cell::Entry(Entry { slot, version, zero_mask, borrowed, .. })) => {
                 match slot {
                     Some(slot) => write!(f, "slot {}", slot.0)?,
                     None => write!(f, "no slot")?,
                 }
-                write!(f, ", version {version}, zero {zero_mask:016b}")
+                write!(f, ", version {version}, zero {zero_mask:016b}")?;
+                borrowed.map_or(Ok(()), |it| write!(f, ", borrows {:016b} from slot {}", it.mask, it.slot.0))
             }
             Some(Cell::Empty) => write!(f, "never written"),
             Some(Cell::Unwritten) => write!(f, "not written then"),
@@ -133,9 +134,12 @@ impl fmt::Display for Line<'_> {
             Body::Fold { layer, through: None, .. } => write!(f, "layer {} gone", layer.0)?,
         }
         for change in body.changes() {
-            let ExtentChange { extent, layer, data_mask, placed_mask, cell, .. } = change;
+            let ExtentChange { extent, layer, data_mask, placed_mask, inherited_mask, cell, .. } = change;
             let (prefix, cell) = (LayerPrefix(*layer), CellText(Some(*cell)));
             write!(f, " [{prefix}{extent}: {cell}, data {data_mask:04x} placed {placed_mask:04x}")?;
+            if *inherited_mask != 0 {
+                write!(f, " inherited {inherited_mask:04x}")?;
+            }
             change.copy_from.map_or(Ok(()), |slot| write!(f, " copied from slot {}", slot.0))?;
             write!(f, "]")?;
         }

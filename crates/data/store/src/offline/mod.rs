@@ -3,22 +3,23 @@
 pub(crate) mod contents;
 pub(crate) mod dry_run;
 pub(crate) mod dump;
+mod owners;
 pub(crate) mod report;
 
 use crate::format::checkpoint::{self, Checkpoint, ReplicaState};
 use crate::format::entry::{Cell, ENTRY_BYTES};
 use crate::format::starts::{self, Starts};
-use crate::format::{BLOCK, Salt};
+use crate::format::{BLOCK, DiskFormat, Salt};
 use crate::journal::reader::Reader;
 use crate::journal::ring::Ring;
 use crate::maps::live_map;
 use crate::maps::pool;
 use crate::offline::dry_run::{Piece, Replayed, ReplayedDisk};
+use crate::offline::owners::Owners;
 use crate::offline::report::{Part, Problem, Progress, Report};
 use crate::ops::scrub::harm_of_blocks;
-use crate::space::slots::Slots;
 use crate::startup::journal_end;
-use crate::startup::open::{DATA, lock, read_identity, read_whole};
+use crate::startup::open::{DATA, lock, read_superblock, read_whole};
 use crate::startup::recovery;
 use crate::write_back::Blocks;
 use crate::{Damage, Error, Harm, Identity};
@@ -32,6 +33,7 @@ pub(crate) struct Offline {
     dir: Arc<dyn Dir>,
     _lock: Lock,
     identity: Identity,
+    format: DiskFormat,
     pub(crate) salt: Salt,
     checkpoint: Checkpoint,
     ring: Ring,
@@ -75,7 +77,8 @@ impl Offline {
             Ok(()) => Error::corrupt("the disk", "see the report"),
             Err(error) => error,
         };
-        let identity = read_identity(&**dir).map_err(|error| note(Part::Superblock, error, report))?;
+        let (identity, format) =
+            read_superblock(&**dir).map_err(|error| note(Part::Superblock, error, report))?;
         let lock = lock(&**dir)?;
         let salt = Salt::of_disk(identity.disk);
         let checkpoint = recovery::load_checkpoint(&**dir, salt);
@@ -84,7 +87,7 @@ impl Offline {
         let ring = ring.map_err(|error| note(Part::Journal, error, report))?;
         let data = dir.open(DATA, OpenMode::Existing).map_err(Error::io(DATA));
         let data = data.map_err(|error| note(Part::Data, error, report))?;
-        Ok(Self { dir: dir.clone(), _lock: lock, identity, salt, checkpoint, ring, data })
+        Ok(Self { dir: dir.clone(), _lock: lock, identity, format, salt, checkpoint, ring, data })
     }
 
     pub(crate) fn reader(&self) -> Reader {
@@ -144,7 +147,7 @@ impl Offline {
         report: &mut Report,
         progress: &mut dyn FnMut(Progress),
     ) -> Result<(), Error> {
-        let mut slots = Slots::new(self.identity.capacity_bytes / EXTENT_BYTES);
+        let mut owners = Owners::new(self.format, self.identity.capacity_bytes / EXTENT_BYTES);
         let total = all.replicas.values().map(|found| found.pieces().len() as u64).sum();
         let mut done = 0;
         // The next start also opens the maps of replicas that the journal drops (or creates again), to free their
@@ -169,12 +172,14 @@ impl Offline {
             for piece in found.pieces() {
                 progress(Progress { verified_bytes: report.verified_bytes, done, total });
                 match found.cells(self, file.as_deref(), piece) {
-                    Ok(cells) => self.check_cells(all, found, piece, cells, &mut slots, report),
+                    Ok(cells) => self.check_cells(all, found, piece, cells, &mut owners, report),
                     Err(error) => report.add(Part::Map, error)?,
                 }
                 done += 1;
             }
+            owners.end_replica(found.state.id);
         }
+        report.problems.extend(owners.problems());
         progress(Progress { verified_bytes: report.verified_bytes, done, total });
         Ok(())
     }
@@ -185,7 +190,7 @@ impl Offline {
         found: &Replayed,
         piece: Piece,
         cells: BTreeMap<ExtentIndex, Option<Cell>>,
-        slots: &mut Slots,
+        owners: &mut Owners,
         report: &mut Report,
     ) {
         let (replica, snapshot) = (found.state.id, found.snapshot_of(piece.layer));
@@ -201,21 +206,18 @@ impl Offline {
                     continue;
                 }
             };
-            if let Some(slot) = entry.slot
-                && !slots.mark_used(slot)
-            {
-                let slot = slot.0;
-                let message = format!(
-                    "extent {extent} of copy {replica} names slot {slot}, which belongs to another extent or does not exist"
-                );
-                report.problems.push(Problem::new(Part::Map, message));
+            if let Err(problem) = owners.add(replica, piece.layer, extent, &entry) {
+                report.problems.push(problem);
                 continue;
             }
             let blocks = u64::from(entry.zero_mask.count_zeros());
             report.blocks += blocks;
             report.verified_bytes += blocks * BLOCK as u64;
-            let on_disk = !entry.zero_mask & !entry.slot.map_or(0, |slot| all.unapplied(slot));
-            if let Some(harm) = harm_of_blocks(&Blocks::new(self.data.clone()), extent, &entry, on_disk) {
+            let data = Blocks::new(self.data.clone());
+            let mut on_disk = entry.sources().map(|(slot, mask)| (slot, mask & !all.unapplied(slot)));
+            if let Some(harm) =
+                on_disk.find_map(|(slot, mask)| harm_of_blocks(&data, extent, &entry, slot, mask))
+            {
                 report.problems.push(Problem::new(Part::Data, damage(Some(entry.version), harm)));
             }
         }

@@ -5,6 +5,8 @@ use crate::format::BLOCK;
 use crate::format::entry::{ALL_ZERO, Cell, Entry, MapId};
 use crate::format::record::{self, Body, ExtentChange, Run};
 use crate::journal::append::SlotEffects;
+use crate::maps::borrowing::{Borrowers, Released};
+use crate::maps::pool::CHUNK_ENTRIES;
 use crate::maps::view::{OldExtent, View};
 use crate::ops::extents::ExtentContent;
 use crate::ops::placement::{PlaceId, Placed};
@@ -50,12 +52,7 @@ impl Engine {
         let taken = entry.slot.map(|slot| taken_runs(slot, keep_blocks, zero_mask, data));
         let (mask, runs) = taken.unwrap_or_default();
         let mut changes = Vec::from_iter(self.kept_change(id, extent, &old));
-        let mut change = self.live_change(id, extent, entry);
-        change.data_mask = mask;
-        if entry.slot != old.entry.slot {
-            change.copy_from = old.entry.slot.filter(|_| entry.zero_mask | mask != ALL_ZERO);
-        }
-        changes.push(change);
+        changes.push(self.partial_change(id, extent, &old, entry, mask));
         let new_slot = entry.slot.filter(|_| effects.taken > 0);
         self.append(id, None, Body::Extents { changes, runs }, effects)
             .inspect_err(|_| self.space.put_back(new_slot))
@@ -151,10 +148,9 @@ impl Engine {
             return Err(Error::Misaligned { what: "the extent's data" });
         }
         let mut entry = merge(Entry::UNTOUCHED, *version, 0, checksums, *zero_mask);
-        let mut effects = SlotEffects {
-            freed: old.and_then(|old| old.slot()).into_iter().collect(),
-            ..SlotEffects::default()
-        };
+        let borrowers = Borrowers::of(self.replica_ref(id)?, map.layer, extent.0 / CHUNK_ENTRIES);
+        let Released { heir, freed } = self.release(&borrowers, *extent, old.unwrap_or(Cell::Lost));
+        let mut effects = SlotEffects { taken: 0, freed: Vec::from_iter(freed) };
         if entry.zero_mask != ALL_ZERO {
             entry.slot = self.space.take(1, &mut self.statistics)?.first().copied();
             effects.taken = 1;
@@ -162,7 +158,8 @@ impl Engine {
         let taken = entry.slot.map(|slot| taken_runs(slot, 0, *zero_mask, data.clone()));
         let (mask, runs) = taken.unwrap_or_default();
         let change = ExtentChange { data_mask: mask, ..self.change(map, *extent, Cell::Entry(entry)) };
-        self.append(id, None, Body::Extents { changes: vec![change], runs }, effects)
+        let changes = [change].into_iter().chain(heir).collect();
+        self.append(id, None, Body::Extents { changes, runs }, effects)
             .inspect_err(|_| self.space.put_back(entry.slot))
     }
 
@@ -177,12 +174,12 @@ impl Engine {
 
 /// Combines the peer's blocks with our own ones that are to be kept.
 fn merge(own: Entry, version: Version, keep_blocks: u16, checksums: &[u32; 16], zero_mask: u16) -> Entry {
-    let mut entry = Entry::zeroed(if keep_blocks == 0 { version } else { version.max(own.version) });
-    for block in 0..16 {
-        let keep = keep_blocks >> block & 1 == 1;
-        let (zero, from) = if keep { (own.zero_mask, &own.checksums) } else { (zero_mask, checksums) };
-        if zero >> block & 1 == 0 {
-            entry.set_data(block, from[block as usize]);
+    let version = if keep_blocks == 0 { version } else { version.max(own.version) };
+    let mut entry = Entry { slot: None, version, ..own };
+    for block in (0..16).filter(|block| keep_blocks >> block & 1 == 0) {
+        match zero_mask >> block & 1 == 1 {
+            true => entry.set_zero(block),
+            false => entry.set_data(block, checksums[block as usize]),
         }
     }
     entry

@@ -264,10 +264,11 @@ impl Engine {
     /// The data of the whole range, if that lies in one extent and in one run of the overlay.
     fn shared_content(&self, plan: &ReadPlan) -> Option<Bytes> {
         let [part] = plan.parts.as_slice() else { return None };
-        if part.blocks.clone().any(|block| part.entry.is_zero(block)) {
+        let slot = part.entry.slot_of(part.blocks.start)?;
+        if part.blocks.clone().any(|block| part.entry.slot_of(block) != Some(slot)) {
             return None;
         }
-        let Source::Memory(data) = self.unapplied.source(part.entry.slot?, part.blocks.start) else {
+        let Source::Memory(data) = self.unapplied.source(slot, part.blocks.start) else {
             return None;
         };
         (data.len() as u64 >= plan.length).then(|| data.slice(..plan.length as usize))
@@ -283,8 +284,7 @@ impl Engine {
                 if entry.is_zero(block) && plan.compact {
                     continue;
                 }
-                let slot = entry.slot.filter(|_| !entry.is_zero(block));
-                match slot.map(|slot| self.unapplied.source(slot, block)) {
+                match entry.slot_of(block).map(|slot| self.unapplied.source(slot, block)) {
                     Some(Source::Memory(data)) => {
                         buffer[start..start + BLOCK].copy_from_slice(&data[..BLOCK]);
                     }

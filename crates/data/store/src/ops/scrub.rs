@@ -9,6 +9,7 @@ use crate::format::entry::{Cell, ENTRY_BYTES, Entry, Layer, MapId};
 use crate::maps::pool::CHUNK_ENTRIES;
 use crate::maps::uncached::MapRead;
 use crate::space::retired::ReadGuard;
+use crate::space::slots::Slot;
 use crate::write_back::Blocks;
 use quoin_types::{BlockIndex, EXTENT_BYTES, ExtentIndex, ReplicaId, SnapshotId, Version};
 use std::fmt;
@@ -151,14 +152,22 @@ impl ScrubJob {
 }
 
 fn harm_of(data: &Blocks, extent: ExtentIndex, entry: &Entry) -> Option<Harm> {
-    // If this fails, the data in the cache is verified, which is better than nothing.
-    let _ = entry.slot.map(|slot| data.file().drop_cached(slot.byte_offset(), EXTENT_BYTES));
-    harm_of_blocks(data, extent, entry, !entry.zero_mask)
+    for (slot, _) in entry.sources() {
+        // If this fails, the data in the cache is verified, which is better than nothing.
+        let _ = data.file().drop_cached(slot.byte_offset(), EXTENT_BYTES);
+    }
+    entry.sources().find_map(|(slot, mask)| harm_of_blocks(data, extent, entry, slot, mask))
 }
 
-/// The first damage in these blocks of an extent. Neighbours are read together, so that the device gets few requests.
-pub(crate) fn harm_of_blocks(data: &Blocks, extent: ExtentIndex, entry: &Entry, mask: u16) -> Option<Harm> {
-    let slot = entry.slot?;
+/// The first damage in the blocks that an extent has in this slot. Neighbours are read together, so that the device gets
+/// few requests.
+pub(crate) fn harm_of_blocks(
+    data: &Blocks,
+    extent: ExtentIndex,
+    entry: &Entry,
+    slot: Slot,
+    mask: u16,
+) -> Option<Harm> {
     runs_of(mask).find_map(|blocks| {
         let mut buffer = vec![0; blocks.len() * BLOCK];
         if data.read_at(&mut buffer, slot.byte_offset() + u64::from(blocks.start) * BLOCK as u64).is_err() {

@@ -5,6 +5,7 @@ use crate::format::entry::{Cell, Layer, MapId};
 use crate::format::record::{Body, ExtentChange};
 use crate::format::validate::LAYER_MAX;
 use crate::journal::append::SlotEffects;
+use crate::maps::borrowing::Borrowers;
 use crate::maps::pool::CHUNK_ENTRIES;
 use crate::maps::uncached::MapRead;
 use crate::maps::view::View;
@@ -72,41 +73,52 @@ impl Engine {
         self.replicas.next_fold().is_some()
     }
 
+    /// Whether folds have left write-back so much to copy that more of them should wait for the checkpoint that this
+    /// causes. Otherwise they would fill the backlog, which slows down clients (E5).
+    pub fn must_wait_to_fold(&self) -> bool {
+        self.replay_cost.blocks_folds()
+    }
+
     /// What must be read before so many calls of [`Engine::fold`], as for [`Engine::uncached`].
     pub fn uncached_to_fold(&self, folds: usize) -> Option<MapRead> {
         let (id, layer, _) = self.replicas.next_fold()?;
         let mut read = MapRead::default();
-        self.replica_ref(id).ok()?.layer_maps.get(&layer)?.add_uncached_ahead(
-            &self.pool,
-            ExtentIndex::ZERO,
-            folds,
-            &mut read,
-        );
+        let replica = self.replica_ref(id).ok()?;
+        let map = replica.layer_maps.get(&layer)?;
+        map.add_uncached_ahead(&self.pool, ExtentIndex::ZERO, folds, &mut read);
+        for chunk in map.chunks_from(0).take(folds) {
+            self.add_uncached_borrowers(replica, layer, chunk, &mut read);
+        }
         read.if_any()
     }
 
     /// Folds the next chunk of a layer. Entries that the next older layer lacks move there, because it has used them
-    /// here. The others are removed.
+    /// here. The others are removed, and their slots freed or handed over (E7).
     fn fold_chunk(&mut self, id: ReplicaId, layer: Layer, into: Option<Layer>) -> Result<Lsn, Error> {
         let replica = self.replica_ref(id)?;
         let Some(map) = replica.layer_maps.get(&layer) else { return Err(Error::UnknownReplica(id)) };
         let Some(chunk) = map.chunks_from(0).next() else {
             return self.append_fold(id, layer, None, Vec::new(), Vec::new());
         };
-        let (mut moved, mut freed) = (Vec::new(), Vec::new());
+        let (mut changes, mut freed) = (Vec::new(), Vec::new());
+        let borrowers = Borrowers::of(replica, layer, chunk);
         for extent in map.extents_of(chunk) {
             let cell = map.get(&self.pool, extent).unwrap_or(Cell::Lost);
             let older = into.and_then(|older| Some((older, replica.layer_maps.get(&older)?)));
             match older {
                 Some((older, its_map)) if !its_map.holds(extent) => {
                     quoin_types::mark!("layers.entry_moved_by_fold");
-                    moved.push(self.change(MapId { replica: id, layer: older }, extent, cell));
+                    changes.push(self.change(MapId { replica: id, layer: older }, extent, cell));
                 }
-                _ => freed.extend(cell.slot()),
+                _ => {
+                    let released = self.release(&borrowers, extent, cell);
+                    changes.extend(released.heir);
+                    freed.extend(released.freed);
+                }
             }
         }
         let through = ExtentIndex((chunk + 1) * CHUNK_ENTRIES - 1);
-        self.append_fold(id, layer, Some(through), moved, freed)
+        self.append_fold(id, layer, Some(through), changes, freed)
     }
 
     fn append_fold(

@@ -2,7 +2,7 @@
 
 use crate::engine::Engine;
 use crate::format::BLOCK;
-use crate::format::entry::{ALL_ZERO, Layer, MapId};
+use crate::format::entry::{Layer, MapId};
 use crate::format::record::{self, Body, ExtentChange, Run};
 use crate::journal::append::SlotEffects;
 use crate::maps::live_map::ExtentMap;
@@ -190,15 +190,12 @@ impl Engine {
                 entry.slot = new_slot;
             }
             changes.extend(self.kept_change(id, extent, &old));
-            let mut change = self.live_change(id, extent, entry);
             if placed.is_some() {
-                change.placed_mask = mask;
+                changes.push(ExtentChange { placed_mask: mask, ..self.live_change(id, extent, entry) });
             } else {
                 runs.push(Run { slot, first_block, data: copy_if_small(data, length) });
-                change.data_mask = mask;
-                change.copy_from = old.shared_slot().filter(|_| entry.zero_mask | mask != ALL_ZERO);
+                changes.push(self.partial_change(id, extent, &old, entry, mask));
             }
-            changes.push(change);
         }
         self.append(id, Some(seq), Body::Extents { changes, runs }, effects)
             .inspect_err(|_| self.space.put_back(taken))

@@ -2,7 +2,7 @@
 
 use crate::engine::Engine;
 use crate::format::entry::{ALL_ZERO, Entry};
-use crate::format::record::{Body, CHANGE_BYTES, ExtentChange, HEADER_BYTES};
+use crate::format::record::{Body, CHANGE_BYTES, HEADER_BYTES};
 use crate::journal::append::SlotEffects;
 use crate::maps::live_map::extents_of;
 use crate::maps::view::OldExtent;
@@ -136,8 +136,8 @@ impl Engine {
         Ok(bodies)
     }
 
-    /// Zeroes parts of extents. Extents without a slot do not get one. Data that snapshots use is copied
-    /// first. May use the reserve (W5).
+    /// Zeroes parts of extents. Extents without a slot do not get one. One whose slot a snapshot uses gets a new one,
+    /// as for a write. May use the reserve (W5).
     fn zero_parts(
         &mut self,
         id: ReplicaId,
@@ -181,14 +181,13 @@ impl Engine {
         let mut changes = Vec::new();
         for (extent, old, mut entry) in parts.edits {
             changes.extend(self.kept_change(id, extent, &old));
-            let mut copy_from = None;
             if entry.zero_mask == ALL_ZERO {
                 effects.freed.extend(old.freed());
                 entry.slot = None;
             } else if wants_slot(&old, &entry) {
-                (copy_from, entry.slot) = (old.entry.slot, slots.next());
+                entry.slot = slots.next();
             }
-            changes.push(ExtentChange { copy_from, ..self.live_change(id, extent, entry) });
+            changes.push(self.partial_change(id, extent, &old, entry, 0));
         }
         (Body::Extents { changes, runs: Vec::new() }, effects)
     }

@@ -21,7 +21,7 @@ use std::io::ErrorKind;
 #[derive(Default)]
 struct Tail {
     placed: VecDeque<Placed>,
-    /// Blocks that records bring to slots through the journal.
+    /// Blocks that records bring to slots through the journal, or have copied there.
     journaled: VecDeque<(Lsn, Slot, u16)>,
 }
 
@@ -78,8 +78,8 @@ impl Tail {
         let lsn = record.lsn;
         for change in record.body.changes() {
             let Cell::Entry(Entry { slot: Some(slot), checksums, .. }) = change.cell else { continue };
-            if change.data_mask != 0 {
-                self.journaled.push_back((lsn, slot, change.data_mask));
+            if change.written_mask() != 0 {
+                self.journaled.push_back((lsn, slot, change.written_mask()));
             }
             if change.placed_mask != 0 {
                 self.placed.push_back(Placed { lsn, slot, mask: change.placed_mask, checksums });

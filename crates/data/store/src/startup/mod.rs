@@ -6,3 +6,4 @@ pub(crate) mod recovery;
 pub(crate) mod resize;
 pub(crate) mod start_log;
 pub(crate) mod unopened;
+pub(crate) mod upgrade;

@@ -2,12 +2,13 @@
 
 use super::recovery;
 use super::start_log::StartLog;
+use super::upgrade::durable_format;
 use crate::apply::queue::{ApplyQueue, BatchEnd};
 use crate::checkpoint::replay_cost::ReplayCost;
 use crate::checkpoint::state::Checkpoints;
 use crate::format::checkpoint::{self, Checkpoint, Geometry};
 use crate::format::starts::{self, Starts};
-use crate::format::{BLOCK, Salt, superblock};
+use crate::format::{BLOCK, DiskFormat, Salt, superblock};
 use crate::journal::durability::Durability;
 use crate::journal::ring::{Ring, file_name};
 use crate::journal::writer::Journal;
@@ -59,7 +60,7 @@ pub(crate) fn write_durably(dir: &dyn Dir, name: &str, offset: u64, content: &[u
     write().map_err(Error::io(format!("writing {name}")))
 }
 
-pub(crate) fn read_identity(dir: &dyn Dir) -> Result<Identity, Error> {
+pub(crate) fn read_superblock(dir: &dyn Dir) -> Result<(Identity, DiskFormat), Error> {
     // Formatting writes the superblock last. If it is missing or blank, formatting was not finished.
     let block = read_whole(dir, superblock::NAME)?.unwrap_or_default();
     if block.iter().all(|byte| *byte == 0) {
@@ -76,9 +77,9 @@ impl Engine {
             return Err(Error::Option { what: "capacity_bytes is more than 256 TiB" });
         }
         let _lock = lock(dir)?;
-        match read_identity(dir) {
+        match read_superblock(dir) {
             Err(Error::NotFormatted) => {}
-            Ok(found) => return Err(Error::AlreadyFormatted { disk: found.disk }),
+            Ok((found, _)) => return Err(Error::AlreadyFormatted { disk: found.disk }),
             Err(error) => return Err(error),
         }
         let salt = Salt::of_disk(identity.disk);
@@ -90,7 +91,7 @@ impl Engine {
         write_durably(dir, starts::NAME, starts.offset(), &starts.encode(salt))?;
         write_durably(dir, superblock::NAME, 0, &[0; BLOCK])?;
         dir.sync().map_err(Error::io("formatting"))?;
-        write_durably(dir, superblock::NAME, 0, &superblock::encode(identity))
+        write_durably(dir, superblock::NAME, 0, &superblock::encode(identity, DiskFormat::V2))
     }
 
     /// Opens a disk: locks the directory, raises the start counter, replays the journal and checks every map entry.
@@ -110,7 +111,7 @@ impl Engine {
     /// can be dropped without any change to the disk.
     pub fn look_at(dir: Arc<dyn Dir>, cluster: Option<ClusterId>) -> Result<Unopened, Error> {
         let lock = lock(&*dir)?;
-        let identity = read_identity(&*dir)?;
+        let (identity, _) = read_superblock(&*dir)?;
         if let Some(expected) = cluster.filter(|cluster| *cluster != identity.cluster) {
             return Err(Error::WrongCluster { found: identity.cluster, expected });
         }
@@ -135,6 +136,7 @@ impl Engine {
         let mut opened =
             Opened { start_count: count, crashed: !last.clean, power_was_lost, ..Opened::default() };
 
+        let format = durable_format(&*dir)?;
         let ring = Ring::open(&*dir, checkpoint.geometry)?;
         let data = dir.open(DATA, OpenMode::Existing).map_err(Error::io(DATA))?;
         data.expect_random_reads().map_err(Error::io(DATA))?;
@@ -142,6 +144,8 @@ impl Engine {
         let write_back = Arc::new(WriteBack::new(data.clone()));
         let mut engine = Engine {
             _lock: lock,
+            format,
+            wanted_format: format,
             salt,
             landing: Arc::default(),
             starts,

@@ -76,7 +76,10 @@ impl Engine {
                     if change.copy_from.is_some() {
                         quoin_types::mark!("recovery.copy_replayed");
                     }
-                    slots.extend(change.cell.slot().into_iter().chain(change.copy_from));
+                    if change.inherited_mask != 0 {
+                        quoin_types::mark!("recovery.hand_over_replayed");
+                    }
+                    slots.extend(change.slots());
                 }
                 group_bytes += Cost::of(&record).bytes;
                 group.push(record);
@@ -111,9 +114,8 @@ impl Engine {
         let replica = self.replicas.get_mut(&id).ok_or_else(damaged)?;
         let extents = replica.map.extents();
         for change in record.body.changes() {
-            let slots = change.cell.slot().into_iter().chain(change.copy_from);
             if change.extent.0 >= extents
-                || slots.into_iter().any(|slot| slot.0 >= capacity)
+                || change.slots().any(|slot| slot.0 >= capacity)
                 || !replica.has_layer(change.layer)
             {
                 return Err(damaged());
@@ -140,9 +142,11 @@ impl Engine {
     /// Reads all maps to find the used slots and the damaged entries.
     fn rebuild_slots(&mut self, opened: &mut Opened) -> Result<(), Error> {
         let Engine { space, replicas, pool, .. } = self;
+        let mut without_owner = Vec::new();
         for id in replicas.sorted_ids() {
             let Some(replica) = replicas.get_mut(&id) else { continue };
             let (mut allocated, mut found, mut twice) = (0, Vec::new(), None);
+            let mut borrowed = Vec::new();
             replica.map.scan(ExtentIndex(0), None, |extent, entry| {
                 let Some(entry) = entry else {
                     tracing::error!(replica = %id, %extent, "a map entry is damaged; the extent cannot be read");
@@ -151,6 +155,7 @@ impl Engine {
                     return true;
                 };
                 found.push((extent, Some((entry.version, entry.slot.is_some()))));
+                borrowed.extend(entry.borrowed.map(|borrowed| borrowed.slot));
                 if let Some(slot) = entry.slot {
                     allocated += 1;
                     if !space.claim(slot) {
@@ -169,6 +174,7 @@ impl Engine {
                         tracing::error!(replica = %id, %snapshot, %extent, "a snapshot's map entry is damaged");
                         return;
                     };
+                    borrowed.extend(cell.borrowed_slot());
                     if let Some(slot) = cell.slot() {
                         allocated += 1;
                         if !space.claim(slot) {
@@ -185,6 +191,8 @@ impl Engine {
                 ));
             }
             replica.extents_allocated = allocated;
+            borrowed.retain(|slot| slot.0 < space.slots().count() && !space.slots().is_used(*slot));
+            without_owner.extend(borrowed.into_iter().map(|slot| (id, slot)));
             // Counts all layers now, rather than later while clients wait.
             replica.space();
             for (extent, known) in found {
@@ -192,6 +200,13 @@ impl Engine {
                     Some((version, has_data)) => replica.map.note(extent, version, has_data),
                     None => replica.map.note_damaged(extent),
                 }
+            }
+        }
+        // E6: the entry that owned such a slot is damaged, but the blocks that others borrow are not. The first start
+        // that finds no borrower frees it.
+        for (id, slot) in without_owner {
+            if let Some(replica) = replicas.get_mut(&id) {
+                replica.extents_allocated += u64::from(space.claim(slot));
             }
         }
         Ok(())

@@ -23,7 +23,7 @@ impl Engine {
         }
         // The superblock comes first, because a slot beyond its capacity would be taken for damage.
         let identity = Identity { capacity_bytes, ..self.identity.clone() };
-        write_durably(&*self.dir, superblock::NAME, 0, &superblock::encode(&identity))?;
+        write_durably(&*self.dir, superblock::NAME, 0, &superblock::encode(&identity, self.format))?;
         self.identity = identity;
         self.space.resize(slots)?;
         Ok(None)

@@ -62,8 +62,11 @@ fn a_snapshot_is_one_record_whatever_it_holds() {
 /// Writing a part of an extent that a snapshot uses copies 64 KiB, later and to another slot. Until then, and after a
 /// crash, both versions can be read.
 #[test]
-fn the_first_partial_write_copies_and_later_ones_do_not() {
-    let (dir, mut engine) = disk(64);
+fn in_format_2_the_first_partial_write_copies_and_later_ones_do_not() {
+    let dir = MemDir::new();
+    format(&dir, 64);
+    let mut engine = open(&dir);
+    engine.create_replica(ONE, SEGMENT, Bytes::new()).unwrap();
     write(&mut engine, ONE, 1, 0, &[1, 2, 3, 4]).unwrap();
     write(&mut engine, ONE, 2, 10, &[5]).unwrap();
     snapshot(&mut engine, 1, 3);
@@ -469,8 +472,8 @@ fn an_unreadable_source_of_a_copy_only_damages_the_copy() {
     write(&mut engine, ONE, 3, 4, &[4]).unwrap();
     sync_only(&mut engine);
     let (operation, effect) = (Operation::Read, Effect::InputOutput);
-    // Fails the read of all blocks before the written one, and then that of the first block alone.
-    dir.inject(Fault { operation, name_prefix: "data".into(), after: 0, times: 2, effect });
+    // Fails the look into the page cache, the read of all blocks, and then that of the first block alone.
+    dir.inject(Fault { operation, name_prefix: "data".into(), after: 0, times: 3, effect });
     apply(&mut engine);
     assert_eq!(try_read_view(&mut engine, ONE, View::Live, 0, 4), Err(0));
     assert_eq!(read_view(&mut engine, View::Live, 1, 5), [1, 1, 1, 4, 1]);

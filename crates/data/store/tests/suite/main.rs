@@ -1,6 +1,7 @@
 //! All tests of the crate that use it from outside, as one program: a program for each file takes far longer to build.
 
 mod blocks;
+mod borrowing;
 mod common;
 mod failing_devices;
 mod faults;
@@ -17,6 +18,7 @@ mod scrub;
 mod shared_syncs;
 mod snapshot_space;
 mod twin;
+mod upgrade;
 mod write_back;
 mod write_through;
 mod zeroes;

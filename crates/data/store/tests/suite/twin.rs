@@ -7,7 +7,7 @@ use proptest::prelude::*;
 use proptest::test_runner::{RngSeed, TestRunner};
 use quoin_disk::{Dir, MemDir};
 use quoin_store::{
-    ApplyJob, CheckpointJob, Engine, ExtentOutcome, Lsn, ReadOutcome, ReadPlan, SyncJob, View,
+    ApplyJob, CheckpointJob, DiskFormat, Engine, ExtentOutcome, Lsn, ReadOutcome, ReadPlan, SyncJob, View,
 };
 use quoin_types::{ExtentIndex, ReplicaId, Seq, SnapshotId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -40,6 +40,7 @@ enum Op {
     Snapshot { id: u64, snapshot: u64 },
     DeleteSnapshot { id: u64, snapshot: u64 },
     Fold,
+    RaiseFormat,
     Shutdown,
     ProcessCrash,
     PowerLoss { seed: u64 },
@@ -76,11 +77,25 @@ fn ops() -> impl Strategy<Value = Op> {
         3 => (id.clone(), 1..5u64).prop_map(|(id, snapshot)| Op::Snapshot { id, snapshot }),
         2 => (id.clone(), 1..5u64).prop_map(|(id, snapshot)| Op::DeleteSnapshot { id, snapshot }),
         4 => Just(Op::Fold),
+        1 => Just(Op::RaiseFormat),
         3 => Just(Op::FinishRead),
         2 => (id, 0..6u32).prop_map(|(id, extent)| Op::ReadExtent { id, extent }),
         1 => Just(Op::Shutdown),
         1 => Just(Op::ProcessCrash),
         2 => any::<u64>().prop_map(|seed| Op::PowerLoss { seed }),
+    ]
+}
+
+/// Small changes of two extents among many snapshots, which make long lines of entries that borrow.
+fn borrowing_ops() -> impl Strategy<Value = Op> {
+    prop_oneof![
+        8 => (0..32u64, 1..4u64, 1..u64::MAX).prop_map(|(block, count, value)| Op::Write { id: 1, block, count, value }),
+        1 => (0..32u64, 1..4u64).prop_map(|(block, count)| Op::Zero { id: 1, block, count }),
+        5 => (1..5u64).prop_map(|snapshot| Op::Snapshot { id: 1, snapshot }),
+        3 => (1..5u64).prop_map(|snapshot| Op::DeleteSnapshot { id: 1, snapshot }),
+        5 => Just(Op::Fold),
+        2 => Just(Op::Commit),
+        20 => ops(),
     ]
 }
 
@@ -292,6 +307,7 @@ impl World {
                     self.record(Lsn(self.last().0 + 1));
                 }
             }
+            Op::RaiseFormat => self.engine.raise_format(DiskFormat::V3),
             Op::Shutdown => self.shutdown(),
             Op::ProcessCrash => {
                 let image = self.dir.process_crash();
@@ -519,6 +535,7 @@ impl World {
     fn reopen(&mut self, image: MemDir, durable: Option<Lsn>) -> quoin_store::Opened {
         (self.sync, self.apply, self.checkpoint) = (None, None, None);
         self.reads.clear();
+        assert_sound(&image);
         let (mut engine, opened) = try_open(Arc::new(image.clone()), self.boot).unwrap();
         if opened.power_was_lost {
             engine.power_loss_noted().unwrap();
@@ -627,7 +644,7 @@ fn observe_view(engine: &mut Engine, id: ReplicaId, view: View) -> (Vec<u64>, Ve
 }
 
 /// Runs half of the cases: two tests keep two processors busy.
-fn compare(half: u64) {
+fn compare(half: u64, format: DiskFormat, ops: impl Strategy<Value = Op>) {
     let config = ProptestConfig::default();
     // With the same seed, both halves would run the same cases.
     let rng_seed = match config.rng_seed {
@@ -640,6 +657,8 @@ fn compare(half: u64) {
         ProptestConfig { cases, rng_seed, failure_persistence: None, max_shrink_iters: 2000, ..config };
     let run = |ops: Vec<Op>| {
         let mut world = World::new();
+        world.engine.raise_format(format);
+        apply(&mut world.engine);
         world.run(&Op::Create { id: 1 });
         for op in ops {
             world.run(&op);
@@ -649,16 +668,16 @@ fn compare(half: u64) {
         world.check_space();
         Ok(())
     };
-    let result = TestRunner::new(config).run(&proptest::collection::vec(ops(), 1..120), run);
+    let result = TestRunner::new(config).run(&proptest::collection::vec(ops, 1..120), run);
     result.unwrap_or_else(|failure| panic!("{failure}"));
 }
 
 #[test]
 fn the_engine_behaves_like_its_twin() {
-    compare(0);
+    compare(0, DiskFormat::V2, ops());
 }
 
 #[test]
-fn the_engine_behaves_like_its_twin_in_other_cases() {
-    compare(1);
+fn the_engine_behaves_like_its_twin_while_entries_borrow() {
+    compare(1, DiskFormat::V3, borrowing_ops());
 }

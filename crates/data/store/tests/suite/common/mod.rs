@@ -8,7 +8,7 @@ pub(crate) use power::Losses;
 
 use bytes::Bytes;
 use quoin_disk::{Dir, MemDir};
-use quoin_store::{Engine, Error, Identity, Lsn, Opened, Options, PlaceId, ReadOutcome, View};
+use quoin_store::{DiskFormat, Engine, Error, Identity, Lsn, Opened, Options, PlaceId, ReadOutcome, View};
 use quoin_types::{BootId, ClusterId, DiskId, ReplicaId, Seq};
 use std::sync::Arc;
 
@@ -52,8 +52,16 @@ pub(crate) fn disk_with(extents: u64, segment_bytes: u64) -> (MemDir, Engine) {
     let dir = MemDir::new();
     format(&dir, extents);
     let mut engine = open(&dir);
+    upgrade(&mut engine);
     engine.create_replica(ONE, segment_bytes, Bytes::from_static(b"meta")).unwrap();
     (dir, engine)
+}
+
+/// Gives the disk the newest format.
+pub(crate) fn upgrade(engine: &mut Engine) {
+    engine.raise_format(DiskFormat::V3);
+    apply(engine);
+    assert_eq!(engine.disk_format(), DiskFormat::V3);
 }
 
 /// A block that is filled with a number.

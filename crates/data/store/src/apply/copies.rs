@@ -1,0 +1,88 @@
+//! Hands the blocks of records to write-back: those that they bring, and those that they have copied from other slots.
+
+use super::work::runs_of;
+use crate::format::BLOCK;
+use crate::format::record::{Copy, ExtentChange, Record};
+use crate::space::slots::Slot;
+use crate::write_back::Blocks;
+use quoin_types::collections::HashMap;
+use quoin_types::{BLOCK_BYTES, EXTENT_BYTES};
+use std::ops::Range;
+
+/// Puts the blocks in the order of the records, because a copy may read or replace what an earlier one has brought.
+/// Returns the number of bytes.
+pub(super) fn put_blocks(data: &Blocks, records: &[Record]) -> u64 {
+    let copies = needed_copies(records);
+    let mut buffer = vec![0; if copies.is_empty() { 0 } else { EXTENT_BYTES as usize }];
+    for (_, copy) in &copies {
+        // A miss starts the read, so the device gets all of them at once. An error comes again below.
+        let span = span_of(copy.mask);
+        let _ = data.read_cached_at(&mut buffer[span.clone()], copy.from.byte_offset() + span.start as u64);
+    }
+    let (mut copies, mut bytes) = (copies.into_iter().peekable(), 0);
+    for (index, record) in records.iter().enumerate() {
+        while let Some((_, copy)) = copies.next_if(|(of, _)| *of == index) {
+            copy_blocks(data, copy, &mut buffer);
+            bytes += u64::from(copy.mask.count_ones()) * BLOCK_BYTES;
+        }
+        for run in record.body.runs() {
+            data.put(run.byte_offset(), &run.data);
+            bytes += run.data.len() as u64;
+        }
+    }
+    bytes
+}
+
+/// The copies, each with the index of its record, without the blocks that later records bring anyway.
+fn needed_copies(records: &[Record]) -> Vec<(usize, Copy)> {
+    let copies_of = |index: usize| records[index].body.changes().iter().filter_map(ExtentChange::copy);
+    let mut brought: HashMap<Slot, u16> =
+        (0..records.len()).flat_map(copies_of).map(|copy| (copy.to, 0)).collect();
+    let mut needed = Vec::new();
+    for (index, record) in records.iter().enumerate().rev() {
+        for run in record.body.runs() {
+            brought.entry(run.slot).and_modify(|mask| *mask |= run.mask());
+        }
+        let rest = copies_of(index).map(|copy| Copy { mask: copy.mask & !brought[&copy.to], ..copy });
+        needed.extend(rest.filter(|copy| copy.mask != 0).map(|copy| (index, copy)));
+    }
+    needed.reverse();
+    needed
+}
+
+/// The bytes of a slot from the first of these blocks to the last.
+fn span_of(mask: u16) -> Range<usize> {
+    bytes_of(mask.trailing_zeros()..mask.ilog2() + 1)
+}
+
+fn bytes_of(blocks: Range<u32>) -> Range<usize> {
+    blocks.start as usize * BLOCK..blocks.end as usize * BLOCK
+}
+
+/// Reads the blocks in one piece, with those between them. A new slot gets these, too, so that one request writes all.
+/// `buffer` is as large as a slot.
+fn copy_blocks(data: &Blocks, Copy { from, to, mask, is_to_new_slot }: Copy, buffer: &mut [u8]) {
+    let span = span_of(mask);
+    let is_read = data.read_at(&mut buffer[span.clone()], from.byte_offset() + span.start as u64).is_ok();
+    if is_read && is_to_new_slot {
+        return data.put(to.byte_offset() + span.start as u64, &buffer[span]);
+    }
+    for bytes in runs_of(mask).map(bytes_of) {
+        let (start, run) = (bytes.start as u64, &mut buffer[bytes]);
+        if !is_read {
+            read_one_by_one(data, from.byte_offset() + start, run);
+        }
+        data.put(to.byte_offset() + start, run);
+    }
+}
+
+/// Reads the blocks one by one, so that a bad sector affects only its own block. That becomes zeros, which do not match
+/// its checksum, so it is as damaged as before.
+fn read_one_by_one(data: &Blocks, start: u64, buffer: &mut [u8]) {
+    for (offset, block) in (start..).step_by(BLOCK).zip(buffer.chunks_mut(BLOCK)) {
+        if let Err(error) = data.read_at(block, offset) {
+            tracing::error!(%error, offset, "cannot read a block that is shared with a snapshot");
+            block.fill(0);
+        }
+    }
+}

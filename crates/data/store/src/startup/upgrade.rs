@@ -1,0 +1,54 @@
+//! Raises the format of an open disk (E8). Whatever an older format contains is valid in the newer one, so only the
+//! superblock changes, with a write of one sector. When that is allowed is up to the engine's owner.
+
+use crate::format::{BLOCK, DiskFormat, superblock};
+use crate::startup::open::{read_superblock, write_durably};
+use crate::{Engine, Error, Identity};
+use quoin_disk::{Dir, OpenMode};
+
+/// The part of an apply job that raises the format.
+pub(crate) struct Upgrade {
+    identity: Identity,
+    format: DiskFormat,
+}
+
+impl Upgrade {
+    /// Returns the format, which is durable then.
+    pub(crate) fn run(&self, dir: &dyn Dir) -> Result<DiskFormat, Error> {
+        write_durably(dir, superblock::NAME, 0, &superblock::encode(&self.identity, self.format))?;
+        Ok(self.format)
+    }
+}
+
+/// The format that the device has. The last process may have ended before it could sync a new one, or have failed to.
+pub(super) fn durable_format(dir: &dyn Dir) -> Result<DiskFormat, Error> {
+    let reread = || {
+        let file = dir.open(superblock::NAME, OpenMode::Existing)?;
+        file.sync()?;
+        file.drop_cached(0, BLOCK as u64)
+    };
+    reread().map_err(Error::io(superblock::NAME))?;
+    Ok(read_superblock(dir)?.1)
+}
+
+impl Engine {
+    /// The disk's format.
+    pub fn disk_format(&self) -> DiskFormat {
+        self.format
+    }
+
+    /// Makes the next [`crate::ApplyJob`] raise the disk's format to this one. There is no way back.
+    pub fn raise_format(&mut self, format: DiskFormat) {
+        self.wanted_format = self.wanted_format.max(format);
+    }
+
+    /// Whether the format is yet to be raised.
+    pub fn is_raising_format(&self) -> bool {
+        self.wanted_format > self.format
+    }
+
+    pub(crate) fn upgrade(&self) -> Option<Upgrade> {
+        self.is_raising_format()
+            .then(|| Upgrade { identity: self.identity.clone(), format: self.wanted_format })
+    }
+}
