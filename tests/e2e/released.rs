@@ -59,6 +59,30 @@ fn settings(dev: &Dev, volume: &str) -> Value {
     ["name", "size_bytes", "replicas", "min_replicas", "durability"].map(|key| shown[key].clone()).into()
 }
 
+/// E8: the disks get format 3. Writes to `vol1` then borrow from slots that the release wrote, and a fold hands these on.
+fn works_in_the_new_format(dev: &Dev, nodes: u32) {
+    const BYTES: usize = 4 << 20;
+    for node in 1..=nodes {
+        until("the disk to have the new format", PATIENCE, || {
+            match dev.node_metric(node, "disk_format")? {
+                3.0 => Ok(()),
+                format => Err(format.to_string()),
+            }
+        });
+    }
+    let (before, mut nbd) = (sha256(dev, "vol1"), dev.nbd());
+    let mut expected = nbd.read(0, BYTES as u32).unwrap();
+    dev.quoin(&["snapshot", "create", "vol1", "upgraded"]).ok();
+    for offset in (8192..BYTES).step_by(64 << 10) {
+        nbd.write(offset as u64, &[6; 4096]).unwrap();
+        expected[offset..offset + 4096].fill(6);
+    }
+    assert!(nbd.read(0, BYTES as u32).unwrap() == expected);
+    assert_eq!(sha256(dev, "vol1@upgraded"), before);
+    dev.quoin(&["snapshot", "delete", "vol1", "upgraded"]).ok();
+    assert!(nbd.read(0, BYTES as u32).unwrap() == expected);
+}
+
 /// Opens a cluster and checks that the data is unchanged, the managers know each other's directories, and a restart
 /// works.
 fn opens(archive: &str, vol1: &str) {
@@ -76,6 +100,7 @@ fn opens(archive: &str, vol1: &str) {
         let all = known.len() == 3 && known.iter().all(|manager| manager["directory"].is_string());
         if all { Ok(()) } else { Err(managers.to_string()) }
     });
+    works_in_the_new_format(&dev, 3);
     dev.nbd().write(4096, &[5; 4096]).unwrap();
     dev.interrupt().ok();
     dev.start_again(&[]);
@@ -136,6 +161,7 @@ fn has_its_facts(release: &str, state: &str) {
     // The ids of what was deleted are not used again.
     assert_eq!(dev.json(&["volume", "create", "next", "--size", "1MiB"])["id"], 10);
     assert_eq!(dev.json(&["snapshot", "create", "next", "next"])["id"], 5);
+    works_in_the_new_format(&dev, 4);
     dev.interrupt().ok();
     check_snapshots(&dev, &facts);
 }

@@ -144,6 +144,45 @@ fn gateways_and_storage_nodes_work_with_managers_of_the_last_release() {
     work.verify(&mut Nbd::open(nbd, "db").unwrap()).unwrap();
 }
 
+/// E8
+#[test]
+fn a_storage_node_can_go_back_until_the_last_role_is_upgraded() {
+    const FORMAT: &str = "quoin_storage_node_disk_format";
+    let mut roles = Roles::start_released();
+    (1..=3).for_each(|number| manager(&mut roles, number, Version::Current));
+    let gateway = roles.start_gateway("gateway-1");
+    roles.quoin(&["volume", "create", "db", "--size", "16MiB"]).ok();
+    let mut nbd = Nbd::open(gateway, "db").unwrap();
+    nbd.write_fua(0, &[1; 8192]).unwrap();
+    for node in ["node-1", "node-2"] {
+        restart(&mut roles, "storage-node", node, Version::Current);
+        roles.until_healthy();
+    }
+    roles.quoin(&["snapshot", "create", "db", "monday"]).ok();
+    nbd.write_fua(0, &[2; 4096]).unwrap();
+    assert_eq!(roles.metric("node-1", FORMAT), Ok(2.0));
+    for (node, version) in
+        [("node-1", Version::Released), ("node-1", Version::Current), ("node-3", Version::Current)]
+    {
+        restart(&mut roles, "storage-node", node, version);
+        roles.until_healthy();
+    }
+    until("the disk to have the new format", PATIENCE, || match roles.metric("node-1", FORMAT)? {
+        3.0 => Ok(()),
+        format => Err(format.to_string()),
+    });
+
+    roles.end("node-1", Signal::TERM);
+    roles.version = Version::Released;
+    roles.start_again("storage-node", "node-1");
+    roles.finish("node-1").code(1);
+    assert!(roles.log("node-1").contains("superblock has format version 3"), "{}", roles.log("node-1"));
+    roles.version = Version::Current;
+    roles.start_again("storage-node", "node-1");
+    roles.until_healthy();
+    assert!(nbd.read(0, 8192).unwrap() == [[2; 4096], [1; 4096]].concat());
+}
+
 /// N8: it would take its snapshot like any other, without a pause.
 #[test]
 fn a_released_gateway_cannot_be_part_of_a_group() {

@@ -64,6 +64,8 @@ pub enum Feature {
     Backups,
     /// A steward that is being relieved stays if new work has come meanwhile.
     ConditionalRelief,
+    /// Storage nodes are told when to raise the format of their disks to 3.
+    DiskFormat3,
 }
 
 impl Feature {
@@ -76,7 +78,7 @@ impl Feature {
             OutdatedCopies | Refill | ReplicaLimits | SnapshotSizes | MoreEvents | NamedHistories => {
                 Format::V6
             }
-            Sources | Encryption | Backups | ConditionalRelief => Format::V6,
+            Sources | Encryption | Backups | ConditionalRelief | DiskFormat3 => Format::V6,
         }
     }
 }

@@ -44,6 +44,13 @@ async fn heartbeats(shell: &Shell, interval: Duration) {
         match shell.managers.heartbeat(interval, call).await {
             Ok(reply) => {
                 let registration = shell.agent.borrow_mut().on_heartbeat_reply(reply);
+                let ordered = shell.agent.borrow().ordered_format();
+                if let Some(format) = ordered {
+                    shell.event(|node, _| {
+                        node.on_disk_format(format);
+                        Ok(())
+                    });
+                }
                 if let Some(registration) = registration
                     && let Err(error) = start::register(&shell.managers, &registration).await
                 {

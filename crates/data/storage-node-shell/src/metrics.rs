@@ -45,7 +45,8 @@ const COUNTERS: [(&str, &str, Read); 20] = [
 ];
 
 /// Gauges: name, help and value.
-const GAUGES: [(&str, &str, Read); 8] = [
+const GAUGES: [(&str, &str, Read); 9] = [
+    ("disk_format", "The format of the disk", |node| node.engine().disk_format() as u64),
     ("capacity_bytes", "The disk's capacity", |node| node.engine().space().capacity_bytes),
     ("used_bytes", "How much of the disk is used", |node| node.engine().space().used_bytes),
     ("filesystem_full", "1 while the filesystem lacks room for the disk's capacity", |node| {

@@ -4,7 +4,7 @@
 use crate::node::Node;
 use crate::space_reports::SpaceReports;
 use quoin_api::v1::{HeartbeatReply, NodeHeartbeatRequest, RegisterNodeRequest, ReportReplicasRequest};
-use quoin_store::{Engine, Unopened};
+use quoin_store::{DiskFormat, Engine, Unopened};
 use quoin_types::{Moment, ReplicaId};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -106,6 +106,7 @@ impl Agent {
             without_lease: node.without_lease(&self.last_reply.silent, now),
             knows_readers: true,
             knows_encryption: true,
+            disk_format: node.engine().disk_format() as u32,
         }
     }
 
@@ -117,6 +118,11 @@ impl Agent {
         self.space.on_reply(reply.space_since);
         self.last_reply = reply;
         None
+    }
+
+    /// The format that the last reply has ordered for the node's disk, if any. Pass it to [`Node::on_disk_format`].
+    pub fn ordered_format(&self) -> Option<DiskFormat> {
+        DiskFormat::numbered(self.last_reply.disk_format)
     }
 
     /// The last heartbeat, after which nothing new is placed on the node.

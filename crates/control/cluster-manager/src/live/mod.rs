@@ -18,6 +18,7 @@ mod refusals;
 mod report;
 mod restarts;
 mod space;
+mod upgrade;
 
 pub(crate) use gateways::{GatewayReport, InUse};
 pub(crate) use key_orders::{KeyWish, Wrapping};

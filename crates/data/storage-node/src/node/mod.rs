@@ -48,8 +48,8 @@ use pull::Pulls;
 use quoin_replication::Timing;
 use quoin_replication::replica::{Persist, Replica, ReplicaMeta, Rest};
 use quoin_store::{
-    ApplyDone, ApplyJob, CheckpointDone, CheckpointJob, Engine, Lsn, Opened, PlaceDone, PlaceJob, ScrubJob,
-    SyncDone, SyncJob,
+    ApplyDone, ApplyJob, CheckpointDone, CheckpointJob, DiskFormat, Engine, Lsn, Opened, PlaceDone, PlaceJob,
+    ScrubJob, SyncDone, SyncJob,
 };
 use quoin_types::collections::{HashMap, HashSet};
 use quoin_types::{
@@ -591,6 +591,13 @@ impl Node {
         self.end_batch(now)
     }
 
+    /// Every role has been upgraded, so the disk may get this format (rule E8).
+    pub fn on_disk_format(&mut self, format: DiskFormat) {
+        self.engine.raise_format(format);
+        // The next pass of applying does it.
+        self.sync_policy.check_space();
+    }
+
     /// Does what has become due.
     ///
     /// # Errors
@@ -667,7 +674,7 @@ impl Node {
     /// this needs.
     fn fold(&mut self) -> Result<(), Fatal> {
         for _ in 0..FOLDS_PER_TICK {
-            if self.pace.holds(Party::Folds) {
+            if self.pace.holds(Party::Folds) || self.engine.must_wait_to_fold() {
                 self.folding = Folding::Unfinished;
                 break;
             }

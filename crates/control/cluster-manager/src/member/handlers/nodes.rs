@@ -196,6 +196,7 @@ pub(crate) fn heartbeat(
             leaving: request.leaving,
             knows_readers: request.knows_readers,
             knows_encryption: request.knows_encryption,
+            disk_format: request.disk_format,
             without_lease: request.without_lease.iter().filter_map(|id| InstanceId::from_slice(id)).collect(),
         };
         known = record_report(node, disk_id(&request.disk)?, start_count, report, cx);
@@ -215,7 +216,15 @@ pub(crate) fn heartbeat(
     }
     let silent = cx.duties.abandoned.to_check().map(|instance| instance.0.to_vec()).collect();
     let inspect = if known { cx.live.inspected(node, &request.inspected) } else { Vec::new() };
-    Ok(Step::Answer(v1::HeartbeatReply { known, silent, inspect, space_since, ..heartbeat_reply(cx) }))
+    let disk_format = cx.live.next_disk_format(cx.state, request.disk_format).unwrap_or(0);
+    Ok(Step::Answer(v1::HeartbeatReply {
+        known,
+        silent,
+        inspect,
+        space_since,
+        disk_format,
+        ..heartbeat_reply(cx)
+    }))
 }
 
 /// What every reply to a heartbeat has: the leader's address. Storage nodes and gateways at rest send nothing else, and
