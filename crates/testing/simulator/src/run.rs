@@ -140,6 +140,10 @@ fn play(world: &mut World, healed_ns: &mut Nanos) -> Result<(), String> {
 /// Creates the volumes, and waits until each has answered a request. The late ones are only scheduled.
 fn start_volumes(world: &mut World) -> Result<(), String> {
     until(world, SETUP_MAX, "the storage nodes do not register", |world| world.nodes_have_registered())?;
+    // In the other runs, the disks get their new format while clients write and faults come.
+    if !world.setup.has_old_gateway && world.fault_random.permille(600) {
+        until(world, SETUP_MAX, "the disks do not get the new format", |world| world.disks_are_upgraded())?;
+    }
     let (late, early): (Vec<_>, Vec<_>) =
         world.setup.volumes.iter().cloned().partition(|volume| volume.is_late);
     early.into_iter().for_each(|volume| world.create_volume(volume, 0));

@@ -240,6 +240,7 @@ const FAMILIES: &[(&str, &[Kind])] = &[
             Kind::KillGateway,
             Kind::BreakConnections,
             Kind::KillNode,
+            Kind::PowerNode,
             Kind::PauseNode,
             Kind::Reconfigure,
         ],

@@ -10,6 +10,7 @@ mod frames;
 mod full;
 mod gateway;
 mod groups;
+mod interruptions;
 mod iscsi_client;
 mod keys;
 mod leave;
@@ -115,6 +116,8 @@ pub(crate) enum Event {
     CreateVolume { name: String },
     /// A client may connect, send a request, or stop waiting.
     ClientAct { client: usize, timer: u64 },
+    /// A storage node crashes soon after a fold.
+    Interruption { node: usize, incarnation: u64 },
     /// A fault begins.
     Fault,
     /// A fault ends.
@@ -153,6 +156,7 @@ impl Event {
             Event::ClientAct { client, timer } => (16, *client, *timer as usize),
             Event::Replace { node } => (26, *node, 0),
             Event::CreateVolume { .. } => (11, 0, 0),
+            Event::Interruption { node, .. } => (40, *node, 0),
             Event::Fault => (17, 0, 0),
             Event::FaultEnds(_, a, b) => (18, *a, *b),
             Event::PlanMoment { number } => (27, *number as usize, 0),
@@ -334,6 +338,7 @@ impl World {
                 self.on_delivery(caller, incarnation, delivery);
             }
             Event::Watch { who, incarnation } => self.on_watch(who, incarnation),
+            Event::Interruption { node, incarnation } => self.on_interruption(node, incarnation),
             Event::NodeHeartbeat { node, incarnation } => self.node_heartbeat(node, incarnation),
             Event::ClientAct { client, timer } => self.client_act(client, timer),
             Event::Replace { node } => self.replace_lost(node),

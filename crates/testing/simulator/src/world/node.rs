@@ -241,6 +241,11 @@ impl World {
                 {
                     self.call_manager(Process::Node(index), Request::RegisterNode(registration));
                 }
+                if let Some(format) =
+                    self.nodes[index].volatile.agent.as_ref().and_then(Agent::ordered_format)
+                {
+                    self.raise_disk_format(index, format);
+                }
             }
             Request::ReportReplicas(_) => {
                 let Some(Reply::ReportReplicas(reply)) = reply(answer) else { return };
@@ -381,6 +386,15 @@ impl World {
         process.disk = process.disk.power_loss(seed);
     }
 
+    /// Takes the apply job that is open, if any.
+    pub(super) fn take_apply_job(&mut self, index: usize) -> Option<ApplyJob> {
+        let jobs = &mut self.nodes[index].volatile.jobs;
+        match jobs.extract_if(.., |_, job| matches!(job, Job::Apply(_))).next()? {
+            (_, Job::Apply(job)) => Some(job),
+            _ => None,
+        }
+    }
+
     /// Drops all open disk jobs and returns the syncs that had begun: a random half.
     fn syncs_begun(&mut self, index: usize) -> Vec<SyncJob> {
         let jobs = std::mem::take(&mut self.nodes[index].volatile.jobs);
@@ -507,6 +521,7 @@ impl World {
         let process = &mut self.nodes[index];
         if process.tick_timer == timer {
             (process.volatile.ticked_at, process.volatile.tick_at) = (now, None);
+            self.aim_at_fold(index);
             self.node_event(index, Node::tick);
         }
     }

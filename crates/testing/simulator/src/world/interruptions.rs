@@ -1,0 +1,73 @@
+//! Crashes in the middle of work that is over too soon for chance to hit it often: the change of a disk's format (E8),
+//! and folds (E7). They happen only in runs whose faults end storage nodes in the same way.
+
+use super::{Event, Process, World};
+use crate::faults::Kind;
+use crate::queue::MILLISECOND;
+use quoin_store::DiskFormat;
+
+/// How often, in a thousand, a change of the format is interrupted, and a tick that folds.
+const UPGRADES_PERMILLE: u64 = 300;
+const FOLDS_PERMILLE: u64 = 100;
+
+impl World {
+    /// Whether all disks have the newest format.
+    pub(crate) fn disks_are_upgraded(&self) -> bool {
+        let mut nodes = self.nodes.iter().map(|process| process.node.as_ref());
+        nodes.all(|node| node.is_some_and(|node| node.engine().disk_format() == DiskFormat::V3))
+    }
+
+    /// The managers have told a node to raise its disk's format.
+    pub(super) fn raise_disk_format(&mut self, index: usize, format: DiskFormat) {
+        self.node_event(index, |node, _| {
+            node.on_disk_format(format);
+            Ok(())
+        });
+        let is_raising =
+            self.nodes[index].node.as_ref().is_some_and(|node| node.engine().is_raising_format());
+        if is_raising && self.interrupts(UPGRADES_PERMILLE) {
+            quoin_types::mark!("upgrade.interrupted");
+            self.interrupt_node(index);
+        }
+    }
+
+    /// A node is about to tick. If it folds, it may crash at any stage of the records' way to the disk.
+    pub(super) fn aim_at_fold(&mut self, index: usize) {
+        let folds = self.nodes[index].node.as_ref().is_some_and(|node| node.engine().has_folding());
+        if folds && self.interrupts(FOLDS_PERMILLE) {
+            let mean = self.fault_random.pick(&[1, 20, 200]) * MILLISECOND;
+            let event = Event::Interruption { node: index, incarnation: self.nodes[index].incarnation };
+            self.queue.push(self.now + self.fault_random.wait(mean), event);
+        }
+    }
+
+    pub(super) fn on_interruption(&mut self, index: usize, incarnation: u64) {
+        if self.nodes[index].incarnation == incarnation && !self.healed {
+            quoin_types::mark!("layers.fold_interrupted");
+            self.interrupt_node(index);
+        }
+    }
+
+    fn interrupts(&mut self, permille: u64) -> bool {
+        !self.healed && !self.crashes().is_empty() && self.fault_random.permille(permille)
+    }
+
+    fn crashes(&self) -> Vec<Kind> {
+        [Kind::KillNode, Kind::PowerNode]
+            .into_iter()
+            .filter(|kind| self.setup.faults.contains(kind))
+            .collect()
+    }
+
+    /// Ends a node's process when its apply job has written everything and synced nothing.
+    fn interrupt_node(&mut self, index: usize) {
+        if let Some(job) = self.take_apply_job(index) {
+            self.nodes[index].disk.while_losing_power(|| job.run());
+        }
+        let (crashes, away) = (self.crashes(), self.fault_random.wait(100 * MILLISECOND));
+        match self.fault_random.pick(&crashes) {
+            Kind::PowerNode => self.lose_power(self.nodes[index].machine, away),
+            _ => self.kill(Process::Node(index), away),
+        }
+    }
+}
