@@ -15,9 +15,9 @@ pub(super) fn put_blocks(data: &Blocks, records: &[Record]) -> u64 {
     let copies = needed_copies(records);
     let mut buffer = vec![0; if copies.is_empty() { 0 } else { EXTENT_BYTES as usize }];
     for (_, copy) in &copies {
-        // A miss starts the read, so the device gets all of them at once. An error comes again below.
-        let span = span_of(copy.mask);
-        let _ = data.read_cached_at(&mut buffer[span.clone()], copy.from.byte_offset() + span.start as u64);
+        // The device works on all of them while this thread waits for the first.
+        let (start, span) = (copy.from.byte_offset(), span_of(copy.mask));
+        data.file().prefetch(start + span.start as u64..start + span.end as u64);
     }
     let (mut copies, mut bytes) = (copies.into_iter().peekable(), 0);
     for (index, record) in records.iter().enumerate() {

@@ -472,8 +472,8 @@ fn an_unreadable_source_of_a_copy_only_damages_the_copy() {
     write(&mut engine, ONE, 3, 4, &[4]).unwrap();
     sync_only(&mut engine);
     let (operation, effect) = (Operation::Read, Effect::InputOutput);
-    // Fails the look into the page cache, the read of all blocks, and then that of the first block alone.
-    dir.inject(Fault { operation, name_prefix: "data".into(), after: 0, times: 3, effect });
+    // Fails the read of all blocks, and then that of the first block alone.
+    dir.inject(Fault { operation, name_prefix: "data".into(), after: 0, times: 2, effect });
     apply(&mut engine);
     assert_eq!(try_read_view(&mut engine, ONE, View::Live, 0, 4), Err(0));
     assert_eq!(read_view(&mut engine, View::Live, 1, 5), [1, 1, 1, 4, 1]);
