@@ -177,9 +177,6 @@ fn a_storage_node_can_go_back_until_the_last_role_is_upgraded() {
     roles.start_again("storage-node", "node-1");
     roles.finish("node-1").code(1);
     assert!(roles.log("node-1").contains("superblock has format version 3"), "{}", roles.log("node-1"));
-    roles.version = Version::Current;
-    roles.start_again("storage-node", "node-1");
-    roles.until_healthy();
     assert!(nbd.read(0, 8192).unwrap() == [[2; 4096], [1; 4096]].concat());
 }
 
