@@ -329,7 +329,9 @@ fn at_rest(world: &mut World) -> bool {
         positions.first().is_some_and(|first| first.is_some() && positions.iter().all(|other| other == first))
     });
     // A retained volume has no clients that would have waited for its copies. One that joins has the position at once.
-    let is_repaired = |volume: &Volume| volume.retained.is_none() || volume.attachment.is_none();
+    // It is still to be repaired if its last steward had to leave early.
+    let is_repaired =
+        |volume: &Volume| volume.retained.is_none() || (volume.attachment.is_none() && !volume.dirty);
     agree && world.managers.volumes().all(is_repaired) && world.nodes.iter().all(|node| node.is_quiet())
 }
 

@@ -7,7 +7,9 @@ use quoin_storage_node::node::Node;
 
 pub(crate) fn check(setup: &Setup, node: &Node) -> Result<(), String> {
     // A block that a defective disk cannot read for a snapshot's sake is copied as zeros, so that it gets repaired.
-    let may_be_damaged = setup.faults.contains(&Kind::Rot) || setup.has_defects;
+    // A rotten record may have been applied before it was lost, so that its block no longer fits the older entry.
+    let may_be_damaged =
+        [Kind::Rot, Kind::RotTail].iter().any(|kind| setup.faults.contains(kind)) || setup.has_defects;
     if may_be_damaged || node.engine().statistics().mismatches == 0 {
         return Ok(());
     }
