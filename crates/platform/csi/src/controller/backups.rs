@@ -60,12 +60,16 @@ async fn advance(
     let repository = Repository::named(managers, repository).await?;
     let handle = &BackupHandle { repository: repository.tag(), volume, name: name.to_owned() };
     // The jobs come first, because a repository lists a backup before the managers have accepted it.
-    let last = last_job(managers, handle).await?.filter(|job| snapshot_of(job).is_some());
+    let last = last_job(managers, handle).await?;
+    // A series that has lost its head lists deleted backups, too.
+    let is_deleted =
+        last.as_ref().is_some_and(|job| snapshot_of(job).is_none() && job.stage() == Stage::Done);
+    let last = last.filter(|job| snapshot_of(job).is_some());
     if let Some(uploading) = uploading(managers, handle, last.as_ref()).await? {
         return Ok(uploading);
     }
     // B1: only an accepted head is sure to stay.
-    let is_settled = last.as_ref().is_none_or(|job| job.stage() == Stage::Done);
+    let is_settled = !is_deleted && last.as_ref().is_none_or(|job| job.stage() == Stage::Done);
     if let Some(backup) = repository.look_up(handle).await?.backup.filter(|_| is_settled) {
         delete_own_snapshot(managers, handle).await?;
         return Ok(describe(handle, &backup));
