@@ -11,9 +11,10 @@ const UPGRADES_PERMILLE: u64 = 300;
 const FOLDS_PERMILLE: u64 = 100;
 
 impl World {
-    /// Whether all disks have the newest format.
+    /// Whether all disks have the newest format, except those of nodes that join later.
     pub(crate) fn disks_are_upgraded(&self) -> bool {
-        let mut nodes = self.nodes.iter().map(|process| process.node.as_ref());
+        let mut nodes =
+            self.nodes.iter().filter(|process| !process.is_kept_down).map(|process| process.node.as_ref());
         nodes.all(|node| node.is_some_and(|node| node.engine().disk_format() == DiskFormat::V3))
     }
 
