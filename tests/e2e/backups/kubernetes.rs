@@ -194,9 +194,17 @@ fn a_backup_that_is_listed_is_not_ready_unless_its_job_has_succeeded() {
     let with_backup = fs::read(&head).unwrap();
     plugin.delete_snapshot(&handle).unwrap();
 
-    // The second job cannot succeed, because the heads are away.
+    // Without its heads, the repository lists the deleted backup again.
     let (heads, away) = (head.parent().unwrap(), dev.beside("heads"));
     fs::rename(heads, &away).unwrap();
+    assert_eq!(listed(&plugin, &handle), []);
+    let from = CreateVolumeRequest {
+        volume_content_source: content_source(&handle),
+        ..claim_request("pvc-2", "shop/copy", &[])
+    };
+    refused(provision(&plugin, from), Code::NotFound, "has no");
+
+    // The second job cannot succeed either.
     assert!(!back_up(&plugin, &id, "first", "local").unwrap().ready_to_use);
     let jobs = run(&dev, "backup jobs")["jobs"].take();
     let job = jobs.as_array().unwrap().iter().find(|job| job["name"] == "first").unwrap();

@@ -3,7 +3,7 @@
 //! A backup is made from an ordinary snapshot, which is deleted when the backup is complete. The hidden one of a job would
 //! not do: the caller is told the backup's instant before the upload, so a job that fails must be repeated with the same.
 
-use super::repository::{self, Repository};
+use super::repository::{self, Entry, Repository};
 use super::{ask, if_found, names, snapshots};
 use crate::v1::Snapshot;
 use crate::{BackupHandle, Deadline, VolumeHandle};
@@ -61,16 +61,14 @@ async fn advance(
     let handle = &BackupHandle { repository: repository.tag(), volume, name: name.to_owned() };
     // The jobs come first, because a repository lists a backup before the managers have accepted it.
     let last = last_job(managers, handle).await?;
-    // A series that has lost its head lists deleted backups, too.
-    let is_deleted =
-        last.as_ref().is_some_and(|job| snapshot_of(job).is_none() && job.stage() == Stage::Done);
-    let last = last.filter(|job| snapshot_of(job).is_some());
     if let Some(uploading) = uploading(managers, handle, last.as_ref()).await? {
         return Ok(uploading);
     }
+    let entry = look_up(&repository, handle, last.as_ref()).await?;
+    let last = last.filter(|job| snapshot_of(job).is_some());
     // B1: only an accepted head is sure to stay.
-    let is_settled = !is_deleted && last.as_ref().is_none_or(|job| job.stage() == Stage::Done);
-    if let Some(backup) = repository.look_up(handle).await?.backup.filter(|_| is_settled) {
+    let is_settled = last.as_ref().is_none_or(|job| job.stage() == Stage::Done);
+    if let Some(backup) = entry.backup.filter(|_| is_settled) {
         delete_own_snapshot(managers, handle).await?;
         return Ok(describe(handle, &backup));
     }
@@ -114,20 +112,20 @@ async fn advance(
 /// `None` if there is no such backup.
 pub(super) async fn find(managers: &Managers, handle: &BackupHandle) -> Result<Option<Snapshot>> {
     let cluster = repository::cluster(managers).await?;
-    if cluster.cluster_id == handle.volume.cluster.0 {
-        let last = last_job(managers, handle).await?;
-        if let Some(uploading) = uploading(managers, handle, last.as_ref()).await? {
-            return Ok(Some(uploading));
-        }
+    let last = last_job_if_ours(managers, &cluster, handle).await?;
+    if let Some(uploading) = uploading(managers, handle, last.as_ref()).await? {
+        return Ok(Some(uploading));
     }
-    let entry = Repository::of(managers, &cluster, handle).await?.look_up(handle).await?;
+    let entry = look_up(&Repository::of(managers, &cluster, handle).await?, handle, last.as_ref()).await?;
     Ok(entry.certain()?.map(|backup| describe(handle, &backup)))
 }
 
 /// What the managers are to restore, and its size.
 pub(super) async fn source(managers: &Managers, handle: &BackupHandle) -> Result<(api::BackupRef, u64)> {
-    let repository = Repository::of(managers, &repository::cluster(managers).await?, handle).await?;
-    let Some(backup) = repository.look_up(handle).await?.certain()? else {
+    let cluster = repository::cluster(managers).await?;
+    let last = last_job_if_ours(managers, &cluster, handle).await?;
+    let repository = Repository::of(managers, &cluster, handle).await?;
+    let Some(backup) = look_up(&repository, handle, last.as_ref()).await?.certain()? else {
         return Err(Status::not_found(format!("repository {} has no {handle}", repository.name())));
     };
     if backup.is_damaged {
@@ -167,7 +165,7 @@ pub(super) async fn delete(managers: &Managers, handle: &BackupHandle) -> Result
     }
     delete_own_snapshot(managers, handle).await?;
     let repository = Repository::of(managers, &cluster, handle).await?;
-    let entry = repository.look_up(handle).await?;
+    let entry = look_up(&repository, handle, last.as_ref()).await?;
     // A job that was given up may still write its head, unless a later one has superseded it.
     let is_settled = last.as_ref().is_none_or(|job| job.stage() == Stage::Done);
     if entry.backup.is_none() && entry.is_certain && is_settled {
@@ -202,6 +200,27 @@ async fn until_deleted(managers: &Managers, id: u64) -> Result<()> {
             }
         }
     }
+}
+
+/// A series that has lost its head lists deleted backups, too, so a deletion that the managers remember overrules it.
+async fn look_up(
+    repository: &Repository,
+    handle: &BackupHandle,
+    last: Option<&api::BackupJob>,
+) -> Result<Entry> {
+    if last.is_some_and(|job| snapshot_of(job).is_none() && job.stage() == Stage::Done) {
+        return Ok(Entry { backup: None, is_certain: true });
+    }
+    repository.look_up(handle).await
+}
+
+/// Jobs name volumes by their number, which means another volume in another cluster.
+async fn last_job_if_ours(
+    managers: &Managers,
+    cluster: &api::ClusterStatus,
+    handle: &BackupHandle,
+) -> Result<Option<api::BackupJob>> {
+    if cluster.cluster_id == handle.volume.cluster.0 { last_job(managers, handle).await } else { Ok(None) }
 }
 
 /// The last job that makes or deletes a backup of this cluster, unless the managers have forgotten it.
