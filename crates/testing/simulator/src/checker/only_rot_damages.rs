@@ -5,11 +5,10 @@ use crate::faults::Kind;
 use crate::setup::Setup;
 use quoin_storage_node::node::Node;
 
-pub(crate) fn check(setup: &Setup, node: &Node) -> Result<(), String> {
+pub(crate) fn check(setup: &Setup, node: &Node, has_lost_records: bool) -> Result<(), String> {
     // A block that a defective disk cannot read for a snapshot's sake is copied as zeros, so that it gets repaired.
     // A rotten record may have been applied before it was lost, so that its block no longer fits the older entry.
-    let may_be_damaged =
-        [Kind::Rot, Kind::RotTail].iter().any(|kind| setup.faults.contains(kind)) || setup.has_defects;
+    let may_be_damaged = setup.faults.contains(&Kind::Rot) || setup.has_defects || has_lost_records;
     if may_be_damaged || node.engine().statistics().mismatches == 0 {
         return Ok(());
     }

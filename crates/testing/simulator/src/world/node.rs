@@ -129,6 +129,8 @@ pub(crate) struct NodeProcess {
     pub(crate) refused: bool,
     /// The journal has rotted, and the node has not started since.
     pub(crate) rotted: bool,
+    /// The node has started from a journal that had rotted.
+    has_lost_records: bool,
     id: NodeId,
     instance: InstanceId,
     tick_timer: u64,
@@ -161,6 +163,7 @@ impl NodeProcess {
             is_kept_down: false,
             refused: false,
             rotted: false,
+            has_lost_records: false,
             id: NodeId(0),
             instance: InstanceId::default(),
             tick_timer: 0,
@@ -297,7 +300,7 @@ impl World {
         match unopened.open(boot, options(&self.setup), StartMark::from(process.instance)) {
             Ok(opened) => {
                 process.volatile.opened = Some(opened);
-                process.rotted = false;
+                process.has_lost_records |= std::mem::take(&mut process.rotted);
             }
             // Other users have the space for now; the supervisor tries again.
             Err(quoin_store::Error::Io { .. } | quoin_store::Error::NoSpace) => {
@@ -421,7 +424,7 @@ impl World {
         index: usize,
         event: impl FnOnce(&mut Node, Moment) -> Result<(), Fatal>,
     ) {
-        let now = self.node_moment(index);
+        let (now, has_lost_records) = (self.node_moment(index), self.nodes[index].has_lost_records);
         let Some(node) = self.nodes[index].node.as_mut() else { return };
         if event(node, now).and_then(|()| node.end_batch(now)).is_err() {
             self.end_node(index);
@@ -429,7 +432,7 @@ impl World {
         }
         node.check_invariants();
         let (outputs, is_whole) =
-            (node.outputs(), crate::checker::only_rot_damages::check(&self.setup, node));
+            (node.outputs(), crate::checker::only_rot_damages::check(&self.setup, node, has_lost_records));
         self.fail_if(is_whole);
         self.arm_node_tick(index);
         self.carry_out_node(index, outputs);
