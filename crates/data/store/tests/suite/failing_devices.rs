@@ -2,7 +2,6 @@
 //! version, and clocks that jump.
 
 use crate::common::*;
-use bytes::Bytes;
 use quoin_disk::{Dir, Effect, Fault, FaultyDir, MemDir, OpenMode, Operation, OsDir};
 use quoin_store::{Engine, Error, ReadOutcome, Scrub, View, check};
 use std::io::IoSlice;
@@ -16,11 +15,7 @@ fn fault(operation: Operation, name: &str, effect: Effect) -> Fault {
 
 /// A disk in memory that can fail, with data that is applied, and data that is only in the journal.
 fn faulty() -> (MemDir, FaultyDir, Engine) {
-    let memory = MemDir::new();
-    format(&memory, 16);
-    let dir = FaultyDir::new(Arc::new(memory.clone()));
-    let (mut engine, _) = try_open(Arc::new(dir.clone()), 1).unwrap();
-    engine.create_replica(ONE, 16 * EXTENT, Bytes::new()).unwrap();
+    let (memory, dir, mut engine) = faulty_disk();
     write(&mut engine, ONE, 1, 0, &[1, 2, 3]).unwrap();
     checkpoint(&mut engine);
     write(&mut engine, ONE, 2, 20, &[4]).unwrap();

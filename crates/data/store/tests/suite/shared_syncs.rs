@@ -1,19 +1,8 @@
 //! E4 for files that several threads sync. Linux reports a failed write-back to only one of them, as the faults here do.
 
 use crate::common::*;
-use bytes::Bytes;
-use quoin_disk::{Effect, Fault, FaultyDir, MemDir, Operation};
+use quoin_disk::{Effect, Fault, FaultyDir, Operation};
 use quoin_store::{CheckpointJob, Engine, SyncJob};
-use std::sync::Arc;
-
-fn faulty() -> (MemDir, FaultyDir, Engine) {
-    let memory = MemDir::new();
-    format(&memory, 16);
-    let dir = FaultyDir::new(Arc::new(memory.clone()));
-    let (mut engine, _) = try_open(Arc::new(dir.clone()), 1).unwrap();
-    engine.create_replica(ONE, 16 * EXTENT, Bytes::new()).unwrap();
-    (memory, dir, engine)
-}
 
 fn fail_one_sync(dir: &FaultyDir, name: &str) {
     let (operation, effect) = (Operation::Sync, Effect::InputOutput);
@@ -33,7 +22,7 @@ fn both_jobs(engine: &mut Engine) -> (CheckpointJob, SyncJob) {
 #[test]
 fn placed_data_is_not_durable_if_a_checkpoint_was_told_of_the_failure() {
     for fails_in_a_step in [true, false] {
-        let (_, dir, mut engine) = faulty();
+        let (_, dir, mut engine) = faulty_disk();
         let (checkpoint, sync) = both_jobs(&mut engine);
         let durable = engine.durable();
         while !fails_in_a_step && checkpoint.step().is_some() {}
@@ -47,7 +36,7 @@ fn placed_data_is_not_durable_if_a_checkpoint_was_told_of_the_failure() {
 /// The next start would not replay the write whose block may be lost.
 #[test]
 fn no_checkpoint_is_written_if_a_sync_was_told_of_the_failure() {
-    let (memory, dir, mut engine) = faulty();
+    let (memory, dir, mut engine) = faulty_disk();
     let (checkpoint, sync) = both_jobs(&mut engine);
     let checkpoints = || ["checkpoint.0", "checkpoint.1"].map(|name| bytes_of(&memory, name));
     let before = checkpoints();
@@ -62,7 +51,7 @@ fn no_checkpoint_is_written_if_a_sync_was_told_of_the_failure() {
 /// The engine syncs by itself when the journal is full, even while a job does so.
 #[test]
 fn a_full_journal_is_not_durable_if_a_job_was_told_of_the_failure() {
-    let (_, dir, mut engine) = faulty();
+    let (_, dir, mut engine) = faulty_disk();
     engine.commit().unwrap();
     let (durable, sync) = (engine.durable(), engine.start_sync().unwrap());
     fail_one_sync(&dir, "journal.");

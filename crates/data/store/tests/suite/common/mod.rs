@@ -7,7 +7,7 @@ pub(crate) use files::{bytes_of, damage, find, flip, overwrite};
 pub(crate) use power::Losses;
 
 use bytes::Bytes;
-use quoin_disk::{Dir, MemDir};
+use quoin_disk::{Dir, FaultyDir, MemDir};
 use quoin_store::{DiskFormat, Engine, Error, Identity, Lsn, Opened, Options, PlaceId, ReadOutcome, View};
 use quoin_types::{BootId, ClusterId, DiskId, ReplicaId, Seq};
 use std::sync::Arc;
@@ -16,6 +16,16 @@ pub(crate) const BLOCK: usize = 4096;
 pub(crate) const EXTENT: u64 = 65536;
 pub(crate) const CLUSTER: ClusterId = ClusterId([7; 16]);
 pub(crate) const ONE: ReplicaId = ReplicaId(1);
+
+/// A disk in memory that can fail, with one empty replica.
+pub(crate) fn faulty_disk() -> (MemDir, FaultyDir, Engine) {
+    let memory = MemDir::new();
+    format(&memory, 16);
+    let dir = FaultyDir::new(Arc::new(memory.clone()));
+    let (mut engine, _) = try_open(Arc::new(dir.clone()), 1).unwrap();
+    engine.create_replica(ONE, 16 * EXTENT, Bytes::new()).unwrap();
+    (memory, dir, engine)
+}
 
 pub(crate) fn options() -> Options {
     Options { journal_file_bytes: 64 << 10, journal_files: 4, reserve_bytes: 0 }
