@@ -108,7 +108,7 @@ pub(crate) fn run_for(server: &Server, workload: &Workload, seconds: u32) -> (Va
         format!("--rw={}", workload.pattern),
         format!("--bs={}", workload.block_bytes),
         format!("--runtime={seconds}"),
-        "--time_based".into(),
+        if workload.is_cold { "--random_generator=lfsr" } else { "--time_based" }.into(),
         "--rwmixread=70".into(),
         format!("--unified_rw_reporting={}", if workload.section() == "mixed" { "mixed" } else { "none" }),
     ];

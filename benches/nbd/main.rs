@@ -18,7 +18,7 @@ use quoin_e2e::Dev;
 use servers::{Against, Server};
 use std::path::PathBuf;
 use table::Table;
-use workload::{Mode, WORKLOADS, Workload};
+use workload::{Mode, ON_THE_DISK, WORKLOADS, Workload};
 
 /// The size of every volume and file. All of it is written before anything is measured.
 const SIZE: &str = "1GiB";
@@ -44,6 +44,9 @@ fn main() -> Result<(), String> {
     let wanted: Vec<(Mode, &Workload)> = [Mode::Flush, Mode::WriteThrough]
         .into_iter()
         .flat_map(|mode| WORKLOADS.iter().map(move |workload| (mode, workload)))
+        .chain(
+            ON_THE_DISK.iter().filter(|_| options.beside.is_some()).map(|workload| (Mode::Flush, workload)),
+        )
         .filter(|(mode, workload)| options.selection.wants(&workload.line(*mode)))
         .collect();
     let (counts, idle) = (options.selection.wants("counts"), options.selection.wants("idle"));
@@ -130,7 +133,9 @@ fn in_turns(options: &Options, servers: &[&Server], workload: &Workload) -> Vec<
     let mut turns: Vec<Vec<fio::Turn>> = servers.iter().map(|_| Vec::new()).collect();
     for _ in 0..options.rounds {
         for (server, turns) in servers.iter().zip(&mut turns) {
-            if workload.pattern.contains("read") || workload.pattern == "randrw" {
+            if workload.is_cold {
+                server.cool();
+            } else if workload.pattern.contains("read") || workload.pattern == "randrw" {
                 server.warm();
             }
             turns.push(fio::run(server, workload, options.seconds));

@@ -61,6 +61,10 @@ impl Server {
         page_cache::warm(&self.files);
     }
 
+    pub(crate) fn cool(&self) {
+        page_cache::evict(&self.files);
+    }
+
     pub(crate) fn write_back(&self) {
         page_cache::write_back(&self.files);
     }

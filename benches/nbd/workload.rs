@@ -40,6 +40,8 @@ pub(crate) struct Workload {
     pub(crate) outstanding: u32,
     /// Whether each write is followed by a flush.
     pub(crate) fsync: bool,
+    /// Whether the data is removed from the page cache before each turn, which then reads nothing twice.
+    pub(crate) is_cold: bool,
     /// Whether mode `write-through` is compared with a raw file with `O_DSYNC`.
     pub(crate) raw: bool,
     pub(crate) targets: &'static [Target],
@@ -90,6 +92,7 @@ const RANDOM: Workload = Workload {
     block_bytes: 4096,
     outstanding: 1,
     fsync: false,
+    is_cold: false,
     raw: false,
     targets: &[],
     cpu_us_max: None,
@@ -132,4 +135,14 @@ pub(crate) const WORKLOADS: [Workload; 9] = [
         targets: &[flush(0.33)],
         ..RANDOM
     },
+];
+
+const COLD: Workload = Workload { pattern: "randread", is_cold: true, ..RANDOM };
+
+/// Further lines for the comparison of two versions.
+pub(crate) const ON_THE_DISK: [Workload; 4] = [
+    Workload { name: "commit 8k", pattern: "write", block_bytes: 8192, fsync: true, ..RANDOM },
+    Workload { name: "cold 4k x1", ..COLD },
+    Workload { name: "cold 4k x32", outstanding: 32, ..COLD },
+    Workload { name: "cold 1m x8", pattern: "read", is_cold: true, ..SEQUENTIAL },
 ];
