@@ -12,6 +12,7 @@ mod attach;
 mod catch_up;
 mod choice;
 mod configure;
+mod habit;
 mod invariants;
 mod lateness;
 mod log;
@@ -32,6 +33,7 @@ pub use voter::VoterConfig;
 use crate::timing::Timing;
 use attach::Base;
 use bytes::Bytes;
+use habit::FlushHabit;
 use log::Log;
 use quoin_types::block::BlockRun;
 use quoin_types::collections::HashMap;
@@ -143,8 +145,8 @@ pub trait Links {
     fn credit(&self, node: NodeId, extents: u64) -> Credit;
     /// Uses up credit.
     fn spend(&mut self, node: NodeId, extents: u64);
-    /// Asks a node to sync what was sent to it without waiting for more, because a client waits for it. This is only a
-    /// hint, sent once for everything that is sent with it.
+    /// Asks a node to sync what was sent to it without waiting for more, because a client waits for it, or soon will.
+    /// This is only a hint, sent once for everything that is sent with it.
     fn sync(&mut self, _node: NodeId) {}
     /// Whether the node understands [`Message::Changes`].
     fn knows_changes(&self, _node: NodeId) -> bool {
@@ -235,6 +237,7 @@ pub struct Segment {
     /// none starts before the segment is served (attach, step 6).
     acknowledge_accepted: VecDeque<(Seq, Token)>,
     acknowledge_durable: BTreeSet<(Seq, Token)>,
+    flush_habit: FlushHabit,
     /// Changes, flushes and reads in order that could not start yet.
     waiting: VecDeque<(Token, Request)>,
     /// Reads that could not start yet. They do not wait for changes, because unanswered ones have no order yet.
@@ -294,6 +297,7 @@ impl Segment {
             durable: Seq::ZERO,
             acknowledge_accepted: VecDeque::new(),
             acknowledge_durable: BTreeSet::new(),
+            flush_habit: FlushHabit::default(),
             waiting: VecDeque::new(),
             waiting_reads: VecDeque::new(),
             reads: HashMap::default(),

@@ -76,6 +76,7 @@ impl Segment {
                 None
             }
             Request::Flush => {
+                self.flush_habit.flushes();
                 self.await_durable(self.committed, token, links);
                 None
             }
@@ -150,7 +151,7 @@ impl Segment {
         for index in 0..self.voters.len() {
             self.pump(index, now, links);
         }
-        if durable {
+        if durable || self.flush_habit.writes() {
             self.request_sync(links);
         }
     }

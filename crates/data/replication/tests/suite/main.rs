@@ -3,6 +3,7 @@
 mod any_message;
 mod choice;
 mod configuration;
+mod flushes;
 mod reader;
 mod reports;
 mod room;

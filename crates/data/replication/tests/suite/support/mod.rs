@@ -14,6 +14,8 @@ use std::time::Duration;
 #[derive(Default)]
 pub(crate) struct Sent {
     pub(crate) messages: Vec<(NodeId, Message)>,
+    /// How often a node was asked to sync.
+    pub(crate) syncs: usize,
     pub(crate) full: Vec<NodeId>,
     pub(crate) granted: BTreeMap<NodeId, u64>,
 }
@@ -33,6 +35,9 @@ impl Links for Sent {
     }
     fn spend(&mut self, node: NodeId, extents: u64) {
         self.granted.entry(node).and_modify(|granted| *granted = granted.saturating_sub(extents));
+    }
+    fn sync(&mut self, _node: NodeId) {
+        self.syncs += 1;
     }
     fn cut(&mut self, _node: NodeId, _reason: &'static str) {}
 }
