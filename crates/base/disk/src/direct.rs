@@ -1,4 +1,4 @@
-//! Writes that bypass the page cache (`O_DIRECT`).
+//! Reads and writes that bypass the page cache (`O_DIRECT`).
 //!
 //! The device reads the data from aligned memory that is used again and again, and consists of huge pages if the kernel
 //! has some. Data that arrived in such memory ([`quoin_os::landing`]) is written from there, and anything else is
@@ -9,14 +9,14 @@ use crate::DIRECT_BYTES;
 use crate::os::{SLICES_MAX, retry};
 use quoin_os::landing::{CHUNK_BYTES_MAX, Landing};
 use rustix::fs::{Mode, OFlags, open};
-use rustix::io::{Errno, ReadWriteFlags, pwritev2};
+use rustix::io::{Errno, ReadWriteFlags, pread, pwritev2};
 use std::fs;
 use std::io::{self, IoSlice};
 use std::os::fd::AsRawFd;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// A file, opened a second time for direct writes.
+/// A file, opened a second time for direct reads and writes.
 pub(crate) struct Direct {
     file: fs::File,
     /// Aligned memory for copies of unaligned data.
@@ -33,6 +33,18 @@ impl Direct {
         match retry(|| open(&*path, flags, Mode::empty())) {
             Ok(file) => Some(Self { file: file.into(), landing, refused: AtomicBool::new(false) }),
             Err(_) => None,
+        }
+    }
+
+    /// Fills the buffer. `false` if that is left to the page cache, which also tells where the file ends.
+    pub(crate) fn read(&self, buffer: &mut [u8], offset: u64) -> io::Result<bool> {
+        if !is_aligned(buffer) || self.refused.load(Ordering::Relaxed) {
+            return Ok(false);
+        }
+        match retry(|| pread(&self.file, &mut *buffer, offset)) {
+            Ok(read) => Ok(read == buffer.len()),
+            Err(Errno::INVAL | Errno::OPNOTSUPP) => Ok(false),
+            Err(error) => Err(error.into()),
         }
     }
 
@@ -129,7 +141,7 @@ impl Direct {
     }
 }
 
-/// Whether a device can read the slice without a copy.
+/// Whether a device can use the slice without a copy.
 fn is_aligned(slice: &[u8]) -> bool {
     slice.as_ptr().addr().is_multiple_of(DIRECT_BYTES as usize)
         && slice.len().is_multiple_of(DIRECT_BYTES as usize)
@@ -217,6 +229,19 @@ mod tests {
         let odd = &memory[3..3 + (1 << 20)];
         expect_written(&file, &direct, &[&memory[..1 << 20], odd, &memory[4096..8192], odd]);
         assert_eq!(direct.landing.idle_blocks(), 1, "one buffer was reused");
+    }
+
+    #[test]
+    fn a_read_sees_what_is_only_in_the_page_cache() {
+        let (file, direct) = file();
+        let landing = Landing::default();
+        let (written, mut room) = (landed(&landing, 1 << 20, 1), landing.take(1 << 20));
+        file.write_all_at(&written, 4096).unwrap();
+        let buffer = room.unfilled();
+        assert!(direct.read(buffer, 4096).unwrap(), "{UNSUPPORTED}");
+        assert!(*buffer == *written);
+        assert!(!direct.read(buffer, 8192).unwrap(), "past the end");
+        assert!(!direct.read(&mut buffer[1..4097], 4096).unwrap(), "not aligned");
     }
 
     #[test]

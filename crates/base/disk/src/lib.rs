@@ -87,6 +87,12 @@ pub trait File: Send + Sync {
     /// difference.
     fn read_cached_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<bool>;
 
+    /// As [`File::read_at`], but around the page cache if the filesystem and the buffer's alignment allow it. What was
+    /// written through the cache is seen, too.
+    fn read_direct_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+        self.read_at(buffer, offset)
+    }
+
     /// Has the device begin to read the range into the page cache, and does not wait for it. If that fails, the reads
     /// that follow report it.
     fn prefetch(&self, _range: Range<u64>) {}

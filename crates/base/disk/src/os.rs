@@ -123,7 +123,7 @@ impl Dir for OsDir {
 
 struct OsFile {
     file: fs::File,
-    /// The same file, opened again for the first direct write; `None` if the filesystem does not support them.
+    /// The same file, opened again for the first direct read or write; `None` if the filesystem does not support them.
     direct: OnceLock<Option<Direct>>,
     /// Aligned memory for direct writes.
     landing: Arc<Landing>,
@@ -150,6 +150,13 @@ impl File for OsFile {
             }
         }
         Ok(true)
+    }
+
+    fn read_direct_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+        if !self.direct().map_or(Ok(false), |direct| direct.read(buffer, offset))? {
+            self.read_at(buffer, offset)?;
+        }
+        Ok(())
     }
 
     fn prefetch(&self, range: Range<u64>) {
@@ -244,8 +251,11 @@ impl OsFile {
         offset: u64,
         flags: ReadWriteFlags,
     ) -> io::Result<bool> {
-        let direct = self.direct.get_or_init(|| Direct::reopen(&self.file, self.landing.clone()));
-        direct.as_ref().map_or(Ok(false), |direct| direct.write(slices, offset, flags))
+        self.direct().map_or(Ok(false), |direct| direct.write(slices, offset, flags))
+    }
+
+    fn direct(&self) -> Option<&Direct> {
+        self.direct.get_or_init(|| Direct::reopen(&self.file, self.landing.clone())).as_ref()
     }
 
     /// Writes at most [`SLICES_MAX`] slices and returns the position after them.

@@ -56,8 +56,17 @@ impl ReadJob {
         }
     }
 
-    /// Reads from the page cache. Returns whether the device is needed, too.
-    fn misses_cache(&mut self) -> bool {
+    /// Has the device begin a small read for a gateway, without waiting for it. Returns `false` for any other job.
+    pub fn begin_if_small(&self) -> bool {
+        match &self.plan {
+            PendingPlan::Blocks(read, plan) if u64::from(read.length) <= EXTENT_BYTES => plan.prefetch(),
+            _ => return false,
+        }
+        true
+    }
+
+    /// Reads from the page cache. Returns whether the device is needed, too; if not, the job need not be run.
+    pub fn misses_cache(&mut self) -> bool {
         let is_complete = match &mut self.plan {
             PendingPlan::Blocks(_, plan) | PendingPlan::Snapshot(_, plan) => plan.try_cached(),
             PendingPlan::Extent(_, plan) | PendingPlan::Inspect(_, plan) => plan.try_cached(),
@@ -89,8 +98,10 @@ impl Node {
             Ok(plan) => {
                 let mut job = ReadJob::new(session, PendingPlan::Blocks(read, plan));
                 let missed = job.misses_cache();
+                let is_direct = matches!(&job.plan, PendingPlan::Blocks(_, plan) if plan.is_direct());
                 self.continue_read(job, missed)?;
-                self.read_ahead(&read, missed);
+                // Reading ahead would take the following reads through the page cache.
+                self.read_ahead(&read, missed && !is_direct);
                 Ok(())
             }
             Err(error) => {

@@ -39,6 +39,7 @@ pub struct ReadPlan {
     content: Content,
     fetches: Vec<Fetch>,
     state: Progress,
+    is_direct: bool,
 }
 
 /// The part of the range in one extent, as the extent was when the read was planned.
@@ -150,7 +151,10 @@ impl ReadPlan {
     /// Completes the read if that needs no wait for the device. If it returns `false`, call [`ReadPlan::run`] on a
     /// thread that may wait.
     pub fn try_cached(&mut self) -> Result<bool, Error> {
-        self.fetch(|file, buffer, offset| file.read_cached_at(buffer, offset));
+        self.is_direct = self.is_large_and_cold();
+        if !self.is_direct {
+            self.fetch(|file, buffer, offset| file.read_cached_at(buffer, offset));
+        }
         match &self.state {
             Progress::Planned => Ok(false),
             Progress::Fetched => Ok(true),
@@ -158,13 +162,35 @@ impl ReadPlan {
         }
     }
 
+    /// Whether [`ReadPlan::run`] reads around the page cache, whose new pages would cost more than all the rest.
+    pub fn is_direct(&self) -> bool {
+        self.is_direct
+    }
+
+    /// Only the first block is tried, because the kernel may begin to read whatever it misses. Pieces are better read
+    /// through the page cache, all at once.
+    fn is_large_and_cold(&self) -> bool {
+        let [Fetch { file_offset, target }] = self.fetches.as_slice() else { return false };
+        target.len() >= LARGE_BYTES_MIN
+            && self.file.is_in_file(*file_offset, target.len() as u64)
+            && matches!(self.file.read_cached_at(&mut [0; BLOCK], *file_offset), Ok(false))
+    }
+
     /// Completes the read, waiting for the device. An error is reported by [`Engine::finish_read`].
     pub fn run(&mut self) {
+        if self.is_direct {
+            return self.fetch(|file, buffer, offset| file.read_direct_at(buffer, offset).map(|()| true));
+        }
         if self.fetches.len() > 1 && matches!(self.state, Progress::Planned) {
             // The device works on all pieces while this thread waits for the first.
-            self.fetches.iter().for_each(|fetch| fetch.prefetch(&self.file));
+            self.prefetch();
         }
         self.fetch(|file, buffer, offset| file.read_at(buffer, offset).map(|()| true));
+    }
+
+    /// Has the device begin to read the data into the page cache.
+    pub fn prefetch(&self) {
+        self.fetches.iter().for_each(|fetch| fetch.prefetch(&self.file));
     }
 
     fn fetch(&mut self, read: impl Fn(&Blocks, &mut [u8], u64) -> io::Result<bool>) {
@@ -244,6 +270,7 @@ impl Engine {
             content: Content::Shared(Bytes::new()),
             fetches: Vec::new(),
             state: Progress::Planned,
+            is_direct: false,
         };
         let mut bytes = 0;
         for (extent, blocks) in parts(offset, length) {

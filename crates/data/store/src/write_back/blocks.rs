@@ -55,6 +55,17 @@ impl Blocks {
         self.read(buffer, offset, |part, offset| self.file.read_at(part, offset).map(|()| true)).map(drop)
     }
 
+    /// As [`File::read_direct_at`], for whole blocks.
+    pub(crate) fn read_direct_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+        let from_file = |part: &mut [u8], offset| self.file.read_direct_at(part, offset).map(|()| true);
+        self.read(buffer, offset, from_file).map(drop)
+    }
+
+    /// Whether the file has the present version of every block of the range.
+    pub(crate) fn is_in_file(&self, offset: u64, length: u64) -> bool {
+        self.find(offset, length).is_empty()
+    }
+
     /// As [`File::read_cached_at`], for whole blocks.
     pub(crate) fn read_cached_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<bool> {
         self.read(buffer, offset, |part, offset| self.file.read_cached_at(part, offset))

@@ -121,6 +121,10 @@ impl File for CachedData {
         Ok(is_cached && self.inner.read_cached_at(buffer, offset)?)
     }
 
+    fn read_direct_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+        self.inner.read_at(buffer, offset)
+    }
+
     fn prefetch(&self, range: Range<u64>) {
         let mut cache = self.cache.lock().unwrap();
         assert_ne!(thread::current().id(), cache.owner, "the node's own thread may not wait for the device");
