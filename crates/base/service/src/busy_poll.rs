@@ -11,6 +11,9 @@
 //! exception: only one replica answers them, and one look finds all that arrived while others had the processor,
 //! instead of one wake-up for each.
 //!
+//! While a request waits for a disk, polling shortens that wait only by one wake-up. So it polls for less time then, and
+//! learns separately whether that pays for reads and for changes.
+//!
 //! It also pauses while other threads keep the processor busy. Each yield gives them a whole time slice, and a request
 //! cannot end that by waking this thread, because it is not asleep.
 
@@ -23,6 +26,8 @@ use std::future;
 use std::time::Duration;
 use tokio::sync::Notify;
 
+/// The longest poll while requests wait for a disk or another node: a few times what waking up takes.
+const ANSWER_WITHIN: Duration = Duration::from_micros(200);
 /// The highest value of [`Pace::worth`].
 const WORTH_MAX: u8 = 8;
 /// It polls while at most this many requests are in flight on average, …
@@ -49,13 +54,32 @@ pub struct Load {
     pub changes: usize,
 }
 
+/// What the thread waits for.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Awaited {
+    Requests,
+    Reads,
+    Changes,
+}
+
+impl From<Load> for Awaited {
+    fn from(unanswered: Load) -> Self {
+        match unanswered {
+            Load { requests: 0, .. } => Self::Requests,
+            Load { changes: 0, .. } => Self::Reads,
+            _ => Self::Changes,
+        }
+    }
+}
+
 /// When work arrived lately, and how much of it.
 #[derive(Clone, Copy, Debug)]
 struct Pace {
     /// When work was last done.
     last: Moment,
-    /// Rises when work comes soon after other work, and falls when it does not. Polling pays while it is above zero.
-    worth: u8,
+    awaited: Awaited,
+    /// For each kind of wait: rises when work comes soon, and falls when it does not. Polling pays while it is above zero.
+    worth: [u8; 3],
     /// How many requests were in flight.
     requests: Depth,
     changes: Depth,
@@ -80,12 +104,25 @@ impl Depth {
 
 impl Pace {
     fn new(now: Moment) -> Self {
-        Self { last: now, worth: 0, requests: Depth::default(), changes: Depth::default(), repaid_at: now }
+        Self {
+            last: now,
+            awaited: Awaited::Requests,
+            worth: [0; 3],
+            requests: Depth::default(),
+            changes: Depth::default(),
+            repaid_at: now,
+        }
     }
 
     fn work_came(&mut self, now: Moment, window: Duration) {
-        self.worth =
-            if now.since(self.last) < window { WORTH_MAX.min(self.worth + 1) } else { self.worth / 2 };
+        let is_soon = !self.has_waited_out(now, window);
+        let worth = &mut self.worth[self.awaited as usize];
+        *worth = if is_soon { WORTH_MAX.min(*worth + 1) } else { *worth / 2 };
+    }
+
+    fn has_waited_out(&self, now: Moment, window: Duration) -> bool {
+        let most = if self.awaited == Awaited::Requests { window } else { window.min(ANSWER_WITHIN) };
+        now.since(self.last) >= most
     }
 
     fn under_way(&mut self, load: Load) {
@@ -109,7 +146,9 @@ impl Pace {
     }
 
     fn polling_pays(&self) -> bool {
-        self.worth > 0 && !self.is_crowded() && (self.is_calm() || self.changes.is_within(CHANGES_MAX))
+        self.worth[self.awaited as usize] > 0
+            && !self.is_crowded()
+            && (self.is_calm() || self.changes.is_within(CHANGES_MAX))
     }
 }
 
@@ -164,9 +203,19 @@ impl BusyPoll {
         self.pace.get().is_calm()
     }
 
-    /// Call this when the work that arrived is done.
-    pub fn work_done(&self) {
-        self.change(|pace| pace.last = clock::now());
+    /// Whether the thread would poll if only reads were unanswered.
+    pub fn polls_for_reads(&self) -> bool {
+        Pace { awaited: Awaited::Reads, ..self.pace.get() }.polling_pays()
+    }
+
+    /// Whether the thread is kept awake just now.
+    pub fn is_polling(&self) -> bool {
+        self.is_polling.get()
+    }
+
+    /// Call this when the work that arrived is done, with the requests that still wait for a disk or another node.
+    pub fn work_done(&self, unanswered: Load) {
+        self.change(|pace| (pace.last, pace.awaited) = (clock::now(), unanswered.into()));
         if !self.is_polling.get() && self.pace.get().polling_pays() {
             self.begin.notify_one();
         }
@@ -194,7 +243,7 @@ impl BusyPoll {
     async fn poll(&self) {
         while self.pace.get().polling_pays() {
             let now = clock::now();
-            if now.since(self.pace.get().last) >= self.window {
+            if self.pace.get().has_waited_out(now, self.window) {
                 self.in_vain.inc();
                 return;
             }
@@ -244,6 +293,24 @@ mod tests {
             "some requests a second, of four steps each"
         );
         assert!(!pace([60; 100].into_iter().chain([5_000; 4]), 1).polling_pays(), "it soon gives up");
+    }
+
+    #[test]
+    fn it_does_not_poll_for_a_disk_that_is_slower_than_waking_up() {
+        let mut pace = pace([], 1);
+        let waits = [(Awaited::Requests, 300), (Awaited::Reads, 50), (Awaited::Changes, 300)];
+        let mut polls_in_turn = || {
+            waits.map(|(awaited, micros)| {
+                pace.awaited = awaited;
+                let polls = pace.polling_pays();
+                let now = pace.last + Duration::from_micros(micros);
+                pace.work_came(now, WINDOW * 4);
+                pace.last = now;
+                polls
+            })
+        };
+        assert_eq!(polls_in_turn(), [false; 3]);
+        (0..20).for_each(|_| assert_eq!(polls_in_turn(), [true, true, false]));
     }
 
     #[test]
@@ -302,7 +369,7 @@ mod tests {
             hold_window_open();
             polling.work_came(clock::now());
             polling.under_way(changes(1));
-            polling.work_done();
+            polling.work_done(Load::default());
         };
         let until_polling = async |expected: bool| {
             while polling.is_polling.get() != expected {
@@ -340,7 +407,7 @@ mod tests {
     async fn without_a_window_it_never_polls() {
         let polling = BusyPoll::new(Duration::ZERO);
         polling.work_came(clock::now());
-        polling.work_done();
+        polling.work_done(Load::default());
         let ended = tokio::time::timeout(Duration::from_millis(20), polling.run()).await;
         assert!(ended.is_err() && !polling.is_polling.get());
     }

@@ -282,8 +282,9 @@ impl Shell {
     fn event<T>(self: &Rc<Self>, event: impl FnOnce(&mut Core, Moment) -> T) -> T {
         self.busy_poll.work_came(clock::now());
         let result = self.handle(event);
-        self.busy_poll.under_way(self.clients.load());
-        self.busy_poll.work_done();
+        let load = self.clients.load();
+        self.busy_poll.under_way(load);
+        self.busy_poll.work_done(load);
         result
     }
 

@@ -3,6 +3,7 @@
 use super::jobs::Jobs;
 use quoin_os::clock;
 use quoin_os::scheduling::Urgency;
+use quoin_service::busy_poll::Load;
 use quoin_storage_node::node::{Fatal, Node, PullId, ReadJob};
 use quoin_store::{
     ApplyDone, ApplyJob, CheckpointDone, CheckpointJob, PlaceDone, PlaceJob, ScrubJob, SyncDone, SyncJob,
@@ -11,6 +12,7 @@ use quoin_types::Moment;
 use quoin_wire::Source;
 use std::cell::Cell;
 use std::io;
+use std::rc::Rc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
@@ -48,15 +50,29 @@ impl Done {
 /// The finished jobs, in the order in which they ended.
 pub(super) struct Finished {
     done: UnboundedReceiver<Done>,
-    in_flight: std::rc::Rc<Cell<usize>>,
+    in_flight: Rc<InFlight>,
+}
+
+/// How many jobs have not ended yet.
+#[derive(Default)]
+struct InFlight {
+    reads: Cell<usize>,
+    /// Syncs, and writes of whole extents. Clients may be waiting for these.
+    changes: Cell<usize>,
+    /// Checkpoints, and passes that apply records.
+    write_back: Cell<usize>,
 }
 
 impl Finished {
     pub(super) async fn recv(&mut self) -> Option<Done> {
         let done = self.done.recv().await?;
-        if !matches!(done, Done::Read(_) | Done::Scrub(_)) {
-            self.in_flight.set(self.in_flight.get() - 1);
-        }
+        let count = match done {
+            Done::Read(_) => &self.in_flight.reads,
+            Done::Sync(..) | Done::Place(_) => &self.in_flight.changes,
+            Done::Apply(_) | Done::Checkpoint(_) => &self.in_flight.write_back,
+            Done::Scrub(_) => return Some(done),
+        };
+        count.update(|count| count - 1);
         Some(done)
     }
 }
@@ -71,7 +87,7 @@ pub(super) struct IoThreads {
     scrubs: Sender<ScrubJob>,
     connects: UnboundedSender<(PullId, Source)>,
     connects_in: Cell<Option<UnboundedReceiver<(PullId, Source)>>>,
-    in_flight: std::rc::Rc<Cell<usize>>,
+    in_flight: Rc<InFlight>,
 }
 
 impl IoThreads {
@@ -99,7 +115,7 @@ impl IoThreads {
             Done::Read(Box::new(job))
         })?;
         let (connects, connects_in) = unbounded_channel();
-        let in_flight = std::rc::Rc::default();
+        let in_flight = Rc::default();
         let threads = Self {
             places,
             syncs,
@@ -109,32 +125,33 @@ impl IoThreads {
             scrubs,
             connects,
             connects_in: Cell::new(Some(connects_in)),
-            in_flight: std::rc::Rc::clone(&in_flight),
+            in_flight: Rc::clone(&in_flight),
         };
         Ok((threads, Finished { done: done_in, in_flight }))
     }
 
     pub(super) fn place(&self, job: PlaceJob) {
-        self.in_flight.set(self.in_flight.get() + 1);
+        self.in_flight.changes.update(|count| count + 1);
         self.places.push(job);
     }
 
     pub(super) fn sync(&self, job: SyncJob) {
-        self.in_flight.set(self.in_flight.get() + 1);
+        self.in_flight.changes.update(|count| count + 1);
         self.syncs.send(job).expect("the sync thread lives as long as its queue");
     }
 
     pub(super) fn apply(&self, job: ApplyJob) {
-        self.in_flight.set(self.in_flight.get() + 1);
+        self.in_flight.write_back.update(|count| count + 1);
         self.applies.send(job).expect("the apply thread lives as long as its queue");
     }
 
     pub(super) fn checkpoint(&self, job: CheckpointJob) {
-        self.in_flight.set(self.in_flight.get() + 1);
+        self.in_flight.write_back.update(|count| count + 1);
         self.checkpoints.send(job).expect("the checkpoint thread lives as long as its queue");
     }
 
     pub(super) fn read(&self, job: ReadJob) {
+        self.in_flight.reads.update(|count| count + 1);
         self.reads.push(job);
     }
 
@@ -154,7 +171,13 @@ impl IoThreads {
 
     /// Whether a job that the engine waits for is in flight.
     pub(super) fn disk_jobs_in_flight(&self) -> bool {
-        self.in_flight.get() > 0
+        self.in_flight.changes.get() + self.in_flight.write_back.get() > 0
+    }
+
+    /// The jobs in flight that clients may be waiting for.
+    pub(super) fn awaited(&self) -> Load {
+        let changes = self.in_flight.changes.get();
+        Load { requests: self.in_flight.reads.get() + changes, changes }
     }
 }
 

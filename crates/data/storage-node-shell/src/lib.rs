@@ -1,6 +1,7 @@
 //! Runs a storage node: the sockets, timers and threads around the [`Node`] of `quoin_storage_node`. One thread owns
 //! the node and all its sockets, and a few others wait for the disk.
 
+mod brief_reads;
 mod brief_syncs;
 mod budget;
 mod cataloguer;
@@ -16,6 +17,7 @@ mod start;
 
 pub use config::Config;
 
+use brief_reads::BriefReads;
 use brief_syncs::BriefSyncs;
 use budget::{Budget, Resources};
 use connection::Listeners;
@@ -26,7 +28,7 @@ use quoin_service::alarm::Alarm;
 use quoin_service::busy_poll::BusyPoll;
 use quoin_service::shutdown::Replacement;
 use quoin_storage_node::agent::Agent;
-use quoin_storage_node::node::{Fatal, Node, Output, PullId};
+use quoin_storage_node::node::{Fatal, Node, Output, PullId, ReadJob};
 use quoin_store::SyncJob;
 use quoin_transport::{Loans, Outbox, Routes, SharedMemory, SocketFile};
 use quoin_types::collections::{HashMap, HashSet};
@@ -90,6 +92,9 @@ struct Shell {
     budget: Budget,
     threads: IoThreads,
     brief_syncs: BriefSyncs,
+    brief_reads: RefCell<BriefReads<ReadJob>>,
+    /// Notified when one of those is added.
+    has_brief_read: Notify,
     /// The routes to peers. Their memory also takes the large data that arrives on any connection or that the store
     /// reads.
     routes: Routes,
@@ -157,6 +162,8 @@ async fn run_local(config: Config, asked_to_stop: CancellationToken) -> Result<(
         budget,
         threads,
         brief_syncs: BriefSyncs::new(),
+        brief_reads: RefCell::new(BriefReads::new()),
+        has_brief_read: Notify::new(),
         routes,
         managers: started.managers,
         agent: RefCell::new(started.agent),
@@ -175,6 +182,7 @@ async fn run_local(config: Config, asked_to_stop: CancellationToken) -> Result<(
     tokio::task::spawn_local(manager::run(shell.clone(), config.heartbeat_interval, started.cataloguer));
     tokio::task::spawn_local(connection::accept(shell.clone(), Listeners { tcp: listener, local }));
     tokio::task::spawn_local(tick(shell.clone(), metrics));
+    tokio::task::spawn_local(await_brief_reads(shell.clone()));
     let polling = shell.clone();
     tokio::task::spawn_local(async move { polling.busy_poll.run().await });
     shell.event(|_, _| Ok(()));
@@ -252,6 +260,24 @@ async fn tick(shell: Rc<Shell>, metrics: metrics::Metrics) {
     }
 }
 
+/// Passes brief reads to the node as they end.
+async fn await_brief_reads(shell: Rc<Shell>) {
+    loop {
+        shell.has_brief_read.notified().await;
+        while shell.brief_reads.borrow().len() > 0 {
+            // Lets polling begin, and the other tasks run.
+            tokio::task::yield_now().await;
+            let is_polling = shell.busy_poll.is_polling();
+            let (ended, slow) =
+                shell.brief_reads.borrow_mut().take(is_polling, clock::now(), ReadJob::misses_cache);
+            slow.into_iter().for_each(|job| shell.threads.read(job));
+            if !ended.is_empty() {
+                shell.event(|node, _| ended.into_iter().try_for_each(|job| node.on_read_done(job)));
+            }
+        }
+    }
+}
+
 impl Shell {
     /// A job has ended.
     fn done(&self, done: Done) {
@@ -267,7 +293,9 @@ impl Shell {
     fn event(&self, event: impl FnOnce(&mut Node, Moment) -> Result<(), Fatal>) {
         self.busy_poll.work_came(clock::now());
         self.handle(event);
-        self.busy_poll.work_done();
+        let mut unanswered = self.threads.awaited();
+        unanswered.requests += self.brief_reads.borrow().len();
+        self.busy_poll.work_done(unanswered);
     }
 
     /// Passes an event or a tick to the node, and carries out what it asks for.
@@ -332,7 +360,7 @@ impl Shell {
                     self.brief_syncs.checkpoint_runs(true);
                     self.threads.checkpoint(job);
                 }
-                Output::Read(job) => self.threads.read(job),
+                Output::Read(job) => self.read(job),
                 Output::Scrub(job) => self.threads.scrub(job),
                 Output::SendPeer(id, message) => {
                     if let Some(outbox) = self.peers.borrow().get(&id).and_then(|peer| peer.outbox.as_ref()) {
@@ -359,6 +387,16 @@ impl Shell {
         let peers = self.peers.borrow();
         dirty_peers.iter().filter_map(|id| peers.get(id)?.outbox.as_ref()).for_each(Outbox::flush);
         own_sync
+    }
+
+    fn read(&self, job: ReadJob) {
+        let mut brief = self.brief_reads.borrow_mut();
+        if self.busy_poll.polls_for_reads() && brief.has_room() && job.begin_if_small() {
+            brief.push(job, clock::now());
+            self.has_brief_read.notify_one();
+        } else {
+            self.threads.read(job);
+        }
     }
 
     fn report(&self, note: fn(&mut Agent, ReplicaId), id: ReplicaId) {
