@@ -30,8 +30,13 @@ impl World {
         if !is_there || zeros >> block & 1 == 1 {
             return;
         }
-        let at = (slot << 16) + (block << 12) + self.fault_random.below(4096);
-        self.flip(&*data, at);
+        let start = (slot << 16) + (block << 12);
+        let at = start + self.fault_random.below(4096);
+        // If a newer entry is deferred, the slot may belong to another extent by now.
+        let (mut content, checksum) = ([0; 4096], &entry[16 + 4 * block as usize..][..4]);
+        if data.read_at(&mut content, start).is_ok() && crc32fast::hash(&content).to_le_bytes() == checksum {
+            self.flip(&*data, at);
+        }
     }
 
     /// Flips a bit of a node's map entry for any extent but a segment's last, and returns the segment and the extent.
