@@ -13,6 +13,8 @@ use std::path::PathBuf;
 const EXTENT: u64 = 64 << 10;
 /// The part that nobody writes to while bits are flipped. Clients work in the part before it.
 const COLD: std::ops::Range<u64> = (32 << 20)..(48 << 20);
+/// After a write of this size, the map's file has the extents' entries. Fewer would wait in memory.
+const MAPPED_BYTES: usize = 1 << 20;
 const PLAN: Plan = Plan { clients: 2, blocks: 2048, reads_of_ten: 5, flush_every: 0 };
 
 /// A storage node's files, for damaging them.
@@ -158,7 +160,7 @@ fn damage_on_every_reachable_copy_is_reported_and_repaired_when_a_good_one_is_ba
     let mut nbd = dev.nbd();
     let extent = COLD.start / EXTENT;
     let content: Vec<u8> =
-        (COLD.start / BLOCK as u64..).take(16).flat_map(|n| pattern::block(n, 1)).collect();
+        (COLD.start / BLOCK as u64..).take(MAPPED_BYTES / BLOCK).flat_map(|n| pattern::block(n, 1)).collect();
     nbd.write_fua(COLD.start, &content).unwrap();
     let node = scrubbing_node(&dev);
     until_metric(&dev, 1, "scrub_laps_total", |laps| laps >= 2.0);
@@ -179,7 +181,7 @@ fn damage_on_every_reachable_copy_is_reported_and_repaired_when_a_good_one_is_ba
 
     dev.control("start", "storage-node-2").ok();
     until_metric(&dev, 1, "damaged_extents", |damaged| damaged == 0.0);
-    assert_eq!(nbd.read(COLD.start, EXTENT as u32).unwrap(), content);
+    assert_eq!(nbd.read(COLD.start, MAPPED_BYTES as u32).unwrap(), content);
     dev.until_healthy(PATIENCE);
     drop(node);
 }
@@ -188,7 +190,7 @@ fn damage_on_every_reachable_copy_is_reported_and_repaired_when_a_good_one_is_ba
 fn damage_that_only_a_snapshot_keeps_is_shown_and_repaired_although_nobody_uses_the_volume() {
     let dev = Dev::start(&["--size", "64MiB"]);
     let mut nbd = dev.nbd();
-    nbd.write_fua(0, &[1; EXTENT as usize]).unwrap();
+    nbd.write_fua(0, &vec![1; MAPPED_BYTES]).unwrap();
     let disk = Disk::of(&dev, 1);
     let slot = until("the extent to be in its place", PATIENCE, || disk.slot(0));
     dev.quoin(&["snapshot", "create", "vol1", "old"]).ok();
