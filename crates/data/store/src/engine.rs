@@ -204,6 +204,10 @@ impl Engine {
             self.format >= DiskFormat::V3 || !self.unapplied.has_borrowing(),
             "E8: a record borrows blocks on a disk that older versions would open"
         );
+        assert!(
+            self.format >= DiskFormat::V3 || self.write_back.entries.count() == 0,
+            "E8: map entries are deferred on a disk that older versions would open"
+        );
         self.checkpoints.check_invariants(applied);
         self.placements.check_invariants(self.space.slots());
         self.replicas.check_invariants(checkpoint, applied.lsn == self.journal.appended());

@@ -1,4 +1,4 @@
-//! Applies durable records: a job stores their entries in the maps and hands their blocks to write-back. It also
+//! Applies durable records: a job hands their blocks and map entries to write-back. It also
 //! allocates and frees space. It may run on any thread, so the engine's owner never waits for the filesystem.
 
 mod copies;
@@ -63,6 +63,7 @@ impl Engine {
                 "the disk has a new format, which older versions cannot open"
             );
             self.format = format;
+            self.allow_deferring(true);
         }
         self.space.finish_job(applied.space, &mut self.statistics);
         applied.reclaimed.into_iter().for_each(|(id, slots)| self.remove_reclaimed(id, slots));

@@ -5,7 +5,8 @@ use crate::format::entry::{Cell, ENTRY_BYTES, EntryBytes, Layer, MapId};
 use crate::format::record::{Body, Record};
 use crate::format::{DiskFormat, Salt};
 use crate::maps::layer::{LayerChunk, LayerMap};
-use crate::maps::live_map::{self, MapFile};
+use crate::maps::live_map;
+use crate::maps::map_file::MapFile;
 use crate::maps::pool::{self, PoolChunk};
 use crate::maps::replica::Replica;
 use crate::space::job::{SpaceDone, SpaceWork};
@@ -84,8 +85,10 @@ impl Work for ApplyWork {
                 let mut slots = Vec::new();
                 applied.entries += store_entries(map, record, &mut slots);
                 applied.zeroed.extend((!slots.is_empty()).then_some((record.replica, slots)));
-                changed_extents(record).for_each(|extents| map.changed(extents, &self.write_back));
             }
+        }
+        if !self.records.is_empty() {
+            self.write_back.sweep_entries();
         }
         for (chunk, extent, entry) in &self.kept {
             pool::store(&*self.pool, *chunk, *extent, entry);
@@ -113,25 +116,16 @@ impl Work for ApplyWork {
 fn store_entries(map: &MapFile, record: &Record, slots: &mut Vec<Slot>) -> u64 {
     match &record.body {
         Body::Extents { changes, .. } | Body::Fold { changes, .. } => {
-            let live = || changes.iter().filter(|change| change.layer == Layer::LIVE);
-            live().for_each(|change| map.store(change.extent, &change.encoded));
-            live().count() as u64
+            let live = changes.iter().filter(|change| change.layer == Layer::LIVE);
+            let entries: Vec<_> = live.map(|change| (change.extent, change.encoded)).collect();
+            map.put(&entries);
+            entries.len() as u64
         }
         Body::Zero { first, count, version, .. } => {
             map.zero(&record.chunks, &(first.0..first.0 + count), *version, slots)
         }
         _ => 0,
     }
-}
-
-/// The extents whose entries in the live map the record may change.
-fn changed_extents(record: &Record) -> impl Iterator<Item = Range<u32>> {
-    let live = record.body.changes().iter().filter(|change| change.layer == Layer::LIVE);
-    let zeroed = record
-        .chunks
-        .iter()
-        .map(|chunk| chunk * live_map::CHUNK_ENTRIES..(chunk + 1) * live_map::CHUNK_ENTRIES);
-    live.map(|change| change.extent.0..change.extent.0 + 1).chain(zeroed)
 }
 
 /// The runs of bits that are set.

@@ -1,5 +1,6 @@
 //! Checkpoints (E3). They limit the journal and the time of a restart, and make freed slots usable again (E2).
 
+mod deferring;
 pub(crate) mod replay_cost;
 pub(crate) mod state;
 
@@ -80,12 +81,13 @@ impl Engine {
             geometry: self.journal.ring().geometry(),
             replicas: self.replicas.applied_states(),
         };
-        let content = checkpoint.encode(self.salt);
-        self.with_blocks(|engine| engine.checkpoints.make_fit(content.len() as u64))?;
-        let maps = self.replicas.take_dirty_maps().chain(self.pool.take_dirty()).collect();
+        self.make_checkpoint_fit(&checkpoint)?;
+        self.pool.report_new_chunks(&self.write_back);
+        let maps =
+            self.write_back.entries.begin_checkpoint().into_iter().chain(self.pool.take_dirty()).collect();
         let round = Round::begin(self.write_back.clone(), maps, is_urgent);
         self.replay_cost.checkpoint_begins();
-        Ok(self.checkpoints.begin(&checkpoint, content, round))
+        Ok(self.checkpoints.begin(checkpoint, self.salt, round))
     }
 
     /// Ends a checkpoint: recycles journal files, and frees slots.
@@ -109,6 +111,7 @@ impl Engine {
         self.journal.recycle(covered.end.position);
         self.pool.checkpointed(covered.end.lsn);
         self.space.checkpointed(covered.end.lsn);
+        self.allow_deferring(true);
         self.write_back.set_backlog(self.backlog());
         Ok(())
     }

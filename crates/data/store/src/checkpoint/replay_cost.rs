@@ -3,7 +3,7 @@
 
 use crate::format::entry::ENTRY_BYTES;
 use crate::format::record::{Body, ExtentChange, Record};
-use crate::maps::live_map;
+use crate::maps::map_file;
 use quoin_types::EXTENT_BYTES;
 use std::ops::AddAssign;
 
@@ -32,7 +32,7 @@ impl Cost {
             Body::Zero { count, keep_in: Some(_), .. } => u64::from(*count),
             _ => 0,
         };
-        let zeroed = record.chunks.len() as u64 * u64::from(live_map::CHUNK_ENTRIES) / ZEROED_AT_ONCE;
+        let zeroed = record.chunks.len() as u64 * u64::from(map_file::CHUNK_ENTRIES) / ZEROED_AT_ONCE;
         let entries = record.body.changes().len() as u64 + kept + zeroed;
         let copied_bytes = copies * EXTENT_BYTES;
         let bytes = record.body.data_bytes() as u64 + copied_bytes + entries * ENTRY_BYTES as u64;

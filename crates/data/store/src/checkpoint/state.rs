@@ -1,6 +1,7 @@
 //! The two checkpoint files, which of them is durable, and the job that writes the other one.
 
 use crate::apply::queue::BatchEnd;
+use crate::format::Salt;
 use crate::format::checkpoint::{Checkpoint, file_name};
 use crate::maps::live_map::no_space_or;
 use crate::shared_sync::SharedSync;
@@ -16,6 +17,8 @@ use std::time::Duration;
 
 /// Checkpoint files grow in steps of this size.
 const CHECKPOINT_STEP_BYTES: u64 = 64 << 10;
+/// The device gets this much of a checkpoint at once, because clients may have to wait behind it.
+const PIECE_BYTES: usize = 256 << 10;
 
 /// The writes and syncs of a checkpoint. Run it on any thread, then pass the result to
 /// [`crate::Engine::finish_checkpoint`].
@@ -35,7 +38,8 @@ struct CheckpointWork {
     round: io::Result<Round>,
     dir: Option<Arc<dyn Dir>>,
     file: Arc<dyn File>,
-    content: Vec<u8>,
+    checkpoint: Checkpoint,
+    salt: Salt,
 }
 
 impl CheckpointWork {
@@ -55,12 +59,19 @@ impl Work for CheckpointWork {
         while let Some(took) = self.step() {
             self.round.iter().for_each(|round| round.rest(took));
         }
-        self.round?;
+        let round = self.round?;
         self.data.sync()?;
         if let Some(dir) = &self.dir {
             dir.sync()?;
         }
-        self.file.write_at(&self.content, 0)?;
+        let content = self.checkpoint.encode(self.salt);
+        for (start, piece) in (0..).step_by(PIECE_BYTES).zip(content.chunks(PIECE_BYTES)) {
+            self.file.write_at(piece, start)?;
+            let end = start + piece.len() as u64;
+            if end < content.len() as u64 {
+                round.rest(self.file.write_out(start..end)?);
+            }
+        }
         self.file.sync()
     }
 }
@@ -93,6 +104,8 @@ pub(crate) struct Checkpoints {
     /// The number of the last durable checkpoint, and its last record.
     number: u64,
     lsn: Lsn,
+    /// The size of the last one that was begun, without the entries that it lists.
+    bytes_without_entries: u64,
     /// The next checkpoint. Its task is kept here, too, because a full journal cannot wait until somebody runs the job.
     ///
     /// Invariants: it covers at least what the last one does, and only records that are applied (E3).
@@ -106,12 +119,15 @@ impl Checkpoints {
     pub(crate) fn open(dir: Arc<dyn Dir>, data: Arc<SharedSync>, last: &Checkpoint) -> Result<Self, Error> {
         let open = |name| dir.open(name, OpenMode::Existing).map_err(Error::io(name));
         let files = [open(file_name(0))?, open(file_name(1))?];
+        // The last process may have ended before its sync. Then a loss of power during the next checkpoint could tear both.
+        files[(last.number % 2) as usize].sync().map_err(Error::io("syncing the checkpoint"))?;
         Ok(Self {
             dir,
             data,
             files,
             number: last.number,
             lsn: last.lsn,
+            bytes_without_entries: last.bytes_without_entries(),
             in_flight: None,
             is_directory_dirty: true,
         })
@@ -147,6 +163,15 @@ impl Checkpoints {
         self.is_directory_dirty = true;
     }
 
+    pub(super) fn bytes_without_entries(&self) -> u64 {
+        self.bytes_without_entries
+    }
+
+    /// Whether both files have room for a checkpoint of this size.
+    pub(super) fn fits(&self, bytes: u64) -> bool {
+        self.files.iter().all(|file| file.len().is_ok_and(|length| length >= bytes))
+    }
+
     /// Ensures that writing the checkpoint cannot fail for lack of space, because it grows with the replicas. Both
     /// files grow, so that the next checkpoint of this size has room, too, even if it is that of a start on a full
     /// filesystem. A file has blocks up to its length.
@@ -160,18 +185,19 @@ impl Checkpoints {
         Ok(())
     }
 
-    /// Begins the next checkpoint, which replaces the older file. `content` is its encoded form, and `round` writes the
-    /// maps and data that it covers.
-    pub(super) fn begin(&mut self, checkpoint: &Checkpoint, content: Vec<u8>, round: Round) -> CheckpointJob {
-        let Checkpoint { number, lsn, position, .. } = *checkpoint;
+    /// Begins the next checkpoint, which replaces the older file. `round` writes the maps and data that it covers.
+    pub(super) fn begin(&mut self, checkpoint: Checkpoint, salt: Salt, round: Round) -> CheckpointJob {
+        let Checkpoint { number, lsn, position, .. } = checkpoint;
+        let replicas = checkpoint.replicas.iter().map(|replica| replica.id).collect();
+        self.bytes_without_entries = checkpoint.bytes_without_entries();
         let task = Task::new(CheckpointWork {
             data: self.data.clone(),
             round: Ok(round),
             dir: std::mem::take(&mut self.is_directory_dirty).then(|| self.dir.clone()),
             file: self.files[(number % 2) as usize].clone(),
-            content,
+            checkpoint,
+            salt,
         });
-        let replicas = checkpoint.replicas.iter().map(|replica| replica.id).collect();
         self.in_flight = Some((Covered { end: BatchEnd { lsn, position }, replicas }, task.clone()));
         CheckpointJob { number, task }
     }

@@ -1,16 +1,25 @@
 //! A checkpoint: where the journal's live part begins, and the state of every replica there.
 
-use super::entry::Layer;
+use super::entry::{ENTRY_BYTES, EntryBytes, Layer};
 use super::{FORMAT_VERSION, Salt, check_version, round_up};
+use crate::maps::map_file::CHUNK_ENTRIES;
 use crate::maps::pool::PoolChunk;
 use crate::{Error, Lsn};
 use bytes::Bytes as Buffer;
 use quoin_types::{ExtentIndex, ReplicaId, Seq, SnapshotId};
+use std::sync::Arc;
 use zerocopy::little_endian::{U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 pub(crate) const HEADER_BYTES: usize = 96;
 const MAGIC: [u8; 8] = *b"QUOINCKP";
+/// Bytes of a [`ListedEntry`] on the disk.
+pub(crate) const LISTED_ENTRY_BYTES: u64 = 4 + ENTRY_BYTES as u64;
+
+/// An entry of a live map, outside of the map's file.
+pub(crate) type ListedEntry = (ExtentIndex, EntryBytes);
+/// Entries of one chunk. Invariants: there is at least one, and they are in the order of their extents.
+pub(crate) type ChunkEntries = Arc<[ListedEntry]>;
 
 /// The name of the file for the checkpoint with this number. Two files take turns.
 pub(crate) fn file_name(number: u64) -> &'static str {
@@ -30,7 +39,7 @@ pub(crate) struct Geometry {
 pub(crate) struct Checkpoint {
     /// Rises with each checkpoint. The valid file with the higher number counts.
     pub(crate) number: u64,
-    /// E3: everything up to here is in data and maps.
+    /// E3: everything up to here is in data and maps, or among the deferred entries.
     pub(crate) lsn: Lsn,
     /// Where the first record after `lsn` begins, in bytes since the journal's beginning.
     pub(crate) position: u64,
@@ -51,8 +60,10 @@ pub(crate) struct ReplicaState {
     pub(crate) last_layer: Layer,
     /// From the oldest to the newest.
     pub(crate) layers: Vec<LayerState>,
-    /// The chunks of its map that may have entries. A restart reads only these.
+    /// The chunks that its map's file has. A restart reads only these.
     pub(crate) chunks: Vec<u64>,
+    /// The entries that replace those in the file, in order. Only in format 3 (E8).
+    pub(crate) deferred: Vec<ChunkEntries>,
     pub(crate) meta: Buffer,
 }
 
@@ -98,7 +109,7 @@ struct ReplicaBytes {
     reserved: [u8; 12],
     last_layer: U32,
     layers: U32,
-    reserved_flags: U32,
+    deferred: U32,
     meta_bytes: U32,
     chunk_words: U32,
 }
@@ -129,13 +140,44 @@ const _: () = assert!(size_of::<ReplicaBytes>() == 56);
 const _: () = assert!(size_of::<LayerBytes>() == 32);
 const _: () = assert!(size_of::<ChunkBytes>() == 8);
 
+impl ReplicaState {
+    /// Its deferred entries.
+    pub(crate) fn entries(&self) -> impl Iterator<Item = &ListedEntry> {
+        self.deferred.iter().flat_map(|entries| entries.iter())
+    }
+
+    fn bytes_without_entries(&self) -> usize {
+        let of_layer =
+            |layer: &LayerState| size_of::<LayerBytes>() + layer.chunks.len() * size_of::<ChunkBytes>();
+        let layers: usize = self.layers.iter().map(of_layer).sum();
+        size_of::<ReplicaBytes>() + self.chunks.len() * 8 + layers + round_up(self.meta.len(), 8)
+    }
+}
+
 impl Checkpoint {
+    /// How many deferred entries it lists.
+    pub(crate) fn entry_count(&self) -> usize {
+        self.replicas.iter().flat_map(|replica| &replica.deferred).map(|entries| entries.len()).sum()
+    }
+
+    /// The size of everything else.
+    pub(crate) fn bytes_without_entries(&self) -> u64 {
+        (HEADER_BYTES + self.replicas.iter().map(ReplicaState::bytes_without_entries).sum::<usize>()) as u64
+    }
+
     pub(crate) fn encode(&self, salt: Salt) -> Vec<u8> {
-        let mut out = vec![0; HEADER_BYTES];
+        let bytes = self.bytes_without_entries() + self.entry_count() as u64 * LISTED_ENTRY_BYTES;
+        let mut out = Vec::with_capacity(bytes as usize);
+        out.resize(HEADER_BYTES, 0);
         for replica in &self.replicas {
             encode_replica(replica, &mut out);
             out.resize(round_up(out.len(), 8), 0);
         }
+        for (extent, entry) in self.replicas.iter().flat_map(ReplicaState::entries) {
+            out.extend_from_slice(&extent.0.to_le_bytes());
+            out.extend_from_slice(entry);
+        }
+        debug_assert_eq!(out.len() as u64, bytes);
         let mut header = HeaderBytes {
             magic: MAGIC,
             version: U32::new(FORMAT_VERSION),
@@ -169,14 +211,8 @@ impl Checkpoint {
             return Ok(None);
         }
         check_version("checkpoint", header.version.get())?;
-        let mut rest = content.slice(HEADER_BYTES..);
-        let mut replicas = Vec::new();
-        for _ in 0..header.replicas.get() {
-            let replica = decode_replica(&mut rest);
-            replicas.push(
-                replica.ok_or_else(|| Error::corrupt("checkpoint", "its list of copies is not valid"))?,
-            );
-        }
+        let replicas = decode_replicas(content.slice(HEADER_BYTES..), header.replicas.get())
+            .ok_or_else(|| Error::corrupt("checkpoint", "its list of copies is not valid"))?;
         Ok(Some(Checkpoint {
             number: header.number.get(),
             lsn: Lsn(header.lsn.get()),
@@ -200,7 +236,7 @@ fn encode_replica(replica: &ReplicaState, out: &mut Vec<u8>) {
         reserved: [0; 12],
         last_layer: U32::new(replica.last_layer.0),
         layers: U32::new(replica.layers.len() as u32),
-        reserved_flags: U32::new(0),
+        deferred: U32::new(replica.entries().count() as u32),
         meta_bytes: U32::new(replica.meta.len() as u32),
         chunk_words: U32::new(replica.chunks.len() as u32),
     };
@@ -231,10 +267,29 @@ fn take(rest: &mut Buffer, bytes: usize) -> Option<Buffer> {
     (bytes <= rest.len()).then(|| rest.split_to(bytes))
 }
 
-fn decode_replica(rest: &mut Buffer) -> Option<ReplicaState> {
+fn decode_replicas(mut rest: Buffer, count: u64) -> Option<Vec<ReplicaState>> {
+    let replicas: Vec<_> = (0..count).map(|_| decode_replica(&mut rest)).collect::<Option<_>>()?;
+    let with_entries =
+        |(replica, count)| Some(ReplicaState { deferred: decode_entries(&mut rest, count)?, ..replica });
+    replicas.into_iter().map(with_entries).collect()
+}
+
+fn decode_entries(rest: &mut Buffer, count: u32) -> Option<Vec<ChunkEntries>> {
+    let bytes = take(rest, count as usize * LISTED_ENTRY_BYTES as usize)?;
+    let decode = |bytes: &[u8]| {
+        let (extent, entry) = bytes.split_first_chunk()?;
+        Some((ExtentIndex(u32::from_le_bytes(*extent)), entry.try_into().ok()?))
+    };
+    let entries: Vec<ListedEntry> =
+        bytes.chunks(LISTED_ENTRY_BYTES as usize).map(decode).collect::<Option<_>>()?;
+    Some(entries.chunk_by(|a, b| a.0.0 / CHUNK_ENTRIES == b.0.0 / CHUNK_ENTRIES).map(Arc::from).collect())
+}
+
+/// Returns it without its deferred entries, and their number.
+fn decode_replica(rest: &mut Buffer) -> Option<(ReplicaState, u32)> {
     let header = take(rest, size_of::<ReplicaBytes>())?;
     let header = ReplicaBytes::ref_from_bytes(&header).ok()?;
-    (header.reserved == [0; 12] && header.reserved_flags.get() == 0).then_some(())?;
+    (header.reserved == [0; 12]).then_some(())?;
     let words = take(rest, header.chunk_words.get() as usize * 8)?;
     let words = words.chunks_exact(8).map(|word| u64::from_le_bytes(word.try_into().unwrap_or_default()));
     let chunks = words.collect();
@@ -243,17 +298,19 @@ fn decode_replica(rest: &mut Buffer) -> Option<ReplicaState> {
         layers.push(decode_layer(rest)?);
     }
     let meta_bytes = header.meta_bytes.get() as usize;
-    let mut meta = take(rest, round_up(meta_bytes, 8))?;
-    meta.truncate(meta_bytes);
-    Some(ReplicaState {
+    // A copy, so that it does not keep the whole file in memory.
+    let meta = Buffer::copy_from_slice(&take(rest, round_up(meta_bytes, 8))?[..meta_bytes]);
+    let replica = ReplicaState {
         id: ReplicaId(header.id.get()),
         segment_bytes: header.segment_bytes.get(),
         position: Seq(header.position.get()),
         last_layer: Layer(header.last_layer.get()),
         layers,
         chunks,
+        deferred: Vec::new(),
         meta,
-    })
+    };
+    Some((replica, header.deferred.get()))
 }
 
 fn decode_layer(rest: &mut Buffer) -> Option<LayerState> {
@@ -293,6 +350,11 @@ mod tests {
                 chunks: vec![(1, PoolChunk(2)), (3, PoolChunk(0))],
             }],
             chunks: vec![id, 7],
+            deferred: (1..id.min(3) as u32)
+                .map(|chunk| {
+                    [5, 6].map(|at| (ExtentIndex(chunk * CHUNK_ENTRIES + at), [id as u8; 96])).into()
+                })
+                .collect(),
             meta: Buffer::from_static(meta),
         };
         let checkpoint = Checkpoint {

@@ -24,7 +24,7 @@ pub(crate) const FORMAT_VERSION: u32 = 2;
 pub enum DiskFormat {
     /// Every version can open it. New disks begin with it.
     V2 = 2,
-    /// Entries may borrow blocks (E6). Since version 0.3.0.
+    /// Entries may borrow blocks (E6), and checkpoints may list deferred entries (E3). Since version 0.3.0.
     V3 = 3,
 }
 

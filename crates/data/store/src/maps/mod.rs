@@ -5,6 +5,7 @@ pub(crate) mod layer;
 pub(crate) mod layer_index;
 pub(crate) mod layer_space;
 pub(crate) mod live_map;
+pub(crate) mod map_file;
 pub(crate) mod overlay;
 pub(crate) mod pool;
 pub(crate) mod replica;

@@ -7,6 +7,7 @@
 use crate::format::entry::{Cell, ENTRY_BYTES, EntryBytes, MapId};
 use crate::format::{BLOCK, FORMAT_VERSION, Salt, check_version};
 use crate::maps::live_map::no_space_or;
+use crate::write_back::WriteBack;
 use crate::{Error, Lsn};
 use quoin_disk::{Dir, File, Map};
 use quoin_types::ExtentIndex;
@@ -57,6 +58,8 @@ pub(crate) struct Pool {
     /// No chunk before this one is free.
     free_hint: usize,
     dirty: bool,
+    /// The chunks that were taken since the last checkpoint began.
+    new: Vec<PoolChunk>,
 }
 
 impl Pool {
@@ -78,6 +81,7 @@ impl Pool {
             retired: VecDeque::new(),
             free_hint: 0,
             dirty: false,
+            new: Vec::new(),
         })
     }
 
@@ -89,6 +93,14 @@ impl Pool {
     /// The file, if it must be flushed; from now on it counts as flushed.
     pub(crate) fn take_dirty(&mut self) -> Option<Arc<dyn Map>> {
         std::mem::take(&mut self.dirty).then(|| self.map.clone())
+    }
+
+    /// Tells write-back of new chunks, so that the checkpoint that begins writes them at its pace. Any earlier, they
+    /// could take all its room from the records that it waits for.
+    pub(crate) fn report_new_chunks(&mut self, write_back: &WriteBack) {
+        for start in std::mem::take(&mut self.new).into_iter().map(PoolChunk::byte_offset) {
+            write_back.map_changed(None, &self.map, start..start + CHUNK_BYTES as u64);
+        }
     }
 
     /// Notes that entries were stored to the file.
@@ -121,6 +133,7 @@ impl Pool {
         self.map.store(chunk.byte_offset(), &empty_chunk(self.salt, map, first, CHUNK_ENTRIES));
         self.used[index] = true;
         self.free_hint = index + 1;
+        self.new.push(chunk);
         self.dirty = true;
         Ok(chunk)
     }

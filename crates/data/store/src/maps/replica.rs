@@ -123,13 +123,15 @@ impl Replica {
     pub(crate) fn state(&self) -> Option<ReplicaState> {
         let applied = self.applied.as_ref().filter(|applied| !applied.dropped)?;
         let layers = applied.layers.iter().map(|info| info.state(self.layer_maps.get(&info.layer)));
+        let (chunks, deferred) = self.map.state();
         Some(ReplicaState {
             id: self.id,
             segment_bytes: self.segment_bytes,
             position: applied.position,
             last_layer: applied.last_layer,
             layers: layers.collect(),
-            chunks: self.map.chunks().to_vec(),
+            chunks,
+            deferred,
             meta: applied.meta.clone(),
         })
     }
@@ -297,13 +299,6 @@ impl Replica {
         match &record.body {
             Body::Zero { first, count, .. } => {
                 self.overlay.applied_zero(through, first.0..first.0 + count);
-                self.map.set_dirty();
-            }
-            Body::Extents { .. } => self.map.set_dirty(),
-            Body::Fold { through: Some(_), changes, .. }
-                if changes.iter().any(|change| change.layer == Layer::LIVE) =>
-            {
-                self.map.set_dirty();
             }
             Body::Fold { layer, through: None, .. } => {
                 let gone = self.layer_maps.remove(layer);

@@ -5,11 +5,9 @@ use crate::format::checkpoint::ReplicaState;
 use crate::format::entry::Layer;
 use crate::format::record::{Body, Record};
 use crate::{Error, Lsn};
-use quoin_disk::Map;
 use quoin_types::ReplicaId;
 use quoin_types::collections::HashMap;
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 pub(crate) struct Replicas {
     /// Dropped ones stay until their slots are reclaimed.
@@ -103,11 +101,6 @@ impl Replicas {
     /// The content of the next checkpoint: all replicas as applied, in the order of their ids.
     pub(crate) fn applied_states(&self) -> Vec<ReplicaState> {
         self.sorted_ids().iter().filter_map(|id| self.get(id)?.state()).collect()
-    }
-
-    /// The live maps that must be flushed; from now on they count as flushed.
-    pub(crate) fn take_dirty_maps(&mut self) -> impl Iterator<Item = Arc<dyn Map>> {
-        self.by_id.values_mut().filter_map(|replica| replica.map.take_dirty())
     }
 
     /// A checkpoint with these replicas is durable.

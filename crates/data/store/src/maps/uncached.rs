@@ -6,7 +6,7 @@
 
 use crate::engine::Engine;
 use crate::format::entry::{Layer, MapId};
-use crate::maps::live_map::{chunks_of, extents_of};
+use crate::maps::map_file::{chunks_of, extents_of};
 use crate::maps::pool::CHUNK_ENTRIES;
 use crate::maps::replica::Replica;
 use crate::maps::view::View;

@@ -2,12 +2,13 @@
 //! the disk is changed.
 
 use crate::Error;
+use crate::format::Salt;
 use crate::format::checkpoint::{LayerState, ReplicaState};
 use crate::format::entry::{Cell, Entry, Layer, MapId};
 use crate::format::record::{Body, Record};
 use crate::format::validate::{LAYER_MAX, is_segment};
-use crate::maps::live_map;
 use crate::maps::pool;
+use crate::maps::{live_map, map_file};
 use crate::offline::Offline;
 use crate::space::slots::Slot;
 use bytes::Bytes;
@@ -23,7 +24,7 @@ pub(crate) struct Replayed {
     /// Whether it was created after the checkpoint. Its map file then says nothing.
     pub(crate) is_new: bool,
     is_dropped: bool,
-    /// Entries that the journal changes.
+    /// Entries that the checkpoint lists as deferred, or that the journal changes.
     changes: BTreeMap<(Layer, ExtentIndex), Cell>,
     /// Ranges of the live map that the journal zeroes as a whole, and the versions. They concern entries that are not
     /// in `changes`.
@@ -43,7 +44,7 @@ impl Piece {
     }
 
     fn entries(layer: Layer) -> u32 {
-        if layer == Layer::LIVE { live_map::CHUNK_ENTRIES } else { pool::CHUNK_ENTRIES }
+        if layer == Layer::LIVE { map_file::CHUNK_ENTRIES } else { pool::CHUNK_ENTRIES }
     }
 
     fn first(self) -> ExtentIndex {
@@ -66,8 +67,8 @@ pub(crate) struct ReplayedDisk {
 
 impl ReplayedDisk {
     /// The replicas of a checkpoint, on a disk with this many slots.
-    pub(crate) fn of(states: &[ReplicaState], slots: u64) -> Self {
-        let replicas = states.iter().map(|state| (state.id, Replayed::new(state.clone(), false))).collect();
+    pub(crate) fn of(states: &[ReplicaState], salt: Salt, slots: u64) -> Self {
+        let replicas = states.iter().map(|state| (state.id, Replayed::of(state, salt))).collect();
         Self { replicas, unapplied: BTreeMap::new(), slots }
     }
 
@@ -111,6 +112,15 @@ impl ReplayedDisk {
 impl Replayed {
     fn new(state: ReplicaState, is_new: bool) -> Self {
         Self { state, is_new, is_dropped: false, changes: BTreeMap::new(), zeroed: Vec::new() }
+    }
+
+    /// A replica of a checkpoint.
+    fn of(state: &ReplicaState, salt: Salt) -> Self {
+        let changes = state.entries().map(|(extent, bytes)| {
+            let entry = Cell::decode(bytes, salt, MapId::live(state.id), *extent).and_then(Cell::as_live);
+            ((Layer::LIVE, *extent), entry.map_or(Cell::Lost, Cell::live))
+        });
+        Self { changes: changes.collect(), ..Self::new(state.clone(), false) }
     }
 
     fn extents(&self) -> u32 {
@@ -178,12 +188,12 @@ impl Replayed {
 
     /// Whether the live map may have entries in this chunk.
     fn has_stored(&self, chunk: u32) -> bool {
-        self.state.chunks.get((chunk / 64) as usize).is_some_and(|word| word >> (chunk % 64) & 1 == 1)
+        map_file::has_chunk(&self.state.chunks, chunk)
     }
 
     /// The pieces of maps that have entries, stored or in the journal.
     pub(crate) fn pieces(&self) -> BTreeSet<Piece> {
-        let chunks = self.extents().div_ceil(live_map::CHUNK_ENTRIES);
+        let chunks = self.extents().div_ceil(map_file::CHUNK_ENTRIES);
         let live = (0..chunks).filter(|chunk| self.has_stored(*chunk));
         let live = live.map(|number| Piece { layer: Layer::LIVE, number });
         let of_layer = |state: &LayerState| {
@@ -207,7 +217,7 @@ impl Replayed {
         if piece.layer != Layer::LIVE {
             cells.extend(self.layer_cells(disk, id, piece)?);
         } else if let Some(file) = live.filter(|_| self.has_stored(piece.number)) {
-            let read = live_map::read_chunk(file, disk.salt, id.replica, piece.number);
+            let read = map_file::read_chunk(file, disk.salt, id.replica, piece.number);
             cells.extend(read.map_err(Error::io(live_map::file_name(id.replica)))?);
         }
         if piece.layer == Layer::LIVE {
@@ -221,7 +231,7 @@ impl Replayed {
     /// Applies the journal's zeroing of whole extents to entries that the live map has stored.
     fn zero(&self, piece: Piece, cells: &mut BTreeMap<ExtentIndex, Option<Cell>>) {
         for (extents, version) in &self.zeroed {
-            let within = live_map::extents_of(piece.number, extents);
+            let within = map_file::extents_of(piece.number, extents);
             if within.is_empty() {
                 continue;
             }

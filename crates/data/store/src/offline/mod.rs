@@ -81,7 +81,7 @@ impl Offline {
             read_superblock(&**dir).map_err(|error| note(Part::Superblock, error, report))?;
         let lock = lock(&**dir)?;
         let salt = Salt::of_disk(identity.disk);
-        let checkpoint = recovery::load_checkpoint(&**dir, salt);
+        let checkpoint = recovery::load_checkpoint(&**dir, salt, format);
         let checkpoint = checkpoint.map_err(|error| note(Part::Checkpoint, error, report))?;
         let ring = Ring::open(&**dir, checkpoint.geometry);
         let ring = ring.map_err(|error| note(Part::Journal, error, report))?;
@@ -96,8 +96,11 @@ impl Offline {
 
     /// All replicas after the last record of the journal.
     pub(crate) fn replay(&self, report: &mut Report) -> Result<ReplayedDisk, Error> {
-        let mut replicas =
-            ReplayedDisk::of(&self.checkpoint.replicas, self.identity.capacity_bytes / EXTENT_BYTES);
+        let mut replicas = ReplayedDisk::of(
+            &self.checkpoint.replicas,
+            self.salt,
+            self.identity.capacity_bytes / EXTENT_BYTES,
+        );
         report.end = journal_end::find_end(self.reader(), &*self.data)?;
         report.records = report.end.0 - self.checkpoint.lsn.0;
         let mut reader = self.reader();

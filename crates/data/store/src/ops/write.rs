@@ -59,9 +59,7 @@ impl Engine {
         self.check_record(body.own_bytes())?;
         // Now, so that nothing can fail once the replica exists in memory.
         self.begin_change(body.own_bytes())?;
-        let map = match self
-            .with_blocks(|engine| ExtentMap::create(&*engine.dir, engine.salt, id, segment_bytes))
-        {
+        let map = match self.with_blocks(|engine| ExtentMap::create(engine, id, segment_bytes)) {
             // The disk is healthy, and nothing has changed yet.
             Err(Error::Io { source, .. }) if quoin_disk::is_lack_of_resources(&source) => {
                 return Err(Error::NoSpace);

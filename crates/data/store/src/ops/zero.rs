@@ -4,7 +4,7 @@ use crate::engine::Engine;
 use crate::format::entry::{ALL_ZERO, Entry};
 use crate::format::record::{Body, CHANGE_BYTES, HEADER_BYTES};
 use crate::journal::append::SlotEffects;
-use crate::maps::live_map::extents_of;
+use crate::maps::map_file::extents_of;
 use crate::maps::view::OldExtent;
 use crate::ops::write::{WHOLE, parts};
 use crate::space::slots::Slot;

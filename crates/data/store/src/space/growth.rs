@@ -2,7 +2,7 @@
 
 use crate::format::BLOCK;
 use crate::format::entry::ENTRY_BYTES;
-use crate::maps::live_map::CHUNK_ENTRIES;
+use crate::maps::map_file::CHUNK_ENTRIES;
 use crate::maps::pool;
 use crate::maps::replica::Replica;
 use quoin_types::EXTENT_BYTES;

@@ -111,12 +111,12 @@ impl Engine {
     /// can be dropped without any change to the disk.
     pub fn look_at(dir: Arc<dyn Dir>, cluster: Option<ClusterId>) -> Result<Unopened, Error> {
         let lock = lock(&*dir)?;
-        let (identity, _) = read_superblock(&*dir)?;
+        let (identity, format) = read_superblock(&*dir)?;
         if let Some(expected) = cluster.filter(|cluster| *cluster != identity.cluster) {
             return Err(Error::WrongCluster { found: identity.cluster, expected });
         }
         let salt = Salt::of_disk(identity.disk);
-        let checkpoint = recovery::load_checkpoint(&*dir, salt)?;
+        let checkpoint = recovery::load_checkpoint(&*dir, salt, format)?;
         let starts = Starts::latest(&read_whole(&*dir, starts::NAME)?.unwrap_or_default(), salt)?;
         Ok(Unopened { lock, dir, identity, salt, checkpoint, starts, capacity_bytes: None })
     }
@@ -141,7 +141,7 @@ impl Engine {
         let data = dir.open(DATA, OpenMode::Existing).map_err(Error::io(DATA))?;
         data.expect_random_reads().map_err(Error::io(DATA))?;
         let Checkpoint { lsn, position, .. } = checkpoint;
-        let write_back = Arc::new(WriteBack::new(data.clone()));
+        let write_back = Arc::new(WriteBack::new(data.clone(), salt));
         let mut engine = Engine {
             _lock: lock,
             format,

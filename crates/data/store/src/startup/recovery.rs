@@ -3,10 +3,10 @@
 use crate::apply::queue::BatchEnd;
 use crate::checkpoint::replay_cost::Cost;
 use crate::engine::Engine;
-use crate::format::Salt;
 use crate::format::checkpoint::Checkpoint;
 use crate::format::record::{Body, Record};
 use crate::format::validate::{check_checkpoint, is_segment};
+use crate::format::{DiskFormat, Salt};
 use crate::journal::reader::Reader;
 use crate::maps::layer::LayerMap;
 use crate::maps::live_map::ExtentMap;
@@ -23,12 +23,12 @@ const GROUP_BYTES: u64 = 16 << 20;
 
 /// The later of the two checkpoints. If one is not valid, a crash may have torn it, and the other counts. Whether the
 /// journal from there on is still whole is checked in the rest of the ring by [`Engine::recover`].
-pub(crate) fn load_checkpoint(dir: &dyn Dir, salt: Salt) -> Result<Checkpoint, Error> {
+pub(crate) fn load_checkpoint(dir: &dyn Dir, salt: Salt, format: DiskFormat) -> Result<Checkpoint, Error> {
     let (even, odd) = (read_checkpoint(dir, 0, salt)?, read_checkpoint(dir, 1, salt)?);
     let latest = even.into_iter().chain(odd).max_by_key(|checkpoint| checkpoint.number);
     let latest =
         latest.ok_or_else(|| Error::corrupt("the checkpoint", "neither of its two files is valid"))?;
-    check_checkpoint(&latest)?;
+    check_checkpoint(&latest, format)?;
     Ok(latest)
 }
 
@@ -41,10 +41,11 @@ impl Engine {
         opened: &mut Opened,
     ) -> Result<(BatchEnd, Vec<Slot>), Error> {
         for state in std::mem::take(&mut start.replicas) {
-            let chunks = state.chunks.clone();
-            let map = ExtentMap::open(&*self.dir, self.salt, state.id, state.segment_bytes, chunks)?;
+            let map = ExtentMap::open(self, &state)?;
             self.replicas.insert(Replica::open(state, map, &mut self.pool)?);
         }
+        // Replay may need whatever space the filesystem has left.
+        self.allow_deferring(false);
         let ring = self.journal.ring().clone();
         // Read what the device has (E4): a page that only the cache has may be gone next time.
         for file in ring.files() {
@@ -107,7 +108,7 @@ impl Engine {
             if self.replicas.get(&id).is_some() || !is_segment(*segment_bytes) {
                 return Err(damaged());
             }
-            let map = ExtentMap::create(&*self.dir, self.salt, id, *segment_bytes)?;
+            let map = ExtentMap::create(self, id, *segment_bytes)?;
             self.replicas.insert(Replica::new(id, *segment_bytes, map));
         }
         let capacity = self.space.slots().count();

@@ -3,17 +3,23 @@
 //! Each checkpoint makes one [`Round`] over what was applied before it began, in the order of the files and in small
 //! groups. So the device never has much to do when a client needs it. The round reports its progress, which lets the
 //! engine's owner take new writes as evenly as old ones leave.
+//!
+//! Until then, applied blocks wait in memory. Entries of live maps may be *deferred* for longer, over many checkpoints.
 
 mod blocks;
+mod entries;
 mod round;
 mod speed;
 
 pub(crate) use blocks::Blocks;
 pub(crate) use round::Round;
 
+use crate::format::Salt;
+use crate::maps::map_file::{CHUNK_BYTES, HEADER_BYTES};
 use crate::shared_sync::SharedSync;
+use entries::Entries;
 use quoin_disk::{File, Map};
-use quoin_types::{EXTENT_BYTES, ReplicaId};
+use quoin_types::ReplicaId;
 use speed::Speed;
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -31,6 +37,7 @@ const FULL_HASTE: f64 = 0.65;
 /// What the engine shares with the jobs that apply records and those that write checkpoints.
 pub(crate) struct WriteBack {
     pub(crate) blocks: Arc<Blocks>,
+    pub(crate) entries: Entries,
     /// The only way to sync the data file.
     pub(crate) data_sync: Arc<SharedSync>,
     maps: Mutex<ChangedMaps>,
@@ -52,7 +59,8 @@ struct ChangedMaps {
 
 struct ChangedMap {
     file: Arc<dyn Map>,
-    /// The changed parts by number, each as large as a slot, with the bytes from their first change to their last.
+    /// The changed parts by number, each as large as a chunk of a live map, with the bytes from their first change to
+    /// their last.
     places: BTreeMap<u64, Range<u64>>,
 }
 
@@ -71,9 +79,10 @@ impl Share {
 }
 
 impl WriteBack {
-    pub(crate) fn new(data: Arc<dyn File>) -> Self {
+    pub(crate) fn new(data: Arc<dyn File>, salt: Salt) -> Self {
         Self {
             blocks: Arc::new(Blocks::new(data.clone())),
+            entries: Entries::new(salt),
             data_sync: SharedSync::new(data),
             maps: Mutex::default(),
             speed: Speed::unknown(),
@@ -83,18 +92,15 @@ impl WriteBack {
         }
     }
 
-    /// Notes that these bytes of a replica's live map have changed, or for `None`, of the layers.
+    /// Notes that these bytes in one chunk of a replica's live map have changed, or for `None`, of the layers.
     pub(crate) fn map_changed(&self, of: Option<ReplicaId>, file: &Arc<dyn Map>, bytes: Range<u64>) {
         let ChangedMaps { files, places } = &mut *self.maps();
         let map =
             files.entry(of).or_insert_with(|| ChangedMap { file: file.clone(), places: BTreeMap::new() });
-        for place in bytes.start / EXTENT_BYTES..bytes.end.div_ceil(EXTENT_BYTES) {
-            let (start, end) =
-                (bytes.start.max(place * EXTENT_BYTES), bytes.end.min((place + 1) * EXTENT_BYTES));
-            *places += usize::from(!map.places.contains_key(&place));
-            let span = map.places.entry(place).or_insert(start..end);
-            *span = span.start.min(start)..span.end.max(end);
-        }
+        let place = (bytes.start - HEADER_BYTES) / CHUNK_BYTES;
+        *places += usize::from(!map.places.contains_key(&place));
+        let span = map.places.entry(place).or_insert(bytes.clone());
+        *span = span.start.min(bytes.start)..span.end.max(bytes.end);
     }
 
     /// How many more places may be changed now. None while maps are written: stores to them could wait for the device

@@ -1,6 +1,6 @@
 //! Measures how fast the device writes, and derives how much to give it at once.
 //!
-//! The unit is a *place*: what has changed in one slot, or in as large a part of a map.
+//! The unit is a *place*: what has changed in one slot, or in 96 KiB of a map.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;

@@ -578,7 +578,7 @@ fn bit_rot_in_a_map_is_named_not_served_and_repaired() {
     let (dir, mut engine) = disk(8);
     write(&mut engine, ONE, 1, 0, &[1; 24]).unwrap();
     write(&mut engine, ONE, 1, 24, &[1; 24]).unwrap();
-    checkpoint(&mut engine);
+    checkpoint_into_maps(&mut engine);
     damage(&dir, "map.1", 4096 + 96 + 20);
     let (_, mut engine, opened) = reopen(&dir);
     assert_eq!(opened.damaged, [(ONE, ExtentIndex(1))]);

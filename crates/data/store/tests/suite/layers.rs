@@ -423,7 +423,7 @@ fn a_lost_page_of_a_map_is_found() {
         write(&mut engine, ONE, 1, 0, &[1; 16]).unwrap();
         snapshot(&mut engine, 1, 2);
         write(&mut engine, ONE, 3, 0, &[3; 16]).unwrap();
-        checkpoint(&mut engine);
+        checkpoint_into_maps(&mut engine);
         let dir = dir.process_crash();
         overwrite(&dir, name, 4096, &[0; 4096]);
         let mut engine = open(&dir);
@@ -439,7 +439,7 @@ fn a_damaged_entry_that_is_overwritten_is_lost_for_snapshots() {
     let (dir, mut engine) = disk(64);
     fill(&mut engine, 1, 0, 48, 1);
     snapshot(&mut engine, 1, 2);
-    checkpoint(&mut engine);
+    checkpoint_into_maps(&mut engine);
     let dir = dir.process_crash();
     for extent in 0..3 {
         overwrite(&dir, "map.1", 4096 + extent * 96 + 7, &[0xee]);

@@ -3,6 +3,7 @@
 mod blocks;
 mod borrowing;
 mod common;
+mod deferred;
 mod failing_devices;
 mod faults;
 mod in_flight;

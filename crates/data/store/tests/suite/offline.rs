@@ -69,7 +69,9 @@ fn an_empty_directory_is_not_a_disk_in_use() {
 fn problems_are_named() {
     let (dir, engine) = disk_in_use();
     drop(engine);
-    open(&dir).shutdown().unwrap();
+    let mut engine = open(&dir);
+    checkpoint_into_maps(&mut engine);
+    engine.shutdown().unwrap();
     let (_, data) = contents(&dir).into_iter().find(|(name, _)| name == "data").unwrap();
     let at = |value| (data.chunks(BLOCK).rposition(|found| found == block(value)).unwrap() * BLOCK) as u64;
     for (name, at, expected) in [

@@ -55,6 +55,7 @@ fn everything_is_checked_at_the_given_rate() {
 #[test]
 fn damage_is_named_and_can_be_repaired() {
     let (dir, mut engine) = two_replicas();
+    checkpoint_into_maps(&mut engine);
     damage(&dir, "data", find(&dir, 13) + 2 * BLOCK as u64 + 7);
     damage(&dir, "map.1", 4096 + 2 * 96 + 20);
     let mut scrub = Scrub::default();

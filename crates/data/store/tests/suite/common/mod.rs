@@ -2,9 +2,11 @@
 
 mod files;
 mod power;
+mod watched;
 
 pub(crate) use files::{bytes_of, damage, find, flip, overwrite};
 pub(crate) use power::Losses;
+pub(crate) use watched::WatchedDir;
 
 use bytes::Bytes;
 use quoin_disk::{Dir, FaultyDir, MemDir};
@@ -165,6 +167,16 @@ pub(crate) fn checkpoint(engine: &mut Engine) {
         engine.finish_checkpoint(job.run()).unwrap();
     }
     apply(engine);
+}
+
+/// Makes checkpoints until the maps' files have all entries, if each replica has at most one chunk.
+pub(crate) fn checkpoint_into_maps(engine: &mut Engine) {
+    checkpoint(engine);
+    let all: Vec<_> = engine.replicas().map(|(id, replica)| (id, replica.meta.clone())).collect();
+    for (id, meta) in all {
+        engine.put_meta(id, meta, None).unwrap();
+        checkpoint(engine);
+    }
 }
 
 /// Reads blocks, and returns the numbers that they are filled with; `Err` with the first damaged block.

@@ -1,0 +1,129 @@
+//! Counts what the device has to write for live maps and layers.
+
+use quoin_disk::{Dir, File, Lock, Map, MemDir, OpenMode};
+use std::collections::BTreeSet;
+use std::io;
+use std::ops::Range;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+const PAGE: u64 = 4096;
+/// The changed pages among so many, which is a chunk of a live map, go to the device in one request.
+const REQUEST_PAGES: u64 = 24;
+
+/// The requests for maps so far, without those for their headers.
+#[derive(Clone, Copy, Default, Debug)]
+pub(crate) struct MapWrites {
+    /// Those that write-back has made step by step.
+    pub(crate) paced: usize,
+    /// The most that one flush has made at once.
+    pub(crate) at_once_max: usize,
+    pub(crate) all: usize,
+}
+
+#[derive(Clone, Default)]
+pub(crate) struct WatchedDir {
+    pub(crate) memory: MemDir,
+    writes: Arc<Mutex<MapWrites>>,
+}
+
+impl WatchedDir {
+    /// The requests since the last call.
+    pub(crate) fn take_writes(&self) -> MapWrites {
+        std::mem::take(&mut self.writes.lock().unwrap())
+    }
+}
+
+impl Dir for WatchedDir {
+    fn open(&self, name: &str, mode: OpenMode) -> io::Result<Arc<dyn File>> {
+        self.memory.open(name, mode)
+    }
+
+    fn open_map(&self, name: &str) -> io::Result<Arc<dyn Map>> {
+        let (map, writes) = (self.memory.open_map(name)?, self.writes.clone());
+        Ok(Arc::new(WatchedMap { map, dirty: Mutex::default(), writes }))
+    }
+
+    fn list(&self) -> io::Result<Vec<String>> {
+        self.memory.list()
+    }
+
+    fn remove(&self, name: &str) -> io::Result<()> {
+        self.memory.remove(name)
+    }
+
+    fn rename(&self, from: &str, to: &str) -> io::Result<()> {
+        self.memory.rename(from, to)
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        self.memory.sync()
+    }
+
+    fn lock(&self) -> io::Result<Lock> {
+        self.memory.lock()
+    }
+}
+
+struct WatchedMap {
+    map: Arc<dyn Map>,
+    dirty: Mutex<BTreeSet<u64>>,
+    writes: Arc<Mutex<MapWrites>>,
+}
+
+impl WatchedMap {
+    /// Writes the dirty pages of the range, and returns the number of requests.
+    fn clean(&self, bytes: Range<u64>) -> usize {
+        let (pages, mut dirty) = (bytes.start / PAGE..bytes.end.div_ceil(PAGE), self.dirty.lock().unwrap());
+        let written = dirty.extract_if(pages, |_| true).filter_map(|page| page.checked_sub(1));
+        let requests = written.map(|page| page / REQUEST_PAGES).collect::<BTreeSet<_>>().len();
+        self.writes.lock().unwrap().all += requests;
+        requests
+    }
+}
+
+impl Map for WatchedMap {
+    fn store(&self, offset: u64, data: &[u8]) {
+        self.dirty.lock().unwrap().extend(offset / PAGE..(offset + data.len() as u64).div_ceil(PAGE));
+        self.map.store(offset, data);
+    }
+
+    fn write_out(&self, range: Range<u64>) -> io::Result<Duration> {
+        let requests = self.clean(range);
+        self.writes.lock().unwrap().paced += requests;
+        Ok(Duration::ZERO)
+    }
+
+    fn flush(&self) -> io::Result<()> {
+        let requests = self.clean(0..self.len());
+        let mut writes = self.writes.lock().unwrap();
+        writes.at_once_max = writes.at_once_max.max(requests);
+        self.map.flush()
+    }
+
+    fn load(&self, offset: u64, buffer: &mut [u8]) {
+        self.map.load(offset, buffer);
+    }
+
+    fn prefetch(&self, _offset: u64, _length: u64) {}
+
+    fn is_cached(&self, _range: Range<u64>) -> bool {
+        true
+    }
+
+    fn read_in(&self, _range: Range<u64>) {}
+
+    fn fill_gaps(&self, _range: Range<u64>) {}
+
+    fn len(&self) -> u64 {
+        self.map.len()
+    }
+
+    fn grow(&self, new_length: u64) -> io::Result<()> {
+        self.map.grow(new_length)
+    }
+
+    fn allocate(&self, offset: u64, length: u64) -> io::Result<()> {
+        self.map.allocate(offset, length)
+    }
+}
