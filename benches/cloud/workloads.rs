@@ -10,7 +10,7 @@ pub(crate) struct Workload {
     pub(crate) measure: fn(&mut Site, &mut Report),
 }
 
-pub(crate) const WORKLOADS: [Workload; 11] = [
+pub(crate) const WORKLOADS: [Workload; 12] = [
     Workload { name: "commits", nodes: 1, measure: commits },
     Workload { name: "scan", nodes: 1, measure: scan },
     Workload { name: "snapshot", nodes: 1, measure: snapshot },
@@ -19,6 +19,7 @@ pub(crate) const WORKLOADS: [Workload; 11] = [
     Workload { name: "pieces", nodes: 1, measure: pieces },
     Workload { name: "random", nodes: 1, measure: random },
     Workload { name: "thin", nodes: 1, measure: thin },
+    Workload { name: "newcomer", nodes: 1, measure: newcomer },
     Workload { name: "depths", nodes: 1, measure: depths },
     Workload { name: "bulk", nodes: 1, measure: bulk },
     Workload { name: "rebuild", nodes: 2, measure: rebuild },
@@ -130,6 +131,19 @@ fn thin(site: &mut Site, report: &mut Report) {
     let device_writes = run.traffic.writes;
     let [ours] = report.add(run);
     report.ratio("first random writes ÷ the device's", ours.requests as f64 / device_writes as f64, 0.8);
+}
+
+fn newcomer(site: &mut Site, report: &mut Report) {
+    let (log, table) = (site.volume("log", LOG_BYTES), site.empty_volume("table", 256 * GIB, 1));
+    let [alone] = report.add(site.run([("commits", LOG, &log)]));
+    let [beside, _] = report.add(
+        site.run([("commits", LOG, &log), ("beside random writes over 256 GiB", RANDOM_WRITES, &table)]),
+    );
+    report.ratio(
+        "commits beside first random writes ÷ alone",
+        beside.per_second() / alone.per_second(),
+        0.25,
+    );
 }
 
 fn depths(site: &mut Site, report: &mut Report) {
