@@ -35,10 +35,11 @@ fn write_to(engine: &mut Engine, extent: u64) -> Lsn {
 
 /// Makes a checkpoint of all records, however many rounds of write-back that takes.
 fn checkpoint_all(engine: &mut Engine) {
-    checkpoint(engine);
-    while engine.backlog() > 0.0 {
+    let ends = (0..100).any(|_| {
         checkpoint(engine);
-    }
+        engine.backlog() <= 0.0
+    });
+    assert!(ends, "checkpoints make no progress");
 }
 
 /// The name and the content of the newer checkpoint.
