@@ -9,12 +9,11 @@ use s2n_tls::error::Error;
 use s2n_tls::psk::Psk;
 use s2n_tls::security::DEFAULT_TLS13;
 use s2n_tls_tokio::{TlsAcceptor, TlsStream};
-use std::cell::RefCell;
 use std::fmt;
 use std::future::Future;
 use std::io;
 use std::pin::Pin;
-use std::rc::Rc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
@@ -102,7 +101,7 @@ fn hexadecimal(text: &str) -> Option<Vec<u8>> {
 #[derive(Clone)]
 pub(crate) struct KeyServer {
     config: Config,
-    keys: Rc<[Psk]>,
+    keys: Arc<[Psk]>,
 }
 
 impl KeyServer {
@@ -146,7 +145,7 @@ pub(crate) struct KeySession {
     state: State,
 }
 
-type Accepting = Pin<Box<dyn Future<Output = Result<TlsStream<Pipe>, Error>>>>;
+type Accepting = Pin<Box<dyn Future<Output = Result<TlsStream<Pipe>, Error>> + Send>>;
 
 enum State {
     Accepting(Accepting),
@@ -162,7 +161,7 @@ impl KeySession {
     /// Takes bytes from the client, and appends the decrypted data to `plain`. `true`: the client has ended the
     /// session.
     pub(crate) fn receive(&mut self, bytes: &mut BytesMut, plain: &mut BytesMut) -> Result<bool, TlsError> {
-        self.pipe.0.borrow_mut().incoming.unsplit(bytes.split());
+        self.pipe.ends().incoming.unsplit(bytes.split());
         let mut context = Context::from_waker(Waker::noop());
         if let State::Accepting(accepting) = &mut self.state {
             match accepting.as_mut().poll(&mut context) {
@@ -207,7 +206,7 @@ impl KeySession {
 
     /// Moves the encrypted bytes to `output`.
     pub(crate) fn take_output(&mut self, output: &mut BytesMut) {
-        output.unsplit(self.pipe.0.borrow_mut().outgoing.split());
+        output.unsplit(self.pipe.ends().outgoing.split());
     }
 }
 
@@ -217,7 +216,14 @@ fn failed() -> TlsError {
 
 /// Both directions of a connection, in memory. s2n-tls uses this as its socket.
 #[derive(Clone, Default)]
-struct Pipe(Rc<RefCell<Ends>>);
+struct Pipe(Arc<Mutex<Ends>>);
+
+impl Pipe {
+    /// Nobody ever waits here. The lock only allows a session to move to another thread.
+    fn ends(&self) -> MutexGuard<'_, Ends> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
 
 #[derive(Default)]
 struct Ends {
@@ -233,7 +239,7 @@ impl AsyncRead for Pipe {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let mut ends = self.0.borrow_mut();
+        let mut ends = self.ends();
         if ends.incoming.is_empty() {
             ends.reader = Some(context.waker().clone());
             return Poll::Pending;
@@ -247,7 +253,7 @@ impl AsyncRead for Pipe {
 
 impl AsyncWrite for Pipe {
     fn poll_write(self: Pin<&mut Self>, _: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        self.0.borrow_mut().outgoing.extend_from_slice(bytes);
+        self.ends().outgoing.extend_from_slice(bytes);
         Poll::Ready(Ok(bytes.len()))
     }
 

@@ -23,7 +23,7 @@ pub use routes::Routes;
 use sharing::Side;
 pub use sharing::{Loans, SharedMemory};
 pub use socket::Socket;
-pub use stream::Stream;
+pub use stream::{MovingStream, Stream};
 pub use unix::{LocalSockets, SocketFile, short_socket_path};
 
 /// From this size on, data is large: it is received in memory of its own, from which it can be lent or written to a

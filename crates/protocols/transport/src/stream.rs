@@ -5,7 +5,7 @@ use crate::{Queue, Socket};
 use bytes::BytesMut;
 use rustix::net::{Shutdown, shutdown, sockopt};
 use std::io::{self, IoSlice, IoSliceMut};
-use std::os::fd::{AsFd, BorrowedFd};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::io::Interest;
@@ -34,6 +34,26 @@ enum Kind {
     Tcp(TcpStream),
     /// To a process on this machine.
     Unix(UnixStream),
+}
+
+/// A connected socket on its way to another thread. No runtime watches it.
+#[derive(Debug)]
+pub struct MovingStream {
+    socket: OwnedFd,
+    is_unix: bool,
+}
+
+impl MovingStream {
+    /// Registers it with this thread's runtime.
+    ///
+    /// # Errors
+    /// The kernel cannot watch another socket.
+    pub fn arrive(self) -> io::Result<Stream> {
+        match self.is_unix {
+            true => UnixStream::from_std(self.socket.into()).map(Stream::from),
+            false => TcpStream::from_std(self.socket.into()).map(Stream::from),
+        }
+    }
 }
 
 impl From<TcpStream> for Stream {
@@ -83,6 +103,18 @@ impl Stream {
             self.sharing = Some(Rc::new(Sharing::begin(stream, memory, side).await?));
         }
         Ok(())
+    }
+
+    /// Takes it from this thread's runtime. It must not share memory, because that belongs to one thread.
+    ///
+    /// # Errors
+    /// The socket failed.
+    pub fn depart(self) -> io::Result<MovingStream> {
+        assert!(self.sharing.is_none(), "a connection that shares memory stays with its thread");
+        Ok(match self.kind {
+            Kind::Tcp(stream) => MovingStream { socket: stream.into_std()?.into(), is_unix: false },
+            Kind::Unix(stream) => MovingStream { socket: stream.into_std()?.into(), is_unix: true },
+        })
     }
 
     /// The memory shared with the peer, if any.
@@ -283,6 +315,20 @@ mod tests {
             buffer.reserve(64);
             assert_eq!(read(&reader, &mut buffer).await.unwrap(), 4);
             assert_eq!(read(&reader, &mut buffer).await.unwrap(), 0, "the end of the connection");
+        }
+    }
+
+    #[tokio::test]
+    async fn unread_bytes_go_along_to_another_thread() {
+        for (writer, reader) in pairs().await {
+            write_all(&writer, b"early").await;
+            reader.readable().await.unwrap();
+            let moving = reader.depart().unwrap();
+            let other = std::thread::spawn(move || {
+                let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build().unwrap();
+                runtime.block_on(async { read(&moving.arrive()?, &mut BytesMut::with_capacity(64)).await })
+            });
+            assert_eq!(other.join().unwrap().unwrap(), 5);
         }
     }
 

@@ -130,7 +130,7 @@ pub enum Notice {
 }
 
 /// Memory for a command's data, which is filled from front to back.
-pub trait Buffer {
+pub trait Buffer: Send {
     /// The part that is not filled yet.
     fn unfilled(&mut self) -> &mut [u8];
     /// Marks this many more bytes as filled.
