@@ -2,7 +2,8 @@
 //! or thread. `quoin_gateway_shell` runs it, and so does the simulator.
 //!
 //! [`core`] combines volumes and replication. [`control`] attaches volumes and reports to the cluster managers, whose
-//! messages [`convert`] translates. [`nbd`] and [`iscsi`] serve a volume in their protocols.
+//! messages [`convert`] translates. [`nbd`] and [`iscsi`] serve a volume in their protocols. A gateway may have several
+//! cores, and [`shards`] decides which has a volume.
 
 pub mod access;
 pub mod control;
@@ -10,3 +11,4 @@ pub mod convert;
 pub mod core;
 pub mod iscsi;
 pub mod nbd;
+pub mod shards;

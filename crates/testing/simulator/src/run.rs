@@ -281,7 +281,7 @@ fn nothing_is_pending(world: &World) -> bool {
 /// The report on a volume from the gateway that should serve it.
 fn report(world: &World, volume: VolumeId) -> Option<VolumeReport> {
     let running = world.gateways[world.wanted_gateway(volume)].running.as_ref()?;
-    running.core.reports().into_iter().find(|report| report.volume == volume)
+    running.home(volume).core.report(volume)
 }
 
 fn in_sync(world: &World) -> bool {

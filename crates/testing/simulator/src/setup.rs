@@ -104,6 +104,8 @@ impl BackupSetup {
 pub(crate) struct Setup {
     pub(crate) nodes: usize,
     pub(crate) gateways: usize,
+    /// The most shards of each gateway.
+    pub(crate) shards_max: usize,
     /// Whether gateways run on the machines of storage nodes.
     pub(crate) local_gateways: bool,
     pub(crate) volumes: Vec<VolumeSetup>,
@@ -197,6 +199,7 @@ impl Setup {
         let setup = Self {
             nodes,
             gateways: if scenario.has_one_gateway() { 1 } else { gateways },
+            shards_max: Random::split(seed, 20).pick(&[1, 2, 2, 3]),
             local_gateways: random.permille(300) && !scenario.troubles_one(),
             volumes: (0..count)
                 .map(|index| VolumeSetup::draw(scenario, index, count, replicas, random))

@@ -1,5 +1,8 @@
 //! When a gateway reports to the cluster managers, and what. It reports at each interval, and at once when something
 //! has changed that the managers act on.
+//!
+//! Only the first [shard](crate::shards) sends heartbeats. The others tell it when they have news, and it asks each of
+//! them for every heartbeat, so that none says anything old.
 
 use super::{Clients, Control};
 use crate::convert;
@@ -7,6 +10,7 @@ use crate::core::{Core, Pause, SegmentStatus, SizedSnapshot, VolumeReport};
 use quoin_api::v1;
 use quoin_replication::writer::VoterHealth;
 use quoin_types::{Epoch, Moment, SnapshotId, VolumeId};
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::mem::{Discriminant, discriminant};
 use std::time::Duration;
@@ -106,32 +110,82 @@ impl Control {
         &mut self,
         core: &Core,
         reports: &[VolumeReport],
-        clients_of: impl Fn(VolumeId) -> Clients,
+        clients_of: &dyn Fn(VolumeId) -> Clients,
         now: Moment,
     ) -> Option<v1::GatewayHeartbeatRequest> {
-        let (interval, state) = (self.profile.heartbeat_interval, &mut self.heartbeats);
-        state.is_urgent = false;
-        state.next_check = (now + CHECK_EVERY).min(now.next_multiple(interval));
-        let outlines: Vec<_> =
-            reports.iter().map(|one| Outline::new(one, clients_of(one.volume), core)).collect();
+        let has_news = self.has_news(core, reports, clients_of, now);
         let key_results = self.key_orders.take_results();
-        let is_same = outlines == state.sent && key_results.is_empty();
+        let (interval, state) = (self.profile.heartbeat_interval, &mut self.heartbeats);
+        let is_same = !has_news && key_results.is_empty();
         if state.sent_at.is_some_and(|at| now < at.next_multiple(interval)) && is_same {
             return None;
         }
-        (state.sent, state.sent_at) = (outlines, Some(now));
-        let (state, serves_iscsi) = (&self.heartbeats, !self.profile.iscsi_addresses.is_empty());
-        let attachments = reports.iter().zip(&state.sent).map(|(report, outline)| {
-            let report = outline.clients.clone().add_to(convert::attachment_report(report), serves_iscsi);
-            if state.may_pack { report.packed() } else { report }
-        });
+        state.sent_at = Some(now);
         let gone = if state.name == NameClaim::Granted { Vec::new() } else { self.gone() };
-        Some(v1::GatewayHeartbeatRequest {
-            attachments: attachments.collect(),
-            gone,
-            key_results,
-            ..self.introduce(core)
-        })
+        let mut request = v1::GatewayHeartbeatRequest { gone, key_results, ..self.introduce(core) };
+        self.add_attachments(&mut request, self.attachments(reports));
+        Some(request)
+    }
+
+    /// Makes the next call of [`Control::heartbeat`] return one, because another shard has news, or the last one was not sent.
+    pub fn hasten_heartbeat(&mut self) {
+        self.heartbeats.sent_at = None;
+    }
+
+    /// For the other shards: when to call [`Control::has_news`] next. If there is no such time, call it after the next
+    /// event or tick, and when a client comes or goes.
+    pub fn next_check(&self, core: &Core) -> Option<Moment> {
+        core.is_busy().then_some(self.heartbeats.next_check)
+    }
+
+    /// Whether something has changed since the last call that the managers must hear at once.
+    pub fn has_news(
+        &mut self,
+        core: &Core,
+        reports: &[VolumeReport],
+        clients_of: &dyn Fn(VolumeId) -> Clients,
+        now: Moment,
+    ) -> bool {
+        let state = &mut self.heartbeats;
+        state.is_urgent = false;
+        state.next_check = (now + CHECK_EVERY).min(now.next_multiple(self.profile.heartbeat_interval));
+        let outlines = reports.iter().map(|one| Outline::new(one, clients_of(one.volume), core)).collect();
+        std::mem::replace(&mut state.sent, outlines) != state.sent
+    }
+
+    /// What one of the other shards contributes to a heartbeat, for [`Control::add_attachments`].
+    pub fn contribute(
+        &mut self,
+        core: &Core,
+        reports: &[VolumeReport],
+        clients_of: &dyn Fn(VolumeId) -> Clients,
+        now: Moment,
+    ) -> Vec<v1::AttachmentReport> {
+        self.has_news(core, reports, clients_of, now);
+        self.attachments(reports)
+    }
+
+    /// Adds the reports of a shard to a heartbeat.
+    pub fn add_attachments(
+        &self,
+        request: &mut v1::GatewayHeartbeatRequest,
+        more: Vec<v1::AttachmentReport>,
+    ) {
+        let pack =
+            |report: v1::AttachmentReport| if self.heartbeats.may_pack { report.packed() } else { report };
+        request.attachments.extend(more.into_iter().map(pack));
+        // The first shard may still have a steward that an attachment on another one has replaced.
+        request.attachments.sort_by_key(|report| (report.volume, Reverse(report.epoch)));
+        request.attachments.dedup_by_key(|report| report.volume);
+    }
+
+    /// The reports that have just been outlined, with their clients.
+    fn attachments(&self, reports: &[VolumeReport]) -> Vec<v1::AttachmentReport> {
+        let serves_iscsi = !self.profile.iscsi_addresses.is_empty();
+        let with_clients = |(report, outline): (_, &Outline)| {
+            outline.clients.clone().add_to(convert::attachment_report(report), serves_iscsi)
+        };
+        reports.iter().zip(&self.heartbeats.sent).map(with_clients).collect()
     }
 
     /// Takes the managers' reply to a heartbeat. If they refuse the gateway's name, each heartbeat asks for it again.

@@ -95,7 +95,7 @@ pub struct Context<'a, L> {
 
 /// One login on its way to a volume. Call [`Locator::advance`] with [`Event::Start`], and then with the result of each
 /// step that it returns.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Locator {
     applicant: Applicant,
     /// The address to which the initiator has connected.
@@ -173,7 +173,8 @@ impl Locator {
         self.unavailable("no cluster manager answers")
     }
 
-    fn abandoned(&self) -> Step {
+    /// The last step of a login whose initiator has closed its connection.
+    pub fn abandoned(&self) -> Step {
         Step::Done(self.unavailable("the initiator did not wait for the answer"))
     }
 

@@ -63,7 +63,7 @@ impl Gateway {
     }
 
     pub(crate) fn heartbeat(&mut self, at_ms: u64, clients: &Clients) -> Option<v1::GatewayHeartbeatRequest> {
-        self.control.heartbeat(&self.core, &self.core.reports(), |_| clients.clone(), at(at_ms))
+        self.control.heartbeat(&self.core, &self.core.reports(), &|_| clients.clone(), at(at_ms))
     }
 }
 

@@ -7,6 +7,7 @@ mod exports;
 mod iscsi;
 mod limits;
 mod long_requests;
+mod shards;
 mod snapshots;
 mod sources;
 mod volume;

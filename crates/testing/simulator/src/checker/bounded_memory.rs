@@ -28,7 +28,7 @@ impl MemoryPeak {
     /// Updates the maxima from all processes.
     pub(crate) fn updated(self, world: &World) -> Self {
         let running = world.gateways.iter().filter_map(|process| process.running.as_ref());
-        let retained = running.flat_map(|running| running.core.reports()).map(|report| report.retained_bytes);
+        let retained = running.flat_map(|running| running.reports()).map(|report| report.retained_bytes);
         let nodes = world.nodes.iter().filter_map(|process| process.node.as_ref());
         let unapplied = nodes.map(|node| node.engine().unapplied_bytes());
         Self {

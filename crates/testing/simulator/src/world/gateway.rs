@@ -1,12 +1,14 @@
 //! A gateway's process. It stands in for the gateway's shell, with virtual time instead of sockets and timers. All
 //! decisions are made by `quoin_gateway`.
 
+mod heartbeats;
 mod keys;
 mod links;
 mod login;
 mod manager;
 mod nbd;
 mod probes;
+mod shards;
 mod snapshots;
 mod target;
 
@@ -24,13 +26,15 @@ use links::NodeLinks;
 use login::PendingLogin;
 use nbd::{NbdRequest, NbdSession};
 use quoin_cipher::Cipher;
-use quoin_gateway::control::{AttachFor, Control, Profile};
-use quoin_gateway::core::{Core, Output, Ticket};
+use quoin_gateway::control::{AttachFor, Profile};
+use quoin_gateway::core::{Output, Ticket};
 use quoin_gateway::iscsi::Probe;
+use quoin_gateway::shards::{Router, Shard};
 use quoin_types::collections::HashMap;
 use quoin_types::random::Random;
 use quoin_types::{Epoch, GatewayId, Generation, InstanceId, Moment, NodeId, VolumeId};
 use quoin_wire::Message;
+use shards::RunningShard;
 use snapshots::SnapshotClient;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use target::Served;
@@ -44,7 +48,7 @@ pub(crate) enum Due {
     Tick(u64),
     Heartbeat(u64),
     /// The next attempt to connect to a storage node.
-    Connect(NodeId),
+    Connect(Shard, NodeId),
     /// A connection to a storage node must be ready by now.
     ConnectTimeout(ConnId),
     /// The gateway ends this session with a storage node.
@@ -60,6 +64,8 @@ pub(crate) enum Due {
     SnapshotClient(u64),
     /// Keys have been fetched, or could not be.
     Keys(u64),
+    /// The next message reaches a shard.
+    Message(Shard),
 }
 
 /// A volume that is attached for clients.
@@ -73,6 +79,7 @@ pub(crate) struct Export {
 type UsedGenerations = Vec<(Nanos, Vec<Generation>)>;
 
 /// A client that waits for its volume, with the keys that have been unwrapped for that.
+#[derive(Clone)]
 struct Attaching {
     conn: ConnId,
     client: AttachFor,
@@ -81,8 +88,13 @@ struct Attaching {
 
 /// State that is lost when the process ends.
 pub(crate) struct Running {
-    pub(crate) core: Core,
-    control: Control,
+    shards: Vec<RunningShard>,
+    router: Router,
+    /// The managers' last view.
+    view: quoin_api::v1::GatewayView,
+    /// The shards that have opened each epoch, and each volume for clients.
+    epochs: BTreeMap<(VolumeId, Epoch), Shard>,
+    leaseholders: BTreeMap<VolumeId, Shard>,
     links: NodeLinks,
     /// The clients that wait for their turn to attach a volume, and the one whose request is in flight.
     attach_queue: VecDeque<Attaching>,
@@ -95,13 +107,7 @@ pub(crate) struct Running {
     targets: BTreeMap<VolumeId, Served>,
     /// The last number given to a ticket or timer.
     last_number: u64,
-    ticked_at: Moment,
-    /// The timer of the next tick, and its time.
-    tick: Option<(u64, Moment)>,
-    heartbeat_timer: u64,
     probed: Vec<quoin_api::v1::ProbeResult>,
-    /// Whether the next event is followed by a check for news.
-    awaits_news: bool,
     /// Attachments that have not been available yet, so that their reports are not final about losses.
     unchecked: BTreeSet<VolumeId>,
     generations: BTreeMap<VolumeId, UsedGenerations>,
@@ -117,7 +123,7 @@ impl Running {
     /// have answers to send: one batch of messages can bring the last position that an answer waits for, and then the
     /// refusal.
     fn note_generations(&mut self, volume: VolumeId, now: Nanos) -> &UsedGenerations {
-        let segments = self.core.report(volume).into_iter().flat_map(|report| report.segments);
+        let segments = self.home(volume).core.report(volume).into_iter().flat_map(|report| report.segments);
         let present: Vec<_> = segments.map(|segment| segment.generation).collect();
         let used = self.generations.entry(volume).or_default();
         if !present.is_empty() && used.last().is_none_or(|(_, last)| *last != present) {
@@ -162,7 +168,8 @@ impl GatewayProcess {
 
     /// All its attachments for clients.
     pub(crate) fn exports(&self) -> impl Iterator<Item = Export> {
-        let attached = self.running.iter().flat_map(|running| running.control.all_attached());
+        let shards = self.running.iter().flat_map(|running| &running.shards);
+        let attached = shards.flat_map(|shard| shard.control.all_attached());
         attached.map(|volume| Export { id: volume.id, epoch: volume.epoch })
     }
 }
@@ -196,8 +203,11 @@ impl World {
         let instance = InstanceId(self.id_random.bytes_16());
         self.gateways[index].gone.push(instance);
         self.gateways[index].running = Some(Running {
-            core: Core::new(instance, self.setup.retained_bytes_max, self.setup.timing),
-            control: Control::new(profile),
+            shards: vec![self.new_shard(index, instance, profile)],
+            router: Router::new(self.setup.shards_max),
+            view: quoin_api::v1::GatewayView::default(),
+            epochs: BTreeMap::new(),
+            leaseholders: BTreeMap::new(),
             links: NodeLinks::default(),
             attach_queue: VecDeque::new(),
             attaching: None,
@@ -208,11 +218,7 @@ impl World {
             logins: BTreeMap::new(),
             targets: BTreeMap::new(),
             last_number: 0,
-            ticked_at: self.gateway_moment(index),
-            tick: None,
-            heartbeat_timer: 0,
             probed: Vec::new(),
-            awaits_news: false,
             unchecked: BTreeSet::new(),
             generations: BTreeMap::new(),
         });
@@ -238,26 +244,33 @@ impl World {
         self.queue.push(self.now + RESTART_AFTER, Event::GatewayStart { gateway: index, incarnation });
     }
 
-    /// Passes an event, or a batch of them, to the gateway and carries out the core's outputs.
+    /// Passes an event, or a batch of them, to the gateway and carries out the outputs of its cores.
     fn gateway_event<T>(&mut self, index: usize, event: impl FnOnce(&mut Running, Moment) -> T) -> Option<T> {
         let now = self.gateway_moment(index);
         let running = self.running_gateway(index)?;
         let result = event(running, now);
-        running.core.check_invariants();
-        let outputs = running.core.outputs();
-        self.arm_gateway_tick(index);
+        running.shards.iter().for_each(|shard| shard.core.check_invariants());
+        let outputs: Vec<_> = running
+            .router
+            .shards()
+            .zip(&mut running.shards)
+            .map(|(shard, one)| (shard, one.core.outputs()))
+            .collect();
+        outputs.iter().for_each(|(shard, _)| self.arm_gateway_tick(index, *shard));
         self.gateway_may_have_news(index);
         self.check_attachments(index);
-        self.carry_out_gateway(index, outputs);
+        outputs.into_iter().for_each(|(shard, outputs)| self.carry_out_gateway(index, shard, outputs));
         self.run_targets(index);
         Some(result)
     }
 
     /// Tells the observer of a lossy attachment (rule A2) before it serves.
     fn check_attachments(&mut self, index: usize) {
-        let Some(Running { core, unchecked, .. }) = self.gateways[index].running.as_mut() else { return };
+        let Some(Running { shards, router, unchecked, .. }) = self.gateways[index].running.as_mut() else {
+            return;
+        };
         unchecked.retain(|volume| {
-            let Some(report) = core.report(*volume) else { return false };
+            let Some(report) = shards[router.home(*volume).0].core.report(*volume) else { return false };
             if report.lossy && report.available {
                 self.observer.attachment_begins_lossy(*volume, report.epoch);
             }
@@ -275,12 +288,13 @@ impl World {
         self.queue.push(at, Event::GatewayTimer { gateway, incarnation, due });
     }
 
-    fn arm_gateway_tick(&mut self, index: usize) {
+    fn arm_gateway_tick(&mut self, index: usize, Shard(shard): Shard) {
         let Some(running) = self.running_gateway(index) else { return };
-        let Some(next) = running.core.next_tick(running.ticked_at) else { return };
-        if running.tick.is_none_or(|(_, planned)| next < planned) {
+        let RunningShard { core, ticked_at, tick, .. } = &running.shards[shard];
+        let Some(next) = core.next_tick(*ticked_at) else { return };
+        if tick.is_none_or(|(_, planned)| next < planned) {
             let timer = running.next_number();
-            running.tick = Some((timer, next));
+            running.shards[shard].tick = Some((timer, next));
             self.arm_gateway(index, next, Due::Tick(timer));
         }
     }
@@ -291,15 +305,24 @@ impl World {
             return;
         };
         match due {
-            Due::Tick(timer) if running.tick.is_some_and(|(current, _)| current == timer) => {
+            Due::Tick(timer) => {
+                let is_current =
+                    |shard: &RunningShard| shard.tick.is_some_and(|(current, _)| current == timer);
+                let Some(shard) = running.shards.iter().position(is_current) else { return };
                 self.gateway_event(index, |running, now| {
-                    running.core.tick(now);
-                    (running.ticked_at, running.tick) = (now, None);
+                    let shard = &mut running.shards[shard];
+                    shard.core.tick(now);
+                    (shard.ticked_at, shard.tick) = (now, None);
                 });
             }
-            Due::Heartbeat(timer) if running.heartbeat_timer == timer => self.gateway_heartbeat(index),
-            Due::Tick(_) | Due::Heartbeat(_) => {}
-            Due::Connect(node) => self.connect_to_node(index, node),
+            Due::Heartbeat(timer) => match running.shards.iter().position(|one| one.heartbeat_timer == timer)
+            {
+                Some(0) => self.gateway_heartbeat(index),
+                Some(shard) => self.pass_news_on(index, Shard(shard)),
+                None => {}
+            },
+            Due::Message(shard) => self.take_message(index, shard),
+            Due::Connect(shard, node) => self.connect_to_node(index, shard, node),
             Due::ConnectTimeout(conn) if running.links.is_up(conn) => {}
             Due::ConnectTimeout(conn) | Due::Disconnect(conn) => self.disconnect_node(index, conn),
             Due::LoginStep(conn, timer) => self.on_login_timer(index, conn, timer),
@@ -311,7 +334,7 @@ impl World {
         }
     }
 
-    fn carry_out_gateway(&mut self, index: usize, outputs: Vec<Output>) {
+    fn carry_out_gateway(&mut self, index: usize, shard: Shard, outputs: Vec<Output>) {
         let mut outboxes: BTreeMap<ConnId, Outbox> = BTreeMap::new();
         let mut answers: BTreeMap<ConnId, BytesMut> = BTreeMap::new();
         let now = self.gateway_moment(index);
@@ -319,7 +342,10 @@ impl World {
             let Some(running) = self.gateways[index].running.as_mut() else { return };
             match output {
                 Output::Send(node, message) => {
-                    if let Some(conn) = running.links.session_with(node) {
+                    if let Message::Open(open) = &message {
+                        running.check_open(shard, open);
+                    }
+                    if let Some(conn) = running.links.session_with(shard, node) {
                         outboxes.entry(conn).or_default().push(&message);
                     }
                     self.observer.gateway_sends(&message, self.now);
@@ -338,13 +364,13 @@ impl World {
                         self.answer_snapshot_client(index, ticket, reply);
                     }
                 }
-                Output::Connect(node, address) => self.keep_session(index, node, &address),
-                Output::Disconnect(node, _) => self.disconnect_node_later(index, node),
+                Output::Connect(node, address) => self.keep_session(index, shard, node, &address),
+                Output::Disconnect(node, _) => self.disconnect_node_later(index, shard, node),
                 Output::Fenced(volume) => self.lose_volume(index, volume),
                 // These clients do not ask which attachment they use, and cache nothing.
                 Output::Lossy(_) => {}
                 Output::Locate(of) => self.locate(index, of),
-                Output::Unwrap(volume, keys) => self.fetch_keys(index, KeyWork::Steward(volume, keys)),
+                Output::Unwrap(volume, keys) => self.fetch_keys(index, KeyWork::Steward(shard, volume, keys)),
                 // NBD has no message for a new size.
                 Output::Resized(volume, size_bytes) => {
                     running
@@ -366,7 +392,7 @@ impl World {
     /// Disconnects the clients of a volume whose attachment has ended.
     fn lose_volume(&mut self, index: usize, volume: VolumeId) {
         let Some(running) = self.running_gateway(index) else { return };
-        running.control.forget(volume);
+        running.home_mut(volume).control.forget(volume);
         let initiators = running.targets.remove(&volume).into_iter().flat_map(Served::conns);
         for conn in running.nbd_conns(volume).chain(initiators).collect::<Vec<_>>() {
             self.end_nbd_session(index, conn);

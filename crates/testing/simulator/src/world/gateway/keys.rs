@@ -6,6 +6,7 @@ use crate::world::World;
 use crate::world::keys::{unwrap_key, wrapping_key};
 use quoin_cipher::{Cipher, DataKey};
 use quoin_gateway::control::{KeyOrder, OpenError, OpenErrorKind};
+use quoin_gateway::shards::Shard;
 use quoin_types::{VolumeId, WrappedKey, mark};
 use std::convert::Infallible;
 
@@ -16,7 +17,7 @@ const FAILURES_PERMILLE: u64 = 150;
 /// What keys are fetched for.
 pub(super) enum KeyWork {
     Client(Attaching, Vec<WrappedKey>),
-    Steward(VolumeId, Vec<WrappedKey>),
+    Steward(Shard, VolumeId, Vec<WrappedKey>),
     Order(KeyOrder),
 }
 
@@ -47,16 +48,16 @@ impl World {
             KeyWork::Client(attaching, keys) => {
                 self.queue_attach(index, Attaching { ciphers: ciphers(&keys), ..attaching });
             }
-            KeyWork::Steward(volume, keys) => {
+            KeyWork::Steward(shard, volume, keys) => {
                 mark!("encryption.steward_needs_keys");
                 let ciphers = if has_failed { Vec::new() } else { ciphers(&keys) };
-                self.gateway_event(index, |running, _| running.core.unlock(volume, &ciphers));
+                self.gateway_event(index, |running, _| running.shards[shard.0].core.unlock(volume, &ciphers));
             }
             KeyWork::Order(order) => {
                 let result = if has_failed { Err("no key".to_owned()) } else { Ok(self.wrap(&order)) };
                 self.gateway_event(index, |running, _| {
-                    running.control.on_key_wrapped(order, result);
-                    running.awaits_news = true;
+                    running.first().control.on_key_wrapped(order, result);
+                    running.first().awaits_news = true;
                 });
             }
         }

@@ -6,6 +6,7 @@ use crate::world::network::{CALLER, ConnId};
 use crate::world::{Process, World};
 use bytes::Bytes;
 use quoin_gateway::core::{CONNECT_MAX, NodeKind, RETRY_MAX, RETRY_MIN};
+use quoin_gateway::shards::Shard;
 use quoin_types::NodeId;
 use quoin_wire::{Hello, Message, Speaker};
 use std::collections::BTreeMap;
@@ -20,13 +21,13 @@ struct NodeLink {
     retry_after: Duration,
 }
 
-/// The links of one process.
+/// The links of all shards of one process.
 #[derive(Default)]
-pub(super) struct NodeLinks(BTreeMap<NodeId, NodeLink>);
+pub(super) struct NodeLinks(BTreeMap<(Shard, NodeId), NodeLink>);
 
 impl NodeLinks {
-    pub(super) fn session_with(&self, node: NodeId) -> Option<ConnId> {
-        self.0.get(&node).filter(|link| link.is_up)?.conn
+    pub(super) fn session_with(&self, shard: Shard, node: NodeId) -> Option<ConnId> {
+        self.0.get(&(shard, node)).filter(|link| link.is_up)?.conn
     }
 
     pub(super) fn is_up(&self, conn: ConnId) -> bool {
@@ -35,12 +36,12 @@ impl NodeLinks {
 }
 
 impl World {
-    fn link_of(&mut self, index: usize, conn: ConnId) -> Option<(NodeId, &mut NodeLink)> {
+    fn link_of(&mut self, index: usize, conn: ConnId) -> Option<(Shard, NodeId, &mut NodeLink)> {
         let mut links = self.running_gateway(index)?.links.0.iter_mut();
-        links.find(|(_, link)| link.conn == Some(conn)).map(|(node, link)| (*node, link))
+        links.find(|(_, link)| link.conn == Some(conn)).map(|((shard, node), link)| (*shard, *node, link))
     }
 
-    pub(super) fn keep_session(&mut self, index: usize, node: NodeId, address: &str) {
+    pub(super) fn keep_session(&mut self, index: usize, shard: Shard, node: NodeId, address: &str) {
         let peer = address.parse().ok().and_then(|machine| match node.is_mover() {
             true => self.movers.iter().position(|mover| mover.machine == machine).map(Process::Mover),
             false => Some(Process::Node(machine)),
@@ -48,27 +49,31 @@ impl World {
         let Some(running) = self.running_gateway(index) else { return };
         let link =
             NodeLink { peer, conn: None, inbox: Inbox::default(), is_up: false, retry_after: RETRY_MIN };
-        if let Some(conn) = running.links.0.insert(node, link).and_then(|former| former.conn) {
+        if let Some(conn) = running.links.0.insert((shard, node), link).and_then(|former| former.conn) {
             self.close(conn, CALLER);
         }
-        self.arm_gateway_at(index, self.now, Due::Connect(node));
+        self.arm_gateway_at(index, self.now, Due::Connect(shard, node));
     }
 
-    pub(super) fn connect_to_node(&mut self, index: usize, node: NodeId) {
+    pub(super) fn connect_to_node(&mut self, index: usize, shard: Shard, node: NodeId) {
         let Some(running) = self.running_gateway(index) else { return };
-        let peer = running.links.0.get(&node).filter(|link| link.conn.is_none()).and_then(|link| link.peer);
-        let Some((cluster, peer)) = running.control.cluster().zip(peer) else { return };
-        let hello = Hello { cluster, speaker: Speaker::Gateway(running.core.instance()), node };
+        let peer =
+            running.links.0.get(&(shard, node)).filter(|link| link.conn.is_none()).and_then(|link| link.peer);
+        let Some((cluster, peer)) = running.shards[shard.0].control.cluster().zip(peer) else { return };
+        let hello = Hello { cluster, speaker: Speaker::Gateway(running.first().core.instance()), node };
         let conn = self.connect(Process::Gateway(index), peer);
-        if let Some(link) = self.running_gateway(index).and_then(|running| running.links.0.get_mut(&node)) {
+        if let Some(link) =
+            self.running_gateway(index).and_then(|running| running.links.0.get_mut(&(shard, node)))
+        {
             (link.conn, link.inbox) = (Some(conn), Inbox::default());
         }
         self.send_on(conn, CALLER, frame(&Message::Hello(hello)));
         self.arm_gateway(index, self.gateway_moment(index) + CONNECT_MAX, Due::ConnectTimeout(conn));
     }
 
-    pub(super) fn disconnect_node_later(&mut self, index: usize, node: NodeId) {
-        let Some(conn) = self.running_gateway(index).and_then(|running| running.links.0.get(&node)?.conn)
+    pub(super) fn disconnect_node_later(&mut self, index: usize, shard: Shard, node: NodeId) {
+        let Some(conn) =
+            self.running_gateway(index).and_then(|running| running.links.0.get(&(shard, node))?.conn)
         else {
             return;
         };
@@ -90,19 +95,19 @@ impl World {
     /// Handles the end of a connection, if it led to a storage node, and connects again after a while.
     pub(super) fn node_session_ended(&mut self, index: usize, conn: ConnId) {
         let now = self.gateway_moment(index);
-        let Some((node, link)) = self.link_of(index, conn) else { return };
+        let Some((shard, node, link)) = self.link_of(index, conn) else { return };
         let (was_up, retry_at) = (link.is_up, now + link.retry_after);
         (link.conn, link.is_up, link.retry_after) = (None, false, (link.retry_after * 2).min(RETRY_MAX));
-        self.arm_gateway(index, retry_at, Due::Connect(node));
+        self.arm_gateway(index, retry_at, Due::Connect(shard, node));
         if was_up {
             self.plan_sees_session_end(node);
-            self.observer.session_ended(index, node);
-            self.gateway_event(index, |running, now| running.core.on_session_down(node, now));
+            self.observer.session_ended(self.session_owner(index, shard), node);
+            self.gateway_event(index, |running, now| running.shards[shard.0].core.on_session_down(node, now));
         }
     }
 
     pub(super) fn take_from_node(&mut self, index: usize, conn: ConnId, bytes: &Bytes) {
-        let Some((node, link)) = self.link_of(index, conn) else { return };
+        let Some((shard, node, link)) = self.link_of(index, conn) else { return };
         let mut messages = match link.inbox.take(bytes) {
             Ok(messages) => messages.into_iter(),
             Err(error) => return self.fail(format!("gateway {index} received an invalid frame: {error}")),
@@ -119,17 +124,19 @@ impl World {
                         knows_write_zeros: reply.knows_write_zeros,
                         knows_readers: reply.knows_readers,
                     };
-                    self.gateway_event(index, |running, now| running.core.on_session_up(node, kind, now));
+                    self.gateway_event(index, |running, now| {
+                        running.shards[shard.0].core.on_session_up(node, kind, now);
+                    });
                 }
                 Some(_) => return self.disconnect_node(index, conn),
                 None => return,
             }
         }
         for message in messages.as_slice() {
-            self.observer.gateway_receives(index, node, message, self.now);
+            self.observer.gateway_receives(self.session_owner(index, shard), node, message, self.now);
         }
         self.gateway_event(index, |running, now| {
-            messages.for_each(|message| running.core.on_message(node, message, now));
+            messages.for_each(|message| running.shards[shard.0].core.on_message(node, message, now));
         });
     }
 }

@@ -1,5 +1,6 @@
 //! A gateway's iSCSI logins: carries out the steps of each login's [`Locator`]. Every initiator is allowed in.
 
+use super::shards::RunningShard;
 use super::{Due, Running};
 use crate::world::network::{CALLED, CALLER, ConnId};
 use crate::world::{Process, World};
@@ -11,6 +12,7 @@ use quoin_gateway::control::{OpenError, OpenErrorKind};
 use quoin_gateway::iscsi::locate::{ANNOUNCE_MAX, Context, Event, LOGIN_WAIT_MAX, Locator, Outcome, Step};
 use quoin_gateway::iscsi::login::Applicant;
 use quoin_gateway::iscsi::{Room, first_window};
+use quoin_gateway::shards::Shard;
 use quoin_iscsi::{Authentication, Login, PORT_DEFAULT, RANDOM_BYTES, Step as LoginStep};
 use quoin_types::VolumeId;
 use std::net::SocketAddr;
@@ -52,7 +54,8 @@ pub(super) struct PendingLogin {
 impl World {
     /// The name of a volume's target, if any gateway can list it.
     pub(in crate::world) fn target_name(&self, volume: VolumeId, name: &str) -> Option<String> {
-        let naming = self.gateways.iter().find_map(|process| process.running.as_ref()?.control.naming())?;
+        let naming =
+            self.gateways.iter().find_map(|process| process.running.as_ref()?.shards[0].control.naming())?;
         Some(quoin_iscsi::target_name(&naming.target_prefix, volume.0, name))
     }
 
@@ -83,17 +86,31 @@ impl World {
     }
 
     pub(super) fn advance_login(&mut self, index: usize, conn: ConnId, event: Event) {
+        let Some(Running { shards, router, logins, .. }) = self.running_gateway(index) else { return };
+        let Some(pending) = logins.get_mut(&conn) else { return };
+        (pending.announcement, pending.timer) = (None, None);
+        let volume = pending.locator.volume(&shards[0].control);
+        let shard = volume.map_or(Shard::FIRST, |volume| router.home(volume));
+        self.tell_shard(index, shard, move |world| world.take_step(index, shard, conn, volume, event));
+    }
+
+    fn take_step(
+        &mut self,
+        index: usize,
+        shard: Shard,
+        conn: ConnId,
+        volume: Option<VolumeId>,
+        event: Event,
+    ) {
         let has_hung_up = !self.network.is_open(conn, CALLER);
         let step = self.gateway_event(index, |running, now| {
-            let volume = running.logins.get(&conn)?.locator.volume(&running.control);
             volume.into_iter().for_each(|volume| running.create_target(volume));
             let has_nbd_clients = volume.is_some_and(|volume| running.nbd_conns(volume).next().is_some());
-            let Running { core, control, targets, logins, .. } = running;
+            let Running { shards, targets, logins, .. } = running;
+            let RunningShard { core, control, .. } = &mut shards[shard.0];
             let target = volume.and_then(|volume| targets.get_mut(&volume)).map(|served| &mut served.target);
             let context = Context { control, core, rules: &RULES, target, has_nbd_clients, has_hung_up, now };
-            let pending = logins.get_mut(&conn)?;
-            (pending.announcement, pending.timer) = (None, None);
-            Some(pending.locator.advance(event, context))
+            Some(logins.get_mut(&conn)?.locator.advance(event, context))
         });
         let Some(step) = step.flatten() else { return };
         self.trace.line(self.now, || format!("gateway {index} takes the login on {conn} to {step:?}"));
@@ -159,7 +176,7 @@ impl World {
         else {
             return;
         };
-        let (volume, tsih) = (locator.volume(&running.control), NonZeroU16::MIN);
+        let (volume, tsih) = (locator.volume(&running.first().control), NonZeroU16::MIN);
         match outcome {
             Outcome::Serve(_) => login.accept(tsih),
             Outcome::Redirect(address) => login.redirect(address),

@@ -1,25 +1,46 @@
 //! A gateway's calls to the cluster managers, and their answers and views.
 
+use super::Attaching;
 use super::keys::KeyWork;
-use super::{Attaching, Due, Running};
+use super::shards::RunningShard;
 use crate::world::manager::{is_refused, reply};
 use crate::world::network::ConnId;
 use crate::world::{Process, World};
 use quoin_api::v1;
 use quoin_cluster_manager::member::{Answer, Reply, Request};
-use quoin_gateway::control::{AttachFor, Clients, OpenError, OpenErrorKind};
+use quoin_gateway::control::{AttachFor, OpenError, OpenErrorKind};
 use quoin_gateway::convert;
 use quoin_gateway::iscsi::locate::Event as LoginEvent;
+use quoin_gateway::shards::Shard;
 use quoin_types::VolumeId;
 
 impl World {
     /// Attaches the volume of a client, unless it is attached, and then continues with that client.
     pub(super) fn attach_for(&mut self, index: usize, conn: ConnId, client: AttachFor) {
-        let Some(running) = self.running_gateway(index) else { return };
-        if running.control.attach_request(&running.core, &client, &[]).is_none() {
-            return self.continue_after_attach(index, conn, Ok(None));
-        }
-        self.queue_attach(index, Attaching { conn, client, ciphers: Vec::new() });
+        let attaching = Attaching { conn, client, ciphers: Vec::new() };
+        self.ask_for_request(index, attaching.clone(), move |world, request| match request {
+            Some(_) => world.queue_attach(index, attaching),
+            None => world.continue_after_attach(index, conn, Ok(None)),
+        });
+    }
+
+    /// Asks the shard that may have a client's volume for the request that attaches it.
+    fn ask_for_request(
+        &mut self,
+        index: usize,
+        Attaching { client, ciphers, .. }: Attaching,
+        then: impl FnOnce(&mut World, Option<v1::AttachRequest>) + 'static,
+    ) {
+        let Some(shard) = self.running_gateway(index).map(|running| running.router.shard_for(&client)) else {
+            return;
+        };
+        self.tell_shard(index, shard, move |world| {
+            let Some(shard) = world.running_gateway(index).map(|running| &running.shards[shard.0]) else {
+                return;
+            };
+            let request = shard.control.attach_request(&shard.core, &client, &ciphers);
+            then(world, request);
+        });
     }
 
     pub(super) fn queue_attach(&mut self, index: usize, attaching: Attaching) {
@@ -32,21 +53,31 @@ impl World {
         while let Some(running) = self.running_gateway(index).filter(|running| running.attaching.is_none())
             && let Some(attaching) = running.attach_queue.pop_front()
         {
-            let Attaching { conn, ref client, ref ciphers } = attaching;
-            if !running.nbd_sessions.contains_key(&conn) && !running.logins.contains_key(&conn) {
-                continue;
+            if running.nbd_sessions.contains_key(&attaching.conn)
+                || running.logins.contains_key(&attaching.conn)
+            {
+                running.attaching = Some(attaching.clone());
+                self.ask_for_request(index, attaching, move |world, request| {
+                    world.send_attach(index, request);
+                });
             }
-            let Some(request) = running.control.attach_request(&running.core, client, ciphers) else {
-                self.continue_after_attach(index, conn, Ok(None));
-                continue;
-            };
-            running.attaching = Some(attaching);
-            let known = self.managers.volume(VolumeId(request.volume_id));
-            let name = known.map_or(&request.volume, |volume| &volume.name).clone();
-            self.before_attach(index, &name);
-            let request = self.sometimes_by_force(request);
-            self.call_manager(Process::Gateway(index), Request::Attach(request));
         }
+    }
+
+    fn send_attach(&mut self, index: usize, request: Option<v1::AttachRequest>) {
+        let Some(request) = request else {
+            if let Some(Attaching { conn, .. }) =
+                self.running_gateway(index).and_then(|one| one.attaching.take())
+            {
+                self.continue_after_attach(index, conn, Ok(None));
+            }
+            return self.attach_next(index);
+        };
+        let known = self.managers.volume(VolumeId(request.volume_id));
+        let name = known.map_or(&request.volume, |volume| &volume.name).clone();
+        self.before_attach(index, &name);
+        let request = self.sometimes_by_force(request);
+        self.call_manager(Process::Gateway(index), Request::Attach(request));
     }
 
     /// Makes some requests take their volume by force, so that gateways that are alive and in use lose volumes too.
@@ -60,25 +91,25 @@ impl World {
 
     fn on_attach_answer(&mut self, index: usize, answer: Option<Box<Answer>>) {
         let reply = if let Some(Reply::Attach(reply)) = reply(answer) { Some(reply) } else { None };
-        if let Some(keys) = reply.as_ref().and_then(convert::wrapped_keys)
-            && let Some(attaching) = self.running_gateway(index).and_then(|one| one.attaching.take())
-        {
+        let Some(attaching) = self.running_gateway(index).and_then(|one| one.attaching.take()) else {
+            return;
+        };
+        if let Some(keys) = reply.as_ref().and_then(convert::wrapped_keys) {
             self.fetch_keys(index, KeyWork::Client(attaching, keys));
             return self.attach_next(index);
         }
-        let result = self.gateway_event(index, |running, now| {
-            let reply = reply.ok_or_else(|| OpenError::new(OpenErrorKind::Unavailable, "not attached"))?;
-            let ciphers = running.attaching.as_ref().map_or(&[][..], |attaching| &attaching.ciphers);
-            let volume = reply.volume.as_ref().map(|volume| VolumeId(volume.id));
-            running.unchecked.extend(volume);
-            running.control.on_attach_reply(&mut running.core, reply, ciphers, now)
+        let shard = reply.as_ref().map_or(Shard::FIRST, |reply| self.place(index, reply));
+        self.tell_shard(index, shard, move |world| {
+            let result = world.gateway_event(index, |running, now| {
+                let reply =
+                    reply.ok_or_else(|| OpenError::new(OpenErrorKind::Unavailable, "not attached"))?;
+                running.unchecked.extend(reply.volume.as_ref().map(|volume| VolumeId(volume.id)));
+                let RunningShard { core, control, .. } = &mut running.shards[shard.0];
+                control.on_attach_reply(core, reply, &attaching.ciphers, now)
+            });
+            world.note_all_generations(index);
+            result.into_iter().for_each(|result| world.continue_after_attach(index, attaching.conn, result));
         });
-        self.note_all_generations(index);
-        if let Some((Attaching { conn, .. }, result)) =
-            self.running_gateway(index).and_then(|one| one.attaching.take()).zip(result)
-        {
-            self.continue_after_attach(index, conn, result);
-        }
         self.attach_next(index);
     }
 
@@ -97,7 +128,10 @@ impl World {
 
     /// Ends an attachment in an orderly way.
     pub(in crate::world) fn release_volume(&mut self, index: usize, volume: VolumeId) {
-        let request = self.gateway_event(index, |one, now| one.control.release(&mut one.core, volume, now));
+        let request = self.gateway_event(index, |running, now| {
+            let RunningShard { core, control, .. } = running.home_mut(volume);
+            control.release(core, volume, now)
+        });
         if let Some(request) = request.flatten() {
             // The process may end at once, and its calls would end with it.
             self.operate(Request::Detach(request));
@@ -124,8 +158,8 @@ impl World {
                 if let (Some(running), Some(Reply::GatewayHeartbeat(reply))) =
                     (self.running_gateway(index), reply(answer))
                 {
-                    running.control.on_heartbeat_reply(&reply);
-                    for order in running.control.take_key_orders(&reply) {
+                    running.first().control.on_heartbeat_reply(&reply);
+                    for order in running.first().control.take_key_orders(&reply) {
                         self.fetch_keys(index, KeyWork::Order(order));
                     }
                     self.probe_nodes(index, reply.probe);
@@ -136,9 +170,27 @@ impl World {
     }
 
     pub(in crate::world) fn gateway_sees(&mut self, index: usize, view: &v1::GatewayView) {
-        let leaving = self.gateway_event(index, |one, now| one.control.on_view(&mut one.core, view, now));
-        if let Some(running) = self.running_gateway(index).filter(|one| one.control.has_urgent_news()) {
-            running.awaits_news = true;
+        let Some(running) = self.running_gateway(index) else { return };
+        running.view.clone_from(view);
+        running.router.on_view(view);
+        running.router.shards().for_each(|shard| self.show_view(index, shard));
+    }
+
+    pub(super) fn show_view(&mut self, index: usize, shard: Shard) {
+        let Some(view) = self.running_gateway(index).map(|one| one.router.view_for(shard, &one.view)) else {
+            return;
+        };
+        self.tell_shard(index, shard, move |world| world.shard_sees(index, shard, &view));
+    }
+
+    fn shard_sees(&mut self, index: usize, Shard(shard): Shard, view: &v1::GatewayView) {
+        let leaving = self.gateway_event(index, |running, now| {
+            let RunningShard { core, control, .. } = &mut running.shards[shard];
+            control.on_view(core, view, now)
+        });
+        let shard = self.running_gateway(index).map(|running| &mut running.shards[shard]);
+        if let Some(shard) = shard.filter(|shard| shard.control.has_urgent_news()) {
+            shard.awaits_news = true;
             self.gateway_may_have_news(index);
         }
         self.note_all_generations(index);
@@ -154,37 +206,6 @@ impl World {
         let Some(running) = &mut process.running else { return };
         for export in exports {
             running.note_generations(export.id, self.now);
-        }
-    }
-
-    /// Something has happened that the managers may have to learn at once.
-    pub(super) fn gateway_may_have_news(&mut self, index: usize) {
-        let Some(running) = self.running_gateway(index).filter(|running| running.awaits_news) else { return };
-        let timer = running.next_number();
-        (running.heartbeat_timer, running.awaits_news) = (timer, false);
-        self.arm_gateway_at(index, self.now, Due::Heartbeat(timer));
-    }
-
-    pub(super) fn gateway_heartbeat(&mut self, index: usize) {
-        let (now, probes) = (self.gateway_moment(index), self.setup.has_defects);
-        let Some(running) = self.running_gateway(index) else { return };
-        let Running { core, control, nbd_sessions, targets, probed, .. } = running;
-        let clients = |volume| {
-            let nbd =
-                nbd_sessions.values().filter(|session| session.volume() == Some(volume)).map(|_| "client");
-            Clients::new(nbd, targets.get(&volume).map(|served| &served.target), now)
-        };
-        let request = control.heartbeat(core, &core.reports(), clients, now);
-        let request = request.map(|request| v1::GatewayHeartbeatRequest {
-            probes,
-            probed: std::mem::take(probed),
-            ..request
-        });
-        let (next, timer) = (running.control.next_heartbeat(&running.core), running.next_number());
-        (running.heartbeat_timer, running.awaits_news) = (timer, !running.core.is_busy());
-        self.arm_gateway(index, next, Due::Heartbeat(timer));
-        if let Some(request) = request {
-            self.call_manager(Process::Gateway(index), Request::GatewayHeartbeat(request));
         }
     }
 }

@@ -4,7 +4,7 @@ use super::Running;
 use crate::world::World;
 use crate::world::network::{CALLED, ConnId};
 use bytes::BytesMut;
-use quoin_gateway::control::{AttachFor, OpenError};
+use quoin_gateway::control::{AttachFor, AttachmentInfo, OpenError};
 use quoin_gateway::core::{Reply, Ticket};
 use quoin_gateway::nbd::{self, ReplyTo};
 use quoin_nbd::{ExportError, Handshake, Limits, Received, ReplyEncoder, Step, Transmission};
@@ -18,7 +18,9 @@ pub(super) struct NbdSession {
     handshake: Handshake,
     /// The export whose volume is being attached.
     opening: Option<String>,
-    /// The volume that the handshake has chosen.
+    /// The attachment that the client was told about.
+    described: Option<AttachmentInfo>,
+    /// Its volume, once the session has reached the shard.
     chosen: Option<VolumeId>,
     transmission: Option<Transmission>,
 }
@@ -57,13 +59,14 @@ impl World {
             input: BytesMut::new(),
             handshake: Handshake::new(Limits::default()),
             opening: None,
+            described: None,
             chosen: None,
             transmission: None,
         });
         session.input.extend_from_slice(bytes);
         if session.transmission.is_some() {
             self.take_requests(index, conn);
-        } else if session.opening.is_none() {
+        } else if session.opening.is_none() && session.described.is_none() {
             self.handshake(index, conn);
         }
     }
@@ -82,8 +85,8 @@ impl World {
                     return self.attach_for(index, conn, client);
                 }
                 Ok(Step::Transmission { export, negotiated }) => {
-                    session.transmission = Some(Transmission::new(&export, negotiated, Limits::default()));
-                    return self.take_requests(index, conn);
+                    let transmission = Transmission::new(&export, negotiated, Limits::default());
+                    return self.begin_transmission(index, conn, transmission);
                 }
                 Ok(Step::Close(_)) | Err(_) => {
                     self.end_nbd_session(index, conn);
@@ -95,15 +98,39 @@ impl World {
 
     /// Answers a client that has waited for its volume.
     pub(super) fn answer_open(&mut self, index: usize, conn: ConnId, attached: Result<(), OpenError>) {
-        let Some(Running { core, control, nbd_sessions, .. }) = self.running_gateway(index) else { return };
-        let Some(session) = nbd_sessions.get_mut(&conn) else { return };
-        let Some(name) = session.opening.take() else { return };
-        let opened = attached.and_then(|()| control.open(core, nbd::exported_volume(&name).0));
-        session.chosen = opened.as_ref().ok().map(|volume| volume.id);
-        let export =
-            opened.map(|one| nbd::export_info(&name, one.size_bytes, one.read_only, Some(one.attachment)));
-        session.handshake.answer_open(export.map_err(|error| ExportError::from(&error)));
-        self.handshake(index, conn);
+        let Some(Running { router, nbd_sessions, .. }) = self.running_gateway(index) else { return };
+        let Some(name) = nbd_sessions.get(&conn).and_then(|session| session.opening.clone()) else { return };
+        let volume = nbd::exported_volume(&name).0.to_owned();
+        let shard = router.shard_for(&AttachFor::Export(volume.clone()));
+        self.tell_shard(index, shard, move |world| {
+            let Some(Running { shards, nbd_sessions, .. }) = world.running_gateway(index) else { return };
+            let (Some(session), shard) = (nbd_sessions.get_mut(&conn), &shards[shard.0]) else { return };
+            let opened = attached.and_then(|()| shard.control.open(&shard.core, &volume));
+            (session.opening, session.described) =
+                (None, opened.as_ref().ok().map(|volume| volume.attachment));
+            let export = opened
+                .map(|one| nbd::export_info(&name, one.size_bytes, one.read_only, Some(one.attachment)));
+            session.handshake.answer_open(export.map_err(|error| ExportError::from(&error)));
+            world.handshake(index, conn);
+        });
+    }
+
+    /// Hands a session over to its volume's shard, which takes it if the attachment is still the same.
+    fn begin_transmission(&mut self, index: usize, conn: ConnId, transmission: Transmission) {
+        let Some(Running { router, nbd_sessions, .. }) = self.running_gateway(index) else { return };
+        let Some(described) = nbd_sessions.get(&conn).and_then(|session| session.described) else { return };
+        let (volume, shard) = (described.volume, router.home(described.volume));
+        self.tell_shard(index, shard, move |world| {
+            let Some(Running { shards, nbd_sessions, .. }) = world.running_gateway(index) else { return };
+            let (Some(session), shard) = (nbd_sessions.get_mut(&conn), &shards[shard.0]) else { return };
+            if shard.control.describe(&shard.core, volume).is_some_and(|now| now.attachment == described) {
+                (session.chosen, session.transmission) = (Some(volume), Some(transmission));
+                world.take_requests(index, conn);
+            } else {
+                world.end_nbd_session(index, conn);
+                world.close(conn, CALLED);
+            }
+        });
     }
 
     /// Passes all complete requests to the core, as one batch.
@@ -124,7 +151,8 @@ impl World {
                         let request =
                             NbdRequest { conn, volume: *volume, encoder: transmission.replies(), reply_to };
                         running.nbd_requests.insert(ticket, request);
-                        if !running.core.submit(*volume, ticket, operation, now) {
+                        let core = &mut running.shards[running.router.home(*volume).0].core;
+                        if !core.submit(*volume, ticket, operation, now) {
                             return false;
                         }
                     }

@@ -38,7 +38,7 @@ impl Running {
 
 impl World {
     pub(super) fn locate(&mut self, index: usize, of: SnapshotRef) {
-        match self.running_gateway(index).and_then(|running| running.control.cluster()) {
+        match self.running_gateway(index).and_then(|running| running.first().control.cluster()) {
             Some(cluster) => {
                 let request = v1::LocateRequest::by_ids(cluster, of.volume, of.snapshot);
                 self.call_manager(Process::Gateway(index), Request::Locate(request));
@@ -65,7 +65,9 @@ impl World {
             }
             _ => return self.open_snapshot(index, of, None),
         };
-        self.gateway_event(index, |running, now| running.core.on_located(of, located.clone(), now));
+        self.gateway_event(index, |running, now| {
+            running.shards.iter_mut().for_each(|shard| shard.core.on_located(of, located.clone(), now));
+        });
         let cipher = key.map(|key| unwrap_key(&key).cipher());
         let found =
             if let Located::At(location) = &located { Some((location, cipher.as_ref())) } else { None };
@@ -116,7 +118,7 @@ impl World {
                 running
                     .snapshot_clients
                     .insert(number, SnapshotClient { location: Some(location.clone()), ..client });
-                running.core.open_snapshot(of, location.clone(), cipher.cloned(), now);
+                running.first().core.open_snapshot(of, location.clone(), cipher.cloned(), now);
             });
             self.arm_gateway_at(index, self.now, Due::SnapshotClient(number));
         }
@@ -146,7 +148,7 @@ impl World {
                 .line(self.now, || format!("gateway {index} is asked for {of:?}: {ticket} {operation:?}"));
             self.gateway_event(index, |running, now| {
                 assert!(
-                    running.core.submit_to_snapshot(of, Ticket(ticket), operation, now),
+                    running.first().core.submit_to_snapshot(of, Ticket(ticket), operation, now),
                     "{of:?} is open"
                 );
             });
@@ -158,10 +160,16 @@ impl World {
     fn end_snapshot_client(&mut self, index: usize, number: u64) {
         self.gateway_event(index, |running, now| {
             let Some(client) = running.snapshot_clients.remove(&number) else { return };
-            client.open.keys().for_each(|ticket| running.core.withdraw_from_snapshot(Ticket(*ticket), now));
-            running.core.close_snapshot(client.of, now);
+            client
+                .open
+                .keys()
+                .for_each(|ticket| running.first().core.withdraw_from_snapshot(Ticket(*ticket), now));
+            running.first().core.close_snapshot(client.of, now);
             let is_last = running.snapshot_clients.values().all(|other| other.of != client.of);
-            assert!(!is_last || running.core.snapshot_in_flight_bytes(client.of) == 0, "requests are left");
+            assert!(
+                !is_last || running.first().core.snapshot_in_flight_bytes(client.of) == 0,
+                "requests are left"
+            );
         });
     }
 

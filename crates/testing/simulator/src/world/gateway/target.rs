@@ -73,8 +73,9 @@ impl Running {
     /// Creates a volume's target, if the volume is attached and has none yet.
     pub(super) fn create_target(&mut self, volume: VolumeId) {
         if !self.targets.contains_key(&volume)
-            && let Some(epoch) = self.control.attached(volume).map(|attached| attached.epoch)
-            && let Some(target) = self.control.new_target(&self.core, volume)
+            && let home = self.home(volume)
+            && let Some(epoch) = home.control.attached(volume).map(|attached| attached.epoch)
+            && let Some(target) = home.control.new_target(&home.core, volume)
         {
             let served =
                 Served { target, epoch, sessions: BTreeMap::new(), tickets: Vec::new(), deadline: None };
@@ -133,15 +134,16 @@ impl World {
         let Some(running) = self.gateways[index].running.as_mut() else { return };
         let ticket = Ticket(running.next_number());
         let Some(served) = running.targets.get_mut(&volume) else { return };
+        let core = &mut running.shards[running.router.home(volume).0].core;
         match action {
             Action::Submit { session, task, operation } => {
                 served.tickets.push((ticket, session, task));
-                running.core.submit(volume, ticket, operation, now);
+                core.submit(volume, ticket, operation, now);
             }
             Action::Withdraw { tasks, .. } => {
                 // The newest go first, so that none begins because an older one has gone.
                 for (ticket, ..) in served.tickets.iter().rev().filter(|(.., task)| tasks.contains(task)) {
-                    running.core.withdraw(volume, *ticket, now);
+                    core.withdraw(volume, *ticket, now);
                 }
             }
             Action::Commit { revision, table } => {
@@ -199,6 +201,7 @@ impl World {
         }
     }
 
+    /// Hands the connection of a login that was accepted over to its volume's shard.
     pub(super) fn open_session(
         &mut self,
         index: usize,
@@ -208,9 +211,22 @@ impl World {
         room: Room,
     ) {
         let wire = Wire { conn, room, digests: entry.session.parameters().digests, unsent: BytesMut::new() };
-        self.target_event(index, volume, |served, now| {
-            served.sessions.insert(conn, (served.target.open(entry, wire, now), BytesMut::new()));
+        let Some(epoch) = self.served(index, volume).map(|served| served.epoch) else {
+            return self.close(conn, CALLED);
+        };
+        let Some(shard) = self.running_gateway(index).map(|running| running.router.home(volume)) else {
+            return;
+        };
+        let arrival = self.tell_shard(index, shard, move |world| {
+            let is_same = world.served(index, volume).is_some_and(|served| served.epoch == epoch);
+            if !is_same || !world.network.is_open(conn, CALLED) {
+                return world.close(conn, CALLED);
+            }
+            world.target_event(index, volume, |served, now| {
+                served.sessions.insert(conn, (served.target.open(entry, wire, now), BytesMut::new()));
+            });
         });
+        self.network.hold(conn, CALLED, arrival);
     }
 
     pub(super) fn take_from_initiator(&mut self, index: usize, conn: ConnId, bytes: &[u8]) {

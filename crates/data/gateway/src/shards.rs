@@ -1,0 +1,162 @@
+//! Divides a gateway's volumes among its *shards*, each a [`Core`](crate::core::Core) with its own
+//! [`Control`](crate::control::Control) and sessions. It only decides, and sends nothing itself.
+//!
+//! All shards speak as the same process, so storage nodes cannot protect them from each other: they would take one
+//! epoch from two of them (rule W4), and make none wait for another's leases (rule R2). Therefore a volume gets a
+//! *home* when it is first attached for clients, and keeps it until the process ends. Before that, it can only have
+//! stewards, which have no leases and run on the first shard.
+
+use crate::control::AttachFor;
+use quoin_api::v1;
+use quoin_types::{Epoch, VolumeId, mark};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// How long the other shards may take to contribute to a heartbeat. After that it is not sent: the managers act on
+/// what it says about clients and copies, so a gateway with a shard that hangs must be silent.
+pub const REPORT_MAX: Duration = Duration::from_secs(1);
+
+/// The number of a shard.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct Shard(pub usize);
+
+impl Shard {
+    /// The one that always runs. It has the [`Router`], accepts clients, and talks to the managers.
+    pub const FIRST: Self = Self(0);
+}
+
+/// Knows which shard has which volume.
+///
+/// Every view and every reply to a request to attach passes through it. Each shard must get its messages in the order
+/// in which they were routed, however late.
+#[derive(Debug)]
+pub struct Router {
+    shards: usize,
+    shards_max: usize,
+    homes: BTreeMap<VolumeId, Home>,
+    /// For volumes without a home: the last steward's epoch that the first shard was shown.
+    stewarded: BTreeMap<VolumeId, Epoch>,
+    /// The attachments for clients that may still exist. Only their shards know for sure.
+    attached: BTreeMap<VolumeId, Granted>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Home {
+    shard: Shard,
+    /// Earlier epochs may have been the first shard's.
+    since: Epoch,
+}
+
+#[derive(Debug)]
+struct Granted {
+    name: String,
+    epoch: u64,
+    revision: u64,
+}
+
+/// Where the managers' reply to a request to attach goes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Placement {
+    /// The shard that takes it.
+    pub shard: Shard,
+    /// Whether that must get [its part](Router::view_for) of the last view first. The view may be newer than the
+    /// reply, and a core ends an attachment that such a view lacks.
+    pub needs_view: bool,
+}
+
+impl Router {
+    /// For a gateway in which only the first shard runs so far.
+    pub fn new(shards_max: usize) -> Self {
+        let (homes, stewarded, attached) = Default::default();
+        Self { shards: 1, shards_max, homes, stewarded, attached }
+    }
+
+    /// The shards that run.
+    pub fn shards(&self) -> impl Iterator<Item = Shard> + use<> {
+        (0..self.shards).map(Shard)
+    }
+
+    /// The shard that has a volume, if any has it for clients.
+    pub fn home(&self, volume: VolumeId) -> Shard {
+        self.homes.get(&volume).map_or(Shard::FIRST, |home| home.shard)
+    }
+
+    /// The same for the volume that a client asks for. If one was deleted and created again, its name means the newer.
+    pub fn shard_for(&self, client: &AttachFor) -> Shard {
+        let volume = match client {
+            AttachFor::Export(name) => {
+                self.attached.iter().rfind(|(_, one)| one.name == *name).map(|(id, _)| *id)
+            }
+            AttachFor::Login { volume, .. } => Some(*volume),
+        };
+        volume.map_or(Shard::FIRST, |volume| self.home(volume))
+    }
+
+    /// Routes the reply to a request to attach. A volume without a home goes to the shard with the fewest. If all have
+    /// some, `start` may be asked to start the next shard, and says whether it could.
+    pub fn place(&mut self, reply: &v1::AttachReply, start: impl FnOnce(Shard) -> bool) -> Placement {
+        let Some(volume) = &reply.volume else { return Placement { shard: Shard::FIRST, needs_view: false } };
+        let (id, mut needs_view) = (VolumeId(volume.id), false);
+        if let Some(&v1::Attachment { epoch, .. }) =
+            volume.attachment.as_ref().filter(|_| reply.redirect.is_none())
+        {
+            if !self.homes.contains_key(&id) {
+                // A reply that is late may find a newer steward, which must stay where it is.
+                let is_replaced = self.stewarded.remove(&id).is_some_and(|steward| steward.0 >= epoch);
+                let shard = if is_replaced { Shard::FIRST } else { self.least_busy(start) };
+                self.homes.insert(id, Home { shard, since: Epoch(epoch) });
+                needs_view = shard != Shard::FIRST;
+            }
+            self.attached.insert(id, Granted { name: volume.name.clone(), epoch, revision: volume.revision });
+        }
+        Placement { shard: self.home(id), needs_view }
+    }
+
+    fn least_busy(&mut self, start: impl FnOnce(Shard) -> bool) -> Shard {
+        let mut volumes = vec![0_usize; self.shards];
+        self.attached.keys().for_each(|id| volumes[self.home(*id).0] += 1);
+        let (least, next) = (self.shards().min_by_key(|shard| volumes[shard.0]), Shard(self.shards));
+        let least = least.expect("the first shard always runs");
+        if volumes[least.0] == 0 || self.shards >= self.shards_max || !start(next) {
+            return least;
+        }
+        mark!("shards.another_starts");
+        self.shards += 1;
+        next
+    }
+
+    /// Takes the managers' whole view. Then give each shard [its part](Router::view_for).
+    pub fn on_view(&mut self, view: &v1::GatewayView) {
+        let mut epochs = BTreeMap::new();
+        for volume in &view.volumes {
+            let (id, Some(attachment)) = (VolumeId(volume.id), &volume.attachment) else { continue };
+            epochs.insert(id, attachment.epoch);
+            if attachment.steward && !self.homes.contains_key(&id) {
+                let last = self.stewarded.entry(id).or_default();
+                *last = Epoch(attachment.epoch).max(*last);
+            }
+        }
+        // The cores end their attachments by the same rule.
+        self.attached.retain(|id, one| one.revision > view.revision || epochs.get(id) == Some(&one.epoch));
+    }
+
+    /// A shard's part of the last view.
+    pub fn view_for(&self, shard: Shard, view: &v1::GatewayView) -> v1::GatewayView {
+        let is_meant = |volume: &&v1::Volume| match self.homes.get(&VolumeId(volume.id)) {
+            // W4: a manager that lags may still show a steward that the first shard has run.
+            Some(home) => {
+                let is_former = |one: &v1::Attachment| one.steward && one.epoch < home.since.0;
+                home.shard == shard && !volume.attachment.as_ref().is_some_and(is_former)
+            }
+            None => shard == Shard::FIRST,
+        };
+        v1::GatewayView {
+            revision: view.revision,
+            volumes: view.volumes.iter().filter(is_meant).cloned().collect(),
+            nodes: view.nodes.clone(),
+            cluster_id: view.cluster_id.clone(),
+            difference: None,
+            naming: view.naming.clone(),
+        }
+    }
+}
