@@ -61,6 +61,7 @@ mod sources;
 mod space;
 mod takeover;
 mod thin;
+mod threads;
 mod tls;
 mod units;
 mod upgrade;

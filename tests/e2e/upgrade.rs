@@ -254,3 +254,22 @@ fn a_gateway_of_the_last_release_is_refused_a_clone() {
     assert!(Nbd::open(old, "test").is_err());
     assert!(Nbd::open(new, "test").unwrap().read(0, 4096).unwrap() == [7; 4096]);
 }
+
+#[test]
+fn released_storage_nodes_serve_all_threads_of_a_gateway() {
+    let mut roles = Roles::start_released();
+    (1..=3).for_each(|number| manager(&mut roles, number, Version::Current));
+    let nbd = roles.start_gateway_with("gateway-1", "threads_max = 2");
+    let loads = ["a", "b"].map(|volume| {
+        roles.quoin(&["volume", "create", volume, "--size", "32MiB"]).ok();
+        (volume, Load::start(nbd, volume, PLAN))
+    });
+    loads.iter().for_each(|(_, load)| load.until_more(1000, PATIENCE));
+    assert_eq!(roles.metric("gateway-1", "quoin_gateway_threads"), Ok(2.0));
+    for (volume, load) in loads {
+        let work = load.stop();
+        assert_eq!(work.errors, [""; 0]);
+        work.verify(&mut Nbd::open(nbd, volume).unwrap()).unwrap();
+    }
+    assert!(!roles.log("gateway-1").contains("the session with a storage node has ended"));
+}

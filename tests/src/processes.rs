@@ -2,6 +2,7 @@
 
 use crate::clock::until;
 use rustix::process::{Pid, kill_process};
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 use std::time::Duration;
@@ -82,6 +83,26 @@ pub fn batch_threads(pid: u32) -> Vec<String> {
     let mut names: Vec<String> = thread_stats(pid).filter_map(name_if_batch).collect();
     names.sort();
     names
+}
+
+/// What one thread has used since it started.
+#[derive(Clone, Copy, Default, Debug)]
+pub struct ThreadUsage {
+    /// Its time on a processor, in nanoseconds.
+    pub cpu_ns: u64,
+    /// How often it was given a processor.
+    pub turns: u64,
+}
+
+/// The use of each thread of a process that runs now, by the thread's id.
+pub fn thread_usage(pid: u32) -> BTreeMap<u32, ThreadUsage> {
+    let of = |task: fs::DirEntry| {
+        let stat = fs::read_to_string(task.path().join("schedstat")).ok()?;
+        let mut figures = stat.split_whitespace().filter_map(|word| word.parse().ok());
+        let usage = ThreadUsage { cpu_ns: figures.next()?, turns: figures.nth(1)? };
+        Some((task.file_name().to_str()?.parse().ok()?, usage))
+    };
+    fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten().filter_map(of).collect()
 }
 
 fn command_line(pid: u32) -> Option<Vec<u8>> {

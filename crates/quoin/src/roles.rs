@@ -32,7 +32,7 @@ pub(crate) fn storage_node(
     run(Builder::new_current_thread(), async |stop| quoin_storage_node_shell::run(config, stop).await)
 }
 
-/// Runs a gateway until SIGTERM, on one thread.
+/// Runs a gateway until SIGTERM. It starts further threads as it gets volumes.
 pub(crate) fn gateway(config: quoin_gateway_shell::Config, logging: &Logging) -> Result<(), Failure> {
     let sockets = quoin_os::inherited::listening_sockets()
         .map_err(|error| Failure::io("take the sockets that the gateway was started with", &error))?;

@@ -179,6 +179,12 @@ impl BusyPoll {
         }
     }
 
+    /// One for another thread of the same role, which counts in the same metrics.
+    #[must_use]
+    pub fn for_another_thread(&self) -> Self {
+        Self { found: self.found.clone(), in_vain: self.in_vain.clone(), ..Self::new(self.window) }
+    }
+
     /// Registers the metrics with a role's registry.
     pub fn register(&self, registry: &mut Registry) {
         registry.register("busy_polls_found", "Times that polling found work", self.found.clone());

@@ -4,7 +4,7 @@ use quoin_gateway::access::{Mistake, Rules};
 use std::cell::{Cell, RefCell};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::rc::Rc;
+use std::sync::Arc;
 use std::{fs, io};
 
 /// Enough for thousands of rules. Clients wait while the file is read.
@@ -55,7 +55,7 @@ type Stamp = Option<(u64, u64, u64, i64, i64)>;
 #[derive(Debug)]
 pub struct AccessFile {
     path: Option<PathBuf>,
-    rules: RefCell<Rc<Rules>>,
+    rules: RefCell<Arc<Rules>>,
     /// Taken before the last reading, so that a change in between is noticed the next time.
     stamp: Cell<Stamp>,
     /// The last reading failed for a reason that may pass, such as a lack of file descriptors.
@@ -69,12 +69,12 @@ impl AccessFile {
     /// It cannot be read, is open to other users, or has a mistake.
     pub fn open(path: Option<&Path>) -> Result<Self, AccessError> {
         let stamp = Cell::new(path.and_then(stamp));
-        let rules = RefCell::new(Rc::new(path.map(load).transpose()?.unwrap_or_default()));
+        let rules = RefCell::new(Arc::new(path.map(load).transpose()?.unwrap_or_default()));
         Ok(Self { path: path.map(Path::to_owned), rules, stamp, is_unread: Cell::new(false) })
     }
 
     /// The last valid rules.
-    pub fn rules(&self) -> Rc<Rules> {
+    pub fn rules(&self) -> Arc<Rules> {
         self.rules.borrow().clone()
     }
 
@@ -88,7 +88,7 @@ impl AccessFile {
         }
         match load(path) {
             Ok(rules) => {
-                self.rules.replace(Rc::new(rules));
+                self.rules.replace(Arc::new(rules));
                 tracing::info!("the iSCSI access file has changed; its new rules are in use");
                 Some(true)
             }

@@ -28,11 +28,11 @@ const SMALL_REQUEST_BYTES_MAX: usize = 128 * 1024;
 /// Unsent answers up to this size never stop a client's socket from being read.
 const UNSENT_BYTES_SMALL: usize = 256 * 1024;
 
-/// The accounts of all clients, and what they may hold together.
+/// The accounts of all clients of a shard, and what they may hold together.
 pub(super) struct Accounts {
     requests_max: usize,
     share_bytes: usize,
-    total_bytes: usize,
+    total_bytes: Cell<usize>,
     held: Cell<usize>,
     kept: Cell<usize>,
     /// How many clients wait for memory that others hold.
@@ -75,7 +75,7 @@ impl Accounts {
         Rc::new(Self {
             requests_max: limits.client_requests_max,
             share_bytes: limits.client_memory_bytes_max,
-            total_bytes: limits.clients_memory_bytes_max,
+            total_bytes: Cell::new(limits.clients_memory_bytes_max),
             held: Cell::new(0),
             kept: Cell::new(0),
             blocked: Cell::new(0),
@@ -93,6 +93,11 @@ impl Accounts {
         Account { accounts: self.clone(), number, state, requests: Cell::new(0), answered: Notify::new() }
     }
 
+    /// Lowers the total, because another shard gets a part of it. What is held stays, and new requests wait.
+    pub(super) fn set_total(&self, bytes: usize) {
+        self.total_bytes.set(bytes);
+    }
+
     /// How many bytes are held for all clients.
     pub(super) fn held(&self) -> usize {
         self.held.get() + self.kept.get()
@@ -100,7 +105,7 @@ impl Accounts {
 
     /// How many bytes are left of the total.
     pub(super) fn free(&self) -> usize {
-        self.total_bytes.saturating_sub(self.held())
+        self.total_bytes.get().saturating_sub(self.held())
     }
 
     /// Waits for a condition that comes true when memory is given back.
@@ -113,7 +118,7 @@ impl Accounts {
     /// Checks which clients have made progress since the last check. If memory is short, disconnects the others and
     /// returns their number.
     pub(super) fn evict_stalled(&self) -> usize {
-        let is_short = self.held() > self.total_bytes / 2 || self.blocked.get() > 0;
+        let is_short = self.held() > self.total_bytes.get() / 2 || self.blocked.get() > 0;
         let mut count = 0;
         for state in self.open.borrow().values() {
             let moved = state.moved.get();
@@ -192,7 +197,7 @@ impl Account {
         all.kept.set(all.kept.get() - before + bytes);
         if bytes < before {
             all.freed.notify_waiters();
-        } else if bytes > before.max(SMALL_REQUEST_BYTES_MAX) && all.kept.get() > all.total_bytes {
+        } else if bytes > before.max(SMALL_REQUEST_BYTES_MAX) && all.kept.get() > all.total_bytes.get() {
             self.state.evict.cancel();
         }
     }
@@ -246,7 +251,7 @@ impl Account {
     /// held at all, no request is too large to be served.
     fn has_room(&self, bytes: usize) -> bool {
         let all = &self.accounts;
-        let left = all.total_bytes.saturating_sub(all.held.get());
+        let left = all.total_bytes.get().saturating_sub(all.held.get());
         self.requests.get() < all.requests_max
             && (all.held.get() == 0 || self.is_within_share(bytes) && self.state.held() + bytes <= left / 2)
     }

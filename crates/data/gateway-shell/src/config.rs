@@ -42,7 +42,9 @@ pub struct Config {
     pub local_sockets: Option<LocalSockets>,
     /// TCP's congestion control for data connections over the network; `None` for the kernel's default.
     pub tcp_congestion_control: Option<String>,
-    /// How long the thread polls for more work before it sleeps; zero to never poll.
+    /// The most threads that serve volumes; at least 1.
+    pub threads_max: usize,
+    /// How long each thread polls for more work before it sleeps; zero to never poll.
     pub busy_poll: Duration,
     /// How often to report to the managers.
     pub heartbeat_interval: Duration,
@@ -74,7 +76,7 @@ pub struct ClientLimits {
     pub client_requests_max: usize,
     /// The most bytes held for one client: answers to reads in flight, answers not fetched, and incomplete requests.
     pub client_memory_bytes_max: usize,
-    /// The same for all clients together.
+    /// The same for all clients together. The threads that run have equal parts of it.
     pub clients_memory_bytes_max: usize,
 }
 

@@ -9,7 +9,7 @@
 //! 3. encodes the answers ([`FrontEnd`]);
 //! 4. disconnects the client when [`Client::ended`] says so, and otherwise calls [`Client::leave`] at the end.
 //!
-//! Everything happens on the gateway's thread. An answer is encoded while the core's outputs are carried out, and all
+//! From the opening on, everything happens on the thread of the volume's shard. An answer is encoded while the core's outputs are carried out, and all
 //! answers of a batch are sent with one system call.
 
 use super::Shell;
@@ -92,7 +92,7 @@ pub(super) enum Ended {
     #[error(transparent)]
     Socket(#[from] io::Error),
     #[error(transparent)]
-    Protocol(Box<dyn std::error::Error>),
+    Protocol(Box<dyn std::error::Error + Send + Sync>),
     #[error(transparent)]
     Tls(#[from] TlsError),
     #[error("it took too long to choose a volume")]

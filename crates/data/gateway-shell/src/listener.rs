@@ -2,7 +2,7 @@
 
 use super::metrics::TurnedAway;
 use super::socket::{ClientSocket, Peer};
-use super::{RunError, Shell, iscsi, nbd};
+use super::{Gateway, RunError, Shell, iscsi, nbd};
 use crate::listen::ListenAddress;
 use quoin_os::resources;
 use quoin_service::admission::{Admission, Limits, Permit, Refused};
@@ -24,7 +24,8 @@ const CHECK_STALLED: Duration = Duration::from_secs(10);
 /// How many connections may wait to be accepted.
 const BACKLOG: u32 = 1024;
 
-/// The descriptors that clients cannot take, unless that is more than half of all. Each storage node needs one.
+/// The descriptors that clients cannot take, unless that is more than half of all. Each storage node needs one for
+/// each thread.
 const FILES_RESERVED: usize = 4096;
 
 /// A socket that accepts clients.
@@ -140,7 +141,8 @@ async fn accept_any(listeners: &[Listener], first: usize) -> io::Result<(ClientS
 }
 
 /// Accepts clients until the gateway stops, then waits until each has its answers.
-pub(super) async fn accept(shell: Rc<Shell>, listeners: Vec<Listener>) {
+pub(super) async fn accept(gateway: Rc<Gateway>, listeners: Vec<Listener>) {
+    let shell = &gateway.shell;
     let admission = Admission::new(Limits {
         per_address_max: shell.config.limits.connections_per_address_max,
         ..Limits::of(connections_max(shell.config.limits.connections_max, resources::open_files_max()))
@@ -153,19 +155,15 @@ pub(super) async fn accept(shell: Rc<Shell>, listeners: Vec<Listener>) {
             () = shell.shutdown.cancelled() => break,
             Some(_) = clients.join_next(), if !clients.is_empty() => continue,
             _ = check_stalled.tick() => {
-                shell.clients.excuse(|volume| shell.core.borrow().is_holding_back(volume));
-                let count = shell.accounts.evict_stalled();
-                if count > 0 {
-                    tracing::warn!(count, "memory for clients is short; disconnected those without progress");
-                }
+                gateway.shards.tell_all(|shell| evict_stalled(shell));
                 continue;
             }
         };
         match accepted {
             Ok((socket, peer)) => match admission.admit(peer.machine()) {
                 Ok(permit) => {
-                    let shell = shell.clone();
-                    clients.spawn_local(async move { serve(&shell, socket, peer, permit).await });
+                    let gateway = gateway.clone();
+                    clients.spawn_local(async move { serve(&gateway, socket, peer, permit).await });
                     // Lets a displaced connection close before more come.
                     tokio::task::yield_now().await;
                 }
@@ -188,6 +186,14 @@ pub(super) async fn accept(shell: Rc<Shell>, listeners: Vec<Listener>) {
     while clients.join_next().await.is_some() {}
 }
 
+fn evict_stalled(shell: &Shell) {
+    shell.clients.excuse(|volume| shell.core.borrow().is_holding_back(volume));
+    let count = shell.accounts.evict_stalled();
+    if count > 0 {
+        tracing::warn!(count, "memory for clients is short; disconnected those without progress");
+    }
+}
+
 /// The limit on clients, lowered if they could leave no descriptors for reaching the storage nodes.
 fn connections_max(configured: usize, open_files: usize) -> usize {
     let possible = open_files - FILES_RESERVED.min(open_files / 2);
@@ -201,16 +207,16 @@ fn connections_max(configured: usize, open_files: usize) -> usize {
     configured.min(possible)
 }
 
-async fn serve(shell: &Rc<Shell>, socket: ClientSocket, peer: Peer, permit: Permit) {
+async fn serve(gateway: &Gateway, socket: ClientSocket, peer: Peer, permit: Permit) {
     let served = match peer {
-        Peer::Initiator(address) => iscsi::serve(shell, socket, address, permit).await,
-        Peer::Tcp(_) | Peer::Unix(_) => nbd::serve(shell, socket, peer, permit).await,
+        Peer::Initiator(address) => iscsi::serve(gateway, socket, address, permit).await,
+        Peer::Tcp(_) | Peer::Unix(_) => nbd::serve(gateway, socket, peer, permit).await,
     };
     match served {
         Ok(()) => tracing::debug!(%peer, "a client has left"),
         Err(error) => {
             if let Some(reason) = error.reason() {
-                shell.metrics.turned_away(reason);
+                gateway.shell.metrics.turned_away(reason);
             }
             match error.reason() {
                 // Anybody can cause any number of these, so they are not worth a line each.

@@ -1,33 +1,38 @@
 //! The exchange with the cluster managers: heartbeats with reports, and the watch of attachments. Never on the I/O
 //! path.
 
+use super::metrics::Figures;
 use super::probe::Probes;
-use super::{Shell, iscsi, keys};
+use super::{Gateway, Shell, iscsi, keys};
 use quoin_api::v1;
+use quoin_gateway::control::{Clients, Control};
+use quoin_gateway::core::{Core, VolumeReport};
 use quoin_gateway::iscsi::locate::ANNOUNCE_MAX;
+use quoin_gateway::shards::REPORT_MAX;
 use quoin_os::clock;
 use quoin_rpc::{AgentClient, is_unreachable};
 use quoin_service::alarm::Alarm;
+use quoin_types::{Moment, VolumeId};
 use std::rc::Rc;
 use std::time::Duration;
+use tokio::task::{JoinHandle, spawn_local};
 use tonic::Status;
 
 /// Checking for changes takes longer the more segments there are. The pause after it is this many times as long.
 const PAUSE_FACTOR: u32 = 20;
+/// The gateway ends when a shard has missed so many heartbeats in a row. They are counted, not timed, so that a process
+/// that was suspended goes on.
+const MISSED_MAX: u32 = 30;
 /// How long reporting the end may take.
 const GOODBYE_MAX: Duration = Duration::from_millis(500);
 /// How long to wait before a broken watch or call is started again.
 const TRY_AGAIN: Duration = Duration::from_millis(200);
 
-/// Starts the tasks that talk to the cluster managers.
-pub(super) fn spawn(shell: &Rc<Shell>) {
-    let (first, second) = (shell.clone(), shell.clone());
-    tokio::task::spawn_local(
-        async move { first.stopping.clone().run_until_cancelled(heartbeats(&first)).await },
-    );
-    tokio::task::spawn_local(
-        async move { second.stopping.clone().run_until_cancelled(watch(&second)).await },
-    );
+/// Starts the tasks that talk to the cluster managers. The one that is returned ends early if a shard hangs.
+pub(super) fn spawn(gateway: &Rc<Gateway>) -> JoinHandle<Option<()>> {
+    let stopping = &gateway.shell.stopping;
+    spawn_local(stopping.clone().run_until_cancelled_owned(watch(gateway.clone())));
+    spawn_local(stopping.clone().run_until_cancelled_owned(heartbeats(gateway.clone())))
 }
 
 /// Reports that an attachment has ended.
@@ -58,34 +63,105 @@ pub(super) async fn is_login_refused(shell: &Shell, request: v1::AnnounceLoginRe
     matches!(answer, Ok(Err(status)) if status.code() == tonic::Code::FailedPrecondition)
 }
 
-async fn heartbeats(shell: &Rc<Shell>) {
-    let (mut alarm, mut pause_until, probes) = (Alarm::new(), clock::now(), Probes::default());
-    loop {
-        let next = shell.control.borrow().next_heartbeat(&shell.core.borrow());
+/// When a shard looks for news.
+struct Checks {
+    alarm: Alarm,
+    pause_until: Moment,
+}
+
+impl Checks {
+    fn new() -> Self {
+        Self { alarm: Alarm::new(), pause_until: clock::now() }
+    }
+
+    /// Waits until the next check is due, which is at `latest` if nothing happens.
+    async fn due(&mut self, shell: &Shell, latest: Option<Moment>) {
         let is_busy = shell.core.borrow().is_busy();
         let due = async {
             tokio::select! {
-                () = alarm.until(next) => {}
+                () = self.alarm.until(latest.unwrap_or_default()), if latest.is_some() => {}
                 () = shell.may_have_news.notified(), if !is_busy => {}
             }
-            alarm.until(pause_until).await;
+            self.alarm.until(self.pause_until).await;
         };
         tokio::select! {
             () = due => {}
             () = shell.has_urgent_news.notified() => {}
         }
+    }
+
+    fn run<T>(&mut self, shell: &Shell, check: Check<T>) -> (T, Vec<VolumeReport>) {
         let now = clock::now();
-        let reports = shell.core.borrow().reports();
-        let clients = |volume| iscsi::clients_of(shell, volume, now);
-        let request = shell.control.borrow_mut().heartbeat(&shell.core.borrow(), &reports, clients, now);
-        pause_until =
+        let result = look(shell, check);
+        self.pause_until =
             now + (clock::now().since(now) * (1 + PAUSE_FACTOR)).min(shell.config.heartbeat_interval);
-        let Some(request) = request else { continue };
+        result
+    }
+}
+
+/// One of the functions of [`Control`] that look at all volumes and their clients.
+type Check<T> = fn(&mut Control, &Core, &[VolumeReport], &dyn Fn(VolumeId) -> Clients, Moment) -> T;
+
+fn look<T>(shell: &Shell, check: Check<T>) -> (T, Vec<VolumeReport>) {
+    let (core, now) = (shell.core.borrow(), clock::now());
+    let (reports, clients) = (core.reports(), |volume| iscsi::clients_of(shell, volume, now));
+    (check(&mut shell.control.borrow_mut(), &core, &reports, &clients, now), reports)
+}
+
+/// Runs on each shard but the first, and tells that one when a heartbeat is needed.
+pub(super) async fn pass_news_on(shell: Rc<Shell>) {
+    let mut checks = Checks::new();
+    loop {
+        let latest = shell.control.borrow().next_check(&shell.core.borrow());
+        checks.due(&shell, latest).await;
+        if checks.run(&shell, Control::has_news).0 {
+            shell.shard_has_news.notify_one();
+        }
+    }
+}
+
+/// Adds the reports of the other shards to a heartbeat, and updates the metrics.
+async fn complete(gateway: &Gateway, request: &mut v1::GatewayHeartbeatRequest, reports: Vec<VolumeReport>) {
+    let Gateway { shell, shards, .. } = gateway;
+    let figures = |shell: &Shell, reports| {
         shell.routes.memory.reclaim();
-        shell.metrics.update(&reports, &shell.clients, shell.accounts.held());
-        shell
-            .metrics
-            .update_held_back(&reports, |id| Some(shell.control.borrow().attached(id)?.name.clone()));
+        Figures::of(shell, reports)
+    };
+    let contribute = move |shell: &Rc<Shell>| {
+        let (attachments, reports) = look(shell, Control::contribute);
+        (attachments, figures(shell, reports))
+    };
+    let mut all = vec![figures(shell, reports)];
+    for answer in shards.all().skip(1).map(|shard| shards.ask(shard, contribute)).collect::<Vec<_>>() {
+        let (attachments, figures) = answer.await;
+        shell.control.borrow().add_attachments(request, attachments);
+        all.push(figures);
+    }
+    shell.metrics.update(&all);
+}
+
+/// Returns only if a shard hangs.
+async fn heartbeats(gateway: Rc<Gateway>) {
+    let (shell, mut checks, probes, mut missed) = (&gateway.shell, Checks::new(), Probes::default(), 0);
+    while missed < MISSED_MAX {
+        let latest = shell.control.borrow().next_heartbeat(&shell.core.borrow());
+        tokio::select! {
+            biased;
+            () = shell.shard_has_news.notified() => shell.control.borrow_mut().hasten_heartbeat(),
+            () = checks.due(shell, Some(latest)) => {}
+        }
+        let (Some(mut request), reports) = checks.run(shell, Control::heartbeat) else { continue };
+        if tokio::time::timeout(REPORT_MAX, complete(&gateway, &mut request, reports)).await.is_err() {
+            if missed == 0 {
+                tracing::warn!(
+                    "a thread does not answer; the cluster managers get no heartbeats until it does"
+                );
+            }
+            missed += 1;
+            shell.shard_has_news.notify_one();
+            continue;
+        }
+        missed = 0;
         let request = v1::GatewayHeartbeatRequest { probed: probes.take(), ..with_host(request) };
         let call = async |mut client: AgentClient<_>| {
             Ok(client.gateway_heartbeat(request.clone()).await?.into_inner())
@@ -120,16 +196,16 @@ fn with_host(heartbeat: v1::GatewayHeartbeatRequest) -> v1::GatewayHeartbeatRequ
     v1::GatewayHeartbeatRequest { host, probes: true, ..heartbeat }
 }
 
-async fn watch(shell: &Rc<Shell>) {
+async fn watch(gateway: Rc<Gateway>) {
     loop {
-        if let Err(status) = watch_once(shell).await {
+        if let Err(status) = watch_once(&gateway).await {
             tracing::debug!(error = status.message(), "the watch of attachments broke; trying again");
         }
         tokio::time::sleep(TRY_AGAIN).await;
     }
 }
 
-async fn watch_once(shell: &Rc<Shell>) -> Result<(), Status> {
+async fn watch_once(Gateway { shell, shards, .. }: &Gateway) -> Result<(), Status> {
     let request = v1::WatchGatewayRequest {
         gateway: shell.config.id.clone(),
         instance: shell.core.borrow().instance().as_bytes().to_vec(),
@@ -139,15 +215,16 @@ async fn watch_once(shell: &Rc<Shell>) -> Result<(), Status> {
         .managers
         .agent_stream(async |mut client| Ok(client.watch_gateway(request.clone()).await?.into_inner()))
         .await?;
-    let mut view = v1::GatewayView::default();
-    let take = |next| {
-        view.update(next);
-        for volume in shell.event(|core, now| shell.control.borrow_mut().on_view(core, &view, now)) {
-            iscsi::hand_over(shell, volume);
-        }
-        if shell.control.borrow().has_urgent_news() {
-            shell.has_urgent_news.notify_one();
-        }
-    };
-    shell.managers.follow(stream, take).await
+    // The first message of a stream is a whole view, which replaces the last one.
+    shell.managers.follow(stream, |next| shards.on_view(next)).await
+}
+
+/// Applies a shard's part of the managers' view.
+pub(super) fn take_view(shell: &Rc<Shell>, view: &v1::GatewayView) {
+    for volume in shell.event(|core, now| shell.control.borrow_mut().on_view(core, view, now)) {
+        iscsi::hand_over(shell, volume);
+    }
+    if shell.control.borrow().has_urgent_news() {
+        shell.has_urgent_news.notify_one();
+    }
 }

@@ -1,6 +1,6 @@
 //! Prometheus metrics of a gateway.
 
-use super::clients::Clients;
+use super::Shell;
 use prometheus_client::encoding::{EncodeLabelSet, EncodeLabelValue};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -12,7 +12,6 @@ use quoin_replication::writer::{Statistics, VoterHealth};
 use quoin_service::admin::Ready;
 use quoin_service::busy_poll::BusyPoll;
 use quoin_transport::Loans;
-use quoin_types::VolumeId;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -58,7 +57,34 @@ impl TurnedAway {
     ];
 }
 
+/// What one shard adds to the gauges.
+pub(super) struct Figures {
+    reports: Vec<VolumeReport>,
+    /// By the volume's name.
+    held_back: Vec<(String, Duration)>,
+    clients: usize,
+    snapshot_clients: usize,
+    client_memory_bytes: usize,
+}
+
+impl Figures {
+    pub(super) fn of(shell: &Shell, reports: Vec<VolumeReport>) -> Self {
+        let held_back = |report: &VolumeReport| {
+            let time = report.held_back?.time;
+            Some((shell.control.borrow().attached(report.volume)?.name.clone(), time))
+        };
+        Self {
+            held_back: reports.iter().filter_map(held_back).collect(),
+            reports,
+            clients: shell.clients.len(),
+            snapshot_clients: shell.clients.of_snapshots(),
+            client_memory_bytes: shell.accounts.held(),
+        }
+    }
+}
+
 pub(super) struct Metrics {
+    pub(super) threads: Gauge,
     pub(super) iscsi: super::iscsi::Metrics,
     registry: Arc<Registry>,
     read_seconds: Histogram,
@@ -132,6 +158,7 @@ impl Metrics {
             "client_memory_bytes",
             "Bytes held for clients: incomplete requests, and answers that are in flight or not fetched",
         );
+        let threads = gauge("threads", "Threads that serve volumes");
         let clients = gauge("clients", "Client connections");
         let snapshot_clients = gauge("snapshot_clients", "Client connections that read snapshots");
         let volumes = gauge("volumes", "Attached volumes");
@@ -149,6 +176,7 @@ impl Metrics {
         Self {
             iscsi: super::iscsi::Metrics::new(&mut registry),
             registry: Arc::new(registry),
+            threads,
             read_seconds,
             write_seconds,
             failed,
@@ -217,39 +245,28 @@ impl Metrics {
         (self.tls_reloads.get(), self.tls_reloads_failed.get())
     }
 
-    /// Only attached volumes with limits have a series.
-    pub(super) fn update_held_back(
-        &self,
-        reports: &[VolumeReport],
-        name_of: impl Fn(VolumeId) -> Option<String>,
-    ) {
-        self.held_back.clear();
-        for report in reports {
-            if let Some(held) = report.held_back
-                && let Some(volume) = name_of(report.volume)
-            {
-                self.held_back.get_or_create(&OfVolume { volume }).inc_by(held.time.as_secs_f64());
-            }
-        }
-    }
-
-    pub(super) fn update(&self, reports: &[VolumeReport], clients: &Clients, client_memory_bytes: usize) {
+    /// Takes the figures of all shards.
+    pub(super) fn update(&self, shards: &[Figures]) {
+        let reports = || shards.iter().flat_map(|shard| &shard.reports);
         let count = |health: fn(&VoterHealth) -> bool| {
-            reports
-                .iter()
-                .flat_map(|report| &report.replicas)
-                .filter(|replica| health(&replica.health))
-                .count() as i64
+            reports().flat_map(|report| &report.replicas).filter(|replica| health(&replica.health)).count()
+                as i64
         };
         let sum = |figure: fn(&Statistics) -> u64| {
-            reports.iter().map(|report| figure(&report.statistics)).sum::<u64>() as i64
+            reports().map(|report| figure(&report.statistics)).sum::<u64>() as i64
         };
-        self.clients.set(clients.len() as i64);
-        self.snapshot_clients.set(clients.of_snapshots() as i64);
-        self.client_memory.set(client_memory_bytes as i64);
-        self.volumes.set(reports.len() as i64);
-        self.unavailable.set(reports.iter().filter(|report| !report.available).count() as i64);
-        self.retained.set(reports.iter().map(|report| report.retained_bytes as i64).sum());
+        let total = |figure: fn(&Figures) -> usize| shards.iter().map(figure).sum::<usize>() as i64;
+        // Only attached volumes with limits have a series.
+        self.held_back.clear();
+        for (volume, time) in shards.iter().flat_map(|shard| &shard.held_back) {
+            self.held_back.get_or_create(&OfVolume { volume: volume.clone() }).inc_by(time.as_secs_f64());
+        }
+        self.clients.set(total(|shard| shard.clients));
+        self.snapshot_clients.set(total(|shard| shard.snapshot_clients));
+        self.client_memory.set(total(|shard| shard.client_memory_bytes));
+        self.volumes.set(total(|shard| shard.reports.len()));
+        self.unavailable.set(reports().filter(|report| !report.available).count() as i64);
+        self.retained.set(reports().map(|report| report.retained_bytes as i64).sum());
         self.catching_up.set(count(|health| matches!(health, VoterHealth::CatchingUp { .. })));
         self.missing.set(count(|health| {
             matches!(health, VoterHealth::Missing | VoterHealth::Unusable(_) | VoterHealth::Failed(_))

@@ -2,7 +2,7 @@
 
 use bytes::{Buf, BytesMut};
 use quoin_tls::{Session, TlsError};
-use quoin_transport::{Socket, Stream};
+use quoin_transport::{MovingStream, Socket, Stream};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use std::cell::{Cell, OnceCell, RefCell};
 use std::fmt;
@@ -18,6 +18,13 @@ pub(super) struct ClientSocket {
     plain: Stream,
     tls: OnceCell<RefCell<Tls>>,
     /// How many bytes the kernel has taken in plain text.
+    sent_bytes: Cell<u64>,
+}
+
+/// A client's socket on its way to another thread.
+pub(super) struct MovingSocket {
+    plain: MovingStream,
+    tls: OnceCell<RefCell<Tls>>,
     sent_bytes: Cell<u64>,
 }
 
@@ -83,7 +90,18 @@ impl From<Stream> for ClientSocket {
     }
 }
 
+impl MovingSocket {
+    pub(super) fn arrive(self) -> io::Result<ClientSocket> {
+        Ok(ClientSocket { plain: self.plain.arrive()?, tls: self.tls, sent_bytes: self.sent_bytes })
+    }
+}
+
 impl ClientSocket {
+    /// Takes it from this thread, with its TLS session.
+    pub(super) fn depart(self) -> io::Result<MovingSocket> {
+        Ok(MovingSocket { plain: self.plain.depart()?, tls: self.tls, sent_bytes: self.sent_bytes })
+    }
+
     /// Prepares the connection: small answers are sent without delay, and it ends if the client's machine is silent for
     /// too long.
     pub(super) fn prepare(&self, peer_timeout: Duration, congestion_control: Option<&str>) -> io::Result<()> {

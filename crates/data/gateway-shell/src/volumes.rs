@@ -1,13 +1,12 @@
 //! The calls to the cluster managers that clients cause: attaching volumes, and questions about them.
 
-use super::{Shell, keys};
+use super::{Gateway, Shell, keys};
 use quoin_api::v1;
 use quoin_gateway::control::OpenErrorKind::{Denied, Unavailable, Unknown};
 use quoin_gateway::control::{AttachFor, Description, OpenError, is_read_only};
 use quoin_gateway::convert;
 use quoin_rpc::is_unreachable;
 use quoin_types::{SnapshotId, VolumeId};
-use std::rc::Rc;
 use std::time::Duration;
 use tonic::{Code, Status};
 
@@ -30,27 +29,43 @@ pub(super) fn open_error(status: &Status) -> OpenError {
 }
 
 /// Tries once to attach a client's volume, unless it already is. Only a login can get a redirect instead.
-pub(super) async fn attach(shell: &Rc<Shell>, client: &AttachFor) -> Result<Option<v1::Redirect>, OpenError> {
+pub(super) async fn attach(gateway: &Gateway, client: &AttachFor) -> Result<Option<v1::Redirect>, OpenError> {
+    let Gateway { shell, shards, attaching, .. } = gateway;
     let mut ciphers = Vec::new();
     loop {
-        let request = || shell.control.borrow().attach_request(&shell.core.borrow(), client, &ciphers);
+        let request = || {
+            let (client, ciphers) = (client.clone(), ciphers.clone());
+            shards.ask(shards.shard_for(&client), move |shell| {
+                shell.control.borrow().attach_request(&shell.core.borrow(), &client, &ciphers)
+            })
+        };
         // First without the lock, whose holder may be waiting for a manager.
-        if request().is_none() {
+        if request().await.is_none() {
             return Ok(None);
         }
-        let one_at_a_time = shell.attaching.lock().await;
-        let Some(request) = request() else { return Ok(None) };
+        let one_at_a_time = attaching.lock().await;
+        let Some(request) = request().await else { return Ok(None) };
         let call =
             shell.managers.agent(async |mut client| Ok(client.attach(request.clone()).await?.into_inner()));
         let reply = call.await.map_err(|status| open_error(&status))?;
-        let Some(wrapped) = convert::wrapped_keys(&reply) else {
-            return shell
-                .event(|core, now| shell.control.borrow_mut().on_attach_reply(core, reply, &ciphers, now));
-        };
-        // A slow key service must not hold up other volumes.
+        // Neither a slow key service nor a slow shard may hold up other volumes. The next question to the shard comes
+        // after this reply.
         drop(one_at_a_time);
+        let Some(wrapped) = convert::wrapped_keys(&reply) else {
+            let started = shards.ask(shards.place(&reply), move |shell| {
+                shell
+                    .event(|core, now| shell.control.borrow_mut().on_attach_reply(core, reply, &ciphers, now))
+            });
+            return started.await;
+        };
         ciphers = keys::unwrap(shell, &wrapped).await?;
     }
+}
+
+/// Describes a volume that is attached.
+async fn describe(Gateway { shards, .. }: &Gateway, name: &str) -> Result<Description, OpenError> {
+    let (shard, name) = (shards.shard_for(&AttachFor::Export(name.to_owned())), name.to_owned());
+    shards.ask(shard, move |shell| shell.control.borrow().open(&shell.core.borrow(), &name)).await
 }
 
 /// Repeats an attempt while no manager answers, for as long as an NBD client may wait.
@@ -68,10 +83,10 @@ pub(super) async fn patiently<T>(attempt: impl AsyncFn() -> Result<T, OpenError>
 }
 
 /// Attaches a volume for an NBD client, and describes it.
-pub(super) async fn open(shell: &Rc<Shell>, name: &str) -> Result<Description, OpenError> {
-    let client = AttachFor::Export(name.to_owned());
-    match patiently(async || attach(shell, &client).await).await {
-        Ok(_) => shell.control.borrow().open(&shell.core.borrow(), name),
+pub(super) async fn open(gateway: &Gateway, name: &str) -> Result<Description, OpenError> {
+    let (shell, client) = (&gateway.shell, AttachFor::Export(name.to_owned()));
+    match patiently(async || attach(gateway, &client).await).await {
+        Ok(_) => describe(gateway, name).await,
         Err(error) if error.kind == Denied => {
             let volume = get_by_name(shell, name).await.ok();
             let elsewhere = volume.and_then(|volume| shell.control.borrow().attachment_elsewhere(&volume));
@@ -97,11 +112,11 @@ pub(super) async fn list(shell: &Shell) -> Result<Vec<(VolumeId, String)>, OpenE
 
 /// A volume's size in bytes, and whether it is read-only. Does not attach the volume, because a client that only asks
 /// does not use it.
-pub(super) async fn info(shell: &Shell, name: &str) -> Result<(u64, bool), OpenError> {
-    if let Ok(volume) = shell.control.borrow().open(&shell.core.borrow(), name) {
+pub(super) async fn info(gateway: &Gateway, name: &str) -> Result<(u64, bool), OpenError> {
+    if let Ok(volume) = describe(gateway, name).await {
         return Ok((volume.size_bytes, volume.read_only));
     }
-    let volume = get_by_name(shell, name).await?;
+    let volume = get_by_name(&gateway.shell, name).await?;
     match volume.state() {
         v1::VolumeState::Ready => Ok((volume.size_bytes, is_read_only(&volume))),
         _ => Err(OpenError::new(Denied, "the volume is being created or deleted")),
@@ -111,14 +126,14 @@ pub(super) async fn info(shell: &Shell, name: &str) -> Result<(u64, bool), OpenE
 /// The snapshots of a volume that clients can compare with. Without `with_snapshots`, only checks that the volume
 /// exists.
 pub(super) async fn snapshots(
-    shell: &Shell,
+    gateway: &Gateway,
     name: &str,
     with_snapshots: bool,
 ) -> Result<Vec<(String, SnapshotId)>, OpenError> {
-    if !with_snapshots && shell.control.borrow().attached_by_name(name).is_some() {
+    if !with_snapshots && describe(gateway, name).await.is_ok() {
         return Ok(Vec::new());
     }
-    let volume = get_by_name(shell, name).await?;
+    let volume = get_by_name(&gateway.shell, name).await?;
     let ready = volume.snapshots.into_iter().filter(|one| one.state() == v1::SnapshotState::Ready);
     Ok(ready.map(|snapshot| (snapshot.name, SnapshotId(snapshot.id))).collect())
 }

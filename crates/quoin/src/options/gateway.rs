@@ -19,6 +19,7 @@ use quoin_service::logging::LogFormat;
 use quoin_transport::LocalSockets;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::thread::available_parallelism;
 use std::time::Duration;
 
 options! { GatewayOptions, GatewaySettings {
@@ -78,6 +79,8 @@ options! { GatewayOptions, GatewaySettings {
     local_sockets: PathBuf = "QUOIN_LOCAL_SOCKETS", "DIR";
     /// TCP's congestion control between machines, for example cubic [default: the kernel's]
     tcp_congestion_control: CongestionControl = "QUOIN_TCP_CONGESTION_CONTROL", "NAME";
+    /// The most threads that serve volumes; each volume uses one [default: the number of cores, at most 4]
+    threads_max: u32 = "QUOIN_THREADS_MAX", "N";
     /// How long to poll for the next request before sleeping, while requests arrive back to back; 0s turns it off
     busy_poll: Period = "QUOIN_BUSY_POLL", "DURATION", default "400us";
     /// How often to report to the managers; must be the same for all roles
@@ -94,6 +97,8 @@ options! { GatewayOptions, GatewaySettings {
 const MEMORY_BYTES_MIN: u64 = 4 << 20;
 /// Twice the largest request that a client may send.
 const CLIENTS_MEMORY_BYTES_MIN: u64 = 128 << 20;
+/// Each thread needs connections and credit of its own, so a large machine does not get one for every core.
+const THREADS_DEFAULT_MAX: usize = 4;
 /// The range of a client's timeouts.
 const TIMEOUT_MIN: Duration = Duration::from_secs(1);
 const TIMEOUT_MAX: Duration = Duration::from_secs(3600);
@@ -118,6 +123,7 @@ impl Settings for GatewaySettings {
             retained_bytes_max: memory(&self.retained_max)?,
             local_sockets: self.local_sockets.optional()?.map(LocalSockets::new),
             tcp_congestion_control: self.tcp_congestion_control.optional()?.map(|name| name.0),
+            threads_max: self.threads_max()?,
             busy_poll: busy_poll(&self.busy_poll)?,
             heartbeat_interval: heartbeat(&self.heartbeat_interval)?,
             shutdown_wait: shutdown_wait(&self.shutdown_wait)?,
@@ -216,6 +222,22 @@ impl GatewaySettings {
             }
         };
         Ok(Some(Tls { required, credentials }))
+    }
+
+    /// The threads divide `clients_memory_max`, and each must be left with what a gateway needs.
+    fn threads_max(&self) -> Result<usize, Failure> {
+        let limits = self.limits()?;
+        let part_bytes = limits.client_memory_bytes_max.max(CLIENTS_MEMORY_BYTES_MIN as usize);
+        let possible = limits.clients_memory_bytes_max / part_bytes;
+        match self.threads_max.optional()?.map(|max| max as usize) {
+            None => Ok(available_parallelism().map_or(1, usize::from).min(THREADS_DEFAULT_MAX).min(possible)),
+            Some(0) => Err(self.threads_max.refusal("out of range").hint("at least 1")),
+            Some(max) if max > possible => Err(self
+                .threads_max
+                .refusal(format!("`clients_memory_max` is only enough for {possible}"))
+                .hint("raise it: each thread needs 128MiB of it, or `client_memory_max` if that is more")),
+            Some(max) => Ok(max),
+        }
     }
 
     fn limits(&self) -> Result<ClientLimits, Failure> {

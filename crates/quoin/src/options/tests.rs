@@ -177,6 +177,18 @@ fn a_gateway_advertises_only_addresses_that_initiators_can_use() {
 }
 
 #[test]
+fn each_thread_of_a_gateway_has_enough_memory_for_clients() {
+    let file = "name = 'g'\ndata_dir = '/d'\nmanagers = 'a:1'\n";
+    let threads = |more: &str| {
+        let resolved = load::<GatewayOptions>(&format!("{file}{more}"), &[]).unwrap().resolve();
+        resolved.ok().map(|(config, _)| config.threads_max)
+    };
+    assert!(matches!(threads(""), Some(1..=4)));
+    assert_eq!(["clients_memory_max = '255MiB'", "client_memory_max = '1GiB'"].map(threads), [Some(1); 2]);
+    assert_eq!(["threads_max = 0", "threads_max = 8", "threads_max = 9"].map(threads), [None, Some(8), None]);
+}
+
+#[test]
 fn a_clusters_naming_is_never_guessed() {
     let read = |more: &str| load::<ManagerOptions>(&format!("{MANAGER}{more}"), &[]).unwrap().resolve();
     let (config, _) =

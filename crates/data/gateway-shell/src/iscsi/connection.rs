@@ -1,6 +1,5 @@
 //! The connection of a session with a target: reads its socket, and brings it the core's answers.
 
-use super::Incoming;
 use super::served::Served;
 use crate::Shell;
 use crate::front_end::{Caller, Client, Ended, FrontEnd, Pace, READ_BYTES, Tag};
@@ -14,9 +13,10 @@ use quoin_gateway::iscsi::{Ending, SessionId, TaskId};
 use quoin_iscsi::Session;
 use quoin_replication::writer::Failure;
 use quoin_transport::Outbox;
-use quoin_types::Moment;
+use quoin_types::{Epoch, Moment, VolumeId};
 use std::cell::{Cell, OnceCell};
 use std::io::{self, IoSliceMut};
+use std::net::SocketAddr;
 use std::num::NonZeroU16;
 use std::rc::Rc;
 use tokio::sync::{Notify, SetOnce};
@@ -24,9 +24,10 @@ use tokio::sync::{Notify, SetOnce};
 /// A header with its digest.
 const HEADER_BYTES: usize = quoin_iscsi::pdu::HEADER_BYTES + size_of::<u32>();
 
-/// A target of this gateway, and what the rules allow a login there.
+/// An attachment of this gateway, and what the rules allow a login there.
 pub(super) struct Admitted {
-    pub(super) served: Rc<Served>,
+    pub(super) volume: VolumeId,
+    pub(super) epoch: Epoch,
     pub(super) grant: Grant,
 }
 
@@ -61,20 +62,24 @@ impl FrontEnd for Answers {
 
 /// Serves a session until it ends.
 pub(super) async fn run(
-    incoming: &Incoming<'_>,
+    shell: &Rc<Shell>,
+    (socket, peer): (&Rc<ClientSocket>, SocketAddr),
     applicant: Applicant,
-    Admitted { served, grant }: Admitted,
+    Admitted { volume, epoch, grant }: Admitted,
     (tsih, session): (NonZeroU16, Box<Session>),
-    input: &mut BytesMut,
+    mut input: BytesMut,
 ) -> Result<(), Ended> {
+    // A later attachment may not be the only writer yet, which the login has waited for.
+    let served =
+        shell.iscsi.target(volume).filter(|served| served.volume.epoch == epoch).ok_or(Ended::Fenced)?;
     let answers = Rc::new(Answers { served: served.clone(), session: OnceCell::new() });
-    let connection = Rc::new(Connection::open(incoming, applicant, grant, answers.clone())?);
+    let connection = Rc::new(Connection::open(shell, socket, applicant, grant, answers.clone())?);
     let grant = Grant { read_only: grant.read_only || served.volume.read_only, ..grant };
     let entry = connection.applicant.entry(grant, tsih.get(), session);
     let id = *answers.session.get_or_init(|| served.open(entry, &connection));
 
     let quoin_iscsi::Caller { initiator, isid, user, .. } = &connection.applicant.caller;
-    let (peer, volume, metrics) = (incoming.peer, &served.volume.name, &incoming.shell.metrics);
+    let (volume, metrics) = (&served.volume.name, &shell.metrics);
     tracing::info!(%peer, initiator, %isid, user, volume, read_only = grant.read_only, "an iSCSI session begins");
     metrics.iscsi.sessions.inc();
     let mut reader = Reader { served: &served, id, connection: &connection, expects_large: false };
@@ -82,7 +87,7 @@ pub(super) async fn run(
         biased;
         _ = connection.ending.wait() => Ok(()),
         ended = connection.client.ended() => Err(ended),
-        result = reader.run(input) => result,
+        result = reader.run(&mut input) => result,
     };
     metrics.iscsi.sessions.dec();
     let reason = if served.ended.is_cancelled() { Ending::Fenced } else { Ending::Broken };
@@ -98,12 +103,13 @@ pub(super) async fn run(
 
 impl Connection {
     fn open(
-        incoming: &Incoming<'_>,
+        shell: &Rc<Shell>,
+        socket: &Rc<ClientSocket>,
         applicant: Applicant,
         grant: Grant,
         answers: Rc<Answers>,
     ) -> Result<Self, Ended> {
-        let (shell, socket, served) = (incoming.shell.clone(), incoming.socket.clone(), &answers.served);
+        let (shell, socket, served) = (shell.clone(), socket.clone(), &answers.served);
         let volume = shell.control.borrow().describe(&shell.core.borrow(), served.volume.id);
         let volume = volume.filter(|_| !served.ended.is_cancelled());
         let caller = Caller {

@@ -56,7 +56,7 @@ async fn targets(shell: &Shell, applicant: &Applicant, wanted: &Wanted) -> Vec<T
         if has_names
             && let Ok(volumes) = volumes::list(shell).await
             && let Some(targets) =
-                shell.control.borrow().discover(applicant, wanted, &shell.iscsi.access.rules(), &volumes)
+                shell.control.borrow().discover(applicant, wanted, &shell.iscsi.rules(), &volumes)
         {
             return targets;
         }

@@ -50,13 +50,13 @@ pub(super) async fn run(incoming: &Incoming<'_>, input: &mut BytesMut) -> Result
             }
             Step::Send(bytes) => attempt.send(bytes).await?,
             Step::Introduced(caller) => {
-                match attempt.set_applicant(caller).authentication(&current_rules(incoming.shell)) {
+                match attempt.set_applicant(caller).authentication(&current_rules(incoming.gateway)) {
                     Ok(authentication) => attempt.login.require(authentication),
                     Err(denial) => attempt.deny(denial),
                 }
             }
             Step::Credentials { user } => {
-                attempt.login.credentials(incoming.shell.iscsi.access.rules().credentials(&user));
+                attempt.login.credentials(incoming.shell.iscsi.rules().credentials(&user));
                 attempt.user = Some(user);
             }
             Step::Open(caller) => {
@@ -84,7 +84,7 @@ impl<'a> Attempt<'a> {
         let mut random = [0; RANDOM_BYTES];
         getrandom::fill(&mut random).map_err(|error| io::Error::other(error.to_string()))?;
         let login = Login::new(random, first_window(wire::room(incoming.shell)));
-        let tsih = incoming.shell.iscsi.next_tsih();
+        let tsih = incoming.gateway.portal.next_tsih();
         Ok(Self { incoming, login, tsih, applicant: None, user: None, denial: None, admitted: None })
     }
 
@@ -104,8 +104,9 @@ impl<'a> Attempt<'a> {
             return Ok(());
         };
         match locate::find(incoming, applicant).await {
-            (Located::Serve(grant), served) => {
-                self.admitted = Some(Admitted { served: served.expect("only a target serves"), grant });
+            (Located::Serve(grant), attachment) => {
+                let (volume, epoch) = attachment.expect("only a target serves");
+                self.admitted = Some(Admitted { volume, epoch, grant });
                 self.login.accept(self.tsih);
             }
             (Located::Deny(denial), _) => self.deny(denial),
@@ -153,9 +154,9 @@ impl<'a> Attempt<'a> {
     }
 
     fn failed(&self, outcome: Outcome, reason: &str) {
-        let Incoming { shell, peer, .. } = self.incoming;
+        let Incoming { gateway, shell, peer, .. } = self.incoming;
         shell.metrics.iscsi.login(outcome);
         let caller = self.applicant.as_ref().map(|applicant| &applicant.caller);
-        shell.iscsi.refusals.write(*peer, caller, self.user.as_deref(), reason);
+        gateway.portal.refusals.write(*peer, caller, self.user.as_deref(), reason);
     }
 }

@@ -11,9 +11,9 @@ mod wire;
 
 pub(super) use metrics::Metrics;
 
-use super::Shell;
 use super::front_end::{Ended, LEAVE_MAX};
 use super::socket::ClientSocket;
+use super::{Gateway, Shell};
 use crate::AccessFile;
 use bytes::BytesMut;
 use login::LoggedIn;
@@ -28,6 +28,7 @@ use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
 use std::num::NonZeroU16;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// How long a login may take, unless `handshake_timeout` is less. Initiators time out after that.
@@ -37,23 +38,45 @@ const REFRESH_RULES: Duration = Duration::from_secs(2);
 /// How much to read at once outside of a target's sessions, where there may be many unknown clients.
 const LOGIN_READ_BYTES: usize = 4 * 1024;
 
-/// What all iSCSI connections of a gateway share.
+/// What all logins of a gateway share.
 pub(super) struct Portal {
     access: AccessFile,
-    /// A target stays until its volume's attachment ends, because it has the reservations.
-    targets: RefCell<HashMap<VolumeId, Rc<Served>>>,
     refusals: refusals::Log,
     last_tsih: Cell<NonZeroU16>,
 }
 
 impl Portal {
     pub(super) fn new(access: AccessFile) -> Self {
-        Self {
-            access,
-            targets: RefCell::default(),
-            refusals: refusals::Log::default(),
-            last_tsih: Cell::new(NonZeroU16::MAX),
-        }
+        Self { access, refusals: refusals::Log::default(), last_tsih: Cell::new(NonZeroU16::MAX) }
+    }
+
+    fn next_tsih(&self) -> NonZeroU16 {
+        self.last_tsih.update(|last| last.checked_add(1).unwrap_or(NonZeroU16::MIN));
+        self.last_tsih.get()
+    }
+}
+
+/// What all sessions of a shard share.
+pub(super) struct Targets {
+    rules: RefCell<Arc<Rules>>,
+    /// A target stays until its volume's attachment ends, because it has the reservations.
+    targets: RefCell<HashMap<VolumeId, Rc<Served>>>,
+}
+
+impl Targets {
+    pub(super) fn new(rules: Arc<Rules>) -> Self {
+        Self { rules: RefCell::new(rules), targets: RefCell::default() }
+    }
+
+    pub(super) fn rules(&self) -> Arc<Rules> {
+        self.rules.borrow().clone()
+    }
+
+    /// Applies new rules, also to the sessions that exist.
+    fn set_rules(&self, rules: Arc<Rules>) {
+        self.rules.replace(rules);
+        let targets: Vec<_> = self.targets.borrow().values().cloned().collect();
+        targets.iter().for_each(Served::enforce_rules);
     }
 
     /// A volume has this size now. Its target must know even while it has no sessions.
@@ -73,11 +96,6 @@ impl Portal {
     fn target(&self, volume: VolumeId) -> Option<Rc<Served>> {
         self.targets.borrow().get(&volume).cloned()
     }
-
-    fn next_tsih(&self) -> NonZeroU16 {
-        self.last_tsih.update(|last| last.checked_add(1).unwrap_or(NonZeroU16::MIN));
-        self.last_tsih.get()
-    }
 }
 
 /// The clients of a volume, in both protocols.
@@ -95,27 +113,29 @@ pub(super) fn hand_over(shell: &Rc<Shell>, volume: VolumeId) {
 }
 
 /// Applies changes of the access file to the sessions that exist.
-pub(super) async fn watch_rules(shell: Rc<Shell>) {
-    if shell.config.iscsi.access_file.is_none() {
+pub(super) async fn watch_rules(gateway: Rc<Gateway>) {
+    if gateway.shell.config.iscsi.access_file.is_none() {
         return;
     }
     loop {
         tokio::time::sleep(REFRESH_RULES).await;
-        current_rules(&shell);
+        current_rules(&gateway);
     }
 }
 
-fn current_rules(shell: &Shell) -> Rc<Rules> {
-    if let Some(is_good) = shell.iscsi.access.refresh() {
+fn current_rules(Gateway { shell, shards, portal, .. }: &Gateway) -> Arc<Rules> {
+    if let Some(is_good) = portal.access.refresh() {
         shell.metrics.iscsi.rules_reloaded(is_good);
-        let targets: Vec<_> = shell.iscsi.targets.borrow().values().cloned().collect();
-        targets.iter().for_each(Served::enforce_rules);
+        let rules = portal.access.rules();
+        shards.tell_all(move |shell| shell.iscsi.set_rules(rules));
     }
-    shell.iscsi.access.rules()
+    portal.access.rules()
 }
 
-/// A connection from an initiator, before and after its login.
+/// A connection from an initiator, as long as it has no volume.
 struct Incoming<'a> {
+    gateway: &'a Gateway,
+    /// The first shard.
     shell: &'a Rc<Shell>,
     socket: Rc<ClientSocket>,
     peer: SocketAddr,
@@ -145,14 +165,15 @@ impl From<quoin_iscsi::ProtocolError> for Ended {
 
 /// Serves an initiator until its connection ends.
 pub(super) async fn serve(
-    shell: &Rc<Shell>,
+    gateway: &Gateway,
     socket: ClientSocket,
     peer: SocketAddr,
     permit: Permit,
 ) -> Result<(), Ended> {
+    let shell = &gateway.shell;
     let limits = shell.config.limits;
     socket.prepare(limits.peer_timeout, shell.config.tcp_congestion_control.as_deref())?;
-    let incoming = Incoming { shell, socket: Rc::new(socket), peer, permit };
+    let incoming = Incoming { gateway, shell, socket: Rc::new(socket), peer, permit };
     let mut input = BytesMut::new();
     let login =
         incoming.without_volume(limits.handshake_timeout.min(LOGIN_MAX), login::run(&incoming, &mut input));
@@ -162,11 +183,21 @@ pub(super) async fn serve(
         }
         Some(LoggedIn { applicant, session, admitted: Some(admitted), tsih }) => {
             incoming.permit.set_stranger(false);
-            connection::run(&incoming, applicant, admitted, (tsih, session), &mut input).await?;
+            let shard = gateway.shards.home(admitted.volume);
+            let serve = async move |shell: Rc<Shell>, socket: Rc<ClientSocket>| {
+                connection::run(&shell, (&socket, peer), applicant, admitted, (tsih, session), input).await?;
+                linger(&socket).await;
+                Ok(())
+            };
+            return gateway.shards.hand_over(shard, incoming.socket, serve).await;
         }
         None => {}
     }
-    // An initiator that stays is not waited for.
-    let _ = tokio::time::timeout(LEAVE_MAX, incoming.socket.linger()).await;
+    linger(&incoming.socket).await;
     Ok(())
+}
+
+/// An initiator that stays is not waited for.
+async fn linger(socket: &ClientSocket) {
+    let _ = tokio::time::timeout(LEAVE_MAX, socket.linger()).await;
 }

@@ -70,7 +70,7 @@ impl Served {
 
     /// Ends the sessions to which the rules now allow something else. The next login gets that.
     pub(super) fn enforce_rules(self: &Rc<Self>) {
-        let (rules, connections) = (self.shell.iscsi.access.rules(), self.connections.borrow().clone());
+        let (rules, connections) = (self.shell.iscsi.rules(), self.connections.borrow().clone());
         for (id, connection) in connections {
             if connection.applicant.grant(&rules, &self.volume.name) != Ok(connection.grant) {
                 self.event(|target, now| target.close(id, Ending::Revoked, now));

@@ -1,10 +1,9 @@
 //! The handshake: answers a client's questions about exports, until it has chosen one.
 
 use super::{Chosen, Exported, HANDSHAKE_READ_BYTES};
-use crate::Shell;
 use crate::front_end::Ended;
 use crate::socket::ClientSocket;
-use crate::{keys, snapshots, volumes};
+use crate::{Gateway, Shell, keys, snapshots, volumes};
 use bytes::BytesMut;
 use quoin_gateway::control::OpenError;
 use quoin_gateway::nbd::{export_info, exported_volume, snapshot_info};
@@ -18,11 +17,12 @@ use std::rc::Rc;
 
 /// Runs the handshake until an export is chosen; `None` if the client leaves without one.
 pub(super) async fn run(
-    shell: &Rc<Shell>,
+    gateway: &Gateway,
     socket: &Rc<ClientSocket>,
     permit: &Permit,
     input: &mut BytesMut,
 ) -> Result<Option<Chosen>, Ended> {
+    let shell = &gateway.shell;
     let mut handshake = Handshake::with_tls(Limits::default(), tls_policy(shell, socket));
     let outbox = Outbox::new(socket.clone());
     let mut exported = None;
@@ -38,7 +38,7 @@ pub(super) async fn run(
                 outbox.drain().await?;
             }
             Step::StartTls => {
-                let credentials = shell.tls.as_ref().expect("TLS is offered only with credentials");
+                let credentials = gateway.tls.as_ref().expect("TLS is offered only with credentials");
                 socket.start_tls(credentials.session(&shell.metrics)?, input).await?;
                 handshake.tls_started();
             }
@@ -54,13 +54,13 @@ pub(super) async fn run(
             }
             Step::MetaContexts { export, with_snapshots } => {
                 permit.set_stranger(false);
-                let snapshots = comparable(shell, &export, with_snapshots).await;
+                let snapshots = comparable(gateway, &export, with_snapshots).await;
                 permit.set_stranger(true);
                 handshake.answer_contexts(snapshots.as_deref().map_err(ExportError::from));
             }
             Step::OpenExport { name, kind } => {
                 permit.set_stranger(false);
-                let answer = open(shell, &name, kind).await.map(|(info, opened)| {
+                let answer = open(gateway, &name, kind).await.map(|(info, opened)| {
                     exported = opened;
                     info
                 });
@@ -78,40 +78,40 @@ pub(super) async fn run(
 
 /// The snapshots that an export can be compared with.
 async fn comparable(
-    shell: &Shell,
+    gateway: &Gateway,
     export: &str,
     with_snapshots: bool,
 ) -> Result<Vec<ExportSnapshot>, OpenError> {
     let (name, _) = exported_volume(export);
     let all = match SnapshotName::parse(name) {
-        Some(snapshot) => snapshots::find(shell, snapshot).await?.earlier,
-        None => volumes::snapshots(shell, name, with_snapshots).await?,
+        Some(snapshot) => snapshots::find(&gateway.shell, snapshot).await?.earlier,
+        None => volumes::snapshots(gateway, name, with_snapshots).await?,
     };
     Ok(all.into_iter().map(|(name, id)| ExportSnapshot { name, key: id.0 }).collect())
 }
 
 /// Describes an export. A volume is attached, unless the client only asks about it.
 async fn open(
-    shell: &Rc<Shell>,
+    gateway: &Gateway,
     export: &str,
     kind: OpenKind,
 ) -> Result<(ExportInfo, Option<Exported>), OpenError> {
     let (name, _) = exported_volume(export);
     if let Some(snapshot) = SnapshotName::parse(name) {
-        let found = snapshots::find(shell, snapshot).await?;
+        let found = snapshots::find(&gateway.shell, snapshot).await?;
         let info = snapshot_info(export, found.cluster, found.of, found.location.size_bytes());
         // A client that only asks needs no key, and opens nothing.
         if kind == OpenKind::Info {
             return Ok((info, None));
         }
-        let cipher = keys::unwrap(shell, found.wrapped_key.as_slice()).await?.pop();
+        let cipher = keys::unwrap(&gateway.shell, found.wrapped_key.as_slice()).await?.pop();
         return Ok((info, Some(Exported::Snapshot(found.of, found.location, cipher))));
     }
     if kind == OpenKind::Info {
-        let (size_bytes, read_only) = volumes::info(shell, name).await?;
+        let (size_bytes, read_only) = volumes::info(gateway, name).await?;
         return Ok((export_info(export, size_bytes, read_only, None), None));
     }
-    let volume = volumes::open(shell, name).await?;
+    let volume = volumes::open(gateway, name).await?;
     let info = export_info(export, volume.size_bytes, volume.read_only, Some(volume.attachment));
     Ok((info, Some(Exported::Volume(volume))))
 }

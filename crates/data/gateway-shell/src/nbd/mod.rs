@@ -3,15 +3,16 @@
 mod handshake;
 mod transmission;
 
-use super::Shell;
 use super::clients::Identity;
 use super::front_end::{Caller, Client, Ended, FrontEnd, LEAVE_MAX, Pace, Tag};
 use super::socket::{ClientSocket, Peer, TlsStartError};
+use super::{Gateway, Shell};
 use bytes::{Bytes, BytesMut};
 use quoin_cipher::Cipher;
 use quoin_gateway::control::Description;
 use quoin_gateway::core::{Location, Reply, SnapshotRef};
 use quoin_gateway::nbd::{ReplyTo, Sink};
+use quoin_gateway::shards::Shard;
 use quoin_nbd::{ConnectionName, ExportInfo, Limits, Negotiated, ProtocolError, ReplyEncoder, Transmission};
 use quoin_replication::writer::Failure;
 use quoin_service::admission::Permit;
@@ -20,6 +21,7 @@ use quoin_types::Moment;
 use slab::Slab;
 use std::cell::RefCell;
 use std::rc::Rc;
+use tokio::time::timeout;
 use transmission::Session;
 
 /// How much to read at once during the handshake, when there may be many unknown clients.
@@ -79,39 +81,53 @@ impl Sink for QueueSink<'_> {
     }
 }
 
-/// Serves a client until its session ends.
+/// Runs a client's handshake, and then has the shard of its volume serve it until its session ends.
 pub(super) async fn serve(
-    shell: &Rc<Shell>,
+    gateway: &Gateway,
     socket: ClientSocket,
     peer: Peer,
     permit: Permit,
 ) -> Result<(), Ended> {
-    let socket = Rc::new(socket);
-    serve_session(shell, &socket, peer, &permit).await?;
-    // Do not wait for a client that has left already, or that stays. After an error nothing announces the end, because
-    // the connection should look broken.
-    let _ = tokio::time::timeout(LEAVE_MAX, socket.end()).await;
-    Ok(())
+    let (shell, socket) = (&gateway.shell, Rc::new(socket));
+    let limits = shell.config.limits;
+    socket.prepare(limits.peer_timeout, shell.config.tcp_congestion_control.as_deref())?;
+    let mut input = BytesMut::with_capacity(HANDSHAKE_READ_BYTES);
+    let chosen = tokio::select! {
+        chosen = timeout(limits.handshake_timeout, handshake::run(gateway, &socket, &permit, &mut input)) => {
+            chosen.map_err(|_| Ended::Slow)??
+        }
+        () = permit.displaced() => return Err(Ended::Displaced),
+        () = shell.shutdown.cancelled() => None,
+    };
+    let Some(chosen) = chosen else {
+        end(&socket).await;
+        return Ok(());
+    };
+    let shard = match &chosen.exported {
+        Exported::Volume(volume) => gateway.shards.home(volume.id),
+        Exported::Snapshot(..) => Shard::FIRST,
+    };
+    let serve = async move |shell: Rc<Shell>, socket: Rc<ClientSocket>| {
+        serve_session(&shell, &socket, peer, chosen, input).await?;
+        end(&socket).await;
+        Ok(())
+    };
+    gateway.shards.hand_over(shard, socket, serve).await
+}
+
+/// Does not wait for a client that has left already, or that stays. After an error nothing announces the end, because
+/// the connection should look broken.
+async fn end(socket: &ClientSocket) {
+    let _ = timeout(LEAVE_MAX, socket.end()).await;
 }
 
 async fn serve_session(
     shell: &Rc<Shell>,
     socket: &Rc<ClientSocket>,
     peer: Peer,
-    permit: &Permit,
+    Chosen { exported, export, negotiated }: Chosen,
+    mut input: BytesMut,
 ) -> Result<(), Ended> {
-    let limits = shell.config.limits;
-    socket.prepare(limits.peer_timeout, shell.config.tcp_congestion_control.as_deref())?;
-    let mut input = BytesMut::with_capacity(HANDSHAKE_READ_BYTES);
-    let handshake = handshake::run(shell, socket, permit, &mut input);
-    let chosen = tokio::select! {
-        chosen = tokio::time::timeout(limits.handshake_timeout, handshake) => chosen,
-        () = permit.displaced() => return Err(Ended::Displaced),
-        () = shell.shutdown.cancelled() => return Ok(()),
-    };
-    let Some(Chosen { exported, export, negotiated }) = chosen.map_err(|_| Ended::Slow)?? else {
-        return Ok(());
-    };
     let (identity, keeps_data) =
         (negotiated.connection.map(|name| identity(name, &export.name)), negotiated.knows_attachment);
     let transmission = Transmission::new(&export, negotiated, Limits::default());
