@@ -8,6 +8,7 @@ mod fio;
 mod servers;
 mod snapshots;
 mod table;
+mod threads;
 mod versions;
 mod workload;
 
@@ -52,7 +53,8 @@ fn main() -> Result<(), String> {
     let (counts, idle) = (options.selection.wants("counts"), options.selection.wants("idle"));
     let (snapshots, encryption) =
         (options.selection.wants("snapshots"), options.selection.wants("encryption"));
-    if wanted.is_empty() && !counts && !idle && !snapshots && !encryption {
+    let threads = options.selection.wants("threads");
+    if wanted.is_empty() && !counts && !idle && !snapshots && !encryption && !threads {
         return Err(options.selection.no_match());
     }
     let load = load_average();
@@ -81,6 +83,9 @@ fn main() -> Result<(), String> {
         counts::idle(&dev);
     }
     // Before the plain volume gets its snapshots.
+    if threads {
+        threads::measure(&options, &dev);
+    }
     if encryption {
         encryption::measure(&options, &dev);
     }
