@@ -30,10 +30,14 @@ impl Engine {
         }
     }
 
-    /// Makes room for this checkpoint, and for as many entries as the next one may list.
+    /// Makes room for this checkpoint, and for as many entries as the next one may list. If the filesystem has no
+    /// room for those, deferring stops.
     pub(super) fn make_checkpoint_fit(&mut self, checkpoint: &Checkpoint) -> Result<(), Error> {
-        let entries = checkpoint.entry_count().max(self.write_back.entries.limit()) as u64;
-        let bytes = checkpoint.bytes_without_entries() + entries * LISTED_ENTRY_BYTES;
-        self.with_blocks(|engine| engine.checkpoints.make_fit(bytes))
+        let bytes = |entries: usize| checkpoint.bytes_without_entries() + entries as u64 * LISTED_ENTRY_BYTES;
+        self.with_blocks(|engine| engine.checkpoints.make_fit(bytes(checkpoint.entry_count())))?;
+        if self.checkpoints.make_fit(bytes(self.write_back.entries.limit())).is_err() {
+            self.write_back.entries.set_limit(0);
+        }
+        Ok(())
     }
 }

@@ -177,9 +177,12 @@ impl Checkpoints {
     /// filesystem. A file has blocks up to its length.
     pub(super) fn make_fit(&self, bytes: u64) -> Result<(), Error> {
         for file in &self.files {
-            if file.len().map_err(Error::io("a checkpoint"))? < bytes.max(CHECKPOINT_STEP_BYTES) {
-                let wanted = bytes.next_multiple_of(CHECKPOINT_STEP_BYTES);
-                file.allocate(0, wanted).map_err(|error| no_space_or(error, "allocating a checkpoint"))?;
+            let length = file.len().map_err(Error::io("a checkpoint"))?;
+            if length < bytes.max(CHECKPOINT_STEP_BYTES) {
+                // Some filesystems need room for the whole range, even where it has its blocks.
+                let missing = bytes.next_multiple_of(CHECKPOINT_STEP_BYTES) - length;
+                file.allocate(length, missing)
+                    .map_err(|error| no_space_or(error, "allocating a checkpoint"))?;
             }
         }
         Ok(())

@@ -153,7 +153,8 @@ impl State {
 impl WriteBack {
     /// Takes entries of one chunk of a live map. Their records are durable (E1), and the chunk has its blocks.
     pub(crate) fn put_entries(&self, id: ReplicaId, new: &[ListedEntry]) {
-        let chunk = chunk_of(id, new);
+        // After the limit was lowered, the excess is left to the sweeps. Storing it here would take very long.
+        let (chunk, before) = (chunk_of(id, new), self.entries.count());
         loop {
             let mut state = self.entries.state();
             let old = state.deferred.get(&chunk).map_or(&[][..], |entries| entries);
@@ -163,7 +164,7 @@ impl WriteBack {
                 drop(state);
                 return self.store(id, &all);
             }
-            if count <= state.limit {
+            if count <= state.limit.max(before) {
                 state.deferred.insert(chunk, all.into());
                 state.count = count;
                 return;
@@ -173,10 +174,10 @@ impl WriteBack {
         }
     }
 
-    /// Stores the chunks that the last checkpoint has made due.
+    /// Stores the chunks that the last checkpoint has made due, but leaves most of the next round to clients' writes.
     pub(crate) fn sweep_entries(&self) {
         let due = std::mem::take(&mut self.entries.state().due);
-        (0..due).for_each(|_| self.store_next_in_turn());
+        (0..due.min(self.speed.round_size().div_ceil(8))).for_each(|_| self.store_next_in_turn());
     }
 
     fn store_next_in_turn(&self) {

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use quoin_disk::{Dir, Effect, Fault, FaultyDir, MemDir, Operation};
 use quoin_store::{DiskFormat, Engine, Error, Lsn, Options, Scrub, View};
 use quoin_types::random::Random;
-use quoin_types::{BootId, ExtentIndex, Seq, SnapshotId};
+use quoin_types::{BootId, ExtentIndex, ReplicaId, Seq, SnapshotId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -147,6 +147,30 @@ fn nothing_is_deferred_until_checkpoints_have_room_for_it() {
     full();
     write_everywhere(&mut engine);
     assert!(listed(&memory) > 900, "more than the files had room for at first: {}", listed(&memory));
+}
+
+#[test]
+fn on_a_full_filesystem_a_checkpoint_may_use_the_room_of_deferred_entries() {
+    let dir = FaultyDir::new(Arc::new(MemDir::new()));
+    let mut engine = open_with(Arc::new(dir.clone()), DiskFormat::V3, 1, 8 << 20);
+    let (name_prefix, effect) = ("checkpoint.".to_owned(), Effect::NoSpace);
+    dir.inject(Fault { operation: Operation::Allocate, name_prefix, after: 0, times: u64::MAX, effect });
+    for id in 2..130 {
+        engine.create_replica(ReplicaId(id), EXTENT, vec![7; 1024].into()).unwrap();
+    }
+    checkpoint_all(&mut engine);
+}
+
+#[test]
+fn a_lower_limit_does_not_store_the_excess_at_once() {
+    let dir = MemDir::new();
+    let mut engine = open_with(Arc::new(dir.clone()), DiskFormat::V3, 256, 8 << 20);
+    (0..1024).for_each(|number| _ = write_to(&mut engine, number % 256 * CHUNK + number / 256));
+    checkpoint_all(&mut engine);
+    let (dir, mut engine) = restart(&dir);
+    write_to(&mut engine, 100);
+    checkpoint_all(&mut engine);
+    assert!(listed(&dir) > 8 * SMALL_LIMIT, "{}", listed(&dir));
 }
 
 /// A disk with one extent in each of four chunks. The first of them is in its map, the others in the checkpoint.
