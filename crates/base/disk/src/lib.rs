@@ -87,6 +87,11 @@ pub trait File: Send + Sync {
     /// difference.
     fn read_cached_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<bool>;
 
+    /// Whether a miss of [`File::read_cached_at`] says anything about the cache, as far as earlier calls have shown.
+    fn knows_cache(&self) -> bool {
+        true
+    }
+
     /// As [`File::read_at`], but around the page cache if the filesystem and the buffer's alignment allow it. What was
     /// written through the cache is seen, too.
     fn read_direct_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {

@@ -17,7 +17,7 @@ use std::num::NonZeroU64;
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock, RwLockReadGuard};
 use std::time::Duration;
 
@@ -79,7 +79,12 @@ impl OsDir {
 impl Dir for OsDir {
     fn open(&self, name: &str, mode: OpenMode) -> io::Result<Arc<dyn File>> {
         let file = self.open_file(name, mode)?;
-        Ok(Arc::new(OsFile { file, direct: OnceLock::new(), landing: self.landing.clone() }))
+        Ok(Arc::new(OsFile {
+            file,
+            knows_cache: true.into(),
+            direct: OnceLock::new(),
+            landing: self.landing.clone(),
+        }))
     }
 
     fn open_map(&self, name: &str) -> io::Result<Arc<dyn Map>> {
@@ -123,6 +128,7 @@ impl Dir for OsDir {
 
 struct OsFile {
     file: fs::File,
+    knows_cache: AtomicBool,
     /// The same file, opened again for the first direct read or write; `None` if the filesystem does not support them.
     direct: OnceLock<Option<Direct>>,
     /// Aligned memory for direct writes.
@@ -143,13 +149,20 @@ impl File for OsFile {
                 Ok(0) => return Ok(false),
                 Ok(read) => done += read,
                 Err(Errno::INTR) => {}
-                // OPNOTSUPP: the filesystem does not support RWF_NOWAIT. The caller then reads on another thread, which
-                // always works.
-                Err(Errno::AGAIN | Errno::OPNOTSUPP) => return Ok(false),
+                Err(Errno::AGAIN) => return Ok(false),
+                // The filesystem does not support RWF_NOWAIT. The caller then reads on another thread, which always works.
+                Err(Errno::OPNOTSUPP) => {
+                    self.knows_cache.store(false, Ordering::Relaxed);
+                    return Ok(false);
+                }
                 Err(error) => return Err(error.into()),
             }
         }
         Ok(true)
+    }
+
+    fn knows_cache(&self) -> bool {
+        self.knows_cache.load(Ordering::Relaxed)
     }
 
     fn read_direct_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {

@@ -56,10 +56,15 @@ impl ReadJob {
         }
     }
 
-    /// Has the device begin a small read for a gateway, without waiting for it. Returns `false` for any other job.
+    /// Has the device begin a small read for a gateway, without waiting for it. Returns `false` for any other job,
+    /// and if the end of the read could not be seen.
     pub fn begin_if_small(&self) -> bool {
         match &self.plan {
-            PendingPlan::Blocks(read, plan) if u64::from(read.length) <= EXTENT_BYTES => plan.prefetch(),
+            PendingPlan::Blocks(read, plan)
+                if u64::from(read.length) <= EXTENT_BYTES && plan.knows_cache() =>
+            {
+                plan.prefetch();
+            }
             _ => return false,
         }
         true

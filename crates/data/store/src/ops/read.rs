@@ -174,6 +174,12 @@ impl ReadPlan {
         target.len() >= LARGE_BYTES_MIN
             && self.file.is_in_file(*file_offset, target.len() as u64)
             && matches!(self.file.read_cached_at(&mut [0; BLOCK], *file_offset), Ok(false))
+            && self.knows_cache()
+    }
+
+    /// Whether [`ReadPlan::try_cached`] succeeds once the page cache has the data. Some filesystems do not say.
+    pub fn knows_cache(&self) -> bool {
+        self.file.file().knows_cache()
     }
 
     /// Completes the read, waiting for the device. An error is reported by [`Engine::finish_read`].
