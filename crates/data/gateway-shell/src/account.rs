@@ -33,6 +33,8 @@ pub(super) struct Accounts {
     requests_max: usize,
     share_bytes: usize,
     total_bytes: Cell<usize>,
+    /// The most that may be kept. It follows a lowered total only when the windows that were granted before have drained.
+    kept_bytes_max: Cell<usize>,
     held: Cell<usize>,
     kept: Cell<usize>,
     /// How many clients wait for memory that others hold.
@@ -76,6 +78,7 @@ impl Accounts {
             requests_max: limits.client_requests_max,
             share_bytes: limits.client_memory_bytes_max,
             total_bytes: Cell::new(limits.clients_memory_bytes_max),
+            kept_bytes_max: Cell::new(limits.clients_memory_bytes_max),
             held: Cell::new(0),
             kept: Cell::new(0),
             blocked: Cell::new(0),
@@ -196,8 +199,11 @@ impl Account {
         self.state.keeps_incomplete.set(is_incomplete);
         all.kept.set(all.kept.get() - before + bytes);
         if bytes < before {
+            if all.kept.get() <= all.total_bytes.get() / 2 {
+                all.kept_bytes_max.set(all.total_bytes.get());
+            }
             all.freed.notify_waiters();
-        } else if bytes > before.max(SMALL_REQUEST_BYTES_MAX) && all.kept.get() > all.total_bytes.get() {
+        } else if bytes > before.max(SMALL_REQUEST_BYTES_MAX) && all.kept.get() > all.kept_bytes_max.get() {
             self.state.evict.cancel();
         }
     }
@@ -355,6 +361,18 @@ pub(super) mod tests {
         assert_eq!(alone.held(), 330, "no more than half of what is left");
         drop(hog);
         assert_eq!(alone.held(), 0);
+    }
+
+    #[test]
+    fn a_lower_total_does_not_evict_a_client_that_uses_the_window_it_has() {
+        let all = accounts(64 << 20, 64 << 20);
+        let client = all.open();
+        client.keep(40 << 20, false);
+        all.set_total(32 << 20);
+        [39, 50, 1].into_iter().for_each(|mib| client.keep(mib << 20, false));
+        assert!(!client.state.evict.is_cancelled());
+        client.keep(40 << 20, false);
+        assert!(client.state.evict.is_cancelled());
     }
 
     #[test]

@@ -206,6 +206,8 @@ async fn run_local(
     });
     if tokio::time::timeout(RELEASE_MAX, released).await.is_err() {
         tracing::warn!("a thread has not given its volumes back; their leases will expire by themselves");
+        // A goodbye would tell the managers that nothing is served any more.
+        return Ok(());
     }
     manager::say_goodbye(&shell).await;
     Ok(())

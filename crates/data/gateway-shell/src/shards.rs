@@ -1,7 +1,7 @@
 //! Starts the threads of further shards, and carries messages and clients to them. The [`Router`] decides where to.
 //!
-//! A message is a function that the shard calls. Messages to one shard begin in the order in which they were sent. That
-//! also holds for clients, so a connection never replaces one that has come after it.
+//! A message is a function that the shard calls. Messages to another thread begin in the order in which they were sent.
+//! Clients keep their order on every shard, so a connection never replaces one that has come after it.
 
 use crate::front_end::Ended;
 use crate::manager;

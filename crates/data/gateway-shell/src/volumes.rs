@@ -5,6 +5,7 @@ use quoin_api::v1;
 use quoin_gateway::control::OpenErrorKind::{Denied, Unavailable, Unknown};
 use quoin_gateway::control::{AttachFor, Description, OpenError, is_read_only};
 use quoin_gateway::convert;
+use quoin_gateway::shards::REPORT_MAX;
 use quoin_rpc::is_unreachable;
 use quoin_types::{SnapshotId, VolumeId};
 use std::time::Duration;
@@ -44,7 +45,10 @@ pub(super) async fn attach(gateway: &Gateway, client: &AttachFor) -> Result<Opti
             return Ok(None);
         }
         let one_at_a_time = attaching.lock().await;
-        let Some(request) = request().await else { return Ok(None) };
+        let is_late = |_| OpenError::new(Unavailable, "one of the gateway's threads does not answer");
+        let Some(request) = tokio::time::timeout(REPORT_MAX, request()).await.map_err(is_late)? else {
+            return Ok(None);
+        };
         let call =
             shell.managers.agent(async |mut client| Ok(client.attach(request.clone()).await?.into_inner()));
         let reply = call.await.map_err(|status| open_error(&status))?;

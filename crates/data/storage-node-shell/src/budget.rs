@@ -5,7 +5,7 @@ use quoin_api::v1::ReplicaLimit;
 use quoin_os::resources;
 use quoin_service::admin;
 
-/// The most accepted connections: one for each gateway, and one for each replica that a peer pulls from this node.
+/// The most accepted connections: one for each thread of a gateway, and one for each replica that a peer pulls from this node.
 const CONNECTIONS_MAX: usize = 8192;
 /// The most connections to peers. Further pulls wait for their turn.
 const PULLS_MAX: usize = 256;

@@ -2,7 +2,7 @@
 //! has changed that the managers act on.
 //!
 //! Only the first [shard](crate::shards) sends heartbeats. The others tell it when they have news, and it asks each of
-//! them for every heartbeat, so that none says anything old.
+//! them for every heartbeat, so that no report is sent twice.
 
 use super::{Clients, Control};
 use crate::convert;
