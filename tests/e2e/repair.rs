@@ -61,6 +61,10 @@ fn the_copies_of_a_node_that_never_returns_are_rebuilt_in_its_zone() {
     (1..=3).for_each(|n| set(&dev, &format!("cluster-manager-{n}"), "replace_after = \"3s\""));
     for (n, zone) in (1..).zip(["a", "a", "b", "b", "c"]) {
         set(&dev, &format!("storage-node-{n}"), &format!("zone = \"{zone}\""));
+        until("the node to be back in its zone", PATIENCE, || {
+            let node = dev.json(&["node", "show", &format!("node-{n}")]);
+            if node["health"] == "online" && node["zone"] == zone { Ok(()) } else { Err(node.to_string()) }
+        });
     }
     dev.quoin(&["volume", "create", "db", "--size", "256MiB"]).ok();
     let mut nbd = dev.try_nbd("db").unwrap();

@@ -14,6 +14,7 @@ use quoin_types::VolumeId;
 use quoin_types::collections::HashMap;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
+use std::sync::{Arc, Weak};
 use tokio_util::sync::CancellationToken;
 
 /// The number of a client that has a volume open.
@@ -24,9 +25,13 @@ pub(super) struct ClientId(u64);
 #[derive(Default)]
 pub(super) struct Clients {
     links: RefCell<HashMap<ClientId, Rc<Link>>>,
+    arriving: RefCell<Vec<(VolumeId, Weak<str>)>>,
     tickets: RefCell<Tickets>,
     last: Cell<u64>,
 }
+
+/// The peer of an NBD client that has not reached its shard yet. Drop it when it has, or has left.
+pub(super) type Arriving = Arc<str>;
 
 /// What a client has open.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -95,6 +100,14 @@ impl Clients {
         id
     }
 
+    /// Counts the client that a volume is attached for, while it is on its way. Otherwise a heartbeat could report the
+    /// volume as unused, and the managers would give it to the next gateway that asks.
+    pub(super) fn expect(&self, volume: VolumeId, client: Weak<str>) {
+        let mut arriving = self.arriving.borrow_mut();
+        arriving.retain(|(_, other)| other.strong_count() > 0);
+        arriving.push((volume, client));
+    }
+
     pub(super) fn remove(&self, id: ClientId) {
         self.links.borrow_mut().remove(&id);
     }
@@ -115,11 +128,13 @@ impl Clients {
 
     /// The peer of each NBD connection to this volume.
     pub(super) fn nbd_peers(&self, volume: VolumeId) -> Vec<String> {
-        let links = self.links.borrow();
+        let (links, arriving) = (self.links.borrow(), self.arriving.borrow());
+        let arriving = arriving.iter().filter(|(of, _)| *of == volume).filter_map(|(_, peer)| peer.upgrade());
         links
             .values()
             .filter(|link| link.opened == Opened::Volume(volume))
             .filter_map(|link| link.nbd_peer.clone())
+            .chain(arriving.map(|peer| peer.to_string()))
             .collect()
     }
 
@@ -273,6 +288,15 @@ mod tests {
         assert_eq!((closed(), clients.nbd_peers(VolumeId(1)).len()), ([true, false, false], 1));
         clients.fenced(VolumeId(1));
         assert_eq!((closed(), clients.len()), ([true, true, false], 2), "the others leave by themselves");
+    }
+
+    #[test]
+    fn a_client_counts_while_it_is_on_its_way() {
+        let (clients, client) = (Clients::default(), Arriving::from("local"));
+        clients.expect(VolumeId(1), Arc::downgrade(&client));
+        assert_eq!([1, 2].map(|id| clients.nbd_peers(VolumeId(id)).len()), [1, 0]);
+        drop(client);
+        assert!(clients.nbd_peers(VolumeId(1)).is_empty());
     }
 
     #[tokio::test]

@@ -19,7 +19,7 @@ use super::socket::ClientSocket;
 use super::tickets::Waiting;
 use bytes::Bytes;
 use quoin_cipher::Cipher;
-use quoin_gateway::control::Description;
+use quoin_gateway::control::{AttachmentInfo, Description};
 use quoin_gateway::core::{ANSWER_BYTES_MIN, ClientOperation, Core, Location, Reply, SnapshotRef};
 use quoin_os::clock;
 use quoin_os::landing::{CHUNK_BYTES_MAX, Chunk};
@@ -129,10 +129,10 @@ impl Client {
         let current =
             shell.control.borrow().describe(&shell.core.borrow(), volume.id).ok_or(Ended::Fenced)?;
         let missed_growth = caller.identity.is_some() && current.size_bytes != volume.size_bytes;
-        if current.attachment != volume.attachment || missed_growth {
+        let continues = caller.keeps_data && volume.attachment.continues();
+        if is_outdated(volume.attachment, current.attachment, continues) || missed_growth {
             return Err(Ended::Fenced);
         }
-        let continues = caller.keeps_data && volume.attachment.continues();
         Ok(Self::new(shell, Opened::Volume(volume.id), continues, volume.is_encrypted, caller))
     }
 
@@ -378,5 +378,26 @@ impl Drop for Client {
             });
         }
         self.shell.may_have_news.notify_one();
+    }
+}
+
+/// Whether a client must not rely on what it was told. Lost writes only matter to one that `continues` with earlier data.
+fn is_outdated(told: AttachmentInfo, current: AttachmentInfo, continues: bool) -> bool {
+    if continues { told != current } else { told.epoch != current.epoch }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use quoin_types::{ClusterId, Epoch, VolumeId};
+
+    #[test]
+    fn a_loss_that_is_found_during_the_handshake_only_ends_a_client_that_continues() {
+        let (cluster, volume) = (ClusterId([1; 16]), VolumeId(1));
+        let told = AttachmentInfo { cluster, volume, epoch: Epoch(3), unbroken_since: Epoch(1) };
+        let (lossy, next) =
+            (AttachmentInfo { unbroken_since: Epoch(3), ..told }, AttachmentInfo { epoch: Epoch(4), ..told });
+        let ends = |continues| [told, lossy, next].map(|current| is_outdated(told, current, continues));
+        assert_eq!((ends(false), ends(true)), ([false, false, true], [false, true, true]));
     }
 }

@@ -1,5 +1,6 @@
 //! The calls to the cluster managers that clients cause: attaching volumes, and questions about them.
 
+use super::clients::Arriving;
 use super::{Gateway, Shell, keys};
 use quoin_api::v1;
 use quoin_gateway::control::OpenErrorKind::{Denied, Unavailable, Unknown};
@@ -8,6 +9,7 @@ use quoin_gateway::convert;
 use quoin_gateway::shards::REPORT_MAX;
 use quoin_rpc::is_unreachable;
 use quoin_types::{SnapshotId, VolumeId};
+use std::sync::Arc;
 use std::time::Duration;
 use tonic::{Code, Status};
 
@@ -30,7 +32,11 @@ pub(super) fn open_error(status: &Status) -> OpenError {
 }
 
 /// Tries once to attach a client's volume, unless it already is. Only a login can get a redirect instead.
-pub(super) async fn attach(gateway: &Gateway, client: &AttachFor) -> Result<Option<v1::Redirect>, OpenError> {
+pub(super) async fn attach(
+    gateway: &Gateway,
+    client: &AttachFor,
+    arriving: Option<&Arriving>,
+) -> Result<Option<v1::Redirect>, OpenError> {
     let Gateway { shell, shards, attaching, .. } = gateway;
     let mut ciphers = Vec::new();
     loop {
@@ -56,7 +62,12 @@ pub(super) async fn attach(gateway: &Gateway, client: &AttachFor) -> Result<Opti
         // after this reply.
         drop(one_at_a_time);
         let Some(wrapped) = convert::wrapped_keys(&reply) else {
+            let expected =
+                reply.volume.as_ref().map(|volume| VolumeId(volume.id)).zip(arriving.map(Arc::downgrade));
             let started = shards.ask(shards.place(&reply), move |shell| {
+                if let Some((volume, client)) = expected {
+                    shell.clients.expect(volume, client);
+                }
                 shell
                     .event(|core, now| shell.control.borrow_mut().on_attach_reply(core, reply, &ciphers, now))
             });
@@ -87,9 +98,13 @@ pub(super) async fn patiently<T>(attempt: impl AsyncFn() -> Result<T, OpenError>
 }
 
 /// Attaches a volume for an NBD client, and describes it.
-pub(super) async fn open(gateway: &Gateway, name: &str) -> Result<Description, OpenError> {
+pub(super) async fn open(
+    gateway: &Gateway,
+    name: &str,
+    arriving: &Arriving,
+) -> Result<Description, OpenError> {
     let (shell, client) = (&gateway.shell, AttachFor::Export(name.to_owned()));
-    match patiently(async || attach(gateway, &client).await).await {
+    match patiently(async || attach(gateway, &client, Some(arriving)).await).await {
         Ok(_) => describe(gateway, name).await,
         Err(error) if error.kind == Denied => {
             let volume = get_by_name(shell, name).await.ok();

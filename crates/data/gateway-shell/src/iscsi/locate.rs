@@ -39,7 +39,7 @@ async fn run(incoming: &Incoming<'_>, locator: &mut Locator) -> (Outcome, Option
                 Event::Announced { refused: manager::is_login_refused(shell, request).await }
             }
             Step::Attach(client) => {
-                let result = volumes::attach(incoming.gateway, &client).await;
+                let result = volumes::attach(incoming.gateway, &client, None).await;
                 if matches!((&client, &result), (AttachFor::Login { take_over: Some(_), .. }, Ok(None))) {
                     shell.metrics.iscsi.takeovers.inc();
                 }

@@ -1,6 +1,7 @@
 //! The handshake: answers a client's questions about exports, until it has chosen one.
 
 use super::{Chosen, Exported, HANDSHAKE_READ_BYTES};
+use crate::clients::Arriving;
 use crate::front_end::Ended;
 use crate::socket::ClientSocket;
 use crate::{Gateway, Shell, keys, snapshots, volumes};
@@ -20,6 +21,7 @@ pub(super) async fn run(
     gateway: &Gateway,
     socket: &Rc<ClientSocket>,
     permit: &Permit,
+    arriving: &Arriving,
     input: &mut BytesMut,
 ) -> Result<Option<Chosen>, Ended> {
     let shell = &gateway.shell;
@@ -60,7 +62,7 @@ pub(super) async fn run(
             }
             Step::OpenExport { name, kind } => {
                 permit.set_stranger(false);
-                let answer = open(gateway, &name, kind).await.map(|(info, opened)| {
+                let answer = open(gateway, &name, kind, arriving).await.map(|(info, opened)| {
                     exported = opened;
                     info
                 });
@@ -95,6 +97,7 @@ async fn open(
     gateway: &Gateway,
     export: &str,
     kind: OpenKind,
+    arriving: &Arriving,
 ) -> Result<(ExportInfo, Option<Exported>), OpenError> {
     let (name, _) = exported_volume(export);
     if let Some(snapshot) = SnapshotName::parse(name) {
@@ -111,7 +114,7 @@ async fn open(
         let (size_bytes, read_only) = volumes::info(gateway, name).await?;
         return Ok((export_info(export, size_bytes, read_only, None), None));
     }
-    let volume = volumes::open(gateway, name).await?;
+    let volume = volumes::open(gateway, name, arriving).await?;
     let info = export_info(export, volume.size_bytes, volume.read_only, Some(volume.attachment));
     Ok((info, Some(Exported::Volume(volume))))
 }

@@ -3,7 +3,7 @@
 mod handshake;
 mod transmission;
 
-use super::clients::Identity;
+use super::clients::{Arriving, Identity};
 use super::front_end::{Caller, Client, Ended, FrontEnd, LEAVE_MAX, Pace, Tag};
 use super::socket::{ClientSocket, Peer, TlsStartError};
 use super::{Gateway, Shell};
@@ -92,8 +92,9 @@ pub(super) async fn serve(
     let limits = shell.config.limits;
     socket.prepare(limits.peer_timeout, shell.config.tcp_congestion_control.as_deref())?;
     let mut input = BytesMut::with_capacity(HANDSHAKE_READ_BYTES);
+    let arriving = Arriving::from(peer.client_name());
     let chosen = tokio::select! {
-        chosen = timeout(limits.handshake_timeout, handshake::run(gateway, &socket, &permit, &mut input)) => {
+        chosen = timeout(limits.handshake_timeout, handshake::run(gateway, &socket, &permit, &arriving, &mut input)) => {
             chosen.map_err(|_| Ended::Slow)??
         }
         () = permit.displaced() => return Err(Ended::Displaced),
@@ -108,7 +109,7 @@ pub(super) async fn serve(
         Exported::Snapshot(..) => Shard::FIRST,
     };
     let serve = async move |shell: Rc<Shell>, socket: Rc<ClientSocket>| {
-        serve_session(&shell, &socket, peer, chosen, input).await?;
+        serve_session(&shell, &socket, arriving, chosen, input).await?;
         end(&socket).await;
         Ok(())
     };
@@ -124,7 +125,7 @@ async fn end(socket: &ClientSocket) {
 async fn serve_session(
     shell: &Rc<Shell>,
     socket: &Rc<ClientSocket>,
-    peer: Peer,
+    arriving: Arriving,
     Chosen { exported, export, negotiated }: Chosen,
     mut input: BytesMut,
 ) -> Result<(), Ended> {
@@ -134,7 +135,7 @@ async fn serve_session(
     let answers = Rc::new(Answers { encoder: transmission.replies(), requests: RefCell::default() });
     let caller = Caller {
         socket: socket.clone(),
-        nbd_peer: Some(peer.client_name()),
+        nbd_peer: Some(arriving.to_string()),
         identity,
         keeps_data,
         pace: Pace::Socket,
@@ -146,6 +147,7 @@ async fn serve_session(
             Client::open_snapshot(shell, of, location, cipher, caller)
         }
     };
+    drop(arriving);
     let mut session = Session::new(shell, socket, &client, transmission, &answers);
     tokio::select! {
         result = session.run(&mut input) => result,
