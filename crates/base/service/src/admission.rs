@@ -9,7 +9,11 @@ use quoin_types::collections::HashMap;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
+
+/// How many displaced connections may still be open. Their descriptors are not part of any limit.
+const CLOSING_MAX: usize = 16;
 
 /// How many connections a port may have.
 #[derive(Clone, Copy, Debug)]
@@ -42,6 +46,8 @@ pub enum Refused {
 pub struct Admission {
     limits: Limits,
     admitted: Mutex<Admitted>,
+    /// Notified when a displaced connection has closed.
+    closed: Notify,
 }
 
 #[derive(Default)]
@@ -49,6 +55,8 @@ struct Admitted {
     /// Gives connections their numbers, and idle ones their order.
     counter: u64,
     count: usize,
+    /// The displaced connections whose tasks have not ended yet.
+    closing: usize,
     from: HashMap<IpAddr, usize>,
     /// By number, so the oldest is first.
     strangers: BTreeMap<u64, Displaceable>,
@@ -84,7 +92,19 @@ pub struct Call(Arc<Permit>);
 impl Admission {
     /// For a port without connections.
     pub fn new(limits: Limits) -> Arc<Self> {
-        Arc::new(Self { limits, admitted: Mutex::default() })
+        Arc::new(Self { limits, admitted: Mutex::default(), closed: Notify::new() })
+    }
+
+    /// Waits until another connection may be accepted. In a flood, accepting is faster than closing what was displaced,
+    /// and would use up the process's descriptors.
+    pub async fn until_ready(&self) {
+        loop {
+            let closed = self.closed.notified();
+            if self.admitted().closing < CLOSING_MAX {
+                return;
+            }
+            closed.await;
+        }
     }
 
     /// Admits a connection as a stranger, if necessary in place of another one.
@@ -133,6 +153,7 @@ impl Admitted {
             return false;
         };
         one.displaced.cancel();
+        self.closing += 1;
         self.left(one.address);
         true
     }
@@ -208,7 +229,10 @@ impl Drop for Permit {
         if let Some(caller) = admitted.callers.remove(&self.number) {
             admitted.idle.remove(&caller.idle_key);
         }
-        if !self.displaced.is_cancelled() {
+        if self.displaced.is_cancelled() {
+            admitted.closing -= 1;
+            self.admission.closed.notify_waiters();
+        } else {
             admitted.strangers.remove(&self.number);
             admitted.left(self.address);
         }
@@ -271,6 +295,17 @@ mod tests {
         assert_eq!(admission.admitted().count, 1);
         second.set_stranger(false);
         assert_eq!(admission.admit(None).err(), Some(Refused::Full));
+    }
+
+    #[test]
+    fn nobody_is_accepted_while_many_displaced_connections_are_still_open() {
+        let admission = admission(1, 1);
+        let mut permits: Vec<Permit> = (0..=CLOSING_MAX).map(|_| admission.admit(None).unwrap()).collect();
+        let mut ready = std::pin::pin!(admission.until_ready());
+        let mut context = std::task::Context::from_waker(std::task::Waker::noop());
+        assert!(ready.as_mut().poll(&mut context).is_pending());
+        permits.remove(0);
+        assert!(ready.poll(&mut context).is_ready());
     }
 
     #[test]

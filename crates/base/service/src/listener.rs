@@ -37,8 +37,9 @@ where
     F: Future<Output = io::Result<S>>,
 {
     loop {
-        // Lets displaced connections close, and the last one say who it is, before more come.
+        // Lets the last connection say who it is before more come.
         tokio::task::yield_now().await;
+        admission.until_ready().await;
         match accept().await {
             Ok(stream) => match admission.admit(None) {
                 Ok(permit) => return (stream, permit),

@@ -150,8 +150,12 @@ pub(super) async fn accept(gateway: Rc<Gateway>, listeners: Vec<Listener>) {
     let mut clients = JoinSet::new();
     let mut check_stalled = tokio::time::interval(CHECK_STALLED);
     for turn in 0.. {
+        let accept = async {
+            admission.until_ready().await;
+            accept_any(&listeners, turn).await
+        };
         let accepted = tokio::select! {
-            accepted = accept_any(&listeners, turn) => accepted,
+            accepted = accept => accepted,
             () = shell.shutdown.cancelled() => break,
             Some(_) = clients.join_next(), if !clients.is_empty() => continue,
             _ = check_stalled.tick() => {
@@ -164,7 +168,7 @@ pub(super) async fn accept(gateway: Rc<Gateway>, listeners: Vec<Listener>) {
                 Ok(permit) => {
                     let gateway = gateway.clone();
                     clients.spawn_local(async move { serve(&gateway, socket, peer, permit).await });
-                    // Lets a displaced connection close before more come.
+                    // Lets it begin its handshake before more come.
                     tokio::task::yield_now().await;
                 }
                 Err(reason) => {
