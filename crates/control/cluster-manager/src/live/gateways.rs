@@ -247,8 +247,18 @@ impl Live {
         if self.gateway_presence(&gateway) == Presence::Unreachable {
             return Some(InUse::Silent { gateway });
         }
-        let is_current = own.is_some_and(|report| report.at > requested_at);
+        let is_current = self.gateway_has_reported_since(&gateway, attachment.instance, requested_at);
         self.in_use(volume, None).or((!is_current).then_some(InUse::NotKnownYet { gateway }))
+    }
+
+    /// Whether a gateway's process has reported after a moment.
+    pub(crate) fn gateway_has_reported_since(
+        &self,
+        gateway: &GatewayId,
+        process: InstanceId,
+        since: ClusterTime,
+    ) -> bool {
+        self.gateways.get(gateway).is_some_and(|report| report.instance == process && report.at > since)
     }
 
     /// Whether taking a volume away would hurt clients: another gateway that is alive has some. A steward has none.

@@ -50,6 +50,14 @@ fn a_report_without_clients_only_counts_if_it_is_newer_than_the_request() {
 }
 
 #[test]
+fn clients_that_left_just_before_the_request_are_no_obstacle() {
+    let mut fleet = in_use();
+    fleet.run(2 * SECOND);
+    fleet.gateways[0].is_idle = true;
+    delete(&mut fleet, false).unwrap();
+}
+
+#[test]
 fn another_gateway_still_takes_the_volume_of_a_silent_one() {
     let mut fleet = in_use();
     let Request::Attach(attach) = fleet.gateways[1].attach("volume-1") else { unreachable!() };

@@ -99,13 +99,19 @@ pub(super) fn until_unused<R>(
     cx: &Context<'_>,
 ) -> Result<Option<Step<R>>, Refused> {
     let since = if let Trigger::Recheck(Until::Reported(since)) = cx.trigger { since } else { cx.live.now() };
-    match cx.live.may_be_in_use(volume, since) {
-        None => Ok(None),
-        Some(InUse::NotKnownYet { .. }) if cx.has_time_for(TIME_TO_ANSWER) => {
-            Ok(Some(Step::Wait(Until::Reported(since))))
-        }
-        Some(in_use) => Err(volume_in_use(&volume.name, &in_use, hint)),
+    let Some(in_use) = cx.live.may_be_in_use(volume, since) else { return Ok(None) };
+    let is_settled = match &in_use {
+        InUse::NotKnownYet { .. } => false,
+        // The clients of an earlier report may have left just before the request, as in a script.
+        InUse::Clients { gateway, .. } => volume
+            .serving()
+            .is_some_and(|held| cx.live.gateway_has_reported_since(gateway, held.instance, since)),
+        InUse::Silent { .. } => true,
+    };
+    if !is_settled && cx.has_time_for(TIME_TO_ANSWER) {
+        return Ok(Some(Step::Wait(Until::Reported(since))));
     }
+    Err(volume_in_use(&volume.name, &in_use, hint))
 }
 
 /// Like [`until_unused`], but also ends an idle attachment, and waits until its gateway has noticed: a gateway opens an
