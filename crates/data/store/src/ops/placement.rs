@@ -60,6 +60,8 @@ struct Placement {
     is_synced: bool,
     /// Whether no record will use it. Invariants: then it exists only while some of it is unwritten.
     is_abandoned: bool,
+    /// Whether it comes from a peer, so that no client waits for it.
+    is_pulled: bool,
 }
 
 /// Data for new slots.
@@ -166,11 +168,13 @@ impl Run {
 }
 
 impl Placements {
-    fn push(&mut self, replica: ReplicaId, placed: Vec<Placed>, runs: Vec<Run>) -> PlaceId {
+    fn push(&mut self, replica: ReplicaId, placed: Vec<Placed>, runs: Vec<Run>, is_pulled: bool) -> PlaceId {
         let id = PlaceId(self.next_id);
         self.next_id += 1;
-        self.placements
-            .insert(id, Placement { placed, unwritten: runs.len(), is_synced: false, is_abandoned: false });
+        self.placements.insert(
+            id,
+            Placement { placed, unwritten: runs.len(), is_synced: false, is_abandoned: false, is_pulled },
+        );
         self.gathered_bytes += bytes_of(&runs);
         let runs = runs.into_iter().map(|run| (id, run));
         match self.gathered.iter_mut().find(|(other, _)| *other == replica) {
@@ -222,7 +226,8 @@ impl Placements {
         let window = self.limit_bytes.unwrap_or(WINDOW_BYTES).min(WINDOW_BYTES);
         let bytes_max = (window / 2).clamp(JOB_BYTES_MIN, JOB_BYTES);
         let has_room = self.in_flight_bytes == 0 || self.in_flight_bytes + bytes_max <= window;
-        let (replica, mut gathered) = self.gathered.pop_front_if(|_| has_room)?;
+        let turn = self.gathered.iter().position(|(_, runs)| has_room && !self.awaits_more(runs))?;
+        let (replica, mut gathered) = self.gathered.remove(turn)?;
         let (mut runs, mut of, mut bytes) = (Vec::new(), Vec::new(), 0);
         while let Some((id, run)) =
             gathered.pop_front_if(|(_, run)| bytes + run.data.len() as u64 <= bytes_max)
@@ -238,6 +243,16 @@ impl Placements {
         // Data of several writes that is to lie side by side is written together.
         runs.sort_unstable_by_key(Run::byte_offset);
         Some(self.start(of, bytes, PlaceWork::Write(data.clone(), runs)))
+    }
+
+    /// Pulled extents arrive one by one. While the device is busy anyway, they wait until they fill a request.
+    fn awaits_more(&self, runs: &VecDeque<(PlaceId, Run)>) -> bool {
+        let mut bytes = 0;
+        let is_short_pull = |(id, run): &(PlaceId, Run)| {
+            bytes += run.data.len() as u64;
+            bytes < JOB_BYTES_MIN && self.placements[id].is_pulled
+        };
+        self.in_flight_bytes > 0 && runs.iter().all(is_short_pull)
     }
 
     /// Makes a job that syncs everything that waits for that, unless such a job is in flight.
@@ -296,7 +311,7 @@ impl Engine {
             placed.push(Placed { slot, mask });
             runs.push(Run { slot, first_block: 0, data });
         }
-        self.place(id, placed, runs).map(Some)
+        self.place(id, placed, runs, false).map(Some)
     }
 
     /// New slots for extents that are written as a whole: for all of them or, if space is short, for none.
@@ -355,10 +370,16 @@ impl Engine {
             Err(error) => return Err(error),
         };
         let (mask, runs) = peer_extent::taken_runs(slot, 0, zero_mask, data.clone());
-        self.place(id, vec![Placed { slot, mask }], runs).map(Some)
+        self.place(id, vec![Placed { slot, mask }], runs, true).map(Some)
     }
 
-    fn place(&mut self, id: ReplicaId, placed: Vec<Placed>, runs: Vec<Run>) -> Result<PlaceId, Error> {
+    fn place(
+        &mut self,
+        id: ReplicaId,
+        placed: Vec<Placed>,
+        runs: Vec<Run>,
+        is_pulled: bool,
+    ) -> Result<PlaceId, Error> {
         while self.placements.gathered_bytes + self.placements.in_flight_bytes > UNWRITTEN_BYTES_MAX {
             self.placements.start_write(&self.data);
             self.finish_placing()?;
@@ -367,7 +388,7 @@ impl Engine {
         self.statistics.payload_bytes += bytes;
         self.statistics.data_bytes += bytes;
         self.statistics.placed_bytes += bytes;
-        Ok(self.placements.push(id, placed, runs))
+        Ok(self.placements.push(id, placed, runs, is_pulled))
     }
 
     /// Whether the data is in its slots, so that its record can be appended.

@@ -304,6 +304,19 @@ fn under_a_limit_replicas_take_turns_with_one_short_job() {
 }
 
 #[test]
+fn pulled_extents_share_a_job_while_the_device_is_busy() {
+    let (_, mut engine) = synced_disk(64);
+    let (data, mut jobs) = (Bytes::from(vec![1; EXTENT as usize]), Vec::new());
+    for extent in 0..7 {
+        engine.place_extent(ONE, ExtentIndex(extent), Seq(1), 0, &data).unwrap().unwrap();
+        jobs.extend(engine.start_place());
+    }
+    assert_eq!(jobs.iter().map(|job| job.bytes() / EXTENT).collect::<Vec<_>>(), [1, 4]);
+    jobs.into_iter().for_each(|job| engine.finish_place(job.run()).unwrap());
+    assert_eq!(engine.start_place().map(|job| job.bytes() / EXTENT), Some(2), "an idle device gets the rest");
+}
+
+#[test]
 fn under_a_limit_data_is_durable_without_the_journals_sync() {
     let (dir, mut engine) = synced_disk(64);
     engine.limit_placing(Some(0));
