@@ -38,6 +38,8 @@ done
 "#;
 /// How long a boot may take.
 const BOOT: Duration = Duration::from_secs(60);
+/// How many boots may fail in a row before the test does.
+const BOOTS_MAX: u32 = 6;
 
 /// The programs with which a guest uses volumes.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -73,20 +75,18 @@ impl Guest {
         Self::start(at_least, Client::Quoin, 4, script)
     }
 
-    /// Under emulation, Linux occasionally crashes while it patches its own code at boot. Nothing of Quoin has run by
-    /// then, so a guest that ends before its first line is booted once more.
+    /// Under emulation, Linux can crash while it patches its own code at boot, the more often the busier this machine
+    /// is. Nothing of Quoin has run by then, so a guest that ends before its script begins is booted again.
     #[track_caller]
     fn start(at_least: (u32, u32), client: Client, processors: u32, script: &str) -> Self {
-        let mut guest = Self::spawn(at_least, client, processors, script);
-        match guest.lines.recv_timeout(BOOT) {
-            Ok(line) if line.starts_with(BEGINS) => return guest,
-            Ok(line) => guest.transcript.push(line),
-            Err(RecvTimeoutError::Timeout) => panic!("the guest has not booted within {BOOT:?}"),
-            Err(RecvTimeoutError::Disconnected) => {
-                println!("the guest crashed while it booted; booting it again");
-                guest = Self::spawn(at_least, client, processors, script);
+        for _ in 1..BOOTS_MAX {
+            let mut guest = Self::spawn(at_least, client, processors, script);
+            match guest.next_line(BEGINS, BOOT) {
+                Ok(_) => return guest,
+                Err(error) => println!("the guest did not boot ({error}); booting it again"),
             }
         }
+        let mut guest = Self::spawn(at_least, client, processors, script);
         guest.line(BEGINS, BOOT);
         guest
     }
@@ -154,23 +154,26 @@ impl Guest {
     /// If there is no such line in time, or the script ends first.
     #[track_caller]
     pub fn line(&mut self, beginning: &str, within: Duration) -> String {
+        match self.next_line(beginning, within) {
+            Ok(rest) => rest,
+            Err(RecvTimeoutError::Timeout) => panic!("no `{beginning}` from the guest within {within:?}"),
+            Err(RecvTimeoutError::Disconnected) => panic!("the guest ended before it sent `{beginning}`"),
+        }
+    }
+
+    #[track_caller]
+    fn next_line(&mut self, beginning: &str, within: Duration) -> Result<String, RecvTimeoutError> {
         let deadline = now() + within;
         loop {
-            let left = deadline.saturating_duration_since(now());
-            match self.lines.recv_timeout(left) {
-                Ok(line) => {
-                    self.transcript.push(line);
-                    let line = self.transcript.last().expect("just pushed");
-                    if let Some(rest) = line.strip_prefix(beginning) {
-                        return rest.trim().to_owned();
-                    }
-                    if line.starts_with("GUEST ends") {
-                        panic!("the guest's script ended before it sent `{beginning}`: {line}");
-                    }
-                }
-                Err(RecvTimeoutError::Timeout) => panic!("no `{beginning}` from the guest within {within:?}"),
-                Err(RecvTimeoutError::Disconnected) => panic!("the guest ended before it sent `{beginning}`"),
+            self.transcript.push(self.lines.recv_timeout(deadline.saturating_duration_since(now()))?);
+            let line = self.transcript.last().expect("just pushed");
+            if let Some(rest) = line.strip_prefix(beginning) {
+                return Ok(rest.trim().to_owned());
             }
+            assert!(
+                !line.starts_with("GUEST ends"),
+                "the guest's script ended before it sent `{beginning}`: {line}"
+            );
         }
     }
 
