@@ -409,8 +409,13 @@ fn a_repeated_request_gets_its_first_answer_even_if_it_would_be_refused_by_now()
     let first = group.reply(delete.clone());
     group.create_volume();
     group.reply(attach("gw-a"));
-    group.reply(report("gw-a", vec![v1::AttachmentReport { volume: 2, ..clients(1, 1).remove(0) }]));
-    assert!(matches!(group.ask(delete.clone()), Ok(Answer::Refused(_))));
+    let in_use = report("gw-a", vec![v1::AttachmentReport { volume: 2, ..clients(1, 1).remove(0) }]);
+    group.reply(in_use.clone());
+    let ticket = group.ask(delete.clone()).expect_err("the leader waits for the gateway's next report");
+    group.network.tick();
+    group.reply(in_use);
+    group.network.tick();
+    assert!(matches!(group.network.answers.remove(&ticket), Some(Answer::Refused(_))));
     // The next request has the id of the first one.
     group.last_request = before;
     assert_eq!(group.reply(delete), first);
