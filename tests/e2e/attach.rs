@@ -276,23 +276,36 @@ echo "REPEATED $(dmesg | grep -c 'timed out')"
 echo "REFUSED $(dmesg | grep -c -i -e 'reply' -e 'I/O error' || true)"
 "#;
 
-#[test]
-fn a_disk_resumes_at_once_after_an_outage_that_exceeds_the_kernels_timeout() {
-    let mut roles = Roles::start();
-    roles.quoin(&["volume", "create", "v", "--size", "64MiB"]).ok();
-    let gateway = roles.start_gateway("gateway-a");
-    for kernel in [(0, 0), RECENT] {
-        let mut guest = Guest::boot_with(kernel, &script(gateway, LEFT_OVER));
-        guest.line("ATTACHED", PATIENCE);
-        let hung = ["node-1", "node-2"];
-        hung.iter().for_each(|node| roles.signal(node, Signal::STOP));
-        guest.say("stalled");
-        assert_eq!(guest.line("EARLY", PATIENCE), "0", "the younger writes came too late to be left over");
-        guest.line("TIMED-OUT", PATIENCE);
-        hung.iter().for_each(|node| roles.signal(node, Signal::CONT));
-        assert_eq!(guest.line("REPEATED", PATIENCE), "2", "the younger writes waited for their own timeouts");
-        assert_eq!(guest.line("REFUSED", PATIENCE), "0");
-        guest.finish(PATIENCE);
+/// If the guest is held up for a second at the wrong moment, its disk falls back on the kernel's own timeouts.
+mod alone {
+    use super::*;
+
+    #[test]
+    fn a_disk_resumes_at_once_after_an_outage_that_exceeds_the_kernels_timeout() {
+        let mut roles = Roles::start();
+        roles.quoin(&["volume", "create", "v", "--size", "64MiB"]).ok();
+        let gateway = roles.start_gateway("gateway-a");
+        for kernel in [(0, 0), RECENT] {
+            let mut guest = Guest::boot_with(kernel, &script(gateway, LEFT_OVER));
+            guest.line("ATTACHED", PATIENCE);
+            let hung = ["node-1", "node-2"];
+            hung.iter().for_each(|node| roles.signal(node, Signal::STOP));
+            guest.say("stalled");
+            assert_eq!(
+                guest.line("EARLY", PATIENCE),
+                "0",
+                "the younger writes came too late to be left over"
+            );
+            guest.line("TIMED-OUT", PATIENCE);
+            hung.iter().for_each(|node| roles.signal(node, Signal::CONT));
+            assert_eq!(
+                guest.line("REPEATED", PATIENCE),
+                "2",
+                "the younger writes waited for their own timeouts"
+            );
+            assert_eq!(guest.line("REFUSED", PATIENCE), "0");
+            guest.finish(PATIENCE);
+        }
     }
 }
 
