@@ -16,6 +16,8 @@ use tempfile::TempDir;
 pub const START: Duration = Duration::from_secs(60);
 /// How long other steps may take.
 pub const PATIENCE: Duration = Duration::from_secs(60);
+/// The exit code of a command that no manager answers.
+const UNAVAILABLE: i32 = 4;
 
 /// A running (or just killed) dev cluster. Dropping it kills all its processes and removes its directory.
 pub struct Dev {
@@ -281,7 +283,12 @@ impl Dev {
     #[track_caller]
     pub fn until_healthy(&self, within: Duration) {
         until("everything to be well", within, || {
-            let status = self.status();
+            // Managers that have just been started may not listen yet.
+            let ran = self.quoin(&["status", "--output", "json"]);
+            if ran.code == Some(UNAVAILABLE) {
+                return Err(ran.stderr);
+            }
+            let status = ran.ok().json();
             let healths = healths(&status);
             let well = healths.iter().all(|(_, _, health)| health == "in_sync" || health == "unknown");
             let known = healths.iter().any(|(_, _, health)| health == "in_sync");
