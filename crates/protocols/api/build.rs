@@ -9,6 +9,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let files =
         ["cluster", "agent", "raft", "state", "inventory"].map(|name| format!("quoin/v1/{name}.proto"));
     // Ordered maps, so that the same message always gives the same bytes.
-    prost_build::Config::new().btree_map(["."]).compile_fds(protox::compile(files, [root])?)?;
+    let mut config = prost_build::Config::new();
+    config.btree_map(["."]).skip_debug([".quoin.v1.JoinRequest", ".quoin.v1.TokenContent"]);
+    config.compile_fds(protox::compile(files, [root])?)?;
     Ok(())
 }

@@ -40,6 +40,12 @@ pub(crate) enum Command {
     Events(command::events::EventsArgs),
     /// List, add, replace, remove and recover cluster managers
     Manager(WithClient<command::manager::Command>),
+    /// Create the cluster's CA, list and revoke its members, and require certificates
+    Identity(WithClient<command::identity::Command>),
+    /// Create, list and delete the tokens with which machines and people join
+    Token(WithClient<command::token::Command>),
+    /// Get a certificate for yourself, with a token
+    Login(command::login::LoginArgs),
     /// Show the health of the cluster and of every copy of every volume
     Status(command::status::StatusArgs),
     /// Replace the disk of a storage node, or examine one that is not in use
@@ -75,7 +81,7 @@ pub(crate) enum Output {
 }
 
 /// The arguments of every command that asks the cluster managers.
-#[derive(Clone, Debug, Args)]
+#[derive(Clone, Debug, Default, Args)]
 pub(crate) struct ClientArgs {
     /// The output format, also for errors
     #[arg(long, value_enum, default_value_t, global = true, help_heading = "Common options")]
@@ -83,6 +89,9 @@ pub(crate) struct ClientArgs {
     /// The cluster managers: HOST:PORT,HOST:PORT,… [default: from the dev cluster in ./quoin-dev, or the configuration in /etc/quoin]
     #[arg(long, env = "QUOIN_MANAGER", value_name = "ADDR", global = true, help_heading = "Common options")]
     pub(crate) manager: Option<String>,
+    /// An identity file, or the CA's file [default: from `quoin login`, the dev cluster, or the roles in /etc/quoin]
+    #[arg(long, env = "QUOIN_IDENTITY", value_name = "FILE", global = true, help_heading = "Common options")]
+    pub(crate) identity: Option<String>,
 }
 
 #[derive(Debug, Args)]

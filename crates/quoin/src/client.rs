@@ -1,12 +1,14 @@
 //! How commands reach the cluster managers.
 
 use crate::cli::{ClientArgs, Output};
+use crate::dev::layout::Layout;
 use crate::dev::state::State;
 use crate::failure::Failure;
+use crate::identity::{self, Identity};
 use crate::installed;
 use crate::options::value::{HostPort, List, Value};
 use crate::view::paint::Paint;
-use quoin_api::v1::{ListVolumesRequest, Volume};
+use quoin_api::v1::{ListVolumesRequest, Trust, Volume};
 use quoin_rpc::{Managers, Refusal, is_unreachable};
 use std::path::Path;
 use tonic::{Code, Response, Status};
@@ -29,7 +31,20 @@ impl Client {
     pub(crate) fn new(args: &ClientArgs) -> Result<Self, Failure> {
         let addresses = addresses(args.manager.as_deref(), Path::new(DEV_DIR), &installed::dir())?;
         let managers = Managers::new(&addresses).map_err(|error| Failure::bad_usage(error.to_string()))?;
+        if let Some(identity) = identity(args.identity.as_deref(), &addresses)? {
+            managers.security().set(identity.open()?);
+        }
         Ok(Self { managers, output: args.output, paint: Paint::for_stdout() })
+    }
+
+    /// Keeps it from falling back to plain text, in which anybody could answer for the managers.
+    pub(crate) fn insist_on_tls(&self) -> Result<(), Failure> {
+        let security = self.managers.security();
+        if let Some(credentials) = security.credentials() {
+            let trust = Trust { required: true, ..security.trust().message().clone() };
+            security.set(Identity { credentials, trust }.open()?);
+        }
+        Ok(())
     }
 
     /// Calls a method of whichever manager answers: `client.ask(Cluster::get_node, request).await?`.
@@ -81,8 +96,25 @@ pub(crate) fn dev_cluster(dir: &Path) -> Result<Option<State>, Failure> {
     if dir.is_dir() { State::load(dir) } else { Ok(None) }
 }
 
+/// The identity that is given, that of the dev cluster if these are its managers, or another one that belongs to them.
+fn identity(given: Option<&str>, managers: &[String]) -> Result<Option<Identity>, Failure> {
+    if let Some(text) = given.filter(|text| !text.is_empty()) {
+        return identity::given(text);
+    }
+    let is_theirs =
+        |state: &State| state.secure && installed::have_one_in_common(&state.manager_addresses(), managers);
+    if dev_cluster(Path::new(DEV_DIR)).is_ok_and(|state| state.as_ref().is_some_and(is_theirs)) {
+        return Ok(identity::load(&[Layout::existing(Path::new(DEV_DIR))?.ca()])?);
+    }
+    Ok(identity::found(managers, identity::of_user().as_deref(), &installed::dir()))
+}
+
 /// The managers' addresses: those given, those of the dev cluster in `dev_dir`, or those of the roles in `config_dir`.
-fn addresses(given: Option<&str>, dev_dir: &Path, config_dir: &Path) -> Result<Vec<String>, Failure> {
+pub(crate) fn addresses(
+    given: Option<&str>,
+    dev_dir: &Path,
+    config_dir: &Path,
+) -> Result<Vec<String>, Failure> {
     if let Some(text) = given {
         let List(addresses) = List::<HostPort>::read(text).map_err(|reason| {
             Failure::bad_usage(format!("`--manager` (or QUOIN_MANAGER) = \"{text}\": {reason}"))
@@ -92,7 +124,9 @@ fn addresses(given: Option<&str>, dev_dir: &Path, config_dir: &Path) -> Result<V
     }
     match dev_cluster(dev_dir)? {
         Some(state) => Ok(state.manager_addresses()),
-        None => installed::managers(config_dir),
+        None => {
+            installed::managers(config_dir).or_else(|unknown| identity::managers_of_user().ok_or(unknown))
+        }
     }
 }
 

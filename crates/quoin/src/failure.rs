@@ -139,6 +139,12 @@ impl From<Status> for Failure {
     }
 }
 
+impl From<quoin_identity::Error> for Failure {
+    fn from(error: quoin_identity::Error) -> Self {
+        Self::failed(error.to_string())
+    }
+}
+
 impl From<clap::Error> for Failure {
     /// A command line that clap refused. Its text is kept, because it shows the usage and what may have been meant.
     fn from(error: clap::Error) -> Self {

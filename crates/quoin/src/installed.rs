@@ -1,8 +1,9 @@
-//! What commands learn from the configuration files of the roles on this machine: where the managers, the gateway and
-//! the keys are.
+//! What commands learn from the configuration files of the roles on this machine: where the managers, the gateway, the
+//! identities and the keys are.
 
 use crate::failure::Failure;
 use crate::options::manager::PeerAddress;
+use crate::options::membership::IDENTITY_FILE;
 use crate::options::mover::MoverSettings;
 use crate::options::setting::Text;
 use crate::options::value::{HostPort, List, TlsMode, Value};
@@ -29,6 +30,9 @@ struct Known {
     tls: Option<Text>,
     keys_dir: Option<Text>,
     key_command: Option<Text>,
+    ca: Option<Text>,
+    identity: Option<Text>,
+    data_dir: Option<Text>,
 }
 
 /// The managers that one file names.
@@ -102,11 +106,24 @@ fn managers_in(path: &Path) -> Result<Vec<String>, String> {
 }
 
 /// Names are looked up only if the lists differ as they are written.
-fn have_one_in_common(one: &[String], other: &[String]) -> bool {
+pub(crate) fn have_one_in_common(one: &[String], other: &[String]) -> bool {
     let resolved = |list: &[String]| -> BTreeSet<SocketAddr> {
         list.iter().filter_map(|address| address.to_socket_addrs().ok()).flatten().collect()
     };
     one.iter().any(|address| other.contains(address)) || !resolved(one).is_disjoint(&resolved(other))
+}
+
+/// The identities of the roles in `dir` that work with these managers: a manager's CAs first, then the members' files.
+pub(crate) fn identities(dir: &Path, managers: &[String]) -> impl Iterator<Item = Vec<PathBuf>> {
+    role_files(dir).unwrap_or_default().into_iter().filter_map(|path| {
+        let known: Known = file::read_except(&path, MoverSettings::OTHER_TABLE).ok()?;
+        let files = match (known.ca, known.identity) {
+            (Some(Text(files)), _) => List::read(&files).ok()?.0,
+            (None, Some(Text(file))) => vec![file.into()],
+            (None, None) => vec![Path::new(&known.data_dir?.0).join(IDENTITY_FILE)],
+        };
+        (files[0].exists() && have_one_in_common(&managers_in(&path).ok()?, managers)).then_some(files)
+    })
 }
 
 /// Where the gateway of `dir` finds keys; nowhere if its file cannot be read.

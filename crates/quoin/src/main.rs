@@ -7,6 +7,7 @@ mod client;
 mod command;
 mod dev;
 mod failure;
+mod identity;
 mod installed;
 #[cfg(test)]
 mod manual;

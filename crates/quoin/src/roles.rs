@@ -1,8 +1,9 @@
 //! Runs the roles: logging, a runtime, the signals that end them, and the role's own `run`.
 
 use crate::failure::Failure;
-use crate::options::Logging;
 use crate::options::gateway::check_access_file;
+use crate::options::manager::ManagerSettings;
+use crate::options::{Logging, Settings};
 use quoin_gateway_shell::{ListenAddress, RunError};
 use quoin_os::scheduling::Urgency;
 use quoin_service::shutdown::Replacement;
@@ -15,6 +16,7 @@ use tokio_util::sync::CancellationToken;
 /// Runs a cluster manager until SIGTERM.
 pub(crate) fn cluster_manager(config: quoin_manager_shell::Config, logging: &Logging) -> Result<(), Failure> {
     let name = format!("manager-{}", config.id);
+    ManagerSettings::check(&config)?;
     prepare("cluster-manager", &name, &config.data_dir, logging)?;
     let mut runtime = Builder::new_multi_thread();
     // One thread: two would wake each other for every message.

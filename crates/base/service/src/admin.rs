@@ -5,7 +5,7 @@
 
 use crate::admission::{Admission, Limits, Permit};
 use crate::listener::Listener;
-use crate::{exposition, output};
+use crate::{exposition, output, refusals};
 use axum::Router;
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode, header};
@@ -156,6 +156,8 @@ fn process_metrics() -> Registry {
     registry.register("quoin_build", "The running version of Quoin", info);
     let help = "Log lines dropped because they could not be written in time";
     registry.register("quoin_log_lines_lost", help, output::LOST.clone());
+    let help = "Connections, calls and messages that were refused because of who sent them";
+    registry.register("quoin_refusals", help, refusals::COUNTS.clone());
     registry
 }
 

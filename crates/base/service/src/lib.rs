@@ -14,4 +14,5 @@ pub mod logging;
 pub mod notify;
 pub mod output;
 pub mod poll;
+pub mod refusals;
 pub mod shutdown;

@@ -8,6 +8,7 @@ pub mod collections;
 pub mod durability;
 pub mod hex;
 pub mod id;
+pub mod identity;
 pub mod in_use;
 pub mod io_limits;
 pub mod iscsi_usage;

@@ -112,6 +112,7 @@ pub fn status(
         healthy: problems.healthy,
         problems: problems.texts,
         raft_term: 0,
+        secure: view.state.security().trust().required,
         managers,
     }
 }

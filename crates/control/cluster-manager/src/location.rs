@@ -47,7 +47,15 @@ pub fn locate(state: &State, volume: VolumeId, snapshot: SnapshotId) -> Result<v
     let nodes = node_addresses(state, &Vec::from_iter(nodes));
     let earlier = earlier(volume, snapshot);
     let (cluster_id, wrapped_key) = (cluster_id(state), volume.settings.wrapped_key.to_message());
-    Ok(v1::Location { cluster_id, revision: state.revision(), levels, nodes, earlier, wrapped_key })
+    Ok(v1::Location {
+        cluster_id,
+        revision: state.revision(),
+        levels,
+        nodes,
+        earlier,
+        wrapped_key,
+        grant: Vec::new(),
+    })
 }
 
 fn earlier(volume: &Volume, snapshot: &Snapshot) -> Vec<v1::EarlierSnapshot> {

@@ -91,6 +91,7 @@ impl View<'_> {
             nodes: movers.iter().map(address).collect(),
             earlier: mark.into_iter().collect(),
             wrapped_key: key.to_message(),
+            grant: Vec::new(),
         }
     }
 

@@ -215,5 +215,28 @@ fn roster<'a>(state: &State, nodes: impl Iterator<Item = &'a Node>) -> v1::Roste
         overcommit_percent: state.overcommit_percent(),
         policies: state.policies().values().map(Codec::to_message).collect(),
         naming: state.chosen_naming().to_message(),
+        trust: state.security().has_authority().then(|| state.security().trust().clone()),
+    }
+}
+
+/// The stream of the cluster's trust. It is silent while there is no CA.
+#[derive(Clone, Default, Debug)]
+pub struct TrustWatch {
+    /// The revision of the roster when it last looked.
+    revision: Option<u64>,
+    sent: v1::Trust,
+}
+
+impl TrustWatch {
+    /// The next message, if there is news. Finding that there is none is cheap.
+    pub fn next(&mut self, state: &State) -> Option<v1::Trust> {
+        let (revision, trust) = (state.roster_revision(), state.security().trust());
+        // Before a manager has any state, its roster's revision means nothing.
+        let is_same = self.revision.replace(revision) == Some(revision) && !self.sent.authorities.is_empty();
+        if is_same || self.sent == *trust {
+            return None;
+        }
+        self.sent.clone_from(trust);
+        state.trust()
     }
 }

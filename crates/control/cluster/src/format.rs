@@ -66,6 +66,8 @@ pub enum Feature {
     ConditionalRelief,
     /// Storage nodes are told when to raise the format of their disks to 3.
     DiskFormat3,
+    /// The state can have a CA, members and join tokens.
+    Identities,
 }
 
 impl Feature {
@@ -78,7 +80,7 @@ impl Feature {
             OutdatedCopies | Refill | ReplicaLimits | SnapshotSizes | MoreEvents | NamedHistories => {
                 Format::V6
             }
-            Sources | Encryption | Backups | ConditionalRelief | DiskFormat3 => Format::V6,
+            Sources | Encryption | Backups | ConditionalRelief | DiskFormat3 | Identities => Format::V6,
         }
     }
 }

@@ -33,6 +33,7 @@ pub mod requests;
 pub mod reservations;
 pub mod restores;
 pub mod rules;
+pub mod security;
 pub mod segment;
 pub mod series;
 mod settings;

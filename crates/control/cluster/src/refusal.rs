@@ -18,6 +18,10 @@ pub enum RefusalKind {
     Exhausted,
     /// The state has changed since the proposer looked. Look again and retry.
     Stale,
+    /// The caller has no certificate that counts.
+    Unauthenticated,
+    /// The caller, or its token, is not allowed to do this.
+    Denied,
 }
 
 /// Generates [`Refusal`]. An entry has its fields, its kind, its code, its message and its hint.
@@ -69,6 +73,8 @@ macro_rules! refusals {
 }
 
 impl std::error::Error for Refusal {}
+
+const NEW_TOKEN: &str = "an admin creates a new one with `quoin token create`";
 
 refusals! {
     Invalid(message: String, hint: &'static str) = Invalid, "invalid",
@@ -367,6 +373,33 @@ refusals! {
     OtherManagers = Stale, "other_managers",
         "the cluster managers have changed in the meantime",
         "check `quoin manager list` and try again";
+    NoAuthority = Precondition, "no_ca",
+        "this cluster has no CA yet",
+        "give every manager the same `ca`, and restart them one at a time; `quoin identity init` creates the file";
+    AuthoritiesChanged = Stale, "ca_changed",
+        "the cluster's CAs have changed in the meantime",
+        "try again";
+    TokenUnknown = Denied, "token_unknown",
+        "the managers do not know this token: it was deleted, or is for another cluster",
+        NEW_TOKEN;
+    TokenExpired(id: String) = Denied, "token_expired",
+        "token {id} has expired",
+        NEW_TOKEN;
+    TokenUsed(id: String) = Denied, "token_used",
+        "token {id} has already been used as often as it may be",
+        NEW_TOKEN;
+    TokenForOther(id: String, meant: String, asked: String) = Denied, "token_for_other",
+        "token {id} is for {meant}, not for {asked}",
+        NEW_TOKEN;
+    NameTaken(principal: String) = Denied, "name_taken",
+        "{principal} has already joined, with another key",
+        "choose another name; to replace that member, create a token with its --name";
+    NameRevoked(principal: String) = Denied, "name_revoked",
+        "{principal} was revoked after this token was created",
+        NEW_TOKEN;
+    OtherKey(principal: String) = Unauthenticated, "other_key",
+        "{principal} has joined with another key than this one",
+        NEW_TOKEN;
     ClusterNotInitialised = Precondition, "cluster_not_initialised",
         "this cluster is not initialised yet",
         "try again in a moment";

@@ -15,6 +15,7 @@ use crate::policy::Policy;
 use crate::recovery::Recovery;
 use crate::refusal::Refusal;
 use crate::requests::AnsweredRequests;
+use crate::security::Security;
 use crate::segment::{Reason, Replica, ReplicaState, Segment};
 use crate::volume::{Volume, VolumeStage};
 use prost::Message as _;
@@ -64,6 +65,7 @@ pub struct State {
     pub(crate) overcommit_percent: Option<u32>,
     pub(crate) policies: BTreeMap<String, Policy>,
     pub(crate) backups: Backups,
+    pub(crate) security: Security,
     pub(crate) index: Index,
 }
 

@@ -1,8 +1,10 @@
 //! The settings of a cluster manager.
 
 use quoin_cluster::Naming;
+use quoin_identity::Voucher;
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The number and address of a cluster manager.
@@ -35,4 +37,8 @@ pub struct Config {
     pub replace_after: Duration,
     /// How volumes are named for iSCSI, if this manager founds the cluster.
     pub naming: Naming,
+    /// The files of its CAs: one, or two while one replaces the other. Without any, it uses only plain text.
+    pub ca: Vec<PathBuf>,
+    /// Who confirms newcomers that have no join token.
+    pub voucher: Option<Arc<dyn Voucher>>,
 }

@@ -7,7 +7,7 @@
 use quoin_api::v1;
 use quoin_cluster::RequestId;
 use quoin_cluster_manager::member::{
-    Answer, Call, Greeted, Member, MemberError, OutboundMessage, Request, Ticket,
+    Answer, Call, Caller, Greeted, Member, MemberError, OutboundMessage, Request, Ticket,
 };
 use quoin_os::clock;
 use quoin_service::alarm::Alarm;
@@ -70,8 +70,14 @@ impl Handle {
     }
 
     /// Asks the member, and waits at most `within` for the answer.
-    pub(crate) async fn ask(&self, request_id: RequestId, within: Duration, request: Request) -> Answer {
-        let call = Call::new(request_id, clock::now() + within, request);
+    pub(crate) async fn ask(
+        &self,
+        request_id: RequestId,
+        caller: Caller,
+        within: Duration,
+        request: Request,
+    ) -> Answer {
+        let call = Call { request_id, caller, deadline: clock::now() + within, request };
         let (reply, answer) = oneshot::channel();
         let try_again = Answer::TryAgain { leader: None };
         if self.events.try_send(Event::Request(Box::new(call), reply)).is_err() {

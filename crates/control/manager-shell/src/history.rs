@@ -1,5 +1,6 @@
 //! Names this manager's history in every response, and learns from requests whether it is abandoned (rule C7).
 
+use crate::callers::Asker;
 use crate::route::{Api, unavailable};
 use quoin_api::v1;
 use quoin_cluster::Feature;
@@ -44,7 +45,11 @@ where
 
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
         let api = self.api.clone();
-        if headers::get(request.headers_mut(), HISTORY).is_some_and(|known| api.shared.hear_of(known)) {
+        // This can stop a manager for good, so in a secure cluster, it takes the word of somebody who has more than a view.
+        let counts = Asker::is_believed(request.extensions(), api.signer.security.is_required());
+        if headers::get(request.headers_mut(), HISTORY)
+            .is_some_and(|known| counts && api.shared.hear_of(known))
+        {
             api.member.wake();
         }
         let answer = (!api.shared.is_abandoned()).then(|| self.service.call(request));

@@ -5,6 +5,8 @@
 //! has to be compiled for a manager is its gRPC services, which the simulator and the manager's own tests do without.
 
 mod admin;
+mod audit;
+mod callers;
 mod channels;
 mod config;
 mod directory;
@@ -14,6 +16,7 @@ mod history;
 mod route;
 mod run;
 mod services;
+mod signer;
 mod transport;
 mod watch;
 

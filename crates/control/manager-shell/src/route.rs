@@ -1,12 +1,16 @@
 //! Answers each call here if this member leads, otherwise at the leader. Without a leader the call waits for a while,
 //! because an election takes seconds and clients should not notice it.
 
+use crate::audit;
+use crate::callers::{Asker, CALLER};
 use crate::channels::Channels;
 use crate::driver::Handle;
+use crate::signer::Signer;
 use quoin_cluster::{RefusalKind, RequestId};
 use quoin_cluster_manager::member::{Answer, Method, Refused, address_of};
 use quoin_cluster_manager::shared::Shared;
-use quoin_rpc::{REQUEST_ID, Refusal, is_unreachable};
+use quoin_identity::Voucher;
+use quoin_rpc::{REQUEST_ID, Refusal, headers, is_unreachable};
 use quoin_types::hex;
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -31,6 +35,8 @@ pub(crate) struct Api {
     pub(crate) shared: Arc<Shared>,
     pub(crate) member: Handle,
     pub(crate) channels: Channels,
+    pub(crate) signer: Signer,
+    pub(crate) voucher: Option<Arc<dyn Voucher>>,
     /// The configured addresses of the managers.
     pub(crate) peers: BTreeMap<u64, String>,
     /// Cancelled when this member stops, or is dropped.
@@ -39,7 +45,8 @@ pub(crate) struct Api {
 
 /// What all attempts of one call share.
 #[derive(Clone, Copy, Debug)]
-struct Attempts {
+struct Attempts<'a> {
+    asker: &'a Asker,
     request: RequestId,
     deadline: Instant,
 }
@@ -57,9 +64,11 @@ impl Api {
         T: Fn(Channel, Request<Q>) -> TF,
         TF: Future<Output = Result<Response<Q::Reply>, Status>>,
     {
+        let asker = Asker::of(&request).clone();
         let (metadata, _, message) = request.into_parts();
         let forwarded = forwarded_budget(&metadata);
         let call = Attempts {
+            asker: &asker,
             request: request_id(&metadata)?,
             deadline: Instant::now() + forwarded.unwrap_or(ANSWER_WITHIN).min(ANSWER_WITHIN),
         };
@@ -91,7 +100,7 @@ impl Api {
     /// Asks the leader. `None` if it did not answer, or lost leadership on the way.
     async fn forward<Q, A, T, TF>(
         &self,
-        call: Attempts,
+        call: Attempts<'_>,
         message: &Q,
         there: &T,
     ) -> Option<Result<Response<A>, Status>>
@@ -106,7 +115,7 @@ impl Api {
         let channel = self.channels.to(&address)?;
         let mut request = Request::new(message.clone());
         let left = call.deadline.saturating_duration_since(Instant::now());
-        mark_forwarded(request.metadata_mut(), call.request, left);
+        *request.metadata_mut() = forwarding_headers(call, left);
         let other_leader = leadership.wait_for(|now| now.leader != Some(leader));
         let answer = tokio::select! {
             answer = there(channel, request) => answer,
@@ -133,14 +142,23 @@ impl Api {
     }
 
     /// Asks this member. `None` if it does not lead, or lost leadership on the way.
-    async fn ask<Q: Method>(&self, call: Attempts, message: Q) -> Option<Result<Response<Q::Reply>, Status>> {
-        let left = call.deadline.saturating_duration_since(Instant::now());
-        match self.member.ask(call.request, left, message.into()).await {
-            Answer::Reply(reply) => Some(
-                Q::reply(reply)
-                    .map(Response::new)
-                    .ok_or_else(|| Status::internal("the reply to another request")),
-            ),
+    async fn ask<Q: Method>(
+        &self,
+        call: Attempts<'_>,
+        message: Q,
+    ) -> Option<Result<Response<Q::Reply>, Status>> {
+        let (left, request) = (call.deadline.saturating_duration_since(Instant::now()), message.into());
+        let answer = self.member.ask(call.request, call.asker.caller.clone(), left, request.clone()).await;
+        audit::log(call.asker, &request, &answer);
+        match answer {
+            Answer::Reply(mut reply) => {
+                Some(match self.signer.complete(&call.asker.caller, &request, &mut reply) {
+                    Ok(()) => Q::reply(reply)
+                        .map(Response::new)
+                        .ok_or_else(|| Status::internal("the reply to another request")),
+                    Err(error) => Err(Status::internal(error.to_string())),
+                })
+            }
             Answer::Refused(refused) => Some(Err(to_status(refused))),
             Answer::TryAgain { .. } => None,
         }
@@ -156,6 +174,8 @@ pub(crate) fn to_status(Refused { kind, code, message, hint }: Refused) -> Statu
         RefusalKind::Precondition => Code::FailedPrecondition,
         RefusalKind::Exhausted => Code::ResourceExhausted,
         RefusalKind::Stale => Code::Aborted,
+        RefusalKind::Unauthenticated => Code::Unauthenticated,
+        RefusalKind::Denied => Code::PermissionDenied,
     })
 }
 
@@ -186,10 +206,14 @@ fn forwarded_budget(metadata: &MetadataMap) -> Option<Duration> {
     value.parse().ok().map(Duration::from_millis)
 }
 
-fn mark_forwarded(metadata: &mut MetadataMap, request: RequestId, left: Duration) {
-    if let Ok(value) = MetadataValue::try_from(hex::encode(&request.0)) {
+fn forwarding_headers(call: Attempts<'_>, left: Duration) -> MetadataMap {
+    let mut caller = Default::default();
+    headers::put(&mut caller, CALLER, &call.asker.to_message());
+    let mut metadata = MetadataMap::from_headers(caller);
+    if let Ok(value) = MetadataValue::try_from(hex::encode(&call.request.0)) {
         metadata.insert(REQUEST_ID, value);
     }
     let left = u64::try_from(left.as_millis()).unwrap_or(u64::MAX);
     metadata.insert(FORWARDED, MetadataValue::from(left));
+    metadata
 }

@@ -1,6 +1,5 @@
 //! The life of a cluster manager, from its configuration to its end.
 
-use crate::admin;
 use crate::channels::Channels;
 use crate::config::Config;
 use crate::directory::Directory;
@@ -9,13 +8,16 @@ use crate::figures::Figures;
 use crate::history::WithHistory;
 use crate::route::Api;
 use crate::services::Services;
+use crate::signer::Signer;
 use crate::transport::{Carrier, MESSAGE_BYTES_MAX, Post, RaftService};
+use crate::{admin, callers};
 use quoin_cluster_manager::member::{Member, MemberConfig, MemberError, StoreError};
 use quoin_cluster_manager::metrics::Metrics;
 use quoin_cluster_manager::shared::Shared;
+use quoin_identity::Security;
 use quoin_os::{clock, resources};
-use quoin_rpc::connections::{self, Counted};
-use quoin_rpc::{AgentServer, ClusterServer, REQUEST_BYTES_MAX, RaftServer};
+use quoin_rpc::connections::{self, Guarded, Visitor};
+use quoin_rpc::{AgentServer, ClusterServer, IdentityServer, REQUEST_BYTES_MAX, RaftServer};
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -31,6 +33,8 @@ const DRAIN_MAX: Duration = Duration::from_secs(1);
 /// After how much silence a client is asked whether it is still there, and how long it may take to answer. Only the
 /// memory for its streams depends on this: heartbeats tell who is unreachable and who leads.
 const CLIENT_GONE_AFTER: Duration = Duration::from_secs(10);
+/// The longest request to join, which anybody may send. A service account token has about 1 KiB.
+const JOIN_BYTES_MAX: usize = 16 << 10;
 
 /// Why a member ended by itself, or did not start.
 #[derive(Debug, thiserror::Error)]
@@ -46,6 +50,17 @@ pub enum RunError {
         /// What the system says.
         error: std::io::Error,
     },
+    /// A CA cannot be used.
+    #[error("`ca`: {0}")]
+    Authority(#[from] quoin_identity::Error),
+    /// The state has a CA, and the configuration has none.
+    #[error(
+        "this cluster has a CA, so this manager needs its file as `ca`; if that is lost, create another with `quoin identity init`"
+    )]
+    NeedsCa,
+    /// The configuration has only CAs that were replaced.
+    #[error("the CA in `ca` was replaced: give this manager the file of the present one")]
+    RetiredCa,
     /// gRPC failed.
     #[error("the gRPC server failed: {0}")]
     Serve(#[from] tonic::transport::Error),
@@ -84,6 +99,7 @@ pub fn run(
 
 async fn run_manager(config: Config, shutdown: CancellationToken) -> Result<(), RunError> {
     check(&config)?;
+    let signer = Signer::load(&config.ca, config.id, Security::default())?;
     let listener = TcpListener::bind(config.listen)
         .await
         .map_err(|error| RunError::Listen { address: config.listen, error })?;
@@ -92,15 +108,18 @@ async fn run_manager(config: Config, shutdown: CancellationToken) -> Result<(), 
     let (metrics, mut registry) = Metrics::new();
     let shared = Arc::new(Shared::new(config.heartbeat_interval, config.replace_after, metrics.clone()));
     let (post, messages) = Post::new();
-    let (raft, mut driver_ended) = start_driver(&config, post, &shared)?;
+    let (raft, mut driver_ended) = start_driver(&config, &signer, post, &shared)?;
     let _kill = KillOnDrop(raft.clone());
-    let channels = Channels::default();
-    let carrier = Carrier { channels: channels.clone(), member: raft.clone(), metrics };
+    let channels = Channels::new(signer.security.clone());
+    let carrier =
+        Carrier { channels: channels.clone(), member: raft.clone(), metrics, distrusted: Default::default() };
     let _carrier = tokio_util::task::AbortOnDropHandle::new(tokio::spawn(carrier.run(messages)));
     let api = Arc::new(Api {
         shared: shared.clone(),
         member: raft.clone(),
         channels,
+        signer,
+        voucher: config.voucher.clone(),
         peers: config.peers.iter().map(|peer| (peer.id, peer.address.clone())).collect(),
         ended: ended.clone(),
     });
@@ -114,6 +133,7 @@ async fn run_manager(config: Config, shutdown: CancellationToken) -> Result<(), 
     tokio::select! {
         () = shutdown.cancelled() => {}
         result = &mut driver_ended => return driver_result(result),
+        error = api.signer.follow(&shared) => return Err(error),
         result = &mut grpc => result?,
         result = &mut admin => {
             let error = match result {
@@ -160,6 +180,7 @@ type DriverEnded = oneshot::Receiver<Result<(), MemberError>>;
 /// Opens the log and starts the member's task.
 fn start_driver(
     config: &Config,
+    signer: &Signer,
     post: Post,
     shared: &Arc<Shared>,
 ) -> Result<(Handle, DriverEnded), RunError> {
@@ -174,11 +195,13 @@ fn start_driver(
         replace_after: config.replace_after,
         naming: config.naming.clone(),
         wall_clock: clock::unix_ms,
+        authorities: signer.authorities(),
         version: quoin_service::build::version(),
     };
     let directory =
         Directory::open(&config.data_dir).map_err(|error| MemberError::Store(StoreError::Io(error)))?;
     let member = Member::open_with(member, &directory, shared.clone(), clock::now())?;
+    signer.update(&shared.state())?;
     let outbox = Box::new(move |message| post.send(message));
     let (driver, handle) = Driver::new(member, config.tick, outbox);
     let (ended, receiver) = oneshot::channel();
@@ -198,15 +221,19 @@ async fn serve_grpc(listener: TcpListener, api: &Arc<Api>) -> Result<(), tonic::
     let raft = RaftService { member: api.member.clone(), ended: api.ended.clone() };
     let cluster = ClusterServer::new(Services(api.clone()));
     let agent = AgentServer::new(Services(api.clone()));
+    let identity = IdentityServer::new(Services(api.clone()));
     let routes = Routes::new(WithHistory::new(cluster.max_decoding_message_size(REQUEST_BYTES_MAX), api))
         .add_service(WithHistory::new(agent.max_decoding_message_size(REQUEST_BYTES_MAX), api))
+        .add_service(WithHistory::new(identity.max_decoding_message_size(JOIN_BYTES_MAX), api))
         .add_service(RaftServer::new(raft).max_decoding_message_size(MESSAGE_BYTES_MAX));
-    let incoming = connections::incoming(listener, connections::limits(resources::open_files_max()));
+    let (security, limits) = (api.signer.security.clone(), connections::limits(resources::open_files_max()));
+    let incoming = connections::incoming(listener, limits, security.clone(), None);
+    let admit = move |request: &mut _, visitor: &Visitor| callers::admit(&security, request, visitor);
     Server::builder()
         .http2_keepalive_interval(Some(CLIENT_GONE_AFTER))
         .http2_keepalive_timeout(Some(CLIENT_GONE_AFTER))
         .serve_with_incoming_shutdown(
-            Counted(routes.prepare()),
+            Guarded(routes.prepare(), admit),
             incoming,
             api.ended.clone().cancelled_owned(),
         )

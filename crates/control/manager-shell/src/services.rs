@@ -1,24 +1,28 @@
-//! The `Cluster` service for people and tools, and the `Agent` service for storage nodes and gateways. Every member
-//! offers both. Their methods are generated from the table of requests; only the two streams are written here.
+//! The `Cluster` service for people and tools, the `Agent` service for storage nodes and gateways, and the `Identity`
+//! service for all who join. Every member offers them. The methods of the first two are generated from the table of
+//! requests, except for the streams.
 
+use crate::callers::{self, Asker};
 use crate::route::{Api, to_status};
 use crate::watch::{WatchStream, watch};
 use quoin_api::v1;
 use quoin_cluster::rules::check_member_name;
-use quoin_cluster_manager::watch::{GatewayWatch, NodeWatch};
-use quoin_rpc::{Agent, Cluster, agent_client, cluster_client};
+use quoin_cluster_manager::member::Refused;
+use quoin_cluster_manager::watch::{GatewayWatch, NodeWatch, TrustWatch};
+use quoin_rpc::{Agent, Cluster, Identity, IdentityClient, agent_client, cluster_client};
+use quoin_service::refusals;
 use quoin_types::{DiskId, GatewayId, NodeId};
 use std::sync::Arc;
 use tonic::{Request, Response, Status};
 
-/// Both services.
+/// The three services.
 pub(crate) struct Services(pub(crate) Arc<Api>);
 
 /// Implements one service. Each method is answered here or at the leader.
 macro_rules! service {
     (
         $service:ident $client:ident
-        { $($method:ident $name:ident($request:ty) -> $reply:ty = $handler:path, $role:ident, $effect:ident;)* }
+        { $($method:ident $name:ident($request:ty) -> $reply:ty = $handler:path, $audience:ident, $effect:ident;)* }
         $($streams:tt)*
     ) => {
         #[tonic::async_trait]
@@ -33,7 +37,7 @@ macro_rules! service {
 }
 
 macro_rules! services {
-    (Cluster $cluster:tt Agent $agent:tt Internal $internal:tt) => {
+    (Cluster $cluster:tt Agent $agent:tt Identity $identity:tt Internal $internal:tt) => {
         service!(Cluster cluster_client $cluster);
         service! {
             Agent agent_client $agent
@@ -45,14 +49,14 @@ macro_rules! services {
                 &self,
                 request: Request<v1::WatchReplicasRequest>,
             ) -> Result<Response<Self::WatchReplicasStream>, Status> {
-                watch_replicas(&self.0, request.get_ref()).map(Response::new)
+                watch_replicas(&self.0, Asker::of(&request), request.get_ref()).map(Response::new)
             }
 
             async fn watch_gateway(
                 &self,
                 request: Request<v1::WatchGatewayRequest>,
             ) -> Result<Response<Self::WatchGatewayStream>, Status> {
-                watch_gateway(&self.0, request.into_inner()).map(Response::new)
+                watch_gateway(&self.0, Asker::of(&request), request.get_ref()).map(Response::new)
             }
         }
     };
@@ -60,10 +64,51 @@ macro_rules! services {
 
 quoin_cluster_manager::requests!(services);
 
+#[tonic::async_trait]
+impl Identity for Services {
+    type WatchTrustStream = WatchStream<v1::Trust>;
+
+    async fn join(&self, mut request: Request<v1::JoinRequest>) -> Result<Response<v1::Issued>, Status> {
+        callers::vouch(self.0.voucher.as_deref(), &mut request).await?;
+        self.0
+            .route(
+                request,
+                |channel, request| async move { IdentityClient::new(channel).join(request).await },
+            )
+            .await
+    }
+
+    async fn renew(&self, request: Request<v1::RenewRequest>) -> Result<Response<v1::Issued>, Status> {
+        self.0
+            .route(
+                request,
+                |channel, request| async move { IdentityClient::new(channel).renew(request).await },
+            )
+            .await
+    }
+
+    async fn watch_trust(
+        &self,
+        _: Request<v1::WatchTrustRequest>,
+    ) -> Result<Response<Self::WatchTrustStream>, Status> {
+        let mut stream = TrustWatch::default();
+        Ok(Response::new(watch(&self.0, move |state| stream.next(state))))
+    }
+}
+
+fn refuse_watch(asker: &Asker) -> impl FnOnce(Refused) -> Status {
+    move |refused| {
+        refusals::record(refused.code, asker, format_args!("a watch: {}", refused.message));
+        to_status(refused)
+    }
+}
+
 fn watch_replicas(
     api: &Arc<Api>,
+    asker: &Asker,
     request: &v1::WatchReplicasRequest,
 ) -> Result<WatchStream<v1::ReplicaAssignments>, Status> {
+    asker.caller.may_watch_node(NodeId(request.node), &api.shared.state()).map_err(refuse_watch(asker))?;
     let disk = DiskId::from_slice(&request.disk)
         .ok_or_else(|| Status::invalid_argument("a disk's id has 16 bytes"))?;
     let mut stream = NodeWatch::new(NodeId(request.node), disk, request.differences);
@@ -72,9 +117,20 @@ fn watch_replicas(
 
 fn watch_gateway(
     api: &Arc<Api>,
-    request: v1::WatchGatewayRequest,
+    asker: &Asker,
+    request: &v1::WatchGatewayRequest,
 ) -> Result<WatchStream<v1::GatewayView>, Status> {
     check_member_name(&request.gateway, "a gateway").map_err(|refusal| to_status(refusal.into()))?;
-    let mut stream = GatewayWatch::new(GatewayId(request.gateway), request.differences);
-    Ok(watch(api, move |state| stream.next(state)))
+    asker.caller.may_watch_gateway(&request.gateway).map_err(refuse_watch(asker))?;
+    let (mut stream, own) =
+        (GatewayWatch::new(GatewayId(request.gateway.clone()), request.differences), api.clone());
+    Ok(watch(api, move |state| {
+        let mut view = stream.next(state)?;
+        for volume in &mut view.volumes {
+            if let Err(error) = own.signer.grant(&view.cluster_id, volume) {
+                tracing::error!(%error, volume = volume.name, "cannot sign a grant");
+            }
+        }
+        Some(view)
+    }))
 }

@@ -7,8 +7,9 @@ use crate::driver::Handle;
 use quoin_api::v1;
 use quoin_cluster_manager::member::{Greeted, OutboundMessage};
 use quoin_cluster_manager::metrics::Metrics;
-use quoin_rpc::{Raft, RaftClient};
-use std::collections::{BTreeMap, VecDeque};
+use quoin_rpc::{Raft, RaftClient, Refusal};
+use quoin_types::identity::Role;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::{Notify, mpsc};
@@ -87,6 +88,8 @@ pub(crate) struct Carrier {
     pub(crate) channels: Channels,
     pub(crate) member: Handle,
     pub(crate) metrics: Metrics,
+    /// The addresses about which the log says that there is no trust.
+    pub(crate) distrusted: Mutex<BTreeSet<String>>,
 }
 
 impl Carrier {
@@ -127,11 +130,26 @@ impl Carrier {
                 match tokio::time::timeout(GREETING_TIMEOUT, client.greet(*greeting)).await {
                     Ok(Ok(answer)) => Greeted::Answer(Box::new(answer.into_inner())),
                     Ok(Err(status)) if status.code() == Code::Unimplemented => Greeted::Older,
-                    Ok(Err(_)) | Err(_) => Greeted::Silent,
+                    Ok(Err(status)) => {
+                        self.note_distrust(&address, status);
+                        Greeted::Silent
+                    }
+                    Err(_) => Greeted::Silent,
                 }
             }
         };
         self.member.greeted(address, greeted);
+    }
+
+    /// To raft, such a manager is only silent, so the log must say why.
+    fn note_distrust(&self, address: &str, status: Status) {
+        let status = quoin_rpc::explain(status, Role::Manager, address);
+        let is_new =
+            || self.distrusted.lock().unwrap_or_else(PoisonError::into_inner).insert(address.to_owned());
+        if quoin_rpc::is_distrust(&status) && is_new() {
+            let (error, hint) = (Refusal::from(&status).message, "give all managers the same `ca`");
+            tracing::error!(address, error, hint, "this manager and another do not trust each other");
+        }
     }
 
     /// Sends a snapshot, and tells raft whether it arrived.

@@ -2,6 +2,7 @@
 
 use crate::listen::ListenAddress;
 use quoin_keys::KeyStore;
+use quoin_rpc::membership::Membership;
 use quoin_tls::ClientCertificates;
 use quoin_transport::LocalSockets;
 use std::net::SocketAddr;
@@ -24,6 +25,8 @@ pub struct Config {
     pub admin_listen: SocketAddr,
     /// The cluster managers, each as `host:port`.
     pub managers: Vec<String>,
+    /// Its identity, and how it gets one.
+    pub membership: Membership,
     /// The name of its machine; `None` for the boot id of the running kernel.
     pub machine: Option<String>,
     /// TLS for clients, if it is offered.

@@ -14,10 +14,17 @@ use std::path::Path;
 /// How many earlier instances are remembered.
 const REMEMBERED: usize = 64;
 
+const NAME: &str = "gateway.lock";
+
+/// Whether a gateway has ever run in this directory.
+pub(super) fn exists(dir: &Path) -> bool {
+    dir.join(NAME).exists()
+}
+
 /// Takes the lock, and adds this instance to the list. Returns the lock, and the instances that are proven gone.
 pub(super) fn take(dir: &Path, instance: InstanceId) -> Result<(LockedFile, Vec<InstanceId>), RunError> {
     std::fs::create_dir_all(dir).map_err(RunError::io(format!("cannot create {}", dir.display())))?;
-    let path = dir.join("gateway.lock");
+    let path = dir.join(NAME);
     let mut lock = quoin_disk::lock_file(&path)
         .map_err(RunError::io(format!("{} is held by another gateway process", path.display())))?;
     let text = lock.read().map_err(RunError::io(format!("cannot read {}", path.display())))?;

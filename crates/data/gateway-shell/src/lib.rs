@@ -35,10 +35,12 @@ use quoin_gateway::core::Core;
 use quoin_gateway::shards::Shard;
 use quoin_os::clock;
 use quoin_rpc::Managers;
+use quoin_rpc::membership::Past;
 use quoin_service::busy_poll::BusyPoll;
 use quoin_service::shutdown::Replacement;
 use quoin_transport::Loans;
 use quoin_types::InstanceId;
+use quoin_types::identity::{Principal, Role};
 use shards::Shards;
 use shell::{Shared, Shell};
 use std::io;
@@ -79,6 +81,9 @@ pub enum RunError {
     /// The address of a cluster manager is invalid.
     #[error(transparent)]
     Managers(#[from] quoin_rpc::AddressError),
+    /// It cannot join the cluster, or use its identity.
+    #[error(transparent)]
+    Join(#[from] quoin_rpc::membership::JoinError),
     /// One of its threads has stopped answering. Only a new process can take its volumes.
     #[error("one of the gateway's threads hangs")]
     Hung,
@@ -136,6 +141,7 @@ async fn run_local(
 ) -> Result<(), RunError> {
     let replacement = Replacement::listen();
     let instance = new_instance()?;
+    let past = if instance_lock::exists(&config.data_dir) { Past::Used } else { Past::Unused };
     let (instance_lock, gone) = instance_lock::take(&config.data_dir, instance)?;
     let tls = load_tls(&config)?;
     let access = AccessFile::open(config.iscsi.access_file.as_deref())?;
@@ -169,12 +175,18 @@ async fn run_local(
         portal: iscsi::Portal::new(access),
         tls,
     });
-    let admin = tokio::task::spawn_local(quoin_service::admin::serve(
+    let mut admin = tokio::task::spawn_local(quoin_service::admin::serve(
         shell.config.admin_listen,
         shell.metrics.registry(),
         shell.metrics.ready(),
         shell.stopping.clone(),
     ));
+    let own = Principal::new(Role::Gateway, &shell.config.id);
+    tokio::select! {
+        joined = shell.config.membership.begin(&shell.managers, own, past) => joined?,
+        () = asked_to_stop.cancelled() => return Ok(()),
+        failed = &mut admin => return Err(admin_failed(failed)),
+    }
     let heartbeats = manager::spawn(&gateway);
     tokio::task::spawn_local(iscsi::watch_rules(gateway.clone()));
     let clients = tokio::task::spawn_local(listener::accept(gateway.clone(), listeners));
@@ -182,13 +194,7 @@ async fn run_local(
     tokio::select! {
         () = replacement.until_end(&asked_to_stop, shell.config.shutdown_wait, || shards.has_clients()) => {}
         _ = heartbeats => return Err(RunError::Hung),
-        failed = admin => {
-            let source = match failed {
-                Ok(Err(error)) => error,
-                Ok(Ok(())) | Err(_) => io::Error::other("ended"),
-            };
-            return Err(RunError::io("the admin port")(source));
-        }
+        failed = admin => return Err(admin_failed(failed)),
     }
     shards.tell_all(|shell| {
         shell.shutdown.cancel();
@@ -211,6 +217,14 @@ async fn run_local(
     }
     manager::say_goodbye(&shell).await;
     Ok(())
+}
+
+fn admin_failed(failed: Result<io::Result<()>, tokio::task::JoinError>) -> RunError {
+    let source = match failed {
+        Ok(Err(error)) => error,
+        Ok(Ok(())) | Err(_) => io::Error::other("ended"),
+    };
+    RunError::io("the admin port")(source)
 }
 
 fn profile(config: &Config, gone: Vec<InstanceId>) -> Profile {

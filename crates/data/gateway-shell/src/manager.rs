@@ -216,7 +216,16 @@ async fn watch_once(Gateway { shell, shards, .. }: &Gateway) -> Result<(), Statu
         .agent_stream(async |mut client| Ok(client.watch_gateway(request.clone()).await?.into_inner()))
         .await?;
     // The first message of a stream is a whole view, which replaces the last one.
-    shell.managers.follow(stream, |next| shards.on_view(next)).await
+    let take = |next: v1::GatewayView| {
+        learn_nodes(shell, &next.nodes);
+        shards.on_view(next);
+    };
+    shell.managers.follow(stream, take).await
+}
+
+/// Notes the names that the certificates of some storage nodes must have.
+pub(super) fn learn_nodes(shell: &Shell, nodes: &[v1::NodeAddress]) {
+    shell.managers.security().learn_nodes(nodes.iter().map(|node| (node.node, node.name.as_str())));
 }
 
 /// Applies a shard's part of the managers' view.

@@ -2,6 +2,7 @@
 
 use super::Shell;
 use quoin_gateway::core::{CONNECT_MAX, NodeKind, RETRY_MAX, RETRY_MIN};
+use quoin_identity::HandshakeError;
 use quoin_transport::{Inbox, Outbox, ReadError, Stream};
 use quoin_types::NodeId;
 use quoin_wire::{Hello, Speaker};
@@ -56,14 +57,20 @@ pub(super) fn connect(shell: &Rc<Shell>, id: NodeId, address: String) {
 }
 
 async fn keep(shell: &Rc<Shell>, id: NodeId, address: &str, stop: &CancellationToken) {
-    let mut wait = RETRY_MIN;
+    let (mut wait, mut has_warned) = (RETRY_MIN, false);
     while !stop.is_cancelled() {
         let greet = async |stream| greet(shell, id, stream).await;
-        match tokio::time::timeout(CONNECT_MAX, shell.routes.connect(address, greet)).await {
+        match tokio::time::timeout(CONNECT_MAX, shell.routes.connect(id, address, greet)).await {
             Ok(Ok((stream, inbox, kind))) => {
-                wait = RETRY_MIN;
+                (wait, has_warned) = (RETRY_MIN, false);
                 let error = session(shell, (id, kind), stream, inbox, stop).await;
                 tracing::info!(node = %id, address, %error, "the session with a {} has ended", role(id));
+            }
+            Ok(Err(ReadError::Socket(error)))
+                if !has_warned && HandshakeError::cause_of(&error).is_some() =>
+            {
+                has_warned = true;
+                tracing::warn!(node = %id, address, %error, "a {} answers, but is not trusted", role(id));
             }
             Ok(Err(error)) => {
                 tracing::debug!(node = %id, address, %error, "a {} cannot be reached", role(id));
@@ -118,6 +125,7 @@ async fn session(
     let error = tokio::select! {
         error = receive(shell, id, &stream, &mut inbox, &outbox) => error,
         result = outbox.run() => result.err().unwrap_or_else(|| io::Error::other("ended")).into(),
+        error = quoin_transport::until_shut_out(&shell.routes.security, &stream) => error.into(),
         () = disconnect.cancelled() => io::Error::new(io::ErrorKind::TimedOut, "disconnected by the gateway").into(),
         () = stop.cancelled() => io::Error::other("the node has moved").into(),
     };

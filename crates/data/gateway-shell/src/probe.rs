@@ -2,13 +2,13 @@
 
 use super::Shell;
 use quoin_api::v1::{NodeAddress, ProbeResult};
-use quoin_transport::{Inbox, ReadError, Stream};
+use quoin_identity::Security;
+use quoin_transport::{Inbox, ReadError, connect_over_network};
 use quoin_types::{ClusterId, NodeId};
 use quoin_wire::{Hello, Speaker};
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
-use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
 /// How long a node may take to answer.
@@ -22,11 +22,11 @@ impl Probes {
     /// Probes these nodes in the background. Their results come together, so that the managers can compare them.
     pub(super) fn begin(&self, shell: &Shell, nodes: Vec<NodeAddress>) {
         let Some(cluster) = shell.control.borrow().cluster().filter(|_| !nodes.is_empty()) else { return };
-        let results = self.0.clone();
+        let (results, security) = (self.0.clone(), shell.routes.security.clone());
         tokio::task::spawn_local(async move {
             let mut probes = JoinSet::new();
             for node in nodes {
-                probes.spawn_local(probe(cluster, node));
+                probes.spawn_local(probe(security.clone(), cluster, node));
             }
             let done = probes.join_all().await;
             results.borrow_mut().extend(done);
@@ -39,21 +39,28 @@ impl Probes {
 }
 
 async fn probe(
+    security: Security,
     cluster: ClusterId,
     NodeAddress { node, data_address: address, .. }: NodeAddress,
 ) -> ProbeResult {
-    let error = match tokio::time::timeout(ANSWER_MAX, greet(cluster, NodeId(node), &address)).await {
-        Ok(Ok(())) => String::new(),
-        Ok(Err(error)) => error.to_string(),
-        Err(_) => "no answer".to_owned(),
-    };
+    let error =
+        match tokio::time::timeout(ANSWER_MAX, greet(&security, cluster, NodeId(node), &address)).await {
+            Ok(Ok(())) => String::new(),
+            Ok(Err(error)) => error.to_string(),
+            Err(_) => "no answer".to_owned(),
+        };
     ProbeResult { node, address, error }
 }
 
 /// Always uses the network, as other machines must. It speaks as a peer, because a second session of this gateway would
 /// get credit of its own.
-async fn greet(cluster: ClusterId, node: NodeId, address: &str) -> Result<(), ReadError> {
-    let stream = Rc::new(Stream::from(TcpStream::connect(address).await?));
+async fn greet(
+    security: &Security,
+    cluster: ClusterId,
+    node: NodeId,
+    address: &str,
+) -> Result<(), ReadError> {
+    let stream = Rc::new(connect_over_network(security, node, address).await?);
     let hello = Hello { cluster, speaker: Speaker::Peer(NodeId(0)), node };
     quoin_transport::greet(&stream, &mut Inbox::new(&stream), hello).await.map(drop)
 }

@@ -106,7 +106,7 @@ impl Shell {
         let offers_memory = shard == Shard::FIRST && config.local_sockets.is_some();
         let shell = Rc::new(Self {
             core: RefCell::new(core),
-            managers: shared.managers,
+            managers: shared.managers.clone(),
             control: RefCell::new(Control::new(shared.profile)),
             locating: RefCell::default(),
             nodes: RefCell::default(),
@@ -116,6 +116,7 @@ impl Shell {
             routes: Routes {
                 memory: SharedMemory::new(lent_memory, offers_memory, shared.loans),
                 local_sockets: config.local_sockets.clone(),
+                security: shared.managers.security().clone(),
                 tcp_congestion_control: config.tcp_congestion_control.clone(),
             },
             private_memory,

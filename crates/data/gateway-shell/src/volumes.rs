@@ -61,6 +61,7 @@ pub(super) async fn attach(
         // Neither a slow key service nor a slow shard may hold up other volumes. The next question to the shard comes
         // after this reply.
         drop(one_at_a_time);
+        super::manager::learn_nodes(shell, &reply.nodes);
         let Some(wrapped) = convert::wrapped_keys(&reply) else {
             let expected =
                 reply.volume.as_ref().map(|volume| VolumeId(volume.id)).zip(arriving.map(Arc::downgrade));

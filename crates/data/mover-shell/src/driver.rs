@@ -3,9 +3,8 @@
 use crate::Config;
 use crate::attempt::{self, Running};
 use crate::metrics::Metrics;
-use crate::port::Session;
 use crate::repositories::Repositories;
-use crate::restores::{self, Process, Restores};
+use crate::restores::{self, Process, Restores, Session};
 use quoin_api::v1;
 use quoin_mover::{Lookout, Mover, Output, Profile, StallLimits, failed};
 use quoin_rpc::{Managers, Refusal};

@@ -4,7 +4,6 @@
 mod attempt;
 mod driver;
 mod metrics;
-mod port;
 mod repositories;
 mod restores;
 mod service;
@@ -12,7 +11,9 @@ mod service;
 use driver::Driver;
 use metrics::Metrics;
 use quoin_backup_shell::Settings;
-use quoin_rpc::Managers;
+use quoin_rpc::membership::{JoinError, Membership, Past};
+use quoin_rpc::{Managers, connections};
+use quoin_types::identity::{Principal, Role};
 use repositories::Repositories;
 use std::collections::BTreeMap;
 use std::io;
@@ -24,6 +25,8 @@ use tokio_util::sync::CancellationToken;
 
 /// How long a request to a repository is repeated, and how long a job waits for a copy of its snapshot.
 const PATIENCE: Duration = Duration::from_secs(60);
+/// The descriptors that its port may count on. The others are for repositories and storage nodes.
+const FILES_MAX: usize = 512;
 
 /// The settings of a mover.
 #[derive(Clone, Debug)]
@@ -32,6 +35,8 @@ pub struct Config {
     pub name: String,
     /// The cluster managers, `host:port` each.
     pub managers: Vec<String>,
+    /// Its identity, and how it gets one.
+    pub membership: Membership,
     /// Where it serves commands and gateways.
     pub listen: SocketAddr,
     /// Where they reach that, if it is another address.
@@ -58,6 +63,9 @@ pub enum RunError {
     /// An address of a manager is wrong.
     #[error(transparent)]
     Managers(#[from] quoin_rpc::AddressError),
+    /// It cannot join the cluster, or use its identity.
+    #[error(transparent)]
+    Join(#[from] JoinError),
     /// Its port cannot be opened.
     #[error("cannot listen on {0}: {1}")]
     Listen(SocketAddr, io::Error),
@@ -91,11 +99,22 @@ pub async fn run(config: Config, stop: CancellationToken) -> Result<(), RunError
     );
     let (events, received) = tokio::sync::mpsc::unbounded_channel();
     let (sessions, accepted) = tokio::sync::mpsc::unbounded_channel();
-    let driver = Driver::new(&config, address, managers, repositories.clone(), metrics, events.clone());
+    let driver =
+        Driver::new(&config, address, managers.clone(), repositories.clone(), metrics, events.clone());
     tracing::info!(listen = %address, admin = %config.admin_listen, "started");
+    let mut admin = std::pin::pin!(admin);
+    tokio::select! {
+        served = &mut admin => return served.map_err(RunError::Admin),
+        joined = config.membership.begin(&managers, Principal::new(Role::Mover, &config.name), Past::Unused) => joined?,
+        () = stop.cancelled() => return Ok(()),
+    }
+    // The port serves both gRPC and the data plane.
+    let security = managers.security();
+    let incoming =
+        connections::incoming(listener, connections::limits(FILES_MAX), security.clone(), Some(sessions));
     tokio::select! {
         served = admin => served.map_err(RunError::Admin),
-        served = service::serve(port::incoming(listener, sessions), repositories.clone(), events.clone()) => Ok(served?),
+        served = service::serve(incoming, security.clone(), repositories.clone(), events.clone()) => Ok(served?),
         never = repositories.keep_open(&config, &events) => match never {},
         ended = driver.run(received, accepted, &stop) => ended.map_err(RunError::Thread),
     }

@@ -1,21 +1,24 @@
 //! Runs the [`Server`] of restores and its sessions. They have a thread of their own, because they decrypt and hash.
 
 use crate::PATIENCE;
-use crate::port::{GREETING_MAX, Session};
 use crate::repositories::Repositories;
 use bytes::Bytes;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use prometheus_client::metrics::counter::Counter;
 use quoin_api::v1;
 use quoin_backup::Repository;
+use quoin_identity::{Accepted, Security};
 use quoin_mover::{Mark, MarkError, Server, Surroundings};
 use quoin_os::clock;
 use quoin_reader_shell::{Answer, Error as ReadError, Found, Request, Snapshot};
 use quoin_rpc::{Managers, Refusal};
+use quoin_service::admission::Permit;
+use quoin_service::refusals;
 use quoin_transport::{Inbox, Outbox, Stream};
 use quoin_types::block::BlockRun;
 use quoin_types::{ClusterId, SnapshotId, VolumeId};
 use quoin_wire::{Message, ReadResult};
+use std::collections::BTreeSet;
 use std::io;
 use std::ops::Range;
 use std::rc::Rc;
@@ -27,11 +30,16 @@ use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, timeout};
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
+/// How long a new connection may take for its hello.
+const GREETING_MAX: Duration = Duration::from_secs(10);
 const TICK: Duration = Duration::from_secs(1);
 /// A session that takes no replies for this long is ended, because those hold memory that all sessions share.
 const SEND_MAX: Duration = Duration::from_secs(10);
 /// How long the other machine may be silent.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
+
+/// A connection of the data plane.
+pub(crate) type Session = (Accepted, Permit);
 
 /// The way to that thread. Dropping this ends it.
 pub(crate) struct Restores {
@@ -48,6 +56,7 @@ pub(crate) fn start(
     let ((orders, mut ordered), (troubled, troubles)) =
         (watch::channel(Vec::new()), watch::channel(Vec::new()));
     let serve = async move || {
+        let security = process.managers.security().clone();
         let server = Server::new(process, clock::now());
         let (mut running, mut ticks) = (FuturesUnordered::new(), tokio::time::interval(TICK));
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -57,7 +66,7 @@ pub(crate) fn start(
                     Ok(()) => server.on_orders(ordered.borrow_and_update().clone()),
                     Err(_) => return,
                 },
-                Some(session) = sessions.recv() => running.push(serve(&server, session, &served_bytes)),
+                Some(session) = sessions.recv() => running.push(serve(&server, &security, session, &served_bytes)),
                 Some(ended) = running.next() => {
                     if let Err(error) = ended {
                         tracing::debug!(%error, "a session with a reader has ended");
@@ -86,10 +95,11 @@ fn log_news(before: &[v1::RestoreTrouble], now: &[v1::RestoreTrouble]) {
 
 async fn serve(
     server: &Server<Process>,
-    (stream, permit): Session,
+    security: &Security,
+    (Accepted { link, origin, .. }, permit): Session,
     served_bytes: &Counter,
 ) -> Result<(), quoin_transport::ReadError> {
-    let (stream, permit) = (Rc::new(Stream::from(stream)), Arc::new(permit));
+    let (stream, permit) = (Rc::new(Stream::new(link, origin)), Arc::new(permit));
     stream.prepare(None)?;
     stream.end_when_silent(SILENCE_MAX)?;
     let (mut inbox, outbox) = (Inbox::new(&stream), Outbox::new(stream.clone()));
@@ -99,17 +109,24 @@ async fn serve(
         () = permit.displaced() => return Ok(()),
     };
     let Message::Hello(hello) = first else { return Err(strange().into()) };
+    let caller = format!("{} at {}", stream.origin(), stream.peer());
+    if let Err((reason, what)) = quoin_transport::check_visitor(security, stream.origin(), hello.speaker) {
+        refusals::record(reason, caller, what);
+        return Ok(());
+    }
     let (greeting, _call) = (quoin_mover::greet(&hello).ok_or_else(strange)?, permit.begin_call());
     let send = async |message: &Message| {
         outbox.push(message);
         timeout(SEND_MAX, outbox.drain()).await?
     };
     send(&Message::HelloReply(greeting)).await?;
-    let mut answers = FuturesUnordered::new();
+    let (mut answers, mut granted) = (FuturesUnordered::new(), BTreeSet::new());
+    let mut shut_out = std::pin::pin!(quoin_transport::until_shut_out(security, &stream));
     loop {
         // Each request is admitted or refused before the next one is taken.
         tokio::select! {
             biased;
+            error = &mut shut_out => return Err(error.into()),
             Some(reply) = answers.next() => {
                 let reply: quoin_mover::Reply = Option::ok_or_else(reply, strange)?;
                 send(&reply.message).await?;
@@ -119,7 +136,20 @@ async fn serve(
                     served_bytes.inc_by(data.len() as u64);
                 }
             }
-            message = inbox.receive(&stream) => answers.push(server.answer(hello.cluster, message?)),
+            // G1
+            message = inbox.receive(&stream) => match message? {
+                Message::Grant(signed) => match security.accept_grant(stream.origin(), hello.cluster.as_bytes(), &signed) {
+                    Ok(grant) => granted.extend(grant.snapshots),
+                    Err(error) => refusals::record("invalid_grant", &caller, error),
+                },
+                message => match message.snapshot_read().zip(message.refusal_to_reader()) {
+                    Some((id, refusal)) if security.is_required() && !granted.contains(&id.0) => {
+                        refusals::record("no_grant", &caller, format_args!("it has no grant for restore {id}"));
+                        send(&refusal).await?;
+                    }
+                    _ => answers.push(server.answer(hello.cluster, message)),
+                },
+            },
         }
     }
 }

@@ -5,8 +5,9 @@ use crate::repositories::Repositories;
 use futures_util::Stream;
 use quoin_api::v1;
 use quoin_backup::{Error, Series};
+use quoin_identity::Security;
 use quoin_mover::Listed;
-use quoin_rpc::connections::{Connection, Counted};
+use quoin_rpc::connections::{Connection, Guarded, Visitor};
 use quoin_rpc::{Mover, MoverServer, Refusal};
 use std::io;
 use std::sync::Arc;
@@ -27,11 +28,20 @@ struct Service {
 
 pub(crate) async fn serve(
     incoming: impl Stream<Item = io::Result<Connection>>,
+    security: Security,
     repositories: Repositories,
     events: Events,
 ) -> Result<(), tonic::transport::Error> {
     let service = Service { repositories, turns: Arc::new(Semaphore::new(LISTINGS_MAX)), events };
-    let routes = Counted(Routes::new(MoverServer::new(service)).prepare());
+    // Every role may see which backups exist, as it may see the cluster's state.
+    let admit = move |_: &mut _, visitor: &Visitor| {
+        if visitor.origin.principal().is_some() || !security.is_required() {
+            return Ok(());
+        }
+        let (code, message) = ("no_identity".to_owned(), "this cluster requires a certificate".to_owned());
+        Err(Refusal { code, message, hint: String::new() }.into_status(Code::Unauthenticated))
+    };
+    let routes = Guarded(Routes::new(MoverServer::new(service)).prepare(), admit);
     Server::builder().serve_with_incoming(routes, incoming).await
 }
 

@@ -91,8 +91,13 @@ impl Snapshot {
             reader: RefCell::new(reader),
             links: RefCell::default(),
             cluster,
+            routes: Routes {
+                local_sockets: None,
+                memory,
+                tcp_congestion_control: None,
+                security: managers.security().clone(),
+            },
             managers,
-            routes: Routes { local_sockets: None, memory, tcp_congestion_control: None },
             is_locating: Cell::new(false),
             has_outputs: Notify::new(),
         });

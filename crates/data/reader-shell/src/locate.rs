@@ -28,7 +28,9 @@ impl Found {
     /// # Errors
     /// They refuse, or none answers.
     pub async fn ask(managers: &Managers, request: v1::LocateRequest) -> Result<Self, Status> {
-        quoin_rpc::ask!(managers, locate, request).await?.try_into()
+        let location = quoin_rpc::ask!(managers, locate, request).await?;
+        managers.security().learn_nodes(location.nodes.iter().map(|node| (node.node, node.name.as_str())));
+        location.try_into()
     }
 }
 

@@ -78,7 +78,9 @@ impl Link {
         loop {
             let greet = async |stream| self.greet(shared, stream).await;
             let ended =
-                match tokio::time::timeout(CONNECT_MAX, shared.routes.connect(&self.address, greet)).await {
+                match tokio::time::timeout(CONNECT_MAX, shared.routes.connect(self.id, &self.address, greet))
+                    .await
+                {
                     Ok(Ok((stream, inbox, session))) => {
                         pause = RETRY_MIN;
                         self.serve(shared, &stream, inbox, session).await
@@ -129,6 +131,7 @@ impl Link {
         tokio::select! {
             biased;
             () = ended.cancelled() => Ok(()),
+            error = quoin_transport::until_shut_out(&shared.routes.security, stream) => Err(error.into()),
             sent = outbox.run() => Ok(sent?),
             error = receive => Err(error),
         }

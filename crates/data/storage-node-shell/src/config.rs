@@ -1,5 +1,6 @@
 //! The configuration of a storage node.
 
+use quoin_rpc::membership::Membership;
 use quoin_storage_node::node::Limits;
 use quoin_transport::LocalSockets;
 use std::net::SocketAddr;
@@ -21,6 +22,8 @@ pub struct Config {
     pub admin_listen: SocketAddr,
     /// The cluster managers, each as `host:port`.
     pub managers: Vec<String>,
+    /// Its identity, and how it gets one.
+    pub membership: Membership,
     /// The failure domain above the machine.
     pub zone: String,
     /// The name of its machine; `None` for the boot id of the running kernel.

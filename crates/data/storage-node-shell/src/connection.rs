@@ -1,9 +1,12 @@
 //! The data port: sessions of gateways and peers.
 
 use super::{Link, Shell};
+use quoin_identity::{Accepted, Origin};
 use quoin_service::admission::{Admission, Limits, Permit};
 use quoin_service::busy_poll::Load;
 use quoin_service::listener::{Listener, admitted};
+use quoin_service::refusals;
+use quoin_storage_node::node::Node;
 use quoin_transport::{Inbox, Outbox, ReadError, SocketFile, Stream};
 use quoin_types::SessionId;
 use quoin_wire::{Hello, Message};
@@ -11,7 +14,7 @@ use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::net::{TcpListener, UnixListener};
+use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use tokio_util::sync::CancellationToken;
 
 /// How long a new connection may take to identify itself.
@@ -26,21 +29,27 @@ pub(super) struct Listeners {
     pub(super) local: Option<(SocketFile, UnixListener)>,
 }
 
+/// A socket that was just accepted.
+enum Socket {
+    Network(TcpStream),
+    Local(UnixStream),
+}
+
 /// Accepts connections until the node stops.
 pub(super) async fn accept(shell: Rc<Shell>, listeners: Listeners) {
     let admission = Admission::new(Limits::of(shell.budget.connections_max));
     let tcp = Listener::new(listeners.tcp, admission.clone());
     loop {
-        let (stream, permit) = tokio::select! {
-            (stream, permit) = tcp.accept() => (Stream::from(stream), permit),
+        let (socket, permit) = tokio::select! {
+            (stream, permit) = tcp.accept() => (Socket::Network(stream), permit),
             accepted = accept_locally(listeners.local.as_ref(), &admission) => accepted,
             () = shell.stopping.cancelled() => return,
         };
         let shell = shell.clone();
         tokio::task::spawn_local(async move {
-            let peer = stream.peer();
-            if let Err(error) = serve(&shell, stream, &permit).await {
-                tracing::debug!(%peer, %error, "a connection has ended");
+            let peer = if let Socket::Network(stream) = &socket { stream.peer_addr().ok() } else { None };
+            if let Err(error) = serve(&shell, socket, &permit).await {
+                tracing::debug!(?peer, %error, "a connection has ended");
             }
         });
     }
@@ -49,26 +58,39 @@ pub(super) async fn accept(shell: Rc<Shell>, listeners: Listeners) {
 async fn accept_locally(
     local: Option<&(SocketFile, UnixListener)>,
     admission: &Arc<Admission>,
-) -> (Stream, Permit) {
+) -> (Socket, Permit) {
     let Some((_, listener)) = local else { return std::future::pending().await };
     let (stream, permit) = admitted(admission, || async { Ok(listener.accept().await?.0) }).await;
-    (stream.into(), permit)
+    (Socket::Local(stream), permit)
 }
 
-async fn serve(shell: &Shell, mut stream: Stream, permit: &Permit) -> Result<(), ReadError> {
+async fn serve(shell: &Shell, socket: Socket, permit: &Permit) -> Result<(), ReadError> {
+    let security = &shell.routes.security;
     let greet = async {
+        let mut stream = match socket {
+            Socket::Network(stream) => {
+                stream.set_nodelay(true)?;
+                let Accepted { link, origin, .. } = security.accept(stream).await?;
+                Stream::new(link, origin)
+            }
+            Socket::Local(stream) => stream.into(),
+        };
         shell.routes.welcome(&mut stream).await?;
         let mut inbox = Inbox::new(&stream);
         let hello = inbox.receive_first(&stream).await?;
-        Ok::<_, ReadError>((hello, inbox))
+        Ok::<_, ReadError>((stream, hello, inbox))
     };
-    let (hello, mut inbox) = tokio::select! {
+    let (stream, hello, mut inbox) = tokio::select! {
         biased;
         () = permit.displaced() => return Err(io::Error::other("a newer connection needed room").into()),
         greeted = tokio::time::timeout(HELLO_MAX, greet) => greeted.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??,
     };
     let stream = Rc::new(stream);
     let Message::Hello(hello) = hello else { return Err(refuse("the first message is not a hello")) };
+    if let Err((reason, what)) = quoin_transport::check_visitor(security, stream.origin(), hello.speaker) {
+        record_refusal(reason, &stream, &what);
+        return Err(io::Error::new(io::ErrorKind::PermissionDenied, what).into());
+    }
     check(shell, &hello)?;
     permit.set_stranger(false);
     // Only connections that have identified themselves get memory for large data.
@@ -85,10 +107,13 @@ async fn serve(shell: &Shell, mut stream: Stream, permit: &Permit) -> Result<(),
     });
     tracing::debug!(session = %id, speaker = ?hello.speaker, "a session begins");
     let result = tokio::select! {
-        result = receive(shell, id, &stream, &mut inbox, &outbox) => result,
-        result = outbox.run() => result.map_err(ReadError::from),
+        // This comes first, so that nothing more is taken from somebody who is shut out.
+        biased;
+        error = quoin_transport::until_shut_out(security, &stream) => Err(error.into()),
         () = closed.cancelled() => Ok(()),
         () = shell.stopping.cancelled() => Ok(()),
+        result = outbox.run() => result.map_err(ReadError::from),
+        result = receive(shell, id, &stream, &mut inbox, &outbox) => result,
     };
     shell.sessions.borrow_mut().remove(&id);
     shell.event(|node, _| {
@@ -109,10 +134,21 @@ async fn receive(
     loop {
         let mut broken = None;
         let mut load = Load::default();
+        let needs_grants = *stream.origin() != Origin::Local && shell.routes.security.is_required();
         shell.event(|node, now| {
             loop {
                 match inbox.next_message() {
-                    Ok(Some(message)) => {
+                    Ok(Some(Message::Grant(signed))) => take_grant(shell, node, id, stream, signed),
+                    Ok(Some(mut message)) => {
+                        if needs_grants {
+                            message = match node.check_grants(id, message) {
+                                Ok(allowed) => allowed,
+                                Err(denied) => {
+                                    record_refusal("no_grant", stream, denied);
+                                    continue;
+                                }
+                            };
+                        }
                         if load.requests == 0 {
                             shell.brief_syncs.note_messages(Some(id));
                         }
@@ -142,6 +178,17 @@ async fn receive(
         }
         inbox.fill(stream).await?;
     }
+}
+
+fn take_grant(shell: &Shell, node: &mut Node, id: SessionId, stream: &Stream, signed: bytes::Bytes) {
+    match shell.routes.security.accept_grant(stream.origin(), node.identity().cluster.as_bytes(), &signed) {
+        Ok(grant) => node.on_grant(id, &grant, signed),
+        Err(error) => record_refusal("invalid_grant", stream, error),
+    }
+}
+
+fn record_refusal(reason: &str, stream: &Stream, what: impl std::fmt::Display) {
+    refusals::record(reason, format_args!("{} at {}", stream.origin(), stream.peer()), what);
 }
 
 fn check(shell: &Shell, hello: &Hello) -> Result<(), ReadError> {

@@ -67,6 +67,9 @@ pub enum RunError {
     /// No address of a cluster manager is usable.
     #[error(transparent)]
     Managers(#[from] quoin_rpc::AddressError),
+    /// It cannot join the cluster, or use its identity.
+    #[error(transparent)]
+    Join(#[from] quoin_rpc::membership::JoinError),
     /// The disk failed while running, so the process ends (rule E4).
     #[error(transparent)]
     Fatal(#[from] Fatal),
@@ -154,6 +157,7 @@ async fn run_local(config: Config, asked_to_stop: CancellationToken) -> Result<(
         memory: SharedMemory::new(started.node.engine().landing().clone(), local.is_some(), loans),
         local_sockets: config.local_sockets.clone(),
         tcp_congestion_control: config.tcp_congestion_control.clone(),
+        security: started.managers.security().clone(),
     };
     let shell = Rc::new(Shell {
         node: RefCell::new(Some(started.node)),

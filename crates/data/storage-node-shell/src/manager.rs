@@ -52,7 +52,7 @@ async fn heartbeats(shell: &Shell, interval: Duration) {
                     });
                 }
                 if let Some(registration) = registration
-                    && let Err(error) = start::register(&shell.managers, &registration).await
+                    && let Err(error) = start::register(&shell.managers, &registration, true).await
                 {
                     tracing::error!(%error, "the cluster managers no longer accept this node");
                     return shell.shutdown.cancel();
@@ -92,7 +92,9 @@ async fn watch_once(shell: &Shell, cataloguer: &Cataloguer) -> Result<(), Status
         .agent_stream(async |mut client| Ok(client.watch_replicas(request.clone()).await?.into_inner()))
         .await?;
     let mut whole = ReplicaAssignments::default();
-    let take = |next| {
+    let take = |next: ReplicaAssignments| {
+        let nodes = next.roster.iter().flat_map(|roster| &roster.nodes);
+        shell.managers.security().learn_nodes(nodes.map(|node| (node.id, node.name.as_str())));
         whole.update(next);
         cataloguer.take(&whole);
         let assignments = convert::assignments(&whole);

@@ -48,13 +48,18 @@ pub(super) async fn connect_all(shell: Rc<Shell>, mut wanted: UnboundedReceiver<
 
 async fn pull(shell: &Shell, id: PullId, source: &Source) -> Result<(), ReadError> {
     let timed_out = |_| io::Error::from(io::ErrorKind::TimedOut);
-    let connect = shell.routes.connect(&source.address, async |stream| greet(shell, source, stream).await);
-    let (stream, mut inbox) = tokio::time::timeout(PEER_CONNECT_MAX, connect).await.map_err(timed_out)??;
+    let connect =
+        shell.routes.connect(source.node, &source.address, async |stream| greet(shell, source, stream).await);
+    let (stream, mut inbox, knows_grants) =
+        tokio::time::timeout(PEER_CONNECT_MAX, connect).await.map_err(timed_out)??;
     let outbox = Outbox::new(stream.clone());
     if let Some(peer) = shell.peers.borrow_mut().get_mut(&id) {
         peer.outbox = Some(outbox.clone());
     }
-    shell.event(|node, now| node.on_peer_connected(id, now));
+    shell.event(|node, now| {
+        node.grant_for_pull(id).iter().filter(|_| knows_grants).for_each(|grant| outbox.push(grant));
+        node.on_peer_connected(id, now)
+    });
     let receive = async {
         loop {
             let mut broken = None;
@@ -79,18 +84,23 @@ async fn pull(shell: &Shell, id: PullId, source: &Source) -> Result<(), ReadErro
     };
     tokio::select! {
         result = receive => result,
+        error = quoin_transport::until_shut_out(&shell.routes.security, &stream) => Err(error.into()),
         result = outbox.run() => result.map_err(ReadError::from),
     }
 }
 
-/// Begins a session with a peer.
-async fn greet(shell: &Shell, source: &Source, stream: Stream) -> Result<(Rc<Stream>, Inbox), ReadError> {
+/// Begins a session with a peer, and says whether it knows grants.
+async fn greet(
+    shell: &Shell,
+    source: &Source,
+    stream: Stream,
+) -> Result<(Rc<Stream>, Inbox, bool), ReadError> {
     let own = shell.node.borrow().as_ref().map(|node| *node.identity());
     let Some(own) = own else { return Err(io::Error::other("this storage node is stopping").into()) };
     let stream = Rc::new(stream);
     let mut inbox = Inbox::new(&stream);
     inbox.land_in(shell.routes.memory.landing().clone());
     let hello = Hello { cluster: own.cluster, speaker: Speaker::Peer(own.node), node: source.node };
-    quoin_transport::greet(&stream, &mut inbox, hello).await?;
-    Ok((stream, inbox))
+    let reply = quoin_transport::greet(&stream, &mut inbox, hello).await?;
+    Ok((stream, inbox, reply.knows_readers))
 }

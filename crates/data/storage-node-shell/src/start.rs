@@ -8,10 +8,12 @@ use quoin_api::v1::{RegisterNodeReply, RegisterNodeRequest};
 use quoin_disk::OsDir;
 use quoin_os::clock;
 use quoin_replication::Timing;
-use quoin_rpc::{Managers, is_unreachable};
+use quoin_rpc::membership::Past;
+use quoin_rpc::{Managers, is_distrust, is_unreachable};
 use quoin_storage_node::agent::{self, Agent};
 use quoin_storage_node::node::{Node, NodeIdentity};
 use quoin_store::{Engine, Identity, Opened, Options};
+use quoin_types::identity::{Principal, Role};
 use quoin_types::{ClusterId, DiskId, InstanceId, NodeId, StartMark};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -40,15 +42,21 @@ pub(super) async fn start(config: &Config, address: &str, budget: &Budget) -> Re
     let managers = Managers::remembered_in(dir.clone(), &config.managers)?;
     let instance = InstanceId(random_id()?);
     let process = registration(config, address, instance, budget);
+    let own = Principal::new(Role::StorageNode, &config.name);
     let unopened = match Engine::look_at(dir.clone(), None) {
         Err(quoin_store::Error::NotFormatted) => {
+            config.membership.begin(&managers, own, Past::Unused).await?;
             format(config, &managers, &agent::ask_to_format(&process), dir.as_ref()).await?;
             Engine::look_at(dir.clone(), None)
         }
-        looked_at => looked_at,
+        Ok(unopened) => {
+            config.membership.begin(&managers, own, Past::HasData).await?;
+            Ok(unopened)
+        }
+        failed => failed,
     };
     let unopened = unopened.map_err(disk_error(config))?;
-    register(&managers, &agent::ask_to_start(&process, &unopened)).await?;
+    register(&managers, &agent::ask_to_start(&process, &unopened), may_join(config)).await?;
     let options = Options {
         journal_file_bytes: config.journal_file_bytes,
         journal_files: config.journal_files,
@@ -72,7 +80,7 @@ pub(super) async fn start(config: &Config, address: &str, budget: &Budget) -> Re
         "the disk is open"
     );
     let registration = agent::report_start(&process, &engine);
-    let reply = register(&managers, &registration).await?;
+    let reply = register(&managers, &registration, may_join(config)).await?;
     let identity = engine.identity();
     let identity =
         NodeIdentity { cluster: identity.cluster, node: NodeId(reply.node), disk: identity.disk, boot };
@@ -89,7 +97,7 @@ async fn format(
     registration: &RegisterNodeRequest,
     dir: &dyn quoin_disk::Dir,
 ) -> Result<(), RunError> {
-    let reply = register(managers, registration).await?;
+    let reply = register(managers, registration, may_join(config)).await?;
     let cluster = ClusterId::from_slice(&reply.cluster_id)
         .ok_or_else(|| RunError::Refused("it did not name its cluster".into()))?;
     let identity = new_identity(config, cluster)?;
@@ -169,10 +177,16 @@ fn admin_address(listen: SocketAddr, data_address: &str) -> String {
     }
 }
 
-/// Registers. Tries again for as long as no cluster manager can be reached.
+fn may_join(config: &Config) -> bool {
+    config.membership.join.is_some()
+}
+
+/// Registers. Tries again for as long as no cluster manager can be reached, and if it `may_join`, also until its identity
+/// is accepted.
 pub(super) async fn register(
     managers: &Managers,
     request: &RegisterNodeRequest,
+    may_join: bool,
 ) -> Result<RegisterNodeReply, RunError> {
     let mut has_warned = false;
     loop {
@@ -188,6 +202,7 @@ pub(super) async fn register(
                 }
                 tokio::time::sleep(ASK_AGAIN).await;
             }
+            Err(status) if may_join && is_distrust(&status) => tokio::time::sleep(5 * ASK_AGAIN).await,
             Err(status) => return Err(RunError::Refused(status.message().into())),
         }
     }

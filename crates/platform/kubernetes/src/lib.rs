@@ -36,6 +36,8 @@ use tokio_util::sync::CancellationToken;
 pub struct Config {
     /// The cluster managers, as `host:port`.
     pub managers: Vec<String>,
+    /// The CSI controller's identity file, which need not exist yet.
+    pub identity: Option<std::path::PathBuf>,
     /// Where `/healthz`, `/readyz` and `/metrics` are served.
     pub admin_listen: SocketAddr,
     /// What it does.
@@ -101,6 +103,9 @@ type Result<T, E = Error> = std::result::Result<T, E>;
 /// It cannot start. Later failures are logged, counted and retried.
 pub async fn run(config: Config, stop: CancellationToken) -> Result<()> {
     let (kubernetes, managers) = (Kubernetes::from_environment().await?, Managers::new(&config.managers)?);
+    if let Some(path) = config.identity {
+        quoin_rpc::membership::share(path, managers.security().clone());
+    }
     let mut registry = Registry::default();
     let work = operate(config.duties, &kubernetes, &managers, &mut registry);
     let admin =

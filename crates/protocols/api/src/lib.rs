@@ -6,6 +6,7 @@ pub mod convert;
 mod difference;
 mod history;
 pub mod packed;
+mod trust;
 
 /// Package `quoin.v1`.
 #[allow(missing_docs, clippy::all, unused_qualifications, unreachable_pub)]

@@ -1,26 +1,32 @@
-//! Limits the connections of a gRPC port, which tonic does not.
+//! Accepts the connections of a gRPC port, finds out who has opened them, and limits them, which tonic does not.
 //!
 //! A connection must begin its first call soon. Afterwards it is only closed if it has no call in progress when room is
 //! needed, and its client then connects again for the next one.
 
-use futures_util::Stream;
+use crate::Refusal;
+use crate::ending::Ending;
+use futures_util::{Stream, StreamExt, stream};
 use http_body_util::BodyExt;
-use quoin_service::admin;
+use quoin_identity::{Accepted, Origin, Protocol, Security};
 use quoin_service::admission::{Admission, Limits, Permit};
 use quoin_service::listener::Listener;
+use quoin_service::{admin, refusals};
 use std::convert::Infallible;
-use std::io::{self, IoSlice};
-use std::pin::Pin;
+use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::mpsc::UnboundedSender;
 use tonic::body::Body;
 use tonic::codegen::{BoxFuture, Service, http};
 use tonic::service::Routes;
 use tonic::transport::server::Connected;
+use tonic::{Code, Status};
 
+/// How much of a refused call's path is logged.
+const PATH_CHARS_MAX: usize = 80;
 /// How long a new connection may take to send the headers of its first call.
 const FIRST_CALL_MAX: Duration = Duration::from_secs(10);
 /// The most connections. A storage node, a gateway and a CSI plugin have up to two each.
@@ -36,103 +42,102 @@ pub fn limits(open_files: usize) -> Limits {
     Limits { strangers_max: STRANGERS_MAX, ..Limits::of(free.clamp(16, CONNECTIONS_MAX)) }
 }
 
-/// The connections that are admitted. They must be served by [`Counted`].
-pub fn incoming(socket: TcpListener, limits: Limits) -> impl Stream<Item = io::Result<Connection>> {
-    futures_util::stream::unfold(Listener::new(socket, Admission::new(limits)), async |listener| {
-        let (stream, permit) = listener.accept().await;
-        Some((Connection::new(stream, permit), listener))
-    })
-}
+/// An accepted connection. It fails once it is displaced, has taken too long for its first call, or is no longer trusted.
+pub type Connection = Ending<Arc<Visitor>>;
 
-/// A socket that fails once it is displaced, or has taken too long for its first call.
-pub struct Connection {
-    stream: TcpStream,
+/// Who has opened a connection.
+pub struct Visitor {
+    /// What it has proven.
+    pub origin: Origin,
+    /// Where it comes from.
+    pub address: SocketAddr,
+    /// Whether it may keep the connection. In a secure cluster, that takes a certificate.
+    may_stay: bool,
     permit: Arc<Permit>,
-    /// `None` once it has ended.
-    end: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
 }
 
-impl Connection {
-    /// Wraps a socket that was just admitted.
-    ///
-    /// # Errors
-    /// The socket has failed.
-    pub fn new(stream: TcpStream, permit: Permit) -> io::Result<Self> {
-        // Without this, an answer in two pieces is 40 ms late.
-        stream.set_nodelay(true)?;
-        let permit = Arc::new(permit);
-        let watched = permit.clone();
-        let end = async move {
-            let _ = tokio::time::timeout(FIRST_CALL_MAX, watched.displaced()).await;
-            if !watched.is_stranger() {
-                watched.displaced().await;
-            }
-        };
-        Ok(Self { stream, permit, end: Some(Box::pin(end)) })
-    }
-
-    fn stream(&mut self, context: &mut Context<'_>) -> io::Result<Pin<&mut TcpStream>> {
-        self.end.take_if(|end| end.as_mut().poll(context).is_ready());
-        match self.end {
-            Some(_) => Ok(Pin::new(&mut self.stream)),
-            None => Err(io::Error::new(io::ErrorKind::TimedOut, "the connection makes no call")),
-        }
+impl Visitor {
+    /// Refuses one whose certificate does not count.
+    pub fn check(&self) -> Result<(), Status> {
+        let Origin::Untrusted(why) = &self.origin else { return Ok(()) };
+        let hint = "join again with a new token from `quoin token create`".to_owned();
+        let message = format!("the caller is refused: {why}");
+        Err(Refusal { code: why.code().to_owned(), message, hint }.into_status(Code::Unauthenticated))
     }
 }
 
 impl Connected for Connection {
-    type ConnectInfo = Arc<Permit>;
+    type ConnectInfo = Arc<Visitor>;
 
-    fn connect_info(&self) -> Arc<Permit> {
-        self.permit.clone()
+    fn connect_info(&self) -> Arc<Visitor> {
+        self.about.clone()
     }
 }
 
-impl AsyncRead for Connection {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        buffer: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        self.stream(context)?.poll_read(context, buffer)
-    }
+/// Takes the connections that do not want gRPC.
+pub type Others = UnboundedSender<(Accepted, Permit)>;
+
+/// The connections that are admitted, after their handshakes. They must be served by [`Guarded`].
+pub fn incoming(
+    socket: TcpListener,
+    limits: Limits,
+    security: Security,
+    others: Option<Others>,
+) -> impl Stream<Item = io::Result<Connection>> {
+    let listener = Listener::new(socket, Admission::new(limits));
+    let accepted = stream::unfold(listener, async |listener| Some((listener.accept().await, listener)));
+    // Each has a task, so that one that stalls holds up no other. The admission limits their number.
+    let greeted = accepted
+        .map(move |(stream, permit)| tokio::spawn(greet(stream, permit, security.clone(), others.clone())));
+    greeted.buffer_unordered(usize::MAX).filter_map(async |greeted| greeted.ok().flatten().map(Ok))
 }
 
-impl AsyncWrite for Connection {
-    fn poll_write(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        bytes: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        self.stream(context)?.poll_write(context, bytes)
+async fn greet(
+    stream: TcpStream,
+    permit: Permit,
+    security: Security,
+    others: Option<Others>,
+) -> Option<Connection> {
+    // Without this, an answer in two pieces is 40 ms late.
+    stream.set_nodelay(true).ok()?;
+    let (address, mut first_call) = (stream.peer_addr().ok()?, Box::pin(tokio::time::sleep(FIRST_CALL_MAX)));
+    let accepted = tokio::select! {
+        accepted = security.accept(stream) => accepted.ok()?,
+        () = permit.displaced() => return None,
+        () = &mut first_call => return None,
+    };
+    if let Some(others) = others.filter(|_| accepted.protocol != Protocol::Grpc) {
+        // The process may be stopping.
+        let _ = others.send((accepted, permit));
+        return None;
     }
-
-    fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        slices: &[IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        self.stream(context)?.poll_write_vectored(context, slices)
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        self.stream.is_write_vectored()
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(context)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_shutdown(context)
-    }
+    let (Accepted { link, origin, .. }, permit) = (accepted, Arc::new(permit));
+    let (shut_out, watched) = (security.until_shut_out(&origin), permit.clone());
+    let is_too_slow = async move {
+        first_call.await;
+        watched.is_stranger()
+    };
+    let watched = permit.clone();
+    let end = async move {
+        tokio::select! {
+            () = watched.displaced() => {}
+            () = shut_out => {}
+            true = is_too_slow => {}
+        }
+    };
+    let may_stay = origin.principal().is_some() || !security.is_required();
+    Some(Ending::new(link, end, Arc::new(Visitor { origin, address, may_stay, permit })))
 }
 
-/// Services whose calls keep their connection from being displaced, until the last message of the answer.
+/// Services, and what checks each call before its body is read. A call that is allowed keeps its connection from being
+/// displaced, until the last message of the answer.
 #[derive(Clone)]
-pub struct Counted(pub Routes);
+pub struct Guarded<G>(pub Routes, pub G);
 
-impl Service<http::Request<Body>> for Counted {
+impl<G> Service<http::Request<Body>> for Guarded<G>
+where
+    G: Fn(&mut http::Request<Body>, &Visitor) -> Result<(), Status>,
+{
     type Response = http::Response<Body>;
     type Error = Infallible;
     type Future = BoxFuture<Self::Response, Infallible>;
@@ -141,8 +146,20 @@ impl Service<http::Request<Body>> for Counted {
         Service::<http::Request<Body>>::poll_ready(&mut self.0, context)
     }
 
-    fn call(&mut self, request: http::Request<Body>) -> Self::Future {
-        let call = request.extensions().get::<Arc<Permit>>().map(Permit::begin_call);
+    fn call(&mut self, mut request: http::Request<Body>) -> Self::Future {
+        let visitor =
+            request.extensions().get::<Arc<Visitor>>().cloned().expect("tonic adds it to every request");
+        if let Err(status) = visitor.check().and_then(|()| self.1(&mut request, &visitor)) {
+            let Refusal { code, message, .. } = Refusal::from(&status);
+            let path: String = request.uri().path().chars().take(PATH_CHARS_MAX).collect();
+            refusals::record(
+                &code,
+                format_args!("{} at {}", visitor.origin, visitor.address),
+                format_args!("{path}: {message}"),
+            );
+            return Box::pin(std::future::ready(Ok(status.into_http())));
+        }
+        let call = visitor.may_stay.then(|| visitor.permit.begin_call());
         let answer = self.0.call(request);
         let keeping_call = move |frame| {
             let _ = &call;

@@ -2,10 +2,13 @@
 //! whichever cluster manager answers. The messages are in `quoin_api`.
 
 pub mod connections;
+mod connector;
+mod ending;
 pub mod headers;
 mod known;
 pub mod known_file;
 mod managers;
+pub mod membership;
 mod movers;
 pub mod names;
 mod peers;
@@ -18,17 +21,20 @@ mod generated {
     tonic::include_proto!("quoin.v1");
 }
 
+pub use connector::{Connector, explain};
 pub use generated::agent_client::AgentClient;
 pub use generated::agent_server::{Agent, AgentServer};
 pub use generated::cluster_client::ClusterClient;
 pub use generated::cluster_server::{Cluster, ClusterServer};
+pub use generated::identity_client::IdentityClient;
+pub use generated::identity_server::{Identity, IdentityServer};
 pub use generated::mover_client::MoverClient;
 pub use generated::mover_server::{Mover, MoverServer};
 pub use generated::raft_client::RaftClient;
 pub use generated::raft_server::{Raft, RaftServer};
 pub use managers::{ANSWER_BYTES_MAX, REQUEST_BYTES_MAX};
 pub use managers::{
-    AddressError, AgentAttempt, Attempt, Managers, agent_client, cluster_client, is_unreachable,
+    AddressError, AgentAttempt, Attempt, Managers, agent_client, cluster_client, is_distrust, is_unreachable,
 };
 pub use movers::list_backups;
 pub use refusal::Refusal;

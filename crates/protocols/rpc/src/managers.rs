@@ -6,10 +6,12 @@
 
 use crate::headers::Link;
 use crate::peers::{Peer, Peers, Preferred};
-use crate::{AgentClient, ClusterClient, RequestId};
+use crate::{AgentClient, ClusterClient, IdentityClient, Refusal, RequestId};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use quoin_api::v1::{HeartbeatReply, ListVolumesRequest, Volume};
 use quoin_disk::Dir;
+use quoin_identity::Security;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tonic::service::interceptor::InterceptedService;
@@ -43,6 +45,9 @@ pub type Attempt = ClusterClient<InterceptedService<Link, RequestId>>;
 /// The same for the service that storage nodes and gateways use.
 pub type AgentAttempt = AgentClient<InterceptedService<Link, RequestId>>;
 
+/// The same for the service through which members join.
+pub(crate) type IdentityAttempt = IdentityClient<InterceptedService<Link, RequestId>>;
+
 /// A client of all managers of one cluster. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Managers {
@@ -59,6 +64,8 @@ struct Inner {
     /// The last manager that did not answer a heartbeat in time, and how many more heartbeats avoid it even if it
     /// leads: it may be unreachable from here alone.
     shunned: Mutex<(String, usize)>,
+    /// Whether the log says that the managers do not accept this process.
+    is_refused: AtomicBool,
 }
 
 /// The address is not a `host:port`, or no address was given.
@@ -83,13 +90,18 @@ impl Managers {
 
     fn with(addresses: &[String], dir: Option<Arc<dyn Dir>>) -> Result<Self, AddressError> {
         let (configured, peers) = (addresses.to_vec(), Peers::new(addresses, dir)?);
-        let (current, heartbeats, shunned) = Default::default();
-        Ok(Self { inner: Arc::new(Inner { configured, peers, current, heartbeats, shunned }) })
+        let (current, heartbeats, shunned, is_refused) = Default::default();
+        Ok(Self { inner: Arc::new(Inner { configured, peers, current, heartbeats, shunned, is_refused }) })
     }
 
     /// The addresses, as given.
     pub fn addresses(&self) -> &[String] {
         &self.inner.configured
+    }
+
+    /// The identity with which they are called. There is none until somebody sets one.
+    pub fn security(&self) -> &Security {
+        &self.inner.peers.security
     }
 
     /// Tries `call` on each manager, at most once, until one is available. `call` makes one request, which is
@@ -114,28 +126,55 @@ impl Managers {
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        let id = RequestId::new()?;
+        self.race(request, |link, id, request| method(attempt(link, id), request)).await
+    }
+
+    /// Like [`Managers::call`], for the service through which members join.
+    pub(crate) async fn identity<Q: Clone, T, F>(
+        &self,
+        request: Q,
+        method: impl Fn(IdentityAttempt, Q) -> F,
+    ) -> Result<T, Status>
+    where
+        F: Future<Output = Result<Response<T>, Status>>,
+    {
+        let client = |link, id: &RequestId| {
+            IdentityClient::with_interceptor(link, id.clone()).max_decoding_message_size(ANSWER_BYTES_MAX)
+        };
+        self.race(request, |link, id, request| method(client(link, id), request)).await
+    }
+
+    async fn race<Q: Clone, T, F>(
+        &self,
+        request: Q,
+        method: impl Fn(Link, &RequestId, Q) -> F,
+    ) -> Result<T, Status>
+    where
+        F: Future<Output = Result<Response<T>, Status>>,
+    {
+        let (id, mut refusal) = (RequestId::new()?, None);
         let Inner { peers, current, .. } = &*self.inner;
         let (mut unasked, mut attempts) = (peers.starting_at(current).into_iter(), FuturesUnordered::new());
         loop {
             if let Some(peer) = unasked.next() {
                 let link = peers.link(&peer.calls);
-                let answer = method(attempt(link.clone(), &id), request.clone());
+                let answer = method(link.clone(), &id, request.clone());
                 attempts.push(async move { (peers.accept(&peer, &link, answer.await).await, peer) });
             }
             let Ok(Some((answer, peer))) = tokio::time::timeout(ASK_NEXT_AFTER, attempts.next()).await else {
                 continue;
             };
             match answer {
-                Err(status) if is_unreachable(&status) => {
+                Err(status) if is_unreachable(&status) || is_distrust(&status) => {
+                    let silence =
+                        Status::unavailable(format!("no cluster manager answers: {}", status.message()));
+                    refusal = refusal.or(Some(status).filter(is_distrust));
                     if unasked.len() == 0 && attempts.is_empty() {
-                        return Err(Status::unavailable(format!(
-                            "no cluster manager answers: {}",
-                            status.message()
-                        )));
+                        return Err(self.give_up(refusal, silence));
                     }
                 }
                 answer => {
+                    self.inner.is_refused.store(false, Ordering::Relaxed);
                     current.set(&peer.address);
                     return answer.map(Response::into_inner);
                 }
@@ -246,23 +285,58 @@ impl Managers {
     ) -> Result<T, Status> {
         let peers = &self.inner.peers;
         let all = peers.starting_at(preferred);
-        let mut last = Status::unavailable("no cluster manager answers");
+        let (mut last, mut refusal) = (Status::unavailable("no cluster manager answers"), None);
         for (index, peer) in all.iter().enumerate() {
             let link = peers.link(channel(peer));
             let answer = call(peer.clone(), link.clone()).await;
             match peers.accept(peer, &link, answer).await {
-                Err(status) if is_unreachable(&status) => {
+                Err(status) if is_unreachable(&status) || is_distrust(&status) => {
                     // What a manager has said explains more than a connection that failed.
-                    if index == 0 || link.answerer().is_some() {
+                    if is_distrust(&status) {
+                        refusal = Some(status);
+                    } else if index == 0 || link.answerer().is_some() {
                         last = status;
                     }
                     preferred.pass(&peer.address, &all[(index + 1) % all.len()].address);
                 }
-                answer => return answer,
+                answer => {
+                    self.inner.is_refused.store(false, Ordering::Relaxed);
+                    return answer;
+                }
             }
         }
-        Err(last)
+        Err(self.give_up(refusal, last))
     }
+
+    /// No manager has served a call. Most callers just try again, so a refusal is logged here, once.
+    fn give_up(&self, refusal: Option<Status>, silence: Status) -> Status {
+        let Some(status) = refusal else { return silence };
+        if !self.inner.is_refused.swap(true, Ordering::Relaxed) {
+            let Refusal { message, hint, .. } = Refusal::from(&status);
+            tracing::error!(
+                error = message,
+                hint,
+                "this process and the cluster managers do not trust each other"
+            );
+        }
+        status
+    }
+
+    /// For a caller that reports refusals by itself.
+    pub(crate) fn quiet(self) -> Self {
+        self.inner.is_refused.store(true, Ordering::Relaxed);
+        self
+    }
+
+    /// Ends when the history of what the managers have said may be abandoned.
+    pub(crate) fn history_changes(&self) -> impl Future<Output = ()> + use<> {
+        self.inner.peers.history_changes()
+    }
+}
+
+/// Whether one side does not accept the other's identity. That may be the fault of this manager alone.
+pub fn is_distrust(status: &Status) -> bool {
+    status.code() == Code::Unauthenticated
 }
 
 fn attempt(link: Link, id: &RequestId) -> Attempt {

@@ -3,15 +3,17 @@
 use crate::headers::Link;
 use crate::known::{Known, Untrusted};
 use crate::managers::{AddressError, is_unreachable};
-use crate::{known_file, names};
+use crate::{Connector, explain, known_file, names};
 use quoin_api::v1::{History, KnownManagers};
 use quoin_disk::Dir;
+use quoin_identity::Security;
+use quoin_types::identity::Role;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::watch;
-use tonic::Status;
 use tonic::transport::{Channel, Endpoint};
+use tonic::{Code, Status};
 
 /// How long a connection attempt may take.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -31,14 +33,15 @@ pub(crate) struct Peer {
 }
 
 impl Peer {
-    fn new(address: &str) -> Result<Arc<Self>, AddressError> {
+    fn new(address: &str, security: &Security) -> Result<Arc<Self>, AddressError> {
         let endpoint = Endpoint::from_shared(format!("http://{address}"))
             .map_err(|_| AddressError { address: address.to_owned() })?
             .connect_timeout(CONNECT_TIMEOUT)
             .http2_keep_alive_interval(Duration::from_secs(2))
             .keep_alive_timeout(Duration::from_secs(2))
             .keep_alive_while_idle(false);
-        let connector = names::connector(address);
+        let connector =
+            Connector { tcp: names::connector(address), security: security.clone(), server: Role::Manager };
         let streams = endpoint.connect_with_connector_lazy(connector.clone());
         let calls = endpoint.timeout(CALL_TIMEOUT).connect_with_connector_lazy(connector);
         Ok(Arc::new(Self { address: address.to_owned(), calls, streams, is_logged: AtomicBool::new(false) }))
@@ -66,6 +69,7 @@ impl Preferred {
 /// The configured managers, and those that were learned.
 #[derive(Debug)]
 pub(crate) struct Peers {
+    pub(crate) security: Security,
     known: watch::Sender<Known>,
     /// What is on the disk, for clients that have one.
     saved: Option<watch::Receiver<KnownManagers>>,
@@ -74,7 +78,9 @@ pub(crate) struct Peers {
 
 impl Peers {
     pub(crate) fn new(configured: &[String], dir: Option<Arc<dyn Dir>>) -> Result<Self, AddressError> {
-        let peers: Vec<_> = configured.iter().map(|address| Peer::new(address)).collect::<Result<_, _>>()?;
+        let security = Security::default();
+        let peers: Vec<_> =
+            configured.iter().map(|address| Peer::new(address, &security)).collect::<Result<_, _>>()?;
         if peers.is_empty() {
             return Err(AddressError { address: String::new() });
         }
@@ -89,7 +95,7 @@ impl Peers {
             tokio::spawn(known_file::keep(dir, news, sender));
             saved
         });
-        let all = Self { known, saved, peers: Mutex::new(peers) };
+        let all = Self { security, known, saved, peers: Mutex::new(peers) };
         all.update_peers();
         Ok(all)
     }
@@ -97,7 +103,11 @@ impl Peers {
     fn update_peers(&self) {
         let mut peers = lock(&self.peers);
         let peer = |address: &String| {
-            peers.iter().find(|peer| peer.address == *address).cloned().or_else(|| Peer::new(address).ok())
+            peers
+                .iter()
+                .find(|peer| peer.address == *address)
+                .cloned()
+                .or_else(|| Peer::new(address, &self.security).ok())
         };
         *peers = self.known.borrow().addresses().filter_map(peer).collect();
     }
@@ -137,7 +147,16 @@ impl Peers {
         link: &Link,
         result: Result<T, Status>,
     ) -> Result<T, Status> {
-        let Some(answerer) = link.answerer() else { return result };
+        let Some(answerer) = link.answerer() else {
+            return result.map_err(|status| explain(status, Role::Manager, &peer.address));
+        };
+        // A manager refuses a stranger before it says who it is.
+        if result
+            .as_ref()
+            .is_err_and(|status| matches!(status.code(), Code::Unauthenticated | Code::PermissionDenied))
+        {
+            return result;
+        }
         let history = answerer.history.as_ref();
         let mut checked = Ok(());
         let is_news = self.known.send_if_modified(|known| {

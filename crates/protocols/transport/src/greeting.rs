@@ -1,7 +1,10 @@
 //! Begins a session with a storage node.
 
 use crate::{Inbox, Outbox, ReadError, Stream};
-use quoin_wire::{Hello, HelloReply, Message};
+use quoin_identity::{Origin, Security};
+use quoin_types::NodeId;
+use quoin_types::identity::Role;
+use quoin_wire::{Hello, HelloReply, Message, Speaker};
 use std::io;
 use std::rc::Rc;
 
@@ -20,4 +23,32 @@ pub async fn greet(stream: &Rc<Stream>, inbox: &mut Inbox, hello: Hello) -> Resu
                 .into())
         }
     }
+}
+
+/// Checks that whoever has opened a connection may do so, and is what its hello says.
+///
+/// # Errors
+/// The reason, as a word for programs and a text for people.
+pub fn check_visitor(
+    security: &Security,
+    origin: &Origin,
+    speaker: Speaker,
+) -> Result<(), (&'static str, String)> {
+    let principal = match origin {
+        Origin::Anonymous if security.is_required() => {
+            return Err(("no_identity", "this cluster requires a certificate".to_owned()));
+        }
+        Origin::Local | Origin::Anonymous => return Ok(()),
+        Origin::Untrusted(why) => return Err((why.code(), why.to_string())),
+        Origin::Known(peer) => &peer.certified.principal,
+    };
+    let fits = match speaker {
+        // A gateway that probes a node speaks as a peer that no grant names.
+        Speaker::Gateway(_) | Speaker::Peer(NodeId(0)) => principal.role == Role::Gateway,
+        Speaker::Peer(id) => security.may_be_node(id, principal),
+        Speaker::Reader => {
+            matches!(principal.role, Role::Admin | Role::Controller | Role::Mover | Role::Gateway)
+        }
+    };
+    if fits { Ok(()) } else { Err(("not_allowed", format!("{principal} may not speak as {speaker:?}"))) }
 }

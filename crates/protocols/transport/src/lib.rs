@@ -14,12 +14,13 @@ mod socket;
 mod stream;
 #[cfg(test)]
 mod testing;
+mod tls;
 mod unix;
 
-pub use greeting::greet;
+pub use greeting::{check_visitor, greet};
 pub use inbox::{Inbox, ReadError};
 pub use outbox::{Outbox, Queue};
-pub use routes::Routes;
+pub use routes::{Routes, connect_over_network, until_shut_out};
 use sharing::Side;
 pub use sharing::{Loans, SharedMemory};
 pub use socket::Socket;

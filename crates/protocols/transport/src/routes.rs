@@ -1,6 +1,9 @@
 //! Connects processes: through a Unix socket if the other one is on this machine, otherwise over the network.
 
 use crate::{LocalSockets, ReadError, SharedMemory, Side, Stream};
+use quoin_identity::{HandshakeError, Link, Origin, Protocol, Security};
+use quoin_types::NodeId;
+use quoin_types::identity::Role;
 use std::io;
 use std::rc::Rc;
 use std::time::Duration;
@@ -18,16 +21,19 @@ pub struct Routes {
     pub memory: Rc<SharedMemory>,
     /// TCP's congestion control over the network; `None` for the kernel's default.
     pub tcp_congestion_control: Option<String>,
+    /// This process's identity, for the network.
+    pub security: Security,
 }
 
 impl Routes {
-    /// Connects to a process, and begins a session with `greet`. If that fails within the machine, it is tried over the
+    /// Connects to a storage node or a mover, and begins a session with `greet`. If that fails within the machine, it is tried over the
     /// network.
     ///
     /// # Errors
     /// Those of the attempt over the network.
     pub async fn connect<T>(
         &self,
+        node: NodeId,
         address: &str,
         greet: impl AsyncFn(Stream) -> Result<T, ReadError>,
     ) -> Result<T, ReadError> {
@@ -41,7 +47,7 @@ impl Routes {
                 Err(error) => tracing::debug!(address, %error, "no local connection; using the network"),
             }
         }
-        let stream = Stream::from(TcpStream::connect(address).await?);
+        let stream = connect_over_network(&self.security, node, address).await?;
         self.prepare(&stream)?;
         greet(stream).await
     }
@@ -61,6 +67,40 @@ impl Routes {
     }
 }
 
+/// Connects to a storage node or a mover with TLS. While the cluster is open, either side may lack a certificate, and
+/// then it is plain text.
+///
+/// # Errors
+/// It cannot be reached, or is not who it should be.
+pub async fn connect_over_network(security: &Security, node: NodeId, address: &str) -> io::Result<Stream> {
+    let mut socket = TcpStream::connect(address).await?;
+    if security.has_authority() || security.is_required() {
+        socket.set_nodelay(true)?;
+        let role = if node.is_mover() { Role::Mover } else { Role::StorageNode };
+        match security.connect(socket, role, Protocol::Frames).await {
+            Ok((_, peer)) if !node.is_mover() && !security.may_be_node(node, &peer.certified.principal) => {
+                return Err(HandshakeError::Other(peer.certified.principal.to_string()).into());
+            }
+            Ok((link, peer)) => return Ok(Stream::new(link, Origin::Known(peer))),
+            Err(error) if security.is_required() => return Err(error),
+            Err(_) => socket = TcpStream::connect(address).await?,
+        }
+    }
+    Ok(Stream::new(Link::Plain(socket), Origin::Anonymous))
+}
+
+/// Ends when a connection is no longer allowed: its other end was revoked, or has no certificate and needs one.
+pub fn until_shut_out(security: &Security, stream: &Stream) -> impl Future<Output = io::Error> + use<> {
+    let changed = security.until_shut_out(stream.origin());
+    let is_already = *stream.origin() == Origin::Anonymous && security.is_required();
+    async move {
+        if !is_already {
+            changed.await;
+        }
+        io::Error::new(io::ErrorKind::PermissionDenied, "the cluster no longer trusts this connection")
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -69,7 +109,7 @@ mod tests {
     use tokio::net::TcpListener;
 
     async fn is_local(routes: &Routes, address: &str) -> bool {
-        let is_unix = routes.connect(address, async |stream| Ok(stream.is_unix())).await;
+        let is_unix = routes.connect(NodeId(1), address, async |stream| Ok(stream.is_unix())).await;
         is_unix.unwrap()
     }
 
@@ -77,9 +117,14 @@ mod tests {
     async fn both_ends_notice_a_machine_that_is_gone() {
         let tcp = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let memory = SharedMemory::new(Arc::default(), false, Loans::default());
-        let routes = Routes { local_sockets: None, memory, tcp_congestion_control: None };
+        let routes = Routes {
+            local_sockets: None,
+            memory,
+            tcp_congestion_control: None,
+            security: Security::default(),
+        };
         let address = tcp.local_addr().unwrap().to_string();
-        let connected = routes.connect(&address, async |stream| Ok(stream)).await.unwrap();
+        let connected = routes.connect(NodeId(1), &address, async |stream| Ok(stream)).await.unwrap();
         let mut accepted = Stream::from(tcp.accept().await.unwrap().0);
         routes.welcome(&mut accepted).await.unwrap();
         for stream in [connected, accepted] {
@@ -96,6 +141,7 @@ mod tests {
             local_sockets: Some(LocalSockets::new(dir.path().to_owned())),
             memory: SharedMemory::new(Arc::default(), false, Loans::default()),
             tcp_congestion_control: None,
+            security: Security::default(),
         };
         assert!(!is_local(&routes, &address).await, "there is no socket yet");
         let (file, listener) = routes.local_sockets.as_ref().unwrap().listen(&address).unwrap();
@@ -112,7 +158,7 @@ mod tests {
             is_local = is_local(&routes, &address) => assert!(is_local),
         }
         // If the session is refused locally, the network is tried as well.
-        let refused = routes.connect(&address, async |stream| match stream.is_unix() {
+        let refused = routes.connect(NodeId(1), &address, async |stream| match stream.is_unix() {
             true => Err(io::Error::other("another process").into()),
             false => Ok(()),
         });

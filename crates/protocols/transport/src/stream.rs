@@ -1,15 +1,19 @@
-//! A connection of the data plane: TCP, or a Unix socket within the machine.
+//! A connection of the data plane: TCP with or without TLS, or a Unix socket within the machine.
 
 use crate::sharing::{SharedMemory, Sharing, Side};
+use crate::tls::Tls;
 use crate::{Queue, Socket};
-use bytes::BytesMut;
+use bytes::{BufMut, BytesMut};
+use quoin_identity::{Link, Origin};
 use rustix::net::{Shutdown, shutdown, sockopt};
+use std::cell::RefCell;
 use std::io::{self, IoSlice, IoSliceMut};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::io::Interest;
 use tokio::net::{TcpStream, UnixStream};
+use tokio_rustls::TlsStream;
 
 /// The unit of the kernel's keepalive times.
 const SECOND: Duration = Duration::from_secs(1);
@@ -26,6 +30,9 @@ pub struct Stream {
     kind: Kind,
     /// The memory shared with the peer.
     sharing: Option<Rc<Sharing>>,
+    /// Only over TCP.
+    tls: Option<Box<RefCell<Tls>>>,
+    origin: Origin,
 }
 
 #[derive(Debug)]
@@ -58,13 +65,13 @@ impl MovingStream {
 
 impl From<TcpStream> for Stream {
     fn from(stream: TcpStream) -> Self {
-        Self { kind: Kind::Tcp(stream), sharing: None }
+        Self { kind: Kind::Tcp(stream), sharing: None, tls: None, origin: Origin::Anonymous }
     }
 }
 
 impl From<UnixStream> for Stream {
     fn from(stream: UnixStream) -> Self {
-        Self { kind: Kind::Unix(stream), sharing: None }
+        Self { kind: Kind::Unix(stream), sharing: None, tls: None, origin: Origin::Local }
     }
 }
 
@@ -78,6 +85,35 @@ impl AsFd for Stream {
 }
 
 impl Stream {
+    /// A connection whose other end has proven this.
+    pub fn new(link: Link, origin: Origin) -> Self {
+        fn split(
+            socket: TcpStream,
+            session: impl Into<rustls::Connection>,
+        ) -> (TcpStream, Option<Box<RefCell<Tls>>>) {
+            (socket, Some(Box::new(RefCell::new(Tls::new(session.into())))))
+        }
+        let (socket, tls) = match link {
+            Link::Plain(socket) => (socket, None),
+            Link::Tls(stream) => match *stream {
+                TlsStream::Client(stream) => {
+                    let (socket, session) = stream.into_inner();
+                    split(socket, session)
+                }
+                TlsStream::Server(stream) => {
+                    let (socket, session) = stream.into_inner();
+                    split(socket, session)
+                }
+            },
+        };
+        Self { kind: Kind::Tcp(socket), sharing: None, tls, origin }
+    }
+
+    /// Who is at the other end.
+    pub fn origin(&self) -> &Origin {
+        &self.origin
+    }
+
     /// Prepares a data connection: small frames are sent without delay. TCP within the machine is not paced. Over a
     /// network it uses `congestion_control`, or the kernel's default.
     ///
@@ -110,7 +146,10 @@ impl Stream {
     /// # Errors
     /// The socket failed.
     pub fn depart(self) -> io::Result<MovingStream> {
-        assert!(self.sharing.is_none(), "a connection that shares memory stays with its thread");
+        assert!(
+            self.sharing.is_none() && self.tls.is_none(),
+            "a session of the data plane stays with its thread"
+        );
         Ok(match self.kind {
             Kind::Tcp(stream) => MovingStream { socket: stream.into_std()?.into(), is_unix: false },
             Kind::Unix(stream) => MovingStream { socket: stream.into_std()?.into(), is_unix: true },
@@ -197,6 +236,9 @@ impl Stream {
     /// # Errors
     /// The socket failed.
     pub async fn readable(&self) -> io::Result<()> {
+        if self.tls.as_ref().is_some_and(|tls| tls.borrow().has_more) {
+            return Ok(());
+        }
         match &self.kind {
             Kind::Tcp(stream) => stream.readable().await,
             Kind::Unix(stream) => stream.readable().await,
@@ -208,6 +250,16 @@ impl Stream {
     /// # Errors
     /// Those of [`TcpStream::try_read_buf`]: [`io::ErrorKind::WouldBlock`] if nothing has arrived.
     pub fn try_read(&self, buffer: &mut BytesMut) -> io::Result<usize> {
+        match &self.tls {
+            Some(tls) => {
+                let room = buffer.capacity() - buffer.len();
+                tls.borrow_mut().read(room, |raw| self.receive(raw), |plain| buffer.extend_from_slice(plain))
+            }
+            None => self.receive(buffer),
+        }
+    }
+
+    fn receive(&self, buffer: &mut BytesMut) -> io::Result<usize> {
         let room = buffer.capacity() - buffer.len();
         self.try_read_with(room, || match &self.kind {
             Kind::Tcp(stream) => stream.try_read_buf(buffer),
@@ -220,17 +272,22 @@ impl Stream {
     /// # Errors
     /// Those of [`Stream::try_read`].
     pub fn try_read_into(&self, room: &mut [u8]) -> io::Result<usize> {
+        if let Some(tls) = &self.tls {
+            let mut rest = room;
+            return tls.borrow_mut().read(rest.len(), |raw| self.receive(raw), |plain| rest.put_slice(plain));
+        }
         self.try_read_with(room.len(), || match &self.kind {
             Kind::Tcp(stream) => stream.try_read(room),
             Kind::Unix(stream) => stream.try_read(room),
         })
     }
 
-    /// Reads what has arrived into one room after the other. They must not all be empty.
+    /// Reads what has arrived into one room after the other. They must not all be empty. Only in plain text.
     ///
     /// # Errors
     /// Those of [`Stream::try_read`].
     pub fn try_read_vectored(&self, rooms: &mut [IoSliceMut<'_>]) -> io::Result<usize> {
+        assert!(self.tls.is_none(), "encrypted data must be decrypted first");
         self.try_read_with(rooms.iter().map(|room| room.len()).sum(), || match &self.kind {
             Kind::Tcp(stream) => stream.try_read_vectored(rooms),
             Kind::Unix(stream) => stream.try_read_vectored(rooms),
@@ -268,9 +325,17 @@ impl Socket for Stream {
     }
 
     fn try_write_vectored(&self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
-        match &self.kind {
-            Kind::Tcp(stream) => Socket::try_write_vectored(stream, slices),
-            Kind::Unix(stream) => Socket::try_write_vectored(stream, slices),
+        match (&self.kind, &self.tls) {
+            (Kind::Tcp(stream), Some(tls)) => tls.borrow_mut().write(stream, slices),
+            (Kind::Tcp(stream), None) => Socket::try_write_vectored(stream, slices),
+            (Kind::Unix(stream), _) => Socket::try_write_vectored(stream, slices),
+        }
+    }
+
+    fn try_flush(&self) -> io::Result<bool> {
+        match (&self.kind, &self.tls) {
+            (Kind::Tcp(stream), Some(tls)) => tls.borrow_mut().flush(stream),
+            _ => Ok(true),
         }
     }
 

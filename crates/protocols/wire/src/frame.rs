@@ -88,6 +88,7 @@ pub(crate) mod kind {
     pub(super) const CHANGES: u8 = 35;
     pub(super) const CHANGES_REPLY: u8 = 36;
     pub(super) const ERASE: u8 = 37;
+    pub(super) const GRANT: u8 = 38;
 }
 
 /// Appends a message's header and meta to `out`. Returns the data to send behind them; it may be empty.
@@ -166,6 +167,10 @@ fn put_meta(message: &Message, out: &mut BytesMut) -> (u8, Bytes) {
         Message::Erase(erase) => put_zero(erase, kind::ERASE, out),
         Message::Snapshot(snapshot) => put_snapshot(snapshot, out),
         Message::Sync => kind::SYNC,
+        Message::Grant(signed) => {
+            out.list(signed, |out, byte| out.put_u8(*byte));
+            kind::GRANT
+        }
         Message::Positions(positions) => put_positions(positions, out),
         Message::Refused(refused) => {
             out.put_u64_le(refused.replica.0);
@@ -536,6 +541,7 @@ pub(crate) fn get_message(kind: u8, mut fields: Fields, data: Bytes) -> Result<M
             snapshot: SnapshotId(f.u64()?),
         }),
         kind::SYNC => Message::Sync,
+        kind::GRANT => Message::Grant(f.list(1, Fields::u8)?.into()),
         kind::POSITIONS => Message::Positions(Positions {
             credit: f.u64()?,
             used: f.u64()?,

@@ -58,6 +58,40 @@ pub enum Message {
     ReadSnapshotReply(ReadReply),
     Changes(Changes),
     ChangesReply(ChangesReply),
+    /// A manager's signed permission for what follows, which this crate does not look into (rule G1). Only for nodes
+    /// that [know readers](HelloReply::knows_readers).
+    Grant(Bytes),
+}
+
+impl Message {
+    /// The snapshot that it reads or asks about, if it needs no attachment (rule N7).
+    pub fn snapshot_read(&self) -> Option<SnapshotId> {
+        match self {
+            Self::ReadSnapshot(read) => Some(read.snapshot),
+            Self::Changes(asked) => asked.of.snapshot(),
+            _ => None,
+        }
+    }
+
+    /// The answer that refuses such a message. Its reader then asks the managers again.
+    pub fn refusal_to_reader(&self) -> Option<Self> {
+        match *self {
+            Self::ReadSnapshot(ReadSnapshot { id, replica, .. }) => {
+                Some(Self::ReadSnapshotReply(ReadReply {
+                    id,
+                    replica,
+                    result: ReadResult::Refused(Refusal::WrongState),
+                }))
+            }
+            Self::Changes(Changes { id, replica, of, .. }) => Some(Self::ChangesReply(ChangesReply {
+                id,
+                replica,
+                snapshot: Some(of.snapshot()?),
+                result: Err(Refusal::WrongState),
+            })),
+            _ => None,
+        }
+    }
 }
 
 /// The side that opened a connection.
@@ -95,7 +129,7 @@ pub struct HelloReply {
     pub boot: BootId,
     /// Whether the node understands [`Message::WriteZeros`]. Older nodes do not send this field.
     pub knows_write_zeros: bool,
-    /// The same for [`Message::ReadSnapshot`] and [`Message::Changes`].
+    /// The same for [`Message::ReadSnapshot`], [`Message::Changes`] and [`Message::Grant`].
     pub knows_readers: bool,
 }
 

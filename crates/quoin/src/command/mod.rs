@@ -9,10 +9,12 @@ pub(crate) mod csi;
 pub(crate) mod disk;
 pub(crate) mod events;
 pub(crate) mod gateway;
+pub(crate) mod identity;
 mod image;
 pub(crate) mod key;
 mod keys;
 mod labels;
+pub(crate) mod login;
 pub(crate) mod man_pages;
 pub(crate) mod manager;
 mod mover;
@@ -23,6 +25,7 @@ mod results;
 pub(crate) mod snapshot;
 pub(crate) mod standby;
 pub(crate) mod status;
+pub(crate) mod token;
 pub(crate) mod volume;
 mod wait;
 
@@ -49,6 +52,9 @@ pub(crate) fn run(cli: Cli, matches: &ArgMatches) -> Result<(), Failure> {
         Command::Quota(args) => quota::run(args),
         Command::Events(args) => block_on(events::run(args)),
         Command::Manager(args) => manager::run(args),
+        Command::Identity(args) => identity::run(args),
+        Command::Token(args) => token::run(args),
+        Command::Login(args) => block_on(login::run(args)),
         Command::Status(args) => block_on(status::run(args)),
         Command::Disk(args) => disk::run(args),
         Command::Attach(command) => attach::run(command, matches),

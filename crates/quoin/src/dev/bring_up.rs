@@ -1,5 +1,6 @@
 //! Brings a dev cluster up, step by step: from started processes to a volume that clients can use.
 
+use super::layout::Layout;
 use super::member::Role;
 use super::probe;
 use super::say::Say;
@@ -34,9 +35,16 @@ pub(crate) struct BringUp {
 }
 
 impl BringUp {
-    pub(crate) fn new(state: State, size: Size, size_was_given: bool, say: Say) -> Result<Self, Failure> {
+    pub(crate) fn new(
+        layout: &Layout,
+        state: State,
+        size: Size,
+        size_was_given: bool,
+        say: Say,
+    ) -> Result<Self, Failure> {
         let manager = Some(state.manager_addresses().join(","));
-        let client = Client::new(&ClientArgs { manager, output: Output::Table })?;
+        let identity = state.secure.then(|| layout.ca().display().to_string());
+        let client = Client::new(&ClientArgs { manager, identity, output: Output::Table })?;
         Ok(Self { state, client, size, size_was_given, say, deadline: Instant::now() + TIMEOUT })
     }
 

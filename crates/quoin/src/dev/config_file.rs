@@ -29,6 +29,11 @@ fn table(layout: &Layout, state: &State, member: &MemberState) -> Table {
     }
     set("admin_listen", member.admin.to_string());
     set("heartbeat_interval", HEARTBEAT_INTERVAL.to_owned());
+    if state.secure && member.role == Role::ClusterManager {
+        set("ca", layout.ca().display().to_string());
+    } else if state.secure {
+        set("identity", layout.identity(member.member()).display().to_string());
+    }
     if matches!(member.role, Role::StorageNode | Role::Gateway) {
         // Each process stands for a machine that can be lost.
         set("machine", member.name.clone());

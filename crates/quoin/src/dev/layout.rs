@@ -89,6 +89,14 @@ impl Layout {
         self.dir.join(format!("config/{member}.toml"))
     }
 
+    pub(crate) fn ca(&self) -> PathBuf {
+        self.dir.join("config/ca.pem")
+    }
+
+    pub(crate) fn identity(&self, member: Member) -> PathBuf {
+        self.dir.join(format!("config/{member}.pem"))
+    }
+
     pub(crate) fn keys(&self) -> PathBuf {
         self.dir.join(KEYS_DIR)
     }

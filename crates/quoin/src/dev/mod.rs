@@ -15,6 +15,7 @@ mod process;
 mod repository;
 mod respawn;
 mod say;
+mod secure;
 mod shut_down;
 mod signals;
 pub(crate) mod state;
@@ -80,6 +81,9 @@ struct RunArgs {
     /// The size of vol1, rounded up to whole blocks of 4 KiB [default: 4GiB]
     #[arg(long)]
     size: Option<Size>,
+    /// Create the cluster with a CA, so that everybody needs a certificate
+    #[arg(long)]
+    secure: bool,
     /// Start afresh: remove the directory's data
     #[arg(long)]
     reset: bool,
@@ -145,7 +149,7 @@ async fn supervise(dir: &Path, args: &RunArgs, say: Say) -> Result<(), Failure> 
     if size != requested {
         say.progress(&format!("--size is {}", size_text(requested, size)));
     }
-    let bring_up = BringUp::new(state.clone(), size, args.size.is_some(), say)?;
+    let bring_up = BringUp::new(&layout, state.clone(), size, args.size.is_some(), say)?;
     let mut supervisor = Supervisor::new(layout, state, respawn, say, events);
     let mut outcome = supervisor.start_all();
     if outcome.is_ok() {
@@ -204,6 +208,9 @@ fn prepare(layout: &Layout, args: &RunArgs) -> Result<State, Failure> {
     state.supervisor_pid = Some(std::process::id());
     layout.make_dirs()?;
     config_file::write_all(layout, &state)?;
+    if state.secure {
+        secure::prepare(layout, &state)?;
+    }
     check_access_file(state.portal.access_file(layout).as_deref())?;
     state.save(&layout.state())?;
     Ok(state)
@@ -232,10 +239,13 @@ impl Supervisor {
         let program = program();
         let is_default = std::fs::canonicalize(DEV_DIR).is_ok_and(|dir| dir == self.layout.dir());
         let dir = if is_default { String::new() } else { format!(" --dir {}", self.layout.dir().display()) };
-        let managers = match is_default {
+        let mut managers = match is_default {
             true => String::new(),
             false => format!(" --manager {}", self.state.manager_addresses().join(",")),
         };
+        if self.state.secure && !is_default {
+            managers.push_str(&format!(" --identity {}", self.layout.ca().display()));
+        }
         let victim = self.state.of(Role::StorageNode).last().map_or(1, |node| node.n);
         let writes = (volume.size_bytes / 65536).clamp(1, 16384);
         let fill = format!("qemu-img bench -w -f raw -t none -s 65536 -d 16 -c {writes} {uri}");

@@ -49,6 +49,7 @@ pub(crate) fn plan(args: &RunArgs, former: Option<&State>) -> Result<State, Fail
         .collect::<Result<_, Failure>>()?;
     let mut state = State::new(VOLUME, durability, members);
     state.portal = portal;
+    state.secure = secure(args, former)?;
     Ok(state)
 }
 
@@ -125,6 +126,16 @@ fn durability(args: &RunArgs, former: Option<&State>) -> Result<quoin_types::Dur
         ))
         .hint("leave --durability out, or start afresh with --reset")),
         _ => Ok(had),
+    }
+}
+
+fn secure(args: &RunArgs, former: Option<&State>) -> Result<bool, Failure> {
+    match former {
+        Some(state) if args.secure && !state.secure => {
+            Err(Failure::bad_usage("the cluster was created without --secure")
+                .hint("leave it out, or start afresh with --reset"))
+        }
+        _ => Ok(former.map_or(args.secure, |state| state.secure)),
     }
 }
 

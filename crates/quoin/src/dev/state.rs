@@ -28,6 +28,9 @@ pub(crate) struct State {
     durability: String,
     /// How a client reaches the volume.
     uri: String,
+    /// Whether everybody needs a certificate.
+    #[serde(default)]
+    pub(crate) secure: bool,
     #[serde(flatten)]
     pub(crate) portal: Portal,
     /// Every process.
@@ -68,6 +71,7 @@ impl State {
             volume: volume.to_owned(),
             durability: durability.to_string(),
             uri: String::new(),
+            secure: false,
             portal: Portal::default(),
             members,
         };

@@ -1,17 +1,24 @@
 //! The options of `quoin csi controller`.
 
 use super::value::{Endpoint, HostPort, List, LogFilter};
-use super::{Logging, Settings, options};
+use super::{Logging, Settings, membership, options};
 use crate::failure::Failure;
 use quoin_csi::controller::Config;
 use quoin_service::logging::LogFormat;
 use std::net::SocketAddr;
+use std::path::PathBuf;
 
 options! { CsiControllerOptions, CsiControllerSettings {
     /// The socket on which CSI is served: unix:///PATH
     endpoint: Endpoint = "CSI_ENDPOINT", "URI";
     /// The cluster managers: HOST:PORT,HOST:PORT,…
     managers: List<HostPort> = "QUOIN_MANAGERS", "LIST";
+    /// The file with a token from `quoin token create`. Needed only until this process has joined
+    join: PathBuf = "QUOIN_JOIN", "FILE";
+    /// The cluster's CA certificates, if `join` is a Kubernetes service account token
+    join_ca: PathBuf = "QUOIN_JOIN_CA", "FILE";
+    /// The file in which it keeps its key and certificate; required with `join`
+    identity: PathBuf = "QUOIN_IDENTITY", "FILE";
     /// Where /healthz, /readyz and /metrics are served [default: nowhere]
     admin_listen: SocketAddr = "QUOIN_ADMIN_LISTEN", "IP:PORT";
     /// The most volumes that are published to one node; 0 for any number
@@ -29,6 +36,7 @@ impl Settings for CsiControllerSettings {
         let config = Config {
             endpoint: self.endpoint.get()?.0,
             managers: self.managers.get()?.0.into_iter().map(|address| address.0).collect(),
+            membership: membership::resolve([&self.identity, &self.join, &self.join_ca], None)?,
             admin_listen: self.admin_listen.optional()?,
             volumes_per_node: self.volumes_per_node.get()?,
         };

@@ -16,6 +16,8 @@ options! { CsiNodeOptions, CsiNodeSettings {
     name: MemberName = "QUOIN_NAME", "NAME";
     /// The cluster managers: HOST:PORT,HOST:PORT,…
     managers: List<HostPort> = "QUOIN_MANAGERS", "LIST";
+    /// The identity file of this node's gateway, which it shares
+    identity: PathBuf = "QUOIN_IDENTITY", "FILE";
     /// Where `quoin attach-daemon` reaches the gateway: unix:///PATH or HOST:PORT
     gateway: GatewayAddress = "QUOIN_GATEWAY", "ADDRESS", default "unix:///run/quoin/nbd.sock";
     /// Kubelet's directory; the plugin refuses to start if it is the wrong one [default: not checked]
@@ -40,6 +42,7 @@ impl Settings for CsiNodeSettings {
             endpoint: self.endpoint.get()?.0,
             name: self.name.get()?.0,
             managers: self.managers.get()?.0.into_iter().map(|address| address.0).collect(),
+            identity: self.identity.optional()?,
             gateway: self.gateway.get()?.0,
             kubelet_dir: self.kubelet_dir.optional()?,
             volumes_per_node: self.volumes_per_node.optional()?,

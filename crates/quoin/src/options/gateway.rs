@@ -6,7 +6,7 @@ use super::value::{
     ClientCertificatesMode, CongestionControl, FileMode, HostPort, List, LogFilter, MachineName, MemberName,
     TlsMode, is_wildcard,
 };
-use super::{Logging, Settings, busy_poll, options, shutdown_wait};
+use super::{Logging, Settings, busy_poll, membership, options, shutdown_wait};
 use crate::failure::Failure;
 use crate::units::duration::Period;
 use crate::units::size::Size;
@@ -35,6 +35,12 @@ options! { GatewayOptions, GatewaySettings {
     admin_listen: SocketAddr = "QUOIN_ADMIN_LISTEN", "IP:PORT", default "127.0.0.1:7421";
     /// The cluster managers: HOST:PORT,HOST:PORT,…
     managers: List<HostPort> = "QUOIN_MANAGERS", "LIST";
+    /// The file with a token from `quoin token create`. Needed only until this process has joined
+    join: PathBuf = "QUOIN_JOIN", "FILE";
+    /// The cluster's CA certificates, if `join` is a Kubernetes service account token
+    join_ca: PathBuf = "QUOIN_JOIN_CA", "FILE";
+    /// The file in which it keeps its key and certificate [default: identity.pem in data_dir]
+    identity: PathBuf = "QUOIN_IDENTITY", "FILE";
     /// The name of this machine, as for the storage nodes on it [default: the id of its running kernel]
     machine: MachineName = "QUOIN_MACHINE", "NAME";
     /// TLS for NBD clients: off, available, or required (for TCP only: Unix sockets have their permissions)
@@ -114,6 +120,10 @@ impl Settings for GatewaySettings {
             socket_mode: self.socket_mode.get()?.0,
             admin_listen: self.admin_listen.get()?,
             managers: self.managers.get()?.0.into_iter().map(|address| address.0).collect(),
+            membership: membership::resolve(
+                [&self.identity, &self.join, &self.join_ca],
+                Some(&self.data_dir.get()?),
+            )?,
             machine: self.machine.optional()?.map(|name| name.0),
             tls: self.tls()?,
             iscsi: self.iscsi()?,

@@ -1,16 +1,19 @@
 //! The options of `quoin cluster-manager`.
 
 use super::setting::Setting;
-use super::value::{HostPort, List, LogFilter, Value};
+use super::value::{HostPort, List, LogFilter, Name, Value};
 use super::{Logging, Settings, options};
 use crate::failure::Failure;
 use crate::units::duration::Period;
 use quoin_cluster::Naming;
+use quoin_identity::Authority;
+use quoin_kubernetes::TokenReviews;
 use quoin_manager_shell::{Config, Peer};
 use quoin_service::logging::LogFormat;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 options! { ManagerOptions, ManagerSettings {
@@ -24,6 +27,10 @@ options! { ManagerOptions, ManagerSettings {
     admin_listen: SocketAddr = "QUOIN_ADMIN_LISTEN", "IP:PORT", default "127.0.0.1:7401";
     /// All managers, including this one: 1=HOST:PORT,2=HOST:PORT,…
     peers: List<PeerAddress> = "QUOIN_PEERS", "LIST";
+    /// The file from `quoin identity init`, the same on all managers; two while one replaces the other [default: no security]
+    ca: List<PathBuf> = "QUOIN_CA", "LIST";
+    /// On Kubernetes, the namespace whose pods may join with their service accounts
+    join_namespace: Name = "QUOIN_JOIN_NAMESPACE", "NAME";
     /// The length of a Raft tick: a leader is replaced after 10 to 20 ticks of silence
     tick: Period = "QUOIN_TICK", "DURATION", default "100ms";
     /// How often storage nodes and gateways report; three missed reports make them unreachable
@@ -101,6 +108,8 @@ impl Settings for ManagerSettings {
             listen: self.listen.get()?,
             admin_listen: self.admin_listen.get()?,
             peers,
+            ca: self.ca.optional()?.map(|files| files.0).unwrap_or_default(),
+            voucher: self.join_namespace.optional()?.map(|Name(name)| Arc::new(TokenReviews::new(name)) as _),
             tick: self.tick.get_if(is_tick, "a tick is 5ms to 5s")?.0,
             heartbeat_interval: heartbeat(&self.heartbeat_interval)?,
             replace_after: self.replace_after.get_if(is_absence, "it is at least 1s")?.0,
@@ -110,6 +119,22 @@ impl Settings for ManagerSettings {
             },
         };
         Ok((config, Logging::of(&self.log, &self.log_format)?))
+    }
+
+    fn check(config: &Config) -> Result<(), Failure> {
+        for path in &config.ca {
+            Authority::load(path).map_err(|error| {
+                let hint = match error.is_missing() {
+                    true => format!(
+                        "copy it from another manager; for a new cluster, create it once with `quoin identity init --to {}`",
+                        path.display()
+                    ),
+                    false => "it needs a CA's certificate and key in PEM, and the manager's user must be able to read it".to_owned(),
+                };
+                Failure::bad_usage(format!("option `ca`: {error}")).hint(hint)
+            })?;
+        }
+        Ok(())
     }
 }
 

@@ -10,6 +10,7 @@ pub(crate) mod csi_node;
 pub(crate) mod file;
 pub(crate) mod gateway;
 pub(crate) mod manager;
+pub(crate) mod membership;
 pub(crate) mod mover;
 pub(crate) mod operator;
 pub(crate) mod setting;

@@ -2,7 +2,7 @@
 
 use super::manager::heartbeat;
 use super::value::{HostPort, List, LogFilter, MemberName, is_wildcard};
-use super::{Logging, Settings, options};
+use super::{Logging, Settings, membership, options};
 use crate::failure::Failure;
 use crate::units::duration::Period;
 use crate::units::rate::Rate;
@@ -10,6 +10,7 @@ use quoin_mover_shell::Config;
 use quoin_service::logging::LogFormat;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::time::Duration;
 
 /// At this rate, a pack takes two minutes.
@@ -20,6 +21,12 @@ options! { MoverOptions, MoverSettings {
     name: MemberName = "QUOIN_NAME", "NAME";
     /// The cluster managers: HOST:PORT,HOST:PORT,…
     managers: List<HostPort> = "QUOIN_MANAGERS", "LIST";
+    /// The file with a token from `quoin token create`. Needed only until this process has joined
+    join: PathBuf = "QUOIN_JOIN", "FILE";
+    /// The cluster's CA certificates, if `join` is a Kubernetes service account token
+    join_ca: PathBuf = "QUOIN_JOIN_CA", "FILE";
+    /// The file in which it keeps its key and certificate; required with `join`
+    identity: PathBuf = "QUOIN_IDENTITY", "FILE";
     /// Where restores are served to gateways, and commands such as `quoin backup list`
     listen: SocketAddr = "QUOIN_LISTEN", "IP:PORT", default "127.0.0.1:7470";
     /// Where gateways and commands reach this mover [default: listen]
@@ -66,6 +73,7 @@ impl Settings for MoverSettings {
         let config = Config {
             name: self.name.get()?.0,
             managers: self.managers.get()?.0.into_iter().map(|address| address.0).collect(),
+            membership: membership::resolve([&self.identity, &self.join, &self.join_ca], None)?,
             listen,
             advertise,
             admin_listen: self.admin_listen.get()?,

@@ -9,11 +9,14 @@ use quoin_kubernetes::{Config, Duties, is_local_path};
 use quoin_service::logging::LogFormat;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::time::Duration;
 
 options! { OperatorOptions, OperatorSettings {
     /// The cluster managers: HOST:PORT,HOST:PORT,…
     managers: List<HostPort> = "QUOIN_MANAGERS", "LIST";
+    /// The identity file of the CSI controller beside it, which it shares
+    identity: PathBuf = "QUOIN_IDENTITY", "FILE";
     /// The namespace of Quoin's own pods
     namespace: Name = "QUOIN_NAMESPACE", "NAME", default "quoin-system";
     /// The Kubernetes node that this process runs on, so that it notices when it is cut off
@@ -89,7 +92,12 @@ impl Settings for OperatorSettings {
             policies: self.policies.optional()?.map(|policies| policies.0).unwrap_or_default(),
         };
         let managers = self.managers.get()?.0.into_iter().map(|address| address.0).collect();
-        let config = Config { managers, admin_listen: self.admin_listen.get()?, duties };
+        let config = Config {
+            managers,
+            identity: self.identity.optional()?,
+            admin_listen: self.admin_listen.get()?,
+            duties,
+        };
         Ok((config, Logging::of(&self.log, &self.log_format)?))
     }
 }

@@ -114,6 +114,11 @@ impl<T> Setting<T> {
         Self { key, variable, given, kind: PhantomData }
     }
 
+    /// The value as it was written.
+    pub(crate) fn text(&self) -> Option<&str> {
+        self.given.as_ref().map(|(text, _)| text.as_str())
+    }
+
     /// A line of a configuration file, or nothing if there is no value.
     pub(crate) fn to_toml(&self) -> String {
         let Some((text, source)) = &self.given else { return String::new() };

@@ -4,7 +4,7 @@ use super::manager::heartbeat;
 use super::value::{
     CongestionControl, HostPort, List, LogFilter, MachineName, MemberName, Name, is_wildcard,
 };
-use super::{Logging, Settings, busy_poll, options, shutdown_wait};
+use super::{Logging, Settings, busy_poll, membership, options, shutdown_wait};
 use crate::failure::Failure;
 use crate::units::duration::Period;
 use crate::units::rate::Rate;
@@ -31,6 +31,12 @@ options! { StorageNodeOptions, StorageNodeSettings {
     admin_listen: SocketAddr = "QUOIN_ADMIN_LISTEN", "IP:PORT", default "127.0.0.1:7411";
     /// The cluster managers: HOST:PORT,HOST:PORT,…
     managers: List<HostPort> = "QUOIN_MANAGERS", "LIST";
+    /// The file with a token from `quoin token create`. Needed only until this process has joined
+    join: PathBuf = "QUOIN_JOIN", "FILE";
+    /// The cluster's CA certificates, if `join` is a Kubernetes service account token
+    join_ca: PathBuf = "QUOIN_JOIN_CA", "FILE";
+    /// The file in which it keeps its key and certificate [default: identity.pem in data_dir]
+    identity: PathBuf = "QUOIN_IDENTITY", "FILE";
     /// The failure domain above the machine: a rack, a room, a site
     zone: Name = "QUOIN_ZONE", "NAME", default "default";
     /// The machine that this node is on, so that copies are placed on different machines [default: the id of its running kernel]
@@ -82,6 +88,10 @@ impl Settings for StorageNodeSettings {
             advertise: self.advertised()?,
             admin_listen: self.admin_listen.get()?,
             managers: self.managers.get()?.0.into_iter().map(|address| address.0).collect(),
+            membership: membership::resolve(
+                [&self.identity, &self.join, &self.join_ca],
+                Some(&self.data_dir.get()?),
+            )?,
             zone: self.zone.get()?.0,
             machine: self.machine.optional()?.map(|name| name.0),
             capacity_bytes: match self.capacity.optional()? {

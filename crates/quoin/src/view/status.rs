@@ -122,6 +122,11 @@ fn cluster(status: &ClusterStatus, paint: Paint) -> String {
         let mood = if status.healthy { Mood::Watch } else { Mood::Bad };
         writeln!(text, "  {} {problem}", paint.mood(mood, "!")).expect("writing to a String cannot fail");
     }
+    if !status.secure {
+        text.push_str(
+            "  it is open: anybody who can reach its ports may use it; see `quoin identity --help`\n",
+        );
+    }
     text
 }
 

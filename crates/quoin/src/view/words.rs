@@ -155,3 +155,8 @@ pub(crate) const fn repository_state(repository: &MoverRepository) -> (Mood, &'s
         (true, false) => (Mood::Bad, "unusable"),
     }
 }
+
+/// Whether a cluster refuses everybody without a certificate.
+pub(crate) const fn security(is_secure: bool) -> &'static str {
+    if is_secure { "secure" } else { "open" }
+}

@@ -110,6 +110,7 @@ impl Network {
     /// The default settings for one start of a manager.
     pub fn config(&mut self, number: u64, peers: BTreeMap<u64, String>) -> MemberConfig {
         MemberConfig {
+            authorities: Vec::new(),
             id: number,
             members: peers,
             seed: self.random.next(),

@@ -2,10 +2,11 @@
 //! readmits members that have lost their directories.
 
 use super::Member;
-use super::request::{AdmitManager, Answer, Call, Caller, ConfirmMembers, Ticket};
+use super::access::Caller;
+use super::request::{AdmitManager, Answer, Call, ConfirmMembers, Ticket};
 use crate::peers::Introduction;
 use crate::shared::Newcomer;
-use quoin_cluster::commands::{Note, RaiseFormat, RelocateManager, Upgrade};
+use quoin_cluster::commands::{Note, RaiseFormat, RecordAuthority, RelocateManager, Upgrade};
 use quoin_cluster::{Command, Feature, Format, RequestId, State};
 use quoin_types::{DirectoryId, HistoryId, Moment};
 use std::collections::BTreeMap;
@@ -72,6 +73,20 @@ impl Member {
         let directories = directories.filter(|known| known.keys().copied().eq(self.consensus.voters()))?;
         drop(state);
         Some(Upgrade { history: HistoryId(self.random.bytes_16()), directories }.into())
+    }
+
+    /// Records a CA that all managers have, if the state has none, or none whose key a manager has.
+    pub(super) fn record_authority(&self) -> Option<Command> {
+        let state = self.shared.state();
+        let trust = state.security().trust();
+        let own = self.config.authorities.iter().map(|authority| &authority.id);
+        let others = state.managers().keys().filter_map(|id| self.peers.holder(*id, &state));
+        let mut all = own.chain(others.flat_map(|(_, who)| &who.authorities));
+        if !state.supports(Feature::Identities) || all.any(|id| trust.has_authority(id)) {
+            return None;
+        }
+        let first = (*self.peers.shared_authorities(self.identity.member?, &state).first()?).clone();
+        Some(RecordAuthority { id: first.id.into(), certificate: first.certificate.into() }.into())
     }
 
     /// Whether this member leads, nobody is being admitted, and a majority of the members knows who they are. Then any

@@ -115,6 +115,7 @@ impl Member {
         let mut context = Context {
             trigger: outcome.map_or(trigger, |outcome| Trigger::Applied(Ok(outcome))),
             request_id: job.call.request_id,
+            caller: &job.call.caller,
             id: self.identity.member.unwrap_or_default(),
             state: &state,
             live,
@@ -123,6 +124,7 @@ impl Member {
             peers: &self.peers,
             managers: self.manager_list(now),
             now,
+            unix_ms: (self.config.wall_clock)(),
             left: job.call.deadline.since(now),
             hurry: false,
             check_address: None,
@@ -251,6 +253,7 @@ impl Member {
             let mut due = self.shared.leader(now).due(&self.shared.state(), surroundings);
             due.extend(self.announce_leadership());
             due.extend(self.manager_duties());
+            due.extend(self.record_authority());
             due
         } else {
             let managers = self.config.members.clone();

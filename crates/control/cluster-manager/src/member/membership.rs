@@ -195,7 +195,11 @@ impl Member {
         };
         let (cluster_id, history) = (ClusterId(self.random.bytes_16()), HistoryId(self.random.bytes_16()));
         let voters = members.keys().copied().collect();
-        let state = State::found(cluster_id, history, members, self.config.naming.clone());
+        let mut state = State::found(cluster_id, history, members, self.config.naming.clone());
+        // Managers with a CA only hear from others that have one, too.
+        if let Some(first) = self.config.authorities.first() {
+            state = state.secured_by(first.clone());
+        }
         self.identity.member = Some(self.identity.number);
         self.identity.history = Some(history);
         self.consensus.join(&self.identity, Some((&state, voters)))?;

@@ -14,6 +14,7 @@
 //! repeat. Open a directory in only one member at a time. After an error of [`Member::advance`] the member must not be
 //! used again; its directory has everything it promised, and may be opened again.
 
+mod access;
 mod admission;
 mod handlers;
 mod jobs;
@@ -27,14 +28,13 @@ mod step;
 
 pub use crate::peers::Greeted;
 pub use crate::raft::{MemberError, StoreError};
+pub use access::{Audience, Caller};
 pub(crate) use handlers::lookup::referred_to;
 pub(crate) use handlers::volumes::replicas_or_default;
 pub use manager_list::address_of;
 pub use outbound::{OutboundMessage, Outbox};
 pub use refused::Refused;
-pub use request::{
-    AdmitManager, Answer, Call, Caller, ConfirmMembers, Effect, Method, Reply, Request, Role, Ticket,
-};
+pub use request::{AdmitManager, Answer, Call, ConfirmMembers, Effect, Method, Reply, Request, Ticket};
 
 use crate::identity::Identity;
 use crate::metrics::Metrics;
@@ -77,6 +77,8 @@ pub struct MemberConfig {
     pub wall_clock: fn() -> u64,
     /// The program's version. It is only shown to people.
     pub version: String,
+    /// The CAs whose keys its shell has. If there are any, a cluster that it founds is secure.
+    pub authorities: Vec<v1::Authority>,
 }
 
 /// One cluster manager.
@@ -141,7 +143,8 @@ impl Member {
         log.write_identity(&identity)?;
         let consensus = Consensus::open(identity.member, random.next(), log, shared.clone())?;
         let process = InstanceId(random.bytes_16());
-        let peers = Peers::new(process, config.id, config.members.clone(), config.tick, now);
+        let peers = Peers::new(process, config.id, config.members.clone(), config.tick, now)
+            .with_authorities(config.authorities.clone());
         Ok(Self {
             config,
             identity,
@@ -201,14 +204,11 @@ impl Member {
 
     /// Takes a request. [`Member::take_answers`] returns its answer once; until then, its ticket must not be reused.
     pub fn request(&mut self, ticket: Ticket, call: Call, now: Moment) {
-        if !call.caller.has(call.request.role()) {
-            let refused = Refused::precondition("not_allowed", "the caller may not make this request", "");
-            return self.answer(ticket, Answer::Refused(refused));
-        }
         if !self.leads() {
             return self.request_without_leading(ticket, &call.request, now);
         }
-        if let Some(refused) = self.room_refusal(&call, now) {
+        let denied = call.caller.may_ask(&call.request, &self.shared.state()).err();
+        if let Some(refused) = denied.or_else(|| self.room_refusal(&call, now)) {
             return self.answer(ticket, Answer::Refused(refused));
         }
         if call.request.effect() == Effect::ChangesManagers {
@@ -227,7 +227,8 @@ impl Member {
                 return self.answer(ticket, Answer::Reply(Reply::ListManagers(reply)));
             }
             Request::RegisterNode(node) if node.cluster_id.is_empty() => {}
-            _ if request.role() == Role::Node => self.peers.cluster_heard(now),
+            Request::Join(newcomer) if newcomer.has_data => self.peers.cluster_heard(now),
+            _ if request.audience() == Audience::Nodes => self.peers.cluster_heard(now),
             _ => {}
         }
         self.answer_try_again(ticket);

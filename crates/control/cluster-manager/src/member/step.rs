@@ -4,6 +4,7 @@
 //! `jobs` carries out before it calls the handler again. So a handler never waits, and is the same in a server and in a
 //! simulator. Most handlers are a call of [`Context::read`], [`Context::propose`] or [`Context::change`].
 
+use super::access::Caller;
 use super::manager_list::ManagerList;
 use super::refused::Refused;
 use crate::duties::Duties;
@@ -110,6 +111,7 @@ pub(super) struct Context<'a> {
     pub(super) trigger: Trigger,
     /// The same for all retries of the request.
     pub(super) request_id: RequestId,
+    pub(super) caller: &'a Caller,
     /// This member's id in raft.
     pub(super) id: u64,
     pub(super) state: &'a State,
@@ -119,6 +121,8 @@ pub(super) struct Context<'a> {
     pub(super) peers: &'a Peers,
     pub(super) managers: ManagerList<'a>,
     pub(super) now: Moment,
+    /// The wall clock, in milliseconds since 1970.
+    pub(super) unix_ms: u64,
     /// How much time the request has left.
     pub(super) left: Duration,
     /// Set if the leader's own work should be done at once.

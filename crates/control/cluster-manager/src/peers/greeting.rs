@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 /// The most peers that a greeting may name, and the longest address: a greeting is small, whoever sends it.
 const PEERS_MAX: usize = 64;
 const ADDRESS_BYTES_MAX: usize = 300;
+const AUTHORITY_BYTES_MAX: usize = 300;
 
 /// Who a manager says it is.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -26,6 +27,8 @@ pub(crate) struct Introduction {
     pub(crate) was_member: bool,
     /// The newest format of the state that it knows.
     pub(crate) format: u32,
+    /// The ids of the CAs whose keys it has.
+    pub(crate) authorities: Vec<Vec<u8>>,
     /// If it is not a member, its peers and the processes that answer there.
     pub(crate) peers: BTreeMap<u64, Option<InstanceId>>,
 }
@@ -61,7 +64,11 @@ pub enum Greeted {
 pub(super) fn read(message: &v1::Greeting) -> Option<Introduction> {
     let known =
         |bytes: &[u8]| if bytes.is_empty() { Some(None) } else { InstanceId::from_slice(bytes).map(Some) };
-    if message.peers.len() > PEERS_MAX || message.address.len() > ADDRESS_BYTES_MAX {
+    let authority_bytes: usize = message.authorities.iter().map(|id| id.len() + 1).sum();
+    if message.peers.len() > PEERS_MAX
+        || authority_bytes > AUTHORITY_BYTES_MAX
+        || message.address.len() > ADDRESS_BYTES_MAX
+    {
         return None;
     }
     let peers = message.peers.iter().map(|peer| Some((peer.number, known(&peer.process)?)));
@@ -76,6 +83,7 @@ pub(super) fn read(message: &v1::Greeting) -> Option<Introduction> {
         cluster_id: ClusterId::from_slice(&message.cluster_id),
         was_member: message.was_member,
         format: message.format,
+        authorities: message.authorities.clone(),
         peers: peers.collect::<Option<_>>()?,
     })
 }
@@ -95,6 +103,7 @@ pub(super) fn write(who: &Introduction) -> v1::Greeting {
         history: who.history.map(|id| id.0.to_vec()).unwrap_or_default(),
         cluster_id: who.cluster_id.map(|id| id.0.to_vec()).unwrap_or_default(),
         format: who.format,
+        authorities: who.authorities.clone(),
         peers: peers.collect(),
         was_member: who.was_member,
         known_start: None,

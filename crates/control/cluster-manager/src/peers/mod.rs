@@ -88,6 +88,8 @@ pub(crate) struct Peers {
     opened: Moment,
     /// When a storage node that belongs to a cluster was last heard from.
     cluster_heard: Option<Moment>,
+    /// The CAs whose keys this manager has.
+    authorities: Vec<v1::Authority>,
 }
 
 impl Peers {
@@ -101,7 +103,34 @@ impl Peers {
         let others = peers.iter().filter(|(peer, _)| **peer != number);
         let due = others.map(|(_, address)| (address.clone(), now)).collect();
         let (contacts, named) = (BTreeMap::new(), BTreeMap::new());
-        Self { process, number, peers, contacts, due, named, tick, opened: now, cluster_heard: None }
+        Self {
+            process,
+            number,
+            peers,
+            contacts,
+            due,
+            named,
+            tick,
+            opened: now,
+            cluster_heard: None,
+            authorities: Vec::new(),
+        }
+    }
+
+    pub(crate) fn with_authorities(self, authorities: Vec<v1::Authority>) -> Self {
+        Self { authorities, ..self }
+    }
+
+    /// Those of this member's CAs that all other members have announced, too, and that were not retired.
+    pub(crate) fn shared_authorities(&self, this: u64, state: &State) -> Vec<&v1::Authority> {
+        let is_shared = |id: &Vec<u8>| {
+            let mut others = state.managers().keys().filter(|member| **member != this);
+            others.all(|member| {
+                self.holder(*member, state).is_some_and(|(_, who)| who.authorities.contains(id))
+            })
+        };
+        let usable = self.authorities.iter().filter(|one| !state.security().trust().has_retired(&one.id));
+        usable.filter(|one| is_shared(&one.id)).collect()
     }
 
     /// This manager's process.
@@ -186,6 +215,7 @@ impl Peers {
             cluster_id: identity.member.and(state.cluster_id()),
             was_member: identity.was_member,
             format: Format::NEWEST as u32,
+            authorities: self.authorities.iter().map(|authority| authority.id.clone()).collect(),
             peers: match identity.member {
                 None => peers().map(|(number, address)| (*number, found(address))).collect(),
                 Some(_) => BTreeMap::new(),

@@ -48,6 +48,7 @@ pub(crate) fn to_message(state: &State) -> v1::StateSnapshot {
         policies: state.policies.values().map(Codec::to_message).collect(),
         naming: state.naming.to_message(),
         backups: state.backups.to_message(),
+        security: state.security.to_message(),
     }
 }
 
@@ -84,6 +85,7 @@ pub(crate) fn from_bytes(bytes: &[u8]) -> Result<State, CodecError> {
         overcommit_percent: message.overcommit_percent,
         naming: Naming::from_message(message.naming),
         backups: Codec::from_message(message.backups)?,
+        security: Codec::from_message(message.security)?,
         ..State::default()
     };
     for stored in message.policies {

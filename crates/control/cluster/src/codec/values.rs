@@ -6,7 +6,9 @@ use crate::commands::{AttemptEnd, RequestId, SegmentAt};
 use crate::{
     Cause, ChangeStage, ClusterTime, Content, Format, GroupStage, Mode, Reason, ReplicaState, SnapshotState,
 };
+use prost::bytes::Bytes;
 use quoin_api::v1;
+use quoin_types::identity::{Principal, Role};
 use quoin_types::{
     ClusterId, DirectoryId, DiskId, Durability, Epoch, GatewayId, Generation, HistoryId, InstanceId, NodeId,
     ReplicaId, SnapshotId, VolumeId, WrappedKey,
@@ -33,6 +35,8 @@ convert!(bool => bool, |this| *this, |m| Ok(m));
 convert!(u32 => u32, |this| *this, |m| Ok(m));
 convert!(u64 => u64, |this| *this, |m| Ok(m));
 convert!(String => String, |this| this.clone(), |m| Ok(m));
+convert!(Bytes => Vec<u8>, |this| this.to_vec(), |m| Ok(m.into()));
+convert!(Principal, Role => String, |this| this.to_string(), |m| m.parse().map_err(|_| CodecError::Unknown("role")));
 convert!(GatewayId => String, |this| this.0.clone(), |m| Ok(Self(m)));
 convert!(Epoch, Generation, NodeId, ReplicaId, SnapshotId, VolumeId => u64, |this| this.0, |m| Ok(Self(m)));
 convert!(ClusterTime => u64, |this| this.as_millis(), |m| Ok(Self::from_millis(m)));

@@ -5,6 +5,7 @@
 //! result in every version that knows the state's format: a change to what it does needs a [`Feature`](crate::Feature).
 
 mod attachments;
+mod authorities;
 mod backups;
 mod changes;
 mod clones;
@@ -16,6 +17,7 @@ mod health;
 mod iscsi;
 mod limits;
 mod managers;
+mod members;
 mod move_events;
 mod node_modes;
 mod nodes;
@@ -37,6 +39,7 @@ mod standbys;
 mod volumes;
 
 pub use attachments::*;
+pub use authorities::*;
 pub use backups::*;
 pub use changes::*;
 pub use clones::*;
@@ -48,6 +51,7 @@ pub use health::*;
 pub use iscsi::*;
 pub use limits::*;
 pub use managers::*;
+pub use members::*;
 pub use node_modes::*;
 pub use nodes::*;
 pub use notes::*;
@@ -218,6 +222,17 @@ commands! {
     BeginAttempt(_) = BeginAttempt, V6;
     EndAttempt(_) = EndAttempt, V6;
     AbandonBackupJob(_) = AbandonBackupJob, V6;
+
+    RecordAuthority(_) = RecordAuthority, V6;
+    AddAuthority(_) = AddAuthority, V6;
+    SwitchAuthority(_) = SwitchAuthority, V6;
+    RetireAuthorities(_) = RetireAuthorities, V6;
+    Require(_) = Require, V6;
+    CreateToken(_) = CreateToken, V6;
+    DeleteToken(_) = DeleteToken, V6;
+    AdmitMember(_) = AdmitMember, V6;
+    ConfirmMember(_) = ConfirmMember, V6;
+    Revoke(_) = Revoke, V6;
     ---
     ModifyVolume = Modify, V5;
     LimitVolume = Limit, V6;

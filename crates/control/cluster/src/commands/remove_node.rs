@@ -5,6 +5,7 @@ use crate::codec::codec;
 use crate::planner::placement::{self, Beside, NodeLoad};
 use crate::{Node, Placement, Refusal, State};
 use quoin_api::v1;
+use quoin_types::identity::{Principal, Role};
 use quoin_types::{DiskId, NodeId, SegmentId, VolumeId};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -40,6 +41,9 @@ impl RemoveNode {
         state.nodes.remove(&id);
         state.roster_changed(Some(id));
         state.record("node_removed", &node.name, format!("storage node {} was removed", node.name));
+        if state.security.has_authority() {
+            state.revoke(&Principal::new(Role::StorageNode, &node.name));
+        }
         Ok(Outcome::Done)
     }
 }

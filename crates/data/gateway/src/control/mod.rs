@@ -96,7 +96,13 @@ impl Control {
         }
         let converted = convert::view(view);
         self.heartbeats.is_urgent |= converted.volumes.iter().any(|volume| !volume.grouped.is_empty());
+        for volume in &view.volumes {
+            if let Some(attachment) = &volume.attachment {
+                core.set_grant(VolumeId(volume.id), Epoch(attachment.epoch), &attachment.grant);
+            }
+        }
         core.on_view(&converted, now);
+        core.keep_grants(&view.volumes.iter().map(|volume| VolumeId(volume.id)).collect());
         convert::hand_overs(view)
             .filter(|(id, epoch)| self.attached(*id).is_some_and(|own| own.epoch == *epoch))
             .map(|(id, _)| id)

@@ -23,7 +23,7 @@ pub fn location(location: &v1::Location) -> Option<Location> {
     };
     let levels = location.levels.iter().map(level).collect();
     let earlier = location.earlier.iter().map(|earlier| sized(earlier.id, earlier.size_bytes)).collect();
-    Some(Location { levels, earlier }).filter(Location::is_valid)
+    Some(Location { levels, earlier, grant: location.grant.clone().into() }).filter(Location::is_valid)
 }
 
 /// Whether a refusal of `Locate` with this code proves that the snapshot is deleted. The managers of another cluster do

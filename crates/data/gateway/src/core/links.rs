@@ -1,9 +1,10 @@
 //! The sessions with storage nodes, as segments use them.
 
 use super::Output;
+use bytes::Bytes;
 use quoin_replication::writer::{Credit, Links};
-use quoin_types::collections::HashMap;
-use quoin_types::{Moment, NodeId};
+use quoin_types::collections::{HashMap, HashSet};
+use quoin_types::{Epoch, Moment, NodeId, VolumeId};
 use quoin_wire::{DiskFault, Message, Positions};
 use std::time::Duration;
 
@@ -42,6 +43,8 @@ struct Link {
     full: bool,
     last_message_at: Moment,
     cut: Option<&'static str>,
+    /// The volumes that this session has opened, and so has had the grants of.
+    opened: HashSet<VolumeId>,
 }
 
 impl Link {
@@ -56,6 +59,8 @@ impl Link {
 #[derive(Debug, Default)]
 pub(super) struct LinkTable {
     links: HashMap<NodeId, Link>,
+    /// The managers' signed permission for the newest attachment of each volume (rule G1).
+    grants: HashMap<VolumeId, (Epoch, Bytes)>,
     queued: Vec<Output>,
     /// Nodes to ask for a sync, after everything queued.
     to_sync: Vec<NodeId>,
@@ -157,7 +162,16 @@ impl LinkTable {
     }
 
     pub(super) fn push(&mut self, node: NodeId, message: Message) {
-        let Some(link) = self.links.get(&node).filter(|link| link.up && link.cut.is_none()) else { return };
+        let Some(link) = self.links.get_mut(&node).filter(|link| link.up && link.cut.is_none()) else {
+            return;
+        };
+        if let Message::Open(open) = &message
+            && link.kind.knows_readers
+            && link.opened.insert(open.segment.volume)
+            && let Some((_, signed)) = self.grants.get(&open.segment.volume)
+        {
+            self.queued.push(Output::Send(node, Message::Grant(signed.clone())));
+        }
         let without_data = match &message {
             Message::Write(write) if link.kind.knows_write_zeros => write.without_zeros(),
             _ => None,
@@ -171,6 +185,29 @@ impl LinkTable {
             self.push(node, Message::Sync);
         }
         outputs.append(&mut self.queued);
+    }
+
+    /// Takes a volume's grant. Sessions that have had an earlier one get it at once, because their nodes pass it on to
+    /// the peers that they pull from.
+    pub(super) fn set_grant(&mut self, volume: VolumeId, epoch: Epoch, signed: &[u8]) {
+        let is_news =
+            self.grants.get(&volume).is_none_or(|(known, bytes)| *known <= epoch && bytes != signed);
+        if signed.is_empty() || !is_news {
+            return;
+        }
+        let signed = Bytes::copy_from_slice(signed);
+        for node in self.up() {
+            if self.links[&node].opened.contains(&volume) {
+                self.push(node, Message::Grant(signed.clone()));
+            }
+        }
+        self.grants.insert(volume, (epoch, signed));
+    }
+
+    /// Forgets the grants of all other volumes.
+    pub(super) fn keep_grants(&mut self, is_needed: impl Fn(VolumeId) -> bool) {
+        self.grants.retain(|volume, _| is_needed(*volume));
+        self.links.values_mut().for_each(|link| link.opened.retain(|volume| is_needed(*volume)));
     }
 }
 

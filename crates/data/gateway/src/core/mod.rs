@@ -35,7 +35,7 @@ use quoin_cipher::Cipher;
 use quoin_replication::Timing;
 use quoin_replication::reader::{Reader, Session};
 use quoin_replication::writer::Failure;
-use quoin_types::collections::HashMap;
+use quoin_types::collections::{HashMap, HashSet};
 use quoin_types::{
     Epoch, InstanceId, IoLimits, Moment, NodeId, ReplicaId, SnapshotId, VolumeId, WrappedKey, mark,
 };
@@ -163,6 +163,16 @@ impl Core {
             let view = std::mem::take(&mut self.view);
             self.on_view(&view, now);
         }
+    }
+
+    /// Takes the managers' signed grant for an attachment, before that begins, and whenever there is a newer one.
+    pub fn set_grant(&mut self, id: VolumeId, epoch: Epoch, signed: &[u8]) {
+        self.links.set_grant(id, epoch, signed);
+    }
+
+    /// Forgets the grants of volumes that are neither attached nor among these.
+    pub fn keep_grants(&mut self, viewed: &HashSet<VolumeId>) {
+        self.links.keep_grants(|id| viewed.contains(&id) || self.volumes.contains_key(&id));
     }
 
     /// Gives an encrypted volume its data keys. It stays locked if one is missing.

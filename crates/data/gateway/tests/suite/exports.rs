@@ -20,7 +20,11 @@ fn location(address: &str) -> Location {
     let holder = |replica| vec![Holder { replica: ReplicaId(replica), node: NODE, address: address.into() }];
     let (size_bytes, segments) = (2 * EXTENT_BYTES, vec![holder(1), holder(2)]);
     let level = Level { snapshot: OF.snapshot, size_bytes, segment_bytes: EXTENT_BYTES, segments };
-    Location { levels: vec![level], earlier: vec![SizedSnapshot { id: EARLIER, size_bytes }] }
+    Location {
+        levels: vec![level],
+        earlier: vec![SizedSnapshot { id: EARLIER, size_bytes }],
+        grant: Default::default(),
+    }
 }
 
 fn core() -> Core {

@@ -1,5 +1,6 @@
 //! Where the data of a snapshot is, as the cluster managers tell it.
 
+use bytes::Bytes;
 use quoin_types::limits::{SEGMENT_BYTES_MAX, VOLUME_BYTES_MAX};
 use quoin_types::{BLOCK_BYTES, EXTENT_BYTES, NodeId, ReplicaId, SnapshotId, VolumeId};
 use quoin_wire::Since;
@@ -38,6 +39,8 @@ pub struct Location {
     pub levels: Vec<Level>,
     /// The older snapshots of the same volume, which it can be compared with.
     pub earlier: Vec<SizedSnapshot>,
+    /// The managers' signed permission to read all levels (rule G1); empty if they have given none.
+    pub grant: Bytes,
 }
 
 /// One snapshot in a chain of sources. Extents without a version come from the next level, if there is one (rule F5).

@@ -26,7 +26,7 @@ use quoin_types::block::BlockRun;
 use quoin_types::collections::HashMap;
 use quoin_types::{BLOCK_BYTES, Moment, NodeId, SnapshotId};
 use quoin_wire::{Message, Point};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
 
@@ -166,6 +166,8 @@ pub struct Reader<T> {
     last_job: u64,
     fetcher: Fetcher<Purpose>,
     addresses: HashMap<NodeId, String>,
+    /// The snapshots whose present grants were shown in each node's session.
+    shown: BTreeSet<(SnapshotId, NodeId)>,
     /// No snapshot has to be located before this.
     next_locate: Option<Moment>,
     fetcher_ticked_at: Moment,
@@ -189,6 +191,7 @@ impl<T> Reader<T> {
             last_job: 0,
             fetcher: Fetcher::new(timing),
             addresses: HashMap::default(),
+            shown: BTreeSet::new(),
             next_locate: None,
             fetcher_ticked_at: Moment::ZERO,
             outputs: Vec::new(),
@@ -219,7 +222,9 @@ impl<T> Reader<T> {
         let Some(opened) = self.opened.get_mut(&of) else { return };
         opened.users -= 1;
         if opened.users == 0 {
-            self.opened.remove(&of);
+            if let Some(Opened { whereabouts: Whereabouts::Known(chain), .. }) = self.opened.remove(&of) {
+                forget_shown(&mut self.shown, &chain.location);
+            }
             self.fail(Failure::SnapshotDeleted, |_, job| job.of == of);
         }
     }
@@ -237,6 +242,7 @@ impl<T> Reader<T> {
                 return self.fail(Failure::SnapshotDeleted, |_, job| job.of == of);
             }
         };
+        forget_shown(&mut self.shown, &location);
         for holder in location.levels.iter().flat_map(|level| level.segments.iter().flatten()) {
             if self.addresses.get(&holder.node) != Some(&holder.address) {
                 self.addresses.insert(holder.node, holder.address.clone());
@@ -297,6 +303,7 @@ impl<T> Reader<T> {
 
     /// A session with a storage node is ready.
     pub fn on_session_up(&mut self, node: NodeId, session: Session, now: Moment) {
+        self.shown.retain(|(_, other)| *other != node);
         self.fetcher.set_link(node, session.knows_readers.then(|| Link::new(node, session.local, now)), now);
         self.take_events(now);
     }
@@ -384,10 +391,27 @@ impl<T> Reader<T> {
         self.fetcher.retain(|purpose| self.jobs.contains_key(&purpose.job));
     }
 
+    /// G1: sends the grant that a message needs, unless its session has had it.
+    fn show_grant(&mut self, node: NodeId, message: &Message) {
+        let Some(snapshot) = message.snapshot_read().filter(|id| self.shown.insert((*id, node))) else {
+            return;
+        };
+        let locations = self.opened.values().filter_map(|opened| match &opened.whereabouts {
+            Whereabouts::Known(chain) => Some(&chain.location),
+            Whereabouts::Unknown | Whereabouts::Deleted => None,
+        });
+        let mut granting = locations.filter(|location| !location.grant.is_empty());
+        let found = granting.find(|location| location.levels.iter().any(|level| level.snapshot == snapshot));
+        self.outputs.extend(found.map(|location| Output::Send(node, Message::Grant(location.grant.clone()))));
+    }
+
     fn take_events(&mut self, now: Moment) {
         while let Some(event) = self.fetcher.next_event() {
             match event {
-                Event::Send(node, message) => self.outputs.push(Output::Send(node, message)),
+                Event::Send(node, message) => {
+                    self.show_grant(node, &message);
+                    self.outputs.push(Output::Send(node, message));
+                }
                 Event::Silent(node) => {
                     self.outputs.push(Output::Disconnect(node, "it does not answer reads"));
                 }
@@ -406,5 +430,13 @@ impl<T> Reader<T> {
                 }
             }
         }
+    }
+}
+
+fn forget_shown(shown: &mut BTreeSet<(SnapshotId, NodeId)>, location: &Location) {
+    for level in &location.levels {
+        shown
+            .extract_if((level.snapshot, NodeId(0))..=(level.snapshot, NodeId(u64::MAX)), |_| true)
+            .for_each(drop);
     }
 }

@@ -1,6 +1,7 @@
 //! Credit and positions, which are reported to each gateway session (rules W1, W5).
 
 use super::Node;
+use super::grants::Grants;
 use quoin_replication::replica::Rest;
 use quoin_types::{EXTENT_BYTES, SessionId, mark};
 use quoin_wire::{Message, Position, Positions, Speaker};
@@ -16,6 +17,7 @@ const STEP_EXTENTS: u64 = WINDOW_EXTENTS / 4;
 #[derive(Debug)]
 pub(super) struct Session {
     pub(super) speaker: Speaker,
+    pub(super) grants: Grants,
     /// The credit granted since the session began.
     granted: u64,
     /// The credit used since the session began.
@@ -32,7 +34,16 @@ pub(super) struct Session {
 
 impl Session {
     pub(super) fn new(speaker: Speaker) -> Self {
-        Self { speaker, granted: 0, touched: 0, told_used: 0, full: false, is_short: false, replicas: 0 }
+        Self {
+            speaker,
+            grants: Grants::default(),
+            granted: 0,
+            touched: 0,
+            told_used: 0,
+            full: false,
+            is_short: false,
+            replicas: 0,
+        }
     }
 
     /// Whether its gateway may hold writes back until there is room.

@@ -14,6 +14,7 @@ mod damage;
 mod disk_watch;
 mod effects;
 mod gateway;
+mod grants;
 mod held;
 mod inspection;
 mod pace;
@@ -31,6 +32,7 @@ mod sync_policy;
 mod ticks;
 mod uncached;
 
+pub use grants::Denied;
 pub use placement::{Assignment, Wanted};
 pub use pull::PullId;
 pub use reads::ReadJob;

@@ -77,6 +77,10 @@ impl Pulls {
         self.by_replica.contains_key(&replica)
     }
 
+    pub(super) fn get(&self, id: PullId) -> Option<&Pull> {
+        self.pulls.get(&id)
+    }
+
     pub(super) fn get_mut(&mut self, id: PullId) -> Option<&mut Pull> {
         self.pulls.get_mut(&id)
     }

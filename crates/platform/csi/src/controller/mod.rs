@@ -36,7 +36,9 @@ use crate::server::{self, Admin};
 use crate::v1::controller_server::ControllerServer;
 use crate::v1::group_controller_server::GroupControllerServer;
 use crate::v1::snapshot_metadata_server::SnapshotMetadataServer;
+use quoin_rpc::membership::{Membership, Past};
 use quoin_rpc::{Managers, ask};
+use quoin_types::identity::{Principal, Role};
 use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -52,6 +54,8 @@ pub struct Config {
     pub endpoint: PathBuf,
     /// The cluster managers, as `host:port`.
     pub managers: Vec<String>,
+    /// Its identity, and how it gets one.
+    pub membership: Membership,
     /// Where health and metrics are served, if at all.
     pub admin_listen: Option<SocketAddr>,
     /// The most volumes that are published to one node; 0 for any number.
@@ -64,18 +68,30 @@ pub struct Config {
 /// A socket cannot be created, or an address is invalid.
 pub async fn run(config: Config, stop: CancellationToken) -> io::Result<()> {
     let mut registry = Default::default();
+    let managers = Managers::new(&config.managers).map_err(io::Error::other)?;
     let service = service::Service {
-        managers: Managers::new(&config.managers).map_err(io::Error::other)?,
+        managers: managers.clone(),
         calls: Calls::new(&mut registry),
         volumes_per_node: config.volumes_per_node,
     };
-    let admin = Admin { listen: config.admin_listen, registry, ready: Arc::new(|| Ok(())) };
+    let (security, must_join) = (managers.security().clone(), config.membership.join.is_some());
+    let ready = Arc::new(move || match must_join && security.credentials().is_none() {
+        true => Err("it has not joined the cluster yet".to_owned()),
+        false => Ok(()),
+    });
+    let admin = Admin { listen: config.admin_listen, registry, ready };
     let metadata = metadata::Service { managers: service.managers.clone(), calls: service.calls.clone() };
     let service = Arc::new(service);
     let routes = Routes::new(ControllerServer::from_arc(service.clone()))
         .add_service(GroupControllerServer::from_arc(service))
         .add_service(SnapshotMetadataServer::new(metadata));
-    server::serve(&config.endpoint, routes, admin, stop).await
+    // Its sidecars give up unless it serves meanwhile. This is polled first, so that no call is made in plain text.
+    let own = Principal::new(Role::Controller, rustix::system::uname().nodename().to_string_lossy());
+    tokio::select! {
+        biased;
+        Err(error) = config.membership.begin(&managers, own, Past::Unused) => Err(io::Error::other(error)),
+        served = server::serve(&config.endpoint, routes, admin, stop) => served,
+    }
 }
 
 /// `None` instead of `NOT_FOUND`.

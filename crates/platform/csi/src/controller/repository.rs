@@ -15,7 +15,10 @@ use tonic::{Code, Result, Status};
 const LISTED_WITHIN: Duration = Duration::from_secs(20);
 
 /// A repository that some mover has open.
-pub(super) struct Repository(api::FindRepositoryReply);
+pub(super) struct Repository {
+    found: api::FindRepositoryReply,
+    managers: Managers,
+}
 
 /// What a repository says about a backup.
 pub(super) struct Entry {
@@ -40,10 +43,12 @@ impl Repository {
     /// The one that a VolumeSnapshotClass names.
     pub(super) async fn named(managers: &Managers, name: &str) -> Result<Self> {
         let found = ask!(managers, find_repository, api::FindRepositoryRequest { name: name.to_owned() });
-        found.await.map(Self).map_err(|status| match status.code() {
-            // To the sidecars, `NOT_FOUND` would be about the volume or the backup.
-            Code::NotFound | Code::Unimplemented => Status::failed_precondition(status.message()),
-            _ => status,
+        found.await.map(|found| Self { found, managers: managers.clone() }).map_err(|status| {
+            match status.code() {
+                // To the sidecars, `NOT_FOUND` would be about the volume or the backup.
+                Code::NotFound | Code::Unimplemented => Status::failed_precondition(status.message()),
+                _ => status,
+            }
         })
     }
 
@@ -64,11 +69,11 @@ impl Repository {
     }
 
     pub(super) fn name(&self) -> &str {
-        &self.0.name
+        &self.found.name
     }
 
     pub(super) fn tag(&self) -> RepositoryTag {
-        self.0.id.first_chunk().copied().unwrap_or_default()
+        self.found.id.first_chunk().copied().unwrap_or_default()
     }
 
     pub(super) async fn look_up(&self, handle: &BackupHandle) -> Result<Entry> {
@@ -79,11 +84,12 @@ impl Repository {
             ))
         };
         let request = api::ListBackupsRequest {
-            repository_id: self.0.id.clone(),
+            repository_id: self.found.id.clone(),
             series: handle.volume.to_string(),
             volume: String::new(),
         };
-        let reply = tokio::time::timeout(LISTED_WITHIN, quoin_rpc::list_backups(&self.0.addresses, request));
+        let reply = quoin_rpc::list_backups(self.managers.security(), &self.found.addresses, request);
+        let reply = tokio::time::timeout(LISTED_WITHIN, reply);
         let reply = reply.await.map_err(|_| failed("it does not answer"))?;
         let Some(series) = reply.map_err(|status| failed(status.message()))?.series.pop() else {
             return Ok(Entry { backup: None, is_certain: true });

@@ -49,6 +49,8 @@ pub struct Config {
     pub name: String,
     /// The cluster managers, as `host:port`.
     pub managers: Vec<String>,
+    /// Its gateway's identity file, which need not exist yet.
+    pub identity: Option<PathBuf>,
     /// Where the daemon reaches the gateway: `host:port` or `unix:///path`.
     pub gateway: String,
     /// Kubelet's directory, if the plugin runs under Kubernetes.
@@ -80,6 +82,9 @@ pub async fn run(config: Config, stop: CancellationToken) -> io::Result<()> {
     }
     let mut registry = Default::default();
     let node = Arc::new(Node::new(Managers::new(&config.managers).map_err(io::Error::other)?, config));
+    if let Some(path) = node.config.identity.clone() {
+        quoin_rpc::membership::share(path, node.managers.security().clone());
+    }
     let service = service::Service { node: node.clone(), calls: Calls::new(&mut registry) };
     let ready = sweep::start(node.clone(), &mut registry);
     let admin = Admin { listen: node.config.admin_listen, registry, ready };

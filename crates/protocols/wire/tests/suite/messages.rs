@@ -469,7 +469,7 @@ proptest! {
     /// Frames with a valid checksum, which anyone can compute: any kind with any meta and some data.
     #[test]
     fn garbage_with_a_good_checksum_never_panics(
-        kind in 0_u8..39, meta in vec(prop_oneof![Just(0_u8), Just(1), any::<u8>()], 0..200), data_blocks in 0_usize..3,
+        kind in 0_u8..40, meta in vec(prop_oneof![Just(0_u8), Just(1), any::<u8>()], 0..200), data_blocks in 0_usize..3,
     ) {
         let _ = Decoder::default().next(&mut sealed(kind, &meta, data_blocks * BLOCK_BYTES as usize));
     }

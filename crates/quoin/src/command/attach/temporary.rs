@@ -30,11 +30,14 @@ pub(super) struct ManagerArgs {
     /// The cluster managers, which only a snapshot needs: HOST:PORT,HOST:PORT,… [default: from the dev cluster in ./quoin-dev, or the configuration in /etc/quoin]
     #[arg(long, env = "QUOIN_MANAGER", value_name = "ADDR")]
     manager: Option<String>,
+    /// An identity file, or the CA's file, which only a snapshot needs [default: as for other commands]
+    #[arg(long, env = "QUOIN_IDENTITY", value_name = "FILE")]
+    identity: Option<String>,
 }
 
 impl ManagerArgs {
     pub(super) fn client(&self, output: Output) -> Result<Client, Failure> {
-        Client::new(&ClientArgs { output, manager: self.manager.clone() })
+        Client::new(&ClientArgs { output, manager: self.manager.clone(), identity: self.identity.clone() })
     }
 }
 

@@ -22,7 +22,8 @@ pub(crate) async fn list(
         series: series.map(|series| series.to_string()).unwrap_or_default(),
         volume: volume.unwrap_or_default().to_owned(),
     };
-    let listing = list_backups(&found.addresses, request);
+    let managers = client.managers();
+    let listing = list_backups(managers.security(), &found.addresses, request);
     let reply = match Progress::spinner(client.output)
         .during("reading the list of backups".to_owned(), listing)
         .await

@@ -110,7 +110,7 @@ mod tests {
         let labels = [("namespace", "2027"), ("claim", "db")].map(|(key, value)| (key.into(), value.into()));
         let volume = Volume { id: 2, cluster_id: vec![1; 16], labels: labels.into(), ..Volume::default() };
         let snapshot = Snapshot { id: 7, name: "Monday_1".to_owned(), ..Snapshot::default() };
-        let client = ClientArgs { output: Output::Table, manager: None };
+        let client = ClientArgs::default();
         let args = Args { subject: String::new(), namespace: None, name: None, client };
         let Report { text, json } = report(&args, &volume, &snapshot);
         let (content, object) = (&json["items"][0], &json["items"][1]);

@@ -28,7 +28,7 @@ pub(crate) async fn run(client: &Client, args: ReplaceArgs) -> Result<Report, Fa
         _ => format!("start {name} with its new disk"),
     };
     let until = "`quoin status --wait` waits until they are complete";
-    let text = match node.drain.as_ref().map(|drain| drain.copies as usize) {
+    let mut text = match node.drain.as_ref().map(|drain| drain.copies as usize) {
         None => format!("{name} has its new disk, and its copies are being rebuilt; {until}\n"),
         Some(0) => format!("no volume needs the disk of {name} any more: {next}\n"),
         Some(left) => format!(
@@ -37,6 +37,12 @@ pub(crate) async fn run(client: &Client, args: ReplaceArgs) -> Result<Report, Fa
             words::count(left, "copy", "copies")
         ),
     };
+    // Its identity was on the old disk.
+    if node.drain.is_some() && client.managers().security().has_authority() {
+        text.push_str(&format!(
+            "it needs a new token as `join`: `quoin token create --role storage-node --name {name}`\n"
+        ));
+    }
     Ok(Report::new(text, json::Node::from(&node)))
 }
 

@@ -74,7 +74,8 @@ pub(crate) async fn run(args: RecoverArgs) -> Result<Report, Failure> {
         .recover(number, [random()?, random()?], quoin_os::clock::unix_ms())
         .map_err(|error| failure(&args.data_dir, &error))?;
     text.push_str(
-        "Recovered. Start this manager, which is now the only one. Start the others with empty data directories, and add them with `quoin manager add`.\n",
+        "Recovered. Start this manager, which is now the only one. Start the others with empty data directories, and add them with `quoin manager add`.\n\
+         If members were revoked recently, check `quoin identity list`, and revoke them again.\n",
     );
     Ok(Report::new(text, json))
 }

@@ -41,6 +41,7 @@ impl Group {
     /// Starts a member on its disk.
     fn start(&mut self, id: u64) {
         let config = MemberConfig {
+            authorities: Vec::new(),
             heartbeat_interval: HEARTBEAT,
             naming: quoin_cluster::Naming {
                 target_prefix: Some(format!("iqn.2001-04.org.example:{id}")),

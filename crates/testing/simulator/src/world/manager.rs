@@ -206,6 +206,7 @@ impl World {
         }
         let process = &mut self.managers.members[index];
         let config = MemberConfig {
+            authorities: Vec::new(),
             id: index as u64 + 1,
             members: (0..MEMBERS).map(|member| (member as u64 + 1, (first + member).to_string())).collect(),
             seed: self.managers.seed ^ (index as u64) << 32 ^ incarnation,

@@ -189,7 +189,7 @@ pub(crate) fn heartbeat(
     }
     let lossy = request.attachments.iter().filter(|report| report.lossy);
     let mut lossy = lossy.map(|report| (VolumeId(report.volume), Epoch(report.epoch)));
-    match lossy.find(|(volume, epoch)| is_news(cx.state, *volume, *epoch)) {
+    match lossy.find(|(volume, epoch)| is_news(cx.state, &request.gateway, *volume, *epoch)) {
         Some((volume, epoch)) => Ok(Step::ProposeAlso(MarkLossy { volume, epoch }.into())),
         None => Ok(Step::Answer(v1::HeartbeatReply {
             known: true,
@@ -206,8 +206,10 @@ fn name_refused(refused: String, cx: &Context<'_>) -> Step<v1::HeartbeatReply> {
     Step::Answer(v1::HeartbeatReply { refused, ..heartbeat_reply(cx) })
 }
 
-/// Whether the state does not show this attachment as lossy yet.
-fn is_news(state: &State, volume: VolumeId, epoch: Epoch) -> bool {
+/// Whether this is the gateway's attachment, and the state does not show it as lossy yet.
+fn is_news(state: &State, gateway: &str, volume: VolumeId, epoch: Epoch) -> bool {
     let attachment = state.volumes().get(&volume).and_then(|volume| volume.attachment.as_ref());
-    attachment.is_some_and(|attachment| attachment.epoch == epoch && !attachment.lossy)
+    attachment.is_some_and(|attachment| {
+        attachment.epoch == epoch && attachment.gateway.0 == gateway && !attachment.lossy
+    })
 }

@@ -12,6 +12,7 @@ use quoin_types::{NodeId, SnapshotId, VolumeId};
 pub(crate) fn locate(request: &v1::LocateRequest, cx: &Context<'_>) -> Next<v1::Location> {
     cx.read(|view| {
         let (volume, snapshot) = meant(request, view.state)?;
+        cx.caller.may_read(volume, snapshot, view.state)?;
         let restore = view.state.volumes().get(&volume).and_then(|one| Some((one, one.restore(snapshot)?)));
         let location = match restore {
             Some((volume, restore)) => view.locate_restore(volume, restore),

@@ -92,6 +92,8 @@ impl TestCluster {
             heartbeat_interval: HEARTBEAT,
             replace_after: Duration::from_secs(600),
             naming: Default::default(),
+            ca: Vec::new(),
+            voucher: None,
         };
         let configs: Vec<Config> = (1..=members).zip(&listen).map(config).collect();
         let running = configs.iter().map(|_| None).collect();

@@ -61,7 +61,9 @@ impl World {
             self.spec.source.iter().flat_map(|of| self.sources.locations[&of.snapshot].levels.clone()),
         );
         let snapshot = SnapshotRef { volume: self.spec.id, snapshot: id };
-        self.sources.locations.insert(snapshot, Location { levels, earlier: Vec::new() });
+        self.sources
+            .locations
+            .insert(snapshot, Location { levels, earlier: Vec::new(), grant: Default::default() });
         self.spec.snapshots.push(SizedSnapshot { id, size_bytes });
         SourceSpec { snapshot, size_bytes, mark: None, fill: false, is_backup: false }
     }

@@ -83,7 +83,11 @@ impl Rig {
             let segments = (0..size_bytes.div_ceil(segment_bytes)).map(holders).collect();
             Level { snapshot: SnapshotId(SNAPSHOT.0 + index), size_bytes, segment_bytes, segments }
         };
-        Location { levels: (0..).zip(&self.levels).map(level).collect(), earlier: self.earlier.clone() }
+        Location {
+            levels: (0..).zip(&self.levels).map(level).collect(),
+            earlier: self.earlier.clone(),
+            grant: Default::default(),
+        }
     }
 
     fn up(&mut self, node: NodeId) {

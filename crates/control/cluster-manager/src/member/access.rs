@@ -1,0 +1,231 @@
+//! Who may make which request.
+//!
+//! A caller's role decides which methods it may call, which any manager checks before it reads the request. The leader
+//! checks that again, and also that storage nodes, gateways and movers speak only for themselves.
+
+use super::refused::Refused;
+use super::request::Request;
+use quoin_cluster::{RefusalKind, State, Volume};
+use quoin_types::identity::{Certified, Principal, Role};
+use quoin_types::{NodeId, SnapshotId, VolumeId};
+use std::fmt;
+
+/// Who may call a method. While the cluster is open, so may anybody without a certificate, unless it says otherwise.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Audience {
+    /// Anybody, also in a secure cluster.
+    Anybody,
+    /// Every role.
+    Viewers,
+    /// Every role, and nobody without a certificate.
+    Members,
+    /// Those who may read the data of snapshots: admins, controllers, movers and gateways.
+    Readers,
+    /// Admins, controllers, and gateways for the CSI node plugins beside them.
+    Mounters,
+    /// Admins and controllers.
+    Controllers,
+    /// Admins.
+    Admins,
+    /// Admins, and nobody without a certificate.
+    KnownAdmins,
+    /// Storage nodes.
+    Nodes,
+    /// Gateways.
+    Gateways,
+    /// Movers.
+    Movers,
+    /// The other managers.
+    Managers,
+    /// The leader itself.
+    Leader,
+}
+
+impl Audience {
+    fn has(self, role: Role) -> bool {
+        use Role::{Admin, Controller, Gateway, Manager, Mover, StorageNode};
+        match self {
+            Self::Anybody | Self::Viewers | Self::Members => true,
+            Self::Readers => matches!(role, Admin | Controller | Mover | Gateway),
+            Self::Mounters => matches!(role, Admin | Controller | Gateway),
+            Self::Controllers => matches!(role, Admin | Controller),
+            Self::Admins | Self::KnownAdmins => role == Admin,
+            Self::Nodes => role == StorageNode,
+            Self::Gateways => role == Gateway,
+            Self::Movers => role == Mover,
+            Self::Managers => role == Manager,
+            Self::Leader => false,
+        }
+    }
+}
+
+/// Who has made a request.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Caller {
+    /// Anybody who reaches a manager's port.
+    Anonymous,
+    /// Somebody with a valid certificate.
+    Known(Certified),
+    /// A newcomer whose name Kubernetes has confirmed.
+    Vouched(Principal),
+    /// The leader itself.
+    Leader,
+}
+
+impl fmt::Display for Caller {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Anonymous => f.write_str("anonymous"),
+            Self::Known(Certified { principal, .. }) | Self::Vouched(principal) => principal.fmt(f),
+            Self::Leader => f.write_str("leader"),
+        }
+    }
+}
+
+const JOIN_HINT: &str = "a person runs `quoin login TOKEN_FILE`, and a member needs the setting `join`; an admin creates \
+                         tokens with `quoin token create`, on a manager's machine";
+
+impl Caller {
+    /// Who it is, if it has a certificate.
+    pub fn principal(&self) -> Option<&Principal> {
+        if let Self::Known(certified) = self { Some(&certified.principal) } else { None }
+    }
+
+    /// Whether it may call the methods of an audience.
+    pub fn may_call(&self, audience: Audience, is_required: bool) -> Result<(), Refused> {
+        let unknown =
+            |message| Err(Refused::new(RefusalKind::Unauthenticated, "no_identity", message, JOIN_HINT));
+        match (self, audience) {
+            (Self::Leader, _) | (_, Audience::Anybody) => Ok(()),
+            (Self::Known(Certified { principal, .. }), _) if audience.has(principal.role) => Ok(()),
+            (Self::Known(_), _) | (_, Audience::Leader) => {
+                Err(denied("not_allowed", format!("{self} may not do this")))
+            }
+            _ if is_required => unknown("this cluster requires a certificate, and the caller has none"),
+            (_, Audience::Members | Audience::KnownAdmins) => {
+                unknown("this needs a certificate, even in an open cluster")
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Whether it may make a request, as far as this state knows.
+    pub(super) fn may_ask(&self, request: &Request, state: &State) -> Result<(), Refused> {
+        let trust = state.security().trust();
+        self.may_call(request.audience(), trust.required)?;
+        let Self::Known(Certified { principal, serial, .. }) = self else { return Ok(()) };
+        // The manager that has accepted the call may be behind.
+        if trust.is_revoked(principal, *serial) {
+            let message = format!("the certificate of {principal} was revoked");
+            return Err(Refused::new(RefusalKind::Unauthenticated, "revoked", message, JOIN_HINT));
+        }
+        let is_for_all =
+            matches!(request.audience(), Audience::Anybody | Audience::Viewers | Audience::Members);
+        let is_own = match principal.role {
+            _ if is_for_all => true,
+            Role::StorageNode => is_of_node(request, &principal.name, state),
+            Role::Gateway => is_of_gateway(request, &principal.name, state),
+            Role::Mover => is_of_mover(request, &principal.name),
+            Role::Admin | Role::Controller => true,
+            Role::Manager | Role::ReadOnly => false,
+        };
+        if is_own { Ok(()) } else { Err(self.speaks_for_other()) }
+    }
+
+    /// Whether it may watch a storage node's replicas.
+    pub fn may_watch_node(&self, node: NodeId, state: &State) -> Result<(), Refused> {
+        let is_own = self.principal().is_none_or(|own| is_node(node.0, &own.name, state));
+        if is_own { Ok(()) } else { Err(self.speaks_for_other()) }
+    }
+
+    /// Whether it may watch a gateway's volumes.
+    pub fn may_watch_gateway(&self, gateway: &str) -> Result<(), Refused> {
+        if self.principal().is_none_or(|own| own.name == gateway) {
+            Ok(())
+        } else {
+            Err(self.speaks_for_other())
+        }
+    }
+
+    /// Whether it may read a snapshot of this volume. A gateway may if it could attach the volume, or needs the snapshot
+    /// for one that it has.
+    pub(super) fn may_read(
+        &self,
+        volume: VolumeId,
+        snapshot: SnapshotId,
+        state: &State,
+    ) -> Result<(), Refused> {
+        let Some(Principal { role: Role::Gateway, name }) = self.principal() else { return Ok(()) };
+        let Some(volume) = state.volumes().get(&volume).filter(|volume| !volume.deleting) else {
+            return Ok(());
+        };
+        let gateway = quoin_types::GatewayId(name.clone());
+        let inherits = |own: &Volume| own.source.is_some_and(|source| source.snapshot == snapshot);
+        // A retained volume cannot be attached, whatever it allowed before.
+        let is_admitted = volume.access.admits(&gateway) && volume.retained.is_none();
+        if is_admitted || state.volumes_attached_to(&gateway).any(inherits) {
+            return Ok(());
+        }
+        let message = format!(
+            "volume `{}` is not published to gateway {name}, which therefore may not read its snapshots",
+            volume.name
+        );
+        Err(Refused {
+            hint: "make a clone of the snapshot, or use `quoin snapshot export`".to_owned(),
+            ..denied("not_published", message)
+        })
+    }
+
+    fn speaks_for_other(&self) -> Refused {
+        let hint = "its `name` must be the one under which it has joined".to_owned();
+        Refused { hint, ..denied("not_own", format!("{self} may only speak for itself and its own volumes")) }
+    }
+}
+
+fn denied(code: &'static str, message: String) -> Refused {
+    Refused::new(RefusalKind::Denied, code, message, "use an identity whose role allows it")
+}
+
+/// Requests about a node that does not exist change nothing, and have answers of their own.
+fn is_node(id: u64, name: &str, state: &State) -> bool {
+    state.nodes().get(&NodeId(id)).is_none_or(|node| node.name == name)
+}
+
+fn is_of_node(request: &Request, name: &str, state: &State) -> bool {
+    match request {
+        Request::RegisterNode(request) => request.name == name,
+        Request::NodeHeartbeat(request) => is_node(request.node, name, state),
+        Request::ReportReplicas(request) => is_node(request.node, name, state),
+        _ => false,
+    }
+}
+
+fn is_of_gateway(request: &Request, name: &str, state: &State) -> bool {
+    // Likewise for an attachment that has ended. A later epoch may belong to anybody by the time it is applied.
+    let is_own = |volume, epoch| {
+        state.volumes().get(&VolumeId(volume)).is_none_or(|volume| {
+            let mut holders = volume.attachment.iter().filter(|attachment| attachment.epoch.0 == epoch);
+            epoch <= volume.epoch.0 && holders.all(|attachment| attachment.gateway.0 == name)
+        })
+    };
+    match request {
+        Request::Attach(request) => request.gateway == name,
+        Request::Detach(request) => request.gateway == name,
+        Request::GatewayHeartbeat(request) => request.gateway == name,
+        Request::SetContent(request) => request.gateway == name,
+        Request::ReportFilesystem(request) => request.gateway == name,
+        Request::SetReservations(request) => is_own(request.volume, request.epoch),
+        Request::AnnounceLogin(request) => is_own(request.volume, request.epoch),
+        // Its handler finds out which snapshot is meant.
+        Request::Locate(_) => true,
+        _ => false,
+    }
+}
+
+fn is_of_mover(request: &Request, name: &str) -> bool {
+    match request {
+        Request::MoverHeartbeat(request) => request.name == name,
+        Request::Locate(_) => true,
+        _ => false,
+    }
+}

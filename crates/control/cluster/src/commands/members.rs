@@ -1,0 +1,238 @@
+//! Join tokens, and those who join with them.
+
+use super::Outcome;
+use crate::codec::codec;
+use crate::{Refusal, State, rules};
+use prost::bytes::Bytes;
+use quoin_api::v1;
+use quoin_types::hex;
+use quoin_types::identity::{PUBLIC_KEY_BYTES, Principal, Role};
+
+/// The most tokens that are kept.
+const TOKENS_MAX: usize = 4096;
+/// The most members: several times what the largest clusters have.
+const MEMBERS_MAX: usize = 65_536;
+/// How many pods are remembered whose names are never used again. One that is forgotten too early is recorded again at
+/// its next call.
+const TRANSIENT_MAX: usize = 64;
+const HASH_BYTES: usize = 32;
+const ID_BYTES: usize = 6;
+
+/// Checks that somebody may join under this name.
+pub fn check_principal(principal: &Principal) -> Result<(), Refusal> {
+    if principal.role == Role::Manager || *principal == Principal::owner_of_ca() {
+        let message = format!("{principal} needs the CA's file, and neither joins nor can be revoked");
+        return Err(Refusal::Invalid(message, "`quoin identity rotate-ca` replaces a CA"));
+    }
+    rules::check_member_name(&principal.name, "a member")
+}
+
+/// Adds a join token.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct CreateToken {
+    /// The SHA-256 of its secret.
+    pub hash: Bytes,
+    /// The role of those who join with it.
+    pub role: Role,
+    /// Their name, which they take from any member that has it. If empty, they choose one that is free.
+    pub name: String,
+    /// How often it may be used.
+    pub uses: u32,
+    /// For how long it may be used.
+    pub lifetime_ms: u64,
+}
+
+codec!(CreateToken <=> v1::CreateTokenCommand { hash, role, name, uses, lifetime_ms });
+
+impl CreateToken {
+    pub(super) fn apply(&self, state: &mut State) -> Result<Outcome, Refusal> {
+        let Self { ref hash, role, ref name, uses, lifetime_ms } = *self;
+        state.check_authority()?;
+        if name.is_empty() && role.is_person() {
+            return Err(Refusal::Invalid("a person's token needs a name".to_owned(), "give --name"));
+        }
+        check_principal(&Principal::new(role, if name.is_empty() { "any" } else { name }))?;
+        if hash.len() != HASH_BYTES || uses == 0 || lifetime_ms == 0 || state.security.token(hash).is_ok() {
+            return Err(Refusal::Invalid(
+                "a token needs a new secret, a lifetime and at least one use".to_owned(),
+                "",
+            ));
+        }
+        let (now, tokens) = (state.unix_ms(), &mut state.security.tokens);
+        if tokens.len() >= TOKENS_MAX {
+            let spent =
+                tokens.iter().position(|token| token.used >= token.uses || token.expires_unix_ms <= now);
+            let hint = "delete some with `quoin token delete`; one token can have many uses";
+            tokens.remove(
+                spent.ok_or_else(|| Refusal::Invalid(format!("there are {TOKENS_MAX} tokens"), hint))?,
+            );
+        }
+        tokens.push(v1::JoinToken {
+            id: hex::encode(&hash[..ID_BYTES]),
+            hash: hash.to_vec(),
+            role: role.to_string(),
+            name: name.clone(),
+            uses,
+            used: 0,
+            expires_unix_ms: now.saturating_add(lifetime_ms),
+            revision: state.revision,
+        });
+        Ok(Outcome::Done)
+    }
+}
+
+/// Removes a join token. Those who have joined with it stay.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct DeleteToken {
+    /// The token.
+    pub id: String,
+}
+
+codec!(DeleteToken <=> v1::DeleteTokenCommand { id });
+
+impl DeleteToken {
+    pub(super) fn apply(&self, state: &mut State) -> Result<Outcome, Refusal> {
+        state.security.tokens.retain(|token| token.id != self.id);
+        Ok(Outcome::Done)
+    }
+}
+
+/// Gives a name to a key, and revokes whoever had it. It is committed before any certificate is signed.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct AdmitMember {
+    /// The name.
+    pub principal: Principal,
+    /// The key.
+    pub public_key: Bytes,
+    /// The hash of the token that it uses; empty if Kubernetes has confirmed the name.
+    pub token: Bytes,
+}
+
+codec!(AdmitMember <=> v1::AdmitMemberCommand { principal, public_key, token });
+
+impl AdmitMember {
+    pub(super) fn apply(&self, state: &mut State) -> Result<Outcome, Refusal> {
+        let Self { principal, public_key, token } = self;
+        state.check_authority()?;
+        check_principal(principal)?;
+        if public_key.len() != PUBLIC_KEY_BYTES {
+            return Err(Refusal::Invalid("the key is not an uncompressed point of P-256".to_owned(), ""));
+        }
+        let holder = state.security.members.get(principal).map(|member| member.public_key == *public_key);
+        if holder == Some(true) {
+            return Ok(Outcome::Done);
+        }
+        if !token.is_empty() {
+            state.security.check_token(token, principal, state.unix_ms())?;
+        }
+        match holder {
+            Some(_) => state.revoke(principal),
+            None => check_room(state)?,
+        }
+        state
+            .security
+            .tokens
+            .iter_mut()
+            .filter(|known| known.hash == *token)
+            .for_each(|known| known.used += 1);
+        let (name, security) = (principal.to_string(), &state.security);
+        let member = v1::Member {
+            principal: name.clone(),
+            public_key: public_key.to_vec(),
+            serial: state.next_serial(principal),
+            issuer: security.trust.signer.clone(),
+            newest: security.trust.newest().to_vec(),
+            joined_unix_ms: state.unix_ms(),
+            transient: token.is_empty() && matches!(principal.role, Role::Controller | Role::Mover),
+        };
+        // An hourly job would push out the other events.
+        if !member.transient {
+            state.record("identity_joined", &name, format!("{name} has joined"));
+        }
+        state.security.members.insert(principal.clone(), member);
+        forget_oldest_transient(state);
+        Ok(Outcome::Done)
+    }
+}
+
+fn check_room(state: &State) -> Result<(), Refusal> {
+    let hint = "revoke those that are gone, with `quoin identity revoke`";
+    match state.security.members.len() < MEMBERS_MAX {
+        true => Ok(()),
+        false => Err(Refusal::Invalid(format!("{MEMBERS_MAX} members have already joined"), hint)),
+    }
+}
+
+fn forget_oldest_transient(state: &mut State) {
+    let members = &mut state.security.members;
+    let transient = || members.iter().filter(|(_, member)| member.transient);
+    if transient().count() > TRANSIENT_MAX
+        && let Some(oldest) =
+            transient().min_by_key(|(_, member)| member.serial).map(|(name, _)| name.clone())
+    {
+        members.remove(&oldest);
+    }
+}
+
+/// Records which CAs a member has. One that is not on record, as after a rebuild, is added.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ConfirmMember {
+    /// The member.
+    pub principal: Principal,
+    /// The key of its certificate.
+    pub public_key: Bytes,
+    /// The serial number of that certificate.
+    pub serial: u64,
+    /// The CA that has signed the certificate which it has stored.
+    pub issuer: Bytes,
+    /// The last CA of the trust that it has stored.
+    pub newest: Bytes,
+    /// Whether it is a pod whose name is never used again.
+    pub transient: bool,
+}
+
+codec!(ConfirmMember <=> v1::ConfirmMemberCommand { principal, public_key, serial, issuer, newest, transient });
+
+impl ConfirmMember {
+    pub(super) fn apply(&self, state: &mut State) -> Result<Outcome, Refusal> {
+        let Self { principal, public_key, serial, issuer, newest, transient } = self;
+        state.check_authority()?;
+        check_principal(principal)?;
+        let known = state.security.members.get(principal);
+        if known.is_some_and(|member| member.public_key != *public_key)
+            || state.security.trust.is_revoked(principal, *serial)
+        {
+            return Err(Refusal::OtherKey(principal.to_string()));
+        }
+        if known.is_none() {
+            check_room(state)?;
+        }
+        let member = state.security.members.entry(principal.clone()).or_insert_with(|| v1::Member {
+            principal: principal.to_string(),
+            public_key: public_key.to_vec(),
+            serial: *serial,
+            transient: *transient,
+            ..v1::Member::default()
+        });
+        (member.issuer, member.newest) = (issuer.to_vec(), newest.to_vec());
+        Ok(Outcome::Done)
+    }
+}
+
+/// Makes all certificates of a principal invalid.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Revoke {
+    /// The principal.
+    pub principal: Principal,
+}
+
+codec!(Revoke <=> v1::RevokeCommand { principal });
+
+impl Revoke {
+    pub(super) fn apply(&self, state: &mut State) -> Result<Outcome, Refusal> {
+        state.check_authority()?;
+        check_principal(&self.principal)?;
+        state.revoke(&self.principal);
+        Ok(Outcome::Done)
+    }
+}

@@ -1,0 +1,139 @@
+//! Who belongs to the cluster: its CAs, the members that have joined, and the tokens that let more join.
+//!
+//! There is no key here, and no token's secret. Signing is left to the managers' shells.
+
+use crate::codec::{Codec, CodecError};
+use crate::{Format, Refusal, State};
+use quoin_api::v1;
+use quoin_types::identity::Principal;
+use std::collections::BTreeMap;
+
+/// The cluster's identities. It is empty until the managers have a CA.
+#[derive(Clone, Default, Debug)]
+pub struct Security {
+    /// Without the cluster's id and revision.
+    pub(crate) trust: v1::Trust,
+    pub(crate) members: BTreeMap<Principal, v1::Member>,
+    /// The oldest first. Those that are expired or used up stay for a while, so that a newcomer can be told which it is.
+    pub(crate) tokens: Vec<v1::JoinToken>,
+}
+
+impl Security {
+    /// Whether the managers have recorded a CA.
+    pub fn has_authority(&self) -> bool {
+        !self.trust.authorities.is_empty()
+    }
+
+    /// Whose certificates count, without the cluster's id and revision. It changes only with the roster.
+    pub fn trust(&self) -> &v1::Trust {
+        &self.trust
+    }
+
+    /// Those who have joined, and were not revoked since.
+    pub fn members(&self) -> &BTreeMap<Principal, v1::Member> {
+        &self.members
+    }
+
+    /// The join tokens.
+    pub fn tokens(&self) -> &[v1::JoinToken] {
+        &self.tokens
+    }
+
+    /// The token whose secret has this hash.
+    pub fn token(&self, hash: &[u8]) -> Result<&v1::JoinToken, Refusal> {
+        self.tokens.iter().find(|token| token.hash == hash).ok_or(Refusal::TokenUnknown)
+    }
+
+    /// Whether a token lets somebody join under this name now.
+    pub fn check_token(&self, hash: &[u8], principal: &Principal, unix_ms: u64) -> Result<(), Refusal> {
+        let token = self.token(hash)?;
+        let (id, name) = (token.id.clone(), principal.to_string());
+        if token.role != principal.role.name() || !(token.name.is_empty() || token.name == principal.name) {
+            let meant = match token.name.as_str() {
+                "" => format!("the role {}", token.role),
+                name => format!("{}/{name}", token.role),
+            };
+            return Err(Refusal::TokenForOther(id, meant, name));
+        }
+        if token.used >= token.uses {
+            return Err(Refusal::TokenUsed(id));
+        }
+        if unix_ms >= token.expires_unix_ms {
+            return Err(Refusal::TokenExpired(id));
+        }
+        // A machine that is shut out may still have the token with which it joined.
+        if self.trust.revoked.get(&name).is_some_and(|since| token.revision < *since)
+            && !self.members.contains_key(principal)
+        {
+            return Err(Refusal::NameRevoked(name));
+        }
+        if token.name.is_empty() && self.members.contains_key(principal) {
+            return Err(Refusal::NameTaken(name));
+        }
+        Ok(())
+    }
+}
+
+impl Codec<Option<v1::StateSecurity>> for Security {
+    fn to_message(&self) -> Option<v1::StateSecurity> {
+        self.has_authority().then(|| v1::StateSecurity {
+            trust: Some(self.trust.clone()),
+            members: self.members.values().cloned().collect(),
+            tokens: self.tokens.clone(),
+        })
+    }
+
+    fn from_message(message: Option<v1::StateSecurity>) -> Result<Self, CodecError> {
+        let v1::StateSecurity { trust, members, tokens } = message.unwrap_or_default();
+        let keyed = |member: v1::Member| Ok((Codec::from_message(member.principal.clone())?, member));
+        let members = members.into_iter().map(keyed).collect::<Result<_, CodecError>>()?;
+        Ok(Self { trust: trust.unwrap_or_default(), members, tokens })
+    }
+}
+
+impl State {
+    /// The cluster's identities.
+    pub fn security(&self) -> &Security {
+        &self.security
+    }
+
+    /// The trust that members get; `None` without a CA.
+    pub fn trust(&self) -> Option<v1::Trust> {
+        let cluster_id = self.cluster_id.to_message();
+        self.security.has_authority().then(|| v1::Trust {
+            cluster_id,
+            revision: self.revision,
+            ..self.security.trust.clone()
+        })
+    }
+
+    /// Makes a cluster that was just [founded](State::found) secure. Its managers all have a CA, so they know this format.
+    pub fn secured_by(mut self, authority: v1::Authority) -> Self {
+        self.format = Format::V6;
+        let signer = authority.id.clone();
+        self.security.trust =
+            v1::Trust { authorities: vec![authority], signer, required: true, ..Default::default() };
+        self
+    }
+
+    pub(crate) fn check_authority(&self) -> Result<(), Refusal> {
+        if self.security.has_authority() { Ok(()) } else { Err(Refusal::NoAuthority) }
+    }
+
+    /// The lowest serial number above all that a principal has had. The revision alone is not enough, because a
+    /// certificate may come from an earlier cluster with the same CA.
+    pub(crate) fn next_serial(&self, principal: &Principal) -> u64 {
+        let held = self.security.members.get(principal).map_or(0, |member| member.serial.saturating_add(1));
+        let least = self.security.trust.revoked.get(&principal.to_string()).copied().unwrap_or(0);
+        self.revision.max(held).max(least)
+    }
+
+    /// Makes all certificates of a principal invalid.
+    pub(crate) fn revoke(&mut self, principal: &Principal) {
+        let (least, name) = (self.next_serial(principal), principal.to_string());
+        self.security.members.remove(principal);
+        self.security.trust.revoked.insert(name.clone(), least);
+        self.roster_changed(None);
+        self.record("identity_revoked", &name, format!("the certificate of {name} was revoked"));
+    }
+}

@@ -1,0 +1,132 @@
+//! The keys of this manager's CAs: its own certificates, whom it trusts, and everything that it signs.
+
+use crate::run::RunError;
+use quoin_api::v1;
+use quoin_cluster::State;
+use quoin_cluster_manager::member::{Caller, Reply, Request};
+use quoin_cluster_manager::shared::Shared;
+use quoin_identity::{Authority, Credentials, Error, Key, Security, Trust};
+use quoin_types::identity::{Certified, Principal, Role};
+use std::path::PathBuf;
+
+pub(crate) struct Signer {
+    authorities: Vec<Authority>,
+    key: Key,
+    own: Principal,
+    pub(crate) security: Security,
+}
+
+impl Signer {
+    pub(crate) fn load(files: &[PathBuf], number: u64, security: Security) -> Result<Self, Error> {
+        let authorities = files.iter().map(|path| Authority::load(path)).collect::<Result<_, _>>()?;
+        Ok(Self { authorities, key: Key::generate()?, own: Principal::new(Role::Manager, number), security })
+    }
+
+    pub(crate) fn authorities(&self) -> Vec<v1::Authority> {
+        self.authorities.iter().map(Authority::to_message).collect()
+    }
+
+    /// Trusts what the state says, and the CAs that it has itself: whoever has one of those could be a manager anyway.
+    pub(crate) fn update(&self, state: &State) -> Result<(), RunError> {
+        let mut trust = state.security().trust().clone();
+        let mut own: Vec<&Authority> =
+            self.authorities.iter().filter(|one| !trust.has_retired(&one.id())).collect();
+        if own.is_empty() {
+            return match (state.security().has_authority(), self.authorities.is_empty()) {
+                (false, _) => Ok(()),
+                (true, true) => Err(RunError::NeedsCa),
+                (true, false) => Err(RunError::RetiredCa),
+            };
+        }
+        // Ordinary clients look only at the first certificate, and the oldest CA is the one that all of them know.
+        own.sort_by_key(|one| {
+            trust.authorities.iter().position(|known| known.id == one.id()).unwrap_or(usize::MAX)
+        });
+        if state.security().has_authority() && !trust.has_authority(&own[0].id()) {
+            tracing::warn!(
+                "`ca` lacks the cluster's CA: unless that is lost and all managers get the new one, correct it"
+            );
+        }
+        let unrecorded: Vec<_> =
+            own.iter().filter(|one| !trust.has_authority(&one.id())).map(|one| one.to_message()).collect();
+        trust.authorities.extend(unrecorded);
+        // Without a state, it could be given one by anybody who gets it to use plain text.
+        trust.required |= state.cluster_id().is_none();
+        let credentials = match self.security.credentials() {
+            // New certificates would end its connections.
+            Some(held) if held.certificates().len() == own.len() => held,
+            _ => Credentials::self_signed(self.key.clone(), self.own.clone(), own)?,
+        };
+        self.security.set((Some(credentials), Trust::new(trust)?));
+        Ok(())
+    }
+
+    /// Keeps up with the state. Ends only if this manager lacks the cluster's CA.
+    pub(crate) async fn follow(&self, shared: &Shared) -> RunError {
+        let (mut applied, mut last) = (shared.applied.subscribe(), None);
+        loop {
+            {
+                let state = shared.state();
+                let now = (state.cluster_id(), state.roster_revision(), state.security().has_authority());
+                if last.replace(now) != Some(now)
+                    && let Err(error) = self.update(&state)
+                {
+                    return error;
+                }
+            }
+            // `shared` has the sender.
+            let _ = applied.changed().await;
+        }
+    }
+
+    /// Adds the certificate or the grant that a reply calls for.
+    pub(crate) fn complete(
+        &self,
+        caller: &Caller,
+        request: &Request,
+        reply: &mut Reply,
+    ) -> Result<(), Error> {
+        match (request, reply) {
+            (_, Reply::Join(issued)) => self.issue(issued),
+            (Request::Renew(held), Reply::Renew(issued)) => {
+                let is_current = issued.trust.as_ref().is_some_and(|trust| trust.signer == held.issuer);
+                if is_current { Ok(()) } else { self.issue(issued) }
+            }
+            (_, Reply::Attach(v1::AttachReply { volume: Some(volume), cluster_id, .. })) => {
+                self.grant(cluster_id, volume)
+            }
+            (_, Reply::Locate(location)) => {
+                if let Some((own, holder)) = self.security.credentials().zip(caller.principal()) {
+                    location.grant = own.sign(&v1::Grant::for_location(holder, location))?;
+                }
+                Ok(())
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Adds the grant for a volume's gateway. One that has no certificate yet gets it, too, because it may join later.
+    pub(crate) fn grant(&self, cluster_id: &[u8], volume: &mut v1::Volume) -> Result<(), Error> {
+        let Some(own) = self.security.credentials() else { return Ok(()) };
+        if let Some((grant, attachment)) =
+            v1::Grant::for_attachment(cluster_id, volume).zip(volume.attachment.as_mut())
+        {
+            attachment.grant = own.sign(&grant)?;
+        }
+        Ok(())
+    }
+
+    fn issue(&self, issued: &mut v1::Issued) -> Result<(), Error> {
+        let signs = |one: &&Authority| issued.trust.as_ref().is_some_and(|trust| trust.signer == one.id());
+        let lacks = || Error::Invalid(format!("{} lacks the cluster's CA in `ca`", self.own));
+        let authority = self.authorities.iter().find(signs).ok_or_else(lacks)?;
+        let principal =
+            issued.principal.parse().map_err(|_| Error::Invalid("a member has no role".to_owned()))?;
+        issued.certificate = authority.sign(&Certified {
+            principal,
+            serial: issued.serial,
+            public_key: issued.public_key.clone(),
+        })?;
+        Ok(())
+    }
+}

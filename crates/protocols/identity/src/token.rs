@@ -1,0 +1,72 @@
+//! Join tokens: one line of text with a secret, the cluster's CAs, and the managers' addresses.
+
+use crate::Trust;
+use aws_lc_rs::digest::{SHA256, digest};
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use prost::Message;
+use quoin_api::v1;
+use zeroize::Zeroizing;
+
+const SECRET_BYTES: usize = 32;
+
+/// Why a text is not a token. No message repeats the text.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum TokenError {
+    /// It does not begin like one.
+    #[error("it is not a join token, which begins with `{}`", Token::PREFIX)]
+    Other,
+    /// Its checksum does not match.
+    #[error("the token is mistyped or incomplete")]
+    Damaged,
+}
+
+/// A join token.
+#[derive(Clone, PartialEq, Debug)]
+pub struct Token(pub v1::TokenContent);
+
+impl Token {
+    /// How every token begins.
+    pub const PREFIX: &str = "quoin1-";
+
+    /// A token with a new secret, and nothing else yet.
+    pub fn generate() -> Result<Self, crate::Error> {
+        let mut secret = vec![0; SECRET_BYTES];
+        aws_lc_rs::rand::fill(&mut secret).map_err(crate::Error::invalid("no random bytes"))?;
+        Ok(Self(v1::TokenContent { secret, ..Default::default() }))
+    }
+
+    /// What the managers keep instead of the secret.
+    pub fn hash(&self) -> Vec<u8> {
+        digest(&SHA256, &self.0.secret).as_ref().to_vec()
+    }
+
+    /// Whom a newcomer may trust with the secret.
+    pub fn trust(&self) -> Result<Trust, TokenError> {
+        Trust::of(self.0.authorities.iter().cloned()).map_err(|_| TokenError::Damaged)
+    }
+
+    /// The text, without a line break.
+    pub fn to_text(&self) -> Zeroizing<String> {
+        let mut bytes = Zeroizing::new(self.0.encode_to_vec());
+        let checksum = crc32fast::hash(&bytes);
+        bytes.extend(checksum.to_le_bytes());
+        Zeroizing::new(format!("{}{}", Self::PREFIX, URL_SAFE_NO_PAD.encode(&bytes)))
+    }
+
+    /// Reads a file's content. Editors, mail and Windows may have added line breaks, quotes, a byte order mark, or the
+    /// zeros of UTF-16.
+    pub fn parse(text: &[u8]) -> Result<Self, TokenError> {
+        let is_part = |byte: &u8| byte.is_ascii_graphic() && !b"\"'`".contains(byte);
+        let text = Zeroizing::new(text.iter().copied().filter(is_part).collect::<Vec<u8>>());
+        let encoded = text.strip_prefix(Self::PREFIX.as_bytes()).ok_or(TokenError::Other)?;
+        let bytes = Zeroizing::new(URL_SAFE_NO_PAD.decode(encoded).map_err(|_| TokenError::Damaged)?);
+        let (body, checksum) = bytes.split_last_chunk::<4>().ok_or(TokenError::Damaged)?;
+        if crc32fast::hash(body).to_le_bytes() != *checksum {
+            return Err(TokenError::Damaged);
+        }
+        let content =
+            v1::TokenContent::decode(body).ok().filter(|content| content.secret.len() == SECRET_BYTES);
+        content.map(Self).ok_or(TokenError::Damaged)
+    }
+}

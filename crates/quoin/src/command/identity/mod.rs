@@ -1,0 +1,109 @@
+//! `quoin identity`.
+
+mod list;
+mod rotate;
+
+use super::answer;
+use super::wait::wait_until;
+use crate::cli::WithClient;
+use crate::client::{Client, Cluster};
+use crate::failure::Failure;
+use crate::view::{Report, words};
+use clap::Subcommand;
+use quoin_api::v1::{RequireIdentitiesRequest, RevokeIdentityRequest};
+use quoin_identity::{Authority, write_private};
+use quoin_rpc::Refusal;
+use quoin_types::hex;
+use serde_json::json;
+use std::path::{Path, PathBuf};
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    /// Write a new CA, for the managers' setting `ca`
+    Init {
+        /// The file to create
+        #[arg(long, value_name = "FILE")]
+        to: PathBuf,
+    },
+    /// List the members, those who have not joined yet, and those who are revoked
+    List,
+    /// Shut a member out, until it joins again with a new token
+    Revoke {
+        /// Its role and name, such as gateway/host-7
+        #[arg(value_name = "ROLE/NAME")]
+        principal: String,
+        /// Even if it is not listed, as after `quoin manager rebuild`
+        #[arg(long)]
+        force: bool,
+    },
+    /// Close an open cluster: refuse everybody without a certificate
+    Require {
+        /// Open it again
+        #[arg(long)]
+        off: bool,
+        /// Even if members have not joined, and will be shut out
+        #[arg(long, conflicts_with = "off")]
+        force: bool,
+    },
+    /// Replace the CA with the new one that all managers have in `ca`. Can be interrupted and repeated
+    RotateCa {
+        /// Do not wait for members that are absent; they will have to join again
+        #[arg(long)]
+        force: bool,
+    },
+}
+
+pub(super) fn run(WithClient { client, command }: WithClient<Command>) -> Result<(), Failure> {
+    if let Command::Init { to } = &command {
+        return init(to)?.print(client.output);
+    }
+    answer(&client, async |client| {
+        client.insist_on_tls()?;
+        match command {
+            Command::Init { .. } | Command::List => list::run(client).await,
+            Command::Revoke { principal, force } => revoke(client, principal, force).await,
+            Command::Require { off, force } => require(client, !off, force).await,
+            Command::RotateCa { force } => rotate::run(client, force).await,
+        }
+    })
+}
+
+fn init(path: &Path) -> Result<Report, Failure> {
+    let (file, pem) = (path.display().to_string(), Authority::generate()?);
+    if path.exists() {
+        return Err(Failure::failed(format!("{file} already exists"))
+            .hint("a cluster needs only one CA: copy that file to each manager"));
+    }
+    write_private(path, pem.as_bytes(), false)?;
+    let text = format!(
+        "wrote a CA to {file}\nCopy it to each manager, for the manager's user alone, and keep a backup. Whoever can read \
+         it is an admin.\n"
+    );
+    Ok(Report::new(text, json!({ "file": file, "id": hex::encode(&Authority::load(path)?.id()) })))
+}
+
+async fn revoke(client: &Client, principal: String, force: bool) -> Result<Report, Failure> {
+    let request = RevokeIdentityRequest { principal: principal.clone(), force };
+    let is_secure =
+        client.ask(Cluster::revoke_identity, request).await?.trust.is_some_and(|trust| trust.required);
+    let mut text = format!("revoked {principal}\n");
+    if !is_secure {
+        text.push_str("the cluster is open, so that shuts nobody out until `quoin identity require`\n");
+    }
+    Ok(Report::new(text, json!({ "principal": principal, "security": words::security(is_secure) })))
+}
+
+async fn require(client: &Client, required: bool, force: bool) -> Result<Report, Failure> {
+    wait_until(async || {
+        match client.ask(Cluster::require_identities, RequireIdentitiesRequest { required, force }).await {
+            Err(status) if Refusal::from(&status).code == "members_unknown" => Ok(None),
+            answer => Ok(Some(answer?)),
+        }
+    })
+    .await?;
+    let text = match required {
+        true => "the cluster is secure: everybody needs a certificate\n",
+        false => "the cluster is open: anybody who can reach it may use it\n",
+    };
+    Ok(Report::new(text, json!({ "security": words::security(required) })))
+}
