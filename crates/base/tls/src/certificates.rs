@@ -7,6 +7,7 @@ use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::{ServerConfig, WebPkiClientVerifier};
 use std::sync::Arc;
+use x509_parser::extensions::GeneralName;
 
 /// Whether clients must present a certificate.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -56,6 +57,21 @@ pub(crate) fn configure(
     Ok(Arc::new(builder.with_single_cert(chain, key).map_err(credentials("the certificate and its key"))?))
 }
 
+/// The common names of a certificate's subject, and its DNS names. None if it cannot be read.
+pub(crate) fn names(der: &[u8]) -> Vec<String> {
+    let Ok((_, certificate)) = x509_parser::parse_x509_certificate(der) else { return Vec::new() };
+    let common = certificate.subject().iter_common_name().filter_map(|name| name.as_str().ok());
+    let mut names: Vec<String> = common.map(str::to_owned).collect();
+    if let Ok(Some(alternatives)) = certificate.subject_alternative_name() {
+        for name in &alternatives.value.general_names {
+            if let GeneralName::DNSName(name) = name {
+                names.push((*name).to_owned());
+            }
+        }
+    }
+    names
+}
+
 fn certificates(what: &'static str, text: &[u8]) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let list: Result<Vec<_>, pem::Error> = CertificateDer::pem_slice_iter(text).collect();
     let list = list.map_err(credentials(what))?;
@@ -68,4 +84,20 @@ fn missing(what: &'static str) -> TlsError {
 
 fn credentials<E: std::fmt::Display>(what: &'static str) -> impl FnOnce(E) -> TlsError {
     move |error| TlsError::Credentials { what, reason: error.to_string() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::names;
+    use rcgen::{CertificateParams, DnType, KeyPair};
+
+    #[test]
+    fn a_certificate_has_its_common_name_and_its_dns_names() {
+        let mut params =
+            CertificateParams::new(vec!["db.example.net".to_owned(), "192.0.2.1".to_owned()]).unwrap();
+        params.distinguished_name.push(DnType::CommonName, "db");
+        let certificate = params.self_signed(&KeyPair::generate().unwrap()).unwrap();
+        assert_eq!(names(certificate.der()), ["db", "db.example.net"]);
+        assert!(names(b"no certificate").is_empty());
+    }
 }

@@ -158,6 +158,15 @@ impl KeySession {
         matches!(self.state, State::Accepting(_))
     }
 
+    /// The name of the key that the client has proven to know.
+    pub(crate) fn identity(&self) -> Option<String> {
+        let State::Open(stream) = &self.state else { return None };
+        let connection: &Connection = (**stream).as_ref();
+        let mut identity = vec![0; connection.negotiated_psk_identity_length().ok()?];
+        connection.negotiated_psk_identity(&mut identity).ok()?;
+        String::from_utf8(identity).ok().filter(|identity| !identity.is_empty())
+    }
+
     /// Takes bytes from the client, and appends the decrypted data to `plain`. `true`: the client has ended the
     /// session.
     pub(crate) fn receive(&mut self, bytes: &mut BytesMut, plain: &mut BytesMut) -> Result<bool, TlsError> {

@@ -84,6 +84,23 @@ impl Session {
         }
     }
 
+    /// The common names and DNS names in the client's certificate, once the handshake has verified it.
+    pub fn certificate_names(&self) -> Vec<String> {
+        let Engine::Certificates(connection) = &self.engine else { return Vec::new() };
+        match connection.peer_certificates() {
+            Some([own, ..]) if !connection.is_handshaking() => certificates::names(own),
+            _ => Vec::new(),
+        }
+    }
+
+    /// The name of the client's pre-shared key, once the handshake has proven that it knows the key.
+    pub fn psk_identity(&self) -> Option<String> {
+        match &self.engine {
+            Engine::Certificates(_) => None,
+            Engine::Keys(keys) => keys.identity(),
+        }
+    }
+
     /// Takes all bytes received, and appends the decrypted data to `plain`. `true`: the client has ended the
     /// session.
     ///
