@@ -1,11 +1,14 @@
-//! Which iSCSI initiators may use which volumes. Nothing is allowed without a rule.
+//! Which iSCSI initiators ([`Rules`]) and NBD clients ([`NbdRules`]) may use which volumes. Nothing is allowed without
+//! a rule.
 //!
-//! The shell reads the [`Rules`] from a file and keeps them up to date. CHAP itself is in `quoin_iscsi`.
+//! The shell reads the rules from files and keeps them up to date. CHAP itself is in `quoin_iscsi`.
 
+mod nbd;
 mod parse;
 #[cfg(test)]
 mod tests;
 
+pub use nbd::{NbdClient, NbdRights, NbdRules, Origin};
 pub use parse::Mistake;
 
 use ipnet::IpNet;
@@ -71,13 +74,16 @@ fn matches(patterns: &[Pattern], name: &str) -> bool {
         .any(|Pattern(text)| text.strip_suffix('*').map_or(text == name, |start| name.starts_with(start)))
 }
 
+fn contains(networks: &[IpNet], address: IpAddr) -> bool {
+    // A socket for IPv6 shows IPv4 peers as ::ffff:a.b.c.d.
+    networks.iter().any(|network| network.contains(&address.to_canonical()))
+}
+
 impl Rule {
     /// Whether the initiator's name and address fit.
     fn is_for(&self, initiator: Initiator<'_>) -> bool {
-        // A socket for IPv6 shows IPv4 peers as ::ffff:a.b.c.d.
-        let address = initiator.address.to_canonical();
         self.initiators.as_ref().is_none_or(|names| matches(names, initiator.name))
-            && self.networks.as_ref().is_none_or(|networks| networks.iter().any(|net| net.contains(&address)))
+            && self.networks.as_ref().is_none_or(|networks| contains(networks, initiator.address))
     }
 
     fn admits(&self, user: Option<&str>) -> bool {

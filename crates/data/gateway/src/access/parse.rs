@@ -4,6 +4,7 @@ use super::{Discovery, Pattern, Rule, Rules};
 use ipnet::IpNet;
 use quoin_iscsi::{Credentials, Secret, TargetCredentials};
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
@@ -28,8 +29,8 @@ pub struct Mistake {
     pub hint: &'static str,
 }
 
-type Word = Spanned<String>;
-type Words = Spanned<Vec<Word>>;
+pub(super) type Word = Spanned<String>;
+pub(super) type Words = Spanned<Vec<Word>>;
 
 #[derive(Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
@@ -67,7 +68,7 @@ impl Rules {
     /// The first mistake in it.
     pub fn parse(text: &str) -> Result<Self, Mistake> {
         let source = Source(text);
-        let written = source.written()?;
+        let written: RawFile = source.written(LAYOUT_HINT)?;
         let users = source.users(&written.user)?;
         if let Some(discovery) = &written.discovery
             && *discovery.get_ref() == Discovery::Chap
@@ -89,7 +90,7 @@ impl Rules {
 }
 
 /// The whole text, in which the lines of mistakes are counted.
-struct Source<'a>(&'a str);
+pub(super) struct Source<'a>(pub(super) &'a str);
 
 impl Source<'_> {
     fn mistake(&self, offset: usize, reason: &str, hint: &'static str) -> Mistake {
@@ -97,15 +98,20 @@ impl Source<'_> {
         Mistake { line, reason: reason.to_owned(), hint }
     }
 
-    fn refuse<T, U>(&self, at: &Spanned<T>, reason: &str, hint: &'static str) -> Result<U, Mistake> {
+    pub(super) fn refuse<T, U>(
+        &self,
+        at: &Spanned<T>,
+        reason: &str,
+        hint: &'static str,
+    ) -> Result<U, Mistake> {
         Err(self.mistake(at.span().start, reason, hint))
     }
 
-    fn written(&self) -> Result<RawFile, Mistake> {
+    pub(super) fn written<T: DeserializeOwned>(&self, layout_hint: &'static str) -> Result<T, Mistake> {
         let offset = |error: &toml::de::Error| error.span().map_or(0, |span| span.start);
         let document = toml::Deserializer::parse(self.0).map_err(|error| self.bad_syntax(offset(&error)))?;
-        RawFile::deserialize(document)
-            .map_err(|error| self.mistake(offset(&error), &without_quotation(error.message()), LAYOUT_HINT))
+        T::deserialize(document)
+            .map_err(|error| self.mistake(offset(&error), &without_quotation(error.message()), layout_hint))
     }
 
     fn bad_syntax(&self, offset: usize) -> Mistake {
@@ -187,15 +193,15 @@ impl Source<'_> {
     }
 
     /// An empty list is valid, and fits nobody: removing the last name from a rule must take effect.
-    fn list<T>(
+    pub(super) fn list<W, T>(
         &self,
-        words: &Words,
-        read: impl Fn(&Self, &Word) -> Result<T, Mistake>,
+        words: &Spanned<Vec<W>>,
+        read: impl Fn(&Self, &W) -> Result<T, Mistake>,
     ) -> Result<Vec<T>, Mistake> {
         words.get_ref().iter().map(|word| read(self, word)).collect()
     }
 
-    fn volume(&self, word: &Word) -> Result<Pattern, Mistake> {
+    pub(super) fn volume(&self, word: &Word) -> Result<Pattern, Mistake> {
         let text = word.get_ref();
         if !is_pattern(text, |letter| letter.is_ascii_alphanumeric() || "._-:/".contains(letter)) {
             let hint = r#"write for example ["vol1", "db-*"], with `*` only at the end"#;
@@ -214,7 +220,7 @@ impl Source<'_> {
         Ok(Pattern(text.to_lowercase()))
     }
 
-    fn network(&self, word: &Word) -> Result<IpNet, Mistake> {
+    pub(super) fn network(&self, word: &Word) -> Result<IpNet, Mistake> {
         let hint = r#"write for example ["10.1.0.0/16", "10.2.0.7", "fd00::/64"]"#;
         match network(word.get_ref()) {
             Some(network) if network == network.trunc() => Ok(network),
@@ -224,7 +230,7 @@ impl Source<'_> {
     }
 }
 
-fn is_pattern(text: &str, allows: impl Fn(char) -> bool) -> bool {
+pub(super) fn is_pattern(text: &str, allows: impl Fn(char) -> bool) -> bool {
     !text.is_empty() && text.strip_suffix('*').unwrap_or(text).chars().all(allows)
 }
 
