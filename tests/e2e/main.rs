@@ -37,6 +37,7 @@ mod majority;
 mod managers;
 mod manual;
 mod names;
+mod nbd_access;
 mod network;
 mod packages;
 mod partitions;

@@ -1,7 +1,7 @@
 //! Runs the roles: logging, a runtime, the signals that end them, and the role's own `run`.
 
 use crate::failure::Failure;
-use crate::options::gateway::check_access_file;
+use crate::options::gateway::check_access_files;
 use crate::options::manager::ManagerSettings;
 use crate::options::{Logging, Settings};
 use quoin_gateway_shell::{ListenAddress, RunError};
@@ -38,7 +38,7 @@ pub(crate) fn storage_node(
 pub(crate) fn gateway(config: quoin_gateway_shell::Config, logging: &Logging) -> Result<(), Failure> {
     let sockets = quoin_os::inherited::listening_sockets()
         .map_err(|error| Failure::io("take the sockets that the gateway was started with", &error))?;
-    check_access_file(config.iscsi.access_file.as_deref())?;
+    check_access_files(&config)?;
     prepare("gateway", &config.id, &config.data_dir, logging)?;
     if !config.iscsi.advertise.is_empty() && config.iscsi.access_file.is_none() {
         tracing::warn!("every iSCSI login is refused: there is no `iscsi_access_file`");

@@ -1,23 +1,76 @@
-//! The file with the rules and secrets, which is read again when it has changed.
+//! The files with the access rules of each protocol, which are read again when they have changed.
 
-use quoin_gateway::access::{Mistake, Rules};
+use quoin_gateway::access::{Mistake, NbdRules, Rules};
 use std::cell::{Cell, RefCell};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 use std::{fs, io};
 
 /// Enough for thousands of rules. Clients wait while the file is read.
 const FILE_BYTES_MAX: u64 = 4 << 20;
-/// The permissions of the group and of others.
-const NOT_THE_OWNER: u32 = 0o077;
+/// How often to check whether a file has changed. Each new client checks, too.
+pub(crate) const REFRESH_RULES: Duration = Duration::from_secs(2);
+
+/// The rules and secrets for iSCSI initiators.
+pub type AccessFile = RulesFile<Rules>;
+/// The rules for NBD clients.
+pub type NbdAccessFile = RulesFile<NbdRules>;
+
+/// How the access files of the protocols differ. The default allows nothing.
+pub trait FileRules: Default {
+    /// The protocol's name.
+    const PROTOCOL: &'static str;
+    /// The permissions that the file must not have.
+    const EXPOSING_MODE: u32;
+    /// What to do if it has them.
+    const EXPOSED_HINT: &'static str;
+    /// What to do if it cannot be read.
+    const UNREADABLE_HINT: &'static str;
+
+    /// Reads the file's text.
+    ///
+    /// # Errors
+    /// The first mistake in it.
+    fn from_text(text: &str) -> Result<Self, Mistake>;
+}
+
+impl FileRules for Rules {
+    const PROTOCOL: &'static str = "iSCSI";
+    const EXPOSING_MODE: u32 = 0o077;
+    const EXPOSED_HINT: &'static str = "run `chmod 600` on it";
+    const UNREADABLE_HINT: &'static str =
+        "the gateway's user must own it; deploy/config/iscsi-access.toml is an example";
+
+    fn from_text(text: &str) -> Result<Self, Mistake> {
+        Self::parse(text)
+    }
+}
+
+impl FileRules for NbdRules {
+    const PROTOCOL: &'static str = "NBD";
+    // It has no secrets, so others may read it.
+    const EXPOSING_MODE: u32 = 0o022;
+    const EXPOSED_HINT: &'static str = "run `chmod go-w` on it";
+    const UNREADABLE_HINT: &'static str =
+        "the gateway's user must be able to read it; deploy/config/nbd-access.toml is an example";
+
+    fn from_text(text: &str) -> Result<Self, Mistake> {
+        // The C library might ask a directory service, and all clients would wait for that.
+        let passwd = fs::read("/etc/passwd").unwrap_or_default();
+        Self::parse(text, &String::from_utf8_lossy(&passwd))
+    }
+}
 
 /// An access file cannot be used.
 #[derive(Debug, thiserror::Error)]
-#[error("the iSCSI access file {path}: {cause}")]
+#[error("the {protocol} access file {path}: {cause}")]
 pub struct AccessError {
+    protocol: &'static str,
     path: PathBuf,
     cause: Cause,
+    hint: &'static str,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -37,14 +90,7 @@ enum Cause {
 impl AccessError {
     /// What to do about it.
     pub fn hint(&self) -> &'static str {
-        match &self.cause {
-            Cause::Unreadable(_) | Cause::NoFile => {
-                "the gateway's user must own it; deploy/config/iscsi-access.toml is an example"
-            }
-            Cause::Exposed(_) => "run `chmod 600` on it",
-            Cause::Encoding => "save it as UTF-8",
-            Cause::Mistake(mistake) => mistake.hint,
-        }
+        self.hint
     }
 }
 
@@ -53,28 +99,28 @@ type Stamp = Option<(u64, u64, u64, i64, i64)>;
 
 /// The rules in use, and where they come from.
 #[derive(Debug)]
-pub struct AccessFile {
+pub struct RulesFile<R> {
     path: Option<PathBuf>,
-    rules: RefCell<Arc<Rules>>,
+    rules: RefCell<Arc<R>>,
     /// Taken before the last reading, so that a change in between is noticed the next time.
     stamp: Cell<Stamp>,
     /// The last reading failed for a reason that may pass, such as a lack of file descriptors.
     is_unread: Cell<bool>,
 }
 
-impl AccessFile {
+impl<R: FileRules> RulesFile<R> {
     /// Reads the file. Without one, nothing is allowed.
     ///
     /// # Errors
     /// It cannot be read, is open to other users, or has a mistake.
     pub fn open(path: Option<&Path>) -> Result<Self, AccessError> {
         let stamp = Cell::new(path.and_then(stamp));
-        let rules = RefCell::new(Arc::new(path.map(load).transpose()?.unwrap_or_default()));
+        let rules = RefCell::new(Arc::new(path.map(load::<R>).transpose()?.unwrap_or_default()));
         Ok(Self { path: path.map(Path::to_owned), rules, stamp, is_unread: Cell::new(false) })
     }
 
     /// The last valid rules.
-    pub fn rules(&self) -> Arc<Rules> {
+    pub fn rules(&self) -> Arc<R> {
         self.rules.borrow().clone()
     }
 
@@ -86,16 +132,16 @@ impl AccessFile {
         if !self.is_unread.take() && !has_changed {
             return None;
         }
-        match load(path) {
+        match load::<R>(path) {
             Ok(rules) => {
                 self.rules.replace(Arc::new(rules));
-                tracing::info!("the iSCSI access file has changed; its new rules are in use");
+                tracing::info!("the {} access file has changed; its new rules are in use", R::PROTOCOL);
                 Some(true)
             }
             Err(error) => {
                 self.is_unread.set(matches!(error.cause, Cause::Unreadable(_)));
                 if has_changed {
-                    tracing::warn!(%error, hint = error.hint(), "the old iSCSI access rules stay in use");
+                    tracing::warn!(%error, hint = error.hint(), "the old {} access rules stay in use", R::PROTOCOL);
                 }
                 has_changed.then_some(false)
             }
@@ -108,21 +154,29 @@ fn stamp(path: &Path) -> Stamp {
     Some((file.dev(), file.ino(), file.size(), file.ctime(), file.ctime_nsec()))
 }
 
-fn load(path: &Path) -> Result<Rules, AccessError> {
-    read(path).map_err(|cause| AccessError { path: path.to_owned(), cause })
+fn load<R: FileRules>(path: &Path) -> Result<R, AccessError> {
+    read(path).map_err(|cause| {
+        let hint = match &cause {
+            Cause::Unreadable(_) | Cause::NoFile => R::UNREADABLE_HINT,
+            Cause::Exposed(_) => R::EXPOSED_HINT,
+            Cause::Encoding => "save it as UTF-8",
+            Cause::Mistake(mistake) => mistake.hint,
+        };
+        AccessError { protocol: R::PROTOCOL, path: path.to_owned(), cause, hint }
+    })
 }
 
-fn read(path: &Path) -> Result<Rules, Cause> {
+fn read<R: FileRules>(path: &Path) -> Result<R, Cause> {
     let file = fs::metadata(path)?;
     if !file.is_file() || file.size() > FILE_BYTES_MAX {
         return Err(Cause::NoFile);
     }
-    if file.mode() & NOT_THE_OWNER != 0 {
+    if file.mode() & R::EXPOSING_MODE != 0 {
         return Err(Cause::Exposed(file.mode() & 0o777));
     }
     // Without a byte order mark, simple text in UTF-16 looks like UTF-8 with zeros in between.
     let text = String::from_utf8(fs::read(path)?).ok().filter(|text| !text.contains('\0'));
-    Ok(Rules::parse(&text.ok_or(Cause::Encoding)?)?)
+    Ok(R::from_text(&text.ok_or(Cause::Encoding)?)?)
 }
 
 #[cfg(test)]
@@ -155,5 +209,18 @@ mod tests {
         assert_eq!(refreshed(), (Some(false), None, true));
         write("", 0o600);
         assert_eq!(refreshed(), (Some(true), None, false));
+    }
+
+    #[test]
+    fn others_may_read_the_rules_for_nbd_but_not_write_them() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        fs::write(file.path(), "[[allow]]\nvolumes = ['*']\nunix_users = ['root']").unwrap();
+        let open = |mode| {
+            fs::set_permissions(file.path(), Permissions::from_mode(mode)).unwrap();
+            NbdAccessFile::open(Some(file.path())).map(drop).map_err(|error| error.to_string())
+        };
+        assert_eq!(open(0o644), Ok(()));
+        let said = open(0o664).unwrap_err();
+        assert!(said.starts_with("the NBD access file") && said.contains("mode 0664"), "{said}");
     }
 }

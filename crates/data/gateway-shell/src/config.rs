@@ -31,6 +31,8 @@ pub struct Config {
     pub machine: Option<String>,
     /// TLS for clients, if it is offered.
     pub tls: Option<Tls>,
+    /// The file with the [rules for NBD clients](quoin_gateway::access::NbdRules). Without it, everything is allowed.
+    pub nbd_access_file: Option<PathBuf>,
     /// The settings for iSCSI.
     pub iscsi: Iscsi,
     /// Where the keys of encrypted volumes are found.

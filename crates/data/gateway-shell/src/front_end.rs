@@ -105,6 +105,8 @@ pub(super) enum Ended {
     Unfetched,
     #[error("another connection has replaced it, or its volume's attachment has ended or changed")]
     Fenced,
+    #[error("the access rules no longer allow its session")]
+    Revoked,
 }
 
 impl Ended {
@@ -116,7 +118,7 @@ impl Ended {
             Self::Slow => Some(TurnedAway::Handshake),
             Self::Displaced => Some(TurnedAway::Displaced),
             Self::Stalled => Some(TurnedAway::Stalled),
-            Self::Socket(_) | Self::Unfetched | Self::Fenced => None,
+            Self::Socket(_) | Self::Unfetched | Self::Fenced | Self::Revoked => None,
         }
     }
 }

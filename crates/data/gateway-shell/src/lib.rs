@@ -12,6 +12,7 @@ mod iscsi;
 mod keys;
 mod listen;
 mod listener;
+mod log_limit;
 mod manager;
 mod metrics;
 mod nbd;
@@ -25,7 +26,7 @@ mod tickets;
 mod tls;
 mod volumes;
 
-pub use access_file::{AccessError, AccessFile};
+pub use access_file::{AccessError, AccessFile, FileRules, NbdAccessFile, RulesFile};
 pub use config::{ClientLimits, Config, Iscsi, Tls, TlsCredentials};
 pub use listen::{ListenAddress, ListenAddressError};
 pub use quoin_tls::ClientCertificates;
@@ -75,7 +76,7 @@ pub enum RunError {
     /// The TLS credentials cannot be used.
     #[error("TLS for clients: {0}")]
     Tls(String),
-    /// The rules for iSCSI initiators cannot be used.
+    /// The rules for iSCSI initiators or NBD clients cannot be used.
     #[error(transparent)]
     Access(#[from] AccessError),
     /// The address of a cluster manager is invalid.
@@ -103,6 +104,8 @@ struct Gateway {
     /// Held while a request to attach is in flight.
     attaching: Mutex<()>,
     portal: iscsi::Portal,
+    /// `None`: every NBD client may use every volume.
+    nbd_access: Option<nbd::Access>,
     tls: Option<tls::Credentials>,
 }
 
@@ -145,6 +148,7 @@ async fn run_local(
     let (instance_lock, gone) = instance_lock::take(&config.data_dir, instance)?;
     let tls = load_tls(&config)?;
     let access = AccessFile::open(config.iscsi.access_file.as_deref())?;
+    let nbd_access = config.nbd_access_file.as_deref().map(nbd::Access::open).transpose()?;
     let listeners = listener::bind(&config.listen, inherited, config.socket_mode)?;
     let dir = quoin_disk::OsDir::open(&config.data_dir)
         .map_err(RunError::io(format!("cannot open {}", config.data_dir.display())))?;
@@ -173,6 +177,7 @@ async fn run_local(
         shards: Shards::new(shell.clone(), shared),
         attaching: Mutex::new(()),
         portal: iscsi::Portal::new(access),
+        nbd_access,
         tls,
     });
     let mut admin = tokio::task::spawn_local(quoin_service::admin::serve(
@@ -189,6 +194,7 @@ async fn run_local(
     }
     let heartbeats = manager::spawn(&gateway);
     tokio::task::spawn_local(iscsi::watch_rules(gateway.clone()));
+    tokio::task::spawn_local(nbd::watch_rules(gateway.clone()));
     let clients = tokio::task::spawn_local(listener::accept(gateway.clone(), listeners));
     let shards = &gateway.shards;
     tokio::select! {

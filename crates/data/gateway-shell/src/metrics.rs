@@ -86,6 +86,9 @@ impl Figures {
 pub(super) struct Metrics {
     pub(super) threads: Gauge,
     pub(super) iscsi: super::iscsi::Metrics,
+    pub(super) nbd_refusals: Counter,
+    pub(super) nbd_reloads: Counter,
+    pub(super) nbd_reloads_failed: Counter,
     registry: Arc<Registry>,
     read_seconds: Histogram,
     write_seconds: Histogram,
@@ -149,6 +152,10 @@ impl Metrics {
         let tls_reloads = counter("tls_reloads", "Times that changed TLS credentials were loaded");
         let tls_reloads_failed =
             counter("tls_reloads_failed", "Times that changed TLS credentials could not be used");
+        let nbd_refusals = counter("nbd_access_refusals", "Requests for NBD exports that no rule allows");
+        let nbd_reloads = counter("nbd_access_reloads", "Times that a changed NBD access file was loaded");
+        let nbd_reloads_failed =
+            counter("nbd_access_reloads_failed", "Times that a changed NBD access file was unusable");
         let mut gauge = |name: &str, help: &str| {
             let gauge = Gauge::default();
             registry.register(name, help, gauge.clone());
@@ -177,6 +184,9 @@ impl Metrics {
             iscsi: super::iscsi::Metrics::new(&mut registry),
             registry: Arc::new(registry),
             threads,
+            nbd_refusals,
+            nbd_reloads,
+            nbd_reloads_failed,
             read_seconds,
             write_seconds,
             failed,

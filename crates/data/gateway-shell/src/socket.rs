@@ -211,6 +211,11 @@ impl ClientSocket {
         self.tls.get().is_some()
     }
 
+    /// Asks the TLS session, if there is one.
+    pub(super) fn ask_tls<T>(&self, question: impl FnOnce(&Session) -> T) -> Option<T> {
+        self.tls.get().map(|tls| question(&tls.borrow().session))
+    }
+
     /// Runs the TLS handshake, and encrypts everything from then on. Data that the client sends right behind it goes to
     /// `input`.
     pub(super) async fn start_tls(

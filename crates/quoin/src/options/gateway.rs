@@ -10,7 +10,7 @@ use super::{Logging, Settings, busy_poll, membership, options, shutdown_wait};
 use crate::failure::Failure;
 use crate::units::duration::Period;
 use crate::units::size::Size;
-use quoin_gateway_shell::AccessFile;
+use quoin_gateway_shell::{AccessError, AccessFile, NbdAccessFile};
 use quoin_gateway_shell::{
     ClientCertificates, ClientLimits, Config, Iscsi, ListenAddress, Tls, TlsCredentials,
 };
@@ -29,7 +29,7 @@ options! { GatewayOptions, GatewaySettings {
     data_dir: PathBuf = "QUOIN_DATA_DIR", "DIR";
     /// Where clients connect: tcp://IP:PORT and unix:///PATH for NBD, iscsi://IP:PORT for iSCSI
     listen: List<ListenAddress> = "QUOIN_LISTEN", "LIST", default "tcp://127.0.0.1:10809";
-    /// The permissions of Unix sockets, in octal: whoever may write to a socket may use every volume
+    /// The permissions of Unix sockets, in octal: whoever may write to a socket may connect
     socket_mode: FileMode = "QUOIN_SOCKET_MODE", "MODE", default "0660";
     /// Where /healthz, /readyz and /metrics are served
     admin_listen: SocketAddr = "QUOIN_ADMIN_LISTEN", "IP:PORT", default "127.0.0.1:7421";
@@ -55,6 +55,8 @@ options! { GatewayOptions, GatewaySettings {
     tls_client_certificates: ClientCertificatesMode = "QUOIN_TLS_CLIENT_CERTIFICATES", "MODE";
     /// Keys shared with clients, instead of certificates: NAME:HEXKEY lines, as psktool writes them. Read again when it changes
     tls_psk_file: PathBuf = "QUOIN_TLS_PSK_FILE", "FILE";
+    /// Which NBD clients may use which volumes; without it, all may use all. Read again when it changes
+    nbd_access_file: PathBuf = "QUOIN_NBD_ACCESS_FILE", "FILE";
     /// Which iSCSI initiators may use which volumes, and their CHAP secrets. Read again when it changes
     iscsi_access_file: PathBuf = "QUOIN_ISCSI_ACCESS_FILE", "FILE";
     /// Where iSCSI initiators reach this gateway: HOST:PORT,… [default: the iSCSI addresses in listen]
@@ -126,6 +128,7 @@ impl Settings for GatewaySettings {
             )?,
             machine: self.machine.optional()?.map(|name| name.0),
             tls: self.tls()?,
+            nbd_access_file: self.nbd_access_file.optional()?,
             iscsi: self.iscsi()?,
             keys: KeyStore { dir: self.keys_dir.optional()?, command: self.key_command.optional()? },
             limits: self.limits()?,
@@ -143,14 +146,24 @@ impl Settings for GatewaySettings {
     }
 
     fn check(config: &Config) -> Result<(), Failure> {
-        check_access_file(config.iscsi.access_file.as_deref())?;
+        check_access_files(config)?;
         quoin_gateway_shell::check_tls(config).map_err(|error| Failure::bad_usage(error.to_string()))
     }
 }
 
 /// Says what is wrong with an iSCSI access file, if there is one.
 pub(crate) fn check_access_file(path: Option<&Path>) -> Result<(), Failure> {
-    AccessFile::open(path).map(drop).map_err(|error| Failure::bad_usage(error.to_string()).hint(error.hint()))
+    AccessFile::open(path).map(drop).map_err(|error| bad_access_file(&error))
+}
+
+/// The same for the access files of both protocols.
+pub(crate) fn check_access_files(config: &Config) -> Result<(), Failure> {
+    check_access_file(config.iscsi.access_file.as_deref())?;
+    NbdAccessFile::open(config.nbd_access_file.as_deref()).map(drop).map_err(|error| bad_access_file(&error))
+}
+
+fn bad_access_file(error: &AccessError) -> Failure {
+    Failure::bad_usage(error.to_string()).hint(error.hint())
 }
 
 impl GatewaySettings {

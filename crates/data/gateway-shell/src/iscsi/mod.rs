@@ -14,7 +14,7 @@ pub(super) use metrics::Metrics;
 use super::front_end::{Ended, LEAVE_MAX};
 use super::socket::ClientSocket;
 use super::{Gateway, Shell};
-use crate::AccessFile;
+use crate::access_file::{AccessFile, REFRESH_RULES};
 use bytes::BytesMut;
 use login::LoggedIn;
 use quoin_gateway::access::Rules;
@@ -33,8 +33,6 @@ use std::time::Duration;
 
 /// How long a login may take, unless `handshake_timeout` is less. Initiators time out after that.
 const LOGIN_MAX: Duration = Duration::from_secs(15);
-/// How often to check whether the access file has changed. Each login checks, too.
-const REFRESH_RULES: Duration = Duration::from_secs(2);
 /// How much to read at once outside of a target's sessions, where there may be many unknown clients.
 const LOGIN_READ_BYTES: usize = 4 * 1024;
 

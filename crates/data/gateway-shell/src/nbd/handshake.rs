@@ -1,9 +1,10 @@
 //! The handshake: answers a client's questions about exports, until it has chosen one.
 
+use super::access::{Gate, Pass};
 use super::{Chosen, Exported, HANDSHAKE_READ_BYTES};
 use crate::clients::Arriving;
 use crate::front_end::Ended;
-use crate::socket::ClientSocket;
+use crate::socket::{ClientSocket, Peer};
 use crate::{Gateway, Shell, keys, snapshots, volumes};
 use bytes::BytesMut;
 use quoin_gateway::control::OpenError;
@@ -20,13 +21,15 @@ use std::rc::Rc;
 pub(super) async fn run(
     gateway: &Gateway,
     socket: &Rc<ClientSocket>,
+    peer: Peer,
     permit: &Permit,
     arriving: &Arriving,
     input: &mut BytesMut,
-) -> Result<Option<Chosen>, Ended> {
+) -> Result<Option<(Chosen, Pass)>, Ended> {
     let shell = &gateway.shell;
     let mut handshake = Handshake::with_tls(Limits::default(), tls_policy(shell, socket));
     let outbox = Outbox::new(socket.clone());
+    let gate = Gate { gateway, socket: socket.as_ref(), peer };
     let mut exported = None;
     loop {
         match handshake.advance(input)? {
@@ -48,30 +51,30 @@ pub(super) async fn run(
             // begins.
             Step::ListExports => {
                 permit.set_stranger(false);
-                let volumes = volumes::list(shell).await;
+                let volumes = gate.list().await;
                 permit.set_stranger(true);
-                let list =
-                    volumes.map(|all| all.into_iter().map(|(_, name)| summary(name)).collect::<Vec<_>>());
+                let list = volumes.map(|all| all.into_iter().map(summary).collect::<Vec<_>>());
                 handshake.answer_list(list.as_deref().map_err(ExportError::from));
             }
             Step::MetaContexts { export, with_snapshots } => {
                 permit.set_stranger(false);
-                let snapshots = comparable(gateway, &export, with_snapshots).await;
+                let snapshots = comparable(&gate, &export, with_snapshots).await;
                 permit.set_stranger(true);
-                handshake.answer_contexts(snapshots.as_deref().map_err(ExportError::from));
+                handshake.answer_contexts(snapshots.as_deref().map_err(|error| gate.conceal(&export, error)));
             }
             Step::OpenExport { name, kind } => {
                 permit.set_stranger(false);
-                let answer = open(gateway, &name, kind, arriving).await.map(|(info, opened)| {
-                    exported = opened;
-                    info
-                });
-                handshake.answer_open(answer.map_err(|error| ExportError::from(&error)));
+                let answer =
+                    open_if_allowed(&gate, &name, kind, arriving).await.map(|(info, opened, pass)| {
+                        exported = opened.map(|opened| (opened, pass));
+                        info
+                    });
+                handshake.answer_open(answer.map_err(|error| gate.conceal(&name, &error)));
                 permit.set_stranger(true);
             }
             Step::Transmission { export, negotiated } => {
                 permit.set_stranger(false);
-                return Ok(exported.map(|exported| Chosen { exported, export, negotiated }));
+                return Ok(exported.map(|(exported, pass)| (Chosen { exported, export, negotiated }, pass)));
             }
             Step::Close(_) => return Ok(None),
         }
@@ -80,16 +83,30 @@ pub(super) async fn run(
 
 /// The snapshots that an export can be compared with.
 async fn comparable(
-    gateway: &Gateway,
+    gate: &Gate<'_>,
     export: &str,
     with_snapshots: bool,
 ) -> Result<Vec<ExportSnapshot>, OpenError> {
+    let (gateway, rights) = (gate.gateway, gate.admit(export).await?.rights);
     let (name, _) = exported_volume(export);
     let all = match SnapshotName::parse(name) {
         Some(snapshot) => snapshots::find(&gateway.shell, snapshot).await?.earlier,
         None => volumes::snapshots(gateway, name, with_snapshots).await?,
     };
-    Ok(all.into_iter().map(|(name, id)| ExportSnapshot { name, key: id.0 }).collect())
+    let visible = all.into_iter().filter(|_| rights.snapshots);
+    Ok(visible.map(|(name, id)| ExportSnapshot { name, key: id.0 }).collect())
+}
+
+async fn open_if_allowed(
+    gate: &Gate<'_>,
+    export: &str,
+    kind: OpenKind,
+    arriving: &Arriving,
+) -> Result<(ExportInfo, Option<Exported>, Pass), OpenError> {
+    let pass = gate.admit(export).await?;
+    let (mut info, exported) = open(gate.gateway, export, kind, arriving).await?;
+    info.read_only |= !pass.rights.writes;
+    Ok((info, exported, pass))
 }
 
 /// Describes an export. A volume is attached, unless the client only asks about it.

@@ -1,7 +1,10 @@
 //! The front end for NBD clients.
 
+mod access;
 mod handshake;
 mod transmission;
+
+pub(super) use access::{Access, watch_rules};
 
 use super::clients::{Arriving, Identity};
 use super::front_end::{Caller, Client, Ended, FrontEnd, LEAVE_MAX, Pace, Tag};
@@ -9,11 +12,14 @@ use super::socket::{ClientSocket, Peer, TlsStartError};
 use super::{Gateway, Shell};
 use bytes::{Bytes, BytesMut};
 use quoin_cipher::Cipher;
+use quoin_gateway::access::NbdRights;
 use quoin_gateway::control::Description;
 use quoin_gateway::core::{Location, Reply, SnapshotRef};
 use quoin_gateway::nbd::{ReplyTo, Sink};
 use quoin_gateway::shards::Shard;
-use quoin_nbd::{ConnectionName, ExportInfo, Limits, Negotiated, ProtocolError, ReplyEncoder, Transmission};
+use quoin_nbd::{
+    ConnectionName, ContextKind, ExportInfo, Limits, Negotiated, ProtocolError, ReplyEncoder, Transmission,
+};
 use quoin_replication::writer::Failure;
 use quoin_service::admission::Permit;
 use quoin_transport::{Outbox, Queue};
@@ -55,6 +61,16 @@ struct Chosen {
     negotiated: Negotiated,
 }
 
+impl Chosen {
+    /// The rights that its session depends on.
+    fn needs(&self) -> NbdRights {
+        let mut contexts = self.negotiated.contexts.iter();
+        let compares = contexts.any(|context| matches!(context.kind, ContextKind::ChangedSince(_)));
+        let snapshots = compares || matches!(self.exported, Exported::Snapshot(..));
+        NbdRights { writes: !self.export.read_only, snapshots }
+    }
+}
+
 /// Encodes the answers of one client.
 struct Answers {
     encoder: ReplyEncoder,
@@ -94,13 +110,13 @@ pub(super) async fn serve(
     let mut input = BytesMut::with_capacity(HANDSHAKE_READ_BYTES);
     let arriving = Arriving::from(peer.client_name());
     let chosen = tokio::select! {
-        chosen = timeout(limits.handshake_timeout, handshake::run(gateway, &socket, &permit, &arriving, &mut input)) => {
+        chosen = timeout(limits.handshake_timeout, handshake::run(gateway, &socket, peer, &permit, &arriving, &mut input)) => {
             chosen.map_err(|_| Ended::Slow)??
         }
         () = permit.displaced() => return Err(Ended::Displaced),
         () = shell.shutdown.cancelled() => None,
     };
-    let Some(chosen) = chosen else {
+    let Some((chosen, pass)) = chosen else {
         end(&socket).await;
         return Ok(());
     };
@@ -109,7 +125,13 @@ pub(super) async fn serve(
         Exported::Snapshot(..) => Shard::FIRST,
     };
     let serve = async move |shell: Rc<Shell>, socket: Rc<ClientSocket>| {
-        serve_session(&shell, &socket, arriving, chosen, input).await?;
+        let needed = chosen.needs();
+        tokio::select! {
+            // No request is taken once the rules have changed.
+            biased;
+            () = pass.revoked(needed) => return Err(Ended::Revoked),
+            served = serve_session(&shell, &socket, arriving, chosen, input) => served?,
+        }
         end(&socket).await;
         Ok(())
     };
