@@ -28,6 +28,7 @@ struct Known {
     peers: Option<Text>,
     listen: Option<Text>,
     tls: Option<Text>,
+    nbd_access_file: Option<Text>,
     keys_dir: Option<Text>,
     key_command: Option<Text>,
     ca: Option<Text>,
@@ -133,7 +134,8 @@ pub(crate) fn keys(dir: &Path) -> KeyStore {
     KeyStore { dir: path(known.keys_dir), command: path(known.key_command) }
 }
 
-/// Where the gateway of `dir` serves NBD without TLS, if its file can be read and says so. TCP comes first.
+/// Where the gateway of `dir` serves NBD without TLS, if its file can be read and says so. TCP comes first, unless
+/// there are access rules: they can tell users apart only on a Unix socket, so they seldom admit the loopback address.
 pub(crate) fn gateway(dir: &Path) -> Option<String> {
     let known: Known = file::read(&dir.join("gateway.toml")).ok()?;
     let List(listen) = List::<ListenAddress>::read(&known.listen?.0).ok()?;
@@ -150,6 +152,11 @@ pub(crate) fn gateway(dir: &Path) -> Option<String> {
     });
     let unix =
         || listen.iter().find(|address| matches!(address, ListenAddress::Unix(_))).map(ToString::to_string);
+    if known.nbd_access_file.is_some()
+        && let Some(socket) = unix()
+    {
+        return Some(socket);
+    }
     tcp.min_by_key(|address: &SocketAddr| !address.ip().is_loopback())
         .map(|address| address.to_string())
         .or_else(unix)
@@ -219,6 +226,8 @@ mod tests {
             ("listen = 'tcp://0.0.0.0:5'", Some("127.0.0.1:5")),
             ("listen = ['tcp://0.0.0.0:5', 'unix:///s']\ntls = 'required'", Some("unix:///s")),
             ("listen = ['iscsi://192.0.2.1', 'unix:///s']", Some("unix:///s")),
+            ("listen = '127.0.0.1:6'\nnbd_access_file = '/a'", Some("127.0.0.1:6")),
+            (include_str!("../../../deploy/config/gateway.toml"), Some("unix:///run/quoin/nbd.sock")),
             ("name = 'g'", None),
         ] {
             assert_eq!(gateway(with_files(&[("gateway.toml", text)]).path()).as_deref(), address, "{text}");

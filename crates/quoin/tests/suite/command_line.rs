@@ -57,17 +57,30 @@ fn help_and_version_are_no_errors() {
 fn a_configuration_is_checked_without_starting_anything() {
     let directory = tempfile::tempdir().unwrap();
     let examples = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/config");
+    // The example names a file in /etc, and the permissions in a checkout depend on the umask.
+    let rules = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(rules.path(), std::fs::read(examples.join("nbd-access.toml")).unwrap()).unwrap();
     for role in ["cluster-manager", "storage-node", "gateway", "mover"] {
         let file = examples.join(role).with_extension("toml");
         let check = |options: &[&str]| {
             let mut command = quoin(directory.path());
-            command.args([role, "--check-config", "--config"]).arg(&file).args(options).output().unwrap()
+            command.args([role, "--check-config", "--config"]).arg(&file).args(options);
+            if role == "gateway" {
+                command.arg("--nbd-access-file").arg(rules.path());
+            }
+            command.output().unwrap()
         };
         let output = check(&["--log", "debug"]);
         assert!(output.status.success(), "{}", stderr(&output));
         let text = String::from_utf8(output.stdout).unwrap();
         assert!(text.contains("log = \"debug\"  # from the flag --log\n"), "{text}");
         assert_eq!(check(&["--log", "="]).status.code(), Some(2));
+        if role == "gateway" {
+            std::fs::write(rules.path(), "[[allow]]\nvolumes = ['*']").unwrap();
+            let output = check(&[]);
+            assert_eq!(output.status.code(), Some(2));
+            assert!(stderr(&output).contains("NBD access file"), "{}", stderr(&output));
+        }
     }
     let (missing, name) = (directory.path().join("missing.pem"), ["--name", "g", "--data-dir", "d"]);
     let output = quoin(directory.path())
