@@ -1,11 +1,13 @@
 //! The operator: everything in Quoin that talks to the Kubernetes API server. It moves pods off dead machines,
 //! creates the local volumes on which the managers and storage nodes run, explains why pods are not scheduled, sets
-//! the chart's policies, and does what the annotations of claims ask for.
+//! the chart's policies, and does what the annotations of claims ask for. The managers' pods also use it, to keep their
+//! CAs in Secrets and to learn whose a service account token is.
 //!
 //! Any number of operators may run at once. An election would cost seconds just when the elected one has died, so
 //! every step can be repeated instead, and every change has a precondition.
 
 mod api;
+mod ca;
 mod claims;
 mod failover;
 mod local_volumes;
@@ -14,11 +16,14 @@ mod missing_nbd;
 mod policies;
 mod quantity;
 mod storage;
+mod token_reviews;
 mod waiting_claims;
 
 pub use api::Kubernetes;
+pub use ca::Ca;
 pub use local_volumes::is_local_path;
 pub use storage::Storage;
+pub use token_reviews::TokenReviews;
 
 use futures_util::future::{LocalBoxFuture, OptionFuture};
 use metrics::Metrics;
@@ -75,6 +80,17 @@ pub enum Error {
     /// A request has no answer, so it may or may not have been carried out.
     #[error("cannot talk to the Kubernetes API server: {0}")]
     Unanswered(Box<kube::Error>),
+    /// A Secret holds no CA that can be used.
+    #[error("cannot use the Secret {secret} as a CA: {reason}")]
+    Ca {
+        /// Its name.
+        secret: String,
+        /// What is wrong with it.
+        reason: String,
+    },
+    /// Every attempt to write a ConfigMap has met somebody else's change.
+    #[error("cannot write the ConfigMap {0}, because something else keeps changing it")]
+    Contended(&'static str),
     /// The managers refuse a request, or do not answer.
     #[error("{}", .0.message())]
     Managers(#[from] tonic::Status),

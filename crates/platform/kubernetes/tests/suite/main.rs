@@ -2,6 +2,7 @@
 
 mod claims;
 mod failover;
+mod identity;
 mod local_volumes;
 mod node_labels;
 mod restraint;

@@ -84,6 +84,12 @@ impl Objects {
                 items.retain(|object| is_selected(object, uri.query().unwrap_or_default()));
                 Ok(json!({ "metadata": {}, "items": items }))
             }
+            // A test gives the verdict on a token as the object `tokens/TOKEN`.
+            ("POST", []) if collection == "tokenreviews" => {
+                assert_eq!(body["spec"]["audiences"], json!(["quoin"]));
+                let verdict = self.get(&format!("tokens/{}", body["spec"]["token"].as_str().unwrap()));
+                Ok(json!({ "metadata": {}, "spec": body["spec"], "status": verdict["status"] }))
+            }
             ("POST", []) => match format!("{collection}/{}", body["metadata"]["name"].as_str().unwrap()) {
                 key if self.objects.contains_key(&key) => Err((409, "AlreadyExists")),
                 key => Ok(self.apply(&key, body)),
