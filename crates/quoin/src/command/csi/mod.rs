@@ -1,5 +1,6 @@
 //! `quoin csi`: the roles that Kubernetes needs.
 
+mod ca;
 mod manifest;
 pub(super) mod objects;
 mod zone;
@@ -25,6 +26,8 @@ pub(crate) enum Command {
     Manifest(manifest::Args),
     /// Write the zone of a Kubernetes node into a configuration file for a storage node
     Zone(zone::Args),
+    /// Write a manager's CAs from Kubernetes Secrets into files, and publish their certificates
+    Ca(ca::Args),
 }
 
 /// `matches` are those of `csi`.
@@ -36,5 +39,6 @@ pub(crate) fn run(command: Command, matches: &ArgMatches) -> Result<(), Failure>
         Command::Operator(args) => run_role(args, matches, roles::operator),
         Command::Manifest(args) => manifest::run(&args),
         Command::Zone(args) => zone::run(&args),
+        Command::Ca(args) => ca::run(&args),
     }
 }
