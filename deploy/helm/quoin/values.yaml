@@ -19,12 +19,20 @@ kubeletDir: /var/lib/kubelet
 # Whether managers, storage nodes, movers and the controller may run on the control plane. auto: with under 3 workers.
 useControlPlane: auto
 # Managers, storage nodes, gateways and movers use the machines' own network. That avoids the cost of an overlay, but no
-# NetworkPolicy protects them there: whoever reaches ports 7400 and 7410 can read and write every volume.
+# NetworkPolicy protects them there: in an open cluster, whoever reaches their ports can read and write every volume.
 hostNetwork: false
 # Set this if the pods' primary addresses are IPv6.
 ipv6: false
 # A ResourceQuota that allows the critical priority classes in this namespace, as GKE requires. It limits nothing.
 priorityQuota: true
+
+# Mutual TLS between Quoin's pods, each of which may do only what its role needs.
+identity:
+  # Cannot be turned off later. A cluster that began without it stays open until `quoin identity require`.
+  enabled: true
+  # Secrets in the release's namespace, each with a CA in tls.crt and tls.key. There are two while one is replaced.
+  # The managers generate quoin-ca, quoin-ca-2, quoin-ca-3 and so on if they are missing. Give your own another name.
+  caSecrets: [quoin-ca]
 
 log:
   # For example info,quoin_gateway=debug.

@@ -5,6 +5,7 @@ kubeletDir: '/var/lib/"k0s" {$(X)}/kubelet/'
 useControlPlane: true
 hostNetwork: true
 ipv6: true
+identity: {caSecrets: [quoin-ca, "1.10"]}
 log: {filter: "info,quoin_gateway=debug", format: json}
 manager:
   replicas: 5

@@ -3,6 +3,7 @@ manager: {replicas: 1, priorityClassName: "", resources: null, nodeSelector: nul
 storage: {replicas: 1, settings: null, nodeSelector: null}
 controller: {replicas: 1}
 priorityQuota: false
+identity: {enabled: false}
 attach: {updateStrategy: OnDelete}
 node: {loadModule: false}
 failover: {enabled: false}

@@ -1,4 +1,5 @@
 {{- $any := include "quoin.anyAddress" . -}}
+{{- $secure := include "quoin.secure" . -}}
 {{- $localClasses := list -}}
 {{- range $role, $dir := include "quoin.localDirs" . | fromJson -}}
   {{- $localClasses = append $localClasses (printf "quoin-local-%s=%s" $role $dir) -}}
@@ -35,6 +36,9 @@ spec:
       containers:
         - name: controller
           {{- include "quoin.container" (list . .Values.controller) | nindent 10 }}
+            {{- if $secure }}
+            {{- include "quoin.joinVariables" "/identity/identity.pem" | nindent 12 }}
+            {{- end }}
           args:
             - csi
             - controller
@@ -47,9 +51,17 @@ spec:
           ports: [{name: admin, containerPort: 7431}]
           {{- include "quoin.probes" "admin" | nindent 10 }}
           {{- include "quoin.confined" . | nindent 10 }}
-          volumeMounts: [{name: csi, mountPath: /csi}]
+          volumeMounts:
+            - {name: csi, mountPath: /csi}
+            {{- if $secure }}
+            - {name: join, mountPath: /join, readOnly: true}
+            - {name: identity, mountPath: /identity}
+            {{- end }}
         - name: operator
           {{- include "quoin.container" (list . .Values.controller) | nindent 10 }}
+            {{- if $secure }}
+            - {name: QUOIN_IDENTITY, value: /identity/identity.pem}
+            {{- end }}
           args:
             - csi
             - operator
@@ -68,6 +80,9 @@ spec:
           ports: [{name: operator-admin, containerPort: 7451}]
           {{- include "quoin.probes" "operator-admin" | nindent 10 }}
           {{- include "quoin.confined" . | nindent 10 }}
+          {{- if $secure }}
+          volumeMounts: [{name: identity, mountPath: /identity, readOnly: true}]
+          {{- end }}
         {{- include "quoin.sidecar" (list . "csi-attacher") | nindent 8 }}
             - --timeout=30s
             - --default-fstype=ext4
@@ -123,6 +138,10 @@ spec:
         {{- end }}
       volumes:
         - {name: csi, emptyDir: {}}
+        {{- if $secure }}
+        - {name: identity, emptyDir: {medium: Memory}}
+        {{- include "quoin.joinVolume" . | nindent 8 }}
+        {{- end }}
         {{- with .Values.snapshots.metadataSecret }}
         - {name: metadata-tls, secret: {secretName: {{ quote . }}}}
         {{- end }}

@@ -1,3 +1,4 @@
+{{- $secure := include "quoin.secure" . }}
 {{- range $name, $policy := .Values.policies }}
 {{- if ($policy).drillEvery }}
 ---
@@ -21,7 +22,7 @@ spec:
           labels: {{ include "quoin.selector" "drill" }}
         spec:
           restartPolicy: Never
-          serviceAccountName: quoin-node
+          serviceAccountName: quoin-{{ if $secure }}drill{{ else }}node{{ end }}
           automountServiceAccountToken: false
           {{- /* It needs a gateway on its machine, whose socket belongs to root. */}}
           {{- include "quoin.pod" (list $ (dict "nodeSelector" $.Values.node.nodeSelector "priorityClassName" "")) | nindent 10 }}
@@ -30,9 +31,23 @@ spec:
             runAsUser: 0
             runAsGroup: 0
             seLinuxOptions: {type: spc_t, level: s0}
+          {{- if $secure }}
+          initContainers:
+            - name: login
+              {{- include "quoin.container" (list $ $.Values.node) | nindent 14 }}
+                - {name: QUOIN_MANAGER, value: {{ include "quoin.managers" $ | quote }}}
+                - {name: QUOIN_JOIN_CA, value: /join/ca.crt}
+                - {name: QUOIN_IDENTITY, value: /identity/identity.pem}
+              args: [login, /join/token]
+              {{- include "quoin.confined" $ | nindent 14 }}
+              volumeMounts: [{name: join, mountPath: /join, readOnly: true}, {name: identity, mountPath: /identity}]
+          {{- end }}
           containers:
             - name: drill
               {{- include "quoin.container" (list $ $.Values.node) | nindent 14 }}
+                {{- if $secure }}
+                - {name: QUOIN_IDENTITY, value: /identity/identity.pem}
+                {{- end }}
               args:
                 - backup
                 - drill
@@ -40,7 +55,16 @@ spec:
                 - --gateway=unix:///run/quoin/nbd.sock
                 - --manager={{ include "quoin.managers" $ }}
               {{- include "quoin.confined" $ | nindent 14 }}
-              volumeMounts: [{name: run, mountPath: /run/quoin, readOnly: true}]
-          volumes: [{name: run, hostPath: {path: /run/quoin, type: Directory}}]
+              volumeMounts:
+                - {name: run, mountPath: /run/quoin, readOnly: true}
+                {{- if $secure }}
+                - {name: identity, mountPath: /identity, readOnly: true}
+                {{- end }}
+          volumes:
+            - {name: run, hostPath: {path: /run/quoin, type: Directory}}
+            {{- if $secure }}
+            - {name: identity, emptyDir: {medium: Memory}}
+            {{- include "quoin.joinVolume" $ | nindent 12 }}
+            {{- end }}
 {{- end }}
 {{- end }}

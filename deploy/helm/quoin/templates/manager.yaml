@@ -1,17 +1,27 @@
 {{- $any := include "quoin.anyAddress" . -}}
+{{- $secure := include "quoin.secure" . -}}
+{{- $replicas := (include "quoin.layout" . | fromJson).managers -}}
+{{- $caFiles := list -}}
+{{- range include "quoin.caSecrets" . | splitList "," -}}
+  {{- $caFiles = append $caFiles (printf "/ca/%s.pem" .) -}}
+{{- end -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   {{- include "quoin.metadata" (list . "manager") | nindent 2 }}
 spec:
-  replicas: {{ (include "quoin.layout" . | fromJson).managers }}
+  replicas: {{ $replicas }}
   {{- include "quoin.statefulSet" (list . "manager") | nindent 2 }}
   template:
     metadata:
       labels: {{ include "quoin.selector" "manager" }}
+      {{- if $secure }}
+      annotations:
+        kubectl.kubernetes.io/default-container: manager
+      {{- end }}
     spec:
       serviceAccountName: quoin-manager
-      automountServiceAccountToken: false
+      automountServiceAccountToken: {{ not (empty $secure) }}
       {{- include "quoin.pod" (list . .Values.manager) | nindent 6 }}
       {{- include "quoin.tolerations" (list . .Values.manager) | nindent 6 }}
       {{- include "quoin.network" . | nindent 6 }}
@@ -28,6 +38,34 @@ spec:
                 topologyKey: {{ quote .Values.storage.zoneLabel }}
                 labelSelector:
                   matchLabels: {{ include "quoin.selector" "manager" }}
+      {{- if $secure }}
+      initContainers:
+        - name: ca
+          {{- include "quoin.container" (list . .Values.manager) | nindent 10 }}
+            - {name: POD_INDEX, valueFrom: {fieldRef: {fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']"}}}
+          # An upgrade keeps a user's image.tag, and an older program takes this command for bad usage.
+          command:
+            - sh
+            - -c
+            - |
+              quoin csi ca --help >/dev/null 2>&1
+              if [ $? = 2 ]; then echo "This image has no identities, so the cluster is open."; exit 0; fi
+              exec quoin "$@"
+            - sh
+          args:
+            - csi
+            - ca
+            - --namespace={{ .Release.Namespace }}
+            - --secrets={{ include "quoin.caSecrets" . }}
+            {{- with include "quoin.generatedSecrets" . }}
+            - --generate={{ . }}
+            {{- end }}
+            - --id=$(POD_INDEX)
+            - --replicas={{ $replicas }}
+            - --dir=/ca
+          {{- include "quoin.confined" . | nindent 10 }}
+          volumeMounts: [{name: ca, mountPath: /ca}]
+      {{- end }}
       containers:
         - name: manager
           {{- include "quoin.container" (list . .Values.manager) | nindent 10 }}
@@ -35,6 +73,12 @@ spec:
             # For commands in `kubectl exec`. The first address needs no DNS.
             - name: QUOIN_MANAGER
               value: "{{ ternary "[::1]" "127.0.0.1" .Values.ipv6 }}:7400,{{ include "quoin.managers" . }}"
+            {{- if $secure }}
+            - {name: QUOIN_CA, value: {{ join "," $caFiles | quote }}}
+            - {name: QUOIN_JOIN_NAMESPACE, value: {{ quote .Release.Namespace }}}
+            # This makes those commands an admin's.
+            - {name: QUOIN_IDENTITY, value: {{ join "," $caFiles | quote }}}
+            {{- end }}
           args:
             - cluster-manager
             - --id=$(POD_INDEX)
@@ -49,4 +93,11 @@ spec:
           # A manager is ready when it has a vote and knows a leader.
           {{- include "quoin.probes" "admin" | nindent 10 }}
           {{- include "quoin.confined" . | nindent 10 }}
-          volumeMounts: [{name: data, mountPath: /data}]
+          volumeMounts:
+            - {name: data, mountPath: /data}
+            {{- if $secure }}
+            - {name: ca, mountPath: /ca, readOnly: true}
+            {{- end }}
+      {{- if $secure }}
+      volumes: [{name: ca, emptyDir: {medium: Memory}}]
+      {{- end }}

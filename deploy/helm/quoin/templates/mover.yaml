@@ -4,6 +4,7 @@
 {{- end -}}
 {{- if $secrets -}}
 {{- $any := include "quoin.anyAddress" . -}}
+{{- $secure := include "quoin.secure" . -}}
 {{- $backup := .Values.backup -}}
 {{- $config := include "quoin.moverConfig" . | trim -}}
 apiVersion: v1
@@ -62,6 +63,9 @@ spec:
             - {name: POD_IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
             # For commands in `kubectl exec`.
             - {name: QUOIN_MANAGER, value: {{ include "quoin.managers" . | quote }}}
+            {{- if $secure }}
+            {{- include "quoin.joinVariables" "/identity/identity.pem" | nindent 12 }}
+            {{- end }}
           args:
             - mover
             - --config=/config/mover.toml
@@ -79,11 +83,19 @@ spec:
           {{- include "quoin.confined" . | nindent 10 }}
           volumeMounts:
             - {name: config, mountPath: /config, readOnly: true}
+            {{- if $secure }}
+            - {name: join, mountPath: /join, readOnly: true}
+            - {name: identity, mountPath: /identity}
+            {{- end }}
             {{- range $index, $secret := $secrets }}
             - {name: secret-{{ $index }}, mountPath: {{ print "/secrets/" $secret | toJson }}, readOnly: true}
             {{- end }}
       volumes:
         - {name: config, configMap: {name: quoin-mover}}
+        {{- if $secure }}
+        - {name: identity, emptyDir: {medium: Memory}}
+        {{- include "quoin.joinVolume" . | nindent 8 }}
+        {{- end }}
         # Optional, so that a missing Secret stops only its own repository, and `quoin status` can say so.
         {{- range $index, $secret := $secrets }}
         - {name: secret-{{ $index }}, secret: {secretName: {{ toJson $secret }}, defaultMode: 288, optional: true}}

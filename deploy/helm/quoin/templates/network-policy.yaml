@@ -1,5 +1,5 @@
 {{- if .Values.networkPolicy.enabled -}}
-# The roles do not authenticate each other, so this is what keeps other pods away from the data.
+# In an open cluster, only this keeps other pods away from the data. In a secure one, it is a second barrier.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:

@@ -1,4 +1,5 @@
 {{- $any := include "quoin.anyAddress" . -}}
+{{- $secure := include "quoin.secure" . -}}
 {{- $kubelet := clean .Values.kubeletDir -}}
 {{- $plugin := print $kubelet "/plugins/csi.quoin.io" -}}
 {{- $localDirs := include "quoin.localDirs" . | fromJson -}}
@@ -44,6 +45,9 @@ spec:
       containers:
         - name: gateway
           {{- include "quoin.container" (list . .Values.gateway) | nindent 10 }}
+            {{- if $secure }}
+            {{- include "quoin.joinVariables" "/run/quoin/gateway/identity.pem" | nindent 12 }}
+            {{- end }}
           {{- include "quoin.shutdown" "30s" | nindent 10 }}
           args:
             - gateway
@@ -67,8 +71,14 @@ spec:
             {{- if $keys }}
             - {name: keys, mountPath: /etc/quoin/keys, readOnly: true}
             {{- end }}
+            {{- if $secure }}
+            - {name: join, mountPath: /join, readOnly: true}
+            {{- end }}
         - name: node
           {{- include "quoin.container" (list . .Values.node) | nindent 10 }}
+            {{- if $secure }}
+            - {name: QUOIN_IDENTITY, value: /run/quoin/gateway/identity.pem}
+            {{- end }}
           args:
             - csi
             - node
@@ -111,6 +121,9 @@ spec:
         {{- if $keys }}
         # Optional, so that volumes without encryption work even if the Secret is lost.
         - {name: keys, secret: {secretName: {{ toJson $keys }}, defaultMode: 256, optional: true}}
+        {{- end }}
+        {{- if $secure }}
+        {{- include "quoin.joinVolume" . | nindent 8 }}
         {{- end }}
         {{- if .Values.node.loadModule }}
         - {name: modules, hostPath: {path: /lib/modules}}

@@ -1,5 +1,8 @@
 {{- $namespace := quote .Release.Namespace }}
-{{- range list "manager" "storage" "controller" "node" "attach" }}
+{{- $secure := include "quoin.secure" . }}
+{{- /* The managers give a pod its role by the name of its account, so drills cannot share the gateways'. */}}
+{{- $drill := ternary (list) (list "drill") (empty $secure) }}
+{{- range concat (list "manager" "storage" "controller" "node" "attach") $drill }}
 ---
 apiVersion: v1
 kind: ServiceAccount
@@ -86,8 +89,49 @@ metadata:
   {{- include "quoin.metadata" (list . "controller") | nindent 2 }}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: quoin-controller}
 subjects: [{kind: ServiceAccount, name: quoin-controller, namespace: {{ $namespace }}}]
+{{- if $secure }}
+---
+# A manager asks whose token a pod joins with.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  {{- include "quoin.clusterMetadata" (list . "quoin-manager") | nindent 2 }}
+rules:
+  - {apiGroups: [authentication.k8s.io], resources: [tokenreviews], verbs: [create]}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  {{- include "quoin.clusterMetadata" (list . "quoin-manager") | nindent 2 }}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: quoin-manager}
+subjects: [{kind: ServiceAccount, name: quoin-manager, namespace: {{ $namespace }}}]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  {{- include "quoin.metadata" (list . "manager") | nindent 2 }}
+rules:
+  - apiGroups: [""]
+    resources: [secrets]
+    resourceNames: {{ include "quoin.caSecrets" . | splitList "," | toJson }}
+    verbs: [get]
+  - {apiGroups: [""], resources: [configmaps], resourceNames: [quoin-ca-certificates], verbs: [get, patch]}
+  - {apiGroups: [""], resources: [configmaps], resourceNames: [quoin-storage-names], verbs: [get]}
+  # Kubernetes cannot limit `create` to a name.
+  - {apiGroups: [""], resources: [configmaps], verbs: [create]}
+  {{- if include "quoin.generatedSecrets" . }}
+  - {apiGroups: [""], resources: [secrets], verbs: [create]}
+  {{- end }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  {{- include "quoin.metadata" (list . "manager") | nindent 2 }}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: quoin-manager}
+subjects: [{kind: ServiceAccount, name: quoin-manager, namespace: {{ $namespace }}}]
+{{- end }}
 {{- if .Values.openshift.enabled }}
-{{- $constraints := dict "privileged" (list "node" "attach") }}
+{{- $constraints := dict "privileged" (concat (list "node" "attach") $drill) }}
 {{- if .Values.hostNetwork }}
   {{- $_ := set $constraints "hostnetwork-v2" (list "manager" "storage" "mover") }}
 {{- end }}

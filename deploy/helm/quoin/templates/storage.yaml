@@ -1,4 +1,5 @@
 {{- $any := include "quoin.anyAddress" . -}}
+{{- $secure := include "quoin.secure" . -}}
 # Not part of the pods' template, so that a change restarts nothing while a storage node is lost.
 apiVersion: v1
 kind: ConfigMap
@@ -65,6 +66,9 @@ spec:
           {{- include "quoin.container" (list . .Values.storage) | nindent 10 }}
             - {name: POD_IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
             - {name: QUOIN_MANAGER, value: {{ include "quoin.managers" . | quote }}}
+            {{- if $secure }}
+            {{- include "quoin.joinVariables" "/data/$(POD_NAME)/identity.pem" | nindent 12 }}
+            {{- end }}
           {{- include "quoin.shutdown" "30s" | nindent 10 }}
           args:
             - storage-node
@@ -93,6 +97,12 @@ spec:
           volumeMounts:
             - {name: data, mountPath: /data}
             - {name: config, mountPath: /config, readOnly: true}
+            {{- if $secure }}
+            - {name: join, mountPath: /join, readOnly: true}
+            {{- end }}
       volumes:
         - {name: config, emptyDir: {}}
         - {name: names, configMap: {name: quoin-storage-names}}
+        {{- if $secure }}
+        {{- include "quoin.joinVolume" . | nindent 8 }}
+        {{- end }}
