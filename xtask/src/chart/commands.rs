@@ -10,11 +10,23 @@ use std::process::Command;
 
 type Variables<'a> = BTreeMap<&'a str, String>;
 
-/// Returns how many command lines the program has accepted. `mover_config` stands for the movers' ConfigMap.
-pub(super) fn check(workload: &Value, program: &Path, mover_config: &Path) -> Result<usize, String> {
+/// Returns how many command lines the program has accepted. `mover_config` stands for the movers' ConfigMap,
+/// and `ca` for the managers' CAs.
+pub(super) fn check(
+    workload: &Value,
+    program: &Path,
+    mover_config: &Path,
+    ca: &Path,
+) -> Result<usize, String> {
     let mut accepted = 0;
     for container in containers(workload).filter(|container| text(&container["image"]).contains("/quoin:")) {
-        let variables = variables(workload, container)?;
+        let mut variables = variables(workload, container)?;
+        if let Some(files) = variables.get_mut("QUOIN_CA") {
+            *files = ca.display().to_string();
+        }
+        if container["command"].is_array() && container["args"].is_array() {
+            check_script(container, &variables, program)?;
+        }
         for line in lines(container, &variables, mover_config)? {
             workspace::output(Command::new(program).args(&line).env_clear().envs(&variables))
                 .map_err(|reason| format!("quoin {}: {reason}", line.join(" ")))?;
@@ -22,6 +34,16 @@ pub(super) fn check(workload: &Value, program: &Path, mover_config: &Path) -> Re
         }
     }
     Ok(accepted)
+}
+
+/// Runs a container's shell script that passes its arguments on to `quoin`.
+fn check_script(container: &Value, variables: &Variables<'_>, program: &Path) -> Result<(), String> {
+    let mut shell = Command::new("/bin/sh");
+    for word in items(&container["command"]).skip(1).chain(items(&container["args"])) {
+        shell.arg(expand(text(word), variables)?);
+    }
+    shell.arg("--check-config").env_clear().envs(variables).env("PATH", program.parent().unwrap_or(program));
+    workspace::output(&mut shell).map(drop)
 }
 
 /// The arguments of the container and of its probes, each with a last one that keeps the program from acting.

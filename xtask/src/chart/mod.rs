@@ -2,6 +2,7 @@
 
 mod backups;
 mod commands;
+mod identity;
 mod monitoring;
 mod pods;
 mod values;
@@ -33,7 +34,7 @@ pub(crate) fn run() -> Result<(), String> {
 pub(crate) fn check(program: &Path) -> Result<(), String> {
     let scratch = workspace::target().join("chart");
     workspace::empty_dir(&scratch)?;
-    let mut results = vec![values::check(&scratch), monitoring::check(&scratch)];
+    let mut results = vec![values::check(&scratch), identity::check_rendering(), monitoring::check(&scratch)];
     for file in values_files()? {
         results.push(check_values_file(&file, program, &scratch).map_err(at(&file)));
     }
@@ -76,12 +77,15 @@ fn check_values_file(file: &Path, program: &Path, scratch: &Path) -> Result<(), 
     let objects: Vec<Value> =
         serde_json::from_str(&workspace::output(&mut validate)?).map_err(at(scratch))?;
     let (config, mut accepted) = (backups::write_config(&objects, scratch)?, 0);
+    let ca = scratch.join("ca.pem");
+    identity::write_ca(program, &ca);
     for workload in objects.iter().filter(|object| object["spec"]["template"].is_object()) {
         let named = |reason| format!("{}: {reason}", workload["metadata"]["name"]);
         pods::check(workload).map_err(named)?;
-        accepted += commands::check(workload, program, &config).map_err(named)?;
+        accepted += commands::check(workload, program, &config, &ca).map_err(named)?;
     }
     pods::check_metrics(&objects)?;
+    identity::check(&objects)?;
     backups::check_secrets(&objects)?;
     backups::check_classes(&objects)?;
     if file.ends_with("values-backups.yaml") {

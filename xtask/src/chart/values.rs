@@ -5,7 +5,7 @@ use crate::tools::conda;
 use crate::workspace;
 use std::path::Path;
 
-const MISTAKES: [&str; 23] = [
+const MISTAKES: [&str; 26] = [
     "kubeletdir=/var/lib/k0s/kubelet",
     "dataDir=var/lib/quoin",
     "dataDir=/",
@@ -22,6 +22,9 @@ const MISTAKES: [&str; 23] = [
     "storageClass.durability=writethrough",
     "storageClass.encrypt=true",
     "monitoring.rules.enable=true",
+    "identity.enable=false",
+    "identity.caSecrets=quoin-ca",
+    "identity.caSecrets={../a}",
     "backup.settings.upload_rat=1MiB",
     "backup.repositories.a.url=s3://b,backup.repositories.a.region=r",
     "backup.repositories.a.url=s3://b,backup.repositories.a.secret=s",
