@@ -10,6 +10,7 @@ pub mod build;
 pub mod busy_poll;
 mod exposition;
 pub mod listener;
+pub mod log_limit;
 pub mod logging;
 pub mod notify;
 pub mod output;

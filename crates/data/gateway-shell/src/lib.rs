@@ -12,7 +12,6 @@ mod iscsi;
 mod keys;
 mod listen;
 mod listener;
-mod log_limit;
 mod manager;
 mod metrics;
 mod nbd;

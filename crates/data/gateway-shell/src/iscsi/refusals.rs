@@ -1,12 +1,12 @@
 //! The log of failed logins. Initiators show little more than a status, so this is where an operator finds the reason.
 
-use crate::log_limit::LogLimit;
 use quoin_iscsi::Caller;
 use quoin_os::clock;
+use quoin_service::log_limit::LogLimit;
 use std::net::SocketAddr;
 
 #[derive(Default)]
-pub(super) struct Log(LogLimit);
+pub(super) struct Log(LogLimit<30>);
 
 impl Log {
     pub(super) fn write(&self, peer: SocketAddr, caller: Option<&Caller>, user: Option<&str>, reason: &str) {

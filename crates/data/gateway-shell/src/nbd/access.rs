@@ -1,7 +1,6 @@
 //! Applies the access rules to NBD clients: in the handshake, and to open sessions when the rules change.
 
 use crate::access_file::{AccessError, NbdAccessFile, REFRESH_RULES};
-use crate::log_limit::LogLimit;
 use crate::metrics::Metrics;
 use crate::socket::{ClientSocket, Peer};
 use crate::{Gateway, Shell, volumes};
@@ -11,6 +10,7 @@ use quoin_gateway::control::{OpenError, OpenErrorKind};
 use quoin_gateway::nbd::exported_volume;
 use quoin_nbd::{ExportError, ExportErrorKind};
 use quoin_os::clock;
+use quoin_service::log_limit::LogLimit;
 use quoin_tls::Session;
 use quoin_types::{SnapshotName, VolumeId};
 use std::path::Path;
@@ -23,7 +23,7 @@ pub(crate) struct Access {
     file: NbdAccessFile,
     /// Brings new rules to the sessions on all threads.
     in_use: watch::Sender<Arc<NbdRules>>,
-    refusals: LogLimit,
+    refusals: LogLimit<30>,
 }
 
 impl Access {
