@@ -151,8 +151,10 @@ async fn serve_session(
     Chosen { exported, export, negotiated }: Chosen,
     mut input: BytesMut,
 ) -> Result<(), Ended> {
-    let (identity, keeps_data) =
-        (negotiated.connection.map(|name| identity(name, &export.name)), negotiated.knows_attachment);
+    let (identity, keeps_data) = (
+        negotiated.connection.map(|name| identity(name, &export.name, export.read_only)),
+        negotiated.knows_attachment,
+    );
     let transmission = Transmission::new(&export, negotiated, Limits::default());
     let answers = Rc::new(Answers { encoder: transmission.replies(), requests: RefCell::default() });
     let caller = Caller {
@@ -177,8 +179,20 @@ async fn serve_session(
     }
 }
 
-/// A connection replaces others only if they are to the same export.
-fn identity(name: ConnectionName, export: &str) -> Identity {
-    let client = [&name.client[..], export.as_bytes()].concat();
+/// A connection replaces others only if they are to the same export, with the same rights. Every user of a machine can
+/// learn its name, and one who may only read must not be able to disconnect a writer.
+fn identity(name: ConnectionName, export: &str, read_only: bool) -> Identity {
+    let client = [&name.client[..], &[u8::from(read_only)], export.as_bytes()].concat();
     Identity { client, process: name.process, connection: name.number }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_client_that_may_only_read_is_not_taken_for_a_writer_of_the_same_name() {
+        let name = ConnectionName { client: [7; 16], process: 1, number: 0 };
+        assert_ne!(identity(name, "v", true).client, identity(name, "v", false).client);
+    }
 }

@@ -19,7 +19,7 @@ use crate::iscsi::Redirects;
 use heartbeat::Heartbeats;
 use key_orders::KeyOrders;
 use quoin_api::v1;
-use quoin_types::{ClusterId, InstanceId, Moment, VolumeId};
+use quoin_types::{ClusterId, Epoch, InstanceId, Moment, VolumeId};
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -1,6 +1,6 @@
 use super::{NbdClient, NbdRights, NbdRules, Origin};
 
-const PASSWD: &str = "root:x:0:0::/root:/bin/sh\nqemu:x:107:36::/:/sbin/nologin\n";
+const PASSWD: &str = "root:x:0:0::/:/bin/sh\nqemu:x:107:36::/:/sbin/nologin\n";
 const FILE: &str = r#"[[allow]]
 volumes = ["db-*"]
 certificates = ["db-*"]
