@@ -1,15 +1,18 @@
-//! What encryption costs: an encrypted volume and a plain one of the same cluster, in turns.
+//! What encryption costs: that of a volume, and TLS between the roles. Each runs in turns with the plain case.
 
 use crate::servers::Server;
 use crate::workload::{Mode, WORKLOADS, Workload};
 use crate::{Options, SIZE, fio};
 use benches::usage::come_to_rest;
 use benches::{owned, print_table};
+use quoin_e2e::command::binary;
+use quoin_e2e::dev::PATIENCE;
 use quoin_e2e::{Dev, keys};
 
 const VOLUME: &str = "encrypted";
 /// The least share of the plain volume's rate.
 const TARGET: f64 = 0.9;
+const LARGE_TLS_TARGET: f64 = 0.8;
 
 /// The volume of mode `flush` must be full of data.
 pub(crate) fn measure(options: &Options, dev: &Dev) {
@@ -19,24 +22,41 @@ pub(crate) fn measure(options: &Options, dev: &Dev) {
     let servers = [Mode::Flush.volume(), VOLUME].map(|export| Server::export(dev, export));
     servers[1].write_back();
     come_to_rest(&dev.dir());
-    let target = format!("≥ {TARGET:.2}");
-    let mut table = vec![owned(&[
-        "workload",
-        "plain",
-        "encrypted",
-        "ratio",
-        &target,
-        "CPU µs per I/O, plain",
-        "encrypted",
-    ])];
-    table.extend(WORKLOADS.iter().map(|workload| compare(options, &servers, workload)));
-    println!();
-    print_table(&table);
+    print(options, &servers, "encrypted", |_| TARGET);
     dev.quoin(&["volume", "delete", VOLUME, "--yes", "--force"]).ok();
     come_to_rest(&dev.dir());
 }
 
-fn compare(options: &Options, servers: &[Server; 2], workload: &Workload) -> Vec<String> {
+/// Compares an open cluster with a secure one. Their roles use TCP, as on separate machines.
+pub(crate) fn measure_tls(options: &Options, dev: &Dev) {
+    let clusters = [&[][..], &["--secure"]].map(|more| {
+        let cluster = dev.start_beside(binary(), &[&["--size", SIZE], more].concat());
+        for process in ["storage-node-1", "storage-node-2", "storage-node-3", "gateway-1"] {
+            cluster.restart_with(process, "local_sockets", None);
+        }
+        cluster.until_healthy(PATIENCE);
+        fio::prefill(&Server::quoin(&cluster, Mode::Flush));
+        come_to_rest(&cluster.dir());
+        cluster
+    });
+    let servers = clusters.each_ref().map(|cluster| Server::quoin(cluster, Mode::Flush));
+    print(
+        options,
+        &servers,
+        "TLS",
+        |workload| if workload.name.contains("1m") { LARGE_TLS_TARGET } else { TARGET },
+    );
+}
+
+fn print(options: &Options, servers: &[Server; 2], other: &str, target: fn(&Workload) -> f64) {
+    let mut table =
+        vec![owned(&["workload", "plain", other, "ratio", "target", "CPU µs per I/O, plain", other])];
+    table.extend(WORKLOADS.iter().map(|workload| compare(options, servers, workload, target(workload))));
+    println!();
+    print_table(&table);
+}
+
+fn compare(options: &Options, servers: &[Server; 2], workload: &Workload, target: f64) -> Vec<String> {
     let mut turns = [const { Vec::new() }; 2];
     for round in 0..options.rounds as usize {
         // Both share the disks, so each is first as often as the other.
@@ -52,6 +72,7 @@ fn compare(options: &Options, servers: &[Server; 2], workload: &Workload) -> Vec
     let ratio = encrypted.per_second / plain.per_second;
     let rates = [&plain, &encrypted].map(|one| crate::table::rate(workload, one));
     let cpu = [&plain, &encrypted].map(|one| format!("{:.1}", one.cpu_us.0));
-    let verdict = [format!("{ratio:.2}"), if ratio >= TARGET { "pass" } else { "MISS" }.to_owned()];
+    let verdict =
+        [format!("{ratio:.2}"), format!("≥ {target:.2}: {}", if ratio >= target { "pass" } else { "MISS" })];
     [workload.name.to_owned()].into_iter().chain(rates).chain(verdict).chain(cpu).collect()
 }

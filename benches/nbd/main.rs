@@ -53,8 +53,8 @@ fn main() -> Result<(), String> {
     let (counts, idle) = (options.selection.wants("counts"), options.selection.wants("idle"));
     let (snapshots, encryption) =
         (options.selection.wants("snapshots"), options.selection.wants("encryption"));
-    let threads = options.selection.wants("threads");
-    if wanted.is_empty() && !counts && !idle && !snapshots && !encryption && !threads {
+    let (threads, tls) = (options.selection.wants("threads"), options.selection.wants("tls"));
+    if wanted.is_empty() && !counts && !idle && !snapshots && !encryption && !threads && !tls {
         return Err(options.selection.no_match());
     }
     let load = load_average();
@@ -88,6 +88,9 @@ fn main() -> Result<(), String> {
     }
     if encryption {
         encryption::measure(&options, &dev);
+    }
+    if tls {
+        encryption::measure_tls(&options, &dev);
     }
     if snapshots {
         snapshots::measure(&options, &dev);

@@ -90,7 +90,8 @@ pub(crate) struct ClientArgs {
     #[arg(long, env = "QUOIN_MANAGER", value_name = "ADDR", global = true, help_heading = "Common options")]
     pub(crate) manager: Option<String>,
     /// An identity file, or the CA's file [default: from `quoin login`, the dev cluster, or the roles in /etc/quoin]
-    #[arg(long, env = "QUOIN_IDENTITY", value_name = "FILE", global = true, help_heading = "Common options")]
+    #[arg(id = "client_identity", long = "identity", env = "QUOIN_IDENTITY", value_name = "FILE")]
+    #[arg(global = true, help_heading = "Common options")]
     pub(crate) identity: Option<String>,
 }
 
@@ -100,4 +101,24 @@ pub(crate) struct WithClient<C: Subcommand> {
     pub(crate) client: ClientArgs,
     #[command(subcommand)]
     pub(crate) command: C,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Cli;
+    use clap::CommandFactory;
+
+    /// clap gives a global option's value to the commands above, too, and panics if they expect another type.
+    #[test]
+    fn no_global_option_has_the_id_of_an_option_above_it() {
+        let mut left = vec![(Cli::command(), Vec::new())];
+        while let Some((command, mut above)) = left.pop() {
+            for option in command.get_arguments() {
+                let id = option.get_id().clone();
+                assert!(!option.is_global_set() || !above.contains(&id), "{id} of {}", command.get_name());
+                above.push(id);
+            }
+            left.extend(command.get_subcommands().map(|below| (below.clone(), above.clone())));
+        }
+    }
 }

@@ -48,10 +48,12 @@ impl Security {
     pub fn check_token(&self, hash: &[u8], principal: &Principal, unix_ms: u64) -> Result<(), Refusal> {
         let token = self.token(hash)?;
         let (id, name) = (token.id.clone(), principal.to_string());
-        if token.role != principal.role.name() || !(token.name.is_empty() || token.name == principal.name) {
+        let has_role = token.roles.iter().any(|role| role == principal.role.name());
+        if !has_role || !(token.name.is_empty() || token.name == principal.name) {
+            let roles = token.roles.join(" or ");
             let meant = match token.name.as_str() {
-                "" => format!("the role {}", token.role),
-                name => format!("{}/{name}", token.role),
+                "" => format!("the role {roles}"),
+                name => format!("the {roles} named {name}"),
             };
             return Err(Refusal::TokenForOther(id, meant, name));
         }

@@ -23,7 +23,7 @@ pub(crate) fn log(asker: &Asker, request: &Request, answer: &Answer) {
         _ if matches!(request.effect(), Effect::Reads | Effect::Reports) => {}
         // Anybody can send these.
         Some(Refused { code, .. }) if matches!(request, Request::Join(_)) => {
-            refusals::record(code, asker, describe(request))
+            refusals::record(code, asker, describe(request));
         }
         Some(Refused { code, .. }) => {
             tracing::info!(

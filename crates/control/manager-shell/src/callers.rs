@@ -123,7 +123,7 @@ pub(crate) async fn vouch(
     let asker = Asker::of(request).clone();
     match reviewed {
         Ok(principal) => {
-            drop(request.extensions_mut().insert(Asker { caller: Caller::Vouched(principal), ..asker }))
+            request.extensions_mut().insert(Asker { caller: Caller::Vouched(principal), ..asker });
         }
         Err(Unvouched::Unavailable(why)) => return Err(unavailable("no_review", &why, "")),
         Err(Unvouched::Refused(why)) => {

@@ -12,6 +12,7 @@ use rustls::sign::SingleCertAndKey;
 use rustls::{ClientConfig, DigitallySignedStruct, DistinguishedName, ServerConfig, SignatureScheme};
 use std::io;
 use std::sync::{Arc, OnceLock};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
@@ -134,10 +135,22 @@ impl Security {
         let mut first = [0];
         stream.peek(&mut first).await?;
         // Without credentials, the protocol itself rejects the handshake, as it does in older versions.
-        let Some(own) = self.credentials().filter(|_| first == [TLS_BEGINS]) else {
+        if first != [TLS_BEGINS] || self.credentials().is_none() {
             let protocol = if first == [HTTP_2_BEGINS] { Protocol::Grpc } else { Protocol::Frames };
             return Ok(Accepted { link: Link::Plain(stream), origin: Origin::Anonymous, protocol });
-        };
+        }
+        let (stream, origin) = self.accept_tls(stream).await?;
+        let is_frames = stream.get_ref().1.alpn_protocol() == Some(&Protocol::Frames.name());
+        let protocol = if is_frames { Protocol::Frames } else { Protocol::Grpc };
+        Ok(Accepted { link: Link::Tls(Box::new(stream)), origin, protocol })
+    }
+
+    /// The server's side of a handshake.
+    pub async fn accept_tls<S: AsyncRead + AsyncWrite + Unpin>(
+        &self,
+        stream: S,
+    ) -> io::Result<(TlsStream<S>, Origin)> {
+        let own = self.credentials().ok_or(HandshakeError::NotJoined)?;
         let mut config = ServerConfig::builder_with_provider(PROVIDER.clone())
             .with_protocol_versions(&[&rustls::version::TLS13])
             .map_err(io::Error::other)?
@@ -154,9 +167,7 @@ impl Security {
             }
             None => Origin::Anonymous,
         };
-        let is_frames = session.alpn_protocol() == Some(&Protocol::Frames.name());
-        let protocol = if is_frames { Protocol::Frames } else { Protocol::Grpc };
-        Ok(Accepted { link: Link::Tls(Box::new(stream.into())), origin, protocol })
+        Ok((stream.into(), origin))
     }
 }
 

@@ -8,6 +8,7 @@ use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioIo;
 use quoin_identity::{HandshakeError, Link, Origin, Protocol, Security};
 use quoin_types::identity::Role;
+use std::io;
 use std::task::{Context, Poll};
 use tonic::codegen::http::Uri;
 use tonic::codegen::{Service, StdError};
@@ -33,6 +34,9 @@ impl Connector {
         // Until a cluster has a CA, some managers lack the file. A mover may not have joined while it is open.
         let may_be_plain =
             !trust.message().required && (trust.message().signer.is_empty() || self.server == Role::Mover);
+        let is_person = self.security.credentials().is_some_and(|own| own.principal().role.is_person());
+        let is_untrusted =
+            |error: &io::Error| matches!(HandshakeError::cause_of(error), Some(HandshakeError::Untrusted(_)));
         let mut stream = self.tcp.call(uri.clone()).await?.into_inner();
         if self.security.has_authority() || !may_be_plain {
             match self.security.connect(stream, self.server, Protocol::Grpc).await {
@@ -40,6 +44,8 @@ impl Connector {
                     let shut_out = self.security.until_shut_out(&Origin::Known(peer));
                     return Ok(TokioIo::new(Ending::new(link, either(renewed, shut_out), ())));
                 }
+                // Somebody who gives a command the wrong CA must learn that.
+                Err(error) if is_person && is_untrusted(&error) => return Err(error.into()),
                 Err(_) if may_be_plain => stream = self.tcp.call(uri).await?.into_inner(),
                 Err(error) => return Err(error.into()),
             }

@@ -349,7 +349,7 @@ impl Socket for Stream {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::{pairs, write_all};
+    use crate::testing::{encrypted_pair, pairs, write_all};
 
     async fn read(stream: &Stream, buffer: &mut BytesMut) -> io::Result<usize> {
         loop {
@@ -363,7 +363,7 @@ mod tests {
 
     #[tokio::test]
     async fn nothing_is_missed_after_a_short_read() {
-        for (writer, reader) in pairs().await {
+        for (writer, reader) in pairs().await.into_iter().chain([encrypted_pair().await]) {
             let mut buffer = BytesMut::new();
             for round in 1..=3 {
                 write_all(&writer, &[round; 100]).await;
@@ -381,6 +381,23 @@ mod tests {
             assert_eq!(read(&reader, &mut buffer).await.unwrap(), 4);
             assert_eq!(read(&reader, &mut buffer).await.unwrap(), 0, "the end of the connection");
         }
+    }
+
+    #[tokio::test]
+    async fn encrypted_data_gets_through_a_full_socket_and_into_rooms_of_any_size() {
+        let (writer, reader) = encrypted_pair().await;
+        sockopt::set_socket_send_buffer_size(&writer, 1 << 16).unwrap();
+        let sent: Vec<u8> = (0..1_000_003_u32).flat_map(u32::to_le_bytes).collect();
+        let receive = async {
+            let (mut got, mut rooms) = (Vec::new(), [1, 31, 4096, 16_385, 1 << 20].into_iter().cycle());
+            while got.len() < sent.len() {
+                let mut buffer = BytesMut::with_capacity(rooms.next().unwrap());
+                assert_ne!(read(&reader, &mut buffer).await.unwrap(), 0);
+                got.extend(buffer);
+            }
+            got
+        };
+        assert!(tokio::join!(write_all(&writer, &sent), receive).1 == sent);
     }
 
     #[tokio::test]

@@ -12,6 +12,7 @@ use quoin_api::v1::{CreateTokenRequest, DeleteTokenRequest, Identities, JoinToke
 use quoin_identity::Token;
 use quoin_types::identity::Role;
 use serde_json::{Value, json};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 #[derive(Debug, Subcommand)]
@@ -29,13 +30,13 @@ pub(crate) enum Command {
 
 #[derive(Debug, Args)]
 pub(crate) struct CreateArgs {
-    /// The role of those who join with it
-    #[arg(long, value_parser = roles())]
-    role: Role,
+    /// The role that may join with it, or several, such as storage-node,gateway
+    #[arg(long, value_parser = roles(), value_delimiter = ',', required = true)]
+    role: Vec<Role>,
     /// The only name that may join; if it is in use, its holder is replaced. Required for people [default: any new name]
     #[arg(long)]
     name: Option<String>,
-    /// How many may join with it
+    /// How many processes or people may join with it
     #[arg(long, value_name = "N", default_value_t = 1)]
     uses: u32,
     /// How long it can be used
@@ -63,7 +64,7 @@ pub(super) fn run(args: WithClient<Command>) -> Result<(), Failure> {
 }
 
 async fn create(client: &Client, args: CreateArgs) -> Result<Report, Failure> {
-    if args.role.is_person() && args.name.is_none() {
+    if args.role.iter().any(|role| role.is_person()) && args.name.is_none() {
         return Err(
             Failure::bad_usage("a person's token needs a name").hint("add --name, such as --name alice")
         );
@@ -71,7 +72,7 @@ async fn create(client: &Client, args: CreateArgs) -> Result<Report, Failure> {
     let mut token = Token::generate()?;
     let request = CreateTokenRequest {
         hash: token.hash(),
-        role: args.role.to_string(),
+        roles: BTreeSet::from_iter(args.role).iter().map(Role::to_string).collect(),
         name: args.name.unwrap_or_default(),
         uses: args.uses,
         lifetime_ms: u64::try_from(args.expires.0.as_millis()).unwrap_or(u64::MAX),
@@ -91,26 +92,26 @@ fn list(all: &Identities) -> Report {
         let left = human(Duration::from_secs((token.expires_unix_ms - all.unix_ms).div_ceil(1000)));
         vec![
             token.id.clone(),
-            token.role.clone(),
+            token.roles.join(","),
             name.to_owned(),
             format!("{} of {}", token.used, token.uses),
-            left.to_string(),
+            left,
         ]
     };
     let usable = || all.tokens.iter().filter(is_usable);
     let text = table::table(
-        &["ID", "ROLE", "NAME", "USED", "EXPIRES IN"],
+        &["ID", "ROLES", "NAME", "USED", "EXPIRES IN"],
         usable().map(row).collect(),
         0,
         "there are no tokens",
     );
-    Report::new(text, usable().map(to_json).collect::<Vec<_>>())
+    Report::new(text, json!({ "tokens": usable().map(to_json).collect::<Vec<_>>() }))
 }
 
 fn to_json(token: &JoinToken) -> Value {
     json!({
         "id": token.id,
-        "role": token.role,
+        "roles": token.roles,
         "name": Some(&token.name).filter(|name| !name.is_empty()),
         "uses": token.uses,
         "used": token.used,

@@ -99,6 +99,7 @@ pub(crate) fn a_status() -> v1::ClusterStatus {
     };
     v1::ClusterStatus {
         cluster_id: vec![1; 16],
+        secure: true,
         managers: vec![manager(1, true), manager(2, false)],
         nodes,
         gateways: vec![v1::Gateway {

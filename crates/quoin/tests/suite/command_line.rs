@@ -60,6 +60,14 @@ fn a_configuration_is_checked_without_starting_anything() {
     // The example names a file in /etc, and the permissions in a checkout depend on the umask.
     let rules = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(rules.path(), std::fs::read(examples.join("nbd-access.toml")).unwrap()).unwrap();
+    assert!(
+        quoin(directory.path())
+            .args(["identity", "init", "--to", "ca.pem"])
+            .output()
+            .unwrap()
+            .status
+            .success()
+    );
     for role in ["cluster-manager", "storage-node", "gateway", "mover"] {
         let file = examples.join(role).with_extension("toml");
         let check = |options: &[&str]| {
@@ -67,6 +75,8 @@ fn a_configuration_is_checked_without_starting_anything() {
             command.args([role, "--check-config", "--config"]).arg(&file).args(options);
             if role == "gateway" {
                 command.arg("--nbd-access-file").arg(rules.path());
+            } else if role == "cluster-manager" {
+                command.args(["--ca", "ca.pem"]);
             }
             command.output().unwrap()
         };
@@ -91,7 +101,7 @@ fn a_configuration_is_checked_without_starting_anything() {
         .unwrap();
     assert_eq!(output.status.code(), Some(2));
     assert!(stderr(&output).contains("missing.pem"), "{}", stderr(&output));
-    assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 0, "nothing was created");
+    assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 1, "only the CA was created");
 }
 
 #[test]

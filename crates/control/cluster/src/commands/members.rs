@@ -32,8 +32,8 @@ pub fn check_principal(principal: &Principal) -> Result<(), Refusal> {
 pub struct CreateToken {
     /// The SHA-256 of its secret.
     pub hash: Bytes,
-    /// The role of those who join with it.
-    pub role: Role,
+    /// The roles that may join with it. A machine often has several.
+    pub roles: Vec<Role>,
     /// Their name, which they take from any member that has it. If empty, they choose one that is free.
     pub name: String,
     /// How often it may be used.
@@ -42,16 +42,27 @@ pub struct CreateToken {
     pub lifetime_ms: u64,
 }
 
-codec!(CreateToken <=> v1::CreateTokenCommand { hash, role, name, uses, lifetime_ms });
+codec!(CreateToken <=> v1::CreateTokenCommand { hash, roles, name, uses, lifetime_ms });
 
 impl CreateToken {
     pub(super) fn apply(&self, state: &mut State) -> Result<Outcome, Refusal> {
-        let Self { ref hash, role, ref name, uses, lifetime_ms } = *self;
+        let Self { ref hash, ref roles, ref name, uses, lifetime_ms } = *self;
         state.check_authority()?;
-        if name.is_empty() && role.is_person() {
-            return Err(Refusal::Invalid("a person's token needs a name".to_owned(), "give --name"));
+        if !(1..=Role::ALL.len()).contains(&roles.len()) {
+            return Err(Refusal::Invalid(
+                "a token needs a role, and each only once".to_owned(),
+                "give --role",
+            ));
         }
-        check_principal(&Principal::new(role, if name.is_empty() { "any" } else { name }))?;
+        for role in roles {
+            if role.is_person() && (name.is_empty() || roles.len() > 1) {
+                return Err(Refusal::Invalid(
+                    "a person's token needs a name and a single role".to_owned(),
+                    "",
+                ));
+            }
+            check_principal(&Principal::new(*role, if name.is_empty() { "any" } else { name }))?;
+        }
         if hash.len() != HASH_BYTES || uses == 0 || lifetime_ms == 0 || state.security.token(hash).is_ok() {
             return Err(Refusal::Invalid(
                 "a token needs a new secret, a lifetime and at least one use".to_owned(),
@@ -70,7 +81,7 @@ impl CreateToken {
         tokens.push(v1::JoinToken {
             id: hex::encode(&hash[..ID_BYTES]),
             hash: hash.to_vec(),
-            role: role.to_string(),
+            roles: roles.iter().map(Role::to_string).collect(),
             name: name.clone(),
             uses,
             used: 0,

@@ -183,6 +183,11 @@ fn a_list_of_snapshots() {
 }
 
 #[test]
+fn a_grant() {
+    expect(&Message::Grant(vec![0xa1, 0xa2, 0xa3].into()), include_str!("golden/grant.hex"), 0);
+}
+
+#[test]
 fn an_erasure() {
     let (replica, epoch, seq) = (ReplicaId(2), Epoch(3), Seq(0x0405));
     let erase = Zero { replica, epoch, seq, offset: 1 << 16, length: 2 << 16 };

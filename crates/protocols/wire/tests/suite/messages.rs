@@ -119,6 +119,7 @@ fn session_messages() -> impl Strategy<Value = Message> {
         }),
         (replica(), holder()).prop_map(|(replica, holder)| Message::Release(Release { replica, holder })),
         Just(Message::Sync),
+        vec(any::<u8>(), 0..700).prop_map(|signed| Message::Grant(signed.into())),
     ]
 }
 

@@ -103,7 +103,6 @@ fn checked(name: &str) -> Result<String, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::Output;
 
     #[test]
     fn the_objects_name_each_other_and_go_to_the_namespace_of_the_claim() {

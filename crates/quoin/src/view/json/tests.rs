@@ -131,6 +131,7 @@ fn the_shape_of_the_status() {
             "nodes",
             "problems",
             "raft_term",
+            "security",
             "volumes",
             "volumes_left_out"
         ]

@@ -12,10 +12,11 @@ use std::collections::BTreeSet;
 const NAMED_MAX: usize = 20;
 
 pub(crate) fn create_token(request: &v1::CreateTokenRequest, cx: &Context<'_>) -> Next<v1::CreateTokenReply> {
-    let v1::CreateTokenRequest { hash, role, name, uses, lifetime_ms } = request.clone();
-    let role = role.parse().map_err(|_| Refused::invalid("the role is unknown"))?;
+    let v1::CreateTokenRequest { hash, roles, name, uses, lifetime_ms } = request.clone();
+    let roles: Result<_, _> = roles.iter().map(|role| role.parse()).collect();
+    let roles = roles.map_err(|_| Refused::invalid("a role is unknown"))?;
     check_authority(cx)?;
-    cx.propose(CreateToken { hash: hash.into(), role, name, uses, lifetime_ms }, |_, cx| {
+    cx.propose(CreateToken { hash: hash.into(), roles, name, uses, lifetime_ms }, |_, cx| {
         let security = cx.state.security();
         Ok(v1::CreateTokenReply {
             token: Some(shown(security.token(&request.hash)?)),

@@ -46,18 +46,17 @@ fn newcomer(request: &v1::JoinRequest, hash: &[u8], cx: &Context<'_>) -> Result<
         }
         _ => {
             let token = cx.state.security().token(hash)?;
-            let or_given =
-                |asked: &'_ str, given: &'_ str| if asked.is_empty() { given } else { asked }.to_owned();
-            let role: Role = or_given(&request.role, &token.role)
-                .parse()
-                .map_err(|_| Refused::invalid("the role is unknown"))?;
-            let name = or_given(&request.name, &token.name);
-            if name.is_empty() {
-                let message = format!("token {} is for the role {role}, and names nobody", token.id);
+            let role = match (request.role.as_str(), token.roles.as_slice()) {
+                ("", [only]) => only.as_str(),
+                (asked, _) => asked,
+            };
+            let name = if request.name.is_empty() { &token.name } else { &request.name };
+            if role.is_empty() || name.is_empty() {
+                let message = format!("token {} is for the role {}", token.id, token.roles.join(" or "));
                 let hint = "give it to that role as `join`; a person's token is created with --name";
                 return Err(Refused::new(RefusalKind::Denied, "token_for_other", message, hint));
             }
-            Principal { role, name }
+            Principal::new(role.parse().map_err(|_| Refused::invalid("the role is unknown"))?, name)
         }
     };
     check_principal(&principal)?;

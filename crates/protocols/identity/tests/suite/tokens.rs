@@ -1,0 +1,42 @@
+use super::authority;
+use quoin_identity::{Token, TokenError};
+
+fn token() -> Token {
+    let mut token = Token::generate().unwrap();
+    token.0.authorities = vec![authority().to_message().certificate];
+    token.0.managers = vec!["manager-1.example.net:7400".to_owned()];
+    token
+}
+
+#[test]
+fn a_token_survives_editors_mail_and_windows() {
+    let token = token();
+    let text = token.to_text().to_string();
+    let wrapped = text.as_bytes().chunks(72).collect::<Vec<_>>().join(&b"\r\n"[..]);
+    let utf_16 = format!("\u{feff}{text}\r\n").encode_utf16().flat_map(u16::to_le_bytes).collect();
+    for saved in [format!("\u{feff} \"{text}\"\n\n").into_bytes(), wrapped, utf_16] {
+        assert_eq!(Token::parse(&saved), Ok(token.clone()));
+    }
+}
+
+#[test]
+fn every_mistyped_or_missing_character_is_noticed() {
+    let text = token().to_text().as_bytes().to_vec();
+    for index in Token::PREFIX.len()..text.len() {
+        let mut mistyped = text.clone();
+        mistyped[index] = if text[index] == b'A' { b'B' } else { b'A' };
+        assert_eq!(
+            [Token::parse(&mistyped), Token::parse(&text[..index])],
+            [const { Err(TokenError::Damaged) }; 2]
+        );
+    }
+    assert_eq!(Token::parse(b"hunter2"), Err(TokenError::Other));
+}
+
+#[test]
+fn debug_output_has_no_secret() {
+    assert_eq!(
+        format!("{:?}", token()),
+        "Token(TokenContent { managers: [\"manager-1.example.net:7400\"], .. })"
+    );
+}
