@@ -136,6 +136,8 @@ pub(crate) struct Setup {
     pub(crate) has_policy: bool,
     /// Whether volumes are encrypted, and rewrapped.
     pub(crate) has_keys: bool,
+    /// Whether storage nodes ask for grants.
+    pub(crate) is_secure: bool,
     pub(crate) backups: BackupSetup,
     /// Whether the last gateway does not know sources, until the faults end.
     pub(crate) has_old_gateway: bool,
@@ -248,6 +250,7 @@ impl Setup {
             has_restores: scenario.has_restores,
             has_policy: scenario.has_policy(),
             has_keys: false,
+            is_secure: Random::split(seed, 39).permille(500),
             backups: BackupSetup::default(),
             has_old_gateway: false,
             refills: scenario.refills(),

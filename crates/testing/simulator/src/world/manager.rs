@@ -190,7 +190,7 @@ impl Managers {
 pub(crate) enum Delivery {
     /// A call with its answer, or with none if the call was abandoned.
     Answer(Box<Request>, Option<Box<Answer>>),
-    NodeView(v1::ReplicaAssignments),
+    NodeView(Box<v1::ReplicaAssignments>),
     GatewayView(Box<v1::GatewayView>),
 }
 
@@ -444,6 +444,7 @@ impl World {
         if self.incarnation_of(who) != incarnation {
             return;
         }
+        self.add_grants(&mut delivery);
         self.before_delivery(who, &mut delivery);
         match (who, delivery) {
             (Process::Node(index), Delivery::Answer(request, answer)) => {
@@ -515,8 +516,9 @@ impl World {
             Process::Node(index) => {
                 let identity = *self.nodes[index].node.as_ref()?.identity();
                 let revision = member.state().node_revision(identity.node);
-                (seen != Some(revision))
-                    .then(|| (revision, Delivery::NodeView(member.node_view(identity.node, identity.disk))))
+                (seen != Some(revision)).then(|| {
+                    (revision, Delivery::NodeView(Box::new(member.node_view(identity.node, identity.disk))))
+                })
             }
             Process::Gateway(index) => {
                 let name = &self.gateways[index].name;

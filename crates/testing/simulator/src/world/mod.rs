@@ -9,6 +9,7 @@ mod defects;
 mod frames;
 mod full;
 mod gateway;
+mod grants;
 mod groups;
 mod interruptions;
 mod iscsi_client;

@@ -2,6 +2,7 @@
 //! are made by `quoin_storage_node`.
 
 use super::frames::{Inbox, Outbox, brief, frame};
+use super::grants;
 use super::manager::{HEARTBEAT, is_refused, reply};
 use super::network::{CALLED, CALLER, ConnId};
 use super::rolled_back::Rollback;
@@ -83,6 +84,7 @@ struct Volatile {
     sessions: BTreeMap<SessionId, ConnId>,
     inboxes: BTreeMap<ConnId, Inbox>,
     conn_sessions: BTreeMap<ConnId, SessionId>,
+    grants: grants::Shown,
     pulls: BTreeMap<ConnId, PullConn>,
     jobs: BTreeMap<u64, Job>,
     next_job: u64,
@@ -451,8 +453,9 @@ impl World {
                     }
                 }
                 storage::Output::Close(session, reason) => {
-                    self.fail(format!("node {index} closes a session: {reason}"));
+                    // An intruder's session has no connection.
                     if let Some(conn) = self.nodes[index].volatile.sessions.get(&session).copied() {
+                        self.fail(format!("node {index} closes a session: {reason}"));
                         self.close(conn, CALLED);
                     }
                 }
@@ -563,9 +566,21 @@ impl World {
             },
         };
         messages.as_slice().iter().for_each(|message| self.plan_sees_received(index, message));
+        let (is_secure, mut problem) = (self.setup.is_secure, Ok(()));
+        let mut shown = std::mem::take(&mut self.nodes[index].volatile.grants);
         self.node_event(index, |node, now| {
-            messages.try_for_each(|message| node.on_message(session, message, now))
+            messages.try_for_each(|message| {
+                let checked = if is_secure {
+                    grants::check(node, &mut shown, session, message)
+                } else {
+                    Ok(Some(message))
+                };
+                let allowed = checked.map_err(|error| problem = Err(format!("node {index}: {error}")));
+                allowed.ok().flatten().map_or(Ok(()), |message| node.on_message(session, message, now))
+            })
         });
+        self.nodes[index].volatile.grants = shown;
+        self.fail_if(problem);
     }
 
     fn accept(&mut self, index: usize, conn: ConnId, hello: &Hello) -> Option<SessionId> {
@@ -644,6 +659,8 @@ impl World {
         if !was_ready {
             match messages.next() {
                 Some(Message::HelloReply(reply)) if reply.node == source => {
+                    let grant = self.nodes[index].node.as_ref().and_then(|node| node.grant_for_pull(id));
+                    grant.iter().for_each(|grant| self.send_on(conn, CALLER, frame(grant)));
                     self.node_event(index, |node, now| node.on_peer_connected(id, now));
                 }
                 Some(_) => {

@@ -90,6 +90,8 @@ impl World {
         };
         for message in messages {
             match (session.cluster, message) {
+                // Only its shell checks these.
+                (Some(_), Message::Grant(_)) => {}
                 (Some(cluster), message) => {
                     let server = running.server.clone();
                     session.answers.push(Task::new(async move { server.answer(cluster, message).await }));
