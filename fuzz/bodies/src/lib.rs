@@ -10,6 +10,7 @@ mod disk;
 mod edits;
 mod exercise;
 mod frames;
+mod identity;
 mod iscsi_login;
 mod iscsi_session;
 mod layout;
@@ -22,7 +23,7 @@ mod template;
 pub type Body = fn(&[u8]);
 
 /// All targets, by the names of the files in `/fuzz/fuzz_targets` and of the directories in `/fuzz/corpus`.
-pub const TARGETS: [(&str, Body); 13] = [
+pub const TARGETS: [(&str, Body); 15] = [
     ("superblock", disk::superblock),
     ("checkpoint", disk::checkpoint),
     ("journal", disk::journal),
@@ -36,6 +37,8 @@ pub const TARGETS: [(&str, Body); 13] = [
     ("scsi_commands", scsi::commands),
     ("backup_forged", backup::forged),
     ("backup_damage", backup::damage),
+    ("credentials", identity::credentials),
+    ("tls_handshake", identity::handshake),
 ];
 
 /// Runs one target on one input.

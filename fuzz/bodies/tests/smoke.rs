@@ -137,6 +137,16 @@ fn backup_damage() {
 }
 
 #[test]
+fn credentials() {
+    smoke("credentials", 1000);
+}
+
+#[test]
+fn tls_handshake() {
+    smoke("tls_handshake", 2000);
+}
+
+#[test]
 fn each_target_has_a_program() {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../fuzz_targets");
     for (target, _) in TARGETS {

@@ -22,7 +22,7 @@ const LINES_MAX: usize = 1000;
 /// Directories that do not contain the project's own files.
 const SKIPPED: [&str; 3] = [".git", "target", "quoin-dev"];
 /// Files that tools write, which may be longer.
-const GENERATED: [&str; 1] = ["Cargo.lock"];
+const GENERATED: [&str; 2] = ["Cargo.lock", "fuzz/Cargo.lock"];
 
 /// Checks all rules; `Err` lists each violation as `file:line: what`.
 pub(crate) fn run() -> Result<(), String> {
