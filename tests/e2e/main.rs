@@ -26,6 +26,7 @@ mod gateways;
 mod groups;
 mod guest;
 mod healthy;
+mod identity;
 mod interface;
 mod io_limits;
 mod iscsi;

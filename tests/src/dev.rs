@@ -167,7 +167,11 @@ impl Dev {
     #[track_caller]
     pub fn quoin(&self, arguments: &[&str]) -> Ran {
         let managers = self.managers();
-        run(quoin(arguments).args(["--manager", &managers]), PATIENCE)
+        let ca = Some(self.dir().join("config/ca.pem")).filter(|ca| ca.exists());
+        run(
+            quoin(arguments).args(["--manager", &managers]).envs(ca.map(|ca| ("QUOIN_IDENTITY", ca))),
+            PATIENCE,
+        )
     }
 
     /// Runs `quoin … --output json` and returns its output.

@@ -63,6 +63,8 @@ pub struct Roles {
     traced: Option<&'static str>,
     /// The version of processes that are started from now on.
     pub version: Version,
+    /// The identity of commands. While there is one, each new member gets a token.
+    pub identity: Option<PathBuf>,
     _turn: Turn,
 }
 
@@ -84,6 +86,24 @@ impl Roles {
     #[track_caller]
     pub fn start_on_network() -> Self {
         Self::start_with(Some(Network::start()), None, Version::Current)
+    }
+
+    /// The same as [`Roles::start_on_network`], with the last release.
+    #[track_caller]
+    pub fn start_released_on_network() -> Self {
+        Self::start_with(Some(Network::start()), None, Version::Released)
+    }
+
+    /// The same as [`Roles::start`], but everybody needs a certificate. The CA is `ca.pem` [beside](Roles::beside) them.
+    #[track_caller]
+    pub fn start_secure() -> Self {
+        let mut roles = Self::prepare(None, None, Version::Current);
+        let ca = roles.new_ca("ca.pem");
+        roles.spawn_managers(&format!("ca = [\"{}\"]\n", ca.display()));
+        roles.identity = Some(ca);
+        (1..=3).for_each(|n| roles.start_node(n));
+        roles.until_ready();
+        roles
     }
 
     /// The same as [`Roles::start`], but [`Roles::slow_disk`] can make this storage node's disk slow.
@@ -108,6 +128,13 @@ impl Roles {
 
     #[track_caller]
     fn managers_with(network: Option<Network>, traced: Option<&'static str>, version: Version) -> Self {
+        let mut roles = Self::prepare(network, traced, version);
+        roles.spawn_managers("");
+        roles
+    }
+
+    #[track_caller]
+    fn prepare(network: Option<Network>, traced: Option<&'static str>, version: Version) -> Self {
         let turn = Turn::take();
         let dir = tempfile::Builder::new().prefix("quoin-e2e-").tempdir().expect("a temporary directory");
         let listen: Vec<SocketAddr> = (0..3).map(|_| free_address()).collect();
@@ -121,7 +148,7 @@ impl Roles {
             None => managers.clone(),
         };
         let (processes, sockets) = (BTreeMap::new(), BTreeMap::new());
-        let mut roles = Self {
+        Self {
             dir,
             managers,
             processes,
@@ -130,19 +157,51 @@ impl Roles {
             manager_proxies,
             traced,
             version,
+            identity: None,
             _turn: turn,
-        };
+        }
+    }
+
+    fn spawn_managers(&mut self, more: &str) {
         // Nodes and gateways learn these addresses, so they must not lead past the proxies.
         let peers: Vec<String> = (1..)
-            .zip(roles.manager_proxies.split(','))
+            .zip(self.manager_proxies.split(','))
             .map(|(id, address)| format!("\"{id}={address}\""))
             .collect();
         let peers = peers.join(", ");
-        for (id, listen) in (1..).zip(&listen) {
-            let config = format!("id = {id}\npeers = [{peers}]\nlisten = \"{listen}\"\n");
-            roles.spawn("cluster-manager", &format!("manager-{id}"), &config);
+        for (id, listen) in (1..).zip(self.managers.clone().split(',')) {
+            let config = format!("id = {id}\npeers = [{peers}]\nlisten = \"{listen}\"\n{more}");
+            self.spawn("cluster-manager", &format!("manager-{id}"), &config);
         }
-        roles
+    }
+
+    /// Creates a CA in a file [beside](Roles::beside) the processes.
+    #[track_caller]
+    pub fn new_ca(&self, name: &str) -> PathBuf {
+        run(quoin(&["identity", "init", "--to"]).arg(self.beside(name)), PATIENCE).ok();
+        self.beside(name)
+    }
+
+    /// Saves a token for this role and name as `NAME.token`, as soon as the managers can make one.
+    #[track_caller]
+    pub fn token(&self, role: &str, name: &str) -> PathBuf {
+        let token = until("a token", PATIENCE, || {
+            let ran = self.quoin(&["token", "create", "--role", role, "--name", name]);
+            if ran.code == Some(0) { Ok(ran.stdout) } else { Err(ran.stderr) }
+        });
+        let path = self.beside(&format!("{name}.token"));
+        fs::write(&path, token).expect("a file");
+        path
+    }
+
+    /// Changes a setting of a process, in TOML, for its next start.
+    #[track_caller]
+    pub fn set(&self, name: &str, setting: &str, value: &str) {
+        let path = self.beside(&format!("{name}.toml"));
+        let config = fs::read_to_string(&path).expect("a configuration");
+        let others = config.lines().filter(|line| !line.starts_with(&format!("{setting} =")));
+        fs::write(path, format!("{setting} = {value}\n{}\n", others.collect::<Vec<_>>().join("\n")))
+            .expect("a configuration");
     }
 
     /// Starts the storage node `node-N`, on a machine and in a zone of its own. Does not wait until it is ready.
@@ -256,11 +315,17 @@ impl Roles {
     fn spawn(&mut self, role: &str, name: &str, config: &str) {
         let admin = free_address();
         let data = self.dir.path().join(format!("data/{name}"));
-        let common =
-            format!("data_dir = \"{}\"\nadmin_listen = \"{admin}\"\nlog_format = \"json\"\n", data.display());
+        let mut common = format!("admin_listen = \"{admin}\"\nlog_format = \"json\"\n");
+        common.push_str(&match role {
+            "mover" => format!("identity = \"{}/identity.pem\"\n", data.display()),
+            _ => format!("data_dir = \"{}\"\n", data.display()),
+        });
+        if self.identity.is_some() && role != "cluster-manager" && !config.contains("join =") {
+            common.push_str(&format!("join = \"{}\"\n", self.token(role, name).display()));
+        }
         let path = self.dir.path().join(format!("{name}.toml"));
         fs::create_dir_all(self.log_dir()).expect("a log directory");
-        fs::write(&path, format!("{config}{common}")).expect("a configuration");
+        fs::write(&path, format!("{common}{config}")).expect("a configuration");
         self.launch(role, name, admin);
     }
 
@@ -372,7 +437,8 @@ impl Roles {
     /// Runs `quoin …` against these managers.
     #[track_caller]
     pub fn quoin(&self, arguments: &[&str]) -> Ran {
-        run(quoin(arguments).args(["--manager", &self.managers]), PATIENCE)
+        let identity = self.identity.iter().map(|file| ("QUOIN_IDENTITY", file));
+        run(quoin(arguments).args(["--manager", &self.managers]).envs(identity), PATIENCE)
     }
 
     /// `quoin status`.

@@ -14,6 +14,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::thread::JoinHandle;
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
@@ -68,6 +69,8 @@ struct Rules {
     cuts: BTreeMap<Ends, u64>,
     /// The names of the callers, by pid.
     callers: BTreeMap<u32, String>,
+    /// Bytes to look for, and how many pieces of the traffic have contained them.
+    search: Option<(Vec<u8>, Arc<AtomicU64>)>,
 }
 
 /// The proxies, which run in a thread of their own. Dropping this closes all connections.
@@ -120,6 +123,13 @@ impl Network {
         self.rules.send_modify(|rules| {
             rules.links.insert((from.to_owned(), to.to_owned()), link);
         });
+    }
+
+    /// Looks for these bytes on all links from now on. The result counts the pieces of traffic that contain them.
+    pub fn search(&self, bytes: &[u8]) -> Arc<AtomicU64> {
+        let found = Arc::<AtomicU64>::default();
+        self.rules.send_modify(|rules| rules.search = Some((bytes.to_vec(), found.clone())));
+        found
     }
 
     /// Lets all links pass everything again.

@@ -4,6 +4,7 @@ use super::{Rules, Way};
 use rustix::net::{Shutdown, shutdown};
 use std::collections::VecDeque;
 use std::io;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::sync::watch;
@@ -83,6 +84,11 @@ pub(super) async fn run(
                     Ok(0) => ended = true,
                     Ok(length) => {
                         chunk.truncate(length);
+                        if let Some((bytes, found)) = &rules.borrow().search
+                            && chunk.windows(bytes.len()).any(|window| window == bytes)
+                        {
+                            found.fetch_add(1, Ordering::Relaxed);
+                        }
                         // With the latest rule, which may be as new as these bytes.
                         queue.push(chunk, way(&rules.borrow()));
                     }

@@ -1,5 +1,7 @@
 //! The last release and this version in one cluster, while clients work.
 
+mod closing;
+
 use crate::PATIENCE;
 use crate::snapshot_reads::assert_refused;
 use quoin_e2e::command::released_quoin;

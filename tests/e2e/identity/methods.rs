@@ -1,0 +1,204 @@
+//! Every gRPC method, called by every visitor.
+
+use super::visitors::{self, Visitor};
+use super::*;
+use quoin_api::v1;
+use quoin_e2e::Nbd;
+use quoin_e2e::roles::free_address;
+use quoin_identity::Security;
+use quoin_rpc::{Connector, Refusal, agent_client, cluster_client, names};
+use quoin_types::identity::Role::{self, *};
+use std::collections::{BTreeMap, BTreeSet};
+use tonic::Status;
+use tonic::body::Body;
+use tonic::codegen::{Service, http};
+use tonic::transport::{Channel, Endpoint};
+
+const JOIN: &str = "Identity/Join";
+
+/// Who may call what. Only `Identity/Join` is also for those without a certificate.
+const TABLE: &[(&[Role], &str, &str)] = &[
+    (&Role::ALL, "Identity", "Join Renew WatchTrust"),
+    (&Role::ALL, "Mover", "ListBackups"),
+    (
+        &Role::ALL,
+        "Cluster",
+        "GetVolume ListVolumes GetCapacity ListSnapshots ListGateways ListNodes GetNode GetStatus ListManagers ListEvents \
+         GetQuotas ListPolicies GetFilesystems ListBackupJobs FindRepository ListDueDrills ListStandbys",
+    ),
+    (&[Admin, Controller, Gateway, Mover], "Cluster", "Locate"),
+    (&[Admin, Controller, Gateway], "Cluster", "SetContent ReportFilesystem"),
+    (
+        &[Admin, Controller],
+        "Cluster",
+        "CreateVolume DeleteVolume RetainVolume CloneVolume FlattenVolume ResizeVolume ModifyVolume LimitVolume \
+         RewrapVolume PublishVolume Fence SetReplicas CreateSnapshot DeleteSnapshot HoldSnapshot CreateSnapshotGroup \
+         DeleteSnapshots SetPolicy DeletePolicy CreateBackup DeleteBackup CancelBackupJob RecordDrill RestoreVolume",
+    ),
+    (
+        &[Admin],
+        "Cluster",
+        "ForgetSource RollBack RenameVolume DetachVolume HandOver ClearReservations MoveReplica SpreadReplicas AbortChange \
+         SalvageVolume ForgetGateway RemoveNode SetNodeMode LabelNode AnnounceMaintenance AddManager ReplaceManager \
+         RemoveManager TransferLeader SetQuota SetOvercommit DeleteSeries RepairSeries UnpinBackup CreateStandby \
+         ConvertToStandby PromoteStandbys DemoteVolume UndoDemotion DismissNotices CreateToken DeleteToken ListIdentities \
+         RevokeIdentity RequireIdentities RotateAuthority",
+    ),
+    (&[StorageNode], "Agent", "RegisterNode NodeHeartbeat WatchReplicas ReportReplicas"),
+    (&[Gateway], "Agent", "Attach Detach SetReservations AnnounceLogin GatewayHeartbeat WatchGateway"),
+    (&[Mover], "Agent", "MoverHeartbeat"),
+    (&[Manager], "Raft", "Exchange Install InstallPieces Greet"),
+];
+
+fn rows() -> BTreeMap<String, &'static [Role]> {
+    let row = |(roles, service, methods): &(_, &'static str, &'static str)| {
+        methods.split_whitespace().map(|method| (format!("{service}/{method}"), *roles)).collect::<Vec<_>>()
+    };
+    TABLE.iter().flat_map(row).collect()
+}
+
+#[test]
+fn every_method_has_a_row() {
+    let mut methods = BTreeSet::new();
+    for file in std::fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../proto/quoin/v1")).unwrap() {
+        let (text, mut service) = (std::fs::read_to_string(file.unwrap().path()).unwrap(), "");
+        for line in text.lines() {
+            match line.trim().split([' ', '(']).collect::<Vec<_>>()[..] {
+                ["service", name, ..] => service = name,
+                ["rpc", name, ..] => drop(methods.insert(format!("{service}/{name}"))),
+                _ => {}
+            }
+        }
+    }
+    assert_eq!(rows().into_keys().collect::<BTreeSet<_>>(), methods);
+}
+
+fn channel(address: &str, server: Role, security: &Security) -> Channel {
+    let connector = Connector { tcp: names::connector(address), security: security.clone(), server };
+    Endpoint::from_shared(format!("http://{address}")).unwrap().connect_with_connector_lazy(connector)
+}
+
+/// Why a call is refused, if that is because of its caller. It has no request, so an allowed one changes nothing.
+async fn refusal(channel: &mut Channel, method: &str) -> Option<String> {
+    let request =
+        http::Request::post(format!("/quoin.v1.{method}")).header("content-type", "application/grpc");
+    std::future::poll_fn(|cx| channel.poll_ready(cx)).await.unwrap();
+    let response = channel.call(request.body(Body::empty()).unwrap()).await.unwrap();
+    let status = Status::from_header_map(response.headers())?;
+    assert_ne!(status.code(), tonic::Code::Unimplemented, "{method}");
+    matches!(status.code(), tonic::Code::Unauthenticated | tonic::Code::PermissionDenied)
+        .then(|| Refusal::from(&status).code)
+}
+
+fn block_on<T>(work: impl Future<Output = T>) -> T {
+    tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(work)
+}
+
+#[test]
+fn every_visitor_may_call_only_the_methods_of_its_role() {
+    let mut roles = Roles::start_secure();
+    let (mover, repository, key) = (free_address().to_string(), roles.beside("backups"), roles.beside("key"));
+    let visitors = visitors::all(&roles);
+    command(&roles, &format!("key generate --to {}", key.display())).ok();
+    let table = format!(
+        "[repositories.main]\nurl = \"file://{}\"\nkey_file = {}",
+        repository.display(),
+        quoted(&key)
+    );
+    roles.start_process("mover", "mover-1", &format!("name = \"mover-1\"\nlisten = \"{mover}\"\n{table}"));
+    until_logged(&roles, "mover-1", "joined the cluster");
+    let manager = roles.managers.split(',').next().unwrap();
+    until("the manager to know of the revocations", PATIENCE, || {
+        let last = visitors.iter().rfind(|visitor| visitor.kind == Err("revoked")).unwrap();
+        let refused = block_on(async { refusal(&mut channel(manager, Manager, &last.security), JOIN).await });
+        refused.map(drop).ok_or_else(|| "it does not".to_owned())
+    });
+    block_on(async {
+        for Visitor { kind, security } in &visitors {
+            let (mut manager, mut mover) =
+                (channel(manager, Manager, security), channel(&mover, Mover, security));
+            for (method, allowed) in rows() {
+                let expected = match kind {
+                    Ok(role) => (!allowed.contains(role)).then_some("not_allowed"),
+                    Err("no_identity") if method == JOIN => None,
+                    Err(reason) => Some(*reason),
+                };
+                let channel = if method.starts_with("Mover/") { &mut mover } else { &mut manager };
+                assert_eq!(refusal(channel, &method).await.as_deref(), expected, "{kind:?} calls {method}");
+            }
+        }
+    });
+}
+
+#[test]
+fn members_speak_only_for_themselves() {
+    let mut roles = Roles::start_secure();
+    let gateway = roles.start_gateway("gateway-1");
+    command(&roles, "volume create db --size 16MiB").ok();
+    let _client = Nbd::open(gateway, "db").unwrap();
+    command(&roles, "volume publish db gateway-1").ok();
+    command(&roles, "snapshot create db monday").ok();
+    let shown = command(&roles, "volume show db --output json").ok().json();
+    let (volume, epoch) = (shown["id"].as_u64().unwrap(), shown["attachment"]["epoch"].as_u64().unwrap());
+    let code = |result: Result<(), Status>| Refusal::from(&result.unwrap_err()).code;
+    // One of them leads, and the others forward.
+    for manager in roles.managers.split(',') {
+        block_on(async {
+            let to = |role| {
+                let credentials = visitors::credentials(&visitors::authority(&roles), role, "visitor");
+                channel(manager, Manager, &visitors::security(&roles, Some(credentials)))
+            };
+            let (mut node, mut other, name) =
+                (agent_client(to(StorageNode)), agent_client(to(Gateway)), "gateway-1");
+            let results = [
+                node.register_node(v1::RegisterNodeRequest { name: "node-1".into(), ..Default::default() })
+                    .await
+                    .map(drop),
+                node.node_heartbeat(v1::NodeHeartbeatRequest { node: 1, ..Default::default() })
+                    .await
+                    .map(drop),
+                node.report_replicas(v1::ReportReplicasRequest { node: 1, ..Default::default() })
+                    .await
+                    .map(drop),
+                node.watch_replicas(v1::WatchReplicasRequest { node: 1, ..Default::default() })
+                    .await
+                    .map(drop),
+                other
+                    .attach(v1::AttachRequest { gateway: name.into(), ..Default::default() })
+                    .await
+                    .map(drop),
+                other
+                    .detach(v1::DetachRequest { gateway: name.into(), ..Default::default() })
+                    .await
+                    .map(drop),
+                other
+                    .gateway_heartbeat(v1::GatewayHeartbeatRequest {
+                        gateway: name.into(),
+                        ..Default::default()
+                    })
+                    .await
+                    .map(drop),
+                other
+                    .watch_gateway(v1::WatchGatewayRequest { gateway: name.into(), ..Default::default() })
+                    .await
+                    .map(drop),
+                other
+                    .set_reservations(v1::SetReservationsRequest { volume, epoch, ..Default::default() })
+                    .await
+                    .map(drop),
+                other.announce_login(v1::AnnounceLoginRequest { volume, epoch }).await.map(drop),
+                agent_client(to(Mover))
+                    .mover_heartbeat(v1::MoverHeartbeatRequest {
+                        name: "mover-1".into(),
+                        ..Default::default()
+                    })
+                    .await
+                    .map(drop),
+            ];
+            assert_eq!(results.map(code), ["not_own"; 11]);
+            let locate =
+                v1::LocateRequest { volume: "db".into(), snapshot: "monday".into(), ..Default::default() };
+            assert_eq!(code(cluster_client(to(Gateway)).locate(locate).await.map(drop)), "not_published");
+        });
+    }
+}
