@@ -34,8 +34,9 @@ pub(crate) fn measure_tls(options: &Options, dev: &Dev) {
         for process in ["storage-node-1", "storage-node-2", "storage-node-3", "gateway-1"] {
             cluster.restart_with(process, "local_sockets", None);
         }
-        cluster.until_healthy(PATIENCE);
+        // The health of its copies is only known once a client has attached the volume again.
         fio::prefill(&Server::quoin(&cluster, Mode::Flush));
+        cluster.until_healthy(PATIENCE);
         come_to_rest(&cluster.dir());
         cluster
     });
