@@ -37,7 +37,8 @@ use quoin_nbd::ConnectionName;
 use quoin_nbd::client::{CarriedOut, OpenError, Relay, RelayError};
 use quoin_os::clock;
 use quoin_transport::{Queue, Stream};
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
+use std::convert::Infallible;
 use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -112,6 +113,8 @@ pub(crate) struct Link {
     kernel: UnixStream,
     /// The beginning of a request.
     from_kernel: BytesMut,
+    /// When the kernel's socket was last seen empty, since the machine's boot. No request in it is older.
+    empty_at: Cell<Option<Duration>>,
     to_kernel: Outgoing,
     /// How long to wait before connecting to the gateway again.
     pause: Duration,
@@ -123,7 +126,7 @@ impl Link {
     pub(crate) fn new(shared: Rc<Shared>, number: usize, kernel: UnixStream) -> Self {
         let (from_kernel, to_kernel) = (BytesMut::new(), Outgoing::default());
         let (pause, opened_at) = (Duration::ZERO, since_boot());
-        Self { shared, number, kernel, from_kernel, to_kernel, pause, opened_at }
+        Self { shared, number, kernel, from_kernel, empty_at: Cell::new(None), to_kernel, pause, opened_at }
     }
 
     /// Serves the connection until the device is detached.
@@ -172,9 +175,9 @@ impl Link {
                         connection = self.number,
                         "the kernel closed the connection; giving it a new one"
                     );
-                    self.from_kernel.clear();
-                    self.to_kernel = Outgoing::default();
                     let repeat_after = shared.timeout - shared.transit_max();
+                    self.take_last_requests(repeat_after);
+                    self.to_kernel = Outgoing::default();
                     shared.relays[self.number].borrow_mut().closed(since_boot(), repeat_after);
                     shared.advanced.notify_waiters();
                     match sockets.renew(self.number).await {
@@ -188,9 +191,23 @@ impl Link {
         }
     }
 
+    /// Takes the requests that the kernel sent just before it closed its end, unless it may have repeated them by now.
+    /// There often is one: the request that has just timed out on another connection.
+    fn take_last_requests(&mut self, repeat_after: Duration) {
+        let mut input = std::mem::take(&mut self.from_kernel);
+        let Some(sent_after) = self.empty_at.get().filter(|at| since_boot() < *at + repeat_after) else {
+            return;
+        };
+        let mut unread = vec![0; rustix::io::ioctl_fionread(&self.kernel).unwrap_or(0) as usize];
+        let length = rustix::io::read(&self.kernel, &mut unread).unwrap_or(0);
+        input.extend_from_slice(&unread[..length]);
+        // An error has been logged before: it is why this connection ends.
+        let _ = self.shared.relays[self.number].borrow_mut().take_requests(&mut input, sent_after);
+    }
+
     /// Serves both directions until one breaks. Partly sent messages stay in queues, and resume from there.
     async fn pump(&mut self, upstream: &mut Upstream) -> Broken {
-        let Self { shared, number, kernel, from_kernel, to_kernel, .. } = self;
+        let Self { shared, number, kernel, from_kernel, empty_at, to_kernel, .. } = self;
         let Upstream { stream, input, unsent, export } = upstream;
         shared.size_bytes.send_modify(|bytes| *bytes = export.size_bytes.max(*bytes));
         let mut size_bytes = shared.size_bytes.subscribe();
@@ -217,6 +234,7 @@ impl Link {
                 Broken::Gateway(io::Error::other("the volume has grown"))
             }
             broken = both => broken,
+            never = shared.note_when_empty(kernel, empty_at) => match never {},
         };
         shared.monitor.connected.fetch_sub(1, Ordering::Relaxed);
         broken
@@ -225,7 +243,7 @@ impl Link {
     /// Tries to reach the gateway until it is back, and queues the unanswered requests again. Meanwhile it watches the
     /// kernel's end.
     async fn reconnect(&mut self) -> Result<Upstream, Broken> {
-        let Self { shared, kernel, from_kernel, pause, .. } = self;
+        let Self { shared, kernel, from_kernel, empty_at, pause, .. } = self;
         let open = async {
             tokio::time::sleep(*pause).await;
             shared.open(self.number).await
@@ -234,6 +252,7 @@ impl Link {
             upstream = open => upstream?,
             broken = shared.collect(self.number, kernel, from_kernel) => return Err(broken),
             () = shared.monitor.fenced.cancelled() => return Err(Broken::Fenced),
+            never = shared.note_when_empty(kernel, empty_at) => match never {},
         };
         self.opened_at = since_boot();
         let again = shared.relays[self.number].borrow_mut().resend(self.opened_at);
@@ -406,6 +425,16 @@ impl Shared {
         }
     }
 
+    async fn note_when_empty(&self, kernel: &UnixStream, empty_at: &Cell<Option<Duration>>) -> Infallible {
+        loop {
+            let now = since_boot();
+            if rustix::io::ioctl_fionread(kernel) == Ok(0) {
+                empty_at.set(Some(now));
+            }
+            tokio::time::sleep(self.timeout / 4).await;
+        }
+    }
+
     /// The time allowed for a request to get here from the kernel, and for its answer to get back.
     fn transit_max(&self) -> Duration {
         (self.timeout / 4).min(Duration::from_secs(1))
@@ -459,8 +488,8 @@ impl Shared {
         }
     }
 
-    /// Reads from the kernel once. If the kernel has closed its end, only a final disconnect counts. The other requests
-    /// are of unknown age, so it may already have repeated them.
+    /// Reads from the kernel once. If the kernel has closed its end, only a final disconnect counts here. It may
+    /// already have repeated the other requests, so they are left to [`Link::take_last_requests`].
     async fn receive(&self, number: usize, kernel: &UnixStream, input: &mut BytesMut) -> Result<(), Broken> {
         loop {
             let is_closed =

@@ -298,6 +298,29 @@ fn a_write_that_has_not_timed_out_is_answered_on_the_new_socket() {
     });
 }
 
+/// When two connections time out together, the kernel repeats the first request on the second one, and closes that.
+#[test]
+fn a_write_that_is_only_read_after_the_kernel_closed_its_end_is_answered_on_the_new_socket() {
+    play(async {
+        let bench = Bench::new(1, Duration::from_secs(30)).await;
+        let (kernel, mut gateway, _link) = bench.connected(0).await;
+        let (old, last) = (request(1, 1, 1, b"a"), request(1, 2, 1, b"b"));
+        while bench.shared.monitor.connected.load(Ordering::Relaxed) == 0 {
+            tokio::task::yield_now().await;
+        }
+        let long_ago = since_boot().saturating_sub(bench.shared.timeout);
+        bench.shared.relays[0].borrow_mut().take_requests(&mut old[..].into(), long_ago).unwrap();
+        bench.shared.pass_on(0, &mut Queue::default()).unwrap();
+        assert_eq!(rustix::io::write(&kernel, &last), Ok(last.len()));
+        drop(kernel);
+        let mut kernel = bench.renewed().await;
+        gateway.write_all(&reply(0, 1, b"")).await.unwrap();
+        expect(&mut gateway, &last).await;
+        gateway.write_all(&reply(0, 2, b"")).await.unwrap();
+        expect(&mut kernel, &reply(0, 2, b"")).await;
+    });
+}
+
 /// The later one may be its repetition, or a newer write to the same place.
 #[test]
 fn a_write_that_waits_for_its_connection_is_not_overtaken() {
@@ -470,7 +493,7 @@ fn without_an_origin_requests_fail_when_the_gateway_shuts_down() {
 }
 
 #[test]
-fn after_the_kernel_closed_its_end_only_its_disconnect_counts() {
+fn if_the_kernel_closes_its_end_without_a_timeout_only_its_disconnect_counts() {
     play(async {
         let bench = Bench::new(1, Duration::from_secs(30)).await;
         // A request, and then the end, before the relay reads anything.
