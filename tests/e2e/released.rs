@@ -21,7 +21,8 @@ fn sha256(dev: &Dev, volume: &str) -> String {
 }
 
 fn sha256_of_output(command: &str) -> String {
-    let pipe = format!("set -o pipefail; {command} | sha256sum");
+    // The volumes have gigabytes, and `sha256sum` would take twice as long.
+    let pipe = format!("set -o pipefail; {command} | openssl dgst -sha256 -r");
     let ran = run(&mut program("bash", &["-c", &pipe]), PATIENCE).ok();
     ran.stdout.split(' ').next().unwrap().to_owned()
 }

@@ -42,6 +42,7 @@ pub(super) const FOR_TESTS: &[Tool] = &[
     movable("xz", "xz-utils"),
     movable("zstd", "zstd"),
     fixed("setpriv", "util-linux"),
+    movable("openssl", "openssl"),
     movable("certtool", "gnutls-bin"),
     movable("psktool", "gnutls-bin"),
 ];

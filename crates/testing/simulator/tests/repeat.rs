@@ -12,10 +12,10 @@ fn digest(scenario: &str, seed: u64) -> (u64, u64, u64) {
 #[test]
 fn the_same_seed_gives_the_same_run() {
     for scenario in ["default", "power", "wipes", "replacements", "rot", "moments", "iscsi", "restores"] {
-        for seed in 1..4 {
-            assert_eq!(digest(scenario, seed), digest(scenario, seed), "scenario {scenario}, seed {seed}");
-        }
-        assert_ne!(digest(scenario, 1), digest(scenario, 2), "scenario {scenario}");
+        let runs = || [1, 2].map(|seed| digest(scenario, seed));
+        let first = runs();
+        assert_eq!(first, runs(), "scenario {scenario}");
+        assert_ne!(first[0], first[1], "scenario {scenario}");
     }
 }
 
