@@ -76,7 +76,7 @@ impl Guest {
     }
 
     /// Under emulation, Linux can crash while it patches its own code at boot, the more often the busier this machine
-    /// is. Nothing of Quoin has run by then, so a guest that ends before its script begins is booted again.
+    /// is. Nothing of Quoin has run by then, so a guest that ends or hangs before its script begins is booted again.
     #[track_caller]
     fn start(at_least: (u32, u32), client: Client, processors: u32, script: &str) -> Self {
         for _ in 1..BOOTS_MAX {

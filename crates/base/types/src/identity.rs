@@ -131,6 +131,13 @@ pub struct Certified {
     pub public_key: Vec<u8>,
 }
 
+/// The first of these principals, for a message.
+pub fn list_some(principals: &[String]) -> String {
+    const NAMED_MAX: usize = 20;
+    let more = if principals.len() > NAMED_MAX { ", and more" } else { "" };
+    format!("{}{more}", principals[..principals.len().min(NAMED_MAX)].join(", "))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

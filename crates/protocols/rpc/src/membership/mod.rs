@@ -87,7 +87,8 @@ impl Membership {
 pub fn share(path: PathBuf, security: Security) {
     let mut last = Vec::new();
     let mut look = move || {
-        let text = match quoin_identity::read_file(&path) {
+        let read = quoin_identity::read_file(&path);
+        let text = match &read {
             Ok(text) => text.to_vec(),
             Err(error) if error.is_missing() => Vec::new(),
             Err(error) => error.to_string().into_bytes(),
@@ -95,10 +96,10 @@ pub fn share(path: PathBuf, security: Security) {
         if std::mem::replace(&mut last, text) == last {
             return;
         }
-        match IdentityFile::load(&path).and_then(|file| file.open()) {
+        match read.and_then(|text| IdentityFile::parse(&text)?.open()) {
             Ok((None, _)) => {}
             Ok(opened) => security.set(opened),
-            Err(error) => tracing::warn!(%error, "the identity cannot be used"),
+            Err(error) => tracing::warn!(file = %path.display(), %error, "the identity cannot be used"),
         }
     };
     look();

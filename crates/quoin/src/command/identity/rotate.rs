@@ -7,6 +7,7 @@ use crate::failure::Failure;
 use crate::view::Report;
 use quoin_api::v1::RotateAuthorityRequest;
 use quoin_types::hex;
+use quoin_types::identity::list_some;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -14,7 +15,6 @@ use tokio::time::Instant;
 const PODS_ANSWER_WITHIN: Duration = Duration::from_secs(10);
 /// For how long no member may have answered before the command gives up.
 const PATIENCE: Duration = Duration::from_secs(30);
-const NAMED_MAX: usize = 20;
 
 pub(super) async fn run(client: &Client, force: bool) -> Result<Report, Failure> {
     let mut spinner = Progress::spinner(client.output);
@@ -33,8 +33,7 @@ pub(super) async fn run(client: &Client, force: bool) -> Result<Report, Failure>
         if awaited != reply.awaited {
             (awaited, since) = (reply.awaited, Instant::now());
         }
-        let more = if awaited.len() > NAMED_MAX { ", and more" } else { "" };
-        let names = format!("{}{more}", awaited[..awaited.len().min(NAMED_MAX)].join(", "));
+        let names = list_some(&awaited);
         if since.elapsed() >= PATIENCE {
             return Err(Failure::unavailable(format!(
                 "the old CA is still in use, because these do not answer: {names}"

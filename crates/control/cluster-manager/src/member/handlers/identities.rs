@@ -5,11 +5,8 @@ use crate::view::View;
 use quoin_api::v1;
 use quoin_cluster::commands::{CreateToken, DeleteToken, Require, Revoke, check_principal};
 use quoin_cluster::{Outcome, Refusal};
-use quoin_types::identity::{NotAPrincipal, Principal, Role};
+use quoin_types::identity::{NotAPrincipal, Principal, Role, list_some};
 use std::collections::BTreeSet;
-
-/// How many of those without an identity a refusal names.
-const NAMED_MAX: usize = 20;
 
 pub(crate) fn create_token(request: &v1::CreateTokenRequest, cx: &Context<'_>) -> Next<v1::CreateTokenReply> {
     let v1::CreateTokenRequest { hash, roles, name, uses, lifetime_ms } = request.clone();
@@ -77,9 +74,8 @@ pub(crate) fn require(request: &v1::RequireIdentitiesRequest, cx: &mut Context<'
             }
             let missing = missing(cx.view());
             if !missing.is_empty() {
-                let more = if missing.len() > NAMED_MAX { ", and more" } else { "" };
-                let names = missing[..missing.len().min(NAMED_MAX)].join(", ");
-                let message = format!("these have not joined, and would be shut out: {names}{more}");
+                let message =
+                    format!("these have not joined, and would be shut out: {}", list_some(&missing));
                 let hint = "restart each with a token from `quoin token create` as `join`, or use --force";
                 return Err(Refused::precondition("members_missing", message, hint));
             }
