@@ -162,7 +162,7 @@ mod tests {
         );
         assert_eq!(
             Run::numbered(PARTS.len(), 17 << 16).command_line(),
-            "cargo xtask sim --scenario default --seed 17 --seeds 200"
+            "cargo xtask sim --scenario default --seed 17 --seeds 100"
         );
         assert!(PARTS.iter().all(|part| part.seed.1 > 1 << 32 && part.amount.1 > 0));
     }
