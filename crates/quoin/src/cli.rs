@@ -48,6 +48,12 @@ pub(crate) enum Command {
     Login(command::login::LoginArgs),
     /// Show the health of the cluster and of every copy of every volume
     Status(command::status::StatusArgs),
+    /// Show the rates and latencies of the busiest volumes or disks
+    Top(command::top::TopArgs),
+    /// Serve the web interface, or log in to a shared one
+    Console(command::console::ConsoleArgs),
+    /// Collect what is needed to ask for help, without keys or the data of volumes
+    SupportBundle(command::support_bundle::BundleArgs),
     /// Replace the disk of a storage node, or examine one that is not in use
     Disk(WithClient<command::disk::Command>),
     #[command(flatten)]

@@ -37,6 +37,11 @@ impl Client {
         Ok(Self { managers, output: args.output, paint: Paint::for_stdout() })
     }
 
+    /// For a command that the console runs. It shows no progress.
+    pub(crate) const fn unattended(managers: Managers) -> Self {
+        Self { managers, output: Output::Json, paint: Paint::none() }
+    }
+
     /// Keeps it from falling back to plain text, in which anybody could answer for the managers.
     pub(crate) fn insist_on_tls(&self) -> Result<(), Failure> {
         let security = self.managers.security();

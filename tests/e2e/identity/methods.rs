@@ -24,7 +24,8 @@ const TABLE: &[(&[Role], &str, &str)] = &[
         &Role::ALL,
         "Cluster",
         "GetVolume ListVolumes GetCapacity ListSnapshots ListGateways ListNodes GetNode GetStatus ListManagers ListEvents \
-         GetQuotas ListPolicies GetFilesystems ListBackupJobs FindRepository ListDueDrills ListStandbys",
+         GetQuotas ListPolicies GetFilesystems ListBackupJobs FindRepository ListDueDrills ListStandbys Measure \
+         ListVolumeSummaries",
     ),
     (&[Admin, Controller, Gateway, Mover], "Cluster", "Locate"),
     (&[Admin, Controller, Gateway], "Cluster", "SetContent ReportFilesystem"),
@@ -42,11 +43,12 @@ const TABLE: &[(&[Role], &str, &str)] = &[
          SalvageVolume ForgetGateway RemoveNode SetNodeMode LabelNode AnnounceMaintenance AddManager ReplaceManager \
          RemoveManager TransferLeader SetQuota SetOvercommit DeleteSeries RepairSeries UnpinBackup CreateStandby \
          ConvertToStandby PromoteStandbys DemoteVolume UndoDemotion DismissNotices CreateToken DeleteToken ListIdentities \
-         RevokeIdentity RequireIdentities RotateAuthority",
+         RevokeIdentity RequireIdentities RotateAuthority DescribeMembers DescribeManager",
     ),
     (&[StorageNode], "Agent", "RegisterNode NodeHeartbeat WatchReplicas ReportReplicas"),
     (&[Gateway], "Agent", "Attach Detach SetReservations AnnounceLogin GatewayHeartbeat WatchGateway"),
     (&[Mover], "Agent", "MoverHeartbeat"),
+    (&[StorageNode, Gateway, Mover], "Agent", "Answer"),
     (&[Manager], "Raft", "Exchange Install InstallPieces Greet"),
 ];
 
@@ -187,6 +189,10 @@ fn members_speak_only_for_themselves() {
                     .await
                     .map(drop),
                 other.announce_login(v1::AnnounceLoginRequest { volume, epoch }).await.map(drop),
+                other
+                    .answer(v1::AnswerRequest { member: "gateway/gateway-1".into(), ..Default::default() })
+                    .await
+                    .map(drop),
                 agent_client(to(Mover))
                     .mover_heartbeat(v1::MoverHeartbeatRequest {
                         name: "mover-1".into(),
@@ -195,7 +201,7 @@ fn members_speak_only_for_themselves() {
                     .await
                     .map(drop),
             ];
-            assert_eq!(results.map(code), ["not_own"; 11]);
+            assert_eq!(results.map(code), ["not_own"; 12]);
             let locate =
                 v1::LocateRequest { volume: "db".into(), snapshot: "monday".into(), ..Default::default() };
             assert_eq!(code(cluster_client(to(Gateway)).locate(locate).await.map(drop)), "not_published");

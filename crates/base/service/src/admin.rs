@@ -5,7 +5,7 @@
 
 use crate::admission::{Admission, Limits, Permit};
 use crate::listener::Listener;
-use crate::{exposition, output, refusals};
+use crate::{exposition, output, refusals, support};
 use axum::Router;
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode, header};
@@ -44,6 +44,16 @@ struct Admin {
     registry: Arc<Registry>,
     process: Registry,
     ready: Ready,
+}
+
+impl Admin {
+    fn encode(&self) -> Result<String, std::fmt::Error> {
+        let mut text = String::new();
+        encode_registry(&mut text, &self.process)?;
+        encode_registry(&mut text, &self.registry)?;
+        encode_eof(&mut text)?;
+        Ok(text)
+    }
 }
 
 /// Serves the admin port until `shutdown` is cancelled.
@@ -88,6 +98,10 @@ async fn serve_admin(
     shutdown: CancellationToken,
 ) {
     let admin = Arc::new(Admin { registry, process: process_metrics(), ready });
+    let described = Arc::downgrade(&admin);
+    support::set_metrics(Arc::new(move || {
+        described.upgrade().and_then(|admin| admin.encode().ok()).unwrap_or_default()
+    }));
     let router = Router::new()
         .route("/healthz", get(async || "ok\n"))
         .route("/readyz", get(readyz))
@@ -135,13 +149,10 @@ async fn readyz(State(admin): State<Arc<Admin>>) -> Response {
 }
 
 async fn metrics(State(admin): State<Arc<Admin>>, headers: HeaderMap) -> Response {
-    let mut text = String::new();
-    let encoded = encode_registry(&mut text, &admin.process)
-        .and_then(|()| encode_registry(&mut text, &admin.registry))
-        .and_then(|()| encode_eof(&mut text));
-    if let Err(error) = encoded {
-        return (StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n")).into_response();
-    }
+    let text = match admin.encode() {
+        Ok(text) => text,
+        Err(error) => return (StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n")).into_response(),
+    };
     let accepted = headers.get_all(header::ACCEPT).iter().filter_map(|value| value.to_str().ok());
     match exposition::wants_open_metrics(&accepted.collect::<Vec<_>>().join(",")) {
         true => ([(header::CONTENT_TYPE, exposition::OPEN_METRICS)], text).into_response(),

@@ -17,11 +17,12 @@
 //! It also pauses while other threads keep the processor busy. Each yield gives them a whole time slice, and a request
 //! cannot end that by waking this thread, because it is not asleep.
 
+use crate::busy_time::BusyTime;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::registry::Registry;
 use quoin_os::clock;
 use quoin_types::Moment;
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::future;
 use std::time::Duration;
 use tokio::sync::Notify;
@@ -157,6 +158,8 @@ impl Pace {
 pub struct BusyPoll {
     window: Duration,
     pace: Cell<Pace>,
+    came_at: Cell<Moment>,
+    busy: RefCell<BusyTime>,
     is_polling: Cell<bool>,
     begin: Notify,
     found: Counter,
@@ -171,6 +174,8 @@ impl BusyPoll {
         Self {
             window,
             pace: Cell::new(Pace::new(clock::now())),
+            came_at: Cell::new(clock::now()),
+            busy: RefCell::new(BusyTime::new(clock::now())),
             is_polling: Cell::new(false),
             begin: Notify::new(),
             found: Counter::default(),
@@ -193,6 +198,7 @@ impl BusyPoll {
 
     /// Call this when work arrives.
     pub fn work_came(&self, now: Moment) {
+        self.came_at.set(now);
         self.change(|pace| pace.work_came(now, self.window));
         if self.is_polling.get() {
             self.found.inc();
@@ -214,6 +220,11 @@ impl BusyPoll {
         Pace { awaited: Awaited::Reads, ..self.pace.get() }.polling_pays()
     }
 
+    /// For what share of the last seconds the thread has worked. Polling does not count.
+    pub fn busy_percent(&self) -> u32 {
+        self.busy.borrow().percent(clock::now())
+    }
+
     /// Whether the thread is kept awake just now.
     pub fn is_polling(&self) -> bool {
         self.is_polling.get()
@@ -221,7 +232,9 @@ impl BusyPoll {
 
     /// Call this when the work that arrived is done, with the requests that still wait for a disk or another node.
     pub fn work_done(&self, unanswered: Load) {
-        self.change(|pace| (pace.last, pace.awaited) = (clock::now(), unanswered.into()));
+        let now = clock::now();
+        self.busy.borrow_mut().worked(self.came_at.replace(now), now);
+        self.change(|pace| (pace.last, pace.awaited) = (now, unanswered.into()));
         if !self.is_polling.get() && self.pace.get().polling_pays() {
             self.begin.notify_one();
         }

@@ -57,6 +57,14 @@ pub(crate) fn configure(
     Ok(Arc::new(builder.with_single_cert(chain, key).map_err(credentials("the certificate and its key"))?))
 }
 
+/// Makes the configuration of a server that asks clients for no certificate, for those who use rustls themselves.
+///
+/// # Errors
+/// [`TlsError::Credentials`] if a PEM text has no certificate or key, or if they do not match.
+pub fn server_config(chain: &[u8], key: &[u8]) -> Result<Arc<ServerConfig>, TlsError> {
+    configure(chain, key, ClientCertificates::Off, None)
+}
+
 /// The common names of a certificate's subject, and its DNS names. None if it cannot be read.
 pub(crate) fn names(der: &[u8]) -> Vec<String> {
     let Ok((_, certificate)) = x509_parser::parse_x509_certificate(der) else { return Vec::new() };

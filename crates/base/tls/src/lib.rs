@@ -11,7 +11,7 @@ mod certificates;
 mod keys;
 mod session;
 
-pub use certificates::ClientCertificates;
+pub use certificates::{ClientCertificates, server_config};
 pub use keys::{KeyFileError, PresharedKey, read_keys};
 pub use session::{OUTPUT_BYTES_MAX, Server, Session};
 

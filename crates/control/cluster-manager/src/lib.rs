@@ -4,7 +4,7 @@
 //! `raft` owns raft-rs, the log on disk and the state machine.
 //!
 //! A `leader` also keeps what storage nodes and gateways have reported (`live`), and acts on it (`duties`). A [`view`]
-//! combines both with the state; `faults`, `candidates`, `remains` and `stopping` draw conclusions from it, and `problems`
+//! combines both with the state; `faults`, `candidates`, `remains`, `safety` and `stopping` draw conclusions from it, and `problems`
 //! puts it in words. Others read what a member publishes in [`shared`], people through [`lists`], storage nodes and
 //! gateways through [`watch`], and readers of snapshots through [`location`]. `quoin_manager_shell` runs it.
 
@@ -31,6 +31,7 @@ mod raft;
 mod recorded;
 mod remains;
 mod restores;
+mod safety;
 pub mod series;
 pub mod shared;
 mod standbys;

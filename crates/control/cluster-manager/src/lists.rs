@@ -1,13 +1,15 @@
 //! Answers about all volumes. The leader does nothing else while it makes one, so each is bounded.
 
 use crate::member::Refused;
-use crate::problems::{self, Scope};
+use crate::problems::{self, Scope, Triage};
+use crate::safety::{self, Safety};
 use crate::view::{View, cluster_id};
 use quoin_api::v1;
 use quoin_cluster::codec::Codec;
 use quoin_cluster::labels::Selector;
 use quoin_cluster::{State, Volume, rules};
 use quoin_types::{NodeId, VolumeId};
+use std::collections::BTreeSet;
 
 /// The most copies that one answer describes.
 const ANSWER_COPIES_MAX: usize = 250_000;
@@ -67,6 +69,64 @@ pub fn volumes(view: &View<'_>, request: &v1::ListVolumesRequest) -> Result<v1::
     Ok(page)
 }
 
+/// A page of summaries, or those of certain volumes.
+///
+/// # Errors
+/// Too many ids are given.
+pub fn summaries(
+    view: &View<'_>,
+    request: &v1::ListVolumeSummariesRequest,
+) -> Result<v1::ListVolumeSummariesReply, Refused> {
+    if request.ids.len() > PAGE_VOLUMES_MAX as usize {
+        return Err(Refused::invalid(&format!(
+            "at most {PAGE_VOLUMES_MAX} volumes can be asked for at once"
+        )));
+    }
+    let (all, triage) = (view.state.volumes(), Triage::new(view));
+    let mut page = v1::ListVolumeSummariesReply::default();
+    if !request.ids.is_empty() {
+        let ids: BTreeSet<VolumeId> = request.ids.iter().copied().map(VolumeId).collect();
+        let wanted = ids.iter().filter_map(|id| all.get(id)).filter(|volume| !volume.deleting);
+        page.volumes = wanted.map(|volume| summary(view, &triage, volume)).collect();
+        return Ok(page);
+    }
+    let mut items = 0;
+    for (_, volume) in
+        all.range(VolumeId(request.after.saturating_add(1))..).filter(|(_, volume)| !volume.deleting)
+    {
+        if page.volumes.len() >= PAGE_VOLUMES_MAX as usize || items >= PAGE_ITEMS_MAX {
+            page.next = volume.id.0 - 1;
+            break;
+        }
+        // Only the copies of a suspect volume are examined.
+        let copies =
+            if triage.may_endanger(volume) { view.state.outline(volume).members as usize } else { 0 };
+        items += copies + volume.snapshots.len();
+        page.volumes.push(summary(view, &triage, volume));
+    }
+    Ok(page)
+}
+
+fn summary(view: &View<'_>, triage: &Triage<'_>, volume: &Volume) -> v1::VolumeSummary {
+    let Safety { condition, good_copies, .. } = Safety::of(view, triage, volume);
+    let space = view.live.space_of(view.state, volume);
+    let label = |key: &str| volume.settings.labels.get(key).cloned().unwrap_or_default();
+    v1::VolumeSummary {
+        id: volume.id.0,
+        name: volume.name.clone(),
+        claim: label("claim"),
+        namespace: label("namespace"),
+        size_bytes: volume.size_bytes,
+        used_bytes: space.as_ref().map(|space| space.used_bytes),
+        snapshot_bytes: space.map_or(0, |space| space.snapshot_bytes),
+        copies: volume.settings.replicas,
+        good_copies,
+        condition: condition.into(),
+        gateway: volume.serving().map(|attachment| attachment.gateway.0.clone()).unwrap_or_default(),
+        retained: volume.retained.is_some(),
+    }
+}
+
 /// A page of the snapshots of all volumes, without the hidden ones.
 pub fn snapshots(state: &State, request: &v1::ListSnapshotsRequest) -> v1::ListSnapshotsReply {
     let size = if request.page_size == 0 { PAGE_VOLUMES_MAX } else { request.page_size.min(PAGE_VOLUMES_MAX) }
@@ -110,7 +170,10 @@ pub fn status(
         volumes_left_out: (all.len() - volumes.len()) as u64,
         volumes,
         healthy: problems.healthy,
-        problems: problems.texts,
+        problems: problems.findings.iter().map(|finding| finding.text.clone()).collect(),
+        findings: problems.findings,
+        verdict: Some(problems.verdict),
+        repairs: Some(safety::repairs(view)),
         raft_term: 0,
         secure: view.state.security().trust().required,
         managers,

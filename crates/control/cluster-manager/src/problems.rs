@@ -14,10 +14,12 @@ pub use losses::advice;
 pub(crate) use triage::Triage;
 
 use crate::live::Presence;
+use crate::safety;
 use crate::view::View;
 use quoin_api::v1;
-use quoin_cluster::Format;
 use quoin_cluster::planner::repair::Outage;
+use quoin_cluster::{Format, Volume};
+use quoin_types::{NodeId, VolumeId};
 use std::time::Duration;
 
 /// How bad a problem is, worst first.
@@ -33,14 +35,61 @@ enum Rank {
 
 type Problem = (Rank, String);
 
+/// What a problem is about.
+#[derive(Clone, Copy, Debug)]
+enum Subject {
+    Cluster,
+    Volume(VolumeId),
+    Node(NodeId),
+}
+
+impl Subject {
+    fn has(self, (rank, text): Problem) -> Finding {
+        Finding { rank, subject: self, text }
+    }
+}
+
+#[derive(Clone, Debug)]
+struct Finding {
+    rank: Rank,
+    subject: Subject,
+    /// Commands are in backticks, as in all messages.
+    text: String,
+}
+
+impl Finding {
+    fn into_message(self) -> v1::Finding {
+        let rank = match self.rank {
+            Rank::Stalled => v1::FindingRank::Stalled,
+            Rank::Endangered => v1::FindingRank::Endangered,
+            Rank::Notable => v1::FindingRank::Notable,
+        };
+        let (volume, node) = match self.subject {
+            Subject::Cluster => (0, 0),
+            Subject::Volume(id) => (id.0, 0),
+            Subject::Node(id) => (0, id.0),
+        };
+        // The suggestion comes last, after anything that a member has said.
+        let command = self.text.rsplit('`').skip(1).step_by(2).find(|quoted| quoted.starts_with("quoin "));
+        v1::Finding {
+            rank: rank.into(),
+            volume,
+            node,
+            command: command.unwrap_or_default().to_owned(),
+            text: self.text,
+        }
+    }
+}
+
 /// What is wrong with the cluster.
 pub(crate) struct Problems {
-    /// The problems in words, worst first.
-    pub(crate) texts: Vec<String>,
+    /// Worst first.
+    pub(crate) findings: Vec<v1::Finding>,
     /// Whether any one machine may stop now without clients noticing, as far as the volumes' numbers of copies allow
     /// it: nothing is missing, behind, full or unknown.
     pub(crate) healthy: bool,
-    /// The volumes that the texts are about.
+    pub(crate) verdict: v1::Verdict,
+    /// The volumes that the findings are about.
     pub(crate) volumes: Vec<v1::Volume>,
 }
 
@@ -57,34 +106,40 @@ const NAMED_MAX: usize = 5;
 
 /// Finds the problems.
 pub(crate) fn find(view: &View<'_>, managers: &[v1::Manager], scope: Scope) -> Problems {
-    let (mut found, volumes) = volumes::find(view, scope);
-    found.extend(outage(view));
-    found.extend(no_nodes(view));
-    found.extend(old_managers(view));
+    let suspects = Triage::new(view).suspects();
+    let endangered = suspects.iter().filter(|(rank, _)| *rank < Rank::Notable);
+    let endangered: Vec<&Volume> = endangered.map(|(_, volume)| *volume).collect();
+    let (mut found, volumes) = volumes::find(view, suspects, scope);
+    let notable = |texts: Vec<String>| of_cluster(texts.into_iter().map(|text| (Rank::Notable, text)));
+    found.extend(of_cluster([outage(view), no_nodes(view), old_managers(view)].into_iter().flatten()));
     found.extend(worst([nodes::find(view), useless::find(view)].concat(), "storage nodes", scope));
-    found.extend(disks::slow(view));
-    found.extend(disks::filling(view));
-    found.extend(disks::at_limit(view));
-    let of_policies = view.policy_problems().into_iter().map(|text| (Rank::Notable, text));
-    found.extend(worst(of_policies.collect(), "policies", scope));
-    found.extend(managers.iter().filter_map(manager));
-    found.extend(worst(gateways(view), "gateways", scope));
-    found.extend(worst(limits::find(view), "limits", scope));
-    let of_standbys = view.standby_problems().into_iter().map(|text| (Rank::Notable, text));
-    found.extend(worst(of_standbys.collect(), "standbys", scope));
-    found.extend(worst(backups::find(view), "backups", scope));
+    found.extend(of_cluster(
+        disks::slow(view).into_iter().chain(disks::filling(view)).chain(disks::at_limit(view)),
+    ));
+    found.extend(worst(notable(view.policy_problems()), "policies", scope));
+    found.extend(of_cluster(managers.iter().filter_map(manager)));
+    found.extend(worst(of_cluster(gateways(view)), "gateways", scope));
+    found.extend(worst(of_cluster(limits::find(view)), "limits", scope));
+    found.extend(worst(notable(view.standby_problems()), "standbys", scope));
+    found.extend(worst(of_cluster(backups::find(view)), "backups", scope));
     let strangers = view.live.refused_strangers(view.state).into_iter();
-    found.extend(strangers.map(|(who, why)| (Rank::Notable, format!("{who} is refused: {why}"))));
-    found.sort_by_key(|(rank, _)| *rank);
-    let healthy = found.iter().all(|(rank, _)| *rank == Rank::Notable);
-    Problems { texts: found.into_iter().map(|(_, text)| text).collect(), healthy, volumes }
+    found.extend(notable(strangers.map(|(who, why)| format!("{who} is refused: {why}")).collect()));
+    found.sort_by_key(|finding| finding.rank);
+    let healthy = found.iter().all(|finding| finding.rank == Rank::Notable);
+    let verdict = safety::verdict(view, &endangered, healthy);
+    Problems { findings: found.into_iter().map(Finding::into_message).collect(), healthy, verdict, volumes }
 }
 
-fn worst(mut found: Vec<Problem>, whose: &str, scope: Scope) -> Vec<Problem> {
+fn of_cluster(problems: impl IntoIterator<Item = Problem>) -> Vec<Finding> {
+    problems.into_iter().map(|problem| Subject::Cluster.has(problem)).collect()
+}
+
+fn worst(mut found: Vec<Finding>, whose: &str, scope: Scope) -> Vec<Finding> {
     if scope == Scope::Worst && found.len() > NAMED_MAX + 1 {
-        found.sort_by_key(|(rank, _)| *rank);
+        found.sort_by_key(|finding| finding.rank);
         let others = found.split_off(NAMED_MAX);
-        found.push((others[0].0, format!("{} more problems with {whose} are not shown", others.len())));
+        let text = format!("{} more problems with {whose} are not shown", others.len());
+        found.push(Subject::Cluster.has((others[0].rank, text)));
     }
     found
 }

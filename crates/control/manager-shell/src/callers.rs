@@ -5,13 +5,14 @@ use quoin_api::v1;
 use quoin_cluster_manager::member::{Audience, Caller};
 use quoin_identity::{Origin, Security, Unvouched, Voucher};
 use quoin_rpc::connections::Visitor;
-use quoin_rpc::{Refusal, headers};
+use quoin_rpc::{DELEGATION, Refusal, headers};
 use quoin_service::refusals;
 use quoin_types::identity::{Certified, Role};
 use std::fmt;
 use tokio::sync::Semaphore;
 use tonic::body::Body;
 use tonic::codegen::http;
+use tonic::metadata::MetadataMap;
 use tonic::{Code, Request, Status};
 
 /// The header in which a manager says whose call it forwards.
@@ -72,6 +73,7 @@ impl Asker {
 /// Who may call a method. Those that are not requests of the member's table are listed here.
 fn audience(path: &str) -> Audience {
     match path {
+        "/quoin.v1.Cluster/DescribeManager" => Audience::Admins,
         "/quoin.v1.Agent/WatchReplicas" => Audience::Nodes,
         "/quoin.v1.Agent/WatchGateway" => Audience::Gateways,
         "/quoin.v1.Identity/WatchTrust" => Audience::Members,
@@ -98,12 +100,47 @@ pub(crate) fn admit(
         Asker { caller, address: visitor.address.to_string() }
     });
     let (audience, trust) = (audience(request.uri().path()), security.trust());
+    let asker = match request.headers().contains_key(DELEGATION) {
+        true => delegator(security, request.headers(), &asker, audience)?,
+        false => asker,
+    };
     // Once there is a CA, all managers have it, even while the cluster is open to everybody else.
     let is_required =
         trust.message().required || (audience == Audience::Managers && !trust.message().signer.is_empty());
     asker.caller.may_call(audience, is_required).map_err(to_status)?;
     request.extensions_mut().insert(asker);
     Ok(())
+}
+
+/// The person in whose name a console makes a call.
+fn delegator(
+    security: &Security,
+    headers: &http::HeaderMap,
+    console: &Asker,
+    audience: Audience,
+) -> Result<Asker, Status> {
+    let signed = MetadataMap::from_headers(headers.clone())
+        .get_bin(DELEGATION)
+        .and_then(|value| value.to_bytes().ok());
+    let verified = match (console.caller.principal(), signed) {
+        _ if !audience.admits_delegations() => Err("a console may not do this for anybody".to_owned()),
+        (Some(holder), Some(signed)) => security
+            .trust()
+            .verify_delegation(&signed, holder, quoin_os::clock::unix_ms())
+            .map_err(|error| error.to_string()),
+        _ => Err("a login needs a console with a certificate".to_owned()),
+    };
+    match verified {
+        Ok(delegated) => {
+            let address = format!("{}, through {}", console.address, console.caller);
+            Ok(Asker { caller: Caller::Known(delegated.person.certified), address })
+        }
+        Err(message) => {
+            let (code, hint) =
+                ("invalid_login".to_owned(), "log in again, with `quoin console login`".to_owned());
+            Err(Refusal { code, message, hint }.into_status(Code::PermissionDenied))
+        }
+    }
 }
 
 /// Has a newcomer's service account token reviewed, if it has one. The token goes no further.

@@ -1,6 +1,6 @@
 //! The `Cluster` service for people and tools, the `Agent` service for storage nodes and gateways, and the `Identity`
 //! service for all who join. Every member offers them. The methods of the first two are generated from the table of
-//! requests, except for the streams.
+//! requests, except for the streams and for what each manager answers by itself.
 
 use crate::callers::{self, Asker};
 use crate::route::{Api, to_status};
@@ -38,7 +38,17 @@ macro_rules! service {
 
 macro_rules! services {
     (Cluster $cluster:tt Agent $agent:tt Identity $identity:tt Internal $internal:tt) => {
-        service!(Cluster cluster_client $cluster);
+        service! {
+            Cluster cluster_client $cluster
+
+            async fn describe_manager(
+                &self,
+                _: Request<v1::DescribeManagerRequest>,
+            ) -> Result<Response<v1::MemberDescription>, Status> {
+                let described = tokio::task::spawn_blocking(quoin_rpc::describe_process).await;
+                described.map(Response::new).map_err(|error| Status::internal(error.to_string()))
+            }
+        }
         service! {
             Agent agent_client $agent
 

@@ -23,6 +23,8 @@ pub struct Config {
     pub socket_mode: u32,
     /// The address of `/healthz`, `/readyz` and `/metrics`.
     pub admin_listen: SocketAddr,
+    /// Whether the metrics include the requests of each volume.
+    pub metrics_per_volume: bool,
     /// The cluster managers, each as `host:port`.
     pub managers: Vec<String>,
     /// Its identity, and how it gets one.

@@ -3,7 +3,7 @@
 
 use super::metrics::Figures;
 use super::probe::Probes;
-use super::{Gateway, Shell, iscsi, keys};
+use super::{Gateway, Shell, iscsi, keys, questions};
 use quoin_api::v1;
 use quoin_gateway::control::{Clients, Control};
 use quoin_gateway::core::{Core, VolumeReport};
@@ -174,6 +174,7 @@ async fn heartbeats(gateway: Rc<Gateway>) {
                 if reply.known {
                     shell.metrics.set_ready();
                     probes.begin(shell, reply.probe);
+                    reply.questions.into_iter().for_each(|question| questions::answer(&gateway, question));
                 }
             }
             Err(status) => tracing::debug!(error = status.message(), "a heartbeat failed"),

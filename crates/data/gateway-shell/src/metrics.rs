@@ -1,12 +1,14 @@
 //! Prometheus metrics of a gateway.
 
 use super::Shell;
+use super::stage_metrics::{StageMetrics, Totals};
 use prometheus_client::encoding::{EncodeLabelSet, EncodeLabelValue};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
+use quoin_api::measured::Period;
 use quoin_gateway::core::VolumeReport;
 use quoin_replication::writer::{Statistics, VoterHealth};
 use quoin_service::admin::Ready;
@@ -62,6 +64,7 @@ pub(super) struct Figures {
     reports: Vec<VolumeReport>,
     /// By the volume's name.
     held_back: Vec<(String, Duration)>,
+    totals: Totals,
     clients: usize,
     snapshot_clients: usize,
     client_memory_bytes: usize,
@@ -73,7 +76,12 @@ impl Figures {
             let time = report.held_back?.time;
             Some((shell.control.borrow().attached(report.volume)?.name.clone(), time))
         };
+        let (core, control) = (shell.core.borrow(), shell.control.borrow());
+        let named = control.all_attached().take_while(|_| shell.config.metrics_per_volume);
+        let volumes =
+            named.filter_map(|volume| Some((volume.name.clone(), core.totals_of(volume.id)?))).collect();
         Self {
+            totals: Totals { all: core.totals(), volumes },
             held_back: reports.iter().filter_map(held_back).collect(),
             reports,
             clients: shell.clients.len(),
@@ -93,6 +101,7 @@ pub(super) struct Metrics {
     read_seconds: Histogram,
     write_seconds: Histogram,
     failed: Counter,
+    stages: StageMetrics,
     held_back: Family<OfVolume, Counter<f64, AtomicU64>>,
     turned_away: Family<Reason, Counter>,
     tls_reloads: Counter,
@@ -126,6 +135,8 @@ impl Metrics {
             "Time from the arrival of a write, flush, trim or write-zeroes to its answer",
             write_seconds.clone(),
         );
+        let stages = StageMetrics::default();
+        registry.register_collector(Box::new(stages.clone()));
         let failed = Counter::default();
         registry.register("failed_requests", "Requests answered with an error", failed.clone());
         let held_back = Family::<OfVolume, Counter<f64, AtomicU64>>::default();
@@ -190,6 +201,7 @@ impl Metrics {
             read_seconds,
             write_seconds,
             failed,
+            stages,
             held_back,
             turned_away,
             tls_reloads,
@@ -266,6 +278,12 @@ impl Metrics {
             reports().map(|report| figure(&report.statistics)).sum::<u64>() as i64
         };
         let total = |figure: fn(&Figures) -> usize| shards.iter().map(figure).sum::<usize>() as i64;
+        let mut totals = Totals::default();
+        for shard in shards {
+            totals.all.add(&shard.totals.all);
+            totals.volumes.extend_from_slice(&shard.totals.volumes);
+        }
+        self.stages.set(totals);
         // Only attached volumes with limits have a series.
         self.held_back.clear();
         for (volume, time) in shards.iter().flat_map(|shard| &shard.held_back) {

@@ -101,7 +101,9 @@ impl Shell {
     pub(super) fn start(shared: Shared, shard: Shard, busy_poll: BusyPoll, rules: Arc<Rules>) -> Rc<Self> {
         let Shared { config, instance, lent_memory, private_memory, .. } = shared;
         let buffers = Buffers { lent: Some(lent_memory.clone()), private: Some(private_memory.clone()) };
-        let core = Core::new(instance, config.retained_bytes_max, Timing::default()).with_buffers(buffers);
+        let core = Core::new(instance, config.retained_bytes_max, Timing::default())
+            .with_buffers(buffers)
+            .with_in_flight_max(config.in_flight_bytes_max);
         // The memory is offered once, and all shards lend from it.
         let offers_memory = shard == Shard::FIRST && config.local_sockets.is_some();
         let shell = Rc::new(Self {

@@ -9,6 +9,7 @@ use quoin_api::v1;
 use quoin_mover::{Lookout, Mover, Output, Profile, StallLimits, failed};
 use quoin_rpc::{Managers, Refusal};
 use quoin_types::InstanceId;
+use quoin_types::identity::{Principal, Role};
 use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
@@ -139,6 +140,10 @@ impl Driver {
         }
         self.running.values_mut().for_each(|running| self.metrics.count(running));
         if let Ok(reply) = reply {
+            let own = Principal::new(Role::Mover, &request.name);
+            for question in &reply.questions {
+                self.managers.answer(&own, question, v1::AnswerRequest::default());
+            }
             restores.orders.send_replace(reply.restore_orders);
             for order in self.lookout.on_orders(reply.look_orders, quoin_os::clock::now()) {
                 self.look(order);

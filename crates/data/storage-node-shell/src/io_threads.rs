@@ -41,7 +41,7 @@ impl Done {
             Done::Sync(done, _) => node.on_synced(done, now),
             Done::Apply(done) => node.on_applied(done, now),
             Done::Checkpoint(done) => node.on_checkpointed(done, now),
-            Done::Read(job) => node.on_read_done(*job),
+            Done::Read(job) => node.on_read_done(*job, now),
             Done::Scrub(job) => node.on_scrubbed(*job),
         }
     }

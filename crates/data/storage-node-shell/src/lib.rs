@@ -276,7 +276,7 @@ async fn await_brief_reads(shell: Rc<Shell>) {
                 shell.brief_reads.borrow_mut().take(is_polling, clock::now(), ReadJob::misses_cache);
             slow.into_iter().for_each(|job| shell.threads.read(job));
             if !ended.is_empty() {
-                shell.event(|node, _| ended.into_iter().try_for_each(|job| node.on_read_done(job)));
+                shell.event(|node, now| ended.into_iter().try_for_each(|job| node.on_read_done(job, now)));
             }
         }
     }
@@ -329,7 +329,7 @@ impl Shell {
                 self.tick_at.set(next);
                 self.tick_sooner.notify_one();
             }
-            node.outputs()
+            node.outputs_at(now, clock::now())
         };
         self.carry_out(outputs)
     }

@@ -2,7 +2,7 @@
 
 use super::cataloguer::Cataloguer;
 use super::{Shell, start};
-use quoin_api::v1::{ReplicaAssignments, WatchReplicasRequest};
+use quoin_api::v1::{AnswerRequest, DiskFigures, Question, ReplicaAssignments, WatchReplicasRequest};
 use quoin_os::clock;
 use quoin_rpc::AgentClient;
 use quoin_service::alarm::Alarm;
@@ -10,6 +10,7 @@ use quoin_storage_node::agent::Agent;
 use quoin_storage_node::convert;
 use quoin_storage_node::node::Node;
 use quoin_types::ReplicaId;
+use quoin_types::identity::{Principal, Role};
 use std::rc::Rc;
 use std::time::Duration;
 use tonic::Status;
@@ -42,7 +43,8 @@ async fn heartbeats(shell: &Shell, interval: Duration) {
         let call =
             async |mut client: AgentClient<_>| Ok(client.node_heartbeat(request.clone()).await?.into_inner());
         match shell.managers.heartbeat(interval, call).await {
-            Ok(reply) => {
+            Ok(mut reply) => {
+                std::mem::take(&mut reply.questions).iter().for_each(|question| answer(shell, question));
                 let registration = shell.agent.borrow_mut().on_heartbeat_reply(reply);
                 let ordered = shell.agent.borrow().ordered_format();
                 if let Some(format) = ordered {
@@ -63,6 +65,16 @@ async fn heartbeats(shell: &Shell, interval: Duration) {
         let next = shell.agent.borrow().next_heartbeat();
         alarm.until(next).await;
     }
+}
+
+fn answer(shell: &Shell, question: &Question) {
+    let own = Principal::new(Role::StorageNode, shell.agent.borrow().name());
+    let disk =
+        question.measure.as_ref().zip(shell.node.borrow().as_ref()).map(|(request, node)| DiskFigures {
+            busy_percent: shell.busy_poll.busy_percent(),
+            ..node.figures(Duration::from_millis(request.last_ms), clock::now())
+        });
+    shell.managers.answer(&own, question, AnswerRequest { disk, ..AnswerRequest::default() });
 }
 
 /// Tells the managers that the node stops. It stops even if nobody answers.

@@ -1,8 +1,10 @@
 //! Prometheus metrics of a storage node.
 
 use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use prometheus_client::registry::Registry;
+use quoin_api::v1::DiskWork;
 use quoin_service::admin::Ready;
 use quoin_service::busy_poll::BusyPoll;
 use quoin_storage_node::node::Node;
@@ -67,6 +69,8 @@ pub(super) struct Metrics {
     registry: Arc<Registry>,
     counters: Vec<Counter<u64, AtomicU64>>,
     gauges: Vec<Gauge>,
+    /// For each of [`DiskWork::STAGES`], how often something waited, and for how long.
+    stages: [(Counter, Counter<f64, AtomicU64>); DiskWork::STAGES.len()],
     ready: Arc<AtomicBool>,
 }
 
@@ -96,7 +100,19 @@ impl Metrics {
                 gauge
             })
             .collect();
-        Self { registry: Arc::new(registry), counters, gauges, ready: Arc::default() }
+        let (waits, seconds) =
+            (Family::<_, Counter>::default(), Family::<_, Counter<f64, AtomicU64>>::default());
+        registry.register(
+            "stage_waits",
+            "Reads, batches of writes and syncs that were timed, by stage",
+            waits.clone(),
+        );
+        registry.register("stage_seconds", "The time that they took", seconds.clone());
+        let stages = DiskWork::STAGES.map(|stage| {
+            let labels = [("stage", stage.name())];
+            (waits.get_or_create_owned(&labels), seconds.get_or_create_owned(&labels))
+        });
+        Self { registry: Arc::new(registry), counters, gauges, stages, ready: Arc::default() }
     }
 
     pub(super) fn registry(&self) -> Arc<Registry> {
@@ -121,6 +137,11 @@ impl Metrics {
     pub(super) fn update(&self, node: &Node) {
         for (counter, (_, _, read)) in self.counters.iter().zip(COUNTERS) {
             counter.inner().store(read(node), Ordering::Relaxed);
+        }
+        for ((count, seconds), stage) in self.stages.iter().zip(DiskWork::STAGES) {
+            let waits = node.total_work().waits(stage);
+            count.inner().store(waits.count, Ordering::Relaxed);
+            seconds.inner().store((waits.us as f64 / 1e6).to_bits(), Ordering::Relaxed);
         }
         for (gauge, (_, _, read)) in self.gauges.iter().zip(GAUGES) {
             gauge.set(i64::try_from(read(node)).unwrap_or(i64::MAX));

@@ -72,6 +72,11 @@ impl Agent {
         }
     }
 
+    /// The node's name.
+    pub fn name(&self) -> &str {
+        &self.registration.name
+    }
+
     /// When to call [`Agent::heartbeat`] next.
     pub fn next_heartbeat(&self) -> Moment {
         self.next_heartbeat

@@ -95,6 +95,8 @@ fn principal_of(user: &UserInfo, namespace: &str) -> Result<Principal, Unvouched
         Some("quoin-storage") => (Role::StorageNode, POD_NAME),
         Some("quoin-mover") => (Role::Mover, POD_NAME),
         Some("quoin-controller" | "quoin-drill") => (Role::Controller, POD_NAME),
+        // People name it when they log in, so it does not depend on its pod.
+        Some("quoin-console") => return Ok(Principal::new(Role::ReadOnly, "console")),
         _ => {
             let reason = format!("{username} is no service account with a role in the namespace {namespace}");
             return Err(Unvouched::Refused(reason));

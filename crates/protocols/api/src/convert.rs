@@ -106,6 +106,11 @@ impl v1::Volume {
         v1::VolumeRef { cluster_id: self.cluster_id.clone(), id: self.id }
     }
 
+    /// The gateway that has the volume for clients.
+    pub fn serving_gateway(&self) -> Option<&str> {
+        self.attachment.as_ref().filter(|at| !at.steward).map(|at| at.gateway.as_str())
+    }
+
     /// The gateway that has the volume for clients, if it does not report. It may not know of recent changes.
     pub fn silent_gateway(&self) -> Option<&str> {
         self.attachment.as_ref().filter(|at| at.silent && !at.steward).map(|at| at.gateway.as_str())

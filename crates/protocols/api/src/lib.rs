@@ -5,6 +5,7 @@
 pub mod convert;
 mod difference;
 mod history;
+pub mod measured;
 pub mod packed;
 mod trust;
 

@@ -6,6 +6,7 @@
 
 mod authority;
 mod credentials;
+mod delegation;
 mod file;
 mod grant;
 mod security;
@@ -15,6 +16,7 @@ mod trust;
 
 pub use authority::{Authority, AuthorityId};
 pub use credentials::{Credentials, Key};
+pub use delegation::{DELEGATION_LASTS, Delegated};
 pub use file::{IdentityFile, read_file, write_private};
 pub use grant::read_unchecked;
 pub use security::{Origin, Security};

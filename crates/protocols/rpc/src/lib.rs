@@ -1,6 +1,7 @@
 //! The control plane's gRPC services: clients and servers, generated from `/proto`, and [`Managers`], which calls
 //! whichever cluster manager answers. The messages are in `quoin_api`.
 
+mod answers;
 pub mod connections;
 mod connector;
 mod ending;
@@ -21,6 +22,7 @@ mod generated {
     tonic::include_proto!("quoin.v1");
 }
 
+pub use answers::describe_process;
 pub use connector::{Connector, explain};
 pub use generated::agent_client::AgentClient;
 pub use generated::agent_server::{Agent, AgentServer};
@@ -38,4 +40,4 @@ pub use managers::{
 };
 pub use movers::list_backups;
 pub use refusal::Refusal;
-pub use request_id::{REQUEST_ID, RequestId};
+pub use request_id::{DELEGATION, REQUEST_ID, RequestId};

@@ -14,6 +14,7 @@ use quoin_identity::Security;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
+use tonic::metadata::BinaryMetadataValue;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
 use tonic::{Code, Response, Status, Streaming};
@@ -52,6 +53,7 @@ pub(crate) type IdentityAttempt = IdentityClient<InterceptedService<Link, Reques
 #[derive(Clone, Debug)]
 pub struct Managers {
     inner: Arc<Inner>,
+    delegation: Option<BinaryMetadataValue>,
 }
 
 #[derive(Debug)]
@@ -91,7 +93,18 @@ impl Managers {
     fn with(addresses: &[String], dir: Option<Arc<dyn Dir>>) -> Result<Self, AddressError> {
         let (configured, peers) = (addresses.to_vec(), Peers::new(addresses, dir)?);
         let (current, heartbeats, shunned, is_refused) = Default::default();
-        Ok(Self { inner: Arc::new(Inner { configured, peers, current, heartbeats, shunned, is_refused }) })
+        Ok(Self {
+            inner: Arc::new(Inner { configured, peers, current, heartbeats, shunned, is_refused }),
+            delegation: None,
+        })
+    }
+
+    /// A client whose requests are made in the name of the person who has signed this delegation.
+    #[must_use]
+    pub fn on_behalf_of(&self, signed: &[u8]) -> Self {
+        let mut delegation = BinaryMetadataValue::from_bytes(signed);
+        delegation.set_sensitive(true);
+        Self { inner: self.inner.clone(), delegation: Some(delegation) }
     }
 
     /// The addresses, as given.
@@ -110,7 +123,7 @@ impl Managers {
     where
         F: AsyncFnMut(Attempt) -> Result<T, Status>,
     {
-        let id = RequestId::new()?;
+        let id = RequestId::new(self.delegation.clone())?;
         self.each(&self.inner.current, |peer| &peer.calls, async |_, link| call(attempt(link, &id)).await)
             .await
     }
@@ -127,6 +140,30 @@ impl Managers {
         F: Future<Output = Result<Response<T>, Status>>,
     {
         self.race(request, |link, id, request| method(attempt(link, id), request)).await
+    }
+
+    /// Asks the manager at this address, and no other, to describe itself.
+    pub async fn describe(&self, address: &str) -> Result<quoin_api::v1::MemberDescription, Status> {
+        let peer = Peer::new(address, self.security())
+            .map_err(|error| Status::invalid_argument(error.to_string()))?;
+        let mut manager =
+            attempt(self.inner.peers.link(&peer.calls), &RequestId::new(self.delegation.clone())?);
+        Ok(manager.describe_manager(quoin_api::v1::DescribeManagerRequest {}).await?.into_inner())
+    }
+
+    /// Like [`Managers::call`], for the service that storage nodes and gateways use.
+    pub(crate) async fn call_agent<Q: Clone, T, F>(
+        &self,
+        request: Q,
+        method: impl Fn(AgentAttempt, Q) -> F,
+    ) -> Result<T, Status>
+    where
+        F: Future<Output = Result<Response<T>, Status>>,
+    {
+        self.race(request, |link, id, request| {
+            method(AgentClient::with_interceptor(link, id.clone()), request)
+        })
+        .await
     }
 
     /// Like [`Managers::call`], for the service through which members join.
@@ -152,7 +189,7 @@ impl Managers {
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        let (id, mut refusal) = (RequestId::new()?, None);
+        let (id, mut refusal) = (RequestId::new(self.delegation.clone())?, None);
         let Inner { peers, current, .. } = &*self.inner;
         let (mut unasked, mut attempts) = (peers.starting_at(current).into_iter(), FuturesUnordered::new());
         loop {
@@ -206,7 +243,7 @@ impl Managers {
     where
         F: AsyncFnMut(AgentAttempt) -> Result<T, Status>,
     {
-        let id = RequestId::new()?;
+        let id = RequestId::new(self.delegation.clone())?;
         self.each(
             &self.inner.current,
             |peer| &peer.calls,

@@ -33,7 +33,7 @@ pub(crate) struct Peer {
 }
 
 impl Peer {
-    fn new(address: &str, security: &Security) -> Result<Arc<Self>, AddressError> {
+    pub(crate) fn new(address: &str, security: &Security) -> Result<Arc<Self>, AddressError> {
         let endpoint = Endpoint::from_shared(format!("http://{address}"))
             .map_err(|_| AddressError { address: address.to_owned() })?
             .connect_timeout(CONNECT_TIMEOUT)

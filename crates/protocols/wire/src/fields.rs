@@ -1,7 +1,7 @@
 //! The little-endian fields of *meta*. Writing them cannot fail; reading them can, because a peer wrote them.
 
 use crate::frame::FrameError;
-use crate::message::{EpochStart, LeaseHolder, Point, Refusal, SnapshotPoint, Source};
+use crate::message::{EpochStart, LeaseHolder, NodeTimes, Point, Refusal, SnapshotPoint, Source};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use quoin_types::limits::SNAPSHOTS_MAX;
 use quoin_types::{Epoch, Generation, InstanceId, NodeId, ReplicaId, Seq, SnapshotId, Version};
@@ -75,6 +75,16 @@ impl Fields {
 
     pub(crate) fn point(&mut self) -> Result<Point, FrameError> {
         Ok(Point { epoch: self.epoch()?, seq: self.seq()? })
+    }
+
+    pub(crate) fn times(&mut self) -> Result<Option<NodeTimes>, FrameError> {
+        if !self.flag()? {
+            return Ok(None);
+        }
+        // One read is cheaper than four, and nearly every answer has them.
+        let all = self.meta.try_get_u128_le().map_err(|_| FrameError::Short)?;
+        let [held_back_us, disk_us, journal_us, sync_us] = [0, 32, 64, 96].map(|shift| (all >> shift) as u32);
+        Ok(Some(NodeTimes { held_back_us, disk_us, journal_us, sync_us }))
     }
 
     pub(crate) fn holder(&mut self) -> Result<LeaseHolder, FrameError> {
@@ -193,6 +203,17 @@ pub(crate) trait PutFields: BufMut {
             out.put_u64_le(snapshot.id.0);
             out.put_u64_le(snapshot.seq.0);
         });
+    }
+
+    fn times(&mut self, times: Option<NodeTimes>) {
+        let Some(NodeTimes { held_back_us, disk_us, journal_us, sync_us }) = times else {
+            return self.flag(false);
+        };
+        let mut bytes = [1; 17];
+        for (place, us) in bytes[1..].chunks_exact_mut(4).zip([held_back_us, disk_us, journal_us, sync_us]) {
+            place.copy_from_slice(&us.to_le_bytes());
+        }
+        self.put_slice(&bytes);
     }
 
     fn point(&mut self, point: Point) {

@@ -372,6 +372,10 @@ fn put_positions(positions: &Positions, out: &mut BytesMut) -> u8 {
         out.put_u64_le(position.accepted.0);
         out.put_u64_le(position.durable.0);
     });
+    // The entries above have a fixed size, so what came later follows them all.
+    if positions.replicas.iter().any(|position| position.times.is_some()) {
+        positions.replicas.iter().for_each(|position| out.times(position.times));
+    }
     kind::POSITIONS
 }
 
@@ -404,6 +408,9 @@ fn put_read_reply(reply: &ReadReply, out: &mut BytesMut) -> Bytes {
             out.put_u32_le(extent.0);
             out.known_version(*version);
         }
+    }
+    if reply.times.is_some() {
+        out.times(reply.times);
     }
     data
 }
@@ -542,19 +549,7 @@ pub(crate) fn get_message(kind: u8, mut fields: Fields, data: Bytes) -> Result<M
         }),
         kind::SYNC => Message::Sync,
         kind::GRANT => Message::Grant(f.list(1, Fields::u8)?.into()),
-        kind::POSITIONS => Message::Positions(Positions {
-            credit: f.u64()?,
-            used: f.u64()?,
-            full: f.flag()?,
-            replicas: f.list(32, |f| {
-                Ok(Position {
-                    replica: f.replica()?,
-                    epoch: f.epoch()?,
-                    accepted: f.seq()?,
-                    durable: f.seq()?,
-                })
-            })?,
-        }),
+        kind::POSITIONS => Message::Positions(get_positions(f)?),
         kind::READ => Message::Read(get_read(f)?),
         kind::READ_REPLY => Message::ReadReply(get_read_reply(f, data)?),
         kind::HEARTBEAT => Message::Heartbeat(Heartbeat {
@@ -768,7 +763,21 @@ fn get_read_reply(f: &mut Fields, data: Bytes) -> Result<ReadReply, FrameError> 
         2 => ReadResult::Mismatch { extent: ExtentIndex(f.u32()?), version: f.known_version()? },
         _ => return Err(FrameError::Value("outcome")),
     };
-    Ok(ReadReply { id, replica, result })
+    Ok(ReadReply { id, replica, result, times: if f.is_empty() { None } else { f.times()? } })
+}
+
+fn get_positions(f: &mut Fields) -> Result<Positions, FrameError> {
+    let (credit, used, full) = (f.u64()?, f.u64()?, f.flag()?);
+    let mut replicas = f.list(32, |f| {
+        let (replica, epoch) = (f.replica()?, f.epoch()?);
+        Ok(Position { replica, epoch, accepted: f.seq()?, durable: f.seq()?, times: None })
+    })?;
+    if !f.is_empty() {
+        for position in &mut replicas {
+            position.times = f.times()?;
+        }
+    }
+    Ok(Positions { credit, used, full, replicas })
 }
 
 fn get_block_status(f: &mut Fields) -> Result<BlockStatus, FrameError> {

@@ -81,6 +81,7 @@ impl Message {
                     id,
                     replica,
                     result: ReadResult::Refused(Refusal::WrongState),
+                    times: None,
                 }))
             }
             Self::Changes(Changes { id, replica, of, .. }) => Some(Self::ChangesReply(ChangesReply {
@@ -383,6 +384,21 @@ pub struct Position {
     pub accepted: Seq,
     /// All writes up to here survive a loss of power.
     pub durable: Seq,
+    /// How long the oldest write took on the node that this makes durable, or else accepted. Older nodes do not say.
+    pub times: Option<NodeTimes>,
+}
+
+/// What a storage node has spent on a request since it arrived, in microseconds. Only measurements depend on it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct NodeTimes {
+    /// Waiting because the disk does not keep up.
+    pub held_back_us: u32,
+    /// Reading, and writing whole extents.
+    pub disk_us: u32,
+    /// Writing to the journal.
+    pub journal_us: u32,
+    /// Waiting for a sync.
+    pub sync_us: u32,
 }
 
 /// A write, zero, snapshot or settle was refused. Nothing after it in that replica's stream is taken either.
@@ -424,6 +440,8 @@ pub struct ReadReply {
     pub replica: ReplicaId,
     /// The outcome.
     pub result: ReadResult,
+    /// How long it took on the node. Older nodes do not say, and no node does for snapshots.
+    pub times: Option<NodeTimes>,
 }
 
 /// The outcome of a read.

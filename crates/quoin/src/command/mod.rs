@@ -5,6 +5,7 @@ pub(crate) mod attach;
 pub(crate) mod backup;
 pub(crate) mod completions;
 mod confirm;
+pub(crate) mod console;
 pub(crate) mod csi;
 pub(crate) mod disk;
 pub(crate) mod events;
@@ -25,13 +26,17 @@ mod results;
 pub(crate) mod snapshot;
 pub(crate) mod standby;
 pub(crate) mod status;
+pub(crate) mod support_bundle;
 pub(crate) mod token;
+pub(crate) mod top;
 pub(crate) mod volume;
 mod wait;
+mod watch;
 
 use crate::cli::{Cli, ClientArgs, Command};
 use crate::client::Client;
 use crate::failure::Failure;
+use crate::options::harmless::only_harmless;
 use crate::options::{Logging, Options, RoleArgs, Settings};
 use crate::view::Report;
 use crate::{dev, roles, view};
@@ -56,6 +61,9 @@ pub(crate) fn run(cli: Cli, matches: &ArgMatches) -> Result<(), Failure> {
         Command::Token(args) => token::run(args),
         Command::Login(args) => block_on(login::run(args)),
         Command::Status(args) => block_on(status::run(args)),
+        Command::Top(args) => block_on(top::run(args)),
+        Command::Console(args) => console::run(args),
+        Command::SupportBundle(args) => support_bundle::run(&args),
         Command::Disk(args) => disk::run(args),
         Command::Attach(command) => attach::run(command, matches),
         Command::ClusterManager(args) => run_role(args, matches, roles::cluster_manager),
@@ -81,6 +89,7 @@ fn run_role<O: Options + Args>(
         logging.warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
         return view::print(&settings.to_string()).map(drop);
     }
+    quoin_service::support::set_settings(only_harmless(&settings.to_string()));
     run(config, &logging)
 }
 

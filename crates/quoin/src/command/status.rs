@@ -1,21 +1,15 @@
 //! `quoin status`.
 
 use super::wait::{Progress, wait_until};
+use super::watch::watch;
 use crate::cli::ClientArgs;
 use crate::client::{Client, Cluster};
 use crate::failure::{Failure, Kind};
 use crate::units::duration::Period;
-use crate::view::{self, Report, json, status};
+use crate::view::{Report, json, status};
 use clap::Args;
 use quoin_api::v1::{ClusterStatus, GetStatusRequest};
-use std::io::IsTerminal;
 use std::time::Duration;
-use tokio::time::MissedTickBehavior;
-
-/// How often `--watch` asks.
-const WATCH_INTERVAL: Duration = Duration::from_secs(1);
-/// Moves the cursor to the top left and clears everything below it. Clearing before asking would flicker.
-const REDRAW: &str = "\x1b[H\x1b[J";
 
 #[derive(Debug, Args)]
 pub(crate) struct StatusArgs {
@@ -35,7 +29,7 @@ pub(crate) struct StatusArgs {
 pub(crate) async fn run(args: StatusArgs) -> Result<(), Failure> {
     let client = &Client::new(&args.client)?;
     if args.watch {
-        return watch(client).await;
+        return watch(client, async || Ok(report(client, &ask(client).await?))).await;
     }
     let status = if args.wait { wait(client, args.timeout).await? } else { ask(client).await? };
     report(client, &status).print(client.output)
@@ -78,32 +72,4 @@ fn not_healthy(status: &ClusterStatus) -> Failure {
     };
     Failure::unavailable(format!("the cluster is not healthy: {worst}{more}"))
         .hint("`quoin status` shows the details")
-}
-
-/// Shows the status again and again, until Ctrl-C or SIGTERM, or until nobody reads it any more. If the cluster does
-/// not answer, that is shown, and it is asked again. In JSON, each answer is one line.
-async fn watch(client: &Client) -> Result<(), Failure> {
-    let stop = quoin_service::shutdown::on_signal();
-    let redraws = std::io::stdout().is_terminal() && !client.is_json();
-    let mut ticks = tokio::time::interval(WATCH_INTERVAL);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    loop {
-        tokio::select! {
-            () = stop.cancelled() => return Ok(()),
-            _ = ticks.tick() => {}
-        }
-        let answer = tokio::select! {
-            () = stop.cancelled() => return Ok(()),
-            answer = ask(client) => answer.map(|status| report(client, &status)),
-        };
-        let text = match answer {
-            Ok(report) if client.is_json() => view::json_line(&report.json),
-            Ok(report) => report.text,
-            Err(failure) if client.is_json() => failure.to_json(),
-            Err(failure) => failure.to_text(),
-        };
-        if !view::print(&if redraws { format!("{REDRAW}{text}") } else { text })? {
-            return Ok(());
-        }
-    }
 }

@@ -2,6 +2,7 @@
 
 mod bring_up;
 mod config_file;
+mod console;
 mod control;
 mod iscsi;
 pub(crate) mod layout;
@@ -150,10 +151,11 @@ async fn supervise(dir: &Path, args: &RunArgs, say: Say) -> Result<(), Failure> 
         say.progress(&format!("--size is {}", size_text(requested, size)));
     }
     let bring_up = BringUp::new(&layout, state.clone(), size, args.size.is_some(), say)?;
+    let link = console::start(&layout, &state, say, signals.stop.clone()).await?;
     let mut supervisor = Supervisor::new(layout, state, respawn, say, events);
     let mut outcome = supervisor.start_all();
     if outcome.is_ok() {
-        outcome = serve(&mut supervisor, &mut received, &bring_up, &signals).await;
+        outcome = serve(&mut supervisor, &mut received, &bring_up, &signals, &link).await;
     }
     if outcome.is_ok() {
         say.progress("stopping");
@@ -176,6 +178,7 @@ async fn serve(
     received: &mut mpsc::UnboundedReceiver<Event>,
     bring_up: &BringUp,
     signals: &Signals,
+    console: &str,
 ) -> Result<(), Failure> {
     let coming_up = bring_up.run();
     tokio::pin!(coming_up);
@@ -187,7 +190,7 @@ async fn serve(
             volume = &mut coming_up, if !is_up => {
                 is_up = true;
                 supervisor.is_up();
-                supervisor.announce_ready(&volume?);
+                supervisor.announce_ready(&volume?, console);
             }
         }
     }
@@ -234,7 +237,7 @@ impl RespawnRoles {
 
 impl Supervisor {
     /// Says that the cluster is ready, and suggests commands to try.
-    fn announce_ready(&self, volume: &Volume) {
+    fn announce_ready(&self, volume: &Volume, console: &str) {
         let uri = self.state.uri();
         let program = program();
         let is_default = std::fs::canonicalize(DEV_DIR).is_ok_and(|dir| dir == self.layout.dir());
@@ -258,7 +261,7 @@ impl Supervisor {
         ];
         commands
             .extend(iscsi_uri.iter().map(|uri| ("open it through iSCSI", format!("qemu-img info {uri}"))));
-        self.say.ready(uri, unix_uri.as_deref(), iscsi_uri.as_deref(), &commands);
+        self.say.ready(uri, unix_uri.as_deref(), iscsi_uri.as_deref(), console, &commands);
     }
 }
 

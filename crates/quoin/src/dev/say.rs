@@ -32,10 +32,11 @@ impl Say {
         uri: &str,
         unix_uri: Option<&str>,
         iscsi_uri: Option<&str>,
+        console: &str,
         commands: &[(&str, String)],
     ) {
         if self.as_json {
-            let ready = serde_json::json!({ "event": "ready", "uri": uri, "unix_uri": unix_uri, "iscsi_uri": iscsi_uri });
+            let ready = serde_json::json!({ "event": "ready", "uri": uri, "unix_uri": unix_uri, "iscsi_uri": iscsi_uri, "console": console });
             self.line(&ready.to_string());
             return;
         }
@@ -43,6 +44,7 @@ impl Say {
         for other in unix_uri.into_iter().chain(iscsi_uri) {
             self.line(&format!("   or {other}"));
         }
+        self.line(&format!("\nthe console: {console}"));
         self.line("\ntry, in another terminal:");
         for (purpose, command) in commands {
             self.line(&format!("  # {purpose}\n  {command}"));

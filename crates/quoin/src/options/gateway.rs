@@ -33,6 +33,8 @@ options! { GatewayOptions, GatewaySettings {
     socket_mode: FileMode = "QUOIN_SOCKET_MODE", "MODE", default "0660";
     /// Where /healthz, /readyz and /metrics are served
     admin_listen: SocketAddr = "QUOIN_ADMIN_LISTEN", "IP:PORT", default "127.0.0.1:7421";
+    /// Whether /metrics has the requests and stages of each volume, by its name: true or false
+    metrics_per_volume: bool = "QUOIN_METRICS_PER_VOLUME", "BOOL", default "false";
     /// The cluster managers: HOST:PORT,HOST:PORT,…
     managers: List<HostPort> = "QUOIN_MANAGERS", "LIST";
     /// The file with a token from `quoin token create`. Needed only until this process has joined
@@ -121,6 +123,7 @@ impl Settings for GatewaySettings {
             listen: self.listen.get()?.0,
             socket_mode: self.socket_mode.get()?.0,
             admin_listen: self.admin_listen.get()?,
+            metrics_per_volume: self.metrics_per_volume.get()?,
             managers: self.managers.get()?.0.into_iter().map(|address| address.0).collect(),
             membership: membership::resolve(
                 [&self.identity, &self.join, &self.join_ca],

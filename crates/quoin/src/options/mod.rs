@@ -9,6 +9,7 @@ pub(crate) mod csi_controller;
 pub(crate) mod csi_node;
 pub(crate) mod file;
 pub(crate) mod gateway;
+pub(crate) mod harmless;
 pub(crate) mod manager;
 pub(crate) mod membership;
 pub(crate) mod mover;

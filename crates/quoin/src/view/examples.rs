@@ -116,7 +116,7 @@ pub(crate) fn a_status() -> v1::ClusterStatus {
         healthy: false,
         problems: vec!["node-3 is unreachable".to_owned()],
         raft_term: 4,
-        volumes_left_out: 0,
+        ..v1::ClusterStatus::default()
     }
 }
 

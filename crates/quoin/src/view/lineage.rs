@@ -1,8 +1,7 @@
 //! A volume's source, and who needs its snapshots, in words.
 
-use super::words;
-use crate::units::size::Size;
-use quoin_api::v1::{Fill, Snapshot, Volume};
+use super::words::{self, progress};
+use quoin_api::v1::{Snapshot, Volume};
 use std::collections::BTreeSet;
 
 /// How many of those who need something are named.
@@ -28,50 +27,6 @@ pub(crate) fn fields(volume: &Volume) -> Vec<(&'static str, String)> {
     fields.extend((!volume.source_trouble.is_empty()).then(|| ("problem", volume.source_trouble.clone())));
     fields.extend(volume.retained.then(|| ("retained for", kept_for(volume))));
     fields
-}
-
-/// Which part it has among the sites. Only a primary admits clients.
-pub(crate) const fn role(volume: &Volume) -> &'static str {
-    match (&volume.standby, &volume.demotion) {
-        (Some(_), _) => "standby",
-        (None, Some(_)) => "demoted",
-        (None, None) => "primary",
-    }
-}
-
-/// What a volume that is ready is busy with, if anything.
-pub(crate) fn activity(volume: &Volume) -> Option<String> {
-    if volume.retained {
-        return Some("retained".to_owned());
-    }
-    if role(volume) != "primary" {
-        return Some(role(volume).to_owned());
-    }
-    if volume.rollback.is_some() {
-        return Some("rolling back".to_owned());
-    }
-    if !volume.source_trouble.is_empty() {
-        return Some("lacks its source".to_owned());
-    }
-    let percent = percent(volume.fill.as_ref()?).map(|percent| format!(" {percent} %"));
-    let what = if volume.restoring().is_some() { "restoring" } else { "filling" };
-    Some(format!("ready, {what}{}", percent.unwrap_or_default()))
-}
-
-fn percent(fill: &Fill) -> Option<u128> {
-    (u128::from(fill.done_bytes) * 100).checked_div(u128::from(fill.total_bytes))
-}
-
-/// How far a fill is, and what holds it up.
-pub(crate) fn progress(fill: &Fill) -> String {
-    let done = percent(fill)
-        .map(|percent| format!("{} of {} ({percent} %)", Size(fill.done_bytes), Size(fill.total_bytes)));
-    match (done, fill.detail.as_str()) {
-        (None, "") => "starting".to_owned(),
-        (None, detail) => detail.to_owned(),
-        (Some(done), "") => done,
-        (Some(done), detail) => format!("{done}: {detail}"),
-    }
 }
 
 /// Why a retained volume is still there.
@@ -129,14 +84,15 @@ mod tests {
 
     #[test]
     fn a_fill_shows_its_progress_and_what_holds_it_up() {
-        let fill = Fill { done_bytes: 1 << 30, total_bytes: 4 << 30, detail: "no room".to_owned() };
+        let fill =
+            quoin_api::v1::Fill { done_bytes: 1 << 30, total_bytes: 4 << 30, detail: "no room".to_owned() };
         let (source, source_name) = (Some(Source::default()), "db@monday".to_owned());
         let volume = Volume { source, source_name, fill: Some(fill), ..a_volume() };
-        assert_eq!(activity(&volume).unwrap(), "ready, filling 25 %");
+        assert_eq!(words::activity(&volume).unwrap(), "ready, filling 25 %");
         assert_eq!(
             fields(&volume),
             [("source", "db@monday".to_owned()), ("copied", "1 GiB of 4 GiB (25 %): no room".to_owned())]
         );
-        assert_eq!(progress(&Fill::default()), "starting");
+        assert_eq!(progress(&quoin_api::v1::Fill::default()), "starting");
     }
 }

@@ -252,7 +252,7 @@ fn group(group: v1::SnapshotGroup) -> String {
 
 /// A volume's state, coloured.
 pub(crate) fn volume_state(volume: &v1::Volume, paint: Paint) -> String {
-    if let Some(activity) = lineage::activity(volume).filter(|_| volume.state() == v1::VolumeState::Ready) {
+    if let Some(activity) = words::activity(volume).filter(|_| volume.state() == v1::VolumeState::Ready) {
         return paint.mood(if volume.source_trouble.is_empty() { Mood::Watch } else { Mood::Bad }, &activity);
     }
     let mood = if volume.state() == v1::VolumeState::Ready { Mood::Good } else { Mood::Watch };

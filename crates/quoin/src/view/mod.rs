@@ -10,10 +10,12 @@ pub(crate) mod json;
 pub(crate) mod lineage;
 pub(crate) mod lists;
 pub(crate) mod paint;
+pub(crate) mod performance;
 pub(crate) mod placement;
 pub(crate) mod status;
 pub(crate) mod table;
-pub(crate) mod words;
+
+pub(crate) use quoin_diagnosis::states as words;
 
 use crate::cli::Output;
 use crate::failure::Failure;

@@ -1,21 +1,13 @@
 //! Colours, on a terminal only.
 
 use owo_colors::OwoColorize;
+pub(crate) use quoin_diagnosis::states::Mood;
 use std::io::IsTerminal;
 
 /// Colours text, or leaves it as it is.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Paint {
     coloured: bool,
-}
-
-/// How good the news is.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) enum Mood {
-    Good,
-    Plain,
-    Watch,
-    Bad,
 }
 
 impl Paint {
@@ -26,7 +18,6 @@ impl Paint {
     }
 
     /// No colours.
-    #[cfg(test)]
     pub(crate) const fn none() -> Self {
         Self { coloured: false }
     }

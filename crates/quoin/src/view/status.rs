@@ -2,15 +2,11 @@
 
 use super::paint::{Mood, Paint};
 use super::{lists, table, words};
-use crate::units::duration::human;
-use crate::units::size::Size;
-use quoin_api::v1::{
-    ClusterStatus, ManagerRole, MoverStatus, Node, NodeHealth, ReplicaHealth, ReplicaRole, Volume,
-};
+use quoin_api::v1::{ClusterStatus, ManagerRole, MoverStatus, Node, NodeHealth, Volume};
+use quoin_diagnosis::copies::Group;
 use quoin_types::hex;
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
-use std::time::Duration;
 
 /// A longer list of storage nodes, gateways or movers shows only the first few that need attention.
 const LISTED_MAX: usize = 32;
@@ -118,6 +114,9 @@ fn cluster(status: &ClusterStatus, paint: Paint) -> String {
         (false, problems) => paint.mood(Mood::Bad, &words::count(problems, "problem", "problems")),
     };
     let mut text = format!("{} {id}  {verdict}\n", paint.heading("cluster"));
+    if let Some(verdict) = &status.verdict {
+        writeln!(text, "  {}", verdict.text).expect("writing to a String cannot fail");
+    }
     for problem in &status.problems {
         let mood = if status.healthy { Mood::Watch } else { Mood::Bad };
         writeln!(text, "  {} {problem}", paint.mood(mood, "!")).expect("writing to a String cannot fail");
@@ -164,16 +163,6 @@ fn managers(status: &ClusterStatus, paint: Paint) -> String {
     table::table(&["ID", "STATE", "APPLIED", "ADDRESS", "VERSION"], rows, 2, "no manager is known")
 }
 
-/// The copies of one volume on one node that have the same role and health.
-#[derive(Default)]
-struct Group {
-    replicas: usize,
-    done_bytes: u64,
-    total_bytes: u64,
-    bytes_per_second: u64,
-    detail: String,
-}
-
 /// How far a change of the volume's copies has come, if there is one.
 pub(crate) fn change(volume: &Volume) -> Option<String> {
     let (mut filling, mut joint) = (0, 0);
@@ -191,100 +180,24 @@ pub(crate) fn change(volume: &Volume) -> Option<String> {
 
 /// One line for each node, role and health, worst first. So a volume of 4,000 segments still fits a screen.
 pub(crate) fn copies(volume: &Volume, names: &BTreeMap<u64, String>, paint: Paint) -> Vec<String> {
-    let mut groups: BTreeMap<(u8, u64, i32, i32, bool), Group> = BTreeMap::new();
-    for replica in volume.segments.iter().flat_map(|segment| &segment.replicas) {
-        let key = (
-            severity(replica.health()),
-            replica.node,
-            replica.health,
-            replica.role,
-            words::is_outdated(replica),
-        );
-        let group = groups.entry(key).or_default();
-        group.replicas += 1;
-        group.done_bytes += replica.resync_done_bytes;
-        group.total_bytes += replica.resync_total_bytes;
-        group.bytes_per_second += replica.resync_bytes_per_second;
-        if group.detail.is_empty() {
-            group.detail.clone_from(&replica.detail);
-        }
-    }
-    let many_segments = volume.segments.len() > 1;
-    groups
-        .into_iter()
-        .map(|((_, node, health, role, is_outdated), group)| {
-            let name = names.get(&node).cloned().unwrap_or_else(|| format!("node {node}"));
-            let health = ReplicaHealth::try_from(health).unwrap_or(ReplicaHealth::Unknown);
-            let (mood, words) = describe(health, &group, volume.attachment.is_some());
-            let part = match ReplicaRole::try_from(role) {
-                Ok(ReplicaRole::Learner) if is_outdated => "outdated, ",
-                Ok(ReplicaRole::Learner) => "new, ",
-                Ok(ReplicaRole::Incoming) => "joining, ",
-                Ok(ReplicaRole::Outgoing) => "leaving, ",
-                Ok(ReplicaRole::Voter | ReplicaRole::Unspecified) | Err(_) => "",
-            };
-            let count = match many_segments {
-                true => format!("  {}", words::count(group.replicas, "segment", "segments")),
-                false => String::new(),
-            };
-            format!("{name}{count}  {part}{}", paint.mood(mood, &words))
-        })
-        .collect()
-}
-
-const fn severity(health: ReplicaHealth) -> u8 {
-    match health {
-        ReplicaHealth::Failed => 0,
-        ReplicaHealth::Missing => 1,
-        ReplicaHealth::CatchingUp => 2,
-        ReplicaHealth::Unknown | ReplicaHealth::Unspecified => 3,
-        ReplicaHealth::InSync => 4,
-    }
-}
-
-fn describe(health: ReplicaHealth, group: &Group, is_attached: bool) -> (Mood, String) {
-    let because = |word: &str| match group.detail.as_str() {
-        "" => word.to_owned(),
-        detail => format!("{word}: {detail}"),
+    let line = |group: Group| {
+        let name = names.get(&group.node).cloned().unwrap_or_else(|| format!("node {}", group.node));
+        let (mood, state) = group.describe(volume.attachment.is_some());
+        let part = group.part.map(|part| format!("{part}, ")).unwrap_or_default();
+        let count = match volume.segments.len() > 1 {
+            true => format!("  {}", words::count(group.replicas, "segment", "segments")),
+            false => String::new(),
+        };
+        format!("{name}{count}  {part}{}", paint.mood(mood, &state))
     };
-    match health {
-        ReplicaHealth::InSync => (Mood::Good, "in sync".to_owned()),
-        ReplicaHealth::CatchingUp => (Mood::Watch, catching_up(group)),
-        ReplicaHealth::Missing => (Mood::Bad, because("missing")),
-        ReplicaHealth::Failed => (Mood::Bad, because("failed")),
-        ReplicaHealth::Unknown | ReplicaHealth::Unspecified => match (group.detail.as_str(), is_attached) {
-            ("", true) => (Mood::Watch, "not reported yet".to_owned()),
-            ("", false) => (Mood::Plain, "idle: the volume is not attached".to_owned()),
-            (detail, true) => (Mood::Watch, detail.to_owned()),
-            (detail, false) => (Mood::Plain, detail.to_owned()),
-        },
-    }
-}
-
-/// `catching up  43 % (43 MiB of 100 MiB, 19 MiB/s, 3 s left)`, without what is not known yet.
-fn catching_up(group: &Group) -> String {
-    if group.total_bytes == 0 {
-        return "catching up".to_owned();
-    }
-    let done = group.done_bytes.min(group.total_bytes);
-    let per_cent = u128::from(done) * 100 / u128::from(group.total_bytes);
-    let mut text = format!("catching up {per_cent} % ({} of {}", Size(done), Size(group.total_bytes));
-    if group.bytes_per_second > 0 {
-        let left = Duration::from_secs((group.total_bytes - done).div_ceil(group.bytes_per_second));
-        let rate = Size(group.bytes_per_second);
-        write!(text, ", {rate}/s, {} left", human(left)).expect("writing to a String cannot fail");
-    }
-    text.push(')');
-    if !group.detail.is_empty() {
-        write!(text, ": {}", group.detail).expect("writing to a String cannot fail");
-    }
-    text
+    Group::all_of(volume).into_iter().map(line).collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::view::examples::{a_changing_volume, a_mover, a_status, a_volume};
+    use quoin_api::v1::ReplicaRole;
 
     #[test]
     fn copies_are_described_worst_first() {
@@ -381,17 +294,5 @@ mod tests {
             assert!(text.contains(words), "{text}");
         }
         assert!(text.lines().count() < 40 && !text.contains("node-1"), "{text}");
-    }
-
-    #[test]
-    fn a_rate_of_zero_gives_no_estimate() {
-        let group = Group { done_bytes: 50, total_bytes: 100, ..Group::default() };
-        assert_eq!(catching_up(&group), "catching up 50 % (50 B of 100 B)");
-        assert_eq!(catching_up(&Group::default()), "catching up");
-        let group = Group { detail: "its disk has no room for the rest".to_owned(), ..group };
-        assert_eq!(
-            catching_up(&group),
-            "catching up 50 % (50 B of 100 B): its disk has no room for the rest"
-        );
     }
 }

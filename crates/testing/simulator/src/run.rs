@@ -1,6 +1,6 @@
 //! One run: sets up a cluster from a seed, causes faults, heals everything, and checks what must hold then.
 
-use crate::checker::{self, backups_are_whole, repairs_end};
+use crate::checker::{self, backups_are_whole, repairs_end, slowness_is_explained};
 use crate::queue::{MILLISECOND, Nanos, SECOND};
 use crate::scenario::Scenario;
 use crate::setup::Setup;
@@ -96,6 +96,9 @@ fn play(world: &mut World, healed_ns: &mut Nanos) -> Result<(), String> {
     }
     if world.setup.has_standbys {
         world.act_on_standbys();
+    }
+    if let Some(culprit) = world.setup.culprit {
+        slowness_is_explained::run(world, culprit, step)?;
     }
     let enough = world.setup.operations;
     let end = world.now + FAULTS_MAX;

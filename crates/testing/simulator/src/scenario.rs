@@ -100,6 +100,7 @@ const FAMILIES: &[(&str, &[Kind])] = &[
     ("calm", &[]),
     (SLOW, &[]),
     (NEIGHBOURS, &[]),
+    (DIAGNOSES, &[]),
     (
         "network",
         &[Kind::BreakConnections, Kind::Partition, Kind::OneWayPartition, Kind::IsolateNode, Kind::SlowLink],
@@ -440,6 +441,8 @@ const REFILLS: &str = "refills";
 const SLOW: &str = "slow";
 /// The scenario in which a modest volume shares such disks with greedy ones.
 const NEIGHBOURS: &str = "neighbours";
+/// The scenario in which one thing is slow, and the diagnosis must name it.
+const DIAGNOSES: &str = "diagnoses";
 
 /// The scenario whose policy takes and prunes snapshots.
 const POLICIES: &str = "policies";
@@ -524,7 +527,7 @@ impl Scenario {
             "rot" | "tails" | "wipes" | "rollbacks" | "trouble" | REPAIRS | DEFECTS | REFILLS => {
                 vec![3, 3, 5]
             }
-            ROTTEN_READERS => vec![3],
+            ROTTEN_READERS | DIAGNOSES => vec![3],
             "shrink" => vec![2],
             NEIGHBOURS => vec![2, 3],
             _ => vec![1, 2, 3, 3, 3, 3, 3, 5],
@@ -533,7 +536,7 @@ impl Scenario {
             // These need all requests of a run in one place: a plan, a rotten extent, or a queue that grows.
             MOMENTS | SLOW | "rot" | "tails" | "outages" | ROTTEN_READERS => vec![1],
             DEFECTS => vec![1, 1, 1, 2],
-            NEIGHBOURS => vec![3],
+            NEIGHBOURS | DIAGNOSES => vec![3],
             "groups" | "regroups" => vec![2, 2, 3],
             _ => vec![1, 1, 2, 3],
         };
@@ -614,6 +617,11 @@ impl Scenario {
     /// Whether a modest volume shares slow disks with greedy ones.
     pub(crate) fn has_neighbours(&self) -> bool {
         self.base() == NEIGHBOURS
+    }
+
+    /// Whether one thing is made slow.
+    pub(crate) fn has_culprit(&self) -> bool {
+        self.base() == DIAGNOSES
     }
 
     /// Whether the managers soon rebuild the copies of storage nodes that are away.

@@ -1,5 +1,6 @@
 //! The set-up of a run, drawn from the seed within the scenario's bounds.
 
+use crate::checker::slowness_is_explained::Culprit;
 use crate::faults::Kind;
 use crate::queue::{MICROSECOND, MILLISECOND, Nanos, SECOND};
 use crate::scenario::Scenario;
@@ -141,6 +142,8 @@ pub(crate) struct Setup {
     pub(crate) backups: BackupSetup,
     /// Whether the last gateway does not know sources, until the faults end.
     pub(crate) has_old_gateway: bool,
+    /// What is made slow before the first volume is diagnosed.
+    pub(crate) culprit: Option<Culprit>,
     /// Whether there is no spare node, so that lost disks are refilled in place.
     pub(crate) refills: bool,
     /// How long a storage node must be absent before the managers rebuild its copies elsewhere.
@@ -253,12 +256,15 @@ impl Setup {
             is_secure: Random::split(seed, 39).permille(500),
             backups: BackupSetup::default(),
             has_old_gateway: false,
+            culprit: None,
             refills: scenario.refills(),
             replace_after: if scenario.repairs() { Duration::from_secs(1) } else { Duration::from_secs(600) },
         };
         let setup = if scenario.fills() { setup.filled(random) } else { setup };
         let setup = if scenario.has_slow_disks() { setup.slowed(random) } else { setup };
         let setup = if scenario.has_neighbours() { setup.with_neighbours(random) } else { setup };
+        let setup =
+            if scenario.has_culprit() { setup.with_culprit(Culprit::of(seed), random) } else { setup };
         let setup = if scenario.has_defects() { setup.with_defects(random) } else { setup };
         let setup = if scenario.has_groups() { setup.with_groups() } else { setup };
         let setup = if scenario.has_sources { setup.with_sources(random) } else { setup };
@@ -390,6 +396,27 @@ impl Setup {
             scrub_bytes_per_second: None,
             ..setup
         }
+    }
+
+    /// The same set-up with a volume that is quick, until the culprit makes it slow.
+    fn with_culprit(self, culprit: Culprit, random: &mut Random) -> Self {
+        let mut setup = Self {
+            culprit: Some(culprit),
+            local_gateways: false,
+            operations: 0,
+            ..self.with_neighbours(random)
+        };
+        if culprit == Culprit::Neighbour {
+            setup.volumes[1].habit = Some(Habit::Modest);
+            setup.volumes[2].habit = Some(Habit::LargeWrites);
+        } else {
+            setup.volumes.truncate(1);
+            setup.disk_writes_per_second = None;
+        }
+        if culprit == Culprit::Limit {
+            setup.volumes[0].habit = Some(Habit::SmallWrites { depth: 1 });
+        }
+        setup
     }
 
     /// Whether large writes keep the device from others. Elsewhere, slow disks are only slow at write-back.

@@ -88,7 +88,7 @@ pub fn init(role: &str, name: &str, format: LogFormat, filter: Option<&str>) -> 
     let filter = read.parse(given)?;
     // Otherwise an unwritable line would be reported on the same stream, and failing to do that would panic.
     let builder = tracing_subscriber::fmt().with_env_filter(filter).log_internal_errors(false);
-    let builder = builder.with_writer(Arc::new(Output::new(io::stderr())));
+    let builder = builder.with_writer(Arc::new(Lines(Output::new(io::stderr()))));
     let installed = match format {
         LogFormat::Text => builder.with_ansi(io::stderr().is_terminal()).try_init(),
         LogFormat::Json => {
@@ -108,6 +108,21 @@ pub fn init(role: &str, name: &str, format: LogFormat, filter: Option<&str>) -> 
         tracing::warn!("`{word}` is not a log level, so the level is {FILTER_DEFAULT}");
     }
     Ok(())
+}
+
+/// Writes each line to stderr, and keeps it for a support bundle.
+struct Lines(Output<io::Stderr>);
+
+impl io::Write for &Lines {
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        crate::support::keep_line(line);
+        self.0.tell(line);
+        Ok(line.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
 }
 
 fn log_panic(panic: &std::panic::PanicHookInfo<'_>) {

@@ -6,6 +6,7 @@
 mod arrivals;
 mod filesystems;
 mod gateways;
+mod inquiries;
 mod inspections;
 mod key_orders;
 mod maintenance;
@@ -21,6 +22,7 @@ mod space;
 mod upgrade;
 
 pub(crate) use gateways::{GatewayReport, InUse};
+pub(crate) use inquiries::Inquiry;
 pub(crate) use key_orders::{KeyWish, Wrapping};
 pub(crate) use movers::{Looked, MOVERS_MAX, MoverReport, Reach};
 pub(crate) use names::{Claim, GatewayClaimant, NodeClaimant};
@@ -29,6 +31,7 @@ pub(crate) use report::{AttachmentReport, Health, ReplicaReport};
 
 use arrivals::Arrival;
 use filesystems::Filesystems;
+use inquiries::Inquiries;
 use inspections::Inspections;
 use key_orders::KeyOrders;
 use names::Newcomer;
@@ -89,6 +92,7 @@ pub(crate) struct Live {
     /// Processes that asked for a name that they did not have.
     newcomers: BTreeMap<InstanceId, Newcomer>,
     inspections: Inspections,
+    inquiries: Inquiries,
     key_orders: KeyOrders,
     movers: BTreeMap<InstanceId, MoverReport>,
     filesystems: Filesystems,
@@ -153,6 +157,7 @@ impl Live {
         self.movers.retain(|_, report| now.since(report.at) < movers::MOVER_SHOWN);
         self.space.retain(|node, _| state.nodes().contains_key(node));
         self.key_orders.retain(|_, order| now < order.until);
+        self.inquiries.tidy(now);
         state.nodes().values().for_each(|node| self.expect_report(node));
     }
 }

@@ -115,6 +115,11 @@ impl AttachmentReport {
         self.totals == (outline.members, outline.generations) && self.others.keys().all(is_learner)
     }
 
+    /// The replicas that are catching up.
+    pub(crate) fn catching_up(&self) -> impl Iterator<Item = &ReplicaReport> {
+        self.others.values().filter(|replica| replica.health == Health::CatchingUp)
+    }
+
     /// Whether any replica is not in sync.
     pub(super) fn has_any_behind(&self) -> bool {
         self.usual.has_missing() || self.others.values().any(|replica| replica.health != Health::InSync)

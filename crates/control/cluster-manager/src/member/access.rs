@@ -35,6 +35,8 @@ pub enum Audience {
     Gateways,
     /// Movers.
     Movers,
+    /// Storage nodes, gateways and movers.
+    Agents,
     /// The other managers.
     Managers,
     /// The leader itself.
@@ -42,6 +44,11 @@ pub enum Audience {
 }
 
 impl Audience {
+    /// Whether a console may call its methods in a person's name. It gets no tokens, certificates or data that way.
+    pub fn admits_delegations(self) -> bool {
+        matches!(self, Self::Viewers | Self::Controllers | Self::Admins)
+    }
+
     fn has(self, role: Role) -> bool {
         use Role::{Admin, Controller, Gateway, Manager, Mover, StorageNode};
         match self {
@@ -53,6 +60,7 @@ impl Audience {
             Self::Nodes => role == StorageNode,
             Self::Gateways => role == Gateway,
             Self::Movers => role == Mover,
+            Self::Agents => matches!(role, StorageNode | Gateway | Mover),
             Self::Managers => role == Manager,
             Self::Leader => false,
         }
@@ -123,6 +131,7 @@ impl Caller {
             matches!(request.audience(), Audience::Anybody | Audience::Viewers | Audience::Members);
         let is_own = match principal.role {
             _ if is_for_all => true,
+            _ if let Request::Answer(answer) = request => answer.member == principal.to_string(),
             Role::StorageNode => is_of_node(request, &principal.name, state),
             Role::Gateway => is_of_gateway(request, &principal.name, state),
             Role::Mover => is_of_mover(request, &principal.name),

@@ -22,6 +22,7 @@ macro_rules! requests {
                 create_volume CreateVolume(v1::CreateVolumeRequest) -> v1::Volume = volumes::create, Controllers, Grows;
                 get_volume GetVolume(v1::GetVolumeRequest) -> v1::Volume = volumes::get, Viewers, Reads;
                 list_volumes ListVolumes(v1::ListVolumesRequest) -> v1::ListVolumesReply = volumes::list, Viewers, Reads;
+                list_volume_summaries ListVolumeSummaries(v1::ListVolumeSummariesRequest) -> v1::ListVolumeSummariesReply = volumes::summaries, Viewers, Reads;
                 delete_volume DeleteVolume(v1::DeleteVolumeRequest) -> v1::DeleteVolumeReply = volumes::delete, Controllers, Changes;
                 resize_volume ResizeVolume(v1::ResizeVolumeRequest) -> v1::Volume = volumes::resize, Controllers, Grows;
                 modify_volume ModifyVolume(v1::ModifyVolumeRequest) -> v1::Volume = volumes::modify, Controllers, Changes;
@@ -74,6 +75,8 @@ macro_rules! requests {
                 transfer_leader TransferLeader(v1::TransferLeaderRequest) -> v1::ChangeManagersReply = managers::transfer_leader, Admins, Changes;
 
                 get_status GetStatus(v1::GetStatusRequest) -> v1::ClusterStatus = status::get, Viewers, Reads;
+                measure Measure(v1::MeasureRequest) -> v1::Measurements = inquiries::measure, Viewers, Reads;
+                describe_members DescribeMembers(v1::DescribeMembersRequest) -> v1::DescribeMembersReply = inquiries::describe, Admins, Reads;
                 list_events ListEvents(v1::ListEventsRequest) -> v1::ListEventsReply = status::events, Viewers, Reads;
                 get_quotas GetQuotas(v1::GetQuotasRequest) -> v1::Quotas = quotas::get, Viewers, Reads;
                 set_quota SetQuota(v1::SetQuotaRequest) -> v1::Quotas = quotas::set, Admins, Changes;
@@ -124,6 +127,8 @@ macro_rules! requests {
                 announce_login AnnounceLogin(v1::AnnounceLoginRequest) -> v1::AnnounceLoginReply = iscsi::announce_login, Gateways, Changes;
 
                 mover_heartbeat MoverHeartbeat(v1::MoverHeartbeatRequest) -> v1::HeartbeatReply = movers::heartbeat, Movers, Reports;
+
+                answer Answer(v1::AnswerRequest) -> v1::AnswerReply = inquiries::answer, Agents, Reports;
             }
             Identity {
                 join Join(v1::JoinRequest) -> v1::Issued = joining::join, Anybody, Changes;

@@ -102,6 +102,8 @@ pub(super) enum Until {
     RolledBack(SnapshotId),
     /// A majority of the members knows who they are.
     MembersConfirmed,
+    /// The members have answered the question with this id.
+    Answered(u64),
     /// The state says that this start of a node is over.
     Gone(NodeId, u64),
 }

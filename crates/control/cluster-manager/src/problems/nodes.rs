@@ -1,55 +1,61 @@
 //! What is wrong with storage nodes, and what happens to their copies.
 
-use super::{Problem, Rank, disks, in_words};
+use super::{Finding, Problem, Rank, Subject, disks, in_words};
 use crate::live::NodeReport;
 use crate::view::View;
 use quoin_api::v1;
+use quoin_cluster::Node;
 use quoin_cluster::planner::repair::Outlook;
 
-pub(super) fn find(view: &View<'_>) -> Vec<Problem> {
+pub(super) fn find(view: &View<'_>) -> Vec<Finding> {
+    let of = |node: &Node| {
+        let subject = Subject::Node(node.id);
+        of_node(view, node).into_iter().map(move |problem| subject.has(problem))
+    };
+    view.state.nodes().values().flat_map(of).collect()
+}
+
+fn of_node(view: &View<'_>, node: &Node) -> Vec<Problem> {
     let mut found = Vec::new();
-    for node in view.state.nodes().values() {
-        let message = view.node(node);
-        match message.health() {
-            v1::NodeHealth::Unreachable => {
-                let (rank, outlook) = outlook(&node.name, view.duties.repair.outlook(node.id));
-                let (name, address, detail) = (&node.name, &node.data_address, &message.detail);
-                let expected = view.maintenance(node).map_or(String::new(), |left| {
-                    format!("; its announced maintenance ends in {}", in_words(left))
-                });
-                found.push((rank, format!("storage node {name} ({address}) {detail}{expected}{outlook}")));
-            }
-            v1::NodeHealth::Faulty => {
-                let (rank, outlook) = outlook(&node.name, view.duties.repair.outlook(node.id));
-                let outlook = if rank == Rank::Notable { "; no volume needs it" } else { &outlook };
-                found.push((rank, format!("storage node {} {}{outlook}", node.name, message.detail)));
-            }
-            v1::NodeHealth::Refused => {
-                found.push((
-                    Rank::Endangered,
-                    format!("storage node {} is refused: {}", node.name, message.detail),
-                ));
-            }
-            v1::NodeHealth::Online if !message.detail.is_empty() => {
-                found.push((Rank::Endangered, format!("storage node {}: {}", node.name, message.detail)));
-            }
-            v1::NodeHealth::Online if view.live.is_node_new(node) => {
-                let text =
-                    format!("storage node {} has just come online: its copies may be behind", node.name);
-                found.push((Rank::Endangered, text));
-            }
-            v1::NodeHealth::Online | v1::NodeHealth::Unspecified => {}
+    let message = view.node(node);
+    match message.health() {
+        v1::NodeHealth::Unreachable => {
+            let (rank, outlook) = outlook(&node.name, view.duties.repair.outlook(node.id));
+            let (name, address, detail) = (&node.name, &node.data_address, &message.detail);
+            let expected = view.maintenance(node).map_or(String::new(), |left| {
+                format!("; its announced maintenance ends in {}", in_words(left))
+            });
+            found.push((rank, format!("storage node {name} ({address}) {detail}{expected}{outlook}")));
         }
-        found.extend(disks::damage(&message).map(|text| (Rank::Endangered, text)));
-        if !message.filesystem_full && view.live.node_report(node).is_some_and(NodeReport::is_full) {
+        v1::NodeHealth::Faulty => {
+            let (rank, outlook) = outlook(&node.name, view.duties.repair.outlook(node.id));
+            let outlook = if rank == Rank::Notable { "; no volume needs it" } else { &outlook };
+            found.push((rank, format!("storage node {} {}{outlook}", node.name, message.detail)));
+        }
+        v1::NodeHealth::Refused => {
             found.push((
                 Rank::Endangered,
-                format!("storage node {} is full: writes to new places wait or fail", node.name),
+                format!("storage node {} is refused: {}", node.name, message.detail),
             ));
         }
-        found.extend(disks::full_filesystem(&message).map(|text| (Rank::Endangered, text)));
-        found.extend(closed(&message).map(|text| (Rank::Notable, text)));
+        v1::NodeHealth::Online if !message.detail.is_empty() => {
+            found.push((Rank::Endangered, format!("storage node {}: {}", node.name, message.detail)));
+        }
+        v1::NodeHealth::Online if view.live.is_node_new(node) => {
+            let text = format!("storage node {} has just come online: its copies may be behind", node.name);
+            found.push((Rank::Endangered, text));
+        }
+        v1::NodeHealth::Online | v1::NodeHealth::Unspecified => {}
     }
+    found.extend(disks::damage(&message).map(|text| (Rank::Endangered, text)));
+    if !message.filesystem_full && view.live.node_report(node).is_some_and(NodeReport::is_full) {
+        found.push((
+            Rank::Endangered,
+            format!("storage node {} is full: writes to new places wait or fail", node.name),
+        ));
+    }
+    found.extend(disks::full_filesystem(&message).map(|text| (Rank::Endangered, text)));
+    found.extend(closed(&message).map(|text| (Rank::Notable, text)));
     found
 }
 

@@ -38,13 +38,19 @@ impl<'a> Triage<'a> {
     /// The volumes that may have a problem, with the rank that it probably has, worst first.
     pub(super) fn suspects(&self) -> Vec<(Rank, &'a Volume)> {
         let living = self.view.state.outlines().filter(|(volume, _)| !volume.deleting);
-        let rank = |volume: &Volume, outline: &Outline| {
-            self.suspect(volume, outline).into_iter().chain(sources::suspect(&self.view, volume)).min()
-        };
         let mut suspects: Vec<_> =
-            living.filter_map(|(volume, outline)| Some((rank(volume, outline)?, volume))).collect();
+            living.filter_map(|(volume, outline)| Some((self.rank(volume, outline)?, volume))).collect();
         suspects.sort_by_key(|(rank, _)| *rank);
         suspects
+    }
+
+    /// Whether a volume may have a problem that is more than notable.
+    pub(crate) fn may_endanger(&self, volume: &Volume) -> bool {
+        self.rank(volume, self.view.state.outline(volume)).is_some_and(|rank| rank < Rank::Notable)
+    }
+
+    fn rank(&self, volume: &Volume, outline: &Outline) -> Option<Rank> {
+        self.suspect(volume, outline).into_iter().chain(sources::suspect(&self.view, volume)).min()
     }
 
     fn suspect(&self, volume: &Volume, outline: &Outline) -> Option<Rank> {

@@ -1,7 +1,7 @@
 //! Copies that are unusable although their storage nodes report.
 
 use super::nodes::outlook;
-use super::{Problem, Rank, in_words};
+use super::{Finding, Rank, Subject, in_words};
 use crate::duties::Trouble;
 use crate::view::View;
 use quoin_cluster::planner::repair::Outlook;
@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 /// One line for each node with such copies, or with copies of a disk that it has replaced. Nodes with a fault of their
 /// own have their line already.
-pub(super) fn find(view: &View<'_>) -> Vec<Problem> {
+pub(super) fn find(view: &View<'_>) -> Vec<Finding> {
     let mut worst: BTreeMap<NodeId, (usize, &Trouble)> = BTreeMap::new();
     for trouble in view.duties.troubles.notable(*view) {
         let (count, known) = worst.entry(trouble.node).or_insert((0, trouble));
@@ -36,7 +36,7 @@ pub(super) fn find(view: &View<'_>) -> Vec<Problem> {
                 (Rank::Notable, text)
             }
         };
-        Some((rank, format!("storage node {}: {text}", node.name)))
+        Some(Subject::Node(node.id).has((rank, format!("storage node {}: {text}", node.name))))
     });
     of_node.collect()
 }

@@ -1,6 +1,6 @@
 //! What is wrong with volumes.
 
-use super::{NAMED_MAX, Problem, Rank, Scope, Triage, copies, losses, sources};
+use super::{Finding, NAMED_MAX, Problem, Rank, Scope, Subject, copies, losses, sources};
 use crate::excluded::first_few;
 use crate::live::Presence;
 use crate::view::{View, awaited};
@@ -11,11 +11,15 @@ use quoin_types::NodeId;
 use std::collections::BTreeSet;
 
 /// The problems of volumes, and the volumes that have them.
-pub(super) fn find(view: &View<'_>, scope: Scope) -> (Vec<Problem>, Vec<v1::Volume>) {
+pub(super) fn find<'a>(
+    view: &View<'a>,
+    suspects: Vec<(Rank, &'a Volume)>,
+    scope: Scope,
+) -> (Vec<Finding>, Vec<v1::Volume>) {
     let living = view.state.volumes().values().filter(|volume| !volume.deleting);
     let (suspects, named_max) = match scope {
         Scope::All => (living.map(|volume| (Rank::Stalled, volume)).collect(), usize::MAX),
-        Scope::Worst => (Triage::new(view).suspects(), NAMED_MAX),
+        Scope::Worst => (suspects, NAMED_MAX),
     };
     let (mut found, mut named, mut is_healthy) = (Vec::new(), Vec::new(), true);
     let (mut others, mut rank_of_others) = (0, Rank::Notable);
@@ -32,13 +36,13 @@ pub(super) fn find(view: &View<'_>, scope: Scope) -> (Vec<Problem>, Vec<v1::Volu
         if has_enough && is_healthy {
             others += usize::from(!problems.is_empty());
         } else if !problems.is_empty() {
-            found.extend(problems);
+            found.extend(problems.into_iter().map(|problem| Subject::Volume(volume.id).has(problem)));
             named.push(message);
         }
     }
     if others > 0 {
         let text = format!("up to {others} more of the {} volumes have problems", view.state.volumes().len());
-        found.push((rank_of_others.max(Rank::Endangered), text));
+        found.push(Subject::Cluster.has((rank_of_others.max(Rank::Endangered), text)));
     }
     (found, named)
 }

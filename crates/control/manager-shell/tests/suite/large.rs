@@ -73,6 +73,7 @@ tells_copies_alone! {
     node_heartbeat: NodeHeartbeatRequest -> v1::HeartbeatReply;
     report_replicas: ReportReplicasRequest -> v1::ReportReplicasReply;
     mover_heartbeat: MoverHeartbeatRequest -> v1::HeartbeatReply;
+    answer: AnswerRequest -> v1::AnswerReply;
     attach: AttachRequest -> v1::AttachReply;
     detach: DetachRequest -> v1::DetachReply;
     set_reservations: SetReservationsRequest -> v1::SetReservationsReply;

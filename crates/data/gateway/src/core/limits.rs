@@ -69,7 +69,8 @@ pub(super) struct Throttle {
     bytes: Balance,
     /// The time up to which the balances have grown.
     at: Moment,
-    queue: VecDeque<(Ticket, ClientOperation)>,
+    /// Each with the time of its arrival.
+    queue: VecDeque<(Ticket, ClientOperation, Moment)>,
     queued_bytes: usize,
     /// Whether a request has been waiting since `at`.
     is_holding: bool,
@@ -92,17 +93,22 @@ impl Throttle {
     }
 
     /// Gives a request back if it is not subject to any limit. Otherwise it comes from [`Throttle::release`].
-    pub(super) fn admit(&mut self, ticket: Ticket, operation: ClientOperation) -> Option<ClientOperation> {
+    pub(super) fn admit(
+        &mut self,
+        ticket: Ticket,
+        operation: ClientOperation,
+        now: Moment,
+    ) -> Option<ClientOperation> {
         if self.is_off() || matches!(operation, ClientOperation::Flush) {
             return Some(operation);
         }
         self.queued_bytes += operation.memory_bytes();
-        self.queue.push_back((ticket, operation));
+        self.queue.push_back((ticket, operation, now));
         None
     }
 
     /// The next request that may begin. Call it after every event, until there is none.
-    pub(super) fn release(&mut self, now: Moment) -> Option<(Ticket, ClientOperation)> {
+    pub(super) fn release(&mut self, now: Moment) -> Option<(Ticket, ClientOperation, Moment)> {
         if self.is_off() {
             return None;
         }
@@ -113,22 +119,27 @@ impl Throttle {
             mark!("limits.request_waits");
             return None;
         }
-        let (ticket, operation) = self.take(0)?;
+        let (ticket, operation, arrived) = self.take(0)?;
         self.requests.charge(1);
         self.bytes.charge(charged_bytes(&operation).min(CHARGED_BYTES_MAX));
-        Some((ticket, operation))
+        Some((ticket, operation, arrived))
     }
 
     /// Drops a request, which costs nothing. Returns whether it was in the queue.
     pub(super) fn withdraw(&mut self, ticket: Ticket) -> bool {
-        let index = self.queue.iter().rposition(|(queued, _)| *queued == ticket);
+        let index = self.queue.iter().rposition(|(queued, ..)| *queued == ticket);
         index.and_then(|index| self.take(index)).is_some()
     }
 
     /// Drops all requests, and returns their tickets.
     pub(super) fn clear(&mut self) -> impl Iterator<Item = Ticket> {
         self.queued_bytes = 0;
-        self.queue.drain(..).map(|(ticket, _)| ticket)
+        self.queue.drain(..).map(|(ticket, ..)| ticket)
+    }
+
+    /// The requests in the queue with the times of their arrival, oldest first.
+    pub(super) fn waiting(&self) -> impl ExactSizeIterator<Item = (&ClientOperation, Moment)> {
+        self.queue.iter().map(|(_, operation, arrived)| (operation, *arrived))
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -150,11 +161,11 @@ impl Throttle {
         !self.is_limited && self.queue.is_empty()
     }
 
-    fn take(&mut self, index: usize) -> Option<(Ticket, ClientOperation)> {
-        let (ticket, operation) = self.queue.remove(index)?;
+    fn take(&mut self, index: usize) -> Option<(Ticket, ClientOperation, Moment)> {
+        let (ticket, operation, arrived) = self.queue.remove(index)?;
         self.queued_bytes -= operation.memory_bytes();
         self.is_holding &= !self.queue.is_empty();
-        Some((ticket, operation))
+        Some((ticket, operation, arrived))
     }
 
     fn pass_time(&mut self, now: Moment) {

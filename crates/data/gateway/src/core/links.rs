@@ -2,7 +2,7 @@
 
 use super::Output;
 use bytes::Bytes;
-use quoin_replication::writer::{Credit, Links};
+use quoin_replication::writer::{Credit, Links, TimedAnswer};
 use quoin_types::collections::{HashMap, HashSet};
 use quoin_types::{Epoch, Moment, NodeId, VolumeId};
 use quoin_wire::{DiskFault, Message, Positions};
@@ -64,6 +64,9 @@ pub(super) struct LinkTable {
     queued: Vec<Output>,
     /// Nodes to ask for a sync, after everything queued.
     to_sync: Vec<NodeId>,
+    /// What segments have noted during the current event. Their volume takes it.
+    pub(super) answer: Option<TimedAnswer>,
+    pub(super) has_backlog: bool,
 }
 
 impl LinkTable {
@@ -212,6 +215,14 @@ impl LinkTable {
 }
 
 impl Links for LinkTable {
+    fn note_answer(&mut self, answer: TimedAnswer) {
+        self.answer = Some(answer);
+    }
+
+    fn note_backlog(&mut self) {
+        self.has_backlog = true;
+    }
+
     fn send(&mut self, node: NodeId, message: Message) {
         self.push(node, message);
     }

@@ -7,8 +7,10 @@
 
 mod buffers;
 mod exports;
+mod figures;
 mod limits;
 mod links;
+mod meter;
 mod pauses;
 mod pieces;
 mod reply;
@@ -31,6 +33,8 @@ pub use volume::{Attachment, Encryption, FillReport, SourceKey, SourceSpec, Volu
 
 use exports::{Asker, Exports};
 use links::LinkTable;
+use quoin_api::measured::Period;
+use quoin_api::v1::Measured;
 use quoin_cipher::Cipher;
 use quoin_replication::Timing;
 use quoin_replication::reader::{Reader, Session};
@@ -74,6 +78,10 @@ pub struct Core {
     instance: InstanceId,
     timing: Timing,
     retained_bytes_max: usize,
+    /// Above this, the shell takes no further requests for a volume. Only measurements depend on it.
+    in_flight_bytes_max: usize,
+    /// The requests of attachments that have ended.
+    former_totals: Measured,
     links: LinkTable,
     buffers: Buffers,
     volumes: HashMap<VolumeId, Volume>,
@@ -103,6 +111,8 @@ impl Core {
             instance,
             timing,
             retained_bytes_max,
+            in_flight_bytes_max: usize::MAX,
+            former_totals: Measured::default(),
             links: LinkTable::default(),
             buffers: Buffers::default(),
             volumes: HashMap::default(),
@@ -124,6 +134,12 @@ impl Core {
     #[must_use]
     pub fn with_buffers(self, buffers: Buffers) -> Self {
         Self { buffers, ..self }
+    }
+
+    /// Says above how many [bytes in flight](Core::in_flight_bytes) the clients of a volume have to wait.
+    #[must_use]
+    pub fn with_in_flight_max(self, in_flight_bytes_max: usize) -> Self {
+        Self { in_flight_bytes_max, ..self }
     }
 
     /// The id of this process.
@@ -367,8 +383,8 @@ impl Core {
     pub fn submit(&mut self, id: VolumeId, ticket: Ticket, operation: ClientOperation, now: Moment) -> bool {
         let serves = |volume: &&mut Volume| !volume.attachment().purpose.is_steward() && !volume.is_locked();
         let Some(volume) = self.volumes.get_mut(&id).filter(serves) else { return false };
-        if let Some(operation) = volume.throttle.admit(ticket, operation) {
-            volume.submit(ticket, operation, now, &mut self.links);
+        if let Some(operation) = volume.throttle.admit(ticket, operation, now) {
+            volume.submit(ticket, operation, now, now, &mut self.links);
         }
         (self.busy, self.had_requests) = (true, true);
         self.collect(id, now);
@@ -441,6 +457,7 @@ impl Core {
         }
         for id in self.volume_ids() {
             if let Some(volume) = self.volumes.get_mut(&id) {
+                volume.tick_meter(self.in_flight_bytes_max, now);
                 volume.tick(now, &mut self.links);
                 self.outputs.extend(volume.keys_due(now).map(|keys| Output::Unwrap(id, keys)));
             }
@@ -563,6 +580,9 @@ impl Core {
     }
 
     fn forget(&mut self, id: VolumeId) {
+        if let Some(totals) = self.totals_of(id) {
+            self.former_totals.add(&totals);
+        }
         if let Some(source) = self.volumes.remove(&id).and_then(|volume| volume.source()) {
             self.close_source(id, source);
         }

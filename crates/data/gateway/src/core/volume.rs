@@ -2,6 +2,7 @@
 
 mod delayed;
 mod encryption;
+mod figures;
 mod long;
 mod partial;
 mod retained;
@@ -22,6 +23,7 @@ use source::{Overlay, Source};
 use super::buffers::Buffers;
 use super::limits::Throttle;
 use super::links::LinkTable;
+use super::meter::{Arrival, Meter};
 use super::pauses::GroupOrder;
 use super::pieces::{Piece, cut};
 use super::reply::{ClientOperation, Reply, StatusExtent, Ticket};
@@ -107,6 +109,7 @@ pub struct Attachment {
 #[derive(Debug)]
 struct OpenRequest {
     ticket: Ticket,
+    arrival: Arrival,
     pieces: usize,
     /// Whether its pieces begin a few at a time, and whether all of them have begun.
     is_long: bool,
@@ -185,7 +188,10 @@ pub(super) struct Volume {
     /// When all segments are due for a tick, idle ones too.
     tick_all_at: Moment,
     in_flight_bytes: usize,
+    /// Empty between events. It is kept for its memory.
+    completions: Vec<Completion>,
     replies: Vec<(Ticket, Result<Reply, Failure>)>,
+    meter: Box<Meter>,
 }
 
 impl Volume {
@@ -231,7 +237,9 @@ impl Volume {
             active: BTreeSet::new(),
             tick_all_at: now,
             in_flight_bytes: 0,
+            completions: Vec::new(),
             replies: Vec::new(),
+            meter: Box::new(Meter::new(now)),
         };
         volume.add_segments(now);
         volume.open_source(volume.spec.source, now);
@@ -459,6 +467,10 @@ impl Volume {
 
     /// Places snapshots if possible, and processes completions until there are no more.
     pub(super) fn advance(&mut self, now: Moment, links: &mut LinkTable) {
+        self.meter.now = now;
+        if let Some(answer) = links.answer.take() {
+            self.meter.begin_answer(answer);
+        }
         self.allow_serving(now, links);
         self.apply_pauses(now, links);
         if self.snapshots.place(&mut self.segments, self.spec.size_bytes, now, links) {
@@ -466,8 +478,8 @@ impl Volume {
             self.mark_all_dirty();
         }
         self.continue_trim(now, links);
-        while let Some((ticket, operation)) = self.throttle.release(now) {
-            self.submit(ticket, operation, now, links);
+        while let Some((ticket, operation, arrived)) = self.throttle.release(now) {
+            self.submit(ticket, operation, arrived, now, links);
         }
         self.continue_long(now, links);
         while let Some(index) = self.dirty.pop_first() {
@@ -478,8 +490,10 @@ impl Volume {
                 self.lossy = true;
                 self.attachment.unbroken_since = self.attachment.epoch;
             }
-            let completions: Vec<Completion> = self.segments[index].completions().collect();
-            completions.into_iter().for_each(|completion| self.completed(completion, now, links));
+            let mut completions = std::mem::take(&mut self.completions);
+            self.segments[index].swap_completions(&mut completions);
+            completions.drain(..).for_each(|completion| self.completed(completion, now, links));
+            self.completions = completions;
             self.continue_long(now, links);
             if self.segments[index].is_idle() {
                 self.active.remove(&index);
@@ -488,6 +502,10 @@ impl Volume {
             }
         }
         self.continue_trim(now, links);
+        self.meter.end_answer();
+        if std::mem::take(&mut links.has_backlog) {
+            self.meter.note_backlog();
+        }
     }
 
     fn mark_all_dirty(&mut self) {
@@ -512,9 +530,11 @@ impl Volume {
         &mut self,
         ticket: Ticket,
         operation: ClientOperation,
+        arrived: Moment,
         now: Moment,
         links: &mut LinkTable,
     ) {
+        self.meter.now = now;
         let request = self.next_request;
         self.next_request += 1;
         let memory_bytes = operation.memory_bytes();
@@ -523,6 +543,7 @@ impl Volume {
         let (data, status) = (Vec::new(), Vec::new());
         let open = OpenRequest {
             ticket,
+            arrival: Arrival::new(&operation, arrived, now),
             pieces: 1,
             is_long: false,
             has_begun: true,
@@ -826,6 +847,9 @@ impl Volume {
         }
         let Some(mut open) = self.requests.remove(&request) else { return };
         self.in_flight_bytes -= open.memory_bytes;
+        if !self.fenced && !matches!(open.verdict, Some(Reply::Withdrawn)) {
+            self.meter.answered(&open.arrival, self.source.is_some());
+        }
         if let Some(verdict) = open.verdict {
             return self.replies.push((open.ticket, Ok(verdict)));
         }

@@ -40,7 +40,7 @@ fn answer(message: &Message) -> Message {
         Message::ReadSnapshot(read) => {
             let data = Bytes::from(vec![read.replica.0 as u8; read.length as usize]);
             let result = ReadResult::Data { checksums: block_checksums(&data), data };
-            Message::ReadSnapshotReply(ReadReply { id: read.id, replica: read.replica, result })
+            Message::ReadSnapshotReply(ReadReply { id: read.id, replica: read.replica, result, times: None })
         }
         Message::Changes(asked) => {
             let states = [BlockState::Data, BlockState::Zero, BlockState::Hole, BlockState::Unchanged];

@@ -158,6 +158,7 @@ impl Gateway {
             epoch: EPOCH,
             accepted: Seq(accepted),
             durable: Seq(durable),
+            times: None,
         };
         let positions = Positions { credit: 100, replicas: vec![position], ..Positions::default() };
         self.core.on_message(NodeId(node), Message::Positions(positions), NOW);

@@ -225,7 +225,10 @@ impl<S: Surroundings> Server<S> {
             }
             Err(refusal) => ReadResult::Refused(refusal),
         };
-        Some(Reply { message: Message::ReadSnapshotReply(ReadReply { id, replica, result }), _share: share })
+        Some(Reply {
+            message: Message::ReadSnapshotReply(ReadReply { id, replica, result, times: None }),
+            _share: share,
+        })
     }
 
     async fn changes(&self, cluster: ClusterId, request: Changes) -> Option<Reply> {

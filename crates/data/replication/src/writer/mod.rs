@@ -40,10 +40,11 @@ use quoin_types::collections::HashMap;
 use quoin_types::{
     Durability, Epoch, Generation, InstanceId, Moment, NodeId, ReplicaId, SegmentId, Seq, SnapshotId, joint,
 };
-use quoin_wire::{DiskFault, LeaseHolder, Message, Open, Position, Refusal, Refused};
+use quoin_wire::{DiskFault, LeaseHolder, Message, NodeTimes, Open, Position, Refusal, Refused};
 use read::{AwaitingRepair, PendingRead, WaitingRead};
 use room::InPlace;
 use std::collections::{BTreeSet, VecDeque};
+use std::time::Duration;
 use voter::{Stage, Voter};
 
 /// The number that the caller gave to a client's request.
@@ -154,6 +155,23 @@ pub trait Links {
     }
     /// Ends the session with a node that does not answer.
     fn cut(&mut self, node: NodeId, reason: &'static str);
+    /// For measurements: the completions of this event follow from this answer.
+    fn note_answer(&mut self, _answer: TimedAnswer) {}
+    /// For measurements: some request has to wait, because copies are still busy with earlier ones.
+    fn note_backlog(&mut self) {}
+}
+
+/// How long a node took to answer a read or some writes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct TimedAnswer {
+    /// The node.
+    pub node: NodeId,
+    /// Since the read was sent, or the oldest write that it accepts. `None` if it only makes writes durable.
+    pub round_trip: Option<Duration>,
+    /// Whether it makes writes durable, which may have been sent earlier than that.
+    pub is_sync: bool,
+    /// What the node says.
+    pub times: Option<NodeTimes>,
 }
 
 /// Whether a node can take a write that touches new extents (rule W5).
@@ -342,6 +360,11 @@ impl Segment {
         self.completions.drain(..)
     }
 
+    /// The same, in exchange for an empty list, so that nothing is allocated.
+    pub fn swap_completions(&mut self, empty: &mut Vec<Completion>) {
+        std::mem::swap(&mut self.completions, empty);
+    }
+
     /// Whether a majority has promised the epoch (attach, step 2).
     pub fn is_promised(&self) -> bool {
         !matches!(self.phase, Phase::Opening { .. } | Phase::Fenced)
@@ -492,6 +515,12 @@ impl Segment {
         };
         let (reported, last) = (position.accepted, self.log.last());
         let voter = &mut self.voters[index];
+        links.note_answer(TimedAnswer {
+            node: voter.config.node,
+            round_trip: voter.stream().and_then(|stream| stream.round_trip(reported, now)),
+            is_sync: position.durable > voter.durable(),
+            times: position.times,
+        });
         if reported > last {
             // A joining voter may have sent it before it got the order to join. Then it includes a tail that the resync
             // removes.

@@ -2,12 +2,13 @@
 //! [`super::choice`] says which of the voters that may serve a read is asked, and when it is late.
 
 use super::stream::Stream;
-use super::{Completion, Failure, Links, Request, Segment, Token, Voter};
+use super::{Completion, Failure, Links, Request, Segment, TimedAnswer, Token, Voter};
 use quoin_types::{BLOCK_BYTES, Epoch, Moment, ReplicaId, Seq, SnapshotId};
 use quoin_wire::{
     BlockStatus, BlockStatusReply, Changes, ChangesReply, Damaged, Message, Read, ReadReply, ReadResult,
     Refusal, Repair, Since, Subject,
 };
+use std::time::Duration;
 
 /// How long a read that finds every copy damaged waits for a repair, in units of [`super::Timing::unanswered_max`].
 const REPAIR_WAIT_MAX: u32 = 5;
@@ -206,7 +207,9 @@ impl Segment {
             ReadResult::Data { checksums, data } => {
                 let fits = read.kind == ReadKind::Data && data.len() as u64 == read.length;
                 if fits && quoin_wire::first_mismatch(data, checksums).is_none() {
-                    self.measure(reply.id, reply.replica, now);
+                    let (node, round_trip) =
+                        (self.voters[index].config.node, self.measure(reply.id, reply.replica, now));
+                    links.note_answer(TimedAnswer { node, round_trip, is_sync: false, times: reply.times });
                     let ReadResult::Data { data, .. } = reply.result else { unreachable!("matched above") };
                     self.finish_read(reply.id, index, Completion::Read(read.token, data), now);
                     return;
@@ -280,7 +283,9 @@ impl Segment {
     }
 
     /// Notes how long the voter that has served a read took, and that another one takes even longer than it has so far.
-    fn measure(&mut self, id: u64, served_by: ReplicaId, now: Moment) {
+    /// Returns the first of these times.
+    fn measure(&mut self, id: u64, served_by: ReplicaId, now: Moment) -> Option<Duration> {
+        let mut round_trip = None;
         let attempts = self.reads.get(&id).into_iter().flat_map(|read| &read.attempts);
         for attempt in attempts.filter(|attempt| attempt.outcome == Outcome::Open) {
             let waited = now.since(attempt.sent_at);
@@ -289,7 +294,11 @@ impl Segment {
             {
                 voter.measured(waited, now);
             }
+            if attempt.voter == served_by {
+                round_trip = Some(waited);
+            }
         }
+        round_trip
     }
 
     fn attempt_failed(
@@ -333,6 +342,7 @@ impl Segment {
         for id in hedged {
             if self.ask(id, now, links) {
                 self.statistics.hedged_reads += 1;
+                links.note_backlog();
             }
         }
         let limit = self.config.timing.unanswered_max;

@@ -89,6 +89,11 @@ impl Stream {
         self.unanswered.front().map_or(Duration::ZERO, |write| now.since(write.sent_at))
     }
 
+    /// The age of the oldest write that this position answers, if it answers any.
+    pub(crate) fn round_trip(&self, accepted: Seq, now: Moment) -> Option<Duration> {
+        self.unanswered.front().filter(|write| write.seq <= accepted).map(|write| now.since(write.sent_at))
+    }
+
     /// The first write without an answer.
     pub(crate) fn first_unanswered(&self) -> Option<Seq> {
         self.unanswered.front().map(|write| write.seq)

@@ -69,6 +69,9 @@ impl Segment {
                         if self.log.bytes() > self.config.retained_bytes_max {
                             self.request_sync(links);
                         }
+                        if !self.are_writes_paused {
+                            links.note_backlog();
+                        }
                         return Some(Request::Replicate { operation, durable });
                     }
                     Credit::Full => self.completions.push(Completion::Failed(token, Failure::NoSpace)),
@@ -200,6 +203,9 @@ impl Segment {
             links.spend(node, touched);
             links.send(node, operation.message(replica, self.config.epoch, seq));
             stream.sent_write(now, seq, operation.memory_bytes());
+        }
+        if stream.sent() < self.log.last() {
+            links.note_backlog();
         }
     }
 

@@ -326,7 +326,7 @@ impl Node {
                 ReadResult::Data { checksums, data: data.into() }
             }
         };
-        let reply = ReadReply { id: read.id, replica: read.replica, result };
+        let reply = ReadReply { id: read.id, replica: read.replica, result, times: None };
         self.effects.push(Effect::Send(session, Message::ReadReply(reply)));
     }
 
@@ -341,6 +341,7 @@ impl Node {
             epoch: self.replica.meta().promise.epoch,
             accepted: self.store.accepted_position().min(self.replica.position()),
             durable: self.replica.durable(),
+            times: None,
         };
         let positions = Positions { replicas: vec![position], ..Positions::default() };
         self.effects.push(Effect::Send(session, Message::Positions(positions)));

@@ -175,7 +175,7 @@ impl Node {
                 };
                 out.push((
                     session,
-                    Message::ReadReply(ReadReply { id: read.id, replica: read.replica, result }),
+                    Message::ReadReply(ReadReply { id: read.id, replica: read.replica, result, times: None }),
                 ));
             }
             Message::Heartbeat(heartbeat) => {
@@ -263,6 +263,7 @@ impl Node {
             epoch: self.replica.meta().promise.epoch,
             accepted: self.store.live.position.min(self.replica.position()),
             durable: self.replica.durable(),
+            times: None,
         };
         let positions = Positions { replicas: vec![position], ..Positions::default() };
         out.push((session, Message::Positions(positions)));

@@ -140,7 +140,7 @@ impl Fingerprint for Message {
     fn fingerprint(&self) -> u128 {
         match self {
             // The text of 4096 bytes takes long to hash, and only the first byte is used.
-            Message::ReadReply(ReadReply { id, replica, result: ReadResult::Data { data, .. } }) => {
+            Message::ReadReply(ReadReply { id, replica, result: ReadResult::Data { data, .. }, .. }) => {
                 digest_of(&(id, replica, data[0]))
             }
             other => digest_of(other),

@@ -57,7 +57,7 @@ fn message_of_a_node() -> impl Strategy<Value = Message> {
         3 => (who(), epoch(), proptest::result::maybe_ok(Just(()), some_refusal()))
             .prop_map(|(replica, epoch, result)| Message::StartEpochReply(StartEpochReply { replica, epoch, result })),
         3 => (who(), epoch(), some_number(), some_number()).prop_map(|(replica, epoch, accepted, durable)| {
-            let position = Position { replica, epoch, accepted: Seq(accepted), durable: Seq(durable) };
+            let position = Position { replica, epoch, accepted: Seq(accepted), durable: Seq(durable), times: None };
             Message::Positions(Positions { replicas: vec![position], ..Positions::default() })
         }),
         1 => (who(), epoch(), some_number(), some_refusal())
@@ -66,7 +66,7 @@ fn message_of_a_node() -> impl Strategy<Value = Message> {
             Message::ResyncReport(ResyncReport { replica, epoch, done_bytes: a, total_bytes: b, state })
         }),
         2 => (0_u64..3, who(), result).prop_map(|(id, replica, result)| {
-            Message::ReadReply(ReadReply { id: (2 << 32) + id, replica, result })
+            Message::ReadReply(ReadReply { id: (2 << 32) + id, replica, result, times: None })
         }),
     ]
 }

@@ -78,7 +78,7 @@ impl Test {
                 queue.pop_front();
                 let data = Bytes::from(vec![1; 4096]);
                 let result = ReadResult::Data { checksums: block_checksums(&data), data };
-                let reply = ReadReply { id: read.id, replica: read.replica, result };
+                let reply = ReadReply { id: read.id, replica: read.replica, result, times: None };
                 self.segment.on_read_reply(reply, at(self.now_ms), &mut self.links);
             }
         }

@@ -66,7 +66,8 @@ impl Attached {
 
     fn position(&mut self, replica: u64, accepted: u64, durable: u64) {
         let (accepted, durable) = (Seq(accepted), Seq(durable));
-        let position = Position { replica: ReplicaId(replica), epoch: self.epoch, accepted, durable };
+        let position =
+            Position { replica: ReplicaId(replica), epoch: self.epoch, accepted, durable, times: None };
         self.segment.on_position(&position, now(), &mut self.sent);
     }
 

@@ -170,7 +170,11 @@ fn reads_go_on_while_nobody_has_room_for_a_write_with_a_seq() {
         assert_eq!(read.after, Seq(1), "nobody has more than that");
         let data = Bytes::from(vec![0; 4096]);
         let result = ReadResult::Data { checksums: block_checksums(&data), data };
-        segment.on_read_reply(ReadReply { id: read.id, replica: read.replica, result }, at(3), links);
+        segment.on_read_reply(
+            ReadReply { id: read.id, replica: read.replica, result, times: None },
+            at(3),
+            links,
+        );
         segment.completions().any(|completion| matches!(completion, Completion::Read(Token(9), _)))
     };
     for replica in 0..3 {

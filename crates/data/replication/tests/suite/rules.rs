@@ -121,7 +121,8 @@ fn positions_during_an_attach_fail_no_voter() {
     opened(&mut segment, links, 2, 0, report(&[(1, 1)], 7));
     opened(&mut segment, links, 2, 1, report(&[(1, 1)], 5));
     opened(&mut segment, links, 2, 2, report(&[(1, 1)], 5));
-    let told = Position { replica: ReplicaId(1), epoch: Epoch(2), accepted: Seq(7), durable: Seq(5) };
+    let told =
+        Position { replica: ReplicaId(1), epoch: Epoch(2), accepted: Seq(7), durable: Seq(5), times: None };
     segment.on_position(&told, at(2), links);
     assert!(!matches!(segment.status()[1].health, VoterHealth::Failed(_)));
 }
@@ -137,7 +138,7 @@ fn a_position_from_before_a_join_fails_no_voter() {
     opened(&mut segment, links, 2, 2, report(&[(1, 1)], 9));
     assert!(links.resyncs().iter().any(|order| order.replica == ReplicaId(2)));
     let (replica, epoch) = (ReplicaId(2), Epoch(2));
-    let stale = Position { replica, epoch, accepted: Seq(9), durable: Seq(9) };
+    let stale = Position { replica, epoch, accepted: Seq(9), durable: Seq(9), times: None };
     segment.on_position(&stale, at(3), links);
     assert!(matches!(segment.status()[2].health, VoterHealth::CatchingUp { .. }), "{:?}", segment.status());
 }
@@ -222,7 +223,11 @@ fn answer_damaged(segment: &mut Segment, links: &mut Sent, now: Moment) -> usize
         .collect();
     for (node, id) in &reads {
         let result = ReadResult::Mismatch { extent: ExtentIndex(0), version: None };
-        segment.on_read_reply(ReadReply { id: *id, replica: ReplicaId(node.0), result }, now, links);
+        segment.on_read_reply(
+            ReadReply { id: *id, replica: ReplicaId(node.0), result, times: None },
+            now,
+            links,
+        );
     }
     reads.len()
 }

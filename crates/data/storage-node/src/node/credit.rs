@@ -2,8 +2,9 @@
 
 use super::Node;
 use super::grants::Grants;
+use super::stopwatch::Wait;
 use quoin_replication::replica::Rest;
-use quoin_types::{EXTENT_BYTES, SessionId, mark};
+use quoin_types::{EXTENT_BYTES, Moment, SessionId, mark};
 use quoin_wire::{Message, Position, Positions, Speaker};
 
 /// The most unused credit of a session, in extents.
@@ -183,7 +184,7 @@ impl Node {
     }
 
     /// Reports how far replicas are, in one message for each session.
-    pub(super) fn report_positions(&mut self) {
+    pub(super) fn report_positions(&mut self, now: Moment) {
         if self.moved.is_empty() || self.engine.has_uncommitted() {
             return;
         }
@@ -191,13 +192,14 @@ impl Node {
         let moved = std::mem::take(&mut self.moved);
         let mut positions: Vec<(SessionId, Position)> = moved
             .into_iter()
-            .filter_map(|id| {
+            .filter_map(|(id, stopwatch)| {
                 let replica = self.replicas.get(&id)?;
                 let position = Position {
                     replica: id,
                     epoch: replica.meta().promise.epoch,
                     accepted: self.accepting.position(id, replica),
                     durable: replica.durable(),
+                    times: stopwatch.map(|stopwatch| stopwatch.after(Wait::Sync, now).times),
                 };
                 Some((replica.session()?, position))
             })

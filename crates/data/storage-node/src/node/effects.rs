@@ -1,5 +1,6 @@
 //! Effects, mostly answers, that must wait until a record is durable.
 
+use super::stopwatch::Stopwatch;
 use super::{Fatal, Node, Output};
 use quoin_store::Lsn;
 use quoin_types::{Epoch, Moment, ReplicaId, Seq, SessionId};
@@ -10,7 +11,7 @@ use std::collections::VecDeque;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Effect {
     /// The replica's writes up to here are durable.
-    Durable(ReplicaId, Seq),
+    Durable(ReplicaId, Seq, Stopwatch),
     /// `Open` is answered, because the promise and everything reported are durable.
     Opened { session: SessionId, replica: ReplicaId, epoch: Epoch },
     /// `StartEpoch` is answered.
@@ -44,8 +45,8 @@ impl Effects {
         self.waiting.push_back((lsn, effect));
     }
 
-    pub(super) fn durable_at(&mut self, lsn: Lsn, replica: ReplicaId, seq: Seq) {
-        self.at(lsn, Effect::Durable(replica, seq));
+    pub(super) fn durable_at(&mut self, lsn: Lsn, replica: ReplicaId, seq: Seq, stopwatch: Stopwatch) {
+        self.at(lsn, Effect::Durable(replica, seq, stopwatch));
     }
 
     /// Whether an effect is still waiting.
@@ -79,10 +80,10 @@ impl Node {
         let durable = self.engine.durable();
         while let Some(effect) = self.effects.next(durable) {
             match effect {
-                Effect::Durable(id, seq) => {
+                Effect::Durable(id, seq, stopwatch) => {
                     if let Some(replica) = self.replicas.get_mut(&id) {
                         replica.made_durable(seq);
-                        self.moved.insert(id);
+                        self.moved.insert_timed(id, stopwatch.resumed(self.work.sync_wanted));
                     }
                 }
                 Effect::Opened { session, replica, epoch } => self.answer_open(session, replica, epoch, now),
@@ -103,7 +104,7 @@ impl Node {
                 Effect::Dropped(id) => self.outputs.push(Output::Dropped(id)),
             }
         }
-        self.report_positions();
+        self.report_positions(now);
         Ok(())
     }
 

@@ -28,7 +28,7 @@ impl Node {
             Message::Sync => {
                 self.held.ask(session, now);
                 self.budget.sync_is_asked(now);
-                self.sync_policy.ask();
+                self.ask_for_sync(now);
                 Ok(())
             }
             Message::BlockStatus(request) => self.on_block_status(session, &request),
@@ -73,6 +73,13 @@ impl Node {
                 self.close(session, "it sent a message that no gateway sends");
                 Ok(())
             }
+        }
+    }
+
+    pub(super) fn ask_for_sync(&mut self, now: Moment) {
+        self.sync_policy.ask();
+        if self.sync_policy.is_asked() {
+            self.work.next_sync_wanted.get_or_insert(now);
         }
     }
 
@@ -143,6 +150,7 @@ impl Node {
         if appended {
             self.counters.writes += 1;
             self.counters.write_bytes += length;
+            self.work.wrote(id, length);
             if self.party_of(id).is_some_and(|party| self.pace.limits(party)) {
                 self.sync_policy.took_paced(length);
             } else {
@@ -225,7 +233,7 @@ impl Node {
         if let Some(replica) = self.replicas.get_mut(&id) {
             replica.appended(seq);
         }
-        self.appended.insert(id);
+        self.appended.entry(id).or_insert(self.stopwatch);
         self.took_live(id, offset, length)
     }
 

@@ -7,6 +7,7 @@
 
 use super::pace::{Pace, Party, WAIT_MAX};
 use super::pull::PullId;
+use super::stopwatch::{Stopwatch, Wait};
 use super::uncached::Ticket;
 use super::{Fatal, Node, refusal_or_fatal};
 use quoin_replication::replica::Take;
@@ -311,7 +312,9 @@ impl Node {
     pub(super) fn release_held(&mut self, now: Moment) -> Result<(), Fatal> {
         for stream in self.held.oldest_first() {
             while let Some(waiting) = self.held.pop(stream, &self.engine, &self.pace, now) {
-                let Waiting { session, message, place, is_awaited, is_paced, .. } = waiting;
+                let Waiting { session, message, place, is_awaited, is_paced, arrived, .. } = waiting;
+                self.stopwatch =
+                    Stopwatch::start(arrived).after(if is_paced { Wait::HeldBack } else { Wait::Disk }, now);
                 if is_paced {
                     mark!("pace.write_has_waited");
                     self.is_batch_held = true;
@@ -326,7 +329,7 @@ impl Node {
                 // Unless the message was refused, its record uses the data now, and this does nothing.
                 place.into_iter().for_each(|place| self.engine.abandon_place(place));
                 if is_awaited {
-                    self.sync_policy.ask();
+                    self.ask_for_sync(now);
                 }
             }
         }

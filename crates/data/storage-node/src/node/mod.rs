@@ -28,9 +28,11 @@ mod repair;
 mod scrub;
 mod sizes;
 mod snapshots;
+mod stopwatch;
 mod sync_policy;
 mod ticks;
 mod uncached;
+mod work;
 
 pub use grants::Denied;
 pub use placement::{Assignment, Wanted};
@@ -63,8 +65,10 @@ use readers::Readers;
 use scrub::Scrubber;
 use std::collections::BTreeMap;
 use std::time::Duration;
+use stopwatch::{Moved, Stopwatch, Wait};
 use sync_policy::SyncPolicy;
 use uncached::Then;
+use work::Work;
 
 /// A disk that has changed gets a checkpoint after this time even if its journal has room. So trimmed space comes back,
 /// and the next start has little to replay.
@@ -189,10 +193,12 @@ pub struct Node {
     last_tick_interval: Duration,
     folding: Folding,
     next_session: u64,
-    /// Replicas to which the batch appends.
-    appended: HashSet<ReplicaId>,
-    /// Replicas whose position must be reported.
-    moved: HashSet<ReplicaId>,
+    /// Replicas to which the batch appends, each with its oldest write.
+    appended: HashMap<ReplicaId, Stopwatch>,
+    moved: Moved,
+    /// That of the message which is being handled.
+    stopwatch: Stopwatch,
+    work: Work,
     accepting: Accepting,
     held: HeldMessages,
     effects: Effects,
@@ -214,6 +220,8 @@ pub struct Node {
     budget: Budget,
     /// Whether the batch, or a write in it, had to wait for write-back.
     is_batch_held: bool,
+    /// What the batch waits for if it cannot be written at once.
+    batch_wait: Wait,
     held_batches: u64,
     checkpointing: bool,
     /// Whether a checkpoint is needed soon: it would free space that gateways need, or room in the journal.
@@ -250,8 +258,10 @@ impl Node {
             folding: Folding::Done,
             // W3: no two processes use the same session ids.
             next_session: opened.start_count << 32,
-            appended: HashSet::default(),
-            moved: HashSet::default(),
+            appended: HashMap::default(),
+            moved: Moved::default(),
+            stopwatch: Stopwatch::default(),
+            work: Work::new(now),
             accepting: Accepting::default(),
             held: HeldMessages::default(),
             effects: Effects::default(),
@@ -268,6 +278,7 @@ impl Node {
             pace: Pace::default(),
             budget: Budget::default(),
             is_batch_held: false,
+            batch_wait: Wait::Sync,
             held_batches: 0,
             checkpointing: false,
             wants_checkpoint: false,
@@ -459,6 +470,7 @@ impl Node {
     /// The disk failed.
     pub fn on_message(&mut self, session: SessionId, message: Message, now: Moment) -> Result<(), Fatal> {
         let Some(speaker) = self.sessions.get(&session).map(|session| session.speaker) else { return Ok(()) };
+        self.stopwatch = Stopwatch::start(now);
         match (speaker, message) {
             // Snapshots never change, so these need not keep their order with a gateway's writes.
             (Speaker::Gateway(_) | Speaker::Reader, Message::ReadSnapshot(read)) => {
@@ -499,8 +511,8 @@ impl Node {
         if self.engine.has_uncommitted() && !self.engine.is_writing_through() && self.may_write_batch(now) {
             self.write_batch(now)?;
         }
-        self.moved.extend(self.accepting.accepted(self.engine.accepted()));
-        self.report_positions();
+        self.note_accepted();
+        self.report_positions(now);
         self.start_jobs(now);
         // Some effects need no sync of their own, because everything was durable already.
         self.carry_out_effects(now)
@@ -513,8 +525,15 @@ impl Node {
             self.sync_policy.make_room(now);
             self.wants_checkpoint = true;
             self.is_batch_held = true;
+            self.batch_wait = Wait::HeldBack;
         }
         !is_full
+    }
+
+    fn note_accepted(&mut self) {
+        for (id, stopwatch) in self.accepting.accepted(self.engine.accepted()) {
+            self.moved.insert_timed(id, stopwatch);
+        }
     }
 
     /// Writes the batch to the journal, and through to the device if a client waits for it.
@@ -525,18 +544,26 @@ impl Node {
             None => (self.engine.submit()?, None),
         };
         self.sync_policy.wrote(now);
+        self.work.has_written = true;
         self.held_batches += u64::from(std::mem::take(&mut self.is_batch_held));
         if let Some(job) = sync {
             self.sync_policy.sync_begins(true, now);
+            self.work.sync_begins(now);
             self.outputs.push(Output::Sync(job));
         }
-        for id in self.appended.drain() {
+        let wait = std::mem::replace(&mut self.batch_wait, Wait::Sync);
+        for (id, stopwatch) in self.appended.drain() {
             let Some(replica) = self.replicas.get(&id) else { continue };
-            self.effects.durable_at(written, id, replica.position());
+            let stopwatch = stopwatch.after(wait, now);
+            self.work.held_back.note(stopwatch.times.held_back_us.into());
+            if stopwatch.times.disk_us > 0 {
+                self.work.disk.note(stopwatch.times.disk_us.into());
+            }
+            self.effects.durable_at(written, id, replica.position(), stopwatch);
             if self.engine.accepted() < written {
-                self.accepting.at(written, id, replica);
+                self.accepting.at(written, id, replica, stopwatch);
             } else {
-                self.moved.insert(id);
+                self.moved.insert_timed(id, stopwatch);
             }
         }
         Ok(())
@@ -561,10 +588,12 @@ impl Node {
         self.disk_watch.ended(Lane::Sync, None);
         if let Some(time) = self.sync_policy.sync_runs_for(now) {
             self.budget.sync_took(time);
+            self.work.sync.note(time.as_micros() as u64);
         }
         self.sync_policy.synced(now);
+        self.work.next_sync_wanted.take_if(|_| !self.sync_policy.is_asked());
         self.engine.finish_sync(done)?;
-        self.moved.extend(self.accepting.accepted(self.engine.accepted()));
+        self.note_accepted();
         self.carry_out_effects(now)?;
         self.end_batch(now)
     }
@@ -607,6 +636,7 @@ impl Node {
     pub fn tick(&mut self, now: Moment) -> Result<(), Fatal> {
         let requests = self.requests();
         self.is_quiet = requests == std::mem::replace(&mut self.requests_seen, requests);
+        self.tick_work(now);
         self.disk_watch.tick(now);
         self.disk_watch.checkpoint_is_at(self.engine.checkpoint_progress());
         self.tick_pulls(now)?;
@@ -645,6 +675,7 @@ impl Node {
         if self.sync_policy.wants_sync(self.effects.are_awaited(), now) {
             let job = self.engine.start_sync();
             self.sync_policy.sync_begins(job.is_some(), now);
+            self.work.sync_begins(now);
             self.outputs.extend(job.map(Output::Sync));
         }
         if self.sync_policy.wants_apply(now) {

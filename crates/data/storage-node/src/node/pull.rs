@@ -396,7 +396,7 @@ impl Node {
         // S2: reported when the completion record is durable, and with it everything before.
         let lsn = self.persist(replica_id, &persist)?;
         let report = ResyncReport { replica: replica_id, epoch: order.epoch, done_bytes, total_bytes, state };
-        self.effects.durable_at(lsn, replica_id, persist.position.unwrap_or_default());
+        self.effects.durable_at(lsn, replica_id, persist.position.unwrap_or_default(), self.stopwatch);
         self.effects.at(lsn, Effect::Resynced { session, report });
         tracing::info!(replica = %replica_id, epoch = %order.epoch, ?state, bytes = done_bytes, "resync ends");
         self.end_pull(id);

@@ -151,7 +151,7 @@ impl Node {
         self.counters.refused += u64::from(matches!(result, ReadResult::Refused(_)));
         self.send(
             session,
-            Message::ReadSnapshotReply(ReadReply { id: read.id, replica: read.replica, result }),
+            Message::ReadSnapshotReply(ReadReply { id: read.id, replica: read.replica, result, times: None }),
         );
     }
 }

@@ -3,12 +3,13 @@
 use super::damage::{Site, extents};
 use super::disk_watch::Lane;
 use super::snapshots::view;
+use super::stopwatch::{Stopwatch, Wait};
 use super::uncached::Then;
 use super::{Fatal, Node, Output, refusal_or_fatal};
 use bytes::Bytes;
 use quoin_store::{Error, ExtentOutcome, ExtentPlan, MapRead, ReadAhead, ReadOutcome, ReadPlan, View};
 use quoin_types::limits::READ_BYTES_MAX;
-use quoin_types::{EXTENT_BYTES, Epoch, ReplicaId, Seq, SessionId};
+use quoin_types::{EXTENT_BYTES, Epoch, Moment, ReplicaId, Seq, SessionId};
 use quoin_wire::{
     Fetch, FetchReply, FetchedExtent, Message, Read, ReadReply, ReadResult, ReadSnapshot, Refusal,
 };
@@ -20,6 +21,8 @@ pub struct ReadJob {
     pub(super) plan: PendingPlan,
     /// Its number in [`super::disk_watch`], once it goes to an I/O thread.
     pub(super) number: u64,
+    /// That of the request which needs it.
+    pub(super) stopwatch: Stopwatch,
 }
 
 /// What to read, and for whom.
@@ -43,7 +46,7 @@ impl ReadJob {
     pub(super) const NO_SESSION: SessionId = SessionId(0);
 
     pub(super) fn new(session: SessionId, plan: PendingPlan) -> Self {
-        Self { session, plan, number: 0 }
+        Self { session, plan, number: 0, stopwatch: Stopwatch::default() }
     }
 
     /// Reads from the disk; may block.
@@ -146,8 +149,15 @@ impl Node {
     ///
     /// # Errors
     /// The disk failed.
-    pub fn on_read_done(&mut self, job: ReadJob) -> Result<(), Fatal> {
+    pub fn on_read_done(&mut self, job: ReadJob, now: Moment) -> Result<(), Fatal> {
         self.disk_watch.ended(Lane::Read, Some(job.number));
+        self.stopwatch = job.stopwatch.after(Wait::Disk, now);
+        if let PendingPlan::Blocks(Read { replica, length, .. }, _)
+        | PendingPlan::Snapshot(ReadSnapshot { replica, length, .. }, _) = job.plan
+        {
+            self.work.read_cold(replica, length.into());
+            self.work.disk.note(self.stopwatch.times.disk_us.into());
+        }
         self.finish_read(job)
     }
 
@@ -183,7 +193,7 @@ impl Node {
         {
             self.budget.reads_cold(party);
         }
-        self.outputs.push(Output::Read(job));
+        self.outputs.push(Output::Read(ReadJob { stopwatch: self.stopwatch, ..job }));
         Ok(())
     }
 
@@ -238,7 +248,8 @@ impl Node {
     }
 
     fn reply_to_read(&mut self, session: SessionId, read: &Read, result: ReadResult) {
-        let reply = ReadReply { id: read.id, replica: read.replica, result };
+        let reply =
+            ReadReply { id: read.id, replica: read.replica, result, times: Some(self.stopwatch.times) };
         self.send(session, Message::ReadReply(reply));
     }
 

@@ -31,7 +31,8 @@ pub(super) enum Then {
 impl Node {
     pub(super) fn read_entries(&mut self, session: SessionId, entries: MapRead, then: Then) {
         self.counters.map_reads += 1;
-        self.outputs.push(Output::Read(ReadJob::new(session, PendingPlan::Entries(entries, then))));
+        let job = ReadJob::new(session, PendingPlan::Entries(entries, then));
+        self.outputs.push(Output::Read(ReadJob { stopwatch: self.stopwatch, ..job }));
     }
 
     pub(super) fn entries_read(&mut self, session: SessionId, then: Then) -> Result<(), Fatal> {

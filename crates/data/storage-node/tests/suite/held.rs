@@ -59,7 +59,7 @@ impl World {
                     Output::Apply(job) => self.node.on_applied(job.run(), NOW).unwrap(),
                     Output::Read(mut job) => {
                         job.run();
-                        self.node.on_read_done(job).unwrap();
+                        self.node.on_read_done(job, NOW).unwrap();
                     }
                     _ => {}
                 }

@@ -85,7 +85,7 @@ fn a_read_of_a_snapshot() {
     let read = ReadSnapshot { id, replica, snapshot, offset: 65_536, length: 12_288 };
     expect(&Message::ReadSnapshot(read), include_str!("golden/read-snapshot.hex"), 0);
     let result = ReadResult::Data { checksums: block_checksums(&block()), data: block() };
-    let reply = Message::ReadSnapshotReply(ReadReply { id, replica, result });
+    let reply = Message::ReadSnapshotReply(ReadReply { id, replica, result, times: None });
     expect(&reply, include_str!("golden/read-snapshot-reply.hex"), 4096);
 }
 
@@ -110,10 +110,42 @@ fn unhex(text: &str) -> Vec<u8> {
 
 #[test]
 fn positions() {
-    let position =
-        Position { replica: ReplicaId(2), epoch: Epoch(3), accepted: Seq(0x1122), durable: Seq(0x1100) };
+    let position = Position {
+        replica: ReplicaId(2),
+        epoch: Epoch(3),
+        accepted: Seq(0x1122),
+        durable: Seq(0x1100),
+        times: None,
+    };
     let positions = Positions { credit: 640, used: 633, full: true, replicas: vec![position] };
     expect(&Message::Positions(positions), include_str!("golden/positions.hex"), 0);
+}
+
+#[test]
+fn times_follow_all_fields_that_older_gateways_know() {
+    let times = Some(NodeTimes { held_back_us: 1, disk_us: 2, journal_us: 3, sync_us: 0x0405 });
+    let meta = |message| unhex(&dump(&message).0).split_off(HEADER_BYTES);
+    let encoded = unhex("01 01 00 00 00 02 00 00 00 03 00 00 00 05 04 00 00");
+    let position =
+        |times| Position { replica: ReplicaId(2), epoch: Epoch(3), accepted: Seq(5), durable: Seq(4), times };
+    let positions = |times| {
+        meta(Message::Positions(Positions {
+            credit: 1,
+            used: 1,
+            full: false,
+            replicas: vec![position(None), position(times)],
+        }))
+    };
+    assert_eq!(positions(times), [positions(None), vec![0], encoded.clone()].concat());
+    let reply = |times| {
+        meta(Message::ReadReply(ReadReply {
+            id: 1,
+            replica: ReplicaId(2),
+            result: ReadResult::Refused(Refusal::Behind),
+            times,
+        }))
+    };
+    assert_eq!(reply(times), [reply(None), encoded].concat());
 }
 
 #[test]
@@ -133,9 +165,10 @@ fn a_read() {
 fn a_read_reply() {
     let data = block();
     let result = ReadResult::Data { checksums: block_checksums(&data), data };
-    let reply = ReadReply { id: 0xabcd, replica: ReplicaId(2), result };
+    let reply = ReadReply { id: 0xabcd, replica: ReplicaId(2), result, times: None };
     expect(&Message::ReadReply(reply), include_str!("golden/read-reply.hex"), 4096);
-    let refused = ReadReply { id: 1, replica: ReplicaId(2), result: ReadResult::Refused(Refusal::Behind) };
+    let refused =
+        ReadReply { id: 1, replica: ReplicaId(2), result: ReadResult::Refused(Refusal::Behind), times: None };
     expect(&Message::ReadReply(refused), include_str!("golden/read-refused.hex"), 0);
 }
 

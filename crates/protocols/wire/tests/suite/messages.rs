@@ -155,9 +155,21 @@ fn attach_messages() -> impl Strategy<Value = Message> {
     ]
 }
 
+fn times() -> impl Strategy<Value = Option<NodeTimes>> {
+    let times = |[held_back_us, disk_us, journal_us, sync_us]: [u32; 4]| NodeTimes {
+        held_back_us,
+        disk_us,
+        journal_us,
+        sync_us,
+    };
+    proptest::option::of(any::<[u32; 4]>().prop_map(times))
+}
+
 fn io_messages() -> impl Strategy<Value = Message> {
-    let position = (replica(), epoch(), seq(), seq())
-        .prop_map(|(replica, epoch, accepted, durable)| Position { replica, epoch, accepted, durable });
+    let position =
+        (replica(), epoch(), seq(), seq(), times()).prop_map(|(replica, epoch, accepted, durable, times)| {
+            Position { replica, epoch, accepted, durable, times }
+        });
     let read = (any::<u64>(), replica(), epoch(), seq(), offset(), 1_u32..=256);
     let result = prop_oneof![
         blocks(3).prop_map(|(checksums, data)| ReadResult::Data { checksums, data }),
@@ -199,10 +211,12 @@ fn io_messages() -> impl Strategy<Value = Message> {
         read.prop_map(|(id, replica, epoch, after, offset, blocks)| {
             Message::Read(Read { id, replica, epoch, after, offset, length: blocks * BLOCK_BYTES as u32 })
         }),
-        (any::<u64>(), replica(), result, any::<bool>()).prop_map(|(id, replica, result, is_live)| {
-            let reply = ReadReply { id, replica, result };
-            if is_live { Message::ReadReply(reply) } else { Message::ReadSnapshotReply(reply) }
-        }),
+        (any::<u64>(), replica(), result, times(), any::<bool>()).prop_map(
+            |(id, replica, result, times, is_live)| {
+                let reply = ReadReply { id, replica, result, times };
+                if is_live { Message::ReadReply(reply) } else { Message::ReadSnapshotReply(reply) }
+            }
+        ),
     ]
 }
 
@@ -501,6 +515,13 @@ proptest! {
         let mut bytes = BytesMut::new();
         let data = encode(&message, &mut bytes);
         let mut meta = bytes[HEADER_BYTES..].to_vec();
+        // Absent times are left out only as long as nothing follows them.
+        let absent = match &message {
+            Message::ReadReply(reply) | Message::ReadSnapshotReply(reply) => usize::from(reply.times.is_none()),
+            Message::Positions(all) if all.replicas.iter().all(|one| one.times.is_none()) => all.replicas.len(),
+            _ => 0,
+        };
+        meta.resize(meta.len() + absent, 0);
         meta.extend_from_slice(&more);
         let mut longer = sealed(bytes[4], &meta, 0);
         longer[12..16].copy_from_slice(&(data.len() as u32).to_le_bytes());

@@ -23,7 +23,7 @@ pub(crate) struct CreateArgs {
     wait: NoWaitArgs,
 }
 
-pub(super) async fn run(client: &Client, args: CreateArgs) -> Result<Report, Failure> {
+pub(crate) async fn run(client: &Client, args: CreateArgs) -> Result<Report, Failure> {
     let (volume, snapshot) = match args.volume.split_once('@') {
         Some((_, "")) => {
             return Err(Failure::bad_usage("the snapshot's name is missing")

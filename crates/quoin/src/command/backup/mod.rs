@@ -2,7 +2,7 @@
 //! repository's settings and its key. They take no pin, so they also work with credentials that can only read.
 
 mod check;
-mod create;
+pub(super) mod create;
 mod delete;
 mod drill;
 mod export;

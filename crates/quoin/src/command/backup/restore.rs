@@ -85,7 +85,7 @@ impl RestoreArgs {
     }
 }
 
-pub(super) async fn run(client: &Client, args: &RestoreArgs) -> Result<Report, Failure> {
+pub(crate) async fn run(client: &Client, args: &RestoreArgs) -> Result<Report, Failure> {
     let Some(backup) = &args.backup else { return restore_all::run(client, args).await };
     if args.rollback.dry_run && !args.in_place {
         return Err(

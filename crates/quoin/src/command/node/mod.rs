@@ -11,7 +11,9 @@ mod show;
 
 use super::answer;
 use crate::cli::WithClient;
+use crate::client::Client;
 use crate::failure::Failure;
+use crate::view::Report;
 use clap::Subcommand;
 
 #[derive(Debug, Subcommand)]
@@ -35,7 +37,11 @@ pub(crate) enum Command {
 }
 
 pub(super) fn run(args: WithClient<Command>) -> Result<(), Failure> {
-    answer(&args.client, async |client| match args.command {
+    answer(&args.client, async |client| report(client, args.command).await)
+}
+
+pub(super) async fn report(client: &Client, command: Command) -> Result<Report, Failure> {
+    match command {
         Command::List => list::run(client).await,
         Command::Show(args) => show::run(client, args).await,
         Command::Label(args) => label::run(client, args).await,
@@ -44,5 +50,5 @@ pub(super) fn run(args: WithClient<Command>) -> Result<(), Failure> {
         Command::Drain(args) => drain::run(client, args).await,
         Command::Maintenance(args) => maintenance::run(client, args).await,
         Command::Remove(args) => remove::run(client, args).await,
-    })
+    }
 }

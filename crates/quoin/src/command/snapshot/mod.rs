@@ -9,7 +9,9 @@ mod list;
 
 use super::answer;
 use crate::cli::WithClient;
+use crate::client::Client;
 use crate::failure::Failure;
+use crate::view::Report;
 use clap::Subcommand;
 
 #[derive(Debug, Subcommand)]
@@ -31,12 +33,16 @@ pub(crate) enum Command {
 }
 
 pub(super) fn run(args: WithClient<Command>) -> Result<(), Failure> {
-    answer(&args.client, async |client| match args.command {
+    answer(&args.client, async |client| report(client, args.command).await)
+}
+
+pub(super) async fn report(client: &Client, command: Command) -> Result<Report, Failure> {
+    match command {
         Command::Create(args) => create::run(client, args).await,
         Command::List(args) => list::run(client, args).await,
         Command::Export(args) => export::run(client, args).await,
         Command::Delete(args) => delete::run(client, args).await,
         Command::Hold(args) => hold::run(client, args, false).await,
         Command::Release(args) => hold::run(client, args, true).await,
-    })
+    }
 }

@@ -24,10 +24,20 @@ pub(crate) struct DeleteArgs {
     /// Keep its snapshots, under the volume name NAME~ID
     #[arg(long)]
     keep_snapshots: bool,
+    /// Delete it only if it has this id, in case the name has been reused
+    #[arg(long, value_parser = clap::value_parser!(u64).range(1..), conflicts_with = "force")]
+    id: Option<u64>,
 }
 
 pub(crate) async fn run(client: &Client, args: DeleteArgs) -> Result<Report, Failure> {
     let volume = lookup::get(client, &args.name).await?;
+    // Older managers ignore the id.
+    if let Some(id) = args.id.filter(|id| *id != volume.id) {
+        return Err(Failure::failed(format!(
+            "volume {} has the id {}, not {id}: nothing was deleted",
+            volume.name, volume.id
+        )));
+    }
     if !args.yes && io::stdin().is_terminal() {
         let what = match (args.keep_snapshots, volume.snapshots.iter().any(|snapshot| !snapshot.hidden)) {
             (true, true) => ", but not its snapshots",
@@ -37,7 +47,9 @@ pub(crate) async fn run(client: &Client, args: DeleteArgs) -> Result<Report, Fai
         let question = format!("Delete {} ({}){what}? [y/N] ", volume.name, Size(volume.size_bytes));
         confirm(&question, "nothing was deleted")?;
     }
-    let request = DeleteVolumeRequest { name: args.name.clone(), force: args.force, unused: None };
+    let id = args.id.unwrap_or(0);
+    let request =
+        DeleteVolumeRequest { name: args.name.clone(), id, force: args.force, ..Default::default() };
     let deleted = match args.keep_snapshots {
         true => client.ask(Cluster::retain_volume, RetainVolumeRequest { delete: Some(request) }).await,
         false => client.ask(Cluster::delete_volume, request).await,

@@ -4,7 +4,7 @@ use super::lookup;
 use crate::client::{Client, Cluster};
 use crate::command::wait::{Progress, wait_until};
 use crate::failure::Failure;
-use crate::view::{Report, json, lineage};
+use crate::view::{Report, json, words};
 use clap::Args;
 use quoin_api::v1::{FlattenVolumeRequest, ListEventsRequest, Volume};
 use std::time::Duration;
@@ -65,7 +65,7 @@ pub(crate) async fn until_filled(client: &Client, volume: &Volume) -> Result<Vol
         }
         let Some(fill) = &now.fill else { return Ok(Some(now)) };
         let text =
-            if now.source_trouble.is_empty() { lineage::progress(fill) } else { now.source_trouble.clone() };
+            if now.source_trouble.is_empty() { words::progress(fill) } else { now.source_trouble.clone() };
         bar.show(fill.done_bytes, fill.total_bytes.max(1), text);
         Ok(None)
     })

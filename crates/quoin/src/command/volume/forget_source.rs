@@ -4,7 +4,7 @@ use super::lookup;
 use crate::client::{Client, Cluster};
 use crate::command::confirm::insist;
 use crate::failure::Failure;
-use crate::view::{Report, json, lineage};
+use crate::view::{Report, json, words};
 use quoin_api::v1::ForgetSourceRequest;
 
 pub(super) async fn run(client: &Client, name: &str, is_confirmed: bool) -> Result<Report, Failure> {
@@ -18,11 +18,9 @@ pub(super) async fn run(client: &Client, name: &str, is_confirmed: bool) -> Resu
     };
     if !is_confirmed {
         let better = match (volume.source_trouble.is_empty(), source.mark) {
-            (false, _) => volume
-                .fill
-                .iter()
-                .map(|fill| format!("copied so far: {}\n", lineage::progress(fill)))
-                .collect(),
+            (false, _) => {
+                volume.fill.iter().map(|fill| format!("copied so far: {}\n", words::progress(fill))).collect()
+            }
             (true, 0) => format!(
                 "the source seems to be intact: `quoin volume flatten {name}` removes it without loss\n"
             ),

@@ -25,10 +25,13 @@ mod set_copies;
 mod show;
 pub(crate) mod size;
 mod spread;
+pub(super) mod why_slow;
 
 use super::answer;
 use crate::cli::WithClient;
+use crate::client::Client;
 use crate::failure::Failure;
+use crate::view::Report;
 use clap::Subcommand;
 
 #[derive(Debug, Subcommand)]
@@ -39,6 +42,8 @@ pub(crate) enum Command {
     List(list::ListArgs),
     /// Show one volume, its clients and its copies
     Show(show::ShowArgs),
+    /// Explain where a volume's requests spend their time, and what is to blame
+    WhySlow(why_slow::WhySlowArgs),
     /// Delete a volume and all its data
     Delete(delete::DeleteArgs),
     /// Grow a volume, even while it is in use
@@ -81,10 +86,15 @@ pub(crate) enum Command {
 }
 
 pub(super) fn run(args: WithClient<Command>) -> Result<(), Failure> {
-    answer(&args.client, async |client| match args.command {
+    answer(&args.client, async |client| report(client, args.command).await)
+}
+
+pub(super) async fn report(client: &Client, command: Command) -> Result<Report, Failure> {
+    match command {
         Command::Create(args) => create::run(client, args).await,
         Command::List(args) => list::run(client, args).await,
         Command::Show(args) => show::run(client, args).await,
+        Command::WhySlow(args) => why_slow::run(client, args).await,
         Command::Delete(args) => delete::run(client, args).await,
         Command::Resize(args) => resize::run(client, args).await,
         Command::Rename(args) => rename::run(client, args).await,
@@ -104,5 +114,5 @@ pub(super) fn run(args: WithClient<Command>) -> Result<(), Failure> {
         Command::SetCopies(args) => set_copies::run(client, args).await,
         Command::AbortChange(args) => abort_change::run(client, args).await,
         Command::Salvage(args) => salvage::run(client, args).await,
-    })
+    }
 }

@@ -12,6 +12,9 @@ pub(crate) struct Status {
     cluster_id: String,
     healthy: bool,
     problems: Vec<String>,
+    verdict: Option<Verdict>,
+    findings: Vec<Finding>,
+    repairs: Option<Repairs>,
     security: &'static str,
     raft_term: u64,
     managers: Vec<Manager>,
@@ -20,6 +23,32 @@ pub(crate) struct Status {
     movers: Vec<Mover>,
     volumes: Vec<Volume>,
     volumes_left_out: u64,
+}
+
+#[derive(Serialize)]
+struct Verdict {
+    condition: &'static str,
+    text: String,
+    volumes: u64,
+    unprotected: u64,
+}
+
+#[derive(Serialize)]
+struct Finding {
+    rank: &'static str,
+    text: String,
+    volume_id: Option<u64>,
+    node_id: Option<u64>,
+    command: Option<String>,
+}
+
+#[derive(Serialize)]
+struct Repairs {
+    copies: u64,
+    done_bytes: u64,
+    total_bytes: u64,
+    bytes_per_second: u64,
+    lost_copies: u64,
 }
 
 #[derive(Serialize)]
@@ -140,12 +169,55 @@ impl From<&v1::MoverStatus> for Mover {
     }
 }
 
+impl From<&v1::Verdict> for Verdict {
+    fn from(verdict: &v1::Verdict) -> Self {
+        let condition = match verdict.condition() {
+            v1::Condition::Stalled => "stalled",
+            v1::Condition::AtRisk => "at_risk",
+            v1::Condition::Unknown | v1::Condition::Unspecified => "unknown",
+            v1::Condition::Degraded => "degraded",
+            v1::Condition::Creating => "creating",
+            v1::Condition::Unprotected => "unprotected",
+            v1::Condition::Safe => "safe",
+        };
+        Self {
+            condition,
+            text: verdict.text.clone(),
+            volumes: verdict.volumes,
+            unprotected: verdict.unprotected,
+        }
+    }
+}
+
+impl From<&v1::Finding> for Finding {
+    fn from(finding: &v1::Finding) -> Self {
+        let rank = match finding.rank() {
+            v1::FindingRank::Stalled => "stalled",
+            v1::FindingRank::Endangered => "endangered",
+            v1::FindingRank::Notable | v1::FindingRank::Unspecified => "notable",
+        };
+        let [volume_id, node_id] = [finding.volume, finding.node].map(|id| (id != 0).then_some(id));
+        Self { rank, text: finding.text.clone(), volume_id, node_id, command: some(&finding.command) }
+    }
+}
+
+impl From<&v1::Repairs> for Repairs {
+    fn from(
+        &v1::Repairs { copies, done_bytes, total_bytes, bytes_per_second, lost_copies, .. }: &v1::Repairs,
+    ) -> Self {
+        Self { copies, done_bytes, total_bytes, bytes_per_second, lost_copies }
+    }
+}
+
 impl From<&v1::ClusterStatus> for Status {
     fn from(status: &v1::ClusterStatus) -> Self {
         Self {
             cluster_id: hex::encode(&status.cluster_id),
             healthy: status.healthy,
             problems: status.problems.clone(),
+            verdict: status.verdict.as_ref().map(Verdict::from),
+            findings: status.findings.iter().map(Finding::from).collect(),
+            repairs: status.repairs.as_ref().map(Repairs::from),
             security: words::security(status.secure),
             raft_term: status.raft_term,
             managers: status.managers.iter().map(Manager::from).collect(),

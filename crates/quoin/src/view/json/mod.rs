@@ -2,6 +2,7 @@
 
 mod cluster;
 mod node;
+pub(crate) mod performance;
 #[cfg(test)]
 mod tests;
 mod volume;

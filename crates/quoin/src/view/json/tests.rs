@@ -124,6 +124,7 @@ fn the_shape_of_the_status() {
         keys(&json),
         [
             "cluster_id",
+            "findings",
             "gateways",
             "healthy",
             "managers",
@@ -131,7 +132,9 @@ fn the_shape_of_the_status() {
             "nodes",
             "problems",
             "raft_term",
+            "repairs",
             "security",
+            "verdict",
             "volumes",
             "volumes_left_out"
         ]

@@ -266,7 +266,7 @@ impl From<&v1::Volume> for Volume {
             segments: volume.segments.iter().map(Segment::from).collect(),
             snapshots: volume.snapshots.iter().map(|s| Snapshot::within(volume, s)).collect(),
             source: Source::of(volume),
-            role: crate::view::lineage::role(volume),
+            role: words::role(volume),
             rolling_back: volume.rollback.is_some() || volume.source.is_some_and(|source| source.mark != 0),
             retained: volume.retained,
             dependents: volume

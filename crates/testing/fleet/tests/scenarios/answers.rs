@@ -55,7 +55,7 @@ fn managers_restart_from_snapshots_that_were_written_volume_by_volume() {
             .ask(&Request::DeleteVolume(v1::DeleteVolumeRequest {
                 name: format!("volume-{round}"),
                 force: true,
-                unused: None,
+                ..Default::default()
             }))
             .unwrap();
         fleet.ask(&fleet.gateways[0].attach(&format!("volume-1{round}"))).unwrap();

@@ -10,7 +10,7 @@ fn in_use() -> Fleet {
 
 fn delete(fleet: &mut Fleet, force: bool) -> Result<Reply, Refused> {
     let name = "volume-1".to_owned();
-    fleet.ask(&Request::DeleteVolume(v1::DeleteVolumeRequest { name, force, unused: None }))
+    fleet.ask(&Request::DeleteVolume(v1::DeleteVolumeRequest { name, force, ..Default::default() }))
 }
 
 #[track_caller]

@@ -99,7 +99,7 @@ fn clients_keep_a_volume_where_initiators_cannot_follow() {
 #[test]
 fn a_number_does_not_lead_to_a_new_volume_of_the_same_name() {
     let mut fleet = with_portals(&[1]);
-    let delete = v1::DeleteVolumeRequest { name: "volume-1".to_owned(), force: true, unused: None };
+    let delete = v1::DeleteVolumeRequest { name: "volume-1".to_owned(), force: true, ..Default::default() };
     fleet.ask(&Request::DeleteVolume(delete)).unwrap();
     create(&mut fleet, "volume-1", 3, None).unwrap();
     assert_eq!(log_in(&mut fleet, 1, None).unwrap_err().kind, RefusalKind::NotFound);

@@ -82,7 +82,7 @@ pub(crate) fn delete_snapshot(fleet: &mut Fleet, volume: &str, name: &str) {
 
 #[track_caller]
 pub(crate) fn delete(fleet: &mut Fleet, name: &str) {
-    fleet.call(v1::DeleteVolumeRequest { name: name.to_owned(), force: true, unused: None }).unwrap();
+    fleet.call(v1::DeleteVolumeRequest { name: name.to_owned(), force: true, ..Default::default() }).unwrap();
 }
 
 pub(crate) fn cloning(name: &str, from: &str) -> v1::CloneVolumeRequest {

@@ -51,7 +51,8 @@ fn new_commands_wait_for_the_last_manager_but_repairs_do_not() {
     let refused = fleet.ask(&quota).unwrap_err();
     assert!(refused.message.contains("manager 3"), "{refused:?}");
     let to = vec![lineage::at("volume-1@monday")];
-    let delete = Some(v1::DeleteVolumeRequest { name: "volume-1".to_owned(), force: true, unused: None });
+    let delete =
+        Some(v1::DeleteVolumeRequest { name: "volume-1".to_owned(), force: true, ..Default::default() });
     for request in [
         Request::CloneVolume(lineage::cloning("test", "volume-1")),
         v1::RollBackRequest { to, ..Default::default() }.into(),

@@ -155,6 +155,7 @@ mod tests {
             epoch: EPOCH,
             accepted: Seq(accepted),
             durable: Seq(durable),
+            times: None,
         };
         Message::Positions(Positions { replicas: vec![position], ..Positions::default() })
     }

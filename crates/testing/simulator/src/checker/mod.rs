@@ -23,6 +23,7 @@ mod replicas_converge;
 pub(crate) mod restores_are_pinned;
 pub(crate) mod rolled_back_disks_stay_out;
 mod single_writer;
+pub(crate) mod slowness_is_explained;
 mod snapshot_is_a_cut;
 mod snapshots_never_change;
 pub(crate) mod sources_are_inherited;

@@ -179,6 +179,21 @@ impl World {
         self.gateways[index].running.as_mut()
     }
 
+    /// What the gateways have measured.
+    pub(crate) fn figures(
+        &self,
+        request: &quoin_api::v1::MeasureRequest,
+    ) -> Vec<quoin_api::v1::VolumeFigures> {
+        let running = self
+            .gateways
+            .iter()
+            .enumerate()
+            .filter_map(|(index, gateway)| Some((index, gateway.running.as_ref()?)));
+        let shards =
+            running.flat_map(|(index, running)| running.shards.iter().map(move |shard| (index, shard)));
+        shards.flat_map(|(index, shard)| shard.core.figures(request, self.gateway_moment(index))).collect()
+    }
+
     fn gateway_moment(&self, index: usize) -> Moment {
         self.gateways[index].clock.at(self.now)
     }

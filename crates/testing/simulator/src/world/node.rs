@@ -771,7 +771,7 @@ impl World {
             Job::Checkpoint(job) => node.on_checkpointed(job.run(), now),
             Job::Read(mut job) => {
                 job.run();
-                node.on_read_done(job)
+                node.on_read_done(job, now)
             }
             Job::Scrub(mut job) => {
                 job.run();

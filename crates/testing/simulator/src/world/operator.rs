@@ -67,16 +67,20 @@ impl World {
 
     /// Changes some of a volume's limits. Its clients mostly want more than the lowest ones allow.
     pub(crate) fn limit(&mut self, volume: VolumeId) {
-        let Some(volume) = self.volume_ref(volume) else { return };
+        if self.volume_ref(volume).is_none() {
+            return;
+        }
         let change = v1::IoLimitsChange {
             iops: self.fault_random.pick(&[None, Some(0), Some(100), Some(100), Some(300)]),
             bytes_per_second: self.fault_random.pick(&[None, Some(0), Some(0), Some(10 << 20)]),
             burst_ms: self.fault_random.pick(&[None, Some(10), Some(10), Some(200)]),
         };
-        self.operate(Request::LimitVolume(v1::LimitVolumeRequest {
-            volume: Some(volume),
-            change: Some(change),
-        }));
+        self.set_limits(volume, change);
+    }
+
+    pub(crate) fn set_limits(&mut self, volume: VolumeId, change: v1::IoLimitsChange) {
+        let volume = self.volume_ref(volume);
+        self.operate(Request::LimitVolume(v1::LimitVolumeRequest { volume, change: Some(change) }));
     }
 
     /// Takes or deletes a snapshot. All volumes use the same few names.

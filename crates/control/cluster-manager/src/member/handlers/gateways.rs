@@ -11,6 +11,7 @@ use quoin_cluster::commands::{
 };
 use quoin_cluster::rules::check_member_name;
 use quoin_cluster::{Feature, Outcome, Previous, Refusal, State, Volume};
+use quoin_types::identity::Role;
 use quoin_types::{Epoch, GatewayId, InstanceId, VolumeId, WrappedKey};
 use std::time::Duration;
 
@@ -196,6 +197,7 @@ pub(crate) fn heartbeat(
             takes_packed: cx.state.supports(Feature::PackedReports),
             probe: cx.duties.probes.take_assigned(&GatewayId(request.gateway.clone())),
             key_orders: cx.live.key_orders_for(&GatewayId(request.gateway.clone())),
+            questions: cx.live.questions_for(Role::Gateway, &request.gateway),
             ..heartbeat_reply(cx)
         })),
     }

@@ -10,6 +10,7 @@ pub(super) mod gateway_admin;
 pub(super) mod gateways;
 pub(super) mod groups;
 pub(super) mod identities;
+pub(super) mod inquiries;
 pub(super) mod iscsi;
 pub(super) mod joining;
 pub(super) mod locate;

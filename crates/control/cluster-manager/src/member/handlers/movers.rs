@@ -12,6 +12,7 @@ use quoin_cluster::codec::Codec;
 use quoin_cluster::commands::AttemptResult;
 use quoin_cluster::standbys::STANDBYS_MAX;
 use quoin_cluster::{ClusterTime, RefusalKind, rules};
+use quoin_types::identity::Role;
 use quoin_types::{ClusterId, SnapshotId, VolumeId};
 use std::time::Duration;
 
@@ -36,6 +37,7 @@ pub(crate) fn heartbeat(
             backup_orders,
             restore_orders,
             look_orders,
+            questions: cx.live.questions_for(Role::Mover, &request.name),
             ..heartbeat_reply(cx)
         };
         return Ok(Step::Answer(reply));

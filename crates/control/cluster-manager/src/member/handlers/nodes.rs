@@ -9,6 +9,7 @@ use quoin_cluster::commands::{RegisterNode, ReportReplicas, check_next_start, ch
 use quoin_cluster::planner::sizes::CopySize;
 use quoin_cluster::rules::check_member_name;
 use quoin_cluster::{Feature, Node, Outcome, Refusal, RefusalKind};
+use quoin_types::identity::Role;
 use quoin_types::limits::COPY_SIZES_MAX;
 use quoin_types::{ClusterId, DiskId, InstanceId, NodeId, ReplicaId, SegmentId, StartMark, VolumeId};
 use std::time::Duration;
@@ -217,7 +218,9 @@ pub(crate) fn heartbeat(
     let silent = cx.duties.abandoned.to_check().map(|instance| instance.0.to_vec()).collect();
     let inspect = if known { cx.live.inspected(node, &request.inspected) } else { Vec::new() };
     let disk_format = cx.live.next_disk_format(cx.state, request.disk_format).unwrap_or(0);
+    let name = cx.state.nodes().get(&node).filter(|_| known).map(|node| &node.name);
     Ok(Step::Answer(v1::HeartbeatReply {
+        questions: name.map(|name| cx.live.questions_for(Role::StorageNode, name)).unwrap_or_default(),
         known,
         silent,
         inspect,

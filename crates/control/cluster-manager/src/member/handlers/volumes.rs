@@ -45,6 +45,13 @@ pub(crate) fn list(request: &v1::ListVolumesRequest, cx: &Context<'_>) -> Next<v
     cx.read(|view| lists::volumes(&view, request))
 }
 
+pub(crate) fn summaries(
+    request: &v1::ListVolumeSummariesRequest,
+    cx: &Context<'_>,
+) -> Next<v1::ListVolumeSummariesReply> {
+    cx.read(|view| lists::summaries(&view, request))
+}
+
 pub(crate) fn capacity(request: &v1::GetCapacityRequest, cx: &Context<'_>) -> Next<v1::Capacity> {
     if cx.trigger == Trigger::Arrived {
         return Ok(Step::Read);
@@ -181,6 +188,9 @@ fn delete_with(
             false => DeleteVolume { name, expected_epoch }.into(),
         }
     };
+    if request.force && request.id != 0 {
+        return Err(Refused::invalid("a volume cannot be deleted both by force and by its id"));
+    }
     if request.force {
         return cx.propose(command(None), deleted);
     }
@@ -190,6 +200,10 @@ fn delete_with(
     }
     let plan = |cx: &mut Context<'_>| {
         let volume = cx.state.volume_called(&request.name)?;
+        if ![0, volume.id.0].contains(&request.id) {
+            let message = format!("the name `{}` belongs to another volume now", volume.name);
+            return Err(Refused::precondition("volume_replaced", message, "check `quoin volume show`"));
+        }
         check_unpublished(volume)?;
         let wait = until_unused(volume, "disconnect its clients first, or delete it with --force", cx)?;
         Ok(wait.unwrap_or(Step::Propose(command(Some(volume.epoch)))))

@@ -196,7 +196,7 @@ pub(crate) async fn get(managers: &Managers, name: &str) -> Result<v1::Volume, S
 }
 
 pub(crate) async fn delete(managers: &Managers, name: &str, force: bool) -> Result<(), Status> {
-    let request = v1::DeleteVolumeRequest { name: name.to_owned(), force, unused: None };
+    let request = v1::DeleteVolumeRequest { name: name.to_owned(), force, ..Default::default() };
     managers.cluster(async |mut client| client.delete_volume(request.clone()).await.map(drop)).await
 }
 

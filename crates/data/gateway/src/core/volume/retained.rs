@@ -26,7 +26,7 @@ impl Volume {
             Trim::NotBegun if self.spec.trim && self.attachment.purpose.is_steward() && !self.fenced => {
                 self.trim = Trim::InFlight;
                 let all = ClientOperation::Trim { offset: 0, length: self.spec.size_bytes, durable: true };
-                self.submit(Ticket(0), all, now, links);
+                self.submit(Ticket(0), all, now, now, links);
             }
             Trim::NotBegun | Trim::Done => {}
         }

@@ -417,7 +417,7 @@ impl World {
             Job::Checkpoint(job) => node.on_checkpointed(job.run(), now).unwrap(),
             Job::Read(mut job) => {
                 job.run();
-                node.on_read_done(job).unwrap();
+                node.on_read_done(job, now).unwrap();
                 node.end_batch(now).unwrap();
             }
             Job::Scrub(mut job) => {

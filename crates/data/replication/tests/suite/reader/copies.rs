@@ -14,7 +14,7 @@ fn rig() -> Rig {
 fn mismatch(message: &Message) -> Message {
     let Message::ReadSnapshot(read) = message else { panic!("{message:?}") };
     let result = ReadResult::Mismatch { extent: ExtentIndex(0), version: None };
-    Message::ReadSnapshotReply(ReadReply { id: read.id, replica: read.replica, result })
+    Message::ReadSnapshotReply(ReadReply { id: read.id, replica: read.replica, result, times: None })
 }
 
 #[test]

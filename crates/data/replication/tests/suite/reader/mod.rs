@@ -162,7 +162,12 @@ impl Rig {
                     blocks.map(|at| vec![model.extent(at).1; BLOCK_BYTES as usize]).collect();
                 let data = Bytes::from(blocks.concat());
                 let result = ReadResult::Data { checksums: block_checksums(&data), data };
-                Message::ReadSnapshotReply(ReadReply { id: read.id, replica: read.replica, result })
+                Message::ReadSnapshotReply(ReadReply {
+                    id: read.id,
+                    replica: read.replica,
+                    result,
+                    times: None,
+                })
             }
             Message::Changes(asked) => {
                 let Subject::Snapshot(snapshot) = asked.of else { panic!("{asked:?}") };
@@ -226,7 +231,7 @@ fn refusal(message: &Message, refusal: Refusal) -> Message {
     match *message {
         Message::ReadSnapshot(read) => {
             let result = ReadResult::Refused(refusal);
-            Message::ReadSnapshotReply(ReadReply { id: read.id, replica: read.replica, result })
+            Message::ReadSnapshotReply(ReadReply { id: read.id, replica: read.replica, result, times: None })
         }
         Message::Changes(asked) => {
             let (id, replica, snapshot) = (asked.id, asked.replica, asked.of.snapshot());

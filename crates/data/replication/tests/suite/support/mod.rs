@@ -133,7 +133,7 @@ pub(crate) fn started(segment: &mut Segment, links: &mut Sent, epoch: u64, repli
 /// A position under epoch 1.
 pub(crate) fn position(segment: &mut Segment, links: &mut Sent, replica: u64, accepted: u64, durable: u64) {
     let (replica, accepted, durable) = (ReplicaId(replica), Seq(accepted), Seq(durable));
-    segment.on_position(&Position { replica, epoch: Epoch(1), accepted, durable }, at(2), links);
+    segment.on_position(&Position { replica, epoch: Epoch(1), accepted, durable, times: None }, at(2), links);
 }
 
 /// What a replica reports about its resync.

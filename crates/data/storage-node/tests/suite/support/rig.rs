@@ -112,7 +112,7 @@ impl Rig {
             Output::Checkpoint(job) => self.node.on_checkpointed(elsewhere(|| job.run()), self.now).unwrap(),
             Output::Read(mut job) => {
                 elsewhere(|| job.run());
-                self.node.on_read_done(job).unwrap();
+                self.node.on_read_done(job, self.now).unwrap();
             }
             Output::Scrub(mut job) => {
                 elsewhere(|| job.run());

@@ -331,7 +331,7 @@ impl World {
             return self.fail(format!("client {index} received an answer without a request"));
         };
         self.clients[index].answers += 1;
-        if self.is_steady(pending.start) {
+        if self.is_steady(pending.start) && self.setup.culprit.is_none() {
             let waited = self.now - pending.start;
             let in_time = never_stalled::answered(&self.setup, waited)
                 .and_then(|()| volumes_share_fairly::answered(self.clients[index].habit, waited));

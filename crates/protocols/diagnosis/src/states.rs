@@ -1,12 +1,27 @@
 //! The names of states: in snake_case for JSON, and with spaces instead of underscores for people.
 
-use super::paint::Mood;
 use quoin_api::v1::{
-    Gateway, ManagerRole, MoverRepository, MoverStatus, NodeHealth, NodeMode, Replica, ReplicaHealth,
-    ReplicaReason, ReplicaRole, ReplicaState, SnapshotState, VolumeState,
+    Fill, Gateway, ManagerRole, MoverRepository, MoverStatus, NodeHealth, NodeMode, Replica, ReplicaHealth,
+    ReplicaReason, ReplicaRole, ReplicaState, SnapshotState, Volume, VolumeState,
 };
+use quoin_types::units::size::Size;
 
-pub(crate) const fn volume_state(state: VolumeState) -> &'static str {
+/// How good the news is.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+pub enum Mood {
+    /// All is well.
+    Good,
+    /// Neither good nor bad.
+    #[default]
+    Plain,
+    /// It should get better by itself, or is not known.
+    Watch,
+    /// Something has failed.
+    Bad,
+}
+
+/// The state of a volume.
+pub const fn volume_state(state: VolumeState) -> &'static str {
     match state {
         VolumeState::Unspecified => "unknown",
         VolumeState::Creating => "creating",
@@ -15,7 +30,8 @@ pub(crate) const fn volume_state(state: VolumeState) -> &'static str {
     }
 }
 
-pub(crate) const fn manager_role(role: ManagerRole) -> &'static str {
+/// The role of a manager.
+pub const fn manager_role(role: ManagerRole) -> &'static str {
     match role {
         ManagerRole::Voter | ManagerRole::Unspecified => "voter",
         ManagerRole::Joining => "joining",
@@ -23,7 +39,8 @@ pub(crate) const fn manager_role(role: ManagerRole) -> &'static str {
     }
 }
 
-pub(crate) const fn replica_state(state: ReplicaState) -> &'static str {
+/// The state of a replica.
+pub const fn replica_state(state: ReplicaState) -> &'static str {
     match state {
         ReplicaState::Unspecified => "unknown",
         ReplicaState::Creating => "creating",
@@ -32,7 +49,8 @@ pub(crate) const fn replica_state(state: ReplicaState) -> &'static str {
     }
 }
 
-pub(crate) const fn replica_health(health: ReplicaHealth) -> &'static str {
+/// The health of a replica.
+pub const fn replica_health(health: ReplicaHealth) -> &'static str {
     match health {
         ReplicaHealth::Unspecified | ReplicaHealth::Unknown => "unknown",
         ReplicaHealth::InSync => "in_sync",
@@ -43,7 +61,7 @@ pub(crate) const fn replica_health(health: ReplicaHealth) -> &'static str {
 }
 
 /// A replica's role in its segment's configuration. One that is only to be dropped has none.
-pub(crate) const fn replica_role(role: ReplicaRole) -> &'static str {
+pub const fn replica_role(role: ReplicaRole) -> &'static str {
     match role {
         ReplicaRole::Unspecified => "none",
         ReplicaRole::Voter => "voter",
@@ -53,7 +71,8 @@ pub(crate) const fn replica_role(role: ReplicaRole) -> &'static str {
     }
 }
 
-pub(crate) fn snapshot_state(snapshot: &quoin_api::v1::Snapshot) -> &'static str {
+/// The state of a snapshot.
+pub fn snapshot_state(snapshot: &quoin_api::v1::Snapshot) -> &'static str {
     match snapshot.state() {
         _ if snapshot.incomplete => "incomplete",
         SnapshotState::Unspecified => "unknown",
@@ -62,7 +81,8 @@ pub(crate) fn snapshot_state(snapshot: &quoin_api::v1::Snapshot) -> &'static str
     }
 }
 
-pub(crate) const fn node_health(health: NodeHealth) -> &'static str {
+/// The health of a storage node.
+pub const fn node_health(health: NodeHealth) -> &'static str {
     match health {
         NodeHealth::Unspecified => "unknown",
         NodeHealth::Online => "online",
@@ -72,7 +92,8 @@ pub(crate) const fn node_health(health: NodeHealth) -> &'static str {
     }
 }
 
-pub(crate) const fn node_mode(mode: NodeMode) -> &'static str {
+/// Whether a storage node gets new copies.
+pub const fn node_mode(mode: NodeMode) -> &'static str {
     match mode {
         NodeMode::Unspecified | NodeMode::Open => "open",
         NodeMode::Cordoned => "cordoned",
@@ -80,7 +101,8 @@ pub(crate) const fn node_mode(mode: NodeMode) -> &'static str {
     }
 }
 
-pub(crate) fn gateway_state(gateway: &Gateway) -> &'static str {
+/// The state of a gateway.
+pub fn gateway_state(gateway: &Gateway) -> &'static str {
     match (gateway.stopped, gateway.online) {
         (true, _) => "stopped",
         (false, false) => "unreachable",
@@ -91,32 +113,32 @@ pub(crate) fn gateway_state(gateway: &Gateway) -> &'static str {
 }
 
 /// Whether the current leader has a report of the gateway, and does not only know it from its volumes.
-pub(crate) fn has_reported(gateway: &Gateway) -> bool {
+pub fn has_reported(gateway: &Gateway) -> bool {
     !gateway.instance.is_empty()
 }
 
 /// The version that a role reports, without the commit.
-pub(crate) fn version(reported: &str) -> &str {
+pub fn version(reported: &str) -> &str {
     reported.split_once('+').map_or(reported, |(version, _)| version)
 }
 
 /// The commit in the version that a role reports.
-pub(crate) fn commit(reported: &str) -> Option<String> {
+pub fn commit(reported: &str) -> Option<String> {
     reported.split_once('+').map(|(_, commit)| commit.to_owned())
 }
 
 /// Version and commit as one word, for tables.
-pub(crate) fn build(reported: &str) -> String {
+pub fn build(reported: &str) -> String {
     if reported.is_empty() { "unknown" } else { reported }.to_owned()
 }
 
 /// `1 copy`, `2 copies`.
-pub(crate) fn count(number: usize, one: &str, many: &str) -> String {
+pub fn count(number: usize, one: &str, many: &str) -> String {
     format!("{number} {}", if number == 1 { one } else { many })
 }
 
 /// Why a replica was made.
-pub(crate) const fn replica_reason(reason: ReplicaReason) -> &'static str {
+pub const fn replica_reason(reason: ReplicaReason) -> &'static str {
     match reason {
         ReplicaReason::Unspecified => "unknown",
         ReplicaReason::Created => "created",
@@ -133,22 +155,24 @@ pub(crate) const fn replica_reason(reason: ReplicaReason) -> &'static str {
 }
 
 /// Whether a replica has lost its vote, and is kept until it has caught up or is replaced.
-pub(crate) fn is_outdated(replica: &Replica) -> bool {
+pub fn is_outdated(replica: &Replica) -> bool {
     matches!(replica.reason(), ReplicaReason::Outdated | ReplicaReason::GivenUp)
         && replica.role() == ReplicaRole::Learner
 }
 
 /// A time in UTC, to the second, unless it is unknown.
-pub(crate) fn time(unix_ms: u64) -> Option<String> {
+pub fn time(unix_ms: u64) -> Option<String> {
     let time = jiff::Timestamp::from_second(i64::try_from(unix_ms / 1000).ok()?).ok()?;
     (unix_ms > 0).then(|| time.to_string())
 }
 
-pub(crate) const fn mover_state(mover: &MoverStatus) -> (Mood, &'static str) {
+/// The state of a mover.
+pub const fn mover_state(mover: &MoverStatus) -> (Mood, &'static str) {
     if mover.online { (Mood::Good, "online") } else { (Mood::Bad, "unreachable") }
 }
 
-pub(crate) const fn repository_state(repository: &MoverRepository) -> (Mood, &'static str) {
+/// Whether a mover can use a repository.
+pub const fn repository_state(repository: &MoverRepository) -> (Mood, &'static str) {
     match (repository.id.is_empty(), repository.trouble.is_empty()) {
         (false, _) => (Mood::Good, "open"),
         (true, true) => (Mood::Watch, "opening"),
@@ -157,6 +181,50 @@ pub(crate) const fn repository_state(repository: &MoverRepository) -> (Mood, &'s
 }
 
 /// Whether a cluster refuses everybody without a certificate.
-pub(crate) const fn security(is_secure: bool) -> &'static str {
+pub const fn security(is_secure: bool) -> &'static str {
     if is_secure { "secure" } else { "open" }
+}
+
+/// Which part a volume has among the sites. Only a primary admits clients.
+pub const fn role(volume: &Volume) -> &'static str {
+    match (&volume.standby, &volume.demotion) {
+        (Some(_), _) => "standby",
+        (None, Some(_)) => "demoted",
+        (None, None) => "primary",
+    }
+}
+
+/// What a volume that is ready is busy with, if anything.
+pub fn activity(volume: &Volume) -> Option<String> {
+    if volume.retained {
+        return Some("retained".to_owned());
+    }
+    if role(volume) != "primary" {
+        return Some(role(volume).to_owned());
+    }
+    if volume.rollback.is_some() {
+        return Some("rolling back".to_owned());
+    }
+    if !volume.source_trouble.is_empty() {
+        return Some("lacks its source".to_owned());
+    }
+    let percent = percent(volume.fill.as_ref()?).map(|percent| format!(" {percent} %"));
+    let what = if volume.restoring().is_some() { "restoring" } else { "filling" };
+    Some(format!("ready, {what}{}", percent.unwrap_or_default()))
+}
+
+fn percent(fill: &Fill) -> Option<u128> {
+    (u128::from(fill.done_bytes) * 100).checked_div(u128::from(fill.total_bytes))
+}
+
+/// How far a fill is, and what holds it up.
+pub fn progress(fill: &Fill) -> String {
+    let done = percent(fill)
+        .map(|percent| format!("{} of {} ({percent} %)", Size(fill.done_bytes), Size(fill.total_bytes)));
+    match (done, fill.detail.as_str()) {
+        (None, "") => "starting".to_owned(),
+        (None, detail) => detail.to_owned(),
+        (Some(done), "") => done,
+        (Some(done), detail) => format!("{done}: {detail}"),
+    }
 }

@@ -1,0 +1,202 @@
+//! How safe each volume is, and what that means for the cluster, in one sentence.
+
+use crate::problems::Triage;
+use crate::view::View;
+use quoin_api::v1::{self, Condition, ReplicaHealth};
+use quoin_cluster::majority::{Tally, halves};
+use quoin_cluster::{Volume, VolumeStage};
+use quoin_types::NodeId;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The most copies that are examined for a verdict. The worst volumes come first.
+const EXAMINED_MAX: u64 = 20_000;
+/// The most volumes that [`v1::Repairs`] names.
+const REPAIRED_MAX: usize = 50;
+
+/// How safe a volume is.
+pub(crate) struct Safety {
+    pub(crate) condition: Condition,
+    pub(crate) good_copies: u32,
+    /// The nodes without whose machines it would stop.
+    needed: BTreeSet<NodeId>,
+}
+
+/// The condition of a volume whose copies are all well.
+fn at_best(volume: &Volume) -> Condition {
+    if volume.settings.replicas >= 3 || volume.may_shrink() {
+        Condition::Safe
+    } else {
+        Condition::Unprotected
+    }
+}
+
+impl Safety {
+    pub(crate) fn of(view: &View<'_>, triage: &Triage<'_>, volume: &Volume) -> Self {
+        if triage.may_endanger(volume) {
+            return Self::examine(view, volume);
+        }
+        Self { condition: at_best(volume), good_copies: volume.settings.replicas, needed: BTreeSet::new() }
+    }
+
+    fn examine(view: &View<'_>, volume: &Volume) -> Self {
+        let message = view.volume_with(volume, volume.served_segments());
+        let is_at_rest = volume.attachment.is_none() && !volume.dirty;
+        let is_good = |copy: &v1::Replica| match copy.health() {
+            ReplicaHealth::Unknown => is_at_rest && copy.state() == v1::ReplicaState::Ready,
+            health => health == ReplicaHealth::InSync,
+        };
+        let may_be_good = |copy: &v1::Replica| is_good(copy) || copy.health() == ReplicaHealth::Unknown;
+        let is_there = |copy: &v1::Replica| may_be_good(copy) || copy.health() == ReplicaHealth::CatchingUp;
+        let (mut good_copies, mut needed, mut lacks_majority, mut is_unknown) =
+            (u32::MAX, BTreeSet::new(), false, false);
+        for half in message.segments.iter().flat_map(halves) {
+            let count = |counts: &dyn Fn(&v1::Replica) -> bool| Tally::of(half.iter().copied(), counts);
+            good_copies = good_copies.min(count(&is_good).good as u32);
+            lacks_majority |= !count(&is_there).has_majority();
+            is_unknown |= count(&may_be_good) != count(&is_good);
+            for node in half.iter().filter(|copy| may_be_good(copy)).map(|copy| NodeId(copy.node)) {
+                let left =
+                    count(&|copy| may_be_good(copy) && !view.state.stop_together(node, NodeId(copy.node)));
+                let can_shrink = volume.may_shrink() && left == Tally { good: 1, voters: 2 };
+                needed.extend((!left.has_majority() && !can_shrink).then_some(node));
+            }
+        }
+        let is_unavailable = message.attachment.as_ref().is_some_and(|at| !at.available && !at.steward);
+        let lacks_source = !message.source_trouble.is_empty() && volume.standby.is_none();
+        let (is_whole, best) = (good_copies >= volume.settings.replicas, at_best(volume));
+        let condition = match volume.stage() {
+            VolumeStage::Creating => Condition::Creating,
+            // Its clients may well be working.
+            _ if message.silent_gateway().is_some() => Condition::Unknown,
+            _ if lacks_majority || is_unavailable || lacks_source => Condition::Stalled,
+            _ if !needed.is_empty() && best == Condition::Safe => Condition::AtRisk,
+            _ if is_unknown => Condition::Unknown,
+            _ if is_whole => best,
+            _ if needed.is_empty() => Condition::Degraded,
+            _ => Condition::AtRisk,
+        };
+        Self { condition, good_copies, needed }
+    }
+}
+
+/// What the examination of the suspect volumes has found.
+#[derive(Default)]
+struct Census<'a> {
+    counts: BTreeMap<Condition, u64>,
+    /// For each machine, how many volumes at risk need it, and one of its nodes.
+    needed: BTreeMap<&'a str, (u64, &'a str)>,
+    is_incomplete: bool,
+}
+
+impl<'a> Census<'a> {
+    fn of(view: &View<'a>, suspects: &[&Volume]) -> Self {
+        let (mut census, mut examined) = (Self::default(), 0);
+        for volume in suspects {
+            if examined >= EXAMINED_MAX {
+                return Self { is_incomplete: true, ..census };
+            }
+            examined += view.state.outline(volume).members;
+            let Safety { condition, needed, .. } = Safety::examine(view, volume);
+            *census.counts.entry(condition).or_default() += 1;
+            let nodes = needed
+                .iter()
+                .filter(|_| condition == Condition::AtRisk)
+                .filter_map(|id| view.state.nodes().get(id));
+            let machine = |node: &'a quoin_cluster::Node| {
+                (if node.machine().is_empty() { &node.name } else { node.machine() }, node.name.as_str())
+            };
+            for (machine, node) in nodes.rev().map(machine).collect::<BTreeMap<_, _>>() {
+                census.needed.entry(machine).or_insert((0, node)).0 += 1;
+            }
+        }
+        census
+    }
+
+    /// The worst that was found, unless that is nothing bad.
+    fn trouble(&self) -> Option<(Condition, String)> {
+        let worst = self.counts.iter().next().map(|(condition, count)| (*condition, *count));
+        let (condition, count) = match worst {
+            Some(worst) if worst.0 <= Condition::Unknown => worst,
+            _ if self.is_incomplete => {
+                return Some((
+                    Condition::Unknown,
+                    "Too many volumes have problems to tell whether all are safe.".to_owned(),
+                ));
+            }
+            _ => worst.filter(|worst| worst.0 < Condition::Unprotected)?,
+        };
+        let (some, are) = (volumes(count), if count == 1 { "is" } else { "are" });
+        let (at_least, some_lower) =
+            if self.is_incomplete { ("At least ", format!("at least {some}")) } else { ("", some.clone()) };
+        let text = match condition {
+            Condition::Stalled => format!("{at_least}{some} cannot be used now."),
+            Condition::AtRisk => {
+                let (stopping, node) =
+                    self.needed.values().copied().min_by_key(|(count, node)| (Reverse(*count), *node))?;
+                let what =
+                    if stopping == count { String::new() } else { format!(" {are} at risk: {stopping}") };
+                format!("{at_least}{some}{what} would stop if the machine of {node} failed.")
+            }
+            Condition::Unknown => format!("It is not known whether {some_lower} {are} safe."),
+            Condition::Degraded => {
+                format!("Any one machine can still fail, but {some} {are} short of copies.")
+            }
+            _ => format!("{some} {are} still being created."),
+        };
+        Some((condition, text))
+    }
+}
+
+fn volumes(count: u64) -> String {
+    format!("{count} {}", if count == 1 { "volume" } else { "volumes" })
+}
+
+/// Whether the data is safe. `suspects` are the volumes that may be endangered, worst first.
+pub(crate) fn verdict(view: &View<'_>, suspects: &[&Volume], is_healthy: bool) -> v1::Verdict {
+    let (mut all, mut unprotected) = (0, 0);
+    for volume in view.state.volumes().values().filter(|volume| !volume.deleting) {
+        all += 1;
+        unprotected += u64::from(at_best(volume) == Condition::Unprotected);
+    }
+    let safe = "any one machine can fail without affecting clients";
+    let (condition, text) = Census::of(view, suspects).trouble().unwrap_or_else(|| match unprotected {
+        _ if all == 0 && !is_healthy => {
+            (Condition::Degraded, "There are no volumes, and the cluster needs attention.".to_owned())
+        }
+        _ if all == 0 => (Condition::Safe, "The cluster is ready, and has no volumes yet.".to_owned()),
+        _ if !is_healthy => (
+            Condition::Degraded,
+            "All volumes have their copies, but the cluster needs attention.".to_owned(),
+        ),
+        0 => (Condition::Safe, format!("Your data is safe: {safe}.")),
+        _ if unprotected == all => (
+            Condition::Unprotected,
+            "No volume was given enough copies to survive the failure of a machine.".to_owned(),
+        ),
+        _ => (
+            Condition::Unprotected,
+            format!("Except for {} with too few copies, {safe}.", volumes(unprotected)),
+        ),
+    });
+    v1::Verdict { condition: condition.into(), text, volumes: all, unprotected }
+}
+
+/// The copies that are catching up.
+pub(crate) fn repairs(view: &View<'_>) -> v1::Repairs {
+    let mut all = v1::Repairs { lost_copies: view.lost_copies() as u64, ..v1::Repairs::default() };
+    let behind: BTreeSet<_> = view.live.volumes_with_copies_behind().collect();
+    for volume in behind.iter().filter_map(|id| view.state.volumes().get(id)) {
+        let before = all.copies;
+        for copy in view.live.current_report(volume).into_iter().flat_map(|report| report.catching_up()) {
+            all.copies += 1;
+            all.done_bytes = all.done_bytes.saturating_add(copy.resync_done_bytes);
+            all.total_bytes = all.total_bytes.saturating_add(copy.resync_total_bytes);
+            all.bytes_per_second = all.bytes_per_second.saturating_add(copy.resync_bytes_per_second);
+        }
+        if all.copies > before && all.volumes.len() < REPAIRED_MAX {
+            all.volumes.push(volume.id.0);
+        }
+    }
+    all
+}

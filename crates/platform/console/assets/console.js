@@ -1,0 +1,171 @@
+// Keeps a page up to date. Everything else works without this script.
+"use strict";
+
+const UPDATE_EVERY_MS = 2000;
+const OUTDATED_AFTER_MS = 10000;
+const THEMES = ["system", "light", "dark"];
+
+/**
+ * Browsers may refuse to store anything, and then nothing is remembered.
+ * @param {string} key
+ * @param {string} [value]
+ * @returns {string | null}
+ */
+function remembered(key, value) {
+  try {
+    if (value !== undefined) localStorage.setItem(key, value);
+    return localStorage.getItem(key);
+  } catch {
+    return null;
+  }
+}
+
+/**
+ * @param {string} id
+ * @returns {HTMLElement}
+ */
+function element(id) {
+  const found = document.getElementById(id);
+  if (!found) throw new Error(`the page has no #${id}`);
+  return found;
+}
+
+/**
+ * Changes only what differs, so that focus, scrolling and open tables stay as they are.
+ * @param {Node} shown
+ * @param {Node} next
+ * @returns {void}
+ */
+function update(shown, next) {
+  if (shown.isEqualNode(next)) return;
+  if (!(shown instanceof Element && next instanceof Element && shown.nodeName === next.nodeName)) {
+    shown.parentNode?.replaceChild(next, shown);
+    return;
+  }
+  for (const name of shown.getAttributeNames()) {
+    if (name !== "open" && !next.hasAttribute(name)) shown.removeAttribute(name);
+  }
+  for (const { name, value } of next.attributes) {
+    if (shown.getAttribute(name) !== value) shown.setAttribute(name, value);
+  }
+  const [before, after] = [[...shown.childNodes], [...next.childNodes]];
+  after.forEach((child, at) => (before[at] ? update(before[at], child) : shown.append(child)));
+  before.slice(after.length).forEach((child) => child.remove());
+}
+
+/**
+ * @param {Document} next
+ * @returns {void}
+ */
+function show(next) {
+  const focused = document.activeElement;
+  const target = focused?.getAttribute("href");
+  for (const region of document.querySelectorAll("[data-live]")) {
+    update(region, next.getElementById(region.id) ?? region);
+  }
+  // Rows move, and the keyboard's focus stays with its link.
+  if (target && (focused !== document.activeElement || focused?.getAttribute("href") !== target)) {
+    const link = [...element("page").querySelectorAll("a")].find((one) => one.getAttribute("href") === target);
+    (link ?? element("content")).focus({ preventScroll: true });
+  }
+}
+
+/** @returns {void} */
+function keepUpToDate() {
+  const [pause, outdated] = [element("pause"), element("outdated")];
+  let [updated, isPaused, isFetching, trouble] = [Date.now(), false, false, ""];
+
+  const label = () => {
+    const age = Date.now() - updated;
+    const reason = isPaused ? "Updates are paused." : trouble;
+    const since = new Date(updated).toLocaleTimeString();
+    outdated.hidden = !isPaused && age < OUTDATED_AFTER_MS;
+    outdated.textContent = `This is how things were at ${since}, and they may have changed. ${reason}`;
+    document.body.classList.toggle("stale", !outdated.hidden);
+  };
+
+  const poll = async () => {
+    isFetching = true;
+    try {
+      const signal = AbortSignal.timeout(OUTDATED_AFTER_MS);
+      const response = await fetch(location.href, { headers: { "quoin-update": "1" }, signal });
+      const next = new DOMParser().parseFromString(await response.text(), "text/html");
+      if (next.getElementById("login")) {
+        location.assign("/");
+      } else if (!next.getElementById("page")) {
+        trouble = `The console answers with the error ${response.status}.`;
+      } else if (getSelection()?.isCollapsed === false) {
+        trouble = "Updates wait while text is selected.";
+      } else if (!isPaused) {
+        show(next);
+        [updated, trouble] = [Date.now(), ""];
+      }
+    } catch {
+      trouble = "The console does not answer.";
+    }
+    isFetching = false;
+    label();
+  };
+
+  const tick = () => {
+    label();
+    if (!isPaused && !isFetching && !document.hidden) void poll();
+  };
+  pause.hidden = false;
+  pause.addEventListener("click", () => {
+    isPaused = !isPaused;
+    pause.textContent = isPaused ? "Resume" : "Pause";
+    tick();
+  });
+  document.addEventListener("visibilitychange", tick);
+  setInterval(tick, UPDATE_EVERY_MS);
+  // A new page does not wait for measurements, which take about a second.
+  setTimeout(tick, UPDATE_EVERY_MS / 2);
+}
+
+/** @returns {void} */
+function offerThemes() {
+  const [button, { dataset }] = [element("theme"), document.documentElement];
+  const name = () => (button.textContent = `Theme: ${dataset.theme}`);
+  button.hidden = false;
+  name();
+  button.addEventListener("click", () => {
+    dataset.theme = THEMES[(THEMES.indexOf(dataset.theme ?? "") + 1) % THEMES.length];
+    remembered("theme", dataset.theme);
+    name();
+  });
+}
+
+/**
+ * Uses the code in the address, unless this browser is logged in already.
+ * @param {HTMLFormElement} form
+ * @returns {Promise<void>}
+ */
+async function logIn(form) {
+  const [code, home, field] = [location.hash.slice(1), remembered("home"), element("link")];
+  if (code) history.replaceState(null, "", location.pathname);
+  // A shared console may be given the link of another person.
+  const mayContinue = home && /^\/(\w+\/)?$/u.test(home) && !(code && form.dataset.shared);
+  const session = mayContinue ? await fetch(`${home}session`).catch(() => null) : null;
+  if (home && session?.ok && (await session.text()).trim() === "ok") {
+    location.replace(location.pathname.startsWith(home) && location.pathname !== "/login" ? location.href : home);
+  } else if (code && field instanceof HTMLInputElement) {
+    field.value = code;
+    form.submit();
+  }
+}
+
+// Before anything is drawn.
+document.documentElement.dataset.theme = remembered("theme") ?? "system";
+
+document.addEventListener("DOMContentLoaded", () => {
+  const login = document.getElementById("login");
+  if (login instanceof HTMLFormElement) {
+    addEventListener("hashchange", () => void logIn(login));
+    void logIn(login);
+    return;
+  }
+  remembered("home", document.body.dataset.home);
+  offerThemes();
+  keepUpToDate();
+});

@@ -1,0 +1,82 @@
+//! The steps of an action: first its form, then its effect and its command.
+
+use super::sentence;
+use crate::Trouble;
+use crate::actions::{Asked, Field};
+use crate::http::link;
+use crate::view::{Form, FormKind, Input, Link, Page, Part, Prose, Section, Style};
+use quoin_diagnosis::states::Mood;
+
+pub(crate) fn show(asked: Option<&Asked<'_>>, trouble: Option<&Trouble>) -> Page {
+    let mut parts =
+        Vec::from_iter(trouble.map(|trouble| Part::Text(Prose::new(Mood::Bad, sentence(&trouble.message)))));
+    parts.extend(trouble.and_then(|trouble| trouble.hint.as_deref()).map(|hint| Part::text(sentence(hint))));
+    let mut page = Page {
+        is_form: true,
+        ..Page::new("", asked.map_or("That did not work", |asked| asked.action.title))
+    };
+    match asked {
+        Some(asked) if !asked.is_filled_in() || trouble.is_some() && !asked.action.fields.is_empty() => {
+            parts.push(fields(asked));
+        }
+        Some(asked) => parts.extend(review(asked).into_iter().flatten()),
+        None => {}
+    }
+    page.lead = asked
+        .map(Asked::subject)
+        .filter(|subject| !subject.is_empty())
+        .map(|subject| Prose::new(Mood::Plain, subject));
+    page.sections.push(Section::new("", parts));
+    page
+}
+
+fn hidden(asked: &Asked<'_>, with_fields: bool) -> Vec<(&'static str, String)> {
+    asked
+        .kept(with_fields)
+        .into_iter()
+        .chain([("filled", "yes")])
+        .map(|(key, value)| (key, value.to_owned()))
+        .collect()
+}
+
+fn fields(asked: &Asked<'_>) -> Part {
+    let input = |field: &Field| {
+        let value =
+            Some(asked.params.text(field.key)).filter(|value| !value.is_empty()).unwrap_or(field.default);
+        Input { key: field.key, label: field.label.to_owned(), help: field.help, value: value.to_owned() }
+    };
+    Part::Form(Form {
+        kind: FormKind::Ask,
+        hidden: hidden(asked, false),
+        inputs: asked.action.fields.iter().map(input).collect(),
+        submit: Link::new("Continue", "do").styled(Style::Primary),
+        others: vec![Link::new("Cancel", asked.origin())],
+    })
+}
+
+fn review(asked: &Asked<'_>) -> Option<[Part; 4]> {
+    let typed = asked.typed().map(|name| Input {
+        key: "typed",
+        label: format!("Type {name} to confirm"),
+        help: "",
+        value: String::new(),
+    });
+    let back = (!asked.action.fields.is_empty()).then(|| Link::new("Back", link("do", &asked.kept(true))));
+    let form = Form {
+        kind: FormKind::Change,
+        hidden: hidden(asked, true),
+        submit: Link::new(asked.action.title, "do").styled(if typed.is_some() {
+            Style::Dangerous
+        } else {
+            Style::Primary
+        }),
+        inputs: typed.into_iter().collect(),
+        others: back.into_iter().chain([Link::new("Cancel", asked.origin())]).collect(),
+    };
+    Some([
+        Part::text(asked.effect()),
+        Part::text("It is the same as this command:"),
+        Part::Command(asked.command()?),
+        Part::Form(form),
+    ])
+}

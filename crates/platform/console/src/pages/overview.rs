@@ -1,0 +1,95 @@
+//! The first screen: what needs attention, what is being repaired, space, and the slowest volumes.
+
+use super::{FEW_ROWS, Visit, activity, capitalised, count, performance, sentence, space, to};
+use crate::source::Question;
+use crate::view::{Cell, Link, Page, Part, Prose, Section, Style};
+use quoin_api::v1::{ClusterStatus, Finding, FindingRank, ManagerRole, NodeHealth};
+use quoin_diagnosis::states::{self, Mood};
+
+pub(super) async fn show(visit: &Visit<'_>, status: &ClusterStatus) -> Page {
+    let source = visit.source;
+    let (slowest, room, events) =
+        tokio::join!(source.measure(Question::Slowest), source.space(), source.events());
+    let mut sections = vec![Section::new("", [figures(status)])];
+    sections.extend(findings(status.findings.iter(), true));
+    sections.extend(
+        activity::repairs(status)
+            .map(|repairs| Section::new("Repairs", repairs).links([Link::new("Details", "activity")])),
+    );
+    if status.verdict.as_ref().is_some_and(|verdict| verdict.volumes == 0) {
+        let create = visit.action("Create a volume", "create", &[]).map(|link| link.styled(Style::Primary));
+        let hint = "A volume is a disk whose copies are on different machines. On Kubernetes, each claim creates one.";
+        sections.push(Section::new("Your first volume", []).note(hint).links(create));
+    }
+    let bar = space::bar(status, visit.last(&room, "The promised space").map(|(quotas, _)| quotas));
+    sections.push(
+        Section::new("Disk space", [bar])
+            .note("All copies are counted.")
+            .links([Link::new("Details", "space")]),
+    );
+    sections.push(
+        Section::new("Slowest volumes", performance::slowest_volumes(slowest.fresh()))
+            .note("In the last ten seconds.")
+            .half(),
+    );
+    let events = visit
+        .last(&events, "The list of events")
+        .map_or_else(Part::unknown, |events| activity::events(events.iter().rev().take(5)));
+    sections
+        .push(Section::new("Latest events", [events]).links([Link::new("All events", "activity")]).half());
+    Page { sections, ..Page::new("Overview", "Overview") }
+}
+
+fn figures(status: &ClusterStatus) -> Part {
+    let share = |good: usize, all: usize, state: &str| {
+        let mood = if all == 0 {
+            Mood::Plain
+        } else if good == all {
+            Mood::Good
+        } else {
+            Mood::Watch
+        };
+        Cell::state((mood, format!("{good} of {all}"))).note(state).to("machines")
+    };
+    let verdict = status.verdict.as_ref();
+    let unprotected = verdict
+        .filter(|verdict| verdict.unprotected > 0)
+        .map(|verdict| format!("{} without redundancy", verdict.unprotected));
+    let volumes = Cell::known(verdict.map(|verdict| verdict.volumes))
+        .note(unprotected.unwrap_or_default())
+        .to("volumes");
+    let nodes = status.nodes.iter().filter(|node| node.health() == NodeHealth::Online).count();
+    let running = || status.gateways.iter().filter(|gateway| !gateway.stopped);
+    let gateways = running().filter(|gateway| states::gateway_state(gateway) == "online").count();
+    let members = || status.managers.iter().filter(|manager| manager.role() != ManagerRole::Waiting);
+    Part::Figures(vec![
+        ("Volumes", volumes),
+        ("Storage nodes", share(nodes, status.nodes.len(), "online")),
+        ("Gateways", share(gateways, running().count(), "online")),
+        (
+            "Managers",
+            share(members().filter(|manager| manager.reachable).count(), members().count(), "reachable"),
+        ),
+    ])
+}
+
+/// The worst findings, if there are any.
+pub(super) fn findings<'a>(all: impl Iterator<Item = &'a Finding>, with_links: bool) -> Option<Section> {
+    let mut all: Vec<&Finding> = all.collect();
+    all.sort_by_key(|finding| finding.rank);
+    let prose = |finding: &&Finding| {
+        let link = match (finding.volume, finding.node) {
+            (0, 0) => None,
+            (0, node) => Some(Link::new("Show the storage node", to("node", node))),
+            (volume, _) => Some(Link::new("Show the volume", to("volume", volume))),
+        };
+        let mood = if finding.rank() == FindingRank::Stalled { Mood::Bad } else { Mood::Watch };
+        Prose { link: link.filter(|_| with_links), ..Prose::new(mood, capitalised(&sentence(&finding.text))) }
+    };
+    let mut list: Vec<Prose> = all.iter().take(FEW_ROWS).map(prose).collect();
+    if all.len() > list.len() {
+        let more = count((all.len() - list.len()) as u64, "further problem", "further problems");
+        list.push(Prose::new(Mood::Plain, format!("`quoin status` lists {more}.")));
+    }
+    (!list.is_empty()).then(|| Section::new("Needs attention", [Part::List(list)]))
+}

@@ -1,0 +1,122 @@
+//! Where the space goes.
+
+use super::{FEW_ROWS, Visit, sentence, volumes};
+use crate::http::link;
+use crate::source::{Index, Namespace, Sort};
+use crate::view::{Bar, Cell, Link, Page, Part, Section, Table};
+use quoin_api::v1::{Capacity, ClusterStatus, Node, NodeHealth, Quota, Quotas, VolumeSummary};
+use quoin_diagnosis::words::percent;
+use quoin_types::units::size::Size;
+
+pub(super) async fn show(visit: &Visit<'_>, status: &ClusterStatus) -> Page {
+    let (room, index) = tokio::join!(visit.source.space(), visit.source.index());
+    let (room, index) = (visit.last(&room, "The promised space"), visit.last(&index, "The list of volumes"));
+    let mut parts = vec![bar(status, room.map(|(quotas, _)| quotas))];
+    parts.extend(
+        room.map(|(quotas, capacity)| [largest_volume(capacity), promised(quotas)].map(Part::text))
+            .into_iter()
+            .flatten(),
+    );
+    let mut sections = vec![Section::new("Disk space", parts).note("All copies are counted.")];
+    let all = Link::new("All volumes", link("volumes", &[("sort", "used")]));
+    sections.push(
+        Section::new("Largest volumes", [index.map_or_else(Part::unknown, largest)])
+            .note("Used space counts all copies and snapshots.")
+            .links([all]),
+    );
+    sections.extend(index.and_then(|index| namespaces(visit, &index.namespaces)));
+    sections.extend(room.and_then(|(quotas, _)| quotas_section(visit, &quotas.quotas)));
+    Page { sections, ..Page::new("Space", "Space") }
+}
+
+/// The space of disks that are not online counts neither as used nor as free.
+pub(super) fn bar(status: &ClusterStatus, quotas: Option<&Quotas>) -> Part {
+    let total = |is_online: bool, bytes: fn(&Node) -> u64| {
+        let nodes = status.nodes.iter().filter(|node| (node.health() == NodeHealth::Online) == is_online);
+        nodes.map(bytes).fold(0, u64::saturating_add)
+    };
+    let (capacity, offline) =
+        (total(true, |node| node.capacity_bytes), total(false, |node| node.capacity_bytes));
+    if capacity == 0 && offline == 0 {
+        return Part::empty("No storage node has reported its disk yet.");
+    }
+    let used = total(true, |node| node.used_bytes).min(capacity);
+    let written = used.saturating_add(total(false, |node| node.used_bytes));
+    let promised = quotas.map(|quotas| quotas.provisioned_bytes.saturating_sub(written).min(capacity - used));
+    let mut parts = vec![("used", "used", used)];
+    parts.extend(promised.map(|bytes| ("promised", "promised to volumes, but not written yet", bytes)));
+    parts.push(("free", "free", capacity - used - promised.unwrap_or(0)));
+    parts.extend((offline > 0).then_some(("unreachable", "on disks that are not online", offline)));
+    Part::Bar(Bar::new(
+        parts
+            .into_iter()
+            .map(|(colour, what, bytes)| (colour, format!("{} {what}", Size(bytes)), bytes))
+            .collect(),
+    ))
+}
+
+fn largest_volume(capacity: &Capacity) -> String {
+    match capacity.bytes {
+        0 => sentence(&format!("There is no room for a new volume with three copies: {}", capacity.limit)),
+        bytes => {
+            format!("A new volume with three copies could hold {}, if no other volume grows.", Size(bytes))
+        }
+    }
+}
+
+fn promised(quotas: &Quotas) -> String {
+    let (promised, capacity) = (Size(quotas.provisioned_bytes), Size(quotas.capacity_bytes));
+    let limit = quotas
+        .overcommit_percent
+        .map(|percent| format!(" At most {percent} % of that may be promised."))
+        .unwrap_or_default();
+    format!("If all volumes were full, their copies would take {promised}. The disks hold {capacity}.{limit}")
+}
+
+fn largest(index: &Index) -> Part {
+    let most = index.sorted(Sort::Used).next().and_then(|volume| volume.used_bytes).unwrap_or(0);
+    let row = |volume: &VolumeSummary| {
+        vec![
+            volumes::name(volume),
+            Cell::known(volume.used_bytes.map(Size))
+                .meter(volume.used_bytes.map(|bytes| percent(bytes, most))),
+            Cell::known(volume.used_bytes.map(|_| Size(volume.snapshot_bytes))),
+            Cell::new(Size(volume.size_bytes)),
+            Cell::new(volume.copies),
+        ]
+    };
+    let titles = ["Volume", "Used", "#Only for snapshots", "#Size", "#Copies"];
+    Table::new(&titles, index.sorted(Sort::Used).take(FEW_ROWS).map(row)).or("There are no volumes yet.")
+}
+
+fn namespaces(visit: &Visit<'_>, all: &[Namespace]) -> Option<Section> {
+    let (shown, pager) = visit.paged("space", "namespaces", all, FEW_ROWS);
+    let row = |namespace: &Namespace| {
+        let used =
+            format!("{}{}", if namespace.is_partial { "at least " } else { "" }, Size(namespace.used_bytes));
+        let name =
+            Cell::new(&namespace.name).to(link("volumes", &[("q", &namespace.name), ("sort", "used")]));
+        vec![name, Cell::new(namespace.volumes), Cell::new(Size(namespace.size_bytes)), Cell::new(used)]
+    };
+    let table = Table::new(&["Namespace", "#Volumes", "#Size", "#Used"], shown.iter().map(row)).part()?;
+    Some(
+        Section::new("Namespaces", [table].into_iter().chain(pager))
+            .note("Used space counts all copies, and sizes count one."),
+    )
+}
+
+fn quotas_section(visit: &Visit<'_>, all: &[Quota]) -> Option<Section> {
+    let (shown, pager) = visit.paged("space", "quotas", all, FEW_ROWS);
+    let row = |quota: &Quota| {
+        let used =
+            Cell::new(Size(quota.used_bytes)).meter(Some(percent(quota.used_bytes, quota.limit_bytes)));
+        vec![
+            Cell::new(if quota.prefix.is_empty() { "anything" } else { &quota.prefix }),
+            used,
+            Cell::new(Size(quota.limit_bytes)),
+        ]
+    };
+    let table =
+        Table::new(&["Names that begin with", "Their sizes", "#Limit"], shown.iter().map(row)).part()?;
+    Some(Section::new("Quotas", [table].into_iter().chain(pager)).note("One copy of each volume is counted."))
+}

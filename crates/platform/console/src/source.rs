@@ -1,0 +1,336 @@
+//! The questions that pages ask the managers and movers.
+
+use crate::cache::{Cache, Known};
+use quoin_api::v1::{self, Condition, MeasureRequest, Measurements, VolumeOrder, VolumeSummary};
+use quoin_mover::Listed;
+use quoin_rpc::{Attempt, Managers, Refusal, list_backups};
+use std::collections::BTreeSet;
+use std::time::Duration;
+use tonic::{Response, Status};
+
+/// How long most answers are used.
+const USUAL: Duration = Duration::from_secs(2);
+/// The same for those that take more work: the index of more than a few volumes, and lists of backups.
+const COSTLY: Duration = Duration::from_secs(30);
+const FEW_VOLUMES: usize = 2000;
+/// How long a page waits for the managers' own state, and for what they have to ask others about. It shows without that,
+/// and gets it with its next update.
+const PATIENCE: Duration = Duration::from_secs(2);
+const LITTLE_PATIENCE: Duration = Duration::from_millis(50);
+/// The time that live rates cover.
+const LIVE_MS: u64 = 10_000;
+/// How many of the slowest volumes are asked for.
+const SLOWEST: u32 = 5;
+
+/// What is measured.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Question {
+    Slowest,
+    Volumes(Vec<u64>),
+    Volume { id: u64, last_ms: u64 },
+    Disks(Vec<u64>),
+}
+
+/// All volumes, with what would take too long to find out for every page.
+pub(crate) struct Index {
+    /// By name.
+    pub(crate) volumes: Vec<VolumeSummary>,
+    /// Positions in `volumes`, in the order of each [`Sort`].
+    orders: [Vec<u32>; 4],
+    /// The namespaces of claims, by the space that they use.
+    pub(crate) namespaces: Vec<Namespace>,
+}
+
+pub(crate) struct Namespace {
+    pub(crate) name: String,
+    pub(crate) volumes: u64,
+    pub(crate) size_bytes: u64,
+    pub(crate) used_bytes: u64,
+    /// Whether some volume's use is not known.
+    pub(crate) is_partial: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Sort {
+    Condition,
+    Name,
+    Size,
+    Used,
+}
+
+impl Index {
+    pub(crate) fn new(mut volumes: Vec<VolumeSummary>) -> Self {
+        volumes.sort_unstable_by(|a, b| {
+            (a.claim.is_empty(), &a.namespace, &a.claim, &a.name).cmp(&(
+                b.claim.is_empty(),
+                &b.namespace,
+                &b.claim,
+                &b.name,
+            ))
+        });
+        let by = |key: fn(&VolumeSummary) -> u64| {
+            let mut order: Vec<u32> = (0..volumes.len() as u32).collect();
+            order.sort_by_key(|at| key(&volumes[*at as usize]));
+            order
+        };
+        let orders = [
+            by(|volume| volume.condition().min(Condition::Unprotected) as u64),
+            by(|_| 0),
+            by(|volume| !volume.size_bytes),
+            by(|volume| !volume.used_bytes.unwrap_or(0)),
+        ];
+        let claimed =
+            volumes.chunk_by(|a, b| a.namespace == b.namespace).filter(|some| !some[0].namespace.is_empty());
+        let mut namespaces: Vec<Namespace> = claimed.map(Namespace::of).collect();
+        namespaces.sort_by_key(|namespace| !namespace.used_bytes);
+        Self { volumes, orders, namespaces }
+    }
+
+    pub(crate) fn sorted(&self, sort: Sort) -> impl Iterator<Item = &VolumeSummary> {
+        self.orders[sort as usize].iter().map(|at| &self.volumes[*at as usize])
+    }
+}
+
+impl Namespace {
+    fn of(volumes: &[VolumeSummary]) -> Self {
+        Self {
+            name: volumes[0].namespace.clone(),
+            volumes: volumes.len() as u64,
+            size_bytes: volumes.iter().map(|volume| volume.size_bytes).fold(0, u64::saturating_add),
+            used_bytes: volumes.iter().filter_map(|volume| volume.used_bytes).fold(0, u64::saturating_add),
+            is_partial: volumes.iter().any(|volume| volume.used_bytes.is_none()),
+        }
+    }
+}
+
+/// A backup in some repository.
+pub(crate) struct Backup {
+    pub(crate) repository: String,
+    pub(crate) series: String,
+    pub(crate) volume: String,
+    pub(crate) name: String,
+    pub(crate) created_unix_ms: u64,
+    pub(crate) data_bytes: u64,
+    pub(crate) is_damaged: bool,
+}
+
+#[derive(Default)]
+pub(crate) struct Backups {
+    /// The newest first.
+    pub(crate) all: Vec<Backup>,
+    /// Why the list may be incomplete.
+    pub(crate) troubles: Vec<String>,
+}
+
+pub(crate) struct Source {
+    pub(crate) managers: Managers,
+    status: Cache<(), v1::ClusterStatus>,
+    index: Cache<(), Index>,
+    summaries: Cache<Vec<u64>, Vec<VolumeSummary>>,
+    volumes: Cache<u64, v1::Volume>,
+    measurements: Cache<Question, Measurements>,
+    events: Cache<(), Vec<v1::Event>>,
+    space: Cache<(), (v1::Quotas, v1::Capacity)>,
+    jobs: Cache<(), Vec<v1::BackupJobStatus>>,
+    /// By the volume's name, which is empty for all, and by the last job that has ended.
+    backups: Cache<(String, u64), Backups>,
+}
+
+impl Source {
+    pub(crate) fn new(managers: Managers) -> Self {
+        Self {
+            managers,
+            status: Cache::new(|_| USUAL, PATIENCE),
+            index: Cache::new(
+                |index| if index.volumes.len() <= FEW_VOLUMES { USUAL } else { COSTLY },
+                PATIENCE,
+            ),
+            summaries: Cache::new(|_| USUAL, PATIENCE),
+            volumes: Cache::new(|_| USUAL, PATIENCE),
+            measurements: Cache::new(|_| USUAL / 2, LITTLE_PATIENCE),
+            events: Cache::new(|_| USUAL, PATIENCE),
+            space: Cache::new(|_| USUAL, PATIENCE),
+            jobs: Cache::new(|_| USUAL, PATIENCE),
+            backups: Cache::new(|_| COSTLY, 2 * LITTLE_PATIENCE),
+        }
+    }
+
+    /// Makes the next pages show what an action has changed.
+    pub(crate) fn expire(&self) {
+        self.status.expire();
+        self.index.expire();
+        self.summaries.expire();
+        self.volumes.expire();
+        self.events.expire();
+        self.space.expire();
+        self.jobs.expire();
+    }
+
+    fn ask<Q, T, F, M>(
+        &self,
+        request: Q,
+        method: M,
+    ) -> impl Future<Output = Result<T, Status>> + use<Q, T, F, M>
+    where
+        Q: Clone,
+        M: Fn(Attempt, Q) -> F,
+        F: Future<Output = Result<Response<T>, Status>>,
+    {
+        let managers = self.managers.clone();
+        async move { managers.call(request, method).await }
+    }
+
+    pub(crate) async fn status(&self) -> Known<v1::ClusterStatus> {
+        let request = v1::GetStatusRequest { brief: true };
+        self.status
+            .get(&(), || self.ask(request, |mut to, request| async move { to.get_status(request).await }))
+            .await
+    }
+
+    pub(crate) async fn index(&self) -> Known<Index> {
+        let fetch = |managers: Managers| async move {
+            let (mut all, mut after) = (Vec::new(), 0);
+            loop {
+                let page = summaries(&managers, after, Vec::new()).await?;
+                all.extend(page.volumes);
+                if page.next <= after {
+                    let sorted = tokio::task::spawn_blocking(|| Index::new(all)).await;
+                    return sorted.map_err(|error| Status::internal(error.to_string()));
+                }
+                after = page.next;
+            }
+        };
+        self.index.get(&(), || fetch(self.managers.clone())).await
+    }
+
+    /// `ids` must not be empty.
+    pub(crate) async fn summaries(&self, ids: Vec<u64>) -> Known<Vec<VolumeSummary>> {
+        let fetch = |managers, ids| async move { Ok(summaries(&managers, 0, ids).await?.volumes) };
+        self.summaries.get(&ids, || fetch(self.managers.clone(), ids.clone())).await
+    }
+
+    pub(crate) async fn volume(&self, cluster_id: &[u8], id: u64) -> Known<v1::Volume> {
+        let volume = Some(v1::VolumeRef { cluster_id: cluster_id.to_vec(), id });
+        let request = v1::GetVolumeRequest { name: String::new(), volume };
+        self.volumes
+            .get(&id, || self.ask(request, |mut to, request| async move { to.get_volume(request).await }))
+            .await
+    }
+
+    /// The id of the volume that has this name now.
+    pub(crate) async fn id_of(&self, name: &str) -> Result<u64, Status> {
+        let request = v1::GetVolumeRequest { name: name.to_owned(), volume: None };
+        Ok(self.ask(request, |mut to, request| async move { to.get_volume(request).await }).await?.id)
+    }
+
+    pub(crate) async fn measure(&self, question: Question) -> Known<Measurements> {
+        let live = MeasureRequest { last_ms: LIVE_MS, ..MeasureRequest::default() };
+        let request = match question.clone() {
+            Question::Slowest => {
+                MeasureRequest { leading: SLOWEST, order: VolumeOrder::Latency.into(), ..live }
+            }
+            Question::Volumes(volumes) => MeasureRequest { volumes, ..live },
+            Question::Volume { id, last_ms } => {
+                MeasureRequest { last_ms, volumes: vec![id], detailed: true, ..live }
+            }
+            Question::Disks(nodes) => MeasureRequest { nodes, ..live },
+        };
+        self.measurements
+            .get(&question, || self.ask(request, |mut to, request| async move { to.measure(request).await }))
+            .await
+    }
+
+    /// The oldest first.
+    pub(crate) async fn events(&self) -> Known<Vec<v1::Event>> {
+        let reply = self.ask(v1::ListEventsRequest::default(), |mut to, request| async move {
+            to.list_events(request).await
+        });
+        self.events.get(&(), || async { Ok(reply.await?.events) }).await
+    }
+
+    pub(crate) async fn space(&self) -> Known<(v1::Quotas, v1::Capacity)> {
+        let quotas =
+            self.ask(v1::GetQuotasRequest {}, |mut to, request| async move { to.get_quotas(request).await });
+        let request = v1::GetCapacityRequest { replicas: 3, ..Default::default() };
+        let capacity = self.ask(request, |mut to, request| async move { to.get_capacity(request).await });
+        self.space.get(&(), || async { Ok((quotas.await?, capacity.await?)) }).await
+    }
+
+    pub(crate) async fn jobs(&self) -> Known<Vec<v1::BackupJobStatus>> {
+        let reply = self.ask(v1::ListBackupJobsRequest::default(), |mut to, request| async move {
+            to.list_backup_jobs(request).await
+        });
+        self.jobs.get(&(), || async { Ok(reply.await?.jobs) }).await
+    }
+
+    /// The backups of volumes that have had this name, or of all if it is empty. A volume's list is fetched again
+    /// as soon as one of its jobs is done.
+    pub(crate) async fn backups(
+        &self,
+        volume: &str,
+        movers: &[v1::MoverStatus],
+        jobs: &[v1::BackupJobStatus],
+    ) -> Known<Backups> {
+        let jobs = jobs.iter().filter_map(|status| status.job.as_ref());
+        let done = jobs.filter(|job| job.stage() == v1::BackupJobStage::Done && job.volume == volume);
+        let key = (volume.to_owned(), done.map(|job| job.id).max().unwrap_or(0));
+        self.backups.get(&key, || backups(self.managers.clone(), volume.to_owned(), movers.to_vec())).await
+    }
+}
+
+async fn summaries(
+    managers: &Managers,
+    after: u64,
+    ids: Vec<u64>,
+) -> Result<v1::ListVolumeSummariesReply, Status> {
+    let request = v1::ListVolumeSummariesRequest { after, ids };
+    managers.call(request, |mut to, request| async move { to.list_volume_summaries(request).await }).await
+}
+
+async fn backups(
+    managers: Managers,
+    volume: String,
+    movers: Vec<v1::MoverStatus>,
+) -> Result<Backups, Status> {
+    let names = movers.iter().flat_map(|mover| &mover.repositories).map(|repository| repository.name.clone());
+    let mut backups = Backups::default();
+    for name in names.collect::<BTreeSet<_>>() {
+        if let Err(status) = add_repository(&managers, &name, &volume, &mut backups).await {
+            backups
+                .troubles
+                .push(format!("The repository {name} cannot be listed: {}", Refusal::from(&status).message));
+        }
+    }
+    backups.all.sort_by_key(|backup| !backup.created_unix_ms);
+    Ok(backups)
+}
+
+async fn add_repository(
+    managers: &Managers,
+    name: &str,
+    volume: &str,
+    backups: &mut Backups,
+) -> Result<(), Status> {
+    let request = v1::FindRepositoryRequest { name: name.to_owned() };
+    let found =
+        managers.call(request, |mut to, request| async move { to.find_repository(request).await }).await?;
+    let request =
+        v1::ListBackupsRequest { repository_id: found.id, series: String::new(), volume: volume.to_owned() };
+    for series in list_backups(managers.security(), &found.addresses, request).await?.series {
+        let listed =
+            Listed::from_message(series).ok_or_else(|| Status::unknown("its movers run a later version"))?;
+        backups
+            .troubles
+            .extend(listed.damage.map(|damage| format!("The series {} is damaged: {damage}", listed.series)));
+        backups.all.extend(listed.backups.into_iter().map(|backup| Backup {
+            repository: name.to_owned(),
+            series: listed.series.to_string(),
+            volume: backup.about.volume.name,
+            name: backup.about.name,
+            created_unix_ms: backup.about.created_unix_ms,
+            data_bytes: backup.data_bytes,
+            is_damaged: backup.is_damaged,
+        }));
+    }
+    Ok(())
+}
