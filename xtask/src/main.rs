@@ -39,6 +39,8 @@ enum Task {
     Deny,
     /// Check the format, lints and types of the Python files
     Python,
+    /// Check the lints and types of the console's script
+    Script,
     /// Install the programs that the checks need, or say what is missing
     Tools,
     /// Build a Debian package and a tarball in target/package
@@ -124,6 +126,7 @@ fn main() -> ExitCode {
         Task::Lint => report("lint", lint::run),
         Task::Deny => report("dependencies", checks::deny),
         Task::Python => report("Python", checks::python::run),
+        Task::Script => report("JavaScript", checks::script::run),
         Task::Tools => report("tools", tools::all),
         Task::Package(options) => report("packages", || package::run(options.build())),
         Task::Image(options) => report("image", || image::run(options.build())),

@@ -67,6 +67,7 @@ pub(crate) const SEEDS: &[(&str, &str)] = &[
     ("refills", "10"),
     ("slow", "10"),
     ("neighbours", "6"),
+    ("diagnoses", "14"),
 ];
 
 const REGRESSIONS: &str = "crates/testing/simulator/seeds.txt";

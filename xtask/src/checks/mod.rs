@@ -3,6 +3,7 @@
 mod nextest;
 mod one_crate;
 pub(crate) mod python;
+pub(crate) mod script;
 mod steps;
 
 use crate::package::{self, Build};
@@ -26,6 +27,7 @@ pub(crate) fn run() -> bool {
             .and(prepare().and_then(|| {
                 check("dependencies", deny)
                     .and(check("Python", python::run))
+                    .and(check("JavaScript", script::run))
                     .and(check("canaries", mutants::canaries))
                     .and(test())
             }))

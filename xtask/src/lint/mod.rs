@@ -1,6 +1,7 @@
 //! `cargo xtask lint`: the project's rules that no other tool checks.
 //!
 //! - Only `crates/base/os` and `crates/base/disk` contain `unsafe` or allow it.
+//! - No template turns off escaping.
 //! - No file contains a path of the machine on which it was written.
 //! - No file has more than 1,000 lines.
 //! - The simulator's deliberate bugs still fit the sources.
@@ -63,6 +64,16 @@ pub(crate) fn list(dir: &Path, files: &mut Vec<PathBuf>) -> std::io::Result<()> 
     Ok(())
 }
 
+/// Whether a line has the filter `safe`, or one that chooses another escaper.
+fn turns_off_escaping(line: &str) -> bool {
+    let mut filters = line.split('|').skip(1).chain(line.split(" filter ").skip(1));
+    filters.any(|filter| {
+        words(filter)
+            .find(|word| !word.is_empty())
+            .is_some_and(|name| ["safe", "escape", "e"].contains(&name))
+    })
+}
+
 fn check(name: &str, text: &str, root: &Path) -> Vec<String> {
     let mut violations = Vec::new();
     let is_rust = name.ends_with(".rs");
@@ -72,6 +83,11 @@ fn check(name: &str, text: &str, root: &Path) -> Vec<String> {
                 let crates = UNSAFE_CRATES.join(" and ");
                 violations.push(format!("{name}:{number}: `unsafe` is allowed only in {crates}"));
             }
+        }
+    }
+    if name.ends_with(".html") {
+        for (number, _) in (1..).zip(text.lines()).filter(|(_, line)| turns_off_escaping(line)) {
+            violations.push(format!("{name}:{number}: templates must escape everything"));
         }
     }
     if name.ends_with(".md") {
@@ -109,6 +125,18 @@ fn words(code: &str) -> impl Iterator<Item = &str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn templates_cannot_turn_off_escaping() {
+        let lines = [
+            "{{ a|safe }}",
+            "{{ a | escape(\"none\") }}",
+            "{% filter safe %}",
+            "Your data is safe",
+            "{% if a || is_safe %}",
+        ];
+        assert_eq!(lines.map(|line| check("a.html", line, Path::new("/project")).len()), [1, 1, 1, 0, 0]);
+    }
 
     #[test]
     fn comments_and_strings_do_not_count() {

@@ -13,6 +13,7 @@ pub(crate) mod linker;
 pub(crate) mod python;
 mod system;
 mod unpacked;
+pub(crate) mod web;
 
 use crate::workspace::{self, at};
 use std::fs;
@@ -42,6 +43,7 @@ pub(crate) fn for_end_to_end() -> Result<(), String> {
     }
     backups::provide()?;
     iscsi::provide()?;
+    web::provide()?;
     guest::fetch()
 }
 
@@ -53,6 +55,10 @@ pub(crate) fn may_mount() -> bool {
 
 pub(crate) fn for_benchmarks() -> Result<(), String> {
     system::provide(system::FOR_BENCHMARKS, "the benchmarks")
+}
+
+pub(crate) fn for_counting() -> Result<(), String> {
+    system::provide(system::VALGRIND, "counting instructions")
 }
 
 /// Installs the parts of the Rust toolchain that its minimal profile lacks.

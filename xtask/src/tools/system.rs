@@ -45,6 +45,8 @@ pub(super) const FOR_TESTS: &[Tool] = &[
     movable("openssl", "openssl"),
     movable("certtool", "gnutls-bin"),
     movable("psktool", "gnutls-bin"),
+    fixed("chromium", "chromium"),
+    fixed("chromedriver", "chromium-driver"),
 ];
 
 pub(super) const FOR_POSTGRES: &[Tool] = &[movable("nbdfuse", "libnbd-bin"), fixed("initdb", "postgresql")];
@@ -56,6 +58,10 @@ pub(super) const FOR_BENCHMARKS: &[Tool] = &[
     movable("qemu-storage-daemon", "qemu-utils"),
     movable("strace", "strace"),
 ];
+
+pub(super) const VALGRIND: &[Tool] = &[fixed("valgrind", "valgrind"), movable("strace", "strace")];
+
+pub(super) const NPM: &[Tool] = &[fixed("npm", "npm")];
 
 pub(super) const PIP: &[Tool] = &[fixed("pip3", "python3-pip")];
 
@@ -93,7 +99,7 @@ fn advice(purpose: &str, missing: &[&Tool], reason: &str) -> String {
     format!(
         "programs for {purpose} are missing: {}\n  {reason}\n  on Debian or Ubuntu: sudo apt-get install {packages}\n  \
          elsewhere: install the packages that have these programs (qemu, libnbd, nbdkit, fio with its nbd \
-         engine, e2fsprogs, xfsprogs, socat, strace, systemd, util-linux, xz, zstd, GnuTLS's tools)",
+         engine, e2fsprogs, xfsprogs, socat, strace, systemd, util-linux, xz, zstd, GnuTLS's tools, Chromium and its driver, npm)",
         names(missing)
     )
 }
