@@ -12,6 +12,7 @@ mod backups;
 mod block_status;
 mod clients;
 mod command_line;
+mod console;
 mod copies;
 mod crashes;
 mod csi_controller;
@@ -61,12 +62,14 @@ mod slow;
 mod snapshot_reads;
 mod sources;
 mod space;
+mod support_bundle;
 mod takeover;
 mod thin;
 mod threads;
 mod tls;
 mod units;
 mod upgrade;
+mod why_slow;
 
 use std::time::Duration;
 

@@ -35,6 +35,17 @@ impl Dev {
         Self::start_program(binary(), options)
     }
 
+    /// The last link to the console that it has printed.
+    #[track_caller]
+    pub fn console_link(&self) -> String {
+        let output = self.output();
+        output
+            .split_whitespace()
+            .rfind(|word| word.starts_with("http://") && word.contains("/#"))
+            .expect("a link")
+            .to_owned()
+    }
+
     /// The same as [`Dev::start`], with this `quoin` instead of the one that the other tests use.
     #[track_caller]
     pub fn start_program(program: PathBuf, options: &[&str]) -> Self {

@@ -7,9 +7,11 @@
 //! It uses only what a user has: the binary, its documented command line, NBD, iSCSI and CSI. From the project it
 //! takes the CSI's messages, and `quoin-history`, which checks what clients saw and does not know Quoin either.
 
+pub mod browser;
 pub mod certificates;
 pub mod clock;
 pub mod command;
+pub mod console;
 pub mod csi;
 pub mod dev;
 pub mod files;
@@ -32,6 +34,7 @@ pub mod s3;
 pub mod s3_proxy;
 pub mod sockets;
 
+pub use browser::Browser;
 pub use clock::until;
 pub use command::{Background, Ran, program, quoin, run, target};
 pub use dev::Dev;

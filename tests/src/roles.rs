@@ -346,7 +346,8 @@ impl Roles {
         self.processes.insert(name.to_owned(), Process { background, admin });
     }
 
-    /// The command that starts a role. If the node's disk can be made slow, strace traces its syncs and nothing else.
+    /// The command that starts a role. If the node's disk can be made slow, strace traces its syncs and its direct
+    /// writes, which may include one.
     /// With `-D`, strace is not the node's parent, so the pid and signals are the node's own.
     fn command(&self, role: &str, name: &str) -> Command {
         if self.version == Version::Released {
@@ -359,7 +360,7 @@ impl Roles {
             return quoin(&[role]);
         }
         let output = self.log_dir().join(format!("{name}.strace")).display().to_string();
-        let strace = ["-D", "-f", "-qq", "--seccomp-bpf", "--trace=fdatasync,fsync", "-o", &output];
+        let strace = ["-D", "-f", "-qq", "--seccomp-bpf", "--trace=fdatasync,fsync,pwritev2", "-o", &output];
         let mut command = program("strace", &strace);
         command.arg(binary()).arg(role);
         command

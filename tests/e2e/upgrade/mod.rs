@@ -4,13 +4,15 @@ mod closing;
 
 use crate::PATIENCE;
 use crate::snapshot_reads::assert_refused;
+use crate::why_slow::{COMMITS, until_diagnosed};
 use quoin_e2e::command::released_quoin;
 use quoin_e2e::load::Plan;
 use quoin_e2e::nbd::Command;
+use quoin_e2e::network::Link;
 use quoin_e2e::processes::Signal;
 use quoin_e2e::roles::Version;
 use quoin_e2e::{Load, Nbd, Roles, keys, run, until};
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::time::Duration;
 
 const PLAN: Plan = Plan { clients: 2, blocks: 1024, reads_of_ten: 5, flush_every: 50 };
@@ -104,6 +106,7 @@ fn a_cluster_is_upgraded_under_load_with_the_managers_first() {
 
     (2..=3).for_each(|number| manager(&mut roles, number, Current));
     roles.quoin(&["snapshot", "create", "db", "upgraded"]).ok();
+    until_diagnosed(&roles, &json!({ "cause": "unknown", "figures": null }));
     upgrade_nodes(&mut roles, &load);
     roles.until_healthy();
     let work = load.stop();
@@ -144,6 +147,21 @@ fn gateways_and_storage_nodes_work_with_managers_of_the_last_release() {
     let work = load.stop();
     assert_eq!(work.errors, Vec::<String>::new());
     work.verify(&mut Nbd::open(nbd, "db").unwrap()).unwrap();
+}
+
+#[test]
+fn the_time_of_storage_nodes_of_the_last_release_is_not_taken_for_the_network() {
+    let mut roles = Roles::start_released_on_network();
+    (1..=3).for_each(|number| manager(&mut roles, number, Version::Current));
+    let gateway = roles.start_gateway("gateway-1");
+    roles.quoin(&["volume", "create", "db", "--size", "16MiB"]).ok();
+    let load = Load::start(gateway, "db", COMMITS);
+    load.until_more(20, PATIENCE);
+    for node in ["node-1", "node-2", "node-3"] {
+        roles.network().set("gateway-1", node, Link::round_trip(Duration::from_millis(200)));
+    }
+    until_diagnosed(&roles, &json!({ "cause": "not_reported" }));
+    assert_eq!(load.stop().errors, Vec::<String>::new());
 }
 
 /// E8

@@ -1,0 +1,74 @@
+//! What a console on loopback refuses.
+
+use super::quoin;
+use crate::PATIENCE;
+use quoin_e2e::console::{Session, address_in, use_link};
+use quoin_e2e::{Dev, http, until};
+
+const CREATE: &str = "action=create&name=new&size=1GiB&copies=3";
+
+#[test]
+fn only_its_own_pages_in_a_browser_that_has_logged_in_can_use_it() {
+    let dev = Dev::start(&[]);
+    let link = dev.console_link();
+    let address = address_in(&link);
+    let code = format!("link={}", link.rsplit('#').next().unwrap());
+    assert_eq!(
+        http::send(address, "POST /login", &[("Origin", "http://other.example")], &code).unwrap().code,
+        403
+    );
+    let answer = use_link(&link);
+    let cookie = &answer.headers["set-cookie"];
+    assert!(cookie.contains("HttpOnly; SameSite=Strict") && !cookie.contains("Path=/;"), "{cookie}");
+    assert!(answer.headers["content-security-policy"].starts_with("default-src 'none'"));
+    assert_eq!(use_link(&link).code, 403);
+
+    let next = until("the next link", PATIENCE, || {
+        Some(dev.console_link()).filter(|next| *next != link).ok_or_else(String::new)
+    });
+    let session = Session::begin(&next);
+    let (own, home) = (format!("http://{address}"), format!("GET {}", session.home));
+    let form = format!("{CREATE}&token={}", session.token());
+    assert_eq!(http::send(address, &home, &[], "").unwrap().code, 403);
+    assert_eq!(
+        http::send(address, &home, &[("Cookie", &session.cookie), ("Host", "other.example")], "")
+            .unwrap()
+            .code,
+        421
+    );
+    for origin in ["", "null", "http://other.example", "http://127.0.0.1:1"] {
+        assert_eq!(session.post_from(origin, "do", &form).code, 403, "{origin}");
+    }
+    assert_eq!(session.post_from(&own, "do", CREATE).code, 403);
+    assert_eq!(session.get(&format!("do?{form}&filled=yes")).code, 200);
+    assert_eq!(session.post_from(&own, "do", &format!("{form}&more={}", "a".repeat(17_000))).code, 413);
+    assert_eq!(session.get(&format!("volumes?q={}", "a".repeat(17_000))).code, 414);
+    assert_ne!(dev.quoin(&["volume", "show", "new"]).code, Some(0));
+    assert_eq!(session.post_from(&own, "do", &form).code, 303);
+
+    // The page was opened before the name went to another volume.
+    let id = dev.json(&["volume", "show", "new"])["id"].clone();
+    quoin(&dev, "volume delete new --yes");
+    until("the name to be free", PATIENCE, || {
+        let ran = dev.quoin(&["volume", "create", "new", "--size", "2GiB"]);
+        if ran.code == Some(0) { Ok(()) } else { Err(ran.stderr) }
+    });
+    let refused = session.post("do", &format!("action=delete&id={id}&volume=new&typed=new"));
+    assert!(
+        refused.code == 422 && refused.text().contains("belongs to another volume now"),
+        "{}",
+        refused.text()
+    );
+    assert_ne!(dev.quoin(&["volume", "delete", "new", "--id", &id.to_string(), "--yes"]).code, Some(0));
+    assert_eq!(dev.json(&["volume", "show", "new"])["size_bytes"], 2_u64 << 30);
+    for screen in [format!("volume?id={id}"), "node?id=x".to_owned(), "other".to_owned()] {
+        until("the page to be gone", PATIENCE, || {
+            Some(()).filter(|()| session.get(&screen).code == 404).ok_or_else(|| screen.clone())
+        });
+    }
+
+    assert_eq!(session.post("logout", "").code, 303);
+    assert_eq!(session.get("").code, 403);
+    let open = dev.quoin(&["console", "--listen", "0.0.0.0:0"]).code(2).stderr;
+    assert!(open.contains("only on loopback"), "{open}");
+}

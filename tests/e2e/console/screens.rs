@@ -1,0 +1,196 @@
+//! Every screen of a healthy, a degraded and an empty cluster.
+
+use super::{MARKUP, SAFE, logged_in, quoin};
+use crate::PATIENCE;
+use quoin_e2e::load::Plan;
+use quoin_e2e::{Browser, Dev, Load};
+use serde_json::json;
+
+/// Visits the screens in the navigation, waits for what each must show, and checks it.
+fn visit_all(browser: &Browser, state: &str, expected: [&str; 6]) {
+    for (screen, text) in
+        ["Overview", "Volumes", "Machines", "Space", "Backups", "Activity"].into_iter().zip(expected)
+    {
+        browser.click(screen);
+        browser.until_shown(text);
+        browser.check(&format!("{state}-{}", screen.to_lowercase()));
+    }
+}
+
+/// A cluster in which `db` has clients, a snapshot and a backup.
+fn in_use() -> (Dev, Load) {
+    let dev = Dev::start(&[]);
+    // Otherwise a copy that returns catches up from the gateway's memory, too quickly to be seen.
+    dev.restart_with("gateway-1", "retained_max", Some("'4MiB'"));
+    dev.until_healthy(PATIENCE);
+    quoin(&dev, "volume create db --size 2GiB --iops 200");
+    quoin(&dev, "volume create pvc-7f3a --size 1GiB --label namespace=shop --label claim=orders");
+    let load = Load::start(
+        dev.nbd_address(),
+        "db",
+        Plan { clients: 2, blocks: 2048, reads_of_ten: 6, flush_every: 8 },
+    );
+    load.until_more(500, PATIENCE);
+    quoin(&dev, "snapshot create db before-upgrade");
+    (dev, load)
+}
+
+#[test]
+fn a_healthy_cluster_shows_its_volumes_their_speed_and_their_space() {
+    let (dev, load) = in_use();
+    quoin(&dev, "backup create db");
+    let browser = logged_in(&dev);
+    visit_all(
+        &browser,
+        "healthy",
+        ["Largest stage", "shop/orders", "node-3", "Namespaces", "db@", "Nothing is being repaired"],
+    );
+    browser.choose_by_keyboard("Volumes");
+    browser.choose_by_keyboard("db");
+    for text in [
+        "This volume is safe",
+        "3 of 3 are up to date",
+        "before-upgrade",
+        "Mean latency by stage",
+        "Latency by copy",
+        "Restore",
+    ] {
+        browser.until_shown(text);
+    }
+    browser.check("healthy-volume");
+    browser.click("As a table");
+    browser.click("node-1");
+    browser.until_shown("Busiest volumes");
+    browser.check("healthy-node");
+    load.stop();
+}
+
+#[test]
+fn a_lost_node_appears_without_a_reload_and_so_does_its_return() {
+    let (dev, load) = in_use();
+    let browser = logged_in(&dev);
+    dev.control("stop", "storage-node-2").ok();
+    browser.until_shown("would stop if");
+    visit_all(
+        &browser,
+        "degraded",
+        [
+            "on disks that are not online",
+            "at risk",
+            "unreachable for",
+            "not online",
+            "no backups yet",
+            "node-2",
+        ],
+    );
+    browser.click("Volumes");
+    browser.click("db");
+    browser.until_shown("2 of 3 are up to date");
+    browser.until_shown("Latency by copy");
+    browser.check("degraded-volume");
+    browser.click("node-2");
+    let shown = browser.until_shown("when it last reported");
+    assert!(shown.contains("There are no current measurements") && !shown.contains("0 B/s"), "{shown}");
+    browser.check("degraded-node");
+    load.stop();
+
+    let mut nbd = dev.try_nbd("db").unwrap();
+    (0..32).for_each(|at| nbd.write_fua(at << 20, &vec![7; 1 << 20]).unwrap());
+    dev.restart_with("storage-node-2", "resync_rate", Some("'256KiB/s'"));
+    browser.click("Overview");
+    browser.until_shown("that takes about");
+    browser.check("repairing-overview");
+    dev.restart_with("storage-node-2", "resync_rate", None);
+    browser.until_shown(SAFE);
+    browser.check_log();
+}
+
+#[test]
+fn an_empty_cluster_says_so_and_what_is_stale_is_not_shown_as_healthy() {
+    let mut dev = Dev::start(&[]);
+    let browser = logged_in(&dev);
+    quoin(&dev, "volume delete vol1 --yes");
+    browser.until_shown("has no volumes yet");
+    let none = "There are no volumes yet";
+    visit_all(
+        &browser,
+        "empty",
+        ["Your first volume", none, "node-1", none, "no backups yet", "Nothing is being repaired"],
+    );
+
+    browser.click("Machines");
+    let greens = "const green = getComputedStyle(document.documentElement).getPropertyValue('--good');
+                  return [...document.querySelectorAll('.good')].some((one) => getComputedStyle(one).getPropertyValue('--mood') === green)";
+    browser.until_shown("online");
+    browser.click("Pause");
+    browser.until_shown("Updates are paused");
+    assert_eq!(browser.script(greens), json!(false));
+    browser.click("Resume");
+    quoin_e2e::until("the colours to return", PATIENCE, || {
+        if browser.script(greens) == json!(true) { Ok(()) } else { Err("grey".to_owned()) }
+    });
+    for manager in ["cluster-manager-1", "cluster-manager-2"] {
+        dev.control("stop", manager).ok();
+    }
+    let shown = browser.until_shown("It is not known whether your data is safe");
+    assert!(shown.contains("old, and may have changed"), "{shown}");
+    assert_eq!(browser.script(greens), json!(false));
+    browser.check("stale-machines");
+    dev.kill_everything();
+    browser.until_shown("The console does not answer");
+    browser.check_log();
+}
+
+#[test]
+fn markup_stays_text_and_a_login_can_be_ended() {
+    let dev = Dev::start(&[]);
+    let first = dev.console_link();
+    let browser = logged_in(&dev);
+    let stays_text = || {
+        browser.until_shown(MARKUP);
+        assert_eq!(browser.script("return document.querySelectorAll('main img, main b').length"), json!(0));
+        browser.check_log();
+    };
+    // Names and labels cannot contain markup, but links and errors can.
+    dev.quoin(&["volume", "create", "a", "--size", "1GiB", "--label", &format!("claim={MARKUP}")]).code(2);
+    browser.script(&format!(
+        "location.assign('do?action=cordon&node=' + encodeURIComponent({}))",
+        json!(MARKUP)
+    ));
+    stays_text();
+    browser.click("Cordon a storage node");
+    browser.until_shown("does not exist");
+    stays_text();
+    browser.click("Volumes");
+    browser.fill("Name, claim, namespace or gateway", MARKUP);
+    browser.click("Search");
+    browser.until_shown("No volume matches");
+    assert_eq!(browser.script("return document.querySelector('[type=search]').value"), json!(MARKUP));
+    browser.click("Show all");
+    browser.click("vol1");
+    browser.click("Grow");
+    browser.fill("New size", MARKUP);
+    browser.click("Continue");
+    browser.until_shown("<img src=x");
+    assert_eq!(browser.script("return document.querySelectorAll('main img, main b').length"), json!(0));
+    browser.check("refused-action");
+
+    browser.click("Theme: system");
+    browser.click("Theme: light");
+    browser.click("Overview");
+    browser.until_shown("Theme: dark");
+    assert_eq!(
+        browser.script("return getComputedStyle(document.documentElement).colorScheme"),
+        json!("dark")
+    );
+    browser.click("Theme: dark");
+    browser.click("Log out");
+    browser.until_shown("Each link works once");
+    browser.check("login");
+    browser.open(&first);
+    browser.until_shown("This link has been used already");
+    browser.fill("Or paste the link here", &dev.console_link());
+    browser.click("Log in");
+    browser.until_shown(SAFE);
+    browser.check_log();
+}

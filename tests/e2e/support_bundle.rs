@@ -1,0 +1,38 @@
+//! `quoin support-bundle` collects what it can, and nothing private.
+
+use crate::PATIENCE;
+use crate::identity::command;
+use quoin_e2e::processes::Signal;
+use quoin_e2e::{Nbd, Roles, program, run};
+use std::fs;
+
+#[test]
+fn a_bundle_has_the_logs_and_figures_of_all_who_answer_and_no_secret_or_data() {
+    let mut roles = Roles::start_secure();
+    command(&roles, "volume create db --size 64MiB").ok();
+    let mut nbd = Nbd::open(roles.start_gateway("gateway-a"), "db").unwrap();
+    nbd.write(0, &b"private!".repeat(512)).unwrap();
+    roles.signal("node-3", Signal::STOP);
+    let bundle = roles.beside("bundle.tar.gz");
+    let said = command(&roles, &format!("support-bundle --to {} --volume db", bundle.display())).ok().stdout;
+    roles.signal("node-3", Signal::CONT);
+    assert!(said.contains("node-3"), "{said}");
+
+    let tar = |arguments: &[&str]| {
+        run(program("tar", &["-f", &bundle.to_string_lossy()]).args(arguments), PATIENCE).ok().stdout
+    };
+    let file = |name: &str| tar(&["-xzO", "--wildcards", &format!("*/{name}")]);
+    assert!(file("manifest.json").contains("storage-node/node-3"));
+    assert!(file("status.txt").contains("node-1") && file("events.txt").contains("db"));
+    assert!(file("volumes/db/why-slow.json").contains("gateway-a"));
+    assert!(file("members/gateway-gateway-a/metrics.txt").contains("quoin_gateway_stage_seconds_total"));
+    assert!(file("members/storage-node-node-1/settings.toml").contains("journal_files"));
+    let managers = roles.managers.split(',').map(|address| format!("manager-{}", address.replace(':', "-")));
+    for member in managers.chain(["gateway-gateway-a", "storage-node-node-2"].map(str::to_owned)) {
+        assert!(file(&format!("members/{member}/log.txt")).contains("INFO"), "{member}");
+    }
+    let (all, token) = (tar(&["-xzO"]), fs::read_to_string(roles.beside("gateway-a.token")).unwrap());
+    for private in ["private!", "PRIVATE KEY", token.trim()] {
+        assert!(!all.contains(private), "{private}");
+    }
+}
