@@ -28,6 +28,10 @@ pub(crate) enum Benchmark {
     Backups(PassedOn),
     /// Sustained writes; takes 100 minutes
     Steady(PassedOn),
+    /// The instructions for each request, perhaps compared with another build
+    Instructions(PassedOn),
+    /// The console of a large cluster
+    Console(PassedOn),
     /// The managers of a large cluster, simulated
     Scale {
         /// How many storage nodes the cluster has
@@ -44,6 +48,18 @@ impl Benchmark {
             Self::Cloud(options) => build_program() && measure("cloud", &options.words()),
             Self::Faults(options) => {
                 report("iSCSI tools", tools::iscsi::provide) && measure_with_tools("faults", options)
+            }
+            Self::Instructions(options) => {
+                report("Valgrind", tools::for_counting)
+                    && build_program()
+                    && measure("instructions", &options.words())
+            }
+            Self::Console(options) => {
+                let scale = format!("--scale={}", workspace::target().join("release/quoin-scale").display());
+                report("quoin-scale", || {
+                    workspace::run(&mut cargo(&["build", "--release", "--package", "quoin-fleet"]))
+                }) && build_program()
+                    && measure("console", &[&[scale.as_str()], &options.words()[..]].concat())
             }
             Self::Micro => measure("micro", &[]),
             Self::Disk(options) => measure("disk", &options.words()),

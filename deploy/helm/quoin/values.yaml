@@ -185,6 +185,21 @@ snapshots:
   metadataSecret: ""
   metadataAuthority: ""
 
+# The web interface. It needs identity.enabled. See docs/operations/console.md.
+console:
+  enabled: false
+  # Without a host, only `kubectl port-forward` reaches it.
+  ingress:
+    host: ""
+    className: ""
+    # Empty: the ingress controller's default certificate.
+    tlsSecret: ""
+    annotations: {}
+  nodeSelector: {}
+  tolerations: []
+  resources:
+    requests: {cpu: 20m, memory: 64Mi}
+
 sidecars:
   registry: registry.k8s.io/sig-storage
   tags:

@@ -15,3 +15,4 @@ backup:
     removed: null
 snapshots:
   enabled: true
+console: {enabled: true}

@@ -9,7 +9,8 @@ use std::path::Path;
 use std::process::Command;
 
 /// The commands that talk to the managers.
-const MEMBERS: [&str; 7] = ["storage-node", "gateway", "mover", "controller", "node", "operator", "drill"];
+const MEMBERS: [&str; 8] =
+    ["console", "storage-node", "gateway", "mover", "controller", "node", "operator", "drill"];
 
 /// Checks the chart with its defaults, and with the values that an upgrade with `--reuse-values` lacks.
 pub(super) fn check_rendering() -> Result<(), String> {

@@ -5,7 +5,7 @@ use crate::tools::conda;
 use crate::workspace;
 use std::path::Path;
 
-const MISTAKES: [&str; 26] = [
+const MISTAKES: [&str; 28] = [
     "kubeletdir=/var/lib/k0s/kubelet",
     "dataDir=var/lib/quoin",
     "dataDir=/",
@@ -22,6 +22,8 @@ const MISTAKES: [&str; 26] = [
     "storageClass.durability=writethrough",
     "storageClass.encrypt=true",
     "monitoring.rules.enable=true",
+    "console.enable=true",
+    "console.ingress.host=https://quoin.example.net",
     "identity.enable=false",
     "identity.caSecrets=quoin-ca",
     "identity.caSecrets={../a}",

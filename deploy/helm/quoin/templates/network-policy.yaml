@@ -16,6 +16,10 @@ spec:
     # The sidecar for changed blocks checks its callers' tokens.
     - ports: [{port: 7460}]
     {{- end }}
+    {{- if and (.Values.console).enabled ((.Values.console).ingress).host }}
+    # The console shows nothing without a login.
+    - ports: [{port: 7480}]
+    {{- end }}
     # The admin ports only serve health and metrics.
     - ports: [{port: 7401}, {port: 7411}, {port: 7421}, {port: 7431}, {port: 7441}, {port: 7451}, {port: 7471}]
       {{- with .Values.networkPolicy.metricsFrom }}
