@@ -16,8 +16,8 @@ use workloads::WORKLOADS;
 
 /// Measures on cloud disks. Takes about six minutes, and needs root, FUSE and loop devices
 ///
-/// The workloads are commits, scan, snapshot, lookups, copies, pieces, random, thin, newcomer, depths, bulk and
-/// rebuild.
+/// The workloads are commits, scan, snapshot, lookups, copies, pieces, random, thin, newcomer, depths, bulk,
+/// rebuild and diagnoses.
 #[derive(Parser)]
 struct Options {
     /// How long writes are measured. Their warm-up takes a third of that, and reads take half

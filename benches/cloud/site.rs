@@ -59,6 +59,15 @@ impl Site {
         self.roles.quoin(arguments).ok();
     }
 
+    /// The diagnosis of the last seconds.
+    pub(crate) fn why_slow(&self, volume: &str) -> serde_json::Value {
+        self.roles.quoin(&["volume", "why-slow", volume, "--last", "4s", "--output", "json"]).ok().json()
+    }
+
+    pub(crate) fn open(&self, volume: &str) -> Nbd {
+        Nbd::open(self.gateway, volume).expect("the volume")
+    }
+
     pub(crate) fn empty_volume(&self, name: &'static str, bytes: u64, copies: u32) -> Target {
         self.quoin(&[
             "volume",
@@ -70,7 +79,7 @@ impl Site {
             &copies.to_string(),
         ]);
         // Attaches the volume, so that the managers hear of its copies.
-        Nbd::open(self.gateway, name).expect("the volume");
+        self.open(name);
         Target::volume(self.gateway, name, bytes)
     }
 

@@ -10,7 +10,7 @@ pub(crate) struct Workload {
     pub(crate) measure: fn(&mut Site, &mut Report),
 }
 
-pub(crate) const WORKLOADS: [Workload; 12] = [
+pub(crate) const WORKLOADS: [Workload; 13] = [
     Workload { name: "commits", nodes: 1, measure: commits },
     Workload { name: "scan", nodes: 1, measure: scan },
     Workload { name: "snapshot", nodes: 1, measure: snapshot },
@@ -23,6 +23,7 @@ pub(crate) const WORKLOADS: [Workload; 12] = [
     Workload { name: "depths", nodes: 1, measure: depths },
     Workload { name: "bulk", nodes: 1, measure: bulk },
     Workload { name: "rebuild", nodes: 2, measure: rebuild },
+    Workload { name: "diagnoses", nodes: 1, measure: diagnoses },
 ];
 
 const LOG: Clients = Clients { action: Action::Commit, bytes: 8 << 10, order: Order::Sequential, threads: 1 };
@@ -74,6 +75,30 @@ fn lookups(site: &mut Site, report: &mut Report) {
 fn bulk(site: &mut Site, report: &mut Report) {
     let log = site.volume("log", LOG_BYTES);
     beside_large_writes(site, report, "commits", LOG, &log);
+}
+
+/// Fails unless `why-slow` names the right cause.
+fn diagnoses(site: &mut Site, report: &mut Report) {
+    let (table, other) = (site.volume("table", GIB), site.empty_volume("other", TABLE_BYTES, 1));
+    // The figures end with the attachment.
+    let _client = site.open("table");
+    let expect = |site: &Site, cause: &str, neighbour: Option<&str>| {
+        let found = site.why_slow("table");
+        eprintln!("{}", found["conclusion"]);
+        assert_eq!(
+            (found["cause"].as_str(), found["neighbour"].as_str()),
+            (Some(cause), neighbour),
+            "{found}"
+        );
+    };
+    let many = Clients { threads: 32, ..LOOKUPS };
+    report.add(site.run([("32 cold reads", many, &table)]));
+    expect(site, "disk", None);
+    report.add(site.run([("commits", LOG, &table), ("beside 8 writes of 1 MiB", LARGE_WRITES, &other)]));
+    expect(site, "neighbour", Some("other"));
+    site.quoin(&["volume", "limit", "table", "--iops", "100"]);
+    report.add(site.run([("32 cold reads with a limit", many, &table)]));
+    expect(site, "limit", None);
 }
 
 fn beside_large_writes(
