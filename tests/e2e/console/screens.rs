@@ -22,7 +22,6 @@ fn in_use() -> (Dev, Load) {
     let dev = Dev::start(&[]);
     // Otherwise a copy that returns catches up from the gateway's memory, too quickly to be seen.
     dev.restart_with("gateway-1", "retained_max", Some("'4MiB'"));
-    dev.until_healthy(PATIENCE);
     quoin(&dev, "volume create db --size 2GiB --iops 200");
     quoin(&dev, "volume create pvc-7f3a --size 1GiB --label namespace=shop --label claim=orders");
     let load = Load::start(
