@@ -100,8 +100,18 @@ fn a_volume_is_created_grown_cloned_rolled_back_restored_and_deleted() {
     carry_out(&browser, &[(new_name, "restored")], "quoin backup restore db@", "Restore a backup");
     assert_eq!(first_byte(&dev, "restored"), 2);
 
-    until_unused(&dev, "db");
     open_db();
+    quoin(&dev, "snapshot create db tuesday");
+    browser.click_in_row("tuesday", "Delete");
+    carry_out(
+        &browser,
+        &[("Type tuesday to confirm", "tuesday")],
+        "quoin snapshot delete db tuesday",
+        "Delete a snapshot",
+    );
+    assert!(!dev.quoin(&["snapshot", "list", "db"]).ok().stdout.contains("tuesday"));
+
+    until_unused(&dev, "db");
     browser.click_in_row("monday", "Roll back");
     browser.fill("Type db to confirm", "dev");
     browser.check("action-review");
@@ -115,16 +125,6 @@ fn a_volume_is_created_grown_cloned_rolled_back_restored_and_deleted() {
     );
     assert_eq!(first_byte(&dev, "db"), 1);
 
-    quoin(&dev, "snapshot create db tuesday");
-    browser.click_in_row("tuesday", "Delete");
-    carry_out(
-        &browser,
-        &[("Type tuesday to confirm", "tuesday")],
-        "quoin snapshot delete db tuesday",
-        "Delete a snapshot",
-    );
-    assert!(!dev.quoin(&["snapshot", "list", "db"]).ok().stdout.contains("tuesday"));
-
     until_unused(&dev, "test");
     browser.click("Volumes");
     browser.click("test");
@@ -135,7 +135,10 @@ fn a_volume_is_created_grown_cloned_rolled_back_restored_and_deleted() {
         "quoin volume delete test --id",
         "Delete a volume",
     );
-    assert_ne!(dev.quoin(&["volume", "show", "test"]).code, Some(0));
+    until("the volume to be gone", PATIENCE, || {
+        let ran = dev.quoin(&["volume", "show", "test"]);
+        if ran.code == Some(3) { Ok(()) } else { Err(ran.stdout) }
+    });
 }
 
 #[test]
