@@ -1,6 +1,7 @@
 //! What the cluster is doing, and what has happened.
 
 use super::{FEW_ROWS, ROWS_MAX, Visit, backups, capitalised, count, roughly, volumes, when};
+use crate::cache::Known;
 use crate::view::{Bar, Cell, Form, FormKind, Link, Page, Part, Prose, Section, Table};
 use quoin_api::v1::{ClusterStatus, Event, NodeDrain};
 use quoin_diagnosis::copies::Progress;
@@ -93,8 +94,10 @@ pub(super) fn drain(drain: &NodeDrain) -> Cell {
 }
 
 /// The events about a volume with its snapshots, or about a storage node, the newest first.
-pub(super) fn about<'a>(all: &'a [Event], name: &'a str) -> impl Iterator<Item = &'a Event> {
-    all.iter().rev().filter(move |event| event.subject.split('@').next() == Some(name))
+pub(super) fn about(visit: &Visit<'_>, known: &Known<Vec<Event>>, name: &str) -> Section {
+    let is_own = |event: &&Event| event.subject.split('@').next() == Some(name);
+    let own = |all: &Vec<Event>| events(all.iter().rev().filter(is_own).take(FEW_ROWS));
+    Section::new("Events", [visit.last(known, "The list of events").map_or_else(Part::unknown, own)])
 }
 
 pub(super) fn events<'a>(shown: impl Iterator<Item = &'a Event>) -> Part {

@@ -193,11 +193,7 @@ pub(super) async fn show_node(visit: &Visit<'_>, status: &ClusterStatus) -> Opti
             .note("In the last ten seconds, without reads from the page cache.")
             .half(),
     );
-    let own = |all: &Vec<_>| activity::events(activity::about(all, &node.name).take(FEW_ROWS));
-    sections.push(Section::new(
-        "Events",
-        [visit.last(&events, "The list of events").map_or_else(Part::unknown, own)],
-    ));
+    sections.push(activity::about(visit, &events, &node.name));
     let (id, is_open) = (node.id.to_string(), matches!(node.mode(), NodeMode::Open | NodeMode::Unspecified));
     let actions = [
         Some(if is_open { ("Cordon", "cordon") } else { ("Uncordon", "uncordon") }),

@@ -34,11 +34,7 @@ pub(super) async fn show(visit: &Visit<'_>, status: &ClusterStatus) -> Option<Pa
     sections.extend([copies(visit, volume, summary), facts(visit, volume)]);
     sections.extend(performance);
     sections.extend([snapshots(visit, volume), backups]);
-    let own = |all: &Vec<_>| activity::events(activity::about(all, &volume.name).take(FEW_ROWS));
-    sections.push(Section::new(
-        "Events",
-        [visit.last(&events, "The list of events").map_or_else(Part::unknown, own)],
-    ));
+    sections.push(activity::about(visit, &events, &volume.name));
     let actions = [
         action(visit, volume, "Grow", "grow", &[]),
         action(visit, volume, "Clone", "clone", &[("source", &volume.name)]),
