@@ -66,8 +66,6 @@ fn the_copies_of_a_node_that_never_returns_are_rebuilt_in_its_zone() {
             if node["health"] == "online" && node["zone"] == zone { Ok(()) } else { Err(node.to_string()) }
         });
     }
-    // A node that has only just registered again may not get copies yet.
-    dev.quoin(&["status", "--wait", "--timeout", "60s"]).ok();
     dev.quoin(&["volume", "create", "db", "--size", "256MiB"]).ok();
     let mut nbd = dev.try_nbd("db").unwrap();
     nbd.write_fua(128 << 20, &vec![7; 32 << 20]).unwrap();

@@ -1,7 +1,7 @@
 //! Connects to storage nodes for the cluster managers, which want to know whether the nodes' addresses work.
 
 use super::Shell;
-use quoin_api::v1::{NodeAddress, ProbeResult};
+use quoin_api::v1::{Probe, ProbeResult};
 use quoin_identity::Security;
 use quoin_transport::{Inbox, ReadError, connect_over_network};
 use quoin_types::{ClusterId, NodeId};
@@ -20,7 +20,7 @@ pub(super) struct Probes(Rc<RefCell<Vec<ProbeResult>>>);
 
 impl Probes {
     /// Probes these nodes in the background. Their results come together, so that the managers can compare them.
-    pub(super) fn begin(&self, shell: &Shell, nodes: Vec<NodeAddress>) {
+    pub(super) fn begin(&self, shell: &Shell, nodes: Vec<Probe>) {
         let Some(cluster) = shell.control.borrow().cluster().filter(|_| !nodes.is_empty()) else { return };
         let (results, security) = (self.0.clone(), shell.routes.security.clone());
         tokio::task::spawn_local(async move {
@@ -41,7 +41,7 @@ impl Probes {
 async fn probe(
     security: Security,
     cluster: ClusterId,
-    NodeAddress { node, data_address: address, .. }: NodeAddress,
+    Probe { node, address, start_count }: Probe,
 ) -> ProbeResult {
     let error =
         match tokio::time::timeout(ANSWER_MAX, greet(&security, cluster, NodeId(node), &address)).await {
@@ -49,7 +49,7 @@ async fn probe(
             Ok(Err(error)) => error.to_string(),
             Err(_) => "no answer".to_owned(),
         };
-    ProbeResult { node, address, error }
+    ProbeResult { node, address, error, start_count }
 }
 
 /// Always uses the network, as other machines must. It speaks as a peer, because a second session of this gateway would

@@ -204,9 +204,10 @@ impl Gateway {
         if let Some(Answer::Reply(Reply::GatewayHeartbeat(reply))) =
             self.pending.take().and_then(|pending| managers.answer(pending))
         {
-            let result = |v1::NodeAddress { node, data_address: address, .. }| {
+            let result = |v1::Probe { node, address, start_count }| {
                 let is_closed = obstacles.closed.contains(&node) || self.cut_off_from.contains(&node);
-                v1::ProbeResult { node, address, error: if is_closed { "no answer" } else { "" }.to_owned() }
+                let error = if is_closed { "no answer" } else { "" }.to_owned();
+                v1::ProbeResult { node, address, error, start_count }
             };
             self.heartbeat.probed = reply.probe.into_iter().map(result).collect();
             self.heartbeat.key_results =

@@ -2,7 +2,8 @@
 //!
 //! Gateways only know the nodes of their own volumes, and a node cannot tell whether others reach it. A gateway may be
 //! at fault itself, so its failure counts only if it reaches another node, and other gateways must confirm it. Any
-//! success clears a node.
+//! success clears a node. A probe that was ordered before a restart may have found the node down, so its failure says
+//! nothing about the address.
 
 use super::Duty;
 use crate::faults::Fault;
@@ -28,7 +29,7 @@ const ERROR_CHARS_MAX: usize = 200;
 pub(crate) struct Probes {
     nodes: BTreeMap<NodeId, Target>,
     /// The nodes that each gateway is told to probe, in the answer to its next heartbeat.
-    assigned: BTreeMap<GatewayId, Vec<v1::NodeAddress>>,
+    assigned: BTreeMap<GatewayId, Vec<v1::Probe>>,
     /// Gateways take turns.
     turn: usize,
 }
@@ -37,6 +38,7 @@ pub(crate) struct Probes {
 #[derive(Debug)]
 struct Target {
     address: String,
+    start_count: u64,
     due: ClusterTime,
     was_reached: bool,
     /// The failures since the last success.
@@ -66,10 +68,15 @@ impl Duty for Probes {
             let target = known.remove(&node.id).filter(|target| target.address == node.data_address);
             let mut target = target.unwrap_or_else(|| Target {
                 address: node.data_address.clone(),
+                start_count: node.start_count,
                 due: live.now(),
                 was_reached: false,
                 failing: None,
             });
+            if target.start_count != node.start_count {
+                target.start_count = node.start_count;
+                target.failing.take_if(|failing| !failing.is_certain);
+            }
             if target.due <= live.now() {
                 self.assign(live, &probers, node, &mut target);
             }
@@ -92,7 +99,7 @@ impl Probes {
                 continue;
             }
             target.due = now;
-            if reaches_others {
+            if reaches_others && result.start_count == target.start_count {
                 let failing = target.failing.get_or_insert(Failing { first: now, ..Failing::default() });
                 failing.last = now;
                 failing.error = result.error.chars().take(ERROR_CHARS_MAX).collect();
@@ -102,7 +109,7 @@ impl Probes {
     }
 
     /// Takes the nodes that a gateway should probe next.
-    pub(crate) fn take_assigned(&mut self, gateway: &GatewayId) -> Vec<v1::NodeAddress> {
+    pub(crate) fn take_assigned(&mut self, gateway: &GatewayId) -> Vec<v1::Probe> {
         self.assigned.remove(gateway).unwrap_or_default()
     }
 
@@ -113,9 +120,10 @@ impl Probes {
         Some((Fault::Unreachable { address: address.clone(), error: error.clone() }, last.since(*first)))
     }
 
-    /// Whether the last probe of a node has failed.
+    /// Whether the last probe of a node's current start has failed.
     pub(crate) fn has_failed(&self, node: &Node) -> bool {
-        self.target(node).is_some_and(|target| target.failing.is_some())
+        self.target(node)
+            .is_some_and(|target| target.start_count == node.start_count && target.failing.is_some())
     }
 
     /// Whether a node has just started, and a gateway is about to report whether it can be reached.
@@ -141,7 +149,7 @@ impl Probes {
         }
         let list = self.assigned.entry(witnesses[0].clone()).or_default();
         if list.len() < AT_ONCE {
-            list.push(address_of(node.id, target));
+            list.push(probe_of(node.id, target));
             target.due = live.now().after(live.interval() * PROBE_EVERY);
         }
     }
@@ -151,14 +159,14 @@ impl Probes {
         let works = |target: &Target| target.was_reached && target.failing.is_none();
         let good: Vec<(&NodeId, &Target)> = self.nodes.iter().filter(|(_, target)| works(target)).collect();
         for list in self.assigned.values_mut() {
-            let is_good = |listed: &v1::NodeAddress| self.nodes.get(&NodeId(listed.node)).is_some_and(works);
+            let is_good = |listed: &v1::Probe| self.nodes.get(&NodeId(listed.node)).is_some_and(works);
             if list.len() > 1 && list.iter().any(is_good) {
                 continue;
             }
             self.turn += 1;
             let others = good.iter().cycle().skip(self.turn % good.len().max(1)).take(good.len());
             let mut others = others.filter(|(id, _)| list.iter().all(|listed| listed.node != id.0));
-            let control = others.next().map(|(id, target)| address_of(**id, target));
+            let control = others.next().map(|(id, target)| probe_of(**id, target));
             list.extend(control);
         }
     }
@@ -182,6 +190,6 @@ fn witnesses<'a>(probers: &[(&'a GatewayId, &str)], node: &Node, turn: usize) ->
     chosen
 }
 
-fn address_of(node: NodeId, target: &Target) -> v1::NodeAddress {
-    v1::NodeAddress { node: node.0, name: String::new(), data_address: target.address.clone() }
+fn probe_of(node: NodeId, target: &Target) -> v1::Probe {
+    v1::Probe { node: node.0, address: target.address.clone(), start_count: target.start_count }
 }

@@ -144,6 +144,27 @@ fn a_node_with_a_wrong_address_gets_neither_new_volumes_nor_repairs() {
 }
 
 #[test]
+fn a_node_that_is_probed_while_it_restarts_is_neither_passed_over_nor_called_faulty() {
+    // Probes are ten seconds apart, so some of these restarts meet one.
+    for (after, down) in (0..20).flat_map(|half| [SECOND, 2 * SECOND].map(|down| (half * SECOND / 2, down))) {
+        let mut fleet = start(Layout { zones: 3, gateways: 1, ..SMALL });
+        fleet.run(5 * SECOND + after);
+        let had = copies_on(&fleet, 3);
+        fleet.nodes[2].kill();
+        fleet.run(down);
+        fleet.nodes[2].start();
+        while fleet.nodes[2].id().is_none() {
+            fleet.run(SECOND / 10);
+        }
+        create(&mut fleet, "new", 3, None).unwrap();
+        assert!(copies_on(&fleet, 3) > had, "its zone has no copy: down for {down:?} after {after:?}");
+        fleet.run(5 * SECOND);
+        let events = events_about(&fleet, "node-3");
+        assert!(!events.iter().any(|event| event.contains("node_faulty")), "{events:#?}");
+    }
+}
+
+#[test]
 fn a_gateway_that_reaches_nobody_accuses_nobody() {
     let mut fleet = start(Layout { gateways: 1, ..SMALL });
     let begun = copies_begun(&fleet);
