@@ -29,6 +29,12 @@ impl Moment {
         Duration::from_nanos(self.nanos.saturating_sub(earlier.nanos))
     }
 
+    /// The same in whole microseconds. This is cheaper than a [`Duration`], which matters on the I/O path.
+    #[inline]
+    pub const fn micros_since(self, earlier: Moment) -> u64 {
+        self.nanos.saturating_sub(earlier.nanos) / 1000
+    }
+
     /// The first whole multiple of `period` after this moment, counted from the clock's origin. Processes that do
     /// periodic work at these moments wake their machine's processors once for all of them.
     #[must_use]

@@ -145,11 +145,6 @@ pub(super) struct Meter {
     slow_us: u64,
 }
 
-#[inline]
-fn us_between(earlier: Moment, later: Moment) -> u64 {
-    later.as_nanos().saturating_sub(earlier.as_nanos()) / 1000
-}
-
 impl Meter {
     pub(super) fn new(now: Moment) -> Self {
         Self {
@@ -210,7 +205,7 @@ impl Meter {
     /// A request has been answered.
     #[inline]
     pub(super) fn answered(&mut self, arrival: &Arrival, has_source: bool) {
-        let latency_us = us_between(arrival.arrived, self.now);
+        let latency_us = self.now.micros_since(arrival.arrived);
         let sums = &mut self.current.requests[arrival.kind as usize];
         sums.count += 1;
         sums.bytes += arrival.bytes;
@@ -269,7 +264,7 @@ impl Meter {
             self.no_majority_at = Some(now);
         }
         if let Some(since) = std::mem::replace(&mut self.full_since, is_full.then_some(now)) {
-            self.current.full_us += us_between(since, now);
+            self.current.full_us += now.micros_since(since);
         }
         if !self.history.is_due(now) {
             return;
@@ -337,7 +332,7 @@ fn charge(
         left_us -= us;
     };
     if arrival.begun > arrival.arrived {
-        take(Stage::Limit, us_between(arrival.arrived, arrival.begun));
+        take(Stage::Limit, arrival.begun.micros_since(arrival.arrived));
     }
     let mut usual = Stage::Gateway;
     if let Some(Deciding { answer, way_us, .. }) = deciding {

@@ -23,11 +23,6 @@ pub(super) struct Stopwatch {
     at: Moment,
 }
 
-#[inline]
-pub(super) fn us_between(earlier: Moment, later: Moment) -> u32 {
-    (later.as_nanos().saturating_sub(earlier.as_nanos()) / 1000).try_into().unwrap_or(u32::MAX)
-}
-
 impl Stopwatch {
     #[inline]
     pub(super) fn start(now: Moment) -> Self {
@@ -44,7 +39,7 @@ impl Stopwatch {
                 Wait::Disk => &mut self.times.disk_us,
                 Wait::Sync => &mut self.times.sync_us,
             };
-            *stage = stage.saturating_add(us_between(self.at, now));
+            *stage = stage.saturating_add(now.micros_since(self.at).try_into().unwrap_or(u32::MAX));
             self.at = now;
         }
         self

@@ -1,7 +1,6 @@
 //! Counts what the disk does, for whom, and how long it takes. `quoin top` shows that, and `quoin volume why-slow` finds
 //! neighbours with it.
 
-use super::stopwatch::us_between;
 use super::{Counters, Node, Output};
 use quoin_api::measured::Period;
 use quoin_api::v1::{DiskFigures, DiskUser, DiskWork, Waits};
@@ -71,7 +70,7 @@ impl Node {
     /// Like [`Node::outputs`], for a shell whose clock has advanced from `begun` to `now` during the batch. Otherwise the
     /// write to the journal would look like time on the network.
     pub fn outputs_at(&mut self, begun: Moment, now: Moment) -> Vec<Output> {
-        let us = us_between(begun, now);
+        let us = u32::try_from(now.micros_since(begun)).unwrap_or(u32::MAX);
         if std::mem::take(&mut self.work.has_written) {
             self.work.journal.note(us.into());
         }
