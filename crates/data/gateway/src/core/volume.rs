@@ -491,7 +491,7 @@ impl Volume {
                 self.attachment.unbroken_since = self.attachment.epoch;
             }
             let mut completions = std::mem::take(&mut self.completions);
-            self.segments[index].swap_completions(&mut completions);
+            completions.extend(self.segments[index].completions());
             completions.drain(..).for_each(|completion| self.completed(completion, now, links));
             self.completions = completions;
             self.continue_long(now, links);

@@ -360,11 +360,6 @@ impl Segment {
         self.completions.drain(..)
     }
 
-    /// The same, in exchange for an empty list, so that nothing is allocated.
-    pub fn swap_completions(&mut self, empty: &mut Vec<Completion>) {
-        std::mem::swap(&mut self.completions, empty);
-    }
-
     /// Whether a majority has promised the epoch (attach, step 2).
     pub fn is_promised(&self) -> bool {
         !matches!(self.phase, Phase::Opening { .. } | Phase::Fenced)
