@@ -1,8 +1,8 @@
 //! The names of states: in snake_case for JSON, and with spaces instead of underscores for people.
 
 use quoin_api::v1::{
-    Fill, Gateway, ManagerRole, MoverRepository, MoverStatus, NodeHealth, NodeMode, Replica, ReplicaHealth,
-    ReplicaReason, ReplicaRole, ReplicaState, SnapshotState, Volume, VolumeState,
+    Fill, Gateway, Manager, ManagerRole, MoverRepository, MoverStatus, NodeHealth, NodeMode, Replica,
+    ReplicaHealth, ReplicaReason, ReplicaRole, ReplicaState, SnapshotState, Volume, VolumeState,
 };
 use quoin_types::units::size::Size;
 
@@ -36,6 +36,17 @@ pub const fn manager_role(role: ManagerRole) -> &'static str {
         ManagerRole::Voter | ManagerRole::Unspecified => "voter",
         ManagerRole::Joining => "joining",
         ManagerRole::Waiting => "waiting",
+    }
+}
+
+/// The state of a manager, for people. One that is not a member is not missed.
+pub fn manager_state(manager: &Manager) -> (Mood, &'static str) {
+    match manager.role() {
+        ManagerRole::Waiting => (Mood::Watch, "not a member"),
+        _ if !manager.reachable => (Mood::Bad, "unreachable"),
+        ManagerRole::Joining => (Mood::Watch, "joining"),
+        _ if manager.leader => (Mood::Good, "leader"),
+        _ => (Mood::Good, "follower"),
     }
 }
 
@@ -82,13 +93,13 @@ pub fn snapshot_state(snapshot: &quoin_api::v1::Snapshot) -> &'static str {
 }
 
 /// The health of a storage node.
-pub const fn node_health(health: NodeHealth) -> &'static str {
+pub const fn node_health(health: NodeHealth) -> (Mood, &'static str) {
     match health {
-        NodeHealth::Unspecified => "unknown",
-        NodeHealth::Online => "online",
-        NodeHealth::Unreachable => "unreachable",
-        NodeHealth::Refused => "refused",
-        NodeHealth::Faulty => "faulty",
+        NodeHealth::Unspecified => (Mood::Watch, "unknown"),
+        NodeHealth::Online => (Mood::Good, "online"),
+        NodeHealth::Unreachable => (Mood::Bad, "unreachable"),
+        NodeHealth::Refused => (Mood::Bad, "refused"),
+        NodeHealth::Faulty => (Mood::Bad, "faulty"),
     }
 }
 
@@ -102,13 +113,13 @@ pub const fn node_mode(mode: NodeMode) -> &'static str {
 }
 
 /// The state of a gateway.
-pub fn gateway_state(gateway: &Gateway) -> &'static str {
+pub fn gateway_state(gateway: &Gateway) -> (Mood, &'static str) {
     match (gateway.stopped, gateway.online) {
-        (true, _) => "stopped",
-        (false, false) => "unreachable",
-        (false, true) if has_reported(gateway) => "online",
+        (true, _) => (Mood::Plain, "stopped"),
+        (false, false) => (Mood::Bad, "unreachable"),
+        (false, true) if has_reported(gateway) => (Mood::Good, "online"),
         // A new leader gives every gateway time to report, even one that is long gone.
-        (false, true) => "unknown",
+        (false, true) => (Mood::Watch, "unknown"),
     }
 }
 

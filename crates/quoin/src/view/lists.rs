@@ -40,10 +40,9 @@ pub(crate) fn managers(managers: &[v1::Manager], paint: Paint, indent: usize) ->
     let row = |manager: &v1::Manager| {
         let role = words::manager_role(manager.role());
         let role = match (manager.leader, manager.reachable) {
-            (true, _) => paint.mood(Mood::Good, "leader"),
-            (false, true) if manager.role() == v1::ManagerRole::Voter => paint.mood(Mood::Good, role),
-            (false, true) => paint.mood(Mood::Watch, role),
-            (false, false) => paint.mood(Mood::Bad, &format!("{role}, unreachable")),
+            (true, _) => "leader".to_owned(),
+            (false, true) => role.to_owned(),
+            (false, false) => format!("{role}, unreachable"),
         };
         let mut directory = short(&manager.directory);
         if !manager.replaces.is_empty() {
@@ -56,7 +55,7 @@ pub(crate) fn managers(managers: &[v1::Manager], paint: Paint, indent: usize) ->
         vec![
             id,
             manager.address.clone(),
-            role,
+            paint.mood(words::manager_state(manager).0, &role),
             last_seen(manager.silent_ms),
             behind,
             words::build(&manager.version),
@@ -69,18 +68,15 @@ pub(crate) fn managers(managers: &[v1::Manager], paint: Paint, indent: usize) ->
 
 /// A node's health, coloured, and what else keeps new copies away.
 pub(crate) fn node_health(node: &v1::Node, paint: Paint) -> String {
-    let word = words::node_health(node.health());
-    let health = match node.health() {
-        v1::NodeHealth::Online => paint.mood(Mood::Good, word),
+    let (mood, word) = words::node_health(node.health());
+    let text = match node.health() {
+        v1::NodeHealth::Online | v1::NodeHealth::Unspecified => word.to_owned(),
         v1::NodeHealth::Unreachable => {
-            let silent = human(Duration::from_millis(node.last_heartbeat_age_ms));
-            paint.mood(Mood::Bad, &format!("{word} for {silent}"))
+            format!("{word} for {}", human(Duration::from_millis(node.last_heartbeat_age_ms)))
         }
-        v1::NodeHealth::Refused | v1::NodeHealth::Faulty => {
-            paint.mood(Mood::Bad, &format!("{word}: {}", node.detail))
-        }
-        v1::NodeHealth::Unspecified => paint.mood(Mood::Watch, word),
+        v1::NodeHealth::Refused | v1::NodeHealth::Faulty => format!("{word}: {}", node.detail),
     };
+    let health = paint.mood(mood, &text);
     let mode = match (&node.drain, node.mode()) {
         (Some(drain), _) if drain.copies > 0 => format!("draining, {} left", drain.copies),
         (Some(_), _) => "drained".to_owned(),
@@ -153,14 +149,10 @@ pub(crate) fn gateways(gateways: &[v1::Gateway], paint: Paint, indent: usize) ->
         |text: &str| if text.is_empty() { "-".to_owned() } else { text.escape_debug().to_string() };
     let row = |gateway: &v1::Gateway| {
         let has_reported = words::has_reported(gateway);
-        let mood = match (gateway.online, has_reported) {
-            (true, true) => Mood::Good,
-            (true, false) => Mood::Watch,
-            (false, _) => Mood::Bad,
-        };
+        let (mood, state) = words::gateway_state(gateway);
         let mut row = vec![
             gateway.id.clone(),
-            paint.mood(mood, words::gateway_state(gateway)),
+            paint.mood(mood, state),
             reported(&gateway.host),
             gateway.attached_volumes.to_string(),
             if mood == Mood::Good { gateway.clients.to_string() } else { "-".to_owned() },

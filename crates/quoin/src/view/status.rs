@@ -17,7 +17,7 @@ pub(crate) fn render(status: &ClusterStatus, paint: Paint) -> String {
     let names = node_names(status);
     let mut text = cluster(status, paint);
     push_section(&mut text, paint, "managers", &managers_summary(status), &managers(status, paint));
-    let online = status.nodes.iter().filter(|node| words::node_health(node.health()) == "online").count();
+    let online = status.nodes.iter().filter(|node| node.health() == NodeHealth::Online).count();
     let summary = format!("{online} of {} online", status.nodes.len());
     let is_troubled = |node: &Node| node.health() != NodeHealth::Online || node.drain.is_some();
     let nodes =
@@ -144,16 +144,11 @@ fn managers(status: &ClusterStatus, paint: Paint) -> String {
         .managers
         .iter()
         .map(|manager| {
-            let state = match (manager.reachable, manager.leader) {
-                _ if manager.role() == ManagerRole::Waiting => paint.mood(Mood::Watch, "not a member"),
-                (false, _) => paint.mood(Mood::Bad, "unreachable"),
-                (true, true) => paint.mood(Mood::Good, "leader"),
-                (true, false) => paint.mood(Mood::Good, "follower"),
-            };
+            let (mood, state) = words::manager_state(manager);
             let applied = manager.applied_index.to_string();
             vec![
                 manager.id.to_string(),
-                state,
+                paint.mood(mood, state),
                 applied,
                 manager.address.clone(),
                 words::build(&manager.version),

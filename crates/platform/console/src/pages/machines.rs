@@ -4,8 +4,8 @@ use super::{FEW_ROWS, ROWS_MAX, Visit, activity, count, overview, performance, r
 use crate::source::Question;
 use crate::view::{Cell, Page, Part, Prose, Section, Table};
 use quoin_api::v1::{
-    ClusterStatus, DiskFigures, DiskWork, Gateway, Manager, ManagerRole, Measurements, MoverStatus, Node,
-    NodeHealth, NodeMode, Stage,
+    ClusterStatus, DiskFigures, DiskWork, Gateway, Manager, Measurements, MoverStatus, Node, NodeHealth,
+    NodeMode, Stage,
 };
 use quoin_diagnosis::states::{self, Mood};
 use quoin_diagnosis::words::{bandwidth, latency_if_known, percent, rate, volume_name};
@@ -21,17 +21,16 @@ pub(super) async fn show(visit: &Visit<'_>, status: &ClusterStatus) -> Page {
 }
 
 fn state(node: &Node) -> Cell {
+    let (mood, word) = states::node_health(node.health());
     let (mood, text) = match node.health() {
         NodeHealth::Online if node.damaged_extents > 0 => (Mood::Watch, "online, with damage".to_owned()),
         NodeHealth::Online if node.filesystem_full => (Mood::Watch, "online, filesystem full".to_owned()),
         NodeHealth::Online if node.disk_is_slow => (Mood::Watch, "online, slow".to_owned()),
-        NodeHealth::Online => (Mood::Good, "online".to_owned()),
-        NodeHealth::Unreachable => (
-            Mood::Bad,
-            format!("unreachable for {}", roughly(Duration::from_millis(node.last_heartbeat_age_ms))),
-        ),
-        NodeHealth::Unspecified => (Mood::Watch, "unknown".to_owned()),
-        health => (Mood::Bad, format!("{}: {}", states::node_health(health), node.detail)),
+        NodeHealth::Online | NodeHealth::Unspecified => (mood, word.to_owned()),
+        NodeHealth::Unreachable => {
+            (mood, format!("{word} for {}", roughly(Duration::from_millis(node.last_heartbeat_age_ms))))
+        }
+        NodeHealth::Refused | NodeHealth::Faulty => (mood, format!("{word}: {}", node.detail)),
     };
     let mode = matches!(node.mode(), NodeMode::Cordoned | NodeMode::Draining)
         .then(|| states::node_mode(node.mode()).to_owned());
@@ -105,15 +104,9 @@ async fn nodes(visit: &Visit<'_>, status: &ClusterStatus) -> Section {
 
 fn managers(all: &[Manager]) -> Section {
     let row = |manager: &Manager| {
-        let state = match (manager.reachable, manager.role()) {
-            (false, _) => (Mood::Bad, "unreachable"),
-            (true, ManagerRole::Waiting) => (Mood::Watch, "not a member"),
-            (true, ManagerRole::Joining) => (Mood::Watch, "joining"),
-            (true, _) => (Mood::Good, if manager.leader { "leader" } else { "follower" }),
-        };
         vec![
             Cell::new(format!("manager {}", manager.id)).note(&manager.address),
-            Cell::state(state).note(&manager.detail),
+            Cell::state(states::manager_state(manager)).note(&manager.detail),
             version(&manager.version),
         ]
     };
@@ -134,13 +127,7 @@ fn gateways(visit: &Visit<'_>, all: &[Gateway]) -> Section {
     all.sort_by_key(|gateway| gateway.online || gateway.stopped);
     let (shown, pager) = visit.paged("machines", "gateways", &all, FEW_ROWS);
     let row = |gateway: &&Gateway| {
-        let state = states::gateway_state(gateway);
-        let mood = match state {
-            "online" => Mood::Good,
-            "stopped" => Mood::Plain,
-            "unreachable" => Mood::Bad,
-            _ => Mood::Watch,
-        };
+        let (mood, state) = states::gateway_state(gateway);
         let clients = Cell::known((mood == Mood::Good).then_some(gateway.clients));
         vec![
             Cell::new(&gateway.id).note(if gateway.machine == gateway.id { "" } else { &gateway.machine }),

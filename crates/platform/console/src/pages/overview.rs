@@ -60,7 +60,7 @@ fn figures(status: &ClusterStatus) -> Part {
         .to("volumes");
     let nodes = status.nodes.iter().filter(|node| node.health() == NodeHealth::Online).count();
     let running = || status.gateways.iter().filter(|gateway| !gateway.stopped);
-    let gateways = running().filter(|gateway| states::gateway_state(gateway) == "online").count();
+    let gateways = running().filter(|gateway| states::gateway_state(gateway).0 == Mood::Good).count();
     let members = || status.managers.iter().filter(|manager| manager.role() != ManagerRole::Waiting);
     Part::Figures(vec![
         ("Volumes", volumes),

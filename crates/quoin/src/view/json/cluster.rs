@@ -143,7 +143,7 @@ impl From<&v1::Gateway> for Gateway {
             commit: words::commit(&gateway.version),
             machine: gateway.machine.clone(),
             host: some(&gateway.host),
-            state: words::gateway_state(gateway),
+            state: words::gateway_state(gateway).1,
             silent_ms: gateway.silent_ms,
         }
     }

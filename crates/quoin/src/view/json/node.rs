@@ -58,7 +58,7 @@ impl From<&v1::Node> for Node {
             zone: node.zone.clone(),
             disk: hex::encode(&node.disk),
             start_count: node.start_count,
-            health: words::node_health(node.health()),
+            health: words::node_health(node.health()).1,
             detail: node.detail.clone(),
             capacity_bytes: node.capacity_bytes,
             used_bytes: node.used_bytes,
