@@ -135,10 +135,11 @@ fn a_snapshot_is_exported_to_a_sparse_file_without_a_gateway_or_not_at_all() {
     let content = fill(&mut live);
     live.write(16 * MIB, &vec![0; 16 << 20]).unwrap();
     roles.quoin(&["snapshot", "create", "db", "monday"]).ok();
-    live.write(0, &[7; 8192]).unwrap();
     roles.until_healthy();
-    roles.kill("gateway-a");
+    // A copy that is in sync may not have got as far as the snapshot. This write needs both of those that remain.
     roles.kill("node-1");
+    live.write_fua(0, &[7; 8192]).unwrap();
+    roles.kill("gateway-a");
 
     let directory = roles.beside("images");
     fs::create_dir(&directory).unwrap();
@@ -160,7 +161,7 @@ fn a_snapshot_is_exported_to_a_sparse_file_without_a_gateway_or_not_at_all() {
         export(&roles, &["db@monday", "--force", "--wait", "1s"]).code(4).stderr.contains("no copy answers")
     );
     assert_eq!((files::entries(&directory).count(), fs::read(&path).unwrap()), (1, b"precious".to_vec()));
-    roles.start_again("storage-node", "node-1");
+    roles.start_again("storage-node", "node-2");
     export(&roles, &["db@monday", "--force"]).ok();
     assert!(fs::read(&path).unwrap() == content);
 }

@@ -250,6 +250,10 @@ fn a_grant_counts_only_for_its_holder_volume_epoch_and_snapshots() {
         };
         (has_data(ask(0).as_ref()), ask(1).is_some())
     };
+    // A snapshot is ready once a majority has it, which need not include this node.
+    until("the node to have the snapshot", PATIENCE, || {
+        if allows(manager.sign(&good).unwrap()).0 { Ok(()) } else { Err("it is not read".to_owned()) }
+    });
     for (grant, expected) in [
         (good.clone(), (true, true)),
         (Grant { holder: "gateway/gateway-1".to_owned(), ..good.clone() }, (false, false)),
