@@ -32,6 +32,11 @@ const OPTIONS: [&str; 9] = [
     "--hide-scrollbars",
     "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1, EXCLUDE localhost",
 ];
+/// Holds the page's updates back, by replacing the function of `console.js` that applies them.
+const HOLD: &str = "window.held ??= { show }; window.show = (next) => { window.held.next = next; };";
+/// Applies the last update that was held back, if this is still the same page.
+const RELEASE: &str = "const { held } = window; delete window.held;
+                       if (held) { window.show = held.show; if (held.next) show(held.next); }";
 
 /// A browser with one tab and a new profile.
 pub struct Browser {
@@ -127,10 +132,15 @@ impl Browser {
     #[track_caller]
     fn with_element(&self, xpath: &str, act: impl Fn(&str) -> Result<Value, String>) {
         until(xpath, PATIENCE, || {
-            let found = self.post("/element", &json!({ "using": "xpath", "value": xpath }));
-            let found =
-                found.map_err(|_| format!("{:?}", self.try_script("return document.body.innerText")))?;
-            act(&format!("/element/{}", found[ELEMENT].as_str().unwrap_or_default()))
+            // An update could move the element from under the pointer, or reuse it for another link.
+            self.try_script(HOLD)?;
+            let done = match self.post("/element", &json!({ "using": "xpath", "value": xpath })) {
+                Ok(found) => act(&format!("/element/{}", found[ELEMENT].as_str().unwrap_or_default())),
+                Err(_) => Err(format!("{:?}", self.try_script("return document.body.innerText"))),
+            };
+            // This may fail while the page is being left, which is no reason to act again.
+            let _ = self.try_script(RELEASE);
+            done
         });
     }
 
@@ -203,16 +213,14 @@ impl Browser {
             self.look(width, 900, theme);
             self.save_picture(&format!("{name}-{look}"), width, theme);
             // The page's own updates would change it under axe's hands.
+            self.script(HOLD);
             let found = self.script(
-                "const fetch = window.fetch;
-                 let resume; const checked = new Promise((resolve) => (resume = resolve));
-                 window.fetch = (...all) => checked.then(() => fetch(...all));
-                 const { violations } = await axe.run({ preload: false, resultTypes: ['violations'] });
-                 window.fetch = fetch; resume();
+                "const { violations } = await axe.run({ preload: false, resultTypes: ['violations'] });
                  const { scrollWidth, clientWidth } = document.documentElement;
                  return violations.flatMap((one) => one.nodes.map((node) => `${one.id}: ${node.html} ${node.failureSummary}`))
                      .concat(scrollWidth > clientWidth ? [`it is ${scrollWidth} pixels wide`] : []);",
             );
+            self.script(RELEASE);
             assert_eq!(found, json!([]), "{name}, {look}");
         }
         self.check_log();
