@@ -73,7 +73,14 @@ fn a_mover_refuses_a_repository_beside_its_copy_and_keeps_the_key_of_one_that_it
         "{url}\n[repositories.copy]\nkey_file = 'key'\nurl = 'file://{}'",
         copy.display()
     ));
+    // The one that opens first is not looked at again for a minute, so that has to be the copy.
+    fs::rename(&main, &away).unwrap();
     let _mover = start_mover(&site, &dev.managers(), "500ms");
+    until("the copy to open", PATIENCE, || {
+        let ran = dev.quoin(&["backup", "list", "--repository", "copy"]);
+        if ran.code == Some(0) { Ok(()) } else { Err(ran.stderr) }
+    });
+    fs::rename(&away, &main).unwrap();
     until_status_says(&dev, "cannot use repository main: it is the same as repository copy");
     until_status_says(&dev, "cannot use repository copy: it is the same as repository main");
     dev.quoin(&["backup", "create", "vol1", "--repository", "main"]).code(1);
