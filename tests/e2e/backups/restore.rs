@@ -3,6 +3,7 @@
 use super::mover::{metric, until_status_says};
 use super::{EXTENT, MIB, write};
 use crate::PATIENCE;
+use crate::sources::until_unused;
 use quoin_e2e::processes::Signal;
 use quoin_e2e::{Dev, Nbd, keys, until};
 use serde_json::Value;
@@ -139,6 +140,7 @@ fn a_restore_in_place_downloads_only_differences_and_can_be_undone() {
     assert!(dev.quoin(&restore).code(1).stderr.contains("disconnect its clients"));
     nbd.flush().unwrap();
     drop(nbd);
+    until_unused(&dev, "vol1");
     assert!(dev.quoin(&restore[..4]).code(1).stderr.contains("not confirmed"));
     // All that differs is in the second backup's own pack.
     let mut older = packs(&dev);
@@ -150,6 +152,7 @@ fn a_restore_in_place_downloads_only_differences_and_can_be_undone() {
     until_unpinned(&dev, 0);
 
     let mark = done["volumes"][0]["undo_snapshot"].as_str().unwrap();
+    until_unused(&dev, "vol1");
     dev.quoin(&["volume", "rollback", "vol1", mark, "--yes", "--wait"]).ok();
     assert_has(&mut dev.nbd(), &later);
 
@@ -199,6 +202,7 @@ fn an_encrypted_backup_is_restored_with_its_newest_key_or_to_another_one() {
     let in_place =
         |to| dev.quoin(&["backup", "restore", "db@monday", "--in-place", "--yes", "--wait", "--to", to]);
     assert!(in_place("other").code(1).stderr.contains("same data key"));
+    until_unused(&dev, "same");
     in_place("same").ok();
     assert_has(&mut open(&dev, "same"), &content);
 }

@@ -1,6 +1,6 @@
 //! What a console on loopback refuses.
 
-use super::quoin;
+use super::{first_link, quoin};
 use crate::PATIENCE;
 use quoin_e2e::console::{Session, address_in, use_link};
 use quoin_e2e::{Dev, http, until};
@@ -10,7 +10,7 @@ const CREATE: &str = "action=create&name=new&size=1GiB&copies=3";
 #[test]
 fn only_its_own_pages_in_a_browser_that_has_logged_in_can_use_it() {
     let dev = Dev::start(&[]);
-    let link = dev.console_link();
+    let link = first_link(&dev);
     let address = address_in(&link);
     let code = format!("link={}", link.rsplit('#').next().unwrap());
     assert_eq!(
