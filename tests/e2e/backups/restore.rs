@@ -23,6 +23,15 @@ pub(super) fn open(dev: &Dev, volume: &str) -> Nbd {
     until("the volume to open", PATIENCE, || dev.try_nbd(volume).map_err(|error| format!("{error:?}")))
 }
 
+/// A gateway that has the volume attached may learn its new size only after `quoin volume resize` has ended.
+pub(super) fn open_grown(dev: &Dev, volume: &str, size_bytes: u64) -> Nbd {
+    until("the gateway to know the new size", PATIENCE, || {
+        let mut nbd = open(dev, volume);
+        nbd.read(size_bytes - 4096, 4096).map_err(|error| error.to_string())?;
+        Ok(nbd)
+    })
+}
+
 fn pins(dev: &Dev) -> Vec<Value> {
     dev.json(&["backup", "list"])["pins"].as_array().unwrap().clone()
 }
@@ -130,7 +139,7 @@ fn a_restore_in_place_downloads_only_differences_and_can_be_undone() {
 
     dev.quoin(&["volume", "resize", "vol1", "--size", "20MiB"]).ok();
     content.resize(20 << 20, 0);
-    let (mut nbd, mut later) = (dev.nbd(), content.clone());
+    let (mut nbd, mut later) = (open_grown(&dev, "vol1", 20 << 20), content.clone());
     for extents in [12..15, 220..222, 300..301] {
         write(&mut nbd, &mut later, extents, 3);
     }

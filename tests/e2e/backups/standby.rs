@@ -1,7 +1,7 @@
 //! Two clusters with one repository: standbys, planned moves, forced promotions and failback.
 
 use super::mover::{metric, until_status_says};
-use super::restore::{assert_has, open, until_unpinned};
+use super::restore::{assert_has, open, open_grown, until_unpinned};
 use super::{EXTENT, write};
 use crate::PATIENCE;
 use crate::sources::until_unused;
@@ -88,7 +88,7 @@ fn a_planned_move_loses_no_write() {
     first.quoin(&["volume", "demote", "db", "--undo"]).ok();
     assert_refuses(&second, &["standby", "promote", "db"], "is not final");
     first.quoin(&["volume", "resize", "db", "--size", "20MiB"]).ok();
-    open(&first, "db").write(19 << 20, b"the last write").unwrap();
+    open_grown(&first, "db", 20 << 20).write(19 << 20, b"the last write").unwrap();
     until_unused(&first, "db");
 
     first.quoin(&["volume", "demote", "db"]).ok();
