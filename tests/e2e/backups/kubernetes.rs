@@ -9,7 +9,6 @@ use quoin_csi::ClaimRecord;
 use quoin_csi::v1::volume_capability::access_mode::Mode;
 use quoin_csi::v1::*;
 use quoin_e2e::csi::{Controller, at_least, call, capability, content_source};
-use quoin_e2e::processes::Signal;
 use quoin_e2e::{Dev, Nbd, until};
 use serde_json::{Value, json};
 use std::fs;
@@ -58,6 +57,13 @@ fn until_ready(plugin: &Controller, id: &str, name: &str) -> Snapshot {
         Ok(snapshot) if snapshot.ready_to_use => Ok(snapshot),
         other => Err(format!("{other:?}")),
     })
+}
+
+fn until_idle(dev: &Dev) {
+    until("all jobs to end", PATIENCE, || {
+        let jobs = run(dev, "backup jobs");
+        if jobs["jobs"] == json!([]) { Ok(()) } else { Err(jobs.to_string()) }
+    });
 }
 
 fn listed(plugin: &Controller, id: &str) -> Vec<Snapshot> {
@@ -190,13 +196,21 @@ fn a_backup_that_is_listed_is_not_ready_unless_its_job_has_succeeded() {
     let plugin = controller(&dev);
     let id = provision(&plugin, claim_request("pvc-1", "shop/db", &[])).unwrap().volume_id;
     let handle = until_ready(&plugin, &id, "first").snapshot_id;
-    let head = objects(&dev, "heads").pop().unwrap();
-    let with_backup = fs::read(&head).unwrap();
+    let before: Vec<_> = ["heads", "manifests"]
+        .into_iter()
+        .flat_map(|folder| objects(&dev, folder))
+        .map(|path| (fs::read(&path).unwrap(), path))
+        .collect();
     plugin.delete_snapshot(&handle).unwrap();
+    until_idle(&dev);
 
-    // Without its heads, the repository lists the deleted backup again.
-    let (heads, away) = (head.parent().unwrap(), dev.beside("heads"));
-    fs::rename(heads, &away).unwrap();
+    // Without its newer heads, the repository lists the deleted backup again, and every job fails.
+    objects(&dev, "heads").into_iter().try_for_each(fs::remove_file).unwrap();
+    for (bytes, path) in before {
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(path, bytes).unwrap();
+    }
+    assert_eq!(backups(&dev), [json!("first")]);
     assert_eq!(listed(&plugin, &handle), []);
     let from = CreateVolumeRequest {
         volume_content_source: content_source(&handle),
@@ -204,16 +218,18 @@ fn a_backup_that_is_listed_is_not_ready_unless_its_job_has_succeeded() {
     };
     refused(provision(&plugin, from), Code::NotFound, "has no");
 
-    // The second job cannot succeed either.
+    // So it looks as if each further job had written its head without getting it accepted.
     assert!(!back_up(&plugin, &id, "first", "local").unwrap().ready_to_use);
-    let jobs = run(&dev, "backup jobs")["jobs"].take();
-    let job = jobs.as_array().unwrap().iter().find(|job| job["name"] == "first").unwrap();
-    dev.signal("mover-1", Signal::STOP);
-    run(&dev, &format!("backup cancel {}", job["job"]));
-    // The repository looks as if the job had written its head before it was cancelled.
-    fs::create_dir(heads).unwrap();
-    fs::write(&head, with_backup).unwrap();
-    dev.signal("mover-1", Signal::CONT);
+    until_idle(&dev);
+    refused(back_up(&plugin, &id, "first", "local"), Code::Aborted, "has failed, and is tried again");
+    until_idle(&dev);
+
+    // While the repository is away, a job stays pending and can be cancelled.
+    let (repository, away) = (dev.dir().join("backups"), dev.beside("away"));
+    fs::rename(&repository, &away).unwrap();
+    let job = run(&dev, "backup create pvc-1@backup-first first --no-wait")["job"].take();
+    run(&dev, &format!("backup cancel {job}"));
+    fs::rename(&away, &repository).unwrap();
     until("the cancellation to be reported", PATIENCE, || match back_up(&plugin, &id, "first", "local") {
         Ok(snapshot) => panic!("{snapshot:?}"),
         Err(status) if status.message().contains("was cancelled") => Ok(()),
