@@ -80,11 +80,24 @@ impl<K: Ord + Clone, V: Send + Sync + 'static> Cache<K, V> {
     where
         F: Future<Output = Result<V, Status>> + Send + 'static,
     {
+        self.get_within(self.patience, key, fetch).await
+    }
+
+    /// The same with another patience. The fetch continues after that, so a later page gets its answer.
+    pub(crate) async fn get_within<F>(
+        &self,
+        mut patience: Duration,
+        key: &K,
+        fetch: impl FnOnce() -> F,
+    ) -> Known<V>
+    where
+        F: Future<Output = Result<V, Status>> + Send + 'static,
+    {
         let Some(entry) = self.entry(key) else {
             let trouble = Some("too many different pages are open".to_owned());
             return Known { last: None, age: Duration::ZERO, is_stale: false, trouble, is_gone: false };
         };
-        let (mut begins, mut patience) = (None, self.patience);
+        let mut begins = None;
         entry.send_if_modified(|state| {
             let lasts = match (&state.last, &state.failure) {
                 (Some((value, _)), None) => (self.lasts)(value),
@@ -194,6 +207,19 @@ mod tests {
         advance(Duration::from_secs(11)).await;
         assert!(cache.get(&1, pending).await.is_stale);
         assert!(cache.get(&1, || ready(Ok(2))).await.is_stale, "it was fetched twice at once");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_page_that_does_not_wait_gets_a_stale_answer_and_the_next_one_a_new_one() {
+        let cache = cache();
+        cache.get(&0, || ready(Ok(1))).await;
+        advance(Duration::from_secs(11)).await;
+        let (answer, answered) = tokio::sync::oneshot::channel();
+        let asked = Instant::now();
+        let known = cache.get_within(BRIEFLY, &0, || async { Ok(answered.await.unwrap()) }).await;
+        assert_eq!((known.last(), known.is_stale, asked.elapsed()), (Some(&1), true, BRIEFLY));
+        answer.send(2).unwrap();
+        assert_eq!(cache.get(&0, pending).await.fresh(), Some(&2));
     }
 
     #[tokio::test(start_paused = true)]

@@ -187,7 +187,10 @@ impl Source {
             .await
     }
 
-    pub(crate) async fn index(&self) -> Known<Index> {
+    /// With many volumes, this takes seconds to fetch, so pages do not wait for it.
+    pub(crate) async fn index(&self, status: &v1::ClusterStatus) -> Known<Index> {
+        let is_large = status.verdict.as_ref().is_some_and(|verdict| verdict.volumes > FEW_VOLUMES as u64);
+        let patience = if is_large { LITTLE_PATIENCE } else { PATIENCE };
         let fetch = |managers: Managers| async move {
             let (mut all, mut after) = (Vec::new(), 0);
             loop {
@@ -200,7 +203,7 @@ impl Source {
                 after = page.next;
             }
         };
-        self.index.get(&(), || fetch(self.managers.clone())).await
+        self.index.get_within(patience, &(), || fetch(self.managers.clone())).await
     }
 
     /// `ids` must not be empty.

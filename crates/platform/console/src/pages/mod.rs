@@ -145,7 +145,7 @@ pub(crate) async fn show(screen: &str, visit: &Visit<'_>) -> (StatusCode, Page) 
     };
     let page = match screen {
         "" => Ok(overview::show(visit, status).await),
-        "volumes" => Ok(volumes::show(visit).await),
+        "volumes" => Ok(volumes::show(visit, status).await),
         "volume" => {
             volume::show(visit, status).await.ok_or("There is no such volume. It may have been deleted.")
         }

@@ -9,7 +9,7 @@ use quoin_diagnosis::words::percent;
 use quoin_types::units::size::Size;
 
 pub(super) async fn show(visit: &Visit<'_>, status: &ClusterStatus) -> Page {
-    let (room, index) = tokio::join!(visit.source.space(), visit.source.index());
+    let (room, index) = tokio::join!(visit.source.space(), visit.source.index(status));
     let (room, index) = (visit.last(&room, "The promised space"), visit.last(&index, "The list of volumes"));
     let mut parts = vec![bar(status, room.map(|(quotas, _)| quotas))];
     parts.extend(

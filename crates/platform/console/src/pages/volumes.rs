@@ -3,7 +3,7 @@
 use super::{ROWS_MAX, Visit, condition, performance, to};
 use crate::source::{Index, Question, Sort};
 use crate::view::{Cell, Link, Page, Part, Section, Style, Table};
-use quoin_api::v1::{Condition, Measurements, VolumeSummary};
+use quoin_api::v1::{ClusterStatus, Condition, Measurements, VolumeSummary};
 use quoin_types::units::size::Size;
 
 const SORTS: [(&str, &str, Sort); 4] = [
@@ -13,8 +13,8 @@ const SORTS: [(&str, &str, Sort); 4] = [
     ("used", "By space used", Sort::Used),
 ];
 
-pub(super) async fn show(visit: &Visit<'_>) -> Page {
-    let index = visit.source.index().await;
+pub(super) async fn show(visit: &Visit<'_>, status: &ClusterStatus) -> Page {
+    let index = visit.source.index(status).await;
     let section = match visit.last(&index, "The list of volumes") {
         None => Section::new("", [Part::unknown()]),
         Some(index) if index.volumes.is_empty() => {
