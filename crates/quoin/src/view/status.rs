@@ -266,6 +266,14 @@ mod tests {
     }
 
     #[test]
+    fn a_manager_that_has_no_vote_yet_is_not_called_a_follower() {
+        let mut status = a_status();
+        status.managers[1].set_role(ManagerRole::Joining);
+        let text = render(&status, Paint::none());
+        assert!(text.contains("joining") && !text.contains("follower"), "{text}");
+    }
+
+    #[test]
     fn movers_are_listed_with_their_repositories_if_there_are_any() {
         assert!(!render(&a_status(), Paint::none()).contains("movers"));
         let silent = MoverStatus { online: false, silent_ms: 12_000, jobs: 0, ..a_mover() };
