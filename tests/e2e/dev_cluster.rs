@@ -1,7 +1,7 @@
 //! `quoin dev` itself: stopping and starting it, and controlling it from another terminal.
 
 use crate::PATIENCE;
-use quoin_e2e::{Dev, processes, quoin, run, until};
+use quoin_e2e::{Dev, http, processes, quoin, run, until};
 
 #[test]
 fn ctrl_c_stops_everything_with_0_and_the_next_start_brings_the_same_data_until_reset() {
@@ -32,6 +32,7 @@ fn ctrl_c_stops_everything_with_0_and_the_next_start_brings_the_same_data_until_
 #[test]
 fn start_stop_and_kill_act_from_another_terminal() {
     let dev = Dev::start(&["--size", "64MiB"]);
+    assert_eq!(http::get(dev.admin("mover-1"), "/readyz").unwrap().0, 200);
     let pid = dev.pid("storage-node-2").unwrap();
     dev.control("kill", "storage-node-2").ok();
     assert!(!processes::runs(pid));
@@ -52,6 +53,7 @@ fn start_stop_and_kill_act_from_another_terminal() {
     dev.control("stop", "gateway-1").ok();
     assert!(dev.try_nbd("vol1").is_err());
     dev.control("start", "gateway-1").ok();
+    assert_eq!(http::get(dev.admin("gateway-1"), "/readyz").unwrap().0, 200);
     let mut nbd = until("the export", PATIENCE, || dev.try_nbd("vol1").map_err(|error| error.to_string()));
     assert_eq!(nbd.read(0, 4096).unwrap(), [1; 4096]);
 

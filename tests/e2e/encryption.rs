@@ -90,13 +90,6 @@ fn write_over_iscsi(dev: &Dev, expected: &mut [u8]) {
 fn no_disk_or_shared_memory_has_what_clients_wrote_and_no_log_has_a_key() {
     let dev = Dev::start(&["--size", "32MiB", "--iscsi", "--iscsi-listen", "127.0.0.1:0"]);
     dev.restart_with("gateway-1", "log", Some("'debug'"));
-    // The managers refuse an encrypted volume while they know of no gateway that could make its key.
-    quoin_e2e::until("the gateway to report", PATIENCE, || {
-        match http::get(dev.admin("gateway-1"), "/readyz")? {
-            (200, _) => Ok(()),
-            (_, why) => Err(why),
-        }
-    });
     keys::provide(&dev.dir().join("keys"), &["tenant-a"]);
     dev.quoin(&["volume", "create", "db", "--size", "32MiB", "--encrypt", "tenant-a"]).ok();
     let (mut nbd, mut expected) = (open(&dev, "db"), vec![0; SIZE]);

@@ -3,7 +3,7 @@
 use crate::PATIENCE;
 use quoin_e2e::files::find;
 use quoin_e2e::manual::{example, shell};
-use quoin_e2e::{Dev, http, program, run, target, until};
+use quoin_e2e::{Dev, program, run, target};
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -22,11 +22,6 @@ fn runs(program: PathBuf) {
     let mut volume = dev.nbd();
     volume.write(0, &[7; 4096]).unwrap();
     assert_eq!(volume.read(0, 4096).unwrap(), [7; 4096]);
-    // A dev cluster is ready when its volume is, whether or not its mover has reported.
-    until("the mover to be ready", PATIENCE, || match http::get(dev.admin("mover-1"), "/readyz")? {
-        (200, _) => Ok(()),
-        (code, why) => Err(format!("{code} {why}")),
-    });
     dev.quoin(&["backup", "create", "vol1"]).ok();
     drop(volume);
     dev.interrupt().ok();

@@ -161,10 +161,8 @@ echo DETACHED
 fn the_manuals_check_passes_on_the_disk_of_a_mounted_filesystem_and_a_kill_detaches_that() {
     let dev = Dev::start(&["--size", "1MiB"]);
     dev.quoin(&["volume", "create", "db", "--size", "32MiB"]).ok();
-    let address = until("the mover to report", PATIENCE, || {
-        dev.status()["movers"][0]["address"].as_str().map(str::to_owned).ok_or_else(String::new)
-    });
-    let (_, mover) = address.rsplit_once(':').unwrap();
+    let status = dev.status();
+    let (_, mover) = status["movers"][0]["address"].as_str().unwrap().rsplit_once(':').unwrap();
     let (managers, gateway) = (dev.managers().replace("127.0.0.1", HOST), dev.nbd_address().port());
     let script = WITH_DISK.replace("MANUAL", &example("docs/operations/backups.md", "e2fsck"));
     let mut guest = Guest::boot(&format!(

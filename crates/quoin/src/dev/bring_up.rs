@@ -48,7 +48,7 @@ impl BringUp {
         Ok(Self { state, client, size, size_was_given, say, deadline: Instant::now() + TIMEOUT })
     }
 
-    /// Returns when a client can use the volume.
+    /// Returns when a client can use the volume, and back it up.
     pub(crate) async fn run(&self) -> Result<Volume, Failure> {
         let leader = self.wait("a leader among the cluster managers", async || self.leader().await).await?;
         self.say.progress(&format!("cluster managers: the leader is {leader}"));
@@ -64,6 +64,9 @@ impl BringUp {
         let export = async || probe::nbd(reachable(gateway.listen), name).await;
         self.wait("the volume's NBD export", export).await?;
         self.wait("a majority of the volume's copies", async || self.available().await).await?;
+        for mover in self.state.of(Role::Mover) {
+            self.wait("the mover", async || probe::http(mover.admin, "/readyz").await).await?;
+        }
         Ok(volume)
     }
 

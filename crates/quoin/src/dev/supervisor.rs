@@ -321,12 +321,12 @@ fn not_running(member: Member) -> Failure {
     Failure::failed(format!("{member} is not running")).hint(format!("`quoin dev start {member}` starts it"))
 }
 
-/// Waits until a process answers at its admin port. The cluster managers may still refuse a storage node after that,
-/// which ends it. So it must also be ready, or the answer says why it is not.
+/// Waits until a process answers at its admin port. The cluster managers may not know it yet, or may still refuse it.
+/// So the other roles must also be ready, or the answer says why they are not.
 async fn up(role: Role, admin: SocketAddr) -> Result<String, String> {
     let deadline = Instant::now() + START_PATIENCE;
     until_ok(admin, "/healthz", deadline).await?;
-    if !matches!(role, Role::StorageNode | Role::Mover) {
+    if role == Role::ClusterManager {
         return Ok(String::new());
     }
     let ready = until_ok(admin, "/readyz", deadline).await;
