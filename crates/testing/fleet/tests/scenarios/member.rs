@@ -414,6 +414,9 @@ fn a_repeated_request_gets_its_first_answer_even_if_it_would_be_refused_by_now()
     group.reply(in_use.clone());
     let ticket = group.ask(delete.clone()).expect_err("the leader waits for the gateway's next report");
     group.network.tick();
+    group.reply(in_use.clone());
+    (0..10).for_each(|_| group.network.tick());
+    assert!(!group.network.answers.contains_key(&ticket), "that report may be older than the request");
     group.reply(in_use);
     group.network.tick();
     assert!(matches!(group.network.answers.remove(&ticket), Some(Answer::Refused(_))));

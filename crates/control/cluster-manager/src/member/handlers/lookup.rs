@@ -102,10 +102,10 @@ pub(super) fn until_unused<R>(
     let Some(in_use) = cx.live.may_be_in_use(volume, since) else { return Ok(None) };
     let is_settled = match &in_use {
         InUse::NotKnownYet { .. } => false,
-        // The clients of an earlier report may have left just before the request, as in a script.
-        InUse::Clients { gateway, .. } => volume
-            .serving()
-            .is_some_and(|held| cx.live.gateway_has_reported_since(gateway, held.instance, since)),
+        // In a script, clients leave just before the request. A report that was on its way then still has them.
+        InUse::Clients { gateway, .. } => volume.serving().is_some_and(|held| {
+            cx.live.gateway_has_reported_since(gateway, held.instance, since.after(cx.live.interval() / 2))
+        }),
         InUse::Silent { .. } => true,
     };
     if !is_settled && cx.has_time_for(TIME_TO_ANSWER) {
