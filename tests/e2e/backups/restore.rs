@@ -234,3 +234,24 @@ fn a_restore_that_is_given_up_is_no_success() {
     });
     until_unpinned(&dev, 0);
 }
+
+#[test]
+fn a_restore_that_is_given_up_while_another_is_awaited_is_no_success() {
+    let mut dev = Dev::start(&["--size", "1MiB"]);
+    for name in ["first", "second"] {
+        dev.quoin(&["volume", "create", name, "--size", "1MiB"]).ok();
+        write(&mut open(&dev, name), &mut vec![0; MIB as usize], 0..1, 1);
+        dev.quoin(&["backup", "create", name, "monday"]).ok();
+    }
+    packs(&dev).iter().for_each(|pack| fs::remove_file(pack).unwrap());
+    lose_cluster(&mut dev);
+    std::thread::scope(|scope| {
+        let waiting = scope.spawn(|| dev.quoin(&["backup", "restore", "--all", "--wait"]));
+        for name in ["second", "first"] {
+            until_status_says(&dev, &format!("a part of backup {name}@monday is lost"));
+            dev.quoin(&["volume", "set", name, "--forget-source", "--yes"]).ok();
+        }
+        let ran = waiting.join().unwrap().code(1);
+        assert!(ran.stderr.contains("the restore of volume second was given up"), "{ran:?}");
+    });
+}

@@ -149,7 +149,7 @@ async fn to_new_volume(
     let creating = create(client, args.request(client, name).await?, backup);
     let mut volume = Progress::spinner(client.output).during(format!("creating {name}"), creating).await?;
     if args.wait {
-        volume = until_filled(client, &volume).await?;
+        volume = until_filled(client, &volume, true).await?;
     }
     let copies = words::count(volume.replicas as usize, "copy", "copies");
     let encrypted =

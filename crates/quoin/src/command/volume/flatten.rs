@@ -33,7 +33,7 @@ pub(crate) async fn run(client: &Client, args: FlattenArgs) -> Result<Report, Fa
     let request = FlattenVolumeRequest { volume: Some(volume.reference()) };
     let mut volume = client.ask(Cluster::flatten_volume, request).await?;
     if args.wait {
-        volume = until_filled(client, &volume).await?;
+        volume = until_filled(client, &volume, volume.restoring().is_some()).await?;
     }
     let text = match volume.source {
         None => format!("flattened {name}: it no longer needs its source\n"),
@@ -42,16 +42,19 @@ pub(crate) async fn run(client: &Client, args: FlattenArgs) -> Result<Report, Fa
     Ok(Report::new(text, json::Volume::from(&volume)))
 }
 
-/// Waits until nothing is left to copy. If the command is interrupted, the copying continues.
-pub(crate) async fn until_filled(client: &Client, volume: &Volume) -> Result<Volume, Failure> {
+/// Waits until nothing is left to copy. If the command is interrupted, the copying continues. Only the caller can
+/// tell whether this is a restore, because one may have been given up before the wait begins.
+pub(crate) async fn until_filled(
+    client: &Client,
+    volume: &Volume,
+    is_restore: bool,
+) -> Result<Volume, Failure> {
     let mut bar = Progress::new(client.output, "{bar:30} {elapsed} {msg}");
-    let (mut was_well_at, mut restore) = (Instant::now(), None);
+    let (mut was_well_at, mut restore) = (Instant::now(), volume.restoring().map(|one| one.id));
     wait_until(async || {
         let now = lookup::get_again(client, volume).await?;
         restore = restore.or(now.restoring().map(|one| one.id));
-        if let Some(restore) = restore
-            && is_given_up(client, &now, restore).await?
-        {
+        if (is_restore || restore.is_some()) && is_given_up(client, &now, restore).await? {
             let message = format!("the restore of volume {} was given up before it was complete", now.name);
             return Err(Failure::failed(message).hint("`quoin events` shows what has happened to the volume"));
         }
@@ -73,9 +76,9 @@ pub(crate) async fn until_filled(client: &Client, volume: &Volume) -> Result<Vol
 }
 
 /// Whether a rollback is taking the place of a restore, or an operator has removed its backup from the volume.
-async fn is_given_up(client: &Client, volume: &Volume, restore: u64) -> Result<bool, Failure> {
+async fn is_given_up(client: &Client, volume: &Volume, restore: Option<u64>) -> Result<bool, Failure> {
     if let Some(source) = volume.source {
-        return Ok(source.snapshot != restore || volume.rollback.is_some());
+        return Ok(restore.is_some_and(|restore| source.snapshot != restore || volume.rollback.is_some()));
     }
     let events = client.ask(Cluster::list_events, ListEventsRequest::default()).await?.events;
     let kinds = events.iter().filter(|event| event.subject == volume.name).map(|event| event.kind.as_str());

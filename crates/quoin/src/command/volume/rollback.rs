@@ -80,7 +80,8 @@ pub(crate) async fn roll_back(
     } else if client.output == Output::Table {
         eprint!("{summary}");
     }
-    let depends = match request.backup.is_some() && !waits {
+    let is_restore = request.backup.is_some();
+    let depends = match is_restore && !waits {
         true => format!(
             "It can be used now, and needs the repository until it is filled: see `quoin volume show {names}`\n"
         ),
@@ -95,7 +96,7 @@ pub(crate) async fn roll_back(
         for plan in &plans {
             let VolumeRef { cluster_id, id } = plan.volume.clone().unwrap_or_default();
             let volume = Volume { cluster_id, id, name: plan.volume_name.clone(), ..Default::default() };
-            flatten::until_filled(client, &volume).await?;
+            flatten::until_filled(client, &volume, is_restore).await?;
         }
     }
     Ok(Report::new(text, to_json(&plans, target, true)))

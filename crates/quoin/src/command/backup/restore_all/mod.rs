@@ -115,7 +115,7 @@ async fn finish(
         all.extend(objects::claim(choice.labels())?.map(|claim| objects::persistent_volume(&volume, &claim)));
     }
     if args.wait {
-        until_filled(client, &volume).await?;
+        until_filled(client, &volume, true).await?;
     }
     Ok(())
 }
