@@ -7,6 +7,11 @@ use quoin_cluster::{Segment, Source, Volume};
 /// How many of a snapshot's dependents are named.
 const DEPENDENTS_MAX: usize = 16;
 
+/// The segments of a volume that a source of it covers.
+pub(crate) fn inherited(source: Source, from: &Volume) -> impl Iterator<Item = &Segment> {
+    from.segments.iter().take(source.size_bytes.div_ceil(from.segment_bytes) as usize)
+}
+
 impl View<'_> {
     /// Adds what only the managers' answers say about sources.
     pub(crate) fn fill_lineage(&self, message: &mut v1::Volume, volume: &Volume) {
@@ -43,6 +48,12 @@ impl View<'_> {
         }
     }
 
+    /// The other volumes that a volume inherits from.
+    pub(crate) fn ancestors(&self, volume: &Volume) -> impl Iterator<Item = (Source, &Volume)> {
+        let with_owner = |source| Some((source, self.state.snapshot_of(&source)?.0));
+        self.state.sources(volume.source).filter_map(with_owner).filter(|(_, from)| from.id != volume.id)
+    }
+
     /// Why some of what a volume inherits cannot be read, in words; `None` if all of it can.
     pub(crate) fn source_trouble(&self, volume: &Volume) -> Option<String> {
         if !self.state.is_whole(volume.source) {
@@ -56,16 +67,13 @@ impl View<'_> {
         }
         // N7: one copy is enough, even if its segment has no majority.
         let is_away = |segment: &Segment| !segment.members().any(|(replica, _)| self.state.is_there(replica));
-        self.state.sources(volume.source).find_map(|source| {
-            let (from, _) = self.state.snapshot_of(&source).filter(|(from, _)| from.id != volume.id)?;
+        self.ancestors(volume).find_map(|(source, from)| {
             let is_online = |node| self.state.nodes().get(node).is_some_and(|node| node.health.is_online());
             let outline = self.state.outline(from);
             if !outline.is_wiped && outline.nodes.iter().all(is_online) {
                 return None;
             }
-            let needed = source.size_bytes.div_ceil(from.segment_bytes) as usize;
-            let name =
-                self.source_name(&source).filter(|_| from.segments.iter().take(needed).any(is_away))?;
+            let name = self.source_name(&source).filter(|_| inherited(source, from).any(is_away))?;
             Some(format!(
                 "no copy of a part of its source {name} is online: what is inherited from there has to wait"
             ))

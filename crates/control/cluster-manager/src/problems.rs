@@ -106,7 +106,8 @@ const NAMED_MAX: usize = 5;
 
 /// Finds the problems.
 pub(crate) fn find(view: &View<'_>, managers: &[v1::Manager], scope: Scope) -> Problems {
-    let suspects = Triage::new(view).suspects();
+    let triage = Triage::new(view);
+    let suspects = triage.suspects();
     let endangered = suspects.iter().filter(|(rank, _)| *rank < Rank::Notable);
     let endangered: Vec<&Volume> = endangered.map(|(_, volume)| *volume).collect();
     let (mut found, volumes) = volumes::find(view, suspects, scope);
@@ -126,7 +127,7 @@ pub(crate) fn find(view: &View<'_>, managers: &[v1::Manager], scope: Scope) -> P
     found.extend(notable(strangers.map(|(who, why)| format!("{who} is refused: {why}")).collect()));
     found.sort_by_key(|finding| finding.rank);
     let healthy = found.iter().all(|finding| finding.rank == Rank::Notable);
-    let verdict = safety::verdict(view, &endangered, healthy);
+    let verdict = safety::verdict(view, &triage, &endangered, healthy);
     Problems { findings: found.into_iter().map(Finding::into_message).collect(), healthy, verdict, volumes }
 }
 

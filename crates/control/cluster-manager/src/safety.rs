@@ -1,10 +1,11 @@
 //! How safe each volume is, and what that means for the cluster, in one sentence.
 
+use crate::lineage::inherited;
 use crate::problems::Triage;
 use crate::view::View;
 use quoin_api::v1::{self, Condition, ReplicaHealth};
 use quoin_cluster::majority::{Tally, halves};
-use quoin_cluster::{Volume, VolumeStage};
+use quoin_cluster::{Segment, Volume, VolumeStage};
 use quoin_types::NodeId;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,23 +24,42 @@ pub(crate) struct Safety {
 }
 
 /// The condition of a volume whose copies are all well.
-fn at_best(volume: &Volume) -> Condition {
-    if volume.settings.replicas >= 3 || volume.may_shrink() {
+fn at_best(view: &View<'_>, volume: &Volume) -> Condition {
+    let has_spare = volume.settings.replicas >= 3 || can_continue_alone(view, volume);
+    if has_spare && view.ancestors(volume).all(|(_, from)| from.settings.replicas > 1) {
         Condition::Safe
     } else {
         Condition::Unprotected
     }
 }
 
+/// C3: that takes a majority of the managers, and one of them may be on the machine that has failed.
+fn can_continue_alone(view: &View<'_>, volume: &Volume) -> bool {
+    volume.may_shrink() && view.state.managers().len() >= 3
+}
+
+/// The nodes whose machines have the last copies of something that a volume inherits. N7: one copy is enough for that.
+fn needed_for_sources(view: &View<'_>, volume: &Volume) -> BTreeSet<NodeId> {
+    let last = |segment: &Segment| {
+        let mut nodes = segment.voters().filter(|copy| view.state.is_there(copy)).map(|copy| copy.node);
+        nodes.next().filter(|first| nodes.all(|other| view.state.stop_together(*first, other)))
+    };
+    view.ancestors(volume).flat_map(|(source, from)| inherited(source, from)).filter_map(last).collect()
+}
+
 impl Safety {
     pub(crate) fn of(view: &View<'_>, triage: &Triage<'_>, volume: &Volume) -> Self {
         if triage.may_endanger(volume) {
-            return Self::examine(view, volume);
+            return Self::examine(view, triage, volume);
         }
-        Self { condition: at_best(volume), good_copies: volume.settings.replicas, needed: BTreeSet::new() }
+        Self {
+            condition: at_best(view, volume),
+            good_copies: volume.settings.replicas,
+            needed: BTreeSet::new(),
+        }
     }
 
-    fn examine(view: &View<'_>, volume: &Volume) -> Self {
+    fn examine(view: &View<'_>, triage: &Triage<'_>, volume: &Volume) -> Self {
         let message = view.volume_with(volume, volume.served_segments());
         let is_at_rest = volume.attachment.is_none() && !volume.dirty;
         let is_good = |copy: &v1::Replica| match copy.health() {
@@ -48,23 +68,28 @@ impl Safety {
         };
         let may_be_good = |copy: &v1::Replica| is_good(copy) || copy.health() == ReplicaHealth::Unknown;
         let is_there = |copy: &v1::Replica| may_be_good(copy) || copy.health() == ReplicaHealth::CatchingUp;
+        let damaged = triage.damaged_on(volume);
+        let is_sound = |copy: &v1::Replica| is_good(copy) && !damaged.contains(&NodeId(copy.node));
         let (mut good_copies, mut needed, mut lacks_majority, mut is_unknown) =
-            (u32::MAX, BTreeSet::new(), false, false);
+            (u32::MAX, needed_for_sources(view, volume), false, false);
         for half in message.segments.iter().flat_map(halves) {
             let count = |counts: &dyn Fn(&v1::Replica) -> bool| Tally::of(half.iter().copied(), counts);
-            good_copies = good_copies.min(count(&is_good).good as u32);
+            let sound = count(&is_sound).good;
+            good_copies = good_copies.min(sound as u32);
+            // Nodes do not say where the damage is, so it may be in the same place on all of them.
+            is_unknown |= !damaged.is_empty() && sound < 2;
             lacks_majority |= !count(&is_there).has_majority();
             is_unknown |= count(&may_be_good) != count(&is_good);
             for node in half.iter().filter(|copy| may_be_good(copy)).map(|copy| NodeId(copy.node)) {
                 let left =
                     count(&|copy| may_be_good(copy) && !view.state.stop_together(node, NodeId(copy.node)));
-                let can_shrink = volume.may_shrink() && left == Tally { good: 1, voters: 2 };
+                let can_shrink = can_continue_alone(view, volume) && left == Tally { good: 1, voters: 2 };
                 needed.extend((!left.has_majority() && !can_shrink).then_some(node));
             }
         }
         let is_unavailable = message.attachment.as_ref().is_some_and(|at| !at.available && !at.steward);
         let lacks_source = !message.source_trouble.is_empty() && volume.standby.is_none();
-        let (is_whole, best) = (good_copies >= volume.settings.replicas, at_best(volume));
+        let (is_whole, best) = (good_copies >= volume.settings.replicas, at_best(view, volume));
         let condition = match volume.stage() {
             VolumeStage::Creating => Condition::Creating,
             // Its clients may well be working.
@@ -90,14 +115,14 @@ struct Census<'a> {
 }
 
 impl<'a> Census<'a> {
-    fn of(view: &View<'a>, suspects: &[&Volume]) -> Self {
+    fn of(view: &View<'a>, triage: &Triage<'_>, suspects: &[&Volume]) -> Self {
         let (mut census, mut examined) = (Self::default(), 0);
         for volume in suspects {
             if examined >= EXAMINED_MAX {
                 return Self { is_incomplete: true, ..census };
             }
             examined += view.state.outline(volume).members;
-            let Safety { condition, needed, .. } = Safety::examine(view, volume);
+            let Safety { condition, needed, .. } = Safety::examine(view, triage, volume);
             *census.counts.entry(condition).or_default() += 1;
             let nodes = needed
                 .iter()
@@ -140,7 +165,7 @@ impl<'a> Census<'a> {
             }
             Condition::Unknown => format!("It is not known whether {some_lower} {are} safe."),
             Condition::Degraded => {
-                format!("Any one machine can still fail, but {some} {are} short of copies.")
+                format!("{some} {are} short of good copies, but can still lose any one machine.")
             }
             _ => format!("{some} {are} still being created."),
         };
@@ -153,32 +178,38 @@ fn volumes(count: u64) -> String {
 }
 
 /// Whether the data is safe. `suspects` are the volumes that may be endangered, worst first.
-pub(crate) fn verdict(view: &View<'_>, suspects: &[&Volume], is_healthy: bool) -> v1::Verdict {
+pub(crate) fn verdict(
+    view: &View<'_>,
+    triage: &Triage<'_>,
+    suspects: &[&Volume],
+    is_healthy: bool,
+) -> v1::Verdict {
     let (mut all, mut unprotected) = (0, 0);
     for volume in view.state.volumes().values().filter(|volume| !volume.deleting) {
         all += 1;
-        unprotected += u64::from(at_best(volume) == Condition::Unprotected);
+        unprotected += u64::from(at_best(view, volume) == Condition::Unprotected);
     }
     let safe = "any one machine can fail without affecting clients";
-    let (condition, text) = Census::of(view, suspects).trouble().unwrap_or_else(|| match unprotected {
-        _ if all == 0 && !is_healthy => {
-            (Condition::Degraded, "There are no volumes, and the cluster needs attention.".to_owned())
-        }
-        _ if all == 0 => (Condition::Safe, "The cluster is ready, and has no volumes yet.".to_owned()),
-        _ if !is_healthy => (
-            Condition::Degraded,
-            "All volumes have their copies, but the cluster needs attention.".to_owned(),
-        ),
-        0 => (Condition::Safe, format!("Your data is safe: {safe}.")),
-        _ if unprotected == all => (
-            Condition::Unprotected,
-            "No volume was given enough copies to survive the failure of a machine.".to_owned(),
-        ),
-        _ => (
-            Condition::Unprotected,
-            format!("Except for {} with too few copies, {safe}.", volumes(unprotected)),
-        ),
-    });
+    let (condition, text) =
+        Census::of(view, triage, suspects).trouble().unwrap_or_else(|| match unprotected {
+            _ if all == 0 && !is_healthy => {
+                (Condition::Degraded, "There are no volumes, and the cluster needs attention.".to_owned())
+            }
+            _ if all == 0 => (Condition::Safe, "The cluster is ready, and has no volumes yet.".to_owned()),
+            _ if !is_healthy => (
+                Condition::Degraded,
+                "All volumes have their copies, but the cluster needs attention.".to_owned(),
+            ),
+            0 => (Condition::Safe, format!("Your data is safe: {safe}.")),
+            _ if unprotected == all => (
+                Condition::Unprotected,
+                "No volume was given enough copies to survive the failure of a machine.".to_owned(),
+            ),
+            _ => (
+                Condition::Unprotected,
+                format!("Except for {} with too few copies, {safe}.", volumes(unprotected)),
+            ),
+        });
     v1::Verdict { condition: condition.into(), text, volumes: all, unprotected }
 }
 

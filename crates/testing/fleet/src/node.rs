@@ -24,6 +24,8 @@ pub struct Node {
     pub space_since: u64,
     /// What is wrong with it although it reports.
     pub defect: Option<Defect>,
+    /// How many damaged extents it reports, by the id of the volume.
+    pub damaged: BTreeMap<u64, u64>,
     /// Whether it serves snapshots, which older versions do not.
     pub knows_readers: bool,
     /// Whether it is new enough to keep wrapped keys.
@@ -70,6 +72,7 @@ impl Node {
         Self {
             refused: None,
             defect: None,
+            damaged: BTreeMap::new(),
             knows_readers: true,
             knows_encryption: true,
             space: BTreeMap::new(),
@@ -161,6 +164,8 @@ impl Node {
                 space: std::mem::take(&mut self.space),
                 disk_stuck_ms: disk_stuck_ms.unwrap_or(0),
                 reads_fail_ms,
+                damaged_extents: self.damaged.values().sum(),
+                damaged_volumes: self.damaged.clone(),
                 capacity_bytes: self.who.capacity_bytes,
                 machine: self.who.machine.clone(),
                 inspected: self

@@ -6,12 +6,14 @@ use crate::live::GatewayReport;
 use crate::view::View;
 use quoin_cluster::{Outline, Volume, VolumeStage};
 use quoin_types::collections::HashSet;
-use quoin_types::{GatewayId, NodeId};
+use quoin_types::{GatewayId, NodeId, VolumeId};
 use std::collections::HashMap;
 
 /// What is the same for all volumes.
 pub(crate) struct Triage<'a> {
     absent: HashSet<NodeId>,
+    /// The nodes that report damage in each volume.
+    damaged: HashMap<VolumeId, Vec<NodeId>>,
     online: HashMap<&'a GatewayId, &'a GatewayReport>,
     view: View<'a>,
 }
@@ -23,7 +25,15 @@ impl<'a> Triage<'a> {
             .nodes()
             .values()
             .filter(|node| !node.health.is_online() || view.fault_of(node).is_some());
+        let mut damaged: HashMap<VolumeId, Vec<NodeId>> = HashMap::new();
+        for node in view.state.nodes().values() {
+            for volume in view.live.node_report(node).iter().flat_map(|report| report.damaged_volumes.keys())
+            {
+                damaged.entry(VolumeId(*volume)).or_default().push(node.id);
+            }
+        }
         Self {
+            damaged,
             absent: absent.map(|node| node.id).collect(),
             online: view.live.online_gateways().collect(),
             view: *view,
@@ -49,8 +59,24 @@ impl<'a> Triage<'a> {
         self.rank(volume, self.view.state.outline(volume)).is_some_and(|rank| rank < Rank::Notable)
     }
 
+    /// The nodes on which a volume has damage that is not repaired yet.
+    pub(crate) fn damaged_on(&self, volume: &Volume) -> &[NodeId] {
+        self.damaged.get(&volume.id).map_or(&[], Vec::as_slice)
+    }
+
     fn rank(&self, volume: &Volume, outline: &Outline) -> Option<Rank> {
-        self.suspect(volume, outline).into_iter().chain(sources::suspect(&self.view, volume)).min()
+        let has_weak_source =
+            self.view.ancestors(volume).any(|(_, from)| self.lacks_copies(self.view.state.outline(from)));
+        let exposed = (has_weak_source || !self.damaged_on(volume).is_empty()).then_some(Rank::Endangered);
+        [self.suspect(volume, outline), sources::suspect(&self.view, volume), exposed]
+            .into_iter()
+            .flatten()
+            .min()
+    }
+
+    fn lacks_copies(&self, outline: &Outline) -> bool {
+        outline.is_weak
+            || !self.absent.is_empty() && outline.nodes.iter().any(|node| self.absent.contains(node))
     }
 
     fn suspect(&self, volume: &Volume, outline: &Outline) -> Option<Rank> {
@@ -66,9 +92,7 @@ impl<'a> Triage<'a> {
                 }
             }
         };
-        let lacks_nodes =
-            || !self.absent.is_empty() && outline.nodes.iter().any(|node| self.absent.contains(node));
-        if may_be_behind || outline.is_weak || outline.stage != VolumeStage::Ready || lacks_nodes() {
+        if may_be_behind || outline.stage != VolumeStage::Ready || self.lacks_copies(outline) {
             return Some(Rank::Endangered);
         }
         let is_lossy = volume.is_newly_salvaged()

@@ -68,10 +68,14 @@ fn verdict(volume: &VolumeSummary) -> Prose {
     let text = match volume.condition() {
         Condition::Stalled => "This volume cannot be used now. Its clients have to wait.",
         Condition::AtRisk => "This volume works, but it would stop if a further machine failed.",
-        Condition::Unknown | Condition::Unspecified => "The state of this volume's copies is not known.",
-        Condition::Degraded => "A copy is missing or behind, but any one machine can still fail.",
+        Condition::Unknown | Condition::Unspecified => {
+            "It is not known whether enough of this volume's copies are good."
+        }
+        Condition::Degraded => "A copy is missing, behind or damaged, but any one machine can still fail.",
         Condition::Creating => "This volume is being created.",
-        Condition::Unprotected => "This volume was given too few copies to survive the failure of a machine.",
+        Condition::Unprotected => {
+            "This volume's data has too few copies to survive the failure of a machine."
+        }
         Condition::Safe => "This volume is safe: any one machine can fail without affecting its clients.",
     };
     Prose::new(condition(volume.condition()).0, text)

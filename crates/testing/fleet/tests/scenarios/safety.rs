@@ -66,3 +66,63 @@ fn a_repair_shows_its_progress_until_it_ends() {
     fleet.until(10 * MINUTE, |fleet| repairs(fleet) == v1::Repairs::default());
     fleet.until(MINUTE, |fleet| copies_on(fleet, 1) == 0);
 }
+
+#[test]
+fn a_volume_with_damage_is_not_safe() {
+    let mut fleet = start(Layout { nodes: 3, gateways: 1, volumes: 2, attached: 2, ..USUAL });
+    fleet.nodes[0].damaged.insert(1, 1);
+    fleet.run(2 * SECOND);
+    assert_eq!(summaries(&mut fleet, Vec::new()), [(Condition::Degraded, 2), (Condition::Safe, 3)]);
+    assert_eq!(verdict(&fleet).1, "1 volume is short of good copies, but can still lose any one machine.");
+    fleet.nodes[1].damaged.insert(1, 1);
+    fleet.run(2 * SECOND);
+    assert_eq!(verdict(&fleet).0, Condition::Unknown);
+    fleet.nodes.iter_mut().for_each(|node| node.damaged.clear());
+    fleet.until(MINUTE, |fleet| verdict(fleet).0 == Condition::Safe);
+}
+
+/// A clone with five copies of a volume with so many, and its id.
+fn with_clone_of(copies: u32) -> (Fleet, u64) {
+    let mut fleet = start(Layout { nodes: 5, ..lineage::SMALL });
+    create(&mut fleet, "db", copies, None).unwrap();
+    lineage::snapshot(&mut fleet, "db", "monday").unwrap();
+    let mut request = lineage::cloning("test", "db@monday");
+    request.volume.as_mut().unwrap().replicas = 5;
+    let id = fleet.call(request).unwrap().id;
+    lineage::rest(&mut fleet);
+    (fleet, id)
+}
+
+#[test]
+fn a_clone_is_no_safer_than_what_it_inherits() {
+    let (mut fleet, id) = with_clone_of(1);
+    assert_eq!(summaries(&mut fleet, vec![id]), [(Condition::Unprotected, 5)]);
+
+    let (mut fleet, id) = with_clone_of(2);
+    assert_eq!(summaries(&mut fleet, vec![id]), [(Condition::Safe, 5)]);
+    let holder = segments(&fleet)[0].voters().next().unwrap().node;
+    fleet.nodes[holder.0 as usize - 1].kill();
+    fleet.run(5 * SECOND);
+    assert_eq!(summaries(&mut fleet, vec![id]), [(Condition::AtRisk, 4)]);
+}
+
+#[test]
+fn a_volume_that_may_continue_with_one_copy_is_only_safe_with_three_managers() {
+    let directory = MemDir::new();
+    lineage::SMALL.write(&directory);
+    let mut fleet = Fleet::open(lineage::SMALL, Box::new(directory));
+    fleet.until(MINUTE, is_healthy);
+    let (name, size_bytes) = ("db".to_owned(), 1 << 30);
+    fleet
+        .call(v1::CreateVolumeRequest {
+            name,
+            size_bytes,
+            replicas: 2,
+            min_replicas: 1,
+            ..Default::default()
+        })
+        .unwrap();
+    assert_eq!(summaries(&mut fleet, Vec::new()), [(Condition::Unprotected, 2)]);
+    (0..2).for_each(|_| fleet.add_manager(Box::new(MemDir::new())));
+    fleet.until(MINUTE, |fleet| verdict(fleet).0 == Condition::Safe);
+}
