@@ -72,3 +72,53 @@ fn only_its_own_pages_in_a_browser_that_has_logged_in_can_use_it() {
     let open = dev.quoin(&["console", "--listen", "0.0.0.0:0"]).code(2).stderr;
     assert!(open.contains("only on loopback"), "{open}");
 }
+
+#[track_caller]
+fn until_shown(session: &Session, screen: &str, words: &str) -> String {
+    until(words, PATIENCE, || {
+        let page = session.get(screen).text();
+        if page.contains(words) { Ok(page) } else { Err(page) }
+    })
+}
+
+/// The parameters of the first link to an action.
+#[track_caller]
+fn link_to(session: &Session, screen: &str, action: &str) -> String {
+    let start = format!("action={action}&");
+    let page = until_shown(session, screen, &start);
+    page[page.find(&start).unwrap()..].split('"').next().unwrap().replace("&#38;", "&")
+}
+
+#[test]
+fn a_rollback_warns_as_its_command_does_and_a_snapshot_that_was_taken_again_is_left_alone() {
+    let dev = Dev::start(&["--size", "1MiB"]);
+    let session = Session::begin(&first_link(&dev));
+    quoin(&dev, "volume create log --size 1MiB");
+    quoin(&dev, "snapshot create vol1 log nightly");
+    let [roll_back, delete] =
+        ["roll-back", "delete-snapshot"].map(|one| link_to(&session, "volume?id=1", one));
+    let review = session.get(&format!("do?{roll_back}")).text();
+    assert!(
+        review.contains("write its old caches back") && review.contains("may not fit together"),
+        "{review}"
+    );
+
+    quoin(&dev, "snapshot delete vol1 nightly");
+    quoin(&dev, "snapshot create vol1 nightly");
+    for form in [format!("{roll_back}&typed=vol1"), format!("{delete}&typed=nightly")] {
+        let refused = session.post("do", &form).text();
+        assert!(refused.contains("belongs to another snapshot now"), "{refused}");
+    }
+    assert!(dev.quoin(&["snapshot", "list", "vol1"]).ok().stdout.contains("nightly"));
+}
+
+#[test]
+fn a_volume_shows_its_own_backups_and_not_those_of_its_name() {
+    let dev = Dev::start(&["--size", "1MiB"]);
+    let session = Session::begin(&first_link(&dev));
+    quoin(&dev, "backup create vol1 monday");
+    quoin(&dev, "volume rename vol1 old");
+    quoin(&dev, "volume create vol1 --size 1MiB");
+    until_shown(&session, "volume?id=1", "action=restore&");
+    until_shown(&session, "volume?id=2", "This volume has no backups.");
+}

@@ -100,7 +100,8 @@ const ACTIONS: [Action; 16] = [
             "Roll back a volume",
             &[],
             "This gives {volume} the contents of its snapshot {snapshot}. What it contains now is kept in a new snapshot, \
-         so that you can go back. The volume must have no clients.",
+         so that you can go back. The volume must have no clients. Stop any virtual machine or iSCSI host that is only \
+         disconnected, because it would write its old caches back.",
             "volume rollback {volume} {snapshot} --yes",
         ),
     ),
@@ -177,8 +178,19 @@ const ACTIONS: [Action; 16] = [
 ];
 
 /// The parameters of links. `id` is that of `volume`, or else of `node`.
-const SUBJECT: [&str; 9] =
-    ["action", "id", "volume", "snapshot", "source", "backup", "series", "repository", "node"];
+const SUBJECT: [&str; 11] = [
+    "action",
+    "id",
+    "volume",
+    "snapshot",
+    "snapshot_id",
+    "source",
+    "backup",
+    "series",
+    "repository",
+    "node",
+    "caution",
+];
 
 /// An action, and what the browser has said about it.
 pub(crate) struct Asked<'a> {
@@ -207,6 +219,23 @@ impl<'a> Asked<'a> {
     /// The name and id of the volume that it is done to.
     pub(crate) fn volume(&self) -> Option<(&str, u64)> {
         Some((self.params.text("volume"), self.params.number("id"))).filter(|(name, _)| !name.is_empty())
+    }
+
+    /// The same for a snapshot of that volume.
+    pub(crate) fn snapshot(&self) -> Option<(&str, u64)> {
+        Some((self.params.text("snapshot"), self.params.number("snapshot_id")))
+            .filter(|(name, _)| !name.is_empty())
+    }
+
+    /// What the command would warn of on a terminal.
+    pub(crate) fn caution(&self) -> Option<&'static str> {
+        match self.params.text("caution") {
+            "group" => {
+                Some("This snapshot was taken of other volumes too. They may not fit together afterwards.")
+            }
+            "damaged" => Some("A check has found damage in this backup. Reading the lost parts will fail."),
+            _ => None,
+        }
     }
 
     /// What it is done to, for people.

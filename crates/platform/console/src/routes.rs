@@ -215,22 +215,26 @@ impl Site {
         self.commands.check(&words).map(|()| words)
     }
 
+    /// Commands go by names, which may have been reused since the page was opened.
+    async fn check_names(&self, asked: &Asked<'_>) -> Result<(), Trouble> {
+        let Some((name, id)) = asked.volume() else { return Ok(()) };
+        let now = self.source.volume_named(name).await;
+        let now = now.map_err(|status| Trouble::new(quoin_rpc::Refusal::from(&status).message))?;
+        let (name, kind) = match asked.snapshot() {
+            _ if now.id != id => (name, "volume"),
+            Some((name, id)) if now.snapshots.iter().any(|one| one.name == name && one.id != id) => {
+                (name, "snapshot")
+            }
+            _ => return Ok(()),
+        };
+        Err(Trouble::new(format!("The name {name} belongs to another {kind} now, so nothing was changed.")))
+    }
+
     async fn act(&self, params: &Params, session: &Session) -> Result<Response, Trouble> {
         let asked = Asked::read(params).ok_or_else(|| Trouble::new("There is no such action."))?;
         let words = self.check(&asked)?;
         asked.check_confirmation()?;
-        if let Some((name, id)) = asked.volume() {
-            let now = self
-                .source
-                .id_of(name)
-                .await
-                .map_err(|status| Trouble::new(quoin_rpc::Refusal::from(&status).message))?;
-            if now != id {
-                return Err(Trouble::new(format!(
-                    "The name {name} belongs to another volume now, so nothing was changed."
-                )));
-            }
-        }
+        self.check_names(&asked).await?;
         let managers = session.managers.clone();
         let outcome = self.run(move |commands| commands.run(&words, managers)).await;
         self.source.expire();

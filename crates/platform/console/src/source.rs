@@ -4,6 +4,7 @@ use crate::cache::{Cache, Known};
 use quoin_api::v1::{self, Condition, MeasureRequest, Measurements, VolumeOrder, VolumeSummary};
 use quoin_mover::Listed;
 use quoin_rpc::{Attempt, Managers, Refusal, list_backups};
+use quoin_types::hex;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tonic::{Response, Status};
@@ -132,7 +133,7 @@ pub(crate) struct Source {
     events: Cache<(), Vec<v1::Event>>,
     space: Cache<(), (v1::Quotas, v1::Capacity)>,
     jobs: Cache<(), Vec<v1::BackupJobStatus>>,
-    /// By the volume's name, which is empty for all, and by the last job that has ended.
+    /// By the series, which is empty for all, and by the last job that has ended.
     backups: Cache<(String, u64), Backups>,
 }
 
@@ -220,10 +221,10 @@ impl Source {
             .await
     }
 
-    /// The id of the volume that has this name now.
-    pub(crate) async fn id_of(&self, name: &str) -> Result<u64, Status> {
+    /// The volume that has this name now.
+    pub(crate) async fn volume_named(&self, name: &str) -> Result<v1::Volume, Status> {
         let request = v1::GetVolumeRequest { name: name.to_owned(), volume: None };
-        Ok(self.ask(request, |mut to, request| async move { to.get_volume(request).await }).await?.id)
+        self.ask(request, |mut to, request| async move { to.get_volume(request).await }).await
     }
 
     pub(crate) async fn measure(&self, question: Question) -> Known<Measurements> {
@@ -266,18 +267,22 @@ impl Source {
         self.jobs.get(&(), || async { Ok(reply.await?.jobs) }).await
     }
 
-    /// The backups of volumes that have had this name, or of all if it is empty. A volume's list is fetched again
-    /// as soon as one of its jobs is done.
+    /// The backups of a volume, whatever its name was, or else all. A volume's list is fetched again as soon as
+    /// one of its jobs is done.
     pub(crate) async fn backups(
         &self,
-        volume: &str,
+        volume: Option<&v1::Volume>,
         movers: &[v1::MoverStatus],
         jobs: &[v1::BackupJobStatus],
     ) -> Known<Backups> {
         let jobs = jobs.iter().filter_map(|status| status.job.as_ref());
-        let done = jobs.filter(|job| job.stage() == v1::BackupJobStage::Done && job.volume == volume);
-        let key = (volume.to_owned(), done.map(|job| job.id).max().unwrap_or(0));
-        self.backups.get(&key, || backups(self.managers.clone(), volume.to_owned(), movers.to_vec())).await
+        let done = jobs.filter(|job| {
+            job.stage() == v1::BackupJobStage::Done && volume.is_some_and(|volume| volume.id == job.volume_id)
+        });
+        let series = volume
+            .map_or_else(String::new, |volume| format!("{}.{}", hex::encode(&volume.cluster_id), volume.id));
+        let key = (series.clone(), done.map(|job| job.id).max().unwrap_or(0));
+        self.backups.get(&key, || backups(self.managers.clone(), series, movers.to_vec())).await
     }
 }
 
@@ -292,13 +297,13 @@ async fn summaries(
 
 async fn backups(
     managers: Managers,
-    volume: String,
+    series: String,
     movers: Vec<v1::MoverStatus>,
 ) -> Result<Backups, Status> {
     let names = movers.iter().flat_map(|mover| &mover.repositories).map(|repository| repository.name.clone());
     let mut backups = Backups::default();
     for name in names.collect::<BTreeSet<_>>() {
-        if let Err(status) = add_repository(&managers, &name, &volume, &mut backups).await {
+        if let Err(status) = add_repository(&managers, &name, &series, &mut backups).await {
             backups
                 .troubles
                 .push(format!("The repository {name} cannot be listed: {}", Refusal::from(&status).message));
@@ -311,14 +316,14 @@ async fn backups(
 async fn add_repository(
     managers: &Managers,
     name: &str,
-    volume: &str,
+    series: &str,
     backups: &mut Backups,
 ) -> Result<(), Status> {
     let request = v1::FindRepositoryRequest { name: name.to_owned() };
     let found =
         managers.call(request, |mut to, request| async move { to.find_repository(request).await }).await?;
     let request =
-        v1::ListBackupsRequest { repository_id: found.id, series: String::new(), volume: volume.to_owned() };
+        v1::ListBackupsRequest { repository_id: found.id, series: series.to_owned(), volume: String::new() };
     for series in list_backups(managers.security(), &found.addresses, request).await?.series {
         let listed =
             Listed::from_message(series).ok_or_else(|| Status::unknown("its movers run a later version"))?;

@@ -11,6 +11,7 @@ pub(crate) fn show(asked: Option<&Asked<'_>>, trouble: Option<&Trouble>) -> Page
     let mut parts =
         Vec::from_iter(trouble.map(|trouble| Part::Text(Prose::new(Mood::Bad, sentence(&trouble.message)))));
     parts.extend(trouble.and_then(|trouble| trouble.hint.as_deref()).map(|hint| Part::text(sentence(hint))));
+    parts.extend(asked.and_then(Asked::caution).map(|text| Part::Text(Prose::new(Mood::Watch, text))));
     let mut page = Page {
         is_form: true,
         ..Page::new("", asked.map_or("That did not work", |asked| asked.action.title))

@@ -18,7 +18,7 @@ pub(super) async fn show(visit: &Visit<'_>, status: &ClusterStatus) -> Page {
         Vec::from_iter(unfinished(jobs, None).map(|table| Section::new("Running or failed", [table])));
     let parts = match status.movers.is_empty() {
         true => vec![Part::empty(NO_MOVER)],
-        false => list(visit, &visit.source.backups("", &status.movers, jobs).await, None),
+        false => list(visit, &visit.source.backups(None, &status.movers, jobs).await, None),
     };
     sections.push(
         Section::new("All backups", parts)
@@ -33,7 +33,7 @@ pub(super) async fn of_volume(visit: &Visit<'_>, status: &ClusterStatus, volume:
     }
     let known = visit.source.jobs().await;
     let jobs = visit.last(&known, "The list of backup jobs").map_or(&[][..], Vec::as_slice);
-    let backups = visit.source.backups(&volume.name, &status.movers, jobs).await;
+    let backups = visit.source.backups(Some(volume), &status.movers, jobs).await;
     let open = status
         .movers
         .iter()
@@ -77,14 +77,14 @@ fn list(visit: &Visit<'_>, known: &Known<Backups>, volume: Option<&Volume>) -> V
     );
     let row = |backup: &&Backup| {
         let name = format!("{}@{}", backup.volume, backup.name);
-        let restore = visit.action(
-            "Restore",
-            "restore",
-            &[("backup", &name), ("repository", &backup.repository), ("series", &backup.series)],
-        );
+        let mut subject =
+            vec![("backup", name.as_str()), ("repository", &backup.repository), ("series", &backup.series)];
+        subject.extend(backup.is_damaged.then_some(("caution", "damaged")));
+        let restore = visit.action("Restore", "restore", &subject);
         vec![
             if backup.is_damaged { Cell::state((Mood::Bad, name)).note("damaged") } else { Cell::new(name) },
-            Cell::new(&backup.repository),
+            // Volumes with the same name can only be told apart by their series.
+            Cell::new(&backup.repository).note(if volume.is_none() { &backup.series } else { "" }),
             when(backup.created_unix_ms),
             Cell::new(Size(backup.data_bytes)),
             Cell::actions(restore),

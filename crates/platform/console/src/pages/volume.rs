@@ -171,13 +171,16 @@ fn snapshots(visit: &Visit<'_>, volume: &Volume) -> Section {
         } else {
             Mood::Watch
         };
-        let (this, source) =
-            (("snapshot", snapshot.name.as_str()), format!("{}@{}", volume.name, snapshot.name));
+        let (id, source) = (snapshot.id.to_string(), format!("{}@{}", volume.name, snapshot.name));
+        let this = |text, name, more: Option<(&str, &str)>| {
+            let subject = [("snapshot", snapshot.name.as_str()), ("snapshot_id", &id)];
+            action(visit, volume, text, name, &[&subject, more.as_slice()].concat())
+        };
+        let caution = snapshot.group.is_some_and(|group| group.members > 1).then_some(("caution", "group"));
         let actions = [
-            action(visit, volume, "Clone", "clone", &[this, ("source", &source)]).filter(|_| is_ready),
-            action(visit, volume, "Roll back", "roll-back", &[this]).filter(|_| is_ready),
-            action(visit, volume, "Delete", "delete-snapshot", &[this])
-                .map(|link| link.styled(Style::Dangerous)),
+            this("Clone", "clone", Some(("source", &source))).filter(|_| is_ready),
+            this("Roll back", "roll-back", caution).filter(|_| is_ready),
+            this("Delete", "delete-snapshot", None).map(|link| link.styled(Style::Dangerous)),
         ];
         let policy = if snapshot.policy.is_empty() {
             String::new()
