@@ -150,6 +150,11 @@ fn a_full_filesystem_stops_no_reads_or_overwrites_and_free_space_is_used_again()
     let written = write_all(&mut nbd, 1);
     assert!(written.len() > 64 && written.len() < VOLUME_MIB as usize, "{}", written.len());
     until_status(&dev, true);
+    until("the failed writes to be counted", PATIENCE, || {
+        let said = dev.quoin(&["volume", "why-slow", "vol1", "--last", "1h"]).stdout;
+        let failed = VOLUME_MIB - written.len() as u64;
+        if said.contains(&format!("{failed} of its requests failed")) { Ok(()) } else { Err(said) }
+    });
     let plugin = Controller::start(&dev.managers(), &dev.beside("csi.sock"), &[]);
     let create = || plugin.create("more", 64 << 20, &capability(None, Mode::SingleNodeWriter));
     let refused = create().unwrap_err();

@@ -183,6 +183,8 @@ impl Period for Measured {
         add_each(&mut self.requests, &other.requests, Requests::add);
         add_each(&mut self.latencies, &other.latencies, |sum, more| add(sum, *more));
         add(&mut self.full_us, other.full_us);
+        add(&mut self.failed_no_space, other.failed_no_space);
+        add(&mut self.failed_damaged, other.failed_damaged);
         for more in &other.copies {
             match self.copies.binary_search_by_key(&more.node, |copy| copy.node) {
                 Ok(index) => self.copies[index].add(more),

@@ -34,6 +34,8 @@ pub enum Cause {
     Quick,
     /// They were quick on average, but are much slower at the end of the time than at its beginning.
     Slowing,
+    /// It is not slow, but some of its requests have failed.
+    Failing,
     /// Too few of its copies could be reached.
     NoMajority,
     /// Requests are unanswered, so their stages are not known yet.
@@ -67,6 +69,7 @@ impl Cause {
             Self::Idle => "idle",
             Self::Quick => "quick",
             Self::Slowing => "slowing",
+            Self::Failing => "failing",
             Self::NoMajority => "no_majority",
             Self::Stuck => "stuck",
             Self::Limit => "limit",
@@ -162,6 +165,11 @@ impl<'a> Evidence<'a> {
         match diagnosis.cause {
             Cause::Network => self.look_for_busy_threads(diagnosis),
             Cause::Disk => self.look_for_neighbours(diagnosis),
+            Cause::Idle | Cause::Quick
+                if self.recent.failed_no_space > 0 || self.recent.failed_damaged > 0 =>
+            {
+                diagnosis.cause = Cause::Failing;
+            }
             Cause::NotReported => {
                 let is_old = |copy: &&CopyTimes| copy.answers == 0 && copy.decided > 0;
                 diagnosis.nodes = self.recent.copies.iter().filter(is_old).map(|copy| copy.node).collect();

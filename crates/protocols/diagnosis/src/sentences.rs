@@ -20,8 +20,13 @@ pub(crate) fn without_figures(diagnosis: &mut Diagnosis, name: &str, gateway: Op
 pub(crate) fn with_figures(diagnosis: &mut Diagnosis, name: &str, evidence: &Evidence<'_>) {
     diagnosis.conclusion = conclusion(diagnosis, name, evidence);
     let lagging = diagnosis.lagging.iter().filter_map(|(node, cause)| lag(*node, *cause, evidence));
-    let is_by_stage = !matches!(diagnosis.cause, Cause::Quick | Cause::Slowing | Cause::Stuck | Cause::Idle);
+    let is_by_stage = !matches!(
+        diagnosis.cause,
+        Cause::Quick | Cause::Slowing | Cause::Stuck | Cause::Idle | Cause::Failing
+    );
     let details = [
+        failed(evidence.recent.failed_no_space, "its disks were full"),
+        failed(evidence.recent.failed_damaged, "no copy in reach had the data undamaged"),
         if diagnosis.cause == Cause::Slowing { trend(name, evidence) } else { latencies(evidence) },
         share(evidence).filter(|_| is_by_stage),
         full(evidence),
@@ -57,6 +62,7 @@ fn conclusion(diagnosis: &Diagnosis, name: &str, evidence: &Evidence<'_>) -> Str
         Cause::Slowing => {
             return format!("{name} was quick on average in {}, but has become slower.", window(evidence));
         }
+        Cause::Failing => return format!("Some requests of {name} have failed in {}.", window(evidence)),
         Cause::Quick => return format!("Quoin answers the requests of {name} quickly."),
         Cause::NoMajority if !figures.unavailable.is_empty() => {
             return format!("{name} cannot answer: {}.", figures.unavailable);
@@ -100,6 +106,10 @@ fn load(user: &DiskUser) -> String {
         false => (user.reads, "reads", user.read_bytes),
     };
     format!("{count} {what} a second ({})", bandwidth(bytes, 1000))
+}
+
+fn failed(count: u64, because: &str) -> Option<String> {
+    (count > 0).then(|| format!("{count} of its requests failed because {because}."))
 }
 
 fn latencies(evidence: &Evidence<'_>) -> Option<String> {
@@ -166,6 +176,7 @@ fn advice(cause: Cause, name: &str) -> Option<String> {
             "If it seems slow, look at the client: its filesystem, its queue depth, and its way to the gateway.".to_owned()
         }
         Cause::NoMajority | Cause::Stuck => "`quoin status` shows which copies do not answer.".to_owned(),
+        Cause::Failing => "`quoin status` shows which disks are full or damaged.".to_owned(),
         Cause::Limit => format!("`quoin volume limit {name}` changes the limits."),
         Cause::Source => format!("That ends when it is filled; for a clone, `quoin volume flatten {name}` does that."),
         Cause::Gateway => {

@@ -126,3 +126,16 @@ fn a_backlog_belongs_to_what_slows_the_copies_and_a_busy_thread_is_not_the_netwo
     all.disks[1].busy_percent = 97;
     assert_eq!(of(&all).conclusion, "db is slow because node-2 is short of processor time.");
 }
+
+#[test]
+fn a_volume_whose_requests_fail_is_not_called_quick_or_idle() {
+    let quick = measurements(Stage::Sync, 100, [(50, 50); 3]);
+    let mut idle = quick.clone();
+    idle.volumes[0].recent = Some(Measured::default());
+    for (mut all, cause) in [(quick, Cause::Failing), (idle, Cause::Failing), (slow_disks(), Cause::Disk)] {
+        all.volumes[0].recent.as_mut().unwrap().failed_no_space = 7;
+        let diagnosis = of(&all);
+        assert_eq!(diagnosis.cause, cause);
+        assert_eq!(diagnosis.details[0], "7 of its requests failed because its disks were full.");
+    }
+}

@@ -10,7 +10,7 @@ use super::reply::ClientOperation;
 use quoin_api::measured::{LATENCY_BUCKETS, Period, latency_bucket};
 use quoin_api::v1::{CopyTimes, Measured, RequestKind, Requests, Stage, TimedRequest, VolumeFigures};
 use quoin_diagnosis::History;
-use quoin_replication::writer::TimedAnswer;
+use quoin_replication::writer::{Failure, TimedAnswer};
 use quoin_types::collections::HashMap;
 use quoin_types::{Moment, NodeId};
 use std::cmp::Reverse;
@@ -71,6 +71,8 @@ struct Counters {
     latencies: [u32; LATENCY_BUCKETS],
     copies: HashMap<NodeId, CopyTimes>,
     full_us: u64,
+    failed_no_space: u64,
+    failed_damaged: u64,
 }
 
 impl Counters {
@@ -80,11 +82,15 @@ impl Counters {
             latencies: [0; LATENCY_BUCKETS],
             copies: HashMap::default(),
             full_us: 0,
+            failed_no_space: 0,
+            failed_damaged: 0,
         }
     }
 
     fn is_empty(&self) -> bool {
-        self.copies.is_empty() && self.full_us == 0 && self.requests.iter().all(|sums| sums.count == 0)
+        self.copies.is_empty()
+            && [self.full_us, self.failed_no_space, self.failed_damaged] == [0; 3]
+            && self.requests.iter().all(|sums| sums.count == 0)
     }
 
     fn to_message(&self) -> Measured {
@@ -102,6 +108,8 @@ impl Counters {
             latencies: self.latencies[..used].iter().copied().map(u64::from).collect(),
             copies,
             full_us: self.full_us,
+            failed_no_space: self.failed_no_space,
+            failed_damaged: self.failed_damaged,
         }
     }
 }
@@ -202,7 +210,17 @@ impl Meter {
         }
     }
 
-    /// A request has been answered.
+    /// A request has failed. That is often quick, and must not look like good service.
+    #[cold]
+    pub(super) fn failed(&mut self, failure: Failure) {
+        match failure {
+            Failure::NoSpace => self.current.failed_no_space += 1,
+            Failure::Damaged | Failure::DamagedInReach => self.current.failed_damaged += 1,
+            Failure::Fenced | Failure::NoSnapshot | Failure::SnapshotDeleted => {}
+        }
+    }
+
+    /// A request has succeeded.
     #[inline]
     pub(super) fn answered(&mut self, arrival: &Arrival, has_source: bool) {
         let latency_us = self.now.micros_since(arrival.arrived);

@@ -848,7 +848,10 @@ impl Volume {
         let Some(mut open) = self.requests.remove(&request) else { return };
         self.in_flight_bytes -= open.memory_bytes;
         if !self.fenced && !matches!(open.verdict, Some(Reply::Withdrawn)) {
-            self.meter.answered(&open.arrival, self.source.is_some());
+            match open.failure {
+                None => self.meter.answered(&open.arrival, self.source.is_some()),
+                Some(failure) => self.meter.failed(failure),
+            }
         }
         if let Some(verdict) = open.verdict {
             return self.replies.push((open.ticket, Ok(verdict)));

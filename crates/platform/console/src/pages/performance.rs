@@ -91,7 +91,7 @@ pub(super) async fn of_volume(visit: &Visit<'_>, volume: &Volume) -> Vec<Section
     let mood = match diagnosis.cause {
         Cause::Quick => Mood::Good,
         Cause::Idle | Cause::Detached => Mood::Plain,
-        Cause::NoMajority | Cause::Stuck => Mood::Bad,
+        Cause::NoMajority | Cause::Stuck | Cause::Failing => Mood::Bad,
         _ => Mood::Watch,
     };
     let mut parts = vec![Part::Text(Prose::new(mood, diagnosis.conclusion))];

@@ -70,6 +70,7 @@ fn period(measured: &Measured, all: &Measurements) -> Value {
         "requests": Value::from_iter(kinds),
         "p99_us": measured.p99_us(),
         "full_us": measured.full_us,
+        "failed": { "no_space": measured.failed_no_space, "damaged": measured.failed_damaged },
         "copies": Value::from_iter(copies),
     })
 }
