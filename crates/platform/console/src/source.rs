@@ -1,6 +1,7 @@
 //! The questions that pages ask the managers and movers.
 
 use crate::cache::{Cache, Known};
+use quoin_api::measured::MEMBERS_ANSWER_WITHIN;
 use quoin_api::v1::{self, Condition, MeasureRequest, Measurements, VolumeOrder, VolumeSummary};
 use quoin_mover::Listed;
 use quoin_rpc::{Attempt, Managers, Refusal, list_backups};
@@ -239,9 +240,14 @@ impl Source {
             }
             Question::Disks(nodes) => MeasureRequest { nodes, ..live },
         };
-        self.measurements
-            .get(&question, || self.ask(request, |mut to, request| async move { to.measure(request).await }))
-            .await
+        let fetch = |managers: Managers| async move {
+            managers
+                .call_slow(MEMBERS_ANSWER_WITHIN, request, |mut to, request| async move {
+                    to.measure(request).await
+                })
+                .await
+        };
+        self.measurements.get(&question, || fetch(self.managers.clone())).await
     }
 
     /// The oldest first.

@@ -5,7 +5,10 @@ use crate::v1::{
 };
 use quoin_types::EXTENT_BYTES;
 use std::cmp::Reverse;
+use std::time::Duration;
 
+/// How long the leader waits for members to answer a question.
+pub const MEMBERS_ANSWER_WITHIN: Duration = Duration::from_secs(3);
 /// The number of entries in [`Measured::latencies`]. The last one begins above an hour.
 pub const LATENCY_BUCKETS: usize = 112;
 /// The most entries in [`DiskWork::users`].

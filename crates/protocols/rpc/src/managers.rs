@@ -139,7 +139,22 @@ impl Managers {
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        self.race(request, |link, id, request| method(attempt(link, id), request)).await
+        self.race(ASK_NEXT_AFTER, request, |link, id, request| method(attempt(link, id), request)).await
+    }
+
+    /// Like [`Managers::call`], for a method that may take this long even if the manager is well. Asking the next one
+    /// any sooner would make the leader do the work twice.
+    pub async fn call_slow<Q: Clone, T, F>(
+        &self,
+        takes: Duration,
+        request: Q,
+        method: impl Fn(Attempt, Q) -> F,
+    ) -> Result<T, Status>
+    where
+        F: Future<Output = Result<Response<T>, Status>>,
+    {
+        self.race(takes + ASK_NEXT_AFTER, request, |link, id, request| method(attempt(link, id), request))
+            .await
     }
 
     /// Asks the manager at this address, and no other, to describe itself.
@@ -160,7 +175,7 @@ impl Managers {
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        self.race(request, |link, id, request| {
+        self.race(ASK_NEXT_AFTER, request, |link, id, request| {
             method(AgentClient::with_interceptor(link, id.clone()), request)
         })
         .await
@@ -178,11 +193,12 @@ impl Managers {
         let client = |link, id: &RequestId| {
             IdentityClient::with_interceptor(link, id.clone()).max_decoding_message_size(ANSWER_BYTES_MAX)
         };
-        self.race(request, |link, id, request| method(client(link, id), request)).await
+        self.race(ASK_NEXT_AFTER, request, |link, id, request| method(client(link, id), request)).await
     }
 
     async fn race<Q: Clone, T, F>(
         &self,
+        ask_next_after: Duration,
         request: Q,
         method: impl Fn(Link, &RequestId, Q) -> F,
     ) -> Result<T, Status>
@@ -198,7 +214,7 @@ impl Managers {
                 let answer = method(link.clone(), &id, request.clone());
                 attempts.push(async move { (peers.accept(&peer, &link, answer.await).await, peer) });
             }
-            let Ok(Some((answer, peer))) = tokio::time::timeout(ASK_NEXT_AFTER, attempts.next()).await else {
+            let Ok(Some((answer, peer))) = tokio::time::timeout(ask_next_after, attempts.next()).await else {
                 continue;
             };
             match answer {
@@ -397,4 +413,25 @@ macro_rules! ask {
 pub fn is_unreachable(status: &Status) -> bool {
     matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled)
         || std::error::Error::source(status).is_some()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::cell::Cell;
+
+    #[tokio::test(start_paused = true)]
+    async fn the_next_manager_is_only_asked_when_a_slow_method_is_overdue() {
+        let managers = Managers::new(&["127.0.0.1:1", "127.0.0.1:2"].map(str::to_owned)).unwrap();
+        for (seconds, expected) in [(3, 1), (4, 2)] {
+            let asked = Cell::new(0);
+            let method = |_, ()| async {
+                asked.set(asked.get() + 1);
+                tokio::time::sleep(Duration::from_secs(seconds)).await;
+                Ok(Response::new(()))
+            };
+            managers.call_slow(Duration::from_secs(3), (), method).await.unwrap();
+            assert_eq!(asked.get(), expected);
+        }
+    }
 }

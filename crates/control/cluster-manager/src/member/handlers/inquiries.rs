@@ -6,15 +6,13 @@ use super::{Context, Next, Refused, Step, TIME_TO_ANSWER, Trigger, Until};
 use crate::live::{Inquiry, Presence};
 use crate::view::{View, nodes_of};
 use prost::Message;
+use quoin_api::measured::MEMBERS_ANSWER_WITHIN;
 use quoin_api::v1;
 use quoin_cluster::{Node, RefusalKind, State};
 use quoin_types::identity::{Principal, Role};
 use quoin_types::{GatewayId, NodeId, VolumeId};
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
-/// How long the members may take to answer.
-const PATIENCE: Duration = Duration::from_secs(3);
 /// The most volumes, and the most nodes, that a request names.
 const NAMED_MAX: usize = 100;
 const LAST_MS: std::ops::RangeInclusive<u64> = 1000..=3 * 3_600_000;
@@ -92,7 +90,7 @@ fn inquire<R>(
             })?
         }
     };
-    if cx.live.awaits_answers(id, PATIENCE) && cx.has_time_for(TIME_TO_ANSWER) {
+    if cx.live.awaits_answers(id, MEMBERS_ANSWER_WITHIN) && cx.has_time_for(TIME_TO_ANSWER) {
         return Ok(Step::Wait(Until::Answered(id)));
     }
     let inquiry = cx.live.end_inquiry(id);
