@@ -183,7 +183,11 @@ fn the_tutorial_backs_up_drills_and_restores() {
     let commands: Vec<&str> = examples.lines().filter_map(|line| line.strip_prefix("$ ")).collect();
     let addresses = format!("export QUOIN_MANAGER={} QUOIN_GATEWAY={}", dev.managers(), dev.nbd_address());
     let said = shell(&dev.beside(""), &format!("{addresses}\n{}", commands.join("\n")), PATIENCE).ok().stdout;
-    assert!(said.contains("demo@first has passed its drill"), "{said}");
+    for words in
+        ["created backup demo@first", "demo@first has passed its drill", "again from backup demo@first"]
+    {
+        assert!(said.contains(words) && examples.contains(words), "{words}: {said}");
+    }
     dev.quoin(&["volume", "show", "demo"]).code(3);
     assert!(dev.try_nbd("again").unwrap().read(0, 1 << 20).unwrap() == content);
 }
