@@ -7,11 +7,19 @@ use std::collections::BTreeSet;
 
 /// The epochs that were given to stewards.
 #[derive(Default)]
-pub(super) struct Stewards(BTreeSet<Epoch>);
+pub(crate) struct Stewards(BTreeSet<Epoch>);
 
 impl Stewards {
     pub(super) fn volume_is(&mut self, volume: &Volume) {
         self.0.extend(volume.attachment.iter().filter(|at| at.purpose.is_steward()).map(|at| at.epoch));
+    }
+
+    /// C6: rebuilt managers may give out an epoch again if no disk has promised it.
+    pub(crate) fn forget_above(&mut self, promised: Epoch) {
+        if self.0.last().is_some_and(|epoch| *epoch > promised) {
+            quoin_types::mark!("steward.epoch_lost_in_rebuild");
+        }
+        self.0.retain(|epoch| *epoch <= promised);
     }
 
     pub(super) fn asks_for_lease(&self, replica: ReplicaId, epoch: Epoch) -> Result<(), String> {

@@ -28,7 +28,7 @@ pub(crate) struct VolumeObserver {
     pub(crate) readings: Readings,
     pub(super) unflushed: Unflushed,
     pub(super) writers: Writers,
-    pub(super) stewards: Stewards,
+    pub(crate) stewards: Stewards,
     pub(super) windows: Windows,
     pub(super) eras: Eras,
     /// The snapshots of its final backups.

@@ -87,6 +87,9 @@ impl World {
         let rebuilt = rebuild(&inventories, 0)?;
         self.trace.line(self.now, || format!("rebuilt {:?} from {inventories:?}", rebuilt.state.volumes()));
         self.check_found(&rebuilt.volumes)?;
+        for volume in rebuilt.state.volumes().values() {
+            self.observer.of(volume.id).stewards.forget_above(volume.epoch);
+        }
         self.note_rebuild(&rebuilt.state, &inventories);
         let ids = [self.id_random.bytes_16(), self.id_random.bytes_16()];
         Ok(Survivor::with_state(&self.managers.members[0].directory, rebuilt.state)?
