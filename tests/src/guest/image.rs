@@ -33,7 +33,8 @@ const PROGRAMS: [&str; 14] = [
 /// The longest time that any program called here may take.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// The guest's `/init`: prepares the system and runs the script.
+/// The guest's `/init`: prepares the system and runs the script. Its error output goes to the console, because logs and
+/// progress lines would break into the lines that the test waits for.
 const INIT: &str = r#"#!/bin/busybox sh
 export PATH=/usr/sbin:/usr/bin:/sbin:/bin HOME=/ LC_ALL=C
 /bin/busybox mkdir -p /dev /proc /sys /run /tmp /mnt /usr/sbin /usr/bin /sbin
@@ -45,8 +46,9 @@ ip link set lo up; ip addr add 10.0.2.15/24 dev eth0; ip link set eth0 up; ip ro
 exec </dev/ttyS1 >/dev/ttyS1 2>&1
 stty raw -echo
 echo "GUEST begins"
-sh -e /script
+sh -e /script 2>/dev/console
 echo "GUEST ends $?"
+stty raw # waits until that line is sent
 sync
 poweroff -f
 "#;

@@ -220,7 +220,7 @@ impl Drop for Guest {
                 let lines: Vec<_> = text.lines().collect();
                 eprintln!(
                     "---- the end of its {log}:\n{}",
-                    lines[lines.len().saturating_sub(40)..].join("\n")
+                    lines[lines.len().saturating_sub(100)..].join("\n")
                 );
             }
         }
