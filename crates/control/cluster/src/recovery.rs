@@ -37,10 +37,13 @@ impl State {
     pub fn recover(&mut self, history: HistoryId, survivor: Manager, unix_ms: u64) -> u64 {
         let epochs = self.volumes.values().map(|volume| volume.epoch.0).max().unwrap_or_default();
         let (replicas_after, far) = (self.counters.replica, JUMP + scatter(history));
+        // C7: an earlier recovery may have started from the same state. Epochs and revisions must be above those that it
+        // has led to, and neither rises as often as once in a microsecond.
+        let unix_us = unix_ms.saturating_mul(1000);
         let recovery = Recovery {
             replicas_after,
             replicas_to: replicas_after + far,
-            epochs_from: epochs.max(self.first_epoch().0) + JUMP,
+            epochs_from: (epochs.max(self.first_epoch().0) + JUMP).max(unix_us),
             // C7: counting is not enough, because this state may not know of an earlier recovery from another manager's
             // directory. The clock is not enough, because it may be wrong.
             rank: unix_ms.max(self.history_rank().saturating_add(1)),
@@ -65,7 +68,7 @@ impl State {
         // The survivor is the only manager, so all managers know what it knows.
         self.format = Format::NEWEST;
         self.history = Some(history);
-        self.revision += JUMP;
+        self.revision = (self.revision + JUMP).max(unix_us);
         // A state that was rebuilt has no managers yet, and has its own event.
         if !self.managers.is_empty() {
             let number = survivor.number.to_string();

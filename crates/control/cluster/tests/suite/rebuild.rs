@@ -3,12 +3,13 @@
 use crate::repair::after;
 use proptest::prelude::*;
 use quoin_api::v1::{self, Catalog, FoundReplica, Inventory, Roster, RosterNode};
-use quoin_cluster::commands::{AbortChange, RegisterNode};
+use quoin_cluster::commands::{AbortChange, Attach, RegisterNode};
 use quoin_cluster::planner::repair::plan;
 use quoin_cluster::rebuild::{Condition, Unfit, rebuild};
 use quoin_cluster::{Command, Manager, Node, Replica, State, apply};
 use quoin_types::{
-    ClusterId, DataKeyId, DiskId, HistoryId, KeyId, NodeId, ReplicaId, ReplicaRole, WrappedKey,
+    ClusterId, DataKeyId, DiskId, GatewayId, HistoryId, InstanceId, KeyId, NodeId, ReplicaId, ReplicaRole,
+    WrappedKey,
 };
 
 const SEGMENT: u64 = 1 << 16;
@@ -317,14 +318,43 @@ fn a_second_rebuild_does_not_give_out_the_ids_of_the_first() {
     assert_eq!(second.unwanted_on(NodeId(1), DiskId([1; 16]), &[of_the_first]), []);
 }
 
+/// The state after another recovery from this one.
+fn again(state: &State, history: u8, unix_ms: u64) -> State {
+    let (mut state, manager) =
+        (state.clone(), Manager { number: 1, address: String::new(), directory: None });
+    state.recover(HistoryId([history; 16]), manager, unix_ms);
+    State::decode(&state.encode()).unwrap()
+}
+
+#[test]
+fn a_second_recovery_from_the_same_state_continues_above_the_first() {
+    const NOW_MS: u64 = 1_800_000_000_000;
+    let attach = |state: &mut State| {
+        let command = Command::Attach(Attach {
+            volume: "db".to_owned(),
+            gateway: GatewayId("gw".to_owned()),
+            instance: InstanceId([1; 16]),
+            expected_epoch: state.volume_named("db").unwrap().epoch,
+            knows_sources: true,
+        });
+        apply(state, &command).unwrap();
+        state.volume_named("db").unwrap().epoch
+    };
+    let saved = recovered(&disks(3, 3), 1);
+    let once = again(&saved, 2, NOW_MS);
+    let twice = again(&once, 3, NOW_MS + 5000);
+    for mut first in [once, twice] {
+        let used = (0..5).map(|_| attach(&mut first)).max().unwrap();
+        let mut second = again(&saved, 4, NOW_MS + 10_000);
+        let next = attach(&mut second);
+        assert!(next > used, "epoch {next} after {used}");
+        assert!(second.revision() > first.revision(), "members would ignore its views and revocations");
+        assert!(next.0 < 1 << 53, "readers of JSON would round it");
+    }
+}
+
 #[test]
 fn each_recovery_supersedes_all_that_came_before() {
-    let again = |state: &State, history: u8, unix_ms: u64| {
-        let (mut state, manager) =
-            (state.clone(), Manager { number: 1, address: String::new(), directory: None });
-        state.recover(HistoryId([history; 16]), manager, unix_ms);
-        State::decode(&state.encode()).unwrap()
-    };
     let history = |state: &State| state.ranked_history().unwrap();
     let mut disks = disks(3, 3);
     let first = recovered(&disks, 9);
