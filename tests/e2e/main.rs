@@ -48,6 +48,7 @@ mod policies;
 mod postgres;
 mod real_image;
 mod rebuild;
+mod recoveries;
 mod released;
 mod repair;
 mod restart;

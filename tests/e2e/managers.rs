@@ -134,7 +134,7 @@ fn restart_nodes_and_gateway(roles: &mut Roles, meanwhile: impl FnOnce(&mut Role
     roles.start_again("gateway", "gateway-1");
 }
 
-fn until_it_succeeds(roles: &Roles, command: &[&str]) {
+pub(crate) fn until_it_succeeds(roles: &Roles, command: &[&str]) {
     until("the managers to carry out a command", PATIENCE, || {
         let ran = roles.quoin(command);
         if ran.code == Some(0) { Ok(()) } else { Err(ran.stderr) }
@@ -149,6 +149,8 @@ fn abandoned_managers_do_not_take_the_cluster_back() {
     let address = roles.start_gateway("gateway-1");
     roles.quoin(&["volume", "create", "old", "--size", "16MiB"]).ok();
     Nbd::open(address, "old").unwrap().write_fua(0, &[1; 4096]).unwrap();
+    // Only a leader is sure to know the volume.
+    until_it_succeeds(&roles, &["manager", "transfer-leader", "1"]);
     ["manager-2", "manager-3", "manager-1"].iter().for_each(|manager| roles.kill(manager));
     let directory = roles.beside("data/manager-1").display().to_string();
     run(&mut quoin(&["manager", "recover", "--data-dir", &directory, "--yes"]), PATIENCE).ok();

@@ -6,7 +6,7 @@ use quoin_e2e::{Load, Nbd, Ran, Roles, keys, until};
 use serde_json::Value;
 use std::fs;
 
-const MANAGERS: [&str; 3] = ["manager-1", "manager-2", "manager-3"];
+pub(crate) const MANAGERS: [&str; 3] = ["manager-1", "manager-2", "manager-3"];
 pub(crate) const NODES: [&str; 3] = ["node-1", "node-2", "node-3"];
 
 fn path(roles: &Roles, name: &str) -> String {

@@ -112,7 +112,9 @@ impl View<'_> {
             replica.detail = format!("unknown: gateway {gateway} no longer reports");
         } else if awaits_majority {
             replica.set_health(v1::ReplicaHealth::Unknown);
-            replica.detail = "it answers, but cannot be checked without a majority".to_owned();
+            let obstacle = reported.map(|copy| copy.detail.as_str()).filter(|detail| !detail.is_empty());
+            replica.detail =
+                obstacle.unwrap_or("it answers, but cannot be checked without a majority").to_owned();
         } else if let Some(reported) = reported {
             replica.set_health(reported.health.into());
             replica.resync_done_bytes = reported.resync_done_bytes;

@@ -44,7 +44,9 @@ impl Segment {
             return self.voters[index].fail(reason);
         }
         self.voters[index].enter(Stage::Opened(report));
-        let is_over = |obstacle: &mut Obstacle| matches!(obstacle, Obstacle::NotCreated | Obstacle::NoAnswer);
+        let is_over = |obstacle: &mut Obstacle| {
+            matches!(obstacle, Obstacle::NotCreated | Obstacle::HigherGeneration | Obstacle::NoAnswer)
+        };
         self.voters[index].progress.obstacle.take_if(is_over);
         match self.phase {
             Phase::Opening { .. } => self.decide(now, links),
@@ -143,6 +145,10 @@ impl Segment {
             // The learner's node may not know yet that it must create the replica.
             Refusal::UnknownReplica if !self.voters[index].role().votes() => {
                 self.voters[index].progress.obstacle = Some(Obstacle::NotCreated);
+                self.pause(index, now);
+            }
+            Refusal::HigherGeneration(_) => {
+                self.voters[index].progress.obstacle = Some(Obstacle::HigherGeneration);
                 self.pause(index, now);
             }
             Refusal::UnknownReplica | Refusal::OtherSegment => {

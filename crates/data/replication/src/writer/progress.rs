@@ -19,6 +19,8 @@ pub enum Obstacle {
     NoRoom,
     /// Its storage node does not know it.
     NotCreated,
+    /// It knows a higher generation (rule C1). That only lasts if the managers were recovered from an older state.
+    HigherGeneration,
     /// Its storage node was disconnected because it did not answer.
     NoAnswer,
     /// Its storage node was disconnected because the others had its writes long before.
@@ -36,6 +38,9 @@ impl fmt::Display for Obstacle {
         match self {
             Obstacle::NoRoom => write!(f, "its disk has no room for the rest"),
             Obstacle::NotCreated => write!(f, "its storage node has not created it yet"),
+            Obstacle::HigherGeneration => {
+                write!(f, "it knows of a later change of the copies than the gateway does")
+            }
             Obstacle::NoAnswer => write!(f, "its storage node does not answer the gateway's requests"),
             Obstacle::Late => write!(f, "it does not keep up with the writes"),
             Obstacle::OwnDamage => write!(f, "damage on its disk keeps it from storing the data"),
