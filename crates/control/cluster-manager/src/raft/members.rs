@@ -59,7 +59,8 @@ impl Consensus {
         self.node.raft.prs().conf().voters().ids().iter().collect()
     }
 
-    /// The voters that have answered this leader recently, including itself.
+    /// The voters that have answered this leader recently, including itself. Raft forgets them at every election
+    /// timeout and change of leader, so one that is missing may be well: wait before concluding otherwise.
     pub(crate) fn active_voters(&self) -> BTreeSet<u64> {
         let raft = &self.node.raft;
         let is_active =

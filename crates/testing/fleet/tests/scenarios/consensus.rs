@@ -313,6 +313,24 @@ fn a_manager_is_not_removed_if_too_few_of_the_others_answer() {
 }
 
 #[test]
+fn a_change_that_needs_a_manager_waits_for_its_next_answer() {
+    use quoin_api::v1::{RemoveManagerRequest, TransferLeaderRequest};
+    for removes in [false, true] {
+        let mut world = World::new(3, 5);
+        led(&mut world);
+        let (leader, late) = (world.leader().unwrap(), world.leader().unwrap() % 3 + 1);
+        world.stop(late);
+        world.run(SECOND * 5);
+        world.start_again(late);
+        assert_replied(&world.ask_leader(&if removes {
+            Request::RemoveManager(RemoveManagerRequest { id: 6 - leader - late })
+        } else {
+            Request::TransferLeader(TransferLeaderRequest { to: late, from: 0 })
+        }));
+    }
+}
+
+#[test]
 fn a_manager_that_was_not_added_does_not_lead() {
     let mut world = World::new(1, 3);
     assert!(world.run_until(SECOND * 20, |world| world.leader().is_some()));

@@ -81,11 +81,8 @@ pub(crate) fn remove(request: &v1::RemoveManagerRequest, cx: &Context<'_>) -> Ne
         let answering = left.intersection(&cx.consensus.active_voters()).count();
         if answering < quorum::majority(left.len()) {
             let message = format!("without manager {number} only {answering} of {} would answer", left.len());
-            return Err(Refused::precondition(
-                "too_few_managers",
-                message,
-                "start or replace those that do not answer first",
-            ));
+            let hint = "start or replace those that do not answer first";
+            return cx.wait_or(Until::Decidable, Refused::precondition("too_few_managers", message, hint));
         }
     }
     if id == cx.id { Ok(Step::Resign(None)) } else { Ok(Step::Change(MemberChange::Gone { id })) }
@@ -102,26 +99,25 @@ pub(crate) fn transfer_leader(
     if is_done {
         return Ok(Step::Answer(ChangeManagersReply {}));
     }
-    if cx.consensus.active_voters().len() < 2 {
-        let message = "no other manager can lead now";
-        return Err(Refused::precondition(
-            "too_few_managers",
-            message,
-            "`quoin manager list` shows which ones answer",
-        ));
+    let (voters, active) = (cx.consensus.voters(), cx.consensus.active_voters());
+    let refuse = |may_still_answer: bool, refused: Refused| {
+        if may_still_answer { cx.wait_or(Until::Decidable, refused) } else { Err(refused) }
+    };
+    if active.len() < 2 {
+        let (message, hint) =
+            ("no other manager can lead now", "`quoin manager list` shows which ones answer");
+        return refuse(voters.len() > 1, Refused::precondition("too_few_managers", message, hint));
     }
     if request.to == 0 {
         return Ok(Step::Resign(None));
     }
-    let successor = members(cx, request.to).last().map(|(id, _)| *id);
-    match successor.filter(|id| cx.consensus.active_voters().contains(id)) {
-        Some(id) => Ok(Step::Resign(Some(id))),
-        None => Err(Refused::precondition(
-            "manager_not_voting",
-            format!("manager {} cannot lead now: it has no vote, or does not answer", request.to),
-            "`quoin manager list` shows the managers",
-        )),
+    let successor = members(cx, request.to).last().map(|(id, _)| *id).filter(|id| voters.contains(id));
+    if successor.is_some_and(|id| active.contains(&id)) {
+        return Ok(Step::Resign(successor));
     }
+    let message = format!("manager {} cannot lead now: it has no vote, or does not answer", request.to);
+    let hint = "`quoin manager list` shows the managers";
+    refuse(successor.is_some(), Refused::precondition("manager_not_voting", message, hint))
 }
 
 pub(crate) fn admit(request: &AdmitManager, cx: &Context<'_>) -> Next<ChangeManagersReply> {
