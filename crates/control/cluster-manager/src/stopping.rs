@@ -1,4 +1,4 @@
-//! Whether a machine may stop: what would be left without a majority, and why.
+//! Whether a machine may stop: what would be left without a majority or an undamaged copy, and why.
 //!
 //! A copy counts only if it is known to be in sync and its machine is not in maintenance. So whoever asks before each
 //! reboot never stops a volume.
@@ -58,11 +58,43 @@ impl<'a> Stopping<'a> {
         Self { view, nodes, in_maintenance, is_down }
     }
 
-    /// Which volumes would have no majority, and why, in words.
-    pub(crate) fn stalls_volumes(&self) -> Option<String> {
+    /// Which volumes need this machine, and why, in words.
+    pub(crate) fn harms_volumes(&self) -> Option<String> {
         let (state, triage) = (self.view.state, Triage::new(&self.view));
         let here = self.nodes.iter().flat_map(|node| state.needed_on(*node));
-        let volumes: BTreeSet<VolumeId> = here.map(|(id, ..)| id.volume).collect();
+        let ids: BTreeSet<VolumeId> = here.map(|(id, ..)| id.volume).collect();
+        let volumes: Vec<&Volume> = ids.iter().map(|id| &state.volumes()[id]).collect();
+        self.stalls_volumes(&triage, &volumes).or_else(|| self.exposes_damage(&triage, &volumes))
+    }
+
+    fn exposes_damage(&self, triage: &Triage<'_>, volumes: &[&Volume]) -> Option<String> {
+        let exposed =
+            volumes.iter().filter(|volume| self.has_last_undamaged_copy(volume, triage.damaged_on(volume)));
+        let names: Vec<String> = exposed.map(|volume| volume.name.clone()).collect();
+        (!names.is_empty()).then(|| {
+            format!(
+                "these volumes would have only damaged copies left, so reads could fail: {}",
+                first_few(&names)
+            )
+        })
+    }
+
+    /// Damage in all copies is no obstacle: it may be beyond repair, and then no machine could ever stop.
+    fn has_last_undamaged_copy(&self, volume: &Volume, damaged: &[NodeId]) -> bool {
+        if damaged.is_empty() {
+            return false;
+        }
+        let message = self.view.volume_with(volume, volume.served_segments());
+        message.segments.iter().flat_map(halves).any(|half| {
+            let usable = half.iter().filter(|copy| self.lack(volume, copy).is_none());
+            let undamaged = usable.map(|copy| NodeId(copy.node)).filter(|node| !damaged.contains(node));
+            let undamaged: BTreeSet<NodeId> = undamaged.collect();
+            !undamaged.is_empty() && undamaged.is_subset(self.nodes)
+        })
+    }
+
+    fn stalls_volumes(&self, triage: &Triage<'_>, volumes: &[&Volume]) -> Option<String> {
+        let state = self.view.state;
         let has_spare = |volume: &Volume| {
             let touches_maintenance =
                 state.outline(volume).nodes.iter().any(|node| self.in_maintenance.contains(node));
@@ -72,7 +104,7 @@ impl<'a> Stopping<'a> {
                 && triage.is_well(volume)
         };
         let (mut names, mut lacks) = (Vec::new(), BTreeSet::new());
-        for volume in volumes.iter().map(|id| &state.volumes()[id]).filter(|volume| !has_spare(volume)) {
+        for volume in volumes.iter().filter(|volume| !has_spare(volume)) {
             if let Some(found) = self.stalls(volume) {
                 names.push(volume.name.clone());
                 lacks.extend(found);

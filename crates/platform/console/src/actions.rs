@@ -165,7 +165,7 @@ const ACTIONS: [Action; 16] = [
         "Announce maintenance",
         &[field("for", "Duration", "For example 30m or 2h, and at most 7 days.", "1h")],
         "For {for}, the copies on the machine of {node} are not rebuilt elsewhere while it is down. \
-         This is refused if a volume or the managers would lose their majority.",
+         This is refused if a volume or the managers cannot do without it.",
         "node maintenance {node} --for {for}",
     ),
     action(

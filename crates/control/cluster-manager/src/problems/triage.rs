@@ -40,7 +40,7 @@ impl<'a> Triage<'a> {
         }
     }
 
-    /// Whether all of a volume's copies are good and on different machines.
+    /// Whether all of a volume's copies are in sync and on different machines. They may have damage.
     pub(crate) fn is_well(&self, volume: &Volume) -> bool {
         self.suspect(volume, self.view.state.outline(volume)).is_none()
     }

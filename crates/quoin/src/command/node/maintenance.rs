@@ -23,7 +23,7 @@ pub(crate) struct MaintenanceArgs {
     /// End the maintenance
     #[arg(long, conflicts_with = "length")]
     end: bool,
-    /// Announce it even if a volume or the managers would lose their majority
+    /// Announce it even if a volume or the managers need this machine
     #[arg(long)]
     force: bool,
     /// If it is refused, keep trying for this long

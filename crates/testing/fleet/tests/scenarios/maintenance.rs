@@ -76,3 +76,26 @@ fn machines_that_share_no_volume_may_stop_together() {
     unused.iter().chain(&used[..1]).for_each(|node| announce(&mut fleet, *node).unwrap());
     assert_refused(&mut fleet, used[1], "is in maintenance");
 }
+
+#[test]
+fn the_machine_with_the_last_undamaged_copy_waits_for_the_repair() {
+    let mut fleet = start(THREE);
+    fleet.nodes[1].damaged.insert(1, 1);
+    fleet.nodes[2].damaged.insert(1, 1);
+    fleet.run(2 * SECOND);
+    assert_refused(&mut fleet, 1, "only damaged copies left, so reads could fail: volume-1");
+    announce(&mut fleet, 2).expect("an undamaged copy stays");
+    fleet.ask(&request(2, Duration::ZERO, false)).unwrap();
+
+    fleet.nodes[1].damaged.clear();
+    fleet.run(2 * SECOND);
+    announce(&mut fleet, 1).unwrap();
+}
+
+#[test]
+fn damage_in_all_copies_does_not_hold_up_maintenance() {
+    let mut fleet = start(THREE);
+    fleet.nodes.iter_mut().for_each(|node| node.damaged = [(1, 1)].into());
+    fleet.run(2 * SECOND);
+    announce(&mut fleet, 1).unwrap();
+}

@@ -109,7 +109,7 @@ fn of_machine(name: &str, cx: &Context<'_>) -> Result<BTreeSet<NodeId>, Refused>
 fn obstacle(nodes: &BTreeSet<NodeId>, cx: &Context<'_>) -> Option<String> {
     let stopping = Stopping::new(cx.view(), nodes);
     let managers = || stopping.stalls_managers(&cx.consensus.voters_heard(cx.live.patience(), cx.now));
-    stopping.stalls_volumes().or_else(managers)
+    stopping.harms_volumes().or_else(managers)
 }
 
 fn changed_node(outcome: Outcome, cx: &Context<'_>) -> Result<v1::Node, Refused> {
