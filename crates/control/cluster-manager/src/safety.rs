@@ -184,13 +184,15 @@ pub(crate) fn verdict(
     suspects: &[&Volume],
     is_healthy: bool,
 ) -> v1::Verdict {
-    let (mut all, mut unprotected) = (0, 0);
+    let (mut all, mut unprotected, mut lacks_managers) = (0, 0, false);
     for volume in view.state.volumes().values().filter(|volume| !volume.deleting) {
         all += 1;
         unprotected += u64::from(at_best(view, volume) == Condition::Unprotected);
+        lacks_managers |=
+            volume.settings.replicas == 2 && volume.may_shrink() && !can_continue_alone(view, volume);
     }
     let safe = "any one machine can fail without affecting clients";
-    let (condition, text) =
+    let (condition, mut text) =
         Census::of(view, triage, suspects).trouble().unwrap_or_else(|| match unprotected {
             _ if all == 0 && !is_healthy => {
                 (Condition::Degraded, "There are no volumes, and the cluster needs attention.".to_owned())
@@ -210,6 +212,9 @@ pub(crate) fn verdict(
                 format!("Except for {} with too few copies, {safe}.", volumes(unprotected)),
             ),
         });
+    if condition == Condition::Unprotected && lacks_managers {
+        text += " With --min-copies 1, two copies are enough only if there are three cluster managers.";
+    }
     v1::Verdict { condition: condition.into(), text, volumes: all, unprotected }
 }
 

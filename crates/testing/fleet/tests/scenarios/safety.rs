@@ -123,6 +123,12 @@ fn a_volume_that_may_continue_with_one_copy_is_only_safe_with_three_managers() {
         })
         .unwrap();
     assert_eq!(summaries(&mut fleet, Vec::new()), [(Condition::Unprotected, 2)]);
+    fleet.until(MINUTE, is_healthy);
+    assert!(
+        verdict(&fleet).1.ends_with("only if there are three cluster managers."),
+        "{:?}",
+        verdict(&fleet)
+    );
     (0..2).for_each(|_| fleet.add_manager(Box::new(MemDir::new())));
     fleet.until(MINUTE, |fleet| verdict(fleet).0 == Condition::Safe);
 }
