@@ -232,9 +232,12 @@ impl CopyTimes {
 }
 
 impl VolumeFigures {
-    /// Keeps so many volumes that are first in this order, and sorts them.
+    /// Keeps so many volumes that are first in this order, and sorts them. Those whose requests fail come before all
+    /// others, because rates and latencies leave such requests out.
     pub fn keep_leading(all: &mut Vec<Self>, order: VolumeOrder, count: usize) {
-        all.sort_by_cached_key(|figures| (Reverse(figures.rank(order)), figures.volume));
+        all.sort_by_cached_key(|figures| {
+            (figures.failed() == 0, Reverse(figures.rank(order)), figures.volume)
+        });
         all.truncate(count);
     }
 
@@ -248,6 +251,11 @@ impl VolumeFigures {
             // A volume whose requests are not answered at all has no latency, and is the slowest.
             VolumeOrder::Latency => io.mean_us().unwrap_or(0).max(self.oldest_ms().saturating_mul(1000)),
         }
+    }
+
+    /// How many of its recent requests have failed.
+    pub fn failed(&self) -> u64 {
+        self.recent.as_ref().map_or(0, |recent| recent.failed_no_space.saturating_add(recent.failed_damaged))
     }
 
     /// For how long its oldest request has been unanswered.
@@ -365,6 +373,20 @@ mod tests {
             Measured { latencies, ..Measured::default() }.p99_us()
         };
         assert_eq!([p99(10), p99(11), Measured::default().p99_us()], [Some(112), Some(10_240), None]);
+    }
+
+    #[test]
+    fn a_volume_whose_requests_fail_leads_in_every_order() {
+        let requests = vec![Requests { count: 100, bytes: 1 << 20, stage_us: vec![1000] }];
+        let busy = Measured { requests, length_ms: 1000, ..Measured::default() };
+        let failing = Measured { failed_damaged: 1, length_ms: 1000, ..Measured::default() };
+        let figures = |(volume, recent)| VolumeFigures { volume, recent: Some(recent), ..Default::default() };
+        let both = [(1, busy), (2, failing)].map(figures);
+        for order in [VolumeOrder::Requests, VolumeOrder::Bytes, VolumeOrder::Latency] {
+            let mut all = both.to_vec();
+            VolumeFigures::keep_leading(&mut all, order, 1);
+            assert_eq!(all[0].volume, 2, "{order:?}");
+        }
     }
 
     #[test]

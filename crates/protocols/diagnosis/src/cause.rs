@@ -165,9 +165,7 @@ impl<'a> Evidence<'a> {
         match diagnosis.cause {
             Cause::Network => self.look_for_busy_threads(diagnosis),
             Cause::Disk => self.look_for_neighbours(diagnosis),
-            Cause::Idle | Cause::Quick
-                if self.recent.failed_no_space > 0 || self.recent.failed_damaged > 0 =>
-            {
+            Cause::Idle | Cause::Quick if self.figures.failed() > 0 => {
                 diagnosis.cause = Cause::Failing;
             }
             Cause::NotReported => {

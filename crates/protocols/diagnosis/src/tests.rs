@@ -139,3 +139,10 @@ fn a_volume_whose_requests_fail_is_not_called_quick_or_idle() {
         assert_eq!(diagnosis.details[0], "7 of its requests failed because its disks were full.");
     }
 }
+
+#[test]
+fn a_volume_whose_requests_all_fail_does_not_look_idle_in_tables() {
+    let recent = Measured { length_ms: 1000, failed_no_space: 4, failed_damaged: 3, ..Measured::default() };
+    let failing = VolumeFigures { volume: 9, recent: Some(recent), ..VolumeFigures::default() };
+    assert_eq!(crate::words::largest_stage(&failing), "7 failed");
+}

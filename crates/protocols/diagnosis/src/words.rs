@@ -58,13 +58,14 @@ pub fn list(names: &[String]) -> String {
     }
 }
 
-/// Where a volume's requests spend most of their time: `held back 93 %`, or that they are not answered at all.
+/// Where a volume's requests spend most of their time: `held back 93 %`, or that they fail or are not answered.
 pub fn largest_stage(figures: &VolumeFigures) -> String {
     let io = figures.recent.as_ref().map(Measured::io).unwrap_or_default();
     match Stage::largest(&io.stage_us) {
         _ if figures.oldest_ms() >= STUCK_MS => {
             format!("no answer for {}", latency(figures.oldest_ms().saturating_mul(1000)))
         }
+        _ if figures.failed() > 0 => format!("{} failed", figures.failed()),
         Some(stage) => format!("{} {} %", stage.label(), percent(io.us_in(stage), io.total_us())),
         None => "-".to_owned(),
     }

@@ -34,6 +34,7 @@ pub(super) fn rate_and_latency(figures: Option<&VolumeFigures>) -> [Cell; 2] {
     let io = recent.io();
     let latency = match io.mean_us() {
         None if !figures.unanswered.is_empty() => Cell::new("no answer"),
+        _ if figures.failed() > 0 => Cell::state((Mood::Bad, "requests fail")),
         mean => Cell::new(latency_if_known(mean)),
     };
     [Cell::new(rate(io.count, recent.length_ms)), latency]
@@ -49,7 +50,9 @@ pub(super) fn silent(all: &Measurements) -> Option<Part> {
 pub(super) fn slowest_volumes(all: Option<&Measurements>) -> Vec<Part> {
     let Some(all) = all else { return vec![not_measured()] };
     let is_active = |figures: &&VolumeFigures| {
-        figures.oldest_ms() > 0 || figures.recent.as_ref().is_some_and(|recent| recent.io().count > 0)
+        figures.oldest_ms() > 0
+            || figures.failed() > 0
+            || figures.recent.as_ref().is_some_and(|recent| recent.io().count > 0)
     };
     let rows = all.volumes.iter().filter(is_active).map(|figures| {
         let [rate, latency] = rate_and_latency(Some(figures));
