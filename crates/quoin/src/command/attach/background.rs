@@ -88,13 +88,13 @@ async fn spawn(arguments: Vec<String>, stdin: Stdio) -> Result<(String, Child), 
 
 /// Runs as that process: attaches the disk, and reports the result.
 pub(super) async fn report_on(
-    attach: impl Future<Output = Result<Session, Failure>>,
-) -> Result<Session, Failure> {
+    attach: impl Future<Output = Result<(Session, CancellationToken), Failure>>,
+) -> Result<(Session, CancellationToken), Failure> {
     // Leave the terminal, because its hang-up and its Ctrl-C are not meant for this process. This fails only for a
     // process that already leads a group, and that has no terminal to lose.
     let _ = rustix::process::setsid();
-    let session = match attach.await {
-        Ok(session) => session,
+    let (session, stop) = match attach.await {
+        Ok(attached) => attached,
         Err(failure) => {
             let Failure { kind, message, hint } = failure.clone();
             report(&Outcome::Failed { kind, message, hint });
@@ -102,12 +102,15 @@ pub(super) async fn report_on(
         }
     };
     report(&Outcome::Attached { device: session.device().to_string() });
-    Ok(session)
+    Ok((session, stop))
 }
 
 /// Serves a [`TiedDisk`].
-pub(super) async fn serve_tied(session: Session, volume: &str) -> Result<(), Failure> {
-    let stop = quoin_service::shutdown::on_signal();
+pub(super) async fn serve_tied(
+    session: Session,
+    stop: CancellationToken,
+    volume: &str,
+) -> Result<(), Failure> {
     let detach = async {
         stop.run_until_cancelled(tokio::io::copy(&mut tokio::io::stdin(), &mut tokio::io::sink())).await;
         match Places::default().find(volume).map_err(|error| Failure::io("read /sys/block", &error))? {

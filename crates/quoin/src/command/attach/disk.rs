@@ -10,6 +10,7 @@ use clap::Args;
 use quoin_attach::device::Places;
 use quoin_attach::{Ended, Session};
 use quoin_service::logging::{self, LogFormat};
+use tokio_util::sync::CancellationToken;
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct AttachArgs {
@@ -33,27 +34,29 @@ pub(crate) struct AttachArgs {
 
 pub(crate) async fn run(args: AttachArgs) -> Result<(), Failure> {
     if args.background {
-        let session = background::report_on(attach(&args)).await?;
+        let (session, stop) = background::report_on(attach(&args)).await?;
         return if args.tied {
-            background::serve_tied(session, &args.volume).await
+            background::serve_tied(session, stop, &args.volume).await
         } else {
-            serve(session).await
+            serve(session, stop).await
         };
     }
     if !args.foreground {
         let device = background::start(&args.how, &args.volume).await?;
         return report(&args.volume, &format!("attached {} as {device}\n", args.volume))?.print(args.output);
     }
-    let session = attach(&args).await?;
+    let (session, stop) = attach(&args).await?;
     let verb = if session.is_new() { "attached" } else { "took over" };
     let text = format!("{verb} {} as {}; Ctrl-C detaches it\n", args.volume, session.device());
     // The disk is attached and served, even if nobody reads this.
     let _ = report(&args.volume, &text).and_then(|report| report.print(args.output));
     quoin_service::notify::ready();
-    serve(session).await
+    serve(session, stop).await
 }
 
-async fn attach(args: &AttachArgs) -> Result<Session, Failure> {
+/// Attaches the disk, and handles signals from then on: whoever hears that it is attached may send one at once. Before
+/// that, a signal simply ends the process, which may be waiting for a gateway.
+async fn attach(args: &AttachArgs) -> Result<(Session, CancellationToken), Failure> {
     let options = args.how.options(&args.volume)?;
     let log = || {
         let started = logging::init("attach", &args.volume, LogFormat::Text, None);
@@ -66,18 +69,19 @@ async fn attach(args: &AttachArgs) -> Result<Session, Failure> {
         Session::attach(&options).await
     };
     let session = attached.map_err(|error| failure(&error))?;
+    let stop = quoin_service::shutdown::on_signal();
     if !args.how.wait {
         log()?;
     }
     let (device, connections) = (session.device(), session.connections());
     tracing::info!(volume = args.volume, %device, connections, size_bytes = session.size_bytes(), "attached");
-    Ok(session)
+    Ok((session, stop))
 }
 
 /// Serves the disk until it is detached.
-pub(crate) async fn serve(session: Session) -> Result<(), Failure> {
+async fn serve(session: Session, stop: CancellationToken) -> Result<(), Failure> {
     let device = session.device();
-    match session.run(quoin_service::shutdown::on_signal()).await {
+    match session.run(stop).await {
         Ended::Detached => {
             tracing::info!(%device, "detached");
             Ok(())
