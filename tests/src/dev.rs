@@ -35,15 +35,14 @@ impl Dev {
         Self::start_program(binary(), options)
     }
 
-    /// The last link to the console that it has printed.
+    /// The last link to the console that it has printed. Waits for the first, which follows the line "ready".
     #[track_caller]
     pub fn console_link(&self) -> String {
-        let output = self.output();
-        output
-            .split_whitespace()
-            .rfind(|word| word.starts_with("http://") && word.contains("/#"))
-            .expect("a link")
-            .to_owned()
+        until("the link to the console", PATIENCE, || {
+            let output = self.output();
+            let is_link = |word: &&str| word.starts_with("http://") && word.contains("/#");
+            output.split_whitespace().rfind(is_link).map(str::to_owned).ok_or(output)
+        })
     }
 
     /// The same as [`Dev::start`], with this `quoin` instead of the one that the other tests use.

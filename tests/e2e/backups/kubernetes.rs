@@ -1,6 +1,6 @@
 //! Backups as Kubernetes uses them: through the CSI controller, and as PersistentVolumes for a new cluster.
 
-use super::policies::{flip, objects, run};
+use super::policies::{damage_and_check, objects, run};
 use super::restore::{assert_has, lose_cluster, open};
 use super::write;
 use crate::PATIENCE;
@@ -174,15 +174,7 @@ fn no_volume_is_provisioned_from_a_damaged_backup() {
     write(&mut publish(&dev, &plugin, &id, "pvc-1"), &mut vec![0; SIZE as usize], 0..20, 1);
     let handle = until_ready(&plugin, &id, "first").snapshot_id;
 
-    flip(&objects(&dev, "data")[0]);
-    run(
-        &dev,
-        "policy set rare --every 366d --keep 1 --prefix pvc --repository local --check-every 7d --check-sample 100%",
-    );
-    until("the damage to be marked", PATIENCE, || {
-        let listed = dev.json(&["backup", "list"]);
-        if listed["backups"][0]["damaged"] == true { Ok(()) } else { Err(listed.to_string()) }
-    });
+    damage_and_check(&dev, "pvc-1");
     let from = CreateVolumeRequest {
         volume_content_source: content_source(&handle),
         ..claim_request("pvc-2", "shop/copy", &[])

@@ -9,7 +9,7 @@ mod kubernetes;
 mod limit;
 mod mishaps;
 mod mover;
-mod policies;
+pub(crate) mod policies;
 mod restore;
 mod s3;
 mod standby;

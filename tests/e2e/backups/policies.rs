@@ -36,10 +36,22 @@ fn until_backups(dev: &Dev, is_wanted: impl Fn(&[Value]) -> bool) -> Vec<Value> 
 }
 
 pub(super) fn leader_has(dev: &Dev, metric: &str) -> f64 {
-    let managers = 1..=dev.managers().split(',').count();
-    let mut found =
-        managers.map(|number| http::metric(dev.admin(&format!("cluster-manager-{number}")), metric));
-    found.find_map(Result::ok).expect(metric)
+    // No manager has it during an election.
+    until(metric, PATIENCE, || {
+        let scrape = |number| http::metric(dev.admin(&format!("cluster-manager-{number}")), metric).ok();
+        (1..=dev.managers().split(',').count()).find_map(scrape).ok_or_else(String::new)
+    })
+}
+
+/// Damages the only backup, which is of this volume, and waits until a check has marked it.
+pub(crate) fn damage_and_check(dev: &Dev, volume: &str) {
+    flip(&objects(dev, "data")[0]);
+    let terms = "--every 366d --keep 1 --repository local --check-every 7d --check-sample 100%";
+    run(dev, &format!("policy set rare --prefix {volume} {terms}"));
+    until("the damage to be marked", PATIENCE, || {
+        let listed = dev.json(&["backup", "list"]);
+        if listed["backups"][0]["damaged"] == true { Ok(()) } else { Err(listed.to_string()) }
+    });
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 use super::{logged_in, quoin};
 use crate::PATIENCE;
+use crate::sources::until_unused;
 use quoin_e2e::{Browser, Dev, until};
 use serde_json::{Value, json};
 
@@ -41,13 +42,6 @@ fn first_byte(dev: &Dev, name: &str) -> u8 {
     until("a client", PATIENCE, || dev.try_nbd(name).map_err(|error| error.to_string()))
         .read(0, 4096)
         .unwrap()[0]
-}
-
-fn until_unused(dev: &Dev, name: &str) {
-    until("the clients to leave", PATIENCE, || match &volume(dev, name)["attachment"] {
-        attachment if attachment["clients"].as_u64().unwrap_or(0) == 0 => Ok(()),
-        attachment => Err(attachment.to_string()),
-    });
 }
 
 #[test]

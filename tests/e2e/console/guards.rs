@@ -1,7 +1,9 @@
 //! What a console on loopback refuses.
 
-use super::{first_link, quoin};
+use super::quoin;
 use crate::PATIENCE;
+use crate::backups::policies::damage_and_check;
+use crate::backups::write;
 use quoin_e2e::console::{Session, address_in, use_link};
 use quoin_e2e::{Dev, http, until};
 
@@ -10,7 +12,7 @@ const CREATE: &str = "action=create&name=new&size=1GiB&copies=3";
 #[test]
 fn only_its_own_pages_in_a_browser_that_has_logged_in_can_use_it() {
     let dev = Dev::start(&[]);
-    let link = first_link(&dev);
+    let link = dev.console_link();
     let address = address_in(&link);
     let code = format!("link={}", link.rsplit('#').next().unwrap());
     assert_eq!(
@@ -92,7 +94,7 @@ fn link_to(session: &Session, screen: &str, action: &str) -> String {
 #[test]
 fn a_rollback_warns_as_its_command_does_and_a_snapshot_that_was_taken_again_is_left_alone() {
     let dev = Dev::start(&["--size", "1MiB"]);
-    let session = Session::begin(&first_link(&dev));
+    let session = Session::begin(&dev.console_link());
     quoin(&dev, "volume create log --size 1MiB");
     quoin(&dev, "snapshot create vol1 log nightly");
     let [roll_back, delete] =
@@ -113,12 +115,25 @@ fn a_rollback_warns_as_its_command_does_and_a_snapshot_that_was_taken_again_is_l
 }
 
 #[test]
-fn a_volume_shows_its_own_backups_and_not_those_of_its_name() {
+fn a_volume_shows_its_own_backups_and_events_and_not_those_of_its_name() {
     let dev = Dev::start(&["--size", "1MiB"]);
-    let session = Session::begin(&first_link(&dev));
+    let session = Session::begin(&dev.console_link());
     quoin(&dev, "backup create vol1 monday");
     quoin(&dev, "volume rename vol1 old");
     quoin(&dev, "volume create vol1 --size 1MiB");
     until_shown(&session, "volume?id=1", "action=restore&");
     until_shown(&session, "volume?id=2", "This volume has no backups.");
+    let page = until_shown(&session, "volume?id=2", "Volume vol1 was created");
+    assert_eq!(page.matches("Volume vol1 was created").count(), 1, "{page}");
+}
+
+#[test]
+fn the_restore_of_a_damaged_backup_comes_with_a_warning() {
+    let dev = Dev::start(&["--size", "1MiB"]);
+    write(&mut dev.nbd(), &mut vec![0; 1 << 20], 0..16, 1);
+    quoin(&dev, "backup create vol1 monday");
+    damage_and_check(&dev, "vol1");
+    let session = Session::begin(&dev.console_link());
+    let restore = link_to(&session, "backups?q=monday", "restore");
+    until_shown(&session, &format!("do?{restore}&name=again&filled=1"), "found damage in this backup");
 }

@@ -1,6 +1,6 @@
 //! Every screen of a healthy, a degraded and an empty cluster.
 
-use super::{MARKUP, SAFE, first_link, logged_in, quoin};
+use super::{MARKUP, SAFE, logged_in, quoin};
 use crate::PATIENCE;
 use quoin_e2e::load::Plan;
 use quoin_e2e::{Browser, Dev, Load};
@@ -143,7 +143,7 @@ fn an_empty_cluster_says_so_and_what_is_stale_is_not_shown_as_healthy() {
 #[test]
 fn markup_stays_text_and_a_login_can_be_ended() {
     let dev = Dev::start(&[]);
-    let first = first_link(&dev);
+    let first = dev.console_link();
     let browser = logged_in(&dev);
     let stays_text = || {
         browser.until_shown(MARKUP);

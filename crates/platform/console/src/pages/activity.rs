@@ -8,6 +8,9 @@ use quoin_diagnosis::copies::Progress;
 use quoin_diagnosis::states::Mood;
 use quoin_types::units::size::Size;
 
+/// The kinds of events in which a volume gets its name.
+const NAMING: [&str; 2] = ["volume_created", "volume_renamed"];
+
 pub(super) async fn show(visit: &Visit<'_>, status: &ClusterStatus) -> Page {
     let (events, jobs) = tokio::join!(visit.source.events(), visit.source.jobs());
     let mut parts = repairs(status).unwrap_or_default();
@@ -96,7 +99,12 @@ pub(super) fn drain(drain: &NodeDrain) -> Cell {
 /// The events about a volume with its snapshots, or about a storage node, the newest first.
 pub(super) fn about(visit: &Visit<'_>, known: &Known<Vec<Event>>, name: &str) -> Section {
     let is_own = |event: &&Event| event.subject.split('@').next() == Some(name);
-    let own = |all: &Vec<Event>| events(all.iter().rev().filter(is_own).take(FEW_ROWS));
+    // Events have names but no ids. Those from before a volume got its name are about another one.
+    let gives_name = |event: &Event| event.subject == name && NAMING.contains(&event.kind.as_str());
+    let own = |all: &Vec<Event>| {
+        let since = all.iter().rposition(gives_name).unwrap_or(0);
+        events(all[since..].iter().rev().filter(is_own).take(FEW_ROWS))
+    };
     Section::new("Events", [visit.last(known, "The list of events").map_or_else(Part::unknown, own)])
 }
 
