@@ -2,14 +2,14 @@
 
 use quoin_api::v1;
 use quoin_backup::{Backup, Error, JobId, Pin, Repository, Series};
-use quoin_types::{ClusterId, VolumeId, WrappedKey};
+use quoin_types::WrappedKey;
 
 /// How many of the random bytes in a pin's name the managers choose.
 const PREFIX_BYTES: usize = 12;
 
 /// The series of a backup; `None` if the message makes no sense.
 pub(crate) fn series_of(backup: &v1::BackupRef) -> Option<Series> {
-    Some(Series { cluster: ClusterId::from_slice(&backup.cluster_id)?, volume: VolumeId(backup.volume_id) })
+    Series::from_ids(&backup.cluster_id, backup.volume_id)
 }
 
 /// The id of a backup; `None` if the message makes no sense.

@@ -3,9 +3,9 @@
 use crate::cache::{Cache, Known};
 use quoin_api::measured::MEMBERS_ANSWER_WITHIN;
 use quoin_api::v1::{self, Condition, MeasureRequest, Measurements, VolumeOrder, VolumeSummary};
+use quoin_backup::Series;
 use quoin_mover::Listed;
 use quoin_rpc::{Attempt, Managers, Refusal, list_backups};
-use quoin_types::hex;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tonic::{Response, Status};
@@ -285,8 +285,8 @@ impl Source {
         let done = jobs.filter(|job| {
             job.stage() == v1::BackupJobStage::Done && volume.is_some_and(|volume| volume.id == job.volume_id)
         });
-        let series = volume
-            .map_or_else(String::new, |volume| format!("{}.{}", hex::encode(&volume.cluster_id), volume.id));
+        let series = volume.and_then(|volume| Series::from_ids(&volume.cluster_id, volume.id));
+        let series = series.map(|series| series.to_string()).unwrap_or_default();
         let key = (series.clone(), done.map(|job| job.id).max().unwrap_or(0));
         self.backups.get(&key, || backups(self.managers.clone(), series, movers.to_vec())).await
     }

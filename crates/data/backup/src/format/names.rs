@@ -51,6 +51,11 @@ pub struct PinId {
 }
 
 impl Series {
+    /// From the ids as messages carry them; `None` if the first is not the id of a cluster.
+    pub fn from_ids(cluster: &[u8], volume: u64) -> Option<Self> {
+        Some(Self { cluster: ClusterId::from_slice(cluster)?, volume: VolumeId(volume) })
+    }
+
     pub(crate) fn folder(self, kind: Kind) -> String {
         format!("{}/{self}", kind.folder())
     }

@@ -14,7 +14,6 @@ use crate::failure::Failure;
 use clap::Subcommand;
 use quoin_api::v1;
 use quoin_backup::Series;
-use quoin_types::{ClusterId, VolumeId};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -46,11 +45,7 @@ fn origin(status: &v1::StandbyStatus) -> v1::BackupRef {
     status.standby.as_ref().and_then(|standby| standby.series.clone()).unwrap_or_default()
 }
 
-fn series(cluster_id: &[u8], volume_id: u64) -> Option<Series> {
-    Some(Series { cluster: ClusterId::from_slice(cluster_id)?, volume: VolumeId(volume_id) })
-}
-
 fn followed(status: &v1::StandbyStatus) -> Option<Series> {
     let origin = origin(status);
-    series(&origin.cluster_id, origin.volume_id)
+    Series::from_ids(&origin.cluster_id, origin.volume_id)
 }

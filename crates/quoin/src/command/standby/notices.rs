@@ -1,6 +1,5 @@
 //! The notices that a volume's standbys were promoted, and `quoin standby dismiss`.
 
-use super::series;
 use crate::client::{Client, Cluster};
 use crate::command::backup::movers;
 use crate::command::volume::lookup;
@@ -8,7 +7,7 @@ use crate::failure::Failure;
 use crate::view::{Report, words};
 use clap::Args;
 use quoin_api::v1::{DismissNoticesRequest, Volume};
-use quoin_backup::{Notice, NoticeId};
+use quoin_backup::{Notice, NoticeId, Series};
 use quoin_mover::Listed;
 use serde_json::json;
 
@@ -27,7 +26,7 @@ pub(crate) async fn own_series(
     repository: Option<&str>,
     volume: &Volume,
 ) -> Result<Option<Listed>, Failure> {
-    let own = series(&volume.cluster_id, volume.id);
+    let own = Series::from_ids(&volume.cluster_id, volume.id);
     let (_, listed) = movers::list(client, repository, own, None).await?;
     Ok(listed.into_iter().find(|one| Some(one.series) == own))
 }
