@@ -139,7 +139,7 @@ impl Managers {
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        self.race(ASK_NEXT_AFTER, request, |link, id, request| method(attempt(link, id), request)).await
+        self.call_slow(Duration::ZERO, request, method).await
     }
 
     /// Like [`Managers::call`], for a method that may take this long even if the manager is well. Asking the next one
